@@ -11,6 +11,8 @@
 //! | [`spawn_graceful`] | a loop that detects shutdown itself | panic, or return before shutdown |
 //! | [`spawn_job`], [`run_blocking`] | finite work whose result a loop depends on | panic |
 //!
+//! Periodic and state-triggered work does not call these functions itself: it is a task of `hostd_node::background`.
+//!
 //! Plain `tokio::spawn` remains right for work whose failure affects one client or one guest only (a connection, a
 //! request, the parser of a guest agent), and for work that its parent restarts.
 //!

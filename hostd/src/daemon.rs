@@ -21,6 +21,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_api::problem::Code;
 use hostd_api::{Problem, SecretText};
+use hostd_node::background::TaskDriver;
 use statemachine::Seq;
 use statemachine::command::{Actor, Command, Request};
 use statemachine::fold::{Answer, Decision};
@@ -85,8 +86,8 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     }
     notify::ready("starting");
     let (hosts, reporter) = (daemon.host.subscribe(), daemon.clone());
-    let status = systemd_status::report(hosts, move || reporter.no_host().sentence(), cancel.clone());
-    tasks::spawn_graceful("service-status", &cancel, status);
+    let status = systemd_status::task(hosts, move || reporter.no_host().sentence());
+    TaskDriver::default().until(&cancel).spawn(status);
     tokio::select! {
         _ = terminate.recv() => tracing::info!("SIGTERM: stopping; guests keep running"),
         _ = interrupt.recv() => tracing::info!("SIGINT: stopping; guests keep running"),
@@ -323,11 +324,7 @@ impl Daemon {
         let tls = Arc::new(tls);
         crate::operations::built_in_domain::serve(&host);
         self.host.send_replace(Some(host.clone()));
-        tasks::spawn(
-            "role-listeners",
-            &cancel,
-            listeners::serve_roles(config.clone(), member.clone(), tls.clone(), self.router()),
-        );
+        member.tasks().spawn(listeners::roles_task(config.clone(), member.clone(), tls.clone(), self.router()));
         tasks::spawn(
             "api-address",
             &cancel,

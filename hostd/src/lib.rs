@@ -39,8 +39,8 @@ pub mod test_site;
 
 pub use hostd_agent::{agent, bootable, drain, guest_agent, migration, network, samples, storage};
 pub use hostd_node::{
-    auth, certificates, cluster, config, duties, facts, grants, journal, lease, member, metrics, past, peer, placing,
-    power, renewal, text, upgrade, watchdog,
+    auth, background, certificates, cluster, config, duties, facts, grants, journal, lease, member, metrics, past,
+    peer, placing, power, renewal, text, upgrade, watchdog,
 };
 pub use hostd_rest::{api, serve};
 pub use hostd_service::{alarms, host, operations, people, rows, scrape, sign_in, stream, trust, webhooks};

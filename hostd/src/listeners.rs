@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use hostd_node::background::{Pass, PassResult, Task};
 use statemachine::network::NetworkRole;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::DropGuard;
@@ -18,15 +20,29 @@ use crate::serve;
 /// Addresses come and go without a notification, and the inventory that names them can be outdated.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// For the other hosts. Never returns.
-pub(crate) async fn serve_roles(
+/// For the other hosts.
+pub(crate) fn roles_task(
     config: Arc<Config>,
     member: Arc<Member>,
     tls: Arc<rustls::ServerConfig>,
     router: axum::Router,
-) {
-    let mut listeners: BTreeMap<SocketAddr, DropGuard> = BTreeMap::new();
-    loop {
+) -> Task {
+    let listeners = RoleListeners { config, member, tls, router, listeners: BTreeMap::new() };
+    Task::new("role-listeners", INTERVAL, listeners, |listeners| listeners.pass().boxed()).real_time()
+}
+
+struct RoleListeners {
+    config: Arc<Config>,
+    member: Arc<Member>,
+    tls: Arc<rustls::ServerConfig>,
+    router: axum::Router,
+    listeners: BTreeMap<SocketAddr, DropGuard>,
+}
+
+impl RoleListeners {
+    async fn pass(&mut self) -> PassResult {
+        let RoleListeners { config, member, tls, router, listeners } = self;
+        let mut outcome = Ok(Pass::Done);
         let own = [NetworkRole::Migration, NetworkRole::Display]
             .map(|role| member.fold().state.role_address(member.own(), role));
         let wanted = own.into_iter().flatten().map(|ip| SocketAddr::new(ip, config.address.port()));
@@ -45,10 +61,10 @@ pub(crate) async fn serve_roles(
                     listeners.insert(address, stop.drop_guard());
                 }
                 // The other hosts then use the management network, and report that.
-                Err(error) => tracing::debug!("{error}"),
+                Err(error) => outcome = Err(error.to_string()),
             }
         }
-        tokio::time::sleep(INTERVAL).await;
+        outcome
     }
 }
 

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use hostd_node::background::{Pass, PassResult, Task};
 use statemachine::view::host_status;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -15,47 +17,63 @@ use crate::{alarms, notify};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reports until hostd stops. `no_host` returns the status of a machine that belongs to no site.
-pub async fn report(
-    mut host: watch::Receiver<Option<Arc<Host>>>,
-    no_host: impl Fn() -> String,
-    cancel: CancellationToken,
-) {
-    let (mut reported, mut known) = (String::new(), BTreeMap::new());
-    loop {
-        let now = host.borrow_and_update().clone();
+/// `no_host` returns the status of a machine that belongs to no site.
+pub(crate) fn task(host: watch::Receiver<Option<Arc<Host>>>, no_host: impl Fn() -> String + Send + 'static) -> Task {
+    let reporter = StatusReporter {
+        host: host.clone(),
+        no_host: Box::new(no_host),
+        reported: String::new(),
+        known: BTreeMap::new(),
+    };
+    Task::new("service-status", POLL_INTERVAL, reporter, |reporter| reporter.pass().boxed()).on_change(host)
+}
+
+struct StatusReporter {
+    host: watch::Receiver<Option<Arc<Host>>>,
+    no_host: Box<dyn Fn() -> String + Send>,
+    reported: String,
+    known: BTreeMap<String, String>,
+}
+
+impl StatusReporter {
+    async fn pass(&mut self) -> PassResult {
+        let now = self.host.borrow().clone();
         let alarms: BTreeMap<_, _> =
             now.iter().flat_map(|host| alarms::of(host)).map(|alarm| (without_numbers(&alarm), alarm)).collect();
-        for (_, alarm) in alarms.iter().filter(|(kind, _)| !known.contains_key(*kind)) {
+        for (_, alarm) in alarms.iter().filter(|(kind, _)| !self.known.contains_key(*kind)) {
             tracing::warn!("alarm: {alarm}");
         }
-        for (_, alarm) in known.iter().filter(|(kind, _)| !alarms.contains_key(*kind)) {
+        for (_, alarm) in self.known.iter().filter(|(kind, _)| !alarms.contains_key(*kind)) {
             tracing::info!("alarm cleared: {alarm}");
         }
         let line = match &now {
             Some(host) => line(&host.member, &alarms),
-            None => no_host(),
+            None => (self.no_host)(),
         };
-        known = alarms;
-        if line != reported {
+        self.known = alarms;
+        if line != self.reported {
             if now.is_none() {
                 tracing::info!("{line}");
             }
             notify::status(&line);
-            reported = line;
+            self.reported = line;
         }
-        tokio::select! {
-            () = cancel.cancelled() => return,
-            changed = host.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-        }
+        Ok(Pass::Done)
     }
 }
 
 #[doc(hidden)]
-#[deprecated(note = "use `report`")]
+#[deprecated(note = "`daemon::run` starts this task")]
+pub async fn report(host: watch::Receiver<Option<Arc<Host>>>, no_host: impl Fn() -> String, cancel: CancellationToken) {
+    let status = no_host();
+    cancel.run_until_cancelled(task(host, move || status.clone()).run()).await;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "`daemon::run` starts this task")]
 pub async fn tell(host: watch::Receiver<Option<Arc<Host>>>, no_host: impl Fn() -> String, cancel: CancellationToken) {
-    report(host, no_host, cancel).await;
+    let status = no_host();
+    cancel.run_until_cancelled(task(host, move || status.clone()).run()).await;
 }
 
 /// The identity of an alarm: its text without numbers that change, such as times and sizes. A numeric VM name is kept.

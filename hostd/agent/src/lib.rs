@@ -40,4 +40,4 @@ pub mod test_site;
 // Modules of the lower crates, so that `crate::NAME` means the same in every hostd crate.
 #[cfg(test)]
 use hostd_node::grants;
-use hostd_node::{auth, cluster, config, lease, member, peer, placing, power, text};
+use hostd_node::{auth, background, cluster, config, lease, member, peer, placing, power, text};

@@ -41,6 +41,12 @@ pub struct MemberStatus {
     pub alarms: Vec<String>,
 }
 
+/// How the alarms about a host's background tasks begin. [`MemberStatus::alarms`] has no codes, so clients rely on this
+/// text, and it must not change.
+pub fn task_alarm_prefix(host: &str) -> String {
+    format!("host {host}: background task ")
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {

@@ -16,32 +16,40 @@ use hostd_api::rows::Message;
 use statemachine::{HostId, State};
 use tokio::time::Instant;
 
+use crate::background::{Pass, PassResult, Task};
 use crate::known_peers::REPORT_LIFETIME;
 use crate::member::Member;
 use crate::peer::kind;
 
 /// The interval, and the timeout of one report. One lost report does not clear the alarm.
-const REPORT_INTERVAL: Duration = Duration::from_secs(REPORT_LIFETIME.as_secs() / 5);
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(REPORT_LIFETIME.as_secs() / 5);
 
-/// Never returns.
+pub fn task(member: Arc<Member>) -> Task {
+    Task::new("address-report", REPORT_INTERVAL, member, |member| report(member).boxed()).real_time()
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `task`")]
 pub async fn run(member: Arc<Member>) {
-    loop {
-        let fold = member.fold();
-        if let Some(address) = changed_address(&member, &fold.state, member.own()) {
-            let mut calls = Vec::new();
-            for (host, _) in fold.state.hosts.iter() {
-                if *host != member.own() {
-                    let body = Bytes::from(address.clone());
-                    calls.push(member.node().peer_call(*host, kind::ADDRESS, body, REPORT_INTERVAL));
-                }
-            }
-            // Hosts that are down, or run an older release, fail the call.
-            for error in join_all(calls).await.into_iter().filter_map(Result::err) {
-                tracing::debug!("cannot report the new address of this host: {error}");
-            }
+    task(member).run().await;
+}
+
+async fn report(member: &Member) -> PassResult {
+    let Some(address) = changed_address(member, &member.fold().state, member.own()) else { return Ok(Pass::Done) };
+    broadcast(member, kind::ADDRESS, Bytes::from(address)).await
+}
+
+/// Fails only if no other host accepts the report, because some may be down or run an older release.
+pub(crate) async fn broadcast(member: &Member, kind: PeerKind, body: Bytes) -> PassResult {
+    let mut calls = Vec::new();
+    for (host, _) in member.fold().state.hosts.iter() {
+        if *host != member.own() {
+            calls.push(member.node().peer_call(*host, kind, body.clone(), REPORT_INTERVAL));
         }
-        drop(fold);
-        tokio::time::sleep(REPORT_INTERVAL).await;
+    }
+    match join_all(calls).await.into_iter().reduce(Result::or) {
+        Some(Err(error)) => Err(format!("no other host accepts the report: {error}")),
+        _ => Ok(Pass::Done),
     }
 }
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus::causes::in_full;
 use consensus::node::{Node, PeerHandler};
 use consensus::pki::identity::{CA_FILE, CA_KEY_FILE, write_private};
 use consensus::pki::{ClusterCa, Identity, PkiError};
@@ -19,6 +20,7 @@ use statemachine::HostId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::background::{Pass, PassResult, Task};
 use crate::peer::kind;
 
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(2);
@@ -128,32 +130,37 @@ impl Authority {
         (ca.fingerprint() == named).then_some(ca)
     }
 
-    /// Fetches or deletes the key file as this host gains or loses its vote, until canceled.
-    pub async fn keep(self, cancel: CancellationToken) {
-        let mut leadership = self.node.leadership();
-        let mut confirmations = Confirmations::default();
-        loop {
-            leadership.borrow_and_update();
-            if let Err(error) = self.reconcile().await {
-                tracing::error!(%error, "cannot update the CA key file");
-            }
-            self.node.set_may_vote_alone(self.has_key());
-            if let Some(Err(error)) = cancel.run_until_cancelled(self.delete_after_removal(&mut confirmations)).await {
-                tracing::error!(%error, "cannot delete the CA key of this removed host");
-            }
-            tokio::select! {
-                () = cancel.cancelled() => return,
-                () = tokio::time::sleep(RECONCILE_INTERVAL) => {}
-                // The previous leader may be about to shut down.
-                Ok(()) = leadership.changed() => {}
-            }
-        }
+    /// Fetches or deletes the key file as this host gains or loses its vote.
+    pub(crate) fn task(self) -> Task {
+        // The previous leader may be about to shut down.
+        let elections = self.node.leadership();
+        let state = (self, Confirmations::default());
+        Task::new("ca-key", RECONCILE_INTERVAL, state, |(authority, confirmations)| {
+            authority.pass(confirmations).boxed()
+        })
+        .on_change(elections)
     }
 
-    async fn reconcile(&self) -> Result<(), PkiError> {
+    #[doc(hidden)]
+    #[deprecated(note = "`Member::start` starts this task")]
+    pub async fn keep(self, cancel: CancellationToken) {
+        cancel.run_until_cancelled(self.task().run()).await;
+    }
+
+    async fn pass(&self, confirmations: &mut Confirmations) -> PassResult {
+        let reconciled = self.reconcile().await;
+        self.node.set_may_vote_alone(self.has_key());
+        self.delete_after_removal(confirmations).await?;
+        reconciled.map(|()| Pass::Done)
+    }
+
+    async fn reconcile(&self) -> Result<(), String> {
         let status = self.node.status();
         match (status.voters.contains(&status.host), self.has_key()) {
-            (true, false) if !self.node.fold().state.is_witness(status.host) => self.fetch().await.map(|_| ()),
+            (true, false) if !self.node.fold().state.is_witness(status.host) => {
+                let fetched = self.fetch().await.map_err(|error| in_full(&error))?;
+                fetched.map(drop).ok_or_else(|| "no other host has provided the CA key".to_owned())
+            }
             // The membership must list this host as a learner; a host that has no membership yet keeps its key.
             (false, true) if status.learners.contains(&status.host) => {
                 if !self.any_has_key(&status.voters).await {
@@ -167,7 +174,7 @@ impl Authority {
     }
 
     /// Tracks when another voter last confirmed its copy, so that a removal never deletes the only one.
-    async fn delete_after_removal(&self, confirmations: &mut Confirmations) -> Result<(), PkiError> {
+    async fn delete_after_removal(&self, confirmations: &mut Confirmations) -> Result<(), String> {
         // Earlier releases respond to `HAS_KEY` with the key itself.
         if !self.has_key() || self.node.fold().state.feature_level() < statemachine::state::Host::WITNESS_LEVEL {
             return Ok(());
@@ -191,9 +198,9 @@ impl Authority {
         self.delete_key()
     }
 
-    fn delete_key(&self) -> Result<(), PkiError> {
+    fn delete_key(&self) -> Result<(), String> {
         let path = self.key_path();
-        std::fs::remove_file(&path).map_err(|source| PkiError::File { operation: "remove", path, source })
+        std::fs::remove_file(&path).map_err(|error| format!("cannot remove {}: {error}", path.display()))
     }
 
     async fn any_has_key(&self, voters: &[HostId]) -> bool {

@@ -2,7 +2,6 @@
 //! first, stored in the identity directory, and those that hosts report after an address change.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -42,31 +41,36 @@ pub fn read(directory: &Path) -> Vec<consensus::transport::Peer> {
     peers.into_iter().map(|peer| consensus::transport::Peer { host: peer.host, address: peer.address }).collect()
 }
 
-/// A host repeats its address report until the log has that address, or its `hostd.toml` has the old one again.
+/// A host repeats a report for as long as it applies.
 pub(crate) const REPORT_LIFETIME: Duration = Duration::from_secs(10);
 
-/// The last address report of each host.
-#[derive(Default)]
-pub(crate) struct ReportedAddresses(Mutex<BTreeMap<HostId, (SocketAddr, Instant)>>);
+/// The last report that each host has sent directly, such as its new address.
+pub(crate) struct PeerReports<T>(Mutex<BTreeMap<HostId, (T, Instant)>>);
 
-impl ReportedAddresses {
-    pub(crate) fn record(&self, host: HostId, address: SocketAddr, now: Instant) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(host, (address, now));
+impl<T: Clone> PeerReports<T> {
+    pub(crate) fn new() -> PeerReports<T> {
+        PeerReports(Mutex::default())
     }
 
-    pub(crate) fn get(&self, host: HostId, now: Instant) -> Option<SocketAddr> {
-        let (address, at) = *self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&host)?;
-        (now < at + REPORT_LIFETIME).then_some(address)
+    pub(crate) fn record(&self, host: HostId, report: T, now: Instant) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(host, (report, now));
+    }
+
+    pub(crate) fn get(&self, host: HostId, now: Instant) -> Option<T> {
+        let (report, at) = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&host)?.clone();
+        (now < at + REPORT_LIFETIME).then_some(report)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use super::*;
 
     #[test]
     fn an_address_report_expires_unless_it_is_repeated() {
-        let (reports, host, now) = (ReportedAddresses::default(), HostId(2), Instant::now());
+        let (reports, host, now) = (PeerReports::new(), HostId(2), Instant::now());
         let address: SocketAddr = "192.0.2.12:7443".parse().unwrap();
         reports.record(host, address, now);
         assert_eq!(reports.get(host, now + REPORT_LIFETIME / 2), Some(address));

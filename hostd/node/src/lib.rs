@@ -6,6 +6,7 @@
 //! - [`cluster`]: the interface to consensus. [`peer`]: requests between hosts. [`past`]: the state at an earlier seq.
 //! - [`member`]: proposals and reads. [`auth`]: authentication of callers. [`placing`]: preflight checks before a placement.
 //! - [`authority`]: the CA key. [`admit`]: the leader's side of a join. [`known_peers`]: the hosts to connect to first.
+//! - [`background`]: the driver of background tasks. [`task_report`]: the alarm for those that keep failing.
 //! - [`address_report`]: hosts that run under another address than the log has.
 //! - [`certificates`], [`renewal`]: this host's certificates and their renewal.
 //! - [`lease`]: this host's heartbeats. [`grants`]: the leader's side of leases. [`watchdog`]: the watchdog's status.
@@ -21,6 +22,7 @@ pub mod address_report;
 pub mod admit;
 pub mod auth;
 pub mod authority;
+pub mod background;
 pub mod certificates;
 pub mod cluster;
 pub mod config;
@@ -39,6 +41,7 @@ pub mod placing;
 pub mod power;
 pub mod renewal;
 pub mod repository_input;
+pub mod task_report;
 #[cfg(test)]
 pub mod test_site;
 pub mod text;

@@ -3,6 +3,8 @@
 //! Built by [`Member::start`] after `init`, after `join`, and at every start with an identity on disk. Handlers use
 //! [`Member::propose`] for writes and [`Member::read`] for reads.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use consensus::decider::{Leadership, ProposeError};
 use consensus::node::{Node, NodeConfig, NodeError, ReadError, Timers};
 use consensus::pki::Identity;
 use consensus::platform::Platform;
-use consensus::tasks;
+use futures::FutureExt;
 use hostd_api::Problem;
 use hostd_api::event::EventView;
 use hostd_api::problem::Code;
@@ -26,10 +28,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::auth::{Caller, Refusal, Right};
 use crate::authority::Authority;
+use crate::background::{NO_PERIOD, Pass, PassResult, Task, TaskDriver};
 use crate::certificates::Certificates;
 use crate::config::Config;
 use crate::journal;
-use crate::known_peers;
+use crate::known_peers::{self, PeerReports};
 use crate::metrics::Metrics;
 use crate::past;
 use crate::peer::{PeerClients, Router};
@@ -50,7 +53,10 @@ pub struct Member {
     pub metrics: Arc<Metrics>,
     /// Name and address from `hostd.toml`.
     configured: (String, String),
-    pub(crate) reported_addresses: known_peers::ReportedAddresses,
+    pub(crate) reported_addresses: PeerReports<SocketAddr>,
+    /// By task name.
+    pub(crate) reported_task_errors: PeerReports<BTreeMap<String, String>>,
+    tasks: TaskDriver,
     data_dir: PathBuf,
     cancel: CancellationToken,
 }
@@ -98,15 +104,19 @@ impl Member {
             identity,
             metrics,
             configured: (config.name.clone(), config.address.to_string()),
-            reported_addresses: known_peers::ReportedAddresses::default(),
+            reported_addresses: PeerReports::new(),
+            reported_task_errors: PeerReports::new(),
+            tasks: TaskDriver::from_environment(cancel.clone()),
             data_dir: config.data_dir.clone(),
             cancel,
         };
         let member = Arc::new(member);
         journal::know(member.node.watch_fold());
-        tasks::spawn_graceful("ca-key", &member.cancel, authority.keep(member.cancel.clone()));
-        let counting = count_leaders(member.node.clone(), member.metrics.clone(), member.cancel.clone());
-        tasks::spawn_graceful("leader-metrics", &member.cancel, counting);
+        member.tasks.spawn(authority.task());
+        let state = (member.clone(), None::<HostId>);
+        let counter =
+            Task::new("leader-metrics", NO_PERIOD, state, |(member, last)| count_leader(member, last).boxed());
+        member.tasks.spawn(counter.on_change(member.node.leadership()));
         Ok(member)
     }
 
@@ -162,6 +172,11 @@ impl Member {
     /// Canceled when this host stops being a member, or hostd stops.
     pub fn cancel(&self) -> &CancellationToken {
         &self.cancel
+    }
+
+    /// The driver of the background tasks that end with [`Member::cancel`].
+    pub fn tasks(&self) -> &TaskDriver {
+        &self.tasks
     }
 
     /// Sends a command to the leader and retries across leader changes. Every command gets an idempotency key, the
@@ -354,21 +369,13 @@ fn node_config(config: &Config) -> NodeConfig {
     node
 }
 
-async fn count_leaders(node: Node, metrics: Arc<Metrics>, cancel: CancellationToken) {
-    let mut leadership = node.leadership();
-    let mut last = None;
-    loop {
-        leadership.borrow_and_update();
-        let leader = node.status().leader;
-        if leader.is_some() && leader != last {
-            metrics.raft_leader_changes.inc();
-            last = leader;
-        }
-        tokio::select! {
-            () = cancel.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-        }
+async fn count_leader(member: &Member, last: &mut Option<HostId>) -> PassResult {
+    let leader = member.node.status().leader;
+    if leader.is_some() && leader != *last {
+        member.metrics.raft_leader_changes.inc();
+        *last = leader;
     }
+    Ok(Pass::Done)
 }
 
 fn outcome_name(outcome: &Result<Answer, ProposeError>) -> &'static str {

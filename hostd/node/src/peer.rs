@@ -60,6 +60,8 @@ pub mod kind {
     pub const TOTP: PeerKind = PeerKind(0x0250);
     /// The caller runs under another address than the log has for it.
     pub const ADDRESS: PeerKind = PeerKind(0x02ac);
+    /// The background tasks of the caller that keep failing.
+    pub const FAILING_TASKS: PeerKind = PeerKind(0x02ad);
 }
 
 /// Dispatches requests to one handler per kind. This is the only handler that the node knows.

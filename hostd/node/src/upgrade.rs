@@ -17,12 +17,14 @@ use std::process::{Command as Program, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use statemachine::command::{Actor, Command, Request};
+use futures::FutureExt;
+use statemachine::command::Command;
 use statemachine::fold::Fold;
-use statemachine::ids::{BootId, Seq};
+use statemachine::ids::{BootId, HostId, Seq};
 use statemachine::state::UpgradeStep;
 use tokio::sync::watch;
 
+use crate::background::{self, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::lease::record::ConfirmedGrant;
 use crate::text;
@@ -98,51 +100,63 @@ pub struct Upgrades {
     pub boot: BootId,
 }
 
-impl Upgrades {
-    /// Executes the upgrade orders for this host until the node stops.
-    pub async fn execute_orders(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
-        let mut fold = cluster.watch_fold();
-        let mut is_rebooting = false;
-        let mut postponed = None;
-        loop {
-            let applied = fold.borrow_and_update().clone();
-            // hostd starts from its last snapshot, whose orders may be obsolete.
-            let is_current = grant.borrow().as_ref().is_some_and(|grant| applied.head.seq >= grant.applied);
-            let order = order(&applied, cluster.as_ref()).filter(|_| is_current);
-            if let Some(order) = order {
-                match order.step(&self.find(order.seq), self.boot) {
-                    Step::Begin => {
-                        tracing::warn!(command = self.command, "upgrading this host");
-                        if let Err(error) = self.begin(order.seq) {
-                            let why = format!("its upgrade command failed to start: {error}");
-                            report(cluster.as_ref(), order.seq, Some(why)).await;
-                        }
-                    }
-                    Step::Wait => {}
-                    // The reboot takes a while, because the guests are evacuated first.
-                    Step::Reboot if is_rebooting => {}
-                    // Another voter may have failed while the command ran.
-                    Step::Reboot => match cluster.check_restart().await {
-                        Ok(()) => is_rebooting = reboot(),
-                        Err(why) if postponed.replace(order.seq) != Some(order.seq) => {
-                            tracing::warn!("the reboot after the upgrade is postponed: {why}");
-                        }
-                        Err(_) => {}
-                    },
-                    Step::Report(failure) => report(cluster.as_ref(), order.seq, failure).await,
+struct OrderExecutor {
+    upgrades: Upgrades,
+    cluster: Arc<dyn Cluster>,
+    grant: watch::Receiver<Option<ConfirmedGrant>>,
+    is_rebooting: bool,
+}
+
+impl OrderExecutor {
+    async fn pass(&mut self) -> PassResult {
+        let (cluster, fold) = (self.cluster.as_ref(), self.cluster.fold());
+        // hostd starts from its last snapshot, whose orders may be obsolete.
+        if self.grant.borrow().as_ref().is_none_or(|grant| fold.head.seq < grant.applied) {
+            return Ok(Pass::Skipped);
+        }
+        let Some(order) = order(&fold, cluster.host()) else { return Ok(Pass::Done) };
+        match order.step(&self.upgrades.find(order.seq), self.upgrades.boot) {
+            Step::Begin => {
+                tracing::warn!(command = self.upgrades.command, "upgrading this host");
+                if let Err(error) = self.upgrades.begin(order.seq) {
+                    report(cluster, order.seq, Some(format!("its upgrade command failed to start: {error}"))).await?;
                 }
             }
-            tokio::select! {
-                changed = fold.changed(), if order.is_none() => if changed.is_err() { return },
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+            Step::Wait => {}
+            // The reboot takes a while, because the guests are evacuated first.
+            Step::Reboot if self.is_rebooting => {}
+            Step::Reboot => {
+                // Another voter may have failed while the command ran.
+                let checked = cluster.check_restart().await;
+                checked.map_err(|why| format!("the reboot after the upgrade is postponed: {why}"))?;
+                reboot()?;
+                self.is_rebooting = true;
             }
+            Step::Report(failure) => return report(cluster, order.seq, failure).await,
         }
+        Ok(Pass::Done)
+    }
+}
+
+impl Upgrades {
+    /// Executes the upgrade orders for this host.
+    pub fn task(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) -> Task {
+        let (own, folds) = (cluster.host(), cluster.watch_fold());
+        let executor = OrderExecutor { upgrades: self, cluster, grant, is_rebooting: false };
+        Task::new("upgrade", POLL_INTERVAL, executor, |executor| executor.pass().boxed())
+            .on_change_of(folds, move |fold| order(fold, own))
     }
 
     #[doc(hidden)]
-    #[deprecated(note = "use `execute_orders`")]
+    #[deprecated(note = "use `task`")]
+    pub async fn execute_orders(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
+        self.task(cluster, grant).run().await;
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `task`")]
     pub async fn obey(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
-        self.execute_orders(cluster, grant).await;
+        self.task(cluster, grant).run().await;
     }
 
     fn path(&self, order: Seq, extension: &str) -> PathBuf {
@@ -191,8 +205,8 @@ impl Upgrades {
     }
 }
 
-fn order(fold: &Fold, cluster: &dyn Cluster) -> Option<Order> {
-    let upgrade = fold.state.upgrades.get(&cluster.host())?;
+fn order(fold: &Fold, host: HostId) -> Option<Order> {
+    let upgrade = fold.state.upgrades.get(&host)?;
     match upgrade.step {
         UpgradeStep::UnderWay { order, boot } => Some(Order { seq: order, boot, reboot: upgrade.reboot }),
         _ => None,
@@ -206,31 +220,26 @@ fn last_output(log: &Path) -> String {
     format!("{}; the full output is in {}", text::one_line(line, 300), log.display())
 }
 
-fn reboot() -> bool {
+fn reboot() -> Result<(), String> {
     tracing::warn!("rebooting this host for its upgrade");
     let result = Program::new("reboot").status();
     let failure = match result {
-        Ok(status) if status.success() => return true,
+        Ok(status) if status.success() => return Ok(()),
         Ok(status) => status.to_string(),
         Err(error) => error.to_string(),
     };
-    tracing::error!("`reboot` failed: {failure}; reboot this host manually to continue the site upgrade");
-    false
+    Err(format!("`reboot` failed: {failure}; reboot this host manually to continue the site upgrade"))
 }
 
 /// Reports the result. If the proposal fails, the next poll repeats it.
-async fn report(cluster: &dyn Cluster, order: Seq, failure: Option<String>) {
+async fn report(cluster: &dyn Cluster, order: Seq, failure: Option<String>) -> PassResult {
     let host = cluster.host();
     match &failure {
         None => tracing::info!(version = env!("CARGO_PKG_VERSION"), "upgrade of this host finished"),
         Some(why) => tracing::error!("upgrade of this host failed: {why}"),
     }
     let failure = failure.as_deref().map(text::detail);
-    let command = Command::ReportUpgrade { host, order, failure };
-    let request = Request { actor: Actor::Host(host), origin: host, idempotency: None, command };
-    if let Err(error) = cluster.propose(request).await {
-        tracing::debug!("cannot record the upgrade result yet: {error}");
-    }
+    background::report(cluster, "the upgrade result", Command::ReportUpgrade { host, order, failure }).await
 }
 
 #[cfg(test)]

@@ -8,12 +8,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use consensus::tasks;
+use futures::FutureExt;
 use statemachine::command::HostFacts;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use watchdog::Word;
+
+use crate::background::{NO_PERIOD, Pass, PassResult, Task};
 
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// A running watchdog responds immediately. Guests with a lease must not wait for one that is absent or still loading a
@@ -71,17 +74,26 @@ pub fn timeout_ms(status: &Word) -> Option<u32> {
     }
 }
 
-/// Copies the watchdog's timeout into the host facts for as long as they have a receiver.
-pub async fn keep(mut status: watch::Receiver<Word>, facts: watch::Sender<HostFacts>) {
-    loop {
-        let timeout_ms = timeout_ms(&status.borrow_and_update());
-        facts.send_if_modified(|facts| std::mem::replace(&mut facts.watchdog_timeout_ms, timeout_ms) != timeout_ms);
-        tokio::select! {
-            changed = status.changed() => if changed.is_err() { break },
-            () = facts.closed() => return,
-        }
+/// Copies the watchdog's timeout into the host facts.
+pub fn facts_task(status: watch::Receiver<Word>, facts: watch::Sender<HostFacts>) -> Task {
+    let state = (status.clone(), facts);
+    Task::new("watchdog-facts", NO_PERIOD, state, |(status, facts)| copy_timeout(status, facts).boxed())
+        .on_change(status)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `facts_task`")]
+pub async fn keep(status: watch::Receiver<Word>, facts: watch::Sender<HostFacts>) {
+    tokio::select! {
+        () = facts_task(status, facts.clone()).run() => {}
+        () = facts.closed() => {}
     }
-    facts.closed().await;
+}
+
+async fn copy_timeout(status: &watch::Receiver<Word>, facts: &watch::Sender<HostFacts>) -> PassResult {
+    let timeout_ms = timeout_ms(&status.borrow());
+    facts.send_if_modified(|facts| std::mem::replace(&mut facts.watchdog_timeout_ms, timeout_ms) != timeout_ms);
+    Ok(Pass::Done)
 }
 
 #[cfg(test)]
@@ -107,7 +119,7 @@ mod tests {
         let status = follow(socket, cancel.clone()).await;
         assert_eq!(timeout_ms(&status.borrow()), Some(10_000));
         let (sender, mut facts) = watch::channel(test_site::facts(test_site::boot(1)));
-        tokio::spawn(keep(status, sender));
+        tokio::spawn(facts_task(status, sender).run());
         let mut reaches = async |timeout_ms| {
             let matches = |facts: &HostFacts| facts.watchdog_timeout_ms == timeout_ms;
             tokio::time::timeout(Duration::from_secs(30), facts.wait_for(matches))

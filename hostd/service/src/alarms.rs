@@ -4,7 +4,7 @@ use std::path::Path;
 
 use consensus::node::NodeMetrics;
 use hostd_api::rows::Message;
-use hostd_node::address_report;
+use hostd_node::{address_report, task_report};
 use statemachine::{Fold, fencing, scheduler};
 
 use crate::host::Host;
@@ -84,6 +84,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
         let text = "this voter does not have the CA key yet; no host can join while it is the leader";
         alarms.push(Message::new("no-authority-key", [], text));
     }
+    alarms.extend(task_report::alarms(member, &fold.state));
     alarms
 }
 

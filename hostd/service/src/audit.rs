@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use statemachine::command::{Actor, AuditRecord, Command};
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
+use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
 
 const WINDOW: Duration = Duration::from_secs(60);
@@ -34,7 +36,7 @@ pub(crate) enum Class {
 #[derive(Debug, Default)]
 pub(crate) struct AuditQueue {
     pending: Mutex<Pending>,
-    changed: Notify,
+    changed: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -96,25 +98,28 @@ impl AuditQueue {
     /// `source` is the caller or the address whose limit applies.
     pub(crate) fn push(&self, class: Class, source: String, record: AuditRecord) {
         self.pending().push(class, source, record, Instant::now());
-        self.changed.notify_one();
+        self.changed.send_replace(());
     }
 
-    /// The background task. It never returns.
-    pub(crate) async fn write_to_log(self: Arc<Self>, member: Arc<Member>) {
-        loop {
-            let _ = tokio::time::timeout(POLL_INTERVAL, self.changed.notified()).await;
-            let (records, dropped) = self.pending().take(Instant::now());
-            let count = records.len() as u64 + dropped;
-            if count == 0 || member.fold().state.feature_level() < AuditRecord::FEATURE_LEVEL {
-                continue;
-            }
-            let host = member.own();
-            let command = Command::ReportAudit { host, records, dropped };
-            if let Err(problem) = member.propose(Actor::Host(host), None, command).await {
-                tracing::warn!(count, why = problem.detail, "audit records were not written and count as dropped");
-                self.pending().dropped += count;
-            }
+    pub(crate) fn task(self: Arc<Self>, member: Arc<Member>) -> Task {
+        let changes = self.changed.subscribe();
+        Task::new("audit", POLL_INTERVAL, (self, member), |(queue, member)| queue.write_to_log(member).boxed())
+            .on_change(changes)
+    }
+
+    async fn write_to_log(&self, member: &Member) -> PassResult {
+        let (records, dropped) = self.pending().take(Instant::now());
+        let count = records.len() as u64 + dropped;
+        if count == 0 || member.fold().state.feature_level() < AuditRecord::FEATURE_LEVEL {
+            return Ok(if self.pending().dropped == 0 { Pass::Done } else { Pass::Skipped });
         }
+        let host = member.own();
+        let command = Command::ReportAudit { host, records, dropped };
+        if let Err(problem) = member.propose(Actor::Host(host), None, command).await {
+            self.pending().dropped += count;
+            return Err(format!("{count} audit records were not written and count as dropped: {}", problem.detail));
+        }
+        Ok(Pass::Done)
     }
 }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use consensus::node::PeerHandler;
 use consensus::store::event_store::EventStore;
-use consensus::tasks;
 use consensus::transport::PeerKind;
 use hostd_agent::host_network::{HostNetwork, HostNetworkHandler};
 use hostd_agent::memory::{self, MemoryStatus};
@@ -17,6 +16,8 @@ use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Network
 use hostd_agent::pinning::{self, MisplacedVcpus};
 use hostd_api::chart::HistoryQuestion;
 use hostd_node::address_report::{self, AddressHandler};
+use hostd_node::task_report::{self, TaskReportHandler};
+use statemachine::command::HostFacts;
 use storage::volumes::Volumes;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -100,6 +101,8 @@ pub struct Host {
     pub warehouse: Warehouse,
     /// The status of the watchdog that enforces this host's leases.
     pub watchdog: watch::Receiver<::watchdog::Word>,
+    /// Keeps the channel open for the lease and the agent, which stop after the task that updates it.
+    _facts: watch::Sender<HostFacts>,
 }
 
 impl Host {
@@ -114,48 +117,47 @@ impl Host {
             AgentConfig { stored: stored.clone(), networks: networks.clone(), ..AgentConfig::from(config) };
         let able = Arc::new(Preflight::from(&agent_config));
         member.node().set_peer_handler(Arc::new(router(config, &member, &grants, &able, &networks)));
-        let shutdown = member.cancel();
-        tasks::spawn_graceful("certificate-renewal", shutdown, renewal::keep(Arc::downgrade(&member), grants.clone()));
-        tasks::spawn("power-fencing", shutdown, power::execute_orders(cluster.clone(), Arc::new(Agents::default())));
+        let driver = member.tasks().clone();
+        driver.spawn(renewal::task(member.clone(), grants.clone()));
+        driver.spawn(power::task(cluster.clone(), Arc::new(Agents::default())));
 
-        tasks::spawn("address-report", shutdown, address_report::run(member.clone()));
+        driver.spawn(address_report::task(member.clone()));
+        driver.spawn(task_report::task(member.clone()));
         let site_certificate = Arc::new(ServedCertificate::default());
-        tasks::spawn("site-certificate", shutdown, site_certificate.clone().run(member.clone()));
+        driver.spawn(site_certificate.clone().task(member.clone()));
         let checks = Arc::new(Checks::default());
-        tasks::spawn("fence-device-checks", shutdown, checks::keep(Arc::downgrade(&member), checks.clone()));
+        driver.spawn(checks::task(member.clone(), checks.clone()));
 
         let watchdog = watchdog::follow(::watchdog::socket(&config.run_dir), member.cancel().clone()).await;
         let facts =
             facts::collect(config, watchdog::timeout_ms(&watchdog.borrow())).inspect_err(|_| grants.shutdown())?;
         let (publish, guests) = agent::guest_channel();
         let (facts_sender, facts) = watch::channel(facts);
-        tasks::spawn_graceful("watchdog-facts", shutdown, watchdog::keep(watchdog.clone(), facts_sender));
+        driver.spawn(watchdog::facts_task(watchdog.clone(), facts_sender.clone()));
         let lease = lease::spawn(LeaseConfig::new(config, facts.clone()), cluster.clone(), guests);
         let boot = facts.borrow().boot;
-        tasks::spawn("service-report", shutdown, power::service::withdraw_stop(cluster.clone(), boot));
+        driver.spawn(power::service::task(cluster.clone(), boot));
         let upgrades = Upgrades { command: config.upgrade.command.clone(), directory: config.upgrade_dir(), boot };
-        let upgrades = upgrades.execute_orders(cluster.clone(), lease.grant());
-        tasks::spawn("upgrade", shutdown, upgrades);
+        driver.spawn(upgrades.task(cluster.clone(), lease.grant()));
         let suspension = ::watchdog::suspension::Suspension::new(&config.run_dir);
-        let suspending = watchdog::suspension::reconcile(cluster.clone(), lease.grant(), suspension);
-        tasks::spawn("watchdog-suspension", shutdown, suspending);
-        tasks::spawn("networks", shutdown, networks.start(cluster.clone(), lease.grant(), boot));
-        tasks::spawn("host-network", shutdown, HostNetwork::new(config, member.clone(), networks.clone()).run());
+        driver.spawn(watchdog::suspension::task(cluster.clone(), lease.grant(), suspension));
+        networks.tasks(cluster.clone(), lease.grant(), boot).into_iter().for_each(|task| driver.spawn(task));
+        driver.spawn(HostNetwork::new(config, member.clone(), networks.clone()).task());
         let (channels, compression) = (config.migration.connections, config.migration.compression);
         let dialer = Arc::new(HttpsDialer { member: member.clone(), channels, compression });
-        let agent = agent::spawn(agent_config, dialer, cluster.clone(), facts, lease.grant(), publish).await;
+        let agent = agent::start(&driver, agent_config, dialer, cluster.clone(), facts, lease.grant(), publish).await;
         let agent = Arc::new(agent.inspect_err(|_| {
             // The caller stops the node next, which these tasks must not outlive.
             grants.shutdown();
             lease.shutdown();
         })?);
-        let misplaced_vcpus = pinning::spawn(cluster.clone(), agent.clone(), boot, &config.run_dir, shutdown);
+        let misplaced_vcpus = pinning::start(&driver, cluster.clone(), agent.clone(), boot, &config.run_dir);
         let (runtime, ending) = (tokio::runtime::Handle::current(), member.cancel().clone());
         let log = Log { cluster: cluster.clone(), grant: lease.grant(), runtime, ending };
         let storage = Storage::new(config, log, volumes, stored, agent.clone());
         storage.connect_through(member.clone());
-        tasks::spawn("storage", shutdown, storage.clone().keep());
-        tasks::spawn("offsite", shutdown, crate::offsite::run(member.clone(), storage.clone()));
+        storage.start_tasks(&driver);
+        crate::offsite::start(member.clone(), storage.clone()).await;
         let sampler = Sampler {
             cluster: cluster.clone(),
             agent: agent.clone(),
@@ -165,19 +167,17 @@ impl Host {
             keep: config.samples.keep(),
         };
         let (latest, samples) = watch::channel(None);
-        tasks::spawn("sampler", shutdown, sampler.keep(latest));
-        let memory = memory::spawn(cluster.clone(), agent.clone(), &config.run_dir, shutdown);
+        driver.spawn(sampler.task(latest));
+        let memory = memory::start(&driver, cluster.clone(), agent.clone(), &config.run_dir);
         let fold = member.node().watch_fold();
         let histories = move || fold.borrow().state.histories.iter().map(|(seq, id)| (*seq, *id)).collect();
         let log = LogSource(EventStore::clone(member.node().events()));
         let events = Arc::new(Rendered::new(member.site(), log).with_histories(histories));
         let webhooks = Arc::new(Webhooks::default());
-        let sending = webhooks.clone().serve(member.clone(), events.clone());
-        tasks::spawn("webhooks", shutdown, sending);
+        driver.spawn(webhooks.clone().task(member.clone(), events.clone()));
         let sign_ins = SignIns::default();
-        tasks::spawn("audit", shutdown, sign_ins.audit.clone().write_to_log(member.clone()));
-        let recheck_interval = Duration::from_secs(config.ldap_recheck_s);
-        tasks::spawn("ldap-recheck", shutdown, recheck::run(member.clone(), recheck_interval));
+        driver.spawn(sign_ins.audit.clone().task(member.clone()));
+        driver.spawn(recheck::task(member.clone(), Duration::from_secs(config.ldap_recheck_s)));
         Ok(Host {
             events,
             rows: Live::default(),
@@ -191,7 +191,7 @@ impl Host {
             drain: Drain::new(cluster.clone(), agent.clone(), config.shutdown),
             agent,
             lease,
-            duties: duties::spawn(cluster, grants.clone(), config.events.retention()),
+            duties: duties::start(&driver, cluster, grants.clone(), config.events.retention()),
             grants,
             incoming: Arc::default(),
             sign_ins,
@@ -200,6 +200,7 @@ impl Host {
             warehouse: Warehouse::default(),
             samples_directory: config.samples_dir(),
             watchdog,
+            _facts: facts_sender,
             member,
         })
     }
@@ -238,6 +239,7 @@ fn router(
     Router::new()
         .route(HEARTBEAT, heartbeats)
         .route(kind::ADDRESS, Arc::new(AddressHandler(weak.clone())))
+        .route(kind::FAILING_TASKS, Arc::new(TaskReportHandler(weak.clone())))
         .route(kind::MAY_RUN, Arc::new(PreflightHandler(able.clone())))
         .route(kind::UDP_FLOWS, Arc::new(FlowHandler(networks.clone())))
         .route(kind::CONNECTIONS, Arc::new(ConnectionHandler(networks.clone())))

@@ -41,6 +41,6 @@ pub mod test_site;
 // Modules of the lower crates, so that `crate::NAME` means the same in every hostd crate.
 use hostd_agent::{agent, bootable, drain, guest_agent, migration, samples, storage};
 use hostd_node::{
-    admit, auth, authority, cluster, config, duties, facts, grants, journal, lease, member, metrics, past, peer,
-    placing, power, renewal, text, upgrade, watchdog,
+    admit, auth, authority, background, cluster, config, duties, facts, grants, journal, lease, member, metrics, past,
+    peer, placing, power, renewal, text, upgrade, watchdog,
 };

@@ -6,14 +6,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use consensus::tasks;
+use futures::FutureExt;
 use hostd_api::rows::{AlarmRow, Beside, Message, Scene, Times, notice};
-use statemachine::{Fold, HostId, VmId};
+use statemachine::{Fold, HostId, Seq, VmId};
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior};
-use tokio_util::task::AbortOnDropHandle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::alarms;
+use crate::background::{Pass, PassResult, Task};
 use crate::host::Host;
 use crate::rows::{Latest, Live, passed, waits};
 
@@ -52,9 +53,7 @@ impl Live {
         let (latest, reader) = watch::channel(Latest::of(scene));
         let latest = Arc::new(latest);
         *following = Some(latest.clone());
-        let updates =
-            host.member.cancel().clone().run_until_cancelled_owned(follow(Arc::downgrade(host), latest, polled));
-        tasks::spawn_job("rows", async move { updates.await.unwrap_or_default() });
+        RowFeed::start(host, latest, polled);
         reader
     }
 
@@ -100,48 +99,69 @@ fn scene(host: &Host, fold: Arc<Fold>, polled: &Polled, waits: &BTreeMap<VmId, M
     Scene { fold, beside: Arc::new(beside) }
 }
 
-async fn follow(host: Weak<Host>, latest: Arc<watch::Sender<Latest>>, mut polled: Polled) {
-    let Some(member) = host.upgrade().map(|host| host.member.clone()) else { return };
-    let (mut fold, mut leadership) = (member.node().watch_fold(), member.node().leadership());
-    let (waits_tx, mut waits) = watch::channel(BTreeMap::new());
-    let _waits = AbortOnDropHandle::new(tasks::spawn_job(
-        "rows-waiting-vms",
-        waits::keep(Arc::new(member.node().clone()), waits_tx),
-    ));
-    let first = latest.borrow().scene.clone();
-    let (mut known, mut times) = (first.fold, first.beside.times.clone());
-    let passed = passed::look_up(member.node().events().clone(), times.missing(&known.state));
-    let (mut passed, mut is_looked_up) = (AbortOnDropHandle::new(tokio::spawn(passed)), false);
-    let mut poll = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
-    poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        let mut is_poll_due = false;
-        tokio::select! {
-            changed = fold.changed() => if changed.is_err() { return },
-            changed = leadership.changed() => if changed.is_err() { return },
-            changed = waits.changed() => if changed.is_err() { return },
-            found = &mut passed, if !is_looked_up => {
-                is_looked_up = true;
-                times.learn(&known.state, &found.unwrap_or_default());
-            }
-            _ = poll.tick() => is_poll_due = true,
+struct RowFeed {
+    host: Weak<Host>,
+    latest: Arc<watch::Sender<Latest>>,
+    polled: Polled,
+    polled_at: Instant,
+    waits: watch::Receiver<BTreeMap<VmId, Message>>,
+    known: Arc<Fold>,
+    times: Times,
+    /// The times of batches before the subscription, which arrive once.
+    past_times: watch::Receiver<BTreeMap<Seq, u64>>,
+    stop: CancellationToken,
+}
+
+impl RowFeed {
+    fn start(host: &Arc<Host>, latest: Arc<watch::Sender<Latest>>, polled: Polled) {
+        let (node, stop) = (host.member.node(), host.member.cancel().child_token());
+        let driver = host.member.tasks().until(&stop);
+        let (waits_tx, waits) = watch::channel(BTreeMap::new());
+        driver.spawn(waits::task(Arc::new(node.clone()), waits_tx));
+        let first = latest.borrow().scene.clone();
+        let (known, times) = (first.fold, first.beside.times.clone());
+        let (past_times_tx, past_times) = watch::channel(BTreeMap::new());
+        let lookup = passed::look_up(node.events().clone(), times.missing(&known.state));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(lookup.map(move |found| past_times_tx.send(found))));
+        let feed = RowFeed {
+            host: Arc::downgrade(host),
+            latest,
+            polled,
+            polled_at: Instant::now(),
+            waits: waits.clone(),
+            known,
+            times,
+            past_times: past_times.clone(),
+            stop,
+        };
+        let task = Task::new("rows", POLL_INTERVAL, feed, |feed| feed.pass().boxed())
+            .on_change(node.watch_fold())
+            .on_change(node.leadership())
+            .on_change(waits)
+            .on_change(past_times);
+        driver.spawn(task.min_gap(COALESCE_INTERVAL).real_time());
+    }
+
+    async fn pass(&mut self) -> PassResult {
+        let Some(host) = self.host.upgrade().filter(|host| !host.rows.close_if_unused(&self.latest)) else {
+            self.stop.cancel();
+            return Ok(Pass::Done);
+        };
+        if self.polled_at.elapsed() >= POLL_INTERVAL {
+            (self.polled, self.polled_at) = (Polled::at(&host), Instant::now());
         }
-        let Some(host) = host.upgrade() else { return };
-        if host.rows.close_if_unused(&latest) {
-            return;
+        let past_times = self.past_times.borrow_and_update();
+        if past_times.has_changed() {
+            self.times.learn(&self.known.state, &past_times);
         }
-        if is_poll_due {
-            polled = Polled::at(&host);
+        drop(past_times);
+        let now = host.member.fold();
+        self.times.go_on(&self.known, &now);
+        self.known = now.clone();
+        let scene = scene(&host, now, &self.polled, &self.waits.borrow(), self.times.clone());
+        if self.latest.send_if_modified(|latest| latest.go_on(scene)) {
+            host.member.metrics.rows_changes.inc();
         }
-        let started = Instant::now();
-        let now = fold.borrow_and_update().clone();
-        times.go_on(&known, &now);
-        known = now.clone();
-        let scene = scene(&host, now, &polled, &waits.borrow_and_update(), times.clone());
-        drop(host);
-        if latest.send_if_modified(|latest| latest.go_on(scene)) {
-            member.metrics.rows_changes.inc();
-        }
-        tokio::time::sleep_until(started + COALESCE_INTERVAL).await;
+        Ok(Pass::Again(POLL_INTERVAL.saturating_sub(self.polled_at.elapsed())))
     }
 }

@@ -26,6 +26,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     metrics.events_oldest_seq.set(node.events().oldest().0 as i64);
     set_hosts(metrics, member.own(), &fold.state);
     set_services(metrics, host);
+    set_background_tasks(metrics, host);
     set_networks(metrics, member.own(), &fold.state);
     set_drops(metrics, host, &fold.state);
     set_host_network(metrics, member.own(), &fold.state);
@@ -100,6 +101,27 @@ fn set_services(metrics: &Metrics, host: &Host) {
     }
     set_all(&metrics.host_guests, host.agent.running().iter().map(|guest| phase_name(&guest.phase).to_owned()));
     set_storage(metrics, host, &host.member.fold().state);
+}
+
+fn set_background_tasks(metrics: &Metrics, host: &Host) {
+    metrics.background_task_passes.reset();
+    metrics.background_task_seconds.reset();
+    metrics.background_task_running_seconds.reset();
+    metrics.background_task_failing.reset();
+    for task in host.member.tasks().statuses() {
+        let name = task.name.as_str();
+        for (result, total) in [("ok", task.successes), ("failed", task.failures)] {
+            let passes = metrics.background_task_passes.with_label_values(&[name, result]);
+            passes.inc_by(total.saturating_sub(passes.get()));
+        }
+        let seconds = metrics.background_task_seconds.with_label_values(&[name]);
+        seconds.inc_by((task.busy.as_secs_f64() - seconds.get()).max(0.0));
+        let running_s = task.running_since.map_or(0.0, |since| since.elapsed().as_secs_f64());
+        metrics.background_task_running_seconds.with_label_values(&[name]).set(running_s);
+        if task.successes + task.failures > 0 {
+            metrics.background_task_failing.with_label_values(&[name]).set(i64::from(task.persistent_error.is_some()));
+        }
+    }
 }
 
 fn set_storage(metrics: &Metrics, host: &Host, state: &State) {

@@ -15,6 +15,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_agent::agent::plan::StopTimers;
 use hostd_agent::agent::{self, AgentHandle};
+use hostd_node::background::TaskDriver;
 use hostd_node::cluster::Cluster;
 use hostd_node::duties::retention::Retention;
 use hostd_node::duties::{self, DutiesHandle};
@@ -326,7 +327,8 @@ async fn start_hostd(node: SimNode, processes: SimulatedProcesses, devices: Fenc
     let router = hostd_node::peer::Router::new().route(HEARTBEATS, Arc::new(grants::HeartbeatHandler(grants.clone())));
     node.set_peer_handler(Arc::new(router.route(hostd_node::peer::kind::MAY_RUN, Arc::new(AcceptAll))));
     let checked_devices = devices.clone();
-    tokio::spawn(power::execute_orders(cluster.clone(), Arc::new(Outlets { node: node.clone(), devices })));
+    let driver = TaskDriver::default();
+    driver.spawn(power::task(cluster.clone(), Arc::new(Outlets { node: node.clone(), devices })));
     tokio::spawn(super::power::verify_devices(cluster.clone(), checked_devices));
     let facts = facts(processes.hardware.boot);
     let facts = processes.hardware.equipment.adjust(facts);
@@ -339,10 +341,11 @@ async fn start_hostd(node: SimNode, processes: SimulatedProcesses, devices: Fenc
     let agent = agent::spawn_on(processes, "/run".into(), stop, cluster.clone(), facts, lease.grant(), publish)
         .await
         .map_err(|error| in_full(&error))?;
+    hostd_agent::storage::start_planners(&driver, &cluster);
     Ok(Hostd {
         node,
         lease: Arc::new(lease),
-        _duties: Arc::new(duties::spawn(cluster, grants.clone(), RETENTION)),
+        _duties: Arc::new(duties::start(&driver, cluster, grants.clone(), RETENTION)),
         grants,
         _agent: Arc::new(agent),
         _facts: Arc::new(facts_sender),

@@ -95,7 +95,9 @@ impl Host {
             allowed_paths: vec![self.dir.path().to_owned()],
             stop: StopTimers::default(),
         };
-        let agent = spawn(config, Arc::new(Unreachable), own, facts, lease.grant(), publish).await.unwrap();
+        let driver = TaskDriver::default();
+        let agent =
+            super::start(&driver, config, Arc::new(Unreachable), own, facts, lease.grant(), publish).await.unwrap();
         self.hostd = Some(Hostd { agent: Arc::new(agent), lease, _facts: sender });
     }
 

@@ -13,7 +13,7 @@
 //! - [`probes`]: liveness probes, which reset unresponsive guests.
 //! - [`able`]: the preflight checks that this host runs before a placement.
 //!
-//! Start reading at [`plan::plan`]. The entry point is [`spawn`].
+//! Start reading at [`plan::plan`]. The entry point is [`start`].
 
 pub mod adopt;
 pub mod directories;
@@ -64,6 +64,7 @@ use self::run_dir::RunDir;
 use self::suspended::SuspendedGuests;
 pub use self::work::AgentError;
 use self::work::Processes;
+use crate::background::TaskDriver;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::guest_agent::agents::{Agent, Agents};
@@ -117,7 +118,8 @@ pub struct AgentHandle {
 /// Reads the marks, discovers the guests of an earlier hostd, and starts the loop. The caller creates the `publish`
 /// channel ([`guest_channel`]) because of a cycle: heartbeats list the running epochs, and the agent acts on their
 /// grants.
-pub async fn spawn(
+pub async fn start(
+    driver: &TaskDriver,
     config: AgentConfig,
     dialer: Arc<dyn Dialer>,
     cluster: Arc<dyn Cluster>,
@@ -139,13 +141,26 @@ pub async fn spawn(
         cluster: cluster.clone(),
     };
     let (agents, stored) = (launcher.agents.clone(), launcher.stored.clone());
-    let probes = probes::run(cluster.clone(), agents.clone(), config.networks);
+    let probes = probes::task(cluster.clone(), agents.clone(), config.networks);
     let handle = spawn_on(Arc::new(launcher), config.vms_dir, config.stop, cluster, facts, grant, publish).await?;
-    tasks::spawn("liveness-probes", &handle.shutdown, probes);
+    driver.until(&handle.shutdown).spawn(probes);
     Ok(AgentHandle { agents, stored, ..handle })
 }
 
-/// Like [`spawn`], with a custom [`Processes`] implementation.
+#[doc(hidden)]
+#[deprecated(note = "use `start`")]
+pub async fn spawn(
+    config: AgentConfig,
+    dialer: Arc<dyn Dialer>,
+    cluster: Arc<dyn Cluster>,
+    facts: watch::Receiver<HostFacts>,
+    grant: watch::Receiver<Option<ConfirmedGrant>>,
+    publish: watch::Sender<Arc<Vec<GuestView>>>,
+) -> Result<AgentHandle, AgentError> {
+    start(&TaskDriver::default(), config, dialer, cluster, facts, grant, publish).await
+}
+
+/// Like [`start`], with a custom [`Processes`] implementation.
 pub async fn spawn_on(
     processes: Arc<dyn Processes>,
     vms_dir: PathBuf,

@@ -5,17 +5,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use hyper::StatusCode;
 use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
-use statemachine::command::{Actor, Command, Request};
+use statemachine::command::Command;
 use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, HostId, VmId};
 use statemachine::state::{GuestStatus, Probe};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
+use crate::background::{self, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::guest_agent::agents::Agents;
 use crate::guest_agent::task::Health as AgentHealth;
@@ -59,42 +61,48 @@ impl Health {
     }
 }
 
-/// Probes the guests of this host until the future is dropped.
-pub(super) async fn run(cluster: Arc<dyn Cluster>, agents: Agents, networks: Networks) {
-    let own = cluster.host();
-    let started = Instant::now();
-    let mut ticker = tokio::time::interval(PROBE_INTERVAL);
-    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut healths: BTreeMap<(VmId, Epoch), Health> = BTreeMap::new();
-    loop {
-        ticker.tick().await;
-        let fold = cluster.fold();
-        let guests = probed(&fold, own);
+pub(super) fn task(cluster: Arc<dyn Cluster>, agents: Agents, networks: Networks) -> Task {
+    let prober = Prober { cluster, agents, networks, started: Instant::now(), healths: BTreeMap::new() };
+    Task::new("liveness-probes", PROBE_INTERVAL, prober, |prober| prober.pass().boxed()).fixed_rate().real_time()
+}
+
+struct Prober {
+    cluster: Arc<dyn Cluster>,
+    agents: Agents,
+    networks: Networks,
+    started: Instant,
+    healths: BTreeMap<(VmId, Epoch), Health>,
+}
+
+impl Prober {
+    async fn pass(&mut self) -> PassResult {
+        let fold = self.cluster.fold();
+        let guests = probed(&fold, self.cluster.host());
         // Keep the state while the permit lasts, because a rebooting guest is not probed but has been healthy.
         let permit = |vm: &VmId| fold.state.vms.get(vm).and_then(|vm| vm.permit);
-        healths.retain(|(vm, epoch), _| permit(vm).is_some_and(|permit| permit.epoch == *epoch));
-        let (agents, networks) = (&agents, &networks);
+        self.healths.retain(|(vm, epoch), _| permit(vm).is_some_and(|permit| permit.epoch == *epoch));
+        let (agents, networks) = (&self.agents, &self.networks);
         let results = guests.iter().map(|(vm, epoch, probes)| async move {
             (*vm, *epoch, first_failure(agents, networks, *vm, probes).await)
         });
+        let mut outcome = Ok(Pass::Done);
         for (vm, epoch, failure) in join_all(results).await {
-            let health = healths.entry((vm, epoch)).or_default();
-            if let (true, Some(why)) = (health.record(failure.is_none(), started.elapsed()), failure) {
+            let health = self.healths.entry((vm, epoch)).or_default();
+            if let (true, Some(why)) = (health.record(failure.is_none(), self.started.elapsed()), failure) {
                 tracing::warn!(%vm, "liveness probe failed; resetting the guest: {why}");
                 let command = Command::VmUnwell { vm, epoch, detail: text::detail(&why) };
-                let request = Request { actor: Actor::Host(own), origin: own, idempotency: None, command };
-                if let Err(error) = cluster.propose(request).await {
-                    tracing::info!(%vm, "cannot reset the guest now: {error}");
-                }
+                let reported = background::report(self.cluster.as_ref(), "a failed liveness probe", command).await;
+                outcome = outcome.and(reported);
             }
         }
+        outcome
     }
 }
 
 #[doc(hidden)]
-#[deprecated(note = "`agent::spawn` starts the probes")]
+#[deprecated(note = "`agent::start` starts the probes")]
 pub async fn keep(cluster: Arc<dyn Cluster>, agents: Agents) {
-    run(cluster, agents, Networks::default()).await;
+    task(cluster, agents, Networks::default()).run().await;
 }
 
 /// The guests that are up on this host, with their probes.

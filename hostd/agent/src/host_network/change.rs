@@ -122,7 +122,10 @@ impl HostNetwork {
                 Some(ChangeStep::Confirmed) => return responders,
                 Some(_) if !expected.peers.is_empty() => return responders,
                 Some(ChangeStep::Trial) => {
-                    self.report(HostNetworkCommand::ReportChecked { host: own, order: *order }).await
+                    if let Err(why) = self.report(HostNetworkCommand::ReportChecked { host: own, order: *order }).await
+                    {
+                        tracing::debug!("{why}");
+                    }
                 }
                 Some(ChangeStep::AwaitsConfirmation) => {}
             }

@@ -11,11 +11,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use statemachine::State;
 use statemachine::command::{Actor, HostNetworkCommand};
 use statemachine::network::{ChangeOutcome, HostNetworkStatus};
-use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::background::{Pass, PassResult, Task};
 use crate::config::Config;
 use crate::member::Member;
 use crate::network::{Networks, blocking};
@@ -45,43 +46,43 @@ impl HostNetwork {
         HostNetwork { member, networks, cluster_address: local_address(config) }
     }
 
-    /// Never returns.
-    pub async fn run(self) {
-        let (own, mut fold, mut last_error) = (self.member.own(), self.member.node().watch_fold(), String::new());
-        loop {
-            let known = fold.borrow_and_update().state.host_networks.get(&own).cloned();
-            let outcome = match known.as_ref().and_then(|known| known.pending.clone()) {
-                Some(pending) => self.change(&pending).await.map(|failure| ChangeOutcome {
-                    order: pending.order,
-                    failure: failure.map(|why| text::detail(&why)),
-                }),
-                None => None,
-            };
-            let reported = known.clone().unwrap_or_default();
-            let status = blocking(hostnet::status).await.unwrap_or_else(|error| {
-                if std::mem::replace(&mut last_error, error.to_string()) != last_error {
-                    tracing::error!("cannot read the network configuration of this host: {error}");
-                }
-                None
-            });
-            let status = status.map_or_else(|| reported.status.clone(), shortened);
-            let is_due = outcome.is_some() || status != reported.status;
-            if is_due {
-                self.report(HostNetworkCommand::Report { host: own, status, outcome }).await;
-            }
-            let next =
-                Instant::now() + if is_due || reported.pending.is_some() { RETRY_DELAY } else { STATUS_INTERVAL };
-            let has_changed = fold.wait_for(|fold| fold.state.host_networks.get(&own) != known.as_ref());
-            if timeout_at(next, has_changed).await.is_ok_and(|changed| changed.is_err()) {
-                sleep(RETRY_DELAY).await;
-            }
-        }
+    pub fn task(self) -> Task {
+        let (own, folds) = (self.member.own(), self.member.node().watch_fold());
+        Task::new("host-network", STATUS_INTERVAL, self, |network| network.pass().boxed())
+            .on_change_of(folds, move |fold| fold.state.host_networks.get(&own).cloned())
+            .backoff(RETRY_DELAY, 2 * RETRY_DELAY)
     }
 
-    async fn report(&self, command: HostNetworkCommand) {
-        if let Err(problem) = self.member.propose(Actor::Host(self.member.own()), None, command.into()).await {
-            tracing::debug!("cannot report the network of this host: {}", problem.detail);
+    #[doc(hidden)]
+    #[deprecated(note = "use `task`")]
+    pub async fn run(self) {
+        self.task().run().await;
+    }
+
+    async fn pass(&self) -> PassResult {
+        let own = self.member.own();
+        let reported = self.member.fold().state.host_networks.get(&own).cloned().unwrap_or_default();
+        let outcome = match &reported.pending {
+            Some(pending) => self
+                .change(pending)
+                .await
+                .map(|failure| ChangeOutcome { order: pending.order, failure: failure.map(|why| text::detail(&why)) }),
+            None => None,
+        };
+        let read = blocking(hostnet::status).await;
+        let read = read.map_err(|error| format!("cannot read the host's network configuration: {error}"));
+        // The outcome of a change is reported even if the configuration cannot be read.
+        let status = read.clone().ok().flatten().map_or_else(|| reported.status.clone(), shortened);
+        let is_due = outcome.is_some() || status != reported.status;
+        if is_due {
+            self.report(HostNetworkCommand::Report { host: own, status, outcome }).await?;
         }
+        read.map(|_| if is_due || reported.pending.is_some() { Pass::Again(RETRY_DELAY) } else { Pass::Done })
+    }
+
+    async fn report(&self, command: HostNetworkCommand) -> Result<(), String> {
+        let result = self.member.propose(Actor::Host(self.member.own()), None, command.into()).await;
+        result.map(drop).map_err(|problem| format!("cannot record the host's network: {}", problem.detail))
     }
 }
 

@@ -17,8 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::tasks;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use serde::Deserialize;
 use statemachine::state::{GuestStatus, MemoryPages, VmSpec};
 use statemachine::{State, VmId};
@@ -33,9 +32,11 @@ use self::ksm::Ksm;
 use self::usage::{BalloonReading, GuestReport, UsageEstimator};
 use crate::agent::plan::Phase;
 use crate::agent::{AgentHandle, GuestView};
+use crate::background::{Pass, PassResult, Task, TaskDriver};
 use crate::cluster::Cluster;
 use crate::kernel;
 use crate::lease::clock::Boottime;
+use crate::network::blocking;
 use crate::vmm_client::VmmClient;
 
 const BALLOON_INTERVAL: Duration = Duration::from_secs(2);
@@ -57,11 +58,11 @@ pub struct MemoryStatus {
 }
 
 /// Starts the tasks that apply the memory policy of this host's cluster.
-pub fn spawn(
+pub fn start(
+    driver: &TaskDriver,
     cluster: Arc<dyn Cluster>,
     agent: Arc<AgentHandle>,
     run_dir: &Path,
-    shutdown: &CancellationToken,
 ) -> watch::Receiver<MemoryStatus> {
     // Tests must not depend on the memory of their machine, or change its KSM settings.
     let fake = std::env::var_os("QUORATE_TEST_MEMORY_DIR").filter(|_| cfg!(debug_assertions)).map(PathBuf::from);
@@ -71,9 +72,30 @@ pub fn spawn(
     };
     let (status, receiver) = watch::channel(MemoryStatus::default());
     let manager = Arc::new(MemoryManager { cluster, agent, meminfo, status });
-    tasks::spawn("ballooning", shutdown, manager.clone().run_ballooning());
-    tasks::spawn("ksm", shutdown, manager.run_ksm(Ksm { sysfs, marker: run_dir.join("ksm-managed") }));
+    let state = (manager.clone(), BalloonHistory::default());
+    let task = Task::new("ballooning", BALLOON_INTERVAL, state, |(manager, history)| manager.balloon(history).boxed());
+    driver.spawn(task.wait_first());
+    let state = (manager, Ksm { sysfs, marker: run_dir.join("ksm-managed") });
+    let task = Task::new("ksm", KSM_INTERVAL, state, |(manager, ksm)| manager.adjust_ksm(ksm.clone()).boxed());
+    driver.spawn(task.wait_first());
     receiver
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `start`")]
+pub fn spawn(
+    cluster: Arc<dyn Cluster>,
+    agent: Arc<AgentHandle>,
+    run_dir: &Path,
+    shutdown: &CancellationToken,
+) -> watch::Receiver<MemoryStatus> {
+    start(&TaskDriver::default().until(shutdown), cluster, agent, run_dir)
+}
+
+#[derive(Default)]
+struct BalloonHistory {
+    usages: BTreeMap<VmId, UsageEstimator>,
+    next_poll_ms: u64,
 }
 
 struct MemoryManager {
@@ -100,31 +122,27 @@ struct Counters {
 }
 
 impl MemoryManager {
-    async fn run_ballooning(self: Arc<Self>) {
-        let (mut usages, mut next_poll_ms) = (BTreeMap::new(), 0);
-        loop {
-            tokio::time::sleep(BALLOON_INTERVAL).await;
-            let is_plentiful = self.host_memory().is_none_or(|host| !host.is_below(PLENTIFUL_PERCENT));
-            if is_plentiful && now_ms() < next_poll_ms {
-                continue;
-            }
-            let is_settled = self.adjust_balloons(&mut usages).await;
-            next_poll_ms = if is_settled && is_plentiful { now_ms() + IDLE_POLL_INTERVAL_MS } else { 0 };
+    async fn balloon(&self, history: &mut BalloonHistory) -> PassResult {
+        let is_plentiful = self.host_memory().is_ok_and(|host| !host.is_below(PLENTIFUL_PERCENT));
+        if !is_plentiful || now_ms() >= history.next_poll_ms {
+            let is_settled = self.adjust_balloons(&mut history.usages).await?;
+            history.next_poll_ms = if is_settled && is_plentiful { now_ms() + IDLE_POLL_INTERVAL_MS } else { 0 };
         }
+        Ok(Pass::Done)
     }
 
     /// Runs one round of the policy. Returns whether no balloon was inflated beyond its manual target.
-    async fn adjust_balloons(&self, usages: &mut BTreeMap<VmId, UsageEstimator>) -> bool {
+    async fn adjust_balloons(&self, usages: &mut BTreeMap<VmId, UsageEstimator>) -> Result<bool, String> {
         let (fold, own, running) = (self.cluster.fold(), self.cluster.host(), self.agent.running());
         let state = &fold.state;
         let Some(policy) = state.memory_policy_on(own) else {
             self.status.send_modify(|status| (status.balloons, status.shortage) = (BTreeMap::new(), None));
-            return false;
+            return Ok(false);
         };
         let polls: Vec<_> = running.iter().map(|guest| self.poll(state, guest)).collect();
         let polled: Vec<_> = futures::stream::iter(polls).buffer_unordered(PARALLEL_REQUESTS_MAX).collect().await;
         let polled: Vec<PolledGuest> = polled.into_iter().flatten().collect();
-        let Some(host) = self.host_memory() else { return false };
+        let host = self.host_memory()?;
 
         usages.retain(|vm, _| running.iter().any(|guest| guest.vm == *vm));
         let with_usage = |guest: &PolledGuest| {
@@ -143,7 +161,7 @@ impl MemoryManager {
         let changed = polled.into_iter().zip(targets).filter(|(guest, mib)| guest.sizes.target_mib != *mib);
         let requests: Vec<_> = changed.map(|(guest, mib)| set_target(guest, mib, host)).collect();
         futures::stream::iter(requests).buffer_unordered(PARALLEL_REQUESTS_MAX).count().await;
-        guests.iter().all(|guest| guest.target_mib == guest.ceiling_mib)
+        Ok(guests.iter().all(|guest| guest.target_mib == guest.ceiling_mib))
     }
 
     /// `None` for a guest that is paused, migrates, has huge pages, or whose VMM does not respond.
@@ -178,23 +196,25 @@ impl MemoryManager {
         Some(PolledGuest { vm, client, counters, reading, read_at_ms: now_ms(), sizes })
     }
 
-    async fn run_ksm(self: Arc<Self>, ksm: Ksm) {
-        loop {
-            tokio::time::sleep(KSM_INTERVAL).await;
-            let policy = self.cluster.fold().state.memory_policy_on(self.cluster.host()).unwrap_or_default();
-            let (Some(host), ksm) = (self.host_memory(), ksm.clone()) else { continue };
-            // A panic in that task has already been logged.
-            let Ok(result) = tokio::task::spawn_blocking(move || ksm.adjust(host, policy.ksm)).await else { return };
-            self.status.send_modify(|status| {
-                status.ksm_error = result.as_ref().err().map(ToString::to_string);
-                status.ksm_saved_bytes = result.unwrap_or(0);
-            });
-        }
+    async fn adjust_ksm(&self, ksm: Ksm) -> PassResult {
+        let policy = self.cluster.fold().state.memory_policy_on(self.cluster.host()).unwrap_or_default();
+        let result = if policy.ksm || ksm.marker.exists() {
+            let host = self.host_memory()?;
+            blocking(move || ksm.adjust(host, policy.ksm)).await.map_err(|error| error.to_string())
+        } else {
+            Ok(0)
+        };
+        self.status.send_modify(|status| {
+            status.ksm_error = result.as_ref().err().cloned();
+            status.ksm_saved_bytes = result.as_ref().copied().unwrap_or(0);
+        });
+        result.map(|_| Pass::Done)
     }
 
-    fn host_memory(&self) -> Option<HostMemory> {
-        let (total_bytes, available_bytes) = kernel::total_and_available_memory(&self.meminfo)?;
-        Some(HostMemory { total_mib: total_bytes >> 20, available_mib: available_bytes >> 20 })
+    fn host_memory(&self) -> Result<HostMemory, String> {
+        let (total_bytes, available_bytes) = kernel::total_and_available_memory(&self.meminfo)
+            .ok_or_else(|| format!("cannot read the available memory from {}", self.meminfo.display()))?;
+        Ok(HostMemory { total_mib: total_bytes >> 20, available_mib: available_bytes >> 20 })
     }
 }
 

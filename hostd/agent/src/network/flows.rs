@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
+use consensus::tasks;
 use consensus::transport::{PeerKind, Refusal};
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
 use overlay::UdpFlow;
 use statemachine::ids::MigrationId;
 use statemachine::{HostId, VmId, codec};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::networks::{Networks, Shared, blocking};
-use super::tasks::changed;
+use crate::background::{NO_PERIOD, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::peer::kind;
 
@@ -26,24 +27,35 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const FLOWS_PER_CALL: usize = 1024;
 
-/// Also copies the connections of security groups. Never returns.
-pub(super) async fn send_during_migrations(shared: &Arc<Shared>, cluster: &dyn Cluster) {
-    let (mut fold, mut known, mut copies) = (shared.fold.clone(), BTreeSet::new(), FuturesUnordered::new());
-    loop {
-        let applied = fold.borrow_and_update().clone();
-        let state = &applied.state;
-        let outgoing = state.all_moving().filter(|(_, it)| it.from == shared.host && state.has_networks());
+/// Also copies the connections of security groups.
+pub(super) fn task(shared: Arc<Shared>, cluster: Arc<dyn Cluster>) -> Task {
+    let folds = shared.fold.clone();
+    let copier = FlowCopier { shared, cluster, known: BTreeSet::new(), copies: Vec::new() };
+    Task::new("network-flows", NO_PERIOD, copier, |copier| copier.pass().boxed()).on_change(folds)
+}
+
+struct FlowCopier {
+    shared: Arc<Shared>,
+    cluster: Arc<dyn Cluster>,
+    known: BTreeSet<(VmId, MigrationId, HostId)>,
+    copies: Vec<AbortOnDropHandle<()>>,
+}
+
+impl FlowCopier {
+    async fn pass(&mut self) -> PassResult {
+        let state = &self.cluster.fold().state;
+        let outgoing = state.all_moving().filter(|(_, it)| it.from == self.shared.host && state.has_networks());
         let outgoing: BTreeSet<_> = outgoing.map(|(vm, migration)| (vm, migration.id, migration.to)).collect();
-        copies.extend(outgoing.difference(&known).copied().map(|(vm, id, to)| {
-            let connections = super::connections::send_until_end(shared, cluster, vm, id, to);
-            futures::future::join(send_until_end(shared, cluster, vm, id, to), connections)
-        }));
-        known = outgoing;
-        drop(applied);
-        tokio::select! {
-            () = changed(&mut fold) => {}
-            Some(_) = copies.next() => {}
+        self.copies.retain(|copy| !copy.is_finished());
+        for &(vm, id, to) in outgoing.difference(&self.known) {
+            let (shared, cluster) = (self.shared.clone(), self.cluster.clone());
+            self.copies.push(AbortOnDropHandle::new(tasks::spawn_job("network-flow-copy", async move {
+                let connections = super::connections::send_until_end(&shared, &*cluster, vm, id, to);
+                futures::future::join(send_until_end(&shared, &*cluster, vm, id, to), connections).await;
+            })));
         }
+        self.known = outgoing;
+        Ok(Pass::Done)
     }
 }
 

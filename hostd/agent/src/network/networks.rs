@@ -23,7 +23,8 @@ use vmm_control::config::MAX_MTU;
 
 use super::older_log::LastApplied;
 use super::tap::Tap;
-use super::{NetworkError, flows, tasks};
+use super::{NetworkError, tasks};
+use crate::background::Task;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::lease::clock::Boottime;
@@ -75,28 +76,33 @@ impl Networks {
         })))
     }
 
-    /// Returns the task that maintains the networks. It never ends, and dropping it leaves them running.
+    /// Returns the tasks that maintain the networks. Stopping them leaves the networks running.
+    pub fn tasks(
+        &self,
+        cluster: Arc<dyn Cluster>,
+        grant: watch::Receiver<Option<ConfirmedGrant>>,
+        boot: BootId,
+    ) -> Vec<Task> {
+        let Some(shared) = &self.0 else { return Vec::new() };
+        if let Some(events) = cluster.events() {
+            _ = shared.events.set(events);
+        }
+        _ = shared.grant.set(grant.clone());
+        tasks::all(shared, cluster, grant, boot)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `tasks`")]
     pub fn start(
         &self,
         cluster: Arc<dyn Cluster>,
         grant: watch::Receiver<Option<ConfirmedGrant>>,
         boot: BootId,
     ) -> impl Future<Output = ()> + use<> {
-        let shared = self.0.clone();
-        shared.iter().zip(cluster.events()).for_each(|(shared, events)| _ = shared.events.set(events));
-        shared.iter().for_each(|shared| _ = shared.grant.set(grant.clone()));
+        let running = futures::future::join_all(self.tasks(cluster, grant, boot).into_iter().map(Task::run));
         async move {
-            let Some(shared) = shared else { return std::future::pending().await };
-            tokio::join!(
-                tasks::apply_state(&shared, grant),
-                tasks::repair(&shared, &*cluster),
-                tasks::hold_floating_addresses(&shared),
-                tasks::probe(&shared),
-                tasks::count_drops(&shared),
-                tasks::resolve_servers(&shared),
-                tasks::report(&shared, &*cluster, boot),
-                flows::send_during_migrations(&shared, &*cluster),
-            );
+            running.await;
+            std::future::pending().await
         }
     }
 

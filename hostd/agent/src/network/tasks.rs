@@ -1,18 +1,21 @@
-//! The loops that maintain this host's networks. They are separate, so that a hanging name server or a missing quorum
-//! cannot delay the forwarding entries of a migration. None of them returns.
+//! The tasks that maintain this host's networks. They are separate, so that a hanging name server or a missing quorum
+//! cannot delay the forwarding entries of a migration. The error of a single network does not fail a pass: it is
+//! recorded in the log and has its own alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use overlay::Reachability;
 use statemachine::BootId;
-use statemachine::command::{Actor, Command, Request};
+use statemachine::command::Command;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::networks::{Shared, blocking};
+use crate::background::{self, NO_PERIOD, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::lease::record::ConfirmedGrant;
 
@@ -26,146 +29,156 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 const REPORT_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Waits for a change. A closed channel never changes again.
-pub(super) async fn changed<T>(receiver: &mut watch::Receiver<T>) {
-    if receiver.changed().await.is_err() {
-        std::future::pending().await
-    }
+pub(super) fn all(
+    shared: &Arc<Shared>,
+    cluster: Arc<dyn Cluster>,
+    grant: watch::Receiver<Option<ConfirmedGrant>>,
+    boot: BootId,
+) -> Vec<Task> {
+    let watched = shared.clone();
+    vec![
+        // The first update removes what an earlier process has left.
+        Task::new("networks", NO_PERIOD, (shared.clone(), true), |(shared, had_networks)| {
+            apply_state(shared, had_networks).boxed()
+        })
+        .on_change(shared.fold.clone())
+        .on_change_of(grant, move |_| watched.has_caught_up()),
+        Task::new(
+            "network-repair",
+            REPAIR_INTERVAL,
+            (shared.clone(), cluster.clone(), 0_u64),
+            |(shared, cluster, round)| {
+                *round += 1;
+                repair(shared, &**cluster, *round).boxed()
+            },
+        )
+        .wait_first(),
+        Task::new("floating-addresses", FLOATING_INTERVAL, shared.clone(), |shared| hold_floating(shared).boxed())
+            .on_change_of(shared.fold.clone(), |fold| fold.state.floating_attachments.is_empty())
+            .real_time(),
+        Task::new(
+            "network-probes",
+            PROBE_INTERVAL,
+            (shared.clone(), None::<Reachability>),
+            |(shared, reachability)| probe(shared, reachability).boxed(),
+        )
+        .wait_first(),
+        Task::new("network-drops", COUNT_INTERVAL, shared.clone(), |shared| count_drops(shared).boxed()).wait_first(),
+        Task::new("network-servers", REPAIR_INTERVAL, (shared.clone(), ResolvedAt::new()), |(shared, resolved_at)| {
+            resolve_servers(shared, resolved_at).boxed()
+        }),
+        Task::new("network-report", NO_PERIOD, (shared.clone(), cluster.clone(), boot), |(shared, cluster, boot)| {
+            report(shared, &**cluster, *boot).boxed()
+        })
+        .on_change(shared.status.subscribe())
+        .on_change(shared.fold.clone())
+        .backoff(REPORT_RETRY_DELAY, REPAIR_INTERVAL),
+        super::flows::task(shared.clone(), cluster),
+    ]
 }
 
-pub(super) async fn apply_state(shared: &Arc<Shared>, mut grant: watch::Receiver<Option<ConfirmedGrant>>) {
-    let mut fold = shared.fold.clone();
-    while !shared.has_caught_up() {
-        tokio::select! {
-            () = changed(&mut grant) => {}
-            () = changed(&mut fold) => {}
-        }
+async fn apply_state(shared: &Arc<Shared>, had_networks: &mut bool) -> PassResult {
+    if !shared.has_caught_up() {
+        return Ok(Pass::Skipped);
     }
-    // The first update removes what an earlier process has left.
-    let mut had_networks = true;
-    loop {
-        let has_networks = fold.borrow_and_update().state.has_networks();
-        if std::mem::replace(&mut had_networks, has_networks) || has_networks {
-            shared.run(|_| ()).await;
-        }
-        changed(&mut fold).await;
+    let has_networks = shared.fold.borrow().state.has_networks();
+    if std::mem::replace(had_networks, has_networks) || has_networks {
+        return Ok(shared.run(|_| Pass::Done).await.unwrap_or(Pass::Skipped));
     }
+    Ok(Pass::Done)
 }
 
-pub(super) async fn repair(shared: &Arc<Shared>, cluster: &dyn Cluster) {
-    for round in 1_u64.. {
-        sleep(REPAIR_INTERVAL).await;
-        let repair = move |overlay: &mut overlay::Overlay| {
-            if round.is_multiple_of(REPAIRS_PER_FULL_REPAIR) {
-                overlay.request_full_repair();
-            }
-            overlay.repair();
-            overlay.take_restored()
-        };
-        if shared.run(repair).await == Some(true) {
-            // Without a quorum the event is lost, and the journal has the warning.
-            let _ = tokio::time::timeout(
-                REPAIR_INTERVAL,
-                propose(cluster, Command::ReportFirewallRestored { host: shared.host }),
-            )
-            .await;
+async fn repair(shared: &Arc<Shared>, cluster: &dyn Cluster, round: u64) -> PassResult {
+    let repair = move |overlay: &mut overlay::Overlay| {
+        if round.is_multiple_of(REPAIRS_PER_FULL_REPAIR) {
+            overlay.request_full_repair();
         }
+        overlay.repair();
+        overlay.take_restored()
+    };
+    let Some(is_restored) = shared.run(repair).await else { return Ok(Pass::Skipped) };
+    if !is_restored {
+        return Ok(Pass::Done);
     }
+    // Without a quorum the event is lost, and the journal has the warning.
+    let command = Command::ReportFirewallRestored { host: shared.host };
+    let reported = tokio::time::timeout(REPAIR_INTERVAL, background::report(cluster, "a firewall repair", command));
+    reported.await.map_err(|error| format!("cannot record a firewall repair: {error}"))?
 }
 
-pub(super) async fn hold_floating_addresses(shared: &Arc<Shared>) {
-    let mut fold = shared.fold.clone();
-    loop {
-        while fold.borrow_and_update().state.floating_attachments.is_empty() {
-            changed(&mut fold).await;
-        }
-        shared.run(|overlay| overlay.hold_floating_addresses()).await;
-        sleep(FLOATING_INTERVAL).await;
+async fn hold_floating(shared: &Arc<Shared>) -> PassResult {
+    if shared.fold.borrow().state.floating_attachments.is_empty() {
+        return Ok(Pass::Again(REPAIR_INTERVAL));
     }
+    Ok(shared.run(|overlay| overlay.hold_floating_addresses()).await.map_or(Pass::Skipped, |_| Pass::Done))
 }
 
-pub(super) async fn probe(shared: &Arc<Shared>) {
-    let mut reachability = None;
-    loop {
-        sleep(PROBE_INTERVAL).await;
-        let result = match shared.run(|overlay| overlay.probe_round()).await {
-            None => continue,
-            Some(None) => Ok(BTreeMap::new()),
-            Some(Some(round)) => blocking(move || round.run(PROBE_TIMEOUT)).await,
-        };
-        let Ok(result) = result.inspect_err(|error| tracing::warn!("cannot probe the overlay: {error}")) else {
-            continue;
-        };
-        shared.status.send_if_modified(|status| {
-            let Some(status) = status else { return false };
-            let reachability = reachability.get_or_insert_with(|| Reachability::from_report(status));
-            reachability.record(&result);
-            let before = status.clone();
-            (status.unreachable_encrypted, status.unreachable_plain) =
-                (reachability.unreachable(true), reachability.unreachable(false));
-            *status != before
-        });
-    }
+async fn probe(shared: &Arc<Shared>, reachability: &mut Option<Reachability>) -> PassResult {
+    let result = match shared.run(|overlay| overlay.probe_round()).await {
+        None => return Ok(Pass::Skipped),
+        Some(None) => Ok(BTreeMap::new()),
+        Some(Some(round)) => blocking(move || round.run(PROBE_TIMEOUT)).await,
+    };
+    let result = result.map_err(|error| format!("cannot probe the overlay: {error}"))?;
+    shared.status.send_if_modified(|status| {
+        let Some(status) = status else { return false };
+        let reachability = reachability.get_or_insert_with(|| Reachability::from_report(status));
+        reachability.record(&result);
+        let before = status.clone();
+        (status.unreachable_encrypted, status.unreachable_plain) =
+            (reachability.unreachable(true), reachability.unreachable(false));
+        *status != before
+    });
+    Ok(Pass::Done)
 }
 
 /// Reads the drop counters in the background, because that starts programs, and a scrape must not wait for them.
-pub(super) async fn count_drops(shared: &Arc<Shared>) {
-    loop {
-        sleep(COUNT_INTERVAL).await;
-        let Some(count) = shared.run(|overlay| overlay.count_drops()).await else { continue };
-        match blocking(count).await {
-            Ok(counts) => *shared.drops.lock().unwrap_or_else(PoisonError::into_inner) = counts.into_iter().collect(),
-            Err(error) => tracing::debug!("cannot read the drop counters of security groups: {error}"),
-        }
-    }
+async fn count_drops(shared: &Arc<Shared>) -> PassResult {
+    let Some(count) = shared.run(|overlay| overlay.count_drops()).await else { return Ok(Pass::Skipped) };
+    let counts = blocking(count).await;
+    let counts = counts.map_err(|error| format!("cannot read the drop counters of security groups: {error}"))?;
+    *shared.drops.lock().unwrap_or_else(PoisonError::into_inner) = counts.into_iter().collect();
+    Ok(Pass::Done)
 }
+
+/// By server name.
+type ResolvedAt = BTreeMap<String, Instant>;
 
 /// Resolves the names of storage servers and fence devices, which guests may not reach.
-pub(super) async fn resolve_servers(shared: &Arc<Shared>) {
-    let mut resolved_at: BTreeMap<String, Instant> = BTreeMap::new();
-    loop {
-        let names = shared.run(|overlay| overlay.server_names()).await.unwrap_or_default();
-        resolved_at.retain(|name, at| names.contains(name) && at.elapsed() < RESOLVE_INTERVAL);
-        for name in names {
-            if resolved_at.contains_key(&name) {
+async fn resolve_servers(shared: &Arc<Shared>, resolved_at: &mut ResolvedAt) -> PassResult {
+    let Some(mut names) = shared.run(|overlay| overlay.server_names()).await else { return Ok(Pass::Skipped) };
+    resolved_at.retain(|name, at| names.contains(name) && at.elapsed() < RESOLVE_INTERVAL);
+    names.retain(|name| !resolved_at.contains_key(name));
+    let mut outcome = Ok(Pass::Done);
+    for name in names {
+        let found = match tokio::net::lookup_host((name.clone(), 0)).await {
+            Ok(found) => found,
+            // The last known addresses stay denied.
+            Err(error) => {
+                outcome = Err(format!("cannot resolve {name}, which guests must not reach: {error}"));
                 continue;
             }
-            // After a failure the last known addresses stay denied.
-            let Ok(found) = tokio::net::lookup_host((name.clone(), 0)).await else { continue };
-            resolved_at.insert(name.clone(), Instant::now());
-            let addresses: BTreeSet<_> =
-                found.filter_map(|address| if let IpAddr::V4(ip) = address.ip() { Some(ip) } else { None }).collect();
-            shared.run(move |overlay| overlay.set_server_addresses(name, addresses)).await;
-        }
-        sleep(REPAIR_INTERVAL).await;
+        };
+        resolved_at.insert(name.clone(), Instant::now());
+        let addresses: BTreeSet<_> =
+            found.filter_map(|address| if let IpAddr::V4(ip) = address.ip() { Some(ip) } else { None }).collect();
+        shared.run(move |overlay| overlay.set_server_addresses(name, addresses)).await;
     }
+    outcome
 }
 
-/// Reports the status whenever it differs from that in the log.
-pub(super) async fn report(shared: &Arc<Shared>, cluster: &dyn Cluster, boot: BootId) {
-    let (host, mut fold, mut status) = (shared.host, shared.fold.clone(), shared.status.subscribe());
-    loop {
-        let (applied, own) = (fold.borrow_and_update().clone(), status.borrow_and_update().clone());
-        let (state, reported) = (&applied.state, applied.state.host_overlays.get(&host).map(|own| &own.status));
-        let takes_part = state.hosts.get(&host).is_some_and(|host| !host.is_witness()) && state.has_networks();
-        if let Some(own) = own.filter(|own| (takes_part || reported.is_some()) && reported != Some(own)) {
-            propose(cluster, Command::ReportOverlay { host, boot, status: Box::new(own) }).await;
-            sleep(REPORT_RETRY_DELAY).await;
-            continue;
-        }
-        drop(applied);
-        tokio::select! {
-            () = changed(&mut status) => {}
-            () = changed(&mut fold) => {}
-        }
+/// Reports the status if it differs from that in the log.
+async fn report(shared: &Shared, cluster: &dyn Cluster, boot: BootId) -> PassResult {
+    let (host, fold, own) = (shared.host, cluster.fold(), shared.status.borrow().clone());
+    let Some(own) = own else { return Ok(Pass::Skipped) };
+    let (state, reported) = (&fold.state, fold.state.host_overlays.get(&host).map(|own| &own.status));
+    let takes_part = state.hosts.get(&host).is_some_and(|host| !host.is_witness()) && state.has_networks();
+    if reported.map_or(!takes_part, |reported| *reported == own) {
+        return Ok(Pass::Done);
     }
-}
-
-async fn propose(cluster: &dyn Cluster, command: Command) {
-    let host = cluster.host();
-    if let Err(error) =
-        cluster.propose(Request { actor: Actor::Host(host), origin: host, idempotency: None, command }).await
-    {
-        tracing::debug!("cannot report the status of the overlay: {error}");
-    }
+    let command = Command::ReportOverlay { host, boot, status: Box::new(own) };
+    background::report(cluster, "the status of the overlay", command).await?;
+    // Limits the log entries of a flapping status. A gap between all passes would also delay the first report.
+    sleep(REPORT_RETRY_DELAY).await;
+    Ok(Pass::Again(Duration::ZERO))
 }

@@ -14,19 +14,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::tasks;
+use futures::FutureExt;
 use rustix::thread::CpuSet;
-use statemachine::command::{Actor, Command, Request};
+use statemachine::command::Command;
 use statemachine::state::HostTopology;
 use statemachine::{BootId, HostId, State, VmId};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::affinity;
 use crate::agent::{AgentHandle, GuestView};
+use crate::background::{self, Pass, PassResult, Task, TaskDriver};
 use crate::cluster::Cluster;
+use crate::network::blocking;
 
 /// CPUs can go offline and huge pages can be reserved while the host runs.
 const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(10);
@@ -38,6 +38,28 @@ const AFFINITY_INTERVAL: Duration = Duration::from_secs(1);
 pub type MisplacedVcpus = BTreeSet<(VmId, usize)>;
 
 /// Starts the tasks that report the topology and apply the bookings.
+pub fn start(
+    driver: &TaskDriver,
+    cluster: Arc<dyn Cluster>,
+    agent: Arc<AgentHandle>,
+    boot: BootId,
+    run_dir: &Path,
+) -> watch::Receiver<MisplacedVcpus> {
+    let (host, state) = (cluster.host(), (cluster.clone(), boot));
+    driver.spawn(
+        Task::new("topology-report", TOPOLOGY_INTERVAL, state, |(cluster, boot)| report(&**cluster, *boot).boxed())
+            .on_change_of(cluster.watch_fold(), move |fold| accepts_topology(&fold.state, host, boot))
+            .backoff(RETRY_DELAY, TOPOLOGY_INTERVAL),
+    );
+    let (misplaced, receiver) = watch::channel(MisplacedVcpus::new());
+    let marker = run_dir.join("cpus-managed");
+    let pinner = ThreadPinner { cluster, agent, is_managed: marker.exists(), marker, misplaced };
+    driver.spawn(Task::new("cpu-pinning", AFFINITY_INTERVAL, pinner, |pinner| pinner.pass().boxed()).wait_first());
+    receiver
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `start`")]
 pub fn spawn(
     cluster: Arc<dyn Cluster>,
     agent: Arc<AgentHandle>,
@@ -45,62 +67,50 @@ pub fn spawn(
     run_dir: &Path,
     shutdown: &CancellationToken,
 ) -> watch::Receiver<MisplacedVcpus> {
-    let (misplaced, receiver) = watch::channel(MisplacedVcpus::new());
-    tasks::spawn("topology-report", shutdown, report_topology(cluster.clone(), boot));
-    tasks::spawn("cpu-pinning", shutdown, pin_threads(cluster, agent, run_dir.join("cpus-managed"), misplaced));
-    receiver
+    start(&TaskDriver::default().until(shutdown), cluster, agent, boot, run_dir)
 }
 
-async fn report_topology(cluster: Arc<dyn Cluster>, boot: BootId) {
-    let (host, mut fold) = (cluster.host(), cluster.watch_fold());
-    loop {
-        // A panic in that task has already been logged.
-        let Ok(topology) = spawn_blocking(topology::of_this_host).await else { return };
-        let is_due = |state: &State| {
-            state.feature_level() >= HostTopology::FEATURE_LEVEL
-                && state.hosts.get(&host).is_some_and(|own| own.facts.boot == boot && !own.is_witness())
-                && state.topologies.get(&host) != Some(&topology)
-        };
-        let due = async { fold.wait_for(|fold| is_due(&fold.state)).await.is_ok() };
-        match timeout(TOPOLOGY_INTERVAL, due).await {
-            Err(_) => continue,
-            Ok(false) => {}
-            Ok(true) => {
-                let command = Command::ReportTopology { host, boot, topology };
-                let request = Request { actor: Actor::Host(host), origin: host, idempotency: None, command };
-                if let Err(error) = cluster.propose(request).await {
-                    tracing::debug!("the NUMA topology report was not accepted yet: {error}");
-                }
-            }
-        }
-        sleep(RETRY_DELAY).await;
+fn accepts_topology(state: &State, host: HostId, boot: BootId) -> bool {
+    state.feature_level() >= HostTopology::FEATURE_LEVEL
+        && state.hosts.get(&host).is_some_and(|own| own.facts.boot == boot && !own.is_witness())
+}
+
+async fn report(cluster: &dyn Cluster, boot: BootId) -> PassResult {
+    let (host, fold) = (cluster.host(), cluster.fold());
+    if !accepts_topology(&fold.state, host, boot) {
+        return Ok(Pass::Skipped);
     }
+    let topology = blocking(topology::of_this_host).await;
+    if fold.state.topologies.get(&host) == Some(&topology) {
+        return Ok(Pass::Done);
+    }
+    background::report(cluster, "the NUMA topology", Command::ReportTopology { host, boot, topology }).await
 }
 
 /// Leaves affinities alone until this boot's first booking, so that manual `taskset` settings last on hosts without
 /// pinned guests. `marker` records that booking for a later hostd, which may have to return released cores to guests.
-async fn pin_threads(
+struct ThreadPinner {
     cluster: Arc<dyn Cluster>,
     agent: Arc<AgentHandle>,
+    is_managed: bool,
     marker: PathBuf,
     misplaced: watch::Sender<MisplacedVcpus>,
-) {
-    let host = cluster.host();
-    let mut is_managed = marker.exists();
-    loop {
-        sleep(AFFINITY_INTERVAL).await;
-        let fold = cluster.fold();
-        if !is_managed && fold.state.pinnings_on(host).next().is_some() {
-            is_managed = true;
-            if let Err(error) = std::fs::write(&marker, "") {
-                tracing::warn!("cannot create {}: {error}", marker.display());
-            }
+}
+
+impl ThreadPinner {
+    async fn pass(&mut self) -> PassResult {
+        let (host, fold) = (self.cluster.host(), self.cluster.fold());
+        self.is_managed |= fold.state.pinnings_on(host).next().is_some();
+        if !self.is_managed {
+            return Ok(Pass::Done);
         }
-        if is_managed {
-            let (guests, before) = (agent.running(), misplaced.borrow().clone());
-            let Ok(now) = spawn_blocking(move || pin_guests(&fold.state, host, &guests, &before)).await else { return };
-            misplaced.send_replace(now);
-        }
+        let marked = if self.marker.exists() { Ok(()) } else { std::fs::write(&self.marker, "") };
+        let (guests, before) = (self.agent.running(), self.misplaced.borrow().clone());
+        let misplaced = blocking(move || pin_guests(&fold.state, host, &guests, &before)).await;
+        let count = misplaced.len();
+        self.misplaced.send_replace(misplaced);
+        marked.map_err(|error| format!("cannot create {}: {error}", self.marker.display()))?;
+        if count == 0 { Ok(Pass::Done) } else { Err(format!("cannot set the CPU affinity of {count} vCPUs")) }
     }
 }
 

@@ -7,7 +7,7 @@
 //! - [`ring`]: the sample files.
 //! - [`chart`]: time series for charts.
 //!
-//! Start reading at [`Sampler::keep`].
+//! Start reading at [`Sampler::task`].
 
 pub mod chart;
 pub mod guests;
@@ -20,8 +20,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus::platform::Platform;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use hostd_api::sample::{SAMPLE_EVERY_MS, Sample};
 use statemachine::{BootId, VmId};
 use tokio::sync::watch;
@@ -29,9 +28,11 @@ use tokio::sync::watch;
 use self::ring::{Keep, Ring};
 use self::sizes::Sizes;
 use crate::agent::AgentHandle;
+use crate::background::{Pass, PassResult, Task};
 use crate::cluster::Cluster;
 pub use crate::kernel;
 use crate::lease::clock::Boottime;
+use crate::network::blocking;
 
 /// Maximum number of VMMs queried in parallel.
 const PARALLEL_QUERIES_MAX: usize = 32;
@@ -49,33 +50,45 @@ pub struct Sampler {
     pub keep: Keep,
 }
 
+struct SampleWriter {
+    sampler: Sampler,
+    sizes: Sizes,
+    /// Opened by the first pass.
+    ring: Option<Ring>,
+    latest: watch::Sender<Option<Arc<Sample>>>,
+}
+
+impl SampleWriter {
+    async fn pass(&mut self) -> PassResult {
+        let mut sample = self.sampler.measure(&self.sizes, self.sampler.cluster.platform().clock.wall_ms()).await;
+        let (ring, directory, keep) = (self.ring.take(), self.sampler.directory.clone(), self.sampler.keep);
+        let append = move || {
+            let mut ring = ring.unwrap_or_else(|| Ring::open(directory, keep));
+            (ring.append(&mut sample), ring, sample)
+        };
+        let (written, ring, sample) = blocking(append).await;
+        self.ring = Some(ring);
+        self.latest.send_replace(Some(Arc::new(sample)));
+        let directory = self.sampler.directory.display();
+        written.map(|()| Pass::Done).map_err(|error| format!("cannot store usage samples in {directory}: {error}"))
+    }
+}
+
 impl Sampler {
-    /// Samples forever, aligned to the wall clock so that all hosts sample at the same times.
+    /// Aligned to the wall clock, so that all hosts sample at the same times.
+    pub fn task(self, latest: watch::Sender<Option<Arc<Sample>>>) -> Task {
+        let clock = self.cluster.platform().clock.clone();
+        let writer = SampleWriter { sampler: self, sizes: Sizes::default(), ring: None, latest };
+        Task::new("sampler", Duration::from_millis(SAMPLE_EVERY_MS), writer, |writer| writer.pass().boxed())
+            .varying_period(move || Duration::from_millis(SAMPLE_EVERY_MS - clock.wall_ms() % SAMPLE_EVERY_MS))
+            .wait_first()
+            .real_time()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `task`")]
     pub async fn keep(self, latest: watch::Sender<Option<Arc<Sample>>>) {
-        let platform: Platform = self.cluster.platform().clone();
-        let (directory, keep) = (self.directory.clone(), self.keep);
-        let mut ring = tokio::task::spawn_blocking(move || Ring::open(directory, keep)).await.ok();
-        let (sizes, mut is_failing) = (Sizes::default(), false);
-        loop {
-            let now_ms = platform.clock.wall_ms();
-            tokio::time::sleep(Duration::from_millis(SAMPLE_EVERY_MS - now_ms % SAMPLE_EVERY_MS)).await;
-            let mut sample = self.measure(&sizes, platform.clock.wall_ms()).await;
-            let Some(mut files) = ring.take() else { return };
-            let written = tokio::task::spawn_blocking(move || {
-                let written = files.append(&mut sample);
-                (files, sample, written)
-            });
-            // A panic in that task has already been logged.
-            let Ok((files, sample, written)) = written.await else { return };
-            ring = Some(files);
-            if let Err(error) = &written
-                && !is_failing
-            {
-                tracing::warn!("cannot store usage samples; they are lost until this is fixed: {error}");
-            }
-            is_failing = written.is_err();
-            latest.send_replace(Some(Arc::new(sample)));
-        }
+        self.task(latest).run().await;
     }
 
     async fn measure(&self, sizes: &Sizes, now_ms: u64) -> Sample {

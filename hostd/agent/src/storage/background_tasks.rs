@@ -1,65 +1,138 @@
-//! The leader task that proposes the background storage jobs that the state machine lists as due.
+//! The leader tasks that propose the storage jobs and the backup steps that the state machine lists as due.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consensus::tasks;
-use statemachine::codec;
-use statemachine::command::{Actor, Command, Request, StorageCommand};
+use futures::FutureExt;
+use hostd_node::duties::backoff::Backoff;
+use hostd_node::duties::proposer::{Proposal, Proposer};
+use statemachine::command::{Command, StorageCommand};
 use statemachine::storage::{EndedJob, JobId, background_tasks};
+use statemachine::{State, codec};
+use tokio::time::Instant;
 
+use crate::background::{Pass, PassResult, Task, TaskDriver};
 use crate::cluster::Cluster;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Delay after a rejection or a failed job.
-const RETRY_DELAY: Duration = Duration::from_secs(30);
+/// A new merge waits, so that the user who left it over can issue their next command first.
+const MERGE_DELAY: Duration = Duration::from_secs(30);
 /// A merge is left over because its guest writes too fast or the domain is full. Neither ends soon.
 const MERGE_RETRY_DELAY: Duration = Duration::from_secs(900);
+/// Planning visits every volume, so the next plan waits for this multiple of its duration.
+const IDLE_FACTOR: u32 = 50;
 
-/// When a command was last proposed, and the resulting job.
-struct Proposed(Instant, Option<JobId>);
+#[derive(Clone, Copy)]
+struct PlannerSpec {
+    name: &'static str,
+    period: Duration,
+    /// After a rejection, and with `tracks_jobs` after a failed job.
+    retry_delay: Duration,
+    tracks_jobs: bool,
+    is_needed: fn(&State) -> bool,
+    due: fn(&State, u64) -> Vec<Command>,
+}
 
-pub(super) async fn run(cluster: Arc<dyn Cluster>) {
-    let (own, mut proposed) = (cluster.host(), BTreeMap::<Vec<u8>, Proposed>::new());
-    let mut delay = POLL_INTERVAL;
-    loop {
-        tokio::time::sleep(delay).await;
-        let (fold, started) = (cluster.fold(), Instant::now());
-        if fold.state.domains.is_empty() || cluster.leadership().borrow().ready_session().is_none() {
-            continue;
+const PLANNERS: [PlannerSpec; 2] = [
+    PlannerSpec {
+        name: "storage-planner",
+        period: Duration::from_millis(500),
+        retry_delay: Duration::from_secs(30),
+        tracks_jobs: true,
+        is_needed: |state| !state.domains.is_empty(),
+        due: background_tasks::due,
+    },
+    PlannerSpec {
+        name: "backup-planner",
+        period: Duration::from_millis(250),
+        retry_delay: Duration::from_secs(10),
+        tracks_jobs: false,
+        // A site without repositories may still have checkpoints to delete.
+        is_needed: |state| !state.repositories.is_empty() || !state.snapshots.is_empty(),
+        due: super::backup::planner::due,
+    },
+];
+
+/// Starts the leader's storage and backup planners, which need no access to storage.
+pub fn start_planners(driver: &TaskDriver, cluster: &Arc<dyn Cluster>) {
+    for mut spec in PLANNERS {
+        spec.retry_delay = driver.scaled(spec.retry_delay);
+        let backoff = Backoff::between(spec.retry_delay, spec.retry_delay);
+        let proposer = Proposer::new(cluster.clone(), Arc::default(), backoff);
+        let planner = Planner { spec, proposer, not_before: Instant::now(), jobs: BTreeMap::new() };
+        let task = Task::new(spec.name, spec.period, planner, |planner| planner.pass().boxed());
+        driver.spawn(task.leader_only(cluster.leadership()).wait_first());
+    }
+}
+
+struct Planner {
+    spec: PlannerSpec,
+    proposer: Proposer,
+    not_before: Instant,
+    /// By encoded command. The backoff forgets a command while its job runs, because it is not due then.
+    jobs: BTreeMap<Vec<u8>, LastJob>,
+}
+
+struct LastJob {
+    at: Instant,
+    /// `None` for a merge that has not been ordered yet.
+    id: Option<JobId>,
+}
+
+impl Planner {
+    async fn pass(&mut self) -> PassResult {
+        let (spec, fold, started) = (self.spec, self.proposer.cluster.fold(), Instant::now());
+        if !(spec.is_needed)(&fold.state) {
+            return Ok(Pass::Done);
         }
-        let (planned_on, now_ms) = (fold.clone(), cluster.platform().clock.wall_ms());
-        let plan = move || tasks::run_blocking("storage-planner", || background_tasks::due(&planned_on.state, now_ms));
-        let due = tokio::task::spawn_blocking(plan).await.unwrap_or_default();
-        delay = POLL_INTERVAL.max(started.elapsed() * 50);
-        proposed.retain(|_, Proposed(at, _)| at.elapsed() < MERGE_RETRY_DELAY);
-        // Each update of a standby VM adds an overlay, which is not left over from the last merge.
-        let is_standby_done =
-            |job: &EndedJob| job.failure.is_none() && job.vm.is_some_and(|vm| !fold.state.may_run_here(vm));
-        proposed.retain(|_, Proposed(_, job)| {
-            !job.and_then(|id| fold.state.ended_jobs.get(&id)).is_some_and(is_standby_done)
-        });
-        for command in due {
-            let key = codec::encode(&command);
-            let is_merge = matches!(&command, Command::Storage(it) if matches!(**it, StorageCommand::DiskMerge { .. }));
-            let has_failed = |job: Option<JobId>| {
-                job.is_none_or(|job| fold.state.ended_jobs.get(&job).is_some_and(|it| it.failure.is_some()))
-            };
-            match proposed.get(&key) {
-                // Delay a new merge, so that the user who left it over can issue their next command first.
-                None if is_merge => drop(proposed.insert(key, Proposed(started, None))),
-                Some(Proposed(at, job))
-                    if is_merge && job.is_some() || has_failed(*job) && at.elapsed() < RETRY_DELAY => {}
-                _ => {
-                    let response = cluster
-                        .propose(Request { actor: Actor::Duty(own), origin: own, idempotency: None, command })
-                        .await;
-                    let response =
-                        response.inspect_err(|why| tracing::warn!("cannot start a background storage job: {why}"));
-                    proposed.insert(key, Proposed(started, response.ok().map(|response| JobId(response.seq.0))));
+        if started < self.not_before {
+            return Ok(Pass::Skipped);
+        }
+        let platform = self.proposer.cluster.platform();
+        let (planned_on, now_ms) = (fold.clone(), platform.clock.wall_ms());
+        let plan = move || tasks::run_blocking(spec.name, || (spec.due)(&planned_on.state, now_ms));
+        // Unlike `spawn_blocking`, this stays deterministic in the simulation.
+        let Some(mut due) = platform.on_disk(plan).await else { return Ok(Pass::Skipped) };
+        self.not_before = Instant::now() + started.elapsed() * IDLE_FACTOR;
+        if spec.tracks_jobs {
+            self.remove_delayed_jobs(&fold.state, &mut due);
+        }
+        let count = due.len();
+        let ready = self.proposer.select(due.into_iter().map(|command| (Duration::ZERO, command)).collect(), count);
+        let mut outcome = Ok(if ready.len() == count { Pass::Done } else { Pass::Skipped });
+        let proposals = self.proposer.propose(ready).await;
+        for Proposal { command, result } in proposals {
+            match result {
+                Ok(response) => {
+                    // The same command also takes the next step of a backup, or creates the next VM of a pool.
+                    self.proposer.backoff.forget(&command);
+                    if spec.tracks_jobs {
+                        let job = LastJob { at: started, id: Some(JobId(response.seq.0)) };
+                        self.jobs.insert(codec::encode(&command), job);
+                    }
                 }
+                Err(why) => outcome = Err(format!("cannot start work that is due: {why}")),
             }
         }
+        outcome
+    }
+
+    fn remove_delayed_jobs(&mut self, state: &State, due: &mut Vec<Command>) {
+        let ended = |id: Option<JobId>| id.and_then(|id| state.ended_jobs.get(&id));
+        // Each update of a standby VM adds an overlay, which is not left over from the last merge.
+        let is_standby_done =
+            |job: &EndedJob| job.failure.is_none() && job.vm.is_some_and(|vm| !state.may_run_here(vm));
+        self.jobs
+            .retain(|_, last| last.at.elapsed() < MERGE_RETRY_DELAY && !ended(last.id).is_some_and(is_standby_done));
+        due.retain(|command| {
+            let key = codec::encode(command);
+            if matches!(command, Command::Storage(it) if matches!(**it, StorageCommand::DiskMerge { .. })) {
+                let last = self.jobs.entry(key).or_insert(LastJob { at: Instant::now(), id: None });
+                return last.id.is_none() && last.at.elapsed() >= MERGE_DELAY;
+            }
+            let recent = self.jobs.get(&key).filter(|last| last.at.elapsed() < self.spec.retry_delay);
+            recent.and_then(|last| ended(last.id)).is_none_or(|job| job.failure.is_none())
+        });
     }
 }

@@ -1,7 +1,7 @@
 //! This host's storage work: it executes what the log specifies (`statemachine::storage`) with the crate `storage`
 //! (docs/design/storage.md).
 //!
-//! [`Storage::keep`] never touches storage. It starts a thread for everything that may hang:
+//! The tasks of [`Storage::start_tasks`] never touch storage. They start a thread for everything that may hang:
 //!
 //! - [`monitor`], per domain: connects and probes it, and writes its metadata if this host is the metadata owner.
 //! - [`leases`], per shared domain with guests of this host: kills guests whose lease the domain has revoked.
@@ -33,12 +33,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use hostd_api::rows::Message;
 use statemachine::storage::{DomainId, DomainPhase, JobId, SpaceLevel, disks_of, size_in_words};
 use statemachine::{HostId, Seq, State, VmId};
 use storage::lun::PathCount;
 use storage::volumes::Volumes;
+use tokio::sync::watch;
 
+pub use self::background_tasks::start_planners;
 pub use self::log::Log;
 use self::monitor::DomainHealth;
 use self::resolve::Resolver;
@@ -46,6 +49,7 @@ use crate::agent::AgentHandle;
 pub use crate::agent::lease_grace::READ_BY_ALL;
 pub use crate::agent::resolve;
 use crate::agent::{lease_grace, write_ahead};
+use crate::background::{Pass, PassResult, Task, TaskDriver};
 use crate::config::Config;
 use crate::member::Member;
 
@@ -65,7 +69,9 @@ pub struct Storage {
     claims: Mutex<BTreeMap<Subject, usize>>,
     health: Mutex<BTreeMap<DomainId, DomainHealth>>,
     /// Notified when a thread ends, because another may be due.
-    freed: tokio::sync::Notify,
+    freed: watch::Sender<()>,
+    /// A failure to start a thread, until the `storage` task has reported it.
+    thread_error: Mutex<Option<String>>,
     /// Held while this host creates its built-in domain.
     pub making_local: tokio::sync::Mutex<()>,
     /// For connections to other hosts.
@@ -96,7 +102,7 @@ impl Drop for Claim {
         let mut claims = locked(&self.0.claims);
         self.1.iter().for_each(|subject| *claims.entry(*subject).or_insert(1) -= 1);
         claims.retain(|_, threads| *threads > 0);
-        self.0.freed.notify_one();
+        self.0.freed.send_replace(());
     }
 }
 
@@ -121,10 +127,21 @@ impl Storage {
         resolver: Resolver,
         agent: Arc<AgentHandle>,
     ) -> Arc<Storage> {
-        let (claims, health, freed, making_local, member) = Default::default();
+        let (claims, health, freed, thread_error, making_local, member) = Default::default();
         let config = config.clone();
-        let storage =
-            Arc::new(Storage { log, volumes, resolver, agent, config, claims, health, freed, making_local, member });
+        let storage = Arc::new(Storage {
+            log,
+            volumes,
+            resolver,
+            agent,
+            config,
+            claims,
+            health,
+            freed,
+            thread_error,
+            making_local,
+            member,
+        });
         storage.resolver.storage.get_or_init(|| Arc::<Storage>::downgrade(&storage));
         storage
     }
@@ -155,46 +172,46 @@ impl Storage {
             drop(claim);
         };
         if let Err(error) = std::thread::Builder::new().name("storage".to_owned()).spawn(body) {
-            tracing::error!("cannot start a thread, so storage work is delayed: {error}");
+            *locked(&self.thread_error) = Some(format!("cannot start a thread, so storage work is delayed: {error}"));
         }
     }
 
-    /// Runs until the future is dropped.
+    pub fn start_tasks(self: &Arc<Self>, driver: &TaskDriver) {
+        let threads = Task::new("storage", POLL_INTERVAL, self.clone(), |it| it.start_threads().boxed());
+        driver.spawn(threads.on_change(self.log.cluster.watch_fold()).on_change(self.freed.subscribe()).real_time());
+        let leases = Task::new("storage-leases", 4 * POLL_INTERVAL, self.clone(), |it| it.watch_leases().boxed());
+        driver.spawn(leases.real_time());
+        driver.spawn(Task::new("storage-report", POLL_INTERVAL, self.clone(), |it| monitor::report(it).boxed()));
+        start_planners(driver, &self.log.cluster);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `start_tasks`")]
     pub async fn keep(self: Arc<Self>) {
-        tokio::join!(
-            self.start_threads(),
-            self.watch_leases(),
-            monitor::report(&self),
-            background_tasks::run(self.log.cluster.clone()),
-            backup::planner::run(self.log.cluster.clone())
-        );
+        let shutdown = self.log.ending.child_token();
+        self.start_tasks(&TaskDriver::default().until(&shutdown));
+        let _guard = shutdown.drop_guard();
+        std::future::pending().await
     }
 
     /// Runs whether or not this host has a grant.
-    async fn watch_leases(self: &Arc<Self>) {
-        loop {
-            for (domain, _) in leases::held(self, &self.log.fold().state) {
-                self.start(vec![Subject::LeasesOn(domain)], move |storage| leases::watch(storage, domain));
-            }
-            tokio::time::sleep(4 * POLL_INTERVAL).await;
+    async fn watch_leases(self: &Arc<Self>) -> PassResult {
+        for (domain, _) in leases::held(self, &self.log.fold().state) {
+            self.start(vec![Subject::LeasesOn(domain)], move |storage| leases::watch(storage, domain));
         }
+        Ok(Pass::Done)
     }
 
-    async fn start_threads(self: &Arc<Self>) {
-        let mut fold = self.log.cluster.watch_fold();
-        loop {
-            let applied = fold.borrow_and_update().clone();
-            let state = &applied.state;
-            let has_storage = !state.domains.is_empty() || !state.attempts.is_empty() || !state.backup_tasks.is_empty();
-            if has_storage && self.log.may_act() {
-                self.start_due(state);
-            }
-            tokio::select! {
-                Ok(()) = fold.changed(), if has_storage => {}
-                () = self.freed.notified() => {}
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
-            }
+    async fn start_threads(self: &Arc<Self>) -> PassResult {
+        let state = &self.log.fold().state;
+        if state.domains.is_empty() && state.attempts.is_empty() && state.backup_tasks.is_empty() {
+            return Ok(Pass::Done);
         }
+        if !self.log.may_act() {
+            return Ok(Pass::Skipped);
+        }
+        self.start_due(state);
+        locked(&self.thread_error).take().map_or(Ok(Pass::Done), Err)
     }
 
     fn start_due(self: &Arc<Self>, state: &State) {

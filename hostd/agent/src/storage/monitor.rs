@@ -16,6 +16,7 @@ use storage::{Error, Result};
 use super::metadata_owner::MetadataOwner;
 use super::rollback::RollbackCheck;
 use super::{Storage, locked};
+use crate::background::{Pass, PassResult};
 use crate::power::secrets;
 use crate::text;
 
@@ -254,16 +255,15 @@ fn tidy(storage: &Storage, state: &State, id: DomainId) {
 }
 
 /// Reports each domain's reachability to the log, including domains whose thread hangs.
-pub(super) async fn report(storage: &Storage) {
-    loop {
-        tokio::time::sleep(super::POLL_INTERVAL).await;
-        let verdicts: Vec<_> =
-            locked(&storage.health).iter().filter_map(|(id, health)| Some((*id, health.verdict()?))).collect();
-        for (domain, trouble) in verdicts {
-            if storage.log.fold().state.domain_troubles.get(&(storage.log.host(), domain)) != trouble.as_ref() {
-                // A failed report is repeated at the next poll.
-                let _ = storage.log.clone().report(StorageReport::Reach { domain, trouble }).await;
-            }
+pub(super) async fn report(storage: &Storage) -> PassResult {
+    let verdicts: Vec<_> =
+        locked(&storage.health).iter().filter_map(|(id, health)| Some((*id, health.verdict()?))).collect();
+    let mut outcome = Ok(Pass::Done);
+    for (domain, trouble) in verdicts {
+        let is_due = storage.log.fold().state.domain_troubles.get(&(storage.log.host(), domain)) != trouble.as_ref();
+        if is_due && let Err(error) = storage.log.clone().report(StorageReport::Reach { domain, trouble }).await {
+            outcome = Err(format!("cannot record whether storage domain {domain} is reachable: {error}"));
         }
     }
+    outcome
 }

@@ -1,4 +1,4 @@
-//! Exponential backoff for leader tasks: the delay doubles from 1 to 30 s while a command stays due. A command that is
+//! Exponential backoff for the commands of leader tasks: the delay doubles while a command stays due. A command that is
 //! due again after a failure, such as the restart of a crashed guest, also has an initial delay.
 
 use std::collections::{HashMap, HashSet};
@@ -7,8 +7,8 @@ use std::time::Duration;
 use statemachine::codec;
 use statemachine::command::Command;
 
-const MIN_DELAY: Duration = Duration::from_secs(1);
-const MAX_DELAY: Duration = Duration::from_secs(30);
+pub(super) const MIN_DELAY: Duration = Duration::from_secs(1);
+pub(super) const MAX_DELAY: Duration = Duration::from_secs(30);
 /// A command that has not been tried for this long goes to the front of the queue.
 const STARVATION_LIMIT: Duration = Duration::from_secs(600);
 
@@ -39,13 +39,25 @@ struct Pending {
 }
 
 /// Times may come from any monotonic clock.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Backoff {
+    min_delay: Duration,
+    max_delay: Duration,
     tried: HashMap<Duty, Retry>,
     known: HashMap<Duty, Pending>,
 }
 
+impl Default for Backoff {
+    fn default() -> Backoff {
+        Backoff::between(MIN_DELAY, MAX_DELAY)
+    }
+}
+
 impl Backoff {
+    pub fn between(min_delay: Duration, max_delay: Duration) -> Backoff {
+        Backoff { min_delay, max_delay, tried: HashMap::new(), known: HashMap::new() }
+    }
+
     /// Returns up to `most` commands that may be tried now, and forgets those that are no longer due. `due` pairs each
     /// command with its initial delay. The order is preserved, except that commands starved for [`STARVATION_LIMIT`]
     /// come first.
@@ -66,12 +78,17 @@ impl Backoff {
             if waits || ready.len() >= most {
                 continue;
             }
-            let wait = tried.map_or(MIN_DELAY, |tried| (tried.wait * 2).min(MAX_DELAY));
+            let wait = tried.map_or(self.min_delay, |tried| (tried.wait * 2).min(self.max_delay));
             self.known.entry(key.clone()).and_modify(|known| known.last_attempt = now);
             self.tried.insert(key, Retry { not_before: now + wait, wait });
             ready.push(command);
         }
         ready
+    }
+
+    /// Clears the retry delay of one command without an initial delay.
+    pub fn forget(&mut self, command: &Command) {
+        self.tried.remove(&Duty::of(command, Duration::ZERO));
     }
 
     /// Clears the retry delays after a change that may let the commands succeed.

@@ -8,6 +8,7 @@
 //! detection and grants are in [`crate::grants`].
 
 pub mod backoff;
+pub mod proposer;
 pub mod retention;
 
 use std::collections::BTreeMap;
@@ -15,22 +16,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use consensus::decider::{Leadership, ProposeError};
-use consensus::tasks;
-use statemachine::command::{Actor, Command, Placing, Request};
+use consensus::decider::ProposeError;
+use consensus::store::event_store::EventStore;
+use futures::FutureExt;
+use statemachine::command::{Command, Placing};
 use statemachine::fold::{Answer, Fold};
 use statemachine::ids::{HostId, VmId};
 use statemachine::planner;
 use statemachine::state::{Administrative, HostUsage, Liveness, Migration};
-use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::backoff::Backoff;
+use self::proposer::{Proposal, Proposer};
 use self::retention::Retention;
+use crate::background::{self, Pass, PassResult, Task, TaskDriver};
 use crate::cluster::Cluster;
 use crate::grants::Grants;
-use crate::placing::{self, Silent};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum delay between planner passes, however fast the state changes, because each pass visits every VM.
@@ -94,131 +96,138 @@ impl PlacementErrors {
     }
 }
 
-pub fn spawn(cluster: Arc<dyn Cluster>, grants: Arc<Grants>, retention: Retention) -> DutiesHandle {
-    let counters = Arc::new(DutyCounters::default());
+pub fn start(
+    driver: &TaskDriver,
+    cluster: Arc<dyn Cluster>,
+    grants: Arc<Grants>,
+    retention: Retention,
+) -> DutiesHandle {
+    let (counters, placement_errors) = (Arc::new(DutyCounters::default()), Arc::new(PlacementErrors::default()));
     let shutdown = CancellationToken::new();
-    let placement_errors = Arc::new(PlacementErrors::default());
-    let planning = plan(cluster.clone(), grants, counters.clone(), placement_errors.clone());
-    let membership = membership_loop(cluster.clone(), counters.clone());
-    let trim = trim_events(cluster.clone(), counters.clone(), retention);
-    let balance = balance(cluster.clone(), counters.clone());
-    let storage = release_spm(cluster);
-    tasks::spawn("planner", &shutdown, planning);
-    tasks::spawn("membership", &shutdown, membership);
-    tasks::spawn("spm-release", &shutdown, storage);
-    tasks::spawn("balancer", &shutdown, balance);
-    tasks::spawn("event-retention", &shutdown, trim);
+    let driver = driver.until(&shutdown);
+    let spawn_on_leader = |task: Task| driver.spawn(task.leader_only(cluster.leadership()));
+    let on_any_change = |task: Task| task.on_change(cluster.watch_fold()).on_change(cluster.leadership());
+    let proposer = || {
+        let backoff = Backoff::between(driver.scaled(backoff::MIN_DELAY), driver.scaled(backoff::MAX_DELAY));
+        Proposer::new(cluster.clone(), counters.clone(), backoff)
+    };
+
+    let planner = Planner {
+        commands: proposer(),
+        migrations: proposer(),
+        grants,
+        placement_errors: placement_errors.clone(),
+        resources: Vec::new(),
+    };
+    let task = Task::with_reset("planner", POLL_INTERVAL, planner, |planner| planner.pass().boxed(), Planner::reset);
+    spawn_on_leader(on_any_change(task).min_gap(MIN_PLAN_DELAY));
+
+    let state = (cluster.clone(), counters.clone());
+    let task = Task::new("membership", POLL_INTERVAL, state, |(cluster, counters)| {
+        reconcile_membership(&**cluster, counters).boxed()
+    });
+    // A joining host is waiting.
+    spawn_on_leader(task.fixed_rate().on_change_of(cluster.watch_fold(), |fold| host_ids(fold)));
+
+    let task = Task::new("spm-release", POLL_INTERVAL, cluster.clone(), |cluster| release_spm(&**cluster).boxed());
+    driver.spawn(on_any_change(task).backoff(POLL_INTERVAL, 2 * POLL_INTERVAL).real_time());
+
+    let state = (proposer(), BTreeMap::<VmId, Instant>::new());
+    let task =
+        Task::new("balancer", BALANCE_INTERVAL, state, |(proposer, cooldowns)| balance(proposer, cooldowns).boxed());
+    spawn_on_leader(task.fixed_rate());
+
+    if let Some(events) = cluster.events() {
+        let task = Task::new(
+            "event-retention",
+            retention.look_every,
+            (proposer(), events, retention),
+            |(proposer, events, retention)| trim_events(proposer, events, retention).boxed(),
+        );
+        spawn_on_leader(task.fixed_rate());
+    }
     DutiesHandle { counters, placement_errors, shutdown }
 }
 
-/// Waits for a change of the state or the leadership, for at most a second. Returns false if a channel has closed.
-async fn wait(fold: &mut watch::Receiver<Arc<Fold>>, leadership: &mut watch::Receiver<Leadership>) -> bool {
-    tokio::select! {
-        biased;
-        changed = fold.changed() => changed.is_ok(),
-        changed = leadership.changed() => changed.is_ok(),
-        () = tokio::time::sleep(POLL_INTERVAL) => true,
+#[doc(hidden)]
+#[deprecated(note = "use `start`")]
+pub fn spawn(cluster: Arc<dyn Cluster>, grants: Arc<Grants>, retention: Retention) -> DutiesHandle {
+    start(&TaskDriver::default(), cluster, grants, retention)
+}
+
+struct Planner {
+    commands: Proposer,
+    /// Migrations themselves change resource usage, so they have a separate backoff that such changes do not reset.
+    migrations: Proposer,
+    grants: Arc<Grants>,
+    placement_errors: Arc<PlacementErrors>,
+    resources: Vec<(HostId, Liveness, Administrative, HostUsage)>,
+}
+
+impl Planner {
+    fn reset(&mut self) {
+        self.commands.backoff.reset();
+        self.migrations.backoff.reset();
+        self.placement_errors.clear();
+    }
+
+    async fn pass(&mut self) -> PassResult {
+        let Some(ready) = self.ready_commands() else { return Ok(Pass::Skipped) };
+        let proposals = self.commands.propose(ready).await;
+        for proposal in &proposals {
+            self.placement_errors.record(Placing::of(&proposal.command), &proposal.result);
+        }
+        require_decided(&proposals)
+    }
+
+    /// `None` if commands are due, but all wait for their backoff.
+    fn ready_commands(&mut self) -> Option<Vec<Command>> {
+        let cluster = self.commands.cluster.clone();
+        let fold = cluster.fold();
+        let resources = resources_of(&fold);
+        if resources != self.resources {
+            // A VM that fit on no host may fit now.
+            self.commands.backoff.reset();
+            self.resources = resources;
+        }
+        let mut due = planner::due(&fold.state, cluster.host());
+        if Duration::from_nanos(cluster.platform().clock.boottime_ns()) < BOOT_GRACE_PERIOD {
+            due.retain(|command| !matches!(command, Command::HostPower { host, .. } if !self.grants.has_heard(*host)));
+        }
+        let with_delay = |command: Command| (Duration::from_millis(planner::wait_ms(&fold.state, &command)), command);
+        let migrations = planner::evacuations(&fold.state).chain(planner::returns(&fold.state));
+        let migrations: Vec<_> = migrations.map(|command| (Duration::ZERO, command)).collect();
+        let is_idle = due.is_empty() && migrations.is_empty();
+        let mut ready = self.commands.select(due.into_iter().map(with_delay).collect(), COMMANDS_PER_PASS);
+        ready.extend(self.migrations.select(migrations, Migration::MAX_IN_CLUSTER));
+        (is_idle || !ready.is_empty()).then_some(ready)
     }
 }
 
-async fn plan(
-    cluster: Arc<dyn Cluster>,
-    grants: Arc<Grants>,
-    counters: Arc<DutyCounters>,
-    placement_errors: Arc<PlacementErrors>,
-) {
-    let own = cluster.host();
-    let (mut fold, mut leadership) = (cluster.watch_fold(), cluster.leadership());
-    let started = Instant::now();
-    let (mut backoff, mut evacuation) = (Backoff::default(), Backoff::default());
-    let mut session = None;
-    let mut resources = Vec::new();
-    loop {
-        let applied = fold.borrow_and_update().clone();
-        let leads = leadership.borrow_and_update().ready_session();
-        if leads != session {
-            backoff.reset();
-            evacuation.reset();
-            placement_errors.clear();
-            session = leads;
-        }
-        if session.is_some() {
-            let current = resources_of(&applied);
-            if current != resources {
-                // A VM that fit on no host may fit now.
-                backoff.reset();
-                resources = current;
-            }
-            let uptime = Duration::from_nanos(cluster.platform().clock.boottime_ns());
-            let in_grace_period = uptime < BOOT_GRACE_PERIOD;
-            let due = planner::due(&applied.state, own).into_iter();
-            let may_be_booting =
-                |task: &Command| matches!(task, Command::HostPower { host, .. } if !grants.has_heard(*host));
-            let due = due.filter(|task| !in_grace_period || !may_be_booting(task));
-            let due = due.map(|task| (Duration::from_millis(planner::wait_ms(&applied.state, &task)), task)).collect();
-            let mut ready = backoff.take(due, started.elapsed(), COMMANDS_PER_PASS);
-            // Migrations themselves change resource usage, so they have a separate backoff that such changes do not
-            // reset.
-            let migrations = planner::evacuations(&applied.state).chain(planner::returns(&applied.state));
-            let migrations = migrations.map(|task| (Duration::ZERO, task)).collect();
-            ready.extend(evacuation.take(migrations, started.elapsed(), Migration::MAX_IN_CLUSTER));
-            let mut silent = Silent::new();
-            for command in ready {
-                let placing = Placing::of(&command);
-                let command = placing::considered(cluster.as_ref(), command, &mut silent).await;
-                placement_errors.record(placing, &issue(&cluster, &counters, command).await);
-            }
-        }
-        tokio::time::sleep(MIN_PLAN_DELAY).await;
-        if !wait(&mut fold, &mut leadership).await {
-            return;
-        }
+/// A rejection is routine for these tasks, as when a VM fits on no host.
+fn require_decided(proposals: &[Proposal]) -> PassResult {
+    let mut errors = proposals.iter().filter_map(|proposal| proposal.result.as_ref().err());
+    match errors.find(|error| !matches!(error, ProposeError::Rejected(_))) {
+        Some(error) => Err(format!("cannot commit a command: {error}")),
+        None => Ok(Pass::Done),
     }
 }
 
 /// Load balancing. Each pass migrates a few guests in sequence, because each migration changes the best choice for the
 /// next.
-async fn balance(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>) {
-    let (fold, leadership) = (cluster.watch_fold(), cluster.leadership());
-    let mut ticker = tokio::time::interval(BALANCE_INTERVAL);
-    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut cooldowns: BTreeMap<VmId, Instant> = BTreeMap::new();
-    loop {
-        ticker.tick().await;
-        cooldowns.retain(|_, since| since.elapsed() < BALANCE_COOLDOWN);
-        for _ in 0..Migration::MAX_IN_CLUSTER {
-            if leadership.borrow().ready_session().is_none() {
-                break;
-            }
-            let applied = fold.borrow().clone();
-            let may = |vm| !cooldowns.contains_key(&vm);
-            let migrations: Vec<Command> = planner::improvements(&applied.state, applied.head.seq, may).collect();
-            if migrations.is_empty() {
-                break;
-            }
-            for command in migrations {
-                let Some(placing) = Placing::of(&command) else { continue };
-                cooldowns.insert(placing.vm(), Instant::now());
-                let command = placing::considered(cluster.as_ref(), command, &mut Silent::new()).await;
-                let _ = issue(&cluster, &counters, command).await;
-            }
+async fn balance(proposer: &Proposer, cooldowns: &mut BTreeMap<VmId, Instant>) -> PassResult {
+    cooldowns.retain(|_, since| since.elapsed() < BALANCE_COOLDOWN);
+    for _ in 0..Migration::MAX_IN_CLUSTER {
+        let fold = proposer.cluster.fold();
+        let migrations: Vec<Command> =
+            planner::improvements(&fold.state, fold.head.seq, |vm| !cooldowns.contains_key(&vm)).collect();
+        if migrations.is_empty() || proposer.cluster.leadership().borrow().ready_session().is_none() {
+            break;
         }
+        cooldowns.extend(migrations.iter().filter_map(Placing::of).map(|placing| (placing.vm(), Instant::now())));
+        require_decided(&proposer.propose(migrations).await)?;
     }
-}
-
-async fn issue(cluster: &Arc<dyn Cluster>, counters: &DutyCounters, command: Command) -> Result<Answer, ProposeError> {
-    let own = cluster.host();
-    counters.issued.fetch_add(1, Ordering::Relaxed);
-    let request = Request { actor: Actor::Duty(own), origin: own, idempotency: None, command: command.clone() };
-    let outcome = cluster.propose(request).await;
-    match &outcome {
-        Ok(answer) => {
-            counters.accepted.fetch_add(1, Ordering::Relaxed);
-            tracing::debug!(seq = %answer.seq, ?command, "leader task succeeded");
-        }
-        Err(error) => tracing::info!(?command, "leader task failed: {error}"),
-    }
-    outcome
+    Ok(Pass::Done)
 }
 
 /// The host properties that placement depends on.
@@ -231,92 +240,41 @@ fn host_ids(fold: &Fold) -> Vec<HostId> {
     fold.state.hosts.iter().map(|(id, _)| *id).collect()
 }
 
-async fn membership_loop(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>) {
-    let leadership = cluster.leadership();
-    let mut fold = cluster.watch_fold();
-    let mut ticker = tokio::time::interval(POLL_INTERVAL);
-    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut known = Vec::new();
-    loop {
-        tokio::select! {
-            biased;
-            _ = ticker.tick() => {}
-            // React immediately, because a joining host is waiting.
-            changed = fold.wait_for(|fold| host_ids(fold) != known) => match changed {
-                Ok(fold) => known = host_ids(&fold),
-                Err(_) => return,
-            },
-        }
-        if leadership.borrow().ready_session().is_none() {
-            continue;
-        }
-        // Take several steps in a row, because a joining host becomes a learner first and then a voter.
-        loop {
-            match cluster.reconcile_membership().await {
-                Ok(Some(step)) => {
-                    counters.membership_steps.fetch_add(1, Ordering::Relaxed);
-                    tracing::info!("membership: {}", step.what);
-                    if !step.is_done {
-                        break;
-                    }
-                }
-                Ok(None) => break,
-                Err(error) => {
-                    tracing::warn!("membership change failed: {error}");
-                    break;
-                }
-            }
+/// Takes several steps in a row, because a joining host becomes a learner first and then a voter.
+async fn reconcile_membership(cluster: &dyn Cluster, counters: &DutyCounters) -> PassResult {
+    while let Some(step) = cluster.reconcile_membership().await.map_err(|error| error.to_string())? {
+        counters.membership_steps.fetch_add(1, Ordering::Relaxed);
+        tracing::info!("membership: {}", step.what);
+        if !step.is_done {
+            break;
         }
     }
+    Ok(Pass::Done)
 }
 
-/// On the leader: trims the events that exceed the retention limits.
-async fn trim_events(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>, retention: Retention) {
-    let Some(events) = cluster.events() else { return };
-    let leadership = cluster.leadership();
-    let mut ticker = tokio::time::interval(retention.look_every);
-    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticker.tick().await;
-        if leadership.borrow().ready_session().is_none() {
-            continue;
-        }
-        match retention.look(&events, cluster.platform().clock.wall_ms()).await {
-            Ok(Some(upto)) => drop(issue(&cluster, &counters, Command::EventsTrim { upto }).await),
-            Ok(None) => {}
-            Err(error) => tracing::warn!("cannot trim the event stream: {error}"),
-        }
-    }
+/// Trims the events that exceed the retention limits.
+async fn trim_events(proposer: &Proposer, events: &EventStore, retention: &Retention) -> PassResult {
+    let upto = retention.look(events, proposer.cluster.platform().clock.wall_ms()).await;
+    let upto = upto.map_err(|error| format!("cannot trim the event stream: {error}"))?;
+    let Some(upto) = upto else { return Ok(Pass::Done) };
+    require_decided(&proposer.propose(vec![Command::EventsTrim { upto }]).await)
 }
 
 /// Releases the SPM permit when this host enters maintenance or lacks a domain that other hosts have. No other host may
 /// release it. Running jobs have separate fencing tokens and continue.
-async fn release_spm(cluster: Arc<dyn Cluster>) {
-    let own = cluster.host();
-    let (mut fold, mut leadership) = (cluster.watch_fold(), cluster.leadership());
-    loop {
-        let applied = fold.borrow_and_update().clone();
-        leadership.borrow_and_update();
-        let in_maintenance = |host: &statemachine::state::Host| host.administrative == Administrative::Maintenance;
-        let is_unfit = applied.state.shutdowns.contains(&own) || applied.state.lacks_storage(own).is_some();
-        if applied.state.hosts.get(&own).is_some_and(in_maintenance) || is_unfit {
-            let held = applied.state.data_centers.iter().filter(|(_, it)| it.spm.is_some_and(|spm| spm.host == own));
-            for (data_center, _) in held {
-                let command = Command::SpmRelease { data_center: *data_center };
-                let request = Request { actor: Actor::Host(own), origin: own, idempotency: None, command };
-                match cluster.propose(request).await {
-                    Ok(_) => tracing::info!(%data_center, "released the SPM role"),
-                    Err(error) => {
-                        tracing::warn!(%data_center, "cannot release the SPM role yet: {error}");
-                        tokio::time::sleep(POLL_INTERVAL).await;
-                    }
-                }
+async fn release_spm(cluster: &dyn Cluster) -> PassResult {
+    let (own, fold) = (cluster.host(), cluster.fold());
+    let state = &fold.state;
+    let in_maintenance = state.hosts.get(&own).is_some_and(|host| host.administrative == Administrative::Maintenance);
+    if in_maintenance || state.shutdowns.contains(&own) || state.lacks_storage(own).is_some() {
+        for (&data_center, known) in state.data_centers.iter() {
+            if known.spm.is_some_and(|spm| spm.host == own) {
+                background::report(cluster, "the release of the SPM role", Command::SpmRelease { data_center }).await?;
+                tracing::info!(%data_center, "released the SPM role");
             }
         }
-        if !wait(&mut fold, &mut leadership).await {
-            return;
-        }
     }
+    Ok(Pass::Done)
 }
 
 #[cfg(test)]

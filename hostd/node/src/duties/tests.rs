@@ -1,5 +1,5 @@
 use consensus::platform::{Clock, Platform};
-use statemachine::command::VmChange;
+use statemachine::command::{Actor, VmChange};
 use statemachine::state::{FenceDevice, PowerAction, ReleaseClass, RunStrategy};
 
 use super::*;
@@ -15,7 +15,12 @@ async fn a_leadership_transfer_is_requested_once_per_poll() {
     let what = "TransferLeader".to_owned();
     *cluster.membership_step.lock().unwrap() = Some(MembershipStep { what, is_done: false });
     cluster.lead(1);
-    let tasks = spawn(cluster.clone(), Grants::spawn(Timers::default(), cluster.clone()), Retention::default());
+    let tasks = start(
+        &TaskDriver::default(),
+        cluster.clone(),
+        Grants::spawn(Timers::default(), cluster.clone()),
+        Retention::default(),
+    );
     tokio::time::sleep(5 * POLL_INTERVAL).await;
     tasks.shutdown();
     let checks = cluster.membership_looks.load(Ordering::SeqCst);
@@ -31,7 +36,12 @@ async fn an_unplaceable_vm_is_reported_until_it_is_placed() {
     let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
     site.root(Command::VmChange { vm, change });
     cluster.lead(1);
-    let tasks = spawn(cluster.clone(), Grants::spawn(Timers::default(), cluster.clone()), Retention::default());
+    let tasks = start(
+        &TaskDriver::default(),
+        cluster.clone(),
+        Grants::spawn(Timers::default(), cluster.clone()),
+        Retention::default(),
+    );
     tokio::time::sleep(3 * POLL_INTERVAL).await;
     let waiting = tasks.waiting(&site.now());
     let is_expected = |name: &str, why: &str| name == "web" && why.contains("no bridge br0") && why.contains("VM web");
@@ -85,7 +95,7 @@ async fn a_host_that_may_still_be_booting_is_not_powered_off() {
         let platform = Platform { clock: Arc::new(Booted { ago }), ..Platform::real() };
         let cluster = TestCluster::on(platform, &site, leader);
         let grants = Grants::spawn(Timers::default(), cluster.clone());
-        let tasks = spawn(cluster.clone(), grants.clone(), Retention::default());
+        let tasks = start(&TaskDriver::default(), cluster.clone(), grants.clone(), Retention::default());
         cluster.lead(1);
         // Shorter than the time after which the leader suspects hosts that send no heartbeats.
         tokio::time::sleep(3 * POLL_INTERVAL).await;

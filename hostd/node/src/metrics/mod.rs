@@ -139,6 +139,12 @@ metrics! {
     duties_accepted: IntCounter = "quorate_host_duties_accepted_total", "Commands of this host's leader tasks that were accepted.";
     membership_steps: IntCounter = "quorate_host_membership_steps_total", "Raft membership changes made by this host as leader.";
 
+    // -- background tasks
+    background_task_passes: IntCounterVec["task", "result"] = "quorate_background_task_passes_total", "Passes of a background task of this host, by result: ok or failed.";
+    background_task_seconds: CounterVec["task"] = "quorate_background_task_seconds_total", "Time spent in the finished passes of a background task.";
+    background_task_running_seconds: GaugeVec["task"] = "quorate_background_task_running_seconds", "Duration of the current pass of a background task; 0 between passes.";
+    background_task_failing: IntGaugeVec["task"] = "quorate_background_task_failing", "Whether a background task keeps failing (1) or not (0); absent until a pass has a result.";
+
     // -- leases
     lease_granted: IntCounter = "quorate_lease_granted_total", "Grants issued by this host as leader.";
     lease_grants_refused: IntCounter = "quorate_lease_grants_refused_total", "Heartbeats rejected by this host as leader.";

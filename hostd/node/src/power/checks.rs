@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use hostd_api::host::DeviceAnswer;
 use hostd_api::rows::Message;
@@ -21,6 +22,7 @@ use tokio::time::Instant;
 
 use super::agents::{Agents, Device, PlugStatus};
 use super::secrets;
+use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
@@ -260,20 +262,35 @@ async fn record(member: &Member, host: HostId, check: &mut Check) {
     }
 }
 
-/// Runs the checks that are due while this host is the leader, until it stops being a member.
+/// Runs the checks that are due. A failing device has its own alarm.
+pub fn task(member: Arc<Member>, checks: Arc<Checks>) -> Task {
+    let leadership = member.node().leadership();
+    Task::with_reset(
+        "fence-device-checks",
+        POLL_INTERVAL,
+        (member, checks),
+        |(member, checks)| check_next(member, checks).boxed(),
+        |(_, checks)| checks.clear(),
+    )
+    .leader_only(leadership)
+    .wait_first()
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `task`")]
 pub async fn keep(member: Weak<Member>, checks: Arc<Checks>) {
-    let mut pause = POLL_INTERVAL;
-    loop {
-        tokio::time::sleep(std::mem::replace(&mut pause, POLL_INTERVAL)).await;
-        let Some(member) = member.upgrade().filter(|member| !member.cancel().is_cancelled()) else { return };
-        if member.raft().leader != Some(member.own()) || !member.authority().has_key() {
-            checks.clear();
-            continue;
-        }
-        let Some(host) = checks.due(&member.fold().state, Instant::now()) else { continue };
-        member.cancel().run_until_cancelled(checks.check_devices(&member, host)).await;
-        pause = Duration::ZERO;
+    let Some(member) = member.upgrade() else { return };
+    member.cancel().run_until_cancelled(task(member.clone(), checks).run()).await;
+}
+
+async fn check_next(member: &Member, checks: &Checks) -> PassResult {
+    if !member.authority().has_key() {
+        checks.clear();
+        return Ok(Pass::Skipped);
     }
+    let Some(host) = checks.due(&member.fold().state, Instant::now()) else { return Ok(Pass::Done) };
+    checks.check_devices(member, host).await;
+    Ok(Pass::Again(Duration::ZERO))
 }
 
 fn device_result(device: &str, status: Result<PowerAction, String>) -> DeviceAnswer {

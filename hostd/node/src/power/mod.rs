@@ -34,6 +34,7 @@ use statemachine::rejection::Rejection;
 use statemachine::state::{PowerOrder, PowerOutcome};
 
 use self::agents::Agents;
+use crate::background::{NO_PERIOD, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::text;
 
@@ -67,31 +68,43 @@ impl Switch for Agents {
     }
 }
 
-/// Executes each power order assigned to this host once, until the node stops.
-pub async fn execute_orders(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
-    let own = cluster.host();
-    let mut fold = cluster.watch_fold();
-    let mut started = BTreeSet::new();
-    loop {
-        let applied = fold.borrow_and_update().clone();
-        let orders: Vec<(HostId, PowerOrder)> =
-            applied.state.power_orders.iter().map(|(host, order)| (*host, order.clone())).collect();
-        started.retain(|at| orders.iter().any(|(_, order)| order.at == *at));
-        for (host, order) in orders {
-            if order.by == own && order.outcome.is_none() && started.insert(order.at) {
-                tasks::spawn_job("power-fencing-attempt", execute(cluster.clone(), devices.clone(), host, order));
-            }
-        }
-        if fold.changed().await.is_err() {
-            return;
-        }
-    }
+/// Executes each power order assigned to this host once.
+pub fn task(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) -> Task {
+    let folds = cluster.watch_fold();
+    let executor = OrderExecutor { cluster, devices, started: BTreeSet::new() };
+    Task::new("power-fencing", NO_PERIOD, executor, |executor| executor.pass().boxed()).on_change(folds)
 }
 
 #[doc(hidden)]
-#[deprecated(note = "use `execute_orders`")]
+#[deprecated(note = "use `task`")]
+pub async fn execute_orders(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
+    task(cluster, devices).run().await;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `task`")]
 pub async fn obey(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
-    execute_orders(cluster, devices).await;
+    task(cluster, devices).run().await;
+}
+
+struct OrderExecutor {
+    cluster: Arc<dyn Cluster>,
+    devices: Arc<dyn Switch>,
+    started: BTreeSet<Seq>,
+}
+
+impl OrderExecutor {
+    async fn pass(&mut self) -> PassResult {
+        let fold = self.cluster.fold();
+        self.started.retain(|at| fold.state.power_orders.values().any(|order| order.at == *at));
+        for (host, order) in fold.state.power_orders.iter() {
+            if order.by == self.cluster.host() && order.outcome.is_none() && self.started.insert(order.at) {
+                let attempt = execute(self.cluster.clone(), self.devices.clone(), *host, order.clone());
+                tasks::spawn_job("power-fencing-attempt", attempt);
+            }
+        }
+        Ok(Pass::Done)
+    }
 }
 
 async fn execute(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>, host: HostId, order: PowerOrder) {

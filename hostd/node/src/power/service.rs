@@ -4,38 +4,51 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use statemachine::command::{Actor, Command, Request};
+use futures::FutureExt;
+use statemachine::command::Command;
 use statemachine::ids::BootId;
 use statemachine::state::Host;
 
+use crate::background::{self, NO_PERIOD, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 
 /// The stop must not wait for a leader, because the guests' leases are running out meanwhile.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Does nothing on a host without fence devices. [`withdraw_stop`] must have been canceled before.
+/// Does nothing on a host without fence devices. [`task`] must have been canceled before.
 pub async fn announce_stop(cluster: &dyn Cluster) {
     let (own, fold) = (cluster.host(), cluster.fold());
     let is_needed = fold.state.fence_devices.contains(&own) && fold.state.feature_level() >= Host::WITNESS_LEVEL;
     let Some(host) = fold.state.hosts.get(&own).filter(|_| is_needed) else { return };
-    if tokio::time::timeout(ANNOUNCE_TIMEOUT, report(cluster, host.facts.boot, true)).await != Ok(true) {
+    if tokio::time::timeout(ANNOUNCE_TIMEOUT, report(cluster, host.facts.boot, true)).await != Ok(Ok(Pass::Done)) {
         tracing::warn!("the stop of hostd could not be recorded; a fence device may power this host off after 10 s");
     }
 }
 
-/// Clears the announcement of the previous hostd, which may reach the log after this one has started. Never returns
-/// while the node runs.
-pub async fn withdraw_stop(cluster: Arc<dyn Cluster>, boot: BootId) {
-    let (own, mut folds) = (cluster.host(), cluster.watch_fold());
-    while folds.wait_for(|fold| fold.state.stopped_services.contains(&own)).await.is_ok() {
-        report(cluster.as_ref(), boot, false).await;
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
+/// Clears the announcement of the previous hostd, which may reach the log after this one has started.
+pub fn task(cluster: Arc<dyn Cluster>, boot: BootId) -> Task {
+    let (own, folds) = (cluster.host(), cluster.watch_fold());
+    Task::new("service-report", NO_PERIOD, (cluster, boot), |(cluster, boot)| withdraw(&**cluster, *boot).boxed())
+        .on_change_of(folds, move |fold| fold.state.stopped_services.contains(&own))
+        .backoff(RETRY_DELAY, RETRY_DELAY)
 }
 
-async fn report(cluster: &dyn Cluster, boot: BootId, is_stopped: bool) -> bool {
-    let host = cluster.host();
-    let command = Command::ReportService { host, boot, is_stopped };
-    cluster.propose(Request { actor: Actor::Host(host), origin: host, idempotency: None, command }).await.is_ok()
+#[doc(hidden)]
+#[deprecated(note = "use `task`")]
+pub async fn withdraw_stop(cluster: Arc<dyn Cluster>, boot: BootId) {
+    task(cluster, boot).run().await;
+}
+
+async fn withdraw(cluster: &dyn Cluster, boot: BootId) -> PassResult {
+    if !cluster.fold().state.stopped_services.contains(&cluster.host()) {
+        return Ok(Pass::Done);
+    }
+    report(cluster, boot, false).await?;
+    Ok(Pass::Again(RETRY_DELAY))
+}
+
+async fn report(cluster: &dyn Cluster, boot: BootId, is_stopped: bool) -> PassResult {
+    let command = Command::ReportService { host: cluster.host(), boot, is_stopped };
+    background::report(cluster, "the status of hostd", command).await
 }

@@ -1,7 +1,7 @@
 //! Automatic certificate renewal. Each host requests a new certificate from the leader after two thirds of its
 //! lifetime, and compares its clock with the leader's.
 //!
-//! - [`keep`]: every few seconds, requests the leader's time and the CA certificate and, when due, a new host
+//! - [`task`]: every few seconds, requests the leader's time and the CA certificate and, when due, a new host
 //!   certificate for the same key. New certificates are saved and used from the next handshake on.
 //! - [`issue`]: the leader's side. The leader also renews the CA certificate, for the same key, and includes it in its
 //!   responses.
@@ -17,12 +17,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::pki::{CA_LIFETIME_MS, Validity};
+use futures::FutureExt;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
-use statemachine::{Fold, HostId};
+use statemachine::HostId;
 
 use self::clock::Clocks;
 use self::issue::{Answer, RenewalRequest};
+use crate::background::{Pass, PassResult, Task};
 pub use crate::certificates::clock;
 use crate::grants::Grants;
 use crate::member::Member;
@@ -33,25 +35,26 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Runs renewal checks until the member is dropped.
-pub async fn keep(member: Weak<Member>, grants: Arc<Grants>) {
-    loop {
-        let Some(member) = member.upgrade() else { return };
-        let (cancel, mut fold) = (member.cancel().clone(), member.node().watch_fold());
-        let api_address = |fold: &Fold| fold.state.api_address().map(|api| api.address.ip());
-        let checked = api_address(&member.fold());
-        if let Some(Err(problem)) = cancel.run_until_cancelled(look(&member, &grants)).await {
-            tracing::debug!("certificate renewal check failed: {}", problem.sentence());
-        }
-        drop(member);
+pub fn task(member: Arc<Member>, grants: Arc<Grants>) -> Task {
+    let folds = member.node().watch_fold();
+    Task::new("certificate-renewal", CHECK_INTERVAL, (member, grants), |(member, grants)| pass(member, grants).boxed())
         // A new API address must be in the certificate before a host serves it.
-        let has_changed = fold.wait_for(|fold| api_address(fold) != checked);
-        tokio::select! {
-            biased;
-            () = cancel.cancelled() => return,
-            true = async { has_changed.await.is_ok() } => {}
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
-        }
+        .on_change_of(folds, |fold| fold.state.api_address().map(|api| api.address.ip()))
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `task`")]
+pub async fn keep(member: Weak<Member>, grants: Arc<Grants>) {
+    let Some(member) = member.upgrade() else { return };
+    member.cancel().run_until_cancelled(task(member.clone(), grants).run()).await;
+}
+
+async fn pass(member: &Arc<Member>, grants: &Grants) -> PassResult {
+    match look(member, grants).await {
+        Ok(()) => Ok(Pass::Done),
+        // Every start begins without a leader, and a lasting absence has its own alarm.
+        Err(_) if member.raft().leader.is_none() => Ok(Pass::Skipped),
+        Err(problem) => Err(problem.sentence()),
     }
 }
 

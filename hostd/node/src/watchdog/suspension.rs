@@ -6,13 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use statemachine::command::{Actor, Command, Request};
+use futures::FutureExt;
+use statemachine::command::Command;
 use statemachine::ids::{HostId, Seq};
 use statemachine::{State, fencing};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use watchdog::device::TIMEOUT;
 use watchdog::suspension::Suspension;
 
+use crate::background::{self, Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::lease::record::ConfirmedGrant;
 
@@ -41,54 +44,61 @@ fn next_step(state: &State, host: HostId, is_supported: bool) -> Step {
     }
 }
 
-/// Keeps the marker and the log in step with the fencing switch. Never returns while the node runs.
-pub async fn reconcile(
+/// Keeps the marker and the log in step with the fencing switch.
+pub fn task(
     cluster: Arc<dyn Cluster>,
-    mut grants: watch::Receiver<Option<ConfirmedGrant>>,
+    grants: watch::Receiver<Option<ConfirmedGrant>>,
     suspension: Suspension,
-) {
-    let (own, mut folds) = (cluster.host(), cluster.watch_fold());
-    // A restarted hostd replays old switches. The marker stays as it is until the state is as new as a grant to this
-    // process, and thus at least as new as any state on which an earlier process acted.
-    let granted = grants.wait_for(Option::is_some).await.ok().and_then(|grant| grant.as_ref().map(|it| it.applied));
-    let Some(current) = granted else { return };
-    let mut is_running = folds.wait_for(|fold| fold.head.seq >= current).await.is_ok();
-    while is_running {
-        let is_supported = suspension.is_supported();
-        let step = next_step(&folds.borrow().state, own, is_supported);
-        let attempt = async {
-            execute(cluster.as_ref(), &suspension, step).await;
-            tokio::time::sleep(RETRY_DELAY).await;
-        };
-        let outdated = async { folds.wait_for(|fold| next_step(&fold.state, own, is_supported) != step).await.is_ok() };
-        is_running = tokio::select! {
-            () = attempt => true,
-            is_open = outdated => is_open,
-        };
-    }
+) -> Task {
+    let (own, folds) = (cluster.host(), cluster.watch_fold());
+    let marker = MarkerSync { cluster, grants: grants.clone(), suspension, granted: None, step: None };
+    Task::new("watchdog-suspension", RETRY_DELAY, marker, |marker| marker.pass().boxed())
+        .on_change_of(folds, move |fold| next_step(&fold.state, own, true))
+        .on_change_of(grants, |grant| grant.is_some())
+        .real_time()
 }
 
-async fn execute(cluster: &dyn Cluster, suspension: &Suspension, step: Step) {
-    let updated = if step == Step::Suspend { suspension.activate() } else { suspension.deactivate() };
-    if let Err(error) = updated {
-        let path = suspension.marker();
-        tracing::error!(path = %path.display(), "cannot update the watchdog's suspension marker; retrying: {error}");
-        return;
-    }
-    let (disarmed_at, is_suspended) = match step {
-        Step::Enforce | Step::Suspend => return,
-        Step::RecordSuspension(seq) => (seq, true),
-        Step::RecordResumption(seq) => {
-            tokio::time::sleep(RESUME_DELAY).await;
-            (seq, false)
+#[doc(hidden)]
+#[deprecated(note = "use `task`")]
+pub async fn reconcile(
+    cluster: Arc<dyn Cluster>,
+    grants: watch::Receiver<Option<ConfirmedGrant>>,
+    suspension: Suspension,
+) {
+    task(cluster, grants, suspension).run().await;
+}
+
+struct MarkerSync {
+    cluster: Arc<dyn Cluster>,
+    grants: watch::Receiver<Option<ConfirmedGrant>>,
+    suspension: Suspension,
+    /// The seq on which the first grant to this process was based.
+    granted: Option<Seq>,
+    /// The current step, and since when the marker has matched it.
+    step: Option<(Step, Instant)>,
+}
+
+impl MarkerSync {
+    async fn pass(&mut self) -> PassResult {
+        let (host, fold) = (self.cluster.host(), self.cluster.fold());
+        // A restarted hostd replays old switches. The marker stays as it is until the state is as new as a grant to
+        // this process, and thus at least as new as any state on which an earlier process acted.
+        self.granted = self.granted.or(self.grants.borrow().as_ref().map(|grant| grant.applied));
+        if self.granted.is_none_or(|granted| fold.head.seq < granted) {
+            return Ok(Pass::Skipped);
         }
-    };
-    let host = cluster.host();
-    let command = Command::ReportWatchdog { host, disarmed_at, is_suspended };
-    let request = Request { actor: Actor::Host(host), origin: host, idempotency: None, command };
-    while let Err(error) = cluster.propose(request.clone()).await {
-        tracing::debug!(is_suspended, "cannot record the watchdog's mode; retrying: {error}");
-        tokio::time::sleep(RETRY_DELAY).await;
+        let step = next_step(&fold.state, host, self.suspension.is_supported());
+        let unchanged = self.step.take().filter(|(previous, _)| *previous == step);
+        let updated = if step == Step::Suspend { self.suspension.activate() } else { self.suspension.deactivate() };
+        updated.map_err(|error| format!("cannot update {}: {error}", self.suspension.marker().display()))?;
+        let (_, since) = *self.step.insert(unchanged.unwrap_or((step, Instant::now())));
+        let (disarmed_at, is_suspended) = match step {
+            Step::RecordSuspension(seq) => (seq, true),
+            Step::RecordResumption(seq) if since.elapsed() >= RESUME_DELAY => (seq, false),
+            Step::Enforce | Step::Suspend | Step::RecordResumption(_) => return Ok(Pass::Done),
+        };
+        let command = Command::ReportWatchdog { host, disarmed_at, is_suspended };
+        background::report(self.cluster.as_ref(), "the watchdog's mode", command).await
     }
 }
 
@@ -113,7 +123,7 @@ mod tests {
             let (site, run_dir) = (Arc::new(Site::with_hosts(1)), tempfile::tempdir().unwrap());
             let (cluster, suspension) = (TestCluster::of(&site, site.hosts[0]), Suspension::new(run_dir.path()));
             let (grants, granted) = watch::channel(None);
-            tokio::spawn(reconcile(cluster.clone(), granted, suspension.clone()));
+            tokio::spawn(task(cluster.clone(), granted, suspension.clone()).run());
             Fixture { cluster, suspension, grants, _run_dir: run_dir }
         }
 

@@ -3,34 +3,53 @@
 use std::collections::BTreeSet;
 
 use backup_protocol::Operation;
-use statemachine::State;
+use futures::FutureExt;
 use statemachine::backup::{ClaimFile, ObservedClaims, ReplicaRole};
 use statemachine::command::StandbyCommand;
 
-use super::{RepositoryLink, Result};
+use super::{RepositoryLink, Result, SYNC_INTERVAL, sync_interval};
+use crate::background::{Pass, PassResult, Task};
 
-pub(super) async fn run(link: RepositoryLink) {
-    let inputs = |state: &State| (state.claim_files(&link.name), state.boots(), state.is_on_hold());
-    let (mut authentic, mut is_finished) = (BTreeSet::new(), false);
-    loop {
-        let fold = link.member.fold();
-        let before = inputs(&fold.state);
+pub(super) fn task(link: &RepositoryLink) -> Task {
+    let (name, watched) = (link.name.clone(), link.clone());
+    let exchange = ClaimExchange { link: link.clone(), authentic: BTreeSet::new(), is_finished: false };
+    Task::new("failover-claims", sync_interval(), exchange, |exchange| exchange.pass().boxed())
+        .on_change_of(link.member.node().watch_fold(), move |fold| {
+            (fold.state.claim_files(&name), fold.state.boots(), fold.state.is_on_hold())
+        })
+        .varying_period(move || {
+            let fold = watched.member.fold();
+            let is_waiting = fold.state.replicas_in(&watched.name).any(|(_, it)| it.role == ReplicaRole::TakingOver);
+            if is_waiting { sync_interval().min(SYNC_INTERVAL / 10) } else { sync_interval() }
+        })
+}
+
+struct ClaimExchange {
+    link: RepositoryLink,
+    authentic: BTreeSet<ClaimFile>,
+    is_finished: bool,
+}
+
+impl ClaimExchange {
+    async fn pass(&mut self) -> PassResult {
+        let (link, fold) = (&self.link, self.link.member.fold());
+        let has_no_claims = fold.state.claim_files(&link.name).is_empty();
         // After the last replica, one more pass writes the end of its replication.
-        if !before.0.is_empty() || !is_finished && fold.state.claim_checks.contains(&link.name) {
-            let read = observe(&link, link.site_files(Operation::SiteList).await, &mut authentic).await;
-            let boots = read.is_ok().then(|| fold.state.boots());
-            let result = match read {
-                Ok(present) => publish(&link, &present, &mut authentic).await,
-                Err(why) => Err(why),
-            };
-            is_finished = before.0.is_empty() && result.is_ok();
-            let known = fold.state.claim_checks.get(&link.name).and_then(|check| check.error.clone());
-            // The first error stays, because a text that varies would add a batch at each attempt.
-            let error = result.err().map(|why| known.unwrap_or_else(|| link.detail(&why)));
-            let _ = link.propose(StandbyCommand::Checked { repository: link.name.clone(), boots, error }).await;
+        if has_no_claims && (self.is_finished || !fold.state.claim_checks.contains(&link.name)) {
+            return Ok(Pass::Done);
         }
-        let is_waiting = fold.state.replicas_in(&link.name).any(|(_, it)| it.role == ReplicaRole::TakingOver);
-        link.wait(is_waiting, |state| inputs(state) != before).await;
+        let read = observe(link, link.site_files(Operation::SiteList).await, &mut self.authentic).await;
+        let boots = read.is_ok().then(|| fold.state.boots());
+        let result = match read {
+            Ok(present) => publish(link, &present, &mut self.authentic).await,
+            Err(why) => Err(why),
+        };
+        self.is_finished = has_no_claims && result.is_ok();
+        let known = fold.state.claim_checks.get(&link.name).and_then(|check| check.error.clone());
+        // The first error stays, because a text that varies would add a batch at each attempt.
+        let error = result.as_ref().err().map(|why| known.unwrap_or_else(|| link.detail(why)));
+        let recorded = link.propose(StandbyCommand::Checked { repository: link.name.clone(), boots, error }).await;
+        result.and(recorded).map(|_| Pass::Done)
     }
 }
 

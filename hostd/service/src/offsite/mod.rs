@@ -16,20 +16,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup_protocol::{Access, Operation, Request, Response};
-use consensus::tasks;
-use statemachine::State;
+use futures::FutureExt;
 use statemachine::command::{self, Actor, Command};
 use statemachine::fold::Decision;
 use tempfile::TempDir;
 use tokio_util::sync::DropGuard;
 
-use crate::cluster::Cluster;
+use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
 use crate::power::secrets;
 use crate::storage::Storage;
 use crate::storage::backup::run_worker;
 
-const STATE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The triggers of a repository visit all its replicas, so they are rate-limited.
+const MIN_PASS_GAP: Duration = Duration::from_millis(200);
 /// How often a repository is read for changes of other sites, and gets those of this site.
 const SYNC_INTERVAL: Duration = Duration::from_secs(20);
 const WORKER_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -39,27 +39,40 @@ const UNEXPECTED_RESPONSE: &str = "the backup worker's response does not fit the
 
 type Result<T> = std::result::Result<T, String>;
 
-/// Never returns.
-pub(crate) async fn run(member: Arc<Member>, storage: Arc<Storage>) {
+pub(crate) async fn start(member: Arc<Member>, storage: Arc<Storage>) {
     // What a killed hostd has left.
     let _ = tokio::fs::remove_dir_all(member.data_dir().join(STAGING)).await;
-    let mut running = BTreeMap::<String, DropGuard>::new();
-    loop {
-        let (fold, leads) = (member.fold(), Cluster::leadership(member.node()).borrow().ready_session().is_some());
-        let leads = leads && !fold.state.is_witness(member.own());
-        running.retain(|name, _| leads && fold.state.repositories.contains(name));
-        for (name, _) in fold.state.repositories.iter().filter(|_| leads) {
-            running.entry(name.clone()).or_insert_with(|| {
+    let tasks = RepositoryTasks { member: member.clone(), storage, running: BTreeMap::new() };
+    let task = Task::with_reset("offsite", SYNC_INTERVAL, tasks, |it| it.pass().boxed(), |it| it.running.clear())
+        .leader_only(member.node().leadership())
+        .on_change(member.node().leadership())
+        .on_change(member.node().watch_fold());
+    member.tasks().spawn(task.min_gap(MIN_PASS_GAP));
+}
+
+struct RepositoryTasks {
+    member: Arc<Member>,
+    storage: Arc<Storage>,
+    running: BTreeMap<String, DropGuard>,
+}
+
+impl RepositoryTasks {
+    async fn pass(&mut self) -> PassResult {
+        let (member, fold) = (&self.member, self.member.fold());
+        let may_run = !fold.state.is_witness(member.own());
+        self.running.retain(|name, _| may_run && fold.state.repositories.contains(name));
+        for (name, _) in fold.state.repositories.iter().filter(|_| may_run) {
+            self.running.entry(name.clone()).or_insert_with(|| {
                 let stop = member.cancel().child_token();
-                let link = RepositoryLink { member: member.clone(), storage: storage.clone(), name: name.clone() };
-                tasks::spawn("site-backup", &stop, site_backup::run(link.clone()));
-                tasks::spawn("failover-claims", &stop, claims::run(link.clone()));
-                tasks::spawn("backup-holds", &stop, holds::run(link.clone()));
-                tasks::spawn("standby-updates", &stop, updates::run(link));
+                let link = RepositoryLink { member: member.clone(), storage: self.storage.clone(), name: name.clone() };
+                for task in [site_backup::task(&link), claims::task(&link), holds::task(&link), updates::task(&link)] {
+                    // A pass starts worker processes, so only the tests that need it shorten the interval.
+                    member.tasks().until(&stop).spawn(task.subject(name).min_gap(MIN_PASS_GAP).real_time());
+                }
                 stop.drop_guard()
             });
         }
-        tokio::time::sleep(STATE_POLL_INTERVAL).await;
+        Ok(Pass::Done)
     }
 }
 
@@ -128,17 +141,5 @@ impl RepositoryLink {
     /// An error as the log records it.
     fn detail(&self, why: &str) -> String {
         crate::text::detail(&format!("on {}: {why}", self.member.configured().0))
-    }
-
-    /// Waits for the next sync, or until `is_due`.
-    async fn wait(&self, is_urgent: bool, is_due: impl Fn(&State) -> bool) {
-        let interval = sync_interval();
-        let due = async {
-            tokio::time::sleep(STATE_POLL_INTERVAL).await;
-            while !is_due(&self.member.fold().state) {
-                tokio::time::sleep(STATE_POLL_INTERVAL).await;
-            }
-        };
-        let _ = tokio::time::timeout(if is_urgent { interval.min(SYNC_INTERVAL / 10) } else { interval }, due).await;
     }
 }

@@ -6,46 +6,70 @@ use std::time::{Duration, Instant};
 use backup_protocol::Operation;
 use consensus::causes::in_full;
 use consensus::site_backup::{Catalog, Export};
+use futures::FutureExt;
 use statemachine::backup::SiteBackup;
 use statemachine::command::SiteBackupCommand;
 use statemachine::{Fold, State};
 
 use super::{RepositoryLink, Result};
+use crate::background::{Pass, PassResult, Task};
 
 const VERIFY_INTERVAL: Duration = Duration::from_secs(3600);
 /// An idle site lists the repository once in this many syncs, to detect a restored copy of itself.
 const SYNCS_PER_LISTING: u64 = 3;
 
-pub(super) async fn run(link: RepositoryLink) {
-    let status = |state: &State| state.site_backups.get(&link.name).cloned().unwrap_or_default();
-    let (mut catalog, mut is_intact, mut verified_at) = (None, None, None::<Instant>);
-    for sync in 0_u64.. {
-        let was_on_hold = link.member.fold().state.is_on_hold();
-        // Waiting first also lets a new repository be created, which happens after it has entered the log.
-        link.wait(false, |state| status(state).requested.is_some() || (was_on_hold && !state.is_on_hold())).await;
-        let fold = link.member.fold();
+pub(super) fn task(link: &RepositoryLink) -> Task {
+    let name = link.name.clone();
+    let key = move |fold: &Arc<Fold>| {
+        (fold.state.site_backups.get(&name).is_some_and(|it| it.requested.is_some()), fold.state.is_on_hold())
+    };
+    let uploader = LogUploader { link: link.clone(), syncs: 0, catalog: None, is_intact: None, verified_at: None };
+    Task::new("site-backup", super::sync_interval(), uploader, |uploader| uploader.pass().boxed())
+        .on_transition(link.member.node().watch_fold(), key, |&(_, was_on_hold), &(is_requested, is_on_hold)| {
+            is_requested || (was_on_hold && !is_on_hold)
+        })
+        // A new repository is created only after it has entered the log.
+        .wait_first()
+}
+
+struct LogUploader {
+    link: RepositoryLink,
+    syncs: u64,
+    catalog: Option<Catalog>,
+    is_intact: Option<bool>,
+    verified_at: Option<Instant>,
+}
+
+impl LogUploader {
+    async fn pass(&mut self) -> PassResult {
+        let (link, fold) = (&self.link, self.link.member.fold());
         if fold.state.is_on_hold() || fold.state.site_backup_repositories().all(|name| *name != link.name) {
-            verified_at = None;
-            continue;
+            self.verified_at = None;
+            return Ok(Pass::Done);
         }
-        let SiteBackup { requested, error: known_error, .. } = status(&fold.state);
-        let verifies = requested.is_some() || verified_at.is_none_or(|at| at.elapsed() >= VERIFY_INTERVAL);
+        let SiteBackup { requested, error: known_error, .. } =
+            fold.state.site_backups.get(&link.name).cloned().unwrap_or_default();
+        let verifies = requested.is_some() || self.verified_at.is_none_or(|at| at.elapsed() >= VERIFY_INTERVAL);
         if verifies {
-            (catalog, is_intact) = (None, None);
+            (self.catalog, self.is_intact) = (None, None);
         }
-        let known = catalog.take().filter(|_| !sync.is_multiple_of(SYNCS_PER_LISTING));
-        let result = upload(&link, fold.clone(), known, &mut is_intact).await;
+        let known = self.catalog.take().filter(|_| !self.syncs.is_multiple_of(SYNCS_PER_LISTING));
+        self.syncs += 1;
+        let result = upload(link, fold.clone(), known, &mut self.is_intact).await;
         let error = match &result {
             Ok(catalog) => conflict(catalog, &fold.state),
             Err(why) => Some(link.detail(why)),
         };
         // The report of each new conflict is a batch, whose upload shows a restore that this site was still running.
         let has_changed = if result.is_ok() { error != known_error } else { known_error.is_none() };
-        catalog = result.ok();
         if verifies || has_changed {
             let report = SiteBackupCommand::Report { repository: link.name.clone(), head: fold.head.seq, error };
-            verified_at = link.propose(report).await.ok().map(|_| Instant::now());
+            self.verified_at = None;
+            link.propose(report).await?;
+            self.verified_at = Some(Instant::now());
         }
+        self.catalog = Some(result?);
+        Ok(Pass::Done)
     }
 }
 

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use backup_protocol::{BackupInfo, Operation, Response};
+use futures::FutureExt;
 use statemachine::backup::{RecoveryPoint, Replica, is_plausible};
 use statemachine::command::{SavedVm, StandbyCommand};
 use statemachine::{State, VmId};
 
 use super::{RepositoryLink, Result, UNEXPECTED_RESPONSE};
+use crate::background::{Pass, PassResult, Task};
 
 /// Updates from one repository at once, and likewise full copies, which may take hours. Handovers wait for neither.
 const UPDATES_MAX: usize = 4;
@@ -17,36 +19,56 @@ const RETRY_DELAY: Duration = Duration::from_secs(120);
 /// The backup that was last tried for each VM, and when.
 type Attempts = BTreeMap<VmId, (String, Instant)>;
 
-pub(super) async fn run(link: RepositoryLink) {
-    // The standby VMs that can be updated now, the most urgent first.
-    let ready = |state: &State| {
-        let ready =
-            state.replicas_in(&link.name).filter(|(vm, _)| state.is_ready_for_update(*vm) && !state.is_on_hold());
-        let mut ready: Vec<_> = ready.map(|(vm, replica)| (vm, replica.clone())).collect();
-        ready
-            .sort_by_key(|(_, it)| (it.handover_to(state.site_id()).is_none(), it.applied.as_ref().map(|it| it.at_ms)));
-        ready
-    };
-    let (mut attempts, mut backups, mut listed_at) = (Attempts::new(), Ok(BTreeMap::new()), None::<Instant>);
-    loop {
-        let standbys = ready(&link.member.fold().state);
-        if !standbys.is_empty() {
-            let is_added = standbys.iter().any(|(_, it)| it.applied.is_none());
-            if is_added || listed_at.is_none_or(|at| at.elapsed() >= super::sync_interval()) {
-                (backups, listed_at) = (list(&link).await, Some(Instant::now()));
-            }
-            for (vm, replica) in &standbys {
-                if let Err(why) = update(&link, *vm, replica, &backups, &mut attempts).await {
-                    let _ =
-                        link.propose(StandbyCommand::UpdateFailed { vm: *vm, why: crate::text::detail(&why) }).await;
-                }
+type Standbys = BTreeMap<VmId, Replica>;
+
+pub(super) fn task(link: &RepositoryLink) -> Task {
+    let watched = link.clone();
+    let updater =
+        StandbyUpdater { link: link.clone(), attempts: Attempts::new(), backups: Ok(BTreeMap::new()), listed_at: None };
+    let task = Task::new("standby-updates", super::sync_interval(), updater, |updater| updater.pass().boxed());
+    task.on_transition(link.member.node().watch_fold(), move |fold| ready(&watched, &fold.state), has_new_work)
+}
+
+/// The standby VMs that can be updated now.
+fn ready(link: &RepositoryLink, state: &State) -> Standbys {
+    let ready = state.replicas_in(&link.name).filter(|(vm, _)| state.is_ready_for_update(*vm) && !state.is_on_hold());
+    ready.map(|(vm, replica)| (vm, replica.clone())).collect()
+}
+
+/// An error waits for the next sync, so that recording it does not cause another attempt.
+fn has_new_work(before: &Standbys, now: &Standbys) -> bool {
+    now.iter().any(|(vm, replica)| replica.error.is_none() && before.get(vm) != Some(replica))
+}
+
+struct StandbyUpdater {
+    link: RepositoryLink,
+    attempts: Attempts,
+    backups: Result<BTreeMap<String, Vec<BackupInfo>>>,
+    listed_at: Option<Instant>,
+}
+
+impl StandbyUpdater {
+    async fn pass(&mut self) -> PassResult {
+        let (link, site) = (&self.link, self.link.member.site());
+        self.attempts.retain(|_, (_, at)| at.elapsed() < RETRY_DELAY);
+        let mut standbys: Vec<_> = ready(link, &link.member.fold().state).into_iter().collect();
+        if standbys.is_empty() {
+            return Ok(Pass::Done);
+        }
+        // The most urgent come first.
+        standbys.sort_by_key(|(_, it)| (it.handover_to(site).is_none(), it.applied.as_ref().map(|it| it.at_ms)));
+        let is_added = standbys.iter().any(|(_, it)| it.applied.is_none());
+        if is_added || self.listed_at.is_none_or(|at| at.elapsed() >= super::sync_interval()) {
+            (self.backups, self.listed_at) = (list(link).await, Some(Instant::now()));
+        }
+        let mut outcome = self.backups.as_ref().map(|_| Pass::Done).map_err(String::clone);
+        for (vm, replica) in standbys {
+            if let Err(why) = update(link, vm, &replica, &self.backups, &mut self.attempts).await {
+                let recorded = link.propose(StandbyCommand::UpdateFailed { vm, why: crate::text::detail(&why) }).await;
+                outcome = recorded.and(outcome);
             }
         }
-        attempts.retain(|_, (_, at)| at.elapsed() < RETRY_DELAY);
-        // An error waits for the next sync, so that recording it does not cause another attempt.
-        let standbys: BTreeMap<_, _> = standbys.into_iter().collect();
-        let is_new = |(vm, it): &(VmId, Replica)| it.error.is_none() && standbys.get(vm) != Some(it);
-        link.wait(false, |state| ready(state).iter().any(is_new)).await;
+        outcome
     }
 }
 

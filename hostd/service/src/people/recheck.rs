@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use hostd_api::SecretText;
 use rustls::ClientConfig;
@@ -18,33 +19,37 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::DIRECTORY_TIMEOUT;
 use super::ldap::StatusReader;
+use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
 use crate::power::secrets;
 use crate::trust;
 
-/// The background task. It never returns.
-pub(crate) async fn run(member: Arc<Member>, interval: Duration) {
-    loop {
-        tokio::time::sleep(interval).await;
-        let fold = member.fold();
-        if member.raft().leader != Some(member.own()) || fold.state.feature_level() < DirectoryEntry::FEATURE_LEVEL {
-            continue;
-        }
-        let mut checks = Vec::new();
-        for (name, directory) in fold.state.directories.iter() {
-            checks.push(check_in_task(member.clone(), name.clone(), directory.clone()));
-        }
-        drop(fold);
-        join_all(checks).await;
+pub(crate) fn task(member: Arc<Member>, interval: Duration) -> Task {
+    let leadership = member.node().leadership();
+    let task = Task::new("ldap-recheck", interval, member, |member| check_all(member).boxed());
+    task.leader_only(leadership).wait_first().real_time()
+}
+
+async fn check_all(member: &Arc<Member>) -> PassResult {
+    if member.fold().state.feature_level() < DirectoryEntry::FEATURE_LEVEL {
+        return Ok(Pass::Skipped);
     }
+    let mut checks = Vec::new();
+    for (name, directory) in member.fold().state.directories.iter() {
+        checks.push(check_in_task(member.clone(), name.clone(), directory.clone()));
+    }
+    join_all(checks).await.into_iter().find(Result::is_err).unwrap_or(Ok(Pass::Done))
 }
 
 /// The LDAP library panics at some malformed responses, which must not end hostd.
-async fn check_in_task(member: Arc<Member>, name: String, directory: Arc<Directory>) {
+async fn check_in_task(member: Arc<Member>, name: String, directory: Arc<Directory>) -> PassResult {
     let task = AbortOnDropHandle::new(tokio::spawn(check(member, name.clone(), directory)));
     if let Err(why) = task.await.unwrap_or_else(|_| Err("its response is malformed".to_owned())) {
+        // The cause names users and servers, so it stays out of the alarm, which every viewer can read.
         tracing::warn!(directory = name, why, "cannot re-check the users of a directory; they keep their access");
+        return Err(format!("cannot re-check the users of directory {name}, who keep their access"));
     }
+    Ok(Pass::Done)
 }
 
 async fn check(member: Arc<Member>, name: String, directory: Arc<Directory>) -> Result<(), String> {
@@ -75,7 +80,7 @@ async fn check(member: Arc<Member>, name: String, directory: Arc<Directory>) -> 
             "a directory shows none of the checked users, so they keep their access; check its base DN and the \
              permissions of its search account, or disable deleted users with `quorate user set NAME --disable`"
         );
-        results.clear();
+        return Err("it shows none of the checked users".to_owned());
     }
     for LookupResult { user, subject, status } in results {
         record(&member, user, subject, status).await;

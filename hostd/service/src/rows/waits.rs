@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use hostd_api::rows::Message;
 use statemachine::{Fold, VmId, scheduler};
 use tokio::sync::watch;
 
+use crate::background::{Pass, PassResult, Task};
 use crate::cluster::Cluster;
 use crate::placing::{self, Silent};
 
@@ -16,16 +18,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of VMs that get a reason in their row. For the others, it is on the VM's page.
 const VMS_MAX: usize = 64;
 
-pub async fn keep(cluster: Arc<dyn Cluster>, notices_tx: watch::Sender<BTreeMap<VmId, Message>>) {
-    loop {
-        let found = find_reasons(cluster.as_ref(), &cluster.fold()).await;
-        notices_tx.send_if_modified(|current| {
-            let has_changed = *current != found;
-            *current = found;
-            has_changed
-        });
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+pub(crate) fn task(cluster: Arc<dyn Cluster>, notices: watch::Sender<BTreeMap<VmId, Message>>) -> Task {
+    let state = (cluster, notices);
+    Task::new("rows-waiting-vms", POLL_INTERVAL, state, |(cluster, notices)| publish(&**cluster, notices).boxed())
+}
+
+async fn publish(cluster: &dyn Cluster, notices: &watch::Sender<BTreeMap<VmId, Message>>) -> PassResult {
+    let found = find_reasons(cluster, &cluster.fold()).await;
+    notices.send_if_modified(|current| std::mem::replace(current, found) != *current);
+    Ok(Pass::Done)
 }
 
 async fn find_reasons(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Message> {

@@ -11,6 +11,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use hostd_api::rows::Message;
 use hostd_api::time;
 use rustls::ServerConfig;
@@ -18,12 +19,14 @@ use rustls::pki_types::ServerName;
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use statemachine::state::SiteCertificate;
-use statemachine::{Fold, State};
+use statemachine::{HostId, State};
 
 pub(crate) use self::validation::validate;
+use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
 use crate::power::secrets;
 
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The first attempts can fail because the voters have not applied the change yet.
 const FAILURES_BEFORE_ALARM: u32 = 3;
@@ -51,33 +54,13 @@ impl ServedCertificate {
         config.cert_resolver = Arc::new(Resolver { site: self.clone(), host: config.cert_resolver.clone() });
     }
 
-    /// Loads each certificate that the log gets. Never returns.
-    pub(crate) async fn run(self: Arc<Self>, member: Arc<Member>) {
-        let mut folds = member.node().watch_fold();
-        let (mut current, mut failures) = (None::<SiteCertificate>, 0_u32);
-        loop {
-            let has_changed = |fold: &Arc<Fold>| wanted(&fold.state, &member) != current.as_ref();
-            let next = folds.wait_for(has_changed).await.ok().map(|fold| wanted(&fold.state, &member).cloned());
-            let Some(next) = next else { return std::future::pending().await };
-            let loaded = match &next {
-                Some(certificate) => load(&member, certificate).await.map(Some),
-                None => Ok(None),
-            };
-            match loaded {
-                Ok(loaded) => {
-                    tracing::info!(names = ?next.as_ref().map(|it| &it.names), "the site certificate has changed");
-                    *self.status() = Status { loaded, error: None };
-                    (current, failures) = (next, 0);
-                }
-                Err(why) => {
-                    failures = failures.saturating_add(1);
-                    self.status().error = (failures >= FAILURES_BEFORE_ALARM).then_some(why);
-                    // Differs from every state of the log, so that the removal of this certificate clears the error.
-                    current = Some(SiteCertificate::default());
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-            }
-        }
+    /// Loads each certificate that the log gets.
+    pub(crate) fn task(self: Arc<Self>, member: Arc<Member>) -> Task {
+        let (own, folds) = (member.own(), member.node().watch_fold());
+        let loader = CertificateLoader { served: self, member, current: None, failures: 0 };
+        Task::new("site-certificate", CHECK_INTERVAL, loader, |loader| loader.pass().boxed())
+            .on_change_of(folds, move |fold| wanted(&fold.state, own).cloned())
+            .backoff(RETRY_DELAY, RETRY_DELAY)
     }
 
     pub(crate) fn alarms(&self, state: &State, now_ms: u64) -> Vec<Message> {
@@ -90,9 +73,37 @@ impl ServedCertificate {
     }
 }
 
+struct CertificateLoader {
+    served: Arc<ServedCertificate>,
+    member: Arc<Member>,
+    current: Option<SiteCertificate>,
+    failures: u32,
+}
+
+impl CertificateLoader {
+    async fn pass(&mut self) -> PassResult {
+        let next = wanted(&self.member.fold().state, self.member.own()).cloned();
+        if next == self.current && self.failures == 0 {
+            return Ok(Pass::Done);
+        }
+        let loaded = match &next {
+            Some(certificate) => load(&self.member, certificate).await.map(Some),
+            None => Ok(None),
+        };
+        let loaded = loaded.inspect_err(|why| {
+            self.failures = self.failures.saturating_add(1);
+            self.served.status().error = (self.failures >= FAILURES_BEFORE_ALARM).then(|| why.clone());
+        })?;
+        tracing::info!(names = ?next.as_ref().map(|it| &it.names), "the site certificate has changed");
+        *self.served.status() = Status { loaded, error: None };
+        (self.current, self.failures) = (next, 0);
+        Ok(Pass::Done)
+    }
+}
+
 /// A witness often runs in a less trusted place, so it gets no private key.
-fn wanted<'a>(state: &'a State, member: &Member) -> Option<&'a SiteCertificate> {
-    state.site_certificate().filter(|_| !state.is_witness(member.own()))
+fn wanted(state: &State, host: HostId) -> Option<&SiteCertificate> {
+    state.site_certificate().filter(|_| !state.is_witness(host))
 }
 
 async fn load(member: &Member, certificate: &SiteCertificate) -> Result<Arc<CertifiedKey>, String> {

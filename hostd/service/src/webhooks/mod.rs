@@ -17,13 +17,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
+use futures::FutureExt;
 use hostd_api::event::EventView;
 use statemachine::Seq;
 use statemachine::command::{Actor, Command};
 use statemachine::state::Webhook;
-use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
 use crate::power::secrets;
 use crate::stream::log::LogSource;
@@ -68,46 +70,72 @@ impl Webhooks {
         }
     }
 
-    /// Runs deliveries whenever this host is the leader. It never returns.
+    /// Runs deliveries whenever this host is the leader. A failing receiver has its own alarm.
+    pub(crate) fn task(self: Arc<Self>, member: Arc<Member>, events: Arc<Rendered<LogSource>>) -> Task {
+        let leadership = member.node().leadership();
+        let dispatcher = Dispatcher { all: self, member, events, running: BTreeMap::new() };
+        Task::with_reset("webhooks", POLL_INTERVAL, dispatcher, |it| it.pass().boxed(), Dispatcher::stop_all)
+            .leader_only(leadership)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "`Host::start` starts this task")]
     pub async fn serve(self: Arc<Self>, member: Arc<Member>, events: Arc<Rendered<LogSource>>) {
-        let mut running: BTreeMap<String, (Webhook, Arc<AtomicU64>, AbortHandle)> = BTreeMap::new();
-        loop {
-            let (fold, leads) = (member.fold(), member.raft().leader == Some(member.own()));
-            let leads = leads && !fold.state.is_on_hold();
-            let wanted = |name: &String, webhook: &Webhook, checkpoint: &AtomicU64| {
-                let cursor = fold.state.webhook_cursors.get(name).copied();
-                // If the webhook or its cursor was changed externally, the delivery restarts from there.
-                leads
-                    && fold.state.webhooks.get(name) == Some(webhook)
-                    && cursor == Some(Seq(checkpoint.load(Ordering::SeqCst)))
-            };
-            running.retain(|name, (webhook, checkpoint, task)| {
-                let keeps_running = wanted(name, webhook, checkpoint) && !task.is_finished();
-                if !keeps_running {
-                    task.abort();
-                    self.note(name, None);
-                }
-                keeps_running
-            });
-            for (name, webhook) in fold.state.webhooks.iter().filter(|_| leads) {
-                let Some(after) = fold.state.webhook_cursors.get(name).copied() else { continue };
-                if !running.contains_key(name) {
-                    let checkpoint = Arc::new(AtomicU64::new(after.0));
-                    let delivery = Delivery {
-                        name: name.clone(),
-                        webhook: webhook.clone(),
-                        after,
-                        checkpoint: checkpoint.clone(),
-                        all: self.clone(),
-                        member: member.clone(),
-                        events: events.clone(),
-                    };
-                    let task = tokio::spawn(member.cancel().clone().run_until_cancelled_owned(delivery.run()));
-                    running.insert(name.clone(), (webhook.clone(), checkpoint, task.abort_handle()));
-                }
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+        self.task(member, events).run().await;
+    }
+}
+
+struct Dispatcher {
+    all: Arc<Webhooks>,
+    member: Arc<Member>,
+    events: Arc<Rendered<LogSource>>,
+    running: BTreeMap<String, (Webhook, Arc<AtomicU64>, AbortOnDropHandle<()>)>,
+}
+
+impl Dispatcher {
+    fn stop_all(&mut self) {
+        self.running.clear();
+        self.all.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    async fn pass(&mut self) -> PassResult {
+        let state = &self.member.fold().state;
+        if state.is_on_hold() {
+            self.stop_all();
+            return Ok(Pass::Done);
         }
+        let mut outcome = Ok(Pass::Done);
+        self.running.retain(|name, (webhook, checkpoint, task)| {
+            // If the webhook or its cursor was changed externally, the delivery restarts from there.
+            let is_current = state.webhooks.get(name) == Some(&*webhook)
+                && state.webhook_cursors.get(name) == Some(&Seq(checkpoint.load(Ordering::SeqCst)));
+            if task.is_finished() {
+                outcome = Err(format!("the delivery to webhook {name} ended unexpectedly"));
+            } else if is_current {
+                return true;
+            }
+            task.abort();
+            self.all.note(name, None);
+            false
+        });
+        for (name, webhook) in state.webhooks.iter() {
+            let Some(after) = state.webhook_cursors.get(name).copied() else { continue };
+            if !self.running.contains_key(name) {
+                let checkpoint = Arc::new(AtomicU64::new(after.0));
+                let delivery = Delivery {
+                    name: name.clone(),
+                    webhook: webhook.clone(),
+                    after,
+                    checkpoint: checkpoint.clone(),
+                    all: self.all.clone(),
+                    member: self.member.clone(),
+                    events: self.events.clone(),
+                };
+                let task = AbortOnDropHandle::new(tokio::spawn(delivery.run()));
+                self.running.insert(name.clone(), (webhook.clone(), checkpoint, task));
+            }
+        }
+        outcome
     }
 }
 
@@ -175,7 +203,7 @@ impl Delivery {
         let command = Command::WebhookAdvance { name, from, upto };
         match self.member.propose(Actor::Duty(self.member.own()), None, command).await {
             Ok(_) => self.checkpoint.store(upto.0, Ordering::SeqCst),
-            // The leader changed or a resend was requested. `Webhooks::serve` then ends this task.
+            // The leader changed or a resend was requested. The dispatcher then ends this task.
             Err(problem) => {
                 tracing::debug!(webhook = self.name, "cannot checkpoint the webhook's cursor: {}", problem.sentence())
             }

@@ -1,50 +1,13 @@
-//! The leader task that proposes the backup commands that the state machine lists as due.
+//! The backup commands that are due. The state machine lists them, but has no time zone database.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-use consensus::tasks;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use statemachine::State;
 use statemachine::backup::{self, BackupSchedule, BackupTiming};
-use statemachine::codec;
-use statemachine::command::{Actor, Request};
+use statemachine::command::Command;
 
-use crate::cluster::Cluster;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Delay after a rejection.
-const RETRY_DELAY: Duration = Duration::from_secs(10);
-
-pub(in crate::storage) async fn run(cluster: Arc<dyn Cluster>) {
-    let (own, mut rejected) = (cluster.host(), BTreeMap::<Vec<u8>, Instant>::new());
-    let mut delay = POLL_INTERVAL;
-    loop {
-        tokio::time::sleep(delay).await;
-        let (fold, started) = (cluster.fold(), Instant::now());
-        // A site without repositories may still have checkpoints to delete.
-        let is_unused = fold.state.repositories.is_empty() && fold.state.snapshots.is_empty();
-        if is_unused || cluster.leadership().borrow().ready_session().is_none() {
-            continue;
-        }
-        let now_ms = cluster.platform().clock.wall_ms();
-        let plan = move || backup::due(&fold.state, now_ms, &|schedule| last_daily_ms(schedule, now_ms));
-        let due = tokio::task::spawn_blocking(|| tasks::run_blocking("backup-planner", plan)).await.unwrap_or_default();
-        delay = POLL_INTERVAL.max(started.elapsed() * 50);
-        rejected.retain(|_, at| at.elapsed() < RETRY_DELAY);
-        for command in due {
-            let key = codec::encode(&command);
-            if rejected.contains_key(&key) {
-                continue;
-            }
-            let request = Request { actor: Actor::Duty(own), origin: own, idempotency: None, command };
-            if let Err(why) = cluster.propose(request).await {
-                tracing::warn!("a background step of a backup is delayed: {why}");
-                rejected.insert(key, Instant::now());
-            }
-        }
-    }
+pub(in crate::storage) fn due(state: &State, now_ms: u64) -> Vec<Command> {
+    backup::due(state, now_ms, &|schedule| last_daily_ms(schedule, now_ms))
 }
 
 /// A leader that lacks the schedule's time zone uses UTC, because a backup at another hour is better than none.
