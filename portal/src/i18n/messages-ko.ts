@@ -77,6 +77,8 @@ export const messagesInKorean: MessageCatalog = {
     `${host} 호스트에서 KSM을 제어할 수 없습니다${detail(why)}. CONFIG_KSM이 있는 커널을 사용하고 hostd가 /sys에 쓸 수 있게 하거나, 클러스터의 KSM을 끄십시오.`,
   "webhook-stuck": ({ webhook, why }) =>
     `${webhook} 웹훅으로 이벤트를 전송하지 못했습니다${detail(why)}. 이벤트는 보관되었다가 다시 전송됩니다: \`quorate webhook list\``,
+  "background-task-fails": ({ host, task, why }) =>
+    `${host} 호스트의 백그라운드 작업(${task})이 계속 실패합니다${detail(why)}. 로그를 확인하십시오: \`quorate host log ${host}\``,
   "consensus-stopped": ({ why }) => `이 호스트의 Raft 합의 처리가 중지되었습니다${detail(why)}. hostd를 다시 시작하고 로그를 확인하십시오.`,
   "leader-hangs": () => "리더의 디스크 I/O 또는 로그 적용이 지연되어 리더 역할을 다른 호스트로 넘깁니다. data_dir의 디스크를 확인하십시오.",
   "leader-refused": () => "다른 호스트가 응답은 하지만 이 리더의 요청을 거부합니다. 호스트의 시계와 부하를 확인하십시오.",

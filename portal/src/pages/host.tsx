@@ -52,6 +52,9 @@ export function HostPage({ host }: { host: string }) {
 function HostContent({ row }: { row: HostRow }) {
   const catalog = useCatalog();
   const { value: view, error } = useItem<HostView>(`/v1/hosts/${row.id}`);
+  const alarms = useSignal(site, (it) => it.alarms);
+  const failingTasks = alarms.filter(({ message }) => message.code === "background-task-fails" && message.params.host === row.name);
+  const banners = row.notice ? [{ id: "notice", message: row.notice }, ...failingTasks] : failingTasks;
   return (
     <Page
       title={row.name}
@@ -69,13 +72,13 @@ function HostContent({ row }: { row: HostRow }) {
       }
     >
       <ActionError about={`host/${row.id}`} />
-      {row.notice && (
-        <p className="banner">
+      {banners.map(({ id, message }) => (
+        <p key={id} className="banner">
           <span>
-            <HostMessage message={row.notice} />
+            <HostMessage message={message} />
           </span>
         </p>
-      )}
+      ))}
       {view?.power_order && <PowerStatus order={view.power_order} />}
       {error && <RequestError error={error} />}
       <div className="columns">

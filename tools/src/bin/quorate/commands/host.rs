@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hostd_api::host::{DrainView, DrainedGuest, HostFence, HostPatch, HostView};
 use hostd_api::read::List;
+use hostd_api::status::task_alarm_prefix;
 use hostd_api::support::LogLevel;
 use hostd_api::write::WriteAnswer;
 use statemachine::Seq;
@@ -12,10 +13,21 @@ use statemachine::view::HostStatus;
 
 use super::steps::Steps;
 use super::{Context, host_check, host_network, power};
-use crate::args::{HostCommand, Wait, labels};
+use crate::args::{Format, HostCommand, Wait, labels};
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
+
+async fn show(context: &Context, name: &str) -> Result<(), Failure> {
+    let host = context.client.host(name, None).await?;
+    output::show(context.format, &host)?;
+    if context.format != Format::Table {
+        return Ok(());
+    }
+    let mut alarms = context.client.status().await?.member.map(|member| member.alarms).unwrap_or_default();
+    alarms.retain(|alarm| alarm.starts_with(&task_alarm_prefix(&host.item.name)));
+    alarms.iter().try_for_each(|alarm| output::print(&format!("ALARM: {alarm}\n")))
+}
 
 pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure> {
     let client = &context.client;
@@ -24,7 +36,7 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
             let hosts: List<HostView> = client.get(&["v1", "hosts"], &super::search_query(&search)).await?;
             output::show(context.format, &hosts)
         }
-        HostCommand::Show { host } => output::show(context.format, &client.host(&host, None).await?),
+        HostCommand::Show { host } => show(context, &host).await,
         HostCommand::Check(args) => host_check::run(context.format, args).await,
         HostCommand::Set { host, failure_domain, spm_priority, name, address, label, cluster } => {
             let labels = (!label.is_empty()).then(|| labels(label));
