@@ -98,6 +98,31 @@ fn the_unexpected_return_of_any_long_running_task_ends_hostd() {
 }
 
 #[test]
+fn a_task_that_keeps_failing_is_shown_by_every_host_until_it_recovers() {
+    let dir = TestDir::new();
+    dir.sh("mkdir -p n1/memory n2/memory; echo QUORATE_TEST_TIME_SCALE=10 >n2/environment");
+    let (n1, n2) = (dir.site("n1"), dir.host("n2"));
+    n2.join(&n1);
+    dir.sh("cat /proc/meminfo >n1/memory/meminfo; echo unreadable >n2/memory/meminfo");
+    n1.ok("cluster set Default --ballooning true");
+
+    let alarm = "host n2: background task ballooning keeps failing: cannot read the available memory";
+    let shows_alarm = |host: &Host| host.ok("host show n2").contains(alarm);
+    let gauge = || {
+        let metrics = dir.sh("curl -sSf --unix-socket n2/run/hostd.sock http://hostd/metrics");
+        let series = r#"quorate_background_task_failing{task="ballooning"} "#;
+        metrics.lines().find_map(|line| line.strip_prefix(series)).map(str::to_owned)
+    };
+    until("both hosts show the task", || shows_alarm(&n1) && shows_alarm(&n2));
+    assert!(!n2.ok("host show n1").contains(alarm));
+    assert_eq!(gauge().as_deref(), Some("1"));
+
+    dir.sh("cat /proc/meminfo >n2/memory/meminfo");
+    until("no host shows the task", || !shows_alarm(&n1) && !shows_alarm(&n2));
+    assert_eq!(gauge().as_deref(), Some("0"));
+}
+
+#[test]
 fn leaving_the_site_and_sigterm_are_not_task_failures() {
     let dir = TestDir::new();
     let [n1, _n2, mut n3] = three_hosts(&dir);
