@@ -10,6 +10,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use rustix::fs::{FlockOperation, flock};
 use statemachine::ids::{MigrationId, VmId};
 use thiserror::Error;
@@ -188,8 +189,8 @@ impl RunDir {
         let text =
             serde_json::to_vec_pretty(config).map_err(|error| failed("encode", &path)(io::Error::other(error)))?;
         let new = self.path.join(".config.json.new");
-        write(&new, &text).map_err(failed("write", &new))?;
-        fs::rename(&new, &path).map_err(failed("rename", &path))
+        let file = AtomicFile::new(&path, Fsync::Nothing).temporary(TemporaryName::Reused(&new));
+        file.write(&text).map_err(failed("write", &path))
     }
 
     /// Removes the files of the last epoch. Logs are kept unless the VM has been deleted.

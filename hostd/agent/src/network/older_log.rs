@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use consensus::store::event_store::EventStore;
 use statemachine::batch::Head;
 use statemachine::{Fold, HostId, Seq, SiteId, codec};
@@ -56,8 +57,8 @@ impl LastApplied {
         if fold.state.has_networks() && !matches!(self.phase, Phase::Current(Some(head)) if head == fold.head) {
             self.phase = Phase::Current(Some(fold.head));
             let temporary = self.path.with_extension("new");
-            let written = fs::write(&temporary, codec::encode(&(site, fold.head)));
-            if let Err(error) = written.and_then(|()| fs::rename(&temporary, &self.path)) {
+            let file = AtomicFile::new(&self.path, Fsync::Nothing).temporary(TemporaryName::Reused(&temporary));
+            if let Err(error) = file.mode(0o666).write(&codec::encode(&(site, fold.head))) {
                 tracing::debug!("cannot write {}: {error}", self.path.display());
             }
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 use std::time::Duration;
 
+use common::program::run_async;
 use statemachine::fencing::kdump;
 use statemachine::state::FenceDevice;
 use tokio::process::Command;
@@ -34,8 +35,7 @@ impl Agents {
             };
         };
         let mut command = Command::new(path);
-        command.args(["-o", "metadata"]).stdin(Stdio::null()).kill_on_drop(true);
-        let output = tokio::time::timeout(METADATA_TIMEOUT, command.output()).await.ok().and_then(Result::ok);
+        let output = run_async(command.args(["-o", "metadata"]), Stdio::null(), METADATA_TIMEOUT).await.ok();
         let declared = output.and_then(|output| declared_options(&String::from_utf8_lossy(&output.stdout)));
         declared.map_or(Ok(()), |declared| check_options(device, &declared))
     }
