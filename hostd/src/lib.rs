@@ -16,6 +16,8 @@
 //!   the embedded portal, and the listener for oVirt's API.
 //!
 //! Start reading at [`daemon::run`].
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 // A `Problem` is built at most once per request, so boxing it would gain nothing.
 #![allow(clippy::result_large_err)]

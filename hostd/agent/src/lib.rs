@@ -12,6 +12,8 @@
 //!   [`memory`]: ballooning and KSM. [`pinning`]: dedicated CPUs and NUMA nodes.
 //!
 //! Start reading at [`agent::plan::plan`].
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 // A `Problem` is built at most once per request, so boxing it would gain nothing.
 #![allow(clippy::result_large_err)]

@@ -13,6 +13,8 @@
 //! - [`power`]: fence devices and encrypted secrets. [`duties`]: the leader's tasks. [`upgrade`]: rolling upgrades.
 //!
 //! Start reading at [`member::Member`].
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 // A `Problem` is built at most once per request, so boxing it would gain nothing.
 #![allow(clippy::result_large_err)]

@@ -7,6 +7,8 @@
 //! - [`alarms`], [`scrape`]: the alarms and metrics of that host. [`operations`]: what an API may do with it.
 //!
 //! Start reading at [`host::Host::start`].
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 // A `Problem` is built at most once per request, so boxing it would gain nothing.
 #![allow(clippy::result_large_err)]
