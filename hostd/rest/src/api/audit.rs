@@ -9,7 +9,7 @@ use axum::response::Response;
 use hostd_api::Problem;
 
 use super::Api;
-use super::extract::{Address, DryRun, site_requester};
+use super::extract::{DryRun, client_address, site_requester};
 use crate::operations::audit::{FailedRequest, request_failed};
 
 pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Response {
@@ -25,7 +25,7 @@ pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Re
     let problem = response.extensions_mut().remove::<Problem>().filter(|_| !dry_run.0.load(Ordering::Relaxed));
     let (Some(problem), Some(host)) = (problem, api.process.host()) else { return response };
 
-    let address = Address::from_request_parts(&mut parts, &api).await.ok().and_then(|address| address.0);
+    let address = client_address(&parts, &api).ok().flatten();
     let parameters = RawPathParams::from_request_parts(&mut parts, &api).await.ok();
     // A token's text may have been sent in the place of its id.
     let path = if route.starts_with("/v1/tokens") { route } else { parts.uri.path() };

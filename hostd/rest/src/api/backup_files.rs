@@ -1,50 +1,45 @@
 //! The guest's files in a backup.
 
-use axum::Json;
 use axum::body::Body;
-use axum::extract::Path;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-use hostd_api::Problem;
 use hostd_api::backup::{BackupDirectory, BackupFileQuery, TAR};
 use tokio_util::io::ReaderStream;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-use super::Api;
-use super::extract::Params;
 use super::failure::Failure;
+use super::route::routes;
 use crate::operations::Requester;
 use crate::operations::backups::files;
 
-pub(super) fn router() -> OpenApiRouter<Api> {
-    OpenApiRouter::new().routes(routes!(list_files)).routes(routes!(download_file))
+routes! {
+    tag: "backups";
+
+    /// A directory of the guest, for an admin of the site. The host needs libguestfs.
+    GET "/v1/repositories/{repository}/backups/{backup}/files" [CheckedByOperation] { path_first: true }
+    list_files(
+        requester,
+        repository: Path("The name"),
+        backup: Path("The id, or a unique prefix of it"),
+        query: Query<BackupFileQuery>,
+    ) -> BackupDirectory
+        => files::list(&requester, &repository, backup, query).await?;
+
+    /// A file of the guest, or a directory as `application/x-tar`, for an admin of the site. The host needs libguestfs.
+    GET "/v1/repositories/{repository}/backups/{backup}/file-content" [CheckedByOperation] { path_first: true }
+    download_file(
+        requester,
+        repository: Path("The name"),
+        backup: Path("The id, or a unique prefix of it"),
+        query: Query<BackupFileQuery>,
+    ) -> File("application/octet-stream")
+        => download_file(requester, repository, backup, query).await?;
 }
 
-/// A directory of the guest, for an admin of the site. The host needs libguestfs.
-#[utoipa::path(get, path = "/v1/repositories/{repository}/backups/{backup}/files", tag = "backups",
-    params(("repository" = String, Path, description = "The name"),
-        ("backup" = String, Path, description = "The id, or a unique prefix of it"),
-        BackupFileQuery),
-    responses((status = 200, body = BackupDirectory), (status = "default", body = Problem)))]
-pub async fn list_files(
-    Path((repository, backup)): Path<(String, String)>,
+async fn download_file(
     requester: Requester,
-    Params(query): Params<BackupFileQuery>,
-) -> Result<Json<BackupDirectory>, Failure> {
-    Ok(Json(files::list(&requester, &repository, backup, query).await?))
-}
-
-/// A file of the guest, or a directory as `application/x-tar`, for an admin of the site. The host needs libguestfs.
-#[utoipa::path(get, path = "/v1/repositories/{repository}/backups/{backup}/file-content", tag = "backups",
-    params(("repository" = String, Path, description = "The name"),
-        ("backup" = String, Path, description = "The id, or a unique prefix of it"),
-        BackupFileQuery),
-    responses((status = 200, content_type = "application/octet-stream"), (status = "default", body = Problem)))]
-pub async fn download_file(
-    Path((repository, backup)): Path<(String, String)>,
-    requester: Requester,
-    Params(query): Params<BackupFileQuery>,
+    repository: String,
+    backup: String,
+    query: BackupFileQuery,
 ) -> Result<Response, Failure> {
     let file = files::extract(&requester, &repository, backup, query).await?;
     let media_type = if file.is_archive { TAR } else { "application/octet-stream" };

@@ -4,7 +4,7 @@
 //! Any host serves them, and proxies over mutual TLS if the guest runs elsewhere. Consoles survive a live migration,
 //! because the receiving host reconnects to the guest's new host. Browsers use a WebSocket ([`websocket`]).
 
-use axum::extract::{Path as UrlPath, Request};
+use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hostd_api::Problem;
@@ -12,38 +12,49 @@ use hostd_api::problem::Code;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-use super::Api;
-use super::extract::Params;
 use super::failure::Failure;
+use super::route::routes;
 use super::websocket;
 use crate::operations::Requester;
 use crate::operations::console::{self, CONSOLE, ConsoleKind, PICTURE, SCREEN};
 
 const WEBSOCKET: &str = "websocket";
 
-pub(super) fn router() -> OpenApiRouter<Api> {
-    OpenApiRouter::new().routes(routes!(open)).routes(routes!(screen)).routes(routes!(picture))
+routes! {
+    tag: "vms";
+
+    /// The serial console of a running VM.
+    ///
+    /// Send `Connection: Upgrade` and `Upgrade: quorate-console`; raw bytes follow the 101. Alternatively open a \
+    /// WebSocket,
+    /// which carries the same bytes in binary frames. Empty frames are keepalives. The close frame has the reason; \
+    /// for an
+    /// error its code is 4000 plus the HTTP status.
+    GET "/v1/vms/{vm}/console" [CheckedByOperation, VmConsole]
+    open(requester, vm: Path, request: Request) -> Upgrade("Raw bytes in both directions follow")
+        => open_connection(requester, vm, request, CONSOLE, false).await?;
+
+    /// The graphical (VNC) console of a running VM with firmware.
+    ///
+    /// Send `Connection: Upgrade` and `Upgrade: quorate-screen`; RFB 3.8 without a password follows the 101. \
+    /// Alternatively
+    /// open a WebSocket, as for the serial console.
+    GET "/v1/vms/{vm}/screen" [CheckedByOperation, VmConsole]
+    screen(requester, vm: Path, query: Query<GoesOn>, request: Request) -> Upgrade("RFB in both directions follows")
+        => open_connection(requester, vm, request, SCREEN, query.goes_on).await?;
+
+    /// A screenshot of a running VM.
+    ///
+    /// Send `Connection: Upgrade` and `Upgrade: quorate-picture`; a PNG file follows the 101.
+    GET "/v1/vms/{vm}/picture" [CheckedByOperation, VmConsole]
+    picture(requester, vm: Path, request: Request) -> Upgrade("A PNG file follows")
+        => open_connection(requester, vm, request, PICTURE, false).await?;
 }
 
 /// The headers of a 101 response, and of a 426, which must name the protocol to upgrade to (RFC 9110, 15.5.22).
 fn upgrade_headers(line: ConsoleKind) -> [(&'static str, &'static str); 2] {
     [("connection", "upgrade"), ("upgrade", line.protocol)]
-}
-
-/// The serial console of a running VM.
-///
-/// Send `Connection: Upgrade` and `Upgrade: quorate-console`; raw bytes follow the 101. Alternatively open a WebSocket,
-/// which carries the same bytes in binary frames. Empty frames are keepalives. The close frame has the reason; for an
-/// error its code is 4000 plus the HTTP status.
-#[utoipa::path(get, path = "/v1/vms/{vm}/console", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
-    responses((status = 101, description = "Raw bytes in both directions follow"),
-        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to request"))),
-        (status = "default", body = Problem)))]
-pub async fn open(requester: Requester, UrlPath(name): UrlPath<String>, request: Request) -> Result<Response, Failure> {
-    open_connection(requester, name, request, CONSOLE, false).await
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -53,38 +64,6 @@ pub struct GoesOn {
     /// Resume a VNC session that was established before the guest migrated. Used between hosts.
     #[serde(default)]
     goes_on: bool,
-}
-
-/// The graphical (VNC) console of a running VM with firmware.
-///
-/// Send `Connection: Upgrade` and `Upgrade: quorate-screen`; RFB 3.8 without a password follows the 101. Alternatively
-/// open a WebSocket, as for the serial console.
-#[utoipa::path(get, path = "/v1/vms/{vm}/screen", tag = "vms", params(("vm" = String, Path, description = "Name or id"), GoesOn),
-    responses((status = 101, description = "RFB in both directions follows"),
-        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to request"))),
-        (status = "default", body = Problem)))]
-pub async fn screen(
-    requester: Requester,
-    UrlPath(name): UrlPath<String>,
-    Params(GoesOn { goes_on }): Params<GoesOn>,
-    request: Request,
-) -> Result<Response, Failure> {
-    open_connection(requester, name, request, SCREEN, goes_on).await
-}
-
-/// A screenshot of a running VM.
-///
-/// Send `Connection: Upgrade` and `Upgrade: quorate-picture`; a PNG file follows the 101.
-#[utoipa::path(get, path = "/v1/vms/{vm}/picture", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
-    responses((status = 101, description = "A PNG file follows"),
-        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to request"))),
-        (status = "default", body = Problem)))]
-pub async fn picture(
-    requester: Requester,
-    UrlPath(name): UrlPath<String>,
-    request: Request,
-) -> Result<Response, Failure> {
-    open_connection(requester, name, request, PICTURE, false).await
 }
 
 async fn open_connection(

@@ -5,42 +5,73 @@ use std::ops::Range;
 
 use axum::Json;
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, Request};
+use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::storage::{ContentQuery, DiskExtents, UploadChecksum, UploadRange, UploadView};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-use super::Api;
-use super::extract::Params;
 use super::failure::Failure;
+use super::route::routes;
 use crate::operations::Requester;
 use crate::operations::content::{self, DiskLocation, RemoteDisk};
 
-pub(super) fn router() -> OpenApiRouter<Api> {
-    OpenApiRouter::new()
-        .routes(routes!(download, upload))
-        .routes(routes!(download_frames, upload_frames))
-        .routes(routes!(upload_checksum))
-        .routes(routes!(extents))
+routes! {
+    tag: "disks";
+
+    /// Downloads the disk's content as a guest would read it, or one `Range` of it.
+    ///
+    /// The response is aborted if the disk's layers are merged meanwhile. Resume with `If-Match` to ensure that the \
+    /// content
+    /// is unchanged.
+    GET "/v1/disks/{disk}/content" [CheckedByOperation]
+    download(requester, disk: Path, query: Query<ContentQuery>, request: Request) -> Content("application/octet-stream")
+        => send(requester, disk, query, request, false).await?;
+
+    /// Uploads the file of a disk that was created with `upload`.
+    ///
+    /// `Content-Range: bytes FIRST-LAST/ALL` uploads a part. After an interruption, `GET /v1/disks/{disk}` shows the \
+    /// offset
+    /// at which to resume.
+    PUT "/v1/disks/{disk}/content" [CheckedByOperation]
+    upload(requester, disk: Path, request: Upload) -> DocumentedAs(UploadView)
+        => upload(requester, disk, request).await?;
+
+    /// Like `GET /v1/disks/{disk}/content`, as frames that carry checksums and leave zeros out. `Range` is a range of \
+    /// the disk.
+    GET "/v1/disks/{disk}/frames" [CheckedByOperation]
+    download_frames(requester, disk: Path, query: Query<ContentQuery>, request: Request)
+        -> Content("application/octet-stream")
+        => send(requester, disk, query, request, true).await?;
+
+    /// Like `PUT /v1/disks/{disk}/content`, as frames that carry checksums and leave zeros out. `Content-Range` is \
+    /// the range of the file.
+    PUT "/v1/disks/{disk}/frames" [CheckedByOperation]
+    upload_frames(requester, disk: Path, request: Upload) -> DocumentedAs(UploadView)
+        => upload_frames(requester, disk, request).await?;
+
+    /// The checksum of a range that an unfinished upload has stored. Before a client resumes, it compares this with \
+    /// its file.
+    GET "/v1/disks/{disk}/upload-checksum" [CheckedByOperation]
+    upload_checksum(requester, disk: Path, range: QueryResult<UploadRange>, request: Request)
+        -> DocumentedAs(UploadChecksum)
+        => upload_checksum(requester, disk, range, request).await?;
+
+    /// Lists the allocated extents of a disk, and with `since` the changed ones.
+    ///
+    /// An incremental backup takes a snapshot, fetches the dirty extents, and deletes the previous snapshot.
+    GET "/v1/disks/{disk}/extents" [CheckedByOperation]
+    extents(requester, disk: Path, query: Query<ContentQuery>, request: Request) -> DocumentedAs(DiskExtents)
+        => extents(requester, disk, query, request).await?;
 }
 
 fn text(request: &Request, name: header::HeaderName) -> Option<&str> {
     request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
-/// Uploads the file of a disk that was created with `upload`.
-///
-/// `Content-Range: bytes FIRST-LAST/ALL` uploads a part. After an interruption, `GET /v1/disks/{disk}` shows the offset
-/// at which to resume.
-#[utoipa::path(put, path = "/v1/disks/{disk}/content", tag = "disks", params(("disk" = String, Path, description = "Name or id")),
-    request_body(content = String, content_type = "application/octet-stream"),
-    responses((status = 200, body = UploadView), (status = "default", body = Problem)))]
-pub async fn upload(requester: Requester, Path(name): Path<String>, request: Request) -> Result<Response, Failure> {
+async fn upload(requester: Requester, name: String, request: Request) -> Result<Response, Failure> {
     let disk = match content::locate(&requester, &name).await? {
         DiskLocation::Local(disk) => disk,
         DiskLocation::Remote(remote) => return forward(remote, request).await,
@@ -49,15 +80,7 @@ pub async fn upload(requester: Requester, Path(name): Path<String>, request: Req
     Ok(Json(disk.upload(offset, body).await?).into_response())
 }
 
-/// Like `PUT /v1/disks/{disk}/content`, as frames that carry checksums and leave zeros out. `Content-Range` is the range of the file.
-#[utoipa::path(put, path = "/v1/disks/{disk}/frames", tag = "disks", params(("disk" = String, Path, description = "Name or id")),
-    request_body(content = String, content_type = "application/octet-stream"),
-    responses((status = 200, body = UploadView), (status = "default", body = Problem)))]
-pub async fn upload_frames(
-    requester: Requester,
-    Path(name): Path<String>,
-    request: Request,
-) -> Result<Response, Failure> {
+async fn upload_frames(requester: Requester, name: String, request: Request) -> Result<Response, Failure> {
     let disk = match content::locate(&requester, &name).await? {
         DiskLocation::Local(disk) => disk,
         DiskLocation::Remote(remote) => return forward(remote, request).await,
@@ -66,18 +89,14 @@ pub async fn upload_frames(
     Ok(Json(disk.upload_frames(offset, body).await?).into_response())
 }
 
-/// The checksum of a range that an unfinished upload has stored. Before a client resumes, it compares this with its file.
-#[utoipa::path(get, path = "/v1/disks/{disk}/upload-checksum", tag = "disks", params(("disk" = String, Path, description = "Name or id"), UploadRange),
-    responses((status = 200, body = UploadChecksum), (status = "default", body = Problem)))]
-pub async fn upload_checksum(
+async fn upload_checksum(
     requester: Requester,
-    Path(name): Path<String>,
-    // Checked after the caller's permission.
-    range: Result<Params<UploadRange>, Failure>,
+    name: String,
+    range: Result<UploadRange, Failure>,
     request: Request,
 ) -> Result<Response, Failure> {
     match content::locate(&requester, &name).await? {
-        DiskLocation::Local(disk) => Ok(Json(disk.upload_checksum(range?.0).await?).into_response()),
+        DiskLocation::Local(disk) => Ok(Json(disk.upload_checksum(range?).await?).into_response()),
         DiskLocation::Remote(remote) => forward(remote, request).await,
     }
 }
@@ -96,33 +115,6 @@ fn range(requested: &str, bytes: u64) -> Option<Range<u64>> {
     let (first, last) = requested.strip_prefix("bytes=")?.split_once('-')?;
     let end = if last.is_empty() { bytes } else { last.parse::<u64>().ok()?.saturating_add(1).min(bytes) };
     Some(first.parse().ok()?..end).filter(|range| !range.is_empty())
-}
-
-/// Downloads the disk's content as a guest would read it, or one `Range` of it.
-///
-/// The response is aborted if the disk's layers are merged meanwhile. Resume with `If-Match` to ensure that the content
-/// is unchanged.
-#[utoipa::path(get, path = "/v1/disks/{disk}/content", tag = "disks", params(("disk" = String, Path, description = "Name or id"), ContentQuery),
-    responses((status = 200, body = String, content_type = "application/octet-stream"), (status = "default", body = Problem)))]
-pub async fn download(
-    requester: Requester,
-    Path(name): Path<String>,
-    Params(query): Params<ContentQuery>,
-    request: Request,
-) -> Result<Response, Failure> {
-    send(requester, name, query, request, false).await
-}
-
-/// Like `GET /v1/disks/{disk}/content`, as frames that carry checksums and leave zeros out. `Range` is a range of the disk.
-#[utoipa::path(get, path = "/v1/disks/{disk}/frames", tag = "disks", params(("disk" = String, Path, description = "Name or id"), ContentQuery),
-    responses((status = 200, body = String, content_type = "application/octet-stream"), (status = "default", body = Problem)))]
-pub async fn download_frames(
-    requester: Requester,
-    Path(name): Path<String>,
-    Params(query): Params<ContentQuery>,
-    request: Request,
-) -> Result<Response, Failure> {
-    send(requester, name, query, request, true).await
 }
 
 async fn send(
@@ -162,15 +154,10 @@ async fn send(
     Ok((status, headers, length, part, Body::from_stream(body)).into_response())
 }
 
-/// Lists the allocated extents of a disk, and with `since` the changed ones.
-///
-/// An incremental backup takes a snapshot, fetches the dirty extents, and deletes the previous snapshot.
-#[utoipa::path(get, path = "/v1/disks/{disk}/extents", tag = "disks", params(("disk" = String, Path, description = "Name or id"), ContentQuery),
-    responses((status = 200, body = DiskExtents), (status = "default", body = Problem)))]
-pub async fn extents(
+async fn extents(
     requester: Requester,
-    Path(name): Path<String>,
-    Params(query): Params<ContentQuery>,
+    name: String,
+    query: ContentQuery,
     request: Request,
 ) -> Result<Response, Failure> {
     let disk = match content::locate(&requester, &name).await? {

@@ -6,23 +6,25 @@ use axum::response::Response;
 use hostd_api::Problem;
 use hostd_api::event::{EventFilter, EventsQuery};
 use hostd_api::problem::Code;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use super::extract::Params;
 use super::failure::Failure;
+use super::route::routes;
 use super::{Api, sse};
 use crate::operations::{Reader, subscriptions};
 
 const LAST_EVENT_ID: &str = "last-event-id";
 
-pub(super) fn router() -> OpenApiRouter<Api> {
-    OpenApiRouter::new().routes(routes!(stream))
+routes! {
+    tag: "events";
+
+    /// The event log as Server-Sent Events, after a cursor or from a given position.
+    GET "/v1/events" [Read]
+    stream(reader, api: Api, query: Query<EventsQuery>, headers: Headers) -> Content("text/event-stream")
+        => stream(State(api), reader, Params(query), headers).await?;
 }
 
 /// The event log as Server-Sent Events, after a cursor or from a given position.
-#[utoipa::path(get, path = "/v1/events", tag = "events", params(EventsQuery),
-    responses((status = 200, body = String, content_type = "text/event-stream"), (status = "default", body = Problem)))]
 pub async fn stream(
     State(api): State<Api>,
     reader: Reader,

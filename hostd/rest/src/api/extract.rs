@@ -1,32 +1,33 @@
-//! Extractors for a request's caller, permission, parameters and body.
-//!
-//! Permissions are encoded in the types: a handler that takes a [`Write`] is unreachable for callers without write
-//! access. The checks themselves are in [`crate::operations::access`].
+//! Extracts a request's caller, parameters and body for [`super::dispatch`]. The permission checks themselves are in
+//! [`crate::operations::access`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use axum::body::Bytes;
-use axum::extract::{FromRequest, FromRequestParts, MatchedPath, Query, RawPathParams, Request};
+use axum::body::{Body, Bytes};
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Query, RawPathParams, Request};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Uri, header};
 use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
 use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, MAX_BODY_BYTES};
 use serde::de::DeserializeOwned;
+use statemachine::state::Permission;
 
 use super::client_release::Release;
 use super::csrf::{Speaker, session_cookie};
 use super::failure::Failure;
-use super::{Api, older_clients, permissions};
+use super::{Api, older_clients};
 use crate::auth::{self, Peer, Shown};
 use crate::operations::access::{self, RequestScope, WriteAccess};
 use crate::operations::{FilteredReader, Reader, Requester, Writer};
 
-/// root on the Unix socket of this host, whether it belongs to a site or not.
-pub struct LocalRoot;
+/// A request extension with the permissions that open its route to a custom role.
+#[derive(Clone, Copy)]
+pub(super) struct NamedPermissions(pub(super) &'static [Permission]);
 
 impl FromRequestParts<Api> for Requester {
     type Rejection = Failure;
@@ -35,11 +36,10 @@ impl FromRequestParts<Api> for Requester {
         let host = api.host()?;
         let parameters = RawPathParams::from_request_parts(parts, api).await.ok();
         let query = Query::<BTreeMap<String, String>>::try_from_uri(&parts.uri);
-        let route = parts.extensions.get::<MatchedPath>();
         let scope = RequestScope {
             vm: parameters.iter().flatten().find(|(key, _)| *key == "vm").map(|(_, name)| name),
             is_historical: query.is_ok_and(|query| query.contains_key("at")),
-            permissions: route.map_or(&[], |route| permissions::of_route(&parts.method, route.as_str())),
+            permissions: parts.extensions.get::<NamedPermissions>().map_or(&[], |named| named.0),
         };
         Ok(Requester::authenticate(host, peer(parts)?, credentials(parts)?, api.process.own_uid(), scope)?)
     }
@@ -71,27 +71,16 @@ impl FromRequestParts<Api> for FilteredReader {
     }
 }
 
-impl FromRequestParts<Api> for LocalRoot {
-    type Rejection = Failure;
-
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<LocalRoot, Failure> {
-        access::require_local_root(peer(parts)?, api.process.own_uid())?;
-        Ok(LocalRoot)
-    }
+pub(super) fn require_local_root(parts: &Parts, api: &Api) -> Result<(), Failure> {
+    Ok(access::require_local_root(peer(parts)?, api.process.own_uid())?)
 }
 
-/// The client's address. `None` for the Unix socket.
-pub struct Address(pub Option<IpAddr>);
-
-impl FromRequestParts<Api> for Address {
-    type Rejection = Failure;
-
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Address, Failure> {
-        let Peer::Remote { address, .. } = peer(parts)? else { return Ok(Address(None)) };
-        let lines = parts.headers.get_all("x-forwarded-for").iter();
-        let forwarded_for = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect::<Vec<_>>().join(",");
-        Ok(Address(Some(auth::client_address(address.ip(), &forwarded_for, &api.process.config().trusted_proxies))))
-    }
+/// `None` for the Unix socket.
+pub(super) fn client_address(parts: &Parts, api: &Api) -> Result<Option<IpAddr>, Failure> {
+    let Peer::Remote { address, .. } = peer(parts)? else { return Ok(None) };
+    let lines = parts.headers.get_all("x-forwarded-for").iter();
+    let forwarded_for = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect::<Vec<_>>().join(",");
+    Ok(Some(auth::client_address(address.ip(), &forwarded_for, &api.process.config().trusted_proxies)))
 }
 
 /// The peer that `serve` attached to the request. Cross-site requests on root's socket are rejected.
@@ -135,105 +124,28 @@ impl<T: DeserializeOwned> FromRequestParts<Api> for Params<T> {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Params<T>, Failure> {
-        match Query::<T>::try_from_uri(&parts.uri) {
-            Ok(Query(value)) => Ok(Params(value)),
-            Err(rejection) => {
-                let why = rejection.body_text();
-                let code = if why.contains("unknown field") { Code::UnknownParameter } else { Code::BadRequest };
-                Err(Failure::new(code, why.trim_start_matches("Failed to deserialize query string: ")))
-            }
-        }
+        parse_query(&parts.uri).map(Params)
     }
 }
 
-/// A body in JSON, bounded. An empty one counts as `{}`.
-pub struct Body<T>(pub T);
-
-impl<T: DeserializeOwned> FromRequest<Api> for Body<T> {
-    type Rejection = Failure;
-
-    async fn from_request(request: Request, api: &Api) -> Result<Body<T>, Failure> {
-        decode(&json_of(request, api).await?).map(Body)
-    }
+pub(super) fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Failure> {
+    Ok(Query::try_from_uri(uri).map_err(invalid_query)?.0)
 }
 
-/// An authorized write request, with the [`Writer`] that executes it.
-pub struct Write<T> {
-    pub writer: Writer,
-    pub body: T,
+fn invalid_query(rejection: QueryRejection) -> Failure {
+    let why = rejection.body_text();
+    let code = if why.contains("unknown field") { Code::UnknownParameter } else { Code::BadRequest };
+    Failure::new(code, why.trim_start_matches("Failed to deserialize query string: "))
 }
 
-/// A write that needs only the operator role, such as starting a VM.
-pub struct Operate<T>(pub Write<T>);
-
-/// A change whose scope the path does not give, such as a new VM or a disk. The state machine checks a user's role.
-pub struct Create<T>(pub Write<T>);
-
-/// A [`Create`] of a VM or a disk, whose body may have the field `id`.
-pub struct CreateWithId<T>(pub Write<T>, pub Option<ChosenId>);
-
-impl<T: DeserializeOwned> FromRequest<Api> for CreateWithId<T> {
-    type Rejection = Failure;
-
-    async fn from_request(request: Request, api: &Api) -> Result<CreateWithId<T>, Failure> {
-        let (writer, mut json) = writer_and_body(WriteAccess::Create, request, api).await?;
-        let mut fields: serde_json::Map<_, _> = serde_json::from_slice(&json).unwrap_or_default();
-        let mut id = None;
-        if let Some(value) = fields.remove("id") {
-            let invalid = |_| Failure::new(Code::BadRequest, "invalid request body: `id` must be a UUID");
-            id = serde_json::from_value(value).map_err(invalid)?;
-            json = serde_json::Value::Object(fields).to_string().into();
-        }
-        Ok(CreateWithId(Write { writer, body: decode(&json)? }, id))
-    }
-}
-
-/// A request for a VM of a pool. The state machine checks a user's role on that pool.
-pub struct Take<T>(pub Write<T>);
-
-impl<T: DeserializeOwned> FromRequest<Api> for Take<T> {
-    type Rejection = Failure;
-
-    async fn from_request(request: Request, api: &Api) -> Result<Take<T>, Failure> {
-        Write::extract(WriteAccess::Take, request, api).await.map(Take)
-    }
-}
-
-impl<T: DeserializeOwned> FromRequest<Api> for Create<T> {
-    type Rejection = Failure;
-
-    async fn from_request(request: Request, api: &Api) -> Result<Create<T>, Failure> {
-        Write::extract(WriteAccess::Create, request, api).await.map(Create)
-    }
-}
-
-impl<T: DeserializeOwned> FromRequest<Api> for Write<T> {
-    type Rejection = Failure;
-
-    async fn from_request(request: Request, api: &Api) -> Result<Write<T>, Failure> {
-        Write::extract(WriteAccess::Administer, request, api).await
-    }
-}
-
-impl<T: DeserializeOwned> FromRequest<Api> for Operate<T> {
-    type Rejection = Failure;
-
-    async fn from_request(request: Request, api: &Api) -> Result<Operate<T>, Failure> {
-        Write::extract(WriteAccess::Operate, request, api).await.map(Operate)
-    }
-}
-
-impl<T: DeserializeOwned> Write<T> {
-    async fn extract(access: WriteAccess, request: Request, api: &Api) -> Result<Write<T>, Failure> {
-        let (writer, json) = writer_and_body(access, request, api).await?;
-        Ok(Write { writer, body: decode(&json)? })
-    }
-}
-
-async fn writer_and_body(access: WriteAccess, request: Request, api: &Api) -> Result<(Writer, Bytes), Failure> {
-    let (mut parts, body) = request.into_parts();
-    let permit = Requester::from_request_parts(&mut parts, api).await?.into_write_permit(access)?;
-    let Address(address) = Address::from_request_parts(&mut parts, api).await?;
+pub(super) async fn writer_and_body(
+    access: WriteAccess,
+    parts: &mut Parts,
+    body: Body,
+    api: &Api,
+) -> Result<(Writer, Bytes), Failure> {
+    let permit = Requester::from_request_parts(parts, api).await?.into_write_permit(access)?;
+    let address = client_address(parts, api)?;
     let key = text_header(&parts.headers, IDEMPOTENCY_KEY_HEADER)?.map(str::to_owned);
     // This hash is stored with the idempotency key. The path is hashed without its version prefix, as in the first
     // release.
@@ -243,7 +155,7 @@ async fn writer_and_body(access: WriteAccess, request: Request, api: &Api) -> Re
     hasher.update(parts.method.as_str().as_bytes()).update(b" ").update(path.as_bytes()).update(b"\n");
     let flag = parts.extensions.get::<DryRun>().cloned().unwrap_or_default();
     let older_client = parts.extensions.get::<Release>().map(|client| (*client, parts.clone()));
-    let json = json_of(Request::from_parts(parts, body), api).await?;
+    let json = read_json(body).await?;
     let body_hash = *hasher.update(&json).finalize().as_bytes();
     // The flag is a field of the body, so that a host that does not support it rejects the write instead of
     // executing it.
@@ -256,27 +168,38 @@ async fn writer_and_body(access: WriteAccess, request: Request, api: &Api) -> Re
     Ok((permit.into_writer(address, key, body_hash, dry_run), json))
 }
 
-impl<T: std::fmt::Debug> Write<T> {
-    /// For a body with a password, about the object `name`. The request hash is stored in the log, where it would allow
-    /// offline guessing, so this hashes the body's `Debug` output, which omits secrets.
-    pub fn with_secrets(mut self, name: &str) -> Write<T> {
-        self.writer.body_hash = *blake3::hash(format!("{name:?} {:?}", self.body).as_bytes()).as_bytes();
-        self
-    }
+/// For a body with a password, about the object `name`. The request hash is stored in the log, where it would allow
+/// offline guessing, so this hashes the body's `Debug` output, which omits secrets.
+pub(super) fn rehash_without_secrets(mut writer: Writer, name: &str, body: &dyn std::fmt::Debug) -> Writer {
+    writer.body_hash = *blake3::hash(format!("{name:?} {body:?}").as_bytes()).as_bytes();
+    writer
 }
 
-async fn json_of(request: Request, api: &Api) -> Result<Bytes, Failure> {
-    Bytes::from_request(request, api).await.map_err(|rejection| match rejection.status().as_u16() {
+pub(super) async fn read_json(body: Body) -> Result<Bytes, Failure> {
+    let mut request = Request::new(body);
+    DefaultBodyLimit::max(MAX_BODY_BYTES).apply(&mut request);
+    Bytes::from_request(request, &()).await.map_err(|rejection| match rejection.status().as_u16() {
         413 => Failure::new(Code::BodyTooLarge, format!("the body has more than {MAX_BODY_BYTES} bytes")),
         _ => Failure::new(Code::BadRequest, "the request body is incomplete"),
     })
 }
 
-/// Parses a body. serde_json's errors reveal the line, column and field, and of a wrong value only its type.
+/// Parses a body. An empty one counts as `{}`.
 pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Failure> {
-    let json = if json.iter().all(u8::is_ascii_whitespace) { b"{}" } else { json };
-    serde_json::from_slice(json)
-        .map_err(|error| Failure::new(Code::BadRequest, format!("invalid request body: {error}")))
+    serde_json::from_slice(if json.trim_ascii_start().is_empty() { b"{}" } else { json }).map_err(invalid_body)
+}
+
+/// serde_json's errors reveal the line, column and field, and of a wrong value only its type.
+fn invalid_body(error: serde_json::Error) -> Failure {
+    Failure::new(Code::BadRequest, format!("invalid request body: {error}"))
+}
+
+/// Removes the field `id` from the body that creates a VM or a disk.
+pub(super) fn take_id(json: Bytes) -> Result<(Option<ChosenId>, Bytes), Failure> {
+    let mut fields: serde_json::Map<_, _> = serde_json::from_slice(&json).unwrap_or_default();
+    let Some(id) = fields.remove("id") else { return Ok((None, json)) };
+    let invalid = |_| Failure::new(Code::BadRequest, "invalid request body: `id` must be a UUID");
+    Ok((serde_json::from_value(id).map_err(invalid)?, serde_json::Value::Object(fields).to_string().into()))
 }
 
 /// Removes a boolean field from a JSON object and returns whether it was `true`. A field of another type stays, and is

@@ -1,49 +1,60 @@
-//! `GET /v1/vms/{vm}/migrations/{migration}?lane=N&of=N`, upgraded: one connection of an incoming migration, from the
-//! source host that the log names. Only for hosts.
+//! The upgraded connections between the two hosts of a live migration. Only for the hosts that the log names.
 
+use axum::RequestExt;
 use axum::extract::{Path, Request};
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::{ErrorResponse, IntoResponse, Response};
 use hostd_agent::storage::mirror::MIRROR_PROTOCOL;
 use statemachine::ids::{MigrationId, VmId};
 
-use super::extract::Params;
+use super::extract::parse_query;
 use super::failure::Failure;
+use super::route::routes;
 use crate::migration::Channel;
 use crate::migration::direct::CHANNEL_PROTOCOL;
 use crate::migration::https::MIGRATION_PROTOCOL;
 use crate::operations::{Requester, migrations};
 
-pub async fn take_in(
-    requester: Requester,
-    Path((vm, migration)): Path<(VmId, MigrationId)>,
-    Params(channel): Params<Channel>,
-    mut request: Request,
-) -> Result<Response, Failure> {
-    migrations::accept_channel(requester, vm, migration, channel, hyper::upgrade::on(&mut request)).await?;
-    let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, MIGRATION_PROTOCOL)];
-    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+routes! {
+    tag: "vms";
+
+    /// One connection of an incoming migration, with the query `lane=N&of=N`.
+    GET "/v1/vms/{vm}/migrations/{migration}" [CheckedByOperation]
+    accept_channel(requester, request: Request) -> Internal
+        => accept_channel(requester, request).await;
+
+    /// A connection that both hosts pass to their VMMs.
+    GET "/v1/vms/{vm}/migrations/{migration}/channels/{number}" [CheckedByOperation]
+    accept_direct_channel(requester, request: Request) -> Internal
+        => accept_direct_channel(requester, request).await;
+
+    /// The target host fetches the guest's local disks.
+    GET "/v1/vms/{vm}/migrations/{migration}/disks" [CheckedByOperation]
+    send_disks(requester, request: Request) -> Internal
+        => send_disks(requester, request).await;
 }
 
-/// `GET /v1/vms/{vm}/migrations/{migration}/channels/{number}`, upgraded: a connection that both hosts pass to their
-/// VMMs.
-pub(crate) async fn accept_direct_channel(
-    requester: Requester,
-    Path((vm, migration, number)): Path<(VmId, MigrationId, u16)>,
-    mut request: Request,
-) -> Result<Response, Failure> {
-    migrations::accept_direct_channel(requester, vm, migration, number, hyper::upgrade::on(&mut request)).await?;
-    let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, CHANNEL_PROTOCOL)];
-    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+async fn accept_channel(requester: Requester, mut request: Request) -> Result<Response, ErrorResponse> {
+    let Path((vm, migration)): Path<(VmId, MigrationId)> = request.extract_parts().await?;
+    let channel: Channel = parse_query(request.uri())?;
+    let upgrade = hyper::upgrade::on(&mut request);
+    migrations::accept_channel(requester, vm, migration, channel, upgrade).await.map_err(Failure::from)?;
+    Ok(switch_to(MIGRATION_PROTOCOL))
 }
 
-/// `GET /v1/vms/{vm}/migrations/{migration}/disks`, upgraded: the target host fetches the guest's local disks.
-pub(crate) async fn send_disks(
-    requester: Requester,
-    Path((vm, migration)): Path<(VmId, MigrationId)>,
-    mut request: Request,
-) -> Result<Response, Failure> {
-    migrations::accept_mirror(requester, vm, migration, hyper::upgrade::on(&mut request))?;
-    let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, MIRROR_PROTOCOL)];
-    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+async fn accept_direct_channel(requester: Requester, mut request: Request) -> Result<Response, ErrorResponse> {
+    let Path((vm, migration, number)): Path<(VmId, MigrationId, u16)> = request.extract_parts().await?;
+    let upgrade = hyper::upgrade::on(&mut request);
+    migrations::accept_direct_channel(requester, vm, migration, number, upgrade).await.map_err(Failure::from)?;
+    Ok(switch_to(CHANNEL_PROTOCOL))
+}
+
+async fn send_disks(requester: Requester, mut request: Request) -> Result<Response, ErrorResponse> {
+    let Path((vm, migration)): Path<(VmId, MigrationId)> = request.extract_parts().await?;
+    migrations::accept_mirror(requester, vm, migration, hyper::upgrade::on(&mut request)).map_err(Failure::from)?;
+    Ok(switch_to(MIRROR_PROTOCOL))
+}
+
+fn switch_to(protocol: &'static str) -> Response {
+    (StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "upgrade"), (header::UPGRADE, protocol)]).into_response()
 }

@@ -1,9 +1,9 @@
 //! REST and events under `/v1`, `/metrics`, `/healthz`: one router for the Unix socket and for TLS.
 //!
-//! Each resource has a file. [`csrf`] is the CSRF check, [`extract`] authenticates and parses requests, [`failure`]
-//! renders errors, and [`openapi`] describes the API. A handler parses the request, calls [`crate::operations`] and
-//! renders the result; `layering_tests.rs` enforces that. The daemon is visible here only as a [`Process`]. Start at
-//! [`router`].
+//! Each resource has a file with its rows of the [`route`] table. [`csrf`] is the CSRF check, [`dispatch`] authorizes
+//! and parses requests, [`failure`] renders errors, and [`openapi`] describes the API. A row only calls
+//! [`crate::operations`] and renders the result; `layering_tests.rs` enforces that. The daemon is visible here only as
+//! a [`Process`]. Start at [`router`].
 
 mod affinity;
 mod annotations;
@@ -21,6 +21,7 @@ mod difference;
 mod digest;
 mod disaster_recovery;
 mod disks;
+mod dispatch;
 mod domains;
 mod drills;
 pub mod events;
@@ -40,13 +41,14 @@ mod older_clients;
 pub mod openapi;
 mod overwrites;
 mod people;
-mod permissions;
 mod portal;
 mod ports;
 mod power;
 mod rehearsals;
 mod repositories;
 mod roles;
+mod route;
+mod route_docs;
 mod rows;
 mod samples;
 mod sessions;
@@ -75,18 +77,15 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::http::HeaderValue;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use futures::future::BoxFuture;
 use hostd_api::problem::Code;
-use hostd_api::{APPLIED_SEQ_HEADER, MAX_BODY_BYTES, Problem, SecretText};
+use hostd_api::{APPLIED_SEQ_HEADER, Problem, SecretText};
 use statemachine::fold::Answer;
 use tokio_util::sync::CancellationToken;
-use utoipa::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
 
 use crate::config::Config;
 use crate::host::Host;
@@ -144,67 +143,65 @@ impl Api {
     }
 }
 
-/// The routes of all resources with their OpenAPI description. Each file registers its own handlers.
-fn operations() -> OpenApiRouter<Api> {
-    OpenApiRouter::with_openapi(openapi::Description::openapi())
-        .merge(site::router())
-        .merge(tokens::router())
-        .merge(sessions::router())
-        .merge(totp::router())
-        .merge(site_certificate::router())
-        .merge(people::router())
-        .merge(hosts::router())
-        .merge(power::router())
-        .merge(samples::router())
-        .merge(support::router())
-        .merge(rehearsals::router())
-        .merge(clusters::router())
-        .merge(data_centers::router())
-        .merge(instance_types::router())
-        .merge(backups::router())
-        .merge(drills::router())
-        .merge(repositories::router())
-        .merge(backup_files::router())
-        .merge(disaster_recovery::router())
-        .merge(affinity::router())
-        .merge(vms::router())
-        .merge(boot::router())
-        .merge(transfer::router())
-        .merge(console::router())
-        .merge(ports::router())
-        .merge(guests::router())
-        .merge(networks::router())
-        .merge(traffic::router())
-        .merge(host_networks::router())
-        .merge(inbound::router())
-        .merge(domains::router())
-        .merge(disks::router())
-        .merge(content::router())
-        .merge(overwrites::router())
-        .merge(annotations::router())
-        .merge(snapshots::router())
-        .merge(templates::router())
-        .merge(storage_roles::router())
-        .merge(roles::router())
-        .merge(jobs::router())
-        .merge(events::router())
-        .merge(rows::router())
-        .merge(webhooks::router())
-        .merge(digest::router())
-        .merge(state::router())
-        .merge(difference::router())
-        .merge(openapi::router())
-        .merge(observe::router())
+fn all_routes() -> impl Iterator<Item = &'static route::Route> {
+    let tables = [
+        site::ROUTES,
+        tokens::ROUTES,
+        sessions::ROUTES,
+        totp::ROUTES,
+        site_certificate::ROUTES,
+        people::ROUTES,
+        hosts::ROUTES,
+        power::ROUTES,
+        samples::ROUTES,
+        support::ROUTES,
+        rehearsals::ROUTES,
+        clusters::ROUTES,
+        data_centers::ROUTES,
+        instance_types::ROUTES,
+        backups::ROUTES,
+        drills::ROUTES,
+        repositories::ROUTES,
+        backup_files::ROUTES,
+        disaster_recovery::ROUTES,
+        affinity::ROUTES,
+        vms::ROUTES,
+        boot::ROUTES,
+        transfer::ROUTES,
+        console::ROUTES,
+        ports::ROUTES,
+        guests::ROUTES,
+        networks::ROUTES,
+        traffic::ROUTES,
+        host_networks::ROUTES,
+        inbound::ROUTES,
+        domains::ROUTES,
+        disks::ROUTES,
+        content::ROUTES,
+        overwrites::ROUTES,
+        annotations::ROUTES,
+        snapshots::ROUTES,
+        templates::ROUTES,
+        storage_roles::ROUTES,
+        roles::ROUTES,
+        jobs::ROUTES,
+        events::ROUTES,
+        rows::ROUTES,
+        webhooks::ROUTES,
+        digest::ROUTES,
+        state::ROUTES,
+        difference::ROUTES,
+        openapi::ROUTES,
+        observe::ROUTES,
+        migrations::ROUTES,
+    ];
+    tables.into_iter().flatten()
 }
 
 pub fn router(api: Api) -> Router {
-    static ROUTES: LazyLock<Router<Api>> = LazyLock::new(|| operations().split_for_parts().0);
+    static ROUTES: LazyLock<Router<Api>> = LazyLock::new(|| dispatch::router(all_routes()));
     ROUTES
         .clone()
-        // Internal routes between hosts.
-        .route("/v1/vms/{vm}/migrations/{migration}", get(migrations::take_in))
-        .route("/v1/vms/{vm}/migrations/{migration}/channels/{number}", get(migrations::accept_direct_channel))
-        .route("/v1/vms/{vm}/migrations/{migration}/disks", get(migrations::send_disks))
         // The CSRF check applies to the routes above, and not to the fallbacks below. There are only two layers, because
         // each one clones all inner layers for every request.
         .route_layer(axum::middleware::from_fn_with_state(api.clone(), guard_route))
@@ -237,9 +234,8 @@ async fn guard_route(State(api): State<Api>, mut request: Request, next: Next) -
     }
 }
 
-/// Middleware of all requests: limits the body, adds the applied seq to the response, and updates the HTTP metrics.
-async fn account(State(api): State<Api>, mut request: Request, next: Next) -> Response {
-    DefaultBodyLimit::max(MAX_BODY_BYTES).apply(&mut request);
+/// Middleware of all requests: adds the applied seq to the response, and updates the HTTP metrics.
+async fn account(State(api): State<Api>, request: Request, next: Next) -> Response {
     let request = small_body::awaited(request).await;
     let started = Instant::now();
     let (method, route) = (request.method().clone(), request.extensions().get::<MatchedPath>().cloned());

@@ -227,8 +227,7 @@ fn the_client_of_each_release_accepts_every_value_and_field_that_it_gets() {
 
 #[test]
 fn every_listed_route_exists() {
-    let paths = crate::api::operations().into_openapi().paths.paths;
     for route in ROUTES.iter().map(|(route, _)| route).chain(RESPONSES.iter().map(|(route, _)| route)) {
-        assert!(paths.contains_key(*route), "{route}");
+        assert!(crate::api::all_routes().any(|served| served.path == *route), "{route}");
     }
 }

@@ -1,4 +1,5 @@
-//! `GET /v1/openapi.json`: generated from the handlers and the types that they send, so it cannot drift from them. Start at [`document`].
+//! `GET /v1/openapi.json`: generated from the route table and its types, so it cannot drift from them. Start at
+//! [`document`].
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -9,15 +10,18 @@ use hostd_api::event::{EventView, Mark, StateItem};
 use hostd_api::rows::{Rows, RowsMark, Synced};
 use hostd_api::session::SESSION_COOKIE;
 use serde_json::{Value, json};
-use utoipa::{OpenApi, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
+use utoipa::{OpenApi, PartialSchema, ToSchema};
 
-use super::Api;
-use super::operations;
+use super::route::routes;
+use super::{all_routes, route_docs};
 
-pub(super) fn router() -> OpenApiRouter<Api> {
-    OpenApiRouter::new().routes(routes!(show))
+routes! {
+    tag: "observe";
+
+    /// This document.
+    GET "/v1/openapi.json" [Public] { amend_responses: Some(describe_document) }
+    show(_) -> File("application/json")
+        => show().await;
 }
 
 #[derive(OpenApi)]
@@ -34,16 +38,15 @@ pub(super) fn router() -> OpenApiRouter<Api> {
 pub struct Description;
 
 /// This document.
-#[utoipa::path(get, path = "/v1/openapi.json", tag = "observe", responses((status = 200, body = inline(Document))))]
 pub async fn show() -> Json<&'static Value> {
     static DOCUMENT: LazyLock<Value> = LazyLock::new(document);
     Json(LazyLock::force(&DOCUMENT))
 }
 
-/// The OpenAPI document of the handlers, post-processed for code generators and validators.
+/// The OpenAPI document of the routes, post-processed for code generators and validators.
 pub fn document() -> Value {
-    let mut document = serde_json::to_value(operations().into_openapi()).expect("a description is JSON");
-    name_operations(&mut document["paths"]);
+    let mut document = serde_json::to_value(Description::openapi()).expect("a description is JSON");
+    document["paths"] = route_docs::paths(all_routes(), &mut document["components"]["schemas"]);
     let paths = document["paths"].as_object().into_iter().flat_map(|paths| paths.values());
     // An import preview contains a request, whose schemas stay closed. Listing it as known ends the search there.
     let (mut in_responses, mut written) = (BTreeSet::from(["VmCreate".to_owned()]), BTreeSet::new());
@@ -81,7 +84,7 @@ fn is_write(operation: &Value) -> bool {
     operation.pointer(RESPONSE).is_some_and(|schema| schema == "#/components/schemas/WriteAnswer")
 }
 
-/// Extractors read credentials and the idempotency key, so no handler declares them.
+/// The permission check reads credentials and the idempotency key, so no row declares them.
 fn describe_headers(document: &mut Value) {
     document["components"]["securitySchemes"] = json!({
         "token": {"type": "http", "scheme": "bearer", "description": "From `quorate token create` or `quorate user token`."},
@@ -102,20 +105,6 @@ fn describe_headers(document: &mut Value) {
         match &mut operation["parameters"] {
             Value::Array(parameters) => parameters.push(key.clone()),
             none => *none = json!([key]),
-        }
-    }
-}
-
-/// Derives unique operation ids from the path and, if it adds anything, the handler's name: `GET /v1/vms/{vm}` is
-/// `vms_show`. Handlers in different files share names, and generated clients have one function per operation.
-fn name_operations(paths: &mut Value) {
-    for (path, item) in paths.as_object_mut().into_iter().flatten() {
-        let path = path.trim_start_matches("/v1").trim_end_matches(".json").replace('-', "_");
-        let resource = path.split('/').filter(|part| !part.is_empty() && !part.starts_with('{')).collect::<Vec<_>>();
-        for operation in item.as_object_mut().into_iter().flat_map(|item| item.values_mut()) {
-            let Some(Value::String(name)) = operation.get_mut("operationId") else { continue };
-            let more = (resource.last() != Some(&name.as_str())).then_some(name.as_str());
-            *name = resource.iter().copied().chain(more).collect::<Vec<_>>().join("_");
         }
     }
 }
@@ -158,6 +147,12 @@ fn allow_extra_fields(schema: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(allow_extra_fields),
         _ => {}
     }
+}
+
+/// The schema is inline, so that generated clients get no type for it. The route has no errors.
+fn describe_document(responses: &mut Value) {
+    let schema = <Document as PartialSchema>::schema();
+    *responses = json!({"200": {"description": "", "content": {"application/json": {"schema": schema}}}});
 }
 
 /// OpenAPI 3.1.

@@ -1,37 +1,31 @@
 //! `GET /v1/vms/{vm}/ports/{port}`: a TCP connection to a guest, as raw bytes over an upgraded HTTP/1.1 connection.
 
-use axum::extract::{Path, Request};
+use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hostd_api::problem::Code;
 use hostd_api::{PORT_PROTOCOL, Problem};
 use hyper_util::rt::TokioIo;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-use super::Api;
 use super::failure::Failure;
+use super::route::routes;
 use crate::operations::{Requester, console, ports};
 
 const UPGRADE_HEADERS: [(&str, &str); 2] = [("connection", "upgrade"), ("upgrade", PORT_PROTOCOL)];
 
-pub(super) fn router() -> OpenApiRouter<Api> {
-    OpenApiRouter::new().routes(routes!(connect))
+routes! {
+    tag: "vms";
+
+    /// A TCP connection to a port of a running VM, at its first address on a network.
+    ///
+    /// Send `Connection: Upgrade` and `Upgrade: quorate-tcp`; raw bytes follow the 101.
+    GET "/v1/vms/{vm}/ports/{port}" [CheckedByOperation, VmConnect]
+    connect(requester, vm: Path, port: NumericPath<u16>("1 to 65535"), request: Request)
+        -> Upgrade("Raw bytes in both directions follow")
+        => connect(requester, vm, port, request).await?;
 }
 
-/// A TCP connection to a port of a running VM, at its first address on a network.
-///
-/// Send `Connection: Upgrade` and `Upgrade: quorate-tcp`; raw bytes follow the 101.
-#[utoipa::path(get, path = "/v1/vms/{vm}/ports/{port}", tag = "vms",
-    params(("vm" = String, Path, description = "Name or id"), ("port" = u16, Path, description = "1 to 65535")),
-    responses((status = 101, description = "Raw bytes in both directions follow"),
-        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to request"))),
-        (status = "default", body = Problem)))]
-pub async fn connect(
-    requester: Requester,
-    Path((name, port)): Path<(String, String)>,
-    mut request: Request,
-) -> Result<Response, Failure> {
+async fn connect(requester: Requester, name: String, port: String, mut request: Request) -> Result<Response, Failure> {
     console::authorize(&requester)?;
     let wanted = request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if !wanted.eq_ignore_ascii_case(PORT_PROTOCOL) {

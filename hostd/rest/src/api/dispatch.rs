@@ -1,0 +1,159 @@
+//! The one handler that axum sees. It is not generic, so a new route adds no code of axum or tower.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use axum::Router;
+use axum::body::{Body, Bytes};
+use axum::extract::rejection::PathRejection;
+use axum::extract::{FromRequestParts, Path, Request, State};
+use axum::http::HeaderMap;
+use axum::http::request::Parts;
+use axum::response::{ErrorResponse, Response};
+use axum::routing::{MethodFilter, on};
+use hostd_api::inventory::ChosenId;
+use hostd_api::vm::EmptyBody;
+use serde::de::DeserializeOwned;
+
+use super::Api;
+use super::extract::{self, NamedPermissions};
+use super::failure::Failure;
+use super::route::{Access, Input, OperationFuture, Route};
+use super::sessions::Attempt;
+use crate::operations::access::WriteAccess;
+use crate::operations::{FilteredReader, Reader, Requester, Writer};
+
+pub(super) fn router(routes: impl Iterator<Item = &'static Route>) -> Router<Api> {
+    routes.fold(Router::new(), |router, route| {
+        let method = MethodFilter::try_from(route.method.clone()).expect("a route has a standard method");
+        router.route(route.path, on(method, move |State(api): State<Api>, request: Request| serve(route, api, request)))
+    })
+}
+
+async fn serve(route: &'static Route, api: Api, request: Request) -> Result<Response, ErrorResponse> {
+    let (mut parts, body) = request.into_parts();
+    // axum also routes HEAD to a GET row, which needs a built-in role.
+    if parts.method == route.method && !route.permissions.is_empty() {
+        parts.extensions.insert(NamedPermissions(route.permissions));
+    }
+    let arguments = Arguments { route, api, parts, body, path: BTreeMap::new(), json: Bytes::new() };
+    let operation = authorize_and_parse(arguments).await?;
+    Ok(operation.await?)
+}
+
+/// The permission check precedes the query and the body, so the body of a rejected request is never buffered.
+async fn authorize_and_parse(mut arguments: Arguments) -> Result<OperationFuture, ErrorResponse> {
+    if arguments.route.options.path_first {
+        arguments.decode_path().await?;
+    }
+    let (parts, api) = (&mut arguments.parts, &arguments.api);
+    let parsed = match arguments.route.access {
+        Access::Public(handler) => handler(api.clone(), arguments.read().await?),
+        Access::SignIn(handler) => handler(Attempt::begin(parts, api)?, arguments.read().await?),
+        Access::Reauthenticate(handler) => {
+            let reader = FilteredReader::from_request_parts(parts, api).await?;
+            handler((reader, Attempt::begin(parts, api)?), arguments.read().await?)
+        }
+        Access::LocalRoot(handler) => {
+            extract::require_local_root(parts, api)?;
+            handler(api.clone(), arguments.read().await?)
+        }
+        Access::Read(handler) => handler(Reader::from_request_parts(parts, api).await?, arguments.read().await?),
+        Access::ReadOrUnjoinedRoot(handler) if api.process.host().is_none() => {
+            extract::require_local_root(parts, api)?;
+            handler(None, arguments.read().await?)
+        }
+        Access::ReadOrUnjoinedRoot(handler) => {
+            handler(Some(Reader::from_request_parts(parts, api).await?), arguments.read().await?)
+        }
+        Access::FilteredRead(handler) => {
+            handler(FilteredReader::from_request_parts(parts, api).await?, arguments.read().await?)
+        }
+        Access::CheckedByOperation(handler) => {
+            handler(Requester::from_request_parts(parts, api).await?, arguments.read().await?)
+        }
+        Access::Operate(handler) => handler(arguments.authorize_write(WriteAccess::Operate).await?, arguments),
+        Access::Administer(handler) => handler(arguments.authorize_write(WriteAccess::Administer).await?, arguments),
+        Access::Create(handler) => handler(arguments.authorize_write(WriteAccess::Create).await?, arguments),
+        Access::Take(handler) => handler(arguments.authorize_write(WriteAccess::Take).await?, arguments),
+    };
+    Ok(parsed?)
+}
+
+/// The request from which a row takes its inputs.
+pub(super) struct Arguments {
+    route: &'static Route,
+    api: Api,
+    parts: Parts,
+    /// Empty once it has been read into `json`.
+    body: Body,
+    path: BTreeMap<String, String>,
+    json: Bytes,
+}
+
+impl Arguments {
+    async fn decode_path(&mut self) -> Result<(), PathRejection> {
+        if self.path.is_empty() && self.route.path.contains('{') {
+            Path(self.path) = Path::from_request_parts(&mut self.parts, &self.api).await?;
+        }
+        Ok(())
+    }
+
+    fn has_json_input(&self) -> bool {
+        self.route.inputs.iter().any(|input| matches!(input, Input::Body(_)))
+    }
+
+    /// Reads the path and the body of an authorized request that has no [`Writer`].
+    async fn read(mut self) -> Result<Arguments, ErrorResponse> {
+        self.decode_path().await?;
+        if self.has_json_input() {
+            self.json = extract::read_json(std::mem::take(&mut self.body)).await?;
+        }
+        Ok(self)
+    }
+
+    /// Also reads the path and the body, because the [`Writer`] has the body's hash and its dry run flag.
+    async fn authorize_write(&mut self, access: WriteAccess) -> Result<Writer, ErrorResponse> {
+        self.decode_path().await?;
+        let body = std::mem::take(&mut self.body);
+        let (writer, json) = extract::writer_and_body(access, &mut self.parts, body, &self.api).await?;
+        self.json = json;
+        if !self.has_json_input() {
+            self.body::<EmptyBody>()?;
+        }
+        Ok(writer)
+    }
+
+    pub(super) fn path(&self, name: &str) -> String {
+        self.path.get(name).expect("a test compares the inputs of each route with its path").clone()
+    }
+
+    pub(super) fn query<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        extract::parse_query(&self.parts.uri)
+    }
+
+    pub(super) fn body<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        extract::decode(&self.json)
+    }
+
+    pub(super) fn body_with_id<T: DeserializeOwned>(&self) -> Result<(T, Option<ChosenId>), Failure> {
+        let (id, json) = extract::take_id(self.json.clone())?;
+        Ok((extract::decode(&json)?, id))
+    }
+
+    pub(super) fn api(&self) -> Api {
+        self.api.clone()
+    }
+
+    pub(super) fn address(&self) -> Result<Option<IpAddr>, Failure> {
+        extract::client_address(&self.parts, &self.api)
+    }
+
+    pub(super) fn headers(&self) -> HeaderMap {
+        self.parts.headers.clone()
+    }
+
+    pub(super) fn into_request(self) -> Request {
+        Request::from_parts(self.parts, self.body)
+    }
+}

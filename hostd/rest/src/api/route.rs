@@ -1,0 +1,244 @@
+//! The route table (ADR 59). Each resource lists its rows with [`routes!`]. [`super::dispatch`] serves a row, and
+//! [`super::route_docs`] describes it.
+
+use axum::http::Method;
+use axum::response::Response;
+use futures::future::BoxFuture;
+use serde_json::Value;
+use statemachine::state::Permission;
+
+use super::Api;
+use super::dispatch::Arguments;
+use super::failure::Failure;
+use super::route_docs::{BodySchema, QueryParameters, Schema};
+use super::sessions::Attempt;
+use crate::operations::{FilteredReader, Reader, Requester, Writer};
+
+pub(super) struct Route {
+    pub method: Method,
+    pub path: &'static str,
+    pub access: Access,
+    /// Each opens the route to the holder of a custom role (ADR 42). Without any, the route needs a built-in role.
+    pub permissions: &'static [Permission],
+    /// The last part of the operation id, which is a public name in generated clients.
+    pub name: &'static str,
+    pub doc_comment: &'static str,
+    pub inputs: &'static [Input],
+    pub output: Output,
+    pub options: Options,
+}
+
+/// Parses the arguments of an operation. `P` is the proof that the permission check has passed.
+type Handler<P> = fn(P, Arguments) -> Result<OperationFuture, Failure>;
+pub(super) type OperationFuture = BoxFuture<'static, Result<Response, Failure>>;
+
+/// The permission check of a route. The handler is inside it, so no route can omit the check.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    /// Needs no credentials.
+    Public(Handler<Api>),
+    /// Needs no credentials, and counts against the sign-in rate limit of the client's address.
+    SignIn(Handler<Attempt>),
+    /// `FilteredRead` and then `SignIn`, for an operation that verifies the user's password or second factor.
+    Reauthenticate(Handler<(FilteredReader, Attempt)>),
+    /// root on the Unix socket of this machine, whether it belongs to a site or not.
+    LocalRoot(Handler<Api>),
+    /// Read access to the site, or to the `{vm}` of the path.
+    Read(Handler<Reader>),
+    /// `Read`, or `LocalRoot` on a machine that belongs to no site.
+    ReadOrUnjoinedRoot(Handler<Option<Reader>>),
+    /// `Read`, or any user. The operation filters its result by role.
+    FilteredRead(Handler<FilteredReader>),
+    /// Only identifies the client, who may be anonymous or a forwarding host. The operation must authorize it.
+    CheckedByOperation(Handler<Requester>),
+    // The writes, one for each `WriteAccess`. They consume the body as JSON, so they cannot take an `Upload`.
+    Operate(Handler<Writer>),
+    Administer(Handler<Writer>),
+    Create(Handler<Writer>),
+    Take(Handler<Writer>),
+}
+
+pub(super) enum Input {
+    Path { name: &'static str, description: &'static str, schema: fn() -> Schema },
+    Query(QueryParameters),
+    Body(BodySchema),
+    UnreadBody(BodySchema),
+    Upload,
+    Undocumented,
+}
+
+pub(super) enum Output {
+    Json(BodySchema),
+    /// A body of this media type, which the OpenAPI document describes as a string.
+    Content(&'static str),
+    /// A body of this media type, without a schema.
+    File(&'static str),
+    /// Status 204, with its description.
+    NoContent(&'static str),
+    /// Status 101, with its description.
+    Upgrade(&'static str),
+    /// A route between hosts, which the OpenAPI document omits.
+    Internal,
+}
+
+pub(super) struct Options {
+    pub tag: &'static str,
+    /// The description of status 200.
+    pub response_note: &'static str,
+    /// Edits the `responses` of the OpenAPI operation.
+    pub amend_responses: Option<fn(&mut Value)>,
+    /// Rejects a path that is not UTF-8 before the permission check, as every write does, instead of after it.
+    pub path_first: bool,
+}
+
+impl Options {
+    pub(super) const fn with_tag(tag: &'static str) -> Options {
+        Options { tag, response_note: "", amend_responses: None, path_first: false }
+    }
+}
+
+/// Defines the `ROUTES` of a module.
+///
+/// ```text
+/// /// The summary. A backslash at the end of a line joins it with the next.
+/// ///
+/// /// The description.
+/// METHOD "path" [Access, Permission, ...] { option: value, ... }
+/// name(proof, argument: Input, ...) -> Output
+///     => expression;
+/// ```
+///
+/// `proof` names the value that the [`Access`] yields. Permissions and [`Options`] may be omitted. The expression may
+/// use `.await` and `?`.
+///
+/// | input | value |
+/// |---|---|
+/// | `Path`, `Path("description")` | the path parameter with the argument's name; by default "Name or id" |
+/// | `NumericPath<T>("description")` | also a `String`, but documented as a `T` |
+/// | `Query<T>` | the query |
+/// | `QueryResult<T>` | the query or its error, to be reported after the operation's permission check |
+/// | `Body<T>` | the JSON body; a write without one accepts only an empty body |
+/// | `BodyWithId<T>` | the body and its optional field `id`, as a pair |
+/// | `SecretBody<T>(name)` | a body with a password, about the object `name` |
+/// | `Api`, `Address`, `Headers` | the process, the client's address, the request headers |
+/// | `Request`, `Upload`, `UnreadBody<T>` | the request, documented with no, a binary or a JSON body; must be last |
+///
+/// | output | the expression yields |
+/// |---|---|
+/// | `T`, `List<T>`, `Item<T>`, `Vec<T>` | that type, which is sent as JSON |
+/// | `OptionalItem<T>` | `Item<Option<T>>` |
+/// | `DocumentedAs(one of the above)`, or a variant of [`Output`] | any `IntoResponse` |
+macro_rules! routes {
+    (tag: $tag:literal; $(
+        $(#[doc = $doc:literal])*
+        $method:ident $path:literal [$access:ident $(, $permission:ident)*]
+        $({ $($option:ident: $value:expr),+ $(,)? })?
+        $name:ident($proof:tt $(, $argument:tt: $input:ident $(<$input_type:ty>)? $(($detail:expr))?)* $(,)?)
+        -> $output:ident $(<$output_type:ty>)? $(($($output_detail:tt)*))?
+        => $operation:expr;
+    )+) => {
+        pub(super) static ROUTES: &[$crate::api::route::Route] = {
+            use $crate::api::route;
+            &[$(route::Route {
+                method: axum::http::Method::$method,
+                path: $path,
+                access: route::Access::$access(|$proof, _arguments| {
+                    $(route::bind_argument!(_arguments, $proof, $argument: $input $(<$input_type>)? $(($detail))?);)*
+                    let future: route::OperationFuture = Box::pin(async move {
+                        let value = $operation;
+                        Ok(route::respond!(value, $output $(<$output_type>)? $(($($output_detail)*))?))
+                    });
+                    Ok(future)
+                }),
+                permissions: &[$(statemachine::state::Permission::$permission),*],
+                name: stringify!($name),
+                doc_comment: concat!($($doc, "\n"),*),
+                inputs: &[$(route::describe_input!($argument: $input $(<$input_type>)? $(($detail))?)),*],
+                output: route::describe_output!($output $(<$output_type>)? $(($($output_detail)*))?),
+                options: route::Options { $($($option: $value,)+)? ..route::Options::with_tag($tag) },
+            }),+]
+        };
+    };
+}
+
+macro_rules! bind_argument {
+    ($from:ident, $writer:tt, $body:tt: SecretBody<$type:ty>($name:expr)) => {
+        let $body = $from.body::<$type>()?;
+        let $writer = super::extract::rehash_without_secrets($writer, $name, &$body);
+    };
+    ($from:ident, $proof:tt, $argument:tt: $($input:tt)+) => {
+        let $argument = route::parse_argument!($from, $argument: $($input)+);
+    };
+}
+
+#[rustfmt::skip]
+macro_rules! parse_argument {
+    ($from:ident, $name:tt: Path $($rest:tt)*) => { $from.path(stringify!($name)) };
+    ($from:ident, $name:tt: NumericPath $($rest:tt)*) => { $from.path(stringify!($name)) };
+    ($from:ident, $name:tt: Query<$type:ty>) => { $from.query::<$type>()? };
+    ($from:ident, $name:tt: QueryResult<$type:ty>) => { $from.query::<$type>() };
+    ($from:ident, $name:tt: Body<$type:ty>) => { $from.body::<$type>()? };
+    ($from:ident, $name:tt: BodyWithId<$type:ty>) => { $from.body_with_id::<$type>()? };
+    ($from:ident, $name:tt: Api) => { $from.api() };
+    ($from:ident, $name:tt: Address) => { $from.address()? };
+    ($from:ident, $name:tt: Headers) => { $from.headers() };
+    ($from:ident, $name:tt: Request) => { $from.into_request() };
+    ($from:ident, $name:tt: Upload) => { $from.into_request() };
+    ($from:ident, $name:tt: UnreadBody<$type:ty>) => { $from.into_request() };
+}
+
+#[rustfmt::skip]
+macro_rules! describe_input {
+    ($name:tt: Path) => { route::describe_input!($name: Path("Name or id")) };
+    ($name:tt: Path($text:expr)) => { route::describe_input!($name: NumericPath<String>($text)) };
+    ($name:tt: NumericPath<$type:ty>($text:expr)) => {
+        route::Input::Path {
+            name: stringify!($name),
+            description: $text,
+            schema: <$type as utoipa::PartialSchema>::schema,
+        }
+    };
+    ($name:tt: Query<$type:ty>) => { route::Input::Query(super::route_docs::query_parameters::<$type>) };
+    ($name:tt: QueryResult<$type:ty>) => { route::describe_input!($name: Query<$type>) };
+    ($name:tt: Body<$type:ty>) => { route::Input::Body(route::body_schema!(Plain<$type>)) };
+    ($name:tt: BodyWithId<$type:ty>) => { route::describe_input!($name: Body<$type>) };
+    ($name:tt: SecretBody<$type:ty>($object:expr)) => { route::describe_input!($name: Body<$type>) };
+    ($name:tt: UnreadBody<$type:ty>) => { route::Input::UnreadBody(route::body_schema!(Plain<$type>)) };
+    ($name:tt: Upload) => { route::Input::Upload };
+    ($name:tt: $other:ident) => { route::Input::Undocumented };
+}
+
+#[rustfmt::skip]
+macro_rules! describe_output {
+    (Internal) => { route::Output::Internal };
+    (DocumentedAs($($json:tt)+)) => { route::describe_output!($($json)+) };
+    ($variant:ident($text:expr)) => { route::Output::$variant($text) };
+    ($envelope:ident<$type:ty>) => { route::Output::Json(route::body_schema!($envelope<$type>)) };
+    ($type:ident) => { route::describe_output!(Plain<$type>) };
+}
+
+macro_rules! body_schema {
+    ($envelope:ident<$type:ty>) => {
+        super::route_docs::BodySchema {
+            envelope: super::route_docs::Envelope::$envelope,
+            content: super::route_docs::named_schema::<$type>,
+        }
+    };
+}
+
+#[rustfmt::skip]
+macro_rules! respond {
+    ($value:expr) => { axum::response::IntoResponse::into_response($value) };
+    ($value:expr, Internal) => { route::respond!($value) };
+    ($value:expr, $variant:ident($($detail:tt)+)) => { route::respond!($value) };
+    ($value:expr, List<$type:ty>) => { route::respond!(axum::Json::<hostd_api::read::List<$type>>($value)) };
+    ($value:expr, Item<$type:ty>) => { route::respond!(axum::Json::<hostd_api::read::Item<$type>>($value)) };
+    ($value:expr, OptionalItem<$type:ty>) => { route::respond!($value, Item<Option<$type> >) };
+    ($value:expr, $type:ty) => { route::respond!(axum::Json::<$type>($value)) };
+}
+
+pub(super) use {bind_argument, body_schema, describe_input, describe_output, parse_argument, respond, routes};
+
+#[cfg(test)]
+#[path = "route_tests.rs"]
+mod tests;
