@@ -10,6 +10,7 @@
 //! - [`action`]: which actions a VM or host allows now, and why the others are unavailable.
 //! - [`storage`]: domains, disks, snapshots, templates, pools, jobs. [`network`]: networks and their addresses.
 //! - [`inventory`]: new clusters, quotas, and the metadata of VMs. [`search`]: the search language of lists.
+//! - [`task`]: one view of jobs, backups, migrations and the other long operations.
 //! - [`transfer`]: the import and export of VMs.
 //! - [`guest`]: guest agent requests.
 //! - [`support`]: host diagnostics.
@@ -63,6 +64,7 @@ pub mod spec;
 pub mod status;
 pub mod storage;
 pub mod support;
+pub mod task;
 pub mod time;
 pub mod token;
 pub mod token_text;

@@ -76,7 +76,7 @@ impl BackupTaskView {
             BackupOutcome::Stored(stored) => BackupTaskView { stored: Some(stored), ..base },
             BackupOutcome::Failed(why) => BackupTaskView { status: JobStatus::Failed, detail: Some(why), ..base },
             BackupOutcome::Maintained(result) => {
-                let detail = damage(&result).or_else(|| result.error.clone());
+                let detail = BackupTaskView::failure_of(&result);
                 let status = if detail.is_some() { JobStatus::Failed } else { JobStatus::Done };
                 BackupTaskView { status, detail, maintained: Some(result), ..base }
             }
@@ -92,6 +92,10 @@ impl BackupTaskView {
 
     pub fn is_over(&self) -> bool {
         matches!(self.status, JobStatus::Done | JobStatus::Failed)
+    }
+
+    pub(crate) fn failure_of(result: &MaintenanceResult) -> Option<String> {
+        damage(result).or_else(|| result.error.clone())
     }
 }
 
