@@ -15,6 +15,7 @@ use hostd_agent::memory::{self, MemoryStatus};
 use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Networks};
 use hostd_agent::pinning::{self, MisplacedVcpus};
 use hostd_api::chart::HistoryQuestion;
+use hostd_api::task::TaskLog;
 use hostd_node::address_report::{self, AddressHandler};
 use hostd_node::task_report::{self, TaskReportHandler};
 use statemachine::command::HostFacts;
@@ -73,6 +74,8 @@ pub struct Host {
     pub events: Arc<Rendered<LogSource>>,
     /// The live rows for user interfaces.
     pub rows: Live,
+    /// The recent events of tasks. Each request for tasks brings it up to date.
+    pub(crate) task_log: tokio::sync::Mutex<TaskLog>,
     pub agent: Arc<AgentHandle>,
     pub storage: Arc<Storage>,
     pub(crate) networks: Networks,
@@ -181,6 +184,7 @@ impl Host {
         Ok(Host {
             events,
             rows: Live::default(),
+            task_log: tokio::sync::Mutex::default(),
             webhooks,
             storage,
             networks,

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use consensus::node::{NodeMetrics, NodeStatus, Role};
 use hostd_api::sample::Sample;
+use hostd_api::task::{TaskLog, TaskView};
 use prometheus::{IntCounter, IntGaugeVec};
 use statemachine::network::{ApiPhase, HostNetworking, NetworkRole};
 use statemachine::view::{host_status, vm_status};
@@ -32,6 +33,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_host_network(metrics, member.own(), &fold.state);
     set_inbound(metrics, member.own(), &fold.state);
     set_quotas(metrics, &fold.state);
+    set_tasks(metrics, &fold.state);
     crate::offsite::report::set_metrics(metrics, &fold.state, member.now_ms());
     backup_report::set_metrics(metrics, &fold.state, member.now_ms());
     memory_report::set_metrics(metrics, &fold.state, member.own(), &host.memory.borrow());
@@ -61,6 +63,18 @@ fn set_raft(metrics: &Metrics, raft: &NodeMetrics, status: &NodeStatus) {
     metrics.disk_wal_sync_seconds.set(raft.disk.wal_sync_ns as f64 / 1e9);
     metrics.disk_wal_written_bytes.set(raft.disk.wal_bytes as i64);
     metrics.disk_wal_size_bytes.set(raft.disk.wal_disk_bytes as i64);
+}
+
+/// Counts only the tasks in the state, so that a scrape never reads the log.
+fn set_tasks(metrics: &Metrics, state: &State) {
+    let mut counts: BTreeMap<[&str; 2], i64> = BTreeMap::new();
+    for task in TaskView::all(state, &TaskLog::default()) {
+        *counts.entry([task.kind.name(), task.state.name()]).or_default() += 1;
+    }
+    metrics.tasks.reset();
+    for (labels, count) in counts {
+        metrics.tasks.with_label_values(&labels).set(count);
+    }
 }
 
 fn set_peers(metrics: &Metrics, raft: &NodeMetrics) {

@@ -83,6 +83,8 @@ metrics! {
     storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the most degraded LUN of a block domain.";
     storage_stale_writes: IntGaugeVec["domain"] = "quorate_storage_stale_writes", "Storage operations rejected because of a stale fencing token.";
 
+    tasks: IntGaugeVec["kind", "state"] = "quorate_tasks", "Active tasks of the site, and finished ones whose result the state retains.";
+
     // -- site certificate
     site_certificate_expiry: IntGaugeVec["name"] = "quorate_site_certificate_expiry_timestamp_seconds", "Unix time at which the site certificate expires, labeled with its first DNS name.";
 

@@ -15,7 +15,7 @@ use super::{FilteredReader, Writer};
 const OWNER_LEVEL: u32 = 12;
 
 /// A user without a role on the site sees the jobs that they requested, and those of the VMs and disks that they see.
-fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
+pub(super) fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
     let fold = reader.host.member.fold();
     let roles = reader.caller.narrow_roles(&fold.state);
     let managed = roles.as_ref().map(|roles| roles.managed_disks(&fold.state)).unwrap_or_default();

@@ -57,6 +57,7 @@ pub mod state;
 pub mod storage_roles;
 pub mod subscriptions;
 pub mod support;
+pub mod tasks;
 pub mod templates;
 pub mod tokens;
 pub mod transfer;

@@ -1,0 +1,171 @@
+//! Tasks: all long operations in one list. Each kind keeps the permissions of its own routes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::store::event_store::EventStore;
+use hostd_api::Problem;
+use hostd_api::event::actor_name;
+use hostd_api::problem::Code;
+use hostd_api::read::{Consistency, Item, List, ReadQuery};
+use hostd_api::storage::JobView;
+use hostd_api::task::{TaskId, TaskKind, TaskLog, TaskState, TaskView};
+use hostd_api::write::WriteAnswer;
+use statemachine::command::{BackupCommand, Command, HostNetworkCommand, StorageCommand};
+use statemachine::state::{Permission, Scope};
+use statemachine::storage::{JobId, JobKind};
+use statemachine::{Fold, HostId, Seq, State};
+
+use super::{FilteredReader, Writer, jobs};
+use crate::auth::{Caller, Right};
+use crate::host::Host;
+use crate::stream::log::LogSource;
+use crate::stream::source::{Source, SourceError};
+
+const MAX_FINISHED_TASKS: usize = 1000;
+const BATCHES_PER_READ: u64 = 256;
+/// The fold can be a moment ahead of the event store.
+const EVENT_STORE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The permissions of `GET /v1/jobs`.
+const JOB_PERMISSIONS: &[Permission] = &[Permission::VmCreate, Permission::VmEdit, Permission::DiskManage];
+
+pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<TaskView>, Problem> {
+    let (fold, tasks) = read(&reader.host, query, TaskView::all).await?;
+    let mut items = visible(reader, &fold.state, tasks);
+    let ids: BTreeSet<TaskId> = items.iter().map(|task| task.id).collect();
+    items.retain(|task| {
+        // Hosts start a cleanup after most deletions.
+        let is_routine = task.job_kind == Some(JobKind::Cleanup) && task.state != TaskState::Failed;
+        !is_routine && task.parent().is_none_or(|parent| !ids.contains(&parent))
+    });
+    let active = items.partition_point(|task| task.state.is_active());
+    items.truncate(active + MAX_FINISHED_TASKS);
+    Ok(List { applied_seq: fold.head.seq, items })
+}
+
+pub async fn show(reader: &FilteredReader, id: &str, query: &ReadQuery) -> Result<Item<TaskView>, Problem> {
+    let id = id.parse::<TaskId>().map_err(|why| Problem::new(Code::NotFound, why))?;
+    if query.at.is_none() && id.seq > reader.host.member.fold().head.seq {
+        // The task may have just been started through another host.
+        reader.host.member.read_linearizable().await?;
+    }
+    let view = move |state: &State, log: &TaskLog| Vec::from_iter(TaskView::of(state, log, id));
+    let (fold, tasks) = read(&reader.host, query, view).await?;
+    let item = visible(reader, &fold.state, tasks).pop().ok_or_else(|| {
+        Problem::new(Code::NotFound, format!("task {id} does not exist, or its record has expired"))
+            .action("see `quorate task list --all`")
+    })?;
+    Ok(Item { applied_seq: fold.head.seq, item })
+}
+
+pub async fn cancel(writer: &Writer, id: &str) -> Result<WriteAnswer, Problem> {
+    // Most commands name a VM or a host, so after a stale read they would cancel its next operation.
+    let query = ReadQuery { consistency: Some(Consistency::Linearizable), ..ReadQuery::default() };
+    let reader = FilteredReader { host: writer.host.clone(), caller: writer.caller };
+    let task = show(&reader, id, &query).await?.item;
+    let id = task.id;
+    let reject = |why: &str| {
+        Problem::new(Code::BadRequest, format!("task {id} cannot be canceled: {why}"))
+            .action(format!("see its result with `quorate task wait {id}`"))
+    };
+    // The commands of these kinds name the task, so repeating them is harmless.
+    let is_repeated = task.state == TaskState::Canceled
+        && matches!(task.kind, TaskKind::Job | TaskKind::Backup | TaskKind::Maintenance);
+    if !(task.state.is_active() || is_repeated) {
+        return Err(reject("it has already ended"));
+    }
+    let command: Command = match (task.kind, task.vm, task.host) {
+        (TaskKind::Job, ..) => StorageCommand::JobCancel { job: JobId(id.seq.0) }.into(),
+        (TaskKind::Backup | TaskKind::Maintenance, ..) => BackupCommand::TaskCancel { task: id.seq }.into(),
+        (TaskKind::Drill, Some(vm), _) => BackupCommand::DrillCancel { vm }.into(),
+        (TaskKind::Migration, Some(vm), _) => Command::VmCancelMigration { vm },
+        (TaskKind::SiteUpgrade, ..) => Command::SiteUpgradeStop,
+        (TaskKind::HostNetwork, _, Some(host)) => HostNetworkCommand::Cancel { host }.into(),
+        (TaskKind::HostUpgrade, ..) => {
+            let problem = reject("the host is already running its upgrade command");
+            return Err(problem.action("to skip the remaining hosts, run `quorate site upgrade --stop`"));
+        }
+        (kind, ..) => return Err(reject(&format!("a {} task cannot be interrupted", kind.name()))),
+    };
+    require_cancel_access(writer, &task)?;
+    writer.write(command).await
+}
+
+/// The check of the kind's own cancel route. The state machine authorizes the command again.
+fn require_cancel_access(writer: &Writer, task: &TaskView) -> Result<(), Problem> {
+    match (task.kind, task.vm) {
+        (TaskKind::Job, _) if matches!(writer.caller, Caller::User { .. }) => Ok(()),
+        (TaskKind::Migration, Some(vm)) => {
+            let fold = writer.host.member.fold();
+            let caller = writer.caller.for_permissions(&fold.state, &[Permission::VmMigrate]);
+            Ok(caller.on(&fold.state, Scope::Vm(vm)).require(Right::Operate)?)
+        }
+        _ => writer.require_site_admin(),
+    }
+}
+
+/// A user without a role on the site sees what `/v1/jobs`, `/v1/drills` and `/v1/vms` show them.
+fn visible(reader: &FilteredReader, state: &State, mut tasks: Vec<TaskView>) -> Vec<TaskView> {
+    let Some(roles) = reader.caller.narrow_roles(state) else { return tasks };
+    let caller = reader.caller.for_permissions(state, JOB_PERMISSIONS);
+    let job_reader = FilteredReader { host: reader.host.clone(), caller };
+    let sees_job = jobs::is_visible(&job_reader);
+    let own_name = actor_name(&caller.actor_in(state, HostId::default(), None));
+    tasks.retain_mut(|task| {
+        let (seq, is_active) = (task.id.seq, task.state.is_active());
+        task.actor = task.actor.take().filter(|actor| *actor == own_name);
+        match (task.kind, task.vm.filter(|vm| roles.on(state, Scope::Vm(*vm)).is_some())) {
+            (TaskKind::Job, _) => JobView::of(state, JobId(seq.0)).is_some_and(|job| sees_job(&job)),
+            (TaskKind::Drill, Some(vm)) => is_active || state.last_drills.get(&vm).is_some_and(|last| last.id == seq),
+            (TaskKind::Migration | TaskKind::Suspend, Some(_)) => {
+                // Only events have the cause of a failure, and the VM's history may be that of a previous owner.
+                task.detail = None;
+                is_active || task.actor.is_some()
+            }
+            _ => false,
+        }
+    });
+    tasks
+}
+
+/// Applies `view` to a state and to the log that ends at the same seq.
+async fn read(
+    host: &Host,
+    query: &ReadQuery,
+    view: impl FnOnce(&State, &TaskLog) -> Vec<TaskView>,
+) -> Result<(Arc<Fold>, Vec<TaskView>), Problem> {
+    let fold = host.member.read(query).await?;
+    if query.at.is_some() {
+        let mut log = TaskLog::default();
+        advance(host, &mut log, fold.head.seq).await?;
+        let tasks = view(&fold.state, &log);
+        return Ok((fold, tasks));
+    }
+    let mut log = host.task_log.lock().await;
+    // Another request may have advanced the log beyond the first fold.
+    let fold = host.member.fold();
+    advance(host, &mut log, fold.head.seq).await?;
+    let tasks = view(&fold.state, &log);
+    Ok((fold, tasks))
+}
+
+async fn advance(host: &Host, log: &mut TaskLog, head: Seq) -> Result<(), Problem> {
+    let source = LogSource(EventStore::clone(host.member.node().events()));
+    let mut stored = source.watch_head();
+    // After a timeout, the read below is empty.
+    let _ = tokio::time::timeout(EVENT_STORE_TIMEOUT, stored.wait_for(|seq| *seq >= head)).await;
+    log.start_after(Seq(head.0.saturating_sub(TaskLog::WINDOW_BATCHES).max(source.oldest().0.saturating_sub(1))));
+    while log.head() < head {
+        let limit = (head.0 - log.head().0).min(BATCHES_PER_READ) as usize;
+        match source.read(log.head(), limit).await {
+            Ok(batches) if !batches.is_empty() => batches.iter().for_each(|batch| log.push(batch)),
+            Ok(_) | Err(SourceError::Trimmed { .. }) => {
+                return Err(Problem::new(Code::Retry, "cannot read the tasks while the event store is being updated"));
+            }
+            Err(error) => return Err(Problem::new(Code::Internal, format!("cannot read the tasks: {error}"))),
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
