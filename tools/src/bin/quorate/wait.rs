@@ -12,6 +12,8 @@ use crate::exit::Failure;
 use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// Most storage jobs end within milliseconds, so their polls start at this interval and back off.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The result of one poll.
 pub enum PollResult<T> {
@@ -23,27 +25,53 @@ pub enum PollResult<T> {
 }
 
 /// Polls until done or timed out. Transient errors, such as a host restart or a leader change, are retried.
-pub async fn until<T, F>(format: Format, wait: Wait, what: &str, mut poll: impl FnMut() -> F) -> Result<T, Failure>
+pub async fn until<T, F>(format: Format, wait: Wait, what: &str, poll: impl FnMut() -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<PollResult<T>, ClientError>>,
 {
-    let deadline = Instant::now() + wait.timeout;
-    let spinner = output::progress(format, spinner(what));
+    poll_loop(&output::progress(format, spinner(what)), Some((wait.timeout, what)), poll).await
+}
+
+/// Polls without a timeout, so every error ends the wait. The status is the message of `bar`.
+pub async fn until_ended<T, F>(bar: &ProgressBar, poll: impl FnMut() -> F) -> Result<T, Failure>
+where
+    F: Future<Output = Result<PollResult<T>, ClientError>>,
+{
+    poll_loop(bar, None, poll).await
+}
+
+/// `limit` is the timeout, and the object that its error names.
+async fn poll_loop<T, F>(
+    bar: &ProgressBar,
+    limit: Option<(Duration, &str)>,
+    mut poll: impl FnMut() -> F,
+) -> Result<T, Failure>
+where
+    F: Future<Output = Result<PollResult<T>, ClientError>>,
+{
+    let started = Instant::now();
+    let mut interval = if limit.is_some() { POLL_INTERVAL } else { FIRST_POLL_INTERVAL };
     loop {
         let status = match poll().await {
             Ok(PollResult::Done(found)) => return Ok(found),
             Ok(PollResult::Failed(why)) => return Err(Failure::OperationFailed(why)),
             Ok(PollResult::Pending(status)) => status,
-            Err(error) if error.is_transient() || error.is_unreachable() => error.to_string(),
+            Err(error) if limit.is_some() && (error.is_transient() || error.is_unreachable()) => error.to_string(),
             Err(error) => return Err(error.into()),
         };
-        if Instant::now() + POLL_INTERVAL > deadline {
-            let limit = format_duration(wait.timeout);
-            let why = format!("timed out waiting for {what} after {limit}: {status}; the operation continues");
+        if let Some((timeout, what)) = limit
+            && started.elapsed() + interval > timeout
+        {
+            let timeout = format_duration(timeout);
+            let why = format!("timed out waiting for {what} after {timeout}: {status}; the operation continues");
             return Err(Failure::WaitTimeout(why));
         }
-        spinner.set_message(status);
-        tokio::time::sleep(POLL_INTERVAL).await;
+        // A message would draw the bar of a job that has no size.
+        if bar.length() != Some(0) {
+            bar.set_message(status);
+        }
+        tokio::time::sleep(interval).await;
+        interval = (interval * 5 / 4).min(POLL_INTERVAL);
     }
 }
 

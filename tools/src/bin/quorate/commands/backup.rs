@@ -7,7 +7,6 @@ use hostd_api::backup::{
     BackupTaskView, BackupView, RestoreAnswer, RestoreMode,
 };
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::storage::JobStatus;
 use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::words::{moment, printable};
 use hostd_api::write::WriteAnswer;
@@ -15,15 +14,13 @@ use statemachine::Seq;
 use statemachine::backup::BackupTiming;
 use tools::client::ClientError;
 
-use super::job::{self, confirm};
+use super::job::{self, JobSummary, confirm};
 use super::{Context, backup_choice, repository};
 use crate::args::{
     BackupCommand, BackupRestoreArgs, BackupScheduleArgs, BackupScheduleCommand, FollowTask, InRepository, unique_pairs,
 };
 use crate::exit::Failure;
 use crate::output;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
@@ -217,31 +214,13 @@ pub async fn finish(context: &Context, response: &WriteAnswer, options: FollowTa
 
 /// Polls the task until it ends, and prints its result.
 async fn follow(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<(), Failure> {
-    let (bar, query) = (job::bar(context, String::new(), 0), ReadQuery { min_seq, ..ReadQuery::default() });
-    let mut last_detail = None;
-    loop {
-        let Item::<BackupTaskView> { item: task, .. } =
-            context.client.get(&["v1", "backup-tasks", &id.to_string()], &query).await?;
-        let what = format!("backup task {id} ({})", output::backup_work(&task));
-        match (task.status, &task.detail) {
-            (JobStatus::Done, _) => {
-                bar.finish_and_clear();
-                return output::done(context.format, &task, &output::backup_result(&task));
-            }
-            (JobStatus::Failed, why) => {
-                return Err(Failure::OperationFailed(format!("{what} failed: {}", why.as_deref().unwrap_or_default())));
-            }
-            (_, Some(why)) if last_detail != task.detail => {
-                bar.suspend(|| output::advise(context.format, &format!("{what}: {why}")));
-            }
-            _ => {}
-        }
-        if task.progress.total_bytes > 0 {
-            bar.set_message(what);
-            bar.set_length(task.progress.total_bytes);
-            bar.set_position(task.progress.done_bytes);
-        }
-        last_detail = task.detail;
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let summarize = |task: &BackupTaskView| JobSummary {
+        title: format!("backup task {} ({})", task.id, output::backup_work(task)),
+        status: task.status,
+        progress: task.progress,
+        detail: task.detail.clone(),
+    };
+    let id = id.to_string();
+    let task = job::follow_path::<BackupTaskView>(context, &["v1", "backup-tasks", &id], min_seq, summarize).await?;
+    output::done(context.format, &task, &output::backup_result(&task))
 }

@@ -1,5 +1,6 @@
 //! `quorate backup drill`.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use hostd_api::read::{Item, ReadQuery};
 use hostd_api::vm::EmptyBody;
 use hostd_api::words::printable;
 use hostd_api::write::WriteAnswer;
+use indicatif::ProgressBar;
 use statemachine::Seq;
 
 use super::Context;
@@ -17,8 +19,8 @@ use super::job::confirm;
 use crate::args::{DrillArgs, drill_check};
 use crate::exit::Failure;
 use crate::output;
+use crate::wait::{PollResult, until_ended};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The cleanup waits for a host that does not respond, but the result should not.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -63,22 +65,30 @@ pub async fn run(context: &Context, args: DrillArgs) -> Result<(), Failure> {
     }
 }
 
-async fn wait(context: &Context, vm: &str, min_seq: Option<Seq>) -> Result<DrillView, Failure> {
-    let (query, mut shown, mut changed) = (ReadQuery { min_seq, ..ReadQuery::default() }, None, Instant::now());
-    loop {
-        let Item::<DrillStatus> { item, .. } = context.client.get(&["v1", "drills", vm], &query).await?;
-        if item.phase != shown {
-            (shown, changed) = (item.phase, Instant::now());
+/// Waits for the drill that was `ordered`, or else for the VM's current one.
+async fn wait(context: &Context, vm: &str, ordered: Option<Seq>) -> Result<DrillView, Failure> {
+    let query = &ReadQuery { min_seq: ordered, ..ReadQuery::default() };
+    let (shown, changed) = (&Cell::new(None::<DrillPhase>), &Cell::new(Instant::now()));
+    let poll = || async move {
+        let Item::<DrillStatus> { item, .. } = context.client.get(&["v1", "drills", vm], query).await?;
+        if shown.replace(item.phase) != item.phase {
+            changed.set(Instant::now());
             if let (Some(DrillPhase::Booting), Some(guest)) = (item.phase, &item.guest) {
                 output::advise(context.format, &format!("booting the backup as the temporary VM {guest}"));
             }
         }
-        if item.phase.is_none_or(|phase| phase == DrillPhase::Cleanup && changed.elapsed() > CLEANUP_TIMEOUT) {
-            let none = || Failure::NotFound(format!("VM {vm} has no drill result; run `quorate backup drill {vm}`"));
-            return item.last.ok_or_else(none);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+        let has_ended =
+            item.phase.is_none_or(|phase| phase == DrillPhase::Cleanup && changed.get().elapsed() > CLEANUP_TIMEOUT);
+        Ok(match (item.last, ordered) {
+            _ if !has_ended => PollResult::Pending(String::new()),
+            (Some(last), Some(seq)) if last.id != seq.0 => PollResult::Failed(format!(
+                "the last result of VM {vm} is that of another drill; see `quorate task show drill-{seq}`"
+            )),
+            (last, _) => PollResult::Done(last),
+        })
+    };
+    let result = until_ended(&ProgressBar::hidden(), poll).await?;
+    result.ok_or_else(|| Failure::NotFound(format!("VM {vm} has no drill result; run `quorate backup drill {vm}`")))
 }
 
 async fn save_screenshot(context: &Context, vm: &str, file: &Path) -> Result<(), Failure> {

@@ -1,18 +1,21 @@
 //! `quorate job ...`, and waiting for the jobs that other commands queue.
 
-use std::time::Duration;
+use std::cell::RefCell;
 
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{JobStatus, JobView};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use indicatif::{ProgressBar, ProgressStyle};
+use serde::de::DeserializeOwned;
 use statemachine::Seq;
+use statemachine::storage::Progress;
 
 use super::Context;
 use crate::args::{Follow, JobCommand};
 use crate::exit::Failure;
 use crate::output;
+use crate::wait::{PollResult, until_ended};
 
 pub async fn run(context: &Context, command: JobCommand) -> Result<(), Failure> {
     match command {
@@ -41,32 +44,64 @@ pub fn bar(context: &Context, what: String, bytes: u64) -> ProgressBar {
     output::progress(context.format, bar)
 }
 
-/// Polls the job until it ends. There is no timeout, because only the storage's result ends a job.
-async fn follow(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<JobView, Failure> {
-    let (bar, query) = (bar(context, String::new(), 0), ReadQuery { min_seq, ..ReadQuery::default() });
-    let (mut pause, mut last_detail) = (Duration::from_millis(10), None);
-    loop {
-        let Item::<JobView> { item: job, .. } = context.client.get(&["v1", "jobs", &id.to_string()], &query).await?;
-        let what = format!("job {id} ({} {})", job.kind.name(), job.subject);
-        match (job.status, &job.detail) {
-            (JobStatus::Done, _) => return Ok(job),
-            (JobStatus::Failed, why) => {
-                return Err(Failure::OperationFailed(format!("{what} failed: {}", why.as_deref().unwrap_or_default())));
+/// The fields that storage jobs and backup tasks have in common.
+#[derive(Clone)]
+pub struct JobSummary {
+    pub title: String,
+    pub status: JobStatus,
+    pub progress: Progress,
+    pub detail: Option<String>,
+}
+
+/// Polls the job or backup task at `path` until it ends. There is no timeout, because only its result ends it.
+pub async fn follow_path<T: DeserializeOwned>(
+    context: &Context,
+    path: &[&str],
+    min_seq: Option<Seq>,
+    summarize: fn(&T) -> JobSummary,
+) -> Result<T, Failure> {
+    let (bar, query) = (&bar(context, String::new(), 0), &ReadQuery { min_seq, ..ReadQuery::default() });
+    let previous = &RefCell::new(None::<JobSummary>);
+    let poll = || async move {
+        let response = context.client.get::<Item<T>>(path, query).await;
+        let (item, last_detail) = match (response, previous.take()) {
+            (Ok(response), last) => (response.item, last.and_then(|last| last.detail)),
+            (Err(error), Some(last)) if error.is_not_found() => {
+                let why = format!("{} has ended, but its result is not available; see `quorate events`", last.title);
+                return Ok(PollResult::Failed(why));
             }
-            (_, Some(why)) if last_detail != job.detail => {
-                bar.suspend(|| output::advise(context.format, &format!("{what}: {why}")))
+            (Err(error), _) => return Err(error),
+        };
+        let summary = summarize(&item);
+        previous.replace(Some(summary.clone()));
+        let JobSummary { title, status, progress, detail } = summary;
+        match (status, detail.as_deref()) {
+            (JobStatus::Done, _) => return Ok(PollResult::Done(item)),
+            (JobStatus::Failed, why) => {
+                return Ok(PollResult::Failed(format!("{title} failed: {}", why.unwrap_or_default())));
+            }
+            (_, Some(why)) if last_detail != detail => {
+                bar.suspend(|| output::advise(context.format, &format!("{title}: {why}")));
             }
             _ => {}
         }
-        if job.progress.total_bytes > 0 {
-            bar.set_message(what);
-            bar.set_length(job.progress.total_bytes);
-            bar.set_position(job.progress.done_bytes);
+        if progress.total_bytes > 0 {
+            bar.set_length(progress.total_bytes);
+            bar.set_position(progress.done_bytes);
         }
-        last_detail = job.detail;
-        tokio::time::sleep(pause).await;
-        pause = (pause * 5 / 4).min(Duration::from_millis(250));
-    }
+        Ok(PollResult::Pending(title))
+    };
+    until_ended(bar, poll).await
+}
+
+async fn follow(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<JobView, Failure> {
+    let summarize = |job: &JobView| JobSummary {
+        title: format!("job {} ({} {})", job.id, job.kind.name(), job.subject),
+        status: job.status,
+        progress: job.progress,
+        detail: job.detail.clone(),
+    };
+    follow_path::<JobView>(context, &["v1", "jobs", &id.to_string()], min_seq, summarize).await
 }
 
 /// Waits for the job queued by the write at `seq`. A write that changed nothing has no job.

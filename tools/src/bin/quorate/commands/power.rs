@@ -133,6 +133,7 @@ pub async fn power(context: &Context, host: &str, action: PowerAction, wait: Wai
     let seq = response.seq;
     let check = || async move {
         let order = client.host(host, Some(seq)).await?.item.power_order;
+        let is_superseded = order.as_ref().is_some_and(|order| order.seq > seq);
         Ok(match order.filter(|order| order.seq == seq) {
             Some(order) => match order.outcome {
                 None => PollResult::Pending(format!("{} is powering it {state}", order.by)),
@@ -141,6 +142,9 @@ pub async fn power(context: &Context, host: &str, action: PowerAction, wait: Wai
                     PollResult::Failed(format!("host {host} was not powered {state}: {why}"))
                 }
             },
+            None if action == PowerAction::On && is_superseded => {
+                PollResult::Failed(format!("host {host} got another power request, and may still be off"))
+            }
             // A heartbeat from a powered-on host clears the request.
             None if action == PowerAction::On => PollResult::Done(()),
             None => PollResult::Failed(format!(
