@@ -75,6 +75,9 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "get /v1/search/vms",
         "get /v1/storage",
         "get /v1/storage/{domain}",
+        "get /v1/tasks",
+        "get /v1/tasks/{task}",
+        "post /v1/tasks/{task}/cancel",
         "get /v1/templates",
         "get /v1/templates/{template}/devices",
         "get /v1/vms",
@@ -97,6 +100,7 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "quotas",
         "search/vms?search=theirs",
         "storage",
+        "tasks",
         "templates",
     ];
     for list in lists.map(|list| format!("/v1/{list}")) {

@@ -129,6 +129,7 @@ async fn a_tenant_neither_sees_nor_changes_the_other_through_any_route() {
         ("{vm}", id(0, "id")),
         ("{disk}", id(1, "id")),
         ("{job}", id(2, "id")),
+        ("{task}", format!("job-{}", id(2, "id"))),
         ("{template}", id(3, "id")),
         ("{cluster}", id(4, "id")),
         ("{domain}", "shared".to_owned()),

@@ -60,6 +60,7 @@ mod sse;
 mod state;
 mod storage_roles;
 mod support;
+mod tasks;
 mod templates;
 mod tokens;
 mod totp;
@@ -185,6 +186,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         storage_roles::ROUTES,
         roles::ROUTES,
         jobs::ROUTES,
+        tasks::ROUTES,
         events::ROUTES,
         rows::ROUTES,
         webhooks::ROUTES,

@@ -56,7 +56,7 @@ pub enum WriteAccess {
     Administer,
     /// Creates or changes an object whose scope the path does not give, so a user's role is left to the state machine.
     Create,
-    /// Takes a VM of a pool: like `Create`, but an operator's token is enough.
+    /// Takes a VM of a pool, or cancels a task: like `Create`, but an operator's token is enough.
     Take,
 }
 
