@@ -33,5 +33,6 @@ mod site;
 mod site_certificate;
 mod storage;
 mod supervision;
+mod tasks;
 mod totp;
 mod witness;

@@ -11,8 +11,8 @@ use super::{
     DirectoryCommand, DiskCommand, EventsArgs, FenceDeviceCommand, FencingCommand, Format, GuestCommand, HostCommand,
     ImportArgs, InitArgs, InstanceTypeCommand, JobCommand, JoinArgs, LoginArgs, MacPoolCommand, NetworkCommand,
     PoolCommand, QuotaCommand, RehearseCommand, RepositoryCommand, RoleCommand, SecurityGroupCommand, SiteCommand,
-    SnapshotCommand, StandbyCommand, StateCommand, StorageCommand, StoreCommand, SupportCommand, TemplateCommand,
-    TokenCommand, UserCommand, VmCommand, WebhookCommand, parse_when,
+    SnapshotCommand, StandbyCommand, StateCommand, StorageCommand, StoreCommand, SupportCommand, TaskCommand,
+    TemplateCommand, TokenCommand, UserCommand, VmCommand, WebhookCommand, parse_when,
 };
 
 /// Without a heading of their own, the options after `connection` would inherit "Connection".
@@ -205,6 +205,9 @@ pub enum Command {
     /// Manage storage jobs
     #[command(subcommand)]
     Job(JobCommand),
+    /// Follow and cancel jobs, backups, migrations and other long operations
+    #[command(subcommand)]
+    Task(TaskCommand),
     /// Import a VM from libvirt, oVirt, Proxmox VE, VMware, VirtualBox or KubeVirt
     ///
     /// Imports the name, vCPUs, memory, firmware, SMBIOS UUID and strings, boot order, disks with their serial numbers,

@@ -62,6 +62,7 @@ mod steps;
 mod storage;
 mod store;
 mod support;
+mod task;
 mod template;
 mod token;
 mod top;
@@ -181,6 +182,7 @@ fn supports_dry_run(command: &Command) -> bool {
             | Command::Backup(_)
             | Command::Repository(_)
             | Command::Standby(_)
+            | Command::Task(_)
     ) || matches!(
         command,
         Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
@@ -248,6 +250,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Template(command) => template::run(context, command).await,
         Command::Pool(command) => template::pool(context, command).await,
         Command::Job(command) => job::run(context, command).await,
+        Command::Task(command) => task::run(context, command).await,
         Command::Import(args) => import::run(context, args).await,
         Command::Events(events) => events::run(context, events).await,
         Command::Webhook(command) => webhook::run(context, command).await,

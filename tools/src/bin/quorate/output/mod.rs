@@ -23,6 +23,7 @@ mod security_groups;
 mod site;
 mod storage;
 mod table;
+mod tasks;
 mod vms;
 mod why;
 mod yaml;
@@ -38,6 +39,7 @@ pub use rehearsal::Simulation;
 pub use roles::holder_and_object;
 pub use site::{StatusDetails, disagreement};
 pub use table::{Table, pluralize};
+pub use tasks::{task_state, task_title};
 pub use vms::{VmDetails, exit_line, pending_release};
 
 use std::io::{self, Write};

@@ -1,0 +1,62 @@
+//! `quorate task ...`. Other commands wait on the routes of their own kind, which hosts of earlier releases also serve.
+
+use std::time::Duration;
+
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::task::{TaskId, TaskState, TaskView};
+use hostd_api::vm::EmptyBody;
+use hostd_api::words::printable;
+use hostd_api::write::WriteAnswer;
+use statemachine::Seq;
+use tools::client::ClientError;
+
+use super::Context;
+use super::job::confirm;
+use crate::args::{TaskCommand, Wait};
+use crate::exit::Failure;
+use crate::output;
+use crate::wait::{self, PollResult};
+
+pub async fn run(context: &Context, command: TaskCommand) -> Result<(), Failure> {
+    let client = &context.client;
+    match command {
+        TaskCommand::List { all } => {
+            let mut tasks: List<TaskView> = client.get(&["v1", "tasks"], &()).await?;
+            tasks.items.retain(|task| all || task.state.is_active());
+            output::show(context.format, &tasks)
+        }
+        TaskCommand::Show { task } => output::show(context.format, &read(context, task, None).await?),
+        TaskCommand::Wait { task, timeout } => wait_for(context, task, timeout).await,
+        TaskCommand::Cancel { task } => {
+            let response: WriteAnswer =
+                client.post(&["v1", "tasks", &task.to_string(), "cancel"], &EmptyBody {}).await?;
+            confirm(context, &response, &format!("cancellation of task {task} accepted"))
+        }
+    }
+}
+
+async fn read(context: &Context, id: TaskId, min_seq: Option<Seq>) -> Result<Item<TaskView>, ClientError> {
+    context.client.get(&["v1", "tasks", &id.to_string()], &ReadQuery { min_seq, ..ReadQuery::default() }).await
+}
+
+async fn wait_for(context: &Context, id: TaskId, timeout: Duration) -> Result<(), Failure> {
+    // A wrong server fails here. Later outages are retried, because an upgrade restarts hostd.
+    let seq = read(context, id, None).await?.applied_seq;
+    let poll = || async move { read(context, id, Some(seq)).await.map(|task| poll_result(task.item)) };
+    let task = wait::until(context.format, Wait { wait: true, timeout }, &format!("task {id}"), poll).await?;
+    output::done(context.format, &task, &format!("task {id} is completed"))
+}
+
+fn poll_result(task: TaskView) -> PollResult<TaskView> {
+    let detail = task.detail.as_ref().map(|why| format!(": {}", printable(why))).unwrap_or_default();
+    let outcome = match task.state {
+        TaskState::Queued | TaskState::Running => {
+            return PollResult::Pending(format!("{}{detail}", output::task_state(&task)));
+        }
+        TaskState::Completed => return PollResult::Done(task),
+        TaskState::Failed => "failed",
+        TaskState::Canceled => "was canceled",
+        TaskState::Unknown => "ended without a result; see `quorate events`",
+    };
+    PollResult::Failed(format!("task {} ({}) {outcome}{detail}", task.id, output::task_title(&task)))
+}

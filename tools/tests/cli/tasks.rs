@@ -1,0 +1,83 @@
+//! `quorate task` on a real site, without guests.
+
+use serde_json::{Value, json};
+
+use crate::access::{token_options, user_options};
+use crate::backup::add_repository;
+use crate::site::{Host, TestDir};
+
+const CURL: &str = "curl -sSf --unix-socket n1/run/hostd.sock";
+
+/// Returns the ID of a task that stays active, because its file never arrives.
+fn start_upload(dir: &TestDir) -> String {
+    let body = json!({"name": "image", "upload": {"format": "raw", "bytes": 1024}});
+    let response = dir.sh(&format!("{CURL} --json '{body}' http://host/v1/disks"));
+    format!("job-{}", serde_json::from_str::<Value>(&response).unwrap()["seq"])
+}
+
+fn listed(host: &Host, line: &str) -> Vec<String> {
+    let tasks = host.json(line)["items"].take();
+    tasks.as_array().unwrap().iter().map(|task| task["id"].as_str().unwrap().to_owned()).collect()
+}
+
+fn exit_code(host: &Host, line: &str) -> i32 {
+    host.command(line).output().unwrap().status.code().unwrap()
+}
+
+#[test]
+fn wait_succeeds_only_for_a_completed_task() {
+    let dir = TestDir::new();
+    let mut host = dir.site("n1");
+    let created = format!("job-{}", host.json("disk create data --size 1MiB --no-wait")["seq"]);
+    assert_eq!(host.json(&format!("task wait {created}"))["state"], "completed");
+    host.rejects(&format!("task cancel {created}"), "it has already ended");
+
+    let upload = start_upload(&dir);
+    assert_eq!(listed(&host, "task list"), [upload.as_str()]);
+    assert_eq!(exit_code(&host, &format!("task wait {upload} --timeout 1s")), 5);
+    host.ok(&format!("--dry-run task cancel {upload}"));
+    assert!(host.ok("task list").contains("upload image"));
+    host.ok(&format!("task cancel {upload}"));
+    host.rejects(&format!("task wait {upload}"), "was canceled");
+    assert_eq!(listed(&host, "task list --all"), [upload, created]);
+    let metrics = dir.sh(&format!("{CURL} http://host/metrics"));
+    assert!(metrics.contains(r#"quorate_tasks{kind="job",state="canceled"} 1"#), "{metrics}");
+
+    for verb in ["show", "wait", "cancel"] {
+        assert_eq!(exit_code(&host, &format!("task {verb} migration-999999")), 3);
+        assert_eq!(exit_code(&host, &format!("task {verb} 412")), 2);
+    }
+    let before = host.json("task list --all")["items"].take();
+    host.restart();
+    host.catch_up();
+    assert_eq!(host.json("task list --all")["items"], before);
+}
+
+#[test]
+fn a_task_has_the_permissions_of_its_own_routes() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("vm create web --size 1MiB --firmware bios --memory 64MiB --no-nics");
+    add_repository(&dir, &host);
+    let backup = format!("backup-{}", host.json("backup create web --no-wait")["seq"]);
+    assert_eq!(host.json(&format!("task wait {backup}"))["subject"], "web");
+    let upload = start_upload(&dir);
+
+    let ann = user_options(&dir, &host, "ann", "admin --vm web");
+    let visible = listed(&host, &format!("{ann} task list --all"));
+    assert!(!visible.is_empty(), "the creation of the VM's disk is listed");
+    for task in &visible {
+        assert!(task.starts_with("job-") && *task != upload, "{task}");
+        assert_eq!(host.json(&format!("{ann} task show {task}"))["item"]["actor"], Value::Null);
+    }
+    for task in [&backup, &upload] {
+        for verb in ["show", "wait", "cancel"] {
+            host.rejects(&format!("{ann} task {verb} {task}"), "does not exist");
+        }
+    }
+    let operator = token_options(&dir, &host, "operator", &host.ok("token create --purpose operator"));
+    for caller in [operator, user_options(&dir, &host, "bob", "viewer")] {
+        assert_eq!(exit_code(&host, &format!("{caller} task cancel {upload}")), 1);
+        assert!(listed(&host, &format!("{caller} task list")).contains(&upload));
+    }
+}
