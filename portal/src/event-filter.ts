@@ -2,7 +2,6 @@
 
 import type { CommandEvents, EventView } from "./events.ts";
 import type { EventData } from "./schemas.ts";
-import { changeOf, TASK_EVENT_KINDS } from "./tasks/tasks.ts";
 
 export type Severity = "normal" | "warning" | "error";
 
@@ -25,15 +24,22 @@ export const WARNING_KINDS = [
   "DrillFailed",
   "VmFailedOver",
 ];
+
+const hasFailure = ({ failure }: EventView["data"]) => typeof failure === "string" && failure !== "it was cancelled";
+const isUnrequestedAbort = ({ reason }: EventView["data"]) => reason !== "cancelled";
+/** The events that end a task are warnings only if it failed. */
+const IS_TASK_FAILURE: Record<string, ((data: EventView["data"]) => boolean) | undefined> = {
+  JobEnded: hasFailure,
+  MigrationAborted: isUnrequestedAbort,
+  SuspensionAborted: isUnrequestedAbort,
+  HostUpgradeEnded: hasFailure,
+  HostNetworkChangeEnded: hasFailure,
+  HostPowerAnswered: ({ outcome }) => outcome !== "done",
+};
+
 /** The kinds that can be warnings or errors. */
 export const PROBLEM_KINDS = [
-  ...new Set([
-    ...ERROR_KINDS,
-    ...WARNING_KINDS,
-    "HostOverlayChanged",
-    "RepositoryMaintained",
-    ...TASK_EVENT_KINDS.filter((kind) => /Ended|Aborted|Answered/.test(kind)),
-  ]),
+  ...new Set([...ERROR_KINDS, ...WARNING_KINDS, "HostOverlayChanged", "RepositoryMaintained", ...Object.keys(IS_TASK_FAILURE)]),
 ];
 const ORDERLY_EXITS: unknown[] = ["guest_powered_off", "powered_off"];
 
@@ -61,10 +67,9 @@ export function overlayProblems(data: EventView["data"]): { errors: string[]; no
   };
 }
 
-function isWarning(event: EventView): boolean {
-  const { kind, data } = event;
-  const task = changeOf(event);
-  if (task) return task.status === "failed";
+function isWarning({ kind, data }: EventView): boolean {
+  const isTaskFailure = IS_TASK_FAILURE[kind];
+  if (isTaskFailure) return isTaskFailure(data);
   if (kind === "RepositoryMaintained") {
     const { problems, damaged_backups, error } = (data as EventData<"RepositoryMaintained">).result;
     return problems.length + damaged_backups.length > 0 || Boolean(error);

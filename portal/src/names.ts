@@ -1,6 +1,6 @@
 // Resolves the names of deleted VMs. They have no rows, but the log has their names while it is retained.
 
-import { useEffect } from "react";
+import { useEffect, useMemo } from "react";
 import { type CommandEvents, readLog } from "./events.ts";
 import { Signal, useSignal } from "./signal.ts";
 import { site } from "./stream.ts";
@@ -12,13 +12,16 @@ const names = new Signal<ReadonlyMap<string, string>>(new Map());
 const requested = new Set<string>();
 
 export function useFormerNames(commands: readonly CommandEvents[] | undefined): ReadonlyMap<string, string> {
+  return useFormerVmNames(useMemo(() => commands?.flatMap(({ events }) => events.map(({ data }) => ({ vm: data.vm }))), [commands]));
+}
+
+export function useFormerVmNames(items: readonly { vm: unknown }[] | undefined): ReadonlyMap<string, string> {
   const known = useSignal(names);
   useEffect(() => {
-    const events = (commands ?? []).flatMap((command) => command.events);
-    const ids = new Set(events.map(({ data }) => data.vm).filter((id) => typeof id === "string"));
+    const ids = new Set((items ?? []).map(({ vm }) => vm).filter((id) => typeof id === "string"));
     const unknown = [...ids].filter((id) => !site.value.vms.has(id) && !requested.has(id)).slice(0, MAX_IDS_PER_QUERY);
     if (unknown.length > 0) void fetchNames(unknown);
-  }, [commands, known]);
+  }, [items, known]);
   return known;
 }
 

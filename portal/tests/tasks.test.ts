@@ -7,9 +7,7 @@ import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
 import { severityOf } from "../src/event-filter.ts";
 import type { CommandEvents, EventView } from "../src/events.ts";
-import type { VmRow } from "../src/rows.ts";
 import type { Schema } from "../src/schemas.ts";
-import { tasksOf } from "../src/tasks/tasks.ts";
 import { axeViolations, button, clippedText, type Cookies, launch, rootOn, scrollsHorizontally, visit } from "./browser.ts";
 import { noKvm, powerOffAndClose, serialEcho, start } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
@@ -77,7 +75,7 @@ function log(...batches: Record<string, object>[]): CommandEvents[] {
   return commands.reverse();
 }
 
-test("a host task has the actor of its start and the result of its end, or none if it was superseded", () => {
+test("the end of a task is a warning only if it failed", () => {
   const commands = log(
     { HostPowerOrdered: { host: 1, action: "off" } },
     { HostPowerOrdered: { host: 1, action: "on" } },
@@ -86,37 +84,7 @@ test("a host task has the actor of its start and the result of its end, or none 
     { HostNetworkChangeRequested: { host: 3 } },
     { HostNetworkChangeEnded: { host: 3, order: 5, failure: null } },
   );
-  assert.deepEqual(
-    tasksOf(commands, [], []).map(({ kind, status, actor, ended, detail }) => [kind, status, actor, ended, detail]),
-    [
-      ["upgrade", "running", "token/4", undefined, undefined],
-      ["network", "completed", "token/5", 6000, null],
-      ["power_on", "failed", "token/2", 3000, "no route"],
-      ["power_off", "unknown", "token/1", undefined, undefined],
-    ],
-  );
   assert.deepEqual(commands.map(severityOf), ["normal", "normal", "normal", "warning", "normal", "normal"]);
-});
-
-test("a migration with local disks is one task, and one that began before the loaded events is listed", () => {
-  const definition = { kind: "move", subject: "a", vm: "a" };
-  const commands = log({ MigrationStarted: { vm: "a", from: 1, to: 2 }, JobOrdered: { job: 1, definition } });
-  const vms = ["a", "b"].map((id, index) => ({ id, host: 1, progress: { to: 2, percent: 40 + index } }) as VmRow);
-  assert.deepEqual(
-    tasksOf(commands, [], vms).map(({ kind, vm, percent }) => [kind, vm, percent]),
-    [
-      ["migrate", "a", 40],
-      ["migrate", "b", 41],
-    ],
-  );
-});
-
-test("the deletion of unused volumes is listed only if it failed", () => {
-  const ended = (job: number, failure: string | null) => ({ JobEnded: { job, kind: "cleanup", subject: "data", failure } });
-  assert.deepEqual(
-    tasksOf(log(ended(1, null), ended(2, "I/O error")), [], []).map(({ job }) => job),
-    [2],
-  );
 });
 
 test("the failed tasks link to the failed requests", async () => {
@@ -156,7 +124,7 @@ test("each storage job is one line, which stays with its result, and a running o
   await review("/tasks", "tbody tr");
 
   await button(page, "Cancel task: Upload image image").click();
-  await page.getByText(`quorate job cancel ${waiting.id}`).waitFor();
+  await page.getByText(`quorate task cancel job-${waiting.id}`).waitFor();
   await button(page, "Cancel task").click();
   await until("the job is canceled", () => assert.equal(jobs().find(({ id }) => id === waiting.id)?.detail, "it was cancelled"));
   await page.getByLabel("Task, VM, disk, host, user").fill("a");

@@ -1,8 +1,8 @@
 // Tasks, the export of events, and the Changes and Resource usage pages, in English.
 
-import type { TaskKind, TaskStatus } from "../tasks/tasks.ts";
+import type { Task, TaskOperation } from "../tasks/tasks.ts";
 
-const kinds: Record<TaskKind, string> = {
+const kinds: Record<TaskOperation, string> = {
   create: "Create disk",
   upload: "Upload image",
   adopt: "Adopt disk",
@@ -18,16 +18,21 @@ const kinds: Record<TaskKind, string> = {
   template: "Create template",
   clone: "Clone VM",
   cleanup: "Delete unused volumes",
-  migrate: "Migrate VM",
+  job: "Storage job",
+  backup: "Back up VM",
+  maintenance: "Maintain repository",
+  drill: "Restore drill",
+  site_upgrade: "Upgrade site",
+  migration: "Migrate VM",
   suspend: "Suspend VM",
-  upgrade: "Upgrade host",
-  network: "Change host network",
+  host_upgrade: "Upgrade host",
+  host_network: "Change host network",
   power_on: "Power on host",
   power_off: "Power off host",
   power: "Change host power state",
 };
 
-const statuses: Record<TaskStatus, string> = {
+const statuses: Record<Task["state"], string> = {
   queued: "Queued",
   running: "Running",
   completed: "Completed",
@@ -49,11 +54,11 @@ export const tasksInEnglish = {
   all: "All tasks",
   search: "Task, VM, disk, host, user",
   filters: { all: "All", active: "Running", failed: "Failed" },
-  none: "No recent tasks. Storage jobs, migrations, suspends, and host upgrades, network changes and power operations appear here.",
+  none: "No recent tasks. Storage jobs, backups, restore drills, migrations, suspends and host operations appear here.",
   older: "Load older tasks",
   rejectedAreNoTasks: "A rejected request, such as a start for which no host has capacity, creates no task.",
   failedRequests: "Show failed requests",
-  listJobs: "List storage jobs",
+  wait: "Wait for a task",
   task: "Task",
   object: "Object",
   started: "Started",
@@ -62,13 +67,18 @@ export const tasksInEnglish = {
   kinds,
   statuses,
   abortReasons: {
-    failed: "A host reported a failure without a cause.",
-    guest_ended: "The guest stopped.",
-    target_lost: "The destination host became unreachable or rebooted.",
-    source_lost: "The VM’s host was lost.",
+    "a host reported a failure": "A host reported a failure without a cause.",
+    "the guest exited": "The guest stopped.",
+    "the target host was lost": "The destination host became unreachable or rebooted.",
+    "the source host was lost": "The VM’s host was lost.",
   },
   cancel: "Cancel task",
-  cancelMigrationHelp: "The VM keeps running on its current host.",
+  cancelEffects: {
+    migration: "The VM keeps running on its current host.",
+    drill: "The temporary VM is deleted, and the drill counts as failed.",
+    site_upgrade: "A host that is being upgraded continues. The remaining hosts are skipped.",
+    host_network: "The host restores its previous network configuration.",
+  },
   simulateStart: "Simulate start",
 
   events: {

@@ -2,7 +2,6 @@
 
 import { useState } from "react";
 import { ActionButton } from "../actions/action-button.tsx";
-import { vmRequest } from "../actions/actions.ts";
 import { WriteDialog } from "../actions/write-dialog.tsx";
 import { capitalize, Sentence } from "../components/command.tsx";
 import type { LogFormatter } from "../components/log.tsx";
@@ -11,11 +10,10 @@ import { StatusIcon } from "../components/status.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { DetailsTable } from "../networks/tables.tsx";
-import { shellQuote } from "../sanitize.ts";
 import { useSeesSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
-import { isActive, type Task } from "./tasks.ts";
+import { operationOf, type Task } from "./tasks.ts";
 
 const TONES = { queued: "held", running: "busy", completed: "good", failed: "bad", canceled: "idle", unknown: "idle" } as const;
 
@@ -24,30 +22,27 @@ export function TaskTable({ tasks, formatter }: { tasks: readonly Task[]; format
   const texts = catalog.tasks;
   const format = useFormat();
   const { purpose } = useSession();
-  const vms = useSignal(site, (it) => it.vms);
   const [canceledId, setCanceledId] = useState<string | null>(null);
-  const nameOf = ({ subject, vm }: Task) => subject ?? vms.get(vm ?? "")?.name ?? "";
+  const cancelTitle = (task: Task) => `${texts.cancel}: ${texts.kinds[operationOf(task)]} ${task.subject ?? ""}`.trim();
   const cancelButton = (task: Task) =>
-    isActive(task) &&
-    (task.job !== undefined || task.kind === "migrate") && (
+    task.is_cancelable && (
       <ActionButton
-        may={task.kind === "migrate" && purpose === "operator" ? "possible" : undefined}
+        may={task.kind === "migration" && purpose === "operator" ? "possible" : undefined}
         variant="link"
         isInline
-        aria-label={`${texts.cancel}: ${texts.kinds[task.kind]} ${nameOf(task)}`}
+        aria-label={cancelTitle(task)}
         onClick={() => setCanceledId(task.id)}
       >
         {catalog.actions.cancel}
       </ActionButton>
     );
   const started = ({ started }: Task) =>
-    started !== undefined && (
-      <time dateTime={new Date(started).toISOString()} title={format.exact(started)}>
-        {format.moment(started)}
+    started !== null && (
+      <time dateTime={new Date(started).toISOString()} title={format.exact(Date.parse(started))}>
+        {format.moment(Date.parse(started))}
       </time>
     );
-  // The dialog closes when its task ends, because the request of a migration would cancel the VM's next one.
-  const canceled = tasks.find((task) => task.id === canceledId && isActive(task));
+  const canceled = tasks.find((task) => task.id === canceledId && task.is_cancelable);
   if (tasks.length === 0) return null;
   return (
     <div className="tasks">
@@ -56,32 +51,36 @@ export function TaskTable({ tasks, formatter }: { tasks: readonly Task[]; format
         rows={tasks}
         keyOf={({ id }) => id}
         columns={[
-          ["col-name", texts.task, ({ kind }) => texts.kinds[kind]],
+          ["col-name", texts.task, (task) => texts.kinds[operationOf(task)]],
           ["col-object", texts.object, (task) => <Subject task={task} formatter={formatter} />],
           ["col-result", catalog.columns.status, (task) => <Result task={task} />],
           ["col-started", texts.started, started],
-          ["col-duration", texts.duration, ({ started, ended }) => started && ended && texts.durationOf(ended - started)],
+          [
+            "col-duration",
+            texts.duration,
+            ({ started, ended }) => started && ended && texts.durationOf(Date.parse(ended) - Date.parse(started)),
+          ],
           ["col-actor", catalog.users.user, ({ actor }) => actor && formatter.actor(actor)],
           ["col-cancel", catalog.actions.actions, cancelButton],
         ]}
       />
-      {canceled && <CancelDialog task={canceled} name={nameOf(canceled)} close={() => setCanceledId(null)} />}
+      {canceled && <CancelDialog task={canceled} title={cancelTitle(canceled)} close={() => setCanceledId(null)} />}
     </div>
   );
 }
 
-function Subject({ task: { subject, vm, host, to }, formatter }: { task: Task; formatter: LogFormatter }) {
+function Subject({ task: { subject, vm, host, target_host }, formatter }: { task: Task; formatter: LogFormatter }) {
   const vmName = useSignal(site, (it) => it.vms.get(vm ?? "")?.name);
   const seesSite = useSeesSite();
-  if (subject !== undefined && subject !== vmName) return subject;
-  if (!vm) return formatter.host(host);
+  if (vm === null) return host === null ? subject : formatter.host(host);
+  if (subject !== null && subject !== vmName) return subject;
   return (
     <>
       {formatter.vm(vm)}
-      {to !== undefined && seesSite && (
+      {target_host !== null && seesSite && (
         <span className="aside">
           {" "}
-          {formatter.host(host)} → {formatter.host(to)}
+          {formatter.host(host)} → {formatter.host(target_host)}
         </span>
       )}
     </>
@@ -91,17 +90,17 @@ function Subject({ task: { subject, vm, host, to }, formatter }: { task: Task; f
 function Result({ task }: { task: Task }) {
   const catalog = useCatalog();
   const texts = catalog.tasks;
-  const { kind, status, percent, detail } = task;
+  const { state, percent, detail } = task;
   const abortReasons: Record<string, string | undefined> = texts.abortReasons;
   return (
     <>
       <span className="state">
-        <StatusIcon tone={TONES[status]} />
-        {texts.statuses[status]}
+        <StatusIcon tone={TONES[state]} />
+        {texts.statuses[state]}
       </span>
-      {isActive(task) && percent !== undefined && (
+      {percent !== null && (
         <span className="progress">
-          <Meter used={percent} all={100} label={texts.kinds[kind]} /> {percent} %
+          <Meter used={percent} all={100} label={texts.kinds[operationOf(task)]} /> {percent} %
         </span>
       )}
       {detail && (
@@ -113,19 +112,25 @@ function Result({ task }: { task: Task }) {
   );
 }
 
-function CancelDialog({ task: { kind, job, vm }, name, close }: { task: Task; name: string; close: () => void }) {
+function CancelDialog({ task: { id, kind }, title, close }: { task: Task; title: string; close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.tasks;
+  const effects: Partial<Record<Task["kind"], string>> = {
+    ...texts.cancelEffects,
+    job: catalog.storage.cancelMeans,
+    backup: catalog.backups.cancelHelp,
+    maintenance: catalog.backups.cancelHelp,
+  };
   return (
     <WriteDialog
-      title={`${texts.cancel}: ${texts.kinds[kind]} ${name}`}
+      title={title}
       does={texts.cancel}
-      isLossy={job !== undefined}
-      command={job === undefined ? `quorate vm cancel-migration ${shellQuote(name)}` : `quorate job cancel ${job}`}
-      writeRequest={job === undefined ? vmRequest(vm ?? "", "cancel_migration") : { method: "POST", path: `/v1/jobs/${job}/cancel` }}
+      isLossy={kind !== "migration"}
+      command={`quorate task cancel ${id}`}
+      writeRequest={{ method: "POST", path: `/v1/tasks/${id}/cancel` }}
       close={close}
     >
-      <p>{job === undefined ? texts.cancelMigrationHelp : catalog.storage.cancelMeans}</p>
+      <p>{effects[kind]}</p>
     </WriteDialog>
   );
 }
