@@ -62,7 +62,8 @@ pub(super) fn all(
             (shared.clone(), None::<Reachability>),
             |(shared, reachability)| probe(shared, reachability).boxed(),
         )
-        .wait_first(),
+        .wait_first()
+        .real_time(),
         Task::new("network-drops", COUNT_INTERVAL, shared.clone(), |shared| count_drops(shared).boxed()).wait_first(),
         Task::new("network-servers", REPAIR_INTERVAL, (shared.clone(), ResolvedAt::new()), |(shared, resolved_at)| {
             resolve_servers(shared, resolved_at).boxed()

@@ -13,7 +13,8 @@ use super::trigger::{KeyTrigger, Trigger, pause};
 use super::{Pass, PassResult, SharedStatus, TaskStatus, locked, scaled};
 use crate::text;
 
-/// A task keeps failing after this many consecutive failures that span this long. An election is shorter.
+/// A task keeps failing after this many consecutive failures that span this long. An election is shorter. The time
+/// scale does not shorten elections, so it does not apply here.
 const PERSISTENT_FAILURES: u32 = 3;
 const PERSISTENT_AFTER: Duration = Duration::from_secs(30);
 
@@ -242,7 +243,7 @@ impl TaskLoop {
                 } else {
                     tracing::debug!("background task {} failed again: {why}", status.name);
                 }
-                if *count >= PERSISTENT_FAILURES && since.elapsed() >= scaled(PERSISTENT_AFTER, self.time_scale) {
+                if *count >= PERSISTENT_FAILURES && since.elapsed() >= PERSISTENT_AFTER {
                     status.persistent_error = Some(text::detail(why));
                 }
             }

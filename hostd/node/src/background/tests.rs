@@ -148,6 +148,9 @@ async fn the_time_scale_has_a_floor_and_spares_real_time_tasks() {
     assert_eq!(fast.passes_until(6_000).await, [0, 2_500, 5_000]);
     assert_eq!(real.passes_until(11_000).await, [0, 10_000]);
     assert_eq!(fast.driver.scaled(SECOND / 10), SECOND / 10, "the floor lengthens no delay");
+    fast.set_result(failure());
+    assert_eq!(fast.status_at(41_000).await.persistent_error, None, "the first failure was at 12.5 s");
+    assert!(fast.status_at(43_000).await.persistent_error.is_some());
 }
 
 #[tokio::test(start_paused = true)]
