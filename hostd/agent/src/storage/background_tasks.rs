@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consensus::decider::ProposeError;
 use consensus::tasks;
 use futures::FutureExt;
 use hostd_node::duties::backoff::Backoff;
@@ -112,6 +113,8 @@ impl Planner {
                         self.jobs.insert(codec::encode(&command), job);
                     }
                 }
+                // A healthy site has rejections too, as for the merge of a disk that another VM shares.
+                Err(ProposeError::Rejected(why)) => tracing::warn!(task = spec.name, "cannot start due work: {why}"),
                 Err(why) => outcome = Err(format!("cannot start work that is due: {why}")),
             }
         }
