@@ -24,12 +24,16 @@ use crate::peer::kind;
 const TASKS_MAX: usize = 10;
 
 pub fn task(member: Arc<Member>) -> Task {
-    Task::new("task-report", REPORT_INTERVAL, member, |member| report(member).boxed()).real_time()
+    Task::new("task-report", REPORT_INTERVAL, (member, false), |(member, had_errors)| {
+        report(member, had_errors).boxed()
+    })
+    .real_time()
 }
 
-async fn report(member: &Member) -> PassResult {
+async fn report(member: &Member, had_errors: &mut bool) -> PassResult {
     let errors = own_errors(member);
-    if errors.is_empty() {
+    // One empty report clears the alarms before they expire.
+    if !std::mem::replace(had_errors, !errors.is_empty()) && errors.is_empty() {
         return Ok(Pass::Done);
     }
     // As a failure, an undelivered report would itself be reported, and so outlast its cause.
