@@ -266,15 +266,19 @@ async fn release_spm(cluster: &dyn Cluster) -> PassResult {
     let (own, fold) = (cluster.host(), cluster.fold());
     let state = &fold.state;
     let in_maintenance = state.hosts.get(&own).is_some_and(|host| host.administrative == Administrative::Maintenance);
+    let mut outcome = Ok(Pass::Done);
     if in_maintenance || state.shutdowns.contains(&own) || state.lacks_storage(own).is_some() {
         for (&data_center, known) in state.data_centers.iter() {
             if known.spm.is_some_and(|spm| spm.host == own) {
-                background::report(cluster, "the release of the SPM role", Command::SpmRelease { data_center }).await?;
-                tracing::info!(%data_center, "released the SPM role");
+                let command = Command::SpmRelease { data_center };
+                match background::report(cluster, "the release of the SPM role", command).await {
+                    Ok(_) => tracing::info!(%data_center, "released the SPM role"),
+                    Err(why) => outcome = Err(why),
+                }
             }
         }
     }
-    Ok(Pass::Done)
+    outcome
 }
 
 #[cfg(test)]
