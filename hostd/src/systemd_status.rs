@@ -19,23 +19,18 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `no_host` returns the status of a machine that belongs to no site.
 pub(crate) fn task(host: watch::Receiver<Option<Arc<Host>>>, no_host: impl Fn() -> String + Send + 'static) -> Task {
-    let reporter = StatusReporter {
-        host: host.clone(),
-        no_host: Box::new(no_host),
-        reported: String::new(),
-        known: BTreeMap::new(),
-    };
+    let reporter = StatusReporter { host: host.clone(), no_host, reported: String::new(), known: BTreeMap::new() };
     Task::new("service-status", POLL_INTERVAL, reporter, |reporter| reporter.pass().boxed()).on_change(host)
 }
 
-struct StatusReporter {
+struct StatusReporter<F> {
     host: watch::Receiver<Option<Arc<Host>>>,
-    no_host: Box<dyn Fn() -> String + Send>,
+    no_host: F,
     reported: String,
     known: BTreeMap<String, String>,
 }
 
-impl StatusReporter {
+impl<F: Fn() -> String> StatusReporter<F> {
     async fn pass(&mut self) -> PassResult {
         let now = self.host.borrow().clone();
         let alarms: BTreeMap<_, _> =
@@ -65,15 +60,22 @@ impl StatusReporter {
 #[doc(hidden)]
 #[deprecated(note = "`daemon::run` starts this task")]
 pub async fn report(host: watch::Receiver<Option<Arc<Host>>>, no_host: impl Fn() -> String, cancel: CancellationToken) {
-    let status = no_host();
-    cancel.run_until_cancelled(task(host, move || status.clone()).run()).await;
+    // A `Task` would require `no_host` to be `Send + 'static`.
+    let mut reporter = StatusReporter { host, no_host, reported: String::new(), known: BTreeMap::new() };
+    loop {
+        let _ = reporter.pass().await;
+        let changed = tokio::time::timeout(POLL_INTERVAL, reporter.host.changed());
+        if matches!(cancel.run_until_cancelled(changed).await, None | Some(Ok(Err(_)))) {
+            return;
+        }
+    }
 }
 
+#[allow(deprecated)]
 #[doc(hidden)]
 #[deprecated(note = "`daemon::run` starts this task")]
 pub async fn tell(host: watch::Receiver<Option<Arc<Host>>>, no_host: impl Fn() -> String, cancel: CancellationToken) {
-    let status = no_host();
-    cancel.run_until_cancelled(task(host, move || status.clone()).run()).await;
+    report(host, no_host, cancel).await;
 }
 
 /// The identity of an alarm: its text without numbers that change, such as times and sizes. A numeric VM name is kept.

@@ -150,13 +150,13 @@ impl Upgrades {
     #[doc(hidden)]
     #[deprecated(note = "use `task`")]
     pub async fn execute_orders(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
-        self.task(cluster, grant).run().await;
+        self.task(cluster.clone(), grant).run_until_closed(cluster.watch_fold()).await;
     }
 
     #[doc(hidden)]
     #[deprecated(note = "use `task`")]
     pub async fn obey(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
-        self.task(cluster, grant).run().await;
+        self.task(cluster.clone(), grant).run_until_closed(cluster.watch_fold()).await;
     }
 
     fn path(&self, order: Seq, extension: &str) -> PathBuf {

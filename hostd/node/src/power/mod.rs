@@ -78,13 +78,13 @@ pub fn task(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) -> Task {
 #[doc(hidden)]
 #[deprecated(note = "use `task`")]
 pub async fn execute_orders(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
-    task(cluster, devices).run().await;
+    task(cluster.clone(), devices).run_until_closed(cluster.watch_fold()).await;
 }
 
 #[doc(hidden)]
 #[deprecated(note = "use `task`")]
 pub async fn obey(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
-    task(cluster, devices).run().await;
+    task(cluster.clone(), devices).run_until_closed(cluster.watch_fold()).await;
 }
 
 struct OrderExecutor {

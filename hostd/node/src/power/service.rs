@@ -37,7 +37,7 @@ pub fn task(cluster: Arc<dyn Cluster>, boot: BootId) -> Task {
 #[doc(hidden)]
 #[deprecated(note = "use `task`")]
 pub async fn withdraw_stop(cluster: Arc<dyn Cluster>, boot: BootId) {
-    task(cluster, boot).run().await;
+    task(cluster.clone(), boot).run_until_closed(cluster.watch_fold()).await;
 }
 
 async fn withdraw(cluster: &dyn Cluster, boot: BootId) -> PassResult {

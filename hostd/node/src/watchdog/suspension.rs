@@ -65,7 +65,7 @@ pub async fn reconcile(
     grants: watch::Receiver<Option<ConfirmedGrant>>,
     suspension: Suspension,
 ) {
-    task(cluster, grants, suspension).run().await;
+    task(cluster.clone(), grants, suspension).run_until_closed(cluster.watch_fold()).await;
 }
 
 struct MarkerSync {
