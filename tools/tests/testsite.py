@@ -23,13 +23,21 @@ import sys
 import time
 
 TIME_SCALE_VARIABLE = "QUORATE_TEST_TIME_SCALE"
-DEFAULT_TIME_SCALE = "1"
+DEFAULT_TIME_SCALE = "4"
 READY_TIMEOUT_S = 120
 POLL_INTERVAL_S = 0.02
 # Below the ephemeral range, so the kernel assigns none of them while a host is down.
 PORTS = range(20_000, 30_000)
 HOST_PROGRAMS = {"hostd", "vmm", "quorate-netd", "quorate-backup"}
 SIGKILL = 9
+# A host with plenty of available memory, on which KSM is stopped.
+MEMORY_FILES = {
+    "meminfo": "MemTotal: 16777216 kB\nMemAvailable: 12582912 kB",
+    "ksm/run": "0",
+    "ksm/pages_sharing": "0",
+    "ksm/pages_to_scan": "100",
+    "ksm/sleep_millisecs": "20",
+}
 MOUNTS = """
 if [ -e "$0/no-cgroups" ]; then
     for it in /sys/fs/cgroup /run/systemd; do [ ! -d $it ] || mount -t tmpfs none $it; done
@@ -120,12 +128,23 @@ def hostd_environment(home: str) -> dict[str, str]:
     return {name: value for name, value in (os.environ | variables).items() if variables.get(name) != ""}
 
 
+def create_memory_files(home: str) -> None:
+    """Leaves an existing directory alone, because a test may have changed or deleted its files."""
+    if os.path.exists(f"{home}/memory"):
+        return
+    os.makedirs(f"{home}/memory/ksm")
+    for name, content in MEMORY_FILES.items():
+        with open(f"{home}/memory/{name}", "w") as file:
+            print(content, file=file)
+
+
 def run(home: str, owner_pid: int) -> None:
     """hostd keeps the process id, so the caller can signal it and read its exit status."""
     log = os.open(f"{home}/log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     for target, source in enumerate((os.open(os.devnull, os.O_RDONLY), log, log)):
         os.dup2(source, target)
     start_reaper(home, owner_pid)
+    create_memory_files(home)
     # A child of the previous hostd holds the lock between its fork and its exec.
     if os.path.exists(lock_path := f"{setting(home, 'data_dir')}/hostd.lock"):
         with open(lock_path) as lock:

@@ -35,7 +35,7 @@ fn an_overcommitted_host_balloons_and_merges_only_by_policy_with_kvm_with_seabio
     let capacity_mib = host.json("host show n1")["item"]["capacity"]["memory_mib"].as_u64().unwrap();
     // Leaves 200 MiB for guests.
     dir.sh(&format!("sed -i 's/^reserved_memory_mib.*/reserved_memory_mib = {}/' n1/hostd.toml", capacity_mib + 56));
-    dir.sh("mkdir -p n1/memory/ksm; cd n1/memory/ksm; echo 0 >run; echo 100 >pages_to_scan");
+    dir.sh("rm n1/memory/ksm/pages_sharing");
     set_available_percent(&dir, 3);
     host.restart();
     until("the capacity is reported", || host.json("host show n1")["item"]["capacity"]["memory_mib"] == 200);

@@ -52,6 +52,8 @@ fn wait_for_new_leader(host: &Host) {
 #[test]
 fn a_panic_in_the_fencing_task_ends_hostd_and_another_host_takes_over() {
     let dir = TestDir::new();
+    // One failover runs with the periods of a release build.
+    dir.sh("echo QUORATE_TEST_TIME_SCALE=1 >environment");
     let [mut n1, n2, _n3] = three_hosts(&dir);
     inject(&dir, "grants-and-fencing.panic");
     assert_task_failure(&dir, &mut n1, "task grants-and-fencing panicked: injected fault");
@@ -100,10 +102,9 @@ fn the_unexpected_return_of_any_long_running_task_ends_hostd() {
 #[test]
 fn a_task_that_keeps_failing_is_shown_by_every_host_until_it_recovers() {
     let dir = TestDir::new();
-    dir.sh("mkdir -p n1/memory n2/memory; echo QUORATE_TEST_TIME_SCALE=10 >n2/environment");
     let (n1, n2) = (dir.site("n1"), dir.host("n2"));
     n2.join(&n1);
-    dir.sh("cat /proc/meminfo >n1/memory/meminfo; echo unreadable >n2/memory/meminfo");
+    dir.sh("echo unreadable >n2/memory/meminfo");
     n1.ok("cluster set Default --ballooning true");
 
     let alarm = "host n2: background task ballooning keeps failing: cannot read the available memory";
@@ -117,7 +118,7 @@ fn a_task_that_keeps_failing_is_shown_by_every_host_until_it_recovers() {
     assert!(!n2.ok("host show n1").contains(alarm));
     assert_eq!(gauge().as_deref(), Some("1"));
 
-    dir.sh("cat /proc/meminfo >n2/memory/meminfo");
+    dir.sh("cp n1/memory/meminfo n2/memory/meminfo");
     until("no host shows the task", || !shows_alarm(&n1) && !shows_alarm(&n2));
     assert_eq!(gauge().as_deref(), Some("0"));
 }
