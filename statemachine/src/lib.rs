@@ -8,6 +8,7 @@
 //!
 //! - [`command`]: user requests and host reports.
 //! - [`mod@decide`]: validation. Turns a command into events or a [`rejection::Rejection`]. Runs on the leader only.
+//! - [`reasons`]: the code, parameters and English template of each translatable reason.
 //! - [`event`]: the append-only, versioned events; [`batch`]: the events of one command, encoded and hash-chained.
 //! - [`mod@evolve`]: applies an event to [`state::State`]. Total and infallible, with no validation. Runs on every
 //!   host.
@@ -50,6 +51,7 @@ pub mod names;
 pub mod network;
 pub mod planner;
 pub mod quota;
+pub mod reasons;
 pub mod rehearsal;
 pub mod rejection;
 pub mod scheduler;

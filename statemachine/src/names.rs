@@ -1,5 +1,6 @@
 //! Naming rules for hosts, devices and VMs, shared by input validation and [`decide`](mod@crate::decide).
 
+use crate::reasons;
 use seed::Seed;
 use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
@@ -62,8 +63,8 @@ pub fn vm(name: &str) -> Result<String, String> {
     let is_named = name.chars().any(char::is_alphanumeric) && !name.starts_with(is_combining_mark);
     match wrong {
         None if is_named && name.chars().count() <= VM_MAX => Ok(name),
-        None => Err(format!("must be 1 to {VM_MAX} letters, digits, -, _, + and ., with at least one letter or digit")),
-        Some(character) => Err(format!("contains {character:?}; only letters, digits, -, _, + and . are allowed")),
+        None => Err(reasons::vm_name_invalid(&VM_MAX)),
+        Some(character) => Err(reasons::vm_name_character(&format!("{character:?}"))),
     }
 }
 

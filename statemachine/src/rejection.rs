@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::ids::{Epoch, MigrationId, Seq};
+use crate::reasons;
 use crate::scheduler::Explanation;
 
 /// The kinds of named entities.
@@ -119,11 +120,11 @@ pub enum Rejection {
     TokenRefused { fault: TokenFault },
     #[error("permission denied for {who}: {why}")]
     Forbidden { who: String, why: String },
-    #[error("host {name}: {why}")]
+    #[error("{}", reasons::on_host(.name, .why))]
     HostState { name: String, why: String },
     #[error("VM {name}: {why}")]
     VmState { name: String, why: String },
-    #[error("no host can run VM {name}: {}", .explanation.message())]
+    #[error("{}", reasons::no_host_fits(.name, &.explanation.message()))]
     NoHostFits { name: String, explanation: Box<Explanation> },
     #[error(
         "disk {path} of VM {name} is in use by VM {holder}, which may write it; stop {holder}, or make the disk \

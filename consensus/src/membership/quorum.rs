@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use statemachine::command::Command;
+use statemachine::reasons;
 use statemachine::state::{PowerAction, UpgradeStep};
 use statemachine::{HostId, Rejection, State, view};
 
@@ -106,13 +107,8 @@ impl Availability {
         let name = |id: HostId| state.hosts.get(&id).map_or_else(|| id.to_string(), |host| host.name.clone());
         let down = down.into_iter().map(name).collect::<Vec<_>>().join(", ");
         let why = match down.is_empty() {
-            true => "the site would have no quorum without it; bring another host online, and in a site of two hosts \
-                     move the vote with `quorate host maintenance`"
-                .to_owned(),
-            false => format!(
-                "the site would have no quorum without it, because other voters are down or stopping ({down}); bring \
-                 them back online, or delete them first"
-            ),
+            true => reasons::QUORUM_AT_RISK.to_owned(),
+            false => reasons::quorum_voters_down(&down),
         };
         Err(Rejection::HostState { name: name(host), why })
     }

@@ -1,6 +1,7 @@
 //! `/v1/affinity-groups`: affinity and anti-affinity rules among VMs, and between VMs and hosts.
 
 use serde::{Deserialize, Serialize};
+use statemachine::reasons;
 use statemachine::scheduler::{Breach, breaches};
 use statemachine::state::{Affinity, AffinityGroup};
 use statemachine::{AffinityGroupId, State};
@@ -80,10 +81,10 @@ impl AffinityGroupView {
         let breach = |breach: Breach| {
             let is_together = breach.affinity.is_together();
             let why = match breach.mate {
-                Some(mate) if is_together => format!("{} is on another host", vm(mate)),
-                Some(mate) => format!("{} is on the same host", vm(mate)),
-                None if is_together => "the host is not in the group".to_owned(),
-                None => "the host is in the group".to_owned(),
+                Some(mate) if is_together => reasons::affinity_vm_apart(&vm(mate)),
+                Some(mate) => reasons::affinity_vm_together(&vm(mate)),
+                None if is_together => reasons::AFFINITY_HOST_OUTSIDE.to_owned(),
+                None => reasons::AFFINITY_HOST_INSIDE.to_owned(),
             };
             BreachView { vm: vm(breach.vm), host: host(breach.host), rule: breach.affinity, why }
         };

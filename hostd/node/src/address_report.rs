@@ -13,6 +13,7 @@ use consensus::transport::{PeerKind, Refusal};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use hostd_api::rows::Message;
+use statemachine::reasons;
 use statemachine::{HostId, State};
 use tokio::time::Instant;
 
@@ -84,13 +85,12 @@ pub fn alarm(member: &Member, state: &State, host: HostId) -> Option<Message> {
     let (current, known) = (changed_address(member, state, host)?, state.hosts.get(&host)?);
     let (name, recorded) = (&known.name, &known.address);
     let (role, quorum) = match member.raft().voters.contains(&host) {
-        true => ("voter", "; it receives no log entries, so the loss of another voter may cost the site its quorum"),
-        false => ("learner", ""),
+        true => ("voter", format!("; {}", reasons::VOTER_RECEIVES_NO_LOG)),
+        false => ("learner", String::new()),
     };
-    let text = format!(
-        "host {name} now has the address {current}, but the other hosts connect to its recorded address {recorded}{quorum}; \
-         run `quorate host set {name} --address {current}` on another host, or restore the address in its hostd.toml"
-    );
+    let cause = reasons::host_address_changed(&name, &current, &recorded);
+    let advice = reasons::record_host_address(&name, &current);
+    let text = format!("{cause}{quorum}; {advice}");
     let params =
         [("host", name.clone()), ("current", current), ("recorded", recorded.clone()), ("role", role.to_owned())];
     Some(Message::new("host-address-changed", params, text))

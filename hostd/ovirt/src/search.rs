@@ -5,6 +5,7 @@
 use std::cmp::Ordering::{self, Equal, Greater, Less};
 
 use serde_json::Value;
+use statemachine::reasons;
 
 use crate::fault::shortened;
 use crate::wire::Tree;
@@ -85,7 +86,7 @@ fn tokens(mut text: &str) -> Result<Vec<Token<'_>>> {
         } else if "()".contains(first) {
             (if first == '(' { Token::Open } else { Token::Close }, &text[1..])
         } else if first == '"' {
-            let (quoted, rest) = text[1..].split_once('"').ok_or_else(|| invalid("a quotation mark is not closed"))?;
+            let (quoted, rest) = text[1..].split_once('"').ok_or_else(|| invalid(reasons::SEARCH_UNCLOSED_QUOTE))?;
             (Token::Quoted(quoted), rest)
         } else {
             let is_end = |it: char| it.is_whitespace() || "=<>!\"'()&|~\u{201c}\u{201d}".contains(it);
@@ -119,7 +120,7 @@ impl Search {
     pub(crate) fn parse(text: &str, fields: Fields) -> Result<Search> {
         use Token::Word;
         if text.len() > BYTES_MAX {
-            return Err(invalid(format!("it is longer than {BYTES_MAX} bytes")));
+            return Err(invalid(reasons::search_too_long(&BYTES_MAX)));
         }
         let (tokens, mut search) = (tokens(text)?, Search::default());
         let mut rest = &tokens[..];

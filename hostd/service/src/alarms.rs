@@ -5,6 +5,7 @@ use std::path::Path;
 use consensus::node::NodeMetrics;
 use hostd_api::rows::Message;
 use hostd_node::{address_report, task_report};
+use statemachine::reasons;
 use statemachine::{Fold, fencing, scheduler};
 
 use crate::host::Host;
@@ -163,7 +164,7 @@ fn lost_hosts(fold: &Fold) -> Vec<Message> {
     let waits = lost.filter(|(_, host)| host.usage.vms > 0);
     let alarms = waits.map(|(id, host)| {
         let outlook = fencing::outlook(state, *id);
-        let text = format!("host {}: {outlook}", host.name);
+        let text = reasons::on_host(&host.name, &outlook);
         Message::new("host-lost", [("host", host.name.clone()), ("outlook", outlook)], text)
     });
     let disarmed = state.disarmed.values().map(|since| {

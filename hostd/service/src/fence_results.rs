@@ -1,6 +1,7 @@
 //! The result of each fence device's last test, for `host show` and the portal's host page.
 
 use statemachine::fencing::{self, kdump};
+use statemachine::reasons;
 use statemachine::state::{FenceDevice, PowerAction};
 use statemachine::{HostId, State};
 
@@ -10,11 +11,13 @@ pub(crate) fn last_tests(state: &State, host: HostId) -> String {
     let clause = |device: &FenceDevice| {
         let name = &device.name;
         match fencing::reported_power(state, host, name) {
-            Some(PowerAction::On) if fencing::is_failing(state, host, name) => format!("; {name} failed its last test"),
-            Some(PowerAction::On) => format!("; {name} passed its last test"),
-            Some(PowerAction::Off) => format!("; {name} failed a test by reporting the running host as off"),
+            Some(PowerAction::On) if fencing::is_failing(state, host, name) => {
+                format!("; {}", reasons::fence_test_failed(&name))
+            }
+            Some(PowerAction::On) => format!("; {}", reasons::fence_test_passed(&name)),
+            Some(PowerAction::Off) => format!("; {}", reasons::fence_test_reported_off(&name)),
             // The log records errors only for verified devices.
-            None => format!("; {name} has not passed a test yet"),
+            None => format!("; {}", reasons::fence_test_pending(&name)),
         }
     };
     // A kdump device has no power status to test.

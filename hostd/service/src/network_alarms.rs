@@ -4,6 +4,7 @@ use hostd_api::network::{ApiAddressView, BlockedOverlay, NO_LINK, host_name};
 use hostd_api::rows::Message;
 use overlay::{UPLINK_PREFIX, Warning};
 use statemachine::network::{ChangeStep, HostNetworking, NetworkRole};
+use statemachine::reasons;
 use statemachine::state::{Probe, Vm};
 use statemachine::{Seq, State, VmId, decide};
 
@@ -25,7 +26,7 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
         }
         for encrypted in [true, false] {
             let Some(found) = BlockedOverlay::of(state, *id, encrypted) else { continue };
-            let text = format!("host {host}: {}", found.message());
+            let text = reasons::on_host(&host, &found.message());
             let params = [("host", host.clone()), ("peers", found.peers), ("port", found.ports)];
             blocked.push((
                 state.unreachable_peers(*id, encrypted).len(),

@@ -17,6 +17,7 @@ use std::time::Duration;
 use backup_protocol::{Access, Message, Operation, Request};
 use rustix::fs::statfs;
 use rustix::io::Errno;
+use statemachine::reasons;
 use statemachine::storage::BackupSource;
 
 use crate::error::reject;
@@ -55,9 +56,7 @@ impl BackupMounts {
             return Ok(mountpoint.join(source.disk.to_string()));
         }
         let error = self.error_of(&source.backup).try_lock().ok().and_then(|error| error.clone());
-        reject(
-            error.unwrap_or_else(|| "its live restore is not complete, and its backup is not mounted here".to_owned()),
-        )
+        reject(error.unwrap_or_else(|| reasons::LIVE_RESTORE_UNMOUNTED.to_owned()))
     }
 
     /// Mounts the backup, unless a worker already serves it.
@@ -73,7 +72,7 @@ impl BackupMounts {
             let operation = Operation::Mount { backup: source.backup.clone(), mountpoint: mountpoint.clone() };
             launch(&Request { access: access()?, operation })
         };
-        *error = mount().err().map(|why| format!("cannot mount the backup in repository {}: {why}", source.repository));
+        *error = mount().err().map(|why| reasons::backup_mount_failed(&source.repository, &why));
         error.clone().map_or(Ok(()), reject)
     }
 

@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 
 use super::{BackupSchedule, MINUTE_MS};
 use crate::ids::VmId;
+use crate::reasons;
 use crate::state::State;
 use crate::storage::{Consistency, DiskId, SnapshotId, own_disks_of};
 
@@ -71,14 +72,12 @@ impl State {
         let known = self.vms.get(&vm)?;
         let mut own = known.spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
         match own.find(|volume| DiskId::of_path(volume.path).is_none()) {
-            Some(file) => {
-                Some(format!("{} is not on a storage domain; run `quorate disk adopt {}`", file.path, known.name))
-            }
+            Some(file) => Some(reasons::disk_unmanaged(&file.path, &known.name)),
             None if self.lost_disks(known).next().is_some() => Some(format!(
                 "it has lost disks; run `quorate storage import`, or `quorate backup restore-lost {}`",
                 known.name
             )),
-            None => own_disks_of(&known.spec).next().is_none().then(|| "it has no exclusive writable disk".to_owned()),
+            None => own_disks_of(&known.spec).next().is_none().then(|| reasons::NO_DISK_TO_BACK_UP.to_owned()),
         }
     }
 

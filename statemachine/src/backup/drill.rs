@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 use super::MINUTE_MS;
 use crate::command::BackupCommand;
 use crate::ids::{HostId, Seq, VmId};
+use crate::reasons;
 use crate::state::{Desired, State, StopMode};
 use crate::storage::{DiskId, disks_of};
 
@@ -96,7 +97,7 @@ impl Drill {
             return Some("the VM was deleted".to_owned());
         }
         if now_ms.abs_diff(self.ordered_ms) > u64::from(self.check.timeout_s) * 1000 + SETUP_TIMEOUT_MS {
-            return Some("no host reported a result in time".to_owned());
+            return Some(reasons::DRILL_RESULT_TIMEOUT.to_owned());
         }
         let id = self.guest?;
         let Some(guest) = state.vms.get(&id) else {

@@ -6,6 +6,7 @@ use super::{Context, Decided, form};
 use crate::command::{AffinityGroupChange, VmSchedulingChange};
 use crate::event::{AffinityGroupDefined, AffinityGroupRemoved, HostLabelsChanged, VmSchedulingChanged};
 use crate::ids::{AffinityGroupId, ClusterId, HostId, VmId};
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{Affinity, AffinityGroup, Created, Probe, State, VmScheduling};
 
@@ -35,7 +36,7 @@ pub(super) fn create(
     let named = AffinityGroupChange { name: Some(name.to_owned()), ..change.clone() };
     let definition = changed(context, group, &empty, &named)?;
     if definition.among_vms == Affinity::None && definition.with_hosts == Affinity::None {
-        return Err(form::invalid("affinity group", "the group has no rule; specify a VM policy or a host policy"));
+        return Err(form::invalid("affinity group", reasons::AFFINITY_GROUP_WITHOUT_RULE));
     }
     Ok(Decided::one(AffinityGroupDefined { group, definition }).creating(Created::AffinityGroup(group)))
 }

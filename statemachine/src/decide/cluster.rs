@@ -10,6 +10,7 @@ use crate::event::{
 };
 use crate::ids::{ClusterId, DataCenterId, HostId, VmId};
 use crate::names;
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{ClusterOptions, ClusterSettings, CpuModel, Created, MemoryPolicy, SchedulingPolicy};
 
@@ -20,7 +21,7 @@ pub(super) fn create(
     data_center: Option<DataCenterId>,
 ) -> Result<Decided, Rejection> {
     if context.state.clusters.len() >= HOSTS_MAX {
-        return Err(form::invalid("cluster", format!("a site can have at most {HOSTS_MAX} clusters")));
+        return Err(form::invalid("cluster", reasons::too_many_clusters(&HOSTS_MAX)));
     }
     let cluster = ClusterId(context.seq.0);
     let name = checked_name(context, cluster, name)?;
@@ -74,7 +75,7 @@ pub(super) fn unique_name<'a>(
     let field = format!("{noun} name");
     let name = names::vm(typed).map_err(|why| form::invalid(&field, why))?;
     if name.parse::<u64>().is_ok() {
-        return Err(form::invalid(&field, "must not have the format of an id"));
+        return Err(form::invalid(&field, reasons::NAME_LIKE_ID));
     }
     match others.find(|other| other.to_lowercase() == name.to_lowercase()) {
         Some(other) => Err(Rejection::NameTaken { noun, name: other.clone() }),
@@ -84,7 +85,7 @@ pub(super) fn unique_name<'a>(
 
 fn check_settings(settings: &ClusterSettings) -> Result<(), Rejection> {
     if settings.cpu_model == CpuModel::HostNested {
-        return Err(form::invalid("CPU model", "host-nested prevents migration; set it on the VMs that need it"));
+        return Err(form::invalid("CPU model", reasons::CLUSTER_CPU_NESTED));
     }
     form::text("description", &settings.description, metadata::DESCRIPTION_MAX)
 }
@@ -95,9 +96,7 @@ fn check_cpu(context: &Context<'_>, host: HostId, cluster: &str, model: CpuModel
         return Ok(());
     }
     let (host, model) = (&context.host(host)?.name, model.name());
-    let why = format!(
-        "host {host} does not support the CPU model {model}; choose an older model, or another cluster for that host"
-    );
+    let why = reasons::cluster_cpu_unsupported(&host, &model);
     Err(Rejection::ClusterState { name: cluster.to_owned(), why })
 }
 
@@ -106,15 +105,15 @@ pub(super) fn remove(context: &Context<'_>, cluster: ClusterId) -> Result<Decide
     // Without its cluster, a disk would be available to a user who administers all the others.
     let mut disks = state.disk_clusters.iter().filter(|(_, owner)| **owner == cluster);
     let why = if state.default_cluster() == Some(cluster) {
-        "it is the default cluster, which new hosts join; rename it instead".to_owned()
+        reasons::CLUSTER_IS_DEFAULT.to_owned()
     } else if let Some(vm) = state.vms.values().find(|vm| vm.cluster == cluster) {
-        format!("it still has VM {0}; delete the VM, or run `quorate vm set {0} --cluster NAME`", vm.name)
+        reasons::cluster_has_vm(&vm.name)
     } else if let Some(host) = state.hosts.values().find(|host| host.cluster == cluster) {
-        format!("it still has host {0}; run `quorate host set {0} --cluster NAME`", host.name)
+        reasons::cluster_has_host(&host.name)
     } else if let Some(group) = state.affinity_groups.values().find(|group| group.cluster == cluster) {
-        format!("it still has affinity group {0}; run `quorate affinity delete {0}`", group.name)
+        reasons::cluster_has_affinity_group(&group.name)
     } else if let Some(disk) = disks.find_map(|(disk, _)| state.disks.get(disk)) {
-        format!("it still has disk {}; delete the disk, or attach it to a VM of another cluster", disk.name)
+        reasons::cluster_has_disk(&disk.name)
     } else {
         return Ok(Decided::one(ClusterRemoved { cluster, name }));
     };
@@ -129,11 +128,11 @@ pub(super) fn move_host(context: &Context<'_>, host: HostId, to: ClusterId) -> R
     check_cpu(context, host, &target.name, state.settings_of_cluster(to).cpu_model)?;
     let mut suspended = state.suspensions.iter().filter(|(_, suspension)| suspension.host == host);
     let why = if known.usage.vms > 0 || state.migrations.values().any(|it| it.from == host || it.to == host) {
-        format!("it cannot change its cluster while it runs VMs; run `quorate host maintenance {} --wait`", known.name)
+        reasons::cluster_change_host_runs_vms(&known.name)
     } else if let Some(vm) = suspended.find_map(|(vm, _)| state.vms.get(vm)) {
-        format!("it cannot change its cluster while VM {} is suspended on it; start or power off that VM", vm.name)
+        reasons::cluster_change_vm_suspended(&vm.name)
     } else if let Some((job, _)) = state.jobs.iter().find(|(_, job)| job.host == Some(host) && job.vm.is_some()) {
-        format!("it cannot change its cluster while it runs a job of a VM; run `quorate job wait {job}`")
+        reasons::cluster_change_job_running(&job)
     } else if let Some(group) = state.affinity_groups.values().find(|group| group.has_host(host)) {
         in_affinity_group(&group.name)
     } else {
@@ -152,9 +151,9 @@ pub(super) fn move_vm(context: &Context<'_>, vm: VmId, to: ClusterId) -> Result<
     }
     attach::check_idle(state, vm, known)?;
     let why = if state.held_spec(&vm, known).is_some() {
-        format!("it must be stopped to change its cluster; run `quorate vm stop {}`", known.name)
+        reasons::cluster_change_vm_running(&known.name)
     } else if let Some(member) = state.pool_members.get(&vm) {
-        format!("it belongs to pool {}, whose VMs stay in the default cluster; clone it instead", member.pool)
+        reasons::cluster_change_vm_in_pool(&member.pool)
     } else if let Some(group) = state.affinity_groups.values().find(|group| group.has_vm(vm)) {
         in_affinity_group(&group.name)
     } else {
@@ -164,7 +163,7 @@ pub(super) fn move_vm(context: &Context<'_>, vm: VmId, to: ClusterId) -> Result<
 }
 
 fn in_affinity_group(group: &str) -> String {
-    format!("it is in affinity group {group} of its cluster; remove it with `quorate affinity set {group}`")
+    reasons::cluster_change_vm_in_group(&group)
 }
 
 pub(super) fn schedule(
@@ -181,7 +180,7 @@ pub(super) fn schedule(
     };
     let percent = |field, value, max| match (100..=max).contains(&value) {
         true => Ok(()),
-        false => Err(form::invalid(field, format!("must be 100 to {max} percent"))),
+        false => Err(form::invalid(field, reasons::percent_out_of_range(&max))),
     };
     percent("memory overcommit", scheduling.memory_overcommit_percent, SchedulingPolicy::MAX_MEMORY_PERCENT)?;
     percent("CPU overcommit", scheduling.cpu_overcommit_percent, SchedulingPolicy::MAX_CPU_PERCENT)?;

@@ -7,6 +7,7 @@ use super::site;
 use crate::command::{Actor, Objection, ReportId, Request};
 use crate::ids::{BootId, ClusterId, DataCenterId, Epoch, HostId, Seq, TokenId, VmId};
 use crate::mutant::{self, Mutant};
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::scheduler::{self, Explanation};
 use crate::stamp::Stamp;
@@ -112,11 +113,7 @@ impl<'a> Context<'a> {
         pinned: Option<HostId>,
     ) -> Result<(HostId, BootId, Arc<Explanation>), Rejection> {
         if pinned.and_then(|host| self.state.hosts.get(&host)).is_some_and(|host| host.cluster != vm.cluster) {
-            let why = format!(
-                "the requested host is in another cluster; to move the stopped VM there, run `quorate vm set {} \
-                 --cluster NAME`",
-                vm.name
-            );
+            let why = reasons::host_in_other_cluster(&vm.name);
             return Err(wrong_state(vm, why));
         }
         let no_host_fits =
@@ -140,11 +137,11 @@ pub(super) fn wrong_state(vm: &Vm, why: impl Into<String>) -> Rejection {
 }
 
 pub(super) fn migration_in_progress(vm: &Vm) -> Rejection {
-    wrong_state(vm, format!("it is migrating; wait, or run `quorate vm cancel-migration {}`", vm.name))
+    wrong_state(vm, reasons::vm_migrating(&vm.name))
 }
 
 /// The permit of a VM that is running and not being stopped. `operation` completes the error message.
 pub(super) fn running(vm: &Vm, operation: &str) -> Result<Permit, Rejection> {
-    let why = || format!("only a running VM can be {operation}; run `quorate vm start {}`", vm.name);
+    let why = || reasons::vm_not_running(&operation, &vm.name);
     vm.permit.filter(|_| vm.desired == Desired::Running).ok_or_else(|| wrong_state(vm, why()))
 }

@@ -9,6 +9,7 @@ use super::{Context, Decided, form, suspension, vm};
 use crate::command::ReportId;
 use crate::event::{Event, VmDesiredDevices, VmDesiredMemory, VmObservedDevice};
 use crate::ids::{Epoch, VmId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Desired, DeviceReport, MemoryPages, Plugs, Vm, VmSpec};
 
@@ -35,7 +36,7 @@ pub(super) fn hotplug_event(
         return Ok(None);
     }
     if known.desired != Desired::Running {
-        return Err(wrong_state(known, "it is powering down; change its devices when it is down"));
+        return Err(wrong_state(known, reasons::DEVICE_CHANGE_WHILE_POWERING_DOWN));
     }
     if context.state.moving(vm).is_some() {
         return Err(migration_in_progress(known));

@@ -8,6 +8,7 @@ use crate::event::{
 };
 use crate::fencing;
 use crate::ids::{HostId, Seq};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{ExitReason, Liveness, Permit};
 
@@ -44,14 +45,9 @@ pub(super) fn confirm_off(context: &Context<'_>, host: HostId) -> Result<Decided
     let known = context.host(host)?;
     let why = match known.liveness {
         Liveness::Unreachable => return Ok(Decided::many(release(context, host, ReleaseEvidence::Operator))),
-        Liveness::Suspected => "it stopped responding only moments ago; retry in 10 seconds".to_owned(),
-        Liveness::New => "it has never reported, so no guests run on it".to_owned(),
-        Liveness::Alive => {
-            format!(
-                "it is responding, so it is not powered off; to evacuate it, run `quorate host maintenance {}`",
-                known.name
-            )
-        }
+        Liveness::Suspected => reasons::HOST_ONLY_SUSPECTED.to_owned(),
+        Liveness::New => reasons::HOST_NEVER_REPORTED.to_owned(),
+        Liveness::Alive => reasons::host_still_responding(&known.name),
     };
     Err(Rejection::HostState { name: known.name.clone(), why })
 }

@@ -10,6 +10,7 @@ use crate::event::{
 };
 use crate::ids::{BootId, HostId};
 use crate::mutant::{self, Mutant};
+use crate::reasons;
 use crate::rejection::{Noun, Rejection, TokenFault};
 use crate::state::{
     AbortReason, Administrative, Capacity, CpuModel, Created, Evacuee, ExitReason, Fingerprint, Host, HostMachine,
@@ -224,13 +225,13 @@ pub(super) fn remove(context: &Context<'_>, host: HostId) -> Result<Decided, Rej
     let known = context.host(host)?;
     let reject = |why: String| Err(Rejection::HostState { name: known.name.clone(), why });
     if context.state.hosts.len() == 1 {
-        return reject("it is the only host in the site; stop hostd and delete its state instead".to_owned());
+        return reject(reasons::HOST_IS_LAST.to_owned());
     }
     if context.state.hosts.iter().all(|(id, other)| *id == host || other.is_witness()) {
         return reject("only a witness would remain, which cannot run the site; join another host first".to_owned());
     }
     if known.administrative != Administrative::Maintenance {
-        return reject(format!("put it into maintenance first: `quorate host maintenance {}`", known.name));
+        return reject(reasons::host_needs_maintenance(&known.name));
     }
     if known.usage.vms > 0 {
         return reject(format!("{} VMs still hold a permit on it; stop them first", known.usage.vms));

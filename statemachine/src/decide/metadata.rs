@@ -7,6 +7,7 @@ use crate::command::VmMetadataChange;
 use crate::event::VmMetadataChanged;
 use crate::ids::VmId;
 use crate::names;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::VmMetadata;
 
@@ -44,6 +45,6 @@ pub(super) fn normalized(tags: &BTreeSet<String>) -> Result<BTreeSet<String>, Re
 fn check_count(tags: &BTreeSet<String>) -> Result<(), Rejection> {
     match tags.len() <= TAGS_MAX {
         true => Ok(()),
-        false => Err(form::invalid("tags", format!("a VM can have at most {TAGS_MAX}"))),
+        false => Err(form::invalid("tags", reasons::too_many_tags(&TAGS_MAX))),
     }
 }

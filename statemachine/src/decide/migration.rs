@@ -20,6 +20,7 @@ use crate::event::{
     ClusterMigrationPolicyChanged, Event, MigrationAborted, MigrationCommitted, MigrationProgressed, MigrationStarted,
 };
 use crate::ids::{ClusterId, HostId, MigrationId, VmId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::scheduler;
 use crate::state::{
@@ -33,7 +34,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
         context.host(host)?;
     }
     let Some(permit) = known.permit.filter(|_| known.desired == Desired::Running) else {
-        let why = format!("only a running VM can be migrated; `quorate vm start {}` chooses a host", known.name);
+        let why = reasons::migration_vm_not_running(&known.name);
         return Err(wrong_state(known, why));
     };
     if known.granted_spec.as_ref().is_some_and(|spec| spec.cpu.model == CpuModel::HostNested) {
@@ -49,7 +50,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
             return Ok(Decided::nothing());
         }
         Some(_) => {
-            let why = format!("it is already migrating; wait, or run `quorate vm cancel-migration {}`", known.name);
+            let why = reasons::vm_already_migrating(&known.name);
             return Err(wrong_state(known, why));
         }
         None => suspension::check_not_suspending(context, vm, known)?,
@@ -58,18 +59,15 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
     super::storage::backup::live::check_restored(context.state, known)?;
     // A copy of a volume that is being merged into would have inconsistent metadata.
     if context.state.is_merging(vm) {
-        return Err(wrong_state(known, "a canceled merge of its disks has not stopped yet; try again in a moment"));
+        return Err(wrong_state(known, reasons::MERGE_STILL_STOPPING));
     }
     let observed = known.observed.map(|observed| observed.status);
     if !matches!(observed, Some(GuestStatus::Up | GuestStatus::PausedUser)) {
-        return Err(wrong_state(
-            known,
-            "it is neither up nor paused by a user; a guest that is paused on an error cannot be migrated",
-        ));
+        return Err(wrong_state(known, reasons::MIGRATION_VM_NOT_UP));
     }
     let source = context.host(permit.host)?;
     if source.liveness != Liveness::Alive {
-        return Err(wrong_state(known, format!("its host {} is not responding", source.name)));
+        return Err(wrong_state(known, reasons::vm_host_not_responding(&source.name)));
     }
     if let Actor::Duty(_) = context.request.actor {
         check_automatic_allowed(context.state, known)?;
@@ -144,7 +142,7 @@ pub(super) fn cancel(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejecti
     let known = context.vm(vm)?;
     match abort(context.state, vm, AbortReason::Cancelled) {
         Some(aborted) => Ok(Decided::one(aborted)),
-        None => Err(wrong_state(known, "it is not migrating, or the migration has already completed")),
+        None => Err(wrong_state(known, reasons::VM_NOT_MIGRATING)),
     }
 }
 

@@ -12,6 +12,7 @@ use crate::event::{
 };
 use crate::ids::TokenId;
 use crate::names;
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{
     Account, Directory, DirectoryProtocol, LdapFilters, Principal, Roles, Scope, Sealed, SignedInBy, TokenPurpose,
@@ -117,9 +118,7 @@ pub(super) fn sign_in_by(
     }
     if before.is_none() && Roles::of(context.state, name, &user).is_empty() {
         let quoted = name.shell_quoted();
-        let why = format!(
-            "the user has no role; an administrator can grant one with `quorate role grant viewer --user {quoted}`"
-        );
+        let why = reasons::user_without_role(&quoted);
         return Err(denied(name, why));
     }
     let mut decided = session::sign_in_user(context, name, by, secret_hash)?;
@@ -360,10 +359,7 @@ fn check_principal(context: &Context<'_>, principal: &Principal) -> Result<(), R
 
 fn check_enabled(user: &User, name: &Account) -> Result<(), Rejection> {
     match user.disabled {
-        true => Err(denied(
-            name,
-            format!("the user is disabled; enable it with `quorate user set {} --enable`", name.shell_quoted()),
-        )),
+        true => Err(denied(name, reasons::user_disabled(&name.shell_quoted()))),
         false => Ok(()),
     }
 }

@@ -15,6 +15,7 @@ pub(super) use self::storage::{ScopedRoles, StorageRoles};
 use super::Context;
 use crate::command::{Actor, Command, Request};
 use crate::ids::{DataCenterId, HostId, TokenId, VmId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Account, Scope, State, TokenPurpose, UserRole};
 
@@ -216,7 +217,7 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
         }
         _ => (scope, needed),
     };
-    Err(forbidden(actor, &format!("it needs the role {needed} on {}", scope.in_words())))
+    Err(forbidden(actor, &reasons::role_required(&needed, &scope.in_words())))
 }
 
 fn forbidden(actor: &Actor, why: &str) -> Rejection {

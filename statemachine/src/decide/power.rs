@@ -7,6 +7,7 @@ use crate::event::{
 use crate::fencing::{self, kdump};
 use crate::ids::{HostId, Seq};
 use crate::mutant::{self, Mutant};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{FenceDevice, FenceDeviceChecks, Liveness, PowerAction, PowerOutcome};
 
@@ -25,10 +26,7 @@ pub(super) fn set_device(context: &Context<'_>, host: HostId, device: &FenceDevi
     let known = context.state.fence_devices.get(&host).cloned().unwrap_or_default();
     let mut devices: Vec<FenceDevice> = known.into_iter().filter(|it| it.name != device.name).collect();
     if devices.len() >= FenceDevice::MAX {
-        return Err(form::invalid(
-            "fence device",
-            format!("a host can have at most {} fence devices", FenceDevice::MAX),
-        ));
+        return Err(form::invalid("fence device", reasons::too_many_fence_devices(&FenceDevice::MAX)));
     }
     devices.push(device.clone());
     devices.sort_by(|a, b| (a.order, &a.name).cmp(&(b.order, &b.name)));
@@ -75,12 +73,7 @@ fn reject_device_of_another_host(context: &Context<'_>, host: HostId, device: &F
     let is_same = |other: &&FenceDevice| fencing::Target::of(other).overlaps(&target);
     for (owner, devices) in context.state.fence_devices.iter().filter(|(owner, _)| **owner != host) {
         if let Some(other) = devices.iter().find(is_same) {
-            let why = format!(
-                "it has the address and plug of device {} of host {}, and would power that host off; correct the \
-                 address or plug, or delete the other device first",
-                other.name,
-                context.host(*owner)?.name
-            );
+            let why = reasons::fence_device_duplicate(&other.name, &context.host(*owner)?.name);
             return Err(form::invalid("fence device", why));
         }
     }
@@ -101,11 +94,7 @@ fn reject_plug_of_disqualified_device(
         let stays_disqualified = known.name == device.name && known_target == target;
         if is_disqualified && !stays_disqualified && known_target.overlaps(&target) {
             let (name, host) = (&known.name, &context.host(host)?.name);
-            let why = format!(
-                "it shares a plug or BMC with device {name}, which reported the running host as off; if you have \
-                 checked that the new definition controls only this host, run `quorate fence-device delete {host} \
-                 {name}` first"
-            );
+            let why = reasons::fence_device_shares_plug(&name, &host);
             return Err(form::invalid("fence device", why));
         }
     }
@@ -166,11 +155,10 @@ fn check(device: &FenceDevice) -> Result<(), Rejection> {
     };
     // The agent is the name of a binary that runs as root.
     if !agent.starts_with("fence_") || !is_identifier(agent) || agent.len() > 64 {
-        return Err(form::invalid("agent", "must be the name of a fence agent, such as fence_ipmilan"));
+        return Err(form::invalid("agent", reasons::FENCE_AGENT_INVALID));
     }
     if NON_POWER_AGENTS.contains(&agent.as_str()) {
-        let why =
-            format!("{agent} does not power a host off, so its guests could keep running; use a power fence agent");
+        let why = reasons::fence_agent_without_power(&agent);
         return Err(form::invalid("agent", why));
     }
     if options.len() + secrets.len() > FenceDevice::MAX_OPTIONS {
@@ -243,17 +231,11 @@ pub(super) fn order(
     let known = context.host(host)?;
     let reject = |why: String| Err(Rejection::HostState { name: known.name.clone(), why });
     if !context.state.fence_devices.contains(&host) {
-        return reject(format!(
-            "it has no fence device; add one with `quorate fence-device create {} NAME --agent fence_ipmilan ...`",
-            known.name
-        ));
+        return reject(reasons::no_fence_device(&known.name));
     }
     if action == PowerAction::Off && known.liveness != Liveness::Unreachable && known.usage.vms > 0 {
         let guests = fencing::guests(known.usage.vms as usize);
-        return reject(format!(
-            "it is responding and has {guests}; evacuate it first with `quorate host maintenance {}`",
-            known.name
-        ));
+        return reject(reasons::power_off_host_has_guests(&guests, &known.name));
     }
     let is_manual = by.is_none();
     if fencing::devices_for(context.state, host, action, is_manual).is_empty() {
@@ -263,7 +245,7 @@ pub(super) fn order(
     let by = by.or_else(|| fencing::proxies(context.state, host).next()).filter(is_proxy);
     match by {
         Some(by) => Ok(Decided::one(HostPowerOrdered { host, action, by, asked: is_manual })),
-        None => reject("no other host is up to act as a proxy for its fence device".to_owned()),
+        None => reject(reasons::NO_FENCE_PROXY.to_owned()),
     }
 }
 

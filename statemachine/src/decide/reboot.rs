@@ -6,6 +6,7 @@ use super::{Context, Decided, suspension, vm};
 use crate::event::{ReleaseEvidence, VmDesiredChanged, VmPermitReleased, VmRebootRequested};
 use crate::evolve::{At, evolve};
 use crate::ids::VmId;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Desired, GuestStatus, Permit, StopMode};
 
@@ -22,15 +23,14 @@ pub(super) fn request(context: &Context<'_>, vm: VmId) -> Result<Decided, Reject
     let name = &known.name;
     let is_paused = context.state.pauses.get(&vm).is_some_and(|pause| pause.wanted);
     if is_paused || known.observed.is_none_or(|observed| observed.status != GuestStatus::Up) {
-        let why = "it is paused or still starting, so it would miss the power button; wait until it is up";
+        let why = reasons::REBOOT_VM_NOT_UP;
         return Err(wrong_state(known, why));
     }
     if context.state.is_stateless(vm) {
-        let why = format!("a shutdown returns it to its pool and discards its data; run `quorate guest reboot {name}`");
+        let why = reasons::reboot_discards_pool_vm(&name);
         return Err(wrong_state(known, why));
     }
-    check_can_start(context, vm, permit)
-        .map_err(|why| wrong_state(known, format!("it could not start again: {why}")))?;
+    check_can_start(context, vm, permit).map_err(|why| wrong_state(known, reasons::reboot_cannot_start(&why)))?;
     let shutdown = VmDesiredChanged { vm, desired: Desired::Stopped(StopMode::Shutdown) };
     Ok(Decided::many(vec![shutdown.into(), VmRebootRequested { vm }.into()]))
 }

@@ -7,6 +7,7 @@ use super::storage::attach;
 use super::{Context, Decided, form, vm};
 use crate::event::{Event, VmRunOnceChanged, VmRunOnceInitialized};
 use crate::ids::{HostId, VmId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Desired, RunInitialization, RunOnce, Vm, VmSpec};
 
@@ -40,7 +41,7 @@ pub(super) fn start(
     // An ordinary start would wait, but the settings are not stored before the permit is granted.
     if state.waits_for_storage(id, &once) {
         attach::check_idle(state, id, &once)?;
-        return Err(wrong_state(known, "its disks are not ready yet; see `quorate job list --all`, and try again"));
+        return Err(wrong_state(known, reasons::DISKS_NOT_READY));
     }
     let mut decided = vm::want_running(context, id)?;
     decided.events.extend(vm::permit(context, id, &once, pinned)?);

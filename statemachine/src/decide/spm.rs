@@ -4,6 +4,7 @@
 use super::{Context, Decided};
 use crate::event::{SpmGranted, SpmReleased};
 use crate::ids::{DataCenterId, HostId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::SpmPermit;
 use crate::view;
@@ -23,7 +24,7 @@ pub(super) fn grant(context: &Context<'_>, data_center: DataCenterId, host: Host
         return Err(Rejection::HostState { name: candidate.name.clone(), why });
     }
     if !view::may_be_spm(candidate) {
-        let why = "the SPM must be up, not in maintenance, and have an SPM priority of 0 or more".to_owned();
+        let why = reasons::SPM_INELIGIBLE.to_owned();
         return Err(Rejection::HostState { name: candidate.name.clone(), why });
     }
     Ok(Decided::one(SpmGranted { data_center, host }))

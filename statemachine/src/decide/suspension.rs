@@ -20,6 +20,7 @@ use crate::event::{
     VmDesiredChanged, VmPermitReleased, VmRunStrategyChanged,
 };
 use crate::ids::{MigrationId, VmId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{
     AbortReason, Desired, GuestStatus, Liveness, RunStrategy, State, StopMode, Suspension, SuspensionPhase, Vm,
@@ -30,7 +31,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
     if let Some(suspension) = context.state.suspensions.get(&vm) {
         return match suspension.phase {
             SuspensionPhase::Saving { .. } | SuspensionPhase::Suspended(_) => Ok(Decided::nothing()),
-            SuspensionPhase::Resuming { .. } => Err(wrong_state(known, "it is resuming; suspend it when it is up")),
+            SuspensionPhase::Resuming { .. } => Err(wrong_state(known, reasons::SUSPEND_WHILE_RESUMING)),
         };
     }
     let permit = running(known, "suspended")?;
@@ -39,17 +40,14 @@ pub(super) fn start(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
         return Err(migration_in_progress(known));
     }
     if context.state.plugs.get(&vm).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty()) {
-        return Err(wrong_state(
-            known,
-            format!("a hot-plug or hot-unplug is in progress; see `quorate vm show {}`", known.name),
-        ));
+        return Err(wrong_state(known, reasons::hot_plug_in_progress(&known.name)));
     }
     if known.observed.map(|observed| observed.status) != Some(GuestStatus::Up) {
-        return Err(wrong_state(known, "it is not up; a paused or booting guest cannot be suspended"));
+        return Err(wrong_state(known, reasons::SUSPEND_VM_NOT_UP));
     }
     let home = context.host(permit.host)?;
     if home.liveness != Liveness::Alive {
-        return Err(wrong_state(known, format!("its host {} is not responding", home.name)));
+        return Err(wrong_state(known, reasons::vm_host_not_responding(&home.name)));
     }
     Ok(Decided::one(SuspensionStarted { vm, epoch: permit.epoch, host: permit.host }))
 }
@@ -63,8 +61,8 @@ pub(super) fn abort(state: &State, vm: VmId, reason: AbortReason) -> Option<Even
 /// Rejects changes to a guest that is being suspended or is resuming.
 pub(super) fn check_not_suspending(context: &Context<'_>, vm: VmId, known: &Vm) -> Result<(), Rejection> {
     let why = match context.state.suspensions.get(&vm).map(|suspension| &suspension.phase) {
-        Some(SuspensionPhase::Saving { .. }) => "it is being suspended; wait until that is done",
-        Some(SuspensionPhase::Resuming { .. }) => "it is resuming; wait until it is up",
+        Some(SuspensionPhase::Saving { .. }) => reasons::VM_SUSPENDING,
+        Some(SuspensionPhase::Resuming { .. }) => reasons::VM_RESUMING,
         Some(SuspensionPhase::Suspended(_)) | None => return Ok(()),
     };
     Err(wrong_state(known, why))
@@ -85,10 +83,7 @@ pub(super) fn stop(context: &Context<'_>, vm: VmId, known: &Vm, mode: StopMode) 
         (SuspensionPhase::Suspended(_), StopMode::Shutdown) if known.desired == Desired::Running => Ok(None),
         (SuspensionPhase::Suspended(_), StopMode::Shutdown) => {
             let name = &known.name;
-            let why = format!(
-                "it is suspended; resume it with `quorate vm start {name}`, or discard its saved memory with \
-                 `quorate vm stop {name} --power-off`"
-            );
+            let why = reasons::vm_suspended(&name);
             Err(wrong_state(known, why))
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Context, Decided, form, network};
 use crate::event::{HostUpgradeBegan, HostUpgradeEnded, SiteUpgradeOrdered};
 use crate::ids::{HostId, Seq};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::UpgradeStep;
 use crate::{upgrade, view};
@@ -16,11 +17,11 @@ pub(super) fn order(context: &Context<'_>, hosts: &BTreeSet<HostId>, reboot: boo
     let name = |id: &HostId| state.hosts.get(id).map(|host| host.name.clone()).unwrap_or_default();
     let upgrading = state.upgrades.iter().find(|(_, upgrade)| matches!(upgrade.step, UpgradeStep::UnderWay { .. }));
     if let Some((id, _)) = upgrading {
-        return reject(&name(id), "it is being upgraded; wait for the upgrade to finish".to_owned());
+        return reject(&name(id), reasons::HOST_UPGRADING.to_owned());
     }
     if upgrade::is_under_way(state) {
         let waits = state.upgrades.iter().find(|(_, upgrade)| upgrade.step == UpgradeStep::Waits);
-        let why = "it is queued in a site upgrade; to cancel that, run `quorate site upgrade --stop`";
+        let why = reasons::HOST_UPGRADE_QUEUED;
         return reject(&waits.map(|(id, _)| name(id)).unwrap_or_default(), why.to_owned());
     }
     network::hosts::check_no_change(state, None)?;
@@ -28,7 +29,7 @@ pub(super) fn order(context: &Context<'_>, hosts: &BTreeSet<HostId>, reboot: boo
     for id in hosts {
         let host = context.host(*id)?;
         if !is_up(id) {
-            return reject(&host.name, "it is not responding; omit it, or bring it back online first".to_owned());
+            return reject(&host.name, reasons::UPGRADE_HOST_NOT_RESPONDING.to_owned());
         }
     }
     let all = state.hosts.iter().map(|(id, _)| *id).filter(is_up);

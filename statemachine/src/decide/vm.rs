@@ -15,6 +15,7 @@ use crate::event::{
     VmPermitGranted, VmPlaced, VmRenamed, VmRunStrategyChanged, VmSpecChanged,
 };
 use crate::ids::{self, ClusterId, DiskId, Epoch, HostId, VmId};
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{
     AbortReason, Created, Desired, DiskFault, ExitReason, GuestFacts, GuestStatus, Liveness, Nic, ReleaseClass,
@@ -217,14 +218,11 @@ fn changes_desired(state: &State, id: VmId, vm: &Vm, desired: Desired) -> bool {
 pub(super) fn delete(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
     if context.state.vm_metadata.get(&vm).is_some_and(|metadata| metadata.delete_protected) {
-        let why = format!(
-            "it has delete protection; turn that off first: `quorate vm set {} --delete-protection false`",
-            known.name
-        );
+        let why = reasons::vm_delete_protected(&known.name);
         return Err(wrong_state(known, why));
     }
     if known.permit.is_some() {
-        let why = format!("it is running, or may be running; stop it first: `quorate vm stop {}`", known.name);
+        let why = reasons::vm_may_be_running(&known.name);
         return Err(wrong_state(known, why));
     }
     let mut events = attach::cleanup_events(context.state, vm, known)?;
@@ -256,7 +254,7 @@ pub(super) fn want_running(context: &Context<'_>, vm: VmId) -> Result<Decided, R
         (Some(_), Desired::Running) => return Ok(Decided::nothing()),
         (Some(_), Desired::Stopped(_)) if context.state.reboots.contains(&vm) => return Ok(Decided::nothing()),
         (Some(_), Desired::Stopped(_)) => {
-            return Err(wrong_state(known, "it is powering down; start it when it is down"));
+            return Err(wrong_state(known, reasons::VM_POWERING_DOWN));
         }
         (None, Desired::Stopped(_)) => events.push(VmDesiredChanged { vm, desired: Desired::Running }.into()),
         (None, Desired::Running) => {}
@@ -288,7 +286,7 @@ pub(super) fn permit(
     if let Some((suspension, saved)) = context.state.suspensions.get(&vm).and_then(|it| Some((it, it.suspended()?))) {
         let home = context.host(suspension.host)?;
         if pinned.is_some_and(|host| host != suspension.host) {
-            return Err(wrong_state(&known, format!("it is suspended on {}, and resumes only there", home.name)));
+            return Err(wrong_state(&known, reasons::vm_suspended_elsewhere(&home.name)));
         }
         pinned = Some(suspension.host);
         known.granted_spec = Some(saved.spec.clone());
@@ -447,14 +445,14 @@ pub(super) fn report_release_class(
     // An armed lease is recorded even if HA was disabled meanwhile, because the guest now pauses when it expires.
     let applies = release == ReleaseClass::Lease || release == known.spec.release_class();
     if !applies || !permit.can_change_to(release) {
-        return Err(wrong_state(known, "its permit cannot change to this release class; stop and start the VM"));
+        return Err(wrong_state(known, reasons::RELEASE_CLASS_NEEDS_RESTART));
     }
     if !context.state.can_change_permit(vm) {
-        return Err(wrong_state(known, "its release class cannot change during a migration, suspend or resume"));
+        return Err(wrong_state(known, reasons::RELEASE_CLASS_IN_TRANSITION));
     }
     // The evidence for fencing a host is chosen for the classes that its permits had when it became unreachable.
     if context.host(report.host)?.liveness != Liveness::Alive {
-        return Err(wrong_state(known, "its release class cannot change until its host responds again"));
+        return Err(wrong_state(known, reasons::RELEASE_CLASS_HOST_NOT_RESPONDING));
     }
     Ok(Decided::one(VmPermitChanged { vm, epoch, host: report.host, counter: report.counter, release }))
 }

@@ -5,6 +5,7 @@
 use std::ops::RangeInclusive;
 
 use crate::ids::HostId;
+use crate::reasons;
 use crate::state::{FenceDevice, PowerAction, PowerOrder, State};
 
 pub const AGENT: &str = "fence_kdump";
@@ -59,7 +60,7 @@ pub(super) fn outlook(state: &State, host: HostId) -> String {
     };
     match listener.map(Timeouts::of) {
         Some(Ok(Timeouts { message_s, dump_s })) => {
-            format!("; a power-off waits {message_s} s for a kdump message, and then up to {dump_s} s for the dump")
+            format!("; {}", reasons::kdump_wait(&message_s, &dump_s))
         }
         _ => String::new(),
     }

@@ -16,6 +16,7 @@ use self::verification::{failing_devices, is_evidence, unverified_devices, verif
 use crate::event::ReleaseEvidence;
 use crate::ids::{HostId, Seq};
 use crate::network::ChangeStep;
+use crate::reasons;
 use crate::state::{FenceDevice, Host, Liveness, Loss, PowerAction, PowerOrder, PowerOutcome, ReleaseClass, State};
 use crate::view::is_up;
 
@@ -29,15 +30,15 @@ pub fn lease_obstacle(state: &State, host: HostId) -> Option<String> {
 /// The hardware requirement for lease expiry that the host lacks.
 fn hardware_obstacle(host: &Host) -> Option<String> {
     match (host.facts.watchdog_timeout_ms, host.facts.clock_runs_while_stopped) {
-        (None, _) => Some("it has no watchdog to reset it".to_owned()),
-        (_, false) => Some("its clock may stop while it is not running, as in a VM".to_owned()),
+        (None, _) => Some(reasons::NO_WATCHDOG.to_owned()),
+        (_, false) => Some(reasons::CLOCK_MAY_STOP.to_owned()),
         (Some(_), true) => None,
     }
 }
 
 pub(crate) fn disarmed(state: &State) -> Option<String> {
     let since = state.disarmed.values().next()?;
-    Some(format!("fencing is disarmed since seq {since}; enable it with `quorate fencing arm`"))
+    Some(reasons::fencing_disarmed(&since))
 }
 
 /// The feature level from which hosts suspend their watchdogs while fencing is disarmed.
@@ -60,7 +61,7 @@ pub fn enforcing_hosts(state: &State) -> Vec<&str> {
 
 /// A host that is cut off does not learn that fencing was armed again.
 fn suspended_watchdog(state: &State, host: HostId) -> Option<String> {
-    state.suspended_watchdogs.contains(&host).then(|| "its watchdog is suspended since fencing was disarmed".to_owned())
+    state.suspended_watchdogs.contains(&host).then(|| reasons::WATCHDOG_SUSPENDED.to_owned())
 }
 
 /// The number of permits on this host that this kind of evidence would release.
@@ -197,7 +198,7 @@ pub fn outlook(state: &State, id: HostId) -> String {
         [name] => name.to_owned(),
         _ => guests(held.len()),
     };
-    format!("{outlook}; there is no failover for {which}, because release class `storage` is not implemented")
+    format!("{outlook}; {}", reasons::storage_release_not_implemented(&which))
 }
 
 fn general_outlook(state: &State, id: HostId) -> String {
@@ -214,76 +215,60 @@ fn general_outlook(state: &State, id: HostId) -> String {
     if host.liveness != Liveness::Unreachable {
         let working = working_devices(state, id);
         let outlook = match (Some(&working).filter(|devices| !devices.is_empty() && uses_power), obstacle) {
-            (Some(devices), _) => {
-                format!(
-                    "if it fails, {} powers it off, and its highly available guests restart elsewhere",
-                    names(devices)
-                )
-            }
-            (None, None) => "if it fails, its highly available guests restart elsewhere within 30 seconds".to_owned(),
-            (None, Some(why)) => format!("if it fails, its guests need manual fencing: {why}"),
+            (Some(devices), _) => reasons::failover_by_power(&names(devices)),
+            (None, None) => reasons::FAILOVER_BY_LEASE.to_owned(),
+            (None, Some(why)) => reasons::failover_manual(&why),
         };
-        let unverified = unverified.or_else(|| Some(format!("not verified: {}", unverified_devices(state, id)?)));
+        let unverified = unverified.or_else(|| Some(reasons::devices_not_verified(&unverified_devices(state, id)?)));
         let problems = unverified.into_iter().chain(failing_devices(state, id));
         return outlook + &problems.map(|why| format!("; {why}")).collect::<String>();
     }
     if is_in_trial(state, id) {
-        return "its network is being changed; if that has cut it off, it rolls back and returns by itself".to_owned();
+        return reasons::HOST_NETWORK_CHANGING.to_owned();
     }
-    let manual_step =
-        format!("after verifying that it is powered off, run `quorate host fence {} --confirm-off`", host.name);
+    let manual_step = reasons::confirm_host_off(&host.name);
     let left = state.permits_on(id).count();
     let leased = released_by(state, id, ReleaseEvidence::Lease);
     let switched = released_by(state, id, ReleaseEvidence::Power);
     let waits_for_arming = switched > 0 && !verified.is_empty() && disarmed(state).is_some();
     let failure = state.power_orders.get(&id).and_then(|order| match &order.outcome {
-        Some(PowerOutcome::Failed(why)) => Some(format!("its fence devices failed: {why}")),
+        Some(PowerOutcome::Failed(why)) => Some(reasons::fence_devices_failed(&why)),
         _ => None,
     });
     let power = unverified.or(failure).map(|why| format!("; {why}")).unwrap_or_default();
     if is_switched_off(state, id) && is_fenced_repeatedly(state, id) {
         let on = format!("`quorate host power {} on`", host.name);
-        return format!(
-            "it was fenced {OFTEN} times within an hour, and stays powered off; after repairing it, run {on}"
-        );
+        return reasons::host_fenced_repeatedly(&OFTEN, &on);
     }
     match (left, leased, obstacle) {
-        (0, ..) => format!("it is unreachable, and no guest is waiting for failover{power}"),
+        (0, ..) => format!("{}{power}", reasons::UNREACHABLE_WITHOUT_GUESTS),
         (_, 0, _) if !waits_for_arming && state.permits_on(id).any(|(_, vm, _)| vm.spec.highly_available) => {
             match switched > 0 && devices.is_some() && power.is_empty() {
-                true => {
-                    format!("it is unreachable, with {} to restart elsewhere once it is powered off", guests(switched))
-                }
+                true => reasons::unreachable_awaits_power_off(&guests(switched)),
                 false => {
-                    format!(
-                        "it is unreachable, with {} that lease expiry does not release{power}; {manual_step}",
-                        guests(left)
-                    )
+                    format!("{}{power}; {manual_step}", reasons::unreachable_without_leases(&guests(left)))
                 }
             }
         }
         (_, 0, _) if !waits_for_arming => {
-            format!(
-                "it is unreachable, with {} without HA that may still be running there; {manual_step}",
-                guests(left)
-            )
+            format!("{}; {manual_step}", reasons::unreachable_without_ha(&guests(left)))
         }
         (_, _, None) => {
-            format!("it is unreachable, with {} to restart elsewhere once the leases expire{power}", guests(leased))
+            format!("{}{power}", reasons::unreachable_awaits_leases(&guests(leased)))
         }
         (_, _, Some(_)) if devices.is_some() && power.is_empty() => {
-            format!("it is unreachable, with {} to restart elsewhere once it is powered off", guests(switched))
+            reasons::unreachable_awaits_power_off(&guests(switched))
         }
         (_, _, Some(why)) => {
-            format!("it is unreachable, with {} that must wait: {why}{power}; {manual_step}", guests(left))
+            format!("{}{power}; {manual_step}", reasons::unreachable_blocked(&guests(left), &why))
         }
     }
 }
 
 pub fn guests(count: usize) -> String {
     match count {
-        1 => "1 guest".to_owned(),
-        _ => format!("{count} guests"),
+        1 => reasons::ONE_GUEST.to_owned(),
+        _ => reasons::guest_count(&count),
     }
 }
 

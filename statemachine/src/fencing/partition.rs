@@ -2,6 +2,7 @@
 
 use crate::event::ReleaseEvidence;
 use crate::ids::{HostId, Seq};
+use crate::reasons;
 use crate::state::{Administrative, Host, Liveness, PowerAction, PowerOutcome, State};
 
 /// If half of the hosts are unreachable, a network failure is more likely than host failures, and guests that paused
@@ -26,8 +27,7 @@ fn partition_among(state: &State, failed: HostId, is_counted: impl Fn(&Host) -> 
         }
     }
     let all = lost + responding;
-    (lost > 1 && lost >= responding)
-        .then(|| format!("{lost} of {all} hosts are unreachable, which suggests a network failure"))
+    (lost > 1 && lost >= responding).then(|| reasons::partition_suspected(&lost, &all))
 }
 
 fn is_off_on_purpose(state: &State, id: HostId, host: &Host) -> bool {

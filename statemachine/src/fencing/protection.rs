@@ -10,6 +10,7 @@ use std::fmt;
 use super::verification::{failing_devices, no_verified_device, working_devices};
 use super::{disarmed, hardware_obstacle, proxies};
 use crate::ids::{HostId, VmId};
+use crate::reasons;
 use crate::state::{Liveness, ReleaseClass, RunStrategy, State, Vm};
 use crate::storage::disks_of;
 
@@ -49,19 +50,17 @@ impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Gap::NotHighlyAvailable => f.write_str("it is not highly available"),
-            Gap::StartedWithoutHa => f.write_str("HA is not active for the running guest yet; if this persists, finish any upgrade, then migrate or restart the VM"),
+            Gap::StartedWithoutHa => f.write_str(reasons::HA_NOT_ACTIVE),
             Gap::StorageClass => f.write_str("release class `storage` is not implemented"),
             Gap::LocalDisk { disk, host } => {
                 write!(f, "disk {disk} is on the local storage of host {host}; run `quorate disk move {disk} DOMAIN`")
             }
-            Gap::NoOtherHost => f.write_str("no other host of the cluster is up and accepts guests"),
+            Gap::NoOtherHost => f.write_str(reasons::NO_FAILOVER_HOST),
             Gap::StorageUnreachable => f.write_str("no other host reaches its storage; see `quorate storage list`"),
-            Gap::NoQuorum { host } => write!(f, "the site has no quorum without host {host}"),
+            Gap::NoQuorum { host } => f.write_str(&reasons::quorum_needs_host(&host)),
             Gap::Disarmed => f.write_str("fencing is disarmed; run `quorate fencing arm`"),
-            Gap::WatchdogSuspended { host } => {
-                write!(f, "host {host} has not resumed its watchdog yet, which takes 12 s after `quorate fencing arm`")
-            }
-            Gap::NoFencing { host, why } => write!(f, "host {host} cannot be fenced: {why}"),
+            Gap::WatchdogSuspended { host } => f.write_str(&reasons::watchdog_not_resumed(&host)),
+            Gap::NoFencing { host, why } => f.write_str(&reasons::host_not_fenceable(&host, &why)),
         }
     }
 }
@@ -137,8 +136,8 @@ impl<'a> Protection<'a> {
         let state = self.state;
         if state.hosts.get(&id).is_some_and(|host| host.is_witness()) {
             return match self.voters.is_empty() || self.voters.contains(&id) {
-                true => "it is a witness: it votes, and runs no guests".to_owned(),
-                false => "it is a witness, but only a learner now: it does not vote, and runs no guests".to_owned(),
+                true => reasons::WITNESS_VOTES.to_owned(),
+                false => reasons::WITNESS_IS_LEARNER.to_owned(),
             };
         }
         if is_lost(state, id) {
@@ -146,7 +145,7 @@ impl<'a> Protection<'a> {
         }
         let is_site_wide = |gap: &Gap| matches!(gap, Gap::NoOtherHost | Gap::NoQuorum { .. });
         let mut outlook = match self.host_gaps(id, true).into_iter().find(is_site_wide) {
-            Some(gap) => format!("if it fails, no guest restarts elsewhere: {gap}"),
+            Some(gap) => reasons::no_failover(&gap),
             None => super::outlook(state, id) + &self.exceptions(id),
         };
         if let Some(voter) = self.single_voter() {
@@ -165,8 +164,8 @@ impl<'a> Protection<'a> {
             guests.filter(|vm| self.gaps(vm).iter().any(is_exception)).map(|vm| vm.name.as_str()).collect();
         match names.len() {
             0 => String::new(),
-            count if count > NAMES_MAX => format!("; not protected: {count} VMs, see `quorate status`"),
-            _ => format!("; not protected: {}, see `quorate status`", names.join(", ")),
+            count if count > NAMES_MAX => format!("; {}", reasons::unprotected_vm_count(&count)),
+            _ => format!("; {}", reasons::unprotected_vms(&names.join(", "))),
         }
     }
 
@@ -229,8 +228,5 @@ pub const WATCHDOG_ALARM_PREFIX: &str = "fencing is disarmed, but the watchdog c
 
 /// What a site with this single voter cannot survive, and the next step.
 pub fn single_voter_warning(voter: &str) -> String {
-    format!(
-        "host {voter} is the only voter: while it is down, no guest restarts, and highly available guests with a \
-         lease pause on all hosts; add a third host, or a witness with `quorate join --witness`"
-    )
+    reasons::single_voter(&voter)
 }

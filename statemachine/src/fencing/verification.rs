@@ -6,6 +6,7 @@
 use super::kdump;
 use crate::ids::HostId;
 use crate::mutant::{self, Mutant};
+use crate::reasons;
 use crate::state::{FenceDevice, FenceDeviceChecks, PowerAction, PowerOrder, State};
 
 /// Whether the log can store check results. Until every host runs a release that knows them, all devices are trusted:
@@ -62,7 +63,7 @@ pub(crate) fn working_devices(state: &State, host: HostId) -> Vec<&FenceDevice> 
 pub(super) fn failing_devices(state: &State, host: HostId) -> Option<String> {
     let devices: Vec<&str> = state.failing_fence_devices.get(&host)?.iter().map(String::as_str).collect();
     let name = &state.hosts.get(&host)?.name;
-    Some(format!("fence device {} failed its last check; run `quorate fence-device test {name}`", devices.join(", ")))
+    Some(reasons::fence_check_failed(&devices.join(", "), &name))
 }
 
 /// The devices that a power order may use: the verified ones.
@@ -88,8 +89,8 @@ pub(super) fn unverified_devices(state: &State, host: HostId) -> Option<String> 
     let devices = power_devices(state, host).filter(|_| verifies_devices(state));
     let problems = devices.filter_map(|device| match reported_power(state, host, &device.name) {
         Some(PowerAction::On) => None,
-        Some(PowerAction::Off) => Some(format!("{} reported the running host as off", device.name)),
-        None => Some(format!("{} has not reported the running host as on yet", device.name)),
+        Some(PowerAction::Off) => Some(reasons::fence_device_reported_off(&device.name)),
+        None => Some(reasons::fence_device_unverified(&device.name)),
     });
     Some(problems.collect::<Vec<_>>().join(", ")).filter(|problems| !problems.is_empty())
 }
@@ -97,14 +98,14 @@ pub(super) fn unverified_devices(state: &State, host: HostId) -> Option<String> 
 /// Why no fence device of this host can fence it, and the next step.
 pub fn no_verified_device(state: &State, host: HostId) -> String {
     if power_devices(state, host).next().is_none() {
-        return "it has no fence device that controls its power; add one with `quorate fence-device create`".to_owned();
+        return reasons::NO_POWER_FENCE_DEVICE.to_owned();
     }
     let name = state.hosts.get(&host).map_or("", |host| host.name.as_str());
     let problems = unverified_devices(state, host).unwrap_or_default();
     let checks = state.fence_device_checks.get(&host);
     let next = match checks.is_some_and(|checks| checks.reported.values().any(|power| *power == PowerAction::Off)) {
-        true => "correct the address or plug with `quorate fence-device create`".to_owned(),
-        false => format!("while the host is up, run `quorate fence-device test {name}`"),
+        true => reasons::CORRECT_FENCE_DEVICE.to_owned(),
+        false => reasons::test_fence_device(&name),
     };
-    format!("its fence devices are not verified ({problems}); {next}")
+    reasons::no_verified_fence_device(&problems, &next)
 }

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 use super::{ForwardTarget, HostPort, Infrastructure, IpProtocol, Network, Rule, TrafficDirection};
 use crate::ids::VmId;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Liveness, Nic, State, Vm};
 
@@ -214,21 +215,21 @@ impl State {
         connection: &Connection,
     ) -> Option<TrafficStep> {
         let (vm, nic) = own.guest?;
-        let kind = if direction == TrafficDirection::In { "inbound" } else { "outbound" };
-        let result = |verdict, text: String| Some(step(verdict, format!("{kind} rules of {}: {text}", vm.name)));
+        let rules = if direction == TrafficDirection::In { reasons::inbound_rules } else { reasons::outbound_rules };
+        let result = |verdict, text: String| Some(step(verdict, rules(&vm.name, &text)));
         let host = vm.permit.and_then(|permit| self.hosts.get(&permit.host));
         if let Some(host) = host.filter(|host| host.liveness != Liveness::Alive) {
-            return result(Verdict::Unknown, format!("host {} does not respond, and may have older rules", host.name));
+            return result(Verdict::Unknown, reasons::traffic_rules_stale(&host.name));
         }
         if nic.security_groups.is_empty() {
-            return result(Verdict::Allowed, "its NIC has no security group, so all traffic passes".to_owned());
+            return result(Verdict::Allowed, reasons::TRAFFIC_UNFILTERED.to_owned());
         }
         if self.is_gateway_of(peer, own) {
-            return result(Verdict::Allowed, "traffic with the network's gateway always passes".to_owned());
+            return result(Verdict::Allowed, reasons::TRAFFIC_WITH_GATEWAY.to_owned());
         }
         let dhcp_port = if direction == TrafficDirection::In { 68 } else { 67 };
         if (connection.protocol, connection.port) == (IpProtocol::Udp, dhcp_port) && !connection.is_ipv6 {
-            return result(Verdict::Allowed, "a DHCP client needs no rule".to_owned());
+            return result(Verdict::Allowed, reasons::TRAFFIC_DHCP_CLIENT.to_owned());
         }
         let groups = nic.security_groups.iter().filter_map(|name| Some((name, self.security_groups.get(name)?)));
         let rules = groups.flat_map(|(name, group)| group.rules.iter().map(move |rule| (name, rule)));
@@ -236,20 +237,14 @@ impl State {
         let best = rules.map(|(name, rule)| (verdict_of(rule, own, peer, connection), name, rule)).min();
         match best {
             Some((Verdict::Allowed, name, rule)) => {
-                result(Verdict::Allowed, format!("`{rule}` of group {name} matches"))
+                result(Verdict::Allowed, reasons::traffic_rule_matches(&rule, &name))
             }
-            Some((Verdict::Unknown, name, rule)) => result(
-                Verdict::Unknown,
-                format!(
-                    "`{rule}` of group {name} may match, but the peer's address is unknown; specify it as VM@ADDRESS"
-                ),
-            ),
+            Some((Verdict::Unknown, name, rule)) => {
+                result(Verdict::Unknown, reasons::traffic_rule_may_match(&rule, &name))
+            }
             _ => {
                 let names = nic.security_groups.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-                result(
-                    Verdict::Blocked,
-                    format!("no rule of {names} matches; add one with `quorate security-group allow`"),
-                )
+                result(Verdict::Blocked, reasons::traffic_no_rule(&names))
             }
         }
     }
@@ -260,50 +255,42 @@ impl State {
         let overlays = (self.overlay_of(source), self.overlay_of(target));
         if let Some((name, network)) = overlays.0.or(overlays.1).filter(|_| connection.is_ipv6) {
             if network.ipv6_subnet.is_none() {
-                return direct(Verdict::Blocked, format!("network {name} carries only IPv4"));
+                return direct(Verdict::Blocked, reasons::traffic_ipv4_only(&name));
             }
             if !source.is_beside(target) {
-                return direct(Verdict::Blocked, format!("network {name} carries IPv6 only between its guests"));
+                return direct(Verdict::Blocked, reasons::traffic_ipv6_internal(&name));
             }
         }
         let dhcp_ports = if connection.is_ipv6 { [546, 547] } else { [67, 68] };
         let is_dhcp = connection.protocol == IpProtocol::Udp && dhcp_ports.contains(&connection.port);
         if let Some((name, _)) = overlays.0.filter(|_| is_dhcp && !self.is_gateway_of(target, source)) {
-            return direct(Verdict::Blocked, format!("network {name} passes DHCP only to and from its gateway"));
+            return direct(Verdict::Blocked, reasons::traffic_dhcp_blocked(&name));
         }
         if source.is_beside(target) || self.is_gateway_of(source, target) {
-            return direct(Verdict::Allowed, format!("both are on network {}", target.network().unwrap_or_default()));
+            return direct(Verdict::Allowed, reasons::traffic_same_network(&target.network().unwrap_or_default()));
         }
         let floating = target.floating.or(source.floating).map(|ip| ip.to_string());
         if let Some(why) =
             floating.and_then(|ip| self.host_overlays.values().find_map(|it| it.status.inbound_errors.get(&ip)))
         {
-            return direct(Verdict::Blocked, format!("the floating address is not served: {why}"));
+            return direct(Verdict::Blocked, reasons::floating_ip_not_served(&why));
         }
         match overlays {
             (None, Some((name, _))) => match (target.floating, target.forwards.first()) {
-                (Some(ip), _) => direct(Verdict::Allowed, format!("it enters network {name} at floating address {ip}")),
-                (_, Some(port)) => direct(Verdict::Allowed, format!("it enters network {name} at {port} of any host")),
-                _ => direct(
-                    Verdict::Blocked,
-                    format!("network {name} is an overlay, and no port forward or floating address leads to this port"),
-                ),
+                (Some(ip), _) => direct(Verdict::Allowed, reasons::traffic_through_floating_ip(&name, &ip)),
+                (_, Some(port)) => direct(Verdict::Allowed, reasons::traffic_through_port_forward(&name, &port)),
+                _ => direct(Verdict::Blocked, reasons::traffic_no_inbound_path(&name)),
             },
-            (_, Some((name, _))) if target.floating.is_none() => direct(
-                Verdict::Blocked,
-                format!(
-                    "network {name} is an overlay, which guests of other overlays reach only at floating addresses"
-                ),
-            ),
+            (_, Some((name, _))) if target.floating.is_none() => {
+                direct(Verdict::Blocked, reasons::traffic_between_overlays(&name))
+            }
             (Some((name, network)), _) => {
                 let to = target.floating.map(IpAddr::from).or(target.ip);
                 let (verdict, text) = self.outbound(name, network, (source.floating, to), connection);
                 let host = source.guest.and_then(|(vm, _)| self.overlay_address(vm.permit?.host, true));
                 (step(verdict, text), source.floating.map(IpAddr::from).or(host.map(|address| address.ip())))
             }
-            (None, None) => {
-                direct(Verdict::Allowed, "the LAN carries it; its routers and firewalls are not checked".to_owned())
-            }
+            (None, None) => direct(Verdict::Allowed, reasons::TRAFFIC_THROUGH_LAN.to_owned()),
         }
     }
 
@@ -320,26 +307,20 @@ impl State {
                 || connection.port == 53
                 || (connection.protocol, connection.port) == (IpProtocol::Udp, 67);
             let verdict = if is_served { Verdict::Allowed } else { Verdict::Blocked };
-            return (verdict, format!("the gateway of network {name} responds to DNS, DHCP and ping only"));
+            return (verdict, reasons::traffic_gateway_port_closed(&name));
         }
         let is_allowed = |ip| network.allow.iter().any(|range| range.contains(&ip));
         let is_other_overlay = |ip| self.networks.values().any(|other| other.subnet.contains(&ip));
         match ip {
-            Some(ip) if is_other_overlay(ip) => (Verdict::Blocked, format!("no guest on network {name} has {ip}")),
-            _ if !network.nat => (Verdict::Blocked, format!("network {name} has no outbound NAT")),
+            Some(ip) if is_other_overlay(ip) => (Verdict::Blocked, reasons::traffic_address_unused(&name, &ip)),
+            _ if !network.nat => (Verdict::Blocked, reasons::traffic_no_nat(&name)),
             Some(ip) if !is_allowed(ip) && (ip.is_link_local() || Infrastructure::of(self).addresses.contains(&ip)) => {
-                let why = format!(
-                    "{ip} is a host, a storage server, a fence device or link-local; `quorate network set {name} \
-                     --allow` permits it"
-                );
+                let why = reasons::traffic_address_protected(&ip, &name);
                 (Verdict::Blocked, why)
             }
             _ => {
-                let source = floating.map_or_else(|| "its host's address".to_owned(), |ip| ip.to_string());
-                let why = format!(
-                    "it leaves network {name} through NAT, with {source}; the host also blocks its own file servers \
-                     and other subnets"
-                );
+                let source = floating.map_or_else(|| reasons::ADDRESS_OF_HOST.to_owned(), |ip| ip.to_string());
+                let why = reasons::traffic_through_nat(&name, &source);
                 (Verdict::Allowed, why)
             }
         }
@@ -350,15 +331,15 @@ impl State {
 fn nic_step(end: &End<'_>) -> TrafficStep {
     let Some((vm, nic)) = end.guest else { return step(Verdict::Allowed, String::new()) };
     let address = end.ip.map(|ip| format!(", {ip}")).unwrap_or_default();
-    let place = if nic.is_on_network() { "network" } else { "bridge" };
-    let subject = format!("{} uses NIC {} on {place} {}{address}", vm.name, nic.id, nic.attachment());
+    let usage = if nic.is_on_network() { reasons::nic_on_network } else { reasons::nic_on_bridge };
+    let subject = format!("{}{address}", usage(&vm.name, &nic.id, &nic.attachment()));
     let problems = [
-        (vm.permit.is_none(), "the VM is not running"),
-        (nic.link_down, "its link is down"),
-        (nic.mirror, "it only receives mirrored frames"),
+        (vm.permit.is_none(), reasons::NIC_VM_DOWN),
+        (nic.link_down, reasons::NIC_LINK_DOWN),
+        (nic.mirror, reasons::NIC_IS_MIRROR),
     ];
     match problems.iter().find(|(applies, _)| *applies) {
-        Some((_, problem)) => step(Verdict::Blocked, format!("{subject}, but {problem}")),
+        Some((_, problem)) => step(Verdict::Blocked, reasons::nic_blocked(&subject, &problem)),
         None => step(Verdict::Allowed, subject),
     }
 }

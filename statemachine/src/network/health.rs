@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 
 use super::NetworkRole;
 use crate::ids::HostId;
+use crate::reasons;
 use crate::state::{Administrative, Host, Liveness, State, VmSpec};
 
 /// A host's overlay endpoint. A host has one from its first report on.
@@ -60,13 +61,12 @@ impl State {
     pub(crate) fn isolation(&self, host: HostId, spec: &VmSpec) -> Option<String> {
         spec.nics.iter().find_map(|nic| {
             if self.host_overlays.get(&host)?.status.no_link.contains(&nic.network) {
-                return Some(format!("the uplink of network {} has no link", nic.network));
+                return Some(reasons::network_uplink_down(&nic.network));
             }
             // A blocked port appears in the reports of both ends. The host that blocks it reaches the fewest peers.
             let unreachable = self.unreachable_peers(host, self.networks.get(&nic.network)?.encrypted).len();
             let peers = || self.host_overlays.iter().filter(|(id, _)| **id != host && self.is_alive(**id)).count();
-            (unreachable > 0 && 2 * unreachable > peers())
-                .then(|| "most hosts cannot be reached over its overlay".to_owned())
+            (unreachable > 0 && 2 * unreachable > peers()).then(|| reasons::OVERLAY_UNREACHABLE.to_owned())
         })
     }
 
@@ -77,7 +77,7 @@ impl State {
             let is_required = |name: &&String| self.physical_networks.get(*name).is_some_and(|it| it.required);
             let status = self.host_overlays.get(&host).map(|overlay| &overlay.status);
             let name = status.and_then(|status| status.errors.keys().chain(&status.no_link).find(is_required));
-            name.map(|name| format!("it lacks the required network {name}")).or_else(|| {
+            name.map(|name| reasons::required_network_missing(&name)).or_else(|| {
                 let subnet = self.missing_role(host, NetworkRole::Storage)?;
                 Some(format!("it has no address in the storage network {subnet}"))
             })
@@ -96,9 +96,9 @@ impl State {
     pub(crate) fn lacks_network(&self, host: HostId, spec: &VmSpec) -> Option<String> {
         spec.nics.iter().filter(|nic| self.has_network(&nic.network)).find_map(|nic| {
             let Some(overlay) = self.host_overlays.get(&host) else {
-                return Some("it has not reported the status of its networks yet".to_owned());
+                return Some(reasons::NETWORKS_NOT_REPORTED.to_owned());
             };
-            overlay.status.errors.get(&nic.network).map(|why| format!("network {} failed: {why}", nic.network))
+            overlay.status.errors.get(&nic.network).map(|why| reasons::network_failed(&nic.network, &why))
         })
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use crate::reasons;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -202,9 +203,7 @@ impl HostNetworkConfig {
                 }
                 other_user(port, &|kind| !matches!(kind, Vlan { .. }))
             }
-            Vlan { id, .. } if !PhysicalNetwork::VLANS.contains(id) => {
-                Err(format!("VLAN {id} is out of range; use 1 to 4094"))
-            }
+            Vlan { id, .. } if !PhysicalNetwork::VLANS.contains(id) => Err(reasons::vlan_out_of_range(&id)),
             Vlan { parent, .. } if matches!(self.kind(parent), Vlan { .. }) => {
                 Err(format!("its parent {parent} is a VLAN too; use a NIC, a bond or a bridge"))
             }

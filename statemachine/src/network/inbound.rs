@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 
 use super::IpProtocol;
 use crate::ids::{HostId, Seq, VmId};
+use crate::reasons;
 use crate::state::State;
 
 /// A TCP or UDP port of the hosts.
@@ -105,7 +106,7 @@ impl State {
         self.floating_ips_of(vm).find_map(|(ip, _)| {
             let name = &self.floating_ips.get(&ip)?.network;
             let has_failed = status.errors.contains_key(name) || status.no_link.contains(name);
-            has_failed.then(|| format!("it lacks network {name} for the floating address {ip}"))
+            has_failed.then(|| reasons::floating_network_missing(&name, &ip))
         })
     }
 }

@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 
 use super::{FilterName, WeightName};
 use crate::ids::{HostId, Seq};
+use crate::reasons;
 use crate::state::PolicyName;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -48,6 +49,14 @@ pub struct UnitRank {
     pub rank: u32,
 }
 
+/// Rewords the stored reason of the memory filter, `HOST: REASON`.
+fn name_memory(stored: &str) -> Option<String> {
+    let (host, reason) = stored.split_once(": ")?;
+    let params = reasons::params(reason);
+    let why = reasons::host_lacks_memory(params.get("why.wanted")?, params.get("why.free")?, params.get("why.limit")?);
+    Some(reasons::with_subject(&host, &why))
+}
+
 impl Explanation {
     /// How many ranked hosts are stored.
     pub const BEST_KEPT: usize = 8;
@@ -72,22 +81,22 @@ impl Explanation {
     /// One sentence for users. Unlike [`Self::summary`], it says that an amount in MiB is memory.
     pub fn message(&self) -> String {
         self.join_reasons(|filter, reason| match filter {
-            FilterName::Memory => reason.replacen(" MiB requested", " MiB of memory requested", 1),
+            FilterName::Memory => name_memory(reason).unwrap_or_else(|| reason.to_owned()),
             _ => reason.to_owned(),
         })
     }
 
     fn join_reasons(&self, text: fn(FilterName, &str) -> String) -> String {
         if self.considered == 0 {
-            return "its cluster has no host".to_owned();
+            return reasons::CLUSTER_WITHOUT_HOSTS.to_owned();
         }
         let reasons = self.filtered.iter().flat_map(|count| count.reasons.iter().map(|it| text(count.filter, it)));
         let mut reasons: Vec<String> = reasons.collect();
         let hosts: usize = self.filtered.iter().map(|count| count.hosts as usize).sum();
         match hosts.saturating_sub(reasons.len()) {
             0 => {}
-            1 => reasons.push("and 1 more host".to_owned()),
-            more => reasons.push(format!("and {more} more hosts")),
+            1 => reasons.push(reasons::ONE_MORE_HOST.to_owned()),
+            more => reasons.push(reasons::more_hosts(&more)),
         }
         reasons.join("; ")
     }

@@ -12,6 +12,7 @@ use super::reservation::Resources;
 use super::{Candidate, PlacementQuery};
 use crate::ids::HostId;
 use crate::mutant::{self, Mutant};
+use crate::reasons;
 use crate::state::{Administrative, Host, Liveness, Migration, PolicyName, SchedulingPolicy};
 use crate::storage::disks_of;
 
@@ -113,7 +114,7 @@ fn pin_to_host(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterF
 fn migration(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let permit = query.vm.permit?;
     if permit.host == candidate.id {
-        return Some("the guest already runs there".to_owned());
+        return Some(reasons::HOST_IS_SOURCE.to_owned());
     }
     let into = query.state.all_moving().filter(|(_, other)| other.to == candidate.id).count();
     (into >= Migration::MAX_INTO_HOST).then(|| format!("{into} guests are already migrating to it"))
@@ -162,25 +163,25 @@ fn preflight(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFai
 
 fn host_status(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     if candidate.host.is_witness() {
-        return Some("is a witness".to_owned());
+        return Some(reasons::HOST_IS_WITNESS.to_owned());
     }
     if query.state.shutdowns.contains(&candidate.id) {
-        return Some("is shutting down".to_owned());
+        return Some(reasons::HOST_SHUTTING_DOWN.to_owned());
     }
     if candidate.host.administrative == Administrative::Maintenance {
-        return Some("in maintenance".to_owned());
+        return Some(reasons::HOST_IN_MAINTENANCE.to_owned());
     }
     match candidate.host.liveness {
         Liveness::Alive => None,
-        Liveness::New => Some("has not reported yet".to_owned()),
-        Liveness::Suspected | Liveness::Unreachable => Some("is not responding".to_owned()),
+        Liveness::New => Some(reasons::HOST_NOT_REPORTED.to_owned()),
+        Liveness::Suspected | Liveness::Unreachable => Some(reasons::HOST_NOT_RESPONDING.to_owned()),
     }
 }
 
 fn cluster_in_maintenance(query: &PlacementQuery<'_>, _: &Candidate<'_>) -> FilterFailure {
     let maintenance = query.cluster.scheduling.policy == PolicyName::ClusterMaintenance;
     (maintenance && query.vm.permit.is_none() && !query.vm.spec.highly_available)
-        .then(|| "the cluster is in maintenance and starts highly available VMs only".to_owned())
+        .then(|| reasons::CLUSTER_IN_MAINTENANCE.to_owned())
 }
 
 fn storage(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
@@ -207,7 +208,7 @@ fn labels(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailur
     let wanted = &query.affinity.labels;
     let there = query.state.host_labels.get(&candidate.id);
     let missing = wanted.iter().find(|label| there.is_none_or(|there| !there.contains(**label)))?;
-    Some(format!("it has no label {missing}"))
+    Some(reasons::host_lacks_label(&missing))
 }
 
 fn vm_to_host_affinity(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
@@ -223,7 +224,7 @@ fn cpu_model(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFai
     let there = query.state.processors.get(&candidate.id)?;
     let model = query.model;
     if !there.runs(model) {
-        return Some(format!("its CPU does not support model {}", model.name()));
+        return Some(reasons::host_lacks_cpu_model(&model.name()));
     }
     let from = query.state.processors.get(&query.vm.permit?.host)?;
     there.takes(model, from).err().map(str::to_owned)
@@ -233,7 +234,7 @@ fn cpu_model(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFai
 fn cpu(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let (wanted, threads) = (query.spec().vcpus, candidate.host.facts.capacity.cpu_threads);
     if wanted > threads {
-        return Some(format!("{wanted} vCPUs requested, but it has {threads} CPU threads"));
+        return Some(reasons::host_lacks_threads(&wanted, &threads));
     }
     let shared = shared_threads_on(query.state, candidate.id, candidate.host);
     (wanted > shared)
@@ -245,15 +246,14 @@ fn cpu_overload(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> Filter
     let limit = vcpu_limit(candidate.host, policy);
     let used = u64::from(candidate.host.usage.vcpus) + extra_vcpus_on(query.state, candidate.id, policy);
     let wanted = u64::from(query.spec().vcpus);
-    (used + wanted > limit).then(|| format!("{wanted} vCPUs requested, {} of {limit} free", limit.saturating_sub(used)))
+    (used + wanted > limit).then(|| reasons::host_lacks_vcpus(&wanted, &limit.saturating_sub(used), &limit))
 }
 
 fn memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let limit = memory_limit_mib(candidate.host, &query.cluster.scheduling);
     let used = if mutant::is_on(Mutant::CapacityIgnoresPending) { 0 } else { candidate.host.usage.memory_mib };
     let wanted = query.state.booked_mib(query.spec());
-    (used.saturating_add(wanted) > limit)
-        .then(|| format!("{wanted} MiB requested, {} of {limit} MiB free", limit.saturating_sub(used)))
+    (used.saturating_add(wanted) > limit).then(|| reasons::host_lacks_mib(&wanted, &limit.saturating_sub(used), &limit))
 }
 
 /// Guaranteed memory is never overcommitted.

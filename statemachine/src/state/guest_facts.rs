@@ -11,6 +11,7 @@ use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::reasons;
 use crate::rejection::Rejection;
 
 /// The facts that a guest reports about itself.
@@ -126,7 +127,7 @@ fn text(field: &str, text: &str, max: usize) -> Result<(), Rejection> {
     }
     match text.chars().all(GuestFacts::is_plain) {
         true => Ok(()),
-        false => Err(invalid(field, "must not contain control characters".to_owned())),
+        false => Err(invalid(field, reasons::CONTROL_CHARACTERS.to_owned())),
     }
 }
 

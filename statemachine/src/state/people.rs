@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::{Permission, Sealed, State, TokenPurpose};
 use crate::ids::{ClusterId, DataCenterId, DomainId, TokenId, VmId};
 use crate::names;
+use crate::reasons;
 
 /// The name of a user or a group with that of its directory: `alice@corp`. It is in lower case, except for the groups
 /// of OpenID Connect providers ([`State::resolve_group`]).
@@ -233,14 +234,14 @@ impl Scope {
 
     pub fn in_words(self) -> &'static str {
         match self {
-            Scope::Site => "the site",
-            Scope::Cluster(_) => "the cluster",
-            Scope::Vm(_) => "the VM",
-            Scope::Pool(_) => "the pool",
-            Scope::Domain(_) => "the storage domain",
-            Scope::Template(_) => "the template",
-            Scope::DataCenter(_) => "the data center",
-            Scope::Network(_) => "the network",
+            Scope::Site => reasons::SCOPE_SITE,
+            Scope::Cluster(_) => reasons::SCOPE_CLUSTER,
+            Scope::Vm(_) => reasons::SCOPE_VM,
+            Scope::Pool(_) => reasons::SCOPE_POOL,
+            Scope::Domain(_) => reasons::SCOPE_DOMAIN,
+            Scope::Template(_) => reasons::SCOPE_TEMPLATE,
+            Scope::DataCenter(_) => reasons::SCOPE_DATA_CENTER,
+            Scope::Network(_) => reasons::SCOPE_NETWORK,
         }
     }
 }

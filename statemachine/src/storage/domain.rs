@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 use super::extents::{self, Extents};
 use super::{DomainId, GIB};
 use crate::ids::{DataCenterId, HostId, Seq};
+use crate::reasons;
 use crate::state::{Liveness, Sealed, State};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -238,18 +239,18 @@ impl State {
     /// Why this host cannot use the domain.
     pub fn out_of_reach(&self, id: DomainId, host: HostId) -> Option<String> {
         let Some(Domain { name, place, data_center, .. }) = self.domains.get(&id) else {
-            return Some(format!("storage domain {id} is not imported"));
+            return Some(reasons::domain_not_imported(&id));
         };
         if self.is_witness(host) {
-            return Some("it is a witness, which uses no storage".to_owned());
+            return Some(reasons::WITNESS_WITHOUT_STORAGE.to_owned());
         }
         if place.only_host().is_some_and(|only| only != host) {
-            return Some(format!("storage domain {name} is local to another host"));
+            return Some(reasons::domain_on_other_host(&name));
         }
         if self.is_outside(host, *data_center) {
             return Some(format!("storage domain {name} is in another data center"));
         }
-        self.domain_troubles.get(&(host, id)).map(|why| format!("it cannot reach storage domain {name}: {why}"))
+        self.domain_troubles.get(&(host, id)).map(|why| reasons::domain_unreachable(&name, &why))
     }
 
     /// Why a host is `NonOperational`: it lacks a required domain that others have.

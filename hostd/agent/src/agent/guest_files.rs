@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{major, minor};
 use statemachine::ids::{Epoch, MigrationId, VmId};
+use statemachine::reasons;
 use statemachine::state::{Disk, DiskBus, MachineType, MemoryPages, Nic, ReleaseClass, Smbios, Topology, VmSpec};
 use thiserror::Error;
 use vmm_control::config::DEFAULT_MTU;
@@ -26,7 +27,7 @@ pub const VARIABLES: &str = "EFIVARS";
 
 #[derive(Debug, Error)]
 pub enum GuestFilesError {
-    #[error("{what} {path} cannot be opened on this host: {source}")]
+    #[error("{}", cannot_open(.what, .path, .source))]
     Missing {
         what: String,
         path: PathBuf,
@@ -44,7 +45,7 @@ pub enum GuestFilesError {
          variables, which may lack the boot entries, run: touch {path}"
     )]
     NoVariables { path: PathBuf },
-    #[error("disk {disk} cannot be opened on this host: {why}")]
+    #[error("{}", reasons::disk_open_failed(.disk, .why))]
     Stored { disk: String, why: String },
     #[error("invalid VM definition: {0}")]
     Definition(#[from] vmm_control::ConfigError),
@@ -60,19 +61,24 @@ impl GuestFilesError {
     }
 }
 
+fn cannot_open(what: &str, path: &Path, error: &io::Error) -> String {
+    let file = format!("{what} {}", path.display());
+    reasons::file_open_failed(&file, &error)
+}
+
 /// The list comes last, because the log truncates long details.
 fn not_allowed(what: &str, path: &Path, target: &Path, allowed: &str) -> String {
-    let resolved = if path == target { String::new() } else { format!(" resolves to {}, which", target.display()) };
+    let file = format!("{what} {}", path.display());
+    let cause = match path == target {
+        true => reasons::path_not_allowed(&file),
+        false => reasons::link_target_not_allowed(&file, &target.display()),
+    };
     // A kernel, an initrd and a backing image cannot be managed disks.
     let remedy = match ["kernel", "initrd", "backing"].iter().any(|kind| what.starts_with(kind)) {
-        true => "move it",
-        false => "upload it with `quorate disk upload` and specify it as disk:NAME",
+        true => reasons::move_or_allow_path(&allowed),
+        false => reasons::upload_or_allow_path(&allowed),
     };
-    format!(
-        "{what} {}{resolved} is not under an allowed path of this host; {remedy}, or add its directory to \
-         allowed_paths in hostd.toml and restart hostd (keep the current entries: {allowed})",
-        path.display()
-    )
+    format!("{cause}; {remedy}")
 }
 
 fn path_list(paths: &[PathBuf]) -> String {

@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 use statemachine::command::Command;
 use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, HostId, VmId};
+use statemachine::reasons;
 use statemachine::state::{GuestStatus, Probe};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -138,7 +139,7 @@ async fn run_probe(agents: &Agents, networks: &Networks, vm: VmId, probe: &Probe
         // The guest agent is pinged continuously, so use its current health.
         Probe::Agent => match agents.of(vm).map(|agent| agent.view.borrow().health) {
             Some(AgentHealth::Up) => Ok(()),
-            Some(AgentHealth::Silent) => Err("not responding".to_owned()),
+            Some(AgentHealth::Silent) => Err(reasons::PROBE_NOT_RESPONDING.to_owned()),
             Some(AgentHealth::Absent) | None => Err("not connected".to_owned()),
         },
         Probe::Tcp { address } => connect(address).await.map(drop),

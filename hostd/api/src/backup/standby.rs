@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use statemachine::backup::{Replica, ReplicaRole};
+use statemachine::reasons;
 use statemachine::storage::JobId;
 use statemachine::{SiteId, State, VmId};
 use utoipa::ToSchema;
@@ -153,20 +154,18 @@ fn detail(state: &State, id: VmId, replica: &Replica) -> Option<&'static str> {
     let is_holder = replica.claim.site == state.site_id();
     let is_scheduled = || state.backup_schedules_of(id).any(|(_, it)| it.repository == replica.settings.repository);
     Some(match replica.role {
-        _ if !replica.is_published => "its claim is not in the repository yet",
+        _ if !replica.is_published => reasons::CLAIM_UNPUBLISHED,
         _ if replica.has_ended && replica.is_following() => "its site has ended the replication; delete this copy",
         ReplicaRole::Standby if is_holder && !state.has_copy_of(id) => "restore its lost disks, and fail it over",
-        ReplicaRole::Primary if !state.claim_objections(id).is_empty() => {
-            "hosts that have booted start it only after the claims are read"
-        }
-        ReplicaRole::Primary if !is_scheduled() => "no schedule backs it up to this repository",
-        ReplicaRole::HandingOver { task: None, .. } => "waiting for the guest to shut down",
-        ReplicaRole::HandingOver { .. } => "making the last backup",
-        ReplicaRole::TakingOver if is_holder => "applying the last backup",
-        ReplicaRole::TakingOver => "waiting for the other site to stop it and back it up",
-        ReplicaRole::Standby if is_holder => "no site runs it until it fails over to this one",
-        ReplicaRole::Standby if replica.update.is_some() => "applying a backup",
-        ReplicaRole::Standby if replica.applied.is_none() => "waiting for a backup from the site that runs it",
+        ReplicaRole::Primary if !state.claim_objections(id).is_empty() => reasons::CLAIMS_UNREAD,
+        ReplicaRole::Primary if !is_scheduled() => reasons::STANDBY_UNSCHEDULED,
+        ReplicaRole::HandingOver { task: None, .. } => reasons::STANDBY_AWAITS_SHUTDOWN,
+        ReplicaRole::HandingOver { .. } => reasons::STANDBY_MAKING_LAST_BACKUP,
+        ReplicaRole::TakingOver if is_holder => reasons::STANDBY_APPLYING_LAST_BACKUP,
+        ReplicaRole::TakingOver => reasons::STANDBY_AWAITS_HANDOVER,
+        ReplicaRole::Standby if is_holder => reasons::STANDBY_AWAITS_FAILOVER,
+        ReplicaRole::Standby if replica.update.is_some() => reasons::STANDBY_APPLYING_BACKUP,
+        ReplicaRole::Standby if replica.applied.is_none() => reasons::STANDBY_AWAITS_BACKUP,
         ReplicaRole::Primary | ReplicaRole::Standby => return None,
     })
 }

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use statemachine::backup::{BackupOutcome, BackupPhase, BackupWork, MaintenanceResult, StoredBackup};
+use statemachine::reasons;
 use statemachine::storage::Progress;
 use statemachine::{Seq, State};
 use utoipa::ToSchema;
@@ -58,10 +59,10 @@ impl BackupTaskView {
             let base = view(&task.repository, &task.work, task.ordered_ms, JobStatus::Waiting);
             let waiting = |why: &str| BackupTaskView { detail: Some(why.to_owned()), ..base.clone() };
             return Some(match &task.phase {
-                BackupPhase::Waiting => waiting("waiting for another operation on the VM"),
+                BackupPhase::Waiting => waiting(reasons::TASK_AWAITS_VM),
                 BackupPhase::Checkpoint { .. } => BackupTaskView { status: JobStatus::Running, ..base },
-                BackupPhase::Queued { interruptions: 0 } => waiting("waiting for a host"),
-                BackupPhase::Queued { .. } => waiting("interrupted; waiting for another attempt"),
+                BackupPhase::Queued { interruptions: 0 } => waiting(reasons::TASK_AWAITS_HOST),
+                BackupPhase::Queued { .. } => waiting(reasons::TASK_INTERRUPTED),
                 BackupPhase::Running(attempt) => BackupTaskView {
                     status: JobStatus::Running,
                     host: state.hosts.get(&attempt.host).map(|host| host.name.clone()),
@@ -102,10 +103,10 @@ impl BackupTaskView {
 fn damage(result: &MaintenanceResult) -> Option<String> {
     let first = result.problems.first();
     match result.damaged_backups.is_empty() {
-        true => first.map(|problem| format!("the repository has damaged files: {problem}")),
-        false => Some(format!(
-            "some backups are damaged, and `quorate backup list` marks them{}",
-            first.map(|problem| format!(": {problem}")).unwrap_or_default()
-        )),
+        true => first.map(|problem| reasons::repository_damaged(&problem)),
+        false => Some(match first {
+            Some(problem) => reasons::backups_damaged_with_cause(&problem),
+            None => reasons::BACKUPS_DAMAGED.to_owned(),
+        }),
     }
 }

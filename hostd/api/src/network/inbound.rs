@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 use statemachine::network::{ApiPhase, FloatingRange, IpProtocol, NicAddress};
+use statemachine::reasons;
 use statemachine::{HostId, Seq, State, VmId};
 use utoipa::ToSchema;
 
@@ -220,15 +221,13 @@ impl ApiAddressView {
         let (api, candidates) = (state.api_address()?, state.api_candidates().collect::<Vec<_>>());
         let holder = api.holder.map(|host| host_name(state, host));
         let (status, problem) = match &api.phase {
-            _ if candidates.is_empty() => {
-                (ApiAddressStatus::Unassigned, Some("no host that is up has an interface in its subnet".to_owned()))
-            }
+            _ if candidates.is_empty() => (ApiAddressStatus::Unassigned, Some(reasons::SUBNET_WITHOUT_HOST.to_owned())),
             _ if api.holder.is_none_or(|holder| state.next_api_holder(holder).is_some()) => {
                 (ApiAddressStatus::Moving, None)
             }
             ApiPhase::Waiting { .. } | ApiPhase::Released => (ApiAddressStatus::Moving, None),
             ApiPhase::Active => (ApiAddressStatus::Active, None),
-            ApiPhase::Failed(why) => (ApiAddressStatus::Failed, holder.as_ref().map(|it| format!("host {it}: {why}"))),
+            ApiPhase::Failed(why) => (ApiAddressStatus::Failed, holder.as_ref().map(|it| reasons::on_host(&it, &why))),
         };
         let (ip, port, url) = (api.address.ip(), api.address.port(), format!("https://{}", api.address));
         let eligible_hosts = candidates.into_iter().map(|host| host_name(state, host)).collect();
@@ -240,9 +239,9 @@ impl ApiAddressView {
 fn target_of<'a>(state: &'a State, vm: VmId, nic: &str) -> (Option<&'a NicAddress>, Option<String>) {
     let address = state.current_addresses(vm).map(|(_, address)| address).find(|address| address.nic == nic);
     let problem = match address {
-        None => Some(format!("NIC {nic} has no address on an overlay network until the VM's next start")),
+        None => Some(reasons::nic_address_pending(&nic)),
         Some(NicAddress { network, .. }) => {
-            state.networks.get(network).filter(|it| !it.nat).map(|_| format!("network {network} has no NAT"))
+            state.networks.get(network).filter(|it| !it.nat).map(|_| reasons::network_without_nat(&network))
         }
     };
     (address, problem)
@@ -256,7 +255,7 @@ fn reporters(state: &State) -> Vec<HostId> {
 fn reported(state: &State, reporters: &[HostId], subject: &str) -> Vec<String> {
     let errors = reporters.iter().filter_map(|host| {
         let why = state.host_overlays.get(host)?.status.inbound_errors.get(subject)?;
-        Some(format!("host {}: {why}", host_name(state, *host)))
+        Some(reasons::on_host(&host_name(state, *host), &why))
     });
     errors.take(HOSTS_SHOWN).collect()
 }

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use statemachine::network::{MacRange, NicFilter, NicProfile, PhysicalNetwork, VlanRange};
+use statemachine::reasons;
 use statemachine::{ClusterId, State, VmId};
 use utoipa::ToSchema;
 
 use super::{NetworkKind, NetworkProblem, NetworkView, host_name};
 
 /// The problem of a host whose uplink has no carrier.
-pub const NO_LINK: &str = "its uplink has no link; check the cable and the switch port";
+pub const NO_LINK: &str = reasons::UPLINK_DOWN;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PhysicalView {

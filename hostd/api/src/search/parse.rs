@@ -12,6 +12,7 @@ use std::vec::IntoIter;
 
 use super::{Condition, Field, Pattern, Schema};
 use crate::find::shortened;
+use statemachine::reasons;
 
 const BYTES_MAX: usize = 2048;
 /// Bounds the work for each VM, and the depth of the recursion.
@@ -40,7 +41,7 @@ enum Token<'a> {
 
 pub(super) fn parse<T>(text: &str, schema: &'static Schema<T>) -> Result<Condition<T>, String> {
     if text.len() > BYTES_MAX {
-        return Err(format!("it is longer than {BYTES_MAX} bytes"));
+        return Err(reasons::search_too_long(&BYTES_MAX));
     }
     let (text, length) = (text.trim_start(), schema.prefix.len());
     let has_prefix = text.get(..length).is_some_and(|start| start.eq_ignore_ascii_case(schema.prefix));
@@ -49,11 +50,11 @@ pub(super) fn parse<T>(text: &str, schema: &'static Schema<T>) -> Result<Conditi
         return Ok(Condition::All(Vec::new()));
     }
     if tokens.len() > TOKENS_MAX {
-        return Err(format!("it has more than {TOKENS_MAX} words and operators"));
+        return Err(reasons::search_too_many_tokens(&TOKENS_MAX));
     }
     let mut parser = Parser { tokens: tokens.into_iter().peekable(), schema };
     let condition = parser.any()?;
-    parser.tokens.next().map_or(Ok(condition), |_| Err("a `)` has no `(` before it".to_owned()))
+    parser.tokens.next().map_or(Ok(condition), |_| Err(reasons::SEARCH_UNOPENED_PARENTHESIS.to_owned()))
 }
 
 fn tokens<'a, T>(text: &'a str, schema: &'static Schema<T>) -> Result<Vec<Token<'a>>, String> {
@@ -63,12 +64,12 @@ fn tokens<'a, T>(text: &'a str, schema: &'static Schema<T>) -> Result<Vec<Token<
         let (token, after) = if let Some((symbol, accepted)) = OPERATORS.iter().find(|(it, _)| rest.starts_with(it)) {
             (Token::Operator(accepted), &rest[symbol.len()..])
         } else if let Some((_, closing)) = QUOTES.iter().find(|(opening, _)| *opening == first) {
-            let (quoted, after) = after_first.split_once(*closing).ok_or("a quotation mark is not closed")?;
+            let (quoted, after) = after_first.split_once(*closing).ok_or(reasons::SEARCH_UNCLOSED_QUOTE)?;
             (Token::Quoted(quoted), after)
         } else if first == '(' || first == ')' {
             (if first == '(' { Token::Open } else { Token::Close }, after_first)
         } else if first == '!' {
-            return Err("`!` is no operator; write `not` or `!=`".to_owned());
+            return Err(reasons::SEARCH_EXCLAMATION_MARK.to_owned());
         } else {
             let ends_word = |character: char| character.is_whitespace() || "()=<>!".contains(character);
             let (word, after) = rest.split_at(rest.find(ends_word).unwrap_or(rest.len()));
@@ -138,15 +139,13 @@ impl<T> Parser<'_, T> {
         }
         // As text to search for, the syntax of other languages would silently match nothing.
         if let Some(Token::Word(word)) = self.tokens.next_if(is_foreign_syntax) {
-            return Err(format!(
-                "{word:?} is not supported; combine conditions with `and`, `or` and `not`, or quote it"
-            ));
+            return Err(reasons::search_unsupported_word(&format!("{word:?}")));
         }
         let is_conjunction = |token: &Token<'_>| is_keyword(token, "and") || is_keyword(token, "or");
         match self.tokens.next().filter(|token| !is_conjunction(token)) {
             Some(Token::Open) => {
                 let inner = self.any()?;
-                self.tokens.next().map(|_| inner).ok_or_else(|| "a `(` is not closed".to_owned())
+                self.tokens.next().map(|_| inner).ok_or_else(|| reasons::SEARCH_UNCLOSED_PARENTHESIS.to_owned())
             }
             Some(Token::Word(word) | Token::Quoted(word)) => {
                 match self.tokens.next_if(|token| matches!(token, Token::Operator(_))) {
@@ -154,45 +153,46 @@ impl<T> Parser<'_, T> {
                     _ => Ok(Condition::Matches(self.schema.any_text, Pattern::new(&format!("*{word}*")))),
                 }
             }
-            _ => Err("a condition is missing; write one such as `name=web*`".to_owned()),
+            _ => Err(reasons::SEARCH_MISSING_CONDITION.to_owned()),
         }
     }
 
     fn comparison(&mut self, name: &str, accepted: &'static [Ordering]) -> Result<Condition<T>, String> {
         let Some(field) = self.schema.field(name) else {
             let names: Vec<&str> = self.schema.fields.iter().map(|(name, _)| *name).collect();
-            return Err(format!("there is no field {:?}; use one of {}", shortened(name), names.join(", ")));
+            return Err(reasons::search_unknown_field(&format!("{:?}", shortened(name)), &names.join(", ")));
         };
         // In `tag= and status=up`, the value is missing.
         let value = match self.tokens.next().filter(|token| !["and", "or"].iter().any(|it| is_keyword(token, it))) {
             Some(Token::Word(value) | Token::Quoted(value)) => value,
-            _ => return Err(format!("the field {name} has no value; write `{name}=VALUE`")),
+            _ => return Err(reasons::search_missing_value(&name)),
         };
-        let invalid = |expected: &str| format!("{:?} is not a value of {name}; use {expected}", shortened(value));
+        let invalid =
+            |expected: &str| reasons::search_invalid_value(&format!("{:?}", shortened(value)), &name, &expected);
         let matches = match field {
             Field::Count(number) => {
                 return Ok(Condition::Compares(
                     *number,
                     accepted,
-                    value.parse().map_err(|_| invalid("a whole number"))?,
+                    value.parse().map_err(|_| invalid(reasons::EXPECTED_INTEGER))?,
                 ));
             }
             Field::Mib(number) => {
-                let mib = parse_mib(value).ok_or_else(|| invalid("a size such as 512MiB or 4GiB"))?;
+                let mib = parse_mib(value).ok_or_else(|| invalid(reasons::EXPECTED_SIZE))?;
                 return Ok(Condition::Compares(*number, accepted, mib));
             }
             Field::Text(texts) => Condition::Matches(*texts, Pattern::new(value)),
             Field::Choice(choices, texts) => {
                 let typed = value.replace(['_', '-', ' '], "");
                 let choice = choices.iter().find(|choice| choice.eq_ignore_ascii_case(&typed));
-                let choice = choice.ok_or_else(|| invalid(&format!("one of {}", choices.join(", "))))?;
+                let choice = choice.ok_or_else(|| invalid(&reasons::expected_choice(&choices.join(", "))))?;
                 Condition::Matches(*texts, Pattern::new(choice))
             }
         };
         match accepted {
             [Equal] => Ok(matches),
             [Less, Greater] => Ok(Condition::Not(Box::new(matches))),
-            _ => Err(format!("the field {name} is not a number; compare it with `=` or `!=`")),
+            _ => Err(reasons::search_field_not_numeric(&name)),
         }
     }
 }

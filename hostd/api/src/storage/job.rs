@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use statemachine::reasons;
 use statemachine::storage::{Job, JobId, JobKind, Progress};
 use statemachine::{State, VmId, view};
 use utoipa::ToSchema;
@@ -65,9 +66,7 @@ impl JobView {
         let running_on = job.attempt.and_then(|token| state.attempts.get(&token)).map(|attempt| attempt.host);
         let detail = match running_on.or_else(|| state.worker(job)) {
             _ if job.waits_for_client() && job.kind == JobKind::Overwrite => Some(JobView::ACCEPTS_WRITES.to_owned()),
-            _ if job.waits_for_client() && running_on.is_none() => {
-                Some(format!("waiting for the rest of the file; run `quorate disk upload FILE --name {}`", job.subject))
-            }
+            _ if job.waits_for_client() && running_on.is_none() => Some(reasons::upload_incomplete(&job.subject)),
             None => Some("no host is the SPM; see `quorate host list`".to_owned()),
             Some(host) if !view::is_up(state, host) => Some(format!(
                 "host {0} is unreachable and may still be running the job; see `quorate host show {0}`",

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crate::claim::{Claim, Holding, Lifetime, Place};
 use crate::error::{Error, Result};
 use crate::links::Links;
+use statemachine::reasons;
 
 /// Dropping it leaves the address until its lifetime ends.
 #[derive(Default)]
@@ -63,11 +64,11 @@ fn find_place(links: &mut Links, ip: IpAddr) -> Result<Place> {
     let own = links.addresses()?.into_iter().filter(|(_, address, is_claimed)| !is_claimed && address.contains(&ip));
     let own: Vec<_> = own.collect();
     if own.iter().any(|(_, address, _)| address.addr() == ip) {
-        return reject(format!("{ip} is in this host's own network configuration; remove it there"));
+        return reject(reasons::address_configured_on_host(&ip));
     }
     let device = own.into_iter().max_by_key(|(_, address, _)| address.prefix_len()).map(|(device, ..)| device);
     match device.map(|device| links.find_index(device)).transpose()?.flatten() {
-        None => reject(format!("no interface is in the subnet of {ip}")),
+        None => reject(reasons::subnet_without_interface(&ip)),
         Some(link) if !link.is_ethernet => reject(format!("{} is not an Ethernet interface", link.name)),
         Some(link) if !link.has_carrier => reject(format!("{} has no link", link.name)),
         Some(link) => {

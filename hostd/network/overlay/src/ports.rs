@@ -5,6 +5,7 @@ use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 use statemachine::network::{HostPlan, HostPort, IpProtocol};
+use statemachine::reasons;
 
 use crate::conntrack::{self, Flow};
 use crate::host::HostNetwork;
@@ -48,7 +49,7 @@ impl ForwardedPorts {
     }
 
     pub(crate) fn errors(&self) -> impl Iterator<Item = (String, String)> {
-        let why = "a program of the host uses that port, so it is not forwarded there; `ss -tulpn` shows the program";
+        let why = reasons::PORT_USED_BY_HOST;
         self.busy.iter().map(|port| (port.to_string(), why.to_owned()))
     }
 }

@@ -6,6 +6,7 @@ use hostd_api::problem::Code;
 use hostd_api::read::List;
 use hostd_api::write::WriteAnswer;
 use statemachine::command::InventoryCommand;
+use statemachine::reasons;
 use statemachine::state::{AnnotatedObject, Annotations, Roles, UserRole};
 
 use super::disks::DiskFilter;
@@ -51,7 +52,7 @@ pub async fn set_on_vm(writer: &Writer, name: &str, patch: AnnotationsPatch) -> 
 }
 
 pub async fn set_on_disk(writer: &Writer, name: &str, patch: AnnotationsPatch) -> Result<WriteAnswer, Problem> {
-    writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
+    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     set(writer, AnnotatedObject::Disk(writer.disk(name).await?), patch).await
 }
 

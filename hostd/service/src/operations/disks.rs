@@ -11,6 +11,7 @@ use hostd_api::storage::{
 };
 use hostd_api::write::WriteAnswer;
 use statemachine::command::{Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, StorageCommand};
+use statemachine::reasons;
 use statemachine::rejection::Noun;
 use statemachine::state::{Roles, UserRole};
 use statemachine::storage::{DISK_PREFIX, DiskContent, DiskId, DomainId, StoredDisk};
@@ -138,7 +139,7 @@ async fn create_from(
     if body.upload.is_some() || body.copy_of.is_some() {
         writer.reject_without_admin_cluster()?;
     }
-    writer.reject_without_role(UserRole::Operator, "the storage domain", Roles::highest_on_domains)?;
+    writer.reject_without_role(UserRole::Operator, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let DiskCreate { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of } = body;
     let from = match (upload, copy_of) {
         (None, None) => blank,
@@ -173,20 +174,20 @@ pub async fn overwrite(writer: &Writer, name: &str) -> Result<WriteAnswer, Probl
 }
 
 pub async fn resize(writer: &Writer, name: &str, body: DiskResize) -> Result<WriteAnswer, Problem> {
-    writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
+    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskResize { disk, bytes: body.bytes }.into()).await
 }
 
 pub async fn relocate(writer: &Writer, name: &str, body: DiskMove) -> Result<WriteAnswer, Problem> {
-    writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
+    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let disk = writer.disk(name).await?;
     let domain = writer.domain(&body.storage).await?;
     writer.write(StorageCommand::DiskMove { disk, domain }.into()).await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
-    writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
+    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskRemove { disk }.into()).await
 }

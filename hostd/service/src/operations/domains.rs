@@ -14,6 +14,7 @@ use hostd_api::{Problem, SecretText};
 use statemachine::command::{DomainChange, Request, StorageCommand};
 use statemachine::decide::decide;
 use statemachine::evolve::{At, evolve};
+use statemachine::reasons;
 use statemachine::rejection::Noun;
 use statemachine::state::{Roles, Scope, Sealed, UserRole};
 use statemachine::storage::{Description, DomainId, DomainPhase, DomainPlace};
@@ -275,7 +276,7 @@ async fn check_activation(writer: &Writer, domain: DomainId, name: &str) -> Resu
 }
 
 pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<WriteAnswer, Problem> {
-    writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
+    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let domain = writer.domain(name).await?;
     // The domain is read and the password is encrypted before the state machine authorizes the command.
     writer.caller.on(&writer.host.member.fold().state, Scope::Domain(domain)).require(Right::Administer)?;

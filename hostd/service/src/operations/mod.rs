@@ -73,6 +73,7 @@ use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
 use statemachine::command::{Actor, Command, IdempotencyKey};
 use statemachine::fold::Answer;
+use statemachine::reasons;
 use statemachine::state::{Roles, Scope, UserRole};
 use statemachine::{HostId, Rejection, State, VmId};
 
@@ -174,7 +175,8 @@ impl Writer {
         let fold = self.host.member.fold();
         let roles = self.caller.narrow_roles(&fold.state);
         if roles.is_some_and(|roles| roles.first_admin_cluster(&fold.state).is_none()) {
-            let why = "the request is not permitted: it needs the role admin on the cluster";
+            let why =
+                format!("the request is not permitted: {}", reasons::role_required(&"admin", &reasons::SCOPE_CLUSTER));
             return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
         }
         Ok(())
@@ -195,7 +197,7 @@ impl Writer {
         if self.caller.narrow_roles(state).is_none_or(is_enough) {
             return Ok(());
         }
-        let why = format!("the request is not permitted: it needs the role {needed} on {object}");
+        let why = format!("the request is not permitted: {}", reasons::role_required(&needed, &object));
         Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"))
     }
 

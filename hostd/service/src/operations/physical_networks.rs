@@ -11,13 +11,14 @@ use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, PhysicalSettings, ProfileSettings};
 use statemachine::network::PhysicalNetwork;
+use statemachine::reasons;
 use statemachine::state::Liveness;
 use statemachine::{Fold, HostId, Rejection, State};
 
 use super::{Reader, Writer};
 use hostd_agent::network::probe_hosts;
 
-const HOST_IS_DOWN: &str = "it is down, and was not checked";
+const HOST_IS_DOWN: &str = reasons::CHECK_SKIPPED_HOST_DOWN;
 
 pub(super) async fn settings(writer: &Writer, patch: NetworkPatch) -> Result<PhysicalSettings, Problem> {
     if patch.has_overlay_settings() {

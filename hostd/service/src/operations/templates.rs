@@ -9,6 +9,7 @@ use hostd_api::storage::{
 };
 use hostd_api::write::WriteAnswer;
 use statemachine::command::{InventoryCommand, NewObject, Original, StorageCommand};
+use statemachine::reasons;
 use statemachine::rejection::Noun;
 use statemachine::state::{PoolKey, Roles, Scope, UserRole};
 use statemachine::storage::{TemplateId, VmPool};
@@ -63,7 +64,7 @@ pub async fn create(writer: &Writer, body: TemplateCreate) -> Result<WriteAnswer
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
-    writer.reject_without_role(UserRole::Admin, "the template", Roles::highest_on_templates)?;
+    writer.reject_without_role(UserRole::Admin, reasons::SCOPE_TEMPLATE, Roles::highest_on_templates)?;
     let template = template(writer, name).await?;
     writer.write(StorageCommand::TemplateRemove { template }.into()).await
 }
@@ -77,7 +78,7 @@ pub async fn clone(
 ) -> Result<WriteAnswer, Problem> {
     match body.from {
         OriginalBody::Template(_) => {
-            writer.reject_without_role(UserRole::Operator, "the template", Roles::highest_on_templates)?;
+            writer.reject_without_role(UserRole::Operator, reasons::SCOPE_TEMPLATE, Roles::highest_on_templates)?;
         }
         OriginalBody::Vm(_) | OriginalBody::Snapshot { .. } => writer.reject_without_admin_cluster()?,
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use super::invalid;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Cpu, FirstBoot, MachineType, Topology, VmSpec};
 
@@ -23,7 +24,7 @@ pub(super) fn vcpus(spec: &VmSpec) -> Result<(), Rejection> {
     }
     if !(1..=max).contains(&vcpus) {
         let advice = upgrade_advice(spec.machine, vcpus > max, MachineType::max_vcpus);
-        return Err(invalid("vcpus", format!("{vcpus} is out of range; use 1 to {max}{advice}")));
+        return Err(invalid("vcpus", format!("{}{advice}", reasons::out_of_range(&vcpus, &max))));
     }
     Ok(())
 }
@@ -50,7 +51,7 @@ pub(super) fn cpu(spec: &VmSpec) -> Result<(), Rejection> {
         return Err(invalid("CPU topology", why));
     }
     if let Some(weight) = weight.filter(|weight| !(1..=Cpu::MAX_WEIGHT).contains(weight)) {
-        return Err(invalid("CPU weight", format!("{weight} is out of range; use 1 to {}", Cpu::MAX_WEIGHT)));
+        return Err(invalid("CPU weight", reasons::out_of_range(&weight, &Cpu::MAX_WEIGHT)));
     }
     let bounds = Cpu::MIN_CAP_PERCENT..=spec.machine.max_vcpus() * 100;
     match cap_percent.filter(|cap| !bounds.contains(cap)) {

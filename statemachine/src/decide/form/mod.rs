@@ -12,6 +12,7 @@ use super::Context;
 use crate::command::Actor;
 use crate::ids::{DiskId, VmId};
 use crate::names;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::Capacity;
 
@@ -44,19 +45,17 @@ pub(in crate::decide) fn vm_name(context: &Context<'_>, name: &str) -> Result<St
     match name.parse::<VmId>() {
         Ok(id) if context.state.vms.contains(&id) => Err(invalid("VM name", "it is the id of another VM")),
         // Future VM ids are predictable, so requests for such a VM would reach this one.
-        Ok(_) if matches!(context.request.actor, Actor::User { .. }) => {
-            Err(invalid("VM name", "must not have the format of an id"))
-        }
+        Ok(_) if matches!(context.request.actor, Actor::User { .. }) => Err(invalid("VM name", reasons::NAME_LIKE_ID)),
         _ => Ok(name),
     }
 }
 
 pub(in crate::decide) fn text(field: &str, text: &str, max: usize) -> Result<(), Rejection> {
     if text.len() > max {
-        return Err(invalid(field, format!("it is {} bytes long; at most {max} are allowed", text.len())));
+        return Err(invalid(field, reasons::text_too_long(&text.len(), &max)));
     }
     if text.chars().any(char::is_control) {
-        return Err(invalid(field, "must not contain control characters"));
+        return Err(invalid(field, reasons::CONTROL_CHARACTERS));
     }
     Ok(())
 }
@@ -93,6 +92,6 @@ pub(in crate::decide) fn path(field: &str, path: &str) -> Result<(), Rejection> 
     let has_dot_component = path.split('/').any(|part| part == ".." || part == ".");
     match path.starts_with('/') && !has_dot_component && !path.ends_with('/') {
         true => Ok(()),
-        false => Err(invalid(field, format!("{path:?} must be an absolute path without . or .. components"))),
+        false => Err(invalid(field, reasons::path_not_absolute(&format!("{path:?}")))),
     }
 }

@@ -6,6 +6,7 @@ use super::{DISK_ID_MAX, device, identity, invalid, limits, path, place, text};
 use crate::decide::Context;
 use crate::first_boot::{self, FirstBootError};
 use crate::ids::VmId;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{
     Disk, DiskFormat, FirstBoot, Interface, MigrationPolicy, Nic, OsKind, RateLimit, ReleaseClass, VmSpec, Volume,
@@ -252,7 +253,7 @@ fn memory(spec: &VmSpec) -> Result<(), Rejection> {
 
 pub(in crate::decide) fn migration_policy(policy: &MigrationPolicy) -> Result<(), Rejection> {
     let within = |field: &str, value: Option<u32>, max: u32| match value.filter(|value| !(1..=max).contains(value)) {
-        Some(value) => Err(invalid(field, format!("{value} is out of range; use 1 to {max}"))),
+        Some(value) => Err(invalid(field, reasons::out_of_range(&value, &max))),
         None => Ok(()),
     };
     within("migration downtime", policy.downtime_ms, MigrationPolicy::MAX_DOWNTIME_MS)?;
@@ -431,7 +432,7 @@ fn nics(nics: &[Nic]) -> Result<(), Rejection> {
         }
         let before = &nics[..index];
         if before.iter().any(|other| other.id == nic.id || nic.mac.is_some() && other.mac == nic.mac) {
-            return Err(invalid("NICs", format!("the id or the MAC address of {} is listed twice", nic.id)));
+            return Err(invalid("NICs", reasons::nic_listed_twice(&nic.id)));
         }
     }
     Ok(())

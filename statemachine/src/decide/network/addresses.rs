@@ -14,6 +14,7 @@ use crate::evolve::{At, evolve};
 use crate::ids::VmId;
 use crate::mutant::{self, Mutant};
 use crate::network::Network;
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{Nic, State, VmSpec};
 
@@ -135,10 +136,7 @@ fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
         let mut candidates = (cursor + 1..=last).chain(first..=cursor).map(Ipv4Addr::from_bits);
         return candidates.find(|ip| holder(*ip).is_none()).ok_or_else(|| {
             let (count, subnet) = (network.pool_size(), network.subnet);
-            state_error(
-                name,
-                format!("all {count} addresses of {subnet} are in use; delete a NIC, or use another network"),
-            )
+            state_error(name, reasons::subnet_full(&count, &subnet))
         });
     };
     if !network.pool().contains(&ip.to_bits()) {
@@ -155,7 +153,7 @@ fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
     let user = match state.vms.get(other).filter(|_| *other != vm) {
         Some(other) if is_hidden(other.cluster) => "a VM of another cluster".to_owned(),
         Some(other) => format!("VM {}", other.name),
-        None => "another NIC of this VM".to_owned(),
+        None => reasons::OTHER_NIC_OF_VM.to_owned(),
     };
-    Err(state_error(name, format!("address {ip} is in use by {user}; choose another, or omit it to get a free one")))
+    Err(state_error(name, reasons::address_in_use(&ip, &user)))
 }

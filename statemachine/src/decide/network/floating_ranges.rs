@@ -7,6 +7,7 @@ use crate::decide::context::found;
 use crate::decide::{Context, Decided, form};
 use crate::event::FloatingRangeChanged;
 use crate::network::{FloatingRange, Infrastructure, overlaps};
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::State;
 
@@ -18,7 +19,7 @@ pub(super) fn set(context: &Context<'_>, network: &str, range: Option<FloatingRa
     }
     range.iter().try_for_each(|range| check(state, network, range)).map_err(|why| form::invalid("range", why))?;
     if let Some(ip) = state.floating_ips_in(network).find(|ip| range.is_none_or(|it| !it.addresses().contains(ip))) {
-        let why = format!("{ip} would be outside its range; first run `quorate network floating delete {ip}`");
+        let why = reasons::floating_ip_outside_range(&ip);
         return Err(state_error(network, why));
     }
     Ok(Decided::one(FloatingRangeChanged { network: network.to_owned(), range }))
@@ -52,7 +53,7 @@ pub(super) fn allocate(
         (_, Some(free)) => Ok((name.clone(), free)),
         (Some(ip), None) => Err(state_error(name, format!("{ip} is in use; see `quorate network floating list`"))),
         (None, None) => {
-            let why = format!("all {} floating addresses are in use; delete one, or extend the range", range.size());
+            let why = reasons::floating_range_full(&range.size());
             Err(state_error(name, why))
         }
     }

@@ -8,6 +8,7 @@ use crate::decide::{Context, Decided, form};
 use crate::event::{SecurityGroupDefined, SecurityGroupRemoved};
 use crate::names;
 use crate::network::{Rule, SecurityGroup};
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 
 pub(super) fn create(context: &Context<'_>, name: &str, rules: &[Rule]) -> Result<Decided, Rejection> {
@@ -26,7 +27,7 @@ pub(super) fn change(context: &Context<'_>, name: &str, allow: &[Rule], revoke: 
     for rule in revoke {
         rule.group.as_deref().map_or(Ok(()), check_name)?;
         if !rules.contains(rule) {
-            let why = format!("it has no rule `{rule}`; `quorate security-group show {name}` lists its rules");
+            let why = reasons::rule_not_found(&rule, &name);
             return Err(state_error(name, why));
         }
     }
@@ -36,17 +37,13 @@ pub(super) fn change(context: &Context<'_>, name: &str, allow: &[Rule], revoke: 
 
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
     known(context, name)?;
-    if let Some(why) =
-        users(context.state, "take it from their NICs with `quorate vm nic`", |nic| nic.security_groups.contains(name))
-    {
-        return Err(state_error(name, format!("it is {why}")));
+    if let Some(why) = users(context.state, reasons::REMOVE_GROUP_FROM_NICS, |nic| nic.security_groups.contains(name)) {
+        return Err(state_error(name, reasons::object_in_use(&why)));
     }
     let others = context.state.security_groups.iter().filter(|(other, _)| *other != name);
     let mut rules = others.flat_map(|(other, group)| group.rules.iter().map(move |rule| (other, rule)));
     match rules.find(|(_, rule)| rule.group.as_deref() == Some(name)) {
-        Some((other, rule)) => {
-            Err(state_error(name, format!("the rule `{rule}` of group {other} refers to it; revoke that rule first")))
-        }
+        Some((other, rule)) => Err(state_error(name, reasons::security_group_referenced(&rule, &other))),
         None => Ok(Decided::one(SecurityGroupRemoved { name: name.to_owned() })),
     }
 }
@@ -68,7 +65,7 @@ fn define(context: &Context<'_>, name: &str, mut rules: BTreeSet<Rule>, new: &[R
         check_rule(context, name, rule)?;
         rules.insert(rule.clone());
         if rules.len() > SecurityGroup::MAX_RULES {
-            let why = format!("it can have at most {} rules; use ranges, or a second group", SecurityGroup::MAX_RULES);
+            let why = reasons::too_many_rules(&SecurityGroup::MAX_RULES);
             return Err(state_error(name, why));
         }
     }

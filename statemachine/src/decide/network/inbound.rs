@@ -12,6 +12,7 @@ use crate::event::{
 };
 use crate::ids::VmId;
 use crate::network::{FloatingIp, ForwardTarget, HostPort, IpProtocol, overlay_port};
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{Host, Liveness, Nic, ReleaseClass, State};
 
@@ -187,8 +188,7 @@ fn overlay_nic(context: &Context<'_>, choice: &NicChoice) -> Result<String, Reje
         [(nic, network)] if network.nat => return Ok(nic.id.clone()),
         [(nic, _)] => {
             let name = &nic.network;
-            let why =
-                format!("its guests have no route for responses; first run `quorate network set {name} --nat on`");
+            let why = reasons::inbound_needs_nat(&name);
             return Err(state_error(name, why));
         }
         [] => {

@@ -8,6 +8,7 @@ use crate::decide::{Context, Decided, form};
 use crate::event::{Event, VmLinkChanged, VmSpecChanged};
 use crate::ids::VmId;
 use crate::network::NicFilter;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Nic, State, Vm, VmSpec};
 
@@ -25,11 +26,7 @@ pub(in crate::decide) fn set(context: &Context<'_>, vm: VmId, id: &str, is_up: b
     let held = context.state.held_spec(&vm, known).and_then(|held| held.nics.iter().find(|nic| differs(nic)));
     if let Some(old) = held {
         if is_up && known.spec.nics.iter().any(|new| new.id == id && !is_same_port(context.state, old, new)) {
-            let why = format!(
-                "its NIC {id} would come up on {}, because it changes its network or profile only at the next start; \
-                 stop the VM first, or unplug the NIC and add it again",
-                old.attachment()
-            );
+            let why = reasons::nic_network_change_pending(&id, &old.attachment());
             return Err(wrong_state(known, why));
         }
         events.push(VmLinkChanged { vm, nic: id.to_owned(), is_up }.into());

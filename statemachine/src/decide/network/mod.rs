@@ -25,6 +25,7 @@ use crate::event::{HostFirewallRestored, HostOverlayChanged, NetworkDefined, Net
 use crate::ids::{BootId, HostId};
 use crate::names;
 use crate::network::{Network, OverlayStatus, overlaps};
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{Nic, State, Vm, VmSpec};
 
@@ -58,24 +59,21 @@ pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettin
     if definition.subnet != known.subnet {
         check_subnet(state, name, definition.subnet)?;
         if let Some(vms) = list(state.addresses_in(known).filter_map(|(_, vm)| state.vms.get(&vm))) {
-            let why = format!(
-                "its subnet cannot change while addresses are assigned to {vms}; create another network and move the \
-                 NICs to it"
-            );
+            let why = reasons::subnet_in_use(&vms);
             return Err(state_error(name, why));
         }
     }
     if (definition.mtu, definition.encrypted) != (known.mtu, known.encrypted) {
-        check_no_guests(state, name, "its MTU and encryption")?;
+        check_no_guests(state, name, reasons::SETTING_MTU_AND_ENCRYPTION)?;
     }
     if known.ipv6_subnet.is_some() && definition.ipv6_subnet.is_none() {
-        check_no_guests(state, name, "its IPv6 addresses")?;
+        check_no_guests(state, name, reasons::SETTING_IPV6)?;
     }
     if known.nat
         && !definition.nat
         && let Some(vms) = list(inbound::exposed(state, name).filter_map(|vm| state.vms.get(&vm)))
     {
-        let why = format!("the port forwards or floating addresses of {vms} need its NAT; first delete or detach them");
+        let why = reasons::nat_in_use(&vms);
         return Err(state_error(name, why));
     }
     Ok(match definition == *known {
@@ -88,11 +86,11 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
     if context.state.physical_networks.get(name).is_none() {
         known(context, name)?;
     }
-    if let Some(why) = in_use(context.state, "network", |nic| nic.network == name) {
-        return Err(state_error(name, format!("it is {why}")));
+    if let Some(why) = users(context.state, reasons::MOVE_NICS_TO_NETWORK, |nic| nic.network == name) {
+        return Err(state_error(name, reasons::object_in_use(&why)));
     }
     if let Some(ip) = context.state.floating_ips_in(name).next() {
-        let why = format!("it has floating addresses, such as {ip}; first detach and delete them");
+        let why = reasons::network_has_floating_ips(&ip);
         return Err(state_error(name, why));
     }
     Ok(Decided::one(NetworkRemoved { name: name.to_owned() }))
@@ -159,25 +157,19 @@ fn admit(state: &State, name: &str) -> Result<u32, Rejection> {
 fn check_no_guests(state: &State, name: &str, settings: &str) -> Result<(), Rejection> {
     let uses = |spec: &VmSpec| spec.nics.iter().any(|nic| nic.network == name);
     let active = state.vms.iter().filter(|(id, vm)| state.held_spec(id, vm).is_some_and(|spec| uses(spec)));
-    list(active.map(|(_, vm)| vm)).map_or(Ok(()), |vms| {
-        Err(state_error(name, format!("{settings} cannot change under running or suspended guests; first stop {vms}")))
-    })
+    list(active.map(|(_, vm)| vm))
+        .map_or(Ok(()), |vms| Err(state_error(name, reasons::network_has_active_guests(&settings, &vms))))
 }
 
-/// `in use by ...` with the next step, if a VM or a template has such a NIC. `object` is what the NICs refer to.
-fn in_use(state: &State, object: &str, is_user: impl Fn(&Nic) -> bool) -> Option<String> {
-    users(state, &format!("remove these NICs or move them to another {object}"), is_user)
-}
-
-/// Like [`in_use`], with the next step for VMs.
+/// `in use by ...` with the next step, if a VM or a template has such a NIC. `step` is the next step for VMs.
 fn users(state: &State, step: &str, is_user: impl Fn(&Nic) -> bool) -> Option<String> {
     let uses = |spec: &VmSpec| spec.nics.iter().any(&is_user);
     let users = state.vms.iter().filter(|(id, vm)| state.specs_of(id, vm).any(uses));
     if let Some(vms) = list(users.map(|(_, vm)| vm)) {
-        return Some(format!("in use by {vms}; {step} first"));
+        return Some(reasons::used_by_vms(&vms, &step));
     }
     let template = state.templates.values().find(|template| uses(&template.spec))?;
-    Some(format!("in use by template {}@{}; delete the template first", template.name, template.version))
+    Some(reasons::used_by_template(&template.name, &template.version))
 }
 
 fn check_mtu(mtu: u16, range: RangeInclusive<u16>) -> Result<(), Rejection> {

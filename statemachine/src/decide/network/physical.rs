@@ -9,6 +9,7 @@ use crate::decide::storage::attach;
 use crate::decide::{Context, Decided, form};
 use crate::event::{Event, PhysicalNetworkDefined, VmSpecChanged};
 use crate::network::{NicFilter, NicProfile, PhysicalNetwork};
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{Nic, VmSpec};
 
@@ -34,7 +35,7 @@ pub(in crate::decide) fn change(
     let known = known(context, name, "uplink, VLAN or required setting")?;
     let definition = with_settings(context, name, known.clone(), settings)?;
     if definition.mtu != known.mtu {
-        check_no_guests(context.state, name, "its MTU")?;
+        check_no_guests(context.state, name, reasons::SETTING_MTU)?;
     }
     Ok(Decided::many(redefinition(context, name, definition)))
 }
@@ -57,10 +58,7 @@ pub(in crate::decide) fn adopt(
         PhysicalNetwork { profiles, ..new(context, name, &settings)? }
     };
     if !state.is_untagged_on(&network, bridge) {
-        return Err(state_error(
-            name,
-            format!("it is not the untagged network on {bridge} on all hosts; choose another name"),
-        ));
+        return Err(state_error(name, reasons::network_not_untagged(&bridge)));
     }
     let is_on_bridge = |nic: &Nic| nic.bridge == bridge;
     let vms: Vec<_> =
@@ -148,7 +146,7 @@ fn with_settings(
     network.vlan.map_or(Ok(()), check_vlan)?;
     check_mtu(network.mtu, PhysicalNetwork::MTUS)?;
     if let Some((profile, _)) = network.profiles.iter().find(|(_, it)| network.vlan.is_some() && !it.trunk.is_empty()) {
-        let why = format!("its profile {profile} is a trunk, so it must stay untagged; remove the trunk first");
+        let why = reasons::trunk_needs_untagged(&profile);
         return Err(state_error(name, why));
     }
     check_segment_is_free(context, name, &network).map(|()| network)
@@ -163,6 +161,6 @@ fn check_segment_is_free(context: &Context<'_>, name: &str, network: &PhysicalNe
     };
     let mut same_vlan = state.physical_networks.iter().filter(|(other, it)| *other != name && it.vlan == network.vlan);
     let Some((other, _)) = same_vlan.find(|(_, other)| shares_uplink(other)) else { return Ok(()) };
-    let segment = network.vlan.map_or_else(|| "the untagged segment".to_owned(), |vlan| format!("VLAN {vlan}"));
-    Err(state_error(name, format!("network {other} already has {segment} on this uplink; use that network")))
+    let segment = network.vlan.map_or_else(|| reasons::SEGMENT_UNTAGGED.to_owned(), |vlan| format!("VLAN {vlan}"));
+    Err(state_error(name, reasons::segment_in_use(&other, &segment)))
 }

@@ -11,6 +11,7 @@ use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, form};
 use crate::event::{Event, NicCaptureStarted, NicPolicyChanged, VmSpecChanged};
 use crate::ids::VmId;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Nic, NicPolicy, State, Vm, VmSpec};
 
@@ -53,11 +54,7 @@ fn set(context: &Context<'_>, vm: VmId, id: &str, change: &NicPolicyChange) -> R
     let held = state.held_spec(&vm, known).and_then(|held| held.nics.iter().find(|nic| nic.id == id));
     if let Some(new) = held.map(changed).filter(|new| Some(new) != held) {
         if !new.is_on_network() {
-            let why = format!(
-                "its NIC {id} is on the bridge {} until the next start, where nothing can be filtered, limited or \
-                 mirrored; stop the VM first",
-                new.bridge
-            );
+            let why = reasons::nic_still_on_bridge(&id, &new.bridge);
             return Err(wrong_state(known, why));
         }
         check_form(&new).and_then(|()| check_groups_exist(state, &new))?;
@@ -84,13 +81,10 @@ fn capture(context: &Context<'_>, vm: VmId, id: &str) -> Result<Decided, Rejecti
     match known.granted_spec.as_ref().and_then(|spec| spec.nics.iter().find(|nic| nic.id == id)) {
         Some(nic) if nic.is_on_network() => Ok(Decided::one(NicCaptureStarted { vm, nic: id.to_owned() })),
         Some(nic) => {
-            let why = format!("its NIC {id} is not on a network; run `tcpdump -ni {}` on its host", nic.bridge);
+            let why = reasons::capture_needs_network(&id, &nic.bridge);
             Err(wrong_state(known, why))
         }
-        None => Err(wrong_state(
-            known,
-            format!("it is not running, or its NIC {id} is not plugged; run `quorate vm start {}`", known.name),
-        )),
+        None => Err(wrong_state(known, reasons::capture_nic_inactive(&id, &known.name))),
     }
 }
 
@@ -123,11 +117,7 @@ pub(in crate::decide) fn check_form(nic: &Nic) -> Result<(), Rejection> {
 /// The NIC can come from a snapshot or a file, so the error names it.
 pub(super) fn check_groups_exist(state: &State, nic: &Nic) -> Result<(), Rejection> {
     nic.security_groups.iter().find(|name| !state.security_groups.contains(name)).map_or(Ok(()), |name| {
-        let why = format!(
-            "it does not exist, but NIC {} has it; run `quorate security-group create {name}`, or choose other groups \
-             with `quorate vm nic`",
-            nic.id
-        );
+        let why = reasons::nic_security_group_missing(&nic.id, &name);
         Err(groups::state_error(name, why))
     })
 }

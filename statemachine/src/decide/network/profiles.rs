@@ -1,11 +1,12 @@
 //! The NIC profiles of physical networks.
 
 use super::physical::{check_vlan, known, redefinition};
-use super::{in_use, state_error};
+use super::{state_error, users};
 use crate::command::ProfileSettings;
 use crate::decide::{Context, Decided, form};
 use crate::names;
 use crate::network::{PhysicalNetwork, VlanRange};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Nic, State};
 
@@ -22,8 +23,10 @@ pub(in crate::decide) fn set(
         if name == Nic::DEFAULT_PROFILE {
             return reject("its profile default cannot be deleted".to_owned());
         }
-        if let Some(why) = in_use(context.state, "profile", |nic| nic.network == network && nic.profile == name) {
-            return reject(format!("its profile {name} is {why}"));
+        if let Some(why) =
+            users(context.state, reasons::MOVE_NICS_TO_PROFILE, |nic| nic.network == network && nic.profile == name)
+        {
+            return reject(reasons::profile_in_use(&name, &why));
         }
         return match definition.profiles.remove(name) {
             Some(_) => Ok(Decided::many(redefinition(context, network, definition))),
@@ -65,7 +68,7 @@ pub(super) fn check_nic(state: &State, nic: &Nic) -> Result<(), Rejection> {
 }
 
 fn no_profile(network: &str, name: &str) -> Rejection {
-    state_error(network, format!("it has no profile {name}; `quorate network show {network}` lists its profiles"))
+    state_error(network, reasons::profile_not_found(&name, &network))
 }
 
 /// The same VLANs, sorted, and without overlapping or adjacent ranges.

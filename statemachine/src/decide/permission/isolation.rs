@@ -4,6 +4,7 @@
 use crate::command::{NicPolicyChange, Original, VmSchedulingChange, VmSpecChange};
 use crate::decide::Context;
 use crate::ids::{ClusterId, DomainId, SnapshotId, VmId};
+use crate::reasons;
 use crate::state::{NetworkKey, Nic, Probe, Roles, Scope, State, TemplateKey, UserRole, VmSpec};
 use crate::storage::{DISK_PREFIX, DiskContent, own_disks_of};
 
@@ -121,7 +122,11 @@ impl Isolation<'_> {
                     return Ok(());
                 };
                 if self.state.is_isolated(cluster) {
-                    self.require(UserRole::Operator, Scope::Template(TemplateKey::of(&template.name)), "the template")?;
+                    self.require(
+                        UserRole::Operator,
+                        Scope::Template(TemplateKey::of(&template.name)),
+                        reasons::SCOPE_TEMPLATE,
+                    )?;
                 }
                 self.domains_of_copies(cluster, domain, &template.spec)?;
                 // The role on a template includes its files, but not the networks of its NICs.
@@ -144,7 +149,7 @@ impl Isolation<'_> {
 
     pub(in crate::decide) fn domain(&self, named: Option<DomainId>) -> Checked {
         match named.filter(|id| self.state.domains.contains(id) && !self.roles.may_use_domain(self.state, *id)) {
-            Some(_) => Err("it needs the role operator on the storage domain".to_owned()),
+            Some(_) => Err(reasons::role_required(&"operator", &reasons::SCOPE_DOMAIN)),
             None => Ok(()),
         }
     }
@@ -197,7 +202,7 @@ impl Isolation<'_> {
     fn require(&self, needed: UserRole, scope: Scope, object: &str) -> Checked {
         match self.roles.on(self.state, scope) >= Some(needed) {
             true => Ok(()),
-            false => Err(format!("the cluster is isolated, so it needs the role {needed} on {object}")),
+            false => Err(reasons::isolation_role_required(&needed, &object)),
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::decide::context::{found, wrong_state};
 use crate::decide::{Context, form};
 use crate::event::{DiskDefined, DiskRemoved, Event, SnapshotRemoved};
 use crate::ids::{ClusterId, VmId};
+use crate::reasons;
 use crate::rejection::Noun;
 use crate::state::{Disk, DiskFormat, State, Vm, VmSpec};
 use crate::storage::{
@@ -154,7 +155,7 @@ pub(super) fn check_exclusive(state: &State, vm: VmId, spec: &VmSpec) -> RuleRes
         let clashes =
             |other: &VmId, it: &Vm| state.specs_of(other, it).any(|spec| spec.volumes().any(|it| it.clashes(&volume)));
         if let Some((_, other)) = state.vms_with(id).find(|(other, it)| *other != vm && clashes(other, it)) {
-            let why = format!("it is attached to VM {0}; run `quorate disk detach {1} {0}`", other.name, disk.name);
+            let why = reasons::disk_attached(&other.name, &disk.name);
             return Err(state_error(Noun::Disk, &disk.name, why));
         }
         let mut snapshots = state.snapshots.iter();
@@ -177,8 +178,7 @@ pub(in crate::decide) fn check_in_cluster(state: &State, cluster: ClusterId, spe
     let is_foreign = |host| state.hosts.get(&host).is_some_and(|host| host.cluster != cluster);
     let mut domains = state.domains_under(disks_of(spec)).into_iter().filter_map(|id| state.domains.get(&id));
     let Some(domain) = domains.find(|domain| domain.place.only_host().is_some_and(is_foreign)) else { return Ok(()) };
-    let why = "it is local to a host outside the VM's cluster; choose another domain with --storage, or send the \
-               request to a host of that cluster";
+    let why = reasons::DOMAIN_OUTSIDE_CLUSTER;
     Err(state_error(Noun::Domain, &domain.name, why))
 }
 
@@ -227,7 +227,7 @@ pub(in crate::decide) fn check_idle(state: &State, id: VmId, vm: &Vm) -> RuleRes
 }
 
 pub(super) fn check_down(state: &State, id: VmId, vm: &Vm) -> RuleResult {
-    let why = || format!("it must be stopped for this operation; run `quorate vm stop {}`", vm.name);
+    let why = || reasons::vm_not_stopped(&vm.name);
     state.held_spec(&id, vm).map_or(Ok(()), |_| Err(wrong_state(vm, why())))
 }
 

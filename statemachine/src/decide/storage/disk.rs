@@ -9,6 +9,7 @@ use crate::decide::context::wrong_state;
 use crate::decide::form;
 use crate::event::{DiskClusterAssigned, DiskDefined, DiskRemoved, VolumeDefined};
 use crate::ids::VmId;
+use crate::reasons;
 use crate::rejection::Noun;
 use crate::state::{Created, Disk, DiskFormat, INVENTORY_LEVEL};
 use crate::storage::usage::Usage;
@@ -232,7 +233,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     let attached = state.vms_with(disk).next().map(|(id, vm)| {
         match state.has_run_once_media(id) && disks_of(&vm.spec).all(|it| it != disk) {
             true => format!("VM {0} runs once with it; run `quorate vm stop {0}`", vm.name),
-            false => format!("it is attached to VM {0}; run `quorate disk detach {name} {0}`", vm.name),
+            false => reasons::disk_attached(&vm.name, &name),
         }
     });
     let in_snapshot = || {

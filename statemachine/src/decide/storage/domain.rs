@@ -14,6 +14,7 @@ use crate::event::{
     DomainDefined, DomainKeeperChanged, DomainObserved, DomainRemoved, DomainSpaceReported, StaleWriteRefused,
 };
 use crate::ids::HostId;
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{Created, Sealed};
 use crate::storage::usage::Usage;
@@ -102,7 +103,7 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
         }
     }
     match draft.state.domains.iter().find(|(other, domain)| **other != id && domain.place == *place) {
-        Some((_, other)) => Err(state_error(Noun::Domain, &other.name, "it already uses that location")),
+        Some((_, other)) => Err(state_error(Noun::Domain, &other.name, reasons::LOCATION_IN_USE)),
         None => Ok(()),
     }
 }
@@ -264,10 +265,7 @@ fn check_no_guest(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResul
 pub(super) fn remove(draft: &mut Draft<'_>, domain: DomainId, force: bool) -> RuleResult {
     let known = draft.domain(domain)?;
     if known.is_attached() && !force {
-        let why = format!(
-            "it is attached; run `quorate storage detach {}`, or add --force if it is permanently lost",
-            known.name
-        );
+        let why = reasons::domain_attached(&known.name);
         return Err(state_error(Noun::Domain, &known.name, why));
     }
     // Release 6b0a5d2 detached such domains.
@@ -360,7 +358,7 @@ pub(super) fn record_stale_write(draft: &mut Draft<'_>, host: HostId, domain: Do
 
 pub(super) fn check_nfs(export: &str, version: Option<&str>) -> RuleResult {
     let at = export.find(":/").filter(|_| !export.starts_with("nfs://"));
-    let at = at.ok_or_else(|| form::invalid("nfs", "must have the form SERVER:/PATH"))?;
+    let at = at.ok_or_else(|| form::invalid("nfs", reasons::NFS_PATH_INVALID))?;
     check_argument("NFS server", &export[..at])?;
     if &export[at..] != ":/" {
         form::path("NFS path", &export[at + 1..])?;

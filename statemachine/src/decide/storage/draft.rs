@@ -10,6 +10,7 @@ use crate::event::Event;
 use crate::evolve::{At, evolve};
 use crate::ids::{self, VmId};
 use crate::names;
+use crate::reasons;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{Created, State, Vm};
 use crate::storage::{
@@ -108,7 +109,7 @@ pub(super) fn state_error(noun: Noun, name: &str, why: impl Into<String>) -> Rej
 pub(super) fn new_name(noun: Noun, typed: &str, is_taken: impl Fn(&str) -> bool) -> RuleResult<String> {
     let field = format!("{} name", noun.label());
     match names::vm(typed).map_err(|why| form::invalid(&field, why))? {
-        name if name.parse::<Uuid>().is_ok() => Err(form::invalid(&field, "must not have the format of an id")),
+        name if name.parse::<Uuid>().is_ok() => Err(form::invalid(&field, reasons::NAME_LIKE_ID)),
         name if is_taken(&name) => Err(Rejection::NameTaken { noun, name }),
         name => Ok(name),
     }

@@ -8,6 +8,7 @@ use crate::decide::context::{found, migration_in_progress, wrong_state};
 use crate::decide::{Context, form, suspension};
 use crate::event::{AttemptEnded, AttemptFenced, DiskRemoved, Event, JobEnded, JobOrdered, TemplateRemoved, VmDeleted};
 use crate::ids::{HostId, VmId};
+use crate::reasons;
 use crate::rejection::Noun;
 use crate::state::State;
 use crate::storage::{
@@ -46,8 +47,7 @@ impl Order {
             return Err(migration_in_progress(&vm));
         }
         if !state.is_up_or_down(id, &vm) {
-            let why =
-                format!("it is neither up nor down, or a hot-plug is in progress; see `quorate vm show {}`", vm.name);
+            let why = reasons::vm_in_transition(&vm.name);
             return Err(wrong_state(&vm, why));
         }
         let locks = state.specs_of(&id, &vm).flat_map(own_disks_of).collect();
@@ -219,7 +219,7 @@ pub(super) fn cancel(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
             "it is switching volumes, which cannot be undone; try again in a moment",
         ));
     }
-    end(draft, id, Some("it was cancelled".to_owned()));
+    end(draft, id, Some(reasons::JOB_CANCELED.to_owned()));
     Ok(())
 }
 

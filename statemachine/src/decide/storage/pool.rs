@@ -9,6 +9,7 @@ use crate::decide::{form, vm};
 use crate::event::{PoolDefined, PoolMemberChanged, PoolRemoved, RoleGranted, RoleRevoked};
 use crate::ids::VmId;
 use crate::names;
+use crate::reasons;
 use crate::rejection::Noun;
 use crate::state::{Created, Desired, PoolKey, Principal, Scope, State, UserRole, VmSpec};
 use crate::storage::{DiskId, JobKind, PoolMember, Then, VmPool, background_tasks, own_disks_of};
@@ -23,10 +24,7 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
     let cluster = draft.state.default_cluster().ok_or(crate::rejection::Rejection::NotInitialised)?;
     crate::decide::data_center::check_disks(&draft.state, cluster, None, &draft.template(pool.template)?.spec)?;
     if pool.size > VmPool::MAX_SIZE || pool.prestarted > pool.size {
-        return Err(form::invalid(
-            "size",
-            format!("a pool can have at most {} VMs, and cannot prestart more than its size", VmPool::MAX_SIZE),
-        ));
+        return Err(form::invalid("size", reasons::pool_size_invalid(&VmPool::MAX_SIZE)));
     }
     if name.chars().count() > names::VM_MAX - 6 {
         return Err(form::invalid("pool name", "too long to append the numbers of its VMs"));
@@ -35,11 +33,9 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
         None if draft.state.pools.len() >= POOLS_MAX => {
             Err(form::invalid("pool", format!("a site can have at most {POOLS_MAX} pools")))
         }
-        Some(known) if pool.stateless && !known.stateless => Err(state_error(
-            Noun::Pool,
-            &name,
-            "making it stateless would discard the data of its VMs; create another pool",
-        )),
+        Some(known) if pool.stateless && !known.stateless => {
+            Err(state_error(Noun::Pool, &name, reasons::POOL_HAS_STATE))
+        }
         Some(known) if *known == pool => Ok(()),
         _ => {
             draft.emit(PoolDefined { name, pool });
@@ -111,13 +107,7 @@ pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> RuleResult {
             .get(id)
             .map(|vm| (vm.desired == Desired::Running, vm.permit.is_none() != (vm.desired == Desired::Running)))
     };
-    let none = || {
-        state_error(
-            Noun::Pool,
-            name,
-            format!("all its VMs are taken; enlarge it with `quorate pool set {name} --size N`"),
-        )
-    };
+    let none = || state_error(Noun::Pool, name, reasons::pool_exhausted(&name));
     let (vm, member) = free.max_by_key(|(id, _)| rank(id)).ok_or_else(none)?;
     draft.emit(PoolMemberChanged { vm, member: PoolMember { taken: true, ..member.clone() } });
     // A role that was granted on the free VM would give access to this user's session.

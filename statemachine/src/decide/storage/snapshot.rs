@@ -8,6 +8,7 @@ use crate::decide::context::wrong_state;
 use crate::decide::{form, vm};
 use crate::event::{SnapshotRemoved, SnapshotScheduleChanged};
 use crate::ids::{HostId, VmId};
+use crate::reasons;
 use crate::rejection::Noun;
 use crate::state::{State, Vm};
 use crate::storage::{
@@ -83,17 +84,11 @@ fn take(
 pub(super) fn stored_disks(vm: &Vm) -> RuleResult<Vec<DiskId>> {
     let mut own = vm.spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
     if let Some(file) = own.find(|volume| DiskId::of_path(volume.path).is_none()) {
-        return Err(wrong_state(
-            vm,
-            format!("{} is not on a storage domain; run `quorate disk adopt {}`", file.path, vm.name),
-        ));
+        return Err(wrong_state(vm, reasons::disk_unmanaged(&file.path, &vm.name)));
     }
     let disks: Vec<_> = own_disks_of(&vm.spec).collect();
     match disks.is_empty() {
-        true => Err(wrong_state(
-            vm,
-            format!("it has no exclusive writable disk; run `quorate disk attach DISK {}`", vm.name),
-        )),
+        true => Err(wrong_state(vm, reasons::no_disk_to_snapshot(&vm.name))),
         false => Ok(disks),
     }
 }
@@ -120,7 +115,7 @@ fn host_for_memory(state: &State, vm: &Vm, snapshot: &Snapshot) -> RuleResult<Op
     }
     let domains = state.domains_under(snapshot.volumes.keys().copied());
     let reaches = |host: &HostId| domains.iter().all(|domain| state.out_of_reach(*domain, *host).is_none());
-    let why = "no host of its cluster can load the memory of the snapshot; restore it with --without-memory";
+    let why = reasons::SNAPSHOT_MEMORY_INCOMPATIBLE;
     state.hosts.iter().map(|(id, _)| *id).filter(is_usable).find(reaches).map(Some).ok_or_else(|| wrong_state(vm, why))
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use backup_protocol::{Operation, Request, Response};
 use statemachine::backup::{Drill, DrillCheck};
 use statemachine::command::{BackupCommand, DrillReport};
+use statemachine::reasons;
 use statemachine::{Fold, Seq, State, VmId};
 use storage::backup_worker::{self, Supervisor, WorkerError};
 use storage::{Error, Result};
@@ -103,7 +104,7 @@ impl DrillStep<'_> {
             Err(WorkerError::Stopped(error)) => return Err(error),
             Err(error) => Err(error.to_string()),
         };
-        let failed = |why| Error::Refused(format!("cannot read the backup in repository {repository}: {why}"));
+        let failed = |why| Error::Refused(reasons::backup_unreadable(&repository, &why));
         definition.map(DrillReport::Definition).map_err(failed)
     }
 
@@ -125,8 +126,8 @@ impl DrillStep<'_> {
         let DrillCheck { console_text, timeout_s } = &self.drill.check;
         match (self.storage.log.fold().state.disk_faults.get(&guest), console_text) {
             (Some(fault), _) => format!("the guest is paused on an error of disk {}: {}", fault.disk, fault.what),
-            (None, Some(text)) => format!("the serial console did not show \"{text}\" within {timeout_s} s"),
-            (None, None) => format!("the guest agent did not respond within {timeout_s} s"),
+            (None, Some(text)) => reasons::drill_console_timeout(&text, &timeout_s),
+            (None, None) => reasons::drill_agent_timeout(&timeout_s),
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use statemachine::HostId;
 use statemachine::network::PhysicalNetwork;
+use statemachine::reasons;
 
 use super::SegmentReport;
 use super::probe::Stray;
@@ -33,31 +34,23 @@ pub fn diagnose(
         let others = || reports.keys().copied().filter(move |other| *other != host);
         let unreached: Vec<_> = others().filter(|other| !peers[&host].contains_key(other)).collect();
         if is_cut_off(&host) {
-            return Some(format!("it exchanges no frames with {}: {}", check.names(&unreached), check.cause(host)));
+            return Some(reasons::frames_blocked(&check.names(&unreached), &check.cause(host)));
         }
         let missing: Vec<_> = unreached.into_iter().filter(|other| !is_cut_off(other)).collect();
         if !missing.is_empty() {
             let hosts = check.names(&missing);
-            return Some(format!("it exchanges no frames with {hosts}; check the VLANs between their switches"));
+            return Some(reasons::frames_blocked_between_switches(&hosts));
         }
         let mtu = network.mtu;
         if let Some(size) = largest[&host].filter(|size| *size < mtu) {
-            return Some(format!(
-                "frames of {mtu} bytes are lost, and the largest probe that passes has {size}; raise the MTU of the \
-                 host's switch port, or lower the network's"
-            ));
+            return Some(reasons::port_mtu_too_small(&mtu, &size));
         }
         let narrow: Vec<_> = peers[&host]
             .iter()
             .filter(|(peer, size)| **size < mtu && largest[peer] == Some(mtu))
             .map(|it| *it.0)
             .collect();
-        (!narrow.is_empty()).then(|| {
-            format!(
-                "frames of {mtu} bytes to or from {} are lost; raise the MTU between their switches",
-                check.names(&narrow)
-            )
-        })
+        (!narrow.is_empty()).then(|| reasons::path_mtu_too_small(&mtu, &check.names(&narrow)))
     };
     reports.keys().map(|host| (*host, (peers[host].len(), problem(*host)))).collect()
 }
@@ -77,33 +70,19 @@ impl Check<'_> {
         let tagged = strays.iter().find(|stray| stray.vlan.is_some());
         let mut sent = self.reports.values().flat_map(|report| &report.strays).filter(|stray| stray.from == host);
         if let Some(tag) = sent.find_map(|stray| stray.vlan).filter(|_| vlan.is_none()) {
-            return format!(
-                "its frames reach other hosts in VLAN {tag}, which is the native VLAN of its switch port; set the \
-                 native VLAN that the other ports have"
-            );
+            return reasons::frames_leave_in_native_vlan(&tag);
         }
         match (right.or(tagged).or(strays.first()), vlan) {
-            (Some(Stray { interface, .. }), _) if right.is_some() => format!(
-                "their frames arrive on {interface}, but do not reach the network; check that {interface} is the uplink \
-                 or a port of it, and that a VLAN-aware bridge allows the VLAN on that port"
-            ),
-            (Some(Stray { interface, vlan: None, .. }), Some(vlan)) => format!(
-                "their frames arrive untagged on {interface}, so VLAN {vlan} is the native VLAN of its switch port; make \
-                 it a tagged VLAN there"
-            ),
-            (Some(Stray { interface, vlan: Some(tag), .. }), None) => format!(
-                "their frames arrive on {interface} in VLAN {tag}, so the switch ports have different native VLANs; \
-                 make VLAN {tag} the native VLAN of its port"
-            ),
+            (Some(Stray { interface, .. }), _) if right.is_some() => reasons::frames_miss_network(&interface),
+            (Some(Stray { interface, vlan: None, .. }), Some(vlan)) => {
+                reasons::frames_arrive_untagged(&interface, &vlan)
+            }
+            (Some(Stray { interface, vlan: Some(tag), .. }), None) => reasons::native_vlans_differ(&interface, &tag),
             (Some(Stray { interface, vlan: Some(tag), .. }), Some(vlan)) => {
-                format!(
-                    "their frames arrive on {interface} in VLAN {tag} instead of {vlan}; check the VLANs of its switch port"
-                )
+                reasons::frames_in_wrong_vlan(&interface, &tag, &vlan)
             }
-            (_, Some(vlan)) => {
-                format!("VLAN {vlan} is missing on its switch port or behind it; allow it there as a tagged VLAN")
-            }
-            (_, None) => "check the cable of its uplink, and the native VLAN of its switch port".to_owned(),
+            (_, Some(vlan)) => reasons::vlan_missing(&vlan),
+            (_, None) => reasons::CHECK_UPLINK.to_owned(),
         }
     }
 

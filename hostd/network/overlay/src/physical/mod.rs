@@ -22,6 +22,7 @@ use pnet_base::MacAddr;
 use rtnetlink::{LinkBridge, LinkUnspec};
 use statemachine::VmId;
 use statemachine::network::{Entry, HostPlan, PhysicalNetwork};
+use statemachine::reasons;
 use statemachine::state::Nic;
 
 use self::rules::Rules;
@@ -115,7 +116,7 @@ impl PhysicalNetworks {
             return Err(Error::NotReady(why.clone()));
         }
         if self.no_link.contains(name) {
-            return Err(Error::NotReady("its uplink has no link; check the cable and the switch port".to_owned()));
+            return Err(Error::NotReady(reasons::UPLINK_DOWN.to_owned()));
         }
         uplink::check_forwarding(network)?;
         let namespace = self.ready(name, network)?.namespace.clone();

@@ -12,6 +12,7 @@ use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find, time};
 use statemachine::backup::BackupSchedule;
 use statemachine::command::{BackupCommand, RestoreOrder, RestoreTarget, SavedVm};
+use statemachine::reasons;
 use statemachine::state::{Nic, VmSpec};
 use statemachine::storage::{DiskId, own_disks_of};
 use statemachine::{State, names};
@@ -144,7 +145,7 @@ pub async fn restore(
     let (name, fold) = (body.name.unwrap_or(info.label.vm_name), writer.host.member.fold());
     let backup = info.id;
     let is_foreign = info.label.site != writer.host.member.site().to_string();
-    let foreign = is_foreign.then(|| format!("another site has made this backup: {}", info.label.site));
+    let foreign = is_foreign.then(|| reasons::backup_from_other_site(&info.label.site));
     let variant = if body.live { BackupCommand::RestoreLive } else { BackupCommand::Restore };
     let command = |vm, target| variant(Box::new(RestoreOrder { repository, backup, vm, target }));
     if body.mode == RestoreMode::Lost {
@@ -187,11 +188,11 @@ pub async fn restore(
         None => find::cluster(&fold.state, &vm.cluster).ok(),
     };
     if cluster.is_none() {
-        warnings.push(format!("the site has no cluster {}, so the VM is in the default cluster", vm.cluster));
+        warnings.push(reasons::restore_cluster_missing(&vm.cluster));
     }
     let selects = |it: &BackupSchedule| it.all || !it.tags.is_disjoint(&vm.metadata.tags);
     if !is_copy && !fold.state.backup_schedules.values().any(selects) {
-        warnings.push("no backup schedule selects the restored VM; see `quorate backup schedule set`".to_owned());
+        warnings.push(reasons::RESTORE_UNSCHEDULED.to_owned());
     }
     let on_domain = |domain| command(vm, RestoreTarget::NewVm { name, is_copy, cluster, domain });
     Ok(RestoreAnswer { write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?, warnings })
@@ -222,10 +223,8 @@ fn check_options(body: &BackupRestore) -> Result<(), Problem> {
 fn check_same_disks(present: &VmSpec, saved: &VmSpec) -> Result<(), Problem> {
     let mut writable = present.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
     match writable.find(|disk| saved.disks.iter().any(|old| old.id == disk.id && old.path != disk.path)) {
-        Some(disk) => {
-            Err(Problem::new(Code::BadRequest, format!("the device {} has another disk than in the backup", disk.id))
-                .action("name the devices to overwrite with --disk"))
-        }
+        Some(disk) => Err(Problem::new(Code::BadRequest, reasons::restore_disk_differs(&disk.id))
+            .action("name the devices to overwrite with --disk")),
         None => Ok(()),
     }
 }
@@ -233,7 +232,7 @@ fn check_same_disks(present: &VmSpec, saved: &VmSpec) -> Result<(), Problem> {
 fn newer_disks(present: &VmSpec, saved: &VmSpec) -> Vec<String> {
     let is_saved = |id: &str| saved.disks.iter().any(|disk| disk.id == id && !disk.read_only && !disk.shareable);
     let others = present.disks.iter().filter(|disk| !disk.read_only && !is_saved(&disk.id));
-    others.map(|disk| format!("disk {} is not in the backup, and keeps its content", disk.id)).collect()
+    others.map(|disk| reasons::restore_disk_kept(&disk.id)).collect()
 }
 
 /// Removes the devices whose content neither the backup nor the site has, and returns a warning for each.
@@ -242,11 +241,11 @@ fn remove_missing_disks(state: &State, spec: &mut VmSpec, is_copy: bool) -> Vec<
     let is_missing =
         |path: &str| DiskId::of_path(path).is_some_and(|id| !saved.contains(&id) && !state.disks.contains(&id));
     let removed = spec.disks.extract_if(.., |disk| is_missing(&disk.path) || is_copy && disk.shareable);
-    let warning = |id: String| format!("disk {id} is left out: shareable and read-only disks are in no backup");
+    let warning = |id: String| reasons::restore_disk_omitted(&id);
     let mut warnings: Vec<_> = removed.map(|disk| warning(disk.id)).collect();
     for path in spec.cdroms.iter_mut().filter(|path| is_missing(path)) {
         path.clear();
-        warnings.push("a CD-ROM drive is empty, because the site no longer has its ISO image".to_owned());
+        warnings.push(reasons::RESTORE_ISO_MISSING.to_owned());
     }
     spec.prune_boot_order();
     warnings

@@ -9,6 +9,7 @@ use crate::decide::storage::{RuleResult, job};
 use crate::decide::{Context, form, vm};
 use crate::event::{DrillDismissed, DrillFailed, DrillOrdered, DrillPassed, DrillStarted, Event};
 use crate::ids::{HostId, Seq, VmId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{RunStrategy, StopMode, VmMetadata, VmScheduling, VmSpec};
 use crate::storage::{DiskId, own_disks_of};
@@ -164,7 +165,7 @@ pub(in crate::decide) fn check_isolation(context: &Context<'_>, events: &[Event]
         _ => None,
     });
     match changed.find(|vm| context.state.is_drill_guest(*vm)) {
-        Some(vm) => Err(wrong_state(context.vm(vm)?, "it belongs to a restore drill, and can only be stopped")),
+        Some(vm) => Err(wrong_state(context.vm(vm)?, reasons::VM_IN_DRILL)),
         None => Ok(()),
     }
 }

@@ -13,6 +13,7 @@ use crate::decide::storage::job::Order;
 use crate::decide::{form, vm};
 use crate::event::{BackupVolumeDefined, VolumeDefined};
 use crate::ids::{DomainId, VmId};
+use crate::reasons;
 use crate::rejection::Noun;
 use crate::state::{State, Vm};
 use crate::storage::{
@@ -31,9 +32,7 @@ pub(super) fn restore(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult
 fn check_dependable(state: &State, RestoreOrder { repository, backup, .. }: &RestoreOrder) -> RuleResult {
     let expires = |work: &BackupWork| matches!(work, BackupWork::Maintain(it) if it.expire);
     let why = if let Some((task, _)) = state.tasks_in(repository).find(|(_, task)| expires(&task.work)) {
-        format!(
-            "its maintenance may remove this backup; run `quorate backup wait {task}` or `quorate backup cancel {task}`"
-        )
+        reasons::repository_in_maintenance(&task)
     } else if state.repository_health.get(repository).is_some_and(|it| it.damaged_backups.contains(backup)) {
         "this backup is damaged, so its live restore could never complete; choose another one".to_owned()
     } else {
@@ -92,7 +91,7 @@ pub(super) fn resume(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     }
     let is_plugging = state.plugs.get(&vm).is_some_and(|it| !it.coming.is_empty() || !it.leaving.is_empty());
     if is_plugging {
-        return Err(wrong_state(&known, "a hot-plug is in progress; try again when it has ended"));
+        return Err(wrong_state(&known, reasons::LIVE_RESTORE_DURING_HOT_PLUG));
     }
     crate::decide::suspension::check_not_suspending(&draft.context(), vm, &known)?;
     fetch(draft, job, &bases)
@@ -130,8 +129,8 @@ fn check_disk(state: &State, disk: DiskId) -> RuleResult {
     let Some(known) = state.backup_under(disk).and(state.disks.get(&disk)) else { return Ok(()) };
     let why = match state.vms_with(disk).next() {
         Some((vm, _)) if state.is_drill_guest(vm) => "it belongs to a restore drill".to_owned(),
-        Some((_, vm)) => format!("its live restore is not complete; run `quorate backup resume {}`", vm.name),
-        None => "its live restore is not complete; attach it to a VM, and run `quorate backup resume VM`".to_owned(),
+        Some((_, vm)) => reasons::live_restore_incomplete(&vm.name),
+        None => reasons::LIVE_RESTORE_DISK_DETACHED.to_owned(),
     };
     Err(state_error(Noun::Disk, &known.name, why))
 }
@@ -140,14 +139,14 @@ fn check_disk(state: &State, disk: DiskId) -> RuleResult {
 pub(super) fn check_unread(state: &State, repository: &str, backup: Option<&str>) -> RuleResult {
     let matches = |name: &str, id: &str| name == repository && backup.is_none_or(|it| it == id);
     let reader = if state.drills.values().any(|it| matches(&it.repository, &it.backup)) {
-        "a restore drill"
+        reasons::READER_DRILL
     } else if state.backup_volumes.values().any(|it| matches(&it.repository, &it.backup)) {
-        "a live restore"
+        reasons::READER_LIVE_RESTORE
     } else {
         return Ok(());
     };
     let what = if backup.is_some() { "this backup" } else { "it" };
-    Err(state_error(Noun::Repository, repository, format!("{reader} uses {what}; see `quorate backup status`")))
+    Err(state_error(Noun::Repository, repository, reasons::backup_in_use(&reader, &what)))
 }
 
 /// The repository may be imported later.

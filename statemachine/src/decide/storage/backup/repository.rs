@@ -7,6 +7,7 @@ use crate::decide::form;
 use crate::decide::storage::draft::{Draft, new_name, state_error};
 use crate::decide::storage::{RuleResult, domain};
 use crate::event::{BackupDeleted, RepositoryDefined, RepositoryRemoved};
+use crate::reasons;
 use crate::rejection::Noun;
 
 const URL_MAX: usize = 1024;
@@ -78,20 +79,17 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     let (known, state) = (existing(draft, name)?, &draft.state);
     super::live::check_unread(state, name, None)?;
     let why = if let Some((schedule, _)) = state.backup_schedules.iter().find(|(_, it)| it.repository == name) {
-        format!("a schedule uses it; run `quorate backup schedule delete {schedule}`")
+        reasons::repository_used_by_schedule(&schedule)
     } else if state.replicas_in(name).next().is_some() {
         "VMs are replicated through it; see `quorate standby status`".to_owned()
     } else if let Some((task, _)) = state.tasks_in(name).next() {
-        format!("backup task {task} uses it; run `quorate backup wait {task}` or `quorate backup cancel {task}`")
+        reasons::repository_used_by_task(&task)
     } else if let Some((job, _)) =
         state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.repository == name))
     {
         format!("job {job} restores from it; run `quorate job wait {job}`")
     } else if !known.key_confirmed && state.protections.iter().any(|((_, of), it)| of == name && it.last.is_some()) {
-        format!(
-            "it has backups, and this site may have the only copy of its recovery key; save the key (`quorate \
-             repository key {name}`) and confirm it"
-        )
+        reasons::recovery_key_unconfirmed(&name)
     } else {
         draft.emit(RepositoryRemoved { name: name.to_owned() });
         return Ok(());

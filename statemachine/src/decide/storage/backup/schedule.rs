@@ -7,6 +7,7 @@ use crate::decide::storage::RuleResult;
 use crate::decide::storage::draft::{Draft, new_name};
 use crate::decide::{form, metadata};
 use crate::event::{BackupScheduleDefined, BackupScheduleRemoved};
+use crate::reasons;
 use crate::rejection::Noun;
 
 const INTERVAL_MINUTES: std::ops::RangeInclusive<u32> = 5..=366 * 24 * 60;
@@ -41,7 +42,7 @@ fn check_selection(draft: &Draft<'_>, schedule: &BackupSchedule) -> RuleResult {
     }
     vms.iter().chain(excluded).try_for_each(|vm| draft.context().vm(*vm).map(drop))?;
     if let Some(vm) = vms.intersection(excluded).next() {
-        return Err(form::invalid("VMs", format!("{} is both selected and excluded", draft.vm(*vm)?.name)));
+        return Err(form::invalid("VMs", reasons::vm_selected_and_excluded(&draft.vm(*vm)?.name)));
     }
     match *all == (vms.is_empty() && tags.is_empty()) {
         true => Ok(()),
@@ -53,13 +54,13 @@ fn check_times(schedule: &BackupSchedule) -> RuleResult {
     form::text("time zone", &schedule.zone, form::NOTE_MAX)?;
     match schedule.timing {
         BackupTiming::Every { minutes } if !INTERVAL_MINUTES.contains(&minutes) => {
-            Err(form::invalid("interval", "must be between 5 minutes and a year"))
+            Err(form::invalid("interval", reasons::INTERVAL_OUT_OF_RANGE))
         }
         BackupTiming::Daily { hour, minute } if hour > 23 || minute > 59 => {
             Err(form::invalid("time", "must be between 00:00 and 23:59"))
         }
         timing if schedule.rpo_minutes <= timing.interval_minutes() => {
-            Err(form::invalid("RPO", "must be longer than the interval, because a backup takes time"))
+            Err(form::invalid("RPO", reasons::RPO_TOO_SHORT))
         }
         _ if schedule.keep == BackupRetention::default() => {
             Err(form::invalid("retention", "it keeps no backup; give at least one count, such as `--keep 14d`"))

@@ -1,0 +1,77 @@
+//! The translatable reasons of rejections, failures and waits (ADR 60).
+//!
+//! A row of a table is the only definition of a reason: its code, its parameters and its English template. A rule gets
+//! its text from the row's function or constant. Hosts exchange and store only that text, and [`params`] recovers the
+//! code and the parameters from it. `portal/tests/reasons.test.ts` requires a translation for each row.
+
+/// Defines a constant for each `NAME = "text";` and a function for each `name(parameter: Kind) = "template";`. The name
+/// in kebab case is the code, which is part of the API.
+macro_rules! reasons {
+    (@item $name:ident $text:literal) => {
+        pub const $name: &str = $text;
+    };
+    (@item $name:ident $text:literal $($parameter:ident)+) => {
+        pub fn $name($($parameter: &dyn std::fmt::Display),+) -> String {
+            format!($text, $($parameter = $parameter),+)
+        }
+    };
+    ($($name:ident $(($($parameter:ident: $kind:ident),+))? = $text:literal;)+) => {
+        $(reasons!(@item $name $text $($($parameter)+)?);)+
+
+        pub(super) static TABLE: &[super::Definition] = &[$(super::Definition {
+            name: stringify!($name),
+            template: $text,
+            parameters: &[$($((stringify!($parameter), super::ParameterKind::$kind)),+)?],
+        }),+];
+    };
+}
+
+mod backup;
+mod host;
+mod network;
+mod parse;
+mod placement;
+mod request;
+mod storage;
+#[cfg(test)]
+mod tests;
+mod vm;
+
+pub use self::backup::*;
+pub use self::host::*;
+pub use self::network::*;
+pub use self::parse::params;
+pub use self::placement::*;
+pub use self::request::*;
+pub use self::storage::*;
+pub use self::vm::*;
+
+struct Definition {
+    name: &'static str,
+    template: &'static str,
+    parameters: &'static [(&'static str, ParameterKind)],
+}
+
+impl Definition {
+    fn code(&self) -> String {
+        self.name.to_ascii_lowercase().replace('_', "-")
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ParameterKind {
+    /// A name or a number, without spaces.
+    Word,
+    /// A list or a user's text, which is never parsed as a reason. Pass it in double quotes if it may contain `; `.
+    Text,
+    /// Another reason.
+    Reason,
+    /// Another reason or an unknown text, such as an error of the OS.
+    Cause,
+}
+
+fn definitions() -> impl Iterator<Item = &'static Definition> {
+    [backup::TABLE, host::TABLE, network::TABLE, placement::TABLE, request::TABLE, storage::TABLE, vm::TABLE]
+        .into_iter()
+        .flatten()
+}
