@@ -49,6 +49,7 @@ pub mod numa;
 pub mod people;
 pub mod problem;
 pub mod read;
+pub mod reason;
 mod redact;
 pub mod rehearsal;
 pub mod role;

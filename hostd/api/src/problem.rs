@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use statemachine::Rejection;
 use statemachine::rejection::RejectionClass;
+use statemachine::{Rejection, reasons};
 use utoipa::ToSchema;
 
 use crate::cursor::Cursor;
@@ -175,6 +175,10 @@ impl Problem {
         self.kind.strip_prefix(URN).unwrap_or(&self.kind)
     }
 
+    pub fn param(&self, name: &str) -> Option<&str> {
+        self.params.get(name).map(String::as_str)
+    }
+
     pub fn is(&self, code: Code) -> bool {
         self.code() == code.as_str()
     }
@@ -211,6 +215,10 @@ impl From<&Rejection> for Problem {
             RejectionClass::Capacity => (409, "No host can run the VM"),
             RejectionClass::Stale => (409, "Stale request"),
         };
+        let mut params = params_of(rejection);
+        if let Some(why) = params.remove("why") {
+            params.extend(reasons::params(&why));
+        }
         Problem {
             kind: format!("{URN}{}", rejection.code()),
             title: title.to_owned(),
@@ -218,7 +226,7 @@ impl From<&Rejection> for Problem {
             detail: rejection.to_string(),
             action: None,
             cursor: None,
-            params: params_of(rejection),
+            params,
         }
     }
 }
@@ -280,6 +288,15 @@ mod tests {
         assert_eq!(given(taken), serde_json::json!({ "noun": "Vm", "name": "web" }));
         let level = Rejection::FeatureLevel { needed: 9, level: 8 };
         assert_eq!(given(level), serde_json::json!({ "needed": "9", "level": "8" }));
+    }
+
+    #[test]
+    fn a_reason_adds_its_code_and_parameters() {
+        let why = reasons::vm_suspended_elsewhere(&"n1");
+        let problem = Problem::from(Rejection::VmState { name: "web".to_owned(), why: why.clone() });
+        assert_eq!((problem.code(), problem.param("why")), ("vm-state", Some(why.as_str())));
+        assert_eq!(problem.param("why.code"), Some("vm-suspended-elsewhere"));
+        assert_eq!(problem.param("why.host"), Some("n1"));
     }
 
     #[test]

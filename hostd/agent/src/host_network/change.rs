@@ -16,7 +16,7 @@ use crate::network::blocking;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
-const CANCELLED: &str = "it was cancelled";
+const CANCELLED: &str = statemachine::reasons::JOB_CANCELED;
 
 /// What has to work after the change, besides the [`Checks`].
 struct Expected {

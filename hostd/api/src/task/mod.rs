@@ -23,7 +23,7 @@ use utoipa::ToSchema;
 pub use self::log::TaskLog;
 
 /// The stored failures of operations that a user canceled.
-const CANCELED: [&str; 2] = ["it was cancelled", "it was canceled"];
+const CANCELED: [&str; 2] = [statemachine::reasons::JOB_CANCELED, "it was canceled"];
 
 /// The type of a task. A restore is a `job`, and `maintenance` verifies or prunes a backup repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]

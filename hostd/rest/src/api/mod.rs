@@ -44,6 +44,7 @@ mod people;
 mod portal;
 mod ports;
 mod power;
+mod reason;
 mod rehearsals;
 mod repositories;
 mod roles;
@@ -157,6 +158,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         samples::ROUTES,
         support::ROUTES,
         rehearsals::ROUTES,
+        reason::ROUTES,
         clusters::ROUTES,
         data_centers::ROUTES,
         instance_types::ROUTES,
