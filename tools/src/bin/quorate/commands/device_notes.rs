@@ -29,11 +29,12 @@ pub async fn annotate(
             disks.iter().filter_map(truncated_serial).for_each(|note| output::advise(context.format, &note));
             warn_of_missing_bridges(context, spec.nics.as_deref().unwrap_or_default()).await;
         }
-        Err(Failure::Client(ClientError::Problem(problem))) => {
+        Err(Failure::Client(ClientError::Problem(problem)))
+            if problem.param("why.code") == Some("path-not-absolute") =>
+        {
             let others = spec.cdroms.iter().flatten().chain(&spec.uefi_variables);
             let mut relative = disks.iter().map(|disk| &disk.path).chain(others).filter(|path| !path.starts_with('/'));
-            if let Some(path) = relative.find(|path| problem.detail.contains(&format!("{path:?} must be an absolute")))
-            {
+            if let Some(path) = relative.find(|path| problem.params.get("why.path") == Some(&format!("{path:?}"))) {
                 let name = if path.is_empty() || path.contains('/') { "NAME" } else { path.as_str() };
                 problem.action = Some(format!(
                     "for a disk or ISO image in `quorate disk list`, write {DISK_PREFIX}{name}; to add a local file \

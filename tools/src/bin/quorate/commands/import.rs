@@ -122,7 +122,11 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         output::warn(&imported.next_steps);
     }
     // The user may not be allowed to list the VM that has the address.
-    if matches!(&result, Err(Failure::Client(ClientError::Problem(it))) if it.detail.contains("MAC address")) {
+    if let Err(Failure::Client(ClientError::Problem(problem))) = &result
+        && (problem.code() == "mac-in-use"
+            || problem.param("field") == Some("nic mac")
+            || problem.param("why.code") == Some("nic-listed-twice"))
+    {
         output::warn(site::UNIQUE_ADVICE);
     }
     result

@@ -23,7 +23,10 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
     };
     let mut result = execute(context, command).await;
     // The rejection for a missing snapshot does not know the VM, so its hint has a placeholder.
-    if let Err(Failure::Client(ClientError::Problem(problem))) = &mut result {
+    if let Err(Failure::Client(ClientError::Problem(problem))) = &mut result
+        && problem.code() == "not-found"
+        && problem.param("noun") == Some("Snapshot")
+    {
         problem.detail = problem.detail.replace("snapshot list VM`", &format!("snapshot list {vm}`"));
     }
     result
