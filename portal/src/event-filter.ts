@@ -1,5 +1,6 @@
 // The severity of events, and the search on the Events page.
 
+import { STORED_REASONS } from "./i18n/reason.ts";
 import type { CommandEvents, EventView } from "./events.ts";
 import type { EventData } from "./schemas.ts";
 
@@ -25,7 +26,7 @@ export const WARNING_KINDS = [
   "VmFailedOver",
 ];
 
-const hasFailure = ({ failure }: EventView["data"]) => typeof failure === "string" && failure !== "it was cancelled";
+const hasFailure = ({ failure }: EventView["data"]) => typeof failure === "string" && failure !== STORED_REASONS["job-canceled"];
 const isUnrequestedAbort = ({ reason }: EventView["data"]) => reason !== "cancelled";
 /** The events that end a task are warnings only if it failed. */
 const IS_TASK_FAILURE: Record<string, ((data: EventView["data"]) => boolean) | undefined> = {

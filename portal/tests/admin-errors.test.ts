@@ -5,8 +5,6 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { withoutCli } from "../src/admin/errors.ts";
 import { adminInEnglish } from "../src/i18n/admin-en.ts";
-import { adminInKorean } from "../src/i18n/admin-ko.ts";
-import { ADMIN_REASONS } from "../src/i18n/admin-reasons-ko.ts";
 
 const SOURCES = [
   ...["power", "upgrade", "affinity", "webhook", "storage/domain", "storage/pool"].map((name) => `statemachine/src/decide/${name}.rs`),
@@ -14,9 +12,16 @@ const SOURCES = [
   "hostd/api/src/affinity.rs",
 ];
 
+const TABLES = ["host", "placement", "storage"].map((name) => readFileSync(`../statemachine/src/reasons/${name}.rs`, "utf8")).join("");
+
+/** The row that defines a reason. */
+const rowOf = (name: string) => new RegExp(String.raw`^ {4}${name}\b[^]*?";$`, "m").exec(TABLES)?.[0] ?? "";
+
 /** The string literals, with a sample value for each placeholder. */
 const sentences = SOURCES.flatMap((path) => {
-  const code = readFileSync(`../${path}`, "utf8").replace(/^ *\/\/.*/gm, "");
+  const code = readFileSync(`../${path}`, "utf8")
+    .replace(/^ *\/\/.*/gm, "")
+    .replace(/reasons::(\w+)/g, (_, name: string) => rowOf(name));
   const literals = [...code.matchAll(/"((?:[^"\\]|\\[^])*)"/g)].map(([, text = ""]) => text.replace(/\\\n */g, ""));
   return literals.map((text) => text.replace("{guests}", "2 guests").replace(/\{\w*(?::\?)?\}/g, "7"));
 });
@@ -30,12 +35,4 @@ test("no error of an administration form names a CLI command or flag", () => {
     "VM web1 is using it; shut that VM down first",
   );
   assert.equal(withoutCli("no domain is active; see `quorate storage list`; retry", adminInEnglish), "no domain is active; retry");
-});
-
-test("each Korean translation of a reason matches a sentence of the server", () => {
-  const shown = sentences.map((text) => withoutCli(text, adminInKorean));
-  assert.deepEqual(
-    ADMIN_REASONS.map(([english]) => english).filter((english) => !shown.some((text) => text.search(english) >= 0)),
-    [],
-  );
 });

@@ -7,6 +7,7 @@ import { capitalize } from "../components/command.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import type { VmRow } from "../rows.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { englishOf, type Reason } from "../i18n/reason.ts";
 import { type VmAction, vmRequest } from "./actions.ts";
 import { lastCompletedAction } from "./run-action.ts";
 import { reasonOf } from "./reason.ts";
@@ -22,12 +23,17 @@ interface BulkRequest {
   targets: readonly VmRow[];
 }
 
+interface RejectedVms {
+  reason: Reason;
+  names: readonly string[];
+}
+
 interface Outcome {
   action: VmAction;
   requested: number;
   answered: number;
   /** Rejected VMs, grouped by reason. */
-  refused: ReadonlyMap<string, readonly string[]>;
+  refused: ReadonlyMap<string, RejectedVms>;
 }
 
 export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => void }) {
@@ -37,7 +43,7 @@ export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => voi
   const isBusy = outcome !== null && outcome.answered < outcome.requested;
   const run = async ({ action, targets }: BulkRequest) => {
     const waiting = [...targets];
-    const refused = new Map<string, string[]>();
+    const refused = new Map<string, RejectedVms>();
     let answered = 0;
     const reportProgress = () => setOutcome({ action, requested: targets.length, answered, refused: new Map(refused) });
     reportProgress();
@@ -46,14 +52,17 @@ export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => voi
         const { id, name } = row;
         await write(vmRequest(id, action)).catch((error: unknown) => {
           const reason = reasonOf(error as Error);
-          refused.set(reason, [...(refused.get(reason) ?? []), name]);
+          const text = englishOf(reason);
+          refused.set(text, { reason, names: [...(refused.get(text)?.names ?? []), name] });
         });
         answered += 1;
         reportProgress();
       }
     };
     await Promise.all(Array.from({ length: CONCURRENCY }, worker));
-    lastCompletedAction.set(catalog.actions.bulkDone(catalog.actions.vm[action], answered - [...refused.values()].flat().length, answered));
+    lastCompletedAction.set(
+      catalog.actions.bulkDone(catalog.actions.vm[action], answered - [...refused.values()].flatMap(({ names }) => names).length, answered),
+    );
   };
   if (rows.length === 0 && !outcome && !unconfirmed) return null;
   return (
@@ -99,8 +108,8 @@ export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => voi
       {outcome && (
         <div role="status">
           <p>{catalog.actions.bulkDone(catalog.actions.vm[outcome.action], outcome.answered - count(outcome), outcome.requested)}</p>
-          {[...outcome.refused].map(([reason, names]) => (
-            <p key={reason}>
+          {[...outcome.refused].map(([text, { reason, names }]) => (
+            <p key={text}>
               <strong>{names.slice(0, NAMES_SHOWN).join(", ")}</strong>
               {names.length > NAMES_SHOWN && ` ${catalog.more(names.length - NAMES_SHOWN)}`}: {capitalize(catalog.reason(reason))}
             </p>
@@ -112,5 +121,5 @@ export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => voi
 }
 
 function count({ refused }: Outcome): number {
-  return [...refused.values()].reduce((sum, names) => sum + names.length, 0);
+  return [...refused.values()].reduce((sum, { names }) => sum + names.length, 0);
 }

@@ -4,11 +4,12 @@ import { ApiError } from "../api.ts";
 import { capitalize } from "../components/command.tsx";
 import { localizeProblem } from "../components/message.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
+import { type Reason, rewriteReason, validationReason } from "../i18n/reason.ts";
 import { problemWithoutCli, withoutCli } from "./errors.ts";
 
 /** Capitalizes the reason only if it starts with a plain word, and not with a name such as `fence_apc` or a URL. */
-export function reasonText(why: string, catalog: Catalog): string {
-  const text = catalog.reason(withoutCli(why, catalog.admin));
+export function reasonText(why: Reason, catalog: Catalog): string {
+  const text = catalog.reason(rewriteReason(why, (english) => withoutCli(english, catalog.admin)));
   return /^[a-z]+ /.test(text) ? capitalize(text) : text;
 }
 
@@ -16,7 +17,7 @@ export function errorText(error: Error, catalog: Catalog): string {
   if (!(error instanceof ApiError)) return catalog.noResponse;
   const problem = problemWithoutCli(error.problem, catalog.admin);
   // A validation error also has the API's name of the field, which differs from the label.
-  const why = error.code === "invalid" ? problem.params?.why : undefined;
+  const why = validationReason(error);
   return why === undefined ? localizeProblem(problem, error.code, catalog) : reasonText(why, catalog);
 }
 

@@ -2,6 +2,7 @@
 
 import { ApiError, type Problem } from "../api.ts";
 import type { Catalog } from "../i18n/index.ts";
+import { rewriteReason } from "../i18n/reason.ts";
 
 type AdminCatalog = Catalog["admin"];
 
@@ -60,7 +61,7 @@ function rewriteProblem({ detail, action, params = {}, ...problem }: Problem, re
     ...problem,
     detail: rewrite(detail),
     ...(action !== undefined && { action: rewrite(action) }),
-    params: { ...params, ...(params.why !== undefined && { why: rewrite(params.why) }) },
+    params: rewriteReason(params, rewrite),
   };
 }
 

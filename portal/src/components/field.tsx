@@ -8,6 +8,7 @@ import { TextInput } from "@patternfly/react-core/dist/esm/components/TextInput"
 import { useId } from "react";
 import { ApiError } from "../api.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { validationReason } from "../i18n/reason.ts";
 import { capitalize, Sentence } from "./command.tsx";
 import { localizeProblem } from "./message.tsx";
 
@@ -54,7 +55,7 @@ export function Field({
   const id = useId();
   const catalog = useCatalog();
   // The validation error also names the field, which the label already shows.
-  const why = error instanceof ApiError && error.code === "invalid" ? error.problem.params?.why : undefined;
+  const why = validationReason(error);
   const requestError =
     why !== undefined
       ? capitalize(catalog.reason(why))

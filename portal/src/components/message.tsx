@@ -18,7 +18,7 @@ export function localizeMessage(message: Message, catalog: Catalog): string {
 /** Returns the localized text of an API error: the failure, its cause and the next step. */
 export function localizeProblem({ detail, action, params = {} }: Problem, code: string, catalog: Catalog): string {
   // The underlying storage error is available only in `detail`.
-  const named = code === "storage-failed" ? { why: detail, ...params } : params;
+  const named = { ...(code === "storage-failed" && { why: detail }), ...params, ...("why" in params && { why: catalog.reason(params) }) };
   return translated(catalog.problems[code], named) ?? capitalize([detail, action].filter(Boolean).join("; "));
 }
 

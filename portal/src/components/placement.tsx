@@ -4,9 +4,10 @@ import { ExpandableSection } from "@patternfly/react-core/dist/esm/components/Ex
 import { Fragment } from "react";
 import type { Explanation } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { STORED_REASONS } from "../i18n/reason.ts";
 
 /** The scheduler's reason for excluding the source of a migration. It reads as false once the VM has left that host. */
-const SOURCE_REASON = "the guest already runs there";
+const SOURCE_REASON = STORED_REASONS["host-is-source"];
 
 export function Placement({ explanation, isWaiting }: { explanation: Explanation; isWaiting: boolean }) {
   const catalog = useCatalog();
@@ -18,7 +19,9 @@ export function Placement({ explanation, isWaiting }: { explanation: Explanation
       {reasons.length > 0 && (
         <ul>
           {reasons.map((reason) => (
-            <li key={reason}>{catalog.reason(reason.replace(SOURCE_REASON, catalog.migrationSource))}</li>
+            <li key={reason}>
+              {reason.endsWith(SOURCE_REASON) ? reason.replace(SOURCE_REASON, catalog.migrationSource) : catalog.reason(reason)}
+            </li>
           ))}
         </ul>
       )}

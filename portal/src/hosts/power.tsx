@@ -3,6 +3,7 @@
 import { withoutCli } from "../admin/errors.ts";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import { rewriteReason } from "../i18n/reason.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import type { HostView } from "../views.ts";
 
@@ -25,7 +26,7 @@ export function PowerStatus({ order: { action, by, outcome } }: { order: NonNull
   const text = () => {
     if (outcome === null) return texts.powering[action](by);
     if (outcome === "done") return texts.powered[action];
-    return texts.powerFailed[action](catalog.reason(withoutCli(outcome.failed, catalog.admin)));
+    return texts.powerFailed[action](catalog.reason(rewriteReason(outcome.failed, (text) => withoutCli(text, catalog.admin))));
   };
   return (
     <p className="banner" role="status">

@@ -3,6 +3,7 @@
 import type { ReactNode } from "react";
 import type { HostStatus, VmStatus } from "../rows.ts";
 import type { Column } from "../search.ts";
+import { englishOf } from "./reason.ts";
 import { actionsInEnglish } from "./actions-en.ts";
 import { accessInEnglish } from "./access-en.ts";
 import { adminInEnglish } from "./admin-en.ts";
@@ -391,7 +392,7 @@ export const en = {
   /** Host messages are already in English. These replace the ones that name a command for which the page has a button. */
   messages: { "vm-paused": () => "Paused by a user. Select “Resume” to continue." } as MessageCatalog,
   problems: {} as MessageCatalog,
-  reason: (why: string) => why,
+  reason: englishOf,
 };
 
 export type Catalog = typeof en;

@@ -311,5 +311,6 @@ type ParamName =
   | "voters"
   | "wait_s"
   | "webhook"
+  | "task"
   | "why"
   | "wrong";

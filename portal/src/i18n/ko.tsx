@@ -28,7 +28,7 @@ import { inventoryInKorean } from "./inventory-ko.ts";
 import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
 import { vmsInKorean } from "./vms-ko.ts";
 import { problemsInKorean } from "./problems-ko.ts";
-import { reasonInKorean } from "./reasons-ko.ts";
+import { reasonInKorean } from "./reason-text-ko.ts";
 
 const count = (value: number) => value.toLocaleString("ko");
 

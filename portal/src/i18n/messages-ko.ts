@@ -2,7 +2,7 @@
 
 import { scaled } from "../units.ts";
 import { networkRoleInKorean } from "./host-network-ko.ts";
-import { reasonInKorean } from "./reasons-ko.ts";
+import { reasonInKorean } from "./reason-text-ko.ts";
 import type { MessageCatalog } from "./event-text.ts";
 
 const detail = (why: string) => (why ? ` (${reasonInKorean(why)})` : "");

@@ -5,6 +5,7 @@ import { useLocation } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
 import { useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
+import { ApiError } from "../api.ts";
 import { NewVmCluster } from "../clusters/choice.tsx";
 import { capitalize } from "../components/command.tsx";
 import { Checkbox, Field } from "../components/field.tsx";
@@ -73,7 +74,7 @@ function ImportVmDialog({ close }: { close: () => void }) {
   const formError = error && (
     <>
       <TransferErrorText error={error} />
-      {!draft.unique && error.message.includes("MAC address") && <p>{texts.macConflict}</p>}
+      {!draft.unique && isMacConflict(error) && <p>{texts.macConflict}</p>}
     </>
   );
   return (
@@ -179,4 +180,10 @@ function Summary({ definition, notices }: { definition: Definition; notices: rea
       <p className="aside">{texts.help}</p>
     </>
   );
+}
+
+function isMacConflict(error: Error): boolean {
+  if (!(error instanceof ApiError)) return false;
+  const { params = {} } = error.problem;
+  return error.code === "mac-in-use" || params.field === "nic mac" || params["why.code"] === "nic-listed-twice";
 }

@@ -8,6 +8,7 @@ import { capitalize } from "../components/command.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { localizeProblem } from "../components/message.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
+import { validationReason } from "../i18n/reason.ts";
 import { forForm, nextName, subjectOf, suggestionsOf } from "./rejection.ts";
 import { FieldSyntaxError } from "./syntax.ts";
 
@@ -44,7 +45,7 @@ export function errorText(error: Error, catalog: Catalog, isAtField = false): st
   const shown = forForm(withPortalSteps(error, catalog.admin));
   if (!(shown instanceof ApiError)) return catalog.noResponse;
   // A validation error also names the field, which the label already shows.
-  const why = isAtField && shown.code === "invalid" ? shown.problem.params?.why : undefined;
+  const why = isAtField ? validationReason(shown) : undefined;
   return why === undefined ? localizeProblem(shown.problem, shown.code, catalog) : capitalize(catalog.reason(why));
 }
 

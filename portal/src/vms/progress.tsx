@@ -4,6 +4,7 @@ import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useState } from "react";
 import { capitalize } from "../components/command.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import { rewriteReason } from "../i18n/reason.ts";
 import type { JobProgress } from "./jobs.ts";
 import { type Created, remove } from "./provision.ts";
 import { withoutCliAdvice } from "./rejection.ts";
@@ -16,7 +17,7 @@ export function Progress({ job: { progress, detail } }: { job: JobProgress }) {
         {catalog.vmForm.preparingDisks}
         <progress {...(progress.total_bytes > 0 && { value: progress.done_bytes, max: progress.total_bytes })} />
       </label>
-      {detail && <p className="aside">{capitalize(catalog.reason(withoutCliAdvice(detail)))}</p>}
+      {detail && <p className="aside">{capitalize(catalog.reason(rewriteReason(detail, withoutCliAdvice)))}</p>}
     </div>
   );
 }

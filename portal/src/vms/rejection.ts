@@ -2,6 +2,7 @@
 // the options that it suggests become buttons.
 
 import { ApiError } from "../api.ts";
+import { rewriteReason } from "../i18n/reason.ts";
 
 const CLI_SYNTAX = /`|(?:^| )--[a-z]/;
 
@@ -26,7 +27,7 @@ export function forForm(error: Error): Error {
     ...problem,
     detail: withoutCliAdvice(detail),
     ...(action !== undefined && !CLI_SYNTAX.test(action) && { action }),
-    params: { ...params, ...(params?.why !== undefined && { why: withoutCliAdvice(params.why) }) },
+    params: rewriteReason(params ?? {}, withoutCliAdvice),
   });
 }
 

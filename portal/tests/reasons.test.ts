@@ -1,0 +1,55 @@
+// Checks the translations of reasons against the tables in statemachine/src/reasons.
+
+import assert from "node:assert/strict";
+import { readdirSync, readFileSync } from "node:fs";
+import { test } from "node:test";
+import { withoutCli } from "../src/admin/errors.ts";
+import { ko } from "../src/i18n/ko.tsx";
+import { PLACEHOLDER, resolvedReasons, rewriteReason, STORED_REASONS } from "../src/i18n/reason.ts";
+import { reasonsInKorean } from "../src/i18n/reasons-ko.ts";
+import type { Language } from "../src/settings.ts";
+
+type Templates = Readonly<Record<string, string>>;
+
+const TABLES = "../statemachine/src/reasons";
+const ROW = /^ {4}(\w+)(?:\([^)]*\))? =\s+"((?:[^"\\]|\\[^])*)";/gm;
+const rows = readdirSync(TABLES).flatMap((file) => [...readFileSync(`${TABLES}/${file}`, "utf8").matchAll(ROW)]);
+const english: Templates = Object.fromEntries(rows.map(([, name = "", text = ""]) => [name.toLowerCase().replaceAll("_", "-"), text]));
+const translations: Record<Exclude<Language, "en">, Templates> = { ko: reasonsInKorean };
+
+function parametersByCode(templates: Templates) {
+  const namesIn = (text: string) => new Set([...text.matchAll(PLACEHOLDER)].map(([, , name]) => name));
+  return Object.fromEntries(Object.entries(templates).map(([code, text]) => [code, namesIn(text)]));
+}
+
+test("every reason has a translation with the same parameters in every language", () => {
+  for (const templates of Object.values(translations)) assert.deepEqual(parametersByCode(templates), parametersByCode(english));
+});
+
+test("the stored reasons are those of the server", () => {
+  for (const [code, text] of Object.entries(STORED_REASONS)) assert.equal(text, english[code]);
+});
+
+test("a reason is translated by its code, and parameters are inserted verbatim", () => {
+  const first = { "why.0": "reworded", "why.0.code": "host-lacks-label", "why.0.label": "{label}$&" };
+  assert.equal(ko.reason({ why: "reworded; EIO", "why.code": "list", ...first, "why.1": "EIO" }), "{label}$& 레이블 없음; EIO");
+});
+
+test("a reason with an unknown code or a missing parameter stays in English", () => {
+  for (const code of ["from-a-newer-host", "host-lacks-label"]) assert.equal(ko.reason({ why: "text", "why.code": code }), "text");
+});
+
+test("a form replaces the command in a translated reason with its own step", () => {
+  const reason = { why: "it runs; run `quorate vm stop web`", "why.code": "vm-not-stopped", "why.vm": "web" };
+  const shown = ko.reason(rewriteReason(reason, (text) => withoutCli(text, ko.admin)));
+  assert.equal(shown, `이 작업을 하려면 중지되어 있어야 합니다. ${ko.admin.remedies.stopVm}`);
+});
+
+test("the code of a text is requested once", async (context) => {
+  const body = JSON.stringify({ params: { why: "text", "why.code": "host-in-maintenance" } });
+  const fetched = context.mock.fn(() => Promise.resolve(new Response(body)));
+  globalThis.fetch = fetched;
+  assert.deepEqual(["text", "text"].map(ko.reason), ["text", "text"]);
+  await new Promise<void>((resolve) => resolvedReasons.subscribe(resolve));
+  assert.deepEqual([ko.reason("text"), fetched.mock.callCount()], ["유지 보수 중", 1]);
+});
