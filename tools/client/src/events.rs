@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::json::parse;
 use crate::request::RequestParts;
 use crate::sse::{SseMessage, SseReader};
-use crate::types::{EventView, Mark, StateItem};
+use crate::types::{EventView, StateItem, StreamPosition};
 use crate::{Client, Error};
 
 /// A message of the event stream.
@@ -17,9 +17,9 @@ pub enum StreamItem {
     /// A part of the snapshot for `from("state")`.
     State(StateItem),
     /// The snapshot is complete.
-    Synced(Mark),
+    Synced(StreamPosition),
     /// All matching events up to this cursor have been returned.
-    Bookmark(Mark),
+    Bookmark(StreamPosition),
     /// A type of message that is newer than this crate. A new kind of event is an `Event` with `EventData::Unknown`.
     #[non_exhaustive]
     Unknown {
@@ -55,7 +55,7 @@ impl EventStream {
             let probe = stream.request.clone().query("follow", false);
             let reader = SseReader::new(probe.open(&stream.client).await?);
             let (_, message) = read_message(stream.client.clone(), Some(probe), Some(reader)).await?;
-            stream.resume_after(parse::<Mark>(message.data.as_bytes())?.cursor);
+            stream.resume_after(parse::<StreamPosition>(message.data.as_bytes())?.cursor);
         }
         stream.reader = Some(SseReader::new(stream.request.open(&stream.client).await?));
         Ok(stream)

@@ -7,12 +7,13 @@ pub(crate) use crate::types::*;
 pub(crate) use crate::{Client, DecodeError, Download, EventStream, Json, Request, Value, json};
 
 /// A struct: `Name new(ARGUMENTS) secret(FIELDS); field: MODE Type, ...`. The modes are the functions of `json::read`.
+/// A field whose JSON key differs from its name ends with `= "key"`.
 ///
 /// Only the types in requests have `new` and setters, because a response can gain a required field in any release.
 macro_rules! object {
     ($(#[$doc:meta])* $name:ident new($($argument:ident: $argument_type:ty),*) $(secret $secrets:tt)?;
-     $($(#[$field_doc:meta])* $field:ident: $mode:ident $type:ty,)*) => {
-        object! { $(#[$doc])* $name $(secret $secrets)?; $($(#[$field_doc])* $field: $mode $type,)* }
+     $($(#[$field_doc:meta])* $field:ident: $mode:ident $type:ty $(= $key:literal)?,)*) => {
+        object! { $(#[$doc])* $name $(secret $secrets)?; $($(#[$field_doc])* $field: $mode $type $(= $key)?,)* }
 
         impl $name {
             /// Takes the required fields. The others are absent until they are set.
@@ -26,7 +27,7 @@ macro_rules! object {
         }
     };
     ($(#[$doc:meta])* $name:ident $(secret($($secret:ident),*))?;
-     $($(#[$field_doc:meta])* $field:ident: $mode:ident $type:ty,)*) => {
+     $($(#[$field_doc:meta])* $field:ident: $mode:ident $type:ty $(= $key:literal)?,)*) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq)]
         #[non_exhaustive]
@@ -38,13 +39,13 @@ macro_rules! object {
         impl Json for $name {
             fn from_json(value: &Value) -> Result<Self, DecodeError> {
                 let fields = attempt!(json::object(value));
-                Ok(Self { $($field: attempt!(json::read::$mode(fields, stringify!($field))),)* })
+                Ok(Self { $($field: attempt!(json::read::$mode(fields, field!(key $field $($key)?))),)* })
             }
 
             #[inline]
             fn to_json(&self) -> Value {
                 let mut fields = json::Object::new();
-                $(json::write::$mode(&mut fields, stringify!($field), &self.$field);)*
+                $(json::write::$mode(&mut fields, field!(key $field $($key)?), &self.$field);)*
                 Value::Object(fields)
             }
         }
@@ -69,8 +70,10 @@ macro_rules! attempt {
     };
 }
 
-/// The parts of `object!` that depend on the mode of a field.
+/// The parts of `object!` that depend on the mode or the key of a field.
 macro_rules! field {
+    (key $field:ident) => { stringify!($field) };
+    (key $field:ident $key:literal) => { $key };
     (type optional_nullable $type:ty) => { Option<Option<$type>> };
     (type optional $type:ty) => { Option<$type> };
     (type nullable $type:ty) => { Option<$type> };

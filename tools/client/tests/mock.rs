@@ -94,7 +94,7 @@ async fn unknown_fields_are_ignored_and_unknown_statuses_are_kept() {
     for (text, status) in [("Frozen", VmStatus::Unknown(json!("Frozen"))), ("Unknown", VmStatus::ReportedUnknown)] {
         let item = json!({"vm": "1", "name": "web", "status": text, "new_field": {}});
         let server = MockServer::new(vec![ok(json!({"applied_seq": 1, "item": item, "new_field": 1}))]);
-        assert_eq!(server.client.vms_why("web").send().await.unwrap().item.status, status);
+        assert_eq!(server.client.vms_explain_placement("web").send().await.unwrap().item.status, status);
         assert_eq!(status.to_json(), text);
     }
 }
@@ -142,7 +142,7 @@ async fn values_cannot_change_the_route_or_the_query() {
     for name in ["", ".", ".."] {
         assert!(matches!(server.client.vms_snapshots_remove("web", name).send().await, Err(Error::InvalidArgument(_))));
     }
-    let error = server.client.vms_why("a/b?%é").at("1+2&x=#").send().await.err().unwrap();
+    let error = server.client.vms_explain_placement("a/b?%é").at("1+2&x=#").send().await.err().unwrap();
     assert_eq!((error.code(), error.to_string().as_str()), (Some("not-found"), "why; how"));
     assert_eq!(server.targets(), ["/v1/vms/a%2Fb%3F%25%C3%A9/why?at=1%2B2%26x%3D%23"]);
 }
@@ -167,7 +167,7 @@ async fn a_retry_repeats_the_key_and_the_body() {
 async fn a_write_without_a_key_is_not_retried() {
     for failure in [rejection(503, "busy", 0), String::new()] {
         let server = MockServer::new(vec![failure, ok("{}")]);
-        assert!(server.client.vms_agent_reboot("web", &NoBody::new()).send().await.is_err());
+        assert!(server.client.vms_agent_reboot("web", &EmptyBody::new()).send().await.is_err());
         assert_eq!(server.targets().len(), 1);
     }
 }

@@ -35,7 +35,7 @@
     ("/v1/users", round_trip::<List<UserView>>),
     ("/v1/session", round_trip::<SessionView>),
     ("/v1/session/totp", round_trip::<TotpStatus>),
-    ("/v1/session/ways", round_trip::<SignInWays>),
+    ("/v1/session/ways", round_trip::<SignInMethods>),
     ("/v1/affinity-groups", round_trip::<List<AffinityGroupView>>),
     ("/v1/annotations", round_trip::<List<AnnotationsView>>),
     ("/v1/clusters", round_trip::<List<ClusterView>>),

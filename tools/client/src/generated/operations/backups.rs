@@ -4,8 +4,8 @@ use crate::macros::*;
 
 operation! {
     /// The backup schedules.
-    BackupSchedulesListSchedulesOperation: GET "/v1/backup-schedules";
-    backup_schedules_list_schedules() -> List<BackupScheduleView>;
+    BackupSchedulesListOperation: GET "/v1/backup-schedules";
+    backup_schedules_list() -> List<BackupScheduleView>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -15,18 +15,18 @@ operation! {
 }
 operation! {
     /// Deletes a backup schedule. Its backups stay, and no longer expire.
-    BackupSchedulesRemoveScheduleOperation: DELETE "/v1/backup-schedules/{schedule}" idempotency_key;
-    backup_schedules_remove_schedule(path schedule: &str) -> WriteAnswer;
+    BackupSchedulesRemoveOperation: DELETE "/v1/backup-schedules/{schedule}" idempotency_key;
+    backup_schedules_remove(path schedule: &str) -> WriteResponse;
 }
 operation! {
     /// Creates or replaces a backup schedule.
-    BackupSchedulesSetScheduleOperation: PUT "/v1/backup-schedules/{schedule}" idempotency_key;
-    backup_schedules_set_schedule(path schedule: &str, json body: &BackupScheduleBody) -> WriteAnswer;
+    BackupSchedulesSetOperation: PUT "/v1/backup-schedules/{schedule}" idempotency_key;
+    backup_schedules_set(path schedule: &str, json body: &BackupScheduleBody) -> WriteResponse;
 }
 operation! {
     /// The backup coverage of every VM, and everything that is in no backup.
-    BackupStatusStatusOperation: GET "/v1/backup-status";
-    backup_status_status() -> Item<BackupStatus>;
+    BackupStatusOperation: GET "/v1/backup-status";
+    backup_status() -> Item<BackupStatus>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -36,8 +36,8 @@ operation! {
 }
 operation! {
     /// The backups and repository maintenance in progress, after the latest ones that have ended.
-    BackupTasksListTasksOperation: GET "/v1/backup-tasks";
-    backup_tasks_list_tasks() -> List<BackupTaskView>;
+    BackupTasksListOperation: GET "/v1/backup-tasks";
+    backup_tasks_list() -> List<BackupTaskView>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -47,8 +47,8 @@ operation! {
 }
 operation! {
     /// One backup task.
-    BackupTasksShowTaskOperation: GET "/v1/backup-tasks/{task}";
-    backup_tasks_show_task(path task: &str) -> Item<BackupTaskView>;
+    BackupTasksShowOperation: GET "/v1/backup-tasks/{task}";
+    backup_tasks_show(path task: &str) -> Item<BackupTaskView>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -58,13 +58,13 @@ operation! {
 }
 operation! {
     /// Cancels a backup task.
-    BackupTasksCancelCancelTaskOperation: POST "/v1/backup-tasks/{task}/cancel" idempotency_key;
-    backup_tasks_cancel_cancel_task(path task: &str) -> WriteAnswer;
+    BackupTasksCancelOperation: POST "/v1/backup-tasks/{task}/cancel" idempotency_key;
+    backup_tasks_cancel(path task: &str) -> WriteResponse;
 }
 operation! {
     /// Removes the result of the VM's last drill, which clears its alarm.
     DrillsDismissOperation: DELETE "/v1/drills/{vm}" idempotency_key;
-    drills_dismiss(path vm: &str) -> WriteAnswer;
+    drills_dismiss(path vm: &str) -> WriteResponse;
 }
 operation! {
     /// The VM's restore drill in progress, and the result of its last one.
@@ -80,12 +80,12 @@ operation! {
 operation! {
     /// Boots a backup of the VM in isolation. The response's `seq` is the id of the drill.
     DrillsCreateOperation: POST "/v1/drills/{vm}" idempotency_key;
-    drills_create(path vm: &str, json body: &DrillCreate) -> WriteAnswer;
+    drills_create(path vm: &str, json body: &DrillCreate) -> WriteResponse;
 }
 operation! {
     /// Cancels the VM's drill, which then counts as failed.
     DrillsCancelOperation: POST "/v1/drills/{vm}/cancel" idempotency_key;
-    drills_cancel(path vm: &str) -> WriteAnswer;
+    drills_cancel(path vm: &str) -> WriteResponse;
 }
 operation! {
     /// The guest's display at the end of the VM's last drill.
@@ -116,53 +116,53 @@ operation! {
 operation! {
     /// Creates a repository, or adds an existing one with its recovery key.
     RepositoriesAddOperation: POST "/v1/repositories" idempotency_key;
-    repositories_add(json body: &RepositoryAdd) -> WriteAnswer;
+    repositories_add(json body: &RepositoryAdd) -> WriteResponse;
 }
 operation! {
     /// Removes a repository from the site. Its data stays.
     RepositoriesRemoveOperation: DELETE "/v1/repositories/{repository}" idempotency_key;
-    repositories_remove(path repository: &str) -> WriteAnswer;
+    repositories_remove(path repository: &str) -> WriteResponse;
 }
 operation! {
     /// Confirms the recovery key, replaces the S3 credentials, or turns daily maintenance on or off.
     RepositoriesChangeOperation: PATCH "/v1/repositories/{repository}" idempotency_key;
-    repositories_change(path repository: &str, json body: &RepositoryPatch) -> WriteAnswer;
+    repositories_change(path repository: &str, json body: &RepositoryPatch) -> WriteResponse;
 }
 operation! {
     /// The backups in a repository, oldest first. This reads the repository.
-    RepositoriesBackupsListBackupsOperation: GET "/v1/repositories/{repository}/backups";
-    repositories_backups_list_backups(path repository: &str) -> List<BackupView>;
+    RepositoriesBackupsListOperation: GET "/v1/repositories/{repository}/backups";
+    repositories_backups_list(path repository: &str) -> List<BackupView>;
     /// Only the backups of the VM with this id, or of all VMs that have or had this name.
     vm: &str,
 }
 operation! {
     /// Deletes a backup. Later prunes free its space.
-    RepositoriesBackupsRemoveBackupOperation: DELETE "/v1/repositories/{repository}/backups/{backup}" idempotency_key;
-    repositories_backups_remove_backup(path repository: &str, path backup: &str) -> WriteAnswer;
+    RepositoriesBackupsRemoveOperation: DELETE "/v1/repositories/{repository}/backups/{backup}" idempotency_key;
+    repositories_backups_remove(path repository: &str, path backup: &str) -> WriteResponse;
 }
 operation! {
     /// A backup with its disks.
-    RepositoriesBackupsShowBackupOperation: GET "/v1/repositories/{repository}/backups/{backup}";
-    repositories_backups_show_backup(path repository: &str, path backup: &str) -> Item<BackupDetails>;
+    RepositoriesBackupsShowOperation: GET "/v1/repositories/{repository}/backups/{backup}";
+    repositories_backups_show(path repository: &str, path backup: &str) -> Item<BackupDetails>;
 }
 operation! {
     /// A file of the guest, or a directory as `application/x-tar`, for an admin of the site. The host needs libguestfs.
-    RepositoriesBackupsFileContentDownloadFileOperation: GET "/v1/repositories/{repository}/backups/{backup}/file-content";
-    repositories_backups_file_content_download_file(path repository: &str, path backup: &str, query path: &str) -> Download;
+    RepositoriesBackupsFilesDownloadOperation: GET "/v1/repositories/{repository}/backups/{backup}/file-content";
+    repositories_backups_files_download(path repository: &str, path backup: &str, query path: &str) -> Download;
     /// Default: the tree as the guest's operating system mounts it, or else its only file system.
     filesystem: &str,
 }
 operation! {
     /// A directory of the guest, for an admin of the site. The host needs libguestfs.
-    RepositoriesBackupsFilesListFilesOperation: GET "/v1/repositories/{repository}/backups/{backup}/files";
-    repositories_backups_files_list_files(path repository: &str, path backup: &str, query path: &str) -> BackupDirectory;
+    RepositoriesBackupsFilesListOperation: GET "/v1/repositories/{repository}/backups/{backup}/files";
+    repositories_backups_files_list(path repository: &str, path backup: &str, query path: &str) -> BackupDirectory;
     /// Default: the tree as the guest's operating system mounts it, or else its only file system.
     filesystem: &str,
 }
 operation! {
     /// Restores a backup. The response's `seq` is the id of the storage job.
-    RepositoriesBackupsRestoreRestoreBackupOperation: POST "/v1/repositories/{repository}/backups/{backup}/restore";
-    repositories_backups_restore_restore_backup(path repository: &str, path backup: &str, json body: &BackupRestore) -> RestoreAnswer;
+    RepositoriesBackupsRestoreOperation: POST "/v1/repositories/{repository}/backups/{backup}/restore";
+    repositories_backups_restore(path repository: &str, path backup: &str, json body: &BackupRestore) -> RestoreResponse;
 }
 operation! {
     /// The recovery key, for an admin of the site, until it is confirmed.
@@ -172,17 +172,17 @@ operation! {
 operation! {
     /// Applies retention and frees unused space. The response's `seq` is the id of the backup task.
     RepositoriesPruneOperation: POST "/v1/repositories/{repository}/prune" idempotency_key;
-    repositories_prune(path repository: &str) -> WriteAnswer;
+    repositories_prune(path repository: &str) -> WriteResponse;
 }
 operation! {
     /// Reads and checks all data of a repository. The response's `seq` is the id of the backup task.
     RepositoriesVerifyOperation: POST "/v1/repositories/{repository}/verify" idempotency_key;
-    repositories_verify(path repository: &str) -> WriteAnswer;
+    repositories_verify(path repository: &str) -> WriteResponse;
 }
 operation! {
     /// The status of the site's own backup in each repository.
-    SiteBackupShowSiteBackupOperation: GET "/v1/site/backup";
-    site_backup_show_site_backup() -> Item<SiteBackupStatus>;
+    SiteBackupShowOperation: GET "/v1/site/backup";
+    site_backup_show() -> Item<SiteBackupStatus>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -192,18 +192,18 @@ operation! {
 }
 operation! {
     /// Verifies the site's own backup, and uploads the latest changes now.
-    SiteBackupBackUpSiteOperation: POST "/v1/site/backup" idempotency_key;
-    site_backup_back_up_site() -> WriteAnswer;
+    SiteBackupCreateOperation: POST "/v1/site/backup" idempotency_key;
+    site_backup_create() -> WriteResponse;
 }
 operation! {
     /// Turns on the schedules, pools, webhooks and backups of a restored site.
-    SiteResumeResumeSiteOperation: POST "/v1/site/resume" idempotency_key;
-    site_resume_resume_site() -> WriteAnswer;
+    SiteResumeOperation: POST "/v1/site/resume" idempotency_key;
+    site_resume() -> WriteResponse;
 }
 operation! {
     /// The VMs that can fail over to or from this site.
-    StandbysListStandbysOperation: GET "/v1/standbys";
-    standbys_list_standbys() -> List<StandbyView>;
+    StandbysListOperation: GET "/v1/standbys";
+    standbys_list() -> List<StandbyView>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -213,46 +213,46 @@ operation! {
 }
 operation! {
     /// Keeps standby copies of VMs of another site, or changes their settings.
-    StandbysAddStandbysOperation: POST "/v1/standbys" idempotency_key;
-    standbys_add_standbys(json body: &StandbyAdd) -> WriteAnswer;
+    StandbysAddOperation: POST "/v1/standbys" idempotency_key;
+    standbys_add(json body: &StandbyAdd) -> WriteResponse;
 }
 operation! {
     /// Cancels planned failovers, on either site.
-    StandbysCancelCancelFailoverOperation: POST "/v1/standbys/cancel" idempotency_key;
-    standbys_cancel_cancel_failover(json body: &StandbySelection) -> WriteAnswer;
+    StandbysCancelFailoverOperation: POST "/v1/standbys/cancel" idempotency_key;
+    standbys_cancel_failover(json body: &StandbySelection) -> WriteResponse;
 }
 operation! {
     /// Ends the replication of VMs of this site.
-    StandbysDisableDisableStandbysOperation: POST "/v1/standbys/disable" idempotency_key;
-    standbys_disable_disable_standbys(json body: &StandbySelection) -> WriteAnswer;
+    StandbysDisableOperation: POST "/v1/standbys/disable" idempotency_key;
+    standbys_disable(json body: &StandbySelection) -> WriteResponse;
 }
 operation! {
     /// Lets the other sites of a repository copy VMs of this site, and take them over.
-    StandbysEnableEnableStandbysOperation: POST "/v1/standbys/enable" idempotency_key;
-    standbys_enable_enable_standbys(json body: &StandbyAdd) -> WriteAnswer;
+    StandbysEnableOperation: POST "/v1/standbys/enable" idempotency_key;
+    standbys_enable(json body: &StandbyAdd) -> WriteResponse;
 }
 operation! {
     /// Moves VMs to this site. A planned failover has ended when their state is `primary`.
-    StandbysFailoverFailOverOperation: POST "/v1/standbys/failover" idempotency_key;
-    standbys_failover_fail_over(json body: &StandbyFailover) -> WriteAnswer;
+    StandbysFailOverOperation: POST "/v1/standbys/failover" idempotency_key;
+    standbys_fail_over(json body: &StandbyFailover) -> WriteResponse;
 }
 operation! {
     /// Where each standby VM would start after an unplanned failover. Changes nothing.
-    StandbysRehearsalRehearseFailoverOperation: GET "/v1/standbys/rehearsal";
-    standbys_rehearsal_rehearse_failover() -> List<FailoverPrediction>;
+    StandbysSimulateFailoverOperation: GET "/v1/standbys/rehearsal";
+    standbys_simulate_failover() -> List<FailoverPrediction>;
 }
 operation! {
     /// Confirms that no other site has taken over a VM, so that VMs start although the claims cannot be read.
-    StandbysUnblockUnblockStandbysOperation: POST "/v1/standbys/unblock" idempotency_key;
-    standbys_unblock_unblock_standbys() -> WriteAnswer;
+    StandbysUnblockOperation: POST "/v1/standbys/unblock" idempotency_key;
+    standbys_unblock() -> WriteResponse;
 }
 operation! {
     /// Backs up a VM now. The response's `seq` is the id of the backup task.
     VmsBackupsCreateOperation: POST "/v1/vms/{vm}/backups" idempotency_key;
-    vms_backups_create(path vm: &str, json body: &BackupCreate) -> WriteAnswer;
+    vms_backups_create(path vm: &str, json body: &BackupCreate) -> WriteResponse;
 }
 operation! {
     /// Continues a live restore whose job has ended early. The response's `seq` is the id of the new job.
     VmsResumeRestoreOperation: POST "/v1/vms/{vm}/resume-restore" idempotency_key;
-    vms_resume_restore(path vm: &str) -> WriteAnswer;
+    vms_resume_restore(path vm: &str) -> WriteResponse;
 }

@@ -16,12 +16,12 @@ operation! {
 operation! {
     /// Creates an empty disk, a copy, or a disk for an upload. The response's `seq` is the job id.
     DisksCreateOperation: POST "/v1/disks" idempotency_key;
-    disks_create(json body: &DiskCreate) -> WriteAnswer;
+    disks_create(json body: &DiskCreate) -> WriteResponse;
 }
 operation! {
     /// Deletes a disk that is not in use.
     DisksRemoveOperation: DELETE "/v1/disks/{disk}" idempotency_key;
-    disks_remove(path disk: &str) -> WriteAnswer;
+    disks_remove(path disk: &str) -> WriteResponse;
 }
 operation! {
     /// One disk.
@@ -37,12 +37,12 @@ operation! {
 operation! {
     /// Renames a disk, or sets whether it is wiped on deletion.
     DisksChangeOperation: PATCH "/v1/disks/{disk}" idempotency_key;
-    disks_change(path disk: &str, json body: &DiskPatch) -> WriteAnswer;
+    disks_change(path disk: &str, json body: &DiskPatch) -> WriteResponse;
 }
 operation! {
     /// Sets or removes annotations of a disk.
-    DisksAnnotationsSetOnDiskOperation: PATCH "/v1/disks/{disk}/annotations" idempotency_key;
-    disks_annotations_set_on_disk(path disk: &str, json body: &AnnotationsPatch) -> WriteAnswer;
+    DisksAnnotationsSetOperation: PATCH "/v1/disks/{disk}/annotations" idempotency_key;
+    disks_annotations_set(path disk: &str, json body: &AnnotationsPatch) -> WriteResponse;
 }
 operation! {
     /// Downloads the disk's content as a guest would read it, or one `Range` of it. The response is aborted if the
@@ -73,8 +73,8 @@ operation! {
 operation! {
     /// Like `GET /v1/disks/{disk}/content`, as frames that carry checksums and leave zeros out. `Range` is a range of
     /// the disk.
-    DisksFramesDownloadFramesOperation: GET "/v1/disks/{disk}/frames";
-    disks_frames_download_frames(path disk: &str) -> Download;
+    DisksFramesDownloadOperation: GET "/v1/disks/{disk}/frames";
+    disks_frames_download(path disk: &str) -> Download;
     /// Read the disk as of this snapshot of its VM. Required while the guest runs.
     snapshot: &str,
     /// For extents: mark only the changes since this older snapshot as `dirty`.
@@ -83,19 +83,19 @@ operation! {
 operation! {
     /// Like `PUT /v1/disks/{disk}/content`, as frames that carry checksums and leave zeros out. `Content-Range` is the
     /// range of the file.
-    DisksFramesUploadFramesOperation: PUT "/v1/disks/{disk}/frames";
-    disks_frames_upload_frames(path disk: &str, bytes body: Vec<u8>) -> UploadView;
+    DisksFramesUploadOperation: PUT "/v1/disks/{disk}/frames";
+    disks_frames_upload(path disk: &str, bytes body: Vec<u8>) -> UploadView;
 }
 operation! {
     /// Moves a disk and its snapshots to another domain, even while its guest runs.
-    DisksMoveRelocateOperation: POST "/v1/disks/{disk}/move" idempotency_key;
-    disks_move_relocate(path disk: &str, json body: &DiskMove) -> WriteAnswer;
+    DisksMoveOperation: POST "/v1/disks/{disk}/move" idempotency_key;
+    disks_move(path disk: &str, json body: &DiskMove) -> WriteResponse;
 }
 operation! {
     /// Begins to overwrite a disk that no guest uses. The response's `seq` is the job id. The job copies the disk, and
     /// then accepts writes. Canceling it leaves the disk unchanged.
     DisksOverwritesBeginOperation: POST "/v1/disks/{disk}/overwrites" idempotency_key;
-    disks_overwrites_begin(path disk: &str) -> WriteAnswer;
+    disks_overwrites_begin(path disk: &str) -> WriteResponse;
 }
 operation! {
     /// Writes one range of an overwrite.
@@ -108,12 +108,12 @@ operation! {
     /// Exposes a disk's volumes as files or devices on the receiving host for five minutes, for tools such as
     /// `qemu-img`.
     DisksPathsOperation: POST "/v1/disks/{disk}/paths";
-    disks_paths(path disk: &str, json body: &NoBody) -> DiskPaths;
+    disks_paths(path disk: &str, json body: &EmptyBody) -> DiskPaths;
 }
 operation! {
     /// Enlarges a disk, even while its guest runs.
     DisksResizeOperation: POST "/v1/disks/{disk}/resize" idempotency_key;
-    disks_resize(path disk: &str, json body: &DiskResize) -> WriteAnswer;
+    disks_resize(path disk: &str, json body: &DiskResize) -> WriteResponse;
 }
 operation! {
     /// The checksum of a range that an unfinished upload has stored. Before a client resumes, it compares this with its
@@ -123,16 +123,16 @@ operation! {
 }
 operation! {
     /// Creates an empty ISO image, for an overwrite to fill.
-    IsoImagesCreateIsoOperation: POST "/v1/iso-images" idempotency_key;
-    iso_images_create_iso(json body: &DiskCreate) -> WriteAnswer;
+    IsoImagesCreateOperation: POST "/v1/iso-images" idempotency_key;
+    iso_images_create(json body: &DiskCreate) -> WriteResponse;
 }
 operation! {
     /// Ends the writes of an overwrite. The disk has the new content when the job is done.
     JobsCommitOperation: POST "/v1/jobs/{job}/commit" idempotency_key;
-    jobs_commit(path job: &str) -> WriteAnswer;
+    jobs_commit(path job: &str) -> WriteResponse;
 }
 operation! {
     /// Converts a VM's writable image files to disks on a domain. The files must be on the receiving host.
     VmsAdoptOperation: POST "/v1/vms/{vm}/adopt" idempotency_key;
-    vms_adopt(path vm: &str, json body: &DiskAdopt) -> WriteAnswer;
+    vms_adopt(path vm: &str, json body: &DiskAdopt) -> WriteResponse;
 }

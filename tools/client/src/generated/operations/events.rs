@@ -57,15 +57,15 @@ operation! {
 }
 operation! {
     WebhooksRemoveOperation: DELETE "/v1/webhooks/{name}" idempotency_key;
-    webhooks_remove(path name: &str) -> WriteAnswer;
+    webhooks_remove(path name: &str) -> WriteResponse;
 }
 operation! {
     /// Creates or replaces a webhook, which receives events from now on.
     WebhooksSetOperation: PUT "/v1/webhooks/{name}" idempotency_key;
-    webhooks_set(path name: &str, json body: &WebhookBody) -> WriteAnswer;
+    webhooks_set(path name: &str, json body: &WebhookBody) -> WriteResponse;
 }
 operation! {
     /// Sends past events again.
     WebhooksResendOperation: POST "/v1/webhooks/{name}/resend" idempotency_key;
-    webhooks_resend(path name: &str, json body: &WebhookResend) -> WriteAnswer;
+    webhooks_resend(path name: &str, json body: &WebhookResend) -> WriteResponse;
 }

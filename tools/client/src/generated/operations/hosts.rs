@@ -5,7 +5,7 @@ use crate::macros::*;
 operation! {
     /// Migrates or shuts down this host's guests before its shutdown. Repeat the request to see the remaining guests.
     DrainOperation: POST "/v1/drain";
-    drain(json body: &NoBody) -> DrainView;
+    drain(json body: &EmptyBody) -> DrainView;
 }
 operation! {
     /// All hosts of the site.
@@ -23,12 +23,12 @@ operation! {
 operation! {
     /// Admits a machine that presents a join token, a signing request and its facts. Needs no other credentials.
     HostsJoinOperation: POST "/v1/hosts/join";
-    hosts_join(json body: &HostJoinRequest) -> HostJoinAnswer;
+    hosts_join(json body: &HostJoinRequest) -> HostJoinResponse;
 }
 operation! {
     /// Deletes a host, whose certificate is then rejected. It must be in maintenance and have no guests.
     HostsRemoveOperation: DELETE "/v1/hosts/{host}" idempotency_key;
-    hosts_remove(path host: &str) -> WriteAnswer;
+    hosts_remove(path host: &str) -> WriteResponse;
 }
 operation! {
     /// One host, by name or id.
@@ -44,7 +44,7 @@ operation! {
 operation! {
     /// Changes the given fields of a host.
     HostsChangeOperation: PATCH "/v1/hosts/{host}" idempotency_key;
-    hosts_change(path host: &str, json body: &HostPatch) -> WriteAnswer;
+    hosts_change(path host: &str, json body: &HostPatch) -> WriteResponse;
 }
 operation! {
     /// The actions that the host allows now, and why the others are unavailable.
@@ -54,48 +54,48 @@ operation! {
 operation! {
     /// Activates a host, so that it accepts guests again.
     HostsActivateOperation: POST "/v1/hosts/{host}/activate" idempotency_key;
-    hosts_activate(path host: &str, json body: &NoBody) -> WriteAnswer;
+    hosts_activate(path host: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// Activates a host and fails back the guests that were evacuated for its maintenance.
-    HostsCallBackOperation: POST "/v1/hosts/{host}/call-back" idempotency_key;
-    hosts_call_back(path host: &str, json body: &NoBody) -> WriteAnswer;
+    HostsFailBackOperation: POST "/v1/hosts/{host}/call-back" idempotency_key;
+    hosts_fail_back(path host: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// Moves a host that runs no VMs to another cluster.
-    HostsClusterMoveHostOperation: PUT "/v1/hosts/{host}/cluster" idempotency_key;
-    hosts_cluster_move_host(path host: &str, json body: &ClusterChoice) -> WriteAnswer;
+    HostsClusterMoveOperation: PUT "/v1/hosts/{host}/cluster" idempotency_key;
+    hosts_cluster_move(path host: &str, json body: &ClusterChoice) -> WriteResponse;
 }
 operation! {
     /// Confirms that an unreachable host is powered off, so that its guests may start elsewhere.
     HostsFenceOperation: POST "/v1/hosts/{host}/fence" idempotency_key;
-    hosts_fence(path host: &str, json body: &HostFence) -> WriteAnswer;
+    hosts_fence(path host: &str, json body: &HostFence) -> WriteResponse;
 }
 operation! {
     /// Creates a fence device, or replaces the one with the same name.
-    HostsFenceDevicesSetDeviceOperation: POST "/v1/hosts/{host}/fence-devices" idempotency_key;
-    hosts_fence_devices_set_device(path host: &str, json body: &FenceDeviceBody) -> WriteAnswer;
+    HostsFenceDevicesSetOperation: POST "/v1/hosts/{host}/fence-devices" idempotency_key;
+    hosts_fence_devices_set(path host: &str, json body: &FenceDeviceBody) -> WriteResponse;
 }
 operation! {
     /// Queries the power status from each fence device of the host, and switches nothing. A device that reports the
     /// running host as on becomes verified; one that reports it as off is no longer used for fencing.
     HostsFenceDevicesTestOperation: POST "/v1/hosts/{host}/fence-devices/test";
-    hosts_fence_devices_test(path host: &str, json body: &NoBody) -> Vec<DeviceAnswer>;
+    hosts_fence_devices_test(path host: &str, json body: &EmptyBody) -> Vec<FenceDeviceTestResult>;
 }
 operation! {
     /// Deletes a fence device.
-    HostsFenceDevicesRemoveDeviceOperation: DELETE "/v1/hosts/{host}/fence-devices/{device}" idempotency_key;
-    hosts_fence_devices_remove_device(path host: &str, path device: &str) -> WriteAnswer;
+    HostsFenceDevicesRemoveOperation: DELETE "/v1/hosts/{host}/fence-devices/{device}" idempotency_key;
+    hosts_fence_devices_remove(path host: &str, path device: &str) -> WriteResponse;
 }
 operation! {
     /// Changes a host's log level temporarily.
     HostsLogLevelOperation: POST "/v1/hosts/{host}/log-level";
-    hosts_log_level(path host: &str, json body: &LogLevel) -> Obeyed;
+    hosts_log_level(path host: &str, json body: &LogLevel) -> EmptyResponse;
 }
 operation! {
     /// Evacuates a host. It gets no new guests, and is in maintenance when the last one has left.
     HostsMaintenanceOperation: POST "/v1/hosts/{host}/maintenance" idempotency_key;
-    hosts_maintenance(path host: &str, json body: &NoBody) -> WriteAnswer;
+    hosts_maintenance(path host: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// A host's interfaces, the configuration that Quorate manages, and its pending and last change.
@@ -112,22 +112,22 @@ operation! {
     /// Starts the trial of a configuration on a host in maintenance. The `seq` of the response is the `order` of the
     /// change.
     HostsNetworkChangeOperation: PUT "/v1/hosts/{host}/network" idempotency_key;
-    hosts_network_change(path host: &str, json body: &HostNetworkBody) -> WriteAnswer;
+    hosts_network_change(path host: &str, json body: &HostNetworkBody) -> WriteResponse;
 }
 operation! {
     /// Rolls the pending change back, unless the host has already kept it.
     HostsNetworkCancelOperation: POST "/v1/hosts/{host}/network/cancel" idempotency_key;
-    hosts_network_cancel(path host: &str) -> WriteAnswer;
+    hosts_network_cancel(path host: &str) -> WriteResponse;
 }
 operation! {
     /// Keeps a change that awaits a confirmation. Send it over a new connection to that host.
     HostsNetworkConfirmOperation: POST "/v1/hosts/{host}/network/confirm" idempotency_key;
-    hosts_network_confirm(path host: &str) -> WriteAnswer;
+    hosts_network_confirm(path host: &str) -> WriteResponse;
 }
 operation! {
     /// Powers a host off or on through its fence devices. The host's `power_order` shows the outcome.
     HostsPowerSwitchOperation: POST "/v1/hosts/{host}/power" idempotency_key;
-    hosts_power_switch(path host: &str, json body: &PowerRequest) -> WriteAnswer;
+    hosts_power_switch(path host: &str, json body: &PowerRequest) -> WriteResponse;
 }
 operation! {
     /// Samples of a host, oldest first, a page at a time.
@@ -145,8 +145,8 @@ operation! {
 }
 operation! {
     /// A host's recent resource usage as a time series, including the disk and NIC rates of all its guests.
-    HostsUsageHostUsageOperation: GET "/v1/hosts/{host}/usage";
-    hosts_usage_host_usage(path host: &str) -> Chart;
+    HostsUsageOperation: GET "/v1/hosts/{host}/usage";
+    hosts_usage(path host: &str) -> Chart;
     /// Length of the period up to now; default 60. Hosts retain 1440 minutes, and the data warehouse up to five years.
     minutes: u32,
 }

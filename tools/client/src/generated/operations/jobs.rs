@@ -27,5 +27,5 @@ operation! {
 operation! {
     /// Cancels a job immediately and removes its partial results.
     JobsCancelOperation: POST "/v1/jobs/{job}/cancel" idempotency_key;
-    jobs_cancel(path job: &str, json body: &NoBody) -> WriteAnswer;
+    jobs_cancel(path job: &str, json body: &EmptyBody) -> WriteResponse;
 }

@@ -4,13 +4,13 @@ use crate::macros::*;
 
 operation! {
     /// Deletes a role, so that its traffic uses the management network.
-    ClustersNetworkRolesRemoveRoleOperation: DELETE "/v1/clusters/{cluster}/network-roles/{role}" idempotency_key;
-    clusters_network_roles_remove_role(path cluster: &str, path role: &str) -> WriteAnswer;
+    ClustersNetworkRolesRemoveOperation: DELETE "/v1/clusters/{cluster}/network-roles/{role}" idempotency_key;
+    clusters_network_roles_remove(path cluster: &str, path role: &str) -> WriteResponse;
 }
 operation! {
     /// Assigns a role of a cluster to a subnet.
-    ClustersNetworkRolesSetRoleOperation: PUT "/v1/clusters/{cluster}/network-roles/{role}" idempotency_key;
-    clusters_network_roles_set_role(path cluster: &str, path role: &str, json body: &NetworkRoleBody) -> WriteAnswer;
+    ClustersNetworkRolesSetOperation: PUT "/v1/clusters/{cluster}/network-roles/{role}" idempotency_key;
+    clusters_network_roles_set(path cluster: &str, path role: &str, json body: &NetworkRoleBody) -> WriteResponse;
 }
 operation! {
     /// Lists the floating IP addresses, with their problems.
@@ -25,23 +25,23 @@ operation! {
 }
 operation! {
     /// Allocates a floating IP address. In the list, its `created_seq` is the `seq` of the response.
-    FloatingIpsCreateFloatingIpOperation: POST "/v1/floating-ips" idempotency_key;
-    floating_ips_create_floating_ip(json body: &FloatingIpCreate) -> WriteAnswer;
+    FloatingIpsCreateOperation: POST "/v1/floating-ips" idempotency_key;
+    floating_ips_create(json body: &FloatingIpCreate) -> WriteResponse;
 }
 operation! {
     /// Returns a detached floating IP address to its range.
-    FloatingIpsRemoveFloatingIpOperation: DELETE "/v1/floating-ips/{ip}" idempotency_key;
-    floating_ips_remove_floating_ip(path ip: &str) -> WriteAnswer;
+    FloatingIpsRemoveOperation: DELETE "/v1/floating-ips/{ip}" idempotency_key;
+    floating_ips_remove(path ip: &str) -> WriteResponse;
 }
 operation! {
     /// Detaches a floating IP address. It stays allocated.
-    FloatingIpsAttachmentDetachFloatingIpOperation: DELETE "/v1/floating-ips/{ip}/attachment" idempotency_key;
-    floating_ips_attachment_detach_floating_ip(path ip: &str) -> WriteAnswer;
+    FloatingIpsAttachmentDetachOperation: DELETE "/v1/floating-ips/{ip}/attachment" idempotency_key;
+    floating_ips_attachment_detach(path ip: &str) -> WriteResponse;
 }
 operation! {
     /// Attaches a floating IP address to a NIC, or moves it there.
-    FloatingIpsAttachmentAttachFloatingIpOperation: PUT "/v1/floating-ips/{ip}/attachment" idempotency_key;
-    floating_ips_attachment_attach_floating_ip(path ip: &str, json body: &FloatingAttachment) -> WriteAnswer;
+    FloatingIpsAttachmentAttachOperation: PUT "/v1/floating-ips/{ip}/attachment" idempotency_key;
+    floating_ips_attachment_attach(path ip: &str, json body: &FloatingAttachment) -> WriteResponse;
 }
 operation! {
     /// Lists the ranges of floating IP addresses.
@@ -67,13 +67,13 @@ operation! {
 }
 operation! {
     /// Sets the ranges from which the new NICs of a cluster get their MAC addresses. Existing NICs keep theirs.
-    MacPoolsSetMacPoolOperation: PUT "/v1/mac-pools/{cluster}" idempotency_key;
-    mac_pools_set_mac_pool(path cluster: &str, json body: &MacPoolBody) -> WriteAnswer;
+    MacPoolsSetOperation: PUT "/v1/mac-pools/{cluster}" idempotency_key;
+    mac_pools_set(path cluster: &str, json body: &MacPoolBody) -> WriteResponse;
 }
 operation! {
     /// Whether a new connection would pass, with the rule or the setting that decides each step. It sends no packet.
-    NetworkExplanationExplainOperation: GET "/v1/network-explanation";
-    network_explanation_explain(query from: &str, query to: &str) -> Item<TrafficExplanation>;
+    NetworksExplainOperation: GET "/v1/network-explanation";
+    networks_explain(query from: &str, query to: &str) -> Item<TrafficExplanation>;
     /// `tcp`, `udp` or `icmp`. Default: `tcp` with a port, and `icmp` without.
     protocol: &str,
     /// The destination port.
@@ -81,8 +81,8 @@ operation! {
 }
 operation! {
     /// Lists the subnets that have a role.
-    NetworkRolesRolesOperation: GET "/v1/network-roles";
-    network_roles_roles() -> List<NetworkRoleView>;
+    NetworkRolesOperation: GET "/v1/network-roles";
+    network_roles() -> List<NetworkRoleView>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -104,12 +104,12 @@ operation! {
 operation! {
     /// Creates an overlay or a physical network.
     NetworksCreateOperation: POST "/v1/networks" idempotency_key;
-    networks_create(json body: &NetworkCreate) -> WriteAnswer;
+    networks_create(json body: &NetworkCreate) -> WriteResponse;
 }
 operation! {
     /// Deletes a network that no VM uses.
     NetworksRemoveOperation: DELETE "/v1/networks/{network}" idempotency_key;
-    networks_remove(path network: &str) -> WriteAnswer;
+    networks_remove(path network: &str) -> WriteResponse;
 }
 operation! {
     /// A network, with its assigned addresses or its NICs.
@@ -125,38 +125,38 @@ operation! {
 operation! {
     /// Changes the given fields of a network.
     NetworksChangeOperation: PATCH "/v1/networks/{network}" idempotency_key;
-    networks_change(path network: &str, json body: &NetworkPatch) -> WriteAnswer;
+    networks_change(path network: &str, json body: &NetworkPatch) -> WriteResponse;
 }
 operation! {
     /// Moves all NICs from a bridge to the untagged network on it, which is created if it does not exist.
     NetworksAdoptOperation: POST "/v1/networks/{network}/adopt" idempotency_key;
-    networks_adopt(path network: &str, json body: &BridgeAdopt) -> WriteAnswer;
+    networks_adopt(path network: &str, json body: &BridgeAdopt) -> WriteResponse;
 }
 operation! {
     /// Sends probes between all hosts on a network, and names the hosts that have a problem. It takes about three
     /// seconds.
     NetworksCheckOperation: POST "/v1/networks/{network}/check";
-    networks_check(path network: &str, json body: &NoBody) -> NetworkCheck;
+    networks_check(path network: &str, json body: &EmptyBody) -> NetworkCheck;
 }
 operation! {
     /// Deletes a range that has no floating IP address.
-    NetworksFloatingRangeRemoveFloatingRangeOperation: DELETE "/v1/networks/{network}/floating-range" idempotency_key;
-    networks_floating_range_remove_floating_range(path network: &str) -> WriteAnswer;
+    NetworksFloatingRangeRemoveOperation: DELETE "/v1/networks/{network}/floating-range" idempotency_key;
+    networks_floating_range_remove(path network: &str) -> WriteResponse;
 }
 operation! {
     /// Sets the range of a physical network's floating IP addresses.
-    NetworksFloatingRangeSetFloatingRangeOperation: PUT "/v1/networks/{network}/floating-range" idempotency_key;
-    networks_floating_range_set_floating_range(path network: &str, json body: &FloatingRange) -> WriteAnswer;
+    NetworksFloatingRangeSetOperation: PUT "/v1/networks/{network}/floating-range" idempotency_key;
+    networks_floating_range_set(path network: &str, json body: &FloatingRange) -> WriteResponse;
 }
 operation! {
     /// Deletes a NIC profile that no VM uses.
-    NetworksProfilesRemoveProfileOperation: DELETE "/v1/networks/{network}/profiles/{profile}" idempotency_key;
-    networks_profiles_remove_profile(path network: &str, path profile: &str) -> WriteAnswer;
+    NetworksProfilesRemoveOperation: DELETE "/v1/networks/{network}/profiles/{profile}" idempotency_key;
+    networks_profiles_remove(path network: &str, path profile: &str) -> WriteResponse;
 }
 operation! {
     /// Creates or changes a NIC profile of a physical network. It applies to running guests immediately.
-    NetworksProfilesSetProfileOperation: PUT "/v1/networks/{network}/profiles/{profile}" idempotency_key;
-    networks_profiles_set_profile(path network: &str, path profile: &str, json body: &ProfileBody) -> WriteAnswer;
+    NetworksProfilesSetOperation: PUT "/v1/networks/{network}/profiles/{profile}" idempotency_key;
+    networks_profiles_set(path network: &str, path profile: &str, json body: &ProfileBody) -> WriteResponse;
 }
 operation! {
     /// Lists the port forwards, with their problems.
@@ -171,13 +171,13 @@ operation! {
 }
 operation! {
     /// Forwards a port of every host to a guest on an overlay network.
-    PortForwardsCreatePortForwardOperation: POST "/v1/port-forwards" idempotency_key;
-    port_forwards_create_port_forward(json body: &PortForwardCreate) -> WriteAnswer;
+    PortForwardsCreateOperation: POST "/v1/port-forwards" idempotency_key;
+    port_forwards_create(json body: &PortForwardCreate) -> WriteResponse;
 }
 operation! {
     /// Deletes a port forward, and ends its connections.
-    PortForwardsRemovePortForwardOperation: DELETE "/v1/port-forwards/{protocol}/{port}" idempotency_key;
-    port_forwards_remove_port_forward(path protocol: &str, path port: &str) -> WriteAnswer;
+    PortForwardsRemoveOperation: DELETE "/v1/port-forwards/{protocol}/{port}" idempotency_key;
+    port_forwards_remove(path protocol: &str, path port: &str) -> WriteResponse;
 }
 operation! {
     /// Lists the security groups with their rules.
@@ -193,12 +193,12 @@ operation! {
 operation! {
     /// Creates a security group.
     SecurityGroupsCreateOperation: POST "/v1/security-groups" idempotency_key;
-    security_groups_create(json body: &SecurityGroupCreate) -> WriteAnswer;
+    security_groups_create(json body: &SecurityGroupCreate) -> WriteResponse;
 }
 operation! {
     /// Deletes a security group that no NIC and no other group uses.
     SecurityGroupsRemoveOperation: DELETE "/v1/security-groups/{group}" idempotency_key;
-    security_groups_remove(path group: &str) -> WriteAnswer;
+    security_groups_remove(path group: &str) -> WriteResponse;
 }
 operation! {
     /// A security group, with its NICs.
@@ -214,5 +214,5 @@ operation! {
 operation! {
     /// Adds and removes rules. They apply to running guests immediately, also to their open connections.
     SecurityGroupsChangeOperation: PATCH "/v1/security-groups/{group}" idempotency_key;
-    security_groups_change(path group: &str, json body: &SecurityGroupPatch) -> WriteAnswer;
+    security_groups_change(path group: &str, json body: &SecurityGroupPatch) -> WriteResponse;
 }

@@ -16,17 +16,17 @@ operation! {
 operation! {
     /// Deletes a custom role that no user or group has.
     CustomRolesRemoveOperation: DELETE "/v1/custom-roles/{name}" idempotency_key;
-    custom_roles_remove(path name: &str) -> WriteAnswer;
+    custom_roles_remove(path name: &str) -> WriteResponse;
 }
 operation! {
     /// Changes the given fields of a custom role.
     CustomRolesChangeOperation: PATCH "/v1/custom-roles/{name}" idempotency_key;
-    custom_roles_change(path name: &str, json body: &CustomRoleBody) -> WriteAnswer;
+    custom_roles_change(path name: &str, json body: &CustomRoleBody) -> WriteResponse;
 }
 operation! {
     /// Creates a custom role.
     CustomRolesCreateOperation: POST "/v1/custom-roles/{name}" idempotency_key;
-    custom_roles_create(path name: &str, json body: &CustomRoleBody) -> WriteAnswer;
+    custom_roles_create(path name: &str, json body: &CustomRoleBody) -> WriteResponse;
 }
 operation! {
     /// Lists the LDAP directories and OpenID Connect providers, without their secrets.
@@ -42,17 +42,17 @@ operation! {
 operation! {
     /// Deletes a directory, its users, and the roles of its users and groups.
     DirectoriesRemoveOperation: DELETE "/v1/directories/{name}" idempotency_key;
-    directories_remove(path name: &str) -> WriteAnswer;
+    directories_remove(path name: &str) -> WriteResponse;
 }
 operation! {
     /// Creates or replaces a directory. It is tested first, and rejected if the test fails.
     DirectoriesSetOperation: PUT "/v1/directories/{name}" idempotency_key;
-    directories_set(path name: &str, json body: &DirectoryBody) -> WriteAnswer;
+    directories_set(path name: &str, json body: &DirectoryBody) -> WriteResponse;
 }
 operation! {
     /// Replaces both filters of an LDAP directory. Each must match at least one entry.
     DirectoriesFiltersSetOperation: PUT "/v1/directories/{name}/filters" idempotency_key;
-    directories_filters_set(path name: &str, json body: &LdapFilters) -> WriteAnswer;
+    directories_filters_set(path name: &str, json body: &LdapFilters) -> WriteResponse;
 }
 operation! {
     /// Looks up a user and their groups in an LDAP directory, without their password. It needs the role admin on the
@@ -79,7 +79,7 @@ operation! {
 operation! {
     /// Grants, replaces or revokes the role of a user or a group on a pool.
     PoolsRolesSetOperation: PUT "/v1/pools/{pool}/roles" idempotency_key;
-    pools_roles_set(path pool: &str, json body: &RoleBody) -> WriteAnswer;
+    pools_roles_set(path pool: &str, json body: &RoleBody) -> WriteResponse;
 }
 operation! {
     /// All built-in and custom roles of users and groups, on all objects.
@@ -95,12 +95,12 @@ operation! {
 operation! {
     /// Grants a role. A built-in role replaces the previous built-in role on that object; custom roles add to it.
     RoleAssignmentsGrantOperation: POST "/v1/role-assignments" idempotency_key;
-    role_assignments_grant(json body: &RoleAssignment) -> WriteAnswer;
+    role_assignments_grant(json body: &RoleAssignment) -> WriteResponse;
 }
 operation! {
     /// Revokes a role.
     RoleAssignmentsRevokeOperation: POST "/v1/role-assignments/revoke" idempotency_key;
-    role_assignments_revoke(json body: &RoleAssignment) -> WriteAnswer;
+    role_assignments_revoke(json body: &RoleAssignment) -> WriteResponse;
 }
 operation! {
     /// The roles on the site, on clusters and on VMs. Those on pools, storage domains and templates are at
@@ -115,7 +115,7 @@ operation! {
 operation! {
     /// Grants, replaces or revokes a role on the site, a cluster or a VM.
     RolesSetOperation: PUT "/v1/roles" idempotency_key;
-    roles_set(json body: &RoleBinding) -> WriteAnswer;
+    roles_set(json body: &RoleBinding) -> WriteResponse;
 }
 operation! {
     /// The roles on all storage domains, templates and pools, which `/v1/roles` leaves out.
@@ -142,7 +142,7 @@ operation! {
 operation! {
     /// Grants, replaces or revokes the role of a user or a group on a storage domain.
     StorageRolesSetOperation: PUT "/v1/storage/{domain}/roles" idempotency_key;
-    storage_roles_set(path domain: &str, json body: &RoleBody) -> WriteAnswer;
+    storage_roles_set(path domain: &str, json body: &RoleBody) -> WriteResponse;
 }
 operation! {
     /// The roles on a template.
@@ -158,7 +158,7 @@ operation! {
 operation! {
     /// Grants, replaces or revokes the role of a user or a group on all versions of a template.
     TemplatesRolesSetOperation: PUT "/v1/templates/{template}/roles" idempotency_key;
-    templates_roles_set(path template: &str, json body: &RoleBody) -> WriteAnswer;
+    templates_roles_set(path template: &str, json body: &RoleBody) -> WriteResponse;
 }
 operation! {
     /// Local users, and those of directories who have signed in.
@@ -174,17 +174,17 @@ operation! {
 operation! {
     /// Deletes a user, with their roles and tokens.
     UsersRemoveOperation: DELETE "/v1/users/{user}" idempotency_key;
-    users_remove(path user: &str) -> WriteAnswer;
+    users_remove(path user: &str) -> WriteResponse;
 }
 operation! {
     /// Creates a user, or changes the given fields.
     UsersSetOperation: PATCH "/v1/users/{user}" idempotency_key;
-    users_set(path user: &str, json body: &UserPatch) -> WriteAnswer;
+    users_set(path user: &str, json body: &UserPatch) -> WriteResponse;
 }
 operation! {
     /// Creates a user. Fails with 409 if the user exists.
     UsersAddOperation: POST "/v1/users/{user}" idempotency_key;
-    users_add(path user: &str, json body: &UserPatch) -> WriteAnswer;
+    users_add(path user: &str, json body: &UserPatch) -> WriteResponse;
 }
 operation! {
     /// Creates an API token that acts as the user. Its text is returned only in this response.
@@ -194,5 +194,5 @@ operation! {
 operation! {
     /// Removes the second factor of a user who has lost it, and ends their sessions.
     UsersTotpResetOperation: DELETE "/v1/users/{user}/totp" idempotency_key;
-    users_totp_reset(path user: &str) -> WriteAnswer;
+    users_totp_reset(path user: &str) -> WriteResponse;
 }

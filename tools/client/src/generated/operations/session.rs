@@ -75,6 +75,6 @@ operation! {
 }
 operation! {
     /// The directories that users can sign in with. Needs no credentials.
-    SessionWaysOperation: GET "/v1/session/ways";
-    session_ways() -> SignInWays;
+    SessionSignInMethodsOperation: GET "/v1/session/ways";
+    session_sign_in_methods() -> SignInMethods;
 }

@@ -16,17 +16,17 @@ operation! {
 operation! {
     /// Creates an affinity group. Rules that contradict those of other groups are rejected.
     AffinityGroupsCreateOperation: POST "/v1/affinity-groups" idempotency_key;
-    affinity_groups_create(json body: &AffinityGroupCreate) -> WriteAnswer;
+    affinity_groups_create(json body: &AffinityGroupCreate) -> WriteResponse;
 }
 operation! {
     /// Deletes an affinity group. Its VMs stay on their hosts.
     AffinityGroupsRemoveOperation: DELETE "/v1/affinity-groups/{group}" idempotency_key;
-    affinity_groups_remove(path group: &str) -> WriteAnswer;
+    affinity_groups_remove(path group: &str) -> WriteResponse;
 }
 operation! {
     /// Changes the given fields of an affinity group.
     AffinityGroupsChangeOperation: PATCH "/v1/affinity-groups/{group}" idempotency_key;
-    affinity_groups_change(path group: &str, json body: &AffinityGroupPatch) -> WriteAnswer;
+    affinity_groups_change(path group: &str, json body: &AffinityGroupPatch) -> WriteResponse;
 }
 operation! {
     /// The annotations of the objects that the caller may see: text that clients store, and that has no effect.
@@ -37,8 +37,8 @@ operation! {
 }
 operation! {
     /// Sets or removes annotations of the site.
-    AnnotationsSetOnSiteOperation: PATCH "/v1/annotations" idempotency_key;
-    annotations_set_on_site(json body: &AnnotationsPatch) -> WriteAnswer;
+    AnnotationsSetOperation: PATCH "/v1/annotations" idempotency_key;
+    annotations_set(json body: &AnnotationsPatch) -> WriteResponse;
 }
 operation! {
     /// The clusters that the caller may see.
@@ -54,32 +54,32 @@ operation! {
 operation! {
     /// Creates an empty cluster.
     ClustersCreateOperation: POST "/v1/clusters" idempotency_key;
-    clusters_create(json body: &ClusterBody) -> WriteAnswer;
+    clusters_create(json body: &ClusterBody) -> WriteResponse;
 }
 operation! {
     /// Deletes a cluster that has no hosts, VMs or disks, with its roles and policies.
     ClustersRemoveOperation: DELETE "/v1/clusters/{cluster}" idempotency_key;
-    clusters_remove(path cluster: &str) -> WriteAnswer;
+    clusters_remove(path cluster: &str) -> WriteResponse;
 }
 operation! {
     /// Changes the given policies of a cluster.
     ClustersChangeOperation: PATCH "/v1/clusters/{cluster}" idempotency_key;
-    clusters_change(path cluster: &str, json body: &ClusterPatch) -> WriteAnswer;
+    clusters_change(path cluster: &str, json body: &ClusterPatch) -> WriteResponse;
 }
 operation! {
     /// Turns automatic ballooning or KSM on or off in a cluster.
-    ClustersMemoryChangeMemoryPolicyOperation: PATCH "/v1/clusters/{cluster}/memory" idempotency_key;
-    clusters_memory_change_memory_policy(path cluster: &str, json body: &MemoryPolicyPatch) -> WriteAnswer;
+    ClustersMemoryPolicyChangeOperation: PATCH "/v1/clusters/{cluster}/memory" idempotency_key;
+    clusters_memory_policy_change(path cluster: &str, json body: &MemoryPolicyPatch) -> WriteResponse;
 }
 operation! {
     /// Replaces the quota of a cluster. An omitted limit is unlimited.
-    ClustersQuotaSetQuotaOperation: PUT "/v1/clusters/{cluster}/quota" idempotency_key;
-    clusters_quota_set_quota(path cluster: &str, json body: &Quota) -> WriteAnswer;
+    ClustersQuotaSetOperation: PUT "/v1/clusters/{cluster}/quota" idempotency_key;
+    clusters_quota_set(path cluster: &str, json body: &Quota) -> WriteResponse;
 }
 operation! {
     /// Renames a cluster, or changes its description or CPU model.
-    ClustersSettingsChangeSettingsOperation: PATCH "/v1/clusters/{cluster}/settings" idempotency_key;
-    clusters_settings_change_settings(path cluster: &str, json body: &ClusterBody) -> WriteAnswer;
+    ClustersSettingsChangeOperation: PATCH "/v1/clusters/{cluster}/settings" idempotency_key;
+    clusters_settings_change(path cluster: &str, json body: &ClusterBody) -> WriteResponse;
 }
 operation! {
     /// The data centers that the caller may see.
@@ -95,17 +95,17 @@ operation! {
 operation! {
     /// Creates an empty data center.
     DataCentersCreateOperation: POST "/v1/data-centers" idempotency_key;
-    data_centers_create(json body: &DataCenterBody) -> WriteAnswer;
+    data_centers_create(json body: &DataCenterBody) -> WriteResponse;
 }
 operation! {
     /// Deletes a data center that has no clusters or storage domains, with its roles.
     DataCentersRemoveOperation: DELETE "/v1/data-centers/{data_center}" idempotency_key;
-    data_centers_remove(path data_center: &str) -> WriteAnswer;
+    data_centers_remove(path data_center: &str) -> WriteResponse;
 }
 operation! {
     /// Renames a data center.
     DataCentersRenameOperation: PATCH "/v1/data-centers/{data_center}" idempotency_key;
-    data_centers_rename(path data_center: &str, json body: &DataCenterBody) -> WriteAnswer;
+    data_centers_rename(path data_center: &str, json body: &DataCenterBody) -> WriteResponse;
 }
 operation! {
     /// This host becomes the first of a new site.
@@ -119,13 +119,13 @@ operation! {
 }
 operation! {
     /// As `/v1/join`, for a machine that only votes: it gets no guests, storage or keys.
-    JoinWitnessJoinAsWitnessOperation: POST "/v1/join-witness";
-    join_witness_join_as_witness(json body: &JoinRequest) -> Membership;
+    JoinAsWitnessOperation: POST "/v1/join-witness";
+    join_as_witness(json body: &JoinRequest) -> Membership;
 }
 operation! {
     /// This host removes itself and sets its state aside. It must be in maintenance and hold no guest.
     LeaveOperation: POST "/v1/leave" idempotency_key;
-    leave(json body: &LeaveRequest) -> WriteAnswer;
+    leave(json body: &LeaveRequest) -> WriteResponse;
 }
 operation! {
     /// The limits and the usage of each cluster that the caller may see.
@@ -140,23 +140,23 @@ operation! {
 }
 operation! {
     /// Simulates a scenario: where each guest would start or migrate, or why it would wait. Nothing is changed.
-    RehearsalsRehearseOperation: POST "/v1/rehearsals";
-    rehearsals_rehearse(json body: &Suppose) -> RehearsalView;
+    SimulateOperation: POST "/v1/rehearsals";
+    simulate(json body: &Scenario) -> SimulationView;
 }
 operation! {
     /// Changes a site setting.
     SiteChangeOperation: PATCH "/v1/site" idempotency_key;
-    site_change(json body: &SitePatch) -> WriteAnswer;
+    site_change(json body: &SitePatch) -> WriteResponse;
 }
 operation! {
     /// Deletes the site's API address.
-    SiteAddressRemoveApiAddressOperation: DELETE "/v1/site/address" idempotency_key;
-    site_address_remove_api_address() -> WriteAnswer;
+    SiteAddressRemoveOperation: DELETE "/v1/site/address" idempotency_key;
+    site_address_remove() -> WriteResponse;
 }
 operation! {
     /// The site's API address and its holder; null if it has none.
-    SiteAddressApiAddressOperation: GET "/v1/site/address";
-    site_address_api_address() -> Item<Option<ApiAddressView>>;
+    SiteAddressShowOperation: GET "/v1/site/address";
+    site_address_show() -> Item<Option<ApiAddressView>>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -166,13 +166,13 @@ operation! {
 }
 operation! {
     /// Sets one address for the API and the portal, which moves to another host when its host fails.
-    SiteAddressSetApiAddressOperation: PUT "/v1/site/address" idempotency_key;
-    site_address_set_api_address(json body: &ApiAddressBody) -> WriteAnswer;
+    SiteAddressSetOperation: PUT "/v1/site/address" idempotency_key;
+    site_address_set(json body: &ApiAddressBody) -> WriteResponse;
 }
 operation! {
     /// Deletes the site certificate. Hosts then present only their own certificates.
     SiteCertificateRemoveOperation: DELETE "/v1/site/certificate" idempotency_key;
-    site_certificate_remove() -> WriteAnswer;
+    site_certificate_remove() -> WriteResponse;
 }
 operation! {
     /// The certificate of the portal and the API for the site's own DNS names; null if it has none.
@@ -188,17 +188,17 @@ operation! {
 operation! {
     /// Sets or replaces the site certificate. Hosts present it for its DNS names, without a restart.
     SiteCertificateSetOperation: PUT "/v1/site/certificate" idempotency_key;
-    site_certificate_set(json body: &SiteCertificateBody) -> WriteAnswer;
+    site_certificate_set(json body: &SiteCertificateBody) -> WriteResponse;
 }
 operation! {
     /// Cancels an upgrade for the hosts that it has not reached yet.
-    SiteUpgradeStopUpgradeOperation: DELETE "/v1/site/upgrade" idempotency_key;
-    site_upgrade_stop_upgrade() -> WriteAnswer;
+    SiteUpgradeStopOperation: DELETE "/v1/site/upgrade" idempotency_key;
+    site_upgrade_stop() -> WriteResponse;
 }
 operation! {
     /// Upgrades the hosts one at a time, each with the command in its `hostd.toml`.
     SiteUpgradeOperation: POST "/v1/site/upgrade" idempotency_key;
-    site_upgrade(json body: &SiteUpgrade) -> WriteAnswer;
+    site_upgrade(json body: &SiteUpgrade) -> WriteResponse;
 }
 operation! {
     /// The status of this host, and its view of the cluster.

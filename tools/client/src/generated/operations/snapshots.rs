@@ -4,13 +4,13 @@ use crate::macros::*;
 
 operation! {
     /// Removes the snapshot schedule. Existing snapshots are kept.
-    VmsSnapshotScheduleUnscheduleOperation: DELETE "/v1/vms/{vm}/snapshot-schedule" idempotency_key;
-    vms_snapshot_schedule_unschedule(path vm: &str) -> WriteAnswer;
+    VmsSnapshotScheduleRemoveOperation: DELETE "/v1/vms/{vm}/snapshot-schedule" idempotency_key;
+    vms_snapshot_schedule_remove(path vm: &str) -> WriteResponse;
 }
 operation! {
     /// Schedules periodic snapshots, of which the oldest are deleted.
-    VmsSnapshotScheduleScheduleOperation: PUT "/v1/vms/{vm}/snapshot-schedule" idempotency_key;
-    vms_snapshot_schedule_schedule(path vm: &str, json body: &SnapshotSchedule) -> WriteAnswer;
+    VmsSnapshotScheduleSetOperation: PUT "/v1/vms/{vm}/snapshot-schedule" idempotency_key;
+    vms_snapshot_schedule_set(path vm: &str, json body: &SnapshotSchedule) -> WriteResponse;
 }
 operation! {
     /// The snapshots of a VM, and its schedule.
@@ -26,15 +26,15 @@ operation! {
 operation! {
     /// Takes a snapshot of all of a VM's own disks at one point in time. The response's `seq` is the job id.
     VmsSnapshotsCreateOperation: POST "/v1/vms/{vm}/snapshots" idempotency_key;
-    vms_snapshots_create(path vm: &str, json body: &SnapshotCreate) -> WriteAnswer;
+    vms_snapshots_create(path vm: &str, json body: &SnapshotCreate) -> WriteResponse;
 }
 operation! {
     /// Deletes a snapshot and merges its layers, even while the guest runs.
     VmsSnapshotsRemoveOperation: DELETE "/v1/vms/{vm}/snapshots/{snapshot}" idempotency_key;
-    vms_snapshots_remove(path vm: &str, path snapshot: &str) -> WriteAnswer;
+    vms_snapshots_remove(path vm: &str, path snapshot: &str) -> WriteResponse;
 }
 operation! {
     /// Restores a stopped VM to a snapshot. All snapshots are kept.
     VmsSnapshotsRestoreOperation: POST "/v1/vms/{vm}/snapshots/{snapshot}/restore" idempotency_key;
-    vms_snapshots_restore(path vm: &str, path snapshot: &str, json body: &SnapshotRestore) -> WriteAnswer;
+    vms_snapshots_restore(path vm: &str, path snapshot: &str, json body: &SnapshotRestore) -> WriteResponse;
 }

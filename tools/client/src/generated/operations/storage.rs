@@ -4,8 +4,8 @@ use crate::macros::*;
 
 operation! {
     /// Discovers the iSCSI targets that a portal offers to the receiving host.
-    IscsiDiscoveriesDiscoverOperation: POST "/v1/iscsi-discoveries";
-    iscsi_discoveries_discover(json body: &IscsiDiscovery) -> IscsiTargets;
+    IscsiDiscoverOperation: POST "/v1/iscsi-discoveries";
+    iscsi_discover(json body: &IscsiDiscovery) -> IscsiTargets;
 }
 operation! {
     /// The storage domains that the caller may see.
@@ -21,17 +21,17 @@ operation! {
 operation! {
     /// Creates an empty storage domain through the receiving host. Storage that is not empty is rejected.
     StorageAddOperation: POST "/v1/storage" idempotency_key;
-    storage_add(json body: &DomainAdd) -> WriteAnswer;
+    storage_add(json body: &DomainAdd) -> WriteResponse;
 }
 operation! {
     /// Imports a domain of another site or of oVirt, with all its contents. This may take minutes.
-    StorageImportsImportOperation: POST "/v1/storage-imports";
-    storage_imports_import(json body: &DomainImport) -> DomainFound;
+    StorageImportOperation: POST "/v1/storage-imports";
+    storage_import(json body: &DomainImport) -> DomainContents;
 }
 operation! {
     /// Deletes a domain and its disks from the site. The data on the storage is not touched.
     StorageRemoveOperation: DELETE "/v1/storage/{domain}" idempotency_key;
-    storage_remove(path domain: &str, json body: &DomainRemove) -> WriteAnswer;
+    storage_remove(path domain: &str, json body: &DomainRemove) -> WriteResponse;
 }
 operation! {
     /// One domain.
@@ -47,25 +47,25 @@ operation! {
 operation! {
     /// Activates a domain, puts it into maintenance, detaches it, or changes its settings.
     StorageChangeOperation: PATCH "/v1/storage/{domain}" idempotency_key;
-    storage_change(path domain: &str, json body: &DomainPatch) -> WriteAnswer;
+    storage_change(path domain: &str, json body: &DomainPatch) -> WriteResponse;
 }
 operation! {
     /// Moves a detached storage domain to another data center.
     StorageDataCenterMoveDomainOperation: PUT "/v1/storage/{domain}/data-center" idempotency_key;
-    storage_data_center_move_domain(path domain: &str, json body: &DataCenterChoice) -> WriteAnswer;
+    storage_data_center_move_domain(path domain: &str, json body: &DataCenterChoice) -> WriteResponse;
 }
 operation! {
     /// Adds the space that the LUNs of a block domain have gained on the array. Fails if none has.
     StorageGrowOperation: POST "/v1/storage/{domain}/grow" idempotency_key;
-    storage_grow(path domain: &str, json body: &DomainGrow) -> WriteAnswer;
+    storage_grow(path domain: &str, json body: &DomainGrow) -> WriteResponse;
 }
 operation! {
     /// Adds empty LUNs to a block domain.
     StorageLunsExtendOperation: POST "/v1/storage/{domain}/luns" idempotency_key;
-    storage_luns_extend(path domain: &str, json body: &DomainExtend) -> WriteAnswer;
+    storage_luns_extend(path domain: &str, json body: &DomainExtend) -> WriteResponse;
 }
 operation! {
     /// Replaces the portals of an iSCSI domain. Hosts log in to new ones; existing sessions stay.
-    StoragePortalsSetPortalsOperation: PUT "/v1/storage/{domain}/portals" idempotency_key;
-    storage_portals_set_portals(path domain: &str, json body: &DomainPortals) -> WriteAnswer;
+    StoragePortalsSetOperation: PUT "/v1/storage/{domain}/portals" idempotency_key;
+    storage_portals_set(path domain: &str, json body: &DomainPortals) -> WriteResponse;
 }

@@ -4,13 +4,13 @@ use crate::macros::*;
 
 operation! {
     /// Creates a VM from a template, a VM or a snapshot. The response's `seq` is the job id.
-    ClonesCloneOperation: POST "/v1/clones" idempotency_key;
-    clones_clone(json body: &VmClone) -> WriteAnswer;
+    ClonesCreateOperation: POST "/v1/clones" idempotency_key;
+    clones_create(json body: &VmClone) -> WriteResponse;
 }
 operation! {
     /// Like `POST /v1/clones`, and creates the VM in this cluster.
-    ClustersClonesCloneIntoOperation: POST "/v1/clusters/{cluster}/clones" idempotency_key;
-    clusters_clones_clone_into(path cluster: &str, json body: &VmClone) -> WriteAnswer;
+    ClustersClonesCreateOperation: POST "/v1/clusters/{cluster}/clones" idempotency_key;
+    clusters_clones_create(path cluster: &str, json body: &VmClone) -> WriteResponse;
 }
 operation! {
     /// The pools that the caller may see.
@@ -25,19 +25,19 @@ operation! {
 }
 operation! {
     /// Deletes a pool. Its VMs remain as ordinary VMs.
-    PoolsRemovePoolOperation: DELETE "/v1/pools/{pool}" idempotency_key;
-    pools_remove_pool(path pool: &str) -> WriteAnswer;
+    PoolsRemoveOperation: DELETE "/v1/pools/{pool}" idempotency_key;
+    pools_remove(path pool: &str) -> WriteResponse;
 }
 operation! {
     /// Creates or changes a pool.
-    PoolsSetPoolOperation: PUT "/v1/pools/{pool}" idempotency_key;
-    pools_set_pool(path pool: &str, json body: &PoolBody) -> WriteAnswer;
+    PoolsSetOperation: PUT "/v1/pools/{pool}" idempotency_key;
+    pools_set(path pool: &str, json body: &PoolBody) -> WriteResponse;
 }
 operation! {
     /// Takes a free VM of a pool and starts it. The response's `id` is that of the VM. A user with only a role on the
     /// pool becomes the VM's operator.
     PoolsTakeOperation: POST "/v1/pools/{pool}/take" idempotency_key;
-    pools_take(path pool: &str, json body: &NoBody) -> WriteAnswer;
+    pools_take(path pool: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// All versions of the templates that the caller may see.
@@ -53,12 +53,12 @@ operation! {
 operation! {
     /// Creates a template, or its next version. The response's `seq` is the job id.
     TemplatesCreateOperation: POST "/v1/templates" idempotency_key;
-    templates_create(json body: &TemplateCreate) -> WriteAnswer;
+    templates_create(json body: &TemplateCreate) -> WriteResponse;
 }
 operation! {
     /// Deletes one version of a template. Its thin clones keep the layers that they need.
     TemplatesRemoveOperation: DELETE "/v1/templates/{template}" idempotency_key;
-    templates_remove(path template: &str) -> WriteAnswer;
+    templates_remove(path template: &str) -> WriteResponse;
 }
 operation! {
     /// The disks and NICs of a template.

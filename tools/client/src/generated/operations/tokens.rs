@@ -21,5 +21,5 @@ operation! {
 operation! {
     /// Revokes a token.
     TokensRevokeOperation: DELETE "/v1/tokens/{id}" idempotency_key;
-    tokens_revoke(path id: u64) -> WriteAnswer;
+    tokens_revoke(path id: u64) -> WriteResponse;
 }

@@ -4,8 +4,8 @@ use crate::macros::*;
 
 operation! {
     /// Converts another product's VM definition, as `quorate import --upload --show` does. Nothing is changed.
-    ImportsPreviewPreviewImportOperation: POST "/v1/imports/preview";
-    imports_preview_preview_import(json body: &ImportPreviewBody) -> ImportPreview;
+    ImportsPreviewOperation: POST "/v1/imports/preview";
+    imports_preview(json body: &ImportPreviewBody) -> ImportPreview;
 }
 operation! {
     /// The built-in instance types and the site's own. A client copies the size of one into a VM's definition.
@@ -21,17 +21,17 @@ operation! {
 operation! {
     /// Deletes an instance type. VMs keep their size.
     InstanceTypesRemoveOperation: DELETE "/v1/instance-types/{name}" idempotency_key;
-    instance_types_remove(path name: &str) -> WriteAnswer;
+    instance_types_remove(path name: &str) -> WriteResponse;
 }
 operation! {
     /// Changes the given fields of an instance type.
     InstanceTypesChangeOperation: PATCH "/v1/instance-types/{name}" idempotency_key;
-    instance_types_change(path name: &str, json body: &InstanceTypeBody) -> WriteAnswer;
+    instance_types_change(path name: &str, json body: &InstanceTypeBody) -> WriteResponse;
 }
 operation! {
     /// Creates an instance type.
     InstanceTypesCreateOperation: POST "/v1/instance-types/{name}" idempotency_key;
-    instance_types_create(path name: &str, json body: &InstanceTypeBody) -> WriteAnswer;
+    instance_types_create(path name: &str, json body: &InstanceTypeBody) -> WriteResponse;
 }
 operation! {
     /// The ids of the VMs that `GET /v1/vms` would return, for clients that already have their rows.
@@ -62,12 +62,12 @@ operation! {
 operation! {
     /// Creates a VM. `Always` VMs start as soon as a host has capacity.
     VmsCreateOperation: POST "/v1/vms" idempotency_key;
-    vms_create(json body: &VmCreate) -> WriteAnswer;
+    vms_create(json body: &VmCreate) -> WriteResponse;
 }
 operation! {
     /// Deletes a VM that is not running.
     VmsDeleteOperation: DELETE "/v1/vms/{vm}" idempotency_key;
-    vms_delete(path vm: &str) -> WriteAnswer;
+    vms_delete(path vm: &str) -> WriteResponse;
 }
 operation! {
     /// One VM, by name or id.
@@ -84,7 +84,7 @@ operation! {
     /// Changes the given fields of a VM. A changed spec takes effect at the next start, but disks and NICs are
     /// hot-plugged and unplugged immediately.
     VmsChangeOperation: PATCH "/v1/vms/{vm}" idempotency_key;
-    vms_change(path vm: &str, json body: &VmPatch) -> WriteAnswer;
+    vms_change(path vm: &str, json body: &VmPatch) -> WriteResponse;
 }
 operation! {
     /// The actions that the VM allows now, and why the others are unavailable.
@@ -99,38 +99,38 @@ operation! {
 operation! {
     /// Runs a command in the guest and waits for it to exit.
     VmsAgentExecOperation: POST "/v1/vms/{vm}/agent/exec";
-    vms_agent_exec(path vm: &str, json body: &Exec) -> ExecAnswer;
+    vms_agent_exec(path vm: &str, json body: &ExecRequest) -> ExecResponse;
 }
 operation! {
     /// Flushes and freezes the guest's file systems until `thaw` or the time limit.
     VmsAgentFreezeOperation: POST "/v1/vms/{vm}/agent/freeze";
-    vms_agent_freeze(path vm: &str, json body: &Freeze) -> Frozen;
+    vms_agent_freeze(path vm: &str, json body: &FreezeRequest) -> FreezeResponse;
 }
 operation! {
     /// Reboots the guest's operating system gracefully, unlike `reset`.
     VmsAgentRebootOperation: POST "/v1/vms/{vm}/agent/reboot";
-    vms_agent_reboot(path vm: &str, json body: &NoBody) -> Obeyed;
+    vms_agent_reboot(path vm: &str, json body: &EmptyBody) -> EmptyResponse;
 }
 operation! {
     /// Sets the guest's clock to its host's.
     VmsAgentSetTimeOperation: POST "/v1/vms/{vm}/agent/set-time";
-    vms_agent_set_time(path vm: &str, json body: &NoBody) -> Obeyed;
+    vms_agent_set_time(path vm: &str, json body: &EmptyBody) -> EmptyResponse;
 }
 operation! {
     /// Thaws the guest's file systems. Fails if they were already thawed, or cannot be thawed yet.
     VmsAgentThawOperation: POST "/v1/vms/{vm}/agent/thaw";
-    vms_agent_thaw(path vm: &str, json body: &NoBody) -> Obeyed;
+    vms_agent_thaw(path vm: &str, json body: &EmptyBody) -> EmptyResponse;
 }
 operation! {
     /// Sets or removes annotations of a VM.
-    VmsAnnotationsSetOnVmOperation: PATCH "/v1/vms/{vm}/annotations" idempotency_key;
-    vms_annotations_set_on_vm(path vm: &str, json body: &AnnotationsPatch) -> WriteAnswer;
+    VmsAnnotationsSetOperation: PATCH "/v1/vms/{vm}/annotations" idempotency_key;
+    vms_annotations_set(path vm: &str, json body: &AnnotationsPatch) -> WriteResponse;
 }
 operation! {
     /// Warnings that the VM will not boot or will not restart on another host, each with a fix. Empty if there are
     /// none.
-    VmsBootDoubtsOperation: GET "/v1/vms/{vm}/boot";
-    vms_boot_doubts(path vm: &str) -> List<Message>;
+    VmsBootWarningsOperation: GET "/v1/vms/{vm}/boot";
+    vms_boot_warnings(path vm: &str) -> List<Message>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -141,32 +141,32 @@ operation! {
 operation! {
     /// Cancels a migration that is not committed. The VM stays on its source host.
     VmsCancelMigrationOperation: POST "/v1/vms/{vm}/cancel-migration" idempotency_key;
-    vms_cancel_migration(path vm: &str, json body: &NoBody) -> WriteAnswer;
+    vms_cancel_migration(path vm: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// Moves a stopped VM with its disks to another cluster. The caller must be an admin of both.
-    VmsClusterMoveVmOperation: PUT "/v1/vms/{vm}/cluster" idempotency_key;
-    vms_cluster_move_vm(path vm: &str, json body: &ClusterChoice) -> WriteAnswer;
+    VmsClusterMoveOperation: PUT "/v1/vms/{vm}/cluster" idempotency_key;
+    vms_cluster_move(path vm: &str, json body: &ClusterChoice) -> WriteResponse;
 }
 operation! {
     /// Sets the balloon target of a running VM, which reclaims or returns guest memory as far as possible.
     VmsMemoryOperation: POST "/v1/vms/{vm}/memory" idempotency_key;
-    vms_memory(path vm: &str, json body: &VmMemory) -> WriteAnswer;
+    vms_memory(path vm: &str, json body: &VmMemory) -> WriteResponse;
 }
 operation! {
     /// Changes a VM's description, comment, tags or delete protection.
-    VmsMetadataChangeMetadataOperation: PATCH "/v1/vms/{vm}/metadata" idempotency_key;
-    vms_metadata_change_metadata(path vm: &str, json body: &VmMetadataPatch) -> WriteAnswer;
+    VmsMetadataChangeOperation: PATCH "/v1/vms/{vm}/metadata" idempotency_key;
+    vms_metadata_change(path vm: &str, json body: &VmMetadataPatch) -> WriteResponse;
 }
 operation! {
     /// Live-migrates a running VM to another host.
     VmsMigrateOperation: POST "/v1/vms/{vm}/migrate" idempotency_key;
-    vms_migrate(path vm: &str, json body: &VmMigrate) -> WriteAnswer;
+    vms_migrate(path vm: &str, json body: &VmMigrate) -> WriteResponse;
 }
 operation! {
     /// Changes the security groups, rate limits or mirroring of a NIC. It applies to a running guest immediately.
-    VmsNicsChangeNicOperation: PATCH "/v1/vms/{vm}/nics/{nic}" idempotency_key;
-    vms_nics_change_nic(path vm: &str, path nic: &str, json body: &NicPatch) -> WriteAnswer;
+    VmsNicsChangeOperation: PATCH "/v1/vms/{vm}/nics/{nic}" idempotency_key;
+    vms_nics_change(path vm: &str, path nic: &str, json body: &NicPatch) -> WriteResponse;
 }
 operation! {
     /// Captures the frames of a running guest's NIC. It needs the role admin on the cluster, and records an event.
@@ -175,67 +175,67 @@ operation! {
 }
 operation! {
     /// Sets the link of a NIC up or down. It applies to a running guest immediately, and is kept across restarts.
-    VmsNicsLinkSetLinkOperation: PUT "/v1/vms/{vm}/nics/{nic}/link" idempotency_key;
-    vms_nics_link_set_link(path vm: &str, path nic: &str, json body: &NicLink) -> WriteAnswer;
+    VmsNicsLinkSetOperation: PUT "/v1/vms/{vm}/nics/{nic}/link" idempotency_key;
+    vms_nics_link_set(path vm: &str, path nic: &str, json body: &NicLink) -> WriteResponse;
 }
 operation! {
     /// The envelope and the list of files for the OVA of a VM. The client downloads the disks from a snapshot.
-    VmsOvfExportOvfOperation: GET "/v1/vms/{vm}/ovf";
-    vms_ovf_export_ovf(path vm: &str) -> OvfPackage;
+    VmsOvfExportOperation: GET "/v1/vms/{vm}/ovf";
+    vms_ovf_export(path vm: &str) -> OvfPackage;
 }
 operation! {
     /// Pauses a running VM's vCPUs. Its memory and disks are unchanged.
     VmsPauseOperation: POST "/v1/vms/{vm}/pause" idempotency_key;
-    vms_pause(path vm: &str, json body: &NoBody) -> WriteAnswer;
+    vms_pause(path vm: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// Shuts a VM down by ACPI and starts it again, which applies its pending changes.
     VmsRebootOperation: POST "/v1/vms/{vm}/reboot" idempotency_key;
-    vms_reboot(path vm: &str, json body: &NoBody) -> WriteAnswer;
+    vms_reboot(path vm: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// Resets a running VM on its current host.
     VmsResetOperation: POST "/v1/vms/{vm}/reset" idempotency_key;
-    vms_reset(path vm: &str, json body: &NoBody) -> WriteAnswer;
+    vms_reset(path vm: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// Resumes a paused VM. A VM that was paused by a disk error retries immediately.
     VmsResumeOperation: POST "/v1/vms/{vm}/resume" idempotency_key;
-    vms_resume(path vm: &str, json body: &NoBody) -> WriteAnswer;
+    vms_resume(path vm: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// Starts a stopped VM with a boot order, CD-ROM images, cloud-init settings or an unattend file for this run only.
     /// The definition does not change. The caller needs the same role as for setting these values in the definition.
     VmsRunOnceOperation: POST "/v1/vms/{vm}/run-once" idempotency_key;
-    vms_run_once(path vm: &str, json body: &VmRunOnce) -> WriteAnswer;
+    vms_run_once(path vm: &str, json body: &VmRunOnce) -> WriteResponse;
 }
 operation! {
     /// Places and starts a VM.
     VmsStartOperation: POST "/v1/vms/{vm}/start" idempotency_key;
-    vms_start(path vm: &str, json body: &VmStart) -> WriteAnswer;
+    vms_start(path vm: &str, json body: &VmStart) -> WriteResponse;
 }
 operation! {
     /// Stops a VM, by ACPI shutdown or by immediate power-off.
     VmsStopOperation: POST "/v1/vms/{vm}/stop" idempotency_key;
-    vms_stop(path vm: &str, json body: &VmStop) -> WriteAnswer;
+    vms_stop(path vm: &str, json body: &VmStop) -> WriteResponse;
 }
 operation! {
     /// Suspends a running VM to a file on its host, where `start` resumes it.
     VmsSuspendOperation: POST "/v1/vms/{vm}/suspend" idempotency_key;
-    vms_suspend(path vm: &str, json body: &NoBody) -> WriteAnswer;
+    vms_suspend(path vm: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
     /// A VM's resource usage as a time series. Up to one day comes from its current host. Longer periods come from the
     /// data warehouse and cover all hosts.
-    VmsUsageVmUsageOperation: GET "/v1/vms/{vm}/usage";
-    vms_usage_vm_usage(path vm: &str) -> Chart;
+    VmsUsageOperation: GET "/v1/vms/{vm}/usage";
+    vms_usage(path vm: &str) -> Chart;
     /// Length of the period up to now; default 60. Hosts retain 1440 minutes, and the data warehouse up to five years.
     minutes: u32,
 }
 operation! {
     /// Explains a VM's placement, with the reasons that the scheduler stored.
-    VmsWhyOperation: GET "/v1/vms/{vm}/why";
-    vms_why(path vm: &str) -> Item<WhyView>;
+    VmsExplainPlacementOperation: GET "/v1/vms/{vm}/why";
+    vms_explain_placement(path vm: &str) -> Item<PlacementExplanationView>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).

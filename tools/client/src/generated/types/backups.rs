@@ -388,18 +388,18 @@ object! {
     /// Why the last maintenance failed.
     error: nullable String,
 }
-object! {
-    RestoreAnswer;
-    base: flattened WriteAnswer,
-    /// What the restored VM lacks, one sentence each.
-    warnings: required Vec<String>,
-}
 enumeration! {
     RestoreMode: External;
     Recreate = "recreate",
     Copy = "copy",
     Overwrite = "overwrite",
     Lost = "lost",
+}
+object! {
+    RestoreResponse;
+    base: flattened WriteResponse,
+    /// What the restored VM lacks, one sentence each.
+    warnings: required Vec<String>,
 }
 object! {
     S3Body new(url: String, credentials: S3Credentials);

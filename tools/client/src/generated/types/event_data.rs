@@ -86,7 +86,8 @@ object! {
     /// The host cannot serve the API address. It keeps trying unless another host gets it.
     ApiAddressFailedEvent;
     host: required HostId,
-    why: required String,
+    /// JSON key: `why`.
+    reason: required String = "why",
 }
 object! {
     /// The former holder has removed the API address.
@@ -164,7 +165,8 @@ object! {
     BackupFailedEvent;
     task: required Seq,
     repository: required String,
-    why: required String,
+    /// JSON key: `why`.
+    reason: required String = "why",
     vm: optional_nullable VmId,
 }
 enumeration! {
@@ -397,7 +399,7 @@ object! {
     /// The CA certificates to trust, as PEM. Empty: the hosts' trust store.
     ca: required String,
     /// The password of `bind_dn`, or the secret of `client_id`.
-    secret: optional_nullable Sealed,
+    secret: optional_nullable EncryptedSecret,
 }
 object! {
     DirectoryDefinedEvent;
@@ -459,7 +461,7 @@ object! {
     Domain secret(secret);
     name: required String,
     data_center: required DataCenterId,
-    place: required DomainPlace,
+    place: required DomainLocation,
     phase: required DomainPhase,
     /// The LUN layout of a block domain.
     layout: required BlockLayout,
@@ -491,7 +493,8 @@ object! {
     domain: required DomainId,
     name: required String,
     host: required HostId,
-    trouble: optional_nullable String,
+    /// JSON key: `trouble`.
+    error: optional_nullable String = "trouble",
 }
 object! {
     /// The storage domain was removed from the site, with its disks and volumes.
@@ -559,6 +562,7 @@ object! {
     vm: required VmId,
     guest: required VmId,
 }
+pub type EncryptedSecret = String;
 /// Fencing token of a run permit: the seq of the batch that granted it.
 pub type Epoch = u64;
 enumeration! {
@@ -809,7 +813,7 @@ object! {
     /// The options for the agent: `ip`, `username`, `plug`, ...
     options: required BTreeMap<String, String>,
     /// Encrypted options, which are never displayed: `password`.
-    secrets: required BTreeMap<String, Sealed>,
+    secrets: required BTreeMap<String, EncryptedSecret>,
     /// Lower numbers are tried first. Devices with the same number are switched together, as for two power supplies.
     order: required u32,
 }
@@ -906,6 +910,20 @@ object! {
     host: required HostId,
     from: required ClusterId,
     to: required ClusterId,
+}
+object! {
+    /// The CPU capabilities that a host can provide to guests.
+    HostCpu;
+    vendor: required String,
+    model_name: required String,
+    /// The supported CPU models, excluding those that every host supports.
+    models: required Vec<CpuModel>,
+    /// A fingerprint of everything that a guest of model `host` depends on. Such a guest migrates only between hosts
+    /// with equal fingerprints.
+    fingerprint: required String,
+    /// The TSC frequency; `scales_tsc` is whether the host can scale it for a guest.
+    tsc_khz: required u32,
+    scales_tsc: required bool,
 }
 object! {
     /// The host's failure domain, such as a rack or a power feed, changed. Empty: the host shares none.
@@ -1025,28 +1043,16 @@ object! {
     host: required HostId,
     action: required PowerAction,
     by: required HostId,
-    asked: required bool,
-}
-object! {
-    /// The CPU capabilities that a host can provide to guests.
-    HostProcessor;
-    vendor: required String,
-    model_name: required String,
-    /// The supported CPU models, excluding those that every host supports.
-    models: required Vec<CpuModel>,
-    /// A fingerprint of everything that a guest of model `host` depends on. Such a guest migrates only between hosts
-    /// with equal fingerprints.
-    fingerprint: required String,
-    /// The TSC frequency; `scales_tsc` is whether the host can scale it for a guest.
-    tsc_khz: required u32,
-    scales_tsc: required bool,
+    /// JSON key: `asked`.
+    is_manual: required bool = "asked",
 }
 object! {
     /// The host reported the CPU models that it can provide to guests.
     HostProcessorReportedEvent;
     host: required HostId,
     counter: required u64,
-    processor: required HostProcessor,
+    /// JSON key: `processor`.
+    cpu: required HostCpu = "processor",
 }
 object! {
     /// The host has a new boot id, so no guest of the previous boot is running.
@@ -1166,9 +1172,9 @@ object! {
     /// The only host that can run the job, if there is such a restriction.
     host: optional_nullable HostId,
     /// The object that the job creates. It is removed if the job fails, as are incomplete disks.
-    product: optional_nullable Product,
-    /// The error of the last attempt, for a step that is retried until it succeeds.
-    trouble: optional_nullable String,
+    product: optional_nullable JobProduct,
+    /// The error of the last attempt, for a step that is retried until it succeeds. JSON key: `trouble`.
+    error: optional_nullable String = "trouble",
     /// The VM, which cannot start or migrate during the job. While its guest runs, the guest's host runs the job.
     vm: optional_nullable VmId,
 }
@@ -1196,6 +1202,12 @@ object! {
     JobOwnerRecordedEvent;
     job: required JobId,
     user: required Account,
+}
+enumeration! {
+    JobProduct: External;
+    Disk(DiskId) = "disk",
+    Vm(VmId) = "vm",
+    Template(TemplateId) = "template",
 }
 object! {
     JobProgressedEvent;
@@ -1240,7 +1252,8 @@ object! {
     /// Create new top volumes for disks.
     JobStepMake;
     volumes: required Vec<NewVolume>,
-    then: required StepEffect,
+    /// JSON key: `then`.
+    effect: required StepEffect = "then",
 }
 object! {
     /// Merge the disk's unreferenced layers. `rounds` counts how often the merge failed to catch up with the guest's
@@ -1335,7 +1348,8 @@ object! {
     MigrationNetworkBypassedEvent;
     vm: required VmId,
     host: required HostId,
-    why: required String,
+    /// JSON key: `why`.
+    reason: required String = "why",
 }
 object! {
     /// The source reported the progress of the migration.
@@ -1521,12 +1535,6 @@ enumeration! {
     User(Account) = "user",
     Group(Account) = "group",
 }
-enumeration! {
-    Product: External;
-    Disk(DiskId) = "disk",
-    Vm(VmId) = "vm",
-    Template(TemplateId) = "template",
-}
 object! {
     /// Without any limit, the cluster has no quota.
     QuotaChangedEvent;
@@ -1542,7 +1550,7 @@ object! {
 object! {
     RecoveryCodesReplacedEvent;
     user: required Account,
-    recovery_codes: required Vec<Sealed>,
+    recovery_codes: required Vec<EncryptedSecret>,
 }
 object! {
     RecoveryPoint;
@@ -1695,7 +1703,6 @@ enumeration! {
     /// Allows connecting the NICs of isolated clusters. Level 12.
     Network(NetworkKey) = "network",
 }
-pub type Sealed = String;
 object! {
     /// NICs and rules refer to it by name, so it cannot be renamed. Rules only allow, so their order has no effect.
     SecurityGroup;
@@ -1760,7 +1767,7 @@ object! {
     /// PEM: the server certificate, then its issuers.
     chain: required String,
     /// The encrypted private key.
-    key: required Sealed,
+    key: required EncryptedSecret,
 }
 object! {
     /// The certificate for the site's own DNS names was set or replaced.
@@ -2109,9 +2116,9 @@ object! {
     /// The user has enabled two-factor authentication, with the code of time step `step`.
     TotpEnabledEvent;
     user: required Account,
-    secret: required Sealed,
+    secret: required EncryptedSecret,
     step: required u64,
-    recovery_codes: required Vec<Sealed>,
+    recovery_codes: required Vec<EncryptedSecret>,
 }
 object! {
     User;
@@ -2120,7 +2127,7 @@ object! {
     groups: required Vec<Account>,
     disabled: required bool,
     /// A local user's salted password hash. Like encrypted secrets, it is omitted from all responses.
-    password: optional_nullable Sealed,
+    password: optional_nullable EncryptedSecret,
     /// The user's permanent id in the directory, stored at the first sign-in, so that a later holder of the name does
     /// not inherit the roles.
     subject: optional_nullable String,
@@ -2226,7 +2233,8 @@ object! {
     host: required HostId,
     counter: required u64,
     device: required String,
-    word: required DeviceReport,
+    /// JSON key: `word`.
+    report: required DeviceReport = "word",
 }
 object! {
     /// The guest is paused on this disk error, or the error was cleared.
@@ -2410,7 +2418,7 @@ object! {
     /// Whether events are wrapped in a CloudEvents 1.0 envelope.
     cloud_events: required bool,
     /// The full URL and the signing key, separated by a newline and encrypted.
-    secret: required Sealed,
+    secret: required EncryptedSecret,
 }
 object! {
     /// A webhook was created or changed. A new one receives the events after this one; an existing one keeps its

@@ -14,15 +14,23 @@ object! {
     id: required u64,
     name: required String,
 }
-/// The entries of a state, in the log's own encoding, base64. Secrets are left out, as in the stream.
-pub type Entries = Vec<String>;
 object! {
     /// Ids of deleted rows.
-    Gone;
+    DeletedRows;
     clusters: optional Vec<u64>,
     hosts: optional Vec<u64>,
     vms: optional Vec<String>,
 }
+object! {
+    DeliveryFailureView;
+    since: required String,
+    /// JSON key: `tries`.
+    attempts: required u32 = "tries",
+    /// JSON key: `why`.
+    reason: required String = "why",
+}
+/// The entries of a state, in the log's own encoding, base64. Secrets are left out, as in the stream.
+pub type Entries = Vec<String>;
 object! {
     HostRow;
     id: required u64,
@@ -35,8 +43,10 @@ object! {
     failure_domain: required String,
     /// Whether the host is the SPM of its data center.
     spm: required bool,
-    votes: required bool,
-    leads: required bool,
+    /// JSON key: `votes`.
+    is_voter: required bool = "votes",
+    /// JSON key: `leads`.
+    is_leader: required bool = "leads",
     /// CPU threads available to guests.
     vcpus: required u32,
     memory_mib: required u64,
@@ -49,12 +59,6 @@ object! {
     busy: required bool,
     /// The host's current problem, and the next step.
     notice: optional Message,
-}
-object! {
-    /// The stream position: the body of `synced`, `bookmark` and `end`.
-    Mark;
-    cursor: required String,
-    seq: required u64,
 }
 object! {
     Progress;
@@ -72,7 +76,8 @@ object! {
     /// All current alarms. Absent if unchanged.
     alarms: optional Vec<AlarmRow>,
     clusters: optional Vec<ClusterRow>,
-    gone: optional Gone,
+    /// JSON key: `gone`.
+    deleted: optional DeletedRows = "gone",
     hosts: optional Vec<HostRow>,
     /// Absent if unchanged.
     site: optional SiteRow,
@@ -80,7 +85,7 @@ object! {
 }
 object! {
     /// Body of `bookmark`.
-    RowsMark;
+    RowsPosition;
     seq: required u64,
     /// The serving host's time, Unix time in ms.
     at: required u64,
@@ -121,10 +126,10 @@ object! {
     entries: required Entries,
 }
 object! {
-    StuckView;
-    since: required String,
-    tries: required u32,
-    why: required String,
+    /// The stream position: the body of `synced`, `bookmark` and `end`.
+    StreamPosition;
+    cursor: required String,
+    seq: required u64,
 }
 object! {
     /// Body of `synced`.
@@ -191,6 +196,6 @@ object! {
     cloud_events: required bool,
     /// All events up to this seq were delivered.
     delivered_seq: required u64,
-    /// `None` while deliveries succeed.
-    stuck: optional_nullable StuckView,
+    /// `None` while deliveries succeed. JSON key: `stuck`.
+    delivery_failure: optional_nullable DeliveryFailureView = "stuck",
 }

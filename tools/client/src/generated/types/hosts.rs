@@ -49,15 +49,6 @@ object! {
     user_ms: optional u64,
 }
 object! {
-    /// `POST /v1/hosts/{host}/fence-devices/test`: the host's power state according to one device.
-    DeviceAnswer;
-    device: required String,
-    /// Why the device would not fence the host. Also set when it reports a running host as off.
-    error: optional_nullable String,
-    /// `None` if the device reported no power state.
-    power: optional_nullable PowerAction,
-}
-object! {
     DiskSample;
     /// Space allocated on the storage.
     allocated_bytes: optional_nullable u64,
@@ -87,6 +78,14 @@ object! {
     shuts_down: required bool,
 }
 object! {
+    EvacuatingGuest;
+    vm: required String,
+    /// Description of where the guest goes, or of what blocks it and how to fix that. JSON key: `how`.
+    detail: required String = "how",
+    /// The guest stays until an operator intervenes. JSON key: `stays`.
+    is_blocked: required bool = "stays",
+}
+object! {
     /// `POST /v1/hosts/{host}/fence-devices`: creates a device, or replaces the one with the same name.
     FenceDeviceBody new(name: String, agent: String) secret(secrets);
     name: required String,
@@ -101,6 +100,15 @@ object! {
     order: optional u32,
     /// Secret options, such as `password`, which cannot be read back.
     secrets: optional BTreeMap<String, String>,
+}
+object! {
+    /// `POST /v1/hosts/{host}/fence-devices/test`: the host's power state according to one device.
+    FenceDeviceTestResult;
+    device: required String,
+    /// Why the device would not fence the host. Also set when it reports a running host as off.
+    error: optional_nullable String,
+    /// `None` if the device reported no power state.
+    power: optional_nullable PowerAction,
 }
 object! {
     FenceDeviceView secret(secrets);
@@ -129,8 +137,8 @@ object! {
     maintenance: required ActionAvailability,
     /// Whether an action is available now.
     activate: required ActionAvailability,
-    /// Activate the host and fail back the guests that were evacuated for its maintenance.
-    call_back: required ActionAvailability,
+    /// Activate the host and fail back the guests that were evacuated for its maintenance. JSON key: `call_back`.
+    fail_back: required ActionAvailability = "call_back",
     /// Confirm that an unreachable host is powered off, so that its guests may start elsewhere.
     confirm_off: required ActionAvailability,
     /// Whether an action is available now.
@@ -185,18 +193,6 @@ object! {
     routes: optional Vec<StaticRoute>,
 }
 object! {
-    /// A repeated request with the same key pair gets the same response, except for the peers.
-    HostJoinAnswer;
-    site: required String,
-    site_name: required String,
-    host: required u64,
-    /// PEM.
-    certificate: required String,
-    /// PEM.
-    ca_certificate: required String,
-    peers: required Vec<Peer>,
-}
-object! {
     /// `POST /v1/hosts/join`, from the joining hostd to a host of the site, over TLS pinned by the token.
     HostJoinRequest new(token: String, csr: String, candidate: HostCandidate) secret(token);
     /// The full join token. The receiving site checks the site id before the secret.
@@ -205,6 +201,18 @@ object! {
     csr: required String,
     /// A machine that requests to join the site.
     candidate: required HostCandidate,
+}
+object! {
+    /// A repeated request with the same key pair gets the same response, except for the peers.
+    HostJoinResponse;
+    site: required String,
+    site_name: required String,
+    host: required u64,
+    /// PEM.
+    certificate: required String,
+    /// PEM.
+    ca_certificate: required String,
+    peers: required Vec<Peer>,
 }
 object! {
     /// The values between the last two samples of a host.
@@ -370,8 +378,8 @@ object! {
     labels: required Vec<String>,
     /// CPU load has been high for minutes. The host gets new guests only if no other host can run them.
     busy: required bool,
-    /// Guests that remain on a host in maintenance, and how each is evacuated.
-    leaving: required Vec<LeavingGuest>,
+    /// Guests that remain on a host in maintenance, and how each is evacuated. JSON key: `leaving`.
+    evacuating: required Vec<EvacuatingGuest> = "leaving",
     fence_devices: required Vec<FenceDeviceView>,
     power_order: nullable PowerOrderView,
     /// The host's progress in the latest site upgrade.
@@ -428,14 +436,6 @@ object! {
     InterfaceKindVlan new(parent: String, id: u32);
     parent: required String,
     id: required u32,
-}
-object! {
-    LeavingGuest;
-    vm: required String,
-    /// Description of where the guest goes, or of what blocks it and how to fix that.
-    how: required String,
-    /// The guest stays until an operator intervenes.
-    stays: required bool,
 }
 object! {
     /// A temporary log level for a host.

@@ -87,7 +87,7 @@ object! {
 }
 object! {
     /// `GET /v1/session/ways`: the directories that users can sign in with.
-    SignInWays secret(password);
+    SignInMethods secret(password);
     /// Directories that accept a user name and password. The last is `local` if any local user has a password.
     password: required Vec<String>,
     oidc: required Vec<String>,

@@ -54,8 +54,17 @@ object! {
     vms: required Vec<String>,
     hosts: required Vec<String>,
     /// VMs that currently violate the group's rules, for example after a rule changed. VMs that violate a hard rule are
-    /// migrated when possible.
-    broken: required Vec<BreachView>,
+    /// migrated when possible. JSON key: `broken`.
+    violations: required Vec<AffinityViolationView> = "broken",
+}
+object! {
+    AffinityViolationView;
+    vm: required String,
+    host: required String,
+    /// The violated rule.
+    rule: required Affinity,
+    /// Description of the violation. JSON key: `why`.
+    reason: required String = "why",
 }
 object! {
     AnnotationsView;
@@ -90,15 +99,6 @@ object! {
     problem: nullable String,
     /// The hosts that are up and have an interface in its subnet.
     eligible_hosts: required Vec<String>,
-}
-object! {
-    BreachView;
-    vm: required String,
-    host: required String,
-    /// The violated rule.
-    rule: required Affinity,
-    /// Description of the violation.
-    why: required String,
 }
 object! {
     /// `POST /v1/clusters` and `PATCH /v1/clusters/{cluster}/settings`. Omitted fields are unchanged.
@@ -226,24 +226,6 @@ object! {
     spm: optional_nullable String,
 }
 object! {
-    FateView;
-    vm: required String,
-    name: required String,
-    /// The VM's current host.
-    from: nullable String,
-    fate: required FateViewFate,
-    /// The host that the VM would start on or migrate to.
-    to: nullable String,
-    /// Why the VM would wait.
-    why: nullable String,
-}
-enumeration! {
-    FateViewFate: External;
-    Starts = "starts",
-    Moves = "moves",
-    Waits = "waits",
-}
-object! {
     /// `POST /v1/init`, Unix socket only: this host becomes the first of a new site.
     InitRequest new(name: String);
     /// Name of the site.
@@ -305,6 +287,25 @@ object! {
     /// then detect what other guests have in memory.
     ksm: optional_nullable bool,
 }
+enumeration! {
+    PredictedOutcome: External;
+    Starts = "starts",
+    Moves = "moves",
+    Waits = "waits",
+}
+object! {
+    PredictedOutcomeView;
+    vm: required String,
+    name: required String,
+    /// The VM's current host.
+    from: nullable String,
+    /// JSON key: `fate`.
+    outcome: required PredictedOutcome = "fate",
+    /// The host that the VM would start on or migrate to.
+    to: nullable String,
+    /// Why the VM would wait. JSON key: `why`.
+    reason: nullable String = "why",
+}
 object! {
     /// The limits of a cluster. An absent one is unlimited.
     Quota new();
@@ -330,14 +331,6 @@ object! {
     limits: required Quota,
     usage: required QuotaUsage,
 }
-object! {
-    RehearsalView;
-    /// The seq of the state that the simulation used.
-    applied_seq: required u64,
-    /// Remarks that apply to all VMs, such as that the site would have no leader.
-    remarks: required Vec<String>,
-    vms: required Vec<FateView>,
-}
 enumeration! {
     Role: External;
     Leader = "leader",
@@ -345,6 +338,24 @@ enumeration! {
     Candidate = "candidate",
     Learner = "learner",
     Puller = "puller",
+}
+enumeration! {
+    /// The scenario to simulate.
+    Scenario: External;
+    /// These hosts fail at the same time. Names or ids.
+    HostLoss(Vec<String>) = "host_loss",
+    /// This host goes into maintenance.
+    Maintenance(String) = "maintenance",
+    /// This VM is started.
+    Start(String) = "start",
+}
+object! {
+    SimulationView;
+    /// The seq of the state that the simulation used.
+    applied_seq: required u64,
+    /// Remarks that apply to all VMs, such as that the site would have no leader.
+    remarks: required Vec<String>,
+    vms: required Vec<PredictedOutcomeView>,
 }
 object! {
     /// `PUT /v1/site/certificate`.
@@ -398,14 +409,4 @@ object! {
     boot: required String,
     /// `None` until `quorate init` or `quorate join` has run.
     member: optional_nullable MemberStatus,
-}
-enumeration! {
-    /// The scenario to simulate.
-    Suppose: External;
-    /// These hosts fail at the same time. Names or ids.
-    HostLoss(Vec<String>) = "host_loss",
-    /// This host goes into maintenance.
-    Maintenance(String) = "maintenance",
-    /// This VM is started.
-    Start(String) = "start",
 }

@@ -20,9 +20,16 @@ object! {
     entity: required String,
     /// The most recent name.
     name: required String,
-    what: required What,
+    /// JSON key: `what`.
+    kind: required DifferenceKind = "what",
     /// The changed fields of a changed entity.
     fields: required Vec<FieldChange>,
+}
+enumeration! {
+    DifferenceKind: External;
+    New = "new",
+    Gone = "gone",
+    Changed = "changed",
 }
 object! {
     DigestAt;
@@ -52,10 +59,4 @@ object! {
     /// Every host of the site, in order of their ids.
     StateDigest;
     hosts: required Vec<HostDigest>,
-}
-enumeration! {
-    What: External;
-    New = "new",
-    Gone = "gone",
-    Changed = "changed",
 }

@@ -11,23 +11,17 @@ object! {
     dry_run: optional bool,
 }
 object! {
-    DomainAdd new(name: String, place: DomainPlace) secret(password);
+    DomainAdd new(name: String, place: DomainLocation) secret(password);
     name: required String,
-    place: required DomainPlace,
+    place: required DomainLocation,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
     /// For CHAP.
     password: optional_nullable String,
 }
 object! {
-    DomainExtend new(luns: Vec<String>);
-    luns: required Vec<String>,
-    /// Change nothing; the response lists the events that the write would cause.
-    dry_run: optional bool,
-}
-object! {
     /// The contents of an imported domain. With `dry_run`, nothing is imported.
-    DomainFound;
+    DomainContents;
     id: required DomainId,
     /// The domain's previous name.
     name: required String,
@@ -42,6 +36,12 @@ object! {
     notes: required Vec<String>,
 }
 object! {
+    DomainExtend new(luns: Vec<String>);
+    luns: required Vec<String>,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
+object! {
     DomainGrow new();
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
@@ -53,6 +53,42 @@ object! {
     domain: required DomainAdd,
     /// Import a domain that was not detached. The previous site or engine, and its guests, must be permanently gone.
     force: optional bool,
+}
+enumeration! {
+    DomainLocation: External;
+    /// A directory of one host.
+    Local(DomainLocationLocal) = "local",
+    /// A directory on a file system that all hosts have mounted.
+    Shared(DomainLocationShared) = "shared",
+    /// `server:/path`, which hosts mount. The default version is the newest that both sides support.
+    Nfs(DomainLocationNfs) = "nfs",
+    /// Block devices that all hosts see under the same names, once they are logged in: paths, WWIDs, or the LUN numbers
+    /// of an iSCSI target.
+    Block(DomainLocationBlock) = "block",
+}
+object! {
+    /// Block devices that all hosts see under the same names, once they are logged in: paths, WWIDs, or the LUN numbers
+    /// of an iSCSI target.
+    DomainLocationBlock new(luns: Vec<String>);
+    luns: required Vec<String>,
+    iscsi: optional_nullable Iscsi,
+}
+object! {
+    /// A directory of one host.
+    DomainLocationLocal new(host: HostId, path: String);
+    host: required HostId,
+    path: required String,
+}
+object! {
+    /// `server:/path`, which hosts mount. The default version is the newest that both sides support.
+    DomainLocationNfs new(export: String);
+    export: required String,
+    version: optional_nullable String,
+}
+object! {
+    /// A directory on a file system that all hosts have mounted.
+    DomainLocationShared new(path: String);
+    path: required String,
 }
 object! {
     /// Omitted fields are unchanged.
@@ -75,42 +111,6 @@ enumeration! {
     Maintenance = "maintenance",
     Detaching = "detaching",
     Detached = "detached",
-}
-enumeration! {
-    DomainPlace: External;
-    /// A directory of one host.
-    Local(DomainPlaceLocal) = "local",
-    /// A directory on a file system that all hosts have mounted.
-    Shared(DomainPlaceShared) = "shared",
-    /// `server:/path`, which hosts mount. The default version is the newest that both sides support.
-    Nfs(DomainPlaceNfs) = "nfs",
-    /// Block devices that all hosts see under the same names, once they are logged in: paths, WWIDs, or the LUN numbers
-    /// of an iSCSI target.
-    Block(DomainPlaceBlock) = "block",
-}
-object! {
-    /// Block devices that all hosts see under the same names, once they are logged in: paths, WWIDs, or the LUN numbers
-    /// of an iSCSI target.
-    DomainPlaceBlock new(luns: Vec<String>);
-    luns: required Vec<String>,
-    iscsi: optional_nullable Iscsi,
-}
-object! {
-    /// A directory of one host.
-    DomainPlaceLocal new(host: HostId, path: String);
-    host: required HostId,
-    path: required String,
-}
-object! {
-    /// `server:/path`, which hosts mount. The default version is the newest that both sides support.
-    DomainPlaceNfs new(export: String);
-    export: required String,
-    version: optional_nullable String,
-}
-object! {
-    /// A directory on a file system that all hosts have mounted.
-    DomainPlaceShared new(path: String);
-    path: required String,
 }
 object! {
     DomainPortals new(portals: Vec<String>);
@@ -144,7 +144,7 @@ object! {
     kind: required String,
     /// A short description of the location.
     location: required String,
-    place: required DomainPlace,
+    place: required DomainLocation,
     status: required DomainStatus,
     space: nullable Space,
     space_level: nullable SpaceLevel,
@@ -153,14 +153,14 @@ object! {
     critical_bytes: nullable u64,
     /// Disks with at least one layer on it.
     disks: required u64,
-    /// The metadata owner: the SPM, or the host of a local domain.
-    keeper: nullable String,
+    /// The metadata owner: the SPM, or the host of a local domain. JSON key: `keeper`.
+    metadata_owner: nullable String = "keeper",
     /// The fencing token of the domain metadata.
     generation: required u64,
     /// Number of writes that were rejected because their fencing token was stale.
     stale_writes: required u64,
-    /// Access errors, by host name.
-    troubles: required BTreeMap<String, String>,
+    /// Access errors, by host name. JSON key: `troubles`.
+    errors: required BTreeMap<String, String> = "troubles",
 }
 object! {
     Iscsi new(portal: String, target: String);

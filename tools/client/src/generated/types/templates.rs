@@ -4,14 +4,14 @@ use crate::macros::*;
 
 enumeration! {
     /// The source of a template or clone, by name or id.
-    OriginalBody: External;
+    CloneSource: External;
     Vm(String) = "vm",
-    Snapshot(OriginalBodySnapshot) = "snapshot",
+    Snapshot(CloneSourceSnapshot) = "snapshot",
     /// `NAME` for the newest version, or `NAME@VERSION`.
     Template(String) = "template",
 }
 object! {
-    OriginalBodySnapshot new(vm: String, snapshot: String);
+    CloneSourceSnapshot new(vm: String, snapshot: String);
     vm: required String,
     snapshot: required String,
 }
@@ -36,10 +36,10 @@ object! {
     vms: required BTreeMap<String, bool>,
 }
 object! {
-    TemplateCreate new(name: String, from: OriginalBody);
+    TemplateCreate new(name: String, from: CloneSource);
     /// An existing name creates the next version of that template.
     name: required String,
-    from: required OriginalBody,
+    from: required CloneSource,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
     note: optional String,
@@ -69,9 +69,9 @@ object! {
     ready: required bool,
 }
 object! {
-    VmClone new(name: String, from: OriginalBody);
+    VmClone new(name: String, from: CloneSource);
     name: required String,
-    from: required OriginalBody,
+    from: required CloneSource,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
     /// Copy the template's disks instead of creating overlays. Clones of other sources, or on another domain, are

@@ -117,8 +117,8 @@ object! {
     id: required String,
     /// `plugged`, `plugging`, `not_plugged`, `leaving`, `kept`.
     state: required String,
-    /// Why the operation failed. It is retried.
-    why: nullable String,
+    /// Why the operation failed. It is retried. JSON key: `why`.
+    reason: nullable String = "why",
 }
 enumeration! {
     /// How to handle the guest's discard (TRIM) requests.
@@ -198,8 +198,8 @@ object! {
     DiskFault;
     /// The disk's id.
     disk: required String,
-    /// The host's description of the request and the error.
-    what: required String,
+    /// The host's description of the request and the error. JSON key: `what`.
+    message: required String = "what",
     /// The storage is full. This is the usual cause, and adding space fixes it.
     no_space: required bool,
 }
@@ -211,6 +211,16 @@ enumeration! {
 }
 /// A disk on a storage domain.
 pub type DiskId = String;
+object! {
+    /// The empty body of `POST /v1/vms/{id}/reset` and similar requests.
+    EmptyBody new();
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
+object! {
+    /// Empty response to a successful request.
+    EmptyResponse;
+}
 object! {
     /// One event of one batch.
     EventView;
@@ -243,7 +253,7 @@ enumeration! {
 }
 object! {
     /// `POST /v1/vms/{vm}/agent/exec`: runs a command in the guest, as the agent's user.
-    Exec new(path: String);
+    ExecRequest new(path: String);
     /// Path in the guest.
     path: required String,
     arguments: optional Vec<String>,
@@ -255,14 +265,15 @@ object! {
     wait_s: optional_nullable u32,
 }
 object! {
-    ExecAnswer;
+    ExecResponse;
     /// `false` if the process was still running at the timeout.
     ended: required bool,
-    /// Standard output in base64, at most 64 KiB.
-    output: required String,
-    errors: required String,
-    /// Standard output or standard error was truncated.
-    cut: required bool,
+    /// Standard output in base64, at most 64 KiB. JSON key: `output`.
+    stdout: required String = "output",
+    /// JSON key: `errors`.
+    stderr: required String = "errors",
+    /// Standard output or standard error was truncated. JSON key: `cut`.
+    truncated: required bool = "cut",
     /// Exit code. `None` if a signal ended the process or it is still running.
     code: optional_nullable i64,
     signal: optional_nullable i64,
@@ -359,12 +370,12 @@ object! {
 }
 object! {
     /// `POST /v1/vms/{vm}/agent/freeze`.
-    Freeze new();
+    FreezeRequest new();
     /// Thaw automatically after this many seconds; default 10, at most 60.
     seconds: optional_nullable u32,
 }
 object! {
-    Frozen;
+    FreezeResponse;
     /// Number of frozen file systems.
     filesystems: required u64,
 }
@@ -623,16 +634,6 @@ object! {
     /// Replaces all groups. Without any, all traffic passes.
     security_groups: optional_nullable Vec<String>,
 }
-object! {
-    /// The empty body of `POST /v1/vms/{id}/reset` and similar requests.
-    NoBody new();
-    /// Change nothing; the response lists the events that the write would cause.
-    dry_run: optional bool,
-}
-object! {
-    /// Empty response to a successful request.
-    Obeyed;
-}
 enumeration! {
     /// The action when a guest's I/O request fails: oVirt's error policy. A file system that sees one error stays
     /// read-only, whereas a paused guest resumes when the storage recovers.
@@ -702,6 +703,19 @@ object! {
     /// The memory of each NUMA node of the guest.
     node_memory_mib: required u64,
     pages: required MemoryPages,
+}
+object! {
+    /// `GET /v1/vms/{id}/why`: the scheduler's reasons at the last placement, as they were stored.
+    PlacementExplanationView;
+    vm: required String,
+    name: required String,
+    /// The subset of oVirt's `VMStatus` that Quorate uses.
+    status: required VmStatus,
+    host_name: nullable String,
+    /// `None` if the VM was never placed or no host fits now; `waiting` distinguishes the two.
+    placement: nullable Explanation,
+    /// For a VM that waits for a host: the scheduler's current explanation.
+    waiting: nullable Explanation,
 }
 object! {
     PlugBody new();
@@ -783,6 +797,13 @@ enumeration! {
     Operator = "operator",
 }
 object! {
+    /// Restart backoff after unexpected exits in quick succession.
+    RestartBackoffView;
+    count: required u32,
+    /// Earliest time of the next start, Unix time in ms. The delay grows with each exit.
+    next_start_ms: required u64,
+}
+object! {
     /// The settings of one run. They last through guest reboots, migration and suspend. `None`: as in the definition.
     RunOnce;
     /// The devices that the firmware boots, in order.
@@ -792,13 +813,6 @@ object! {
 }
 /// Position of a batch in the log as users see it: previous plus one, from 1.
 pub type Seq = u64;
-object! {
-    /// Restart backoff after unexpected exits in quick succession.
-    SetbackView;
-    count: required u32,
-    /// Earliest time of the next start, Unix time in ms. The delay grows with each exit.
-    next_start_ms: required u64,
-}
 object! {
     /// The SMBIOS system information (type 1), by which licenses, inventories and cloud-init identify a machine. An
     /// empty string selects the default.
@@ -1175,8 +1189,8 @@ object! {
     /// The guest status that the host last reported.
     observed: nullable String,
     last_exit: nullable ExitView,
-    /// The restart backoff. Present while the VM should run but has exited repeatedly.
-    setback: nullable SetbackView,
+    /// The restart backoff. Present while the VM should run but has exited repeatedly. JSON key: `setback`.
+    restart_backoff: nullable RestartBackoffView = "setback",
     /// Present during a migration.
     migration: nullable MigrationView,
     /// Present while the VM is being suspended, is suspended, or is resuming.
@@ -1223,21 +1237,8 @@ enumeration! {
     Affinity = "Affinity",
 }
 object! {
-    /// `GET /v1/vms/{id}/why`: the scheduler's reasons at the last placement, as they were stored.
-    WhyView;
-    vm: required String,
-    name: required String,
-    /// The subset of oVirt's `VMStatus` that Quorate uses.
-    status: required VmStatus,
-    host_name: nullable String,
-    /// `None` if the VM was never placed or no host fits now; `waiting` distinguishes the two.
-    placement: nullable Explanation,
-    /// For a VM that waits for a host: the scheduler's current explanation.
-    waiting: nullable Explanation,
-}
-object! {
     /// Returned only after the batch at `seq` is in the log of a majority and applied on the responding host.
-    WriteAnswer;
+    WriteResponse;
     /// Pass it as `min_seq` to read your own write from any host.
     seq: required u64,
     /// Id of what the write created, if it created something.
