@@ -1,6 +1,6 @@
 //! `quorate job ...`, and waiting for the jobs that other commands queue.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{JobStatus, JobView};
@@ -25,7 +25,8 @@ pub async fn run(context: &Context, command: JobCommand) -> Result<(), Failure> 
             output::show(context.format, &jobs)
         }
         JobCommand::Wait { job } => {
-            output::done(context.format, &follow(context, job, None).await?, &format!("job {job} is done"))
+            let ended = follow_path::<JobView>(context, &["v1", "jobs", &job.to_string()], None, summarize_job).await?;
+            output::done(context.format, &ended, &format!("job {job} is done"))
         }
         JobCommand::Cancel { job } => {
             output::done(context.format, &cancel(context, job).await?, &format!("job {job} has ended"))
@@ -45,7 +46,6 @@ pub fn bar(context: &Context, what: String, bytes: u64) -> ProgressBar {
 }
 
 /// The fields that storage jobs and backup tasks have in common.
-#[derive(Clone)]
 pub struct JobSummary {
     pub title: String,
     pub status: JobStatus,
@@ -58,23 +58,14 @@ pub async fn follow_path<T: DeserializeOwned>(
     context: &Context,
     path: &[&str],
     min_seq: Option<Seq>,
-    summarize: fn(&T) -> JobSummary,
+    summarize: impl Fn(&T) -> JobSummary,
 ) -> Result<T, Failure> {
     let (bar, query) = (&bar(context, String::new(), 0), &ReadQuery { min_seq, ..ReadQuery::default() });
-    let previous = &RefCell::new(None::<JobSummary>);
+    let (summarize, previous_detail) = (&summarize, &Cell::new(None::<String>));
     let poll = || async move {
-        let response = context.client.get::<Item<T>>(path, query).await;
-        let (item, last_detail) = match (response, previous.take()) {
-            (Ok(response), last) => (response.item, last.and_then(|last| last.detail)),
-            (Err(error), Some(last)) if error.is_not_found() => {
-                let why = format!("{} has ended, but its result is not available; see `quorate events`", last.title);
-                return Ok(PollResult::Failed(why));
-            }
-            (Err(error), _) => return Err(error),
-        };
-        let summary = summarize(&item);
-        previous.replace(Some(summary.clone()));
-        let JobSummary { title, status, progress, detail } = summary;
+        let Item::<T> { item, .. } = context.client.get(path, query).await?;
+        let JobSummary { title, status, progress, detail } = summarize(&item);
+        let last_detail = previous_detail.replace(detail.clone());
         match (status, detail.as_deref()) {
             (JobStatus::Done, _) => return Ok(PollResult::Done(item)),
             (JobStatus::Failed, why) => {
@@ -94,19 +85,26 @@ pub async fn follow_path<T: DeserializeOwned>(
     until_ended(bar, poll).await
 }
 
-async fn follow(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<JobView, Failure> {
-    let summarize = |job: &JobView| JobSummary {
+fn summarize_job(job: &JobView) -> JobSummary {
+    JobSummary {
         title: format!("job {} ({} {})", job.id, job.kind.name(), job.subject),
         status: job.status,
         progress: job.progress,
         detail: job.detail.clone(),
-    };
-    follow_path::<JobView>(context, &["v1", "jobs", &id.to_string()], min_seq, summarize).await
+    }
 }
 
 /// Waits for the job queued by the write at `seq`. A write that changed nothing has no job.
 pub async fn wait(context: &Context, seq: Seq) -> Result<(), Failure> {
-    match follow(context, seq.0, Some(seq)).await {
+    let (id, has_existed) = (seq.to_string(), Cell::new(false));
+    let summarize = |job: &JobView| {
+        has_existed.set(true);
+        summarize_job(job)
+    };
+    match follow_path::<JobView>(context, &["v1", "jobs", &id], Some(seq), summarize).await {
+        Err(Failure::Client(error)) if error.is_not_found() && has_existed.get() => Err(Failure::OperationFailed(
+            format!("job {id} has ended, but its result is not available; see `quorate events`"),
+        )),
         Err(Failure::Client(error)) if error.is_not_found() => Ok(()),
         ended => ended.map(drop),
     }
