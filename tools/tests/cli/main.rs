@@ -35,4 +35,5 @@ mod storage;
 mod supervision;
 mod tasks;
 mod totp;
+mod wait_results;
 mod witness;
