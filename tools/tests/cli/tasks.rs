@@ -81,3 +81,18 @@ fn a_task_has_the_permissions_of_its_own_routes() {
         assert!(listed(&host, &format!("{caller} task list")).contains(&upload));
     }
 }
+
+#[test]
+fn a_canceled_backup_is_not_reported_as_failed() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("vm create web --size 1MiB --firmware bios --memory 64MiB --no-nics");
+    add_repository(&dir, &host);
+    // The worker blocks on this FIFO, so the backup cannot end before it is canceled.
+    dir.sh("rm vault/config; mkfifo vault/config");
+    let backup = format!("backup-{}", host.json("backup create web --no-wait")["seq"]);
+    for _ in 0..2 {
+        host.ok(&format!("task cancel {backup}"));
+        assert_eq!(host.json(&format!("task show {backup}"))["item"]["state"], "canceled");
+    }
+}

@@ -32,7 +32,11 @@ const JOB_PERMISSIONS: &[Permission] = &[Permission::VmCreate, Permission::VmEdi
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<TaskView>, Problem> {
     let (fold, tasks) = read(&reader.host, query, TaskView::all).await?;
-    let mut items = visible(reader, &fold.state, tasks);
+    Ok(List { applied_seq: fold.head.seq, items: listed(visible(reader, &fold.state, tasks)) })
+}
+
+/// Omits routine jobs, steps of other tasks and the oldest results. The active tasks must come first.
+fn listed(mut items: Vec<TaskView>) -> Vec<TaskView> {
     let ids: BTreeSet<TaskId> = items.iter().map(|task| task.id).collect();
     items.retain(|task| {
         // Hosts start a cleanup after most deletions.
@@ -41,7 +45,7 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Tas
     });
     let active = items.partition_point(|task| task.state.is_active());
     items.truncate(active + MAX_FINISHED_TASKS);
-    Ok(List { applied_seq: fold.head.seq, items })
+    items
 }
 
 pub async fn show(reader: &FilteredReader, id: &str, query: &ReadQuery) -> Result<Item<TaskView>, Problem> {
@@ -64,6 +68,12 @@ pub async fn cancel(writer: &Writer, id: &str) -> Result<WriteAnswer, Problem> {
     let query = ReadQuery { consistency: Some(Consistency::Linearizable), ..ReadQuery::default() };
     let reader = FilteredReader { host: writer.host.clone(), caller: writer.caller };
     let task = show(&reader, id, &query).await?.item;
+    let command = cancel_command(&task)?;
+    require_cancel_access(writer, &task)?;
+    writer.write(command).await
+}
+
+fn cancel_command(task: &TaskView) -> Result<Command, Problem> {
     let id = task.id;
     let reject = |why: &str| {
         Problem::new(Code::BadRequest, format!("task {id} cannot be canceled: {why}"))
@@ -75,7 +85,7 @@ pub async fn cancel(writer: &Writer, id: &str) -> Result<WriteAnswer, Problem> {
     if !(task.state.is_active() || is_repeated) {
         return Err(reject("it has already ended"));
     }
-    let command: Command = match (task.kind, task.vm, task.host) {
+    Ok(match (task.kind, task.vm, task.host) {
         (TaskKind::Job, ..) => StorageCommand::JobCancel { job: JobId(id.seq.0) }.into(),
         (TaskKind::Backup | TaskKind::Maintenance, ..) => BackupCommand::TaskCancel { task: id.seq }.into(),
         (TaskKind::Drill, Some(vm), _) => BackupCommand::DrillCancel { vm }.into(),
@@ -87,9 +97,7 @@ pub async fn cancel(writer: &Writer, id: &str) -> Result<WriteAnswer, Problem> {
             return Err(problem.action("to skip the remaining hosts, run `quorate site upgrade --stop`"));
         }
         (kind, ..) => return Err(reject(&format!("a {} task cannot be interrupted", kind.name()))),
-    };
-    require_cancel_access(writer, &task)?;
-    writer.write(command).await
+    })
 }
 
 /// The check of the kind's own cancel route. The state machine authorizes the command again.
@@ -168,4 +176,72 @@ async fn advance(host: &Host, log: &mut TaskLog, head: Seq) -> Result<(), Proble
         tokio::task::yield_now().await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use statemachine::VmId;
+
+    use super::*;
+
+    fn task(id: &str, state: &str) -> TaskView {
+        let (kind, vm) = (id.parse::<TaskId>().unwrap().kind, VmId(Default::default()));
+        let task = json!({"id": id, "kind": kind, "state": state, "vm": vm, "host": 2, "is_cancelable": false});
+        serde_json::from_value(task).unwrap()
+    }
+
+    #[test]
+    fn each_kind_is_canceled_by_its_own_command() {
+        let vm = VmId(Default::default());
+        let commands: [(&str, Command); 7] = [
+            ("job-7", StorageCommand::JobCancel { job: JobId(7) }.into()),
+            ("backup-7", BackupCommand::TaskCancel { task: Seq(7) }.into()),
+            ("maintenance-7", BackupCommand::TaskCancel { task: Seq(7) }.into()),
+            ("drill-7", BackupCommand::DrillCancel { vm }.into()),
+            ("migration-7", Command::VmCancelMigration { vm }),
+            ("site_upgrade-7", Command::SiteUpgradeStop),
+            ("host_network-7", HostNetworkCommand::Cancel { host: HostId(2) }.into()),
+        ];
+        for (id, command) in commands {
+            assert_eq!(cancel_command(&task(id, "running")).unwrap(), command);
+            assert!(cancel_command(&task(id, "completed")).is_err(), "{id}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_cancel_cannot_reach_the_next_operation_on_the_object() {
+        for id in ["drill-7", "migration-7", "site_upgrade-7", "host_network-7"] {
+            assert!(cancel_command(&task(id, "canceled")).unwrap_err().detail.contains("already ended"), "{id}");
+        }
+    }
+
+    #[test]
+    fn a_kind_that_cannot_be_canceled_is_rejected_with_the_cause() {
+        for (id, cause) in [
+            ("suspend-7", "a suspend task cannot be interrupted"),
+            ("power-7", "a power task cannot be interrupted"),
+            ("host_upgrade-7", "the host is already running its upgrade command"),
+        ] {
+            let problem = cancel_command(&task(id, "running")).unwrap_err();
+            assert_eq!((problem.status, problem.detail), (400, format!("task {id} cannot be canceled: {cause}")));
+        }
+    }
+
+    #[test]
+    fn the_list_omits_routine_cleanups_and_the_steps_of_other_tasks() {
+        let job = |id: &str, kind: JobKind, state: &str| TaskView { job_kind: Some(kind), ..task(id, state) };
+        let tasks = vec![
+            task("migration-6", "running"),
+            job("job-6", JobKind::Move, "running"),
+            job("job-5", JobKind::Move, "running"),
+            job("job-4", JobKind::Cleanup, "running"),
+            job("job-3", JobKind::Cleanup, "completed"),
+            job("job-2", JobKind::Cleanup, "failed"),
+            task("backup-1", "completed"),
+            job("job-1", JobKind::Snapshot, "completed"),
+        ];
+        let ids: Vec<String> = listed(tasks).iter().map(|task| task.id.to_string()).collect();
+        assert_eq!(ids, ["migration-6", "job-5", "job-2", "backup-1"]);
+    }
 }
