@@ -33,6 +33,17 @@ enum TaskEvent {
     SiteUpgradeStopped,
 }
 
+impl TaskEvent {
+    fn may_affect(&self, id: TaskId) -> bool {
+        match self {
+            // A power task supersedes the previous one, and a host upgrade can end the rolling upgrade.
+            TaskEvent::Changed(task) => task.id == id || matches!(task.kind, TaskKind::Power | TaskKind::HostUpgrade),
+            TaskEvent::MigrationCommitted(..) => id.kind == TaskKind::Migration,
+            _ => true,
+        }
+    }
+}
+
 impl TaskLog {
     /// The length of the range. It bounds the memory, and the time of the first request after a restart.
     pub const WINDOW_BATCHES: u64 = 50_000;
@@ -55,12 +66,15 @@ impl TaskLog {
         self.head = seq;
     }
 
-    /// Returns the tasks of the batches from `since` on, and the seq of the rolling upgrade that has no result yet.
-    pub(super) fn replay(&self, since: Seq) -> (BTreeMap<TaskId, TaskView>, Option<Seq>) {
+    /// Returns the tasks, and the seq of the rolling upgrade that has no result yet. With `only`, it skips the events
+    /// that cannot affect that task.
+    pub(super) fn replay(&self, only: Option<TaskId>) -> (BTreeMap<TaskId, TaskView>, Option<Seq>) {
         let mut replay = TaskReplay::default();
-        let first = self.records.partition_point(|record| record.0 < since);
+        let first = self.records.partition_point(|record| only.is_some_and(|id| record.0 < id.seq));
         for (_, at, event) in self.records.range(first..) {
-            replay.apply(*at, event);
+            if only.is_none_or(|id| event.may_affect(id)) {
+                replay.apply(*at, event);
+            }
         }
         (replay.tasks, replay.site_upgrade.map(|id| id.seq))
     }

@@ -175,13 +175,13 @@ pub struct TaskView {
 impl TaskView {
     /// The active tasks and then the finished ones, each newest first. `log` must end at the seq of `state`.
     pub fn all(state: &State, log: &TaskLog) -> Vec<TaskView> {
-        let mut tasks: Vec<TaskView> = merge(state, log, Seq(0)).into_values().collect();
+        let mut tasks: Vec<TaskView> = merge(state, log, None).into_values().collect();
         tasks.sort_by_key(|task| Reverse((task.state.is_active(), task.id)));
         tasks
     }
 
     pub fn of(state: &State, log: &TaskLog, id: TaskId) -> Option<TaskView> {
-        merge(state, log, id.seq).remove(&id)
+        merge(state, log, Some(id)).remove(&id)
     }
 
     /// The task that this job is a step of, if a task with that ID exists.
@@ -257,14 +257,14 @@ fn update(tasks: &mut BTreeMap<TaskId, TaskView>, mut task: TaskView) {
     tasks.insert(task.id, task);
 }
 
-/// Tasks that started before `since` may be incomplete.
-fn merge(state: &State, log: &TaskLog, since: Seq) -> BTreeMap<TaskId, TaskView> {
-    let (mut tasks, site_upgrade) = log.replay(since);
+/// With `only`, the other tasks may be missing or incomplete.
+fn merge(state: &State, log: &TaskLog, only: Option<TaskId>) -> BTreeMap<TaskId, TaskView> {
+    let (mut tasks, site_upgrade) = log.replay(only);
     // Only the state proves that a task is still active.
     for task in tasks.values_mut().filter(|task| task.state.is_active()) {
         task.state = TaskState::Unknown;
     }
-    for task in from_state::tasks(state, site_upgrade) {
+    for task in from_state::tasks(state, site_upgrade).into_iter().filter(|task| only.is_none_or(|id| id == task.id)) {
         update(&mut tasks, task);
     }
     for task in tasks.values_mut().filter(|task| task.subject.is_none()) {
