@@ -21,6 +21,8 @@ pub struct MigrationPolicy {
 impl MigrationPolicy {
     pub const DEFAULT: MigrationPolicy =
         MigrationPolicy { automatic: Some(true), downtime_ms: Some(300), mib_per_second: None, seconds_per_gib: None };
+    /// The timeout that the VMM uses if no policy sets one.
+    pub const DEFAULT_SECONDS_PER_GIB: u32 = 800;
     pub const MAX_DOWNTIME_MS: u32 = 60_000;
     pub const MAX_MIB_PER_SECOND: u32 = 100_000;
     pub const MAX_SECONDS_PER_GIB: u32 = 86_400;

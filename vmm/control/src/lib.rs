@@ -37,6 +37,7 @@ pub use cpu::{CpuConfig, CpuModel};
 pub use device::{DeviceConfig, DeviceKind, DeviceState, DeviceStatus};
 pub use disk::{BackingImage, BlockSize, Discard, DiskBus, DiskConfig, DiskFormat, OnError, RateLimit};
 pub use exit::{ExitError, ExitReason, ExitReport};
+pub use guest::MigrationPolicy;
 pub use host::{HostProcessor, HugePages};
 pub use protocol::{
     Call, DiskFault, ErrorCode, Fault, Hello, IncomingState, IncomingStatus, LiveLimits, Message, Notice, PanicKind,

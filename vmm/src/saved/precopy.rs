@@ -9,10 +9,11 @@
 
 use std::time::Duration;
 
+use vmm_control::MigrationPolicy;
+
 /// A remainder that is always small enough for the final pass.
 const SMALL_BYTES: u64 = 1 << 20;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(150);
-const SECONDS_PER_GIB: u64 = 800;
 const MIN_TOTAL_TIMEOUT: Duration = Duration::from_secs(150);
 /// Maximum of extra rounds once the remainder fits in the downtime. Each must at least halve it, or is the last.
 const SHORTENING_ROUNDS: u32 = 2;
@@ -39,7 +40,7 @@ pub struct Limits {
 impl Limits {
     /// Limits for a guest of `memory_bytes`. `total` defaults to a value proportional to that size.
     pub fn new(downtime: Duration, total: Option<Duration>, memory_bytes: u64) -> Self {
-        let by_size = (u128::from(memory_bytes) * u128::from(SECONDS_PER_GIB)) >> 30;
+        let by_size = (u128::from(memory_bytes) * u128::from(MigrationPolicy::DEFAULT_SECONDS_PER_GIB)) >> 30;
         let by_size = Duration::from_secs(u64::try_from(by_size).unwrap_or(u64::MAX)).max(MIN_TOTAL_TIMEOUT);
         Self { downtime, total: total.unwrap_or(by_size) }
     }

@@ -66,9 +66,6 @@ fn parse_topology(text: &str) -> Result<Setting<Topology>, String> {
     }
 }
 
-/// What the VMM uses if no policy sets a timeout.
-const DEFAULT_SECONDS_PER_GIB: u32 = 800;
-
 /// Live migration options.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
 #[command(next_help_heading = "Migration")]
@@ -113,7 +110,7 @@ impl MigrationArgs {
             migrate_automatically: self.migrate_automatically,
             migrate_downtime: or(self.migrate_downtime, downtime_ms.unwrap_or(MigrationPolicy::MAX_DOWNTIME_MS)),
             migrate_bandwidth: or(self.migrate_bandwidth, MigrationPolicy::MAX_MIB_PER_SECOND),
-            migrate_timeout: or(self.migrate_timeout, DEFAULT_SECONDS_PER_GIB),
+            migrate_timeout: or(self.migrate_timeout, MigrationPolicy::DEFAULT_SECONDS_PER_GIB),
         }
     }
 }
