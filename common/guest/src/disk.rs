@@ -143,6 +143,8 @@ impl Disk {
     pub const MAX_BACKING: usize = 32;
     /// QEMU's limit for a SCSI disk, and the length of the UUIDs that oVirt uses as serial numbers.
     pub const MAX_SERIAL_BYTES: usize = 36;
+    /// The part of a serial number that virtio-blk (`VIRTIO_BLK_ID_BYTES`) and SATA (IDENTIFY DEVICE) show.
+    pub const SHORT_SERIAL_BYTES: usize = 20;
 
     /// A non-shareable raw disk, with every other field at its default.
     pub fn raw(id: &str, path: &str) -> Disk {

@@ -6,15 +6,13 @@ use std::collections::BTreeMap;
 use statemachine::State;
 use statemachine::names;
 use statemachine::network::NicFilter;
-use statemachine::state::{MachineType, Nic, Smbios, VmSpec};
+use statemachine::state::{Disk, MachineType, Nic, Smbios, VmSpec};
 use statemachine::storage::{DiskId, SnapshotId, VolumeId};
 use uuid::Uuid;
 use vmdef::{Converted, Options, OvirtSnapshot, OvirtStorage, Selection, SiteNetwork, SourceVm};
 
 /// The feature level of SMBIOS settings, disk serials and the boot order.
 const IDENTITY_LEVEL: u32 = 12;
-/// The bytes of a disk's serial number that virtio-blk shows.
-const VIRTIO_SERIAL_BYTES: usize = 20;
 
 pub(super) struct Machine {
     pub(super) id: Uuid,
@@ -90,7 +88,7 @@ fn spec(id: Uuid, mut source: SourceVm, site: &State) -> Result<(VmSpec, Vec<Str
         let stored = layer(&disk.image.location.to_string());
         match stored {
             // The ID is the default serial number, so /dev/disk/by-id stays the same at every feature level.
-            Some((id, _)) => disk.id = id.to_string()[..VIRTIO_SERIAL_BYTES].to_owned(),
+            Some((id, _)) => disk.id = id.to_string()[..Disk::SHORT_SERIAL_BYTES].to_owned(),
             None => {
                 source.notices.push(format!("its disk {:?}, which is not a volume of a storage domain", disk.alias))
             }

@@ -13,9 +13,6 @@ use crate::args::Format;
 use crate::exit::Failure;
 use crate::output;
 
-/// `VIRTIO_BLK_ID_BYTES`, which is also the size of the field in ATA's IDENTIFY DEVICE data.
-const SHORT_SERIAL_BYTES: usize = 20;
-
 /// Prints the warnings about the devices in `spec` if the request succeeded, or adds a hint to its rejection.
 pub async fn annotate(
     context: &Context,
@@ -48,13 +45,14 @@ pub async fn annotate(
 }
 
 fn truncated_serial(disk: &DiskBody) -> Option<String> {
-    let serial = disk.serial.as_ref().filter(|it| disk.bus != DiskBus::Scsi && it.len() > SHORT_SERIAL_BYTES)?;
+    let limit = Disk::SHORT_SERIAL_BYTES;
+    let serial = disk.serial.as_ref().filter(|it| disk.bus != DiskBus::Scsi && it.len() > limit)?;
     let bus = if disk.bus == DiskBus::Sata { "SATA" } else { "virtio-blk" };
     Some(format!(
-        "disk {}: {bus} limits the serial number to {SHORT_SERIAL_BYTES} characters, so the guest sees {:?}; \
+        "disk {}: {bus} limits the serial number to {limit} characters, so the guest sees {:?}; \
          with bus=scsi it sees all of it",
         disk.id,
-        serial.get(..SHORT_SERIAL_BYTES)?
+        serial.get(..limit)?
     ))
 }
 

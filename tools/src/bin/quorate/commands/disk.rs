@@ -9,7 +9,7 @@ use hostd_api::storage::{
 use hostd_api::vm::{EmptyBody, PlugBody, VmPatch};
 use hostd_api::write::WriteAnswer;
 use statemachine::names;
-use statemachine::state::DiskBus;
+use statemachine::state::{Disk, DiskBus};
 use statemachine::storage::{Allocation, DiskContent, ImageFormat, StoredDisk, size_in_words};
 use tools::client::ClientError;
 
@@ -148,9 +148,11 @@ async fn attach(
         return set_media(context, vm, cdroms, &format!("first CD-ROM drive of VM {vm} now contains {}", disk.name))
             .await;
     }
-    // The ID becomes the disk's serial number in the guest, which is limited to 20 bytes.
-    let is_fit = names::device(&disk.name).is_ok() && disk.name.len() <= 20 && !spec.has_device(&disk.name);
-    let id = if is_fit { disk.name } else { disk.id.to_string()[..20].to_owned() };
+    // The ID becomes the disk's serial number in the guest.
+    let is_fit = names::device(&disk.name).is_ok()
+        && disk.name.len() <= Disk::SHORT_SERIAL_BYTES
+        && !spec.has_device(&disk.name);
+    let id = if is_fit { disk.name } else { disk.id.to_string()[..Disk::SHORT_SERIAL_BYTES].to_owned() };
     let disks = vec![DiskBody { id, path, read_only, bus: bus.unwrap_or_default(), ..DiskBody::default() }];
     devices::plug(context, vm, PlugBody { disks, nics: Vec::new() }, Wait::BRIEFLY).await
 }
