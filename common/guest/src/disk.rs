@@ -146,6 +146,11 @@ impl Disk {
     /// The part of a serial number that virtio-blk (`VIRTIO_BLK_ID_BYTES`) and SATA (IDENTIFY DEVICE) show.
     pub const SHORT_SERIAL_BYTES: usize = 20;
 
+    /// Other VMs may use such a disk too, so the backups of this VM omit it.
+    pub fn is_excluded_from_backups(&self) -> bool {
+        self.read_only || self.shareable
+    }
+
     /// A non-shareable raw disk, with every other field at its default.
     pub fn raw(id: &str, path: &str) -> Disk {
         Disk {

@@ -173,7 +173,7 @@ impl State {
 
     /// Why the backups of a VM would not let another site run it.
     pub fn replication_obstacle(&self, vm: VmId) -> Option<String> {
-        match self.vms.get(&vm)?.spec.disks.iter().find(|disk| disk.read_only || disk.shareable) {
+        match self.vms.get(&vm)?.spec.disks.iter().find(|disk| disk.is_excluded_from_backups()) {
             Some(disk) => {
                 Some(format!("its disk {} is shareable or read-only, and so in no backup; detach it", disk.id))
             }

@@ -90,7 +90,7 @@ impl VmBackupStatus {
         let excluded = vm.spec.disks.iter().filter_map(|disk| match stored(&disk.path) {
             Some((disk, _)) if own_disks_of(&vm.spec).any(|own| own == disk) => None,
             Some((_, known)) => Some(known.name.clone()),
-            None => (disk.read_only || disk.shareable).then(|| disk.path.clone()),
+            None => disk.is_excluded_from_backups().then(|| disk.path.clone()),
         });
         VmBackupStatus {
             id,

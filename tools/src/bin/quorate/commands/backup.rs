@@ -80,7 +80,7 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
 
 async fn warn_of_excluded_disks(context: &Context, vm: &str) -> Result<(), Failure> {
     let Item::<VmView> { item, .. } = context.client.get(&["v1", "vms", vm], &()).await?;
-    for disk in item.spec.disks.iter().filter(|disk| disk.read_only || disk.shareable) {
+    for disk in item.spec.disks.iter().filter(|disk| disk.is_excluded_from_backups()) {
         output::warn(&format!("warning: disk {} is shareable or read-only, and is not backed up", printable(&disk.id)));
     }
     Ok(())

@@ -35,7 +35,7 @@ pub(super) fn order(draft: &mut Draft<'_>, id: VmId, name: &str, point: &Recover
         target: RestoreTarget::LostDisks { vm: id, domain: replica.settings.domain },
     };
     restore::check_order(draft, &order)?;
-    if let Some(disk) = saved.spec.disks.iter().find(|disk| disk.read_only || disk.shareable) {
+    if let Some(disk) = saved.spec.disks.iter().find(|disk| disk.is_excluded_from_backups()) {
         form::text("disk id", &disk.id, form::DISK_ID_MAX)?;
         let why = format!("it lacks the shareable or read-only disk {}; detach that on the other site", disk.id);
         return Err(form::invalid("backup", why));
