@@ -15,7 +15,7 @@ pub fn host(name: &str) -> Result<(), String> {
     let edge = |character: char| character.is_ascii_alphanumeric();
     match is_of(name, edge) {
         true => Ok(()),
-        false => Err(with_proposal(name, edge, |character| character, "letters a-z")),
+        false => Err(with_proposal(name, edge, |character| character, reasons::LETTERS)),
     }
 }
 
@@ -24,7 +24,7 @@ pub fn device(name: &str) -> Result<(), String> {
     let edge = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
     match is_of(name, edge) {
         true => Ok(()),
-        false => Err(with_proposal(name, edge, |character| character.to_ascii_lowercase(), "lowercase letters a-z")),
+        false => Err(with_proposal(name, edge, |character| character.to_ascii_lowercase(), reasons::LOWERCASE_LETTERS)),
     }
 }
 
@@ -48,7 +48,7 @@ fn with_proposal(name: &str, edge: impl Fn(char) -> bool, map: impl Fn(char) -> 
     let known = |character: char| if edge(map(character)) || character == '.' { map(character) } else { '-' };
     let proposal: String = name.chars().take(MAX).map(known).collect();
     let proposal = proposal.trim_matches(|character: char| !edge(character));
-    let why = format!("must be 1 to {MAX} {letters}, digits, - and ., and start and end with a letter or digit");
+    let why = reasons::name_invalid(&MAX, &letters);
     match proposal.is_empty() {
         true => why,
         false => format!("{why}; try `{proposal}`"),

@@ -165,6 +165,15 @@ impl Problem {
         self
     }
 
+    /// Adds the code and parameters of `detail`, if it is a reason.
+    pub fn with_reason_code(mut self) -> Problem {
+        let params = reasons::params(&self.detail);
+        if params.contains_key("why.code") {
+            self.params.extend(params);
+        }
+        self
+    }
+
     pub fn at(mut self, cursor: Cursor) -> Problem {
         self.cursor = Some(cursor);
         self

@@ -18,14 +18,19 @@ pub fn location(
         (Some(path), None, None) => Ok(RepositoryLocation::Directory { path: path.trim_end_matches('/').to_owned() }),
         (None, Some(NfsBody { export, version }), None) => {
             let parts = export.trim().split_once(":/").filter(|(_, path)| !path.starts_with('/'));
-            let malformed = || Problem::new(Code::BadRequest, "invalid NFS export").action("use the form SERVER:/PATH");
+            let malformed = || {
+                Problem::new(Code::BadRequest, "invalid NFS export")
+                    .about("location")
+                    .action("use the form SERVER:/PATH")
+            };
             let (server, path) = parts.ok_or_else(malformed)?;
             Ok(RepositoryLocation::Nfs { export: format!("{server}:/{}", path.trim_end_matches('/')), version })
         }
         (None, None, Some(S3Body { url, region, credentials, ca })) => {
             // Every viewer can read the location.
             if ca.as_ref().is_some_and(|pem| pem.contains("PRIVATE KEY")) {
-                let problem = Problem::new(Code::BadRequest, "the CA file contains a private key");
+                let problem =
+                    Problem::new(Code::BadRequest, "the CA file contains a private key").about("CA certificate");
                 return Err(problem.action("give a file with certificates only"));
             }
             let (region, access_key_id) = (region.unwrap_or_else(|| "us-east-1".to_owned()), credentials.access_key_id);
@@ -47,6 +52,7 @@ fn s3_url(text: &str) -> Result<String, Problem> {
     });
     url.map(|url| url.as_str().trim_end_matches('/').to_owned()).ok_or_else(|| {
         Problem::new(Code::BadRequest, "invalid S3 URL")
+            .about("location")
             .action("use https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, without credentials")
     })
 }

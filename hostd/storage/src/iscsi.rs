@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use statemachine::reasons;
 use statemachine::storage::Iscsi;
 
 use crate::error::reject;
@@ -97,7 +98,7 @@ pub(crate) fn log_in(system: &System, target: &Iscsi, password: &dyn Fn() -> Res
     // iscsiadm has no other message for a target that does not exist.
     let advice =
         if causes.contains("non-retryable") { "; `quorate storage discover PORTAL` lists the targets" } else { "" };
-    reject(format!("cannot log in to iSCSI target {} at {causes}{advice}", target.target))
+    reject(reasons::iscsi_login_failed(&target.target, &causes) + advice)
 }
 
 /// iscsid reconnects a broken session with the password of its first login, some versions forever. Only a new session

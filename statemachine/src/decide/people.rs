@@ -245,10 +245,7 @@ pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Direc
         return Err(form::invalid("directory name", "the name is reserved for local users; choose another"));
     }
     if codec::encode(directory).len() > Directory::MAX_BYTES {
-        let why = format!(
-            "the definition exceeds {} KiB; include only the CA that issued its certificate",
-            Directory::MAX_BYTES >> 10
-        );
+        let why = reasons::directory_too_large(&(Directory::MAX_BYTES >> 10));
         return Err(form::invalid("directory", why));
     }
     if matches!(directory.protocol, DirectoryProtocol::Oidc(_)) && context.state.directory_filters.get(name).is_some() {

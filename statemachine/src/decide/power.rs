@@ -40,11 +40,11 @@ fn check_kdump(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Res
         return Err(Rejection::FeatureLevel { needed, level });
     }
     if let Some(other) = kdump::device(context.state, host).filter(|other| other.name != device.name) {
-        let why = format!("the host already has the kdump device {}; use that name to change it", other.name);
+        let why = reasons::kdump_device_exists(&other.name);
         return Err(form::invalid("fence device", why));
     }
     if !device.secrets.is_empty() {
-        return Err(form::invalid("secrets", "fence_kdump accepts none; use --option"));
+        return Err(form::invalid("secrets", reasons::KDUMP_WITH_SECRETS));
     }
     if device.options.get("ipport").is_some_and(|port| port.parse::<std::num::NonZeroU16>().is_err()) {
         return Err(form::invalid("options", "ipport must be 1 to 65535"));
@@ -58,12 +58,7 @@ fn check_kdump(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Res
 /// Such a device passes verification, because the other host is on.
 fn reject_name_of_another_host(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<(), Rejection> {
     let Some((value, other)) = fencing::Target::of(device).other_host(context.state, host) else { return Ok(()) };
-    let why = format!(
-        "{value} is the name or an address of host {}, not of host {}; correct the address or plug, or, if the \
-         outlet is only mislabeled, specify its number",
-        context.host(other)?.name,
-        context.host(host)?.name
-    );
+    let why = reasons::fence_device_of_other_host(&value, &context.host(other)?.name, &context.host(host)?.name);
     Err(form::invalid("fence device", why))
 }
 

@@ -11,6 +11,8 @@ reasons! {
         "if it fails, {devices} powers it off, and its highly available guests restart elsewhere";
     failover_manual(why: Cause) = "if it fails, its guests need manual fencing: {why}";
     FENCE_AGENT_INVALID = "must be the name of a fence agent, such as fence_ipmilan";
+    fence_agent_misspelled(agent: Word, name: Word) =
+        "{agent} is not installed; did you mean {name}? If not, install it on every host";
     fence_agent_without_power(agent: Word) =
         "{agent} does not power a host off, so its guests could keep running; use a power fence agent";
     fence_check_failed(devices: Text, host: Word) =
@@ -18,12 +20,18 @@ reasons! {
     fence_device_duplicate(device: Word, host: Word) =
         "it has the address and plug of device {device} of host {host}, and would power that host off; correct the \
          address or plug, or delete the other device first";
+    fence_device_of_other_host(value: Text, other: Word, host: Word) =
+        "{value} is the name or an address of host {other}, not of host {host}; correct the address or plug, or, if \
+         the outlet is only mislabeled, specify its number";
     fence_device_reported_off(device: Word) = "{device} reported the running host as off";
     fence_device_shares_plug(device: Word, host: Word) =
         "it shares a plug or BMC with device {device}, which reported the running host as off; if you have checked \
          that the new definition controls only this host, run `quorate fence-device delete {host} {device}` first";
     fence_device_unverified(device: Word) = "{device} has not reported the running host as on yet";
     fence_devices_failed(why: Cause) = "its fence devices failed: {why}";
+    fence_option_is_flag(agent: Word, option: Word, value: Text) =
+        "{agent} would ignore {option}={value}, because {option} is a flag; use 1 or 0";
+    fence_option_unknown(agent: Word, option: Word) = "{agent} has no option {option}";
     fence_test_failed(device: Word) = "{device} failed its last test";
     fence_test_passed(device: Word) = "{device} passed its last test";
     fence_test_pending(device: Word) = "{device} has not passed a test yet";
@@ -47,8 +55,10 @@ reasons! {
         "it is responding, so it is not powered off; to evacuate it, run `quorate host maintenance {host}`";
     HOST_UPGRADE_QUEUED = "it is queued in a site upgrade; to cancel that, run `quorate site upgrade --stop`";
     HOST_UPGRADING = "it is being upgraded; wait for the upgrade to finish";
+    kdump_device_exists(device: Word) = "the host already has the kdump device {device}; use that name to change it";
     kdump_wait(message_s: Word, dump_s: Word) =
         "a power-off waits {message_s} s for a kdump message, and then up to {dump_s} s for the dump";
+    KDUMP_WITH_SECRETS = "fence_kdump accepts none; use --option";
     no_failover(why: Cause) = "if it fails, no guest restarts elsewhere: {why}";
     NO_FAILOVER_HOST = "no other host of the cluster is up and accepts guests";
     no_fence_device(host: Word) =

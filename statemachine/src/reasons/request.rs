@@ -2,11 +2,26 @@
 
 reasons! {
     CONTROL_CHARACTERS = "must not contain control characters";
+    directory_too_large(max_kib: Word) =
+        "the definition exceeds {max_kib} KiB; include only the CA that issued its certificate";
     expected_choice(choices: Text) = "one of {choices}";
     EXPECTED_INTEGER = "a whole number";
     EXPECTED_SIZE = "a size such as 512MiB or 4GiB";
     isolation_role_required(role: Word, scope: Cause) =
         "the cluster is isolated, so it needs the role {role} on {scope}";
+    ldap_attribute_unused(url: Word, attribute: Word, base: Text) =
+        "{url} shows no entry with {attribute} below {base}; correct --user-attribute";
+    ldap_base_hidden(base: Text) =
+        "it does not show {base}; if that is spelled correctly, specify an account that may read it with --bind-dn";
+    ldap_bind_failed(dn: Text, why: Cause) = "--bind-dn {dn}: {why}";
+    LDAP_BIND_NEEDS_PASSWORD = "--bind-dn needs its password";
+    LDAP_BIND_REJECTED = "it rejects --bind-dn or its password; set the directory with the correct credentials";
+    ldap_no_group_matches(base: Text, filter: Text) = "no group below {base} matches {filter}; correct --group-filter";
+    ldap_no_user_matches(base: Text, filter: Text) = "no user below {base} matches {filter}; correct --user-filter";
+    LETTERS = "letters a-z";
+    LOWERCASE_LETTERS = "lowercase letters a-z";
+    name_invalid(max: Word, letters: Cause) =
+        "must be 1 to {max} {letters}, digits, - and ., and start and end with a letter or digit";
     nic_listed_twice(nic: Word) = "the id or the MAC address of {nic} is listed twice";
     out_of_range(value: Word, max: Word) = "{value} is out of range; use 1 to {max}";
     pair(first: Reason, rest: Cause) = "{first}, {rest}";

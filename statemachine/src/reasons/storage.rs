@@ -12,6 +12,7 @@ reasons! {
          a host of that cluster";
     domain_unreachable(domain: Word, why: Cause) = "it cannot reach storage domain {domain}: {why}";
     file_open_failed(file: Text, why: Cause) = "{file} cannot be opened on this host: {why}";
+    iscsi_login_failed(target: Word, causes: Text) = "cannot log in to iSCSI target {target} at {causes}";
     // Stored events differ from a failure only by this text, so it must not change.
     JOB_CANCELED = "it was cancelled";
     link_target_not_allowed(file: Text, target: Text) =

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use jiff::Timestamp;
+use statemachine::reasons;
 use statemachine::state::{AbortReason, GuestStatus, PowerAction};
 use statemachine::{Batch, Event, HostId, Seq, VmId};
 
@@ -202,13 +203,12 @@ fn aborted(task: TaskView, reason: AbortReason, detail: &str) -> TaskView {
     task.with_result(Some(if has_cause { detail } else { abort_text(reason) }))
 }
 
-/// The portal translates these by their text (`abortReasons`).
 fn abort_text(reason: AbortReason) -> &'static str {
     match reason {
         AbortReason::Cancelled => super::CANCELED[0],
-        AbortReason::Failed => "a host reported a failure",
-        AbortReason::GuestEnded => "the guest exited",
-        AbortReason::TargetLost => "the target host was lost",
-        AbortReason::SourceLost => "the source host was lost",
+        AbortReason::Failed => reasons::ABORT_FAILED,
+        AbortReason::GuestEnded => reasons::ABORT_GUEST_EXITED,
+        AbortReason::TargetLost => reasons::ABORT_TARGET_LOST,
+        AbortReason::SourceLost => reasons::ABORT_SOURCE_LOST,
     }
 }

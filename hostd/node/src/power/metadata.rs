@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use common::program::run_async;
 use statemachine::fencing::kdump;
+use statemachine::reasons;
 use statemachine::state::FenceDevice;
 use tokio::process::Command;
 
@@ -28,9 +29,7 @@ impl Agents {
             let names = files.filter_map(|file| file.file_name().into_string().ok());
             let installed: BTreeSet<_> = names.filter(|name| name.starts_with("fence_")).collect();
             return match closest(agent, &installed) {
-                Some(name) => {
-                    Err(format!("{agent} is not installed; did you mean {name}? If not, install it on every host"))
-                }
+                Some(name) => Err(reasons::fence_agent_misspelled(&agent, &name)),
                 None => Ok(()),
             };
         };
@@ -67,12 +66,13 @@ fn check_options(device: &FenceDevice, declared: &BTreeMap<String, bool>) -> Res
             (None, _) => {
                 let hint = closest(&normal(option), declared.keys()).map(|name| format!("did you mean {name}? "));
                 return Err(format!(
-                    "{agent} has no option {option}; {}`man {agent}` lists them",
+                    "{}; {}`man {agent}` lists them",
+                    reasons::fence_option_unknown(&agent, &option),
                     hint.unwrap_or_default()
                 ));
             }
             (Some(true), Some(value)) if !FLAG_VALUES.contains(&value.trim_matches('"').to_lowercase().as_str()) => {
-                return Err(format!("{agent} would ignore {option}={value}, because {option} is a flag; use 1 or 0"));
+                return Err(reasons::fence_option_is_flag(&agent, &option, &value));
             }
             _ => {}
         }

@@ -39,7 +39,7 @@ const ACTIVATION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 pub fn problem(error: storage::Error) -> Problem {
     match error {
         storage::Error::Interrupted => Problem::new(Code::Retry, error.to_string()),
-        error => Problem::new(Code::StorageFailed, crate::text::one_line(&error.to_string(), 2048)),
+        error => Problem::new(Code::StorageFailed, crate::text::one_line(&error.to_string(), 2048)).with_reason_code(),
     }
 }
 

@@ -26,12 +26,13 @@ pub async fn set_device(writer: &Writer, host: &str, body: FenceDeviceBody) -> R
     let (member, host) = (&writer.host.member, writer.host(host).await?);
     let FenceDeviceBody { name, agent, mut options, secrets, order } = body;
     if let Some(option) = secrets.keys().find(|option| options.contains_key(*option)) {
-        return Err(Problem::new(Code::BadRequest, format!("{option} is both an option and a secret; give it once")));
+        return Err(Problem::new(Code::BadRequest, format!("{option} is both an option and a secret; give it once"))
+            .about("options"));
     }
     if let Some(option) = secrets.keys().find(|option| SELECTORS.contains(&option.as_str())) {
         let why =
             format!("{option} cannot be a secret, because it shows whether two hosts share a device; use --option");
-        return Err(Problem::new(Code::BadRequest, why));
+        return Err(Problem::new(Code::BadRequest, why).about("options"));
     }
     let mut clear: BTreeMap<_, _> = options.extract_if(.., |key, _| FenceDevice::is_credential(key)).collect();
     clear.extend(secrets.into_iter().map(|(option, secret)| (option, secret.expose().to_owned())));
@@ -56,7 +57,7 @@ fn check(option: &str, secret: &str) -> Result<(), Problem> {
         _ if secret.chars().any(char::is_control) => "has a line break or another control character in it",
         _ => return Ok(()),
     };
-    Err(Problem::new(Code::BadRequest, format!("the secret {option} {why}")))
+    Err(Problem::new(Code::BadRequest, format!("the secret {option} {why}")).about(&format!("secret {option}")))
 }
 
 pub async fn remove_device(writer: &Writer, host: &str, name: String) -> Result<WriteAnswer, Problem> {

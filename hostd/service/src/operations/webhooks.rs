@@ -22,7 +22,9 @@ pub async fn set(writer: &Writer, name: String, body: WebhookBody) -> Result<Wri
     let is_signed = matches!(receiver, Receiver::Web(_));
     if is_signed && !SECRET_LENGTHS.contains(&secret.expose().len()) {
         let message = format!("the secret has {} bytes, and 16 to 256 are allowed", secret.expose().len());
-        return Err(Problem::new(Code::BadRequest, message).action("generate one with `openssl rand -hex 32`"));
+        return Err(Problem::new(Code::BadRequest, message)
+            .action("generate one with `openssl rand -hex 32`")
+            .about("secret"));
     }
     let plaintext = format!("{url}\n{}", secret.expose());
     let shown_url = shown(&url);
@@ -39,6 +41,7 @@ fn address(url: &str, secret: &str, cloud_events: bool) -> Result<(Url, Receiver
         let message = format!("invalid receiver address: {why}");
         Problem::new(Code::BadRequest, message)
             .action("use https://HOST/PATH, smtps://USER:PASSWORD@HOST?to=ADDRESS or snmp://COMMUNITY@HOST")
+            .about("url")
     })
 }
 

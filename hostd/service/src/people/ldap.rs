@@ -14,6 +14,7 @@ use hostd_api::SecretText;
 use hostd_api::session::PasswordSignIn;
 use ldap3::{Scope, SearchEntry};
 use rustls::ClientConfig;
+use statemachine::reasons;
 use statemachine::state::{LdapDirectory, LdapFilters, User};
 
 pub(crate) use self::groups::GroupLookup;
@@ -48,10 +49,7 @@ pub(super) async fn try_out(
         if let Some(attribute) = &directory.user_attribute
             && !server.shows_attribute(&directory.base_dn, attribute).await?
         {
-            return Err(format!(
-                "{url} shows no entry with {attribute} below {}; correct --user-attribute",
-                directory.base_dn
-            ));
+            return Err(reasons::ldap_attribute_unused(&url, &attribute, &directory.base_dn));
         }
     }
     Ok(())
@@ -69,13 +67,13 @@ pub(super) async fn try_filters(
     if let Some(text) = &filters.user_filter {
         let is_user = format!("(&({}=*){text})", name_attribute(&server, directory));
         if !server.has_match(&directory.base_dn, &is_user).await? {
-            return Err(format!("no user below {} matches {text}; correct --user-filter", directory.base_dn));
+            return Err(reasons::ldap_no_user_matches(&directory.base_dn, &text));
         }
     }
     if let Some(text) = &filters.group_filter {
         let (base, is_group) = (groups::base(directory), groups::filter(&server, filters));
         if !server.has_match(base, &is_group).await? {
-            return Err(format!("no group below {base} matches {text}; correct --group-filter"));
+            return Err(reasons::ldap_no_group_matches(&base, &text));
         }
     }
     Ok(())

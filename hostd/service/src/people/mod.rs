@@ -261,5 +261,7 @@ async fn bounded<T: Send + 'static>(
 }
 
 fn failure(directory: &str, why: &str) -> Problem {
-    Problem::new(Code::DirectoryFailed, shortened(&format!("directory {directory}: {why}"), 1024))
+    let problem = Problem::new(Code::DirectoryFailed, shortened(&format!("directory {directory}: {why}"), 1024));
+    // The errors of the TLS library arrive as text.
+    if why.contains("certificate") { problem.about("CA certificate") } else { problem.with_reason_code() }
 }

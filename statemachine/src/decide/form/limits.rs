@@ -19,7 +19,7 @@ fn upgrade_advice<T: Display>(machine: MachineType, is_exceeded: bool, limit: im
 pub(super) fn vcpus(spec: &VmSpec) -> Result<(), Rejection> {
     let (vcpus, max, secure_max) = (spec.vcpus, spec.machine.max_vcpus(), VmSpec::MAX_SECURE_BOOT_VCPUS);
     if spec.secure_boot && vcpus > secure_max {
-        let why = format!("{vcpus} is too many for Secure Boot; use 1 to {secure_max}, or `--secure-boot false`");
+        let why = reasons::secure_boot_vcpu_limit(&vcpus, &secure_max);
         return Err(invalid("vcpus", why));
     }
     if !(1..=max).contains(&vcpus) {

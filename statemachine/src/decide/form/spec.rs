@@ -106,18 +106,13 @@ pub(in crate::decide) fn retained_variables<'a>(context: &Context<'_>, known: &'
 fn variables(spec: &mut VmSpec, retained: Option<&str>) -> Result<(), Rejection> {
     if !spec.machine.has_variables() {
         return match spec.uefi_variables.is_some() && spec.uefi_variables.as_deref() != retained {
-            true => Err(invalid("UEFI variables", "they require UEFI firmware; add `--firmware uefi`")),
+            true => Err(invalid("UEFI variables", reasons::VARIABLES_NEED_UEFI)),
             false => Ok(()),
         };
     }
     if spec.uefi_variables.is_none() {
-        spec.uefi_variables = Some(beside_disk(spec).ok_or_else(|| {
-            invalid(
-                "UEFI variables",
-                "UEFI needs a disk for its variables, and the VM has no exclusive file-backed disk; add one with \
-                 `--size 20GiB`, specify a file or device with `--uefi-variables PATH`, or use `--firmware bios`",
-            )
-        })?);
+        spec.uefi_variables =
+            Some(beside_disk(spec).ok_or_else(|| invalid("UEFI variables", reasons::UEFI_NEEDS_DISK))?);
     }
     let path = spec.uefi_variables.as_deref().unwrap_or_default();
     place("UEFI variables", path)?;
@@ -159,7 +154,7 @@ fn system(spec: &VmSpec) -> Result<(), Rejection> {
     }
     for (field, is_enabled, what) in [("tpm", spec.tpm, "a TPM"), ("secure boot", spec.secure_boot, "Secure Boot")] {
         if is_enabled && !spec.machine.has_variables() {
-            return Err(invalid(field, format!("{what} requires UEFI; add `--firmware uefi`")));
+            return Err(invalid(field, reasons::feature_needs_uefi(&what)));
         }
     }
     transitional(spec)?;
@@ -178,13 +173,8 @@ fn transitional(spec: &VmSpec) -> Result<(), Rejection> {
     let devices = spec.disks.len() + spec.nics.len() + usize::from(spec.first_boot.is_some());
     let max = VmSpec::MAX_TRANSITIONAL;
     match spec.virtio_transitional {
-        true if !spec.machine.is_bios() => {
-            reject("guests with drivers older than virtio 1.0 require BIOS firmware; add `--firmware bios`".to_owned())
-        }
-        true if devices > max => reject(format!(
-            "the BIOS has I/O ports for {max} disks and NICs, and this VM has {devices}, including any cloud-init \
-             disk; remove some, or use `--virtio-transitional false` if the guest runs Linux 4.0 or later"
-        )),
+        true if !spec.machine.is_bios() => reject(reasons::TRANSITIONAL_NEEDS_BIOS.to_owned()),
+        true if devices > max => reject(reasons::transitional_device_limit(&max, &devices)),
         _ => Ok(()),
     }
 }
@@ -207,7 +197,7 @@ fn kernel(spec: &VmSpec) -> Result<(), Rejection> {
 fn boot_order(spec: &VmSpec) -> Result<(), Rejection> {
     let reject = |why: String| Err(invalid("boot order", why));
     if !spec.boot_order.is_empty() && !spec.machine.has_firmware() {
-        return reject("direct kernel boot has none; add `--firmware uefi` or `--firmware bios`".to_owned());
+        return reject(reasons::BOOT_ORDER_NEEDS_FIRMWARE.to_owned());
     }
     let devices: Vec<String> = spec.boot_devices().collect();
     for (index, id) in spec.boot_order.iter().enumerate() {

@@ -104,7 +104,7 @@ impl DrillStep<'_> {
             Err(WorkerError::Stopped(error)) => return Err(error),
             Err(error) => Err(error.to_string()),
         };
-        let failed = |why| Error::Refused(reasons::backup_unreadable(&repository, &why));
+        let failed = |why: String| Error::Refused(reasons::backup_unreadable(&repository, &why));
         definition.map(DrillReport::Definition).map_err(failed)
     }
 

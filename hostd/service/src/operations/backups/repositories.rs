@@ -70,8 +70,10 @@ async fn check_location(access: &Access, location: &RepositoryLocation, is_new: 
     };
     match (exists, is_new) {
         (true, true) => Err(Problem::new(Code::BadRequest, format!("{location} already has a repository"))
+            .about("location")
             .action("use `quorate repository import` with its recovery key, or choose an empty location")),
         (false, false) => Err(Problem::new(Code::BadRequest, format!("{location} has no repository"))
+            .about("location")
             .action("check the location and that it is mounted, or use `quorate repository create`")),
         (true, false) => worker::call(access, Operation::List).await.map(drop),
         (false, true) => Ok(()),

@@ -51,6 +51,7 @@ async fn vm_ids(writer: &Writer, names: &[String]) -> Result<BTreeSet<VmId>, Pro
 fn zone_name(typed: Option<String>) -> Result<String, Problem> {
     let unknown = |_| {
         Problem::new(Code::BadRequest, "the time zone is not in this host's database")
+            .about("time zone")
             .action("use a name such as Europe/Berlin, and check that the package tzdata is installed")
     };
     let zone = typed.map_or_else(|| Ok(TimeZone::system()), |name| TimeZone::get(name.trim())).map_err(unknown)?;

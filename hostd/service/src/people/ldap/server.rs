@@ -8,6 +8,7 @@ use ldap3::adapters::EntriesOnly;
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, SearchOptions, ldap_escape};
 use reqwest::Url;
 use rustls::ClientConfig;
+use statemachine::reasons;
 use statemachine::state::{LdapDirectory, User};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -72,12 +73,10 @@ impl Server {
         secret: Option<&SecretText>,
     ) -> Result<(), String> {
         let Some(dn) = &directory.bind_dn else { return Ok(()) };
-        let secret = secret.filter(|secret| !secret.expose().is_empty()).ok_or("--bind-dn needs its password")?;
-        match self.bind(dn, secret).await.map_err(|why| format!("--bind-dn {dn}: {why}"))? {
+        let secret = secret.filter(|secret| !secret.expose().is_empty()).ok_or(reasons::LDAP_BIND_NEEDS_PASSWORD)?;
+        match self.bind(dn, secret).await.map_err(|why| reasons::ldap_bind_failed(&dn, &why))? {
             Bind::Accepted => Ok(()),
-            Bind::Rejected(_) => {
-                Err("it rejects --bind-dn or its password; set the directory with the correct credentials".to_owned())
-            }
+            Bind::Rejected(_) => Err(reasons::LDAP_BIND_REJECTED.to_owned()),
         }
     }
 
@@ -137,7 +136,7 @@ pub(super) fn too_many(base: &str) -> String {
 }
 
 pub(super) fn not_shown(base: &str) -> String {
-    format!("it does not show {base}; if that is spelled correctly, specify an account that may read it with --bind-dn")
+    reasons::ldap_base_hidden(&base)
 }
 
 pub(super) fn values<'a>(entry: &'a SearchEntry, attribute: &str) -> &'a [String] {
