@@ -3,11 +3,13 @@
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
-import { withoutCli } from "../src/admin/errors.ts";
+import { fieldOfError, withoutCli } from "../src/admin/errors.ts";
+import { ApiError, type Problem } from "../src/api.ts";
 import { ko } from "../src/i18n/ko.tsx";
 import { PLACEHOLDER, resolvedReasons, rewriteReason, STORED_REASONS } from "../src/i18n/reason.ts";
 import { reasonsInKorean } from "../src/i18n/reasons-ko.ts";
 import type { Language } from "../src/settings.ts";
+import { SUGGESTIONS } from "../src/vms/rejection.ts";
 
 type Templates = Readonly<Record<string, string>>;
 
@@ -28,6 +30,25 @@ test("every reason has a translation with the same parameters in every language"
 
 test("the stored reasons are those of the server", () => {
   for (const [code, text] of Object.entries(STORED_REASONS)) assert.equal(text, english[code]);
+});
+
+test("the codes that forms act on are those of the server", () => {
+  const files = readdirSync("src", { recursive: true, encoding: "utf8" }).filter((file) => file.endsWith(".tsx"));
+  const keys = files.flatMap((file) => [...readFileSync(`src/${file}`, "utf8").matchAll(/"why:([\w-]+)"/g)]);
+  assert.ok(keys.length > 0);
+  for (const [, code = ""] of keys) assert.ok(code in english, code);
+  for (const [, codes] of SUGGESTIONS) for (const code of codes) assert.ok(code in english, code);
+});
+
+test("an error goes to a form field by its field or its codes", () => {
+  const fields = { ca: ["CA certificate"], password: ["why:ldap-bind-rejected"], address: ["directory-failed"] };
+  const fieldOf = (params: Record<string, string>) => {
+    const problem: Problem = { type: "urn:quorate:problem:directory-failed", title: "", status: 502, detail: "certificate", params };
+    return fieldOfError(new ApiError(problem), fields);
+  };
+  assert.equal(fieldOf({ field: "CA certificate" }), "ca");
+  assert.equal(fieldOf({ "why.code": "with-subject", "why.why.code": "ldap-bind-rejected" }), "password");
+  assert.equal(fieldOf({}), "address");
 });
 
 test("a reason is translated by its code, and parameters are inserted verbatim", () => {

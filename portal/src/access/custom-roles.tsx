@@ -12,7 +12,7 @@ import { useItem } from "../item.ts";
 import { type DialogBaseProps, DialogButton, type RowAction } from "../storage/dialogs.tsx";
 import type { CustomRoleView, Permission } from "../users.ts";
 
-const FIELDS = { name: /^(role name|name-taken):/, description: /^description:/ };
+const FIELDS = { name: ["role name", "name-taken"], description: ["description"] };
 
 const pathOf = (name: string) => `/v1/custom-roles/${encodeURIComponent(name)}`;
 

@@ -82,7 +82,7 @@ function FiltersDialog({ directory, ...dialogProps }: Props) {
       does={catalog.actions.save}
       request={{ method: "PUT", path: `${directoryPath(directory.name)}/filters`, body }}
       skipDryRun
-      fields={{ user: /user.filter/, group: /group.filter/ }}
+      fields={{ user: ["user filter", "why:ldap-no-user-matches"], group: ["group filter", "why:ldap-no-group-matches"] }}
     >
       {(errorOf) => (
         <>

@@ -10,13 +10,13 @@ import { directoryPath, type DirectoryView } from "../users.ts";
 import { CaField } from "./ca-field.tsx";
 
 const FIELDS = {
-  name: /^directory name:/,
-  ca: /certificate|--ca-file/,
-  password: /rejects --bind-dn/,
-  attribute: /--user-attribute/,
-  base: /it does not show/,
-  bindDn: /--bind-dn/,
-  address: /^directory-failed:/,
+  name: ["directory name"],
+  ca: ["CA certificate", "why:directory-too-large"],
+  password: ["why:ldap-bind-rejected"],
+  attribute: ["why:ldap-attribute-unused"],
+  base: ["why:ldap-base-hidden"],
+  bindDn: ["why:ldap-bind-failed", "why:ldap-bind-needs-password"],
+  address: ["directory-failed"],
 };
 
 function draftOf(directory: DirectoryView | null) {

@@ -92,7 +92,7 @@ function TokenDialog(dialogProps: DialogBaseProps) {
       does={catalog.actions.create}
       request={isForUser && draft.user === "" ? null : request}
       skipDryRun
-      fields={{ note: /^note:/ }}
+      fields={{ note: ["note"] }}
       send={send}
     >
       {(errorOf) => (

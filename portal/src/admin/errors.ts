@@ -2,7 +2,7 @@
 
 import { ApiError, type Problem } from "../api.ts";
 import type { Catalog } from "../i18n/index.ts";
-import { rewriteReason } from "../i18n/reason.ts";
+import { reasonCodes, rewriteReason } from "../i18n/reason.ts";
 
 type AdminCatalog = Catalog["admin"];
 
@@ -65,13 +65,16 @@ function rewriteProblem({ detail, action, params = {}, ...problem }: Problem, re
   };
 }
 
-/** For each form field, a pattern for the errors about it. The first match wins. */
-export type FieldPatterns<F extends string> = Readonly<Record<F, RegExp>>;
+/**
+ * For each form field, the keys of the errors about it. The first match wins. An error has the API's name of its field
+ * or else its problem code, `CODE:NOUN` if it names a kind of entity, and `why:CODE` for each of its reasons.
+ */
+export type FieldErrorKeys<F extends string> = Readonly<Record<F, readonly string[]>>;
 
-/** The patterns see `FIELD: REASON` for a validation error, and `CODE: DETAIL` for any other. */
-export function fieldOfError<F extends string>(error: Error, patterns: FieldPatterns<F>): F | undefined {
+export function fieldOfError<F extends string>(error: Error, fields: FieldErrorKeys<F>): F | undefined {
   if (!(error instanceof ApiError)) return undefined;
-  const { detail, params = {} } = error.problem;
-  const text = `${params.field ?? error.code}: ${params.field === undefined ? detail : (params.why ?? detail)}`;
-  return (Object.keys(patterns) as F[]).find((field) => patterns[field].test(text));
+  const { field, noun } = error.problem.params ?? {};
+  const keys = [field ?? error.code, ...reasonCodes(error).map((code) => `why:${code}`)];
+  if (noun !== undefined) keys.push(`${error.code}:${noun}`);
+  return (Object.keys(fields) as F[]).find((name) => fields[name].some((key) => keys.includes(key)));
 }

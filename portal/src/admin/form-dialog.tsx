@@ -7,7 +7,7 @@ import { write, type WriteRequest } from "../api.ts";
 import { Dialog, STAY_OPEN } from "../components/dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { ErrorText, errorText } from "./error-text.tsx";
-import { fieldOfError, type FieldPatterns } from "./errors.ts";
+import { fieldOfError, type FieldErrorKeys } from "./errors.ts";
 
 /** Returns the error of a field, in the form that `syntaxError` of `Field` takes. */
 export type ErrorOf<F> = (field: F) => string | false;
@@ -17,7 +17,7 @@ interface Props<F extends string> extends Omit<ComponentProps<typeof Dialog>, "i
   request: WriteRequest | null;
   /** For requests that have no dry run, or whose dry run would send half-typed input to another server. */
   skipDryRun?: boolean;
-  fields?: FieldPatterns<F>;
+  fields?: FieldErrorKeys<F>;
   /** Replaces the plain write. It may return `STAY_OPEN`. */
   send?: (request: WriteRequest) => Promise<unknown>;
   children?: ReactNode | ((errorOf: ErrorOf<F>) => ReactNode);

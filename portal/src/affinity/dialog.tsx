@@ -11,7 +11,7 @@ import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { type AffinityGroupView, GROUPS_PATH, type Rule, RULES } from "./groups.ts";
 
-const FIELDS = { name: /^name-taken:|^affinity group: (must|it )/ };
+const FIELDS = { name: ["name-taken", "why:name-invalid"] };
 const [PRIORITY_MIN, PRIORITY_DEFAULT, PRIORITY_MAX] = [1, 50, 100];
 
 type Definition = Pick<AffinityGroupView, "name" | "priority" | "among_vms" | "with_hosts" | "vms" | "hosts">;

@@ -114,7 +114,7 @@ export function ConfirmKeyDialog({ name, close }: Props) {
       close={close}
       skipDryRun
       request={key.trim() === "" ? null : { method: "PATCH", path: repositoryPath(name), body: { key } }}
-      fields={{ key: /^bad-request:/ }}
+      fields={{ key: ["bad-request"] }}
     >
       {(errorOf) => (
         <>

@@ -14,10 +14,10 @@ import { repositoryPath } from "./backups.ts";
 import { RecoverySheetDialog } from "./recovery-key.tsx";
 
 const FIELDS = {
-  name: /^(repository name|name|name-taken):/,
-  location: /^(directory|location|S3 URL|NFS server|NFS path):|invalid (S3 URL|NFS export)|has (a|no) repository/,
-  region: /^region:/,
-  ca: /^CA certificate:|CA file/,
+  name: ["repository name", "name", "name-taken"],
+  location: ["directory", "location", "S3 URL", "nfs server", "nfs path"],
+  region: ["region"],
+  ca: ["CA certificate"],
 };
 
 export function AddRepositoryDialog(dialogProps: DialogBaseProps) {

@@ -24,7 +24,7 @@ import { type Backup, type BackupDetails, backupPath } from "./backups.ts";
 type Mode = Schema<"RestoreMode">;
 
 const MODES: readonly Mode[] = ["recreate", "copy", "overwrite", "lost"];
-const FIELDS = { name: /^(vm name|name-taken):/i };
+const FIELDS = { name: ["vm name", "name-taken"] };
 
 /** The default mode is never `overwrite`, which destroys data. */
 function initialDraft(backup: Backup) {

@@ -15,7 +15,7 @@ import { DEFAULT_TIMEOUT_S, drillCheck, DrillCheckFields } from "./drills.tsx";
 
 export const RETENTION_UNITS = ["last", "daily", "weekly", "monthly", "yearly"] as const;
 
-const FIELDS = { name: /^(backup schedule )?name:/, tags: /^tags?:/, interval: /^interval:/, zone: /time zone/, rpo: /^RPO:/ };
+const FIELDS = { name: ["backup schedule name", "name"], tags: ["tag", "tags"], interval: ["interval"], zone: ["time zone"], rpo: ["RPO"] };
 /** The largest number that the request can carry. The host enforces the real limits. */
 const U32_MAX = 2 ** 32 - 1;
 

@@ -13,7 +13,7 @@ import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton, type RowAction } from "../storage/dialogs.tsx";
 import type { DataCenterView } from "./clusters.ts";
 
-const FIELDS = { name: /^(data center name|name-taken):/ };
+const FIELDS = { name: ["data center name", "name-taken"] };
 
 export function DataCenters({ list }: { list: { value: DataCenterView[] | null; error: Error | null } }) {
   const catalog = useCatalog();

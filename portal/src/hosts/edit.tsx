@@ -12,7 +12,7 @@ import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import type { HostView } from "../views.ts";
 
-const FIELDS = { domain: /^failure domain:/, labels: /^labels?:/, name: /^(host name|name-taken):/, address: /^address:/ };
+const FIELDS = { domain: ["failure domain"], labels: ["label", "labels"], name: ["host name", "name-taken"], address: ["address"] };
 const PRIORITIES = Array.from({ length: 11 }, (_, priority) => String(priority));
 
 export function EditHostDialog({ host, ...dialogProps }: DialogBaseProps & { host: HostView }) {

@@ -31,11 +31,11 @@ const ORDER_MAX = 255;
 const defaultOptions = (agent: string) => (agent === "fence_ipmilan" ? "lanplus=1" : "");
 
 const FIELDS = {
-  agent: /^agent:|is not installed|kdump device/,
-  ip: /address and plug|an address of host|shares a plug/,
-  password: /the secret password/,
-  other: /^options:|\boption\b/,
-  name: /^fence device: (?!a host can)/,
+  agent: ["agent", "why:fence-agent-misspelled", "why:kdump-device-exists"],
+  ip: ["why:fence-device-duplicate", "why:fence-device-of-other-host", "why:fence-device-shares-plug"],
+  password: ["secret password"],
+  other: ["options", "why:fence-option-unknown", "why:fence-option-is-flag", "why:kdump-with-secrets"],
+  name: ["why:name-invalid"],
 };
 
 export function FenceDeviceDialog({ host, device, ...dialogProps }: DialogBaseProps & { host: HostView; device: FenceDeviceView | null }) {

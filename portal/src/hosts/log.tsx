@@ -70,7 +70,7 @@ export function LogLevelDialog({ host, ...dialogProps }: Props) {
       request={body.level ? { method: "POST", path: `/v1/hosts/${host.id}/log-level`, body } : null}
       skipDryRun
       send={({ path }) => post(path, body)}
-      fields={{ custom: /invalid log level/ }}
+      fields={{ custom: ["log level"] }}
     >
       {(errorOf) => (
         <>

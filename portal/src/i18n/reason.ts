@@ -10,7 +10,14 @@ export type ReasonParams = Readonly<Record<string, string>>;
 export type Reason = string | ReasonParams;
 
 /** Reasons in the log that also affect the English pages. A test compares them with the server's table. */
-export const STORED_REASONS = { "job-canceled": "it was cancelled", "host-is-source": "the guest already runs there" };
+export const STORED_REASONS = {
+  "job-canceled": "it was cancelled",
+  "host-is-source": "the guest already runs there",
+  "abort-failed": "a host reported a failure",
+  "abort-guest-exited": "the guest exited",
+  "abort-target-lost": "the target host was lost",
+  "abort-source-lost": "the source host was lost",
+};
 
 export const englishOf = (reason: Reason) => (typeof reason === "string" ? reason : (reason.why ?? ""));
 
@@ -18,6 +25,12 @@ export const englishOf = (reason: Reason) => (typeof reason === "string" ? reaso
 export function validationReason(error: unknown): ReasonParams | undefined {
   const params = error instanceof ApiError && error.code === "invalid" ? error.problem.params : undefined;
   return params?.why === undefined ? undefined : params;
+}
+
+/** The codes of an error's reason and of the reasons nested in it. */
+export function reasonCodes(error: Error): string[] {
+  const params: ReasonParams = error instanceof ApiError ? (error.problem.params ?? {}) : {};
+  return Object.entries(params).flatMap(([key, code]) => (key.endsWith(".code") ? [code] : []));
 }
 
 /** Removes CLI advice from the English text with `rewrite`. `original` keeps the server's text for the translation. */

@@ -67,10 +67,10 @@ export const tasksInEnglish = {
   kinds,
   statuses,
   abortReasons: {
-    "a host reported a failure": "A host reported a failure without a cause.",
-    "the guest exited": "The guest stopped.",
-    "the target host was lost": "The destination host became unreachable or rebooted.",
-    "the source host was lost": "The VM’s host was lost.",
+    "abort-failed": "A host reported a failure without a cause.",
+    "abort-guest-exited": "The guest stopped.",
+    "abort-target-lost": "The destination host became unreachable or rebooted.",
+    "abort-source-lost": "The VM’s host was lost.",
   },
   cancel: "Cancel task",
   cancelEffects: {

@@ -48,10 +48,10 @@ export const tasksInKorean: typeof tasksInEnglish = {
   },
   statuses: { queued: "대기 중", running: "실행 중", completed: "완료", failed: "실패", canceled: "취소됨", unknown: "결과 없음" },
   abortReasons: {
-    "a host reported a failure": "호스트가 원인 없이 실패를 보고했습니다.",
-    "the guest exited": "게스트가 종료되었습니다.",
-    "the target host was lost": "대상 호스트에 연결할 수 없거나 대상 호스트가 재부팅되었습니다.",
-    "the source host was lost": "가상 머신의 호스트에 장애가 발생했습니다.",
+    "abort-failed": "호스트가 원인 없이 실패를 보고했습니다.",
+    "abort-guest-exited": "게스트가 종료되었습니다.",
+    "abort-target-lost": "대상 호스트에 연결할 수 없거나 대상 호스트가 재부팅되었습니다.",
+    "abort-source-lost": "가상 머신의 호스트에 장애가 발생했습니다.",
   },
   cancel: "작업 취소",
   cancelEffects: {

@@ -18,7 +18,7 @@ import { MemoryWarning } from "../vms/memory-warning.tsx";
 
 type InstanceType = Schema<"InstanceTypeView">;
 
-const FIELDS = { name: /^(instance type name|name-taken):/, description: /^description:/, vcpus: /^vCPU count:/, memory: /^memory:/ };
+const FIELDS = { name: ["instance type name", "name-taken"], description: ["description"], vcpus: ["vCPU count"], memory: ["memory"] };
 /** The largest number that the request can carry. The host enforces the real limit. */
 const U32_MAX = 2 ** 32 - 1;
 

@@ -10,7 +10,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { poolPath, type PoolView } from "./pools.ts";
 
-const FIELDS = { name: /^pool name:/, size: /^size:/ };
+const FIELDS = { name: ["pool name"], size: ["size"] };
 /** The largest number that the request can carry. The host enforces the real limit. */
 const U32_MAX = 2 ** 32 - 1;
 

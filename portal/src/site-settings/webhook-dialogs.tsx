@@ -18,7 +18,7 @@ export type WebhookView = Schema<"WebhookView">;
 
 export const webhookPath = (name: string) => `/v1/webhooks/${encodeURIComponent(name)}`;
 
-const FIELDS = { url: /^url:|receiver address/, secret: /the secret has/, name: /^webhook: (?!a site can)/ };
+const FIELDS = { url: ["url"], secret: ["secret"], name: ["why:name-invalid"] };
 const SECRET_BYTES = 32;
 const HOUR_MS = 3_600_000;
 
@@ -139,7 +139,7 @@ export function ResendDialog({ webhook, ...dialogProps }: DialogBaseProps & { we
       request={isComplete ? { method: "POST", path: `${webhookPath(webhook.name)}/resend`, body: { after: seq } } : null}
       skipDryRun
       send={async (request) => write({ ...request, body: { after: await starts[draft.range]() } })}
-      fields={{ seq: /^after:/ }}
+      fields={{ seq: ["after"] }}
     >
       {(errorOf) => (
         <>

@@ -77,7 +77,7 @@ export function EditDomainDialog({ domain, ...dialogProps }: Props) {
       {...dialogProps}
       does={catalog.actions.save}
       request={body && warning !== null && !isCriticalWrong ? { method: "PATCH", path: domainPath(domain), body } : null}
-      fields={{ name: /^(storage name|name-taken):/ }}
+      fields={{ name: ["storage name", "name-taken"] }}
     >
       {(errorOf) => (
         <>
@@ -122,7 +122,7 @@ export function AddLunsDialog({ domain, ...dialogProps }: Props) {
     <FormDialog
       {...dialogProps}
       request={luns.length > 0 ? { method: "POST", path: `${domainPath(domain)}/luns`, body: { luns } } : null}
-      fields={{ luns: /^(lun|storage-failed):/ }}
+      fields={{ luns: ["lun", "storage-failed"] }}
     >
       {(errorOf) => (
         <Field
@@ -148,7 +148,7 @@ export function PortalsDialog({ domain, ...dialogProps }: Props) {
       {...dialogProps}
       does={catalog.actions.save}
       request={portals.length > 0 ? { method: "PUT", path: `${domainPath(domain)}/portals`, body: { portals } } : null}
-      fields={{ portals: /^(portal|address):/ }}
+      fields={{ portals: ["portal", "address"] }}
     >
       {(errorOf) => <PortalsField value={text} change={setText} syntaxError={errorOf("portals")} />}
     </FormDialog>

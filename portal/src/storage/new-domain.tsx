@@ -21,12 +21,12 @@ type Kind = "local" | "shared" | "nfs" | "iscsi" | "block";
 const NAMES_SHOWN = 20;
 
 const FIELDS = {
-  name: /^storage name:|^name-taken: storage/i,
-  portals: /^(portal|address):/,
-  target: /^iscsi target:|cannot log in to iSCSI/,
-  user: /^chap user:/,
-  luns: /^lun:/,
-  path: /^(directory|nfs|nfs server|nfs path):/,
+  name: ["storage name", "name-taken:Domain"],
+  portals: ["portal", "address"],
+  target: ["iscsi target", "why:iscsi-login-failed"],
+  user: ["chap user"],
+  luns: ["lun"],
+  path: ["directory", "nfs", "nfs server", "nfs path"],
 };
 
 /** Returns the definition of the domain, which is `null` while it is incomplete, and a function that renders its fields. */

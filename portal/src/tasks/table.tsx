@@ -9,6 +9,7 @@ import { Meter } from "../components/meter.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { STORED_REASONS } from "../i18n/reason.ts";
 import { DetailsTable } from "../networks/tables.tsx";
 import { useSeesSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
@@ -92,6 +93,7 @@ function Result({ task }: { task: Task }) {
   const texts = catalog.tasks;
   const { state, percent, detail } = task;
   const abortReasons: Record<string, string | undefined> = texts.abortReasons;
+  const code = Object.entries(STORED_REASONS).find(([, text]) => text === detail)?.[0] ?? "";
   return (
     <>
       <span className="state">
@@ -105,7 +107,7 @@ function Result({ task }: { task: Task }) {
       )}
       {detail && (
         <p className="aside">
-          <Sentence text={(Object.hasOwn(abortReasons, detail) ? abortReasons[detail] : undefined) ?? capitalize(catalog.reason(detail))} />
+          <Sentence text={abortReasons[code] ?? capitalize(catalog.reason(detail))} />
         </p>
       )}
     </>

@@ -2,7 +2,7 @@
 // the options that it suggests become buttons.
 
 import { ApiError } from "../api.ts";
-import { rewriteReason } from "../i18n/reason.ts";
+import { reasonCodes, rewriteReason } from "../i18n/reason.ts";
 
 const CLI_SYNTAX = /`|(?:^| )--[a-z]/;
 
@@ -50,19 +50,20 @@ export function subjectOf(error: Error): string {
   return field ?? noun;
 }
 
-/** The CLI options that rejections suggest, as changes to a form. */
-const SUGGESTIONS = [
-  ["useUefi", /(?:add|use) `--firmware uefi`/, { firmware: "uefi" }],
-  ["useBios", /(?:add|use) `--firmware bios`/, { firmware: "bios" }],
-  ["disableSecureBoot", /`--secure-boot false`/, { secureBoot: false }],
-  ["disableTransitional", /`--virtio-transitional false`/, { transitional: false }],
-  ["withoutMemory", /--without-memory/, { withMemory: false }],
+/** The changes to a form that resolve the reasons with these codes. */
+export const SUGGESTIONS = [
+  ["useUefi", ["variables-need-uefi", "feature-needs-uefi", "boot-order-needs-firmware"], { firmware: "uefi" }],
+  ["useBios", ["uefi-needs-disk", "transitional-needs-bios"], { firmware: "bios" }],
+  ["disableSecureBoot", ["secure-boot-vcpu-limit"], { secureBoot: false }],
+  ["disableTransitional", ["transitional-device-limit"], { transitional: false }],
+  ["withoutMemory", ["snapshot-memory-incompatible"], { withMemory: false }],
 ] as const;
 
 export type Suggestion = (typeof SUGGESTIONS)[number];
 
 export function suggestionsOf(error: Error): Suggestion[] {
-  return SUGGESTIONS.filter(([, pattern]) => pattern.test(error.message));
+  const reasons = reasonCodes(error);
+  return SUGGESTIONS.filter(([, codes]) => [...codes].some((code) => reasons.includes(code)));
 }
 
 /** Returns `web-2` for `web`, and `web3` for `web2`. */
