@@ -244,14 +244,13 @@ const VCPU: &[Rule] = &[
 
 const DISK: &[Rule] = &[call!(SYS_io_uring_enter)];
 
-const IMAGE_IO: &str = "the test guests read only unallocated clusters; Linux guests use all of these";
+const IMAGE_IO: &str = "hosts without io_uring";
 
 const DISK_WORKER: &[Rule] = &[
     call!(SYS_preadv).unseen(IMAGE_IO),
     call!(SYS_pwritev2).unseen(IMAGE_IO),
     call!(SYS_fdatasync).unseen(IMAGE_IO),
     call!(SYS_fallocate).unseen(IMAGE_IO),
-    call!(SYS_lseek).unseen(IMAGE_IO),
 ];
 
 const CDROM: &[Rule] = &[call!(SYS_pread64).unseen("the test guests have no drives")];

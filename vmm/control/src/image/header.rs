@@ -1,7 +1,4 @@
-//! Parses and validates a qcow2 header before any library sees it. Does no I/O and checks every number.
-//!
-//! `imago` parses the header again. This module rejects what `imago` does not check: encryption, sizes beyond the file,
-//! and a feature name table of invalid length, which makes it panic.
+//! Parses and validates a qcow2 header. Does no I/O and checks every number.
 
 use super::ImageError;
 use std::path::Path;
@@ -9,7 +6,7 @@ use std::path::Path;
 /// The first bytes of an image.
 pub const MAGIC: [u8; 4] = *b"QFI\xfb";
 const SECTOR_BYTES: u64 = 512;
-/// The largest cluster size that QEMU and `imago` accept.
+/// The largest cluster size that QEMU accepts.
 pub const MAX_CLUSTER_BITS: u32 = 21;
 const MIN_CLUSTER_BITS: u32 = 9;
 /// Size of the file prefix that contains any header, which must end within the first cluster.

@@ -17,9 +17,9 @@ use super::config::{BlockConfig, SECTOR_BYTES};
 use super::dirty::{DirtyLog, Logged};
 use super::files::DiskFiles;
 use super::qcow2::chain::{Checked, Layer};
+use super::qcow2::driver::{self, IoEngine};
 use super::qcow2::header::{self, HEADER_REGION_BYTES};
-use super::qcow2::{Image, ImageError, driver};
-use super::uring::{Ring, Uring};
+use super::uring::Uring;
 use super::worker::Workers;
 
 /// A disk's size and storage capabilities. They must match when the disk is reopened ([`FileFacts::is_as`]).
@@ -51,14 +51,13 @@ impl FileFacts {
 pub struct OpenDisk {
     medium: OpenMedium,
     pub facts: FileFacts,
-    /// The alignment of buffers, offsets and lengths if O_DIRECT is in use. `None` if the backend copies the data.
+    /// The alignment of buffers, offsets and lengths if O_DIRECT is in use.
     pub direct: Option<usize>,
 }
 
 enum OpenMedium {
     Raw(File, Option<Arc<DirtyLog>>),
     Qcow2(Box<dyn Backend>),
-    BlockingQcow2(Box<Image>),
 }
 
 impl OpenDisk {
@@ -92,26 +91,11 @@ impl OpenDisk {
         for (under, image) in config.backing.iter().enumerate() {
             layers.push(layer(under + 1, &image.path, image.format, false)?.0);
         }
-        let opened = Checked::new(layers, config.read_only).and_then(|chain| Self::on_chain(config, chain, facts));
-        opened.map_err(|source| BlockError::Image { disk: config.name.clone(), source })
-    }
-
-    fn on_chain(config: &BlockConfig, chain: Checked, top: FileFacts) -> Result<Self, ImageError> {
-        let facts = FileFacts { bytes: chain.header().size, can_discard: chain.header().version > 2, ..top };
-        // A block size that follows the storage stays as it was at boot when the disk moves to other storage.
-        let block_bytes = config.block_size.bytes(SECTOR_BYTES as u32);
-        let ring = match driver::why_unsupported(&chain, block_bytes.into()) {
-            Some(cause) => Err(cause.to_owned()),
-            None => Ring::new().map_err(|error| format!("io_uring is not available: {error}")),
-        };
-        let (direct, medium) = match ring {
-            Ok(ring) => (chain.alignment(), OpenMedium::Qcow2(driver::open(chain, ring)?)),
-            Err(cause) => {
-                tracing::warn!(disk = %config.name, cause, "using the slower qcow2 driver on worker threads");
-                (None, OpenMedium::BlockingQcow2(Box::new(chain.into_image()?)))
-            }
-        };
-        Ok(Self { medium, facts, direct })
+        let failed = |source| BlockError::Image { disk: config.name.clone(), source };
+        let chain = Checked::new(layers, config.read_only).map_err(failed)?;
+        let facts = FileFacts { bytes: chain.header().size, can_discard: chain.header().version > 2, ..facts };
+        let direct = chain.alignment();
+        Ok(Self { medium: OpenMedium::Qcow2(driver::open(chain, IoEngine::Uring).map_err(failed)?), facts, direct })
     }
 
     /// Selects the best available I/O backend.
@@ -119,7 +103,6 @@ impl OpenDisk {
         let failed = |source| BlockError::Backend { disk: disk.to_owned(), source };
         let (file, log) = match self.medium {
             OpenMedium::Qcow2(backend) => return Ok(backend),
-            OpenMedium::BlockingQcow2(image) => return Ok(Box::new(Workers::new(*image).map_err(failed)?)),
             OpenMedium::Raw(file, log) => (file, log),
         };
         let backend: Box<dyn Backend> = match Uring::new(file) {

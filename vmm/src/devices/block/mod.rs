@@ -36,6 +36,7 @@ pub mod files;
 pub mod limit;
 pub mod metrics;
 mod pending;
+mod pool;
 pub(crate) mod profile;
 pub mod qcow2;
 pub mod request;

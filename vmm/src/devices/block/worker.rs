@@ -1,17 +1,15 @@
-//! The blocking thread pool backend, for disks that cannot use io_uring. It is slower,
-//! and can cancel only requests that no thread has started.
+//! The backend of a raw disk on a host without io_uring. It is slower, and can cancel only requests that no thread has
+//! started.
 
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 
-use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
+use vmm_sys_util::eventfd::EventFd;
 
 use super::backend::{Backend, Completion, DISCARD_MODE, Io, Token, zero_mode};
-use crate::sandbox::Role;
-use crate::sync::locked;
+use super::pool::ThreadPool;
 
 const THREADS: usize = 4;
 
@@ -31,26 +29,8 @@ pub trait Medium: Send + Sync + 'static {
 }
 
 pub struct Workers<M: Medium> {
-    shared: Arc<Shared<M>>,
-}
-
-struct Shared<M> {
-    medium: M,
-    state: Mutex<State>,
-    wake: Condvar,
-    completions: EventFd,
-}
-
-#[derive(Default)]
-struct State {
-    jobs: VecDeque<Job>,
-    ended: Vec<Completion>,
-    closing: bool,
-}
-
-struct Job {
-    token: Token,
-    work: Work,
+    medium: Arc<M>,
+    pool: ThreadPool,
 }
 
 /// An [`Io`] that owns its buffer list, so that it can be queued.
@@ -71,53 +51,7 @@ unsafe impl Send for Buffers {}
 
 impl<M: Medium> Workers<M> {
     pub fn new(medium: M) -> io::Result<Self> {
-        let shared = Arc::new(Shared {
-            medium,
-            state: Mutex::default(),
-            wake: Condvar::new(),
-            completions: EventFd::new(EFD_NONBLOCK)?,
-        });
-        let workers = Self { shared: Arc::clone(&shared) };
-        for _ in 0..THREADS {
-            let shared = Arc::clone(&shared);
-            // Never joined, because a thread that hangs in I/O must not block others.
-            Role::DiskWorker.spawn("", move || shared.work())?;
-        }
-        Ok(workers)
-    }
-}
-
-impl<M: Medium> Drop for Workers<M> {
-    fn drop(&mut self) {
-        locked(&self.shared.state).closing = true;
-        self.shared.wake.notify_all();
-    }
-}
-
-impl<M: Medium> Shared<M> {
-    fn work(&self) {
-        while let Some(job) = self.next() {
-            let result = self.medium.carry_out(&job.work);
-            self.end(job.token, result);
-        }
-    }
-
-    fn next(&self) -> Option<Job> {
-        let mut state = locked(&self.state);
-        loop {
-            if state.closing {
-                return None;
-            }
-            if let Some(job) = state.jobs.pop_front() {
-                return Some(job);
-            }
-            state = self.wake.wait(state).unwrap_or_else(PoisonError::into_inner);
-        }
-    }
-
-    fn end(&self, token: Token, result: i64) {
-        locked(&self.state).ended.push(Completion { token, result });
-        let _ = self.completions.write(1);
+        Ok(Self { medium: Arc::new(medium), pool: ThreadPool::new(THREADS)? })
     }
 }
 
@@ -162,15 +96,15 @@ impl Medium for File {
 
 impl<M: Medium> Backend for Workers<M> {
     fn name(&self) -> &'static str {
-        self.shared.medium.name()
+        self.medium.name()
     }
 
     fn caches_only_in_process(&self) -> bool {
-        self.shared.medium.caches_only_in_process()
+        self.medium.caches_only_in_process()
     }
 
     fn completions(&self) -> &EventFd {
-        &self.shared.completions
+        self.pool.completions()
     }
 
     unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
@@ -184,32 +118,22 @@ impl<M: Medium> Backend for Workers<M> {
             Io::Discard { offset, len } => Work::Discard { offset, len },
             Io::Zero { offset, len, unmap } => Work::Zero { offset, len, unmap },
         };
-        locked(&self.shared.state).jobs.push_back(Job { token, work });
+        let medium = Arc::clone(&self.medium);
+        self.pool.start(token, Box::new(move || medium.carry_out(&work)));
         Ok(())
     }
 
     fn submit(&mut self) -> io::Result<()> {
-        self.shared.wake.notify_all();
+        self.pool.submit();
         Ok(())
     }
 
     fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
-        let mut state = locked(&self.shared.state);
-        let (canceled, remaining): (VecDeque<Job>, VecDeque<Job>) =
-            std::mem::take(&mut state.jobs).into_iter().partition(|job| tokens.contains(&job.token));
-        state.jobs = remaining;
-        state
-            .ended
-            .extend(canceled.iter().map(|job| Completion { token: job.token, result: -i64::from(libc::ECANCELED) }));
-        drop(state);
-        if !canceled.is_empty() {
-            let _ = self.shared.completions.write(1);
-        }
+        self.pool.cancel(tokens);
         Ok(())
     }
 
     fn reap(&mut self, ended: &mut Vec<Completion>) {
-        let _ = self.shared.completions.read();
-        ended.append(&mut locked(&self.shared.state).ended);
+        self.pool.reap(ended);
     }
 }

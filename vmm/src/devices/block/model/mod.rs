@@ -39,6 +39,13 @@ fn random_requests_match_a_byte_array() {
     }
 }
 
+#[test]
+fn small_clusters_on_large_sectors_outgrow_their_refcount_table_on_both_engines() {
+    for io_uring in [false, true] {
+        Scenario::with_grown_refcount_table(io_uring).run();
+    }
+}
+
 /// The VMM implements neither feature. Reading such an image as an ordinary one would return wrong data.
 #[test]
 fn zstd_and_extended_l2_images_are_rejected_unchanged_in_any_layer() {

@@ -99,6 +99,27 @@ impl Scenario {
         Self { rng, vm, clusters, cursor: 0 }
     }
 
+    /// A disk of 512-byte blocks and clusters on 4 KiB sectors, after random requests have filled its refcount table.
+    pub(super) fn with_grown_refcount_table(io_uring: bool) -> Self {
+        let seed = u64::from(io_uring);
+        let (mut rng, host) = (StdRng::seed_from_u64(seed), Host::Imitated { direct: Some(4096), io_uring });
+        let hardware = Hardware { host, block_bytes: 512, ..random_hardware(&mut rng, seed) };
+        // The first table counts 2 MiB, and the snapshot makes every write allocate.
+        let initial = pattern(0, 0..1950 * KIB + 512);
+        let chain = Chain::new(&initial, Some("-o cluster_size=512,refcount_bits=64"));
+        chain.qemu_img("snapshot -c internal base");
+        let table_clusters = |chain: &Chain| std::fs::read(chain.path(0)).unwrap()[59];
+        assert_eq!(table_clusters(&chain), 1);
+        let vm = Vm::start(hardware, chain, Content::new(initial), Log::default(), seed);
+        let mut scenario = Self { rng, vm, clusters: vec![512, 4 * KIB], cursor: 0 };
+        let has_grown = (0..100).any(|_| {
+            scenario.run_batches();
+            table_clusters(&scenario.vm.chain) > 1
+        });
+        assert!(has_grown);
+        scenario
+    }
+
     pub(super) fn run(mut self) {
         use Step::{Merge, Reopen, SaveAndRestore, Snapshot, Verify};
         let mut steps = [Snapshot, Snapshot, Merge, Merge, Merge, SaveAndRestore, Reopen, Verify];

@@ -17,10 +17,10 @@ use super::images::Chain;
 use crate::devices::block::backend::Backend;
 use crate::devices::block::profile::DiskProfile;
 use crate::devices::block::qcow2::chain::{Checked, Layer};
-use crate::devices::block::qcow2::driver;
+use crate::devices::block::qcow2::driver::{self, IoEngine};
 use crate::devices::block::tests::Faults;
 use crate::devices::block::thread::Command;
-use crate::devices::block::uring::{Ring, Uring};
+use crate::devices::block::uring::Uring;
 use crate::devices::block::worker::Workers;
 use crate::devices::block::{Block, BlockConfig, BlockHandle, DiskFiles};
 use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
@@ -135,11 +135,7 @@ impl Vm {
             let layers =
                 layers.map(|(path, format)| Layer::new(path.clone(), format, open_file(&path, direct), direct));
             let chain = Checked::new(layers.collect(), false).unwrap();
-            let is_supported = io_uring && driver::why_unsupported(&chain, self.hardware.block_bytes as u64).is_none();
-            match Ring::new().ok().filter(|_| is_supported) {
-                Some(ring) => (driver::open(chain, ring).unwrap(), direct),
-                None => (Box::new(Workers::new(chain.into_image().unwrap()).unwrap()), None),
-            }
+            (driver::open(chain, if io_uring { IoEngine::Uring } else { IoEngine::Threads }).unwrap(), direct)
         };
         let (done, opened) = std::sync::mpsc::channel();
         self.handle.link.send(Command::Open { backend, direct, done }).unwrap();

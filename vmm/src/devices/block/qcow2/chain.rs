@@ -1,20 +1,16 @@
 //! Opens an image and its backing chain: exactly the files that the configuration lists, in that order.
 
 use std::os::unix::fs::MetadataExt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use imago::qcow2::Qcow2;
-use imago::raw::Raw;
-use imago::{DenyImplicitOpenGate, FormatAccess, FormatDriverBuilder};
 use vmm_control::DiskFormat;
 use vmm_control::image::check_link;
 
+use super::driver::IoEngine;
 use super::header::{self, HEADER_REGION_BYTES, Header};
-use super::order::Order;
 use super::repair::repair;
-use super::storage::{ImageFile, ImageStorage};
+use super::storage::ImageFile;
 use super::tables::{self, ReadAt, Tables};
 use super::{Image, ImageError};
 
@@ -34,7 +30,7 @@ impl Layer {
         Self { path, format, file, identity }
     }
 
-    fn check(self, below: Option<&Layer>) -> Result<CheckedLayer, ImageError> {
+    fn check(self) -> Result<CheckedLayer, ImageError> {
         let failed = |source| ImageError::Read { path: self.path.clone(), source };
         let file_bytes = self.file.bytes().map_err(failed)?;
         let mut metadata = None;
@@ -42,7 +38,6 @@ impl Layer {
             let region = usize::try_from(file_bytes).unwrap_or(usize::MAX).min(HEADER_REGION_BYTES);
             let header = header::parse(&self.path, &self.file.read_at(0, region).map_err(failed)?, file_bytes)?;
             let tables = tables::check(&self.path, &header, &*self.file, file_bytes)?;
-            check_link(&self.path, &header, below.map(|below| (below.path.as_path(), below.format)))?;
             metadata = Some(Metadata { header, tables });
         }
         Ok(CheckedLayer { path: self.path, file: self.file, file_bytes, metadata })
@@ -66,11 +61,17 @@ pub(super) struct CheckedLayer {
 pub(in crate::devices::block) struct Checked {
     pub(super) layers: Vec<CheckedLayer>,
     pub(super) is_read_only: bool,
+    /// See [`open_without_backing`].
+    pub(super) is_top_only: bool,
 }
 
 impl Checked {
     /// Also repairs the refcounts of a top that will be written.
     pub fn new(layers: Vec<Layer>, is_read_only: bool) -> Result<Self, ImageError> {
+        Self::check(layers, is_read_only, false)
+    }
+
+    fn check(layers: Vec<Layer>, is_read_only: bool, is_top_only: bool) -> Result<Self, ImageError> {
         if layers.first().is_none_or(|top| top.format != DiskFormat::Qcow2) {
             let path = layers.into_iter().next().map(|layer| layer.path).unwrap_or_default();
             return Err(ImageError::NotQcow2 { path });
@@ -81,9 +82,15 @@ impl Checked {
             if layer.identity.is_some_and(|identity| !identities.insert(identity)) {
                 return Err(ImageError::Twice { path: layer.path });
             }
-            layers.push(layer.check(unchecked.peek())?);
+            let layer = layer.check()?;
+            if let Some(Metadata { header, .. }) = &layer.metadata
+                && !is_top_only
+            {
+                check_link(&layer.path, header, unchecked.peek().map(|below| (below.path.as_path(), below.format)))?;
+            }
+            layers.push(layer);
         }
-        let chain = Self { layers, is_read_only };
+        let chain = Self { layers, is_read_only, is_top_only };
         let (top, Metadata { header, tables }) = (&chain.layers[0], chain.top());
         if !is_read_only && !tables.uncounted.is_empty() {
             repair(&top.path, header, tables, &*top.file)?;
@@ -103,52 +110,15 @@ impl Checked {
     pub fn alignment(&self) -> Option<usize> {
         self.layers.iter().filter_map(|layer| layer.file.alignment()).max()
     }
-
-    /// Opens the chain with `imago`.
-    pub fn into_image(self) -> Result<Image, ImageError> {
-        let (top, Metadata { header, tables }) = (&self.layers[0], self.top());
-        // Start at the base, because each image takes ownership of its backing image.
-        let mut backing = None;
-        for layer in self.layers[1..].iter().rev() {
-            backing = Some(open_layer(layer, false, backing)?);
-        }
-        let access = open_layer(top, !self.is_read_only, backing)?;
-        if !self.is_read_only {
-            // The library has rewritten the header if it had features that writing clears.
-            top.file.sync().map_err(|source| ImageError::Read { path: top.path.clone(), source })?;
-            top.file.keep_order(Order::new(header, tables));
-        }
-        Ok(Image::new(access, Arc::clone(&top.file), header))
-    }
 }
 
 /// Opens a chain for blocking I/O. The first layer is the disk, and may be written unless `read_only`.
 pub fn open(layers: Vec<Layer>, read_only: bool) -> Result<Image, ImageError> {
-    Checked::new(layers, read_only)?.into_image()
+    Image::new(Checked::new(layers, read_only)?, IoEngine::Inline)
 }
 
-fn open_layer(
-    layer: &CheckedLayer,
-    write: bool,
-    backing: Option<FormatAccess<ImageStorage>>,
-) -> Result<FormatAccess<ImageStorage>, ImageError> {
-    let storage = ImageStorage::new(Arc::clone(&layer.file));
-    let opened = catch_unwind(AssertUnwindSafe(|| {
-        if layer.metadata.is_some() {
-            let data = Some(storage.for_data());
-            let builder = Qcow2::<ImageStorage>::builder(storage).write(write).backing(backing).data_file(data);
-            builder.open(DenyImplicitOpenGate::default()).map(FormatAccess::new)
-        } else {
-            let builder = Raw::builder(storage).write(write);
-            builder.open(DenyImplicitOpenGate::default()).map(FormatAccess::new)
-        }
-    }));
-    match opened {
-        Ok(Ok(access)) => Ok(access),
-        Ok(Err(source)) => Err(ImageError::Open { path: layer.path.clone(), source }),
-        Err(_) => {
-            layer.file.fence();
-            Err(ImageError::Panic { path: layer.path.clone() })
-        }
-    }
+/// Opens an overlay whose backing image is unavailable, to fill it with whole clusters of data or zeros. A write of
+/// part of a new cluster zeroes the rest, and zeroing part of one does nothing. The file grows only as far as needed.
+pub fn open_without_backing(top: Layer) -> Result<Image, ImageError> {
+    Image::new(Checked::check(vec![top], false, true)?, IoEngine::Inline)
 }

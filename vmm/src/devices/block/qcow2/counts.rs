@@ -2,7 +2,6 @@
 
 use std::io;
 
-use super::order::Order;
 use super::tables::ReadAt;
 
 /// The layout of the refcount blocks.
@@ -21,7 +20,10 @@ pub trait WriteAt: ReadAt {
 }
 
 impl<'a> Counts<'a> {
-    pub fn of(order: &'a Order) -> Self {
+    #[doc(hidden)]
+    #[deprecated(note = "`Image` orders its own writes")]
+    #[allow(deprecated)]
+    pub fn of(order: &'a super::order::Order) -> Self {
         Self { cluster_bits: order.cluster_bits, refcount_order: order.refcount_order, blocks: &order.blocks }
     }
 

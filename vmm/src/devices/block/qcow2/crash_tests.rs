@@ -12,15 +12,17 @@ use std::sync::Mutex;
 use vmm_control::DiskFormat;
 
 use super::Image;
-use super::interop_tests::Images;
+use super::driver::IoEngine;
+use super::interop_tests::{Images, refcount_table_clusters};
 
 const SECTOR: usize = 512;
 const DISK_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Clone)]
 enum Step {
-    Write { offset: u64, bytes: Vec<u8>, durable: bool },
+    Write { offset: u64, bytes: Vec<u8> },
     Zero { offset: u64, len: u64 },
+    Extend { end: u64 },
     Sync,
 }
 
@@ -47,14 +49,18 @@ impl Journal {
         }
     }
 
-    pub fn wrote(&self, list: &[libc::iovec], offset: u64, durable: bool) {
-        // SAFETY: the caller's buffers, which are about to be written.
+    pub fn wrote(&self, list: &[libc::iovec], offset: u64) {
+        // SAFETY: the caller's buffers, whose request has not completed yet.
         let parts = list.iter().map(|p| unsafe { std::slice::from_raw_parts(p.iov_base.cast::<u8>(), p.iov_len) });
-        self.push(|| Step::Write { offset, bytes: parts.flatten().copied().collect(), durable });
+        self.push(|| Step::Write { offset, bytes: parts.flatten().copied().collect() });
     }
 
     pub fn zeroed(&self, offset: u64, len: u64) {
         self.push(|| Step::Zero { offset, len });
+    }
+
+    pub fn extended(&self, end: u64) {
+        self.push(|| Step::Extend { end });
     }
 
     pub fn synced(&self) {
@@ -138,12 +144,16 @@ fn after_crash(before: &[u8], steps: &[Step], cut: usize, persist_percent: u64, 
     let mut file = before.to_vec();
     let synced = steps[..cut].iter().rposition(|step| matches!(step, Step::Sync)).unwrap_or(0);
     for (at, step) in steps.iter().enumerate().take(cut + 1) {
-        let (offset, bytes, durable) = match step {
-            Step::Write { offset, bytes, durable } => (*offset as usize, bytes.clone(), *durable),
-            Step::Zero { offset, len } => (*offset as usize, vec![0; *len as usize], false),
-            Step::Sync => continue,
+        let (offset, bytes) = match step {
+            Step::Write { offset, bytes } => (*offset as usize, bytes.clone()),
+            Step::Zero { offset, len } => (*offset as usize, vec![0; *len as usize]),
+            Step::Extend { end } if at < synced || rng.below(100) < persist_percent => {
+                file.resize(file.len().max(*end as usize), 0);
+                continue;
+            }
+            Step::Extend { .. } | Step::Sync => continue,
         };
-        let is_persisted = at < synced || durable && at < cut;
+        let is_persisted = at < synced;
         let mut from = 0;
         while from < bytes.len() {
             let end = ((offset + from) / SECTOR + 1) * SECTOR - offset;
@@ -264,24 +274,28 @@ fn with_a_snapshot(images: &Images) -> Vec<(&'static str, DiskFormat)> {
     Vec::new()
 }
 
-fn crashes(name: &str, make: impl Fn(&Images) -> Vec<(&'static str, DiskFormat)>) {
+/// Returns the smallest size, in clusters, that the refcount table had after a workload.
+fn crashes(name: &str, make: impl Fn(&Images) -> Vec<(&'static str, DiskFormat)>) -> u32 {
     let rounds: u64 = std::env::var("CRASH_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(1);
     let (mut score, mut errors) = (Score::default(), 0);
     let images = Images::new();
-    for round in 0..rounds {
+    let mut table_clusters = u32::MAX;
+    let hosts = [IoEngine::Uring, IoEngine::Threads].map(|engine| [(engine, None), (engine, Some(4096))]).concat();
+    for (round, (engine, alignment)) in (0..rounds * 4).zip(hosts.into_iter().cycle()) {
         let mut rng = Xorshift(0x9e37_79b9_7f4a_7c15 ^ (round + 1));
         let mut chain = vec![("disk.qcow2", DiskFormat::Qcow2)];
         chain.extend(make(&images));
         let before = fs::read(images.path("disk.qcow2")).unwrap();
-        let image = images.open(&chain).unwrap();
+        let image = images.open_with(&chain, alignment, engine).unwrap();
         let mut start = vec![0; DISK_BYTES as usize];
         image.read(0, &mut start).unwrap();
         image.file().journal.start();
         let ops = work(&image, &mut rng, 100);
         let steps = image.file().journal.take();
         drop(image);
+        table_clusters = table_clusters.min(refcount_table_clusters(&fs::read(images.path("disk.qcow2")).unwrap()));
         // An odd stride, to avoid aliasing with the workload's write pattern.
-        let stride = if rounds > 1 { 1 } else { (steps.len() / 60) | 1 };
+        let stride = if rounds > 1 { 1 } else { (steps.len() / 15) | 1 };
         for (at, cut) in (0..steps.len()).step_by(stride).enumerate() {
             let persist_percent = [0, 50, 100][at % 3];
             fs::write(images.path("disk.qcow2"), after_crash(&before, &steps, cut, persist_percent, &mut rng)).unwrap();
@@ -294,6 +308,16 @@ fn crashes(name: &str, make: impl Fn(&Images) -> Vec<(&'static str, DiskFormat)>
     }
     println!("{name}: {score:?}, errors for qemu-img: {errors}");
     assert_eq!((score.rejected, score.wrong, errors), (0, 0, 0), "{name}: {score:?}");
+    table_clusters
+}
+
+#[test]
+fn an_image_that_outgrows_its_refcount_table_survives_a_crash_at_every_step() {
+    let make = |images: &Images| {
+        images.create_with_nearly_full_refcount_table("disk.qcow2", DISK_BYTES as usize);
+        Vec::new()
+    };
+    assert_eq!(crashes("a full refcount table", make), 2);
 }
 
 #[test]

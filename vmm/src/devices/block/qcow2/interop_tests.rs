@@ -4,15 +4,21 @@ use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::Ordering;
 
 use tempfile::TempDir;
 use vmm_control::DiskFormat;
 
-use super::chain::{self, Layer};
+use super::chain::{self, Checked, Layer};
+use super::driver::IoEngine;
 use super::{Image, ImageError};
 
 const MIB: u64 = 1 << 20;
+/// The file size that one cluster of a refcount table counts, with 512-byte clusters and 64-bit refcounts.
+pub(super) const FIRST_TABLE_SPAN: usize = 2 << 20;
+
+pub(super) fn refcount_table_clusters(image: &[u8]) -> u32 {
+    u32::from_be_bytes(image[56..60].try_into().unwrap())
+}
 
 /// A directory for images.
 pub(super) struct Images {
@@ -50,18 +56,35 @@ impl Images {
     }
 
     pub(super) fn open(&self, chain: &[(&str, DiskFormat)]) -> Result<Image, ImageError> {
-        self.open_with(chain, None)
+        self.open_with(chain, None, IoEngine::Inline)
     }
 
     /// `align` enables O_DIRECT with this alignment.
-    pub(super) fn open_with(&self, chain: &[(&str, DiskFormat)], align: Option<usize>) -> Result<Image, ImageError> {
+    pub(super) fn open_with(
+        &self,
+        chain: &[(&str, DiskFormat)],
+        align: Option<usize>,
+        engine: IoEngine,
+    ) -> Result<Image, ImageError> {
         let flags = if align.is_some() { libc::O_DIRECT } else { 0 };
         let layers = chain.iter().enumerate().map(|(at, (name, format))| {
             let path = self.path(name);
             let file = File::options().read(true).write(at == 0).custom_flags(flags).open(&path).unwrap();
             Layer::new(path, *format, file, align)
         });
-        chain::open(layers.collect(), false)
+        Image::new(Checked::new(layers.collect(), false)?, engine)
+    }
+
+    /// Internal snapshots fill the file almost to [`FIRST_TABLE_SPAN`], and make every write allocate.
+    pub(super) fn create_with_nearly_full_refcount_table(&self, name: &str, bytes: usize) {
+        self.qemu_img(&["create", "-f", "qcow2", "-o", "cluster_size=512,refcount_bits=64", name, &bytes.to_string()]);
+        for snapshot in ["1", "2", "3"] {
+            let write = format!("write -P {snapshot} 0 640k");
+            let output = Command::new("qemu-io").args(["-t", "unsafe", "-c", &write]).arg(self.path(name)).output();
+            assert!(output.unwrap().status.success());
+            self.qemu_img(&["snapshot", "-c", snapshot, name]);
+        }
+        assert_eq!(refcount_table_clusters(&fs::read(self.path(name)).unwrap()), 1);
     }
 }
 
@@ -130,8 +153,9 @@ fn images_of_every_geometry_stay_sound() {
         images.qemu_img(&["create", "-f", "qcow2", "-o", options, "disk.qcow2", "8M"]);
         let mut model = vec![0; 8 << 20];
         // Also on storage with large blocks, where small data clusters share a block with tables.
-        for (round, align) in (0..).zip([None, Some(4096), None]) {
-            let image = images.open_with(&[("disk.qcow2", DiskFormat::Qcow2)], align).unwrap();
+        let hosts = [(Some(4096), IoEngine::Threads), (Some(4096), IoEngine::Uring), (None, IoEngine::Inline)];
+        for (round, (align, engine)) in (0..).zip(hosts) {
+            let image = images.open_with(&[("disk.qcow2", DiskFormat::Qcow2)], align, engine).unwrap();
             assert_eq!(image.bytes(), 8 * MIB);
             assert_content(&image, &model);
             write_mixed(&image, &mut model, round * 100);
@@ -250,25 +274,6 @@ fn a_snapshot_inside_of_the_image_keeps_its_data() {
 }
 
 #[test]
-fn a_full_file_system_leaves_a_sound_image_and_the_write_succeeds_later() {
-    let images = Images::new();
-    images.qemu_img(&["create", "-f", "qcow2", "disk.qcow2", "8M"]);
-    let mut model = vec![0; 8 << 20];
-    let image = images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
-    write_mixed(&image, &mut model, 1);
-    image.file().full.store(true, Ordering::SeqCst);
-    let bytes = noise(512 << 10, 3);
-    let error = image.write(7 * MIB, &bytes).unwrap_err();
-    assert_eq!(error.raw_os_error(), Some(libc::ENOSPC), "{error}");
-    image.file().full.store(false, Ordering::SeqCst);
-    image.write(7 * MIB, &bytes).unwrap();
-    model[7 << 20..][..512 << 10].copy_from_slice(&bytes);
-    image.flush().unwrap();
-    drop(image);
-    images.assert_consistent("disk.qcow2", &model);
-}
-
-#[test]
 fn a_process_that_is_killed_leaves_an_image_without_errors() {
     let images = Images::new();
     images.qemu_img(&["create", "-f", "qcow2", "disk.qcow2", "8M"]);
@@ -316,53 +321,31 @@ fn discarded_clusters_go_back_to_the_file_system() {
 }
 
 #[test]
-fn threads_that_share_clusters_do_not_interfere() {
-    const STRIPE: u64 = 4096;
-    const THREADS: u64 = 4;
-    let images = Images::new();
-    for options in ["cluster_size=64k", "cluster_size=512"] {
-        images.qemu_img(&["create", "-f", "qcow2", "-o", options, "disk.qcow2", "8M"]);
-        let image = images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
-        // Each thread owns every fourth stripe of the first half, and all threads free clusters in the second half.
-        let work = |thread: u64| {
-            let mut mine = Vec::new();
-            for round in 0..200 {
-                let stripe = (noise(8, round * THREADS + thread)[0] as u64 * THREADS + thread) % (4 * MIB / STRIPE);
-                let bytes = noise(STRIPE, round + 1);
-                image.write(stripe * STRIPE, &bytes).unwrap();
-                let mut found = vec![0; STRIPE as usize];
-                image.read(stripe * STRIPE, &mut found).unwrap();
-                assert!(found == bytes, "another thread's data");
-                mine.push((stripe, bytes));
-                match round % 16 {
-                    3 => image.flush().unwrap(),
-                    7 => image.discard(4 * MIB + thread * MIB, MIB).unwrap(),
-                    11 => image.write(4 * MIB + thread * MIB, &noise(256 << 10, round)).unwrap(),
-                    _ => {}
-                }
-            }
-            image.unmap_to_zeros(4 * MIB + thread * MIB, MIB).unwrap();
-            mine
-        };
-        let mut model = vec![0; 8 << 20];
-        std::thread::scope(|scope| {
-            let threads: Vec<_> = (0..THREADS)
-                .map(|thread| {
-                    scope.spawn({
-                        let work = &work;
-                        move || work(thread)
-                    })
-                })
-                .collect();
-            for thread in threads {
-                for (stripe, bytes) in thread.join().unwrap() {
-                    model[(stripe * STRIPE) as usize..][..STRIPE as usize].copy_from_slice(&bytes);
-                }
-            }
-        });
-        image.flush().unwrap();
-        assert_content(&image, &model);
-        drop(image);
-        images.assert_consistent("disk.qcow2", &model);
-    }
+fn a_refcount_table_grows_repeatedly() {
+    let (images, model) = (Images::new(), noise(8 * MIB, 1));
+    images.qemu_img(&["create", "-f", "qcow2", "-o", "cluster_size=512,refcount_bits=64", "disk.qcow2", "8M"]);
+    let image = images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
+    image.write(0, &model).unwrap();
+    image.flush().unwrap();
+    images.assert_consistent("disk.qcow2", &model);
+    assert_eq!(refcount_table_clusters(&fs::read(images.path("disk.qcow2")).unwrap()), 8);
+}
+
+#[test]
+fn zeros_hide_a_backing_image_that_is_not_open() {
+    let (images, mut model) = (Images::new(), noise(4 * MIB + 512, 1));
+    images.raw("base.raw", &model);
+    images.qemu_img(&["create", "-f", "qcow2", "-b", "base.raw", "-F", "raw", "top.qcow2"]);
+    let path = images.path("top.qcow2");
+    let file = File::options().read(true).write(true).custom_flags(libc::O_DIRECT).open(&path).unwrap();
+    let image = chain::open_without_backing(Layer::new(path, DiskFormat::Qcow2, file, Some(4096))).unwrap();
+    image.write_zeros(3 * MIB, MIB + 512).unwrap();
+    model[3 << 20..].fill(0);
+    let data = noise(MIB + 1000, 2);
+    image.write(MIB, &data).unwrap();
+    model[2 << 20..][..64 << 10].fill(0);
+    model[1 << 20..][..data.len()].copy_from_slice(&data);
+    image.settle().unwrap();
+    images.assert_consistent("top.qcow2", &model);
+    assert_eq!(image.file().bytes().unwrap(), (5 + 17) << 16, "clusters of metadata and of data");
 }

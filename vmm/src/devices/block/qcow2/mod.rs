@@ -6,20 +6,16 @@
 //!    malformed, exceeds the file, or would let guest data overwrite the image's tables.
 //! 3. [`repair`] fixes refcounts that a power loss left too low.
 //!
-//! `driver` then executes the requests on the disk thread, through io_uring (ADR 44).
-//!
-//! Where it cannot run, [`image`] executes them with the `imago` crate, on [`worker`](super::worker) threads. `imago`
-//! uses [`storage`], our file wrapper, which writes tables in a crash-safe [`order`] and has a fence that blocks all
-//! writes. `overlap` keeps guest data from overwriting the tables. A panic in `imago` disables the image, not the
-//! process.
+//! `driver` then executes the requests on the disk thread, with its I/O in io_uring or on worker threads (ADR 44).
+//! [`image`] is a blocking interface to the same driver.
 
 pub mod chain;
 pub mod counts;
 pub(super) mod driver;
 pub mod exercise;
 pub mod image;
+#[doc(hidden)]
 pub mod order;
-mod overlap;
 pub mod repair;
 pub mod storage;
 pub mod tables;
@@ -30,8 +26,6 @@ mod crash_tests;
 pub(in crate::devices::block) mod hostile_tests;
 #[cfg(test)]
 mod interop_tests;
-#[cfg(test)]
-mod overlap_tests;
 #[cfg(test)]
 mod repair_tests;
 #[cfg(test)]

@@ -1,14 +1,6 @@
-//! Orders the writes to an image, so that a power loss at any moment leaves an image that opens.
-//!
-//! ```text
-//! data, new tables  ->  their refcounts  ->  tables that point to them (L2, L1, refcount table, header)
-//! ```
-//!
-//! `imago` writes in this order, with one exception: it writes the pointer to a new table while that table's refcount
-//! is still in memory. It also issues no barriers, so the order holds in the page cache but not on the medium. The
-//! storage layer therefore tracks the table locations ([`Order`]). A table write waits until all earlier writes are
-//! durable and is itself synchronous, and a new table's refcount is written before any pointer to it. Other writes are
-//! not ordered.
+//! Tracks where the tables of an image are. Unused, but exported by release 0.3.
+
+#![allow(deprecated)]
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -25,6 +17,7 @@ const REFTABLE_FIELDS: u64 = 48;
 
 /// The on-disk state of an image's tables.
 #[derive(Debug)]
+#[deprecated(note = "`Image` orders its own writes")]
 pub struct Order {
     pub cluster_bits: u32,
     pub refcount_order: u32,
@@ -35,10 +28,6 @@ pub struct Order {
     pub blocks: Vec<u64>,
     /// Clusters that hold an L2 table or a refcount block, or held one.
     tables: HashSet<u64>,
-    /// The clusters that the L1 table points to.
-    l2_tables: HashSet<u64>,
-    /// Clusters whose L2 table was replaced by a copy. They may hold guest data again.
-    replaced: HashSet<u64>,
 }
 
 /// The pointers that a table write changes.
@@ -48,13 +37,6 @@ pub struct Pointers {
     blocks: Vec<(usize, u64)>,
     /// The new offset and cluster count of a relocated refcount table.
     pub reftable: Option<(u64, u64)>,
-}
-
-impl Pointers {
-    /// Whether the write changes an entry of the L1 table or the refcount table.
-    pub(super) fn has_entries(&self) -> bool {
-        !self.l1.is_empty() || !self.blocks.is_empty()
-    }
 }
 
 impl Order {
@@ -70,8 +52,6 @@ impl Order {
             reftable_offset: header.reftable_offset,
             blocks,
             tables: clusters.copied().collect(),
-            l2_tables: tables.l2_tables.iter().copied().collect(),
-            replaced: HashSet::new(),
         }
     }
 
@@ -79,16 +59,6 @@ impl Order {
     pub fn concerns(&self, write: &Range<u64>) -> bool {
         let mut clusters = write.start >> self.cluster_bits..write.end.div_ceil(1 << self.cluster_bits);
         self.touches_top_level(write) || clusters.any(|cluster| self.tables.contains(&cluster))
-    }
-
-    /// Whether a cluster currently holds the header or a table.
-    pub(super) fn is_metadata(&self, cluster: u64) -> bool {
-        self.touches_top_level(&(cluster << self.cluster_bits..(cluster + 1) << self.cluster_bits))
-            || (self.tables.contains(&cluster) && !self.replaced.contains(&cluster))
-    }
-
-    pub(super) fn is_l2_table(&self, cluster: u64) -> bool {
-        self.l2_tables.contains(&cluster)
     }
 
     /// Whether a range of bytes touches the header, the L1 table or the refcount table.
@@ -132,25 +102,15 @@ impl Order {
     pub fn follow(&mut self, pointers: &Pointers, blocks: Option<Vec<u64>>) {
         self.tables.extend(self.new_tables(pointers));
         for (at, entry) in &pointers.l1 {
-            let old = std::mem::replace(&mut self.l1[*at], *entry);
-            let [old, new] = [old, *entry].map(|entry| (entry & L2_OFFSET) >> self.cluster_bits);
-            if self.l2_tables.remove(&old) {
-                self.replaced.insert(old);
-            }
-            if new != 0 {
-                self.l2_tables.insert(new);
-                self.replaced.remove(&new);
-            }
+            self.l1[*at] = *entry;
         }
         for (at, entry) in &pointers.blocks {
             self.blocks[*at] = *entry;
-            self.replaced.remove(&(entry >> self.cluster_bits));
         }
         if let (Some((offset, _)), Some(blocks)) = (pointers.reftable, blocks) {
             self.reftable_offset = offset;
             for cluster in blocks.iter().filter(|block| **block != 0).map(|block| block >> self.cluster_bits) {
                 self.tables.insert(cluster);
-                self.replaced.remove(&cluster);
             }
             self.blocks = blocks;
         }

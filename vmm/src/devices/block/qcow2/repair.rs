@@ -1,6 +1,6 @@
 //! Repairs refcounts that a power loss left too low, before the image is written.
 //!
-//! Pointers are written last ([`order`](super::order)), so they are correct: a referenced cluster is in use regardless
+//! Pointers are written last, so they are correct: a referenced cluster is in use regardless
 //! of its refcount. Leaked clusters only waste space, and are left to `qemu-img check -r leaks`.
 
 use std::path::Path;
@@ -59,8 +59,8 @@ pub fn repair(path: &Path, header: &Header, tables: &Tables, file: &impl WriteAt
     Ok(())
 }
 
-/// The clusters that an L2 entry points to, and that `imago` frees with it.
-pub(super) fn clusters(entry: u64, cluster_bits: u32) -> std::ops::Range<u64> {
+/// The clusters that an L2 entry points to.
+fn clusters(entry: u64, cluster_bits: u32) -> std::ops::Range<u64> {
     if entry & COMPRESSED == 0 {
         let cluster = (entry & OFFSET) >> cluster_bits;
         return if entry & OFFSET == 0 { 0..0 } else { cluster..cluster + 1 };

@@ -1,11 +1,8 @@
 //! Validates the L1 table and the refcounts of all metadata before a qcow2 image is used.
 //!
 //! A table cluster with a refcount of zero would be allocated for guest data, which lets the guest overwrite the
-//! image's tables. `imago` 0.2.6 does not check for this, so it is checked once, here. A power
-//! loss can leave such refcounts, and [`repair`](super::repair) fixes them before the image is written. One case is
-//! worse: if the first clusters have no refcount block, `imago` allocates one at offset 0, which the refcount table
-//! cannot represent, and recurses until the stack overflows. That aborts the process, and no panic handler can catch
-//! it.
+//! image's tables. A power loss can leave such refcounts, and [`repair`](super::repair) fixes them before the image is
+//! written.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,8 +1,6 @@
 //! WRITE_ZEROES and DISCARD change nothing outside their range. A byte array is the model, and `qemu-img` reads the
 //! result independently.
 
-use std::sync::Barrier;
-
 use vmm_control::DiskFormat;
 
 use super::Image;
@@ -86,36 +84,6 @@ fn unmap_of_68_kib_after_a_snapshot_zeroes_only_68_kib() {
         range(&mut model, offset, 68 * KIB).fill(0);
         close_and_verify(&images, image, &model);
     }
-}
-
-/// Zeroing part of an unallocated cluster zeroed all of it, including what another request was writing there.
-#[test]
-fn zeroing_part_of_a_cluster_keeps_a_concurrent_write_to_the_rest() {
-    const CLUSTER: u64 = 64 * KIB;
-    const CLUSTERS: u64 = 128;
-    let images = Images::new();
-    images.qemu_img(&["create", "-f", "qcow2", TOP.0, &(CLUSTER * CLUSTERS).to_string()]);
-    // With O_DIRECT the writer blocks in the kernel, so the requests overlap on one CPU too.
-    let image = images.open_with(&[TOP], Some(4096)).unwrap();
-    let barrier = Barrier::new(2);
-    let in_each_cluster = |request: &dyn Fn(u64) -> std::io::Result<()>| {
-        // Errors are collected, since a panic would leave the other thread at the barrier.
-        let results = (0..CLUSTERS).map(|cluster| {
-            barrier.wait();
-            request(cluster * CLUSTER)
-        });
-        let errors: Vec<_> = results.filter_map(Result::err).collect();
-        assert!(errors.is_empty(), "{errors:?}");
-    };
-    std::thread::scope(|scope| {
-        scope.spawn(|| in_each_cluster(&|start| image.write(start, &[0x11; 4096])));
-        in_each_cluster(&|start| image.write_zeros(start + 8 * KIB, 4 * KIB));
-    });
-    let mut model = vec![0; (CLUSTER * CLUSTERS) as usize];
-    for cluster in 0..CLUSTERS {
-        range(&mut model, cluster * CLUSTER, 4096).fill(0x11);
-    }
-    close_and_verify(&images, image, &model);
 }
 
 #[test]

@@ -20,7 +20,7 @@ use super::locks::{Mutex, MutexGuard};
 use super::refcounts::Refcounts;
 use super::runtime::Task;
 use crate::devices::block::pending::ERESTARTSYS;
-use crate::devices::block::qcow2::chain::CheckedLayer;
+use crate::devices::block::qcow2::chain::Checked;
 
 /// The file is extended by as much as it has grown since it was opened, up to this size.
 const MAX_PREALLOCATION_BYTES: u64 = 32 << 20;
@@ -35,7 +35,7 @@ pub(super) struct Allocation {
 
 pub(super) struct Allocator {
     layout: Layout,
-    clusters_per_scan: u64,
+    limits: Limits,
     refcounts: Mutex<Refcounts>,
     /// The ends of the runs of free clusters, by their starts.
     free: RefCell<BTreeMap<u64, u64>>,
@@ -51,24 +51,19 @@ pub(super) struct Allocator {
 }
 
 impl Allocator {
-    pub fn new(
-        layout: Layout,
-        refcounts: Refcounts,
-        metadata: HashSet<u64>,
-        top: &CheckedLayer,
-        limits: Limits,
-    ) -> Self {
+    pub fn new(layout: Layout, refcounts: Refcounts, metadata: HashSet<u64>, chain: &Checked, limits: Limits) -> Self {
+        let top = &chain.layers[0];
         let end = top.file_bytes.div_ceil(layout.cluster_bytes());
         Self {
             layout,
-            clusters_per_scan: limits.clusters_per_scan,
+            limits,
             refcounts: Mutex::new(refcounts),
             free: RefCell::default(),
             metadata: RefCell::new(metadata),
             initial_end: end,
             end: Cell::new(end),
             extension: Mutex::new(()),
-            can_preallocate: Cell::new(top.file.is_regular()),
+            can_preallocate: Cell::new(top.file.is_regular() && !chain.is_top_only),
             first_unwritten: Cell::new(end),
         }
     }
@@ -149,16 +144,28 @@ impl Allocator {
         }
         let index = (refcounts.scanned_end / refcounts.clusters_per_block()) as usize;
         let clusters = refcounts.clusters_of(index).ok_or(Errno::NOSPC)?;
-        if !refcounts.has_block(index) {
+        if index == refcounts.table_entries() {
+            Box::pin(self.grow_refcount_table(task, &mut refcounts)).await?;
+        } else if !refcounts.has_block(index) {
             self.add_metadata(clusters.start);
             self.mark_written(clusters.start + 1);
             refcounts.create_block(task, index, clusters.start).await?;
         }
-        let next = refcounts.scanned_end..clusters.end.min(refcounts.scanned_end + self.clusters_per_scan);
+        let next = refcounts.scanned_end..clusters.end.min(refcounts.scanned_end + self.limits.clusters_per_scan);
         for run in refcounts.free_runs(task, index, next.clone()).await? {
             self.add_free(run);
         }
         refcounts.scanned_end = next.end;
+        Ok(())
+    }
+
+    async fn grow_refcount_table(&self, task: &Task, refcounts: &mut Refcounts) -> Result<()> {
+        let growth = refcounts.plan_growth(self.limits.refcount_table_growth).ok_or(Errno::NOSPC)?;
+        self.metadata.borrow_mut().extend(growth.blocks.start..growth.table.end);
+        self.mark_written(growth.table.end);
+        let old_table = refcounts.grow(task, growth).await?;
+        old_table.clone().for_each(|cluster| self.remove_metadata(cluster));
+        refcounts.unreferenced.push(old_table);
         Ok(())
     }
 

@@ -58,6 +58,12 @@ impl<'a> Buffers<'a> {
         &self.list
     }
 
+    /// Whether O_DIRECT accepts a transfer at this file offset. `alignment` is a power of two.
+    pub fn is_aligned(&self, offset: u64, alignment: u64) -> bool {
+        let bits = self.list.iter().fold(0, |bits, part| bits | part.iov_base.addr() | part.iov_len);
+        (offset | bits as u64).is_multiple_of(alignment)
+    }
+
     pub fn append(&mut self, other: Self) {
         self.list.extend(other.list);
         self.len += other.len;
@@ -87,6 +93,16 @@ impl<'a> Buffers<'a> {
         for part in self.list {
             // SAFETY: the memory is valid and writable for `'a`.
             unsafe { part.iov_base.cast::<u8>().write_bytes(0, part.iov_len) };
+        }
+    }
+
+    /// Fills the start of `target`, which must not be shorter than the buffers.
+    pub fn copy_to(self, mut target: &mut [u8]) {
+        for part in self.list {
+            let (bytes, rest) = target.split_at_mut(part.iov_len);
+            // SAFETY: the memory is valid for `'a`, and `target` is borrowed exclusively, so it is not part of it.
+            unsafe { part.iov_base.cast::<u8>().copy_to_nonoverlapping(bytes.as_mut_ptr(), bytes.len()) };
+            target = rest;
         }
     }
 

@@ -32,6 +32,8 @@ pub(super) struct Layer {
 pub(super) struct Disk {
     /// The top comes first.
     pub layers: Vec<Layer>,
+    /// Unallocated clusters read as zeros here, but not for a later reader of the whole chain.
+    pub has_closed_backing: bool,
     /// The layout and the L1 table offset of the top.
     pub layout: Layout,
     pub l1_offset: u64,
@@ -55,9 +57,17 @@ pub(super) fn new_buffer(len: u64) -> Result<AlignedBuffer> {
 }
 
 impl Disk {
-    pub fn new(layers: Vec<Layer>, layout: Layout, l1_offset: u64, allocator: Allocator, limits: Limits) -> Self {
+    pub fn new(
+        layers: Vec<Layer>,
+        has_closed_backing: bool,
+        layout: Layout,
+        l1_offset: u64,
+        allocator: Allocator,
+        limits: Limits,
+    ) -> Self {
         Self {
             layers,
+            has_closed_backing,
             layout,
             l1_offset,
             limits,

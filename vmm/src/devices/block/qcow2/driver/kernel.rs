@@ -1,15 +1,21 @@
-//! Operations on the files of a chain, and their execution by io_uring.
+//! Operations on the files of a chain, and their execution by io_uring or by worker threads.
 
 use std::io;
 use std::sync::Arc;
 
 use io_uring::{opcode, types};
+use rustix::fs::{FallocateFlags, fallocate};
 use vmm_sys_util::eventfd::EventFd;
 
 use super::buffers::Buffers;
 use crate::devices::block::backend::{Completion, DISCARD_MODE, Token};
+use crate::devices::block::pool::{Job, ThreadPool};
 use crate::devices::block::qcow2::storage::ImageFile;
 use crate::devices::block::uring::Ring;
+use crate::devices::block::worker::{self, Medium, Work};
+
+/// The queue depth of a disk without io_uring. The threads of 23 disks must fit the 1024 tasks that hostd allows a VMM.
+pub(super) const THREADS: usize = 32;
 
 /// Only reads go to a layer other than the top.
 pub(super) enum Operation<'a> {
@@ -44,11 +50,40 @@ impl Operation<'_> {
             Self::Read { .. } | Self::Sync => None,
         }
     }
+
+    fn record_start(&self, top: &ImageFile) -> io::Result<()> {
+        match self {
+            Self::Write { offset, buffers } => top.will_write(offset + buffers.len()),
+            Self::Preallocate { .. } | Self::Punch { .. } => top.may_write(),
+            Self::Read { .. } | Self::Sync => Ok(()),
+        }
+    }
+
+    fn record_end(&self, top: &ImageFile) {
+        if let Some((offset, len)) = self.changed_range() {
+            top.mark_dirty(offset, len);
+        }
+        #[cfg(test)]
+        match self {
+            Self::Write { offset, buffers } => top.journal.wrote(buffers.list(), *offset),
+            Self::Punch { offset, len } => top.journal.zeroed(*offset, *len),
+            Self::Preallocate { offset, len } => top.journal.extended(offset + len),
+            Self::Sync => top.journal.synced(),
+            Self::Read { .. } => {}
+        }
+    }
+}
+
+/// A longer list results in a short transfer, which the runtime continues.
+fn accepted_list<'a>(buffers: &'a Buffers<'_>) -> &'a [libc::iovec] {
+    &buffers.list()[..buffers.list().len().min(libc::UIO_MAXIOV as usize)]
 }
 
 /// Executes operations concurrently and in any order. Tests replace it with a simulated disk. The methods have the
 /// contracts of [`Backend`](crate::devices::block::backend::Backend).
 pub(super) trait Kernel {
+    const NAME: &'static str;
+
     fn completions(&self) -> &EventFd;
 
     /// # Safety
@@ -73,20 +108,21 @@ pub(super) struct RingKernel {
 }
 
 impl Kernel for RingKernel {
+    const NAME: &'static str = "qcow2 on io_uring";
+
     fn completions(&self) -> &EventFd {
         self.ring.completions()
     }
 
     unsafe fn start(&mut self, token: Token, operation: &Operation<'_>) -> io::Result<()> {
         let fd = |layer: usize| types::Fd(self.files[layer].descriptor());
-        // A longer list results in a short transfer, which the runtime continues.
-        let count = |buffers: &Buffers<'_>| buffers.list().len().min(libc::UIO_MAXIOV as usize) as u32;
+        let count = |buffers: &Buffers<'_>| accepted_list(buffers).len() as u32;
+        operation.record_start(&self.files[0])?;
         let entry = match operation {
             Operation::Read { layer, offset, buffers } => {
                 opcode::Readv::new(fd(*layer), buffers.list().as_ptr(), count(buffers)).offset(*offset).build()
             }
             Operation::Write { offset, buffers } => {
-                self.files[0].will_write(offset + buffers.len())?;
                 opcode::Writev::new(fd(0), buffers.list().as_ptr(), count(buffers)).offset(*offset).build()
             }
             Operation::Sync => opcode::Fsync::new(fd(0)).flags(types::FsyncFlags::DATASYNC).build(),
@@ -112,8 +148,74 @@ impl Kernel for RingKernel {
     }
 
     fn ended(&mut self, operation: &Operation<'_>) {
-        if let Some((offset, len)) = operation.changed_range() {
-            self.files[0].mark_dirty(offset, len);
-        }
+        operation.record_end(&self.files[0]);
+    }
+}
+
+pub(super) struct PoolKernel {
+    pub pool: ThreadPool,
+    /// The top comes first.
+    pub files: Vec<Arc<ImageFile>>,
+}
+
+impl PoolKernel {
+    fn job(&self, layer: usize, call: impl Fn(&std::fs::File) -> i64 + Send + 'static) -> Job {
+        let image = Arc::clone(&self.files[layer]);
+        Box::new(move || {
+            loop {
+                let result = call(&image.file);
+                if result != -i64::from(libc::EINTR) {
+                    return result;
+                }
+            }
+        })
+    }
+}
+
+impl Kernel for PoolKernel {
+    const NAME: &'static str = "qcow2 on worker threads";
+
+    fn completions(&self) -> &EventFd {
+        self.pool.completions()
+    }
+
+    unsafe fn start(&mut self, token: Token, operation: &Operation<'_>) -> io::Result<()> {
+        operation.record_start(&self.files[0])?;
+        let list = |buffers: &Buffers<'_>| worker::Buffers(accepted_list(buffers).to_vec());
+        let raw_job = |layer, work: Work| self.job(layer, move |file| file.carry_out(&work));
+        let job = match *operation {
+            Operation::Read { layer, offset, ref buffers } => {
+                raw_job(layer, Work::Read { offset, buffers: list(buffers) })
+            }
+            Operation::Write { offset, ref buffers } => {
+                raw_job(0, Work::Write { offset, buffers: list(buffers), durable: false })
+            }
+            Operation::Sync => raw_job(0, Work::Flush),
+            Operation::Punch { offset, len } => raw_job(0, Work::Discard { offset, len }),
+            Operation::Preallocate { offset, len } => self.job(0, move |file| {
+                let error = fallocate(file, FallocateFlags::empty(), offset, len).err();
+                error.map_or(0, |errno| -i64::from(errno.raw_os_error()))
+            }),
+        };
+        self.pool.start(token, job);
+        Ok(())
+    }
+
+    fn submit(&mut self) -> io::Result<()> {
+        self.pool.submit();
+        Ok(())
+    }
+
+    fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+        self.pool.cancel(tokens);
+        Ok(())
+    }
+
+    fn reap(&mut self, ended: &mut Vec<Completion>) {
+        self.pool.reap(ended);
+    }
+
+    fn ended(&mut self, operation: &Operation<'_>) {
+        operation.record_end(&self.files[0]);
     }
 }

@@ -11,7 +11,8 @@ use super::runtime::Task;
 /// Locks on ranges of the guest's disk. A request that uses the mapping of a range holds it shared, and one that changes
 /// the mapping holds its clusters exclusively. So a cluster is never freed while I/O to it is in flight.
 ///
-/// A task holds one range at a time, and takes it before any other lock.
+/// A task holds one range at a time, and takes it before any other lock. [`Sectors`](super::sectors::Sectors) has a
+/// second set, for ranges of the file, which is taken last.
 #[derive(Default)]
 pub(super) struct RangeLocks {
     shared: RefCell<Slab<Range<u64>>>,
@@ -35,6 +36,13 @@ impl RangeLocks {
         task.wait_until(|| is_free(&self.exclusive, &range)).await?;
         let key = self.shared.borrow_mut().insert(range);
         Ok(RangeGuard { task, ranges: &self.shared, key })
+    }
+
+    /// Takes all ranges at once: holding one while waiting for the next could deadlock.
+    pub async fn all_shared<'a>(&'a self, task: &'a Task, ranges: Vec<Range<u64>>) -> Result<Vec<RangeGuard<'a>>> {
+        task.wait_until(|| ranges.iter().all(|range| is_free(&self.exclusive, range))).await?;
+        let lock = |range| RangeGuard { task, ranges: &self.shared, key: self.shared.borrow_mut().insert(range) };
+        Ok(ranges.into_iter().map(lock).collect())
     }
 
     /// Waits until no exclusive lock overlaps the range, or until another task has made the lock unnecessary.

@@ -1,4 +1,4 @@
-//! The qcow2 driver that runs on the disk thread, with all I/O in io_uring (ADR 44).
+//! The qcow2 driver that runs on the disk thread, with all I/O in io_uring or on worker threads (ADR 44).
 //!
 //! Each request is a task of the [`runtime`]. It locks its guest range ([`locks`]), looks up the mapping ([`disk`],
 //! [`cache`]), and transfers data between the files and guest memory ([`read`], [`write`], [`zero`]). A write takes new
@@ -18,6 +18,7 @@ mod open;
 mod read;
 mod refcounts;
 mod runtime;
+mod sectors;
 mod write;
 mod zero;
 
@@ -33,11 +34,11 @@ use vmm_sys_util::eventfd::EventFd;
 use self::buffers::Buffers;
 use self::disk::Disk;
 use self::kernel::Kernel;
-pub(in crate::devices::block) use self::open::{open, why_unsupported};
+pub(in crate::devices::block) use self::open::{IoEngine, open};
 use self::runtime::{Runtime, Task};
 use crate::devices::block::backend::{Backend, Completion, Io, Token};
 
-/// Tests lower these limits.
+/// Tests change these limits.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     /// The L2 cache of a disk may always have this size, and more while all disks together have less than the total.
@@ -46,10 +47,12 @@ struct Limits {
     /// More changes than these are committed without a flush.
     changed_slices: usize,
     changed_runs: usize,
-    /// For copy-on-write, and again for compressed data.
+    /// For copy-on-write, and again for compressed data and for unaligned transfers.
     buffer_bytes: u64,
     /// Bounds the time and memory of a search for free clusters. A refcount block has up to 16 million entries.
     clusters_per_scan: u64,
+    /// The factor by which a full refcount table grows.
+    refcount_table_growth: u64,
 }
 
 const LIMITS: Limits = Limits {
@@ -59,6 +62,7 @@ const LIMITS: Limits = Limits {
     changed_runs: 65_536,
     buffer_bytes: 8 << 20,
     clusters_per_scan: 32_768,
+    refcount_table_growth: 2,
 };
 
 struct Qcow2<K> {
@@ -84,7 +88,7 @@ enum Request {
 
 impl<K: Kernel + Send> Backend for Qcow2<K> {
     fn name(&self) -> &'static str {
-        "qcow2 on io_uring"
+        K::NAME
     }
 
     fn caches_only_in_process(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Decides whether this driver can serve a validated chain, and builds its state.
+//! Builds the driver's state for a validated chain.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -9,11 +9,13 @@ use std::sync::Arc;
 use super::allocator::Allocator;
 use super::disk::{Disk, Layer};
 use super::format::Layout;
-use super::kernel::{Kernel, RingKernel};
+use super::kernel::{Kernel, PoolKernel, RingKernel, THREADS};
 use super::refcounts::Refcounts;
 use super::runtime::Runtime;
+use super::sectors::Sectors;
 use super::{LIMITS, Limits, Qcow2};
 use crate::devices::block::backend::Backend;
+use crate::devices::block::pool::ThreadPool;
 use crate::devices::block::qcow2::ImageError;
 use crate::devices::block::qcow2::chain::{Checked, Metadata};
 use crate::devices::block::qcow2::counts::WriteAt;
@@ -29,25 +31,32 @@ fn layout(header: &Header) -> Layout {
     Layout { cluster_bits: header.cluster_bits, has_zero_flag: header.version > 2 }
 }
 
-/// The reason why a chain needs [`Image`](crate::devices::block::qcow2::Image). `block_bytes` is the guest's unit of I/O.
-pub(in crate::devices::block) fn why_unsupported(chain: &Checked, block_bytes: u64) -> Option<&'static str> {
-    let alignment = chain.alignment().unwrap_or(1) as u64;
-    let is_aligned = |Metadata { header, .. }: &Metadata| {
-        header.cluster_bytes() >= alignment && header.size.is_multiple_of(alignment)
-    };
-    if block_bytes < alignment || !chain.layers.iter().flat_map(|layer| &layer.metadata).all(is_aligned) {
-        return Some("the sectors of the storage are larger than the disk's blocks or clusters");
-    }
-    let Metadata { header, tables } = chain.top();
-    let countable_bytes = (tables.refblocks.len() as u128) << (2 * header.cluster_bits + 3 - header.refcount_order);
-    // New tables take at most 1/32 of the data's size, with 512-byte clusters and 64-bit refcounts.
-    let needed_bytes = u128::from(chain.layers[0].file_bytes) + u128::from(header.size) * 9 / 8;
-    (!chain.is_read_only && countable_bytes < needed_bytes).then_some("the image may outgrow its refcount table")
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::devices::block) enum IoEngine {
+    /// Falls back to `Threads` on a host without io_uring.
+    Uring,
+    Threads,
+    /// Blocks the calling thread, so it is not for a disk thread.
+    Inline,
 }
 
-pub(in crate::devices::block) fn open(chain: Checked, ring: Ring) -> Result<Box<dyn Backend>, ImageError> {
+pub(in crate::devices::block) fn open(chain: Checked, engine: IoEngine) -> Result<Box<dyn Backend>, ImageError> {
     let files = chain.layers.iter().map(|layer| Arc::clone(&layer.file)).collect();
-    Ok(Box::new(open_on(chain, RingKernel { ring, files }, LIMITS)?))
+    let path = chain.layers[0].path.clone();
+    let threads = match engine {
+        IoEngine::Uring => match Ring::new() {
+            Ok(ring) => return Ok(Box::new(open_on(chain, RingKernel { ring, files }, LIMITS)?)),
+            Err(error) => {
+                let path = path.display();
+                tracing::warn!(%path, %error, "io_uring is not available; falling back to worker threads");
+                return open(chain, IoEngine::Threads);
+            }
+        },
+        IoEngine::Threads => THREADS,
+        IoEngine::Inline => 0,
+    };
+    let pool = ThreadPool::new(threads).map_err(|source| ImageError::Open { path, source })?;
+    Ok(Box::new(open_on(chain, PoolKernel { pool, files }, LIMITS)?))
 }
 
 pub(super) fn open_on<K: Kernel>(chain: Checked, kernel: K, limits: Limits) -> Result<Qcow2<K>, ImageError> {
@@ -66,9 +75,11 @@ pub(super) fn open_on<K: Kernel>(chain: Checked, kernel: K, limits: Limits) -> R
     let blocks = tables.refblocks.iter().map(|cluster| cluster << bits).collect();
     let (top_layout, l1_offset) = (layout(header), header.l1_offset);
     let refcounts = Refcounts::new(top_layout, header.refcount_order, header.reftable_offset, blocks);
-    let allocator = Allocator::new(top_layout, refcounts, metadata, top, limits);
+    let allocator = Allocator::new(top_layout, refcounts, metadata, &chain, limits);
+    let has_closed_backing = chain.is_top_only && header.backing_name.is_some();
     let (is_read_only, is_direct) = (chain.is_read_only, top.file.is_direct());
-    let runtime = Runtime::new(kernel, chain.alignment().unwrap_or(1) as u64);
+    let alignments = chain.layers.iter().map(|layer| layer.file.alignment().unwrap_or(1) as u64).collect();
+    let runtime = Runtime::new(kernel, Sectors::new(alignments, limits.buffer_bytes));
     let layers = chain.layers.into_iter().map(|layer| match layer.metadata {
         Some(Metadata { header, tables }) => {
             let l1 = tables.l1.into_iter().map(Cell::new).collect();
@@ -76,7 +87,7 @@ pub(super) fn open_on<K: Kernel>(chain: Checked, kernel: K, limits: Limits) -> R
         }
         None => Layer { path: layer.path, bytes: layer.file_bytes, layout: None, l1: Vec::new() },
     });
-    let disk = Rc::new(Disk::new(layers.collect(), top_layout, l1_offset, allocator, limits));
+    let disk = Rc::new(Disk::new(layers.collect(), has_closed_backing, top_layout, l1_offset, allocator, limits));
     Ok(Qcow2 { runtime, disk, is_read_only, is_direct })
 }
 

@@ -11,9 +11,18 @@ use super::format::{self, Layout};
 use super::kernel::Operation;
 use super::runtime::Task;
 use crate::devices::block::disk::AlignedBuffer;
+use crate::devices::block::qcow2::header::MAX_REFTABLE_BYTES;
 
 /// With 64 KiB clusters, these blocks count 32 GiB of the file.
 const CACHE_BYTES: u64 = 1 << 20;
+/// The header's `refcount_table_offset` and `refcount_table_clusters`. They share a sector, so they change atomically.
+const HEADER_FIELDS_OFFSET: u64 = 48;
+
+/// The clusters of a larger table, and directly before them those of the new blocks that count both.
+pub(super) struct TableGrowth {
+    pub blocks: Range<u64>,
+    pub table: Range<u64>,
+}
 
 struct Block {
     bytes: AlignedBuffer,
@@ -46,11 +55,15 @@ impl Refcounts {
         (self.layout.cluster_bytes() * 8) >> self.order
     }
 
-    /// The clusters that a block counts. `None` beyond the table, which this driver does not grow.
+    /// The clusters that a block counts. `None` beyond the largest possible file.
     pub fn clusters_of(&self, index: usize) -> Option<Range<u64>> {
         let start = index as u64 * self.clusters_per_block();
         let end = start + self.clusters_per_block();
-        (index < self.table.len() && end <= format::MAX_FILE_BYTES >> self.layout.cluster_bits).then_some(start..end)
+        (end <= format::MAX_FILE_BYTES >> self.layout.cluster_bits).then_some(start..end)
+    }
+
+    pub fn table_entries(&self) -> usize {
+        self.table.len()
     }
 
     pub fn has_block(&self, index: usize) -> bool {
@@ -118,6 +131,52 @@ impl Refcounts {
             }
         }
         Ok(runs)
+    }
+
+    fn table_clusters(&self) -> u64 {
+        (self.table.len() as u64 * 8) >> self.layout.cluster_bits
+    }
+
+    /// Uses the first clusters that the current table cannot count, which are therefore free. `None` if QEMU would
+    /// reject a larger table.
+    pub fn plan_growth(&self, factor: u64) -> Option<TableGrowth> {
+        let (bits, entries) = (self.layout.cluster_bits, self.table.len() as u64);
+        let table = (self.table_clusters() * factor).min(MAX_REFTABLE_BYTES >> bits);
+        // Each block also counts one block.
+        let blocks = table.div_ceil(self.clusters_per_block() - 1);
+        let start = entries * self.clusters_per_block();
+        let growth = TableGrowth { blocks: start..start + blocks, table: start + blocks..start + blocks + table };
+        ((entries + blocks) * 8 <= table << bits).then_some(growth)
+    }
+
+    /// Switches to a larger table, and returns the clusters of the old one.
+    ///
+    /// After an error the header may point to either table. Both stay valid: the old one is full, so it no longer
+    /// changes, and the next attempt writes the same bytes to the same place.
+    pub async fn grow(&mut self, task: &Task, TableGrowth { blocks, table }: TableGrowth) -> Result<Range<u64>> {
+        let (bits, new_clusters, table_clusters) =
+            (self.layout.cluster_bits, table.end - blocks.start, table.end - table.start);
+        let mut entries = self.table.clone();
+        entries.extend(blocks.clone().map(|cluster| cluster << bits));
+        entries.resize((table_clusters << bits) as usize / 8, 0);
+        let mut content = new_buffer(new_clusters << bits)?;
+        let (counts, table_bytes) = content.bytes_mut().split_at_mut(((blocks.end - blocks.start) << bits) as usize);
+        (0..new_clusters).for_each(|index| format::set_refcount(counts, index, self.order, 1));
+        format::encode_entries(entries.iter().copied(), table_bytes);
+        task.run([Operation::Write { offset: blocks.start << bits, buffers: Buffers::of(content.bytes_mut()) }])
+            .await?;
+        // The header must not point to an unwritten table.
+        task.run([Operation::Sync]).await?;
+
+        let mut fields = [&(table.start << bits).to_be_bytes()[..], &(table_clusters as u32).to_be_bytes()].concat();
+        task.run([Operation::Write { offset: HEADER_FIELDS_OFFSET, buffers: Buffers::of(&mut fields) }]).await?;
+        // A commit that is past its own syncs may free the old table next.
+        task.run([Operation::Sync]).await?;
+
+        let old_start = self.table_offset >> bits;
+        let old_table = old_start..old_start + self.table_clusters();
+        (self.table_offset, self.table) = (table.start << bits, entries);
+        Ok(old_table)
     }
 
     /// Creates a missing block in the first cluster that it counts. The table entry becomes durable with the first sync

@@ -17,6 +17,7 @@ use slab::Slab;
 use vmm_sys_util::eventfd::EventFd;
 
 use super::kernel::{Kernel, Operation};
+use super::sectors::Sectors;
 use crate::devices::block::backend::{Completion, Token};
 use crate::devices::block::config::QUEUE_SIZE;
 use crate::devices::block::pending::ERESTARTSYS;
@@ -75,13 +76,19 @@ impl Scheduler {
 /// The handle through which a request does I/O and waits for other requests.
 pub(super) struct Task {
     id: usize,
+    sectors: Rc<Sectors>,
     scheduler: Rc<RefCell<Scheduler>>,
 }
 
 impl Task {
-    /// Executes the operations concurrently, and waits for all of them even if one fails. Transfers are complete: a read
+    /// Executes the operations in any order, and leaves none in flight even if one fails. Transfers are complete: a read
     /// beyond the end of its file returns zeros.
     pub async fn run<'a>(&self, operations: impl IntoIterator<Item = Operation<'a>>) -> Result<()> {
+        self.sectors.run(self, operations.into_iter().collect()).await
+    }
+
+    /// Like [`run`](Self::run), but passes the operations to the kernel unchanged, and all at once.
+    pub async fn run_aligned<'a>(&self, operations: impl IntoIterator<Item = Operation<'a>>) -> Result<()> {
         for operation in operations {
             self.queue(operation)?;
         }
@@ -166,16 +173,22 @@ impl Task {
 pub(super) struct Runtime<K> {
     kernel: K,
     scheduler: Rc<RefCell<Scheduler>>,
-    /// The O_DIRECT alignment, or 1.
-    alignment: u64,
+    sectors: Rc<Sectors>,
     in_kernel: usize,
     reaped: Vec<Completion>,
     finished: Vec<Completion>,
 }
 
 impl<K: Kernel> Runtime<K> {
-    pub fn new(kernel: K, alignment: u64) -> Self {
-        Self { kernel, scheduler: Rc::default(), alignment, in_kernel: 0, reaped: Vec::new(), finished: Vec::new() }
+    pub fn new(kernel: K, sectors: Sectors) -> Self {
+        Self {
+            kernel,
+            scheduler: Rc::default(),
+            sectors: Rc::new(sectors),
+            in_kernel: 0,
+            reaped: Vec::new(),
+            finished: Vec::new(),
+        }
     }
 
     pub fn completions(&self) -> &EventFd {
@@ -186,7 +199,8 @@ impl<K: Kernel> Runtime<K> {
     pub fn spawn<F: Future<Output = Result<u64>> + 'static>(&mut self, token: Token, body: impl FnOnce(Task) -> F) {
         let mut scheduler = self.scheduler.borrow_mut();
         let id = scheduler.tasks.vacant_key();
-        let future = Box::pin(body(Task { id, scheduler: Rc::clone(&self.scheduler) }));
+        let future =
+            Box::pin(body(Task { id, sectors: Rc::clone(&self.sectors), scheduler: Rc::clone(&self.scheduler) }));
         let state = TaskState { token, future: Some(future), outstanding: 0, error: None, is_canceled: false };
         scheduler.tasks.insert(state);
         scheduler.ready.push_back(id);
@@ -259,7 +273,10 @@ impl<K: Kernel> Runtime<K> {
         let Ok(done) = u64::try_from(result) else {
             return scheduler.end_operation(id, Err(Errno::from_raw_os_error(-result as i32)));
         };
-        let is_read = matches!(started.operation, Operation::Read { .. });
+        let is_end_of_file = match started.operation {
+            Operation::Read { layer, .. } => done == 0 || !done.is_multiple_of(self.sectors.alignments[layer]),
+            _ => false,
+        };
         let (Operation::Read { offset, buffers, .. } | Operation::Write { offset, buffers }) = &mut started.operation
         else {
             return scheduler.end_operation(id, Ok(()));
@@ -268,7 +285,7 @@ impl<K: Kernel> Runtime<K> {
         *offset += done;
         let result = if buffers.is_empty() {
             Ok(())
-        } else if is_read && (done == 0 || !done.is_multiple_of(self.alignment)) {
+        } else if is_end_of_file {
             std::mem::take(buffers).fill_with_zeros();
             Ok(())
         } else if done == 0 {

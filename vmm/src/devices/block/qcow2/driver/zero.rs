@@ -45,7 +45,7 @@ impl Disk {
         let mut has_released = false;
         for part in format::split(range, self.layout.slice_span()) {
             let has_table = format::table_offset(self.l1_entry(part.start).get()).is_some();
-            if !has_table && self.is_already_zero(task, part.clone()).await? {
+            if !has_table && !self.has_closed_backing && self.is_already_zero(task, part.clone()).await? {
                 continue;
             }
             self.own_table(task, part.start).await?;
@@ -65,7 +65,7 @@ impl Disk {
         let (mut changes, mut has_released) = (self.changes.borrow_mut(), false);
         for start in whole.step_by(self.layout.cluster_bytes() as usize) {
             let old = self.entry(0, self.layout, &slice, start)?;
-            if old == Entry::Unallocated && self.layers.len() == 1 {
+            if old == Entry::Unallocated && self.layers.len() == 1 && !self.has_closed_backing {
                 continue;
             }
             let kept = old.owned_offset().filter(|_| !unmap);

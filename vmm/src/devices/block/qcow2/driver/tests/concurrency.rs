@@ -190,3 +190,39 @@ fn the_cache_holds_all_tables_unless_the_process_is_at_its_limit() {
         assert_eq!(count(&guest, Kind::Read) - 2 * 80, expected, "reads of tables");
     }
 }
+
+fn guest_on_large_sectors() -> Guest {
+    let images = Images::new();
+    qemu_img(&images, &format!("create -f qcow2 {TOP} 256k"));
+    let mut guest = Guest::open(images, &[], Some(PAGE), LIMITS);
+    guest.execute(Request::Write, 0..32 * PAGE);
+    guest
+}
+
+#[test]
+fn partial_writes_to_different_sectors_are_in_flight_together() {
+    let mut guest = guest_on_large_sectors();
+    (0..32).for_each(|sector| _ = guest.start(Request::Write, sector * PAGE..sector * PAGE + 512));
+    guest.run_except(|operation| operation.kind == Kind::Write);
+    assert_eq!(in_flight(&guest), [(Kind::Write, PAGE); 32]);
+    guest.close();
+}
+
+fn write_concurrently(ranges: [std::ops::Range<usize>; 2]) {
+    let mut guest = guest_on_large_sectors();
+    ranges.into_iter().for_each(|range| _ = guest.start(Request::Write, range));
+    // Any read sees the sector before both writes.
+    guest.run_except(|operation| operation.kind == Kind::Write);
+    guest.close();
+}
+
+#[test]
+fn a_partial_write_keeps_a_concurrent_write_to_the_rest_of_its_sector() {
+    write_concurrently([0..512, 512..1024]);
+}
+
+#[test]
+fn a_partial_write_keeps_a_concurrent_write_of_its_whole_sector() {
+    write_concurrently([0..512, 0..PAGE]);
+    write_concurrently([0..PAGE, 0..512]);
+}

@@ -1,22 +1,18 @@
 //! Damaged and unusual images, on real files and a real ring.
 
-use std::fs;
-use std::sync::Arc;
-
 use vmm_control::{BlockSize, DiskConfig, DiskFormat};
 
-use super::super::{open, why_unsupported};
+use super::super::IoEngine;
 use super::guest::{TOP, qemu_img};
 use crate::devices::block::backend::Backend;
 use crate::devices::block::disk::OpenDisk;
-use crate::devices::block::qcow2::chain::{Checked, Layer};
-use crate::devices::block::qcow2::exercise::{check_bytes, run_to_completion};
+use crate::devices::block::qcow2::Image;
+use crate::devices::block::qcow2::exercise::check_bytes;
 use crate::devices::block::qcow2::hostile_tests::image;
 use crate::devices::block::qcow2::interop_tests::Images;
 use crate::devices::block::qcow2::storage::ImageFile;
 use crate::devices::block::qcow2::tables::ReadAt;
-use crate::devices::block::uring::Ring;
-use crate::devices::block::worker::{Buffers, Work};
+use crate::devices::block::worker::{Buffers, Medium, Work};
 use crate::devices::block::{BlockConfig, DiskFiles};
 
 const CLUSTER: usize = 512;
@@ -26,8 +22,7 @@ const TABLE_SPAN: u64 = 32 << 10;
 const EIO: i64 = -(libc::EIO as i64);
 
 struct Opened {
-    backend: Box<dyn Backend>,
-    file: Arc<ImageFile>,
+    image: Image,
 }
 
 impl Opened {
@@ -37,16 +32,15 @@ impl Opened {
         bytes[24..32].copy_from_slice(&(2 * TABLE_SPAN).to_be_bytes());
         bytes[36..40].copy_from_slice(&2u32.to_be_bytes());
         bytes[4 * CLUSTER + 8..][..8].copy_from_slice(&entry.to_be_bytes());
-        let chain = check_bytes(&bytes).unwrap();
-        Self { file: Arc::clone(&chain.layers[0].file), backend: open(chain, Ring::new().unwrap()).unwrap() }
+        Self { image: Image::new(check_bytes(&bytes, None).unwrap(), IoEngine::Uring).unwrap() }
     }
 
-    fn run(&mut self, work: Work) -> i64 {
-        run_to_completion(&mut *self.backend, &work)
+    fn run(&self, work: Work) -> i64 {
+        self.image.carry_out(&work)
     }
 
     /// Reads a sector into `bytes`, or writes it.
-    fn transfer(&mut self, offset: u64, bytes: &mut [u8; 512], is_write: bool) -> i64 {
+    fn transfer(&self, offset: u64, bytes: &mut [u8; 512], is_write: bool) -> i64 {
         let buffers = Buffers(vec![libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: 512 }]);
         self.run(if is_write {
             Work::Write { offset, buffers, durable: false }
@@ -56,10 +50,10 @@ impl Opened {
     }
 
     /// Every request to the second cluster must fail and change nothing.
-    fn assert_entry_is_rejected(&mut self) {
+    fn assert_entry_is_rejected(&self) {
         assert_eq!(self.run(Work::Settle), 0);
         let content = |file: &ImageFile| file.read_at(0, file.bytes().unwrap() as usize).unwrap();
-        let before = content(&self.file);
+        let before = content(self.image.file());
         let results = [
             self.transfer(512, &mut [0xee; 512], true),
             self.transfer(512, &mut [0; 512], false),
@@ -68,7 +62,7 @@ impl Opened {
             self.run(Work::Settle),
         ];
         assert_eq!(results, [EIO, EIO, EIO, EIO, 0]);
-        assert!(content(&self.file) == before, "the image was modified");
+        assert!(content(self.image.file()) == before, "the image was modified");
         let mut first = [0; 512];
         assert_eq!((self.transfer(0, &mut first, false), first), (512, [0xda; 512]));
     }
@@ -88,7 +82,7 @@ fn an_entry_that_points_to_metadata_fails_only_its_own_requests_with_io_uring() 
 /// The entry points to a free cluster, in which a new L2 table is then allocated.
 #[test]
 fn a_table_allocated_under_an_entry_is_not_overwritten_with_io_uring() {
-    let mut opened = Opened::with_entry(OWNED | (6 * CLUSTER as u64));
+    let opened = Opened::with_entry(OWNED | (6 * CLUSTER as u64));
     assert_eq!(opened.transfer(512, &mut [0; 512], false), 512);
     assert_eq!(opened.transfer(TABLE_SPAN, &mut [7; 512], true), 512);
     opened.assert_entry_is_rejected();
@@ -120,30 +114,4 @@ fn opening_for_writes_invalidates_the_bitmaps_of_an_image_with_io_uring() {
         assert_eq!(backend_of(&images, read_only).name(), "qcow2 on io_uring");
         assert_eq!(qemu_img(&images, &format!("info {TOP}")).contains("since-backup"), read_only);
     }
-}
-
-#[test]
-fn images_that_this_driver_cannot_serve_use_the_other_one() {
-    let images = Images::new();
-    // The options, the size, the O_DIRECT alignment, the guest's block size, and a word of the reason.
-    for (options, size, alignment, block_bytes, expected) in [
-        ("cluster_size=64k", "14T", 512, 512, None),
-        ("cluster_size=64k", "1G", 4096, 4096, None),
-        ("cluster_size=64k", "15T", 512, 512, Some("refcount table")),
-        ("cluster_size=64k", "1G", 4096, 512, Some("sectors")),
-        ("cluster_size=64k", "1025k", 4096, 4096, Some("sectors")),
-        ("cluster_size=512", "1M", 4096, 4096, Some("sectors")),
-    ] {
-        qemu_img(&images, &format!("create -f qcow2 -o {options} {TOP} {size}"));
-        let layer =
-            Layer::new(images.path(TOP), DiskFormat::Qcow2, fs::File::open(images.path(TOP)).unwrap(), Some(alignment));
-        let reason = why_unsupported(&Checked::new(vec![layer], false).unwrap(), block_bytes);
-        assert_eq!(
-            reason.map(|reason| expected.filter(|word| reason.contains(word))),
-            expected.map(Some),
-            "{options} {size}"
-        );
-    }
-    qemu_img(&images, &format!("create -f qcow2 {TOP} 15T"));
-    assert_eq!(backend_of(&images, false).name(), "qcow2 on worker threads");
 }

@@ -77,7 +77,6 @@ impl Guest {
             Layer::new(images.path(name), format, file, alignment)
         });
         let chain = Checked::new(layers.collect(), false).unwrap();
-        assert_eq!(super::super::why_unsupported(&chain, alignment.unwrap_or(SECTOR) as u64), None);
         let disk = SimulatedDisk::new(names().map(|name| fs::read(images.path(name)).unwrap()).collect());
         disk.storage().alignment = alignment.unwrap_or(1);
         let backend = open_on(chain, disk.clone(), limits).unwrap();

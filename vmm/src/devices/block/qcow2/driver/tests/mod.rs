@@ -5,6 +5,8 @@
 
 mod concurrency;
 mod damage;
+mod engines;
+mod growth;
 mod guest;
 mod history;
 mod random;

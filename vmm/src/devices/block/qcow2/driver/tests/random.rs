@@ -8,7 +8,7 @@ use super::guest::{Guest, Request, TOP, qemu_img, read_with_qemu};
 use super::history::content;
 use super::simulated_disk::{Kind, SECTOR};
 use crate::devices::block::backend::Backend;
-use crate::devices::block::qcow2::interop_tests::{Images, noise};
+use crate::devices::block::qcow2::interop_tests::{Images, noise, refcount_table_clusters};
 
 const STEPS: usize = 900;
 const POWER_LOSSES: usize = 5;
@@ -22,6 +22,7 @@ const SMALL_LIMITS: Limits = Limits {
     changed_runs: 12,
     buffer_bytes: 4096,
     clusters_per_scan: 7,
+    refcount_table_growth: 70,
 };
 
 /// Creates the top from `source.raw` with these options, and returns its backing images.
@@ -96,7 +97,8 @@ impl Scenario {
         let spared = usize::from(storage.in_flight.len() > 1 && rng.random_ratio(9, 10));
         let position = rng.random_range(spared..storage.in_flight.len());
         let operation = &storage.in_flight[position];
-        let part = rng.random_range(0..=operation.len / self.block_bytes) * self.block_bytes;
+        let sector_bytes = storage.alignment.max(SECTOR);
+        let part = rng.random_range(0..=operation.len / sector_bytes) * sector_bytes;
         let (limit, errno) = match rng.random_range(0..60) {
             0..30 if operation.is_canceled => (0, Some(libc::ECANCELED)),
             0 if self.has_faults => (part, Some(libc::EIO)),
@@ -122,7 +124,7 @@ impl Scenario {
     }
 }
 
-fn run(create: Create, cluster_bytes: usize, options: &str, seed: u64) {
+fn run(create: Create, cluster_bytes: usize, options: &str, seed: u64) -> Guest {
     println!("seed {seed}: cluster_size={cluster_bytes},{options}");
     let (images, mut rng) = (Images::new(), StdRng::seed_from_u64(seed));
     let sectors =
@@ -130,10 +132,12 @@ fn run(create: Create, cluster_bytes: usize, options: &str, seed: u64) {
     let source = sectors.collect::<Vec<_>>().concat();
     images.raw("source.raw", &source);
     let backing = create(&images, &format!("cluster_size={cluster_bytes},{options}"));
-    let alignment = [None, Some(SECTOR), Some(cluster_bytes.min(4096))][rng.random_range(0..3)];
+    // Two of every four seeds need read-modify-write.
+    let aligned = [(None, SECTOR), (Some(SECTOR), SECTOR), (Some(4096), 4096)][rng.random_range(0..3)];
+    let (alignment, block_bytes) = if seed % 4 < 2 { aligned } else { (Some(4096), SECTOR) };
     let guest = Guest::open(images, &backing, alignment, if rng.random() { LIMITS } else { SMALL_LIMITS });
     guest.disk.storage().fallocate_errno = rng.random_ratio(1, 3).then_some(libc::EOPNOTSUPP);
-    let (block_bytes, has_faults) = (alignment.unwrap_or(SECTOR), seed % 2 == 1);
+    let has_faults = seed % 2 == 1;
     let mut scenario = Scenario { guest, rng, block_bytes, cluster_bytes, has_faults, last_offset: 0 };
     for step in 1..=STEPS {
         scenario.step();
@@ -150,12 +154,16 @@ fn run(create: Create, cluster_bytes: usize, options: &str, seed: u64) {
     if qemu_img(&guest.images, "snapshot -l copy.qcow2").contains("before") {
         assert!(read_with_qemu(&guest.images, "-l before", "copy.qcow2") == source, "the snapshot has changed");
     }
+    guest
+}
+
+fn seeds() -> std::ops::Range<u64> {
+    0..std::env::var("QCOW2_SEEDS").map_or(4, |seeds| seeds.parse().unwrap())
 }
 
 fn run_all(create: Create, variants: &[(usize, &str)]) {
-    let seeds = std::env::var("QCOW2_SEEDS").map_or(2, |seeds| seeds.parse().unwrap());
     for (number, (cluster_bytes, options)) in (0..).zip(variants) {
-        for seed in 0..seeds {
+        for seed in seeds() {
             run(create, *cluster_bytes, options, number << 32 | seed);
         }
     }
@@ -199,6 +207,16 @@ fn data_that_compresses_poorly_is_inflated_in_several_steps() {
 #[test]
 fn an_image_with_an_internal_snapshot_matches_the_model() {
     run_all(with_snapshot, &USUAL);
+}
+
+#[test]
+fn an_image_that_outgrows_its_refcount_table_matches_the_model() {
+    let create: Create = |images, _| {
+        images.create_with_nearly_full_refcount_table(TOP, DISK_BYTES);
+        Vec::new()
+    };
+    let has_grown = |seed: &u64| refcount_table_clusters(&run(create, 512, "", *seed).disk.storage().files[0]) > 1;
+    assert_ne!(seeds().filter(has_grown).count(), 0);
 }
 
 #[test]

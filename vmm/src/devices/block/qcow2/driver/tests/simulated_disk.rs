@@ -163,6 +163,8 @@ impl SimulatedDisk {
 }
 
 impl Kernel for SimulatedDisk {
+    const NAME: &'static str = "qcow2 on a simulated disk";
+
     fn completions(&self) -> &EventFd {
         &self.0.1
     }

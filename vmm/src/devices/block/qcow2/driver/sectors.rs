@@ -1,0 +1,108 @@
+//! Adapts operations to the O_DIRECT alignment of their file, so that the rest of the driver can ignore it.
+//!
+//! An unaligned transfer goes through a bounce buffer. A write of part of a sector reads the rest first, and excludes
+//! all other writes to that sector meanwhile. Reads need no lock, because the rest is rewritten unchanged.
+
+use rustix::io::Result;
+
+use super::buffers::Buffers;
+use super::disk::new_buffer;
+use super::format;
+use super::kernel::Operation;
+use super::locks::{Budget, RangeLocks};
+use super::runtime::Task;
+use crate::devices::block::config::SECTOR_BYTES;
+
+pub(super) struct Sectors {
+    /// By layer; 1 without O_DIRECT.
+    pub alignments: Vec<u64>,
+    /// On ranges of the top file. A task that holds one waits only for I/O.
+    write_locks: RangeLocks,
+    bounce_buffers: Budget,
+    max_bounce_bytes: u64,
+}
+
+impl Sectors {
+    pub fn new(alignments: Vec<u64>, buffer_bytes: u64) -> Self {
+        let max_bounce_bytes = (buffer_bytes / 8).next_multiple_of(format::PAGE_BYTES);
+        Self {
+            alignments,
+            write_locks: RangeLocks::default(),
+            bounce_buffers: Budget::new(buffer_bytes),
+            max_bounce_bytes,
+        }
+    }
+
+    pub async fn run(&self, task: &Task, operations: Vec<Operation<'_>>) -> Result<()> {
+        let top = self.alignments[0];
+        let (mut aligned, mut written, mut reads, mut writes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        for operation in operations {
+            match operation {
+                Operation::Read { layer, offset, buffers } if !buffers.is_aligned(offset, self.alignments[layer]) => {
+                    reads.push((layer, offset, buffers));
+                }
+                Operation::Write { offset, buffers } if !buffers.is_aligned(offset, top) => {
+                    writes.push((offset, buffers))
+                }
+                // No guest writes part of a 512-byte sector.
+                Operation::Write { offset, ref buffers } if top > SECTOR_BYTES => {
+                    written.push(offset..offset + buffers.len());
+                    aligned.push(operation);
+                }
+                Operation::Preallocate { offset, len } => {
+                    let whole = format::widen(&(offset..offset + len), top);
+                    aligned.push(Operation::Preallocate { offset: whole.start, len: whole.end - whole.start });
+                }
+                Operation::Punch { offset, len } => {
+                    let (start, end) = (offset.next_multiple_of(top), (offset + len) / top * top);
+                    aligned.extend((start < end).then(|| Operation::Punch { offset: start, len: end - start }));
+                }
+                _ => aligned.push(operation),
+            }
+        }
+        let locks = self.write_locks.all_shared(task, written).await?;
+        task.run_aligned(aligned).await?;
+        drop(locks);
+        // Boxed, so that these rare paths do not enlarge the future of every request.
+        for (layer, offset, buffers) in reads {
+            Box::pin(self.read_unaligned(task, layer, offset, buffers)).await?;
+        }
+        for (offset, buffers) in writes {
+            Box::pin(self.write_unaligned(task, offset, buffers)).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_unaligned(&self, task: &Task, layer: usize, offset: u64, mut target: Buffers<'_>) -> Result<()> {
+        for part in format::split(offset..offset + target.len(), self.max_bounce_bytes) {
+            let whole = format::widen(&part, self.alignments[layer]);
+            let _memory = self.bounce_buffers.reserve(task, whole.end - whole.start).await?;
+            let mut bounce = new_buffer(whole.end - whole.start)?;
+            let buffers = Buffers::of(bounce.bytes_mut());
+            task.run_aligned([Operation::Read { layer, offset: whole.start, buffers }]).await?;
+            target.take_front(part.end - part.start).fill_from(&bounce.bytes()[(part.start - whole.start) as usize..]);
+        }
+        Ok(())
+    }
+
+    async fn write_unaligned(&self, task: &Task, offset: u64, mut source: Buffers<'_>) -> Result<()> {
+        let sector_bytes = self.alignments[0];
+        for part in format::split(offset..offset + source.len(), self.max_bounce_bytes) {
+            let whole = format::widen(&part, sector_bytes);
+            let _memory = self.bounce_buffers.reserve(task, whole.end - whole.start).await?;
+            let mut bounce = new_buffer(whole.end - whole.start)?;
+            let _lock = self.write_locks.exclusive(task, whole.clone()).await?;
+            let starts = whole.clone().step_by(sector_bytes as usize);
+            let sectors = starts.zip(bounce.bytes_mut().chunks_mut(sector_bytes as usize));
+            let partial = sectors.filter(|(start, _)| *start < part.start || start + sector_bytes > part.end);
+            let reads =
+                partial.map(|(offset, sector)| Operation::Read { layer: 0, offset, buffers: Buffers::of(sector) });
+            task.run_aligned(reads).await?;
+            let data = source.take_front(part.end - part.start);
+            data.copy_to(&mut bounce.bytes_mut()[(part.start - whole.start) as usize..]);
+            let buffers = Buffers::of(bounce.bytes_mut());
+            task.run_aligned([Operation::Write { offset: whole.start, buffers }]).await?;
+        }
+        Ok(())
+    }
+}
