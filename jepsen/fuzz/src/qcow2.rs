@@ -1,7 +1,5 @@
 //! A small qcow2 image, written by hand: header, refcount table, one refcount block, an L1 table, an L2 table, a cluster of data.
 
-use std::sync::Once;
-
 pub const CLUSTER: usize = 512;
 pub const CLUSTERS: usize = 6;
 pub const DISK_BYTES: u64 = 16 << 10;
@@ -42,19 +40,4 @@ pub fn put(bytes: &mut [u8], at: usize, value: &[u8]) {
     let Some(place) = bytes.get_mut(at..) else { return };
     let len = value.len().min(place.len());
     place[..len].copy_from_slice(&value[..len]);
-}
-
-/// Tolerates panics in the qcow2 library, because the VMM catches them and fails only the image. All other panics abort
-/// through libFuzzer's hook.
-pub fn let_the_library_panic() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let aborts = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |panic| {
-            let in_library = panic.location().is_some_and(|location| location.file().contains("/imago-"));
-            if !in_library {
-                aborts(panic);
-            }
-        }));
-    });
 }

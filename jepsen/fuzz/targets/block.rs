@@ -49,7 +49,6 @@ const MAX_TURNS: usize = 2000;
 fuzz::mutate_pieces!();
 
 fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
-    qcow2::let_the_library_panic();
     let mut pieces = Pieces(data);
     let (shape, settings) = pieces.next().unwrap_or((0, &[]));
     let mut disk = Disk::new(shape, Fields(settings));

@@ -28,7 +28,6 @@ const MAX_STEPS: usize = 32;
 fuzz::mutate_pieces!();
 
 fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
-    qcow2::let_the_library_panic();
     let (mut image, mut steps) = (qcow2::image(), Vec::new());
     for (tag, body) in Pieces(data) {
         let mut fields = Fields(body);
