@@ -27,10 +27,14 @@ pub struct PullRequest {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pulled {
+pub struct PullResponse {
     pub what: Committed,
-    pub outlook: Outlook,
+    pub outlook: MembershipView,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PullResponse`")]
+pub use self::PullResponse as Pulled;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Committed {
@@ -46,7 +50,7 @@ pub enum Committed {
 
 /// The Raft membership and leader, which only members know directly.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outlook {
+pub struct MembershipView {
     pub leader: Option<HostId>,
     pub voters: Vec<HostId>,
     pub learners: Vec<HostId>,
@@ -54,7 +58,11 @@ pub struct Outlook {
     pub since: Option<LogId>,
 }
 
-impl Outlook {
+#[doc(hidden)]
+#[deprecated(note = "use `MembershipView`")]
+pub use self::MembershipView as Outlook;
+
+impl MembershipView {
     /// Whether `host`, which was a member as of `until`, has been removed since.
     pub(crate) fn ends_membership_of(&self, host: HostId, until: Option<LogId>) -> bool {
         self.since > until && !self.voters.contains(&host) && !self.learners.contains(&host)

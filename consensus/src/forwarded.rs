@@ -5,7 +5,11 @@ use statemachine::codec::{self, CodecError};
 use statemachine::command::Request;
 
 /// The maximum number of commands in one message.
-pub const TOGETHER: usize = 256;
+pub const MAX_COMMANDS_PER_MESSAGE: usize = 256;
+
+#[doc(hidden)]
+#[deprecated(note = "use `MAX_COMMANDS_PER_MESSAGE`")]
+pub use self::MAX_COMMANDS_PER_MESSAGE as TOGETHER;
 
 /// A command that its sender has encoded, so that it is encoded only once.
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,9 +33,9 @@ pub fn encode(commands: &[EncodedCommand]) -> Vec<u8> {
 /// Decodes the commands of a message from a peer.
 pub fn decode(body: &[u8]) -> Result<Vec<Request>, CodecError> {
     let commands: Vec<EncodedCommand> = codec::decode(body)?;
-    if commands.len() > TOGETHER {
+    if commands.len() > MAX_COMMANDS_PER_MESSAGE {
         return Err(CodecError::BadValue(format!(
-            "a message has {} commands, but the limit is {TOGETHER}",
+            "a message has {} commands, but the limit is {MAX_COMMANDS_PER_MESSAGE}",
             commands.len()
         )));
     }

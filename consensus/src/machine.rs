@@ -53,7 +53,7 @@ pub struct Hardware {
 
 /// Identifies a file, but not its copies: the inode and the creation time in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Place {
+struct FileIdentity {
     inode: u64,
     born_ns: i128,
 }
@@ -61,7 +61,7 @@ struct Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     boot: BootId,
-    place: Place,
+    place: FileIdentity,
     hardware: Hardware,
 }
 
@@ -125,7 +125,7 @@ pub fn check(data_dir: &Path, name: &str, boot: BootId, hardware: &Hardware) -> 
 
 /// Detects a restore that kept the record's inode. A tool that preserves timestamps leaves the vote's file with a ctime
 /// after its mtime. Any other tool modifies the record, which hostd writes only at its creation.
-fn is_overwritten(data_dir: &Path, record: &Path, place: Place) -> bool {
+fn is_overwritten(data_dir: &Path, record: &Path, place: FileIdentity) -> bool {
     let ns = |seconds: i64, nanoseconds: i64| i128::from(seconds) * 1_000_000_000 + i128::from(nanoseconds);
     let modified_ns = |file: &fs::Metadata| ns(file.mtime(), file.mtime_nsec());
     let is_backdated = |file: fs::Metadata| ns(file.ctime(), file.ctime_nsec()) > modified_ns(&file) + SAME_WRITE_NS;
@@ -153,7 +153,7 @@ pub fn adopt(data_dir: &Path) -> Result<(), MachineError> {
     })
 }
 
-fn file_id_of(path: &Path) -> Result<Place, MachineError> {
+fn file_id_of(path: &Path) -> Result<FileIdentity, MachineError> {
     let failed = |source| MachineError::File { operation: "stat", path: path.to_owned(), source };
     let inode = fs::metadata(path).map_err(failed)?.ino();
     // If the file system has no creation time, only the inode is compared.
@@ -161,7 +161,7 @@ fn file_id_of(path: &Path) -> Result<Place, MachineError> {
     let born = stat.filter(|stat| StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::BTIME));
     let born_ns =
         born.map_or(0, |stat| i128::from(stat.stx_btime.tv_sec) * 1_000_000_000 + i128::from(stat.stx_btime.tv_nsec));
-    Ok(Place { inode, born_ns })
+    Ok(FileIdentity { inode, born_ns })
 }
 
 /// The record contains the identity of its own file, so create the file first and rename it last.

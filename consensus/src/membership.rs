@@ -17,7 +17,7 @@ pub(crate) mod quorum;
 use std::collections::{BTreeMap, BTreeSet};
 
 use statemachine::mutant::{self, Mutant};
-use statemachine::state::{Administrative, Host, Liveness};
+use statemachine::state::{AdministrativeState, Host, Liveness};
 use statemachine::{HostId, State};
 
 use self::quorum::Availability;
@@ -28,7 +28,7 @@ pub const STANDBY_LEARNERS: usize = 4;
 
 /// The membership as the leader knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Current {
+pub struct CurrentMembership {
     pub leader: HostId,
     pub voters: BTreeSet<HostId>,
     /// All members, with their addresses from the membership entry.
@@ -43,14 +43,18 @@ pub struct Current {
     pub joint: Option<BTreeSet<HostId>>,
 }
 
-impl Current {
+#[doc(hidden)]
+#[deprecated(note = "use `CurrentMembership`")]
+pub use self::CurrentMembership as Current;
+
+impl CurrentMembership {
     pub fn learners(&self) -> impl Iterator<Item = HostId> {
         self.addresses.keys().copied().filter(|host| !self.voters.contains(host))
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum MembershipStep {
     AddLearner {
         host: HostId,
         address: String,
@@ -71,24 +75,34 @@ pub enum Step {
     },
 }
 
-impl Step {
+#[doc(hidden)]
+#[deprecated(note = "use `MembershipStep`")]
+pub use self::MembershipStep as Step;
+
+impl MembershipStep {
     /// False for a leadership transfer, which is only requested. Every other step is committed when it has been taken.
+    pub fn completes_synchronously(&self) -> bool {
+        !matches!(self, MembershipStep::TransferLeader { .. })
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `completes_synchronously`")]
     pub fn is_done_when_taken(&self) -> bool {
-        !matches!(self, Step::TransferLeader { .. })
+        self.completes_synchronously()
     }
 }
 
 /// The next step towards the membership that `state` requires. `None` if there is nothing to do, or nothing is allowed
 /// now. Assumes that the hosts that are alive in the log respond.
-pub fn plan(state: &State, current: &Current) -> Option<Step> {
+pub fn plan(state: &State, current: &CurrentMembership) -> Option<MembershipStep> {
     plan_with(state, current, &Availability::from_log(state, current))
 }
 
-pub(crate) fn plan_with(state: &State, current: &Current, hosts: &Availability) -> Option<Step> {
+pub(crate) fn plan_with(state: &State, current: &CurrentMembership, hosts: &Availability) -> Option<MembershipStep> {
     if current.is_changing {
         return None;
     }
-    let is_allowed = |step: &Step| hosts.allows(current, step);
+    let is_allowed = |step: &MembershipStep| hosts.allows(current, step);
     let voters = || change_voters(state, current, hosts).filter(is_allowed);
     if current.joint.is_some() {
         return voters();
@@ -97,7 +111,7 @@ pub(crate) fn plan_with(state: &State, current: &Current, hosts: &Availability) 
     step.or_else(|| leaving(state, current)).or_else(|| moved(state, current)).or_else(|| joining(state, current))
 }
 
-fn change_voters(state: &State, current: &Current, hosts: &Availability) -> Option<Step> {
+fn change_voters(state: &State, current: &CurrentMembership, hosts: &Availability) -> Option<MembershipStep> {
     // A committed joint configuration means that the previous leader failed before the second half of a change.
     // Complete it, because until then every commit needs a majority of both configurations (found by the simulation,
     // seed 50).
@@ -107,26 +121,27 @@ fn change_voters(state: &State, current: &Current, hosts: &Availability) -> Opti
             // A leader that removes itself leaves the site leaderless, so first transfer to a voter of both
             // configurations.
             let successor = current.voters.intersection(&wanted).find(|host| hosts.responds(**host));
-            return successor.map(|to| Step::TransferLeader { to: *to });
+            return successor.map(|to| MembershipStep::TransferLeader { to: *to });
         }
-        return Some(Step::SetVoters(wanted));
+        return Some(MembershipStep::SetVoters(wanted));
     }
     None
 }
 
 /// The step that moves the leadership away from a witness, or the vote away from a single voter that is about to go down.
-fn hand_over(state: &State, current: &Current, hosts: &Availability) -> Option<Step> {
+fn hand_over(state: &State, current: &CurrentMembership, hosts: &Availability) -> Option<MembershipStep> {
     let is_ready = |id: &HostId| {
         let host = state.hosts.get(id).filter(|_| *id != current.leader && current.caught_up.contains(id));
         hosts.responds(*id) && host.is_some_and(|host| host.liveness == Liveness::Alive && !host.is_witness())
     };
     let is_leaving = |id: &HostId| {
-        let in_maintenance = state.hosts.get(id).is_some_and(|host| host.administrative == Administrative::Maintenance);
+        let in_maintenance =
+            state.hosts.get(id).is_some_and(|host| host.administrative == AdministrativeState::Maintenance);
         in_maintenance || state.shutdowns.contains(id)
     };
     if state.is_witness(current.leader) {
         let to = current.voters.iter().copied().filter(is_ready).min_by_key(is_leaving)?;
-        return Some(Step::TransferLeader { to });
+        return Some(MembershipStep::TransferLeader { to });
     }
     if mutant::is_on(Mutant::VoteKeptInMaintenance) {
         return None;
@@ -138,8 +153,8 @@ fn hand_over(state: &State, current: &Current, hosts: &Availability) -> Option<S
     }
     let to = current.addresses.keys().copied().find(|host| is_ready(host) && !is_leaving(host))?;
     match current.voters.contains(&to) {
-        true => Some(Step::TransferLeader { to }),
-        false => (current.voters.len() == 1).then(|| Step::SetVoters([current.leader, to].into())),
+        true => Some(MembershipStep::TransferLeader { to }),
+        false => (current.voters.len() == 1).then(|| MembershipStep::SetVoters([current.leader, to].into())),
     }
 }
 
@@ -158,11 +173,11 @@ pub enum Release {
     Nobody,
 }
 
-pub fn release(state: &State, current: &Current, host: HostId) -> Release {
+pub fn release(state: &State, current: &CurrentMembership, host: HostId) -> Release {
     release_with(state, current, host, &Availability::from_log(state, current))
 }
 
-pub(crate) fn release_with(state: &State, current: &Current, host: HostId, hosts: &Availability) -> Release {
+pub(crate) fn release_with(state: &State, current: &CurrentMembership, host: HostId, hosts: &Availability) -> Release {
     if !current.voters.contains(&host) {
         return Release::NoVoter;
     }
@@ -188,7 +203,7 @@ pub(crate) fn release_with(state: &State, current: &Current, host: HostId, hosts
 
 /// Keeps the voters that are still in the site and fills up from caught-up learners. Shrinks to a single voter if the
 /// site has too few hosts to tolerate a failure.
-fn wanted_voters(state: &State, current: &Current, hosts: &Availability) -> BTreeSet<HostId> {
+fn wanted_voters(state: &State, current: &CurrentMembership, hosts: &Availability) -> BTreeSet<HostId> {
     let kept: BTreeSet<HostId> = current.voters.iter().copied().filter(|host| state.hosts.contains(host)).collect();
     if state.hosts.len() < VOTERS_MIN {
         // The single voter has the only copy of the CA key, which a witness never gets.
@@ -196,7 +211,7 @@ fn wanted_voters(state: &State, current: &Current, hosts: &Availability) -> BTre
         let alone = eligible.min_by_key(|host| *host != current.leader);
         return alone.into_iter().collect();
     }
-    let mut choice = Choice { state, current, hosts, voters: kept.clone() };
+    let mut choice = VoterSelection { state, current, hosts, voters: kept.clone() };
     let size = voter_count(state);
     while choice.voters.len() > size && choice.drop_one() {}
     while choice.voters.len() < size && choice.add_one() {}
@@ -222,14 +237,14 @@ fn voter_count(state: &State) -> usize {
 
 /// A voter set under construction. The leader always stays in it, because removing itself would leave the site
 /// leaderless.
-struct Choice<'a> {
+struct VoterSelection<'a> {
     state: &'a State,
-    current: &'a Current,
+    current: &'a CurrentMembership,
     hosts: &'a Availability,
     voters: BTreeSet<HostId>,
 }
 
-impl Choice<'_> {
+impl VoterSelection<'_> {
     fn domain(&self, host: HostId) -> Option<&str> {
         let domain = self.state.hosts.get(&host)?.failure_domain.as_str();
         (!domain.is_empty()).then_some(domain)
@@ -278,18 +293,18 @@ impl Choice<'_> {
     }
 }
 
-fn leaving(state: &State, current: &Current) -> Option<Step> {
-    current.learners().find(|host| !state.hosts.contains(host)).map(|host| Step::RemoveLearner { host })
+fn leaving(state: &State, current: &CurrentMembership) -> Option<MembershipStep> {
+    current.learners().find(|host| !state.hosts.contains(host)).map(|host| MembershipStep::RemoveLearner { host })
 }
 
-fn moved(state: &State, current: &Current) -> Option<Step> {
+fn moved(state: &State, current: &CurrentMembership) -> Option<MembershipStep> {
     current.addresses.iter().find_map(|(host, address)| {
         let known = state.hosts.get(host)?;
-        (known.address != *address).then(|| Step::SetAddress { host: *host, address: known.address.clone() })
+        (known.address != *address).then(|| MembershipStep::SetAddress { host: *host, address: known.address.clone() })
     })
 }
 
-fn joining(state: &State, current: &Current) -> Option<Step> {
+fn joining(state: &State, current: &CurrentMembership) -> Option<MembershipStep> {
     let count = voter_count(state);
     let standby = count - current.voters.len().min(count) + STANDBY_LEARNERS;
     let voted: BTreeSet<&str> =
@@ -298,11 +313,11 @@ fn joining(state: &State, current: &Current) -> Option<Step> {
     let outside = state.hosts.iter().filter(|(host, _)| !current.addresses.contains_key(host));
     let (host, known) = outside.min_by_key(|(id, host)| (!is_alive(host), !brings_domain(host), **id))?;
     if current.learners().count() < standby {
-        return Some(Step::AddLearner { host: *host, address: known.address.clone() });
+        return Some(MembershipStep::AddLearner { host: *host, address: known.address.clone() });
     }
     // Evict an unreachable learner, whose slot a reachable host needs in order to replace a voter.
     let unreachable_learner = current.learners().find(|learner| current.gone.contains(learner))?;
-    is_alive(known).then_some(Step::RemoveLearner { host: unreachable_learner })
+    is_alive(known).then_some(MembershipStep::RemoveLearner { host: unreachable_learner })
 }
 
 /// A host that has joined but not reported yet counts as alive, because it learns of its join by becoming a learner.
@@ -344,7 +359,7 @@ mod tests {
                 },
                 previous_boots: Default::default(),
                 report_counter: 0,
-                administrative: Administrative::Active,
+                administrative: AdministrativeState::Active,
                 liveness: *liveness,
                 spm_priority: 5,
                 usage: HostUsage::default(),
@@ -364,9 +379,9 @@ mod tests {
     }
 
     /// Host 1 is the leader, and every learner has caught up.
-    fn members(voters: &[u64], learners: &[u64]) -> Current {
+    fn members(voters: &[u64], learners: &[u64]) -> CurrentMembership {
         let all = voters.iter().chain(learners);
-        Current {
+        CurrentMembership {
             leader: HostId(1),
             voters: ids(voters),
             addresses: all.map(|host| (HostId(*host), address(*host))).collect(),
@@ -378,19 +393,19 @@ mod tests {
     }
 
     /// Takes steps until there is none, as the controller does.
-    fn converge(state: &State, mut current: Current) -> Current {
+    fn converge(state: &State, mut current: CurrentMembership) -> CurrentMembership {
         for _ in 0..50 {
             let Some(step) = plan(state, &current) else {
                 return current;
             };
             match step {
-                Step::AddLearner { host, address } | Step::SetAddress { host, address } => {
+                MembershipStep::AddLearner { host, address } | MembershipStep::SetAddress { host, address } => {
                     current.addresses.insert(host, address);
                     current.caught_up.insert(host);
                 }
-                Step::SetVoters(voters) => current.voters = voters,
-                Step::RemoveLearner { host } => drop(current.addresses.remove(&host)),
-                Step::TransferLeader { to } => current.leader = to,
+                MembershipStep::SetVoters(voters) => current.voters = voters,
+                MembershipStep::RemoveLearner { host } => drop(current.addresses.remove(&host)),
+                MembershipStep::TransferLeader { to } => current.leader = to,
             }
         }
         panic!("the plan never ends: {current:?}");
@@ -416,7 +431,7 @@ mod tests {
         current.caught_up = ids(&[2]);
         assert_eq!(plan(&alive(&[1, 2, 3]), &current), None, "two voters would be worse than one");
         current.caught_up = ids(&[2, 3]);
-        assert_eq!(plan(&alive(&[1, 2, 3]), &current), Some(Step::SetVoters(ids(&[1, 2, 3]))));
+        assert_eq!(plan(&alive(&[1, 2, 3]), &current), Some(MembershipStep::SetVoters(ids(&[1, 2, 3]))));
     }
 
     #[test]
@@ -430,13 +445,13 @@ mod tests {
     fn a_long_unreachable_voter_is_replaced() {
         let site =
             state(&[(1, Liveness::Alive), (2, Liveness::Alive), (3, Liveness::Unreachable), (4, Liveness::Alive)]);
-        let current = Current { gone: ids(&[3]), ..members(&[1, 2, 3], &[4]) };
-        assert_eq!(plan(&site, &current), Some(Step::SetVoters(ids(&[1, 2, 4]))));
-        let late = Current { caught_up: BTreeSet::new(), ..current.clone() };
+        let current = CurrentMembership { gone: ids(&[3]), ..members(&[1, 2, 3], &[4]) };
+        assert_eq!(plan(&site, &current), Some(MembershipStep::SetVoters(ids(&[1, 2, 4]))));
+        let late = CurrentMembership { caught_up: BTreeSet::new(), ..current.clone() };
         assert_eq!(plan(&site, &late), None, "a voter without the log would stall commits");
         let after = converge(&site, current);
         assert_eq!(after.learners().collect::<Vec<_>>(), vec![HostId(3)], "it comes back as a learner");
-        let leads = Current { gone: ids(&[1]), ..members(&[1, 2, 3], &[4]) };
+        let leads = CurrentMembership { gone: ids(&[1]), ..members(&[1, 2, 3], &[4]) };
         assert_eq!(plan(&site, &leads), None, "the leader is never unreachable");
     }
 
@@ -448,10 +463,10 @@ mod tests {
         let site = with_domains(state(&hosts), &racks);
         let full = members(&[1, 2, 3], &[4, 5, 6, 7]);
         assert_eq!(plan(&site, &full), None, "every slot is taken by a reachable host");
-        let unreachable_learner = Current { gone: ids(&[5]), ..full.clone() };
-        assert_eq!(plan(&site, &unreachable_learner), Some(Step::RemoveLearner { host: HostId(5) }));
+        let unreachable_learner = CurrentMembership { gone: ids(&[5]), ..full.clone() };
+        assert_eq!(plan(&site, &unreachable_learner), Some(MembershipStep::RemoveLearner { host: HostId(5) }));
         let free = members(&[1, 2, 3], &[4, 6, 7]);
-        let step = Step::AddLearner { host: HostId(10), address: address(10) };
+        let step = MembershipStep::AddLearner { host: HostId(10), address: address(10) };
         assert_eq!(plan(&site, &free), Some(step), "its rack has no vote yet");
     }
 
@@ -494,7 +509,7 @@ mod tests {
     }
 
     fn in_maintenance(mut state: State, host: u64) -> State {
-        state.hosts.update(&HostId(host), |host| host.administrative = Administrative::Maintenance);
+        state.hosts.update(&HostId(host), |host| host.administrative = AdministrativeState::Maintenance);
         state
     }
 
@@ -502,11 +517,11 @@ mod tests {
     fn a_witness_votes_and_leads_only_until_a_host_has_caught_up() {
         let site = with_witness(alive(&[1, 2, 3]), 3);
         assert_eq!(converge(&site, members(&[1], &[])).voters, ids(&[1, 2, 3]));
-        let elected = |caught_up| Current { leader: HostId(3), caught_up, ..members(&[1, 2, 3], &[]) };
+        let elected = |caught_up| CurrentMembership { leader: HostId(3), caught_up, ..members(&[1, 2, 3], &[]) };
         assert_eq!(plan(&site, &elected(ids(&[3]))), None);
-        assert_eq!(plan(&site, &elected(ids(&[2, 3]))), Some(Step::TransferLeader { to: HostId(2) }));
+        assert_eq!(plan(&site, &elected(ids(&[2, 3]))), Some(MembershipStep::TransferLeader { to: HostId(2) }));
         let step = plan(&in_maintenance(site, 1), &elected(ids(&[1, 2, 3])));
-        assert_eq!(step, Some(Step::TransferLeader { to: HostId(2) }), "host 1 may be about to leave");
+        assert_eq!(step, Some(MembershipStep::TransferLeader { to: HostId(2) }), "host 1 may be about to leave");
     }
 
     #[test]
@@ -554,7 +569,7 @@ mod tests {
     #[test]
     fn a_removed_voter_is_replaced_and_then_leaves() {
         let current = members(&[1, 2, 3], &[4]);
-        assert_eq!(plan(&alive(&[1, 2, 4]), &current), Some(Step::SetVoters(ids(&[1, 2, 4]))));
+        assert_eq!(plan(&alive(&[1, 2, 4]), &current), Some(MembershipStep::SetVoters(ids(&[1, 2, 4]))));
         let after = converge(&alive(&[1, 2, 4]), current);
         assert_eq!(after.addresses.keys().copied().collect::<BTreeSet<_>>(), ids(&[1, 2, 4]));
     }
@@ -562,7 +577,7 @@ mod tests {
     #[test]
     fn a_removed_leader_hands_over_first() {
         let current = members(&[1, 2, 3], &[4]);
-        assert_eq!(plan(&alive(&[2, 3, 4]), &current), Some(Step::TransferLeader { to: HostId(2) }));
+        assert_eq!(plan(&alive(&[2, 3, 4]), &current), Some(MembershipStep::TransferLeader { to: HostId(2) }));
         let after = converge(&alive(&[2, 3, 4]), current);
         assert_eq!(after.voters, ids(&[2, 3, 4]));
     }
@@ -577,7 +592,7 @@ mod tests {
     fn a_member_that_moved_is_found_at_its_new_address() {
         let mut current = members(&[1, 2, 3], &[]);
         current.addresses.insert(HostId(3), "192.0.2.99:7443".to_owned());
-        let step = Step::SetAddress { host: HostId(3), address: address(3) };
+        let step = MembershipStep::SetAddress { host: HostId(3), address: address(3) };
         assert_eq!(plan(&alive(&[1, 2, 3]), &current), Some(step));
     }
 
@@ -585,11 +600,15 @@ mod tests {
     fn the_next_leader_completes_an_interrupted_change() {
         let mut state = alive(&[2, 3, 4]);
         state.removed_hosts.insert(HostId(1), Seq(9));
-        let half = Current { leader: HostId(2), joint: Some(ids(&[2, 3])), ..members(&[1, 2, 3], &[4]) };
-        assert_eq!(plan(&state, &half), Some(Step::SetVoters(ids(&[2, 3]))));
-        let removed_leads = Current { leader: HostId(1), ..half.clone() };
-        assert_eq!(plan(&state, &removed_leads), Some(Step::TransferLeader { to: HostId(2) }));
-        assert_eq!(plan(&state, &Current { is_changing: true, ..half }), None, "the second half is in flight");
+        let half = CurrentMembership { leader: HostId(2), joint: Some(ids(&[2, 3])), ..members(&[1, 2, 3], &[4]) };
+        assert_eq!(plan(&state, &half), Some(MembershipStep::SetVoters(ids(&[2, 3]))));
+        let removed_leads = CurrentMembership { leader: HostId(1), ..half.clone() };
+        assert_eq!(plan(&state, &removed_leads), Some(MembershipStep::TransferLeader { to: HostId(2) }));
+        assert_eq!(
+            plan(&state, &CurrentMembership { is_changing: true, ..half }),
+            None,
+            "the second half is in flight"
+        );
     }
 
     /// Each configuration that makes the leader change the voters.
@@ -609,11 +628,11 @@ mod tests {
     /// Deletes a host, if the command is accepted, and follows the plan to its end. Returns the final voters.
     fn simulate(
         mut state: State,
-        mut current: Current,
+        mut current: CurrentMembership,
         up: &BTreeSet<HostId>,
         deleted: Option<HostId>,
     ) -> BTreeSet<HostId> {
-        let check = |current: &Current| {
+        let check = |current: &CurrentMembership| {
             let (up_count, down_count) =
                 (current.voters.intersection(up).count(), current.voters.difference(up).count());
             assert!(
@@ -641,8 +660,8 @@ mod tests {
         }
         for _ in 0..20 {
             match plan_with(&state, &current, &hosts) {
-                Some(Step::SetVoters(voters)) => current.voters = voters,
-                Some(Step::TransferLeader { to }) => current.leader = to,
+                Some(MembershipStep::SetVoters(voters)) => current.voters = voters,
+                Some(MembershipStep::TransferLeader { to }) => current.leader = to,
                 _ => return current.voters,
             }
             check(&current);
@@ -655,7 +674,7 @@ mod tests {
     fn no_path_ends_the_quorum_while_any_minority_is_down() {
         for (voters, count) in [(1, 2), (1, 3), (2, 3), (3, 3), (3, 4), (3, 5), (5, 5), (5, 6)] {
             let all: Vec<u64> = (1..=count).collect();
-            let current = Current { caught_up: ids(&all), ..members(&all[..voters], &all[voters..]) };
+            let current = CurrentMembership { caught_up: ids(&all), ..members(&all[..voters], &all[voters..]) };
             let states = causes_of_change(&all);
             // Odd masks, because the leader is up.
             for mask in (1..1_u64 << count).step_by(2) {
@@ -665,7 +684,7 @@ mod tests {
                     continue;
                 }
                 for state in &states {
-                    simulate(state.clone(), Current { gone: down.clone(), ..current.clone() }, &up, None);
+                    simulate(state.clone(), CurrentMembership { gone: down.clone(), ..current.clone() }, &up, None);
                     for deleted in ids(&all).into_iter().map(Some).chain([None]) {
                         simulate(state.clone(), current.clone(), &up, deleted);
                     }
@@ -680,7 +699,7 @@ mod tests {
 
     #[test]
     fn no_step_starts_while_a_change_is_in_progress() {
-        let current = Current { is_changing: true, ..members(&[1], &[2, 3]) };
+        let current = CurrentMembership { is_changing: true, ..members(&[1], &[2, 3]) };
         assert_eq!(plan(&alive(&[1, 2, 3]), &current), None);
         let mut removed = alive(&[1, 2]);
         removed.removed_hosts.insert(HostId(3), Seq(9));

@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 use self::exchange::Slot;
 pub use self::messages::SnapshotOffer;
-use self::reach::Reach;
+use self::reach::Reachability;
 use crate::store::snapshot::SnapshotHandle;
 use crate::transport::{Channel, Peer, Transport, TransportError};
 use crate::types::{NodeId, PeerAddress, Snapshot, TypeConfig, Vote};
@@ -79,7 +79,7 @@ impl Network {
             fallback: node.address.clone(),
             channel,
             slot: Slot::default(),
-            reach: Reach::default(),
+            reach: Reachability::default(),
         }
     }
 }
@@ -106,7 +106,7 @@ pub struct PeerClient {
     /// Holds the long-lived stream between two openraft sessions.
     slot: Slot,
     /// Tracks responses to heartbeats, for logging.
-    reach: Reach,
+    reach: Reachability,
 }
 
 impl PeerClient {

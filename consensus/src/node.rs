@@ -46,7 +46,7 @@ pub use self::reads::ReadError;
 use self::restored::LogTrust;
 pub use self::status::{NodeMetrics, NodeStatus, PeerMetrics, Role};
 use crate::decider::{Decider, DeciderLimits, Leadership, ProposeError};
-use crate::feed::Outlook;
+use crate::feed::MembershipView;
 use crate::machine::RESTORED_MARKER;
 use crate::network::serve::RaftService;
 use crate::network::{AddressBook, Network, NetworkLimits};
@@ -57,7 +57,7 @@ use crate::store::health::Health;
 use crate::store::history::History;
 use crate::store::snapshot::Snapshots;
 use crate::store::state_machine::StateMachine;
-use crate::store::{Closing, Store, StoreError};
+use crate::store::{CloseSignal, Store, StoreError};
 use crate::tasks;
 use crate::transport::quic::keys::{KEYS_FILE, TransportKeys};
 use crate::transport::quic::{QuicError, QuicTransport};
@@ -113,12 +113,12 @@ pub(crate) struct Inner<R: AsyncRuntime> {
     history: History,
     snapshots: Arc<Snapshots>,
     health: Arc<Health>,
-    closing: Closing,
+    closing: CloseSignal,
     decider: Decider,
     /// Commands that wait to be forwarded to the leader.
     lanes: forward::Lanes,
     /// Reads that wait for a ReadIndex round.
-    reads: mpsc::Sender<reads::Waiting>,
+    reads: mpsc::Sender<reads::PendingRead>,
     service: RaftService<R, StateMachine>,
     addresses: Arc<Addresses>,
     peer_handler: RwLock<Option<Arc<dyn PeerHandler>>>,
@@ -127,7 +127,7 @@ pub(crate) struct Inner<R: AsyncRuntime> {
     leader_contact_ms: AtomicU64,
     pulled_ms: AtomicU64,
     /// The membership as members report it, while this host is not a member.
-    outlook: watch::Sender<Option<Outlook>>,
+    outlook: watch::Sender<Option<MembershipView>>,
     /// The newest known membership entry that excludes this host. It overrides older entries in the local log.
     left: Mutex<Option<LogId>>,
     /// On the leader, the boottime in milliseconds since which each host has been unreachable.
@@ -208,7 +208,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
             .await
             .map_err(|error| NodeError::Core { why: error.to_string() })?;
         let limits = DeciderLimits { entry: config.propose_timeout() };
-        let (reads, reads_waiting) = mpsc::channel(reads::READS_WAITING);
+        let (reads, reads_waiting) = mpsc::channel(reads::READ_QUEUE_CAPACITY);
         let (outlook, outlook_rx) = watch::channel(None);
         let started_ms = platform.clock.boottime_ns() / 1_000_000;
         let stop = CancellationToken::new();

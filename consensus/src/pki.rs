@@ -161,13 +161,17 @@ pub fn request_fingerprint(request_pem: &str) -> Result<Fingerprint, PkiError> {
 
 /// An issued certificate, with the attributes that are recorded in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Issued {
+pub struct IssuedCertificate {
     pub certificate_pem: String,
     /// Hexadecimal.
     pub serial: String,
     pub fingerprint: Fingerprint,
     pub not_after_ms: u64,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `IssuedCertificate`")]
+pub use self::IssuedCertificate as Issued;
 
 /// The CA of one site, with its key.
 pub struct ClusterCa {
@@ -243,7 +247,7 @@ impl ClusterCa {
         host: HostId,
         addresses: &[IpAddr],
         now_ms: u64,
-    ) -> Result<Issued, PkiError> {
+    ) -> Result<IssuedCertificate, PkiError> {
         let mut request = CertificateSigningRequestParams::from_pem(request_pem).map_err(PkiError::BadRequest)?;
         let public_key = request.public_key.subject_public_key_info();
         // Ignore the requested parameters. Only the key and its proof of possession are used.
@@ -251,7 +255,7 @@ impl ClusterCa {
         let serial = serial_of(&public_key, host, now_ms);
         request.params.serial_number = Some(SerialNumber::from_slice(&serial));
         let certificate = request.signed_by(&self.issuer).map_err(PkiError::Make)?;
-        Ok(Issued {
+        Ok(IssuedCertificate {
             certificate_pem: certificate.pem(),
             serial: serial.iter().map(|byte| format!("{byte:02x}")).collect(),
             fingerprint: certificate_fingerprint(certificate.der()),

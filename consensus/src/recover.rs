@@ -24,7 +24,7 @@ use thiserror::Error;
 use crate::pki::identity::{CA_KEY_FILE, CERTIFICATE_FILE, KEY_FILE, write_private};
 use crate::pki::{ClusterCa, HostKey, Identity, PkiError, sealing};
 use crate::platform::Platform;
-use crate::store::alone::{LastEntry, Whole};
+use crate::store::alone::{LastEntry, RecoverableState};
 use crate::store::{Store, StoreError};
 
 /// Subdirectories of hostd's data directory.
@@ -55,7 +55,7 @@ pub enum RecoverError {
 
 /// A preview of a recovery, for the operator to confirm.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Prospect {
+pub struct RecoveryPreview {
     pub site: String,
     pub host: String,
     /// The new generation.
@@ -69,28 +69,40 @@ pub struct Prospect {
     pub leave: Vec<(String, u32)>,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `RecoveryPreview`")]
+pub use self::RecoveryPreview as Prospect;
+
 /// A started recovery, which must be the first command in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Begun {
+pub struct StartedRecovery {
     pub generation: u32,
     pub ca: Fingerprint,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `StartedRecovery`")]
+pub use self::StartedRecovery as Begun;
+
 /// Previews the recovery. Changes nothing, except for truncating a torn end of the log. hostd must be stopped.
-pub async fn look(data_dir: &Path) -> Result<Prospect, RecoverError> {
+pub async fn preview(data_dir: &Path) -> Result<RecoveryPreview, RecoverError> {
     let identity = Identity::load(&data_dir.join(IDENTITY))?;
     let store = Store::open(Platform::real(), &data_dir.join(RAFT)).await?;
     let whole = store.whole().await;
     store.close().await;
-    prospect(&whole?, identity.host())
+    preview_of(&whole?, identity.host())
 }
 
-fn prospect(whole: &Whole, own: HostId) -> Result<Prospect, RecoverError> {
+#[doc(hidden)]
+#[deprecated(note = "use `preview`")]
+pub use self::preview as look;
+
+fn preview_of(whole: &RecoverableState, own: HostId) -> Result<RecoveryPreview, RecoverError> {
     let fold = &whole.fold;
     let site = fold.state.site.as_ref().ok_or(RecoverError::NoSite)?;
     let host = fold.state.hosts.get(&own).ok_or(RecoverError::NotAHost { host: own })?;
     let others = fold.state.hosts.iter().filter(|(id, _)| **id != own);
-    Ok(Prospect {
+    Ok(RecoveryPreview {
         site: site.name.clone(),
         host: host.name.clone(),
         generation: site.generation + 1,
@@ -102,28 +114,32 @@ fn prospect(whole: &Whole, own: HostId) -> Result<Prospect, RecoverError> {
 }
 
 /// Performs the recovery. May be repeated after a power loss. hostd must be stopped.
-pub async fn carry_out(data_dir: &Path, now_ms: u64) -> Result<Prospect, RecoverError> {
+pub async fn execute(data_dir: &Path, now_ms: u64) -> Result<RecoveryPreview, RecoverError> {
     let current = data_dir.join(IDENTITY);
     let next = data_dir.join(IDENTITY_NEXT);
     if !current.exists() && next.join(CERTIFICATE_FILE).exists() {
         // Power was lost between the last two steps.
         rename(&next, &current)?;
-        return look(data_dir).await;
+        return preview(data_dir).await;
     }
     let old = Identity::load(&current)?;
     let store = Store::open(Platform::real(), &data_dir.join(RAFT)).await?;
     let whole = store.whole().await?;
-    let prospect = prospect(&whole, old.host())?;
+    let prospect = preview_of(&whole, old.host())?;
     let address = whole.fold.state.hosts.get(&old.host()).map(|host| host.address.clone()).unwrap_or_default();
     // The certificate is written last, so its presence means a complete identity, which is reused.
     if !next.join(CERTIFICATE_FILE).exists() {
         create_identity(&current, &next, &old, &address, prospect.generation, now_ms)?;
     }
-    store.go_on_alone(old.host(), address).await?;
+    store.force_single_member(old.host(), address).await?;
     rename(&current, &backup_path(data_dir, prospect.generation - 1))?;
     rename(&next, &current)?;
     Ok(prospect)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `execute`")]
+pub use self::execute as carry_out;
 
 /// An unused path for the old identity of a generation. Earlier attempts are kept.
 fn backup_path(data_dir: &Path, generation: u32) -> PathBuf {
@@ -152,7 +168,7 @@ fn create_identity(
     let ca = ClusterCa::create(old.site(), now_ms)?;
     let address = address.parse::<std::net::SocketAddr>().ok().map(|address| address.ip());
     let issued = ca.sign_request(&key.signing_request()?, old.host(), address.as_slice(), now_ms)?;
-    let begun = Begun { generation, ca: ca.fingerprint() };
+    let begun = StartedRecovery { generation, ca: ca.fingerprint() };
     write_private(&next.join(RECOVERY_FILE), &codec::encode(&begun))?;
     write_private(&next.join(CA_KEY_FILE), format!("{}{inherited}", ca.key_pem()).as_bytes())?;
     Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem())?.save(next)?;
@@ -197,7 +213,7 @@ fn rename(from: &Path, to: &Path) -> Result<(), RecoverError> {
 }
 
 /// The recovery that was started on this host and is not in the log yet.
-pub fn begun(identity_dir: &Path) -> Result<Option<Begun>, RecoverError> {
+pub fn begun(identity_dir: &Path) -> Result<Option<StartedRecovery>, RecoverError> {
     let path = identity_dir.join(RECOVERY_FILE);
     match std::fs::read(&path) {
         Ok(bytes) => codec::decode(&bytes).map(Some).map_err(|source| RecoverError::Damaged { path, source }),

@@ -60,11 +60,15 @@ const KINDS: [Kind; 5] = [
 
 /// The retention of statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Keep {
+pub struct Retention {
     pub minutes_ms: i64,
     pub hours_ms: i64,
     pub days_ms: i64,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `Retention`")]
+pub use self::Retention as Keep;
 
 impl Kind {
     fn values(&self) -> Vec<&'static str> {
@@ -168,7 +172,7 @@ async fn execute_all(
 }
 
 /// Deletes the statistics that are older than their retention.
-pub async fn trim(transaction: &mut Transaction<'_, Any>, now_ms: i64, keep: Keep) -> sqlx::Result<()> {
+pub async fn trim(transaction: &mut Transaction<'_, Any>, now_ms: i64, keep: Retention) -> sqlx::Result<()> {
     // Delete hours in whole days, or a day would be covered by both tables.
     let hours_before = (now_ms - keep.hours_ms) / DAY_MS * DAY_MS;
     // Whole hours of minutes, or an hour that is aggregated again would lose usage. A minute is stored under its end.

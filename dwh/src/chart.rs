@@ -1,11 +1,11 @@
-//! Serves long-term charts of a VM or host for the portal. hostd connects to a Unix socket, sends a [`HistoryQuestion`]
+//! Serves long-term charts of a VM or host for the portal. hostd connects to a Unix socket, sends a [`HistoryQuery`]
 //! as JSON, closes its write half, and receives a [`Chart`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use hostd_api::chart::{Chart, ChartOf, ChartPoint, HistoryQuestion};
+use hostd_api::chart::{Chart, ChartPoint, ChartSubject, HistoryQuery};
 use sqlx::{AssertSqlSafe, query_as};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
@@ -24,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 type Pair = [Option<f64>; 2];
 
 /// How rows are grouped into points.
-struct Steps {
+struct Bucketing {
     /// The suffix of the table names.
     grain: &'static str,
     step_ms: i64,
@@ -33,17 +33,17 @@ struct Steps {
 
 impl Database {
     /// Builds a chart. A host has only CPU and memory, because device statistics are stored per guest.
-    pub async fn chart(&self, request: HistoryQuestion, now_ms: i64) -> anyhow::Result<Chart> {
+    pub async fn chart(&self, request: HistoryQuery, now_ms: i64) -> anyhow::Result<Chart> {
         let span_ms = i64::from(request.minutes) * MINUTE_MS;
         let (grain, grain_ms) = if span_ms <= HOURLY_SPAN_MAX_MS { ("hour", HOUR_MS) } else { ("day", DAY_MS) };
         let step_ms = (span_ms / Chart::POINTS as i64 / grain_ms).max(1) * grain_ms;
-        let steps = Steps { grain, step_ms, from_ms: now_ms - span_ms };
+        let steps = Bucketing { grain, step_ms, from_ms: now_ms - span_ms };
         let (own, disks, nics) = match request.of {
-            ChartOf::Host(host) => {
+            ChartSubject::Host(host) => {
                 let own = self.means(&steps, "host", ["cpu", "memory"], entity::host(host.0)).await?;
                 (own, BTreeMap::new(), BTreeMap::new())
             }
-            ChartOf::Vm(vm) => (
+            ChartSubject::Vm(vm) => (
                 self.means(&steps, "vm", ["cpu", "memory"], entity::vm(vm.0)).await?,
                 self.means(&steps, "disk", ["read_bytes", "written_bytes"], entity::vm(vm.0)).await?,
                 self.means(&steps, "nic", ["received_bytes", "sent_bytes"], entity::vm(vm.0)).await?,
@@ -68,12 +68,12 @@ impl Database {
     /// The means of two columns by step number, for the entity itself or summed over its devices of this kind.
     async fn means(
         &self,
-        steps: &Steps,
+        steps: &Bucketing,
         kind: &str,
         columns: [&str; 2],
         of: i64,
     ) -> anyhow::Result<BTreeMap<i64, Pair>> {
-        let Steps { grain, step_ms, from_ms } = steps;
+        let Bucketing { grain, step_ms, from_ms } = steps;
         let [one, other] = columns.map(|it| format!("SUM({it} * ms) / SUM(CASE WHEN {it} IS NOT NULL THEN ms END)"));
         let sql = format!(
             "SELECT step, SUM(one), SUM(other) FROM (SELECT at_ms / {step_ms} AS step, {one} AS one, {other} AS other FROM {kind}_{grain} \

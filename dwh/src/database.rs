@@ -18,13 +18,13 @@ use sqlx::{Any, AnyPool, AssertSqlSafe, Column, FromRow, Row as _, SqlSafeStr, T
 use statemachine::digest::Digest;
 use statemachine::{Seq, SiteId};
 
-use crate::aggregate::{self, Keep};
+use crate::aggregate::{self, Retention};
 use crate::history::History;
 use crate::inventory::{self, Inventory};
-use crate::meter::Metered;
+use crate::meter::MeteredMinute;
 use crate::ovirt;
 use crate::rows::*;
-use crate::table::{Known, Row, put};
+use crate::table::{ConflictAction, Row, put};
 use crate::tally::{DAY_MS, HOUR_MS};
 
 /// The schema migrations. Never change a released one: databases store its checksum.
@@ -55,13 +55,17 @@ pub struct Database {
 
 /// Counts and a digest, for comparing two warehouses.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
-pub struct Sums {
+pub struct WarehouseDigest {
     pub events: u64,
     pub rows: u64,
     pub digest: Digest,
 }
 
-impl Sums {
+#[doc(hidden)]
+#[deprecated(note = "use `WarehouseDigest`")]
+pub use self::WarehouseDigest as Sums;
+
+impl WarehouseDigest {
     fn add<R: Row + Serialize>(&mut self, row: &R) {
         self.rows += 1;
         self.digest.add(Digest::of(R::TABLE, row));
@@ -224,7 +228,7 @@ impl Database {
     }
 
     /// Saves the fold, unless a later one is already saved.
-    pub async fn keep(&self, history: &History) -> anyhow::Result<()> {
+    pub async fn save_fold(&self, history: &History) -> anyhow::Result<()> {
         sqlx::query(
             "INSERT INTO fold (id, seq, saved) VALUES (1, $1, $2) \
              ON CONFLICT (id) DO UPDATE SET seq = excluded.seq, saved = excluded.saved WHERE fold.seq < excluded.seq",
@@ -236,6 +240,12 @@ impl Database {
         Ok(())
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `save_fold`")]
+    pub async fn keep(&self, history: &History) -> anyhow::Result<()> {
+        self.save_fold(history).await
+    }
+
     /// Replays the stored events. Minutes before `minutes_from` are not regenerated.
     fn replay(&self, mut history: History, minutes_from: i64) -> Replay<'_> {
         history.minutes_from = minutes_from;
@@ -245,24 +255,24 @@ impl Database {
     /// Writes the rows of one or more batches.
     pub async fn write(&self, rows: &Rows) -> anyhow::Result<()> {
         let mut transaction = self.pool.begin().await?;
-        put(&mut transaction, &rows.events, Known::Stays).await?;
+        put(&mut transaction, &rows.events, ConflictAction::Stays).await?;
         put_derived(&mut transaction, rows).await?;
         Ok(transaction.commit().await?)
     }
 
     /// Writes a host's usage for one minute, and the position in its samples.
-    pub async fn write_usage(&self, host: i64, metered: &Metered) -> anyhow::Result<()> {
-        let Metered { ends_ms, usage, upto } = metered;
+    pub async fn write_usage(&self, host: i64, metered: &MeteredMinute) -> anyhow::Result<()> {
+        let MeteredMinute { ends_ms, usage, upto } = metered;
         let mut transaction = self.pool.begin().await?;
-        put(&mut transaction, &usage.entities, Known::Stays).await?;
-        put(&mut transaction, usage.host.as_slice(), Known::Grows).await?;
-        put(&mut transaction, &usage.vms, Known::Grows).await?;
-        put(&mut transaction, &usage.disks, Known::Grows).await?;
-        put(&mut transaction, &usage.nics, Known::Grows).await?;
-        put(&mut transaction, &usage.storage, Known::Grows).await?;
+        put(&mut transaction, &usage.entities, ConflictAction::Stays).await?;
+        put(&mut transaction, usage.host.as_slice(), ConflictAction::Grows).await?;
+        put(&mut transaction, &usage.vms, ConflictAction::Grows).await?;
+        put(&mut transaction, &usage.disks, ConflictAction::Grows).await?;
+        put(&mut transaction, &usage.nics, ConflictAction::Grows).await?;
+        put(&mut transaction, &usage.storage, ConflictAction::Grows).await?;
         inventory::write_domain_minute(&mut transaction, *ends_ms).await?;
         mark_hours(&mut transaction, [(ends_ms - 1) / HOUR_MS * HOUR_MS].into()).await?;
-        put(&mut transaction, &[RingRow { host, sample: *upto as i64 }], Known::Changes).await?;
+        put(&mut transaction, &[RingRow { host, sample: *upto as i64 }], ConflictAction::Changes).await?;
         Ok(transaction.commit().await?)
     }
 
@@ -279,7 +289,7 @@ impl Database {
         let mut transaction = self.pool.begin().await?;
         let base =
             BaseRow { seq: gap.upto_seq, at_ms: gap.upto_ms, entries: serde_json::to_string(&snapshot.entries)? };
-        put(&mut transaction, std::slice::from_ref(gap), Known::Stays).await?;
+        put(&mut transaction, std::slice::from_ref(gap), ConflictAction::Stays).await?;
         let held: (i64,) = sqlx::query_as("SELECT upto_seq FROM gap WHERE after_seq = $1")
             .bind(gap.after_seq)
             .fetch_one(&mut *transaction)
@@ -287,7 +297,7 @@ impl Database {
         if held.0 != gap.upto_seq {
             return Ok(false);
         }
-        put(&mut transaction, &[base], Known::Stays).await?;
+        put(&mut transaction, &[base], ConflictAction::Stays).await?;
         put_derived(&mut transaction, rows).await?;
         transaction.commit().await?;
         // A gap can be older than any sample.
@@ -296,7 +306,7 @@ impl Database {
     }
 
     /// Updates the unknown time in the views, aggregates the hours and days that are due, and deletes expired statistics.
-    pub async fn aggregate(&self, now_ms: i64, keep: Keep) -> anyhow::Result<()> {
+    pub async fn aggregate(&self, now_ms: i64, keep: Retention) -> anyhow::Result<()> {
         let checked_until_ms = self.checked_until_ms.swap(now_ms - RECHECKED_MS, Ordering::Relaxed);
         if let Err(error) = self.update_unknown_periods(checked_until_ms, now_ms).await {
             self.checked_until_ms.fetch_min(checked_until_ms, Ordering::Relaxed);
@@ -316,7 +326,7 @@ impl Database {
                 if hours == 1 {
                     aggregate::hour(&mut transaction, at_ms).await?;
                     let day = DirtyRow { hours: 24, at_ms: at_ms / DAY_MS * DAY_MS };
-                    put(&mut transaction, &[day], Known::Stays).await?;
+                    put(&mut transaction, &[day], ConflictAction::Stays).await?;
                 } else {
                     aggregate::day(&mut transaction, at_ms).await?;
                 }
@@ -379,13 +389,13 @@ impl Database {
         replay.history.inventory.write(&mut transaction).await?;
         sqlx::query("UPDATE warehouse SET derived = $1").bind(DERIVED_VERSION).execute(&mut *transaction).await?;
         transaction.commit().await?;
-        self.keep(&replay.history).await?;
+        self.save_fold(&replay.history).await?;
         Ok(replay.history)
     }
 
     /// Returns the expected digest, from the events, and the actual digest of the tables.
-    pub async fn verify(&self) -> anyhow::Result<(Sums, Sums)> {
-        let (mut expected, mut replay) = (Sums::default(), self.replay(History::default(), i64::MAX));
+    pub async fn verify(&self) -> anyhow::Result<(WarehouseDigest, WarehouseDigest)> {
+        let (mut expected, mut replay) = (WarehouseDigest::default(), self.replay(History::default(), i64::MAX));
         while let Some(rows) = replay.next().await? {
             expected.add_all(&rows);
         }
@@ -396,7 +406,7 @@ impl Database {
         users.iter().for_each(|row| expected.add(row));
         nic_models.iter().for_each(|row| expected.add(row));
         let upto = replay.history.head().0 as i64;
-        let mut actual = Sums { events: expected.events, ..Sums::default() };
+        let mut actual = WarehouseDigest { events: expected.events, ..WarehouseDigest::default() };
         self.digest_table::<DataCenterRow>(&mut actual, upto).await?;
         self.digest_table::<ClusterRow>(&mut actual, upto).await?;
         self.digest_table::<HostRow>(&mut actual, upto).await?;
@@ -414,7 +424,7 @@ impl Database {
         Ok((expected, actual))
     }
 
-    async fn digest_table<R>(&self, sums: &mut Sums, upto: i64) -> anyhow::Result<()>
+    async fn digest_table<R>(&self, sums: &mut WarehouseDigest, upto: i64) -> anyhow::Result<()>
     where
         R: Row + Serialize + for<'r> FromRow<'r, AnyRow> + Send + Unpin,
     {
@@ -517,28 +527,28 @@ impl Replay<'_> {
 }
 
 async fn put_derived(transaction: &mut Transaction<'_, Any>, rows: &Rows) -> sqlx::Result<()> {
-    put(transaction, &rows.entities, Known::Stays).await?;
-    put(transaction, &rows.data_centers, Known::Stays).await?;
-    put(transaction, &rows.clusters, Known::Stays).await?;
-    put(transaction, &rows.hosts, Known::Stays).await?;
-    put(transaction, &rows.host_nics, Known::Stays).await?;
-    put(transaction, &rows.vms, Known::Stays).await?;
-    put(transaction, &rows.vm_disks, Known::Stays).await?;
-    put(transaction, &rows.vm_nics, Known::Stays).await?;
-    put(transaction, &rows.statuses, Known::Stays).await?;
-    put(transaction, &rows.leaders, Known::Stays).await?;
-    let Passed { host_minutes, vm_minutes, host_hours, vm_hours } = &rows.passed;
-    put(transaction, host_minutes, Known::Changes).await?;
-    put(transaction, vm_minutes, Known::Changes).await?;
-    put(transaction, host_hours, Known::Changes).await?;
-    put(transaction, vm_hours, Known::Changes).await?;
+    put(transaction, &rows.entities, ConflictAction::Stays).await?;
+    put(transaction, &rows.data_centers, ConflictAction::Stays).await?;
+    put(transaction, &rows.clusters, ConflictAction::Stays).await?;
+    put(transaction, &rows.hosts, ConflictAction::Stays).await?;
+    put(transaction, &rows.host_nics, ConflictAction::Stays).await?;
+    put(transaction, &rows.vms, ConflictAction::Stays).await?;
+    put(transaction, &rows.vm_disks, ConflictAction::Stays).await?;
+    put(transaction, &rows.vm_nics, ConflictAction::Stays).await?;
+    put(transaction, &rows.statuses, ConflictAction::Stays).await?;
+    put(transaction, &rows.leaders, ConflictAction::Stays).await?;
+    let CompletedPeriods { host_minutes, vm_minutes, host_hours, vm_hours } = &rows.passed;
+    put(transaction, host_minutes, ConflictAction::Changes).await?;
+    put(transaction, vm_minutes, ConflictAction::Changes).await?;
+    put(transaction, host_hours, ConflictAction::Changes).await?;
+    put(transaction, vm_hours, ConflictAction::Changes).await?;
     mark_hours(transaction, host_hours.iter().map(|row| row.at_ms).collect()).await
 }
 
 /// Marks these hours to be aggregated again.
 async fn mark_hours(transaction: &mut Transaction<'_, Any>, hours: BTreeSet<i64>) -> sqlx::Result<()> {
     let dirty: Vec<DirtyRow> = hours.into_iter().map(|at_ms| DirtyRow { hours: 1, at_ms }).collect();
-    put(transaction, &dirty, Known::Stays).await
+    put(transaction, &dirty, ConflictAction::Stays).await
 }
 
 fn cell(row: &AnyRow, column: usize) -> String {

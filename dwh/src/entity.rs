@@ -1,7 +1,7 @@
 //! Numeric IDs and UUIDs of warehouse entities. They are derived from the entity names, so every `dwhd` computes the
 //! same.
 
-use hostd_api::uuids::{self, Seqed};
+use hostd_api::uuids::{self, SeqEntityKind};
 use statemachine::SiteId;
 use uuid::Uuid;
 
@@ -24,15 +24,15 @@ pub fn vm(id: Uuid) -> i64 {
 }
 
 pub fn host_row(site: SiteId, id: u64) -> EntityRow {
-    row(format!("host/{id}"), uuids::of_seq(site, Seqed::Host, id), None)
+    row(format!("host/{id}"), uuids::of_seq(site, SeqEntityKind::Host, id), None)
 }
 
 pub fn cluster_row(site: SiteId, id: u64) -> EntityRow {
-    row(format!("cluster/{id}"), uuids::of_seq(site, Seqed::Cluster, id), None)
+    row(format!("cluster/{id}"), uuids::of_seq(site, SeqEntityKind::Cluster, id), None)
 }
 
 pub fn data_center_row(site: SiteId, id: u64) -> EntityRow {
-    row(format!("data_center/{id}"), uuids::of_seq(site, Seqed::DataCenter, id), None)
+    row(format!("data_center/{id}"), uuids::of_seq(site, SeqEntityKind::DataCenter, id), None)
 }
 
 pub fn vm_row(id: Uuid) -> EntityRow {

@@ -45,7 +45,7 @@ pub async fn follow(
     let followed = writer.follow(forever).await;
     if writer.pending.weight() == 0 {
         // Everything that was folded is stored.
-        database.keep(&writer.history).await?;
+        database.save_fold(&writer.history).await?;
         *known = Some(writer.history.clone());
     }
     followed.map(|()| writer.history.head())
@@ -182,7 +182,7 @@ impl<'a> Writer<'a> {
         }
         if now_ms() - self.saved_ms > HOUR_MS {
             self.saved_ms = now_ms();
-            self.database.keep(&self.history).await?;
+            self.database.save_fold(&self.history).await?;
         }
         Ok(())
     }

@@ -14,8 +14,8 @@ use thiserror::Error;
 use crate::entity;
 use crate::inventory::{Inventory, NicModelRow};
 use crate::rows::{
-    ClusterRow, DataCenterRow, EventRow, HostNicRow, HostRow, LeaderRow, Passed, Rows, StatusRow, VmDiskRow, VmNicRow,
-    VmRow,
+    ClusterRow, CompletedPeriods, DataCenterRow, EventRow, HostNicRow, HostRow, LeaderRow, Rows, StatusRow, VmDiskRow,
+    VmNicRow, VmRow,
 };
 use crate::tally::{Class, Tally};
 
@@ -97,7 +97,7 @@ impl History {
     }
 
     /// Advances the time without events, and returns the minutes and hours that ended.
-    pub fn pass(&mut self, until_ms: i64) -> Passed {
+    pub fn pass(&mut self, until_ms: i64) -> CompletedPeriods {
         self.tally.pass(until_ms, self.minutes_from, &self.state)
     }
 

@@ -13,7 +13,7 @@ use statemachine::storage::{DiskId, DomainId, DomainPlace};
 use crate::entity;
 use crate::history::{api_name, differ, signed};
 use crate::rows::EntityRow;
-use crate::table::{Known, put, rows};
+use crate::table::{ConflictAction, put, rows};
 use crate::tally::MINUTE_MS;
 
 pub(crate) const TABLES: [&str; 5] =
@@ -117,12 +117,12 @@ impl Inventory {
     }
 
     pub(crate) async fn write(&self, transaction: &mut Transaction<'_, Any>) -> sqlx::Result<()> {
-        put(transaction, &self.entities, Known::Stays).await?;
-        put(transaction, &self.domains, Known::Stays).await?;
-        put(transaction, &self.space, Known::Stays).await?;
-        put(transaction, &self.disks, Known::Stays).await?;
-        put(transaction, &self.nic_models, Known::Stays).await?;
-        put(transaction, &self.users, Known::Stays).await
+        put(transaction, &self.entities, ConflictAction::Stays).await?;
+        put(transaction, &self.domains, ConflictAction::Stays).await?;
+        put(transaction, &self.space, ConflictAction::Stays).await?;
+        put(transaction, &self.disks, ConflictAction::Stays).await?;
+        put(transaction, &self.nic_models, ConflictAction::Stays).await?;
+        put(transaction, &self.users, ConflictAction::Stays).await
     }
 }
 

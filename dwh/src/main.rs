@@ -11,13 +11,13 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use common::causes::in_full;
-use dwh::aggregate::Keep;
+use dwh::aggregate::Retention;
 use dwh::chart;
 use dwh::database::Database;
 use dwh::follow::{follow, now_ms};
-use dwh::pull::{PULL_EVERY, Pull};
+use dwh::pull::{PULL_INTERVAL, Pull};
 use dwh::report::{self, Period};
-use hostd_api::chart::HistoryQuestion;
+use hostd_api::chart::HistoryQuery;
 use hostd_client::client::Client;
 use hostd_client::connection::Connection;
 use hostd_client::duration::{moment, parse_duration};
@@ -42,7 +42,7 @@ struct Args {
     database: String,
     // Before `connection`, whose help heading also applies to the options after it.
     #[command(flatten)]
-    keep: Kept,
+    keep: RetentionArgs,
     #[command(flatten)]
     connection: Connection,
     #[command(subcommand)]
@@ -50,7 +50,7 @@ struct Args {
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
-enum About {
+enum ReportKind {
     /// Uptime and outages of each VM
     Uptime,
     /// Uptime and outages of each host
@@ -75,7 +75,7 @@ enum Format {
 
 /// Retention of statistics
 #[derive(clap::Args)]
-struct Kept {
+struct RetentionArgs {
     /// How long to keep per-minute statistics
     #[arg(long, global = true, env = "QUORATE_KEEP_MINUTES", value_name = "TIME", value_parser = parse_duration, default_value = "48h")]
     keep_minutes: Duration,
@@ -87,10 +87,10 @@ struct Kept {
     keep_days: Duration,
 }
 
-impl Kept {
-    fn times(&self) -> Keep {
+impl RetentionArgs {
+    fn times(&self) -> Retention {
         let ms = |time: &Duration| time.as_millis() as i64;
-        Keep { minutes_ms: ms(&self.keep_minutes), hours_ms: ms(&self.keep_hours), days_ms: ms(&self.keep_days) }
+        Retention { minutes_ms: ms(&self.keep_minutes), hours_ms: ms(&self.keep_hours), days_ms: ms(&self.keep_days) }
     }
 }
 
@@ -110,7 +110,7 @@ enum Command {
     )]
     Report {
         #[arg(value_enum)]
-        about: About,
+        about: ReportKind,
         /// Start of the period: a time such as 2026-12-01 or "2026-12-01 08:30", or an age such as 90m or 30d
         #[arg(long, value_name = "WHEN", default_value = "7d", value_parser = moment_ms)]
         from: i64,
@@ -199,7 +199,7 @@ fn write_stdout(text: &str) -> io::Result<()> {
     }
 }
 
-async fn follow_loop(database: &Database, client: &Client, keep: Keep) {
+async fn follow_loop(database: &Database, client: &Client, keep: Retention) {
     let (mut known, mut last_error) = (None, String::new());
     loop {
         let followed = follow(database, client, true, &mut known, keep.minutes_ms).await;
@@ -209,7 +209,7 @@ async fn follow_loop(database: &Database, client: &Client, keep: Keep) {
 }
 
 /// Pulls the hosts' samples and aggregates them, forever.
-async fn statistics_loop(database: &Database, client: &Client, keep: Keep, sqlite_file: Option<&Path>) {
+async fn statistics_loop(database: &Database, client: &Client, keep: Retention, sqlite_file: Option<&Path>) {
     let (mut pull, mut last_error) = (Pull::default(), String::new());
     loop {
         let measured = async {
@@ -222,13 +222,13 @@ async fn statistics_loop(database: &Database, client: &Client, keep: Keep, sqlit
         };
         let result = measured.await;
         log_once(&mut last_error, "cannot update the statistics", result);
-        tokio::time::sleep(PULL_EVERY).await;
+        tokio::time::sleep(PULL_INTERVAL).await;
     }
 }
 
 /// Serves charts to the portal, if this machine is a host.
 async fn serve_charts_loop(database: &Database, connection: &Connection) {
-    let socket = connection.socket.with_file_name(HistoryQuestion::SOCKET);
+    let socket = connection.socket.with_file_name(HistoryQuery::SOCKET);
     if !connection.server.is_empty() {
         return;
     }
@@ -296,12 +296,12 @@ async fn run(args: Args) -> anyhow::Result<bool> {
             let period = Period { from_ms: from, to_ms: to.unwrap_or_else(now_ms) };
             anyhow::ensure!(period.from_ms < period.to_ms, "--from must be before --to");
             let report = match about {
-                About::Uptime => database.report_uptime(false, period).await?,
-                About::Hosts => database.report_uptime(true, period).await?,
-                About::Capacity => database.report_capacity(period).await?,
-                About::Top => database.report_top(period, count).await?,
-                About::Changes => database.report_changes(period).await?,
-                About::Backups => database.report_backups(period).await?,
+                ReportKind::Uptime => database.report_uptime(false, period).await?,
+                ReportKind::Hosts => database.report_uptime(true, period).await?,
+                ReportKind::Capacity => database.report_capacity(period).await?,
+                ReportKind::Top => database.report_top(period, count).await?,
+                ReportKind::Changes => database.report_changes(period).await?,
+                ReportKind::Backups => database.report_backups(period).await?,
             };
             match output {
                 Format::Csv => write_stdout(&report.csv())?,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hostd_api::sample::{SAMPLE_EVERY_MS, Sample};
+use hostd_api::sample::{SAMPLE_PERIOD_MS, Sample};
 use hostd_api::usage::{DiskUsage, HostUsage, NicUsage, Span, VmUsage};
 use statemachine::VmId;
 
@@ -83,22 +83,26 @@ pub struct Meter {
 
 /// A completed minute.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Metered {
+pub struct MeteredMinute {
     pub ends_ms: i64,
     pub usage: Usage,
     /// The ID of the minute's last sample. A reader that resumes with this sample loses no later data.
     pub upto: u64,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `MeteredMinute`")]
+pub use self::MeteredMinute as Metered;
+
 /// The end of the minute that a sample belongs to. Rounds, because hosts sample slightly after the scheduled time.
 fn minute_of(sample: &Sample) -> i64 {
-    let interval = SAMPLE_EVERY_MS as i64;
+    let interval = SAMPLE_PERIOD_MS as i64;
     let due = (sample.at.as_millisecond() + interval / 2) / interval * interval;
     (due + MINUTE_MS - 1) / MINUTE_MS * MINUTE_MS
 }
 
 fn is_last_of(ends_ms: i64, sample: &Sample) -> bool {
-    ends_ms - sample.at.as_millisecond() < SAMPLE_EVERY_MS as i64 / 2
+    ends_ms - sample.at.as_millisecond() < SAMPLE_PERIOD_MS as i64 / 2
 }
 
 impl Meter {
@@ -107,7 +111,7 @@ impl Meter {
     }
 
     /// Adds the next sample and returns the minutes that it completes.
-    pub fn take(&mut self, sample: Sample) -> Vec<Metered> {
+    pub fn take(&mut self, sample: Sample) -> Vec<MeteredMinute> {
         let mut metered = Vec::new();
         let ends_ms = minute_of(&sample);
         if self.minute.ends_ms != ends_ms {
@@ -124,10 +128,10 @@ impl Meter {
         metered
     }
 
-    fn end(&mut self) -> Option<Metered> {
+    fn end(&mut self) -> Option<MeteredMinute> {
         let minute = std::mem::take(&mut self.minute);
         let last = self.before.as_ref().filter(|_| minute.host.ms > 0)?;
-        Some(Metered { ends_ms: minute.ends_ms, usage: minute.usage(self.host, last), upto: last.id })
+        Some(MeteredMinute { ends_ms: minute.ends_ms, usage: minute.usage(self.host, last), upto: last.id })
     }
 }
 

@@ -96,7 +96,7 @@ struct StatusPeriod {
 
 from_columns! {
     /// A status according to the log.
-    struct Logged {
+    struct LoggedStatus {
         name: String,
         status: String,
         host_id: Option<i64>,
@@ -107,7 +107,7 @@ from_columns! {
     }
 }
 
-impl Logged {
+impl LoggedStatus {
     /// Splits a status that counts as uptime into its confirmed and unconfirmed parts, some of which may be empty.
     fn split(&self, unobserved: &Unobserved) -> Vec<StatusPeriod> {
         let held = |status: &str, from_ms, to_ms| StatusPeriod {
@@ -348,7 +348,7 @@ impl Database {
             }
         };
         // The earlier statuses show whether a start at the beginning of the period was requested.
-        let logged: Vec<Logged> =
+        let logged: Vec<LoggedStatus> =
             query_as(statuses).bind(period.from_ms - START_GRACE_MS).bind(period.to_ms).fetch_all(self.pool()).await?;
         let unobserved = self.unobserved(period, now_ms()).await?;
         let held: Vec<StatusPeriod> = logged.iter().flat_map(|status| status.split(&unobserved)).collect();

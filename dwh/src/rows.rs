@@ -279,17 +279,21 @@ pub struct Rows {
     pub statuses: Vec<StatusRow>,
     pub leaders: Vec<LeaderRow>,
     /// The minutes and hours that ended before the batch.
-    pub passed: Passed,
+    pub passed: CompletedPeriods,
 }
 
 /// Completed minutes and hours.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Passed {
+pub struct CompletedPeriods {
     pub host_minutes: Vec<HostMinuteRow>,
     pub vm_minutes: Vec<VmMinuteRow>,
     pub host_hours: Vec<HostHourRow>,
     pub vm_hours: Vec<VmHourRow>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `CompletedPeriods`")]
+pub use self::CompletedPeriods as Passed;
 
 /// A host's measurements for one minute.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -322,13 +326,13 @@ impl Rows {
 
     /// The number of event, minute and hour rows to write.
     pub fn weight(&self) -> usize {
-        let Passed { host_minutes, vm_minutes, host_hours, vm_hours } = &self.passed;
+        let CompletedPeriods { host_minutes, vm_minutes, host_hours, vm_hours } = &self.passed;
         self.events.len() + host_minutes.len() + vm_minutes.len() + host_hours.len() + vm_hours.len()
     }
 }
 
-impl Passed {
-    fn append(&mut self, mut other: Passed) {
+impl CompletedPeriods {
+    fn append(&mut self, mut other: CompletedPeriods) {
         self.host_minutes.append(&mut other.host_minutes);
         self.vm_minutes.append(&mut other.vm_minutes);
         self.host_hours.append(&mut other.host_hours);

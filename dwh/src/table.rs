@@ -21,7 +21,7 @@ pub trait Row: Send + Sync {
 
 /// What to do if a row with the same key exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Known {
+pub enum ConflictAction {
     /// Keep the existing row.
     Stays,
     /// Overwrite the columns of this row type, and keep the others.
@@ -29,6 +29,10 @@ pub enum Known {
     /// Like `Changes`, but only if the new row was measured for at least as long.
     Grows,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ConflictAction`")]
+pub use self::ConflictAction as Known;
 
 /// Defines a struct whose fields map to the columns of the same names. sqlx can derive this, but its macros would
 /// compile sqlx twice.
@@ -72,7 +76,11 @@ macro_rules! rows {
 pub(crate) use rows;
 
 /// Upserts rows, whose keys must be unique.
-pub async fn put<R: Row>(transaction: &mut Transaction<'_, Any>, rows: &[R], known: Known) -> sqlx::Result<()> {
+pub async fn put<R: Row>(
+    transaction: &mut Transaction<'_, Any>,
+    rows: &[R],
+    known: ConflictAction,
+) -> sqlx::Result<()> {
     // SQLite searches all numbered parameters for each one, which is slow. PostgreSQL requires numbered parameters.
     let is_numbered = transaction.backend_name() != "SQLite";
     let rows_per_statement = PARAMETERS_MAX / (R::KEYS.len() + R::VALUES.len());
@@ -85,7 +93,7 @@ pub async fn put<R: Row>(transaction: &mut Transaction<'_, Any>, rows: &[R], kno
     Ok(())
 }
 
-fn insert<R: Row>(count: usize, known: Known, is_numbered: bool) -> String {
+fn insert<R: Row>(count: usize, known: ConflictAction, is_numbered: bool) -> String {
     let columns: Vec<&str> = R::KEYS.iter().chain(R::VALUES).copied().collect();
     let row = |index: usize| {
         let place = |column| match is_numbered {
@@ -98,9 +106,9 @@ fn insert<R: Row>(count: usize, known: Known, is_numbered: bool) -> String {
     let rows: Vec<String> = (0..count).map(row).collect();
     let assignments: Vec<String> = R::VALUES.iter().map(|value| format!("{value} = excluded.{value}")).collect();
     let on_conflict = match known {
-        Known::Stays => "NOTHING".to_owned(),
-        Known::Changes => format!("UPDATE SET {}", assignments.join(", ")),
-        Known::Grows => {
+        ConflictAction::Stays => "NOTHING".to_owned(),
+        ConflictAction::Changes => format!("UPDATE SET {}", assignments.join(", ")),
+        ConflictAction::Grows => {
             let table = R::TABLE;
             format!("UPDATE SET {} WHERE COALESCE({table}.ms, 0) <= excluded.ms", assignments.join(", "))
         }
@@ -120,10 +128,10 @@ mod tests {
     #[test]
     fn rows_are_upserted_in_one_statement() {
         assert_eq!(
-            insert::<Seen>(2, Known::Stays, true),
+            insert::<Seen>(2, ConflictAction::Stays, true),
             "INSERT INTO seen (host, at_ms, ms, cpu) VALUES ($1, $2, $3, $4), ($5, $6, $7, $8) ON CONFLICT (host, at_ms) DO NOTHING"
         );
-        let grows = insert::<Seen>(1, Known::Grows, false);
+        let grows = insert::<Seen>(1, ConflictAction::Grows, false);
         assert!(grows.contains("VALUES (?, ?, ?, ?) ON"), "{grows}");
         assert!(
             grows.ends_with(

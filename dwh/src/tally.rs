@@ -8,7 +8,7 @@ use statemachine::State;
 use statemachine::view::{HostStatus, VmStatus};
 
 use crate::entity;
-use crate::rows::{HostHourRow, HostMinuteRow, Passed, VmHourRow, VmMinuteRow};
+use crate::rows::{CompletedPeriods, HostHourRow, HostMinuteRow, VmHourRow, VmMinuteRow};
 
 pub const MINUTE_MS: i64 = 60_000;
 pub const HOUR_MS: i64 = 60 * MINUTE_MS;
@@ -56,13 +56,13 @@ impl From<VmStatus> for Class {
 pub struct Tally {
     /// Rows have been produced up to this time.
     now_ms: i64,
-    hosts: BTreeMap<u64, Held>,
-    vms: BTreeMap<uuid::Uuid, Held>,
+    hosts: BTreeMap<u64, StatusDurations>,
+    vms: BTreeMap<uuid::Uuid, StatusDurations>,
 }
 
 /// An entity's current status class, and its time in earlier classes during this hour.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Held {
+struct StatusDurations {
     /// `None` if the entity was removed during the current hour.
     class: Option<Class>,
     since_ms: i64,
@@ -71,7 +71,7 @@ struct Held {
     before: BTreeMap<Class, i64>,
 }
 
-impl Held {
+impl StatusDurations {
     /// The time in each status since the start of the hour.
     fn hour(&self, now_ms: i64) -> BTreeMap<Class, i64> {
         let mut times = self.before.clone();
@@ -106,14 +106,14 @@ impl Tally {
         self.vms.entry(vm).and_modify(|held| held.version = seq);
     }
 
-    fn set<K: Ord>(all: &mut BTreeMap<K, Held>, of: K, class: Option<Class>, now_ms: i64) {
-        let new = Held { class: None, since_ms: now_ms, version: 0, before: BTreeMap::new() };
+    fn set<K: Ord>(all: &mut BTreeMap<K, StatusDurations>, of: K, class: Option<Class>, now_ms: i64) {
+        let new = StatusDurations { class: None, since_ms: now_ms, version: 0, before: BTreeMap::new() };
         all.entry(of).or_insert(new).change(class, now_ms);
     }
 
     /// Advances to `until_ms`, during which `state` did not change. Skips the minutes that ended before `minutes_from`.
-    pub fn pass(&mut self, until_ms: i64, minutes_from: i64, state: &State) -> Passed {
-        let mut passed = Passed::default();
+    pub fn pass(&mut self, until_ms: i64, minutes_from: i64, state: &State) -> CompletedPeriods {
+        let mut passed = CompletedPeriods::default();
         if self.now_ms == 0 {
             self.now_ms = until_ms;
         }
@@ -132,7 +132,7 @@ impl Tally {
         }
     }
 
-    fn minute(&self, state: &State, passed: &mut Passed) {
+    fn minute(&self, state: &State, passed: &mut CompletedPeriods) {
         for (id, held) in &self.hosts {
             let (Some(class), Some(host)) = (held.class, state.hosts.get(&statemachine::HostId(*id))) else { continue };
             passed.host_minutes.push(HostMinuteRow {
@@ -157,7 +157,7 @@ impl Tally {
         }
     }
 
-    fn hour(&mut self, state: &State, passed: &mut Passed) {
+    fn hour(&mut self, state: &State, passed: &mut CompletedPeriods) {
         let (now_ms, at_ms) = (self.now_ms, self.now_ms - HOUR_MS);
         for (id, held) in &self.hosts {
             for (class, status_ms) in held.hour(now_ms) {
@@ -173,7 +173,7 @@ impl Tally {
                 passed.vm_hours.push(VmHourRow { at_ms, vm, status: class as i64, status_ms, host, version });
             }
         }
-        let start_next_hour = |held: &mut Held| {
+        let start_next_hour = |held: &mut StatusDurations| {
             (held.since_ms, held.before) = (now_ms, BTreeMap::new());
             held.class.is_some()
         };

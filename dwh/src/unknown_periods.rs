@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, query, query_as};
 
 use crate::database::Database;
 use crate::report::{Period, needs_confirmation};
-use crate::table::{Known, from_columns, put, rows};
+use crate::table::{ConflictAction, from_columns, put, rows};
 
 /// The statuses that were current at `$1`, and all later ones.
 const RECENT: &str = "entity AS e JOIN status AS s ON s.entity = e.name \
@@ -53,7 +53,7 @@ impl Database {
             delete.bind(entity).bind(seq).bind(from_ms).execute(&mut *transaction).await?;
         }
         let new: Vec<UnknownRow> = computed.into_iter().filter(|row| !stored.contains(&values(row))).collect();
-        put(&mut transaction, &new, Known::Changes).await?;
+        put(&mut transaction, &new, ConflictAction::Changes).await?;
         Ok(transaction.commit().await?)
     }
 

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use hostd_api::sample::{SAMPLE_EVERY_MS, Sample, VmSample};
+use hostd_api::sample::{SAMPLE_PERIOD_MS, Sample, VmSample};
 use statemachine::VmId;
 
 use crate::database::Database;
 use crate::report::Period;
-use crate::table::{Known, put, rows};
+use crate::table::{ConflictAction, put, rows};
 
-const INTERVAL_MS: i64 = SAMPLE_EVERY_MS as i64;
+const INTERVAL_MS: i64 = SAMPLE_PERIOD_MS as i64;
 const HALF_INTERVAL_MS: i64 = INTERVAL_MS / 2;
 /// A host's next sample normally reaches the database within one sample interval and one pull interval.
 const OVERDUE_MS: i64 = 60_000;
@@ -195,7 +195,8 @@ impl Database {
                 }
             };
             let may_be_idle = i64::from(matches!(finding, Finding::GuestFrozen { was_busy: false, .. }));
-            put(&mut transaction, &[UnobservedRow { host, vm, from_ms, to_ms, may_be_idle }], Known::Stays).await?;
+            put(&mut transaction, &[UnobservedRow { host, vm, from_ms, to_ms, may_be_idle }], ConflictAction::Stays)
+                .await?;
         }
         Ok(transaction.commit().await?)
     }

@@ -29,7 +29,7 @@ pub struct TestHost {
 }
 
 /// The status and body of a response.
-pub type Answered = (StatusCode, Value);
+pub type TestResponse = (StatusCode, Value);
 
 pub fn root() -> Peer {
     Peer::Local { uid: 0 }
@@ -96,7 +96,7 @@ impl TestHost {
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
-    ) -> Answered {
+    ) -> TestResponse {
         let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -107,15 +107,15 @@ impl TestHost {
         (status, serde_json::from_slice(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned().into()))
     }
 
-    pub async fn get(&self, path: &str) -> Answered {
+    pub async fn get(&self, path: &str) -> TestResponse {
         self.request(root(), Method::GET, path, &[], "").await
     }
 
-    pub async fn post(&self, path: &str, body: &str) -> Answered {
+    pub async fn post(&self, path: &str, body: &str) -> TestResponse {
         self.request(root(), Method::POST, path, &[], body).await
     }
 
-    pub async fn delete(&self, path: &str) -> Answered {
+    pub async fn delete(&self, path: &str) -> TestResponse {
         self.request(root(), Method::DELETE, path, &[], "").await
     }
 
@@ -127,14 +127,18 @@ impl TestHost {
         created["token"].as_str().unwrap().to_owned()
     }
 
-    pub async fn join(&self, token: &str) -> Answered {
+    pub async fn join(&self, token: &str) -> TestResponse {
         self.post("/v1/join", &format!(r#"{{"token":"{token}"}}"#)).await
     }
 }
 
 /// The message of an error response.
-pub fn sentence(result: &Answered) -> String {
+pub fn sentence(result: &TestResponse) -> String {
     let problem: hostd_api::Problem = serde_json::from_value(result.1.clone()).expect("a problem");
     assert_eq!(problem.status, result.0.as_u16(), "status line and body agree");
     problem.sentence()
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `TestResponse`")]
+pub use self::TestResponse as Answered;

@@ -10,7 +10,7 @@ use statemachine::mutant::Mutant;
 
 use crate::sim::coverage::Coverage;
 use crate::sim::shrink::shrink;
-use crate::sim::trace::Prints;
+use crate::sim::trace::TraceVerbosity;
 use crate::sim::{self, Options, Outcome};
 
 /// Seeds that once found a bug, one per line with a description.
@@ -87,9 +87,9 @@ pub fn run(args: &SimArgs) -> anyhow::Result<bool> {
     let mut seeds = if args.corpus { corpus()? } else { Vec::new() };
     seeds.extend(args.seed..args.seed + args.seeds);
     let prints = match (args.trace, args.packets) {
-        (false, _) => Prints::Nothing,
-        (true, false) => Prints::Notes,
-        (true, true) => Prints::Packets,
+        (false, _) => TraceVerbosity::Nothing,
+        (true, false) => TraceVerbosity::Notes,
+        (true, true) => TraceVerbosity::Packets,
     };
     let options = Options { mutant: args.mutant, prints, faults: None };
     let outcomes = run_seeds(&seeds, if args.trace { 1 } else { args.jobs }, &options);

@@ -8,7 +8,7 @@ use statemachine::mutant::Mutant;
 
 use crate::sim::prediction::Predicted;
 use crate::sim::scenario::{DIRECTED_SEEDS, Scenario};
-use crate::sim::trace::Prints;
+use crate::sim::trace::TraceVerbosity;
 use crate::sim::{self, Options};
 
 #[derive(Debug, Args)]
@@ -30,7 +30,7 @@ pub struct FailoverArgs {
 /// False if a site fails, or if the run is long enough to reach every outcome and does not.
 pub fn run(args: &FailoverArgs) -> bool {
     let began = Instant::now();
-    let prints = if args.trace { Prints::Notes } else { Prints::Nothing };
+    let prints = if args.trace { TraceVerbosity::Notes } else { TraceVerbosity::Nothing };
     let options = Options { mutant: args.mutant, prints, faults: None };
     let mut counts = BTreeMap::from(Predicted::ALL.map(|outcome| (outcome, 0_u64)));
     let mut failed = 0_u64;

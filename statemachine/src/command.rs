@@ -43,12 +43,12 @@ pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, VmMetadataChange};
 pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
-pub use people::{DirectoryStatus, Proof, UserChange};
+pub use people::{AuthProof, DirectoryStatus, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use standby::{SavedReplica, SiteBackupCommand, StandbyCommand};
-pub use storage::{DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, StorageReport};
+pub use storage::{CloneSource, DiskOrigin, DomainChange, NewDisk, StorageCommand, StorageReport};
 pub use traffic::{NicPolicyChange, TrafficCommand};
-pub use vm_change::{LaterChange, MachineChange, VmChange, VmSpecChange};
+pub use vm_change::{Level8Change, MachineChange, VmChange, VmSpecChange};
 
 /// Identifies a host's report by boot id and a counter that increases within that boot; `decide` drops older reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -325,8 +325,8 @@ pub enum Command {
     },
     /// A placement command with the preflight check failures of the hosts that were queried.
     Considered {
-        placing: Placing,
-        objections: Vec<Objection>,
+        placing: PlacementCommand,
+        objections: Vec<PreflightFailure>,
     },
 
     // -- since level 5
@@ -476,7 +476,7 @@ pub enum Command {
     /// Creates a browser session for the calling user.
     UserSignIn {
         secret_hash: [u8; 32],
-        proof: Proof,
+        proof: AuthProof,
     },
     UserTokenCreate {
         user: Account,
@@ -567,7 +567,7 @@ pub enum Command {
         vm: VmId,
         host: Option<HostId>,
         settings: crate::state::RunOnce,
-        objections: Vec<Objection>,
+        objections: Vec<PreflightFailure>,
     },
     NetworkCreate {
         name: String,
@@ -640,7 +640,7 @@ pub enum Command {
         host: Option<HostId>,
         settings: crate::state::RunOnce,
         initialization: Box<crate::state::RunInitialization>,
-        objections: Vec<Objection>,
+        objections: Vec<PreflightFailure>,
     },
 }
 
@@ -688,45 +688,49 @@ pub struct AffinityGroupChange {
 
 /// The commands that choose a host for a VM: `VmStart`, `VmPlace` and `VmMigrate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Placing {
+#[serde(rename = "Placing")]
+pub enum PlacementCommand {
     Start { vm: VmId, host: Option<HostId> },
     Place { vm: VmId },
     Migrate { vm: VmId, host: Option<HostId> },
 }
 
-impl Placing {
-    pub fn of(command: &Command) -> Option<Placing> {
+impl PlacementCommand {
+    pub fn of(command: &Command) -> Option<PlacementCommand> {
         match *command {
-            Command::VmStart { vm, host } => Some(Placing::Start { vm, host }),
-            Command::VmPlace { vm } => Some(Placing::Place { vm }),
-            Command::VmMigrate { vm, host } => Some(Placing::Migrate { vm, host }),
+            Command::VmStart { vm, host } => Some(PlacementCommand::Start { vm, host }),
+            Command::VmPlace { vm } => Some(PlacementCommand::Place { vm }),
+            Command::VmMigrate { vm, host } => Some(PlacementCommand::Migrate { vm, host }),
             _ => None,
         }
     }
 
     pub fn vm(self) -> VmId {
         match self {
-            Placing::Start { vm, .. } | Placing::Place { vm } | Placing::Migrate { vm, .. } => vm,
+            PlacementCommand::Start { vm, .. }
+            | PlacementCommand::Place { vm }
+            | PlacementCommand::Migrate { vm, .. } => vm,
         }
     }
 
     /// The host that the caller requested.
     pub fn pinned(self) -> Option<HostId> {
         match self {
-            Placing::Start { host, .. } | Placing::Migrate { host, .. } => host,
-            Placing::Place { .. } => None,
+            PlacementCommand::Start { host, .. } | PlacementCommand::Migrate { host, .. } => host,
+            PlacementCommand::Place { .. } => None,
         }
     }
 }
 
 /// A failed preflight check: why a host cannot run a VM, such as a missing file, a missing bridge or no response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Objection {
+#[serde(rename = "Objection")]
+pub struct PreflightFailure {
     pub host: HostId,
     pub why: String,
 }
 
-impl Objection {
+impl PreflightFailure {
     /// The maximum length of `why`, in bytes.
     pub const MAX_WORDS: usize = 256;
     /// One for each host.
@@ -741,3 +745,23 @@ pub struct HostChange {
     /// Hosts in one failure domain may fail together. Empty: the host shares none.
     pub failure_domain: Option<String>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PlacementCommand`")]
+pub use self::PlacementCommand as Placing;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PreflightFailure`")]
+pub use self::PreflightFailure as Objection;
+
+#[doc(hidden)]
+#[deprecated(note = "use `Level8Change`")]
+pub use self::Level8Change as LaterChange;
+
+#[doc(hidden)]
+#[deprecated(note = "use `AuthProof`")]
+pub use self::AuthProof as Proof;
+
+#[doc(hidden)]
+#[deprecated(note = "use `CloneSource`")]
+pub use self::CloneSource as Original;

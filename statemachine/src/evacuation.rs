@@ -1,10 +1,10 @@
 //! How guests leave a host that enters maintenance, and what blocks those that stay.
 
 use crate::ids::VmId;
-use crate::state::{Administrative, CpuModel, Desired, Eviction, GuestStatus, Host, State, Vm};
+use crate::state::{AdministrativeState, CpuModel, Desired, Eviction, GuestStatus, Host, State, Vm};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Departure {
+pub enum EvacuationAction {
     /// The guest is live-migrated when a host has capacity.
     Moves,
     /// The guest is shut down and restarted on another host.
@@ -14,7 +14,7 @@ pub enum Departure {
 }
 
 /// How a guest that should be running would leave its host in an evacuation.
-pub fn departure(state: &State, id: VmId, vm: &Vm) -> Departure {
+pub fn departure(state: &State, id: VmId, vm: &Vm) -> EvacuationAction {
     let eviction = state.vm_scheduling.get(&id).map(|scheduling| scheduling.eviction).unwrap_or_default();
     let obstacle = match vm.observed.map(|seen| seen.status) {
         _ if state.moving(id).is_some() => None,
@@ -22,21 +22,21 @@ pub fn departure(state: &State, id: VmId, vm: &Vm) -> Departure {
             Some(format!("it uses nested virtualization and cannot be migrated; run `quorate vm stop {}`", vm.name))
         }
         _ if has_local_disk(state, vm) => {
-            return Departure::Stays(format!(
+            return EvacuationAction::Stays(format!(
                 "it has a disk on a local storage domain, which `quorate vm migrate {}` copies to the new host",
                 vm.name
             ));
         }
-        None | Some(GuestStatus::PoweringUp) => return Departure::Stays("it is still starting".to_owned()),
+        None | Some(GuestStatus::PoweringUp) => return EvacuationAction::Stays("it is still starting".to_owned()),
         Some(GuestStatus::Up | GuestStatus::PausedUser) => None,
         Some(_) => Some(format!("it is paused on an error and cannot be migrated; see `quorate vm show {}`", vm.name)),
     };
     let is_automatic = state.migration_policy(vm).automatic == Some(true);
     let manual_only = || Some(format!("automatic migration is disabled for it; run `quorate vm migrate {}`", vm.name));
     match (eviction, obstacle.or_else(|| if is_automatic { None } else { manual_only() })) {
-        (Eviction::Restart, _) | (Eviction::MigrateOrRestart, Some(_)) => Departure::Restarts,
-        (Eviction::Migrate | Eviction::MigrateOrRestart, None) => Departure::Moves,
-        (Eviction::Migrate, Some(why)) => Departure::Stays(why),
+        (Eviction::Restart, _) | (Eviction::MigrateOrRestart, Some(_)) => EvacuationAction::Restarts,
+        (Eviction::Migrate | Eviction::MigrateOrRestart, None) => EvacuationAction::Moves,
+        (Eviction::Migrate, Some(why)) => EvacuationAction::Stays(why),
     }
 }
 
@@ -47,7 +47,11 @@ fn has_local_disk(state: &State, vm: &Vm) -> bool {
 
 /// Whether the guest is shut down to evacuate its host. Its desired state stays running, so it restarts elsewhere.
 pub fn is_evicted(state: &State, id: VmId, vm: &Vm) -> bool {
-    let leaves = |host: &Host| host.administrative == Administrative::Maintenance;
+    let leaves = |host: &Host| host.administrative == AdministrativeState::Maintenance;
     let host = vm.permit.and_then(|permit| state.hosts.get(&permit.host));
-    vm.desired == Desired::Running && host.is_some_and(leaves) && departure(state, id, vm) == Departure::Restarts
+    vm.desired == Desired::Running && host.is_some_and(leaves) && departure(state, id, vm) == EvacuationAction::Restarts
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `EvacuationAction`")]
+pub use self::EvacuationAction as Departure;

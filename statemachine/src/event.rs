@@ -42,8 +42,8 @@ use crate::state::{
     SchedulingPolicy, Scope, Sealed, SignedInBy, TokenPurpose, User, UserRole, VmScheduling, VmSpec, Webhook,
 };
 use crate::storage::{
-    Attempt, DiskId, Domain, DomainId, Job, JobId, JobKind, PoolMember, Progress, Snapshot, SnapshotId,
-    SnapshotSchedule, Space, SpaceLevel, Step, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
+    Attempt, DiskId, Domain, DomainId, Job, JobId, JobKind, JobStep, PoolMember, Progress, Snapshot, SnapshotId,
+    SnapshotSchedule, Space, SpaceLevel, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
 };
 
 /// An event as it is stored.
@@ -341,7 +341,7 @@ events! {
         { job: JobId, definition: Box<Job> }
     120 JobProgressed level 11 { job: JobId, progress: Progress }
     /// A step of the job completed, and these steps remain.
-    121 JobAdvanced level 11 { job: JobId, steps: Vec<Step> }
+    121 JobAdvanced level 11 { job: JobId, steps: Vec<JobStep> }
     122 JobEnded level 11 { job: JobId, kind: JobKind, subject: String, vm: Option<VmId>, failure: Option<String> }
     /// A host was assigned these tasks. The attempt's token is the seq of this batch.
     123 AttemptBegan level 11 { attempt: Attempt }

@@ -44,8 +44,8 @@ pub fn tidied(first_boot: &FirstBoot, vm: &str, nics: &[Nic]) -> Result<FirstBoo
     let trimmed = |text: &String| text.trim().to_owned();
     let mut tidy = FirstBoot {
         host_name: trimmed(&first_boot.host_name),
-        user: first_boot.user.as_ref().map(tidied_user),
-        interfaces: first_boot.interfaces.iter().flat_map(tidied_interface).collect(),
+        user: first_boot.user.as_ref().map(normalized_user),
+        interfaces: first_boot.interfaces.iter().flat_map(normalized_interface).collect(),
         dns: first_boot.dns.iter().map(trimmed).collect(),
         user_data: first_boot.user_data.as_deref().map(seed::tidied_user_data),
     };
@@ -95,7 +95,7 @@ pub fn seed(first_boot: &FirstBoot, vm: VmId, nics: &[Nic]) -> Result<Seed, Firs
 }
 
 /// Splits SSH keys that were passed as whole files: one key per line, with comments and blank lines.
-fn tidied_user(user: &FirstUser) -> FirstUser {
+fn normalized_user(user: &FirstUser) -> FirstUser {
     let is_key = |line: &&str| !line.is_empty() && !line.starts_with('#');
     let is_private = |text: &String| text.contains("-----BEGIN");
     let lines = |text: &String| match is_private(text) {
@@ -110,7 +110,7 @@ fn is_blank(character: char) -> bool {
 }
 
 /// `dhcp` in a list of static addresses becomes a separate entry.
-fn tidied_interface(interface: &Interface) -> Vec<Interface> {
+fn normalized_interface(interface: &Interface) -> Vec<Interface> {
     let (by_dhcp, fixed): (Vec<&str>, Vec<&str>) = interface
         .addresses
         .iter()

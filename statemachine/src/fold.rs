@@ -12,7 +12,7 @@ use crate::evolve;
 use crate::ids::Seq;
 use crate::rejection::Rejection;
 use crate::stamp::Stamp;
-use crate::state::{Created, Remembered, RememberedKey, State, StateEntry};
+use crate::state::{Created, IdempotencyRecord, RememberedKey, State, StateEntry};
 
 /// Responses to idempotent requests are cached for a day, up to this number.
 pub const REMEMBERED_MAX: usize = 10_000;
@@ -139,7 +139,7 @@ impl Fold {
         let now_ms = batch.stamp.at_ms;
         if let Some(idempotency) = &batch.idempotency {
             let key = RememberedKey::of(&batch.actor, &idempotency.key);
-            let remembered = Remembered {
+            let remembered = IdempotencyRecord {
                 body_hash: idempotency.body_hash,
                 seq: batch.seq(),
                 created: batch.created,

@@ -7,7 +7,7 @@ use std::fmt;
 use crate::ids::{Epoch, HostId, VmId};
 use crate::scheduler;
 use crate::state::{
-    ExplicitGuarantees, HostUsage, Liveness, MigrationPhase, OpenVolumes, Remembered, State, SuspensionPhase,
+    ExplicitGuarantees, HostUsage, IdempotencyRecord, Liveness, MigrationPhase, OpenVolumes, State, SuspensionPhase,
     TokenStatus, Vm,
 };
 use crate::storage::extents;
@@ -61,7 +61,7 @@ pub fn check(state: &State) -> Vec<Violation> {
     check_pinnings(state, &mut found);
     check_volumes(state, &mut found);
     check_storage(state, &mut found);
-    let index = |(key, remembered): (_, &Remembered)| state.remembered_order.get(&remembered.seq) == Some(key);
+    let index = |(key, remembered): (_, &IdempotencyRecord)| state.remembered_order.get(&remembered.seq) == Some(key);
     if state.remembered.len() != state.remembered_order.len() || !state.remembered.iter().all(index) {
         found.push(violation("E2", "the idempotency cache differs from its order index".to_owned()));
     }

@@ -4,11 +4,11 @@
 use std::cmp::Reverse;
 
 use crate::command::{Command, InboundCommand};
-use crate::evacuation::{self, Departure};
+use crate::evacuation::{self, EvacuationAction};
 use crate::fencing;
 use crate::ids::{HostId, Seq, VmId};
 use crate::scheduler;
-use crate::state::{Administrative, Desired, Liveness, PowerOrder, PowerOutcome, Setback, State};
+use crate::state::{AdministrativeState, Desired, Liveness, PowerOrder, PowerOutcome, RestartBackoff, State};
 use crate::{upgrade, view};
 
 /// Commands that are due when `leader` leads.
@@ -61,7 +61,7 @@ fn placements(state: &State) -> impl Iterator<Item = Command> {
 /// device.
 pub fn wait_ms(state: &State, command: &Command) -> u64 {
     match command {
-        Command::VmPlace { vm } => state.setbacks.get(vm).map_or(0, Setback::wait_ms),
+        Command::VmPlace { vm } => state.setbacks.get(vm).map_or(0, RestartBackoff::wait_ms),
         Command::HostPower { host, .. } => state.power_orders.get(host).map_or(0, power_wait_ms),
         _ => 0,
     }
@@ -80,13 +80,15 @@ fn power_wait_ms(order: &PowerOrder) -> u64 {
 pub fn evacuations(state: &State) -> impl Iterator<Item = Command> {
     let leaving = |host: &HostId| {
         let host = state.hosts.get(host);
-        host.is_some_and(|host| host.administrative == Administrative::Maintenance && host.liveness == Liveness::Alive)
+        host.is_some_and(|host| {
+            host.administrative == AdministrativeState::Maintenance && host.liveness == Liveness::Alive
+        })
     };
     // Includes guests that are already migrating: the repeated command is a no-op, and keeps its backoff state.
     let movable = state.vms.iter().filter(move |(vm, known)| {
         known.desired == Desired::Running
             && known.permit.is_some_and(|permit| leaving(&permit.host))
-            && evacuation::departure(state, **vm, known) == Departure::Moves
+            && evacuation::departure(state, **vm, known) == EvacuationAction::Moves
     });
     movable.map(|(vm, _)| Command::VmMigrate { vm: *vm, host: None })
 }
@@ -95,12 +97,12 @@ pub fn evacuations(state: &State) -> impl Iterator<Item = Command> {
 pub fn returns(state: &State) -> impl Iterator<Item = Command> {
     let is_back = |host: &HostId| {
         let host = state.hosts.get(host);
-        host.is_some_and(|host| host.administrative == Administrative::Active && host.liveness == Liveness::Alive)
+        host.is_some_and(|host| host.administrative == AdministrativeState::Active && host.liveness == Liveness::Alive)
     };
     let called = state.evacuees.iter().filter(move |(_, evacuee)| evacuee.is_called && is_back(&evacuee.from));
     let movable = called.filter(|(vm, _)| {
         let known = state.vms.get(vm).filter(|known| known.desired == Desired::Running && known.permit.is_some());
-        known.is_some_and(|known| evacuation::departure(state, **vm, known) == Departure::Moves)
+        known.is_some_and(|known| evacuation::departure(state, **vm, known) == EvacuationAction::Moves)
     });
     movable.map(|(vm, evacuee)| Command::VmMigrate { vm: *vm, host: Some(evacuee.from) })
 }

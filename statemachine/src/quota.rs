@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::ids::{ClusterId, DiskId, VmId};
 use crate::state::{State, Vm, VmSpec};
-use crate::storage::{Snapshot, SnapshotKind, Source, Step, Then, VolumeId, own_disks_of};
+use crate::storage::{JobStep, Snapshot, SnapshotKind, Source, StepEffect, VolumeId, own_disks_of};
 
 /// The limits of a cluster. An absent one is unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -39,17 +39,17 @@ impl<'a> Pending<'a> {
     fn of(state: &'a State) -> Pending<'a> {
         let mut pending = Pending::default();
         for (job, step) in state.jobs.values().flat_map(|job| job.steps.iter().map(move |step| (job, step))) {
-            let Step::Make { volumes, then } = step else { continue };
+            let JobStep::Make { volumes, then } = step else { continue };
             for volume in volumes.iter().filter(|volume| volume.source != Source::Memory) {
                 let bytes = pending.disk_bytes.entry(volume.disk).or_default();
                 *bytes = volume.bytes.max(*bytes);
             }
             let Some(vm) = job.vm else { continue };
             // The reservation of its schedule covers a scheduled snapshot.
-            if matches!(then, Then::Snapshot { kind: SnapshotKind::Manual, .. }) {
+            if matches!(then, StepEffect::Snapshot { kind: SnapshotKind::Manual, .. }) {
                 pending.snapshot_bytes.insert(vm, volumes.iter().map(|volume| volume.bytes).sum());
             }
-            if let Then::Restore { snapshot, preview, .. } = then {
+            if let StepEffect::Restore { snapshot, preview, .. } = then {
                 pending.restored_specs.extend(state.snapshots.get(&(vm, *snapshot)).map(|it| (vm, &*it.spec)));
                 // A preview keeps the current disks as a snapshot.
                 let kept = state.vms.get(&vm).filter(|_| *preview).map(|known| own_disks_of(&known.spec));

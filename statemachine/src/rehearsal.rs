@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::command::{Actor, Command, ReportId, Request};
-use crate::evacuation::{self, Departure};
+use crate::evacuation::{self, EvacuationAction};
 use crate::fencing::{self, protection::Protection};
 use crate::fold::{Answer, Decision, Fold};
 use crate::ids::{HostId, MigrationId, VmId};
@@ -17,7 +17,7 @@ use crate::state::{ExitReason, Host, Liveness, PowerOutcome};
 
 /// The simulated outcome for a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fate {
+pub enum PredictedOutcome {
     /// The guest restarts on this host.
     Starts(HostId),
     /// The guest is live-migrated to this host.
@@ -32,7 +32,7 @@ pub struct Rehearsal {
     /// The host that acts as leader in the simulation.
     leader: HostId,
     due: VecDeque<Command>,
-    fates: BTreeMap<VmId, Fate>,
+    fates: BTreeMap<VmId, PredictedOutcome>,
 }
 
 impl Rehearsal {
@@ -66,7 +66,7 @@ impl Rehearsal {
                 (None, Some(permit)) => fencing::outlook(state, permit.host),
                 (None, None) => "it is being stopped, and stays down".to_owned(),
             };
-            rehearsal.fates.insert(vm, Fate::Waits(why));
+            rehearsal.fates.insert(vm, PredictedOutcome::Waits(why));
         }
         Some(rehearsal)
     }
@@ -99,14 +99,16 @@ impl Rehearsal {
             let state = &rehearsal.fold.state;
             let Some(known) = state.vms.get(&vm) else { continue };
             let why = match evacuation::departure(state, vm, known) {
-                Departure::Stays(why) => why,
-                Departure::Moves => format!("no migration starts; for the reason, run `quorate why {}`", known.name),
-                Departure::Restarts => {
+                EvacuationAction::Stays(why) => why,
+                EvacuationAction::Moves => {
+                    format!("no migration starts; for the reason, run `quorate why {}`", known.name)
+                }
+                EvacuationAction::Restarts => {
                     rehearsal.shut_down(vm);
                     "it shuts down, and waits for a host".to_owned()
                 }
             };
-            rehearsal.fates.insert(vm, Fate::Waits(why));
+            rehearsal.fates.insert(vm, PredictedOutcome::Waits(why));
         }
         Ok(rehearsal)
     }
@@ -132,20 +134,20 @@ impl Rehearsal {
         let Some(vm) = vm.filter(|vm| self.fates.contains_key(vm)) else { return };
         let fate = match decided {
             Ok(_) => self.fate_of(vm),
-            Err(rejection) => Fate::Waits(rejection.to_string()),
+            Err(rejection) => PredictedOutcome::Waits(rejection.to_string()),
         };
         self.fates.insert(vm, fate);
     }
 
-    fn fate_of(&mut self, vm: VmId) -> Fate {
+    fn fate_of(&mut self, vm: VmId) -> PredictedOutcome {
         let state = &self.fold.state;
         if let Some(moving) = state.moving(vm).cloned() {
             self.complete_migration(vm, moving.id, moving.to);
-            return Fate::Moves(moving.to);
+            return PredictedOutcome::Moves(moving.to);
         }
         match state.vms.get(&vm).and_then(|vm| vm.permit) {
-            Some(permit) => Fate::Starts(permit.host),
-            None => Fate::Waits("nothing happens".to_owned()),
+            Some(permit) => PredictedOutcome::Starts(permit.host),
+            None => PredictedOutcome::Waits("nothing happens".to_owned()),
         }
     }
 
@@ -187,7 +189,11 @@ impl Rehearsal {
     }
 
     /// The outcome for each guest, once no command remains.
-    pub fn fates(self) -> BTreeMap<VmId, Fate> {
+    pub fn fates(self) -> BTreeMap<VmId, PredictedOutcome> {
         self.fates
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PredictedOutcome`")]
+pub use self::PredictedOutcome as Fate;

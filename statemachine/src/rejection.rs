@@ -11,7 +11,7 @@ use crate::scheduler::Explanation;
 
 /// The kinds of named entities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Noun {
+pub enum EntityKind {
     Host,
     Vm,
     Token,
@@ -37,43 +37,43 @@ pub enum Noun {
     BackupTask,
 }
 
-impl Noun {
+impl EntityKind {
     /// The noun in a message. `Display` gives the short form that commands use.
     pub(crate) fn label(self) -> String {
         match self {
-            Noun::Vm => "VM".to_owned(),
-            Noun::Domain => "storage domain".to_owned(),
+            EntityKind::Vm => "VM".to_owned(),
+            EntityKind::Domain => "storage domain".to_owned(),
             _ => self.to_string(),
         }
     }
 }
 
-impl fmt::Display for Noun {
+impl fmt::Display for EntityKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Noun::Host => "host",
-            Noun::Vm => "vm",
-            Noun::Token => "token",
-            Noun::Cluster => "cluster",
-            Noun::DataCenter => "data center",
-            Noun::AffinityGroup => "affinity group",
-            Noun::User => "user",
-            Noun::Directory => "directory",
-            Noun::Domain => "storage",
-            Noun::Disk => "disk",
-            Noun::Snapshot => "snapshot",
-            Noun::Template => "template",
-            Noun::Pool => "pool",
-            Noun::Job => "job",
-            Noun::Network => "network",
-            Noun::SecurityGroup => "security group",
-            Noun::PortForward => "port forward",
-            Noun::FloatingIp => "floating address",
-            Noun::InstanceType => "instance type",
-            Noun::CustomRole => "custom role",
-            Noun::Repository => "repository",
-            Noun::BackupSchedule => "backup schedule",
-            Noun::BackupTask => "backup task",
+            EntityKind::Host => "host",
+            EntityKind::Vm => "vm",
+            EntityKind::Token => "token",
+            EntityKind::Cluster => "cluster",
+            EntityKind::DataCenter => "data center",
+            EntityKind::AffinityGroup => "affinity group",
+            EntityKind::User => "user",
+            EntityKind::Directory => "directory",
+            EntityKind::Domain => "storage",
+            EntityKind::Disk => "disk",
+            EntityKind::Snapshot => "snapshot",
+            EntityKind::Template => "template",
+            EntityKind::Pool => "pool",
+            EntityKind::Job => "job",
+            EntityKind::Network => "network",
+            EntityKind::SecurityGroup => "security group",
+            EntityKind::PortForward => "port forward",
+            EntityKind::FloatingIp => "floating address",
+            EntityKind::InstanceType => "instance type",
+            EntityKind::CustomRole => "custom role",
+            EntityKind::Repository => "repository",
+            EntityKind::BackupSchedule => "backup schedule",
+            EntityKind::BackupTask => "backup task",
         })
     }
 }
@@ -111,9 +111,9 @@ pub enum Rejection {
     #[error("this site is not initialized; run `quorate init` on its first host")]
     NotInitialised,
     #[error("{} {name} does not exist; see `quorate {}`", .noun.label(), list_command(.noun))]
-    NotFound { noun: Noun, name: String },
+    NotFound { noun: EntityKind, name: String },
     #[error("{} {name} already exists; choose another name", .noun.label())]
-    NameTaken { noun: Noun, name: String },
+    NameTaken { noun: EntityKind, name: String },
     #[error("{field} {} invalid: {why}", verb_for(.field))]
     Invalid { field: String, why: String },
     #[error("the token was rejected: {fault}; create a new one with `quorate token create`")]
@@ -160,7 +160,7 @@ pub enum Rejection {
     )]
     FeatureLevel { needed: u32, level: u32 },
     #[error("{} {name}: {why}", .noun.label())]
-    StorageState { noun: Noun, name: String, why: String },
+    StorageState { noun: EntityKind, name: String, why: String },
     #[error("network {name}: {why}")]
     NetworkState { name: String, why: String },
     #[error("security group {name}: {why}")]
@@ -194,17 +194,17 @@ fn verb_for(field: &str) -> &'static str {
 }
 
 /// The `quorate` subcommand to suggest when an entity is not found.
-fn list_command(noun: &Noun) -> String {
+fn list_command(noun: &EntityKind) -> String {
     match noun {
-        Noun::DataCenter => "data-center list".to_owned(),
-        Noun::InstanceType => "instance-type list".to_owned(),
-        Noun::CustomRole => "custom-role list".to_owned(),
-        Noun::AffinityGroup => "affinity list".to_owned(),
-        Noun::SecurityGroup => "security-group list".to_owned(),
-        Noun::PortForward => "network forward list".to_owned(),
-        Noun::FloatingIp => "network floating list".to_owned(),
-        Noun::BackupTask => "backup tasks".to_owned(),
-        Noun::Snapshot => "snapshot list VM".to_owned(),
+        EntityKind::DataCenter => "data-center list".to_owned(),
+        EntityKind::InstanceType => "instance-type list".to_owned(),
+        EntityKind::CustomRole => "custom-role list".to_owned(),
+        EntityKind::AffinityGroup => "affinity list".to_owned(),
+        EntityKind::SecurityGroup => "security-group list".to_owned(),
+        EntityKind::PortForward => "network forward list".to_owned(),
+        EntityKind::FloatingIp => "network floating list".to_owned(),
+        EntityKind::BackupTask => "backup tasks".to_owned(),
+        EntityKind::Snapshot => "snapshot list VM".to_owned(),
         _ => format!("{noun} list"),
     }
 }
@@ -280,3 +280,7 @@ impl Rejection {
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `EntityKind`")]
+pub use self::EntityKind as Noun;

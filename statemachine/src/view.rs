@@ -6,7 +6,9 @@ use utoipa::ToSchema;
 
 use crate::ids::{HostId, VmId};
 use crate::mutant::{self, Mutant};
-use crate::state::{Administrative, Desired, GuestStatus, Host, Liveness, MigrationPhase, State, SuspensionPhase, Vm};
+use crate::state::{
+    AdministrativeState, Desired, GuestStatus, Host, Liveness, MigrationPhase, State, SuspensionPhase, Vm,
+};
 
 /// The subset of oVirt's `VDSStatus` that Quorate uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -61,9 +63,11 @@ pub fn host_status(host: &Host) -> HostStatus {
         (Liveness::Unreachable, _) => HostStatus::NonResponsive,
         (Liveness::Suspected, _) => HostStatus::Connecting,
         (Liveness::New, _) => HostStatus::Initializing,
-        (Liveness::Alive, Administrative::Active) => HostStatus::Up,
-        (Liveness::Alive, Administrative::Maintenance) if host.usage.vms > 0 => HostStatus::PreparingForMaintenance,
-        (Liveness::Alive, Administrative::Maintenance) => HostStatus::Maintenance,
+        (Liveness::Alive, AdministrativeState::Active) => HostStatus::Up,
+        (Liveness::Alive, AdministrativeState::Maintenance) if host.usage.vms > 0 => {
+            HostStatus::PreparingForMaintenance
+        }
+        (Liveness::Alive, AdministrativeState::Maintenance) => HostStatus::Maintenance,
     }
 }
 

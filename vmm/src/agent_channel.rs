@@ -45,12 +45,12 @@ pub type ConnectionId = u64;
 
 /// A guest's agent channel. It lives as long as the process, across resets.
 pub struct AgentChannel {
-    state: Mutex<State>,
+    state: Mutex<AgentChannelState>,
     device_notifier: Arc<EventNotifier>,
 }
 
 #[derive(Default)]
-struct State {
+struct AgentChannelState {
     guest_open: bool,
     client: Option<Arc<Connection>>,
     /// The client that the device has acknowledged.
@@ -153,7 +153,7 @@ impl AgentChannel {
     }
 }
 
-impl State {
+impl AgentChannelState {
     /// The current client, if the device has acknowledged it.
     fn served(&self) -> Option<&Arc<Connection>> {
         self.client.as_ref().filter(|client| Some(client.id) == self.acknowledged)

@@ -85,7 +85,7 @@ pub struct ConsoleHub {
 
 #[derive(Default)]
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<ConsoleHubState>,
     log: Mutex<LogBuffer>,
     log_wake: Condvar,
     /// Notified when the log thread has written everything.
@@ -93,7 +93,7 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct State {
+struct ConsoleHubState {
     scrollback: VecDeque<u8>,
     devices: Vec<Arc<InputQueue>>,
     /// The device that receives input. Defaults to the first device.

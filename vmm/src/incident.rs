@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use vmm_control::{OnPanic, PanicKind, PauseReason, WatchdogAction};
 
-use crate::cpu::gate::{RunGate, Stop};
-use crate::machine::{Ending, Endings};
+use crate::cpu::gate::{RunGate, StopReason};
+use crate::machine::{EndReason, EndSender};
 use crate::metrics::Counter;
 use crate::sync::locked;
 
@@ -43,16 +43,16 @@ pub struct Incidents {
     on_panic: OnPanic,
     on_watchdog: WatchdogAction,
     gate: Arc<RunGate>,
-    endings: Arc<Endings>,
+    endings: Arc<EndSender>,
     listener: IncidentListener,
-    state: Mutex<State>,
+    state: Mutex<IncidentState>,
     panics: Counter,
     watchdog_expired: Counter,
 }
 
 /// State of the current machine.
 #[derive(Default)]
-struct State {
+struct IncidentState {
     panic: Option<PanicKind>,
     paused: Option<PauseReason>,
     nmi: Option<Arc<dyn NmiSink>>,
@@ -63,7 +63,7 @@ impl Incidents {
         on_panic: OnPanic,
         on_watchdog: WatchdogAction,
         gate: Arc<RunGate>,
-        endings: Arc<Endings>,
+        endings: Arc<EndSender>,
         listener: IncidentListener,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -82,8 +82,8 @@ impl Incidents {
     /// already reported.
     pub fn machine_is(&self, nmi: Arc<dyn NmiSink>, panic: Option<PanicKind>) {
         let mut state = locked(&self.state);
-        *state = State { nmi: Some(nmi), panic, paused: None };
-        self.gate.open(Stop::Incident);
+        *state = IncidentState { nmi: Some(nmi), panic, paused: None };
+        self.gate.open(StopReason::Incident);
     }
 
     /// The panic that the current machine has reported, if any.
@@ -109,7 +109,7 @@ impl Incidents {
     pub fn resume(&self) {
         let mut state = locked(&self.state);
         state.paused = None;
-        self.gate.open(Stop::Incident);
+        self.gate.open(StopReason::Incident);
     }
 
     fn pause(&self, reason: PauseReason) {
@@ -117,7 +117,7 @@ impl Incidents {
             let mut state = locked(&self.state);
             state.paused.get_or_insert(reason);
             // Close the gate under the lock, so that a concurrent resume is ordered entirely before or after.
-            self.gate.shut(Stop::Incident);
+            self.gate.shut(StopReason::Incident);
         }
         (self.listener)(Incident::Paused(reason));
     }
@@ -143,8 +143,8 @@ impl PanicSink for Incidents {
         }
         match self.on_panic {
             OnPanic::Report => {}
-            OnPanic::Reset => self.endings.post(Ending::Reset),
-            OnPanic::PowerOff => self.endings.post(Ending::GuestPanicked),
+            OnPanic::Reset => self.endings.post(EndReason::Reset),
+            OnPanic::PowerOff => self.endings.post(EndReason::GuestPanicked),
             OnPanic::Pause => self.pause(PauseReason::GuestPanicked),
         }
     }
@@ -156,8 +156,8 @@ impl WatchdogSink for Incidents {
         self.watchdog_expired.add(1);
         (self.listener)(Incident::WatchdogExpired);
         match self.on_watchdog {
-            WatchdogAction::Reset => self.endings.post(Ending::Reset),
-            WatchdogAction::PowerOff => self.endings.post(Ending::WatchdogExpired),
+            WatchdogAction::Reset => self.endings.post(EndReason::Reset),
+            WatchdogAction::PowerOff => self.endings.post(EndReason::WatchdogExpired),
             WatchdogAction::Pause => self.pause(PauseReason::Watchdog),
             WatchdogAction::InjectNmi => self.inject_nmi(),
             WatchdogAction::None => {}
@@ -170,12 +170,12 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::machine::EndingsReceiver;
+    use crate::machine::EndReceiver;
 
     struct Fixture {
         incidents: Arc<Incidents>,
         gate: Arc<RunGate>,
-        endings: EndingsReceiver,
+        endings: EndReceiver,
         reported: Arc<Mutex<Vec<Incident>>>,
     }
 
@@ -191,7 +191,7 @@ mod tests {
 
     fn policy(on_panic: OnPanic, on_watchdog: WatchdogAction) -> Fixture {
         let gate = RunGate::new();
-        let (sender, endings) = Endings::new(Arc::clone(&gate));
+        let (sender, endings) = EndSender::new(Arc::clone(&gate));
         let reported: Arc<Mutex<Vec<Incident>>> = Arc::default();
         let listener = {
             let reported = Arc::clone(&reported);
@@ -203,8 +203,8 @@ mod tests {
 
     impl Fixture {
         /// How the machine ends, if it does.
-        fn ending(&self) -> Option<Ending> {
-            self.gate.holds(Stop::End).then(|| self.endings.wait().unwrap())
+        fn ending(&self) -> Option<EndReason> {
+            self.gate.holds(StopReason::End).then(|| self.endings.wait().unwrap())
         }
     }
 
@@ -212,13 +212,13 @@ mod tests {
     fn panic_is_reported_and_applies_the_configured_action() {
         use OnPanic::*;
         for (on_panic, ending) in
-            [(Report, None), (Reset, Some(Ending::Reset)), (PowerOff, Some(Ending::GuestPanicked)), (Pause, None)]
+            [(Report, None), (Reset, Some(EndReason::Reset)), (PowerOff, Some(EndReason::GuestPanicked)), (Pause, None)]
         {
             let policy = policy(on_panic, WatchdogAction::None);
             policy.incidents.panicked(PanicKind::Panicked);
             assert_eq!(locked(&policy.reported)[0], Incident::Panic(PanicKind::Panicked));
             assert_eq!(policy.ending(), ending, "{on_panic:?}");
-            assert_eq!(policy.gate.holds(Stop::Incident), on_panic == Pause);
+            assert_eq!(policy.gate.holds(StopReason::Incident), on_panic == Pause);
             assert_eq!(policy.incidents.panic(), Some(PanicKind::Panicked));
         }
     }
@@ -238,8 +238,8 @@ mod tests {
     fn watchdog_applies_the_configured_action() {
         for (action, ending) in [
             (WatchdogAction::None, None),
-            (WatchdogAction::Reset, Some(Ending::Reset)),
-            (WatchdogAction::PowerOff, Some(Ending::WatchdogExpired)),
+            (WatchdogAction::Reset, Some(EndReason::Reset)),
+            (WatchdogAction::PowerOff, Some(EndReason::WatchdogExpired)),
             (WatchdogAction::InjectNmi, None),
         ] {
             let policy = policy(OnPanic::Report, action);
@@ -258,9 +258,9 @@ mod tests {
         policy.incidents.panicked(PanicKind::Panicked);
         policy.incidents.expired();
         assert_eq!(policy.incidents.paused(), Some(PauseReason::GuestPanicked), "the first reason is reported");
-        policy.gate.shut(Stop::Lease);
+        policy.gate.shut(StopReason::Lease);
         policy.incidents.resume();
-        assert!(!policy.gate.holds(Stop::Incident) && !policy.gate.is_open());
+        assert!(!policy.gate.holds(StopReason::Incident) && !policy.gate.is_open());
         assert_eq!((policy.incidents.paused(), policy.incidents.panic()), (None, Some(PanicKind::Panicked)));
 
         policy.incidents.expired();
@@ -270,7 +270,7 @@ mod tests {
         let migrated_panic = Some(PanicKind::CrashKernel);
         policy.incidents.machine_is(Arc::new(Nmis::default()), migrated_panic);
         assert_eq!((policy.incidents.panic(), policy.incidents.panics()), (migrated_panic, 1));
-        policy.gate.open(Stop::Lease);
+        policy.gate.open(StopReason::Lease);
         assert!(policy.gate.is_open());
         assert_eq!((policy.incidents.panics(), policy.incidents.watchdog_expired()), (1, 2));
     }

@@ -53,17 +53,21 @@ pub trait MsiVectors: Send + Sync {
 
 /// The guest access that rings a doorbell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Bell {
+pub enum DoorbellAccess {
     /// Any store to this address.
     Memory(u64),
     /// A two-byte write of this value to this port.
     Port(u16, u16),
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `DoorbellAccess`")]
+pub use self::DoorbellAccess as Bell;
+
 /// Registers doorbells: the guest's access signals `fd` inside the kernel, without an exit to user space.
 pub trait IoEvents: Send + Sync {
-    fn register(&self, bell: Bell, fd: &EventFd) -> io::Result<()>;
-    fn unregister(&self, bell: Bell, fd: &EventFd) -> io::Result<()>;
+    fn register(&self, bell: DoorbellAccess, fd: &EventFd) -> io::Result<()>;
+    fn unregister(&self, bell: DoorbellAccess, fd: &EventFd) -> io::Result<()>;
 }
 
 pub mod fake {
@@ -185,7 +189,7 @@ pub mod fake {
     /// The currently registered doorbells, with their descriptors.
     #[derive(Debug, Default)]
     pub struct FakeIoEvents {
-        doorbells: Mutex<Vec<(Bell, i32)>>,
+        doorbells: Mutex<Vec<(DoorbellAccess, i32)>>,
     }
 
     impl FakeIoEvents {
@@ -193,13 +197,13 @@ pub mod fake {
             Arc::new(Self::default())
         }
 
-        pub fn doorbells(&self) -> Vec<(Bell, i32)> {
+        pub fn doorbells(&self) -> Vec<(DoorbellAccess, i32)> {
             locked(&self.doorbells).clone()
         }
     }
 
     impl IoEvents for FakeIoEvents {
-        fn register(&self, bell: Bell, fd: &EventFd) -> io::Result<()> {
+        fn register(&self, bell: DoorbellAccess, fd: &EventFd) -> io::Result<()> {
             let mut doorbells = locked(&self.doorbells);
             let new = (bell, fd.as_raw_fd());
             if doorbells.contains(&new) {
@@ -209,7 +213,7 @@ pub mod fake {
             Ok(())
         }
 
-        fn unregister(&self, bell: Bell, fd: &EventFd) -> io::Result<()> {
+        fn unregister(&self, bell: DoorbellAccess, fd: &EventFd) -> io::Result<()> {
             let mut doorbells = locked(&self.doorbells);
             let old = (bell, fd.as_raw_fd());
             match doorbells.iter().position(|d| *d == old) {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use vmm_control::DiskFault;
 
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::devices::block::{BlockHandle, DiskFaults};
 use crate::sync::locked;
 
@@ -44,7 +44,7 @@ impl IoStop {
     pub fn forget(&self) {
         let mut fault = locked(&self.fault);
         *fault = None;
-        self.gate.open(Stop::IoError);
+        self.gate.open(StopReason::IoError);
     }
 }
 
@@ -54,7 +54,7 @@ impl DiskFaults for IoStop {
             let mut first = locked(&self.fault);
             first.get_or_insert(fault);
             // Close the gate under the lock, so that a concurrent resume either sees this error or precedes it.
-            self.gate.shut(Stop::IoError);
+            self.gate.shut(StopReason::IoError);
         }
         (self.listener)();
     }
@@ -80,19 +80,19 @@ mod tests {
                 notifications.fetch_add(1, Ordering::SeqCst);
             })
         });
-        gate.shut(Stop::Lease);
+        gate.shut(StopReason::Lease);
         stop.stopped(fault("vda"));
         stop.stopped(fault("vdb"));
         assert_eq!(stop.fault().unwrap().disk, "vda", "the first error is reported");
         assert_eq!(notifications.load(Ordering::SeqCst), 2);
 
-        gate.open(Stop::Lease);
-        assert!(gate.holds(Stop::IoError) && !gate.is_open());
-        gate.shut(Stop::Lease);
+        gate.open(StopReason::Lease);
+        assert!(gate.holds(StopReason::IoError) && !gate.is_open());
+        gate.shut(StopReason::Lease);
         stop.resume(&[]);
-        assert!(!gate.holds(Stop::IoError) && !gate.is_open());
+        assert!(!gate.holds(StopReason::IoError) && !gate.is_open());
         assert_eq!(stop.fault(), None);
-        gate.open(Stop::Lease);
+        gate.open(StopReason::Lease);
         assert!(gate.is_open());
     }
 }

@@ -25,16 +25,20 @@ static LOST_LINES: AtomicU64 = AtomicU64::new(0);
 static QUEUE: OnceLock<SyncSender<Item>> = OnceLock::new();
 
 /// The log queue, before its writer thread has started.
-pub struct Waiting(Receiver<Item>);
+pub struct PendingLogWriter(Receiver<Item>);
+
+#[doc(hidden)]
+#[deprecated(note = "use `PendingLogWriter`")]
+pub use self::PendingLogWriter as Waiting;
 
 /// Installs the logger without starting a thread. Call once.
-pub fn start(level: LogLevel) -> io::Result<Waiting> {
+pub fn start(level: LogLevel) -> io::Result<PendingLogWriter> {
     let (sender, receiver) = sync_channel(QUEUE_LINES);
     let _ = QUEUE.set(sender);
     // Not an `EnvFilter`, which would make every VMM process carry and initialize a regex engine for unused patterns.
     let subscriber = tracing_subscriber::fmt().json().with_max_level(max_level(level)).with_writer(ToQueue);
     subscriber.try_init().map_err(io::Error::other)?;
-    Ok(Waiting(receiver))
+    Ok(PendingLogWriter(receiver))
 }
 
 fn max_level(level: LogLevel) -> LevelFilter {
@@ -47,7 +51,7 @@ fn max_level(level: LogLevel) -> LevelFilter {
     }
 }
 
-impl Waiting {
+impl PendingLogWriter {
     /// Starts the thread that writes the queued and all future lines.
     pub fn write(self) -> io::Result<()> {
         Role::Log.spawn("", move || write_lines(&self.0)).map(drop)

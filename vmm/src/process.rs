@@ -21,7 +21,7 @@ use crate::agent_channel::AgentChannel;
 use crate::boot::Boot;
 use crate::console_hub::ConsoleHub;
 use crate::control::{Control, ControlServer, Running};
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::cpu::{cpuid, model};
 use crate::devices::block::DiskFiles;
 use crate::devices::block::profile::DiskProfile;
@@ -39,12 +39,12 @@ use crate::machine::cdroms::{Cdroms, Media, open_media};
 use crate::machine::device_manager::{DeviceManager, OpenFiles};
 use crate::machine::layout::Layout;
 use crate::machine::open_device::Host;
-use crate::machine::{self, Beginning, Context, Ending, Endings, EndingsReceiver, Machine, kvm, smm};
+use crate::machine::{self, Context, EndReason, EndReceiver, EndSender, Machine, StartMode, kvm, smm};
 use crate::memory::huge_pages::Reserved;
 use crate::metrics::{self, ExitCounters};
 use crate::sandbox::{self, UserId};
 use crate::saved::incoming::Incoming;
-use crate::saved::session::Saves;
+use crate::saved::session::SaveManager;
 use crate::screen::Screen;
 use crate::start_once::{StartError, VmLock, mark_started};
 
@@ -184,7 +184,7 @@ fn report(config: &VmmConfig, epoch: u64, by_signal: bool, outcome: Outcome) {
 const CONSOLE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Resources that must be opened before entering the sandbox.
-struct Opened {
+struct PreopenedResources {
     taps: Vec<KernelTap>,
     kvm: Kvm,
     reserved: Option<Reserved>,
@@ -197,7 +197,7 @@ struct Opened {
 
 /// Opens the resources without parsing their contents, then enters the sandbox if requested. The process must be
 /// single-threaded.
-fn open(options: &RunOptions, config: &VmmConfig) -> Result<Opened, Outcome> {
+fn open(options: &RunOptions, config: &VmmConfig) -> Result<PreopenedResources, Outcome> {
     // A cheap early check: a used epoch must not even open its disks. Creating the marker later is the authoritative
     // check.
     if !options.incoming && config.started_marker.exists() {
@@ -208,7 +208,7 @@ fn open(options: &RunOptions, config: &VmmConfig) -> Result<Opened, Outcome> {
     open_and_confine(options, config).map_err(|error| Outcome::not_started(ExitReason::StartFailed, error.as_ref()))
 }
 
-fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<Opened, PrepareError> {
+fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<PreopenedResources, PrepareError> {
     let taps = tap::adopt_all(&config.nics, &options.tap_fds, options.lock_fd)?;
     let kvm = kvm::open()?;
     let layout = Layout::of(config.machine, config.memory_bytes, config.max_memory_bytes());
@@ -238,9 +238,9 @@ fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<Opened, 
             let opened = filled.map_err(|source| DiskOpenError { disk: disk.id.clone(), source })?;
             disks.insert(disk.id.clone(), opened);
         }
-        sandbox::enter(&sandbox::Reach::of(config, &options.control), options.user)?;
+        sandbox::enter(&sandbox::AllowedPaths::of(config, &options.control), options.user)?;
     }
-    Ok(Opened { taps, kvm, reserved, boot, disks, media, tpm })
+    Ok(PreopenedResources { taps, kvm, reserved, boot, disks, media, tpm })
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -255,7 +255,7 @@ struct DiskOpenError {
 struct Prepared {
     context: Context,
     control: Arc<Control>,
-    endings: EndingsReceiver,
+    endings: EndReceiver,
     /// Set for an incoming guest.
     incoming: Option<Arc<Incoming>>,
 }
@@ -265,16 +265,16 @@ type PrepareError = Box<dyn std::error::Error>;
 fn prepare(
     options: &RunOptions,
     config: &VmmConfig,
-    opened: Opened,
+    opened: PreopenedResources,
     process_start: Instant,
 ) -> Result<Prepared, PrepareError> {
-    let Opened { taps, kvm, reserved, boot, mut disks, media, tpm } = opened;
+    let PreopenedResources { taps, kvm, reserved, boot, mut disks, media, tpm } = opened;
     let cdroms = Cdroms::new(&config.cdroms, media)?;
     let screen = Screen::new(&config.name);
     let console = ConsoleHub::with_log(&config.run_dir.join("console.log"))?;
     let gate = RunGate::new();
     let disk_gate = DiskGate::new();
-    let (endings, receiver) = Endings::new(Arc::clone(&gate));
+    let (endings, receiver) = EndSender::new(Arc::clone(&gate));
     let agent = AgentChannel::new()?;
     let control = Control::new(config, Arc::clone(&console), Arc::clone(&agent), Arc::clone(&endings))?;
     let listener = {
@@ -314,10 +314,10 @@ fn prepare(
     };
     let boot_time = BootTime::new(process_start);
     let exits = Arc::new(ExitCounters::default());
-    let saves = Saves::new(Arc::clone(&gate), Arc::clone(&disk_gate));
+    let saves = SaveManager::new(Arc::clone(&gate), Arc::clone(&disk_gate));
     let incoming = options.incoming.then(Arc::<Incoming>::default);
     if incoming.is_some() {
-        gate.shut(Stop::Incoming);
+        gate.shut(StopReason::Incoming);
         disk_gate.hold();
     }
     control.connect(Running {
@@ -383,7 +383,7 @@ fn open_variables(
     Ok(Some(match options.incoming {
         true => {
             // These files were opened only for inspection, because the source host still writes to them.
-            files.let_go();
+            files.release();
             Variables::closed(config, files, gate, faults)?
         }
         false => Variables::open(config, files, gate, faults, || firmware.first_variables())?,
@@ -399,7 +399,12 @@ struct ProcessEnd {
     server: Option<ControlServer>,
 }
 
-fn run_locked(options: &RunOptions, config: &VmmConfig, opened: Opened, process_start: Instant) -> ProcessEnd {
+fn run_locked(
+    options: &RunOptions,
+    config: &VmmConfig,
+    opened: PreopenedResources,
+    process_start: Instant,
+) -> ProcessEnd {
     let early = |outcome| ProcessEnd { outcome, epoch: config.epoch, by_signal: false, server: None };
     let prepared = match prepare(options, config, opened, process_start) {
         Ok(prepared) => prepared,
@@ -463,7 +468,7 @@ fn run_machines(prepared: &Prepared, mut first: Option<Machine>) -> Outcome {
     let mut ran = false;
     loop {
         let panics = context.incidents.panics();
-        let built = first.take().map_or_else(|| machine::build(context, Beginning::Boot), Ok);
+        let built = first.take().map_or_else(|| machine::build(context, StartMode::Boot), Ok);
         let mut machine = match built {
             Ok(machine) => machine,
             Err(error) => {
@@ -478,14 +483,14 @@ fn run_machines(prepared: &Prepared, mut first: Option<Machine>) -> Outcome {
                 return Outcome { reason: ExitReason::Internal, detail, ran, drained: true, panics };
             }
         };
-        if !matches!(ending, Ending::Reset) {
+        if !matches!(ending, EndReason::Reset) {
             context.screen.end();
         }
         let drained = machine.stop();
         let panics = context.incidents.panics();
         context.devices.forget(drained);
         let (reason, detail) = match ending {
-            Ending::Reset if drained => match endings.drain() {
+            EndReason::Reset if drained => match endings.drain() {
                 None => {
                     drop(machine);
                     control.machine_was_reset();
@@ -493,12 +498,14 @@ fn run_machines(prepared: &Prepared, mut first: Option<Machine>) -> Outcome {
                 }
                 Some(_) => (ExitReason::PoweredOff, String::new()),
             },
-            Ending::Reset => (ExitReason::Internal, "the guest reset while its storage was not responding".to_owned()),
-            Ending::GuestPoweredOff => (ExitReason::GuestPoweredOff, String::new()),
-            Ending::PoweredOff => (ExitReason::PoweredOff, String::new()),
-            Ending::GuestPanicked => (ExitReason::GuestPanicked, "the guest's kernel panicked".to_owned()),
-            Ending::WatchdogExpired => (ExitReason::WatchdogExpired, "the guest's watchdog expired".to_owned()),
-            Ending::Fault(detail) => (ExitReason::GuestFault, detail),
+            EndReason::Reset => {
+                (ExitReason::Internal, "the guest reset while its storage was not responding".to_owned())
+            }
+            EndReason::GuestPoweredOff => (ExitReason::GuestPoweredOff, String::new()),
+            EndReason::PoweredOff => (ExitReason::PoweredOff, String::new()),
+            EndReason::GuestPanicked => (ExitReason::GuestPanicked, "the guest's kernel panicked".to_owned()),
+            EndReason::WatchdogExpired => (ExitReason::WatchdogExpired, "the guest's watchdog expired".to_owned()),
+            EndReason::Fault(detail) => (ExitReason::GuestFault, detail),
         };
         context.screen.finish(FINAL_FRAME_TIMEOUT);
         control.machine_is_gone();
@@ -506,9 +513,9 @@ fn run_machines(prepared: &Prepared, mut first: Option<Machine>) -> Outcome {
     }
 }
 
-fn run_machine(machine: &mut Machine, prepared: &Prepared, ran: &mut bool) -> Result<Ending, String> {
+fn run_machine(machine: &mut Machine, prepared: &Prepared, ran: &mut bool) -> Result<EndReason, String> {
     let Prepared { context, endings, .. } = prepared;
-    // Clear any I/O error of the previous machine. The gate stays closed by `Stop::End`.
+    // Clear any I/O error of the previous machine. The gate stays closed by `StopReason::End`.
     context.io_stop.forget();
     context.incidents.machine_is(machine.nmi(), machine.panic());
     context.lease.open_disks_if_valid();

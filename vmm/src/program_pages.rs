@@ -13,9 +13,13 @@ use rustix::mm::{Advice, madvise};
 const PAGE_BYTES: usize = 4096;
 
 /// Releases the read-only segments. Returns their size in bytes, resident or not.
-pub fn let_go() -> usize {
+pub fn release() -> usize {
     advise(Advice::LinuxDontNeed)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `release`")]
+pub use self::release as let_go;
 
 /// The advice to apply, and the number of bytes that it has been applied to.
 struct Advised {
@@ -86,7 +90,7 @@ mod tests {
     fn code_that_is_not_needed_again_leaves_memory() {
         advise(Advice::LinuxPopulateRead);
         let before = resident_code_kib();
-        assert!(let_go() as u64 >> 10 >= before);
+        assert!(release() as u64 >> 10 >= before);
         let after = resident_code_kib();
         assert!(after < before / 2, "{before} KiB before, {after} KiB after");
     }

@@ -214,16 +214,17 @@ struct DiskBytes {
 enum FormatBytes {
     Raw,
     Qcow2,
-    Later(Later),
+    Later(Level4DiskFields),
     /// Level 8.
-    OnBus(Later, DiskBus),
+    OnBus(Level4DiskFields, DiskBus),
     /// The last variant: every later field is a tagged one (ADR 0031).
-    Tagged(Later, DiskBus, DiskFields),
+    Tagged(Level4DiskFields, DiskBus, DiskFields),
 }
 
 /// Level 4.
 #[derive(Serialize, Deserialize)]
-struct Later {
+#[serde(rename = "Later")]
+struct Level4DiskFields {
     format: DiskFormat,
     discard: Discard,
     block_size: BlockSize,
@@ -233,7 +234,7 @@ impl FormatBytes {
     /// The oldest variant that can represent the disk.
     fn of(disk: &Disk) -> FormatBytes {
         let Disk { format, discard, block_size, bus, .. } = *disk;
-        let later = Later { format, discard, block_size };
+        let later = Level4DiskFields { format, discard, block_size };
         let fields = DiskFields::of(disk);
         if !fields.is_empty() {
             return FormatBytes::Tagged(later, bus, fields);
@@ -258,8 +259,8 @@ impl From<&Disk> for DiskBytes {
 impl From<DiskBytes> for Disk {
     fn from(bytes: DiskBytes) -> Disk {
         let DiskBytes { id, path, read_only, shareable, format, backing, on_error, rate_limit, slot } = bytes;
-        let plain = |format| Later { format, discard: Discard::default(), block_size: BlockSize::default() };
-        let (Later { format, discard, block_size }, bus, fields) = match format {
+        let plain = |format| Level4DiskFields { format, discard: Discard::default(), block_size: BlockSize::default() };
+        let (Level4DiskFields { format, discard, block_size }, bus, fields) = match format {
             FormatBytes::Raw => (plain(DiskFormat::Raw), DiskBus::Virtio, DiskFields::default()),
             FormatBytes::Qcow2 => (plain(DiskFormat::Qcow2), DiskBus::Virtio, DiskFields::default()),
             FormatBytes::Later(later) => (later, DiskBus::Virtio, DiskFields::default()),

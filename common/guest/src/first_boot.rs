@@ -63,8 +63,14 @@ pub struct Interface {
 
 impl FirstBoot {
     /// Whether all settings are empty, so that the VM gets no seed.
-    pub fn is_nothing(&self) -> bool {
+    pub fn is_unset(&self) -> bool {
         let FirstBoot { host_name, user, interfaces, dns, user_data } = self;
         host_name.is_empty() && user.is_none() && interfaces.is_empty() && dns.is_empty() && user_data.is_none()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `is_unset`")]
+    pub fn is_nothing(&self) -> bool {
+        self.is_unset()
     }
 }

@@ -13,32 +13,34 @@ use crate::{
 /// where the original format, with one machine type and one layout, had the machine type.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Layout {
-    First(First),
-    Second(Box<Second>),
+    First(Level1Spec),
+    Second(Box<Level3Spec>),
     /// Level 4: the second layout, for a guest whose seed names its NICs.
-    NamedCards(Box<Second>),
+    NamedCards(Box<Level3Spec>),
     /// Level 8.
-    Third(Box<Third>),
+    Third(Box<FirmwareSpec>),
     /// The last layout: every later field is a tagged one (ADR 0031).
-    Tagged(Box<Third>, VmFields),
+    Tagged(Box<FirmwareSpec>, VmFields),
 }
 
 /// `q-direct-1` without NICs.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct First {
+#[serde(rename = "First")]
+pub(crate) struct Level1Spec {
     vcpus: u32,
     memory_mib: u64,
     kernel: String,
     initrd: Option<String>,
     cmdline: String,
-    disks: Vec<FirstDisk>,
+    disks: Vec<Level1Disk>,
     highly_available: bool,
     release: Option<ReleaseClass>,
 }
 
 /// A raw disk with `on_error = stop` and no rate limit.
 #[derive(Serialize, Deserialize)]
-struct FirstDisk {
+#[serde(rename = "FirstDisk")]
+struct Level1Disk {
     id: String,
     path: String,
     read_only: bool,
@@ -48,7 +50,8 @@ struct FirstDisk {
 /// Level 3: adds machine types, disk formats, NICs, CPU settings, cloud-init, watchdog and panic actions, and the
 /// migration policy.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Second {
+#[serde(rename = "Second")]
+pub(crate) struct Level3Spec {
     machine: MachineType,
     vcpus: u32,
     memory_mib: u64,
@@ -69,8 +72,9 @@ pub(crate) struct Second {
 
 /// Adds firmware settings: UEFI variables, CD-ROM drives, and operating systems other than Linux.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Third {
-    second: Second,
+#[serde(rename = "Third")]
+pub(crate) struct FirmwareSpec {
+    second: Level3Spec,
     names_cards: bool,
     uefi_variables: Option<String>,
     cdroms: Vec<String>,
@@ -81,9 +85,9 @@ pub(crate) struct Third {
     virtio_transitional: bool,
 }
 
-impl FirstDisk {
-    fn of(disk: &Disk) -> Option<FirstDisk> {
-        let first = FirstDisk {
+impl Level1Disk {
+    fn of(disk: &Disk) -> Option<Level1Disk> {
+        let first = Level1Disk {
             id: disk.id.clone(),
             path: disk.path.clone(),
             read_only: disk.read_only,
@@ -93,24 +97,24 @@ impl FirstDisk {
     }
 }
 
-impl From<&FirstDisk> for Disk {
-    fn from(first: &FirstDisk) -> Disk {
+impl From<&Level1Disk> for Disk {
+    fn from(first: &Level1Disk) -> Disk {
         Disk { read_only: first.read_only, shareable: first.shareable, ..Disk::raw(&first.id, &first.path) }
     }
 }
 
-impl First {
+impl Level1Spec {
     /// The part of the spec that this layout can represent.
-    fn of(spec: &VmSpec) -> Option<First> {
+    fn of(spec: &VmSpec) -> Option<Level1Spec> {
         let VmSpec { vcpus, memory_mib, kernel, initrd, cmdline, disks, highly_available, release, .. } = spec.clone();
-        let disks = disks.iter().map(FirstDisk::of).collect::<Option<Vec<_>>>()?;
-        Some(First { vcpus, memory_mib, kernel, initrd, cmdline, disks, highly_available, release })
+        let disks = disks.iter().map(Level1Disk::of).collect::<Option<Vec<_>>>()?;
+        Some(Level1Spec { vcpus, memory_mib, kernel, initrd, cmdline, disks, highly_available, release })
     }
 }
 
-impl From<&First> for VmSpec {
-    fn from(first: &First) -> VmSpec {
-        let First { vcpus, memory_mib, ref kernel, ref initrd, ref cmdline, ref disks, highly_available, release } =
+impl From<&Level1Spec> for VmSpec {
+    fn from(first: &Level1Spec) -> VmSpec {
+        let Level1Spec { vcpus, memory_mib, ref kernel, ref initrd, ref cmdline, ref disks, highly_available, release } =
             *first;
         VmSpec {
             machine: MachineType::QDirect1,
@@ -127,11 +131,11 @@ impl From<&First> for VmSpec {
     }
 }
 
-impl Third {
-    fn of(second: Second, spec: &VmSpec) -> Third {
+impl FirmwareSpec {
+    fn of(second: Level3Spec, spec: &VmSpec) -> FirmwareSpec {
         let VmSpec { names_cards, os, clock_offset_minutes, tpm, secure_boot, virtio_transitional, .. } = *spec;
         let (uefi_variables, cdroms) = (spec.uefi_variables.clone(), spec.cdroms.clone());
-        Third {
+        FirmwareSpec {
             second,
             names_cards,
             uefi_variables,
@@ -145,9 +149,9 @@ impl Third {
     }
 }
 
-impl From<Third> for VmSpec {
-    fn from(third: Third) -> VmSpec {
-        let Third {
+impl From<FirmwareSpec> for VmSpec {
+    fn from(third: FirmwareSpec) -> VmSpec {
+        let FirmwareSpec {
             second,
             names_cards,
             uefi_variables,
@@ -175,16 +179,16 @@ impl From<Third> for VmSpec {
 /// Generates both conversions from one field list, so that neither can miss a field.
 macro_rules! second_is {
     ($($field:ident),* $(,)?) => {
-        impl Second {
-            fn of(spec: VmSpec) -> Second {
+        impl Level3Spec {
+            fn of(spec: VmSpec) -> Level3Spec {
                 let VmSpec { $($field),*, .. } = spec;
-                Second { $($field),* }
+                Level3Spec { $($field),* }
             }
         }
 
-        impl From<Second> for VmSpec {
-            fn from(second: Second) -> VmSpec {
-                let Second { $($field),* } = second;
+        impl From<Level3Spec> for VmSpec {
+            fn from(second: Level3Spec) -> VmSpec {
+                let Level3Spec { $($field),* } = second;
                 VmSpec { $($field),*, ..VmSpec::default() }
             }
         }
@@ -215,18 +219,18 @@ impl Layout {
     pub(crate) fn of(spec: &VmSpec) -> Layout {
         let fields = VmFields::of(spec);
         if !fields.is_empty() {
-            return Layout::Tagged(Box::new(Third::of(Second::of(spec.clone()), spec)), fields);
+            return Layout::Tagged(Box::new(FirmwareSpec::of(Level3Spec::of(spec.clone()), spec)), fields);
         }
-        if let Some(first) = First::of(spec).filter(|first| VmSpec::from(first) == *spec) {
+        if let Some(first) = Level1Spec::of(spec).filter(|first| VmSpec::from(first) == *spec) {
             return Layout::First(first);
         }
-        let second = Box::new(Second::of(spec.clone()));
+        let second = Box::new(Level3Spec::of(spec.clone()));
         let names_cards = spec.names_cards;
         let round_tripped = VmSpec { names_cards, ..VmSpec::from((*second).clone()) };
         match round_tripped == *spec {
             true if names_cards => Layout::NamedCards(second),
             true => Layout::Second(second),
-            false => Layout::Third(Box::new(Third::of(*second, spec))),
+            false => Layout::Third(Box::new(FirmwareSpec::of(*second, spec))),
         }
     }
 

@@ -158,10 +158,16 @@ impl VmSpec {
     }
 
     /// Whether both specs use the same host files, devices, bridges and networks.
-    pub fn reaches_the_same_as(&self, other: &VmSpec) -> bool {
+    pub fn uses_same_host_resources(&self, other: &VmSpec) -> bool {
         let link = |nic: &Nic| (nic.bridge.clone(), nic.network.clone());
         let bridges = self.nics.iter().map(link).eq(other.nics.iter().map(link));
         bridges && self.volumes().eq(other.volumes()) && (&self.kernel, &self.initrd) == (&other.kernel, &other.initrd)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `uses_same_host_resources`")]
+    pub fn reaches_the_same_as(&self, other: &VmSpec) -> bool {
+        self.uses_same_host_resources(other)
     }
 
     /// The VMM's name and the image of each CD-ROM drive. The names cannot clash with device IDs, which have no capital

@@ -24,24 +24,30 @@ pub type Outcome = Result<Answer, Rejection>;
 
 /// Why a session must end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Broken {
+pub enum SessionError {
     /// One of our batches did not follow the head, because another batch was applied first.
     Superseded { expected: Seq },
     /// The log returned results for other batches than were proposed.
     Misplaced { expected: Seq, got: Option<Applied> },
 }
 
-impl std::fmt::Display for Broken {
+#[doc(hidden)]
+#[deprecated(note = "use `SessionError`")]
+pub use self::SessionError as Broken;
+
+impl std::fmt::Display for SessionError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Broken::Superseded { expected } => write!(f, "batch {expected} was superseded"),
-            Broken::Misplaced { expected, got: Some(got) } => write!(f, "expected batch {expected}, applied {got:?}"),
-            Broken::Misplaced { expected, got: None } => write!(f, "batch {expected} came back without a result"),
+            SessionError::Superseded { expected } => write!(f, "batch {expected} was superseded"),
+            SessionError::Misplaced { expected, got: Some(got) } => {
+                write!(f, "expected batch {expected}, applied {got:?}")
+            }
+            SessionError::Misplaced { expected, got: None } => write!(f, "batch {expected} came back without a result"),
         }
     }
 }
 
-struct Held<W> {
+struct HeldResponse<W> {
     /// The number of the entry that must be applied first: the one that closes this decision's group. It contains or
     /// follows all earlier decisions, and its commit proves that this host was the leader at the decision. Otherwise a
     /// rejection or a no-op success could come from a deposed leader.
@@ -65,7 +71,7 @@ pub struct Session<W> {
     /// The number of entries applied in this session.
     entries_applied: u64,
     /// In the order of decisions, so in order of entries.
-    held: VecDeque<Held<W>>,
+    held: VecDeque<HeldResponse<W>>,
 }
 
 impl<W> Session<W> {
@@ -105,11 +111,11 @@ impl<W> Session<W> {
             Err(_) => mutant::is_on(Mutant::AnswerBeforeGround),
         };
         if releases_early {
-            self.held.push_front(Held { entry: 0, waiter, outcome });
+            self.held.push_front(HeldResponse { entry: 0, waiter, outcome });
             return;
         }
         let entry = self.entries_applied + self.in_flight.len() as u64 + 1;
-        self.held.push_back(Held { entry, waiter, outcome });
+        self.held.push_back(HeldResponse { entry, waiter, outcome });
     }
 
     /// Whether the open entry has reached its limit.
@@ -141,17 +147,17 @@ impl<W> Session<W> {
     }
 
     /// Records that the oldest entry in flight was applied with these results.
-    pub fn entry_applied(&mut self, results: &[Applied]) -> Result<(), Broken> {
+    pub fn entry_applied(&mut self, results: &[Applied]) -> Result<(), SessionError> {
         let Some((first, last)) = self.in_flight.pop_front() else {
-            return Err(Broken::Misplaced { expected: self.applied.next(), got: results.first().copied() });
+            return Err(SessionError::Misplaced { expected: self.applied.next(), got: results.first().copied() });
         };
         let mut expected = first;
         let mut results = results.iter();
         while expected <= last {
             match results.next() {
                 Some(Applied::Applied(seq)) if *seq == expected => expected = expected.next(),
-                Some(Applied::Superseded) => return Err(Broken::Superseded { expected }),
-                got => return Err(Broken::Misplaced { expected, got: got.copied() }),
+                Some(Applied::Superseded) => return Err(SessionError::Superseded { expected }),
+                got => return Err(SessionError::Misplaced { expected, got: got.copied() }),
             }
         }
         self.applied = last;

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::session::Session;
 use super::{Leadership, ProposeError};
-use crate::feed::Outlook;
+use crate::feed::MembershipView;
 use crate::platform::Clock;
 use crate::store::snapshot::SnapshotHandle;
 use crate::tasks;
@@ -60,7 +60,7 @@ impl Decider {
     pub fn start<R, SM>(
         raft: Raft<TypeConfig<R>, SM>,
         fold: watch::Receiver<Arc<Fold>>,
-        outlook_rx: watch::Receiver<Option<Outlook>>,
+        outlook_rx: watch::Receiver<Option<MembershipView>>,
         clock: Arc<dyn Clock>,
         limits: DeciderLimits,
     ) -> Decider
@@ -76,7 +76,7 @@ impl Decider {
         shutdown: &CancellationToken,
         raft: Raft<TypeConfig<R>, SM>,
         fold: watch::Receiver<Arc<Fold>>,
-        outlook_rx: watch::Receiver<Option<Outlook>>,
+        outlook_rx: watch::Receiver<Option<MembershipView>>,
         clock: Arc<dyn Clock>,
         limits: DeciderLimits,
     ) -> Decider
@@ -116,7 +116,7 @@ struct Shell<R: AsyncRuntime, SM: RaftStateMachine<TypeConfig<R>, SnapshotData =
     raft: Raft<TypeConfig<R>, SM>,
     fold: watch::Receiver<Arc<Fold>>,
     /// On a non-member, the membership as members report it.
-    outlook_rx: watch::Receiver<Option<Outlook>>,
+    outlook_rx: watch::Receiver<Option<MembershipView>>,
     clock: Arc<dyn Clock>,
     limits: DeciderLimits,
     commands: mpsc::Receiver<Queued>,
@@ -137,7 +137,7 @@ enum View {
     Other(Option<HostId>),
 }
 
-struct Flight<R: AsyncRuntime> {
+struct InFlightEntry<R: AsyncRuntime> {
     completion: Completion<R>,
     deadline: Instant,
 }
@@ -250,12 +250,12 @@ where
         if self.view() == View::Leader(leader) { Ok(()) } else { Err("this host is no longer the leader".to_owned()) }
     }
 
-    async fn propose(&self, proposal: Proposal, leader: CommittedLeaderId) -> Result<Flight<R>, String> {
+    async fn propose(&self, proposal: Proposal, leader: CommittedLeaderId) -> Result<InFlightEntry<R>, String> {
         let (responder, completion) = ProgressResponder::complete_only();
         let deadline = Instant::now() + self.limits.entry;
         let write = self.raft.write(proposal).responder(responder).with_leader(leader);
         write.await.map_err(|error| error.to_string())?;
-        Ok(Flight { completion, deadline })
+        Ok(InFlightEntry { completion, deadline })
     }
 
     /// Decides commands until the session ends, and returns the reason.
@@ -276,7 +276,7 @@ where
         session: &mut Session<Reply>,
     ) -> Result<std::convert::Infallible, String> {
         let mut metrics = self.raft.metrics();
-        let mut flights: VecDeque<Flight<R>> = VecDeque::new();
+        let mut flights: VecDeque<InFlightEntry<R>> = VecDeque::new();
         loop {
             while let Some((reply, outcome)) = session.release() {
                 let _ = reply.send(outcome.map_err(ProposeError::from));
@@ -324,7 +324,7 @@ where
 
 /// The result of the oldest proposal. Never returns if there is none. openraft completes proposals in log order.
 async fn oldest<R: AsyncRuntime>(
-    flights: &mut VecDeque<Flight<R>>,
+    flights: &mut VecDeque<InFlightEntry<R>>,
 ) -> Result<Vec<statemachine::fold::Applied>, String> {
     let Some(flight) = flights.front_mut() else {
         return std::future::pending().await;

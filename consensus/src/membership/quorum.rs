@@ -8,7 +8,7 @@ use statemachine::reasons;
 use statemachine::state::{PowerAction, UpgradeStep};
 use statemachine::{HostId, Rejection, State, view};
 
-use super::{Current, Release, Step, is_alive, release_with};
+use super::{CurrentMembership, MembershipStep, Release, is_alive, release_with};
 
 /// How a command takes a host out of the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Availability {
     }
 
     /// An estimate: the log lists a failed host as alive for several seconds.
-    pub(super) fn from_log(state: &State, current: &Current) -> Availability {
+    pub(super) fn from_log(state: &State, current: &CurrentMembership) -> Availability {
         let alive = current.addresses.keys().copied().filter(|host| state.hosts.get(host).is_some_and(is_alive));
         Availability::new(state, alive.chain([current.leader]).collect())
     }
@@ -64,14 +64,18 @@ impl Availability {
         has_majority(voters, |voter| voter != host && self.stays_up(voter))
     }
 
-    pub(crate) fn allows(&self, current: &Current, step: &Step) -> bool {
+    pub(crate) fn allows(&self, current: &CurrentMembership, step: &MembershipStep) -> bool {
         match step {
             // A joint configuration needs a majority of its target already.
-            Step::SetVoters(voters) if current.joint.as_ref() == Some(voters) => true,
+            MembershipStep::SetVoters(voters) if current.joint.as_ref() == Some(voters) => true,
             // A leader that is stopping still counts, because it needs this step to pass on its vote.
-            Step::SetVoters(voters) => has_majority(voters, |voter| voter == current.leader || self.stays_up(voter)),
-            Step::TransferLeader { to } => self.responds(*to),
-            Step::AddLearner { .. } | Step::SetAddress { .. } | Step::RemoveLearner { .. } => true,
+            MembershipStep::SetVoters(voters) => {
+                has_majority(voters, |voter| voter == current.leader || self.stays_up(voter))
+            }
+            MembershipStep::TransferLeader { to } => self.responds(*to),
+            MembershipStep::AddLearner { .. }
+            | MembershipStep::SetAddress { .. }
+            | MembershipStep::RemoveLearner { .. } => true,
         }
     }
 
@@ -79,7 +83,7 @@ impl Availability {
     pub(crate) fn check(
         &self,
         state: &State,
-        current: &Current,
+        current: &CurrentMembership,
         host: HostId,
         outage: Outage,
     ) -> Result<(), Rejection> {
@@ -90,7 +94,7 @@ impl Availability {
         let is_allowed = match outage {
             Outage::Removal => match release_with(state, current, host, self) {
                 Release::Voters(voters) | Release::HandOver { voters: Some(voters), .. } => {
-                    self.allows(current, &Step::SetVoters(voters))
+                    self.allows(current, &MembershipStep::SetVoters(voters))
                 }
                 // The voters stay as they are. After a transfer, the next leader checks the removal.
                 Release::HandOver { voters: None, .. } | Release::NoVoter | Release::Nobody => true,

@@ -19,7 +19,7 @@ use statemachine::{HostId, codec};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use super::messages::AppendAnswer;
+use super::messages::AppendStreamResponse;
 use super::rpc_error;
 use crate::transport::{PeerStream, RecordSink, RecordSource, TransportError};
 use crate::types::{Entry, TypeConfig};
@@ -65,13 +65,13 @@ impl InFlight {
     }
 }
 
-type Sent = (Box<dyn RecordSink>, Result<(), TransportError>);
-type Received = (Box<dyn RecordSource>, Result<Option<Bytes>, TransportError>);
+type SendResult = (Box<dyn RecordSink>, Result<(), TransportError>);
+type ReceiveResult = (Box<dyn RecordSource>, Result<Option<Bytes>, TransportError>);
 
 /// The read half. It is idle while no request is in flight, so that a finished session leaves no partly read record.
-enum Reading {
+enum ReadHalf {
     Idle(Box<dyn RecordSource>),
-    Busy(BoxFuture<'static, Received>),
+    Busy(BoxFuture<'static, ReceiveResult>),
     Gone,
 }
 
@@ -79,10 +79,10 @@ struct Exchange {
     host: HostId,
     slot: Slot,
     /// Sends until openraft has no more to send.
-    sending: BoxFuture<'static, Sent>,
+    sending: BoxFuture<'static, SendResult>,
     /// The sink, once everything is sent.
     sink: Option<Box<dyn RecordSink>>,
-    reading: Reading,
+    reading: ReadHalf,
     in_flight: Arc<InFlight>,
     window: Arc<Semaphore>,
     limit: Duration,
@@ -91,8 +91,8 @@ struct Exchange {
 /// The result of one request, as openraft receives it.
 type AppendResult<R> = Result<StreamAppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>;
 
-enum Step {
-    Response(AppendAnswer),
+enum ExchangeEvent {
+    Response(AppendStreamResponse),
     /// All requests were sent and have their responses.
     Finished,
 }
@@ -115,7 +115,7 @@ where
         slot,
         sending: send_all(stream.sink, input, in_flight.clone(), window.clone()).boxed(),
         sink: None,
-        reading: Reading::Idle(stream.source),
+        reading: ReadHalf::Idle(stream.source),
         in_flight,
         window,
         limit,
@@ -123,12 +123,12 @@ where
     let responses = futures::stream::unfold(Some(exchange), |exchange| async move {
         let mut exchange = exchange?;
         match exchange.step().await {
-            Ok(Step::Response(response @ AppendAnswer::Matching(_))) => {
+            Ok(ExchangeEvent::Response(response @ AppendStreamResponse::Matching(_))) => {
                 Some((Ok(response.into_result()), Some(exchange)))
             }
             // After any other response the follower has closed the stream, so it is not reused.
-            Ok(Step::Response(response)) => Some((Ok(response.into_result()), None)),
-            Ok(Step::Finished) => {
+            Ok(ExchangeEvent::Response(response)) => Some((Ok(response.into_result()), None)),
+            Ok(ExchangeEvent::Finished) => {
                 exchange.return_stream();
                 None
             }
@@ -139,11 +139,11 @@ where
 }
 
 impl Exchange {
-    async fn step(&mut self) -> Result<Step, TransportError> {
+    async fn step(&mut self) -> Result<ExchangeEvent, TransportError> {
         loop {
             let oldest = self.in_flight.oldest();
             if self.sink.is_some() && oldest.is_none() {
-                return Ok(Step::Finished);
+                return Ok(ExchangeEvent::Finished);
             }
             if oldest.is_some() {
                 self.start_reading();
@@ -152,8 +152,8 @@ impl Exchange {
             tokio::select! {
                 biased;
                 (source, received) = read(&mut self.reading) => {
-                    self.reading = Reading::Idle(source);
-                    return self.received(received?).map(Step::Response);
+                    self.reading = ReadHalf::Idle(source);
+                    return self.received(received?).map(ExchangeEvent::Response);
                 }
                 (sink, sent) = &mut self.sending, if self.sink.is_none() => {
                     sent?;
@@ -168,8 +168,8 @@ impl Exchange {
     }
 
     fn start_reading(&mut self) {
-        self.reading = match std::mem::replace(&mut self.reading, Reading::Gone) {
-            Reading::Idle(mut source) => Reading::Busy(Box::pin(async move {
+        self.reading = match std::mem::replace(&mut self.reading, ReadHalf::Gone) {
+            ReadHalf::Idle(mut source) => ReadHalf::Busy(Box::pin(async move {
                 let received = source.next().await;
                 (source, received)
             })),
@@ -177,7 +177,7 @@ impl Exchange {
         };
     }
 
-    fn received(&mut self, record: Option<Bytes>) -> Result<AppendAnswer, TransportError> {
+    fn received(&mut self, record: Option<Bytes>) -> Result<AppendStreamResponse, TransportError> {
         let host = self.host;
         let record =
             record.ok_or_else(|| TransportError::Closed { host, why: "it ended a stream of appends".to_owned() })?;
@@ -188,16 +188,16 @@ impl Exchange {
     }
 
     fn return_stream(self) {
-        if let (Some(sink), Reading::Idle(source)) = (self.sink, self.reading) {
+        if let (Some(sink), ReadHalf::Idle(source)) = (self.sink, self.reading) {
             self.slot.put(PeerStream { sink, source });
         }
     }
 }
 
-async fn read(reading: &mut Reading) -> Received {
+async fn read(reading: &mut ReadHalf) -> ReceiveResult {
     match reading {
-        Reading::Busy(receiving) => receiving.await,
-        Reading::Idle(_) | Reading::Gone => std::future::pending().await,
+        ReadHalf::Busy(receiving) => receiving.await,
+        ReadHalf::Idle(_) | ReadHalf::Gone => std::future::pending().await,
     }
 }
 
@@ -206,7 +206,7 @@ async fn send_all<R, S>(
     mut input: S,
     in_flight: Arc<InFlight>,
     window: Arc<Semaphore>,
-) -> Sent
+) -> SendResult
 where
     R: AsyncRuntime,
     S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + OptionalSend + Unpin + 'static,

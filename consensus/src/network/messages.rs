@@ -8,7 +8,7 @@ use crate::types::{LogId, TypeConfig, Vote};
 
 /// One response on a stream of appends. The stream ends after any response other than `Matching`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum AppendAnswer {
+pub(super) enum AppendStreamResponse {
     /// Everything up to here is on the follower's disk and equal to the leader's.
     Matching(Option<LogId>),
     /// The follower does not have this entry.
@@ -16,20 +16,20 @@ pub(super) enum AppendAnswer {
     HigherVote(Vote),
 }
 
-impl AppendAnswer {
-    pub(super) fn of<R: AsyncRuntime>(result: StreamAppendResult<TypeConfig<R>>) -> AppendAnswer {
+impl AppendStreamResponse {
+    pub(super) fn of<R: AsyncRuntime>(result: StreamAppendResult<TypeConfig<R>>) -> AppendStreamResponse {
         match result {
-            Ok(log_id) => AppendAnswer::Matching(log_id),
-            Err(StreamAppendError::Conflict(log_id)) => AppendAnswer::Conflict(log_id),
-            Err(StreamAppendError::HigherVote(vote)) => AppendAnswer::HigherVote(vote),
+            Ok(log_id) => AppendStreamResponse::Matching(log_id),
+            Err(StreamAppendError::Conflict(log_id)) => AppendStreamResponse::Conflict(log_id),
+            Err(StreamAppendError::HigherVote(vote)) => AppendStreamResponse::HigherVote(vote),
         }
     }
 
     pub(super) fn into_result<R: AsyncRuntime>(self) -> StreamAppendResult<TypeConfig<R>> {
         match self {
-            AppendAnswer::Matching(log_id) => Ok(log_id),
-            AppendAnswer::Conflict(log_id) => Err(StreamAppendError::Conflict(log_id)),
-            AppendAnswer::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
+            AppendStreamResponse::Matching(log_id) => Ok(log_id),
+            AppendStreamResponse::Conflict(log_id) => Err(StreamAppendError::Conflict(log_id)),
+            AppendStreamResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
         }
     }
 }

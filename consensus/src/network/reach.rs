@@ -11,17 +11,17 @@ const SILENCE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Tracks whether one host responds to heartbeats.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Reach(Arc<Mutex<Silence>>);
+pub(super) struct Reachability(Arc<Mutex<MissedHeartbeats>>);
 
 #[derive(Debug, Default)]
-struct Silence {
+struct MissedHeartbeats {
     /// The send time of the first heartbeat since the last response.
     since: Option<Instant>,
     is_logged: bool,
 }
 
-impl Reach {
-    fn silence(&self) -> MutexGuard<'_, Silence> {
+impl Reachability {
+    fn silence(&self) -> MutexGuard<'_, MissedHeartbeats> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -40,7 +40,7 @@ impl Reach {
     }
 }
 
-impl Silence {
+impl MissedHeartbeats {
     /// The duration of the silence, if it should be logged now.
     fn on_send(&mut self, now: Instant) -> Option<Duration> {
         let silent = now - *self.since.get_or_insert(now);
@@ -64,7 +64,7 @@ mod tests {
     fn silence_and_recovery_are_logged_once_and_a_late_heartbeat_is_not() {
         let begin = Instant::now();
         let at = |ms| begin + Duration::from_millis(ms);
-        let mut silence = Silence::default();
+        let mut silence = MissedHeartbeats::default();
         assert_eq!(silence.on_send(at(0)), None);
         assert_eq!(silence.on_send(at(100)), None, "the first is late");
         assert_eq!(silence.on_response(at(150)), None);

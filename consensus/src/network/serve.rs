@@ -14,9 +14,9 @@ use serde::de::DeserializeOwned;
 use statemachine::{HostId, codec};
 use tokio::sync::MutexGuard;
 
-use super::messages::{AppendAnswer, ChunkRequest, SnapshotOffer};
+use super::messages::{AppendStreamResponse, ChunkRequest, SnapshotOffer};
 use crate::store::snapshot::SnapshotHandle;
-use crate::transport::{Channel, Peer, PeerStream, Refusal, Transport};
+use crate::transport::{Channel, Peer, PeerStream, RequestRejection, Transport};
 use crate::types::TypeConfig;
 
 /// The largest snapshot chunk in one response. Only one is in flight at a time, so that bulk data does not delay
@@ -66,28 +66,28 @@ where
         RaftService { raft, files, transport, installing: tokio::sync::Mutex::default() }
     }
 
-    pub async fn vote(&self, body: Bytes) -> Result<Bytes, Refusal> {
+    pub async fn vote(&self, body: Bytes) -> Result<Bytes, RequestRejection> {
         response(self.raft.vote(decode_request(&body)?).await)
     }
 
-    pub async fn pre_vote(&self, body: Bytes) -> Result<Bytes, Refusal> {
+    pub async fn pre_vote(&self, body: Bytes) -> Result<Bytes, RequestRejection> {
         response(self.raft.pre_vote(decode_request(&body)?).await)
     }
 
-    pub async fn transfer_leader(&self, body: Bytes) -> Result<Bytes, Refusal> {
+    pub async fn transfer_leader(&self, body: Bytes) -> Result<Bytes, RequestRejection> {
         response(self.raft.handle_transfer_leader(decode_request(&body)?).await)
     }
 
-    pub async fn chunk(&self, body: Bytes) -> Result<Bytes, Refusal> {
+    pub async fn chunk(&self, body: Bytes) -> Result<Bytes, RequestRejection> {
         let ChunkRequest { part, offset } = decode_request(&body)?;
-        self.files.read(part, offset, CHUNK_BYTES).await.map_err(Refusal::new)
+        self.files.read(part, offset, CHUNK_BYTES).await.map_err(RequestRejection::new)
     }
 
     /// Pulls and installs the snapshot that `leader` offers.
-    pub async fn install(&self, leader: HostId, body: Bytes) -> Result<Bytes, Refusal> {
+    pub async fn install(&self, leader: HostId, body: Bytes) -> Result<Bytes, RequestRejection> {
         let offer: SnapshotOffer = decode_request(&body)?;
         let peer = Peer { host: leader, address: offer.address };
-        let (_guard, handle) = self.fetch(peer, &offer.manifest).await.map_err(Refusal::new)?;
+        let (_guard, handle) = self.fetch(peer, &offer.manifest).await.map_err(RequestRejection::new)?;
         response(self.raft.install_full_snapshot(offer.vote, handle.snapshot()).await)
     }
 
@@ -111,7 +111,7 @@ where
         });
         let mut responses = Box::pin(self.raft.stream_append(requests));
         while let Some(Ok(result)) = responses.next().await {
-            let record = Bytes::from(codec::encode(&AppendAnswer::of(result)));
+            let record = Bytes::from(codec::encode(&AppendStreamResponse::of(result)));
             if sink.send(record).await.is_err() {
                 return;
             }
@@ -132,10 +132,10 @@ impl ChunkSource for PeerParts {
     }
 }
 
-fn decode_request<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, Refusal> {
-    codec::decode(body).map_err(Refusal::new)
+fn decode_request<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, RequestRejection> {
+    codec::decode(body).map_err(RequestRejection::new)
 }
 
-fn response<A: Serialize, E: ToString>(result: Result<A, E>) -> Result<Bytes, Refusal> {
-    result.map(|response| Bytes::from(codec::encode(&response))).map_err(Refusal::new)
+fn response<A: Serialize, E: ToString>(result: Result<A, E>) -> Result<Bytes, RequestRejection> {
+    result.map(|response| Bytes::from(codec::encode(&response))).map_err(RequestRejection::new)
 }

@@ -18,10 +18,10 @@ use tokio::sync::oneshot;
 
 use super::Inner;
 use crate::decider::ProposeError;
-use crate::forwarded::{self, EncodedCommand, TOGETHER};
+use crate::forwarded::{self, EncodedCommand, MAX_COMMANDS_PER_MESSAGE};
 use crate::membership::quorum::Outage;
 use crate::tasks;
-use crate::transport::{Channel, Peer, Refusal};
+use crate::transport::{Channel, Peer, RequestRejection};
 
 /// Concurrent messages to one leader: the next one fills while one is committed.
 const SENDERS: usize = 2;
@@ -32,14 +32,14 @@ const LANE_CAPACITY: usize = 4096;
 
 type Outcome = Result<Answer, ProposeError>;
 
-struct Waiting {
+struct QueuedCommand {
     request: EncodedCommand,
     reply: oneshot::Sender<Outcome>,
 }
 
 #[derive(Default)]
 struct Lane {
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedCommand>,
     senders: usize,
 }
 
@@ -49,7 +49,7 @@ pub(super) struct Lanes(Mutex<BTreeMap<HostId, Lane>>);
 
 /// The result of adding a command to a lane.
 #[derive(Debug, PartialEq, Eq)]
-enum Entered {
+enum EnqueueResult {
     /// The caller must start a sender.
     Sends,
     Queued,
@@ -61,27 +61,27 @@ impl Lanes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn enter(&self, leader: HostId, waiting: Waiting) -> Entered {
+    fn enter(&self, leader: HostId, waiting: QueuedCommand) -> EnqueueResult {
         let mut lanes = self.lanes();
         let lane = lanes.entry(leader).or_default();
         if lane.waiting.len() >= LANE_CAPACITY {
-            return Entered::Full;
+            return EnqueueResult::Full;
         }
         lane.waiting.push_back(waiting);
         if lane.senders >= SENDERS {
-            return Entered::Queued;
+            return EnqueueResult::Queued;
         }
         lane.senders += 1;
-        Entered::Sends
+        EnqueueResult::Sends
     }
 
     /// Takes the commands for the next message. If there are none, the calling sender is unregistered and must exit.
-    fn next(&self, leader: HostId) -> Vec<Waiting> {
+    fn next(&self, leader: HostId) -> Vec<QueuedCommand> {
         let mut lanes = self.lanes();
         let Some(lane) = lanes.get_mut(&leader) else { return Vec::new() };
         let (mut group, mut bytes) = (Vec::new(), 0);
         while let Some(next) = lane.waiting.front()
-            && group.len() < TOGETHER
+            && group.len() < MAX_COMMANDS_PER_MESSAGE
             && (group.is_empty() || bytes + next.request.bytes() <= MESSAGE_BYTES_MAX)
         {
             bytes += next.request.bytes();
@@ -109,15 +109,15 @@ impl<R: AsyncRuntime> Inner<R> {
             return Err(ProposeError::Rejected(Box::new(Rejection::FeatureLevel { needed, level })));
         }
         let (reply, outcome) = oneshot::channel();
-        let waiting = Waiting { request: EncodedCommand::of(&request), reply };
+        let waiting = QueuedCommand { request: EncodedCommand::of(&request), reply };
         if Outage::of(&request.command).is_some() {
             // Sent alone, because it waits for a probe of the voters and must not delay other commands.
             let _ = self.send_group(&peer, vec![waiting]).await;
         } else {
             match self.lanes.enter(leader, waiting) {
-                Entered::Full => return Err(ProposeError::Busy { queued: LANE_CAPACITY }),
-                Entered::Queued => {}
-                Entered::Sends => {
+                EnqueueResult::Full => return Err(ProposeError::Busy { queued: LANE_CAPACITY }),
+                EnqueueResult::Queued => {}
+                EnqueueResult::Sends => {
                     // A separate task, so that it keeps sending for others if this caller is canceled.
                     let sending = self.clone().drain_lane(peer);
                     let sending = self.stop.clone().run_until_cancelled_owned(sending);
@@ -142,7 +142,7 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    async fn send_group(&self, peer: &Peer, group: Vec<Waiting>) {
+    async fn send_group(&self, peer: &Peer, group: Vec<QueuedCommand>) {
         let (requests, replies): (Vec<EncodedCommand>, Vec<_>) =
             group.into_iter().map(|waiting| (waiting.request, waiting.reply)).unzip();
         let body = Bytes::from(forwarded::encode(&requests));
@@ -165,10 +165,10 @@ impl<R: AsyncRuntime> Inner<R> {
     }
 
     /// On the leader: decides forwarded commands in order, or not at all, and returns all outcomes in one response.
-    pub(super) async fn serve_forwarded(&self, from: HostId, body: &[u8]) -> Result<Bytes, Refusal> {
-        let requests = forwarded::decode(body).map_err(Refusal::new)?;
+    pub(super) async fn serve_forwarded(&self, from: HostId, body: &[u8]) -> Result<Bytes, RequestRejection> {
+        let requests = forwarded::decode(body).map_err(RequestRejection::new)?;
         if !requests.iter().all(|request| request.may_come_from(from)) {
-            return Err(Refusal::new(format!("host {from} forwarded a request on behalf of another host")));
+            return Err(RequestRejection::new(format!("host {from} forwarded a request on behalf of another host")));
         }
         let outcomes = requests.into_iter().map(|request| self.propose_forwarded(Request { origin: from, ..request }));
         let outcomes: Vec<Outcome> = futures::future::join_all(outcomes).await;
@@ -183,13 +183,13 @@ mod tests {
 
     use super::*;
 
-    fn waiting(bytes: usize) -> (Waiting, oneshot::Receiver<Outcome>) {
+    fn waiting(bytes: usize) -> (QueuedCommand, oneshot::Receiver<Outcome>) {
         let (reply, outcome) = oneshot::channel();
         let note = "x".repeat(bytes);
         let actor = Actor::Root(HostId(1));
         let command = Command::TokenCreate { purpose: TokenPurpose::Join, secret_hash: [0; 32], ttl_ms: 1, note };
         let request = Request { actor, origin: HostId(1), idempotency: None, command };
-        (Waiting { request: EncodedCommand::of(&request), reply }, outcome)
+        (QueuedCommand { request: EncodedCommand::of(&request), reply }, outcome)
     }
 
     const LEADER: HostId = HostId(3);
@@ -200,7 +200,7 @@ mod tests {
         let entered: Vec<_> =
             (0..5).map(|_| waiting(10)).map(|(it, outcome)| (lanes.enter(LEADER, it), outcome)).collect();
         let how: Vec<_> = entered.iter().map(|(entered, _)| entered).collect();
-        use Entered::*;
+        use EnqueueResult::*;
         assert_eq!(how, [&Sends, &Sends, &Queued, &Queued, &Queued]);
         assert_eq!(lanes.next(LEADER).len(), 5);
         assert!(lanes.next(LEADER).is_empty() && lanes.next(LEADER).is_empty(), "both senders leave");
@@ -218,12 +218,12 @@ mod tests {
         }
         let sizes: Vec<usize> = (0..3).map(|_| lanes.next(LEADER).len()).collect();
         assert_eq!(sizes, [1, 1, 1]);
-        for _ in 0..TOGETHER + 1 {
+        for _ in 0..MAX_COMMANDS_PER_MESSAGE + 1 {
             let (it, outcome) = waiting(1);
             lanes.enter(LEADER, it);
             kept.push(outcome);
         }
-        assert_eq!(lanes.next(LEADER).len(), TOGETHER);
+        assert_eq!(lanes.next(LEADER).len(), MAX_COMMANDS_PER_MESSAGE);
         assert_eq!(lanes.next(LEADER).len(), 1);
     }
 
@@ -238,8 +238,8 @@ mod tests {
                 kept.push(outcome);
             }
         }
-        assert_eq!(lanes.enter(LEADER, waiting(1).0), Entered::Full);
-        assert_eq!(lanes.enter(HostId(4), waiting(1).0), Entered::Sends, "each leader has a separate lane");
+        assert_eq!(lanes.enter(LEADER, waiting(1).0), EnqueueResult::Full);
+        assert_eq!(lanes.enter(HostId(4), waiting(1).0), EnqueueResult::Sends, "each leader has a separate lane");
         let mut sent = 0;
         loop {
             match lanes.next(LEADER).len() {

@@ -19,12 +19,12 @@ use statemachine::HostId;
 
 use super::Inner;
 use super::config::REJECTED_LEADER_MS;
-use crate::store::snapshot::{Log, Since};
+use crate::store::snapshot::{AppliedSinceSnapshot, Log};
 use crate::transport::Channel;
 
 const TICK: Duration = Duration::from_millis(250);
 /// A leader whose own append or apply is older than this is gray.
-const GRAY_NS: u64 = 2_000_000_000;
+const GRAY_FAILURE_THRESHOLD_NS: u64 = 2_000_000_000;
 /// The timeout of a leadership transfer before the host exits: two seconds. Counted in ticks, because time in which the
 /// process was paused is no evidence about its disk (found by the simulation, seed 518).
 const HAND_OVER_TICKS: u64 = 8;
@@ -112,7 +112,7 @@ impl Guard {
         let now_ns = inner.platform.clock.boottime_ns();
         let append_ns = inner.health.append_age_ns(now_ns).unwrap_or(0);
         let apply_ns = inner.health.apply_age_ns(now_ns).unwrap_or(0);
-        self.report.is_gray = leads && append_ns.max(apply_ns) > GRAY_NS;
+        self.report.is_gray = leads && append_ns.max(apply_ns) > GRAY_FAILURE_THRESHOLD_NS;
         if !self.report.is_gray {
             self.hand_over_since = None;
             return;
@@ -178,7 +178,8 @@ async fn compact_log<R: AsyncRuntime>(inner: &Inner<R>) {
         let index = |log_id: Option<crate::types::LogId>| log_id.map_or(0, |log_id| log_id.index);
         (index(metrics.last_applied), index(metrics.snapshot), index(metrics.purged))
     };
-    let since = Since { entries: applied.saturating_sub(snapshot), bytes: inner.health.bytes_since_snapshot() };
+    let since =
+        AppliedSinceSnapshot { entries: applied.saturating_sub(snapshot), bytes: inner.health.bytes_since_snapshot() };
     let state_bytes = inner.fold.borrow().state.bytes();
     if since.is_due(inner.config.snapshot_every, state_bytes)
         && let Err(error) = inner.raft.trigger().snapshot().await

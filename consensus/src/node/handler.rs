@@ -10,11 +10,11 @@ use statemachine::{HostId, codec};
 
 use super::restored::LogTrust;
 use super::{Inner, NodeOn};
-use crate::transport::{Channel, Handler, PeerKind, PeerStream, Refusal};
+use crate::transport::{Channel, Handler, PeerKind, PeerStream, RequestRejection};
 
 /// Handles hostd's own peer requests. `from` is authenticated by its certificate.
 pub trait PeerHandler: Send + Sync + 'static {
-    fn call(&self, from: HostId, kind: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>;
+    fn call(&self, from: HostId, kind: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>>;
 }
 
 impl<R: AsyncRuntime> NodeOn<R> {
@@ -42,10 +42,10 @@ impl<R: AsyncRuntime> Handler for NodeHandler<R> {
         self.inner.upgrade().is_some_and(|inner| inner.admits(host))
     }
 
-    fn call(&self, from: HostId, channel: Channel, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, channel: Channel, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let inner = self.inner.clone();
         async move {
-            let inner = inner.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
+            let inner = inner.upgrade().ok_or_else(|| RequestRejection::new("this host is stopping"))?;
             inner.serve(from, channel, body).await
         }
         .boxed()
@@ -81,11 +81,11 @@ impl<R: AsyncRuntime> Inner<R> {
         !self.fold.borrow().state.removed_hosts.contains(&host)
     }
 
-    async fn serve(&self, from: HostId, channel: Channel, body: Bytes) -> Result<Bytes, Refusal> {
+    async fn serve(&self, from: HostId, channel: Channel, body: Bytes) -> Result<Bytes, RequestRejection> {
         match channel {
             Channel::Vote | Channel::PreVote if !self.may_vote_for(&body) => self.deny_vote().await,
             Channel::TransferLeader | Channel::SnapshotOffer if self.log_trust() == LogTrust::Unverified => {
-                Err(Refusal::new("this host has not checked its restored log yet"))
+                Err(RequestRejection::new("this host has not checked its restored log yet"))
             }
             Channel::Vote => self.service.vote(body).await,
             Channel::PreVote => self.service.pre_vote(body).await,
@@ -94,19 +94,24 @@ impl<R: AsyncRuntime> Inner<R> {
             Channel::SnapshotChunk => self.service.chunk(body).await,
             Channel::Propose => self.serve_forwarded(from, &body).await,
             Channel::ReadIndex => {
-                let seq = self.confirm_leadership().await.map_err(Refusal::new)?;
+                let seq = self.confirm_leadership().await.map_err(RequestRejection::new)?;
                 Ok(Bytes::from(codec::encode(&seq)))
             }
             Channel::Ping => Ok(Bytes::new()),
             Channel::Pull => self.serve_pull(&body).await,
             Channel::Peer(kind) => self.serve_peer(from, kind, body).await,
-            Channel::Appends | Channel::Heartbeats => Err(Refusal::new("this is a stream, not a request")),
+            Channel::Appends | Channel::Heartbeats => Err(RequestRejection::new("this is a stream, not a request")),
         }
     }
 
-    pub(super) async fn serve_peer(&self, from: HostId, kind: PeerKind, body: Bytes) -> Result<Bytes, Refusal> {
+    pub(super) async fn serve_peer(
+        &self,
+        from: HostId,
+        kind: PeerKind,
+        body: Bytes,
+    ) -> Result<Bytes, RequestRejection> {
         let handler = self.peer_handler.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let handler = handler.ok_or_else(|| Refusal::new("this host is starting"))?;
+        let handler = handler.ok_or_else(|| RequestRejection::new("this host is starting"))?;
         handler.call(from, kind, body).await
     }
 }

@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use super::{Inner, NodeOn};
 use crate::membership::quorum::Availability;
-use crate::membership::{self, Current, Release, Step};
+use crate::membership::{self, CurrentMembership, MembershipStep, Release};
 use crate::types::PeerAddress;
 
 /// A learner within this many entries of the leader's log counts as caught up.
@@ -35,19 +35,19 @@ pub enum MemberError {
 impl<R: AsyncRuntime> NodeOn<R> {
     /// Executes the next step of [`membership::plan`], if there is one and no other is in progress. hostd calls this on
     /// the leader about once a second. A returned step is complete.
-    pub async fn reconcile_membership(&self) -> Result<Option<Step>, MemberError> {
+    pub async fn reconcile_membership(&self) -> Result<Option<MembershipStep>, MemberError> {
         let inner = &self.inner;
         let Ok(_guard) = inner.membership.try_lock() else {
             return Ok(None);
         };
         let current = inner.current().ok_or(MemberError::NotLeader)?;
-        let may_take = |step: &Step| {
-            let is_alone = matches!(step, Step::SetVoters(voters) if voters.len() == 1);
+        let may_take = |step: &MembershipStep| {
+            let is_alone = matches!(step, MembershipStep::SetVoters(voters) if voters.len() == 1);
             !is_alone || current.joint.is_some() || inner.may_vote_alone.load(Ordering::Relaxed)
         };
         let mut step = membership::plan(&self.fold().state, &current).filter(may_take);
         // A probe writes to the log, so it runs only when a step depends on it.
-        if matches!(step, Some(Step::SetVoters(_) | Step::TransferLeader { .. })) {
+        if matches!(step, Some(MembershipStep::SetVoters(_) | MembershipStep::TransferLeader { .. })) {
             let (current, hosts) = inner.probe_followers(None).await?;
             step = membership::plan_with(&self.fold().state, &current, &hosts).filter(may_take);
         }
@@ -64,7 +64,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
     }
 
     /// The membership as this leader knows it; `None` on a follower.
-    pub fn membership(&self) -> Option<Current> {
+    pub fn membership(&self) -> Option<CurrentMembership> {
         self.inner.current()
     }
 
@@ -82,7 +82,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
 }
 
 impl<R: AsyncRuntime> Inner<R> {
-    pub(super) fn current(&self) -> Option<Current> {
+    pub(super) fn current(&self) -> Option<CurrentMembership> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if !metrics.state.is_leader() {
@@ -95,7 +95,7 @@ impl<R: AsyncRuntime> Inner<R> {
         let near = |matched: Option<u64>| matched.is_some_and(|index| index + CAUGHT_UP_LAG_MAX >= last);
         let replication = metrics.replication.as_ref();
         let caught_up = replication.into_iter().flatten();
-        Some(Current {
+        Some(CurrentMembership {
             leader: HostId(metrics.id),
             voters: membership.voter_ids().map(HostId).collect(),
             addresses: membership.nodes().map(|(host, node)| (HostId(*host), node.address.clone())).collect(),
@@ -128,15 +128,15 @@ impl<R: AsyncRuntime> Inner<R> {
         since.iter().filter(long).map(|(host, _)| *host).collect()
     }
 
-    async fn take_step(&self, step: Step) -> Result<(), MemberError> {
+    async fn take_step(&self, step: MembershipStep) -> Result<(), MemberError> {
         let change = match step {
-            Step::TransferLeader { to } => return self.transfer(to).await,
-            Step::AddLearner { host, address } => ChangeMembers::AddNodes(one(host, address)),
-            Step::SetAddress { host, address } => ChangeMembers::SetNodes(one(host, address)),
-            Step::SetVoters(voters) => {
+            MembershipStep::TransferLeader { to } => return self.transfer(to).await,
+            MembershipStep::AddLearner { host, address } => ChangeMembers::AddNodes(one(host, address)),
+            MembershipStep::SetAddress { host, address } => ChangeMembers::SetNodes(one(host, address)),
+            MembershipStep::SetVoters(voters) => {
                 ChangeMembers::ReplaceAllVoters(voters.iter().map(|host| host.0).collect::<BTreeSet<_>>())
             }
-            Step::RemoveLearner { host } => {
+            MembershipStep::RemoveLearner { host } => {
                 let _ = tokio::time::timeout(REMOVAL_APPLY_TIMEOUT, self.wait_until_removal_is_applied(host)).await;
                 ChangeMembers::RemoveNodes(BTreeSet::from([host.0]))
             }
@@ -161,7 +161,7 @@ impl<R: AsyncRuntime> Inner<R> {
     pub(super) async fn release_voter(
         &self,
         state: &State,
-        current: &Current,
+        current: &CurrentMembership,
         hosts: &Availability,
         host: HostId,
     ) -> Result<(), MemberError> {
@@ -180,12 +180,12 @@ impl<R: AsyncRuntime> Inner<R> {
             Release::Voters(voters) if !voters.contains(&current.leader) => {
                 reject("the leader is a witness, and must transfer the leadership first")
             }
-            Release::Voters(voters) => self.take_step(Step::SetVoters(voters)).await,
+            Release::Voters(voters) => self.take_step(MembershipStep::SetVoters(voters)).await,
             Release::HandOver { voters, to } => {
                 if let Some(voters) = voters {
-                    self.take_step(Step::SetVoters(voters)).await?;
+                    self.take_step(MembershipStep::SetVoters(voters)).await?;
                 }
-                self.take_step(Step::TransferLeader { to }).await?;
+                self.take_step(MembershipStep::TransferLeader { to }).await?;
                 reject("it is the leader, and must transfer the leadership first")
             }
             Release::Nobody => reject("it is the only voter, and no other host that is up has the whole log"),

@@ -11,7 +11,7 @@ use statemachine::command::Command;
 use statemachine::{HostId, Rejection, State};
 
 use super::{Inner, MemberError, NodeOn};
-use crate::membership::Current;
+use crate::membership::CurrentMembership;
 use crate::membership::quorum::{Availability, Outage};
 use crate::transport::{Channel, Peer};
 use crate::types::{LogId, Proposal};
@@ -26,7 +26,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
             return Ok(());
         }
         let members = || status.voters.iter().chain(&status.learners).copied();
-        let mut current = Current {
+        let mut current = CurrentMembership {
             leader: status.leader.unwrap_or(status.host),
             voters: status.voters.iter().copied().collect(),
             addresses: members().map(|member| (member, String::new())).collect(),
@@ -59,7 +59,7 @@ impl<R: AsyncRuntime> Inner<R> {
     pub(super) async fn check_command(
         &self,
         state: &State,
-        current: &Current,
+        current: &CurrentMembership,
         hosts: &Availability,
         command: &Command,
     ) -> Result<(), Rejection> {
@@ -78,7 +78,7 @@ impl<R: AsyncRuntime> Inner<R> {
     pub(super) async fn probe_followers(
         &self,
         outage: Option<(HostId, Outage)>,
-    ) -> Result<(Current, Availability), MemberError> {
+    ) -> Result<(CurrentMembership, Availability), MemberError> {
         let written = tokio::time::timeout(self.config.propose_timeout(), self.raft.client_write(Proposal::barrier()));
         let Ok(Ok(written)) = written.await else { return Err(MemberError::NotLeader) };
         let (current, fold) = (self.current().ok_or(MemberError::NotLeader)?, self.fold.borrow().clone());
@@ -90,7 +90,7 @@ impl<R: AsyncRuntime> Inner<R> {
     async fn probe(
         &self,
         state: &State,
-        current: &Current,
+        current: &CurrentMembership,
         entry: Option<LogId>,
         outage: Option<(HostId, Outage)>,
     ) -> Availability {

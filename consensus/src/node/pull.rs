@@ -17,11 +17,11 @@ use tokio::time::Instant;
 use super::Inner;
 use super::restored::LogTrust;
 use crate::decider::Leadership;
-use crate::feed::{Committed, Outlook, PULL_BATCHES, PULL_BYTES, PullRequest, Pulled, WAIT_MAX_MS};
+use crate::feed::{Committed, MembershipView, PULL_BATCHES, PULL_BYTES, PullRequest, PullResponse, WAIT_MAX_MS};
 use crate::network::AddressBook;
 use crate::store::event_store::EventStoreError;
 use crate::store::state_machine::PulledEnd;
-use crate::transport::{Channel, Peer, Refusal};
+use crate::transport::{Channel, Peer, RequestRejection};
 
 /// The poll interval on a busy stream, so that 500 hosts cost each member a few thousand small responses per second.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -53,15 +53,15 @@ pub(super) async fn pull_while_outside<R: AsyncRuntime>(node: Weak<Inner<R>>) {
             continue;
         }
         let pause = match inner.pull(turn).await {
-            Ok(Next::More) => Duration::ZERO,
-            Ok(Next::Later) => POLL_INTERVAL,
-            Ok(Next::Quiet) => {
+            Ok(NextPull::More) => Duration::ZERO,
+            Ok(NextPull::Later) => POLL_INTERVAL,
+            Ok(NextPull::Quiet) => {
                 // A member whose apply hangs returns empty responses forever.
                 quiet += 1;
                 turn += usize::from(quiet % EMPTY_RESPONSES_MAX == 0);
                 Duration::ZERO
             }
-            Ok(Next::OtherMember) => {
+            Ok(NextPull::OtherMember) => {
                 turn += 1;
                 RETRY_DELAY
             }
@@ -79,7 +79,7 @@ pub(super) async fn pull_while_outside<R: AsyncRuntime>(node: Weak<Inner<R>>) {
     }
 }
 
-enum Next {
+enum NextPull {
     /// The member has more.
     More,
     Later,
@@ -125,7 +125,7 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    pub(super) async fn request_outlook(&self, member: Peer) -> Option<Outlook> {
+    pub(super) async fn request_outlook(&self, member: Peer) -> Option<MembershipView> {
         self.pull_nothing(member).await.map(|pulled| pulled.outlook)
     }
 
@@ -137,24 +137,24 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    async fn pull_nothing(&self, member: Peer) -> Option<Pulled> {
+    async fn pull_nothing(&self, member: Peer) -> Option<PullResponse> {
         let body = Bytes::from(codec::encode(&PullRequest { after: Seq(u64::MAX), wait_ms: 0 }));
         let response = self.transport.call(member, Channel::Pull, body, RESPONSE_TIMEOUT).await.ok()?;
         codec::decode(&response).ok()
     }
 
     /// On a member: returns the batches committed after the puller's head.
-    pub(super) async fn serve_pull(&self, body: &[u8]) -> Result<Bytes, Refusal> {
-        let request: PullRequest = codec::decode(body).map_err(Refusal::new)?;
+    pub(super) async fn serve_pull(&self, body: &[u8]) -> Result<Bytes, RequestRejection> {
+        let request: PullRequest = codec::decode(body).map_err(RequestRejection::new)?;
         if !self.is_member() {
-            return Err(Refusal::new("this host is not a member of the Raft group, and pulls itself"));
+            return Err(RequestRejection::new("this host is not a member of the Raft group, and pulls itself"));
         }
         let mut head = self.events.watch_head();
         let wait = Duration::from_millis(u64::from(request.wait_ms.min(WAIT_MAX_MS)));
         // Respond after a timeout too, because an empty response still reports the leader.
         let _ = tokio::time::timeout(wait, head.wait_for(|head| *head > request.after)).await;
-        let what = self.committed_after(request).await.map_err(Refusal::new)?;
-        Ok(Bytes::from(codec::encode(&Pulled { what, outlook: self.outlook_of_member() })))
+        let what = self.committed_after(request).await.map_err(RequestRejection::new)?;
+        Ok(Bytes::from(codec::encode(&PullResponse { what, outlook: self.outlook_of_member() })))
     }
 
     async fn committed_after(&self, request: PullRequest) -> Result<Committed, EventStoreError> {
@@ -179,10 +179,10 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    fn outlook_of_member(&self) -> Outlook {
+    fn outlook_of_member(&self) -> MembershipView {
         let metrics = self.raft.metrics();
         let membership = metrics.borrow_watched().committed_membership_config.clone();
-        Outlook {
+        MembershipView {
             since: *membership.log_id(),
             leader: self.leader_now(),
             voters: membership.voter_ids().map(HostId).collect(),
@@ -217,7 +217,7 @@ impl<R: AsyncRuntime> Inner<R> {
         known.get(turn % known.len().max(1)).cloned()
     }
 
-    async fn pull(self: &Arc<Self>, turn: usize) -> Result<Next, String> {
+    async fn pull(self: &Arc<Self>, turn: usize) -> Result<NextPull, String> {
         let source = self.source(turn).ok_or("no other host is known; join this host again")?;
         let after = self.fold.borrow().head.seq;
         let wait = Duration::from_millis(self.config.timers.election_max_ms);
@@ -225,7 +225,7 @@ impl<R: AsyncRuntime> Inner<R> {
         let body = Bytes::from(codec::encode(&request));
         let response = self.transport.call(source.clone(), Channel::Pull, body, wait + RESPONSE_TIMEOUT).await;
         let response = response.map_err(error_message)?;
-        let Pulled { what, outlook } =
+        let PullResponse { what, outlook } =
             codec::decode(&response).map_err(|error| format!("host {}: {error}", source.host))?;
         let knows_leader = outlook.leader.is_some();
         if knows_leader {
@@ -233,16 +233,16 @@ impl<R: AsyncRuntime> Inner<R> {
             self.outlook.send_if_modified(|known| known.replace(outlook.clone()) != Some(outlook));
         }
         let next = match what {
-            Committed::Batches { batches, head } if batches.is_empty() && head < after => Next::OtherMember,
-            Committed::Batches { batches, .. } if batches.is_empty() => Next::Quiet,
+            Committed::Batches { batches, head } if batches.is_empty() && head < after => NextPull::OtherMember,
+            Committed::Batches { batches, .. } if batches.is_empty() => NextPull::Quiet,
             Committed::Batches { batches, head } => {
                 let snapshot_interval = self.config.snapshot_every;
                 let appended = self
                     .raft
                     .with_state_machine(move |store| Box::pin(store.append_pulled(batches, snapshot_interval)));
                 match appended.await.map_err(error_message)?.map_err(error_message)? {
-                    PulledEnd::At(seq) if seq < head => Next::More,
-                    PulledEnd::At(_) => Next::Later,
+                    PulledEnd::At(seq) if seq < head => NextPull::More,
+                    PulledEnd::At(_) => NextPull::Later,
                     PulledEnd::Misfit { after } => {
                         return Err(format!("the batches from host {} do not follow seq {after}", source.host));
                     }
@@ -255,10 +255,10 @@ impl<R: AsyncRuntime> Inner<R> {
                 let (_guard, snapshot) = self.service.fetch(source, &manifest).await?;
                 let installed = self.raft.with_state_machine(move |store| Box::pin(store.install_pulled(snapshot)));
                 installed.await.map_err(error_message)?.map_err(error_message)?;
-                Next::More
+                NextPull::More
             }
         };
-        Ok(if knows_leader { next } else { Next::OtherMember })
+        Ok(if knows_leader { next } else { NextPull::OtherMember })
     }
 }
 

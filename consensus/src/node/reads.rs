@@ -28,9 +28,9 @@ pub enum ReadError {
 }
 
 /// A read that waits for a round.
-pub(super) type Waiting = oneshot::Sender<Result<Seq, ReadError>>;
+pub(super) type PendingRead = oneshot::Sender<Result<Seq, ReadError>>;
 /// The capacity of the queue for the next round. Further reads wait to enter it.
-pub(super) const READS_WAITING: usize = 4096;
+pub(super) const READ_QUEUE_CAPACITY: usize = 4096;
 
 impl<R: AsyncRuntime> NodeOn<R> {
     /// What this host has applied. O(1).
@@ -62,7 +62,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
 
 /// Shares each ReadIndex round among all waiting reads, so a thousand readers cost the leader no more than one. A read
 /// that arrives during a round waits for the next, because it must not use a round that started before it.
-pub(super) async fn share_rounds<R: AsyncRuntime>(node: Weak<Inner<R>>, mut reads: mpsc::Receiver<Waiting>) {
+pub(super) async fn share_rounds<R: AsyncRuntime>(node: Weak<Inner<R>>, mut reads: mpsc::Receiver<PendingRead>) {
     while let Some(first) = reads.recv().await {
         let Some(inner) = node.upgrade() else { return };
         let mut group = vec![first];

@@ -14,7 +14,7 @@ use statemachine::{HostId, codec};
 
 use super::{Inner, NodeOn};
 use crate::machine::RESTORED_MARKER;
-use crate::transport::{Channel, Refusal};
+use crate::transport::{Channel, RequestRejection};
 use crate::types::{LogId, NodeId, TypeConfig, Vote};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -91,8 +91,8 @@ impl<R: AsyncRuntime> Inner<R> {
     }
 
     /// A denial has this host's position, which other restored hosts need.
-    pub(super) async fn deny_vote(&self) -> Result<Bytes, Refusal> {
-        let mut response = self.raft.pre_vote(position_query()).await.map_err(Refusal::new)?;
+    pub(super) async fn deny_vote(&self) -> Result<Bytes, RequestRejection> {
+        let mut response = self.raft.pre_vote(position_query()).await.map_err(RequestRejection::new)?;
         response.vote_granted = false;
         Ok(Bytes::from(codec::encode(&response)))
     }

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::*;
 use crate::platform::Clock;
 use crate::store::memory_disk::MemoryDisk;
-use crate::transport::memory::Switchboard;
+use crate::transport::memory::MemoryNetwork;
 use crate::types::{Proposal, ProposalResult};
 
 fn root(command: Command) -> Request {
@@ -40,7 +40,7 @@ async fn alone() -> Node {
 async fn alone_on(platform: Platform) -> Node {
     let platform = Platform { disk: Arc::new(MemoryDisk::new()), ..platform };
     let config = NodeConfig::new("/data", "0.0.0.0:0".parse().unwrap(), "192.0.2.1:7443");
-    let node = Node::start_on(config, platform, Switchboard::new().transport(HostId(1))).await.unwrap();
+    let node = Node::start_on(config, platform, MemoryNetwork::new().transport(HostId(1))).await.unwrap();
     let first_host = statemachine::command::HostCandidate {
         name: "host1".to_owned(),
         address: "192.0.2.1:7443".to_owned(),
@@ -125,7 +125,7 @@ async fn an_undecodable_batch_stops_the_host_with_a_message() {
     let fatal_errors = Arc::new(FatalErrors::default());
     let platform = Platform { disk: Arc::new(MemoryDisk::new()), exit: fatal_errors.clone(), ..Platform::real() };
     let config = NodeConfig::new("/data", "0.0.0.0:0".parse().unwrap(), "192.0.2.1:7443");
-    let node = Node::start_on(config, platform, Switchboard::new().transport(HostId(1))).await.unwrap();
+    let node = Node::start_on(config, platform, MemoryNetwork::new().transport(HostId(1))).await.unwrap();
     node.inner
         .raft
         .initialize(BTreeMap::from([(1, PeerAddress { address: "192.0.2.1:7443".to_owned() })]))

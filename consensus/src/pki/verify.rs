@@ -119,9 +119,9 @@ pub(super) mod tests {
     const YEAR_MS: u64 = HOST_LIFETIME_MS;
 
     #[derive(Debug)]
-    struct At(u64);
+    struct FixedTime(u64);
 
-    impl TimeProvider for At {
+    impl TimeProvider for FixedTime {
         fn current_time(&self) -> Option<UnixTime> {
             Some(UnixTime::since_unix_epoch(std::time::Duration::from_millis(self.0)))
         }
@@ -132,8 +132,8 @@ pub(super) mod tests {
     pub(in crate::pki) fn trusts(client: &Identity, server: &Identity, now_ms: u64) -> Result<[Vec<u8>; 2], Error> {
         let mut listening = server.server_config(Clients::Required, &[b"test"]).unwrap();
         let mut dialling = client.client_config(&[b"test"]).unwrap();
-        listening.time_provider = Arc::new(At(now_ms));
-        dialling.time_provider = Arc::new(At(now_ms));
+        listening.time_provider = Arc::new(FixedTime(now_ms));
+        dialling.time_provider = Arc::new(FixedTime(now_ms));
         handshake(&Arc::new(dialling), &Arc::new(listening), server)
     }
 

@@ -14,7 +14,7 @@ use super::{Replay, Result, at, invalid};
 use crate::pki::identity::{CA_KEY_FILE, write_private};
 use crate::pki::{ClusterCa, HostKey, Identity, sealing};
 use crate::platform::Platform;
-use crate::recover::{Begun, IDENTITY, IDENTITY_NEXT, RAFT, RECOVERY_FILE, sync_parent};
+use crate::recover::{IDENTITY, IDENTITY_NEXT, RAFT, RECOVERY_FILE, StartedRecovery, sync_parent};
 use crate::store::index::MemoryIndex;
 use crate::store::segments::{Segments, StoredBatch, file};
 use crate::store::snapshot::{AppliedState, Snapshots};
@@ -58,14 +58,14 @@ impl NewSite {
         let (identity, raft) = (staging.join(IDENTITY), staging.join(RAFT));
         replay.batches.extend(added);
         write_store(&raft, replay.fold, replay.batches)?;
-        Store::open(Platform::real(), &raft).await?.go_on_alone(host, address.to_string()).await?;
+        Store::open(Platform::real(), &raft).await?.force_single_member(host, address.to_string()).await?;
 
         std::fs::create_dir(&identity).map_err(at(&identity))?;
         let issued = self.ca.sign_request(&self.key.signing_request()?, host, &[address.ip()], self.now_ms)?;
         Identity::new(self.ca.certificate_pem(), &issued.certificate_pem, &self.key.to_pem())?.save(&identity)?;
         write_private(&identity.join(CA_KEY_FILE), self.ca_key_file.as_bytes())?;
         // hostd records its certificate in the log when it finds this file.
-        write_private(&identity.join(RECOVERY_FILE), &codec::encode(&Begun { generation, ca: self.ca() }))?;
+        write_private(&identity.join(RECOVERY_FILE), &codec::encode(&StartedRecovery { generation, ca: self.ca() }))?;
 
         let next = data_dir.join(IDENTITY_NEXT);
         for (from, to) in [(identity, &next), (raft, &data_dir.join(RAFT)), (next.clone(), &data_dir.join(IDENTITY))] {

@@ -28,16 +28,20 @@ pub struct LastEntry {
 }
 
 /// The state that a host would recover with.
-pub struct Whole {
+pub struct RecoverableState {
     pub fold: Fold,
     /// `None` on a host that pulled, whose batches are all committed.
     pub last: Option<LastEntry>,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `RecoverableState`")]
+pub use self::RecoverableState as Whole;
+
 impl Store {
     /// Folds everything on this host, read-only: the snapshot, the sealed events after it (which are committed), and
     /// every entry of the local log.
-    pub async fn whole(&self) -> Result<Whole, StoreError> {
+    pub async fn whole(&self) -> Result<RecoverableState, StoreError> {
         let mut fold = self.fold_sealed().await?;
         self.each_entry(async |entry| {
             if let Payload::Normal(proposal) = &entry.payload {
@@ -49,7 +53,7 @@ impl Store {
         })
         .await?;
         let last = self.last_entry().map(|last| LastEntry { term: last.leader_id.term, index: last.index });
-        Ok(Whole { fold, last })
+        Ok(RecoverableState { fold, last })
     }
 
     fn last_entry(&self) -> Option<LogId> {
@@ -90,7 +94,7 @@ impl Store {
     }
 
     /// Makes `host` the only member. Durable on return; a power loss before that leaves the previous state.
-    pub async fn go_on_alone(mut self, host: HostId, address: String) -> Result<(), StoreError> {
+    pub async fn force_single_member(mut self, host: HostId, address: String) -> Result<(), StoreError> {
         // A host that pulled has no log, so it starts one.
         let last = self.last_entry().unwrap_or_else(|| LogId::new_term_index(1, 1));
         self.state_machine.applied.fold = self.fold_sealed().await?;
@@ -117,6 +121,12 @@ impl Store {
         RaftLogStorage::<TypeConfig>::purge(&mut self.log, last).await.map_err(StoreError::Log)?;
         self.close().await;
         Ok(())
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `force_single_member`")]
+    pub async fn go_on_alone(self, host: HostId, address: String) -> Result<(), StoreError> {
+        self.force_single_member(host, address).await
     }
 
     /// Closes the store and releases the directory.

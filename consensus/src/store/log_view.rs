@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::store::disk::DiskFile;
-use crate::store::wal::Follow;
+use crate::store::wal::WalObserver;
 use crate::store::wal::index::{ReadPlan, WalIndex};
 use crate::types::{Entry, LogId, Payload, Vote};
 
@@ -167,7 +167,7 @@ pub fn entry_bytes(entry: &Entry) -> usize {
 /// Rebuilds the view while the write-ahead log is opened.
 pub struct Reopen<'a>(pub &'a mut LogView);
 
-impl Follow for Reopen<'_> {
+impl WalObserver for Reopen<'_> {
     fn entry(
         &mut self,
         segment: u64,
@@ -200,15 +200,19 @@ impl Follow for Reopen<'_> {
 }
 
 /// Indexes what the writer has made durable. The rest of the view was already updated.
-pub struct Written<'a>(pub &'a std::sync::Mutex<LogView>);
+pub struct DurableIndexer<'a>(pub &'a std::sync::Mutex<LogView>);
 
-impl Written<'_> {
+#[doc(hidden)]
+#[deprecated(note = "use `DurableIndexer`")]
+pub use self::DurableIndexer as Written;
+
+impl DurableIndexer<'_> {
     fn view(&self) -> std::sync::MutexGuard<'_, LogView> {
         self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }
 
-impl Follow for Written<'_> {
+impl WalObserver for DurableIndexer<'_> {
     fn entry(
         &mut self,
         segment: u64,

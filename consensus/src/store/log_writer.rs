@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::platform::{Blocking, Platform};
 use crate::store::StoreError;
 use crate::store::health::Health;
-use crate::store::log_view::{LogView, Written};
+use crate::store::log_view::{DurableIndexer, LogView};
 use crate::store::meta::Meta;
 use crate::store::wal::Wal;
 use crate::tasks;
@@ -23,7 +23,7 @@ pub const QUEUE_LEN: usize = 256;
 /// `committed` goes to disk at most once a second: it is a hint for the next start.
 const SAVE_COMMITTED_INTERVAL_NS: u64 = 1_000_000_000;
 
-type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+type CompletionCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 pub struct Job {
     pub submitted_ns: u64,
@@ -33,7 +33,7 @@ pub struct Job {
 pub enum Work {
     Append {
         entries: Vec<Entry>,
-        done: Done,
+        done: CompletionCallback,
     },
     Vote {
         vote: Vote,
@@ -144,7 +144,7 @@ impl Writer {
                 }
                 Work::Truncate { last, done } => {
                     self.write(&mut group)?;
-                    let cut = self.wal.truncate(last, &mut Written(&self.view)).map_err(StoreError::from);
+                    let cut = self.wal.truncate(last, &mut DurableIndexer(&self.view)).map_err(StoreError::from);
                     report(cut, done)?;
                 }
                 Work::Purge { purged, reset, done } => {
@@ -165,7 +165,7 @@ impl Writer {
         }
         let Group { entries, done, .. } = std::mem::take(group);
         let started_ns = self.platform.clock.boottime_ns();
-        let written = self.wal.append(&entries, &mut Written(&self.view));
+        let written = self.wal.append(&entries, &mut DurableIndexer(&self.view));
         match written {
             Ok(bytes) => {
                 let took_ns = self.platform.clock.boottime_ns().saturating_sub(started_ns);
@@ -185,7 +185,7 @@ impl Writer {
     /// Persists the marker before removing any file, so that a restart never expects removed entries.
     fn purge(&mut self, purged: LogId, reset: bool) -> Result<(), StoreError> {
         if reset {
-            self.wal.reset(purged, &mut Written(&self.view))?;
+            self.wal.reset(purged, &mut DurableIndexer(&self.view))?;
         }
         self.meta.save_purged(&purged)?;
         let oldest_needed = {
@@ -256,12 +256,12 @@ impl Writer {
 #[derive(Default)]
 struct Group {
     entries: Vec<Entry>,
-    done: Vec<Done>,
+    done: Vec<CompletionCallback>,
     bytes: usize,
 }
 
 impl Group {
-    fn add(&mut self, entries: Vec<Entry>, done: Done) {
+    fn add(&mut self, entries: Vec<Entry>, done: CompletionCallback) {
         self.bytes += entries.iter().map(crate::store::log_view::entry_bytes).sum::<usize>();
         self.entries.extend(entries);
         self.done.push(done);

@@ -22,12 +22,12 @@ const SECTOR_BYTES: usize = 512;
 /// Clones share the same storage.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
-    platter: Arc<Mutex<Platter>>,
+    platter: Arc<Mutex<MemoryDiskState>>,
     hangs: Arc<watch::Sender<bool>>,
 }
 
 #[derive(Default)]
-struct Platter {
+struct MemoryDiskState {
     files: BTreeMap<u64, Content>,
     next_file: u64,
     names: BTreeMap<PathBuf, u64>,
@@ -108,7 +108,7 @@ impl MemoryDisk {
         MemoryDisk::default()
     }
 
-    fn platter(&self) -> MutexGuard<'_, Platter> {
+    fn platter(&self) -> MutexGuard<'_, MemoryDiskState> {
         self.platter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -149,7 +149,8 @@ impl MemoryDisk {
             content.synced = content.bytes.clone();
         }
         let (names, next_file) = (platter.names.clone(), platter.next_file);
-        let copied = Platter { files, next_file, synced_names: names.clone(), names, ..Platter::default() };
+        let copied =
+            MemoryDiskState { files, next_file, synced_names: names.clone(), names, ..MemoryDiskState::default() };
         MemoryDisk { platter: Arc::new(Mutex::new(copied)), hangs: Arc::default() }
     }
 
@@ -171,8 +172,14 @@ impl MemoryDisk {
     }
 
     /// Cancels a scheduled failure.
-    pub fn mend(&self) {
+    pub fn clear_failure(&self) {
         self.platter().changes_left = None;
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `clear_failure`")]
+    pub fn mend(&self) {
+        self.clear_failure()
     }
 
     /// The number of changes so far, for injecting a failure at each.
@@ -209,7 +216,7 @@ impl MemoryDisk {
         &self,
         operation: &'static str,
         path: &Path,
-        change: impl FnOnce(&mut Platter) -> io::Result<T>,
+        change: impl FnOnce(&mut MemoryDiskState) -> io::Result<T>,
     ) -> Result<T, DiskError> {
         let mut platter = self.platter();
         let spent = match platter.changes_left {
@@ -226,7 +233,7 @@ impl MemoryDisk {
         spent.and_then(|()| change(&mut platter)).map_err(|source| DiskError::new(operation, path, source))
     }
 
-    fn handle(&self, platter: &mut Platter, path: &Path, file: u64) -> Arc<dyn DiskFile> {
+    fn handle(&self, platter: &mut MemoryDiskState, path: &Path, file: u64) -> Arc<dyn DiskFile> {
         platter.open.push(path.to_owned());
         let incarnation = platter.incarnation;
         Arc::new(MemoryFile { disk: self.clone(), path: path.to_owned(), file, incarnation })

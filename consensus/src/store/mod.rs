@@ -144,17 +144,21 @@ pub struct Store {
     /// The snapshots, as the transport serves and pulls them.
     pub snapshot_files: Arc<SnapshotService>,
     pub health: Arc<Health>,
-    pub closing: Closing,
+    pub closing: CloseSignal,
 }
 
 /// Signals when the data directory is no longer in use.
 #[derive(Clone)]
-pub struct Closing {
+pub struct CloseSignal {
     ended: watch::Receiver<bool>,
     segments: Arc<Segments>,
 }
 
-impl Closing {
+#[doc(hidden)]
+#[deprecated(note = "use `CloseSignal`")]
+pub use self::CloseSignal as Closing;
+
+impl CloseSignal {
     /// Waits until openraft has dropped the log store and the writer has ended; the directory may be opened again.
     pub async fn closed(mut self) {
         // An error means that the writer is gone, which also ends the wait.
@@ -195,7 +199,7 @@ impl Store {
         let (fold_sender, fold) = watch::channel(Arc::new(applied.fold.clone()));
         let events = Arc::new(EventStore::new(platform.clone(), segments.clone(), head));
         let snapshot_files = Arc::new(SnapshotService::new(platform.clone(), snapshots.clone()));
-        let closing = Closing { ended, segments: segments.clone() };
+        let closing = CloseSignal { ended, segments: segments.clone() };
         let state_machine = StateMachine {
             platform,
             applied: Box::new(applied),

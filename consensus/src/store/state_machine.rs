@@ -16,7 +16,7 @@ use crate::platform::{Blocking, Platform};
 use crate::store::StoreError;
 use crate::store::health::Health;
 use crate::store::segments::Segments;
-use crate::store::snapshot::{AppliedState, Since, SnapshotError, SnapshotHandle, Snapshots};
+use crate::store::snapshot::{AppliedSinceSnapshot, AppliedState, SnapshotError, SnapshotHandle, Snapshots};
 use crate::tasks;
 use crate::types::{Entry, LogId, Payload, ProposalResult, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -181,7 +181,8 @@ impl StateMachine {
             return Ok(stopped);
         }
         let kept = self.snapshots.current().map_or(Seq::ZERO, |snapshot| snapshot.manifest.head.seq);
-        let since = Since { entries: head.0.saturating_sub(kept.0), bytes: self.health.bytes_since_snapshot() };
+        let since =
+            AppliedSinceSnapshot { entries: head.0.saturating_sub(kept.0), bytes: self.health.bytes_since_snapshot() };
         if since.is_due(snapshot_every, self.applied.fold.state.bytes()) {
             self.build_in_background().await?;
         }

@@ -10,7 +10,7 @@ use statemachine::HostId;
 use statemachine::codec::{self, CodecError, HEADER_LEN, RecordKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::{Channel, Refusal, TransportError};
+use super::{Channel, RequestRejection, TransportError};
 use crate::causes::in_full;
 
 /// The largest message body: the largest record minus the request header.
@@ -50,7 +50,7 @@ impl RequestFrame {
     }
 }
 
-pub fn encode_response(response: &Result<Bytes, Refusal>) -> Vec<u8> {
+pub fn encode_response(response: &Result<Bytes, RequestRejection>) -> Vec<u8> {
     let (status, body) = match response {
         Ok(body) => (SERVED, body.as_ref()),
         Err(refusal) => (REJECTED, refusal.why.as_bytes()),
@@ -159,7 +159,7 @@ mod tests {
 
         let served = encode_response(&Ok(Bytes::from_static(b"yes")));
         assert_eq!(decode_response(HOST, served.into()).unwrap(), "yes");
-        let rejected = encode_response(&Err(Refusal::new("removed")));
+        let rejected = encode_response(&Err(RequestRejection::new("removed")));
         let error = decode_response(HOST, rejected.into()).unwrap_err();
         assert_eq!(error, TransportError::Refused { host: HOST, why: "removed".into() });
         assert!(decode_response(HOST, Bytes::new()).is_err());

@@ -1,7 +1,7 @@
 //! An in-process transport over channels, for tests and simulation.
 //!
-//! [`Switchboard`] is the network. It can delay links and cut them in one or both directions. It uses no randomness, so
-//! a run with a paused clock is deterministic.
+//! [`MemoryNetwork`] is the network. It can delay links and cut them in one or both directions. It uses no randomness,
+//! so a run with a paused clock is deterministic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,20 +19,24 @@ use super::{Channel, Handler, Peer, PeerStream, RecordSink, RecordSource, Transp
 const STREAM_RECORDS: usize = 64;
 
 #[derive(Clone, Default)]
-pub struct Switchboard {
-    wires: Arc<Mutex<Wires>>,
+pub struct MemoryNetwork {
+    wires: Arc<Mutex<MemoryNetworkState>>,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `MemoryNetwork`")]
+pub use self::MemoryNetwork as Switchboard;
+
 #[derive(Default)]
-struct Wires {
+struct MemoryNetworkState {
     handlers: BTreeMap<HostId, Arc<dyn Handler>>,
     cut: BTreeSet<(HostId, HostId)>,
     delay: Duration,
 }
 
-impl Switchboard {
-    pub fn new() -> Switchboard {
-        Switchboard::default()
+impl MemoryNetwork {
+    pub fn new() -> MemoryNetwork {
+        MemoryNetwork::default()
     }
 
     /// The transport of one host.
@@ -64,7 +68,7 @@ impl Switchboard {
         self.wires().delay = delay;
     }
 
-    fn wires(&self) -> MutexGuard<'_, Wires> {
+    fn wires(&self) -> MutexGuard<'_, MemoryNetworkState> {
         self.wires.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -138,7 +142,7 @@ struct WireSource {
     from: HostId,
     to: HostId,
     receiver: mpsc::Receiver<(tokio::time::Instant, Bytes)>,
-    switchboard: Switchboard,
+    switchboard: MemoryNetwork,
 }
 
 impl RecordSink for WireSink {
@@ -171,10 +175,10 @@ impl RecordSource for WireSource {
     }
 }
 
-/// One host's end of a [`Switchboard`].
+/// One host's end of a [`MemoryNetwork`].
 pub struct MemoryTransport {
     host: HostId,
-    switchboard: Switchboard,
+    switchboard: MemoryNetwork,
 }
 
 impl Transport for MemoryTransport {

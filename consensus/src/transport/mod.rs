@@ -137,13 +137,17 @@ impl TransportError {
 /// Why a handler rejects a request. The caller sees it as [`TransportError::Refused`].
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 #[error("{why}")]
-pub struct Refusal {
+pub struct RequestRejection {
     pub why: String,
 }
 
-impl Refusal {
-    pub fn new(why: impl ToString) -> Refusal {
-        Refusal { why: why.to_string() }
+#[doc(hidden)]
+#[deprecated(note = "use `RequestRejection`")]
+pub use self::RequestRejection as Refusal;
+
+impl RequestRejection {
+    pub fn new(why: impl ToString) -> RequestRejection {
+        RequestRejection { why: why.to_string() }
     }
 }
 
@@ -183,7 +187,7 @@ pub trait Handler: Send + Sync + 'static {
     /// Whether the authenticated `host` is still served. Checked for each request and each record.
     fn admits(&self, host: HostId) -> bool;
 
-    fn call(&self, from: HostId, channel: Channel, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>;
+    fn call(&self, from: HostId, channel: Channel, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>>;
 
     /// Serves a stream until either side ends it.
     fn stream(&self, from: HostId, channel: Channel, stream: PeerStream) -> BoxFuture<'static, ()>;

@@ -10,7 +10,7 @@ mod unknown;
 
 use std::path::Path;
 
-use dwh::database::{Database, Sums};
+use dwh::database::{Database, WarehouseDigest};
 use dwh::history::{History, HistoryError};
 use dwh::rows::{GapRow, Rows};
 use hostd_api::snapshot::StateSnapshot;
@@ -170,7 +170,7 @@ proptest! {
         let log = Log::new();
         let all = rows_of(&log);
         let home = tempfile::tempdir().expect("a directory");
-        let digests: Sums = block_on(async {
+        let digests: WarehouseDigest = block_on(async {
             let writers = [open(home.path()).await, open(home.path()).await];
             for (turn, length) in lengths.iter().enumerate() {
                 // Each resumes from the database, which the other may have advanced, so the last batches are written

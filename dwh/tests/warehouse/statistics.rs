@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use dwh::aggregate::Keep;
+use dwh::aggregate::Retention;
 use dwh::database::Database;
 use dwh::entity;
-use dwh::meter::{Meter, Metered};
+use dwh::meter::{Meter, MeteredMinute};
 use dwh::report::Period;
-use dwh::rows::{HostHourRow, HostRow, Passed, Rows, VmHourRow, VmRow};
+use dwh::rows::{CompletedPeriods, HostHourRow, HostRow, Rows, VmHourRow, VmRow};
 use dwh::tally::{Class, DAY_MS, HOUR_MS};
-use hostd_api::chart::{ChartOf, HistoryQuestion};
-use hostd_api::sample::{CpuTimes, DiskSample, HostSample, SAMPLE_EVERY_MS, Sample, VcpuSample, VmSample};
+use hostd_api::chart::{ChartSubject, HistoryQuery};
+use hostd_api::sample::{CpuTimes, DiskSample, HostSample, SAMPLE_PERIOD_MS, Sample, VcpuSample, VmSample};
 use hostd_api::usage::Span;
 use proptest::prelude::*;
 use serde_json::json;
@@ -23,7 +23,7 @@ use super::postgres::Postgres;
 use super::{block_on, open, site};
 
 const HOST: u64 = 5;
-const KEEP: Keep = Keep { minutes_ms: 50 * HOUR_MS, hours_ms: 60 * DAY_MS, days_ms: 1826 * DAY_MS };
+const KEEP: Retention = Retention { minutes_ms: 50 * HOUR_MS, hours_ms: 60 * DAY_MS, days_ms: 1826 * DAY_MS };
 
 fn vm() -> VmId {
     VmId(Uuid::from_u128(77))
@@ -49,9 +49,9 @@ impl World {
 
     fn sample(&mut self) -> Sample {
         self.next += 1;
-        self.clock_ms += SAMPLE_EVERY_MS as i64;
+        self.clock_ms += SAMPLE_PERIOD_MS as i64;
         let late = if self.next.is_multiple_of(2) { self.late_ms as i64 } else { -(self.late_ms as i64) };
-        let ms = SAMPLE_EVERY_MS.saturating_add_signed(late);
+        let ms = SAMPLE_PERIOD_MS.saturating_add_signed(late);
         self.uptime_ms += ms;
         let percent = self.next * 7 % 100;
         self.run_ms += ms * percent / 100;
@@ -101,7 +101,7 @@ fn direct(samples: &[Sample]) -> (f64, u64) {
     })
 }
 
-async fn write(database: &Database, metered: &[Metered]) {
+async fn write(database: &Database, metered: &[MeteredMinute]) {
     for minute in metered {
         database.write_usage(entity::host(HOST), minute).await.expect("written");
     }
@@ -124,7 +124,11 @@ async fn was_up(database: &Database, from_ms: i64, hours: i64) {
         status_ms: HOUR_MS,
         ..HostHourRow::default()
     });
-    let passed = Passed { vm_hours: vm_hours.collect(), host_hours: host_hours.collect(), ..Passed::default() };
+    let passed = CompletedPeriods {
+        vm_hours: vm_hours.collect(),
+        host_hours: host_hours.collect(),
+        ..CompletedPeriods::default()
+    };
     database.write(&Rows { passed, ..Rows::default() }).await.expect("written");
 }
 
@@ -163,7 +167,7 @@ fn hours_and_days_agree_with_the_samples() {
         second.is_of(site()).await.expect("its site");
         for database in [open(home.path()).await, second] {
             let mut meter = Meter::new(HOST);
-            let metered: Vec<Metered> = samples.iter().cloned().flat_map(|sample| meter.take(sample)).collect();
+            let metered: Vec<MeteredMinute> = samples.iter().cloned().flat_map(|sample| meter.take(sample)).collect();
             write(&database, &metered).await;
             was_up(&database, begin, 6).await;
             named(&database).await;
@@ -201,15 +205,15 @@ fn hours_and_days_agree_with_the_samples() {
             assert_eq!(days.len(), 3, "a title and two days: {days:?}");
 
             let chart = async |of, days: u32| {
-                let request = HistoryQuestion { of, minutes: days * 24 * 60 };
+                let request = HistoryQuery { of, minutes: days * 24 * 60 };
                 database.chart(request, begin + 30 * HOUR_MS).await.expect("a chart").points
             };
-            let (week, year) = (chart(ChartOf::Vm(vm()), 7).await, chart(ChartOf::Vm(vm()), 365).await);
+            let (week, year) = (chart(ChartSubject::Vm(vm()), 7).await, chart(ChartSubject::Vm(vm()), 365).await);
             assert_eq!((week.len(), year.len(), week[0].at), (5, 2, (begin + HOUR_MS) as u64));
             let first_ms = direct(&samples[..240]).1 as f64;
             assert!((week[0].cpu_percent - 100.0 * ran_first_ms / first_ms).abs() < 0.01, "{week:?}");
             assert_eq!(year[1].read_bytes_per_s.map(f64::round), Some(3000.0), "both disks");
-            let host = chart(ChartOf::Host(statemachine::HostId(HOST)), 30).await[0];
+            let host = chart(ChartSubject::Host(statemachine::HostId(HOST)), 30).await[0];
             assert_eq!((host.memory_percent, host.read_bytes_per_s), (Some(50.0), None));
         }
     });
@@ -223,7 +227,7 @@ fn a_backward_clock_step_loses_only_the_repeated_time() {
     world.clock_ms -= 120_000;
     samples.extend((0..40).map(|_| world.sample()));
     let mut meter = Meter::new(HOST);
-    let metered: Vec<Metered> = samples.into_iter().flat_map(|sample| meter.take(sample)).collect();
+    let metered: Vec<MeteredMinute> = samples.into_iter().flat_map(|sample| meter.take(sample)).collect();
     let home = tempfile::tempdir().expect("a directory");
     block_on(async {
         let database = open(home.path()).await;
@@ -239,7 +243,7 @@ fn expired_minutes_and_hours_are_deleted_and_days_remain() {
     let begin = 20_000 * DAY_MS;
     let mut world = World::new(begin);
     let mut meter = Meter::new(HOST);
-    let metered: Vec<Metered> = (0..480).flat_map(|_| meter.take(world.sample())).collect();
+    let metered: Vec<MeteredMinute> = (0..480).flat_map(|_| meter.take(world.sample())).collect();
     let home = tempfile::tempdir().expect("a directory");
     block_on(async {
         let database = open(home.path()).await;
@@ -266,7 +270,7 @@ fn a_rebuild_keeps_the_usage_of_old_hours_and_days() {
     log.now_ms = 2 * DAY_MS.unsigned_abs();
     log.root(Command::VmStop { vm: log.vm(), mode: StopMode::PowerOff });
     let (mut world, mut meter) = (World::new(HOUR_MS), Meter::new(1));
-    let metered: Vec<Metered> = (0..480).flat_map(|_| meter.take(world.sample())).collect();
+    let metered: Vec<MeteredMinute> = (0..480).flat_map(|_| meter.take(world.sample())).collect();
     let home = tempfile::tempdir().expect("a directory");
     block_on(async {
         let database = open(home.path()).await;
@@ -297,7 +301,7 @@ proptest! {
         let mut world = World::new(20_000 * DAY_MS);
         let samples: Vec<Sample> = (0..200).map(|_| world.sample()).collect();
         let mut whole = Meter::new(HOST);
-        let expected: BTreeMap<i64, Metered> =
+        let expected: BTreeMap<i64, MeteredMinute> =
             samples.iter().cloned().flat_map(|sample| whole.take(sample)).map(|minute| (minute.ends_ms, minute)).collect();
         let (mut actual, mut from) = (BTreeMap::new(), 0);
         for length in breaks.into_iter().chain([usize::MAX]) {
@@ -351,7 +355,7 @@ fn an_hour_with_two_statuses_counts_once_in_reports() {
     }
     let (ran_ms, measured_ms) = direct(&samples[..480]);
     let mut meter = Meter::new(HOST);
-    let metered: Vec<Metered> = samples.into_iter().flat_map(|sample| meter.take(sample)).collect();
+    let metered: Vec<MeteredMinute> = samples.into_iter().flat_map(|sample| meter.take(sample)).collect();
     block_on(async {
         let database = open(home.path()).await;
         write(&database, &metered).await;
@@ -361,7 +365,7 @@ fn an_hour_with_two_statuses_counts_once_in_reports() {
         let vm_hours = vec![VmHourRow { at_ms, vm: entity::vm(vm().0), status, status_ms, host: None, version: 1 }];
         let host_hours =
             vec![HostHourRow { at_ms, host: entity::host(HOST), status, status_ms, ..HostHourRow::default() }];
-        let passed = Passed { vm_hours, host_hours, ..Passed::default() };
+        let passed = CompletedPeriods { vm_hours, host_hours, ..CompletedPeriods::default() };
         database.write(&Rows { passed, ..Rows::default() }).await.expect("written");
         database.aggregate(begin + 3 * HOUR_MS, KEEP).await.expect("made");
 

@@ -1,6 +1,6 @@
 //! Tests that the reporting views, Quorate's and oVirt's, count a period without samples as unknown, not as uptime.
 
-use dwh::aggregate::Keep;
+use dwh::aggregate::Retention;
 use dwh::database::Database;
 use dwh::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 use sqlx::AssertSqlSafe;
@@ -11,7 +11,7 @@ use super::log::{Log, site};
 use super::postgres::Postgres;
 use super::{block_on, merged};
 
-const KEEP: Keep = Keep { minutes_ms: 2 * DAY_MS, hours_ms: 60 * DAY_MS, days_ms: 60 * DAY_MS };
+const KEEP: Retention = Retention { minutes_ms: 2 * DAY_MS, hours_ms: 60 * DAY_MS, days_ms: 60 * DAY_MS };
 
 async fn lines(database: &Database, sql: &str) -> Vec<String> {
     database.query(sql).await.expect(sql).iter().skip(1).map(|row| row.join(" ")).collect()

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::agent::AgentHandle;
 use crate::cluster::Cluster;
 use crate::config::{GuestsAtShutdown, Shutdown};
-use crate::placing::{self, Silent};
+use crate::placing::{self, UnresponsiveHosts};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Having no leader for this long is taken to mean that the whole site is shutting down.
@@ -102,7 +102,7 @@ impl Drain {
         let started = Instant::now();
         let (mut was_logged, mut leader_seen_at, mut gone) = (false, started, None);
         let mut to_shut_down = BTreeSet::new();
-        let mut silent = Silent::new();
+        let mut silent = UnresponsiveHosts::new();
         loop {
             let fold = self.cluster.fold();
             let logged = fold.state.shutdowns.contains(&self.cluster.host());
@@ -152,7 +152,7 @@ impl Drain {
         }
     }
 
-    async fn migrate(&self, vm: VmId, silent: &mut Silent) -> Result<(), ProposeError> {
+    async fn migrate(&self, vm: VmId, silent: &mut UnresponsiveHosts) -> Result<(), ProposeError> {
         let command = Command::VmMigrate { vm, host: None };
         let command = placing::considered(self.cluster.as_ref(), command, silent).await;
         self.propose(Actor::Duty(self.cluster.host()), command).await

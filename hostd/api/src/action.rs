@@ -9,7 +9,8 @@ use crate::Problem;
 /// Whether an action is available now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Possibility {
+#[schema(as = Possibility)]
+pub enum ActionAvailability {
     Possible,
     /// The action would change nothing.
     Pointless,
@@ -20,54 +21,58 @@ pub enum Possibility {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VmActions {
     #[schema(inline)]
-    pub start: Possibility,
+    pub start: ActionAvailability,
     /// Shut down with the ACPI power button.
     #[schema(inline)]
-    pub shut_down: Possibility,
+    pub shut_down: ActionAvailability,
     /// Power off immediately.
     #[schema(inline)]
-    pub power_off: Possibility,
+    pub power_off: ActionAvailability,
     #[schema(inline)]
-    pub reset: Possibility,
+    pub reset: ActionAvailability,
     #[schema(inline)]
-    pub pause: Possibility,
+    pub pause: ActionAvailability,
     #[schema(inline)]
-    pub resume: Possibility,
+    pub resume: ActionAvailability,
     #[schema(inline)]
-    pub suspend: Possibility,
+    pub suspend: ActionAvailability,
     #[schema(inline)]
-    pub migrate: Possibility,
+    pub migrate: ActionAvailability,
     #[schema(inline)]
-    pub cancel_migration: Possibility,
+    pub cancel_migration: ActionAvailability,
     #[schema(inline)]
-    pub delete: Possibility,
+    pub delete: ActionAvailability,
     /// Open the serial or graphical console.
     #[schema(inline)]
-    pub console: Possibility,
+    pub console: ActionAvailability,
     /// Change the name and size.
     #[schema(inline)]
-    pub change: Possibility,
+    pub change: ActionAvailability,
     /// Change disks, NICs and media.
     #[schema(inline)]
-    pub plug: Possibility,
+    pub plug: ActionAvailability,
     /// Shut down and start again. Absent from hosts of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(inline)]
-    pub reboot: Option<Possibility>,
+    pub reboot: Option<ActionAvailability>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HostActions {
     #[schema(inline)]
-    pub maintenance: Possibility,
+    pub maintenance: ActionAvailability,
     #[schema(inline)]
-    pub activate: Possibility,
+    pub activate: ActionAvailability,
     /// Activate the host and fail back the guests that were evacuated for its maintenance.
     #[schema(inline)]
-    pub call_back: Possibility,
+    pub call_back: ActionAvailability,
     /// Confirm that an unreachable host is powered off, so that its guests may start elsewhere.
     #[schema(inline)]
-    pub confirm_off: Possibility,
+    pub confirm_off: ActionAvailability,
     #[schema(inline)]
-    pub remove: Possibility,
+    pub remove: ActionAvailability,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ActionAvailability`")]
+pub use self::ActionAvailability as Possibility;

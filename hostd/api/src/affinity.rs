@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use statemachine::reasons;
-use statemachine::scheduler::{Breach, breaches};
+use statemachine::scheduler::{AffinityViolation, breaches};
 use statemachine::state::{Affinity, AffinityGroup};
 use statemachine::{AffinityGroupId, State};
 use utoipa::ToSchema;
@@ -61,11 +61,12 @@ pub struct AffinityGroupView {
     pub hosts: Vec<String>,
     /// VMs that currently violate the group's rules, for example after a rule changed. VMs that violate a hard rule are
     /// migrated when possible.
-    pub broken: Vec<BreachView>,
+    pub broken: Vec<AffinityViolationView>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct BreachView {
+#[schema(as = BreachView)]
+pub struct AffinityViolationView {
     pub vm: String,
     pub host: String,
     /// The violated rule.
@@ -78,7 +79,7 @@ impl AffinityGroupView {
     pub fn of(state: &State, id: AffinityGroupId, group: &AffinityGroup) -> AffinityGroupView {
         let host = |id| state.hosts.get(&id).map_or_else(|| id.to_string(), |host| host.name.clone());
         let vm = |id| state.vms.get(&id).map_or_else(|| id.to_string(), |vm| vm.name.clone());
-        let breach = |breach: Breach| {
+        let breach = |breach: AffinityViolation| {
             let is_together = breach.affinity.is_together();
             let why = match breach.mate {
                 Some(mate) if is_together => reasons::affinity_vm_apart(&vm(mate)),
@@ -86,7 +87,7 @@ impl AffinityGroupView {
                 None if is_together => reasons::AFFINITY_HOST_OUTSIDE.to_owned(),
                 None => reasons::AFFINITY_HOST_INSIDE.to_owned(),
             };
-            BreachView { vm: vm(breach.vm), host: host(breach.host), rule: breach.affinity, why }
+            AffinityViolationView { vm: vm(breach.vm), host: host(breach.host), rule: breach.affinity, why }
         };
         AffinityGroupView {
             id,
@@ -101,3 +102,7 @@ impl AffinityGroupView {
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `AffinityViolationView`")]
+pub use self::AffinityViolationView as BreachView;

@@ -21,19 +21,19 @@ impl ChartQuery {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ChartOf {
+pub enum ChartSubject {
     Host(HostId),
     Vm(VmId),
 }
 
 /// A history query from hostd to `dwhd`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HistoryQuestion {
-    pub of: ChartOf,
+pub struct HistoryQuery {
+    pub of: ChartSubject,
     pub minutes: u32,
 }
 
-impl HistoryQuestion {
+impl HistoryQuery {
     /// File name of the socket of `dwhd`, in the directory of hostd's socket.
     pub const SOCKET: &str = "dwhd.sock";
 }
@@ -76,3 +76,11 @@ pub struct ChartPoint {
     #[schema(nullable = false)]
     pub sent_bytes_per_s: Option<f64>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ChartSubject`")]
+pub use self::ChartSubject as ChartOf;
+
+#[doc(hidden)]
+#[deprecated(note = "use `HistoryQuery`")]
+pub use self::HistoryQuery as HistoryQuestion;

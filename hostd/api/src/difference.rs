@@ -32,14 +32,15 @@ pub struct DiffQuery {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct DiffView {
     #[schema(inline)]
-    pub from: Moment,
+    pub from: DiffPoint,
     #[schema(inline)]
-    pub to: Moment,
+    pub to: DiffPoint,
     pub items: Vec<Difference>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Moment {
+#[schema(as = Moment)]
+pub struct DiffPoint {
     #[schema(value_type = u64)]
     pub seq: Seq,
     /// When the batch was decided.
@@ -53,14 +54,15 @@ pub struct Difference {
     pub entity: String,
     /// The most recent name.
     pub name: String,
-    pub what: What,
+    pub what: DifferenceKind,
     /// The changed fields of a changed entity.
     pub fields: Vec<FieldChange>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum What {
+#[schema(as = What)]
+pub enum DifferenceKind {
     New,
     Gone,
     Changed,
@@ -77,7 +79,7 @@ pub struct FieldChange {
 
 impl DiffView {
     pub fn of(before: &Fold, after: &Fold) -> DiffView {
-        let moment = |fold: &Fold| Moment { seq: fold.head.seq, time: time::of_ms(fold.stamp.at_ms) };
+        let moment = |fold: &Fold| DiffPoint { seq: fold.head.seq, time: time::of_ms(fold.stamp.at_ms) };
         let states = (&before.state, &after.state);
         let mut items = Vec::new();
         diff_entities(
@@ -153,15 +155,15 @@ impl Difference {
     fn of(entity: String, before: Option<(String, Value)>, after: Option<(String, Value)>) -> Option<Difference> {
         let (name, what, fields) = match (before, after) {
             (None, None) => return None,
-            (None, Some((name, _))) => (name, What::New, Vec::new()),
-            (Some((name, _)), None) => (name, What::Gone, Vec::new()),
+            (None, Some((name, _))) => (name, DifferenceKind::New, Vec::new()),
+            (Some((name, _)), None) => (name, DifferenceKind::Gone, Vec::new()),
             (Some((_, before)), Some((name, after))) => {
                 let mut fields = Vec::new();
                 compare("", before, after, &mut fields);
                 if fields.is_empty() {
                     return None;
                 }
-                (name, What::Changed, fields)
+                (name, DifferenceKind::Changed, fields)
             }
         };
         Some(Difference { entity, name, what, fields })
@@ -183,3 +185,11 @@ fn compare(path: &str, before: Value, after: Value, found: &mut Vec<FieldChange>
         (before, after) => found.push(FieldChange { field: path.to_owned(), before, after }),
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `DiffPoint`")]
+pub use self::DiffPoint as Moment;
+
+#[doc(hidden)]
+#[deprecated(note = "use `DifferenceKind`")]
+pub use self::DifferenceKind as What;

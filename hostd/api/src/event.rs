@@ -4,9 +4,9 @@
 //! |---|---|---|---|
 //! | `event` | [`EventView`] | cursor | a decision or an observation |
 //! | `state` | [`StateItem`] | none | `from=state`: one entity at the snapshot's seq |
-//! | `synced` | [`Mark`] | cursor | `from=state`: the snapshot is complete, live events follow |
-//! | `bookmark` | [`Mark`] | cursor | all matching events up to here were sent; at least every 5 s |
-//! | `end` | [`Mark`] | cursor | `follow=false`: the head at the time of the request is reached |
+//! | `synced` | [`StreamPosition`] | cursor | `from=state`: the snapshot is complete, live events follow |
+//! | `bookmark` | [`StreamPosition`] | cursor | all matching events up to here were sent; at least every 5 s |
+//! | `end` | [`StreamPosition`] | cursor | `follow=false`: the head at the time of the request is reached |
 //! | `closed` | [`crate::Problem`] | cursor | why the server ends the stream; the cursor resumes it without a gap |
 //!
 //! A `state` item deliberately has no id: a client that disconnects before `synced` must restart with `from=state`.
@@ -32,7 +32,7 @@ use crate::vm::VmView;
 use crate::{redact, time};
 
 /// An idle stream sends a bookmark at least this often.
-pub const BOOKMARK_EVERY_MS: u64 = 5_000;
+pub const BOOKMARK_INTERVAL_MS: u64 = 5_000;
 /// Event kinds that contain the hash of a secret.
 const KINDS_WITH_SECRET_HASH: [&str; 2] = ["TokenCreated", "SignedIn"];
 const SECRET_HASH: &str = "secret_hash";
@@ -280,16 +280,17 @@ impl StateItem {
 
 /// The stream position: the body of `synced`, `bookmark` and `end`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Mark {
+#[schema(as = Mark)]
+pub struct StreamPosition {
     #[schema(value_type = String)]
     pub cursor: Cursor,
     #[schema(value_type = u64)]
     pub seq: Seq,
 }
 
-impl Mark {
-    pub fn after(site: SiteId, seq: Seq) -> Mark {
-        Mark { cursor: Cursor::after_batch(site, seq), seq }
+impl StreamPosition {
+    pub fn after(site: SiteId, seq: Seq) -> StreamPosition {
+        StreamPosition { cursor: Cursor::after_batch(site, seq), seq }
     }
 }
 
@@ -402,3 +403,11 @@ fn shortened(term: &str) -> String {
 #[cfg(test)]
 #[path = "event_tests.rs"]
 mod tests;
+
+#[doc(hidden)]
+#[deprecated(note = "use `StreamPosition`")]
+pub use self::StreamPosition as Mark;
+
+#[doc(hidden)]
+#[deprecated(note = "use `BOOKMARK_INTERVAL_MS`")]
+pub use self::BOOKMARK_INTERVAL_MS as BOOKMARK_EVERY_MS;

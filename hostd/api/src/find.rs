@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::Directory;
 use statemachine::{AffinityGroupId, ClusterId, DataCenterId, HostId, Rejection, State, VmId, names};
 
@@ -13,7 +13,7 @@ pub fn host(state: &State, text: &str) -> Result<HostId, Rejection> {
     }
     match text.parse::<HostId>() {
         Ok(id) if state.hosts.contains(&id) => Ok(id),
-        _ => Err(Rejection::NotFound { noun: Noun::Host, name: shortened(text) }),
+        _ => Err(Rejection::NotFound { noun: EntityKind::Host, name: shortened(text) }),
     }
 }
 
@@ -30,7 +30,7 @@ pub fn vm(state: &State, text: &str) -> Result<VmId, Rejection> {
 
 /// The not-found error, which is also returned for a VM that the caller may not see.
 pub fn no_vm(text: &str) -> Rejection {
-    Rejection::NotFound { noun: Noun::Vm, name: shortened(text) }
+    Rejection::NotFound { noun: EntityKind::Vm, name: shortened(text) }
 }
 
 pub fn directory(state: &State, text: &str) -> Result<Arc<Directory>, Rejection> {
@@ -38,7 +38,7 @@ pub fn directory(state: &State, text: &str) -> Result<Arc<Directory>, Rejection>
         .directories
         .get(text)
         .cloned()
-        .ok_or_else(|| Rejection::NotFound { noun: Noun::Directory, name: shortened(text) })
+        .ok_or_else(|| Rejection::NotFound { noun: EntityKind::Directory, name: shortened(text) })
 }
 
 pub fn cluster(state: &State, text: &str) -> Result<ClusterId, Rejection> {
@@ -54,14 +54,14 @@ pub fn cluster(state: &State, text: &str) -> Result<ClusterId, Rejection> {
 
 /// The not-found error, which is also returned for a cluster that the caller may not see.
 pub fn no_cluster(text: &str) -> Rejection {
-    Rejection::NotFound { noun: Noun::Cluster, name: shortened(text) }
+    Rejection::NotFound { noun: EntityKind::Cluster, name: shortened(text) }
 }
 
 pub fn data_center(state: &State, text: &str) -> Result<DataCenterId, Rejection> {
     let name = names::normal(&text.to_lowercase());
     let by_name = state.data_centers.iter().find(|(_, it)| it.name.to_lowercase() == name).map(|(id, _)| *id);
     let by_id = || text.parse().ok().filter(|id| state.data_centers.contains(id));
-    by_name.or_else(by_id).ok_or_else(|| Rejection::NotFound { noun: Noun::DataCenter, name: shortened(text) })
+    by_name.or_else(by_id).ok_or_else(|| Rejection::NotFound { noun: EntityKind::DataCenter, name: shortened(text) })
 }
 
 pub fn affinity_group(state: &State, text: &str) -> Result<AffinityGroupId, Rejection> {
@@ -70,7 +70,7 @@ pub fn affinity_group(state: &State, text: &str) -> Result<AffinityGroupId, Reje
     }
     match text.parse::<AffinityGroupId>() {
         Ok(id) if state.affinity_groups.contains(&id) => Ok(id),
-        _ => Err(Rejection::NotFound { noun: Noun::AffinityGroup, name: shortened(text) }),
+        _ => Err(Rejection::NotFound { noun: EntityKind::AffinityGroup, name: shortened(text) }),
     }
 }
 

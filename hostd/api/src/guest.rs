@@ -59,7 +59,8 @@ pub struct Exec {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ExecAnswer {
+#[schema(as = ExecAnswer)]
+pub struct ExecResponse {
     /// `false` if the process was still running at the timeout.
     pub ended: bool,
     /// Exit code. `None` if a signal ended the process or it is still running.
@@ -95,3 +96,7 @@ pub struct EmptyResponse {}
 #[doc(hidden)]
 #[deprecated(note = "use `EmptyResponse`")]
 pub use self::EmptyResponse as Obeyed;
+
+#[doc(hidden)]
+#[deprecated(note = "use `ExecResponse`")]
+pub use self::ExecResponse as ExecAnswer;

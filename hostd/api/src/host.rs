@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use statemachine::evacuation::{self, Departure};
+use statemachine::evacuation::{self, EvacuationAction};
 use statemachine::fencing;
 use statemachine::state::{
-    Administrative, Capacity, Desired, FenceDevice, Host, HostMachine, HostUsage, PowerAction, PowerOrder,
+    AdministrativeState, Capacity, Desired, FenceDevice, Host, HostMachine, HostUsage, PowerAction, PowerOrder,
     PowerOutcome, Sealed, UpgradeStep,
 };
 use statemachine::view::{HostStatus, host_status};
@@ -98,14 +98,14 @@ pub struct LeavingGuest {
 
 impl LeavingGuest {
     pub(crate) fn of_host(state: &State, id: HostId, host: &Host) -> Vec<LeavingGuest> {
-        if host.administrative != Administrative::Maintenance {
+        if host.administrative != AdministrativeState::Maintenance {
             return Vec::new();
         }
         let leaving = state.permits_on(id).map(|(vm, known, _)| {
             let to = state.moving(vm).and_then(|moving| state.hosts.get(&moving.to));
             let (how, stays) = match evacuation::departure(state, vm, known) {
                 _ if known.desired != Desired::Running => ("it is being stopped".to_owned(), false),
-                Departure::Moves => match to {
+                EvacuationAction::Moves => match to {
                     Some(to) => (format!("it is migrating to {}", to.name), false),
                     None => (
                         format!(
@@ -115,8 +115,8 @@ impl LeavingGuest {
                         false,
                     ),
                 },
-                Departure::Restarts => ("it shuts down and restarts on another host".to_owned(), false),
-                Departure::Stays(why) => (why, true),
+                EvacuationAction::Restarts => ("it shuts down and restarts on another host".to_owned(), false),
+                EvacuationAction::Stays(why) => (why, true),
             };
             LeavingGuest { vm: known.name.clone(), how, stays }
         });
@@ -197,7 +197,8 @@ pub struct FenceDeviceView {
 
 /// `POST /v1/hosts/{host}/fence-devices/test`: the host's power state according to one device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct DeviceAnswer {
+#[schema(as = DeviceAnswer)]
+pub struct FenceDeviceTestResult {
     pub device: String,
     /// `None` if the device reported no power state.
     pub power: Option<PowerAction>,
@@ -349,3 +350,7 @@ impl SpmView {
         views.collect()
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `FenceDeviceTestResult`")]
+pub use self::FenceDeviceTestResult as DeviceAnswer;

@@ -8,7 +8,7 @@ use statemachine::state::{Account, DirectoryProtocol, PoolKey, Principal, Scope,
 use utoipa::{IntoParams, ToSchema};
 
 use crate::secret::SecretText;
-use crate::write::WriteAnswer;
+use crate::write::WriteResponse;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UserView {
@@ -202,7 +202,7 @@ pub struct DirectoryBody {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleResponse {
     #[serde(flatten)]
-    pub write: WriteAnswer,
+    pub write: WriteResponse,
     /// Why the request may not have the intended effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

@@ -278,7 +278,7 @@ fn field_key(label: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use statemachine::rejection::Noun;
+    use statemachine::rejection::EntityKind;
 
     use super::*;
 
@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn a_rejection_exposes_its_fields_as_params() {
         let given = |rejection: Rejection| serde_json::to_value(Problem::from(&rejection).params).unwrap();
-        let taken = Rejection::NameTaken { noun: Noun::Vm, name: "web".to_owned() };
+        let taken = Rejection::NameTaken { noun: EntityKind::Vm, name: "web".to_owned() };
         assert_eq!(given(taken), serde_json::json!({ "noun": "Vm", "name": "web" }));
         let level = Rejection::FeatureLevel { needed: 9, level: 8 };
         assert_eq!(given(level), serde_json::json!({ "needed": "9", "level": "8" }));

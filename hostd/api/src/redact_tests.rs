@@ -15,7 +15,7 @@ use statemachine::{Batch, Event, Fold, HostId, Seq, SiteId, Stamp, State, codec}
 
 use crate::difference::DiffView;
 use crate::event::{EventView, StateItem};
-use crate::rows::{Rows, Scene};
+use crate::rows::{RowInputs, Rows};
 use crate::snapshot::Entries;
 
 const SECRETS: [&[u8]; 2] = [b"SECRET", &[0xa5; 32]];
@@ -98,7 +98,7 @@ fn rows_state_items_and_differences_have_no_secret() {
 
     assert_no_secret_in_json("state items", &StateItem::all(&fold.state, Seq(1)).collect::<Vec<_>>());
     assert_no_secret_in_json("differences", &DiffView::of(&Fold::default(), &fold));
-    let scene = Scene { fold: Arc::new(fold), ..Scene::default() };
+    let scene = RowInputs { fold: Arc::new(fold), ..RowInputs::default() };
     assert_no_secret_in_json("rows", &Rows::whole(&scene).collect::<Vec<_>>());
 }
 

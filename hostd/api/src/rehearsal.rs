@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 /// The scenario to simulate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Suppose {
+#[schema(as = Suppose)]
+pub enum Scenario {
     /// These hosts fail at the same time. Names or ids.
     HostLoss(Vec<String>),
     /// This host goes into maintenance.
@@ -23,11 +24,12 @@ pub struct RehearsalView {
     pub applied_seq: Seq,
     /// Remarks that apply to all VMs, such as that the site would have no leader.
     pub remarks: Vec<String>,
-    pub vms: Vec<FateView>,
+    pub vms: Vec<PredictedOutcomeView>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct FateView {
+#[schema(as = FateView)]
+pub struct PredictedOutcomeView {
     #[schema(value_type = String, format = Uuid)]
     pub vm: VmId,
     pub name: String,
@@ -35,7 +37,7 @@ pub struct FateView {
     #[schema(required = true)]
     pub from: Option<String>,
     #[schema(inline)]
-    pub fate: Fate,
+    pub fate: PredictedOutcomeKind,
     /// The host that the VM would start on or migrate to.
     #[schema(required = true)]
     pub to: Option<String>,
@@ -46,8 +48,21 @@ pub struct FateView {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Fate {
+#[schema(as = Fate)]
+pub enum PredictedOutcomeKind {
     Starts,
     Moves,
     Waits,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `Scenario`")]
+pub use self::Scenario as Suppose;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PredictedOutcomeKind`")]
+pub use self::PredictedOutcomeKind as Fate;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PredictedOutcomeView`")]
+pub use self::PredictedOutcomeView as FateView;

@@ -9,7 +9,7 @@
 //!
 //! A client only replaces rows by id: each row already contains all derived values.
 //!
-//! Rows are built from a [`Scene`], and [`changes`] computes the difference between two scenes.
+//! Rows are built from a [`RowInputs`], and [`changes`] computes the difference between two scenes.
 
 mod changes;
 pub mod notice;
@@ -23,8 +23,8 @@ use statemachine::view::{HostStatus, VmStatus};
 use statemachine::{ClusterId, HostId, Seq, SiteId, VmId};
 use utoipa::ToSchema;
 
-pub use scene::{Beside, Scene};
-pub use times::Times;
+pub use scene::{LocalRowInputs, RowInputs};
+pub use times::StatusChangeTimes;
 
 pub const SSE_ROWS: &str = "rows";
 
@@ -50,13 +50,14 @@ pub struct Rows {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub site: Option<SiteRow>,
-    #[serde(default, skip_serializing_if = "Gone::is_empty")]
-    pub gone: Gone,
+    #[serde(default, skip_serializing_if = "DeletedRows::is_empty")]
+    pub gone: DeletedRows,
 }
 
 /// Ids of deleted rows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-pub struct Gone {
+#[schema(as = Gone)]
+pub struct DeletedRows {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub vms: Vec<VmId>,
@@ -228,3 +229,19 @@ pub struct RowsMark {
     /// The serving host's time, Unix time in ms.
     pub at: u64,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `DeletedRows`")]
+pub use self::DeletedRows as Gone;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RowInputs`")]
+pub use self::RowInputs as Scene;
+
+#[doc(hidden)]
+#[deprecated(note = "use `LocalRowInputs`")]
+pub use self::LocalRowInputs as Beside;
+
+#[doc(hidden)]
+#[deprecated(note = "use `StatusChangeTimes`")]
+pub use self::StatusChangeTimes as Times;

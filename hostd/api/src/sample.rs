@@ -12,7 +12,7 @@ use statemachine::{BootId, Epoch, VmId};
 use utoipa::{IntoParams, ToSchema};
 
 /// The sampling interval. It is aligned to the wall clock, so all hosts sample at the same time.
-pub const SAMPLE_EVERY_MS: u64 = 15_000;
+pub const SAMPLE_PERIOD_MS: u64 = 15_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -194,3 +194,7 @@ pub struct FilesystemSample {
     pub total_bytes: u64,
     pub used_bytes: u64,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `SAMPLE_PERIOD_MS`")]
+pub use self::SAMPLE_PERIOD_MS as SAMPLE_EVERY_MS;

@@ -28,15 +28,16 @@ pub struct SignIn {
 
 /// `GET /v1/session/ways`: the directories that users can sign in with.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-pub struct SignInWays {
+#[schema(as = SignInWays)]
+pub struct SignInMethods {
     /// Directories that accept a user name and password. The last is `local` if any local user has a password.
     pub password: Vec<String>,
     pub oidc: Vec<String>,
 }
 
-impl SignInWays {
-    pub fn of(state: &State) -> SignInWays {
-        let mut ways = SignInWays::default();
+impl SignInMethods {
+    pub fn of(state: &State) -> SignInMethods {
+        let mut ways = SignInMethods::default();
         for (name, directory) in state.directories.iter() {
             match directory.protocol {
                 DirectoryProtocol::Ldap(_) => ways.password.push(name.clone()),
@@ -149,6 +150,10 @@ impl SignInLink {
         bytes.try_into().ok().map(Secret::from_bytes)
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `SignInMethods`")]
+pub use self::SignInMethods as SignInWays;
 
 #[cfg(test)]
 mod tests {

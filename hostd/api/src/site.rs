@@ -50,7 +50,8 @@ pub struct HostJoinRequest {
 
 /// A repeated request with the same key pair gets the same response, except for the peers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct HostJoinAnswer {
+#[schema(as = HostJoinAnswer)]
+pub struct HostJoinResponse {
     #[schema(value_type = String, format = Uuid)]
     pub site: SiteId,
     pub site_name: String,
@@ -98,3 +99,7 @@ pub struct SiteUpgrade {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LeaveRequest {}
+
+#[doc(hidden)]
+#[deprecated(note = "use `HostJoinResponse`")]
+pub use self::HostJoinResponse as HostJoinAnswer;

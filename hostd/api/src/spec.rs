@@ -1,7 +1,7 @@
 //! The VM spec as clients send it.
 
 use serde::{Deserialize, Serialize};
-use statemachine::command::{LaterChange, MachineChange, VmSpecChange};
+use statemachine::command::{Level8Change, MachineChange, VmSpecChange};
 use statemachine::state::{
     BackingImage, BlockSize, Cpu, CpuPolicy, Discard, Disk, DiskBus, DiskFormat, FirstBoot, MachineType, MemoryPages,
     MigrationPolicy, Nic, OnError, OnPanic, OnWatchdog, OsKind, RateLimit, ReleaseClass, Smbios, VmFields, VmSpec,
@@ -278,7 +278,7 @@ impl VmSpecBody {
 impl From<VmSpecBody> for VmSpecChange {
     fn from(body: VmSpecBody) -> VmSpecChange {
         VmSpecChange {
-            machine: MachineChange::of(LaterChange {
+            machine: MachineChange::of(Level8Change {
                 machine: body.machine,
                 uefi_variables: body.uefi_variables.map(|path| normalize_path(&path)),
                 cdroms: body.cdroms.map(|images| images.iter().map(|path| normalize_path(path)).collect()),

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 /// The kinds of entity whose id is a seq.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Seqed {
+pub enum SeqEntityKind {
     DataCenter = 1,
     Cluster = 2,
     Host = 3,
@@ -15,7 +15,7 @@ pub enum Seqed {
 const SEQ_BITS: u32 = 62;
 
 /// A UUID made of 48 bits of the site's hash, the kind, and the seq, which can be recovered.
-pub fn of_seq(site: SiteId, kind: Seqed, seq: u64) -> Uuid {
+pub fn of_seq(site: SiteId, kind: SeqEntityKind, seq: u64) -> Uuid {
     let hash = blake3::hash(site.0.as_bytes());
     let mut bytes = [0; 16];
     bytes[..6].copy_from_slice(&hash.as_bytes()[..6]);
@@ -25,7 +25,7 @@ pub fn of_seq(site: SiteId, kind: Seqed, seq: u64) -> Uuid {
 }
 
 /// The inverse of [`of_seq`]. `None` if the UUID is of another site or kind.
-pub fn seq(site: SiteId, kind: Seqed, uuid: Uuid) -> Option<u64> {
+pub fn seq(site: SiteId, kind: SeqEntityKind, uuid: Uuid) -> Option<u64> {
     let seq = uuid.as_u64_pair().1 & ((1 << SEQ_BITS) - 1);
     (of_seq(site, kind, seq) == uuid).then_some(seq)
 }
@@ -37,6 +37,10 @@ pub fn of_name(name: &str) -> Uuid {
     uuid::Builder::from_custom_bytes(bytes).into_uuid()
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `SeqEntityKind`")]
+pub use self::SeqEntityKind as Seqed;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -44,9 +48,9 @@ mod tests {
     #[test]
     fn a_seq_is_read_back_from_its_own_uuid_alone() {
         let (site, other) = (SiteId(Uuid::from_u128(7)), SiteId(Uuid::from_u128(8)));
-        let uuid = of_seq(site, Seqed::Host, 41);
-        assert_eq!((uuid.get_version_num(), seq(site, Seqed::Host, uuid)), (8, Some(41)));
-        assert_eq!((seq(site, Seqed::Cluster, uuid), seq(other, Seqed::Host, uuid)), (None, None));
+        let uuid = of_seq(site, SeqEntityKind::Host, 41);
+        assert_eq!((uuid.get_version_num(), seq(site, SeqEntityKind::Host, uuid)), (8, Some(41)));
+        assert_eq!((seq(site, SeqEntityKind::Cluster, uuid), seq(other, SeqEntityKind::Host, uuid)), (None, None));
         assert_ne!(of_name("vm/1/disk/a"), of_name("vm/1/disk/b"));
     }
 }

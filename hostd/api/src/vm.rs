@@ -11,8 +11,8 @@ use statemachine::network::NicAddress;
 use statemachine::scheduler::Explanation;
 use statemachine::state::{
     Desired, DeviceReport, Devices, Disk, DiskFault, Eviction, ExitReason, FirstBoot, GuestFacts, GuestStatus,
-    Migration, MigrationProgress, Nic, Pinning, Plugs, Probe, ReleaseClass, RunOnce, RunStrategy, StopMode, Suspension,
-    SuspensionPhase, Vm, VmMetadata, VmScheduling, VmSpec,
+    Migration, MigrationProgress, Nic, PendingHotplugs, Pinning, Probe, ReleaseClass, RunOnce, RunStrategy, StopMode,
+    Suspension, SuspensionPhase, Vm, VmMetadata, VmScheduling, VmSpec,
 };
 use statemachine::view::{VmStatus, vm_status};
 use statemachine::{ClusterId, Epoch, HostId, Seq, State, VmId};
@@ -269,7 +269,7 @@ pub struct VmView {
     pub last_exit: Option<ExitView>,
     /// The restart backoff. Present while the VM should run but has exited repeatedly.
     #[schema(required = true)]
-    pub setback: Option<SetbackView>,
+    pub setback: Option<RestartBackoffView>,
     /// Present during a migration.
     #[schema(required = true)]
     pub migration: Option<MigrationView>,
@@ -324,7 +324,8 @@ pub struct VmView {
 
 /// Restart backoff after unexpected exits in quick succession.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct SetbackView {
+#[schema(as = SetbackView)]
+pub struct RestartBackoffView {
     pub count: u32,
     /// Earliest time of the next start, Unix time in ms. The delay grows with each exit.
     pub next_start_ms: u64,
@@ -367,12 +368,12 @@ pub struct DeviceView {
 }
 
 impl DeviceView {
-    fn of_all(plugs: &Plugs) -> Vec<DeviceView> {
+    fn of_all(plugs: &PendingHotplugs) -> Vec<DeviceView> {
         let ids = plugs.reported.keys().chain(&plugs.coming).chain(&plugs.leaving).collect::<BTreeSet<_>>();
         ids.into_iter().map(|id| DeviceView::of(plugs, id)).collect()
     }
 
-    fn of(plugs: &Plugs, id: &str) -> DeviceView {
+    fn of(plugs: &PendingHotplugs, id: &str) -> DeviceView {
         let (state, why) = match plugs.reported.get(id) {
             Some(DeviceReport::Kept(why)) => ("kept", Some(why.clone())),
             _ if plugs.leaving.contains(id) => ("leaving", None),
@@ -441,7 +442,7 @@ impl VmView {
                 epoch: exit.epoch,
                 at: exit.at,
             }),
-            setback: vm.waits().then(|| state.setbacks.get(&id)).flatten().map(|backoff| SetbackView {
+            setback: vm.waits().then(|| state.setbacks.get(&id)).flatten().map(|backoff| RestartBackoffView {
                 count: backoff.count,
                 next_start_ms: backoff.last_ms.saturating_add(backoff.wait_ms()),
             }),
@@ -467,7 +468,8 @@ impl VmView {
 
 /// `GET /v1/vms/{id}/why`: the scheduler's reasons at the last placement, as they were stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct WhyView {
+#[schema(as = WhyView)]
+pub struct PlacementExplanationView {
     #[schema(value_type = String, format = Uuid)]
     pub vm: VmId,
     pub name: String,
@@ -483,15 +485,15 @@ pub struct WhyView {
     pub waiting: Option<Explanation>,
 }
 
-impl WhyView {
+impl PlacementExplanationView {
     /// `waiting`: why no host can run it now.
-    pub fn of(state: &State, id: VmId, vm: &Vm, waiting: Option<Explanation>) -> WhyView {
+    pub fn of(state: &State, id: VmId, vm: &Vm, waiting: Option<Explanation>) -> PlacementExplanationView {
         // After an aborted migration, the stored placement describes the target rather than the current host.
         let explains = |placement: &Arc<Explanation>| {
             state.migrations.contains(&id) || vm.permit.is_none_or(|permit| placement.chosen == Some(permit.host))
         };
         let placement = vm.placement.clone().filter(explains);
-        WhyView {
+        PlacementExplanationView {
             vm: id,
             name: vm.name.clone(),
             status: vm_status(state, id, vm),
@@ -505,6 +507,14 @@ impl WhyView {
 #[doc(hidden)]
 #[deprecated(note = "use `EmptyBody`")]
 pub use self::EmptyBody as NoBody;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RestartBackoffView`")]
+pub use self::RestartBackoffView as SetbackView;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PlacementExplanationView`")]
+pub use self::PlacementExplanationView as WhyView;
 
 #[cfg(test)]
 mod tests {

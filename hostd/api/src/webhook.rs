@@ -51,11 +51,12 @@ pub struct WebhookView {
     #[schema(value_type = u64)]
     pub delivered_seq: Seq,
     /// `None` while deliveries succeed.
-    pub stuck: Option<StuckView>,
+    pub stuck: Option<DeliveryFailureView>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct StuckView {
+#[schema(as = StuckView)]
+pub struct DeliveryFailureView {
     #[schema(value_type = String, format = DateTime)]
     pub since: Timestamp,
     pub tries: u32,
@@ -63,7 +64,7 @@ pub struct StuckView {
 }
 
 impl WebhookView {
-    pub fn all(state: &State, stuck: impl Fn(&str) -> Option<StuckView>) -> Vec<WebhookView> {
+    pub fn all(state: &State, stuck: impl Fn(&str) -> Option<DeliveryFailureView>) -> Vec<WebhookView> {
         let views = state.webhooks.iter().map(|(name, webhook)| WebhookView {
             name: name.clone(),
             url: webhook.shown_url.clone(),
@@ -115,6 +116,10 @@ pub fn signature(secret: &str, unix_s: u64, body: &[u8]) -> String {
     let hex: String = signing.sign().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     format!("t={unix_s},v1={hex}")
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `DeliveryFailureView`")]
+pub use self::DeliveryFailureView as StuckView;
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,8 @@ use crate::event::EventView;
 
 /// Returned only after the batch at `seq` is in the log of a majority and applied on the responding host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct WriteAnswer {
+#[schema(as = WriteAnswer)]
+pub struct WriteResponse {
     /// Pass it as `min_seq` to read your own write from any host.
     #[schema(value_type = u64)]
     pub seq: Seq,
@@ -24,9 +25,9 @@ pub struct WriteAnswer {
     pub events: Option<Vec<EventView>>,
 }
 
-impl From<Answer> for WriteAnswer {
+impl From<Answer> for WriteResponse {
     fn from(result: Answer) -> Self {
-        WriteAnswer { seq: result.seq, id: result.created.map(created_id), events: None }
+        WriteResponse { seq: result.seq, id: result.created.map(created_id), events: None }
     }
 }
 
@@ -42,3 +43,7 @@ fn created_id(created: Created) -> String {
         Created::AffinityGroup(id) => id.to_string(),
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `WriteResponse`")]
+pub use self::WriteResponse as WriteAnswer;

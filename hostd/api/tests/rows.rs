@@ -6,7 +6,9 @@ mod world;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use hostd_api::rows::{AlarmRow, Beside, ClusterRow, HostRow, Message, Rows, Scene, SiteRow, Times, VmRow};
+use hostd_api::rows::{
+    AlarmRow, ClusterRow, HostRow, LocalRowInputs, Message, RowInputs, Rows, SiteRow, StatusChangeTimes, VmRow,
+};
 use proptest::prelude::*;
 use statemachine::fold::Decision;
 use statemachine::view::VmStatus;
@@ -23,7 +25,7 @@ struct Page {
 }
 
 impl Page {
-    fn whole(scene: &Scene) -> Page {
+    fn whole(scene: &RowInputs) -> Page {
         let mut page = Page::default();
         Rows::whole(scene).for_each(|rows| page.take(rows));
         page
@@ -45,7 +47,7 @@ impl Page {
 }
 
 /// Derives the serving host's local knowledge from the same random step.
-fn beside(fold: &Fold, step: &world::Step, before: &Arc<Beside>) -> Arc<Beside> {
+fn beside(fold: &Fold, step: &world::ModelAction, before: &Arc<LocalRowInputs>) -> Arc<LocalRowInputs> {
     if !step.b.is_multiple_of(5) {
         return before.clone();
     }
@@ -53,21 +55,21 @@ fn beside(fold: &Fold, step: &world::Step, before: &Arc<Beside>) -> Arc<Beside> 
     let hosts: Vec<HostId> = fold.state.hosts.iter().map(|(id, _)| *id).collect();
     let vms: Vec<VmId> = fold.state.vms.iter().map(|(id, _)| *id).collect();
     let some = usize::from(step.a % 4);
-    Arc::new(Beside {
+    Arc::new(LocalRowInputs {
         leader: hosts.get(some).copied(),
         can_write: step.a.is_multiple_of(2),
         voters: hosts.iter().copied().skip(some).take(3).collect(),
         alarms: (0..step.a % 3).map(|id| AlarmRow { id: id.to_string(), message: message(id) }).collect(),
         vm_notices: vms.into_iter().skip(some).step_by(2).map(|vm| (vm, message(step.a % 2))).collect(),
         host_notices: hosts.into_iter().skip(some).map(|host| (host, message(step.a % 2))).collect(),
-        times: Times::default(),
+        times: StatusChangeTimes::default(),
     })
 }
 
 /// Runs the commands, and follows the rows after each `gather` of them. Returns the statuses that VMs were seen in.
-fn follow(steps: &[world::Step], gather: usize) -> Result<BTreeSet<String>, TestCaseError> {
+fn follow(steps: &[world::ModelAction], gather: usize) -> Result<BTreeSet<String>, TestCaseError> {
     let (mut world, mut fold) = (world::World::new(), Fold::default());
-    let mut scene = Scene::default();
+    let mut scene = RowInputs::default();
     let mut page = Page::whole(&scene);
     let mut seen = BTreeSet::new();
     for together in steps.chunks(gather) {
@@ -85,8 +87,8 @@ fn follow(steps: &[world::Step], gather: usize) -> Result<BTreeSet<String>, Test
             let passed = times.missing(&fold.state).into_iter().filter(|seq| seq.0.is_multiple_of(2));
             times.learn(&fold.state, &passed.map(|seq| (seq, seq.0)).collect());
         }
-        let beside = Arc::new(Beside { times, ..Beside::clone(&now) });
-        let after = Scene { fold: Arc::new(fold.clone()), beside };
+        let beside = Arc::new(LocalRowInputs { times, ..LocalRowInputs::clone(&now) });
+        let after = RowInputs { fold: Arc::new(fold.clone()), beside };
         let whole = Page::whole(&after);
         if let Some(rows) = Rows::between(&scene, &after) {
             prop_assert_eq!(rows.seq, fold.head.seq);

@@ -8,7 +8,7 @@ use rustic_core::{DataId, FileType, Id, TreeId};
 
 use crate::error::{Error, Result};
 use crate::layout::CHUNK_BYTES;
-use crate::library::Indexed;
+use crate::library::IndexedRepository;
 use crate::repository::Repository;
 use crate::store::checksum;
 use crate::tree::Chunk;
@@ -23,10 +23,10 @@ pub(crate) type BlobKey = (BlobType, Id);
 
 pub(crate) struct BlobReader {
     repository: Repository,
-    live: Indexed,
+    live: IndexedRepository,
     /// The packs that are not live: marked by a prune, listed in a damaged index file, or damaged in part. Finding them
     /// is slow, so it is done only when a blob cannot be read otherwise.
-    fallback: OnceLock<Result<Indexed>>,
+    fallback: OnceLock<Result<IndexedRepository>>,
 }
 
 /// Where the index has a blob.
@@ -43,11 +43,11 @@ impl BlobReader {
         Ok(Self::new(repository, index::load(repository)?.0))
     }
 
-    pub fn new(repository: &Repository, live: Indexed) -> Self {
+    pub fn new(repository: &Repository, live: IndexedRepository) -> Self {
         Self { repository: repository.clone(), live, fallback: OnceLock::new() }
     }
 
-    pub fn into_index(self) -> Indexed {
+    pub fn into_index(self) -> IndexedRepository {
         self.live
     }
 
@@ -76,7 +76,7 @@ impl BlobReader {
     }
 
     /// Bypasses the library, which copies each blob several times, and its backend, in which an outage is permanent.
-    fn read_chunk_from(&self, index: &Indexed, chunk: &Chunk, buffer: &mut [u8]) -> Result<()> {
+    fn read_chunk_from(&self, index: &IndexedRepository, chunk: &Chunk, buffer: &mut [u8]) -> Result<()> {
         read_bounded(index, (BlobType::Data, chunk.id), |entry| {
             chunk.check_size(entry.size_bytes)?;
             let Repository { store, cipher, .. } = &self.repository;
@@ -93,7 +93,7 @@ impl BlobReader {
         })
     }
 
-    fn with_fallback<T>(&self, blob: BlobKey, mut read: impl FnMut(&Indexed) -> Result<T>) -> Result<T> {
+    fn with_fallback<T>(&self, blob: BlobKey, mut read: impl FnMut(&IndexedRepository) -> Result<T>) -> Result<T> {
         read(&self.live).or_else(|error| {
             if !error.is_damage() {
                 return Err(error);
@@ -103,7 +103,7 @@ impl BlobReader {
         })
     }
 
-    fn load_fallback(&self) -> Result<Indexed> {
+    fn load_fallback(&self) -> Result<IndexedRepository> {
         // A prune may have marked a pack that was live when this reader was opened, or the reverse.
         let is_known = |pack: &IndexPack| {
             pack.blobs.iter().all(|blob| self.locate((blob.tpe, *blob.id)).is_some_and(|entry| entry.pack == *pack.id))
@@ -119,7 +119,7 @@ impl BlobReader {
     }
 }
 
-fn locate(index: &Indexed, (kind, id): BlobKey) -> Option<BlobEntry> {
+fn locate(index: &IndexedRepository, (kind, id): BlobKey) -> Option<BlobEntry> {
     let entry = match kind {
         BlobType::Tree => index.get_index_entry(&TreeId::from(id)),
         BlobType::Data => index.get_index_entry(&DataId::from(id)),
@@ -136,7 +136,7 @@ fn locate(index: &Indexed, (kind, id): BlobKey) -> Option<BlobEntry> {
     })
 }
 
-fn read_bounded<T>(index: &Indexed, blob: BlobKey, read: impl FnOnce(&BlobEntry) -> Result<T>) -> Result<T> {
+fn read_bounded<T>(index: &IndexedRepository, blob: BlobKey, read: impl FnOnce(&BlobEntry) -> Result<T>) -> Result<T> {
     let entry = locate(index, blob).ok_or_else(|| Error::damaged(format!("blob {} is missing", blob.1)))?;
     let limit = if blob.0 == BlobType::Tree { MAX_TREE_BYTES } else { CHUNK_BYTES };
     // Compression expands random data slightly.
@@ -146,7 +146,7 @@ fn read_bounded<T>(index: &Indexed, blob: BlobKey, read: impl FnOnce(&BlobEntry)
     read(&entry).map_err(|error| error.context(format_args!("blob {} in pack {}", blob.1, entry.pack)))
 }
 
-pub(crate) fn read_verified(index: &Indexed, (kind, id): BlobKey) -> Result<Bytes> {
+pub(crate) fn read_verified(index: &IndexedRepository, (kind, id): BlobKey) -> Result<Bytes> {
     let data = index
         .cat_blob(kind, &id.to_hex())
         .map_err(|error| Error::find_in(&error).unwrap_or_else(|| Error::damaged("decryption failed")))?;

@@ -14,7 +14,7 @@ use rustic_core::repofile::SnapshotFile;
 use rustic_core::{FileType, Id};
 
 use crate::error::{Error, Result, split_damage};
-use crate::library::Opened;
+use crate::library::OpenedRepository;
 use crate::parallel::{self, lock};
 use crate::repository::Repository;
 use crate::{check, retention, site};
@@ -82,7 +82,7 @@ pub(crate) fn parse_snapshot(id: Id, snapshot: &SnapshotFile) -> Option<Backup> 
     Some(Backup { id, info, tree: *snapshot.tree, time, mtime })
 }
 
-fn read(view: &Opened, id: Id) -> Result<Option<Backup>> {
+fn read(view: &OpenedRepository, id: Id) -> Result<Option<Backup>> {
     Ok(parse_snapshot(id, &view.get_file::<SnapshotFile>(&id.into())?))
 }
 

@@ -12,7 +12,7 @@ use rustic_core::repofile::{IndexFile, IndexPack};
 use rustic_core::{FileType, Id, RepairIndexOptions};
 
 use crate::error::{Error, Result, split_damage};
-use crate::library::{Backend, Indexed};
+use crate::library::{Backend, IndexedRepository};
 use crate::repository::Repository;
 use crate::store::{checksum, file_name};
 
@@ -56,7 +56,7 @@ fn keeps_changing() -> Error {
 }
 
 /// Loads the live packs of all readable index files. A snapshot that the library writes stays in the backend's memory.
-pub(crate) fn load(repository: &Repository) -> Result<(Indexed, Arc<Backend>)> {
+pub(crate) fn load(repository: &Repository) -> Result<(IndexedRepository, Arc<Backend>)> {
     let mut files = repository.list(FileType::Index)?;
     for _ in 0..MAX_ATTEMPTS {
         let listing = files.into_iter().map(|id| (id, 0)).collect();
@@ -71,7 +71,7 @@ pub(crate) fn load(repository: &Repository) -> Result<(Indexed, Arc<Backend>)> {
 }
 
 /// A view whose index has exactly the given packs. Nothing is written to the repository.
-pub(crate) fn load_packs(repository: &Repository, backend: Backend, packs: &[IndexPack]) -> Result<Indexed> {
+pub(crate) fn load_packs(repository: &Repository, backend: Backend, packs: &[IndexPack]) -> Result<IndexedRepository> {
     let mut backend = backend.in_memory(FileType::Index);
     for file in split_into_files(packs) {
         let (id, data) = encode(repository, &file)?;

@@ -12,7 +12,7 @@ use crate::cipher::Cipher;
 use crate::error::{Error, Result, split_damage};
 use crate::key;
 use crate::layout::CHUNK_BYTES;
-use crate::library::{self, Backend, Opened};
+use crate::library::{self, Backend, OpenedRepository};
 use crate::store::cache::Cache;
 use crate::store::{Store, checksum};
 
@@ -93,7 +93,7 @@ impl Repository {
         backend.with_file(FileType::Config, Id::default(), self.config.clone())
     }
 
-    pub fn view(&self, backend: impl Into<Arc<Backend>>) -> Result<Opened> {
+    pub fn view(&self, backend: impl Into<Arc<Backend>>) -> Result<OpenedRepository> {
         Ok(library::attach(backend.into())?.open(&self.credentials)?)
     }
 

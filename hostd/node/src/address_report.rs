@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use hostd_api::rows::Message;
@@ -57,15 +57,15 @@ pub(crate) async fn broadcast(member: &Member, kind: PeerKind, body: Bytes) -> P
 pub struct AddressHandler(pub Weak<Member>);
 
 impl PeerHandler for AddressHandler {
-    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let address = std::str::from_utf8(&body).ok().and_then(|text| text.parse::<SocketAddr>().ok());
         let result = match (self.0.upgrade(), address) {
             (Some(member), Some(address)) => {
                 member.reported_addresses.record(from, address, Instant::now());
                 Ok(Bytes::new())
             }
-            (None, _) => Err(Refusal::new("this host is stopping")),
-            (_, None) => Err(Refusal::new("the address report contains no IP address and port")),
+            (None, _) => Err(RequestRejection::new("this host is stopping")),
+            (_, None) => Err(RequestRejection::new("the address report contains no IP address and port")),
         };
         futures::future::ready(result).boxed()
     }

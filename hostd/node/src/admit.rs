@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::node::PeerHandler;
 use consensus::pki::{ClusterCa, request_fingerprint};
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_api::problem::Code;
-use hostd_api::site::{HostJoinAnswer, HostJoinRequest, Peer};
+use hostd_api::site::{HostJoinRequest, HostJoinResponse, Peer};
 use hostd_api::token_text::TokenTextError;
 use hostd_api::{JoinToken, Problem, time};
 use statemachine::command::{Actor, Command, Request};
@@ -26,7 +26,7 @@ use consensus::causes::in_full;
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Handles a join request on this host if it is the leader, and otherwise forwards it to the leader.
-pub async fn handle_join(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
+pub async fn handle_join(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinResponse, Problem> {
     check(member, &request)?;
     match member.raft().leader {
         Some(leader) if leader == member.own() => admit(member, request).await,
@@ -39,16 +39,16 @@ pub async fn handle_join(member: &Arc<Member>, request: HostJoinRequest) -> Resu
 
 #[doc(hidden)]
 #[deprecated(note = "use `handle_join`")]
-pub async fn ask_leader(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
+pub async fn ask_leader(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinResponse, Problem> {
     handle_join(member, request).await
 }
 
-async fn forward(member: &Member, leader: HostId, request: &HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
+async fn forward(member: &Member, leader: HostId, request: &HostJoinRequest) -> Result<HostJoinResponse, Problem> {
     let internal = |error: serde_json::Error| Problem::new(Code::Internal, error.to_string());
     let body = serde_json::to_vec(request).map_err(internal)?;
     let called = member.node().peer_call(leader, kind::JOIN, Bytes::from(body), FORWARD_TIMEOUT).await;
     let response = called.map_err(|error| Problem::new(Code::Retry, format!("the leader did not respond: {error}")))?;
-    serde_json::from_slice::<Result<HostJoinAnswer, Problem>>(&response).map_err(internal)?
+    serde_json::from_slice::<Result<HostJoinResponse, Problem>>(&response).map_err(internal)?
 }
 
 /// Checks that the token belongs to this site and that the CSR matches the candidate's key. Writes nothing to the log.
@@ -66,7 +66,7 @@ fn check(member: &Member, request: &HostJoinRequest) -> Result<JoinToken, Proble
     }
 }
 
-async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
+async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinResponse, Problem> {
     let token = check(member, &request)?;
     let command = Command::HostJoin { secret_hash: token.secret.hash(), candidate: request.candidate.clone() };
     // The caller is not authenticated yet and must not put load on the log, so invalid joins are rejected before the
@@ -95,7 +95,7 @@ async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoi
     member.propose(Actor::Duty(member.own()), None, command).await?;
     tracing::info!(%host, name = request.candidate.name, "host joined");
     let fold = member.fold();
-    Ok(HostJoinAnswer {
+    Ok(HostJoinResponse {
         site: member.site(),
         site_name: fold.state.site.as_ref().map(|site| site.name.clone()).unwrap_or_default(),
         host,
@@ -142,12 +142,12 @@ fn peers(fold: &Fold, joined: HostId) -> Vec<Peer> {
 pub struct JoinHandler(pub Weak<Member>);
 
 impl PeerHandler for JoinHandler {
-    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let member = self.0.clone();
         async move {
-            let member = member.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
+            let member = member.upgrade().ok_or_else(|| RequestRejection::new("this host is stopping"))?;
             let request: HostJoinRequest =
-                serde_json::from_slice(&body).map_err(|_| Refusal::new("malformed join request"))?;
+                serde_json::from_slice(&body).map_err(|_| RequestRejection::new("malformed join request"))?;
             // Never forwarded again, so a join cannot loop between hosts that disagree about the leader.
             let response = match member.raft().leader == Some(member.own()) {
                 true => admit(&member, request).await,
@@ -155,7 +155,7 @@ impl PeerHandler for JoinHandler {
                     Err(Problem::new(Code::Retry, "the leader changed while the join request was being forwarded"))
                 }
             };
-            serde_json::to_vec(&response).map(Bytes::from).map_err(Refusal::new)
+            serde_json::to_vec(&response).map(Bytes::from).map_err(RequestRejection::new)
         }
         .boxed()
     }

@@ -1,7 +1,7 @@
 //! Authentication and authorization of API callers.
 //!
 //! The connection itself can authenticate a [`Peer`]: root by the Unix socket's credentials, a host by its certificate.
-//! A request may also carry a bearer token or a session cookie ([`Shown`]). [`identify`] derives a [`Caller`] from
+//! A request may also carry a bearer token or a session cookie ([`PresentedCredentials`]). [`identify`] derives a [`Caller`] from
 //! both. The result depends only on the state, so a revocation or expiry takes effect with the batch that records it.
 //! Permissions are defined in `statemachine::decide` and checked twice: here by [`Role`], and for each command by
 //! [`Actor`].
@@ -33,7 +33,7 @@ pub enum Peer {
 
 /// The credentials that a request carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shown<'a> {
+pub enum PresentedCredentials<'a> {
     Nothing,
     /// The `Authorization` header.
     Authorization(&'a str),
@@ -63,7 +63,7 @@ pub enum Caller {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum Refusal {
+pub enum AuthError {
     #[error("uid {uid} is not allowed to use this socket; run the command as root")]
     NotRoot { uid: u32 },
     #[error(
@@ -92,44 +92,50 @@ pub enum Refusal {
     #[error("a host certificate does not permit this request; use the host's Unix socket or an API token")]
     HostMayNot,
     #[error("permission denied: this needs the role {needed} on {}; an administrator can grant it with `quorate role \
-         grant`", scope.in_words())]
+         grant`", scope.display_name())]
     Role { needed: UserRole, scope: Scope },
 }
 
-impl Refusal {
+impl AuthError {
     /// Whether other credentials on the same connection could help (HTTP 401 rather than 403).
     pub fn is_about_credentials(&self) -> bool {
-        use Refusal::{NotBearer, SignedOut, Token, TokenText, Unnamed};
+        use AuthError::{NotBearer, SignedOut, Token, TokenText, Unnamed};
         matches!(self, Unnamed | NotBearer | Token { .. } | TokenText(_) | SignedOut { .. })
     }
 }
 
 /// Identifies the caller from the connection and the request's credentials.
-pub fn identify(peer: Peer, shown: Shown<'_>, state: &State, now_ms: u64, own_uid: u32) -> Result<Caller, Refusal> {
+pub fn identify(
+    peer: Peer,
+    shown: PresentedCredentials<'_>,
+    state: &State,
+    now_ms: u64,
+    own_uid: u32,
+) -> Result<Caller, AuthError> {
     if let Peer::Local { uid } = peer {
         // The daemon's user can read the daemon's keys, so it is as privileged as root here.
         return match uid == 0 || uid == own_uid {
             true => Ok(Caller::Root),
-            false => Err(Refusal::NotRoot { uid }),
+            false => Err(AuthError::NotRoot { uid }),
         };
     }
     let site = state.site.as_ref().map_or_else(SiteId::default, |site| site.id);
     match shown {
-        Shown::Nothing => {}
-        Shown::Authorization(header) => {
-            let text = bearer(header).ok_or(Refusal::NotBearer)?;
+        PresentedCredentials::Nothing => {}
+        PresentedCredentials::Authorization(header) => {
+            let text = bearer(header).ok_or(AuthError::NotBearer)?;
             let token = ApiToken::of_site(text, site)?;
             return check_token(&token.secret.hash(), state, now_ms);
         }
-        Shown::Cookie(text) => {
-            let unknown = Refusal::SignedOut { why: "it is unknown to this site" };
+        PresentedCredentials::Cookie(text) => {
+            let unknown = AuthError::SignedOut { why: "it is unknown to this site" };
             let token = ApiToken::of_site(text, site).map_err(|_| unknown)?;
             return check_session(&token.secret.hash(), state, now_ms);
         }
     }
     match peer {
         Peer::Remote { host: Some(host), .. } => match state.removed_hosts.get(&host) {
-            Some(at) => Err(Refusal::Removed { host, at: *at }),
+            Some(at) => Err(AuthError::Removed { host, at: *at }),
             // Accept a host that is not in the local state yet: the site's CA signed its certificate
             // (docs/design/hazards.md, *locked out*).
             None => Ok(Caller::Host(host)),
@@ -158,34 +164,34 @@ fn bearer(header: &str) -> Option<&str> {
     (scheme.eq_ignore_ascii_case("bearer") && !text.is_empty()).then_some(text)
 }
 
-fn check_session(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, Refusal> {
+fn check_session(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, AuthError> {
     let session = state.token_by_hash(hash).filter(|(id, _)| state.sessions.contains(id));
-    let Some((id, token)) = session else { return Err(Refusal::SignedOut { why: "it is unknown to this site" }) };
+    let Some((id, token)) = session else { return Err(AuthError::SignedOut { why: "it is unknown to this site" }) };
     match token.fault(now_ms) {
         None => Ok(Caller::of_token(state, id, token.purpose)),
-        Some(TokenFault::Expired) => {
-            Err(Refusal::SignedOut { why: "it is older than 12 hours, or the credential used to sign in has expired" })
-        }
-        Some(_) => Err(Refusal::SignedOut { why: "it was signed out" }),
+        Some(TokenFault::Expired) => Err(AuthError::SignedOut {
+            why: "it is older than 12 hours, or the credential used to sign in has expired",
+        }),
+        Some(_) => Err(AuthError::SignedOut { why: "it was signed out" }),
     }
 }
 
 /// Authenticates an API token, sent either with a request or to sign in.
-pub fn check_token(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, Refusal> {
+pub fn check_token(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, AuthError> {
     let Some((id, token)) = state.token_by_hash(hash) else {
-        return Err(Refusal::Token { why: "this site never issued it, or it was altered" });
+        return Err(AuthError::Token { why: "this site never issued it, or it was altered" });
     };
     if state.sessions.get(&id).is_some_and(|session| session.by != SignedInBy::Login) {
-        return Err(Refusal::Token { why: "it is a browser session token, which is valid only as a cookie" });
+        return Err(AuthError::Token { why: "it is a browser session token, which is valid only as a cookie" });
     }
     match (token.fault(now_ms), token.purpose) {
         (Some(_), _) if state.sessions.contains(&id) => {
-            Err(Refusal::SignedOut { why: "the session of `quorate login` has expired or was ended" })
+            Err(AuthError::SignedOut { why: "the session of `quorate login` has expired or was ended" })
         }
-        (Some(TokenFault::Revoked), _) => Err(Refusal::Token { why: "it was revoked" }),
-        (_, TokenPurpose::Join) => Err(Refusal::Token { why: "it is a join token, which only admits a host" }),
-        (Some(TokenFault::Used), _) => Err(Refusal::Token { why: "it was already used" }),
-        (Some(_), _) => Err(Refusal::Token { why: "it has expired" }),
+        (Some(TokenFault::Revoked), _) => Err(AuthError::Token { why: "it was revoked" }),
+        (_, TokenPurpose::Join) => Err(AuthError::Token { why: "it is a join token, which only admits a host" }),
+        (Some(TokenFault::Used), _) => Err(AuthError::Token { why: "it was already used" }),
+        (Some(_), _) => Err(AuthError::Token { why: "it has expired" }),
         (None, purpose) => Ok(Caller::of_token(state, id, purpose)),
     }
 }
@@ -252,35 +258,35 @@ impl Caller {
     }
 
     /// Revalidates the caller against `state` and refreshes their role.
-    pub fn again(self, state: &State, now_ms: u64) -> Result<Caller, Refusal> {
+    pub fn again(self, state: &State, now_ms: u64) -> Result<Caller, AuthError> {
         let is_invalid = |id| state.tokens.get(&id).is_none_or(|token| token.fault(now_ms).is_some());
         match self {
             Caller::Token { id, .. } | Caller::User { token: id, .. } if is_invalid(id) => {
-                Err(Refusal::Token { why: "it was revoked or has expired" })
+                Err(AuthError::Token { why: "it was revoked or has expired" })
             }
             Caller::User { scope, .. } => Ok(self.on(state, scope)),
             Caller::Host(host) => {
-                state.removed_hosts.get(&host).map_or(Ok(self), |at| Err(Refusal::Removed { host, at: *at }))
+                state.removed_hosts.get(&host).map_or(Ok(self), |at| Err(AuthError::Removed { host, at: *at }))
             }
             Caller::Root | Caller::Token { .. } | Caller::Anonymous => Ok(self),
         }
     }
 
-    pub fn require(self, right: Right) -> Result<(), Refusal> {
+    pub fn require(self, right: Right) -> Result<(), AuthError> {
         let (role, refusal) = match self {
             Caller::Root => return Ok(()),
-            Caller::Token { id, purpose: TokenPurpose::Operator } => (Role::Operator, Refusal::Operator { id }),
-            Caller::Token { id, purpose } => (Role::from(purpose), Refusal::Viewer { id }),
+            Caller::Token { id, purpose: TokenPurpose::Operator } => (Role::Operator, AuthError::Operator { id }),
+            Caller::Token { id, purpose } => (Role::from(purpose), AuthError::Viewer { id }),
             Caller::User { scope, role, .. } => {
                 let needed = match right {
                     Right::Look => UserRole::Viewer,
                     Right::Operate => UserRole::Operator,
                     Right::Administer => UserRole::Admin,
                 };
-                (role.map_or(Role::Stranger, Role::from), Refusal::Role { needed, scope })
+                (role.map_or(Role::Stranger, Role::from), AuthError::Role { needed, scope })
             }
-            Caller::Host(host) => (Role::Host(host), Refusal::HostMayNot),
-            Caller::Anonymous => (Role::Stranger, Refusal::Unnamed),
+            Caller::Host(host) => (Role::Host(host), AuthError::HostMayNot),
+            Caller::Anonymous => (Role::Stranger, AuthError::Unnamed),
         };
         match role.has(right) {
             true => Ok(()),
@@ -310,16 +316,24 @@ impl Caller {
     }
 }
 
-impl From<Refusal> for Problem {
-    fn from(refusal: Refusal) -> Problem {
+impl From<AuthError> for Problem {
+    fn from(refusal: AuthError) -> Problem {
         let code = match refusal {
-            Refusal::Elsewhere => Code::CrossSite,
+            AuthError::Elsewhere => Code::CrossSite,
             _ if refusal.is_about_credentials() => Code::Unauthenticated,
             _ => Code::Forbidden,
         };
         Problem::new(code, refusal.to_string())
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PresentedCredentials`")]
+pub use self::PresentedCredentials as Shown;
+
+#[doc(hidden)]
+#[deprecated(note = "use `AuthError`")]
+pub use self::AuthError as Refusal;
 
 #[cfg(test)]
 mod tests {
@@ -372,8 +386,14 @@ mod tests {
         state
     }
 
-    fn authenticate(peer: Peer, header: Option<&str>, state: &State) -> Result<Caller, Refusal> {
-        identify(peer, header.map_or(Shown::Nothing, Shown::Authorization), state, NOW_MS, DAEMON_UID)
+    fn authenticate(peer: Peer, header: Option<&str>, state: &State) -> Result<Caller, AuthError> {
+        identify(
+            peer,
+            header.map_or(PresentedCredentials::Nothing, PresentedCredentials::Authorization),
+            state,
+            NOW_MS,
+            DAEMON_UID,
+        )
     }
 
     #[test]
@@ -381,7 +401,7 @@ mod tests {
         let state = State::default();
         assert_eq!(authenticate(Peer::Local { uid: 0 }, None, &state), Ok(Caller::Root));
         assert_eq!(authenticate(Peer::Local { uid: DAEMON_UID }, None, &state), Ok(Caller::Root));
-        assert_eq!(authenticate(Peer::Local { uid: 7 }, None, &state), Err(Refusal::NotRoot { uid: 7 }));
+        assert_eq!(authenticate(Peer::Local { uid: 7 }, None, &state), Err(AuthError::NotRoot { uid: 7 }));
     }
 
     #[test]
@@ -443,10 +463,10 @@ mod tests {
         let by = SignedInBy::Root(HostId(1));
         (1..4).for_each(|id| state.sessions.insert(TokenId(id), Session { by }));
         let text = |secret: u8| bearer_of(site(1), secret).replace("Bearer ", "");
-        let show = |text: &str| identify(remote(None), Shown::Cookie(text), &state, NOW_MS, DAEMON_UID);
+        let show = |text: &str| identify(remote(None), PresentedCredentials::Cookie(text), &state, NOW_MS, DAEMON_UID);
         assert_eq!(show(&text(1)), Ok(Caller::Token { id: TokenId(1), purpose: TokenPurpose::Viewer }));
         let header = bearer_of(site(1), 1);
-        assert!(matches!(authenticate(remote(None), Some(&header), &state), Err(Refusal::Token { .. })));
+        assert!(matches!(authenticate(remote(None), Some(&header), &state), Err(AuthError::Token { .. })));
         for (text, expected) in [
             (text(2), "12 hours"),
             (text(3), "signed out"),
@@ -464,7 +484,7 @@ mod tests {
         let mut state = State::default();
         state.removed_hosts.insert(HostId(3), Seq(40));
         let refusal = authenticate(remote(Some(3)), None, &state).unwrap_err();
-        assert_eq!(refusal, Refusal::Removed { host: HostId(3), at: Seq(40) });
+        assert_eq!(refusal, AuthError::Removed { host: HostId(3), at: Seq(40) });
         assert!(refusal.to_string().contains("removed from this site at seq 40"));
         assert_eq!(authenticate(remote(Some(99)), None, &state), Ok(Caller::Host(HostId(99))));
     }
@@ -473,12 +493,12 @@ mod tests {
     fn viewers_and_hosts_only_read_and_operators_cannot_administer() {
         let viewer = Caller::Token { id: TokenId(5), purpose: TokenPurpose::Viewer };
         assert_eq!(viewer.require(Right::Look), Ok(()));
-        assert_eq!(viewer.require(Right::Administer), Err(Refusal::Viewer { id: TokenId(5) }));
+        assert_eq!(viewer.require(Right::Administer), Err(AuthError::Viewer { id: TokenId(5) }));
         let operator = Caller::Token { id: TokenId(6), purpose: TokenPurpose::Operator };
         assert_eq!((operator.require(Right::Look), operator.require(Right::Operate)), (Ok(()), Ok(())));
-        assert_eq!(operator.require(Right::Administer), Err(Refusal::Operator { id: TokenId(6) }));
+        assert_eq!(operator.require(Right::Administer), Err(AuthError::Operator { id: TokenId(6) }));
         assert_eq!(Caller::Host(HostId(2)).require(Right::Look), Ok(()));
-        assert_eq!(Caller::Host(HostId(2)).require(Right::Administer), Err(Refusal::HostMayNot));
-        assert_eq!(Caller::Anonymous.require(Right::Look), Err(Refusal::Unnamed));
+        assert_eq!(Caller::Host(HostId(2)).require(Right::Administer), Err(AuthError::HostMayNot));
+        assert_eq!(Caller::Anonymous.require(Right::Look), Err(AuthError::Unnamed));
     }
 }

@@ -13,7 +13,7 @@ use consensus::causes::in_full;
 use consensus::node::{Node, PeerHandler};
 use consensus::pki::identity::{CA_FILE, CA_KEY_FILE, write_private};
 use consensus::pki::{ClusterCa, Identity, PkiError};
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use statemachine::HostId;
@@ -33,7 +33,7 @@ const HAS_KEY: &[u8] = b"has-key";
 
 /// Access to the key on this host, if it has it.
 #[derive(Clone)]
-pub struct Authority {
+pub struct CaKeyStore {
     directory: PathBuf,
     identity: Identity,
     node: Node,
@@ -62,9 +62,9 @@ pub fn save_key(directory: &Path, key_pem: &str) -> Result<(), PkiError> {
     write_private(&directory.join(CA_KEY_FILE), key_pem.as_bytes())
 }
 
-impl Authority {
-    pub fn new(directory: PathBuf, identity: Identity, node: Node) -> Authority {
-        let authority = Authority { directory, identity, node };
+impl CaKeyStore {
+    pub fn new(directory: PathBuf, identity: Identity, node: Node) -> CaKeyStore {
+        let authority = CaKeyStore { directory, identity, node };
         authority.node.set_may_vote_alone(authority.has_key());
         authority
     }
@@ -214,10 +214,10 @@ impl Authority {
 }
 
 /// Serves the CA key to voters.
-pub struct KeyHandler(pub Authority);
+pub struct KeyHandler(pub CaKeyStore);
 
 impl PeerHandler for KeyHandler {
-    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let authority = self.0.clone();
         async move {
             let status = authority.node.status();
@@ -226,21 +226,27 @@ impl PeerHandler for KeyHandler {
                 let keeps_key = status.voters.contains(&status.host) && authority.has_key();
                 return keeps_key
                     .then(Bytes::new)
-                    .ok_or_else(|| Refusal::new("this host is not a voter with the CA key"));
+                    .ok_or_else(|| RequestRejection::new("this host is not a voter with the CA key"));
             }
             if authority.node.fold().state.hosts.get(&from).is_none_or(|host| host.is_witness()) {
-                return Err(Refusal::new(format!("CA key request denied: host {from} is a witness or unknown")));
+                return Err(RequestRejection::new(format!(
+                    "CA key request denied: host {from} is a witness or unknown"
+                )));
             }
             if !status.voters.contains(&from) {
                 tracing::warn!(%from, "denied a CA key request from a host that is not a voter");
-                return Err(Refusal::new(format!("CA key request denied: host {from} is not a voter")));
+                return Err(RequestRejection::new(format!("CA key request denied: host {from} is not a voter")));
             }
-            let key = authority.key_pem().map_err(Refusal::new)?;
-            key.map(Bytes::from).ok_or_else(|| Refusal::new("this host does not have the CA key"))
+            let key = authority.key_pem().map_err(RequestRejection::new)?;
+            key.map(Bytes::from).ok_or_else(|| RequestRejection::new("this host does not have the CA key"))
         }
         .boxed()
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `CaKeyStore`")]
+pub use self::CaKeyStore as Authority;
 
 #[cfg(test)]
 mod tests {

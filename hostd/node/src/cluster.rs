@@ -24,7 +24,7 @@ use tokio::sync::watch;
 /// A cluster request that failed, with the cause.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
-pub struct Unanswered(pub String);
+pub struct ClusterRequestError(pub String);
 
 /// A membership change that was started.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// Starts a new ReadIndex round as the leader of exactly `session`, and waits until this host has applied up to the
     /// result. Another leader's round proves nothing about grants issued here.
-    fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, Unanswered>>;
+    fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, ClusterRequestError>>;
 
     /// Sends a request to a host, which may be this one.
     fn peer_call(
@@ -61,24 +61,24 @@ pub trait Cluster: Send + Sync + 'static {
         kind: PeerKind,
         body: Bytes,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Bytes, Unanswered>>;
+    ) -> BoxFuture<'_, Result<Bytes, ClusterRequestError>>;
 
     /// This host's event store, if it has one.
     fn events(&self) -> Option<Arc<EventStore>>;
 
     /// Leader only: performs the next membership change, if one is due, and returns it.
-    fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, Unanswered>>;
+    fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, ClusterRequestError>>;
 
-    fn transfer_leader(&self, to: HostId) -> BoxFuture<'_, Result<(), Unanswered>>;
+    fn transfer_leader(&self, to: HostId) -> BoxFuture<'_, Result<(), ClusterRequestError>>;
 
     /// Fails if the site would lose its quorum while this host restarts.
-    fn check_restart(&self) -> BoxFuture<'_, Result<(), Unanswered>> {
+    fn check_restart(&self) -> BoxFuture<'_, Result<(), ClusterRequestError>> {
         async { Ok(()) }.boxed()
     }
 }
 
-fn request_error(error: impl std::fmt::Display) -> Unanswered {
-    Unanswered(error.to_string())
+fn request_error(error: impl std::fmt::Display) -> ClusterRequestError {
+    ClusterRequestError(error.to_string())
 }
 
 impl<R: AsyncRuntime> Cluster for NodeOn<R> {
@@ -106,21 +106,21 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
         NodeOn::propose(self, request).boxed()
     }
 
-    fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, Unanswered>> {
+    fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, ClusterRequestError>> {
         let leadership = NodeOn::leadership(self);
         async move {
             // Sessions never repeat, so one that is current before and after the round was current throughout, and
             // the round was this host's own.
             let is_current = || leadership.borrow().ready_session() == Some(session);
             if !is_current() {
-                return Err(Unanswered("this host is no longer the leader of that session".to_owned()));
+                return Err(ClusterRequestError("this host is no longer the leader of that session".to_owned()));
             }
             if mutant::is_on(Mutant::GrantByAge) {
                 return Ok(NodeOn::fold(self).head.seq);
             }
             let seq = self.read_index().await.map_err(request_error)?;
             if !is_current() {
-                return Err(Unanswered("this host lost leadership during the ReadIndex round".to_owned()));
+                return Err(ClusterRequestError("this host lost leadership during the ReadIndex round".to_owned()));
             }
             Ok(seq)
         }
@@ -133,7 +133,7 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
         kind: PeerKind,
         body: Bytes,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Bytes, Unanswered>> {
+    ) -> BoxFuture<'_, Result<Bytes, ClusterRequestError>> {
         async move { NodeOn::peer_call(self, to, kind, body, timeout).await.map_err(request_error) }.boxed()
     }
 
@@ -141,19 +141,23 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
         Some(NodeOn::events(self).clone())
     }
 
-    fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, Unanswered>> {
+    fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, ClusterRequestError>> {
         async move {
             let step = NodeOn::reconcile_membership(self).await.map_err(request_error)?;
-            Ok(step.map(|step| MembershipStep { what: format!("{step:?}"), is_done: step.is_done_when_taken() }))
+            Ok(step.map(|step| MembershipStep { what: format!("{step:?}"), is_done: step.completes_synchronously() }))
         }
         .boxed()
     }
 
-    fn transfer_leader(&self, to: HostId) -> BoxFuture<'_, Result<(), Unanswered>> {
+    fn transfer_leader(&self, to: HostId) -> BoxFuture<'_, Result<(), ClusterRequestError>> {
         async move { NodeOn::transfer_leader(self, to).await.map_err(request_error) }.boxed()
     }
 
-    fn check_restart(&self) -> BoxFuture<'_, Result<(), Unanswered>> {
+    fn check_restart(&self) -> BoxFuture<'_, Result<(), ClusterRequestError>> {
         async move { NodeOn::check_restart(self).await.map_err(request_error) }.boxed()
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ClusterRequestError`")]
+pub use self::ClusterRequestError as Unanswered;

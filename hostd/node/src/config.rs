@@ -259,8 +259,8 @@ impl Default for Samples {
 }
 
 impl Samples {
-    pub fn keep(&self) -> Keep {
-        Keep { hours: self.keep_hours, bytes: self.max_mib << 20 }
+    pub fn keep(&self) -> SampleRetention {
+        SampleRetention { hours: self.keep_hours, bytes: self.max_mib << 20 }
     }
 
     fn check(&self) -> Result<(), (&'static str, String)> {
@@ -621,7 +621,7 @@ impl Default for Retention {
 
 /// Limits of the sample files; the first limit that is reached applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Keep {
+pub struct SampleRetention {
     pub hours: u64,
     pub bytes: u64,
 }
@@ -633,6 +633,10 @@ impl Config {
         self.suspended_dir()
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `SampleRetention`")]
+pub use self::SampleRetention as Keep;
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 const FILE: &str = "peers.json";
 
-pub fn keep(directory: &Path, peers: &[Peer]) -> Result<(), PkiError> {
+pub fn save_peers(directory: &Path, peers: &[Peer]) -> Result<(), PkiError> {
     let path = directory.join(FILE);
     let text = serde_json::to_vec(peers).map_err(|error| PkiError::File {
         operation: "write",
@@ -61,6 +61,10 @@ impl<T: Clone> PeerReports<T> {
         (now < at + REPORT_LIFETIME).then_some(report)
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `save_peers`")]
+pub use self::save_peers as keep;
 
 #[cfg(test)]
 mod tests {

@@ -19,15 +19,15 @@ use hostd_api::event::EventView;
 use hostd_api::problem::Code;
 use hostd_api::read::{Consistency, ReadQuery};
 use hostd_api::status::Role;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::command::{Actor, Command, IdempotencyKey, Request};
 use statemachine::fold::{Answer, Decision};
 use statemachine::{Fold, HostId, Seq, SiteId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::{Caller, Refusal, Right};
-use crate::authority::Authority;
+use crate::auth::{AuthError, Caller, Right};
+use crate::authority::CaKeyStore;
 use crate::background::{NO_PERIOD, Pass, PassResult, Task, TaskDriver};
 use crate::certificates::Certificates;
 use crate::config::Config;
@@ -36,7 +36,7 @@ use crate::known_peers::{self, PeerReports};
 use crate::metrics::Metrics;
 use crate::past;
 use crate::peer::{PeerClients, Router};
-use crate::placing::{self, Silent};
+use crate::placing::{self, UnresponsiveHosts};
 
 /// A write waits this long for a leader, failover included.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,7 +48,7 @@ pub struct Member {
     node: Node,
     identity: Identity,
     peers: PeerClients,
-    authority: Authority,
+    authority: CaKeyStore,
     certificates: Certificates,
     pub metrics: Arc<Metrics>,
     /// Name and address from `hostd.toml`.
@@ -95,7 +95,7 @@ impl Member {
                 }
             }
         };
-        let authority = Authority::new(config.identity_dir(), identity.clone(), node.clone());
+        let authority = CaKeyStore::new(config.identity_dir(), identity.clone(), node.clone());
         let member = Member {
             peers: PeerClients::new(identity.clone()),
             authority: authority.clone(),
@@ -133,7 +133,7 @@ impl Member {
         &self.peers
     }
 
-    pub fn authority(&self) -> &Authority {
+    pub fn authority(&self) -> &CaKeyStore {
         &self.authority
     }
 
@@ -210,7 +210,7 @@ impl Member {
     }
 
     /// Dry run: decides a command on this host without proposing it, and returns the resulting events or the rejection.
-    pub async fn rehearse(&self, actor: Actor, command: Command) -> Result<WriteAnswer, Problem> {
+    pub async fn rehearse(&self, actor: Actor, command: Command) -> Result<WriteResponse, Problem> {
         let command = self.considered(command).await;
         self.rehearse_all(actor, vec![command]).await
     }
@@ -218,17 +218,17 @@ impl Member {
     /// Adds the results of the hosts' preflight checks to a command that places a VM. The future is boxed, because it
     /// would otherwise be copied as part of every request handler.
     async fn considered(&self, command: Command) -> Command {
-        Box::pin(placing::considered(&self.node, command, &mut Silent::new())).await
+        Box::pin(placing::considered(&self.node, command, &mut UnresponsiveHosts::new())).await
     }
 
     /// Dry run of several commands, each on the state that the previous ones would produce.
-    pub async fn rehearse_all(&self, actor: Actor, commands: Vec<Command>) -> Result<WriteAnswer, Problem> {
+    pub async fn rehearse_all(&self, actor: Actor, commands: Vec<Command>) -> Result<WriteResponse, Problem> {
         let request = |command| Request { actor: actor.clone(), origin: self.own(), idempotency: None, command };
         self.dry_run(commands.into_iter().map(request).collect()).await
     }
 
     /// [`Member::rehearse_all`] for requests of different actors and hosts.
-    pub async fn dry_run(&self, requests: Vec<Request>) -> Result<WriteAnswer, Problem> {
+    pub async fn dry_run(&self, requests: Vec<Request>) -> Result<WriteResponse, Problem> {
         let mut fold = Fold::clone(&*self.read_linearizable().await?);
         let (seq, mut events) = (fold.head.seq, Vec::new());
         for request in requests {
@@ -242,13 +242,13 @@ impl Member {
                 Decision::Rejected(rejection) => return Err(Problem::from(&rejection)),
             }
         }
-        Ok(WriteAnswer { seq, id: None, events: Some(events) })
+        Ok(WriteResponse { seq, id: None, events: Some(events) })
     }
 
     /// A removed host sees no leader, so report the removal instead of that symptom.
     fn reject_if_removed(&self) -> Result<(), Problem> {
         match self.fold().state.removed_hosts.get(&self.own()) {
-            Some(at) => Err(Refusal::Removed { host: self.own(), at: *at }.into()),
+            Some(at) => Err(AuthError::Removed { host: self.own(), at: *at }.into()),
             None => Ok(()),
         }
     }

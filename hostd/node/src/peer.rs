@@ -16,7 +16,7 @@ use bytes::Bytes;
 use consensus::causes::in_full;
 use consensus::node::PeerHandler;
 use consensus::pki::{Identity, server_name};
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
@@ -82,12 +82,12 @@ impl Router {
 }
 
 impl PeerHandler for Router {
-    fn call(&self, from: HostId, kind: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, kind: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         match self.routes.get(&kind) {
             Some(handler) => handler.call(from, kind, body),
             None => {
                 let why = format!("request {:#06x} is unknown to this version; upgrade this host", kind.0);
-                async move { Err(Refusal::new(why)) }.boxed()
+                async move { Err(RequestRejection::new(why)) }.boxed()
             }
         }
     }

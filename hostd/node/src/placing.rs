@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
-use statemachine::command::{Command, Objection, Placing};
+use statemachine::command::{Command, PlacementCommand, PreflightFailure};
 use statemachine::fold::Fold;
 use statemachine::ids::{HostId, VmId};
 use statemachine::scheduler::Explanation;
@@ -31,7 +31,7 @@ const PARALLEL_CHECKS_MAX: usize = 64;
 
 /// A preflight request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Question {
+pub struct PreflightRequest {
     pub vm: VmId,
     pub name: String,
     pub spec: Arc<VmSpec>,
@@ -40,27 +40,32 @@ pub struct Question {
 }
 
 /// Hosts that recently failed to respond, with the error. They are not queried again.
-pub type Silent = BTreeMap<HostId, String>;
+pub type UnresponsiveHosts = BTreeMap<HostId, String>;
 
 /// Adds the hosts' preflight failures to a command that places a VM. Other commands are returned unchanged.
-pub async fn considered(cluster: &dyn Cluster, command: Command, silent: &mut Silent) -> Command {
+pub async fn considered(cluster: &dyn Cluster, command: Command, silent: &mut UnresponsiveHosts) -> Command {
     considered_on(cluster, &cluster.fold(), command, silent).await
 }
 
 /// Like [`considered`], on the given state.
-pub async fn considered_on(cluster: &dyn Cluster, fold: &Fold, mut command: Command, silent: &mut Silent) -> Command {
+pub async fn considered_on(
+    cluster: &dyn Cluster,
+    fold: &Fold,
+    mut command: Command,
+    silent: &mut UnresponsiveHosts,
+) -> Command {
     if let Command::VmRunOnce { vm, host, ref settings, objections: ref mut found }
     | Command::VmRunOnceInitialize { vm, host, ref settings, objections: ref mut found, .. } = command
     {
         *found = match fold.state.vms.get(&vm) {
-            Some(known) if is_due(fold, Placing::Start { vm, host }, known) => {
+            Some(known) if is_due(fold, PlacementCommand::Start { vm, host }, known) => {
                 objections(cluster, fold, (vm, &fold.state.vm_for_run_once(known, settings)), host, silent).await
             }
             _ => Vec::new(),
         };
         return command;
     }
-    let Some(placing) = Placing::of(&command) else { return command };
+    let Some(placing) = PlacementCommand::of(&command) else { return command };
     let objections = match fold.state.vms.get(&placing.vm()) {
         Some(vm) if is_due(fold, placing, vm) => {
             objections(cluster, fold, (placing.vm(), vm), placing.pinned(), silent).await
@@ -80,7 +85,7 @@ pub async fn obstacle(cluster: Option<&dyn Cluster>, fold: &Fold, id: VmId, vm: 
         return None;
     }
     let objections = match cluster {
-        Some(cluster) => objections(cluster, fold, (id, vm), None, &mut Silent::new()).await,
+        Some(cluster) => objections(cluster, fold, (id, vm), None, &mut UnresponsiveHosts::new()).await,
         None => Vec::new(),
     };
     let objections = [fold.state.claim_objections(id), objections].concat();
@@ -88,8 +93,8 @@ pub async fn obstacle(cluster: Option<&dyn Cluster>, fold: &Fold, id: VmId, vm: 
 }
 
 /// Whether preflight checks apply. They do not for a suspended guest, which can resume only on its current host.
-fn is_due(fold: &Fold, placing: Placing, vm: &Vm) -> bool {
-    let is_migration = matches!(placing, Placing::Migrate { .. });
+fn is_due(fold: &Fold, placing: PlacementCommand, vm: &Vm) -> bool {
+    let is_migration = matches!(placing, PlacementCommand::Migrate { .. });
     !fold.state.waits_for_storage(placing.vm(), vm)
         && fold.state.feature_level() >= 4
         && is_migration == vm.permit.is_some()
@@ -103,33 +108,33 @@ pub async fn objections(
     fold: &Fold,
     (id, vm): (VmId, &Vm),
     pinned: Option<HostId>,
-    silent: &mut Silent,
-) -> Vec<Objection> {
+    silent: &mut UnresponsiveHosts,
+) -> Vec<PreflightFailure> {
     // A migration copies local disks, so hosts need not have those, but must have a domain for them.
     let mirrored = fold.state.placement_with_mirror(id, vm);
     let (vm, known) = mirrored.as_ref().map_or((vm, &[][..]), |(vm, lacking)| (vm, &lacking[..]));
     let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec).clone();
-    let question = Question { vm: id, name: vm.name.clone(), spec, incoming: vm.permit.is_some() };
+    let question = PreflightRequest { vm: id, name: vm.name.clone(), spec, incoming: vm.permit.is_some() };
     let against = objections_to(&question, cluster, fold, (vm, known), pinned, silent).await;
     // A running guest may have locked its drives, so it is not migrated away from its images.
-    let media_optional = vm.permit.is_none() && vm.starts_again();
+    let media_optional = vm.permit.is_none() && vm.is_restarting();
     let no_host_passes = || scheduler::rank_among(&fold.state, vm, pinned, &against, fold.head.seq).1.is_empty();
     if !media_optional || question.spec.media().next().is_none() || !no_host_passes() {
         return against;
     }
     let cdroms = vec![String::new(); question.spec.cdroms.len()];
     let spec = Arc::new(VmSpec { cdroms, ..VmSpec::clone(&question.spec) });
-    objections_to(&Question { spec, ..question }, cluster, fold, (vm, known), pinned, silent).await
+    objections_to(&PreflightRequest { spec, ..question }, cluster, fold, (vm, known), pinned, silent).await
 }
 
 async fn objections_to(
-    question: &Question,
+    question: &PreflightRequest,
     cluster: &dyn Cluster,
     fold: &Fold,
-    (vm, known): (&Vm, &[Objection]),
+    (vm, known): (&Vm, &[PreflightFailure]),
     pinned: Option<HostId>,
-    silent: &mut Silent,
-) -> Vec<Objection> {
+    silent: &mut UnresponsiveHosts,
+) -> Vec<PreflightFailure> {
     let body = Bytes::from(codec::encode(question));
     let mut against = Vec::new();
     let mut parallel = 1;
@@ -147,10 +152,10 @@ async fn objections_to(
                     why
                 }
             };
-            against.push(Objection { host, why });
+            against.push(PreflightFailure { host, why });
         }
-        if !all_failed || ranked.is_empty() || against.len() >= Objection::MAX {
-            against.truncate(Objection::MAX);
+        if !all_failed || ranked.is_empty() || against.len() >= PreflightFailure::MAX {
+            against.truncate(PreflightFailure::MAX);
             return against;
         }
         parallel = (parallel * 4).min(PARALLEL_CHECKS_MAX);
@@ -164,23 +169,36 @@ enum PreflightResult {
     Silent(String),
 }
 
-async fn preflight(cluster: &dyn Cluster, host: HostId, question: Bytes, silent: &Silent) -> (HostId, PreflightResult) {
+async fn preflight(
+    cluster: &dyn Cluster,
+    host: HostId,
+    question: Bytes,
+    silent: &UnresponsiveHosts,
+) -> (HostId, PreflightResult) {
     if let Some(why) = silent.get(&host) {
         return (host, PreflightResult::Silent(why.clone()));
     }
     let result = match cluster.peer_call(host, kind::MAY_RUN, question, PREFLIGHT_TIMEOUT).await {
         Ok(result) => match codec::decode::<Option<String>>(&result) {
             Ok(None) => PreflightResult::Passed,
-            Ok(Some(why)) => PreflightResult::Failed(one_line(&why, Objection::MAX_WORDS)),
-            Err(error) => PreflightResult::Failed(one_line(&error.to_string(), Objection::MAX_WORDS)),
+            Ok(Some(why)) => PreflightResult::Failed(one_line(&why, PreflightFailure::MAX_WORDS)),
+            Err(error) => PreflightResult::Failed(one_line(&error.to_string(), PreflightFailure::MAX_WORDS)),
         },
         Err(error) => {
             let why = format!("does not respond at its address: {error}");
-            PreflightResult::Silent(one_line(&why, Objection::MAX_WORDS))
+            PreflightResult::Silent(one_line(&why, PreflightFailure::MAX_WORDS))
         }
     };
     (host, result)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PreflightRequest`")]
+pub use self::PreflightRequest as Question;
+
+#[doc(hidden)]
+#[deprecated(note = "use `UnresponsiveHosts`")]
+pub use self::UnresponsiveHosts as Silent;
 
 #[cfg(test)]
 mod tests {
@@ -196,7 +214,7 @@ mod tests {
             cluster.objections.lock().unwrap().insert(site.hosts[*host], "no bridge br0".to_owned());
         }
         let vm = site.define("web", spec(ReleaseClass::Operator));
-        let command = considered(cluster.as_ref(), command(vm), &mut Silent::new()).await;
+        let command = considered(cluster.as_ref(), command(vm), &mut UnresponsiveHosts::new()).await;
         (site, command)
     }
 
@@ -234,10 +252,13 @@ mod tests {
         };
         let cdroms = vec!["/a.iso".to_owned()];
         let vm = site.define("web", VmSpec { cdroms, ..spec(ReleaseClass::Operator) });
-        let against = async |command: Command| match considered(cluster.as_ref(), command, &mut Silent::new()).await {
-            Command::Considered { objections, .. } => objections.into_iter().map(|objection| objection.host).collect(),
-            _ => Vec::new(),
-        };
+        let against =
+            async |command: Command| match considered(cluster.as_ref(), command, &mut UnresponsiveHosts::new()).await {
+                Command::Considered { objections, .. } => {
+                    objections.into_iter().map(|objection| objection.host).collect()
+                }
+                _ => Vec::new(),
+            };
         lacks(&[0, 1, 2]);
         assert_eq!(against(Command::VmStart { vm, host: None }).await.len(), 3, "the VM needs the image to boot");
 
@@ -258,7 +279,7 @@ mod tests {
         assert_eq!(against(Command::VmPlace { vm }).await, [], "the VM restarts without the image");
         let mut known = site.now().state.vms.get(&vm).unwrap().clone();
         known.last_exit.as_mut().unwrap().reason = ExitReason::StartFailed;
-        assert!(known.starts_again(), "one failed start does not stop the restarts");
+        assert!(known.is_restarting(), "one failed start does not stop the restarts");
     }
 
     #[tokio::test]
@@ -271,7 +292,7 @@ mod tests {
             let vm = site.define("web", spec(ReleaseClass::Operator));
             let settings = RunOnce { boot_order: None, cdroms: Some(vec!["/rescue.iso".to_owned()]) };
             let command = Command::VmRunOnce { vm, host: None, settings, objections: Vec::new() };
-            site.root(considered(cluster.as_ref(), command, &mut Silent::new()).await);
+            site.root(considered(cluster.as_ref(), command, &mut UnresponsiveHosts::new()).await);
             assert_eq!(site.now().state.vms.get(&vm).unwrap().permit.unwrap().host, wanted);
         }
     }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_api::rows::Message;
@@ -49,14 +49,14 @@ fn own_errors(member: &Member) -> BTreeMap<String, String> {
 pub struct TaskReportHandler(pub Weak<Member>);
 
 impl PeerHandler for TaskReportHandler {
-    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let result = match (self.0.upgrade(), codec::decode::<BTreeMap<String, String>>(&body)) {
             (Some(member), Ok(errors)) => {
                 member.reported_task_errors.record(from, errors, Instant::now());
                 Ok(Bytes::new())
             }
-            (None, _) => Err(Refusal::new("this host is stopping")),
-            (_, Err(error)) => Err(Refusal::new(error.to_string())),
+            (None, _) => Err(RequestRejection::new("this host is stopping")),
+            (_, Err(error)) => Err(RequestRejection::new(error.to_string())),
         };
         futures::future::ready(result).boxed()
     }

@@ -26,10 +26,10 @@ use statemachine::state::{
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::cluster::{Cluster, MembershipStep, Unanswered};
+use crate::cluster::{Cluster, ClusterRequestError, MembershipStep};
 use crate::grants::Grants;
 use crate::peer;
-use crate::placing::Question;
+use crate::placing::PreflightRequest;
 
 pub fn boot(n: u128) -> BootId {
     BootId(Uuid::from_u128(n))
@@ -288,11 +288,11 @@ impl Cluster for TestCluster {
         async move { decided }.boxed()
     }
 
-    fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, Unanswered>> {
+    fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, ClusterRequestError>> {
         let leads = self.leadership.borrow().ready_session() == Some(session);
         let proven = leads && self.has_majority.load(Ordering::SeqCst);
         let seq = self.site.now().head.seq;
-        async move { proven.then_some(seq).ok_or_else(|| Unanswered("no majority".to_owned())) }.boxed()
+        async move { proven.then_some(seq).ok_or_else(|| ClusterRequestError("no majority".to_owned())) }.boxed()
     }
 
     fn peer_call(
@@ -301,9 +301,9 @@ impl Cluster for TestCluster {
         kind: PeerKind,
         body: Bytes,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Bytes, Unanswered>> {
+    ) -> BoxFuture<'_, Result<Bytes, ClusterRequestError>> {
         if kind == peer::kind::MAY_RUN {
-            let request: Question = codec::decode(&body).expect("a valid preflight request");
+            let request: PreflightRequest = codec::decode(&body).expect("a valid preflight request");
             let lacks_image =
                 request.spec.media().next().is_some() && self.without_images.lock().unwrap().contains(&to);
             let objection = self.objections.lock().unwrap().get(&to).cloned();
@@ -312,9 +312,9 @@ impl Cluster for TestCluster {
         }
         let lease_manager = self.lease_manager.get().cloned();
         async move {
-            let lease_manager = lease_manager.ok_or_else(|| Unanswered("unreachable".to_owned()))?;
+            let lease_manager = lease_manager.ok_or_else(|| ClusterRequestError("unreachable".to_owned()))?;
             let response = tokio::time::timeout(timeout, lease_manager.handle(self.host, body)).await;
-            response.map_err(|_| Unanswered("timeout".to_owned()))
+            response.map_err(|_| ClusterRequestError("timeout".to_owned()))
         }
         .boxed()
     }
@@ -323,13 +323,13 @@ impl Cluster for TestCluster {
         None
     }
 
-    fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, Unanswered>> {
+    fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, ClusterRequestError>> {
         self.membership_looks.fetch_add(1, Ordering::SeqCst);
         let step = self.membership_step.lock().unwrap().clone();
         async { Ok(step) }.boxed()
     }
 
-    fn transfer_leader(&self, _to: HostId) -> BoxFuture<'_, Result<(), Unanswered>> {
+    fn transfer_leader(&self, _to: HostId) -> BoxFuture<'_, Result<(), ClusterRequestError>> {
         async { Ok(()) }.boxed()
     }
 }

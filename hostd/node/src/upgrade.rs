@@ -45,7 +45,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(TIMEOUT_S as u64 + 60);
 
 /// An upgrade order for this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Order {
+struct UpgradeOrder {
     seq: Seq,
     /// The boot in which the order was issued.
     boot: BootId,
@@ -53,7 +53,7 @@ struct Order {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum UpgradeAction {
     Begin,
     Wait,
     Reboot,
@@ -70,23 +70,27 @@ struct CommandState {
     last_output: String,
 }
 
-impl Order {
-    fn step(self, found: &CommandState, boot: BootId) -> Step {
+impl UpgradeOrder {
+    fn step(self, found: &CommandState, boot: BootId) -> UpgradeAction {
         let has_booted = boot != self.boot;
         match found.exit_code {
-            Some(0) if self.reboot && !has_booted => Step::Reboot,
-            Some(0) => Step::Report(None),
-            Some(TIMEOUT_EXIT_CODE) => Step::Report(Some(format!("its upgrade command timed out after {TIMEOUT_S} s"))),
-            Some(code) => Step::Report(Some(format!("its upgrade command exited with {code}: {}", found.last_output))),
+            Some(0) if self.reboot && !has_booted => UpgradeAction::Reboot,
+            Some(0) => UpgradeAction::Report(None),
+            Some(TIMEOUT_EXIT_CODE) => {
+                UpgradeAction::Report(Some(format!("its upgrade command timed out after {TIMEOUT_S} s")))
+            }
+            Some(code) => {
+                UpgradeAction::Report(Some(format!("its upgrade command exited with {code}: {}", found.last_output)))
+            }
             None => match found.idle {
-                None => Step::Begin,
+                None => UpgradeAction::Begin,
                 Some(_) if has_booted => {
-                    Step::Report(Some("it rebooted before its upgrade command finished".to_owned()))
+                    UpgradeAction::Report(Some("it rebooted before its upgrade command finished".to_owned()))
                 }
                 Some(idle) if idle > IDLE_TIMEOUT => {
-                    Step::Report(Some("its upgrade command disappeared without an exit code".to_owned()))
+                    UpgradeAction::Report(Some("its upgrade command disappeared without an exit code".to_owned()))
                 }
-                Some(_) => Step::Wait,
+                Some(_) => UpgradeAction::Wait,
             },
         }
     }
@@ -116,23 +120,23 @@ impl OrderExecutor {
         }
         let Some(order) = order(&fold, cluster.host()) else { return Ok(Pass::Done) };
         match order.step(&self.upgrades.find(order.seq), self.upgrades.boot) {
-            Step::Begin => {
+            UpgradeAction::Begin => {
                 tracing::warn!(command = self.upgrades.command, "upgrading this host");
                 if let Err(error) = self.upgrades.begin(order.seq) {
                     report(cluster, order.seq, Some(format!("its upgrade command failed to start: {error}"))).await?;
                 }
             }
-            Step::Wait => {}
+            UpgradeAction::Wait => {}
             // The reboot takes a while, because the guests are evacuated first.
-            Step::Reboot if self.is_rebooting => {}
-            Step::Reboot => {
+            UpgradeAction::Reboot if self.is_rebooting => {}
+            UpgradeAction::Reboot => {
                 // Another voter may have failed while the command ran.
                 let checked = cluster.check_restart().await;
                 checked.map_err(|why| format!("the reboot after the upgrade is postponed: {why}"))?;
                 reboot()?;
                 self.is_rebooting = true;
             }
-            Step::Report(failure) => return report(cluster, order.seq, failure).await,
+            UpgradeAction::Report(failure) => return report(cluster, order.seq, failure).await,
         }
         Ok(Pass::Done)
     }
@@ -205,10 +209,10 @@ impl Upgrades {
     }
 }
 
-fn order(fold: &Fold, host: HostId) -> Option<Order> {
+fn order(fold: &Fold, host: HostId) -> Option<UpgradeOrder> {
     let upgrade = fold.state.upgrades.get(&host)?;
     match upgrade.step {
-        UpgradeStep::UnderWay { order, boot } => Some(Order { seq: order, boot, reboot: upgrade.reboot }),
+        UpgradeStep::UnderWay { order, boot } => Some(UpgradeOrder { seq: order, boot, reboot: upgrade.reboot }),
         _ => None,
     }
 }
@@ -255,16 +259,16 @@ mod tests {
     }
 
     /// Runs the command as for an order and returns the final step.
-    fn outcome(command: &str) -> Step {
+    fn outcome(command: &str) -> UpgradeAction {
         let home = tempfile::tempdir().unwrap();
         let upgrades = Upgrades { command: command.to_owned(), directory: home.path().join("upgrade"), boot: boot(1) };
-        let order = Order { seq: Seq(7), boot: boot(1), reboot: false };
-        assert_eq!(order.step(&upgrades.find(order.seq), boot(1)), Step::Begin);
+        let order = UpgradeOrder { seq: Seq(7), boot: boot(1), reboot: false };
+        assert_eq!(order.step(&upgrades.find(order.seq), boot(1)), UpgradeAction::Begin);
         upgrades.begin(order.seq).unwrap();
         let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             match order.step(&upgrades.find(order.seq), boot(1)) {
-                Step::Wait if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(10)),
+                UpgradeAction::Wait if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(10)),
                 step => return step,
             }
         }
@@ -272,8 +276,9 @@ mod tests {
 
     #[test]
     fn a_failed_command_is_reported_with_its_last_output_line() {
-        assert_eq!(outcome("true"), Step::Report(None));
-        let Step::Report(Some(why)) = outcome("one=1; echo $one; echo 'No space left' >&2; echo; exit 3") else {
+        assert_eq!(outcome("true"), UpgradeAction::Report(None));
+        let UpgradeAction::Report(Some(why)) = outcome("one=1; echo $one; echo 'No space left' >&2; echo; exit 3")
+        else {
             panic!("the command should have failed")
         };
         assert!(why.contains("exited with 3: No space left; ") && why.contains("7.log"), "{why}");
@@ -281,14 +286,14 @@ mod tests {
 
     #[test]
     fn an_upgrade_with_reboot_finishes_after_the_reboot() {
-        let order = Order { seq: Seq(7), boot: boot(1), reboot: true };
+        let order = UpgradeOrder { seq: Seq(7), boot: boot(1), reboot: true };
         let ended = CommandState { idle: Some(Duration::ZERO), exit_code: Some(0), last_output: String::new() };
-        assert_eq!(order.step(&ended, boot(1)), Step::Reboot);
-        assert_eq!(order.step(&ended, boot(2)), Step::Report(None));
+        assert_eq!(order.step(&ended, boot(1)), UpgradeAction::Reboot);
+        assert_eq!(order.step(&ended, boot(2)), UpgradeAction::Report(None));
         let cut_short = CommandState { idle: Some(Duration::ZERO), ..CommandState::default() };
-        assert_eq!(order.step(&cut_short, boot(1)), Step::Wait);
-        assert!(matches!(order.step(&cut_short, boot(2)), Step::Report(Some(_))));
+        assert_eq!(order.step(&cut_short, boot(1)), UpgradeAction::Wait);
+        assert!(matches!(order.step(&cut_short, boot(2)), UpgradeAction::Report(Some(_))));
         let gone = CommandState { idle: Some(2 * IDLE_TIMEOUT), ..CommandState::default() };
-        assert!(matches!(order.step(&gone, boot(1)), Step::Report(Some(_))));
+        assert!(matches!(order.step(&gone, boot(1)), UpgradeAction::Report(Some(_))));
     }
 }

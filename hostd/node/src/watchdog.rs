@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use watchdog::Word;
+use watchdog::WatchdogStatus;
 
 use crate::background::{NO_PERIOD, Pass, PassResult, Task};
 
@@ -23,12 +23,14 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// driver.
 const STARTUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-fn unarmed(why: impl std::fmt::Display) -> Word {
-    Word::Unarmed { why: format!("cannot reach quorate-watchdog ({why}); run `systemctl start quorate-watchdog`") }
+fn unarmed(why: impl std::fmt::Display) -> WatchdogStatus {
+    WatchdogStatus::Unarmed {
+        why: format!("cannot reach quorate-watchdog ({why}); run `systemctl start quorate-watchdog`"),
+    }
 }
 
 /// Tracks the watchdog's status until `cancel`. Returns once the watchdog is armed, or after a timeout.
-pub async fn follow(socket: PathBuf, cancel: CancellationToken) -> watch::Receiver<Word> {
+pub async fn follow(socket: PathBuf, cancel: CancellationToken) -> watch::Receiver<WatchdogStatus> {
     let (status_tx, mut status) = watch::channel(unarmed("not connected yet"));
     tasks::spawn("watchdog-client", &cancel, async move {
         loop {
@@ -38,7 +40,7 @@ pub async fn follow(socket: PathBuf, cancel: CancellationToken) -> watch::Receiv
             };
             let status = unarmed(ended);
             status_tx.send_if_modified(|known| {
-                let was_armed = matches!(known, Word::Armed { .. });
+                let was_armed = matches!(known, WatchdogStatus::Armed { .. });
                 if was_armed {
                     tracing::error!("lost the connection to quorate-watchdog, which enforces this host's leases");
                 }
@@ -48,12 +50,12 @@ pub async fn follow(socket: PathBuf, cancel: CancellationToken) -> watch::Receiv
             tokio::time::sleep(RECONNECT_DELAY).await;
         }
     });
-    let is_armed = |status: &Word| matches!(status, Word::Armed { .. });
+    let is_armed = |status: &WatchdogStatus| matches!(status, WatchdogStatus::Armed { .. });
     let _ = tokio::time::timeout(STARTUP_TIMEOUT, status.wait_for(is_armed)).await;
     status
 }
 
-async fn listen(stream: UnixStream, status_tx: &watch::Sender<Word>) -> String {
+async fn listen(stream: UnixStream, status_tx: &watch::Sender<WatchdogStatus>) -> String {
     let mut lines = BufReader::new(stream).lines();
     loop {
         match lines.next_line().await {
@@ -67,15 +69,15 @@ async fn listen(stream: UnixStream, status_tx: &watch::Sender<Word>) -> String {
     }
 }
 
-pub fn timeout_ms(status: &Word) -> Option<u32> {
+pub fn timeout_ms(status: &WatchdogStatus) -> Option<u32> {
     match status {
-        Word::Armed { timeout_ms, .. } => Some(*timeout_ms),
-        Word::Unarmed { .. } => None,
+        WatchdogStatus::Armed { timeout_ms, .. } => Some(*timeout_ms),
+        WatchdogStatus::Unarmed { .. } => None,
     }
 }
 
 /// Copies the watchdog's timeout into the host facts.
-pub fn facts_task(status: watch::Receiver<Word>, facts: watch::Sender<HostFacts>) -> Task {
+pub fn facts_task(status: watch::Receiver<WatchdogStatus>, facts: watch::Sender<HostFacts>) -> Task {
     let state = (status.clone(), facts);
     Task::new("watchdog-facts", NO_PERIOD, state, |(status, facts)| copy_timeout(status, facts).boxed())
         .on_change(status)
@@ -83,14 +85,14 @@ pub fn facts_task(status: watch::Receiver<Word>, facts: watch::Sender<HostFacts>
 
 #[doc(hidden)]
 #[deprecated(note = "use `facts_task`")]
-pub async fn keep(status: watch::Receiver<Word>, facts: watch::Sender<HostFacts>) {
+pub async fn keep(status: watch::Receiver<WatchdogStatus>, facts: watch::Sender<HostFacts>) {
     tokio::select! {
         () = facts_task(status, facts.clone()).run() => {}
         () = facts.closed() => {}
     }
 }
 
-async fn copy_timeout(status: &watch::Receiver<Word>, facts: &watch::Sender<HostFacts>) -> PassResult {
+async fn copy_timeout(status: &watch::Receiver<WatchdogStatus>, facts: &watch::Sender<HostFacts>) -> PassResult {
     let timeout_ms = timeout_ms(&status.borrow());
     facts.send_if_modified(|facts| std::mem::replace(&mut facts.watchdog_timeout_ms, timeout_ms) != timeout_ms);
     Ok(Pass::Done)
@@ -111,7 +113,7 @@ mod tests {
         let listener = UnixListener::bind(&socket).unwrap();
         let server = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let status = Word::Armed { device: "/dev/watchdog0".into(), timeout_ms: 10_000 };
+            let status = WatchdogStatus::Armed { device: "/dev/watchdog0".into(), timeout_ms: 10_000 };
             stream.write_all(&[serde_json::to_vec(&status).unwrap(), b"\n".to_vec()].concat()).await.unwrap();
             stream
         });

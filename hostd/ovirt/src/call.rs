@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use serde_json::{Value, json};
 use statemachine::Seq;
 use statemachine::state::Annotations;
@@ -205,7 +205,7 @@ impl Call {
         self.send(method, path, Some(without_nulls(body))).await
     }
 
-    pub(crate) async fn write(&self, method: &str, path: &str, body: Value) -> Result<WriteAnswer> {
+    pub(crate) async fn write(&self, method: &str, path: &str, body: Value) -> Result<WriteResponse> {
         decode(&self.write_raw(method, path, body).await?)
     }
 
@@ -226,7 +226,7 @@ impl Call {
     }
 
     /// Writes, and waits for the end of the resulting job.
-    pub(crate) async fn run_job(&self, method: &str, path: &str, body: Value) -> Result<WriteAnswer> {
+    pub(crate) async fn run_job(&self, method: &str, path: &str, body: Value) -> Result<WriteResponse> {
         let written = self.write(method, path, body).await?;
         self.finish_job(written.seq).await.map(|()| written)
     }

@@ -22,7 +22,7 @@ pub struct Request {
     pub body: Vec<u8>,
 }
 
-pub enum Step {
+pub enum TransferAction {
     /// Respond with this JSON, or without a body if it is `null`.
     Respond(Value),
     /// Send the request's `Range` to this path below `/v1`, and return the response.
@@ -42,7 +42,7 @@ enum Operation {
     Flush,
 }
 
-pub fn translate(site: Arc<Site>, request: Request) -> BoxFuture<'static, Result<Step>> {
+pub fn translate(site: Arc<Site>, request: Request) -> BoxFuture<'static, Result<TransferAction>> {
     Box::pin(async move {
         let transfer = Transfer::load(&site, &request.transfer).await.map_err(|it| Fault::new(403, it.detail))?;
         match transfer.phase(&site).await? {
@@ -52,17 +52,19 @@ pub fn translate(site: Arc<Site>, request: Request) -> BoxFuture<'static, Result
     })
 }
 
-async fn step(site: &Site, transfer: &Transfer, request: &Request) -> Result<Step> {
+async fn step(site: &Site, transfer: &Transfer, request: &Request) -> Result<TransferAction> {
     let disk = format!("disks/{}", transfer.disk);
     match (request.method.as_str(), request.resource.as_str(), &transfer.direction) {
         // Writes are applied one at a time, so more writers would gain nothing.
-        ("OPTIONS", "", Direction::Upload { .. }) => {
-            Ok(Step::Respond(json!({"features": ["extents", "zero", "flush"], "max_readers": 1, "max_writers": 1})))
+        ("OPTIONS", "", Direction::Upload { .. }) => Ok(TransferAction::Respond(
+            json!({"features": ["extents", "zero", "flush"], "max_readers": 1, "max_writers": 1}),
+        )),
+        ("OPTIONS", "", _) => {
+            Ok(TransferAction::Respond(json!({"features": ["extents"], "max_readers": 8, "max_writers": 1})))
         }
-        ("OPTIONS", "", _) => Ok(Step::Respond(json!({"features": ["extents"], "max_readers": 8, "max_writers": 1}))),
-        ("GET", "extents", _) => extents(site, transfer, &request.query).await.map(Step::Respond),
+        ("GET", "extents", _) => extents(site, transfer, &request.query).await.map(TransferAction::Respond),
         ("GET" | "HEAD", "", Direction::Download { source, etag }) => {
-            Ok(Step::Read { path: format!("{disk}/content?{}", source.query(false)), etag: etag.clone() })
+            Ok(TransferAction::Read { path: format!("{disk}/content?{}", source.query(false)), etag: etag.clone() })
         }
         ("PUT", "", Direction::Upload { job }) => {
             let length = request.content_length.ok_or_else(|| Fault::bad_request("Content-Length is required"))?;
@@ -71,7 +73,7 @@ async fn step(site: &Site, transfer: &Transfer, request: &Request) -> Result<Ste
             let start =
                 start.ok_or_else(|| Fault::bad_request("Content-Range must have the form `bytes FIRST-LAST/*`"))?;
             check_range(transfer, start, length)?;
-            Ok(Step::Write { path: format!("{disk}/overwrites/{job}?start={start}&length={length}") })
+            Ok(TransferAction::Write { path: format!("{disk}/overwrites/{job}?start={start}&length={length}") })
         }
         ("PATCH", "", Direction::Upload { job }) => {
             let invalid = |error| Fault::bad_request(format!("cannot read the request body: {error}"));
@@ -81,7 +83,7 @@ async fn step(site: &Site, transfer: &Transfer, request: &Request) -> Result<Ste
                 site.send("PUT", &format!("{disk}/overwrites/{job}?start={offset}&length={size}&zero=true"), None)
                     .await?;
             }
-            Ok(Step::Respond(Value::Null))
+            Ok(TransferAction::Respond(Value::Null))
         }
         (_, "", _) => Err(Fault::new(403, "the direction of the transfer does not allow this method")),
         _ => Err(Fault::new(404, "Quorate supports only the image and its `extents`")),
@@ -117,3 +119,7 @@ async fn extents(site: &Site, transfer: &Transfer, query: &str) -> Result<Value>
     });
     Ok(extents.collect())
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `TransferAction`")]
+pub use self::TransferAction as Step;

@@ -10,7 +10,7 @@ use hostd_api::Problem;
 use hostd_api::annotations::AnnotationsView;
 use hostd_api::read::{Item, List};
 use hostd_api::storage::{JobStatus, JobView};
-use hostd_api::uuids::{self, Seqed};
+use hostd_api::uuids::{self, SeqEntityKind};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -159,14 +159,14 @@ impl Site {
     }
 
     pub(crate) fn host_reference(&self, id: HostId) -> Value {
-        reference("hosts", uuids::of_seq(self.environment.site, Seqed::Host, id.0))
+        reference("hosts", uuids::of_seq(self.environment.site, SeqEntityKind::Host, id.0))
     }
 
     pub(crate) fn cluster_reference(&self, id: ClusterId) -> Value {
-        reference("clusters", uuids::of_seq(self.environment.site, Seqed::Cluster, id.0))
+        reference("clusters", uuids::of_seq(self.environment.site, SeqEntityKind::Cluster, id.0))
     }
 
     pub(crate) fn data_center_reference(&self, id: DataCenterId) -> Value {
-        reference("datacenters", uuids::of_seq(self.environment.site, Seqed::DataCenter, id.0))
+        reference("datacenters", uuids::of_seq(self.environment.site, SeqEntityKind::DataCenter, id.0))
     }
 }

@@ -264,7 +264,7 @@ where
         hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(peer);
             let (pending, token) = (handle(router.clone(), request), in_flight.token());
-            async move { pending.await.map(|response| response.map(|body| Counted { body, _token: token })) }
+            async move { pending.await.map(|response| response.map(|body| CountedBody { body, _token: token })) }
         })
     };
     let serving = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
@@ -298,12 +298,12 @@ where
 }
 
 /// A response body that counts its request as in flight until the last byte is sent.
-struct Counted {
+struct CountedBody {
     body: Body,
     _token: TaskTrackerToken,
 }
 
-impl hyper::body::Body for Counted {
+impl hyper::body::Body for CountedBody {
     type Data = <Body as hyper::body::Body>::Data;
     type Error = <Body as hyper::body::Body>::Error;
 

@@ -68,7 +68,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
         let text = format!("{why}; it starts automatically when a host can run it");
         Message::new("vm-waits", [("vm", vm), ("why", why)], text)
     }));
-    if let Some(why) = host.able.impediment().filter(|_| !is_witness) {
+    if let Some(why) = host.able.host_preflight_failure().filter(|_| !is_witness) {
         let text = format!("this host cannot run guests: {why}");
         alarms.push(Message::new("host-runs-no-guest", [("why", why)], text));
     }

@@ -14,7 +14,7 @@ use hostd_agent::host_network::{HostNetwork, HostNetworkHandler};
 use hostd_agent::memory::{self, MemoryStatus};
 use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Networks};
 use hostd_agent::pinning::{self, MisplacedVcpus};
-use hostd_api::chart::HistoryQuestion;
+use hostd_api::chart::HistoryQuery;
 use hostd_api::task::TaskLog;
 use hostd_node::address_report::{self, AddressHandler};
 use hostd_node::task_report::{self, TaskReportHandler};
@@ -37,7 +37,7 @@ use crate::grants::{self, Grants};
 use crate::lease::{self, LeaseConfig, LeaseHandle};
 use crate::member::Member;
 use crate::migration::https::HttpsDialer;
-use crate::migration::target::Incoming;
+use crate::migration::target::IncomingMigrations;
 use crate::peer::{Router, kind};
 use crate::people::totp::TotpHandler;
 use crate::people::{DirectoryHandler, recheck};
@@ -47,7 +47,7 @@ use crate::power::checks::{self, Checks};
 use crate::power::secrets::SecretsHandler;
 use crate::renewal;
 use crate::renewal::issue::RenewalHandler;
-use crate::rows::Live;
+use crate::rows::RowSubscription;
 use crate::samples::warehouse::{HistoryHandler, Warehouse};
 use crate::samples::{self, Sampler};
 use crate::sign_in::SignIns;
@@ -55,7 +55,7 @@ use crate::site_certificate::ServedCertificate;
 use crate::storage::resolve::Resolver;
 use crate::storage::{Log, Storage};
 use crate::stream::log::LogSource;
-use crate::stream::rendered::Rendered;
+use crate::stream::rendered::RenderedLog;
 use crate::upgrade::Upgrades;
 use crate::watchdog;
 use crate::webhooks::Webhooks;
@@ -71,9 +71,9 @@ pub enum HostError {
 pub struct Host {
     pub member: Arc<Member>,
     /// The event log, rendered for subscribers.
-    pub events: Arc<Rendered<LogSource>>,
+    pub events: Arc<RenderedLog<LogSource>>,
     /// The live rows for user interfaces.
-    pub rows: Live,
+    pub rows: RowSubscription,
     /// The recent events of tasks. Each request for tasks brings it up to date.
     pub(crate) task_log: tokio::sync::Mutex<TaskLog>,
     pub agent: Arc<AgentHandle>,
@@ -88,7 +88,7 @@ pub struct Host {
     pub grants: Arc<Grants>,
     pub duties: DutiesHandle,
     /// Incoming migrations.
-    pub incoming: Arc<Incoming>,
+    pub incoming: Arc<IncomingMigrations>,
     /// Pending sign-in links and sign-in rate limits.
     pub sign_ins: SignIns,
     /// The certificate for the site's own DNS names.
@@ -98,12 +98,12 @@ pub struct Host {
     /// The latest fence device test results.
     pub checks: Arc<Checks>,
     /// This host's latest sample. Older samples are in `samples_directory`.
-    pub samples: samples::Latest,
+    pub samples: samples::LatestSample,
     pub samples_directory: PathBuf,
     /// The client for usage history that is older than the samples.
     pub warehouse: Warehouse,
     /// The status of the watchdog that enforces this host's leases.
-    pub watchdog: watch::Receiver<::watchdog::Word>,
+    pub watchdog: watch::Receiver<::watchdog::WatchdogStatus>,
     /// Keeps the channel open for the lease and the agent, which stop after the task that updates it.
     _facts: watch::Sender<HostFacts>,
 }
@@ -175,7 +175,7 @@ impl Host {
         let fold = member.node().watch_fold();
         let histories = move || fold.borrow().state.histories.iter().map(|(seq, id)| (*seq, *id)).collect();
         let log = LogSource(EventStore::clone(member.node().events()));
-        let events = Arc::new(Rendered::new(member.site(), log).with_histories(histories));
+        let events = Arc::new(RenderedLog::new(member.site(), log).with_histories(histories));
         let webhooks = Arc::new(Webhooks::default());
         driver.spawn(webhooks.clone().task(member.clone(), events.clone()));
         let sign_ins = SignIns::default();
@@ -183,7 +183,7 @@ impl Host {
         driver.spawn(recheck::task(member.clone(), Duration::from_secs(config.ldap_recheck_s)));
         Ok(Host {
             events,
-            rows: Live::default(),
+            rows: RowSubscription::default(),
             task_log: tokio::sync::Mutex::default(),
             webhooks,
             storage,
@@ -253,7 +253,7 @@ fn router(
         .route(kind::SECRETS, Arc::new(SecretsHandler(weak.clone())))
         .route(kind::DIRECTORY, Arc::new(DirectoryHandler(weak.clone())))
         .route(kind::TOTP, Arc::new(TotpHandler(weak.clone())))
-        .route(kind::HISTORY, Arc::new(HistoryHandler(config.run_dir.join(HistoryQuestion::SOCKET).into())))
+        .route(kind::HISTORY, Arc::new(HistoryHandler(config.run_dir.join(HistoryQuery::SOCKET).into())))
         .route(kind::RENEWAL, Arc::new(RenewalHandler { member: weak, grants: grants.clone() }))
         .route(kind::CA_KEY, Arc::new(KeyHandler(member.authority().clone())))
 }

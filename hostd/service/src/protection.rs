@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hostd_api::rows::Message;
 use statemachine::fencing::protection::{
-    Gap, Protection, WATCHDOG_ALARM_PREFIX, remaining_voters, single_voter_warning,
+    Protection, ProtectionGap, WATCHDOG_ALARM_PREFIX, remaining_voters, single_voter_warning,
 };
 use statemachine::state::{Liveness, Vm};
 use statemachine::{HostId, State, fencing};
@@ -20,8 +20,8 @@ pub(crate) fn warnings(state: &State, voters: &[HostId], vm: &Vm) -> Vec<Message
     }
     let (protection, name) = (Protection::new(state, voters), &vm.name);
     let warnings = protection.gaps(vm).into_iter().filter_map(|gap| match gap {
-        Gap::StorageClass => None,
-        Gap::LocalDisk { disk, host } => {
+        ProtectionGap::StorageClass => None,
+        ProtectionGap::LocalDisk { disk, host } => {
             let text = format!(
                 "{name} will not restart elsewhere if {host} fails, because disk {disk} is on that host's local \
                  storage; move it to a shared domain with `quorate disk move {disk} DOMAIN`"
@@ -41,7 +41,7 @@ pub(crate) fn alarms(state: &State, voters: &[HostId]) -> Vec<Message> {
     let protection = Protection::new(state, voters);
     let mut groups: BTreeMap<(HostId, String), Vec<&str>> = BTreeMap::new();
     for (vm, host, gaps) in protection.unprotected() {
-        if let Some((gap, vm)) = gaps.iter().find(|gap| **gap != Gap::Disarmed).zip(state.vms.get(&vm)) {
+        if let Some((gap, vm)) = gaps.iter().find(|gap| **gap != ProtectionGap::Disarmed).zip(state.vms.get(&vm)) {
             groups.entry((host, gap.to_string())).or_default().push(&vm.name);
         }
     }

@@ -1,4 +1,4 @@
-//! The task that keeps [`Live`] up to date while the row stream has subscribers.
+//! The task that keeps [`RowSubscription`] up to date while the row stream has subscribers.
 //!
 //! [`Host`] owns the subscription and this task reads the whole host, so the task is outside [`crate::rows`].
 
@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
-use hostd_api::rows::{AlarmRow, Beside, Message, Scene, Times, notice};
+use hostd_api::rows::{AlarmRow, LocalRowInputs, Message, RowInputs, StatusChangeTimes, notice};
 use statemachine::{Fold, HostId, Seq, VmId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::alarms;
 use crate::background::{Pass, PassResult, Task};
 use crate::host::Host;
-use crate::rows::{Latest, Live, passed, waits};
+use crate::rows::{LatestRows, RowSubscription, passed, waits};
 
 /// Changes within this interval are sent together. The first change after an idle period is sent immediately.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,14 +26,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// stream send every row again.
 const TIMES_TIMEOUT: Duration = Duration::from_millis(200);
 
-impl Live {
-    pub fn subscribe(host: &Arc<Host>) -> watch::Receiver<Latest> {
-        Self::subscribe_from(host, Times::default())
+impl RowSubscription {
+    pub fn subscribe(host: &Arc<Host>) -> watch::Receiver<LatestRows> {
+        Self::subscribe_from(host, StatusChangeTimes::default())
     }
 
     /// Like [`subscribe`](Self::subscribe), but the first rows already have their times if the log yields them quickly.
-    pub(crate) async fn subscribe_with_times(host: &Arc<Host>) -> watch::Receiver<Latest> {
-        let mut times = Times::default();
+    pub(crate) async fn subscribe_with_times(host: &Arc<Host>) -> watch::Receiver<LatestRows> {
+        let mut times = StatusChangeTimes::default();
         let is_first = host.rows.following().is_none();
         if is_first {
             let fold = host.member.fold();
@@ -43,14 +43,14 @@ impl Live {
         Self::subscribe_from(host, times)
     }
 
-    fn subscribe_from(host: &Arc<Host>, times: Times) -> watch::Receiver<Latest> {
+    fn subscribe_from(host: &Arc<Host>, times: StatusChangeTimes) -> watch::Receiver<LatestRows> {
         let mut following = host.rows.following();
         if let Some(latest) = following.as_ref() {
             return latest.subscribe();
         }
-        let polled = Polled::at(host);
+        let polled = PolledRowInputs::at(host);
         let scene = scene(host, host.member.fold(), &polled, &BTreeMap::new(), times);
-        let (latest, reader) = watch::channel(Latest::of(scene));
+        let (latest, reader) = watch::channel(LatestRows::of(scene));
         let latest = Arc::new(latest);
         *following = Some(latest.clone());
         RowFeed::start(host, latest, polled);
@@ -58,7 +58,7 @@ impl Live {
     }
 
     /// Returns true and clears the subscription if no subscriber is left, so that the next one starts a new task.
-    fn close_if_unused(&self, latest: &watch::Sender<Latest>) -> bool {
+    fn close_if_unused(&self, latest: &watch::Sender<LatestRows>) -> bool {
         let mut following = self.following();
         let close_if_unused = latest.receiver_count() == 0;
         if close_if_unused {
@@ -70,24 +70,30 @@ impl Live {
 
 /// The row inputs that are polled periodically.
 #[derive(Default)]
-struct Polled {
+struct PolledRowInputs {
     alarms: Vec<AlarmRow>,
     hosts: BTreeMap<HostId, Message>,
 }
 
-impl Polled {
-    fn at(host: &Host) -> Polled {
+impl PolledRowInputs {
+    fn at(host: &Host) -> PolledRowInputs {
         let fold = host.member.fold();
-        Polled {
+        PolledRowInputs {
             alarms: alarms::messages(host).into_iter().map(AlarmRow::from).collect(),
             hosts: notice::of_hosts(&fold.state),
         }
     }
 }
 
-fn scene(host: &Host, fold: Arc<Fold>, polled: &Polled, waits: &BTreeMap<VmId, Message>, times: Times) -> Scene {
+fn scene(
+    host: &Host,
+    fold: Arc<Fold>,
+    polled: &PolledRowInputs,
+    waits: &BTreeMap<VmId, Message>,
+    times: StatusChangeTimes,
+) -> RowInputs {
     let raft = host.member.raft();
-    let beside = Beside {
+    let beside = LocalRowInputs {
         leader: raft.leader,
         can_write: host.member.node().metrics().has_leader,
         voters: raft.voters.into_iter().collect(),
@@ -96,24 +102,24 @@ fn scene(host: &Host, fold: Arc<Fold>, polled: &Polled, waits: &BTreeMap<VmId, M
         vm_notices: waits.clone(),
         host_notices: polled.hosts.clone(),
     };
-    Scene { fold, beside: Arc::new(beside) }
+    RowInputs { fold, beside: Arc::new(beside) }
 }
 
 struct RowFeed {
     host: Weak<Host>,
-    latest: Arc<watch::Sender<Latest>>,
-    polled: Polled,
+    latest: Arc<watch::Sender<LatestRows>>,
+    polled: PolledRowInputs,
     polled_at: Instant,
     waits: watch::Receiver<BTreeMap<VmId, Message>>,
     known: Arc<Fold>,
-    times: Times,
+    times: StatusChangeTimes,
     /// The times of batches before the subscription, which arrive once.
     past_times: watch::Receiver<BTreeMap<Seq, u64>>,
     stop: CancellationToken,
 }
 
 impl RowFeed {
-    fn start(host: &Arc<Host>, latest: Arc<watch::Sender<Latest>>, polled: Polled) {
+    fn start(host: &Arc<Host>, latest: Arc<watch::Sender<LatestRows>>, polled: PolledRowInputs) {
         let (node, stop) = (host.member.node(), host.member.cancel().child_token());
         let driver = host.member.tasks().until(&stop);
         let (waits_tx, waits) = watch::channel(BTreeMap::new());
@@ -148,7 +154,7 @@ impl RowFeed {
             return Ok(Pass::Done);
         };
         if self.polled_at.elapsed() >= POLL_INTERVAL {
-            (self.polled, self.polled_at) = (Polled::at(&host), Instant::now());
+            (self.polled, self.polled_at) = (PolledRowInputs::at(&host), Instant::now());
         }
         let past_times = self.past_times.borrow_and_update();
         if past_times.has_changed() {

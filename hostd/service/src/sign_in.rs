@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use crate::audit::AuditQueue;
 
 /// How long a link is valid.
-pub const LINK_LASTS: Duration = Duration::from_secs(5 * 60);
+pub const LINK_LIFETIME: Duration = Duration::from_secs(5 * 60);
 /// Beyond this many links, the oldest is invalidated.
 const LINKS_MAX: usize = 64;
 
 /// Failed and unfinished attempts of one address in [`RATE_WINDOW`]. The limit slows password guessing.
-const TRIES_MAX: u32 = 10;
+const ATTEMPTS_MAX: u32 = 10;
 /// Limit for attempts that were not wrong guesses; each may be a log entry. A proxy or NAT gateway has many users
 /// behind one address.
 const REFUNDS_MAX: u32 = 300;
@@ -26,35 +26,35 @@ const ADDRESSES_MAX: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub struct SignIns {
-    known: Mutex<Known>,
+    known: Mutex<SignInState>,
     /// Failed sign-ins and requests on their way to the event log.
     pub(crate) audit: Arc<AuditQueue>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct SignInState {
     /// The expiry of each link, by the hash of its secret.
     links: BTreeMap<[u8; 32], Instant>,
-    tries: BTreeMap<IpAddr, Tries>,
+    tries: BTreeMap<IpAddr, AttemptWindow>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Tries {
+struct AttemptWindow {
     since: Instant,
     count: u32,
     refunds: u32,
 }
 
-impl Tries {
+impl AttemptWindow {
     /// How long the address must wait, if it has reached a limit.
     fn wait(&self, now: Instant) -> Option<Duration> {
         let left = RATE_WINDOW.saturating_sub(now.duration_since(self.since));
-        (!left.is_zero() && (self.count >= TRIES_MAX || self.refunds >= REFUNDS_MAX)).then_some(left)
+        (!left.is_zero() && (self.count >= ATTEMPTS_MAX || self.refunds >= REFUNDS_MAX)).then_some(left)
     }
 }
 
 impl SignIns {
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, SignInState> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -79,9 +79,9 @@ impl SignIns {
         if tries.len() >= ADDRESSES_MAX {
             tries.clear();
         }
-        let tries = tries.entry(network(address)).or_insert(Tries { since: now, count: 0, refunds: 0 });
+        let tries = tries.entry(network(address)).or_insert(AttemptWindow { since: now, count: 0, refunds: 0 });
         if now.duration_since(tries.since) >= RATE_WINDOW {
-            *tries = Tries { since: now, count: 0, refunds: 0 };
+            *tries = AttemptWindow { since: now, count: 0, refunds: 0 };
         }
         if let Some(wait) = tries.wait(now) {
             return Err(wait);
@@ -112,6 +112,10 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
     }
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `LINK_LIFETIME`")]
+pub use self::LINK_LIFETIME as LINK_LASTS;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -119,11 +123,11 @@ mod tests {
     #[test]
     fn a_link_is_valid_once_and_for_five_minutes() {
         let (sign_ins, now) = (SignIns::default(), Instant::now());
-        let until = now + LINK_LASTS;
+        let until = now + LINK_LIFETIME;
         sign_ins.expect([1; 32], until);
         sign_ins.expect([2; 32], until);
-        assert_eq!(sign_ins.take(&[1; 32], now + LINK_LASTS / 2), Some(until));
-        assert_eq!(sign_ins.take(&[1; 32], now + LINK_LASTS / 2), None, "already used");
+        assert_eq!(sign_ins.take(&[1; 32], now + LINK_LIFETIME / 2), Some(until));
+        assert_eq!(sign_ins.take(&[1; 32], now + LINK_LIFETIME / 2), None, "already used");
         assert_eq!(sign_ins.take(&[2; 32], until), None, "expired");
         assert_eq!(sign_ins.take(&[3; 32], now), None, "unknown link");
     }

@@ -33,9 +33,13 @@ pub fn https(tls: ClientConfig) -> Result<reqwest::Client, String> {
 }
 
 /// Replaces the most common cause of a failed directory connection with a message that has a next step.
-pub fn unreached(why: String) -> String {
+pub fn explain_connection_error(why: String) -> String {
     match why.contains("UnknownIssuer") {
         true => "its certificate is signed by an untrusted CA; specify that CA with --ca-file".to_owned(),
         false => why,
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `explain_connection_error`")]
+pub use self::explain_connection_error as unreached;

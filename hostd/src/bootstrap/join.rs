@@ -6,13 +6,13 @@ use std::time::Duration;
 use consensus::pki::identity::{KEY_FILE, write_private};
 use consensus::pki::{HostKey, Identity, PkiError, WrongTime, certificate_key_fingerprint};
 use consensus::platform::Clock;
-use hostd_api::site::{HostJoinAnswer, HostJoinRequest};
+use hostd_api::site::{HostJoinRequest, HostJoinResponse};
 use hostd_api::{JoinToken, Problem, SecretText};
 use jiff::Timestamp;
 use statemachine::command::HostCandidate;
 use tokio::time::Instant;
 
-use super::pin::{self, Calendar};
+use super::pin::{self, ValidityCheck};
 use super::{BootstrapError, known_peers};
 use crate::config::Config;
 use crate::facts;
@@ -25,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// The result of contacting one address.
 enum Attempt {
-    Accepted(HostJoinAnswer),
+    Accepted(HostJoinResponse),
     /// No response, or a transient error.
     Transient(String),
     Rejected(Problem),
@@ -56,7 +56,7 @@ pub async fn request_join(
     let reply = try_all_addresses(&token, clock, &request).await?;
     let identity = accept(&token, &key, &reply)?;
     // Store the peers before the identity, whose presence marks the join as complete.
-    known_peers::keep(&config.identity_dir(), &reply.peers)?;
+    known_peers::save_peers(&config.identity_dir(), &reply.peers)?;
     identity.save(&config.identity_dir())?;
     Ok(identity)
 }
@@ -107,8 +107,8 @@ async fn try_all_addresses(
     token: &JoinToken,
     clock: &Arc<dyn Clock>,
     request: &HostJoinRequest,
-) -> Result<HostJoinAnswer, BootstrapError> {
-    let http = client(token, clock, Calendar::Kept)?;
+) -> Result<HostJoinResponse, BootstrapError> {
+    let http = client(token, clock, ValidityCheck::Kept)?;
     let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
         let mut tried = Vec::new();
@@ -130,7 +130,7 @@ async fn try_all_addresses(
         }
         // A retry cannot fix a wrong clock.
         if let Some((address, wrong)) = wrong_time {
-            let there = time_at(&client(token, clock, Calendar::Ignored)?, &address).await;
+            let there = time_at(&client(token, clock, ValidityCheck::Ignored)?, &address).await;
             return Err(BootstrapError::Clock { address, wrong, there });
         }
         if others == token.addresses.len() || Instant::now() >= deadline {
@@ -140,7 +140,11 @@ async fn try_all_addresses(
     }
 }
 
-fn client(token: &JoinToken, clock: &Arc<dyn Clock>, calendar: Calendar) -> Result<reqwest::Client, BootstrapError> {
+fn client(
+    token: &JoinToken,
+    clock: &Arc<dyn Clock>,
+    calendar: ValidityCheck,
+) -> Result<reqwest::Client, BootstrapError> {
     let tls = pin::client_config(token.site, token.ca, calendar, clock.clone()).map_err(PkiError::Tls)?;
     reqwest::Client::builder()
         .use_preconfigured_tls(tls)
@@ -185,7 +189,7 @@ async fn try_address(client: &reqwest::Client, address: &str, request: &HostJoin
 }
 
 /// Verifies that the response is from the CA that the token pins, and for this host's key.
-fn accept(token: &JoinToken, key: &HostKey, reply: &HostJoinAnswer) -> Result<Identity, BootstrapError> {
+fn accept(token: &JoinToken, key: &HostKey, reply: &HostJoinResponse) -> Result<Identity, BootstrapError> {
     let bad = |why| Err(BootstrapError::BadAnswer { why });
     if certificate_key_fingerprint(&reply.ca_certificate)? != token.ca {
         return bad("its CA is not the one that the token pins");

@@ -20,7 +20,7 @@ pub const OTHER_AUTHORITY: &str = "the server is not of the site that the token 
 
 /// Whether a certificate's validity period is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Calendar {
+pub enum ValidityCheck {
     /// Required before a token is sent. A joining host has no log, so it cannot know that the server was removed from
     /// the site; certificate expiry is its only protection.
     Kept,
@@ -32,7 +32,7 @@ pub enum Calendar {
 pub fn client_config(
     site: SiteId,
     authority: Fingerprint,
-    validity_check: Calendar,
+    validity_check: ValidityCheck,
     clock: Arc<dyn Clock>,
 ) -> Result<ClientConfig, Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -43,19 +43,19 @@ pub fn client_config(
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    config.time_provider = Arc::new(ClockOfHost(clock));
+    config.time_provider = Arc::new(HostTimeProvider(clock));
     Ok(config)
 }
 
-struct ClockOfHost(Arc<dyn Clock>);
+struct HostTimeProvider(Arc<dyn Clock>);
 
-impl fmt::Debug for ClockOfHost {
+impl fmt::Debug for HostTimeProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ClockOfHost")
     }
 }
 
-impl TimeProvider for ClockOfHost {
+impl TimeProvider for HostTimeProvider {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(Duration::from_millis(self.0.wall_ms())))
     }
@@ -66,7 +66,7 @@ impl TimeProvider for ClockOfHost {
 struct PinnedAuthority {
     site: SiteId,
     authority: Fingerprint,
-    validity_check: Calendar,
+    validity_check: ValidityCheck,
     provider: Arc<CryptoProvider>,
 }
 
@@ -97,8 +97,8 @@ impl ServerCertVerifier for PinnedAuthority {
             .build()
             .map_err(|_| Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let now = match self.validity_check {
-            Calendar::Kept => now,
-            Calendar::Ignored => Validity::of_der(end_entity).map_or(now, |validity| validity.nearest_time(now)),
+            ValidityCheck::Kept => now,
+            ValidityCheck::Ignored => Validity::of_der(end_entity).map_or(now, |validity| validity.nearest_time(now)),
         };
         verifier.verify_server_cert(end_entity, intermediates, &expected, ocsp_response, now)
     }
@@ -151,13 +151,13 @@ mod tests {
     }
 
     fn verify(pinned: (SiteId, Fingerprint), chain: &[CertificateDer<'static>]) -> Result<(), Error> {
-        verify_at(pinned, chain, Calendar::Kept, NOW_MS)
+        verify_at(pinned, chain, ValidityCheck::Kept, NOW_MS)
     }
 
     fn verify_at(
         (site, authority): (SiteId, Fingerprint),
         chain: &[CertificateDer<'static>],
-        validity_check: Calendar,
+        validity_check: ValidityCheck,
         now_ms: u64,
     ) -> Result<(), Error> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -178,8 +178,8 @@ mod tests {
             (NOW_MS + YEAR_MS / 2, true),
             (NOW_MS + 2 * YEAR_MS, false),
         ] {
-            assert_eq!(verify_at(pinned, &chain, Calendar::Kept, now_ms).is_ok(), is_good, "{now_ms}");
-            verify_at(pinned, &chain, Calendar::Ignored, now_ms).unwrap();
+            assert_eq!(verify_at(pinned, &chain, ValidityCheck::Kept, now_ms).is_ok(), is_good, "{now_ms}");
+            verify_at(pinned, &chain, ValidityCheck::Ignored, now_ms).unwrap();
         }
     }
 

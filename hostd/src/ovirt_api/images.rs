@@ -7,7 +7,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hostd_api::Problem;
 use ovirt::Fault;
-use ovirt::imageio::{self, Step};
+use ovirt::imageio::{self, TransferAction};
 
 use super::backend::Client;
 use super::{read_body, status_code, text};
@@ -39,15 +39,15 @@ async fn transfer(client: Client, parts: &Parts, mut body: Body) -> Result<Respo
         body: if parts.method == Method::PATCH { read_body(std::mem::take(&mut body)).await? } else { Vec::new() },
     };
     let response = match imageio::translate(client.clone().into_site(), request).await? {
-        Step::Respond(json) if json.is_null() => return Ok(StatusCode::OK.into_response()),
-        Step::Respond(json) => return Ok(Json(json).into_response()),
-        Step::Read { path, etag } => {
+        TransferAction::Respond(json) if json.is_null() => return Ok(StatusCode::OK.into_response()),
+        TransferAction::Respond(json) => return Ok(Json(json).into_response()),
+        TransferAction::Read { path, etag } => {
             let request = client.request("GET", &path).header(header::IF_MATCH, etag);
             let ranges = parts.headers.get_all(header::RANGE).iter();
             let request = ranges.fold(request, |request, range| request.header(header::RANGE, range));
             client.execute(request, Body::empty()).await?
         }
-        Step::Write { path } => client.execute(client.request("PUT", &path), body).await?,
+        TransferAction::Write { path } => client.execute(client.request("PUT", &path), body).await?,
     };
     match response.status() {
         StatusCode::NO_CONTENT => Ok(StatusCode::OK.into_response()),

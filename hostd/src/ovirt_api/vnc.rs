@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 use super::Server;
-use crate::auth::{Peer, Shown};
+use crate::auth::{Peer, PresentedCredentials};
 use crate::host::Host;
 use crate::operations::Requester;
 use crate::operations::access::RequestScope;
@@ -32,7 +32,13 @@ const FAILURE_DELAY: Duration = Duration::from_secs(1);
 /// The caller, as `/v1/vms/{vm}/screen` would authenticate them.
 pub(super) fn requester(host: &Arc<Host>, peer: Peer, token: &SecretText, vm: &str) -> Result<Requester, Problem> {
     let scope = RequestScope { vm: Some(vm), is_historical: false, permissions: &[Permission::VmConsole] };
-    Requester::authenticate(host.clone(), peer, Shown::Authorization(&format!("Bearer {}", token.expose())), 0, scope)
+    Requester::authenticate(
+        host.clone(),
+        peer,
+        PresentedCredentials::Authorization(&format!("Bearer {}", token.expose())),
+        0,
+        scope,
+    )
 }
 
 /// Never returns.

@@ -9,7 +9,7 @@ use statemachine::HostId;
 use statemachine::command::Actor;
 use statemachine::state::{RememberedKey, Sealed};
 
-use crate::test_host::{Answered, DEADLINE, TestHost, root, sentence, stranger};
+use crate::test_host::{DEADLINE, TestHost, TestResponse, root, sentence, stranger};
 
 /// A site with the VMs `mine` and `theirs`, and the bearer of a token of `ann`, who has this role on the first.
 async fn site(role: &str) -> (TestHost, String) {
@@ -30,7 +30,7 @@ async fn site(role: &str) -> (TestHost, String) {
     (host, format!("Bearer {}", created["token"].as_str().unwrap()))
 }
 
-async fn call_as_ann((host, bearer): &(TestHost, String), method: Method, path: &str, body: &str) -> Answered {
+async fn call_as_ann((host, bearer): &(TestHost, String), method: Method, path: &str, body: &str) -> TestResponse {
     host.request(stranger(), method, path, &[("authorization", bearer)], body).await
 }
 

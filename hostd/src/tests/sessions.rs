@@ -4,13 +4,13 @@ use axum::body::Body;
 use axum::http::{Method, Request, StatusCode, header};
 use serde_json::Value;
 
-use crate::test_host::{Answered, TestHost, root, sentence, stranger};
+use crate::test_host::{TestHost, TestResponse, root, sentence, stranger};
 
 const OWN_PAGE: (&str, &str) = ("sec-fetch-site", "same-origin");
 const JSON: (&str, &str) = ("content-type", "application/json");
 
 /// Signs in as the portal does, and returns the session cookie.
-async fn sign_in(host: &TestHost, secret: &str) -> Result<String, Answered> {
+async fn sign_in(host: &TestHost, secret: &str) -> Result<String, TestResponse> {
     let body = serde_json::json!({ "secret": secret }).to_string();
     let request = Request::post("/v1/session").header(OWN_PAGE.0, OWN_PAGE.1).header(JSON.0, JSON.1);
     let response = host.send(stranger(), request.body(Body::from(body)).unwrap()).await;
@@ -33,7 +33,7 @@ fn pair(cookie: &str) -> &str {
     cookie.split(';').next().unwrap()
 }
 
-async fn call_with_cookie(host: &TestHost, cookie: &str, method: Method, path: &str, body: &str) -> Answered {
+async fn call_with_cookie(host: &TestHost, cookie: &str, method: Method, path: &str, body: &str) -> TestResponse {
     host.request(stranger(), method, path, &[OWN_PAGE, JSON, ("cookie", pair(cookie))], body).await
 }
 

@@ -3,7 +3,7 @@
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::test_host::{Answered, DEADLINE, TestHost, root, sentence, stranger};
+use crate::test_host::{DEADLINE, TestHost, TestResponse, root, sentence, stranger};
 
 const MIB: u64 = 1 << 20;
 
@@ -14,13 +14,13 @@ struct Site {
 }
 
 #[track_caller]
-fn assert_ok(response: Answered) -> Value {
+fn assert_ok(response: TestResponse) -> Value {
     assert_eq!(response.0, StatusCode::OK, "{}", response.1);
     response.1
 }
 
 #[track_caller]
-fn assert_needs(response: Answered, role: &str) {
+fn assert_needs(response: TestResponse, role: &str) {
     assert_eq!(response.0, StatusCode::FORBIDDEN, "{}", response.1);
     assert!(sentence(&response).contains(&format!("needs the role {role}")), "{}", response.1);
 }
@@ -66,7 +66,7 @@ impl Site {
         self.root(Method::POST, "/v1/templates", json!({"name": name, "from": {"vm": "web"}})).await;
     }
 
-    async fn ann(&self, method: Method, path: &str, body: Value) -> Answered {
+    async fn ann(&self, method: Method, path: &str, body: Value) -> TestResponse {
         self.host.request(stranger(), method, path, &[("authorization", &self.bearer)], &body.to_string()).await
     }
 

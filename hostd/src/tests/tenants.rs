@@ -8,7 +8,7 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use statemachine::state::Permission;
 
-use crate::test_host::{Answered, DEADLINE, TestHost, root, stranger};
+use crate::test_host::{DEADLINE, TestHost, TestResponse, root, stranger};
 
 const UNUSED_ID: &str = "11111111-2222-4333-8444-555555555555";
 
@@ -40,7 +40,7 @@ impl Site {
         self.set_up(Method::POST, "/v1/role-assignments", body).await;
     }
 
-    async fn call(&self, bearer: &str, method: &str, path: &str, body: &Value) -> Answered {
+    async fn call(&self, bearer: &str, method: &str, path: &str, body: &Value) -> TestResponse {
         let method = method.to_uppercase().parse().unwrap();
         self.0.request(stranger(), method, path, &[("authorization", bearer)], &body.to_string()).await
     }

@@ -6,12 +6,12 @@ use base64::prelude::BASE64_STANDARD;
 use hostd_api::transfer::DEFINITION_MAX_BYTES;
 use serde_json::{Value, json};
 
-use crate::test_host::{Answered, TestHost, sentence};
+use crate::test_host::{TestHost, TestResponse, sentence};
 
 const PROXMOX: &str =
     "name: web\nmemory: 64\nonboot: 1\nvirtio0: local:101/a.qcow2\nnet0: virtio=02:00:00:00:00:01,bridge=vmbr0,tag=7\n";
 
-async fn preview(host: &TestHost, content: &str, mut options: Value) -> Answered {
+async fn preview(host: &TestHost, content: &str, mut options: Value) -> TestResponse {
     options["file_name"] = json!("101.conf");
     options["content_base64"] = json!(BASE64_STANDARD.encode(content));
     host.post("/v1/imports/preview", &options.to_string()).await

@@ -22,7 +22,7 @@ use statemachine::storage::BackupSource;
 
 use crate::error::reject;
 use crate::program::Program;
-use crate::{At, Result, store};
+use crate::{PathContext, Result, store};
 
 const UMOUNT: Program = Program { name: "umount", package: "mount" };
 const FUSE_SUPER_MAGIC: u32 = 0x6573_5546;

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::direct::Direct;
+use crate::direct::DirectFile;
 use crate::qemu_img::{self, Node};
 use crate::volumes::Layer;
-use crate::{At, Result};
+use crate::{PathContext, Result};
 
 /// Size of one `qemu-img map` call. Bounds the memory used by the map of a fragmented disk.
 pub(crate) const WINDOW_BYTES: u64 = 16 << 30;
@@ -25,7 +25,7 @@ pub struct Extent {
     pub dirty: bool,
 }
 
-fn mapped(chain: &[Layer], range: Range<u64>, mut take: impl FnMut(qemu_img::Mapped) -> Result) -> Result {
+fn mapped(chain: &[Layer], range: Range<u64>, mut take: impl FnMut(qemu_img::MappedRange) -> Result) -> Result {
     let node = Node::chain(chain);
     for start in range.clone().step_by(WINDOW_BYTES as usize) {
         qemu_img::map(&node, start, WINDOW_BYTES.min(range.end - start), &|_| Ok(()))?
@@ -73,7 +73,7 @@ pub fn read_sparse(
     chunk_bytes: u64,
     take: &mut dyn FnMut(Range<u64>, Option<Fill<'_>>) -> Result,
 ) -> Result {
-    let files = chain.iter().map(|layer| Direct::open(&layer.path, false)).collect::<Result<Vec<_>>>()?;
+    let files = chain.iter().map(|layer| DirectFile::open(&layer.path, false)).collect::<Result<Vec<_>>>()?;
     let mut compressed = Compressed::new(chain, range.end);
     mapped(chain, range, |it| {
         if it.zero {

@@ -7,21 +7,21 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{OFlags, fcntl_setfl};
 
-use crate::{At, Result};
+use crate::{PathContext, Result};
 
 pub const BLOCK: usize = 4096;
 
-pub struct Direct {
+pub struct DirectFile {
     file: File,
     path: PathBuf,
     /// False if the file system does not support `O_DIRECT`. Such file systems are local to one host.
     pub is_direct: bool,
 }
 
-impl Direct {
-    pub fn open(path: &Path, write: bool) -> Result<Direct> {
+impl DirectFile {
+    pub fn open(path: &Path, write: bool) -> Result<DirectFile> {
         let file = File::options().read(true).write(write).open(path).at("open", path)?;
-        Ok(Direct { is_direct: fcntl_setfl(&file, OFlags::DIRECT).is_ok(), file, path: path.to_owned() })
+        Ok(DirectFile { is_direct: fcntl_setfl(&file, OFlags::DIRECT).is_ok(), file, path: path.to_owned() })
     }
 
     pub fn bytes(&self) -> Result<u64> {
@@ -47,7 +47,7 @@ impl Direct {
         Ok(buffer[skip..skip + len].to_vec())
     }
 
-    /// Like [`Direct::read`], but without a copy if the range and the buffer are aligned.
+    /// Like [`DirectFile::read`], but without a copy if the range and the buffer are aligned.
     pub fn read_into(&self, offset: u64, buffer: &mut [u8]) -> Result {
         if !is_aligned(offset, buffer) || self.file.read_exact_at(buffer, offset).is_err() {
             buffer.copy_from_slice(&self.read(offset, buffer.len())?);
@@ -82,7 +82,7 @@ pub fn aligned(allocation: &mut Vec<u8>, len: usize) -> &mut [u8] {
 
 /// Shortens a file to `bytes`, durably, if it is longer.
 pub(crate) fn truncate(path: &Path, bytes: u64) -> Result {
-    let opened = Direct::open(path, true)?;
+    let opened = DirectFile::open(path, true)?;
     if opened.bytes()? <= bytes {
         return Ok(());
     }

@@ -11,11 +11,11 @@ use statemachine::state::DiskFormat;
 use vmm_control::image::header::{self, HEADER_REGION_BYTES};
 
 use crate::content::WINDOW_BYTES;
-use crate::direct::{self, BLOCK, Direct};
+use crate::direct::{self, BLOCK, DirectFile};
 use crate::error::reject;
-use crate::qemu_img::{self, Mapped, Node};
+use crate::qemu_img::{self, MappedRange, Node};
 use crate::volumes::Layer;
-use crate::{At, Result};
+use crate::{PathContext, Result};
 
 /// Ranges are widened to this size, which bounds their number however fragmented the disk is.
 const RANGE_BYTES: u64 = 1 << 20;
@@ -28,8 +28,8 @@ const WINDOWS_KEPT: usize = 2;
 pub struct ChainReader {
     node: Node,
     size_bytes: u64,
-    files: Vec<Direct>,
-    windows: Mutex<VecDeque<(u64, Arc<Vec<Mapped>>)>>,
+    files: Vec<DirectFile>,
+    windows: Mutex<VecDeque<(u64, Arc<Vec<MappedRange>>)>>,
     /// The ranges that may hold data other than zeros.
     pub data: Vec<Range<u64>>,
     /// The ranges that may be allocated in the newer layers.
@@ -42,7 +42,7 @@ impl ChainReader {
         let mut reader = ChainReader {
             node: Node::chain(chain),
             size_bytes,
-            files: chain.iter().map(|layer| Direct::open(&layer.path, false)).collect::<Result<_>>()?,
+            files: chain.iter().map(|layer| DirectFile::open(&layer.path, false)).collect::<Result<_>>()?,
             windows: Mutex::default(),
             data: Vec::new(),
             changed: Vec::new(),
@@ -68,7 +68,7 @@ impl ChainReader {
     }
 
     /// The map of the window that contains `offset`. It covers the window without a gap.
-    fn window(&self, offset: u64) -> Result<Arc<Vec<Mapped>>> {
+    fn window(&self, offset: u64) -> Result<Arc<Vec<MappedRange>>> {
         let start = offset - offset % WINDOW_BYTES;
         let mut windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, map)) = windows.iter().find(|(at, _)| *at == start) {
@@ -117,7 +117,7 @@ impl ChainReader {
 
 /// The file offset after which a layer cannot have data. qemu-img reads the missing end of a file as zeros, so it
 /// reports neither lost clusters nor lost L2 tables.
-fn data_limit(layer: &Layer, file: &Direct) -> Result<u64> {
+fn data_limit(layer: &Layer, file: &DirectFile) -> Result<u64> {
     let bytes = file.bytes()?;
     if layer.format == DiskFormat::Raw {
         return Ok(bytes.next_multiple_of(BLOCK as u64));
@@ -137,7 +137,7 @@ fn data_limit(layer: &Layer, file: &Direct) -> Result<u64> {
     Ok(bytes.next_multiple_of(header.cluster_bytes()))
 }
 
-fn add_range(ranges: &mut Vec<Range<u64>>, extent: &Mapped, size_bytes: u64) {
+fn add_range(ranges: &mut Vec<Range<u64>>, extent: &MappedRange, size_bytes: u64) {
     let start = extent.start - extent.start % RANGE_BYTES;
     let end = (extent.start + extent.length).next_multiple_of(RANGE_BYTES).min(size_bytes);
     match ranges.last_mut().filter(|last| start <= last.end) {
@@ -148,7 +148,7 @@ fn add_range(ranges: &mut Vec<Range<u64>>, extent: &Mapped, size_bytes: u64) {
 
 /// Writes a raw volume without leaving its data in the page cache.
 pub struct RawWriter {
-    direct: Direct,
+    direct: DirectFile,
     /// For the end of a disk whose size is not a multiple of the block size.
     buffered: File,
     path: PathBuf,
@@ -156,7 +156,7 @@ pub struct RawWriter {
 
 impl RawWriter {
     pub fn open(path: &Path, size_bytes: u64) -> Result<RawWriter> {
-        let direct = Direct::open(path, true)?;
+        let direct = DirectFile::open(path, true)?;
         let available = direct.bytes()?;
         if available < size_bytes {
             return reject(format!("{} has {available} bytes, and the disk {size_bytes}", path.display()));

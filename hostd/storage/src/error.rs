@@ -34,11 +34,11 @@ fn advice(cause: &io::Error) -> &'static str {
 }
 
 /// Adds the operation and the path to an I/O error.
-pub trait At<T> {
+pub trait PathContext<T> {
     fn at(self, verb: &'static str, path: &Path) -> Result<T>;
 }
 
-impl<T, E: Into<io::Error>> At<T> for std::result::Result<T, E> {
+impl<T, E: Into<io::Error>> PathContext<T> for std::result::Result<T, E> {
     fn at(self, verb: &'static str, path: &Path) -> Result<T> {
         self.map_err(|cause| Error::Io { verb, path: path.to_owned(), cause: cause.into() })
     }

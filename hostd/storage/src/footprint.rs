@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use crate::content::{self, Extent};
 use crate::volumes::Layer;
 use crate::work::used_bytes;
-use crate::{At, Result};
+use crate::{PathContext, Result};
 
 /// The space that a volume occupies. Holes in a file do not count.
 pub(crate) fn allocated(layer: &Layer) -> Result<u64> {

@@ -8,7 +8,7 @@ use crate::medium::Medium;
 use crate::store::{self, Store};
 use crate::{Result, lvm, ovirt, records, volume_group};
 
-pub struct Found {
+pub struct DiscoveredDomain {
     /// Its LUNs are in the order of the description's layout.
     pub store: Store,
     pub description: Description,
@@ -20,6 +20,10 @@ pub struct Found {
     pub notes: Vec<String>,
     pub ovirt: Option<ovirt::Domain>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `DiscoveredDomain`")]
+pub use self::DiscoveredDomain as Found;
 
 /// The Quorate domains on the medium. A domain without a metadata record was not created completely, and is skipped.
 fn quorate_domains(medium: &Medium) -> Result<Vec<Store>> {
@@ -48,7 +52,7 @@ pub(crate) fn has_domain(medium: &Medium) -> Result<bool> {
 }
 
 /// Scans `medium` for a domain to import into the site of `state`.
-pub fn look(medium: &Medium, state: &State) -> Result<Found> {
+pub fn discover(medium: &Medium, state: &State) -> Result<DiscoveredDomain> {
     let mut store = match &quorate_domains(medium)?[..] {
         [] => return ovirt::scan(medium, state),
         [one] => one.clone(),
@@ -70,5 +74,16 @@ pub fn look(medium: &Medium, state: &State) -> Result<Found> {
         (*devices, store.layout) = (ordered, description.layout.clone());
     }
     let is_attached = !head.detached && state.site.as_ref().is_none_or(|site| site.id != head.site);
-    Ok(Found { store, description, generation: head.generation, is_attached, notes: Vec::new(), ovirt: None })
+    Ok(DiscoveredDomain {
+        store,
+        description,
+        generation: head.generation,
+        is_attached,
+        notes: Vec::new(),
+        ovirt: None,
+    })
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `discover`")]
+pub use self::discover as look;

@@ -18,7 +18,7 @@ use statemachine::storage::Iscsi;
 use crate::error::reject;
 use crate::program::Program;
 use crate::system::{BlockDevice, System, attribute, entries, file_name};
-use crate::{At, Error, Result};
+use crate::{Error, PathContext, Result};
 
 const ISCSIADM: Program = Program { name: "iscsiadm", package: "open-iscsi" };
 /// Delay between login attempts at a failing portal while the target has another session.

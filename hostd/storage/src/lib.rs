@@ -56,7 +56,11 @@ pub mod work;
 
 pub use self::nfs::mount_repository;
 pub use self::repository::repository_location;
-pub use error::{At, Error, Result};
+pub use error::{Error, PathContext, Result};
+
+#[doc(hidden)]
+#[deprecated(note = "use `PathContext`")]
+pub use self::PathContext as At;
 
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use statemachine::storage::extents::EXTENT_BYTES;
-use statemachine::storage::{DomainPlace, LunName, size_in_words};
+use statemachine::storage::{DomainPlace, LunName, format_size};
 
 use crate::error::reject;
 use crate::iscsi::Session;
@@ -19,7 +19,7 @@ use crate::medium::Medium;
 use crate::program::Program;
 use crate::store::Store;
 use crate::system::{BlockDevice, System, entries, file_name};
-use crate::{At, Result, lvm};
+use crate::{PathContext, Result, lvm};
 
 const MULTIPATH: Program = Program { name: "multipath", package: "multipath-tools" };
 const MULTIPATHD: Program = Program { name: "multipathd", package: "multipath-tools" };
@@ -252,7 +252,7 @@ pub(crate) fn require_size(system: &System, node: &Path, bytes: u64) -> Result {
         refresh_size(system, node)?;
     }
     let Some(found) = too_small() else { return Ok(()) };
-    let [found, bytes] = [found, bytes].map(size_in_words);
+    let [found, bytes] = [found, bytes].map(format_size);
     let cause = format!("it has {found} on this host after a rescan, and its domain needs {bytes}; check the array");
     Err(io::Error::other(cause)).at("use", node)
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use statemachine::storage::Lun;
 use statemachine::storage::extents::{EXTENT_BYTES, Extents};
 
-use crate::direct::Direct;
+use crate::direct::DirectFile;
 use crate::error::reject;
 use crate::{Error, Result};
 
@@ -23,14 +23,18 @@ pub struct Group {
     pub tags: Vec<String>,
     /// In the order of the devices that it was read from.
     pub luns: Vec<Lun>,
-    pub volumes: BTreeMap<String, Logical>,
+    pub volumes: BTreeMap<String, LogicalVolume>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Logical {
+pub struct LogicalVolume {
     pub tags: Vec<String>,
     pub extents: Vec<Extents>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `LogicalVolume`")]
+pub use self::LogicalVolume as Logical;
 
 /// The LVM label at the start of a physical volume.
 pub struct Label {
@@ -44,7 +48,7 @@ fn number(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 pub fn label(device: &Path) -> Result<Option<Label>> {
-    let start = Direct::open(device, false)?.read(0, 4 * SECTOR as usize)?;
+    let start = DirectFile::open(device, false)?.read(0, 4 * SECTOR as usize)?;
     let parse = |sector: &[u8]| {
         let header = sector.get(number(sector, 20)? as u32 as usize..)?;
         // Two zero-terminated lists of (offset, size): data areas, then metadata areas.
@@ -58,7 +62,7 @@ pub fn label(device: &Path) -> Result<Option<Label>> {
 /// Reads the newest metadata text from the ring buffer after the area header. oVirt stores metadata only on its first
 /// device.
 fn text(device: &Path, area: u64) -> Result<Option<String>> {
-    let device = Direct::open(device, false)?;
+    let device = DirectFile::open(device, false)?;
     let header = device.read(area, SECTOR as usize)?;
     let [ring, offset, len] = [32, 40, 48].map(|at| number(&header, at).unwrap_or(0));
     let is_ignored = header[60] & 1 == 1;
@@ -76,7 +80,7 @@ fn text(device: &Path, area: u64) -> Result<Option<String>> {
 /// Whether the metadata area of this physical volume is intact, and no metadata was ever committed to it.
 pub(crate) fn is_unused(device: &Path, label: &Label) -> Result<bool> {
     let Some(area) = label.metadata else { return Ok(false) };
-    let header = Direct::open(device, false)?.read(area, SECTOR as usize)?;
+    let header = DirectFile::open(device, false)?.read(area, SECTOR as usize)?;
     Ok(&header[4..20] == AREA_MAGIC && header[40..56].iter().all(|byte| *byte == 0))
 }
 
@@ -146,7 +150,7 @@ fn group(name: String, section: &Section, ids: &[String]) -> Result<Group> {
     };
     let logical = |(name, it): (&String, &Section)| {
         let runs: BTreeMap<u32, Extents> = it.sections.values().map(run).collect::<Option<_>>()?;
-        Some((name.clone(), Logical { tags: it.list("tags").to_vec(), extents: runs.into_values().collect() }))
+        Some((name.clone(), LogicalVolume { tags: it.list("tags").to_vec(), extents: runs.into_values().collect() }))
     };
     section.number("extent_size").filter(|sectors| u64::from(*sectors) * SECTOR == EXTENT_BYTES).ok_or_else(foreign)?;
     let volumes = section.sections.get("logical_volumes").into_iter().flat_map(|all| &all.sections);

@@ -13,7 +13,7 @@ use statemachine::storage::{DomainId, VolumeId};
 use crate::program::Program;
 use crate::store::Piece;
 use crate::system::{BlockDevice, System};
-use crate::{At, Result, lun};
+use crate::{PathContext, Result, lun};
 
 const DMSETUP: Program = Program { name: "dmsetup", package: "dmsetup" };
 const SECTOR: u64 = 512;

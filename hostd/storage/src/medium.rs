@@ -7,7 +7,7 @@ use statemachine::storage::{DomainPlace, LunName};
 
 use crate::error::reject;
 use crate::system::System;
-use crate::{At, Result, iscsi, lun, nfs};
+use crate::{PathContext, Result, iscsi, lun, nfs};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Medium {

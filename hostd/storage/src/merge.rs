@@ -15,7 +15,7 @@ use serde_json::json;
 use statemachine::state::DiskFormat;
 use vmm_control::image::header::{self, HEADER_REGION_BYTES, Header};
 
-use crate::direct::{self, BLOCK, Direct};
+use crate::direct::{self, BLOCK, DirectFile};
 use crate::error::reject;
 use crate::qemu_img::{self, Node};
 use crate::volumes::Layer;
@@ -114,7 +114,7 @@ impl<'a> Merge<'a> {
 
 impl Rewrite {
     fn of(chain: &[Layer], child_bytes: u64, parent: &Header) -> Result<Rewrite> {
-        let (file, cluster) = (Direct::open(&chain[1].path, false)?, parent.cluster_bytes());
+        let (file, cluster) = (DirectFile::open(&chain[1].path, false)?, parent.cluster_bytes());
         let (unit, per_table) = (cluster.max(COMMIT_GRANULARITY), cluster / 8);
         let l1 = read_entries(&file, parent.l1_offset, parent.l1_entries)?;
         let (mut rewrite, mut next) = (Rewrite { parent: parent.clone(), to_pin: BTreeSet::new(), new_bytes: 0 }, 0);
@@ -160,11 +160,11 @@ fn read_header(layer: &Layer) -> Result<Option<Header>> {
     if layer.format == DiskFormat::Raw {
         return Ok(None);
     }
-    let file = Direct::open(&layer.path, false)?;
+    let file = DirectFile::open(&layer.path, false)?;
     Ok(header::parse(&layer.path, &file.read(0, HEADER_REGION_BYTES)?, file.bytes()?).ok())
 }
 
-fn read_entries(file: &Direct, offset: u64, count: u64) -> Result<Vec<u64>> {
+fn read_entries(file: &DirectFile, offset: u64, count: u64) -> Result<Vec<u64>> {
     Ok(file.read(offset, count as usize * 8)?.as_chunks::<8>().0.iter().copied().map(u64::from_be_bytes).collect())
 }
 
@@ -182,7 +182,7 @@ fn pin(path: &Path, header: &Header, clusters: &BTreeSet<u64>, check_permit: &dy
         let path = path.display();
         Error::Refused(format!("cannot merge into {path}: compressed data has no refcount; run `qemu-img check` on it"))
     };
-    let file = Direct::open(path, true)?;
+    let file = DirectFile::open(path, true)?;
     let (width, file_bytes) = ((1usize << header.refcount_order) / 8, file.bytes()?);
     let per_block = header.cluster_bytes() / width as u64;
     let table = read_entries(&file, header.reftable_offset, header.reftable_clusters * header.cluster_bytes() / 8)?;

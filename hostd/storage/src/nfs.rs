@@ -10,7 +10,7 @@ use rustix::thread::{capabilities, set_capabilities};
 use crate::error::ignore_kind;
 use crate::medium::Access;
 use crate::program::Program;
-use crate::{At, Result};
+use crate::{PathContext, Result};
 
 const MOUNT: Program = Program { name: "mount.nfs", package: "nfs-common" };
 const UNMOUNT: Program = Program { name: "umount.nfs", package: "nfs-common" };

@@ -8,15 +8,15 @@ use std::path::Path;
 use vmm_control::image::header;
 
 use crate::Result;
-use crate::direct::Direct;
-use crate::qemu_img::{self, Mapped, Node, Watch};
+use crate::direct::DirectFile;
+use crate::qemu_img::{self, MappedRange, Node, ProgressCallback};
 
 const CLUSTER_BYTES: usize = 64 << 10;
 const FEATURE_NAMES: usize = 0x6803_f857;
 
 /// `map` is that of the whole image, and `bytes` the length of its file.
-pub(crate) fn is_plain(path: &Path, bytes: u64, map: &[Mapped], watch: Watch<'_>) -> Result<bool> {
-    let file = Direct::open(path, false)?;
+pub(crate) fn is_plain(path: &Path, bytes: u64, map: &[MappedRange], watch: ProgressCallback<'_>) -> Result<bool> {
+    let file = DirectFile::open(path, false)?;
     let start = file.read(0, CLUSTER_BYTES)?;
     let Ok(header) = header::parse(path, &start, bytes) else { return Ok(false) };
     // Compressed data has no offset. Zeros that have one are preallocated, and a conversion frees them.

@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 use statemachine::state::DiskFormat;
 use statemachine::storage::VolumeId;
 
-use crate::direct::{self, Direct};
+use crate::direct::{self, DirectFile};
 use crate::program::Program;
 use crate::volumes::Layer;
-use crate::{At, Result};
+use crate::{PathContext, Result};
 
 const QEMU_IMG: Program = Program { name: "qemu-img", package: "qemu-utils" };
 /// The paths that qemu-img needs to run.
@@ -30,7 +30,7 @@ const SYSTEM_PATHS: [&str; 8] =
 const MEMORY_MAX: u64 = 4 << 30;
 
 /// Progress callback, from 0 to 1. An error aborts the operation.
-pub type Watch<'a> = &'a dyn Fn(f64) -> Result;
+pub type ProgressCallback<'a> = &'a dyn Fn(f64) -> Result;
 
 /// An image with its backing chain.
 #[derive(Debug, Clone)]
@@ -92,7 +92,7 @@ impl Node {
     }
 
     fn cache(&self) -> &'static str {
-        let is_direct = self.files.iter().all(|file| Direct::open(file, false).is_ok_and(|it| it.is_direct));
+        let is_direct = self.files.iter().all(|file| DirectFile::open(file, false).is_ok_and(|it| it.is_direct));
         if is_direct { "none" } else { "writeback" }
     }
 }
@@ -119,7 +119,7 @@ fn sandboxed_command(reads: &[PathBuf], writes: &[PathBuf]) -> Result<Command> {
 }
 
 /// Runs qemu-img and parses the progress lines, `(12.34/100%)`, that it prints with `-p`.
-fn run_with_progress(command: &mut Command, watch: Watch<'_>) -> Result<String> {
+fn run_with_progress(command: &mut Command, watch: ProgressCallback<'_>) -> Result<String> {
     let on_output = |printed: &[u8]| {
         let last = String::from_utf8_lossy(&printed[printed.len().saturating_sub(40)..]).into_owned();
         let percent = last.rsplit_once("/100%").and_then(|(before, _)| before.rsplit_once('(')?.1.parse::<f64>().ok());
@@ -139,7 +139,7 @@ fn without_options(message: &str) -> String {
     }
 }
 
-fn query<T: DeserializeOwned>(arguments: &[&str], node: &Node, watch: Watch<'_>) -> Result<T> {
+fn query<T: DeserializeOwned>(arguments: &[&str], node: &Node, watch: ProgressCallback<'_>) -> Result<T> {
     let output = run_with_progress(
         sandboxed_command(&node.files, &[])?.args(arguments).args(["--output", "json", &node.name()]),
         watch,
@@ -164,7 +164,7 @@ impl Info {
     }
 }
 
-pub fn info(node: &Node, watch: Watch<'_>) -> Result<Info> {
+pub fn info(node: &Node, watch: ProgressCallback<'_>) -> Result<Info> {
     // `qemu-img info` opens only the top layer, and rejects options for the others.
     let mut top = node.clone();
     top.options.get_mut("backing").map(Value::take);
@@ -172,22 +172,22 @@ pub fn info(node: &Node, watch: Watch<'_>) -> Result<Info> {
 }
 
 /// The size of a qcow2 image with this content.
-pub fn measure(node: &Node, watch: Watch<'_>) -> Result<u64> {
+pub fn measure(node: &Node, watch: ProgressCallback<'_>) -> Result<u64> {
     #[derive(Deserialize)]
-    struct Measured {
+    struct MeasureOutput {
         required: u64,
     }
-    query::<Measured>(&["measure", "-O", "qcow2"], node, watch).map(|measured| measured.required)
+    query::<MeasureOutput>(&["measure", "-O", "qcow2"], node, watch).map(|measured| measured.required)
 }
 
 /// Where the last used cluster of a qcow2 image ends. `None` if the image has any error or leak.
-pub fn checked_end(node: &Node, watch: Watch<'_>) -> Result<Option<u64>> {
+pub fn checked_end(node: &Node, watch: ProgressCallback<'_>) -> Result<Option<u64>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "kebab-case")]
-    struct Checked {
+    struct CheckOutput {
         image_end_offset: u64,
     }
-    match query::<Checked>(&["check"], node, watch) {
+    match query::<CheckOutput>(&["check"], node, watch) {
         Err(crate::Error::Program { .. }) => Ok(None),
         checked => checked.map(|checked| Some(checked.image_end_offset)),
     }
@@ -195,7 +195,7 @@ pub fn checked_end(node: &Node, watch: Watch<'_>) -> Result<Option<u64>> {
 
 /// A range of guest-visible data, from `qemu-img map`.
 #[derive(Debug, Clone, Copy, Deserialize)]
-pub struct Mapped {
+pub struct MappedRange {
     pub start: u64,
     pub length: u64,
     /// The index of the layer that provides the range.
@@ -209,7 +209,7 @@ pub struct Mapped {
     pub offset: Option<u64>,
 }
 
-pub fn map(node: &Node, start: u64, length: u64, watch: Watch<'_>) -> Result<Vec<Mapped>> {
+pub fn map(node: &Node, start: u64, length: u64, watch: ProgressCallback<'_>) -> Result<Vec<MappedRange>> {
     query(&["map", "--start-offset", &start.to_string(), "--max-length", &length.to_string()], node, watch)
 }
 
@@ -218,16 +218,16 @@ fn backing_arguments(parent: (VolumeId, DiskFormat)) -> [String; 5] {
 }
 
 /// Creates an empty qcow2 image in an existing file or device.
-pub fn create(path: &Path, bytes: u64, parent: Option<(VolumeId, DiskFormat)>, watch: Watch<'_>) -> Result {
+pub fn create(path: &Path, bytes: u64, parent: Option<(VolumeId, DiskFormat)>, watch: ProgressCallback<'_>) -> Result {
     let mut command = sandboxed_command(&[], &[path.to_owned()])?;
     command.args(["create", "-q", "-f", "qcow2"]).args(parent.into_iter().flat_map(backing_arguments));
     run_with_progress(command.arg(path).arg(bytes.to_string()), watch).map(drop)
 }
 
 /// Converts into an existing image, which keeps its size.
-pub fn convert(from: &Node, to: &Node, is_zero: bool, watch: Watch<'_>) -> Result {
+pub fn convert(from: &Node, to: &Node, is_zero: bool, watch: ProgressCallback<'_>) -> Result {
     let raw_file = to.files.first().filter(|path| to.options["driver"] == "raw" && path.is_file());
-    let raw_bytes = raw_file.map(|path| Direct::open(path, false)?.bytes()).transpose()?;
+    let raw_bytes = raw_file.map(|path| DirectFile::open(path, false)?.bytes()).transpose()?;
     let mut command = sandboxed_command(&from.files, &to.files)?;
     command.args([
         "convert",
@@ -258,20 +258,20 @@ pub fn extract(node: &Node, range: Range<u64>) -> Result<File> {
 }
 
 /// Commits the first layer into the second. The first is unchanged.
-pub fn commit(chain: &Node, watch: Watch<'_>) -> Result {
+pub fn commit(chain: &Node, watch: ProgressCallback<'_>) -> Result {
     let mut command = sandboxed_command(&chain.files, chain.files.get(..2).unwrap_or_default())?;
     run_with_progress(command.args(["commit", "-p", "-d", "-t", chain.cache(), &chain.name()]), watch).map(drop)
 }
 
 /// Frees the clusters of a qcow2 image that nothing refers to.
-pub fn free_leaks(path: &Path, watch: Watch<'_>) -> Result {
+pub fn free_leaks(path: &Path, watch: ProgressCallback<'_>) -> Result {
     let node = Node::single(path, "qcow2");
     let mut command = sandboxed_command(&[], &node.files)?;
     run_with_progress(command.args(["check", "-q", "-r", "leaks", "-T", node.cache(), &node.name()]), watch).map(drop)
 }
 
 /// Changes only the backing file in the header (unsafe rebase).
-pub fn rebase(path: &Path, parent: (VolumeId, DiskFormat), watch: Watch<'_>) -> Result {
+pub fn rebase(path: &Path, parent: (VolumeId, DiskFormat), watch: ProgressCallback<'_>) -> Result {
     let mut node = Node::single(path, "qcow2");
     // `qemu-img rebase -u` opens no backing file, and rejects options for one.
     node.options.as_object_mut().map(|options| options.remove("backing"));

@@ -3,33 +3,37 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use statemachine::storage::{Described, Description, DiskId, StoredVolume, VolumeId};
+use statemachine::storage::{Description, DiskId, DomainRecord, StoredVolume, VolumeId};
 
 use crate::records::Head;
 
 #[derive(Debug)]
-pub struct Recorded {
+pub struct RecordedMetadata {
     pub head: Head,
     volumes: BTreeMap<VolumeId, StoredVolume>,
     tops: BTreeMap<DiskId, VolumeId>,
     of_snapshots: BTreeSet<VolumeId>,
 }
 
-impl Recorded {
-    pub(crate) fn of(head: Head, description: Description) -> Recorded {
+#[doc(hidden)]
+#[deprecated(note = "use `RecordedMetadata`")]
+pub use self::RecordedMetadata as Recorded;
+
+impl RecordedMetadata {
+    pub(crate) fn of(head: Head, description: Description) -> RecordedMetadata {
         let (mut volumes, mut tops, mut of_snapshots) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
         for item in description.items {
             match item {
-                Described::Volume(id, volume) => volumes.extend([(id, volume)]),
-                Described::Disk(id, disk) => tops.extend(disk.top.map(|top| (id, top))),
-                Described::Snapshot(_, _, snapshot) => of_snapshots.extend(snapshot.all_volumes()),
-                Described::Template(..)
-                | Described::Vm { .. }
-                | Described::VmMetadata(..)
-                | Described::BackupVolume(..) => {}
+                DomainRecord::Volume(id, volume) => volumes.extend([(id, volume)]),
+                DomainRecord::Disk(id, disk) => tops.extend(disk.top.map(|top| (id, top))),
+                DomainRecord::Snapshot(_, _, snapshot) => of_snapshots.extend(snapshot.all_volumes()),
+                DomainRecord::Template(..)
+                | DomainRecord::Vm { .. }
+                | DomainRecord::VmMetadata(..)
+                | DomainRecord::BackupVolume(..) => {}
             }
         }
-        Recorded { head, volumes, tops, of_snapshots }
+        RecordedMetadata { head, volumes, tops, of_snapshots }
     }
 
     /// Whether the metadata has the volume with this parent, size and extents.

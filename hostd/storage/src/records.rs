@@ -22,11 +22,11 @@ use serde::{Deserialize, Serialize};
 use statemachine::storage::{Description, DomainId, MIB};
 use statemachine::{SiteId, codec};
 
-use crate::direct::{BLOCK, Direct};
+use crate::direct::{BLOCK, DirectFile};
 use crate::error::{ignore_kind, reject};
 use crate::leases::{Leases, Position};
 use crate::store::{self, Store};
-use crate::{At, Error, Result};
+use crate::{Error, PathContext, Result};
 
 const MAGIC: &[u8; 8] = b"QUORREC1";
 const SLOT_BYTES: u64 = 16 * MIB;
@@ -56,7 +56,7 @@ struct Label {
 /// A record with a valid header block.
 struct Record {
     label: Label,
-    file: Direct,
+    file: DirectFile,
     offset: u64,
 }
 
@@ -86,7 +86,7 @@ fn unframed<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 impl Record {
     fn at(path: &Path, offset: u64) -> Result<Option<Record>> {
-        let file = Direct::open(path, false)?;
+        let file = DirectFile::open(path, false)?;
         let block = file.read(offset, BLOCK)?;
         let valid = block.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk);
         let valid = valid.filter(|(crc, rest)| u32::from_le_bytes(**crc) == crc32c::crc32c(rest));
@@ -237,7 +237,7 @@ fn write(store: &Store, head: Head, description: &Description, leases: &Leases) 
             return reject("the metadata of this domain exceeds 16 MiB; move the disks of some VMs to another domain");
         }
         let (device, offset) = slot(store, head.generation % (SLOTS / 2) * 2 + head.number % 2)?;
-        return Direct::open(&device, true)?.write(offset, &record);
+        return DirectFile::open(&device, true)?.write(offset, &record);
     };
     let directory = generation_dir(&root, head);
     if head.number == 0 {
@@ -270,7 +270,7 @@ fn prune(store: &Store, head: Head) -> Result {
 #[cfg(test)]
 mod tests {
     use statemachine::storage::extents::Extents;
-    use statemachine::storage::{BlockLayout, Described, Lun};
+    use statemachine::storage::{BlockLayout, DomainRecord, Lun};
     use statemachine::{Epoch, Seq};
 
     use super::*;
@@ -330,12 +330,12 @@ mod tests {
     fn a_format_1_record_is_still_readable() {
         let found = Record::at(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/records/1")), 0).unwrap().unwrap();
         let (description, _) = found.body().unwrap().unwrap();
-        let name = |item: &Described| match item {
-            Described::Volume(..) | Described::VmMetadata(..) | Described::BackupVolume(..) => None,
-            Described::Disk(_, disk) => Some(disk.name.clone()),
-            Described::Template(_, template) => Some(template.name.clone()),
-            Described::Vm { name, spec, .. } => Some(format!("{name}, {} MiB", spec.memory_mib)),
-            Described::Snapshot(_, _, snapshot) => Some(snapshot.name.clone()),
+        let name = |item: &DomainRecord| match item {
+            DomainRecord::Volume(..) | DomainRecord::VmMetadata(..) | DomainRecord::BackupVolume(..) => None,
+            DomainRecord::Disk(_, disk) => Some(disk.name.clone()),
+            DomainRecord::Template(_, template) => Some(template.name.clone()),
+            DomainRecord::Vm { name, spec, .. } => Some(format!("{name}, {} MiB", spec.memory_mib)),
+            DomainRecord::Snapshot(_, _, snapshot) => Some(snapshot.name.clone()),
         };
         let mut names: Vec<_> = description.items.iter().filter_map(name).collect();
         names.sort();
@@ -348,7 +348,7 @@ mod tests {
         let [_, store] = stores(dir.path());
         (0..2).for_each(|number| put(publish, &store, 3, number).unwrap());
         let (device, offset) = slot(&store, 7).unwrap();
-        Direct::open(&device, true).unwrap().write(offset + BLOCK as u64, b"torn").unwrap();
+        DirectFile::open(&device, true).unwrap().write(offset + BLOCK as u64, b"torn").unwrap();
         assert_eq!(read(&store).unwrap().unwrap().1.name, "3.0");
         assert_eq!(leases_after(&store, Position::default()).unwrap().unwrap().1, leases(3));
     }

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use statemachine::State;
-use statemachine::storage::{DomainId, MIB, VolumeId, size_in_words};
+use statemachine::storage::{DomainId, MIB, VolumeId, format_size};
 
 use crate::error::reject;
 use crate::store::Store;
 use crate::volumes::Volumes;
-use crate::{At, Error, Result};
+use crate::{Error, PathContext, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LOW_SPACE_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -73,12 +73,12 @@ impl Reserve {
     }
 
     fn reject(&self, free_bytes: u64, bytes: u64) -> Result {
-        let (name, needed) = (&self.name, if bytes == 0 { "more space".to_owned() } else { size_in_words(bytes) });
+        let (name, needed) = (&self.name, if bytes == 0 { "more space".to_owned() } else { format_size(bytes) });
         reject(format!(
             "the job needs {needed}, but storage domain {name} has {} free and reserves {} for running guests; \
              delete disks, add space, or run `quorate storage set {name} --critical SIZE`",
-            size_in_words(free_bytes),
-            size_in_words(self.reserved_bytes),
+            format_size(free_bytes),
+            format_size(self.reserved_bytes),
         ))
     }
 }

@@ -8,22 +8,22 @@ use statemachine::storage::{StoredVolume, VolumeId, extents};
 
 use crate::Result;
 use crate::leases::Position;
-use crate::recorded::Recorded;
+use crate::recorded::RecordedMetadata;
 use crate::records;
 use crate::store::Store;
 
 /// The newest complete metadata on a domain.
 pub struct Metadata<'a> {
     store: &'a Store,
-    record: Recorded,
+    record: RecordedMetadata,
     as_of: Position,
 }
 
 impl Metadata<'_> {
     pub fn read(store: &Store) -> Result<Option<Metadata<'_>>> {
         let as_of = records::newest_position(store)?;
-        let record =
-            records::newest_complete(store, u64::MAX)?.map(|(head, description)| Recorded::of(head, description));
+        let record = records::newest_complete(store, u64::MAX)?
+            .map(|(head, description)| RecordedMetadata::of(head, description));
         Ok(record.map(|record| Metadata { store, record, as_of }))
     }
 

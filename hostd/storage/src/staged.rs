@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use ring::digest;
 use rustix::fs::{FallocateFlags, fallocate};
 
-use crate::direct::{self, Direct};
-use crate::{At, Result};
+use crate::direct::{self, DirectFile};
+use crate::{PathContext, Result};
 
 const CHUNK_BYTES: u64 = 4 << 20;
 
 pub struct StagedWriter {
     /// Keeps the image out of the page cache of a host that runs guests.
-    direct: Direct,
+    direct: DirectFile,
     /// For unaligned data, such as the end of the image.
     buffered: File,
     path: PathBuf,
@@ -30,7 +30,8 @@ fn chunks(range: Range<u64>) -> impl Iterator<Item = (u64, usize)> {
 impl StagedWriter {
     /// `bytes` is the size of the image.
     pub fn open(path: &Path, bytes: u64) -> Result<StagedWriter> {
-        let (direct, buffered) = (Direct::open(path, true)?, File::options().write(true).open(path).at("open", path)?);
+        let (direct, buffered) =
+            (DirectFile::open(path, true)?, File::options().write(true).open(path).at("open", path)?);
         Ok(StagedWriter { direct, buffered, path: path.to_owned(), is_file: path.is_file(), bytes })
     }
 
@@ -76,7 +77,7 @@ impl StagedWriter {
 
 /// The SHA-256 of a range, in hexadecimal. `proceed` gets the offset of each read, and stops the work with an error.
 pub fn sha256(path: &Path, range: Range<u64>, proceed: &dyn Fn(u64) -> Result) -> Result<String> {
-    let (file, mut checksum) = (Direct::open(path, false)?, digest::Context::new(&digest::SHA256));
+    let (file, mut checksum) = (DirectFile::open(path, false)?, digest::Context::new(&digest::SHA256));
     let mut memory = Vec::new();
     let buffer = direct::aligned(&mut memory, CHUNK_BYTES as usize);
     for (at, len) in chunks(range) {

@@ -17,7 +17,7 @@ use statemachine::storage::{BlockLayout, DomainId, Space, VolumeId};
 
 use crate::error::{ignore_kind, reject};
 use crate::medium::Medium;
-use crate::{At, Error, Result, direct, lvm, nfs, records, volume_group};
+use crate::{Error, PathContext, Result, direct, lvm, nfs, records, volume_group};
 
 pub(crate) const TOP: &str = "quorate";
 

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use rustix::fs::OFlags;
 use statemachine::storage::extents::EXTENT_BYTES;
-use statemachine::storage::{BlockLayout, DomainId, GIB, size_in_words};
+use statemachine::storage::{BlockLayout, DomainId, GIB, format_size};
 
-use crate::direct::Direct;
+use crate::direct::DirectFile;
 use crate::error::reject;
 use crate::program::Program;
 use crate::system::{System, attribute};
-use crate::{At, Result, lun, lvm};
+use crate::{PathContext, Result, lun, lvm};
 
 const LVM: Program = Program { name: "lvm", package: "lvm2" };
 /// Killing LVM leaves its changes incomplete, so the timeout allows for a slow array.
@@ -81,7 +81,7 @@ fn initialize(devices: &[PathBuf]) -> Result {
     let has_labels: Vec<bool> = devices.iter().map(|device| check_empty(device)).collect::<Result<_>>()?;
     for (device, has_label) in devices.iter().zip(has_labels) {
         if has_label {
-            Direct::open(device, true)?.write(0, &vec![0; EMPTY_BYTES])?;
+            DirectFile::open(device, true)?.write(0, &vec![0; EMPTY_BYTES])?;
         }
         let (id, device) =
             (own_id_prefix() + &uuid::Uuid::new_v4().simple().to_string()[16..], std::slice::from_ref(device));
@@ -92,9 +92,9 @@ fn initialize(devices: &[PathBuf]) -> Result {
 
 /// Returns whether the device has an unused label of this host, which counts as empty.
 fn check_empty(path: &Path) -> Result<bool> {
-    let (device, name) = (Direct::open(path, false)?, path.display());
+    let (device, name) = (DirectFile::open(path, false)?, path.display());
     if device.bytes()? < GIB {
-        return reject(format!("{name} has {}, but a LUN needs at least 1 GiB", size_in_words(device.bytes()?)));
+        return reject(format!("{name} has {}, but a LUN needs at least 1 GiB", format_size(device.bytes()?)));
     }
     let advice =
         format!("if the data is not needed, destroy it with `dd if=/dev/zero of={name} bs=1M count=4 conv=fsync`");
@@ -200,7 +200,7 @@ pub fn grow(devices: &[PathBuf]) -> Result<Vec<u32>> {
     devices.iter().try_for_each(|device| lun::refresh_size(&System::host(), device))?;
     for (device, lun) in devices.iter().zip(lvm::read(devices)?.luns) {
         // pvresize would also shrink.
-        if Direct::open(device, false)?.bytes()?.saturating_sub(lun.start) / EXTENT_BYTES > u64::from(lun.extents) {
+        if DirectFile::open(device, false)?.bytes()?.saturating_sub(lun.start) / EXTENT_BYTES > u64::from(lun.extents) {
             run(devices, &["pvresize"], &names(std::slice::from_ref(device)))?;
         }
     }

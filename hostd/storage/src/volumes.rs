@@ -12,12 +12,12 @@ use statemachine::state::DiskFormat;
 use statemachine::storage::{Allocation, DomainId, StoredVolume, VolumeId, extents};
 
 use crate::backup_mounts::BackupMounts;
-use crate::direct::Direct;
+use crate::direct::DirectFile;
 use crate::error::ignore_kind;
 use crate::mapper::Mapper;
-use crate::recorded::Recorded;
+use crate::recorded::RecordedMetadata;
 use crate::store::{self, Store};
-use crate::{At, Error, Result, records};
+use crate::{Error, PathContext, Result, records};
 
 /// The offset of the big-endian virtual size in a qcow2 header.
 const QCOW2_SIZE_OFFSET: u64 = 24;
@@ -32,7 +32,7 @@ pub struct Layer {
 impl Layer {
     /// The size that a guest sees if this layer is the top.
     pub(crate) fn virtual_bytes(&self) -> Result<u64> {
-        let file = Direct::open(&self.path, false)?;
+        let file = DirectFile::open(&self.path, false)?;
         match self.format {
             // The header's other fields may change under a running guest.
             DiskFormat::Qcow2 => {
@@ -52,7 +52,7 @@ pub struct Volumes {
     /// One lock per domain, so that a hung domain blocks no other.
     mappers: Mutex<BTreeMap<DomainId, Arc<Mutex<Mapper>>>>,
     /// The last metadata record read from each domain.
-    records: Mutex<BTreeMap<DomainId, Arc<Recorded>>>,
+    records: Mutex<BTreeMap<DomainId, Arc<RecordedMetadata>>>,
     /// In the directory `backups` beside `links`.
     pub backups: BackupMounts,
 }
@@ -85,14 +85,14 @@ impl Volumes {
     }
 
     /// The domain's current metadata. Reads the head on every call, and the body only when it has changed.
-    pub fn recorded(&self, domain: DomainId) -> Result<Arc<Recorded>> {
+    pub fn recorded(&self, domain: DomainId) -> Result<Arc<RecordedMetadata>> {
         let store = self.store(domain)?;
         let newest = records::newest_head(&store)?;
         if let Some(known) = locked(&self.records).get(&domain).filter(|known| Some(known.head) == newest) {
             return Ok(known.clone());
         }
         let (head, description) = records::newest_complete(&store, u64::MAX)?.ok_or(Error::Interrupted)?;
-        let read = Arc::new(Recorded::of(head, description));
+        let read = Arc::new(RecordedMetadata::of(head, description));
         locked(&self.records).insert(domain, read.clone());
         Ok(read)
     }

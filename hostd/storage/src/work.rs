@@ -13,11 +13,11 @@ use rustix::fs::{FallocateFlags, fallocate};
 use statemachine::State;
 use statemachine::state::DiskFormat;
 use statemachine::storage::{
-    Allocation, DiskId, DomainId, MIB, Progress, StoredDisk, StoredVolume, VolumeId, extents, size_in_words,
+    Allocation, DiskId, DomainId, MIB, Progress, StoredDisk, StoredVolume, VolumeId, extents, format_size,
 };
 use vmm_control::image::header;
 
-use crate::direct::{self, BLOCK, Direct};
+use crate::direct::{self, BLOCK, DirectFile};
 use crate::error::reject;
 use crate::medium::Medium;
 use crate::merge::Merge;
@@ -25,7 +25,7 @@ use crate::program::Program;
 use crate::qemu_img::{self, Node};
 use crate::reserve::{Monitor, Reserve};
 use crate::volumes::{Layer, Volumes, full_chain, sector_bytes};
-use crate::{At, Error, Result, footprint, store};
+use crate::{Error, PathContext, Result, footprint, store};
 
 const SYSPREP: Program = Program { name: "virt-sysprep", package: "guestfs-tools" };
 /// The bytes written between two permit checks.
@@ -213,7 +213,7 @@ impl Work<'_> {
     /// Zeroes `range`, clamped to the end of the volume. With `overwrite`, marking the range as zero in the file system
     /// is not enough.
     fn zero(&self, path: &Path, range: Range<u64>, overwrite: bool) -> Result {
-        let end = range.end.min(Direct::open(path, false)?.bytes()?);
+        let end = range.end.min(DirectFile::open(path, false)?.bytes()?);
         let (file, zeros) = (File::options().write(true).open(path).at("open", path)?, vec![0; CHUNK_BYTES as usize]);
         let is_file = path.is_file();
         for at in (range.start..end).step_by(CHUNK_BYTES as usize) {
@@ -237,7 +237,7 @@ impl Work<'_> {
         let (volume, size) = (self.volume(id)?, qemu_img::info(from, &self.watch(0))?.virtual_size);
         let bytes = size.max(volume.bytes).next_multiple_of(512);
         if bytes == 0 || bytes > StoredDisk::MAX_BYTES {
-            return reject(format!("the image has an invalid virtual size of {}", size_in_words(bytes)));
+            return reject(format!("the image has an invalid virtual size of {}", format_size(bytes)));
         }
         let (is_thin, is_block) = (volume.allocation == Allocation::Thin, self.is_block(&volume)?);
         let written = match (is_thin, is_block) {
@@ -352,7 +352,7 @@ impl Work<'_> {
         if !is_block {
             let path = self.volumes.layer(id, &lower)?.path;
             // An earlier attempt may have extended the file already.
-            let old_end = Direct::open(&path, false)?.bytes()?;
+            let old_end = DirectFile::open(&path, false)?.bytes()?;
             if old_end >= new.end {
                 return Ok(());
             }
@@ -423,7 +423,7 @@ impl Work<'_> {
 /// Where a volume's data ends. On a device that is the last cluster with a refcount; stale data of previous volumes
 /// follows it.
 pub fn used_bytes(layer: &Layer) -> Result<u64> {
-    let file = Direct::open(&layer.path, false)?;
+    let file = DirectFile::open(&layer.path, false)?;
     let bytes = file.bytes()?;
     if layer.format == DiskFormat::Raw || layer.path.is_file() {
         return Ok(bytes);

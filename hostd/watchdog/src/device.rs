@@ -95,8 +95,14 @@ impl Device {
     }
 
     /// Sets whether the device stays armed when this process exits.
-    pub fn let_it_reset(&mut self, resets: bool) {
+    pub fn set_armed_on_exit(&mut self, resets: bool) {
         self.resets = resets;
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `set_armed_on_exit`")]
+    pub fn let_it_reset(&mut self, resets: bool) {
+        self.set_armed_on_exit(resets)
     }
 }
 
@@ -125,7 +131,7 @@ mod tests {
         drop(device);
         assert_eq!(written(), b"\nV");
         let mut device = open();
-        device.let_it_reset(true);
+        device.set_armed_on_exit(true);
         drop(device);
         assert_eq!(written(), b"", "a guest has overrun its lease, so the device stays armed");
         // A regular file is not a device, so setting the timeout fails.

@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::codec::{Framed, LinesCodec};
 use vmm_control::protocol::MAX_LINE_BYTES;
-use vmm_control::{MAX_LEASE_NS, QUIET_WITHIN_NS, ReleaseClass};
+use vmm_control::{MAX_LEASE_NS, QUIESCE_TIMEOUT_NS, ReleaseClass};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STATUS: &str = r#"{"id":1,"method":"status"}"#;
@@ -35,7 +35,7 @@ struct LeaseState {
 
 impl LeaseState {
     fn is_overdue(self, now_ns: u64) -> bool {
-        !self.is_quiesced && now_ns >= self.deadline_ns + QUIET_WITHIN_NS
+        !self.is_quiesced && now_ns >= self.deadline_ns + QUIESCE_TIMEOUT_NS
     }
 }
 
@@ -104,7 +104,7 @@ impl Guests {
     /// A configuration without a lease is read again at each call: hostd rewrites it when HA is enabled for a running
     /// guest, and relies on a call before each ping of the device (docs/design/permits.md, *Enabling HA for a running
     /// guest*).
-    pub fn look(&self) {
+    pub fn discover(&self) {
         let Ok(entries) = std::fs::read_dir(&self.directory) else { return };
         for entry in entries.flatten() {
             let (name, path) = (entry.file_name(), entry.path());
@@ -125,6 +125,12 @@ impl Guests {
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `discover`")]
+    pub fn look(&self) {
+        self.discover()
+    }
+
     fn count(&self, predicate: impl Fn(LeaseState) -> bool) -> usize {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.values().filter(|guest| predicate(guest.known())).count()
@@ -136,10 +142,16 @@ impl Guests {
     }
 
     /// The name of a guest that has overrun its lease: it should have quiesced by now and is not known to have.
-    pub fn disobedient(&self) -> Option<String> {
+    pub fn overdue_guest_name(&self) -> Option<String> {
         let now_ns = now_ns();
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.values().find(|guest| guest.known().is_overdue(now_ns)).map(|guest| guest.name.clone())
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `overdue_guest_name`")]
+    pub fn disobedient(&self) -> Option<String> {
+        self.overdue_guest_name()
     }
 }
 
@@ -235,10 +247,10 @@ mod tests {
         let run_dir = tempfile::tempdir().unwrap();
         guest(run_dir.path(), "web", "operator");
         let guests = Guests::of(run_dir.path());
-        guests.look();
+        guests.discover();
         assert!(!guests.any_may_run());
         std::fs::write(run_dir.path().join("vm/web/config.json"), r#"{"name":"web","release":"lease"}"#).unwrap();
-        guests.look();
+        guests.discover();
         assert!(guests.any_may_run());
     }
 
@@ -250,7 +262,7 @@ mod tests {
         std::fs::write(directory.join("config.json"), r#"{"name":"db","release":"lease"}"#).unwrap();
         let listener = UnixListener::bind(directory.join("vmm/control.sock")).unwrap();
         let guests = Guests::of(run_dir.path());
-        guests.look();
+        guests.discover();
         let (mut stream, _) = listener.accept().await.unwrap();
         BufReader::new(&mut stream).lines().next_line().await.unwrap().unwrap();
         assert!(guests.any_may_run());
@@ -265,19 +277,20 @@ mod tests {
     async fn guests_with_a_lease_are_polled_until_they_exit() {
         let run_dir = tempfile::tempdir().unwrap();
         let status = |quiesced: bool| {
-            let ended_ns = now_ns().saturating_sub(QUIET_WITHIN_NS);
+            let ended_ns = now_ns().saturating_sub(QUIESCE_TIMEOUT_NS);
             format!(r#"{{"id":1,"result":{{"state":"paused","quiesced":{quiesced},"deadline_ns":{ended_ns}}}}}"#)
         };
         let responses = guest(run_dir.path(), "db", "lease");
         guest(run_dir.path(), "web", "operator");
         let guests = Guests::of(run_dir.path());
-        guests.look();
+        guests.discover();
         assert_eq!(guests.count(|_| true), 1, "the other one has no lease");
         assert!(guests.any_may_run());
         responses.send(status(false)).unwrap();
-        until("the guest runs long after its lease expired", || guests.disobedient() == Some("db".to_owned())).await;
+        until("the guest runs long after its lease expired", || guests.overdue_guest_name() == Some("db".to_owned()))
+            .await;
         responses.send(status(true)).unwrap();
-        until("the guest has quiesced", || guests.disobedient().is_none()).await;
+        until("the guest has quiesced", || guests.overdue_guest_name().is_none()).await;
         drop(responses);
         until("the VMM has exited", || guests.count(|_| true) == 0).await;
     }

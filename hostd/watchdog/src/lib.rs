@@ -17,7 +17,7 @@
 //! - `nfs`: aborts hung NFS requests, which avoids most resets.
 //! - [`suspension`]: no reset while fencing is disarmed.
 //! - [`watch`]: the main loop.
-//! - [`Word`]: the status for hostd, sent as a line of JSON on connect and on each change.
+//! - [`WatchdogStatus`]: the status for hostd, sent as a line of JSON on connect and on each change.
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
@@ -35,10 +35,14 @@ use serde::{Deserialize, Serialize};
 /// The status that is sent to hostd: the armed device, or why none is armed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Word {
+pub enum WatchdogStatus {
     Armed { device: PathBuf, timeout_ms: u32 },
     Unarmed { why: String },
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `WatchdogStatus`")]
+pub use self::WatchdogStatus as Word;
 
 /// The status socket for hostd. `run_dir` comes from `hostd.toml`.
 pub fn socket(run_dir: &Path) -> PathBuf {

@@ -8,7 +8,7 @@ use clap::{CommandFactory, Parser};
 use serde::Deserialize;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use watchdog::watch::Watch;
+use watchdog::watch::LeaseMonitor;
 
 /// Ping this host's watchdog device unless a highly available guest has overrun its lease
 #[derive(Parser)]
@@ -91,7 +91,7 @@ fn run(args: &Args) -> Result<()> {
         tracing::warn!("cannot lock memory, so this process may be swapped out: {error}");
     }
     let (Config { run_dir, watchdog }, error) = config(&args.config);
-    let watch = Watch { run_dir: run_dir.unwrap_or_else(|| "/run/quorate".into()), device: watchdog.device };
+    let watch = LeaseMonitor { run_dir: run_dir.unwrap_or_else(|| "/run/quorate".into()), device: watchdog.device };
     if let Some(error) = error {
         let device = watch.device.as_ref().map_or("the first usable device".into(), |path| path.to_string_lossy());
         tracing::error!(

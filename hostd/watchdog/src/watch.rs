@@ -15,25 +15,30 @@ use crate::device::{Device, TIMEOUT};
 use crate::guests::Guests;
 use crate::nfs::Aborter;
 use crate::suspension::Suspension;
-use crate::{Word, socket};
+use crate::{WatchdogStatus, socket};
 
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// Arming is retried, because the device may become free later.
 const ARM_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-pub struct Watch {
+pub struct LeaseMonitor {
     /// `run_dir` from `hostd.toml`.
     pub run_dir: PathBuf,
     /// The device from `hostd.toml`, if one is configured.
     pub device: Option<PathBuf>,
 }
 
-impl Watch {
+#[doc(hidden)]
+#[deprecated(note = "use `LeaseMonitor`")]
+pub use self::LeaseMonitor as Watch;
+
+impl LeaseMonitor {
     /// Runs until `stop`, and then until every guest with a lease has quiesced or exited. The device is armed only when
     /// hostd first connects or a guest has a lease, so a machine that is not a host is never reset.
     pub async fn run(&self, stop: CancellationToken) -> io::Result<()> {
         let guests = Guests::of(&self.run_dir);
-        let (status_tx, arm_status) = watch::channel(Word::Unarmed { why: "hostd has not connected yet".to_owned() });
+        let (status_tx, arm_status) =
+            watch::channel(WatchdogStatus::Unarmed { why: "hostd has not connected yet".to_owned() });
         let (connected_tx, mut connections) = watch::channel(());
         let listener = listen(&self.run_dir)?;
         let suspension = Suspension::new(&self.run_dir);
@@ -54,7 +59,7 @@ impl Watch {
                 _ = ticker.tick() => {}
                 Ok(()) = connections.changed() => has_client = true,
             }
-            guests.look();
+            guests.discover();
             if stop.is_cancelled() && !guests.any_may_run() {
                 tracing::info!("no guest with a lease is running; disarming the watchdog");
                 return Ok(());
@@ -64,27 +69,27 @@ impl Watch {
                 device = self.arm(&status_tx);
             }
             let Some(device) = &mut device else { continue };
-            let mut overdue = guests.disobedient();
+            let mut overdue = guests.overdue_guest_name();
             if !suspension.is_active() {
                 overdue = nfs.overdue_guest(overdue).await;
                 // That step can take seconds, and a ping on an older check would delay another guest's reset.
-                guests.look();
-                overdue = overdue.or_else(|| guests.disobedient());
+                guests.discover();
+                overdue = overdue.or_else(|| guests.overdue_guest_name());
             }
             status = ping_or_expire(device, overdue, &suspension, status);
         }
     }
 
-    fn arm(&self, status_tx: &watch::Sender<Word>) -> Option<Device> {
+    fn arm(&self, status_tx: &watch::Sender<WatchdogStatus>) -> Option<Device> {
         let (arm_status, device) = match Device::arm(self.device.as_deref()) {
             Ok(device) => {
                 tracing::info!(device = %device.path().display(), "the watchdog is armed");
                 let timeout_ms = TIMEOUT.as_millis() as u32;
-                (Word::Armed { device: device.path().to_owned(), timeout_ms }, Some(device))
+                (WatchdogStatus::Armed { device: device.path().to_owned(), timeout_ms }, Some(device))
             }
             Err(error) => {
                 tracing::error!("{error}");
-                (Word::Unarmed { why: error.to_string() }, None)
+                (WatchdogStatus::Unarmed { why: error.to_string() }, None)
             }
         };
         status_tx.send_replace(arm_status);
@@ -123,7 +128,7 @@ fn ping_or_expire(device: &mut Device, overdue: Option<String>, suspension: &Sus
         }
         (None, _) => {}
     }
-    device.let_it_reset(status == Status::Expiring);
+    device.set_armed_on_exit(status == Status::Expiring);
     if status == Status::Expiring {
         return status;
     }
@@ -146,7 +151,11 @@ fn listen(run_dir: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-async fn accept_loop(listener: UnixListener, arm_status: watch::Receiver<Word>, connected_tx: watch::Sender<()>) {
+async fn accept_loop(
+    listener: UnixListener,
+    arm_status: watch::Receiver<WatchdogStatus>,
+    connected_tx: watch::Sender<()>,
+) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
@@ -162,7 +171,7 @@ async fn accept_loop(listener: UnixListener, arm_status: watch::Receiver<Word>, 
 }
 
 /// Sends the status now and on each change, until the client disconnects.
-async fn send_status(mut stream: UnixStream, mut arm_status: watch::Receiver<Word>) {
+async fn send_status(mut stream: UnixStream, mut arm_status: watch::Receiver<WatchdogStatus>) {
     let (mut reader, mut writer) = stream.split();
     let mut nothing = [0; 1];
     loop {
@@ -206,7 +215,7 @@ mod tests {
         let run_dir = tempfile::tempdir().unwrap();
         let device = run_dir.path().join("no-device");
         std::fs::write(&device, "").unwrap();
-        let watch = Watch { run_dir: run_dir.path().to_owned(), device: Some(device.clone()) };
+        let watch = LeaseMonitor { run_dir: run_dir.path().to_owned(), device: Some(device.clone()) };
         let stop = CancellationToken::new();
         let (stopped, path) = (stop.clone(), socket(run_dir.path()));
         let running = tokio::spawn(async move { watch.run(stopped).await });
@@ -222,9 +231,9 @@ mod tests {
         let why = loop {
             let line = lines.next_line().await.unwrap().expect("a status line");
             match serde_json::from_str(&line).unwrap() {
-                Word::Unarmed { why } if why.contains("no-device") => break why,
-                Word::Unarmed { .. } => {}
-                armed @ Word::Armed { .. } => panic!("{armed:?}"),
+                WatchdogStatus::Unarmed { why } if why.contains("no-device") => break why,
+                WatchdogStatus::Unarmed { .. } => {}
+                armed @ WatchdogStatus::Armed { .. } => panic!("{armed:?}"),
             }
         };
         assert!(why.contains("Inappropriate ioctl"), "{why}");

@@ -10,7 +10,7 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use comfy_table::{CellAlignment, Table};
 
 use super::Peer;
-use super::load::{self, Load, Measured, Work};
+use super::load::{self, Load, LoadResult, Work};
 use super::site::{Kind, Site};
 
 #[derive(Debug, Args)]
@@ -55,12 +55,12 @@ pub async fn run(rounds: &Rounds, work: Work, dir: &Path, peer: Option<Peer>) ->
 struct Row {
     clients: usize,
     kind: Kind,
-    rounds: Vec<Measured>,
+    rounds: Vec<LoadResult>,
 }
 
 impl Row {
     /// Records and prints a round.
-    fn take(&mut self, round: usize, measured: Measured, site: &Site) {
+    fn take(&mut self, round: usize, measured: LoadResult, site: &Site) {
         eprintln!(
             "round {round}: {:<8} {:>4} clients: {:>8.0}/s, p50 {:.2} ms, p99 {:.2} ms, {} errors, {:.0} MiB resident",
             self.kind.name(),
@@ -74,7 +74,7 @@ impl Row {
         self.rounds.push(measured);
     }
 
-    fn of(&self, what: impl Fn(&Measured) -> f64) -> f64 {
+    fn of(&self, what: impl Fn(&LoadResult) -> f64) -> f64 {
         median(self.rounds.iter().map(what).collect())
     }
 
@@ -132,7 +132,7 @@ impl Comparison {
             table.add_row([
                 row.clients.to_string(),
                 row.kind.name().to_owned(),
-                format!("{:.0}", row.of(Measured::rate)),
+                format!("{:.0}", row.of(LoadResult::rate)),
                 format!("{:.2}", row.of(|measured| measured.ms_at(0.5))),
                 format!("{:.2}", row.p99()),
                 row.rounds.iter().map(|measured| measured.errors).sum::<u64>().to_string(),

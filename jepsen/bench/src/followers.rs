@@ -16,7 +16,7 @@ use consensus::platform::Platform;
 use consensus::store::StoreConfig;
 use consensus::store::memory_disk::MemoryDisk;
 use consensus::transport::Peer;
-use consensus::transport::memory::Switchboard;
+use consensus::transport::memory::MemoryNetwork;
 use hdrhistogram::Histogram;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
@@ -46,7 +46,7 @@ pub struct FollowersArgs {
 }
 
 struct Site {
-    switchboard: Switchboard,
+    switchboard: MemoryNetwork,
     voters: Vec<Node>,
     followers: Vec<Node>,
     hosts: usize,
@@ -65,7 +65,7 @@ fn by_root(command: Command) -> Request {
 
 impl Site {
     async fn begin(dir: &Path) -> anyhow::Result<Site> {
-        let switchboard = Switchboard::new();
+        let switchboard = MemoryNetwork::new();
         let first = start(&switchboard, FIRST, 1, Some(dir)).await?;
         first.initialise(by_root(words::site_init())).await?;
         let defined = first.propose(by_root(words::vm_define(0))).await?;
@@ -162,7 +162,7 @@ impl Site {
 }
 
 /// Starts a voter on disk, or a pulling host in memory, because only its CPU time is of interest.
-async fn start(switchboard: &Switchboard, host: HostId, number: usize, dir: Option<&Path>) -> anyhow::Result<Node> {
+async fn start(switchboard: &MemoryNetwork, host: HostId, number: usize, dir: Option<&Path>) -> anyhow::Result<Node> {
     let any = std::net::SocketAddr::from(([0, 0, 0, 0], 0));
     let data_dir = dir.map_or("/data".into(), |dir| dir.join(format!("host{number}")));
     let mut config = NodeConfig::new(data_dir, any, words::address(number));

@@ -12,7 +12,7 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
-use super::load::{self, Load, Measured, Work};
+use super::load::{self, Load, LoadResult, Work};
 use super::process::{peak_mib, resident_mib};
 use super::quorate::{NEWCOMER, Quorate};
 use super::site::{SUBJECTS, Site};
@@ -40,14 +40,14 @@ pub struct GrowthArgs {
 }
 
 /// Commit measurements of one phase.
-struct Commits(Measured);
+struct Commits(LoadResult);
 
 impl Commits {
     fn new() -> anyhow::Result<Commits> {
-        Ok(Commits(Measured { answers: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? }))
+        Ok(Commits(LoadResult { answers: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? }))
     }
 
-    fn add(&mut self, measured: &Measured) -> anyhow::Result<()> {
+    fn add(&mut self, measured: &LoadResult) -> anyhow::Result<()> {
         self.0.answers += measured.answers;
         self.0.errors += measured.errors;
         self.0.seconds += measured.seconds;

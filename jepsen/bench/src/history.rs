@@ -8,10 +8,10 @@ use anyhow::Context;
 use clap::Args;
 use comfy_table::Table;
 use comfy_table::presets::ASCII_MARKDOWN;
-use dwh::aggregate::Keep;
+use dwh::aggregate::Retention;
 use dwh::database::Database;
 use dwh::history::History;
-use dwh::meter::Metered;
+use dwh::meter::MeteredMinute;
 use dwh::rows::{DiskUsageRow, HostUsageRow, NicUsageRow, Rows, StorageUsageRow, Usage, VmUsageRow};
 use dwh::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 use dwh::{entity, follow};
@@ -265,7 +265,7 @@ fn usage(host: u64, vms: &[(VmId, i64)], at_ms: i64) -> Usage {
 pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
     let now_ms = follow::now_ms() / HOUR_MS * HOUR_MS;
     let begin_ms = now_ms - args.hours * HOUR_MS;
-    let keep = Keep { minutes_ms: 48 * HOUR_MS, hours_ms: 60 * DAY_MS, days_ms: 1826 * DAY_MS };
+    let keep = Retention { minutes_ms: 48 * HOUR_MS, hours_ms: 60 * DAY_MS, days_ms: 1826 * DAY_MS };
     for url in &args.databases {
         let is_file = url.starts_with("sqlite:");
         if let Some(path) = url.strip_prefix("sqlite:") {
@@ -298,7 +298,7 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
                     usage.entities = names[host].clone();
                 }
                 rows += 2 + usage.vms.len() + usage.disks.len() + usage.nics.len();
-                let metered = Metered { ends_ms: at_ms, usage, upto: minute.unsigned_abs() };
+                let metered = MeteredMinute { ends_ms: at_ms, usage, upto: minute.unsigned_abs() };
                 database.write_usage(entity::host(*host), &metered).await?;
             }
             if minute % 60 == 2 {
@@ -310,7 +310,7 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
             }
         }
         let written = began.elapsed();
-        database.aggregate(now_ms + DAY_MS, Keep { minutes_ms: 4 * DAY_MS, ..keep }).await?;
+        database.aggregate(now_ms + DAY_MS, Retention { minutes_ms: 4 * DAY_MS, ..keep }).await?;
         database.analyze().await?;
         let size = match url.strip_prefix("sqlite:") {
             Some(path) => std::fs::metadata(path)?.len() as f64,

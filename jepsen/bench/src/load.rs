@@ -33,7 +33,7 @@ pub struct Load {
 }
 
 #[derive(Debug, Clone)]
-pub struct Measured {
+pub struct LoadResult {
     /// The number of successful responses.
     pub answers: u64,
     pub errors: u64,
@@ -42,7 +42,11 @@ pub struct Measured {
     pub took_us: Histogram<u64>,
 }
 
-impl Measured {
+#[doc(hidden)]
+#[deprecated(note = "use `LoadResult`")]
+pub use self::LoadResult as Measured;
+
+impl LoadResult {
     pub fn rate(&self) -> f64 {
         self.answers as f64 / self.seconds
     }
@@ -53,7 +57,7 @@ impl Measured {
 }
 
 /// Puts a load on a site.
-pub async fn put(site: &Arc<Site>, load: Load) -> anyhow::Result<Measured> {
+pub async fn put(site: &Arc<Site>, load: Load) -> anyhow::Result<LoadResult> {
     let began = Instant::now();
     let (from, until) = (began + load.warm_up, began + load.warm_up + load.measure);
     let errors = Arc::new(AtomicU64::new(0));
@@ -95,7 +99,7 @@ pub async fn put(site: &Arc<Site>, load: Load) -> anyhow::Result<Measured> {
         took_us.add(client??)?;
     }
     let errors = errors.load(Ordering::Relaxed);
-    Ok(Measured { answers: took_us.len(), errors, seconds: load.measure.as_secs_f64(), took_us })
+    Ok(LoadResult { answers: took_us.len(), errors, seconds: load.measure.as_secs_f64(), took_us })
 }
 
 pub fn now_ns() -> u64 {

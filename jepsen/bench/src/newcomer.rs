@@ -13,7 +13,7 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
-use super::load::{self, Load, Measured, Work};
+use super::load::{self, Load, LoadResult, Work};
 use super::network;
 use super::quorate::NEWCOMER;
 use super::site::{Kind, Site};
@@ -65,7 +65,7 @@ pub async fn run(args: &NewcomerArgs, dir: &Path) -> anyhow::Result<()> {
     site.add_newcomer().await?;
     let joined = began.elapsed();
     let shared = share(site);
-    let mut meanwhile = Measured { answers: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? };
+    let mut meanwhile = LoadResult { answers: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? };
     let mut leaders = 0;
     let caught_up = loop {
         let measured = load::put(&shared, window).await?;

@@ -25,7 +25,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// Three bookmarks missed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-const STOPS_FOR: Duration = Duration::from_secs(40);
+const STALL_DURATION: Duration = Duration::from_secs(40);
 const QUIET: Duration = Duration::from_secs(5);
 /// Time after the last commit for all readers to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(180);
@@ -107,9 +107,9 @@ impl Reader {
                     return Ok(seen);
                 }
                 match self.behavior {
-                    Behavior::Stops if !stopped && began.elapsed() > STOPS_FOR => {
+                    Behavior::Stops if !stopped && began.elapsed() > STALL_DURATION => {
                         stopped = true;
-                        tokio::time::sleep(STOPS_FOR).await;
+                        tokio::time::sleep(STALL_DURATION).await;
                     }
                     Behavior::Slow if !self.is_over.load(Ordering::SeqCst) => tokio::time::sleep(RETRY_DELAY).await,
                     _ => {}

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use vm_memory::GuestAddress;
 use vmm::bus::{MmioBus, PioBus};
-use vmm::interrupt::Bell;
+use vmm::interrupt::DoorbellAccess;
 use vmm::interrupt::fake::{FakeIoEvents, FakeMsi};
 use vmm::memory::GuestMemory;
 use vmm::pci::topology::RNG_DEVICE;
 use vmm::pci::{PciBus, PciError, PciMap, SharedFunction, SlotEvents, Topology};
-use vmm::virtio::{Place, VirtioPci};
+use vmm::virtio::{PciAttachment, VirtioPci};
 
 use crate::recorder::Recorder;
 
@@ -75,7 +75,7 @@ impl Machine {
             functions.insert(slot, function);
         }
         let device = Arc::new(Recorder::default());
-        let place = Place { is_integrated: true, pin: None };
+        let place = PciAttachment { is_integrated: true, pin: None };
         let function = VirtioPci::at(place, device.clone(), memory.clone(), &*msi, io_events.clone());
         let function = function.expect("a small device");
         topology.add_fixed(RNG_DEVICE, function.clone()).expect("the place is free");
@@ -127,8 +127,8 @@ impl Machine {
             assert!(matches!(u16::from_le_bytes(vendor), 0x8086 | 0x1b36 | 0x1af4), "{address}");
         }
         let address = |(bell, _)| match bell {
-            Bell::Memory(address) => address,
-            Bell::Port(port, _) => panic!("port {port} is a doorbell, but no device here is transitional"),
+            DoorbellAccess::Memory(address) => address,
+            DoorbellAccess::Port(port, _) => panic!("port {port} is a doorbell, but no device here is transitional"),
         };
         let mut addresses: Vec<u64> = self.io_events.doorbells().into_iter().map(address).collect();
         addresses.sort_unstable();

@@ -12,11 +12,11 @@ const FEATURES: u64 = 1 << 3 | 1 << 40;
 
 #[derive(Default)]
 pub struct Recorder {
-    state: Mutex<State>,
+    state: Mutex<RecorderState>,
 }
 
 #[derive(Default)]
-struct State {
+struct RecorderState {
     active: Option<Activation>,
     /// Requests of the previous driver are still in flight in the kernel.
     holds_memory: bool,
@@ -26,7 +26,7 @@ struct State {
 }
 
 impl Recorder {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, RecorderState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -39,8 +39,14 @@ impl Recorder {
         self.state().hold_at_reset = hold;
     }
 
-    pub fn let_go(&self) {
+    pub fn release(&self) {
         self.state().holds_memory = false;
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `release`")]
+    pub fn let_go(&self) {
+        self.release()
     }
 
     pub fn interrupt(&self) -> Option<Arc<dyn VirtioInterrupt>> {
@@ -68,7 +74,10 @@ impl VirtioDevice for Recorder {
     }
     fn activate(&self, activation: Activation) -> Result<(), DeviceError> {
         let mut state = self.state();
-        assert!(state.active.is_none() && !state.holds_memory, "a device is activated only when inactive and fully reset");
+        assert!(
+            state.active.is_none() && !state.holds_memory,
+            "a device is activated only when inactive and fully reset"
+        );
         assert_eq!(activation.queues.len(), QUEUE_SIZES.len());
         for (active, most) in activation.queues.iter().zip(QUEUE_SIZES) {
             let Some(active) = active else { continue };

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use vmm::machine::layout::Layout;
 use vmm::saved::frame::FrameWriter;
-use vmm::saved::header::{Header, Here};
+use vmm::saved::header::{Destination, Header};
 use vmm::saved::payload::Payload;
 use vmm::saved::stream::{GuestReader, Item};
 
@@ -50,9 +50,9 @@ pub fn layout(header: &Header) -> Layout {
 }
 
 /// A host on which the fixture's guest can run.
-pub fn here() -> Here {
+pub fn here() -> Destination {
     let Header { shape, host, cpuid, tsc_khz, .. } = fixture().header.clone();
-    Here { shape, host, cpuid, tsc_khz, scales_tsc: false }
+    Destination { shape, host, cpuid, tsc_khz, scales_tsc: false }
 }
 
 /// The first bytes of a stream.

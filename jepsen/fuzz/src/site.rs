@@ -153,7 +153,7 @@ pub fn decide(fold: &mut Fold, request: &Request) {
 }
 
 /// Checks that a state is usable. It may be inconsistent, because fuzzed events bypass validation.
-pub fn look_at(fold: &Fold) {
+pub fn check_usable(fold: &Fold) {
     let state = &fold.state;
     assert_eq!(state.digest(), state.recompute_digest(), "E2");
     let mut again = State::default();
@@ -165,6 +165,10 @@ pub fn look_at(fold: &Fold) {
         let _ = fold.decide(&request, WALL_MS);
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `check_usable`")]
+pub use self::check_usable as look_at;
 
 fn candidate(number: u8) -> HostCandidate {
     HostCandidate {

@@ -37,7 +37,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
         }
     }
     if fold.head != SITE.fold.head {
-        site::look_at(&fold);
+        site::check_usable(&fold);
     }
 });
 

@@ -134,11 +134,7 @@ impl Terminal {
             MIGRATE => {
                 let saved = self.console.save().expect("a state is JSON");
                 assert!(self.restore_from(saved.clone()), "a saved state can be restored");
-                assert_eq!(
-                    self.console.save().expect("a state is JSON"),
-                    saved,
-                    "a restored state is saved unchanged"
-                );
+                assert_eq!(self.console.save().expect("a state is JSON"), saved, "a restored state is saved unchanged");
             }
             _ => {
                 let Ok(state) = serde_json::from_slice::<serde_json::Value>(body) else { return };

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::feed::{Committed, Outlook, PullRequest, Pulled};
+use consensus::feed::{Committed, MembershipView, PullRequest, PullResponse};
 use consensus::forwarded::{self, EncodedCommand};
 use consensus::network::SnapshotOffer;
 use consensus::store::entry_codec;
@@ -23,7 +23,7 @@ use fuzz::site::{self, LEADER, SmallSite};
 use fuzz::{Pieces, joined, keep_samples, log, sealed};
 use hostd_api::site::HostJoinRequest;
 use hostd_node::grants::lease_manager::{LeaseManager, Timers};
-use hostd_node::grants::wire::{Grant, GrantAnswer, HEARTBEAT, Heartbeat, Nonce, Refusal};
+use hostd_node::grants::wire::{Grant, GrantResponse, HEARTBEAT, Heartbeat, Nonce, Refusal};
 use hostd_node::peer::kind;
 use libfuzzer_sys::fuzz_target;
 use serde::Serialize;
@@ -54,7 +54,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
         match tag % KINDS {
             REQUEST => leader.serve(message),
             RESPONSE => response(message),
-            GRANT => drop(read::<GrantAnswer>(message)),
+            GRANT => drop(read::<GrantResponse>(message)),
             PULLED => pulled(message),
             _ => stream(message),
         }
@@ -149,7 +149,7 @@ fn response(payload: &[u8]) {
 }
 
 fn pulled(body: &[u8]) {
-    match read::<Pulled>(body).map(|pulled| pulled.what) {
+    match read::<PullResponse>(body).map(|pulled| pulled.what) {
         Some(Committed::Batches { batches, .. }) => {
             let mut fold = Fold::default();
             // A receiver stops at the first that it cannot apply.
@@ -206,7 +206,7 @@ fn samples() -> Vec<Vec<u8>> {
     let offer = SnapshotOffer { address: "10.0.0.1:7443".to_owned(), vote, manifest: vec![1, 2, 3] };
     let batches = SITE.batches[..2].iter().cloned().map(Into::into).collect();
     let (head, voters) = (SITE.fold.head.seq, vec![LEADER, HostId(4)]);
-    let outlook = Outlook { leader: Some(LEADER), voters, learners: vec![HostId(7)], since: None };
+    let outlook = MembershipView { leader: Some(LEADER), voters, learners: vec![HostId(7)], since: None };
     let answer = Answer { seq: SITE.fold.head.seq, created: None };
     let served = |body: Vec<u8>| (RESPONSE, frame::encode_response(&Ok(body.into())));
 
@@ -220,10 +220,10 @@ fn samples() -> Vec<Vec<u8>> {
         request(Channel::Peer(HEARTBEAT), heartbeat.encode().to_vec()),
         served(codec::encode(&Ok::<Answer, String>(answer))),
         (RESPONSE, vec![1, b'n', b'o']),
-        (GRANT, GrantAnswer::Granted(grant).encode().to_vec()),
-        (GRANT, GrantAnswer::Refused(Refusal::NotReady).encode().to_vec()),
-        (PULLED, codec::encode(&Pulled { what: Committed::Batches { batches, head }, outlook: outlook.clone() })),
-        (PULLED, codec::encode(&Pulled { what: Committed::Snapshot { manifest: vec![1, 2, 3] }, outlook })),
+        (GRANT, GrantResponse::Granted(grant).encode().to_vec()),
+        (GRANT, GrantResponse::Refused(Refusal::NotReady).encode().to_vec()),
+        (PULLED, codec::encode(&PullResponse { what: Committed::Batches { batches, head }, outlook: outlook.clone() })),
+        (PULLED, codec::encode(&PullResponse { what: Committed::Snapshot { manifest: vec![1, 2, 3] }, outlook })),
         (STREAM, [sealed(RecordKind::RaftAppend, b"one"), sealed(RecordKind::RaftAppend, b"")].concat()),
     ];
     let further = SITE.further();

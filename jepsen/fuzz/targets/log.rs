@@ -11,7 +11,7 @@ use consensus::platform::Disk;
 use consensus::store::log_view::{LogView, Reopen, Source};
 use consensus::store::memory_disk::MemoryDisk;
 use consensus::store::wal::record::{self, RecordRef, SegmentHeader, WAL_FORMAT};
-use consensus::store::wal::{Opened, Wal};
+use consensus::store::wal::{OpenedWal, Wal};
 use consensus::types::{Entry, LogId};
 use fuzz::{Pieces, joined, keep_samples, log, payload, sealed};
 use libfuzzer_sys::fuzz_target;
@@ -119,7 +119,7 @@ fn write(disk: &MemoryDisk, segment: u64, bytes: &[u8]) {
     disk.create(&path).and_then(|file| file.write_at(0, bytes)).expect("memory takes it");
 }
 
-fn open(disk: &MemoryDisk) -> Option<(Wal, LogView, Opened)> {
+fn open(disk: &MemoryDisk) -> Option<(Wal, LogView, OpenedWal)> {
     let mut view = LogView::new(CACHE_BYTES);
     match Wal::open(Arc::new(disk.clone()), Path::new(DIR), SEGMENT_BYTES, &mut Reopen(&mut view)) {
         Ok((wal, opened)) => Some((wal, view, opened)),

@@ -13,7 +13,8 @@ use fuzz::guest::{self, Buffer, Guest, OWN};
 use fuzz::{Fields, Pieces, joined, keep_samples};
 use libfuzzer_sys::fuzz_target;
 use vmm::devices::net::config::{
-    Agreed, FEATURES, MAX_BUFFERS, MAX_FRAME_BYTES, MIN_FRAME_BYTES, Offloads, QUEUE_SIZES, RECEIVE, TRANSMIT,
+    FEATURES, MAX_BUFFERS, MAX_FRAME_BYTES, MIN_FRAME_BYTES, NegotiatedParameters, Offloads, QUEUE_SIZES, RECEIVE,
+    TRANSMIT,
 };
 use vmm::devices::net::engine::Engine;
 use vmm::devices::net::header::{FrameHeader, HEADER_BYTES};
@@ -69,7 +70,7 @@ struct Wire {
     to_guest: VecDeque<Vec<u8>>,
     outcomes: VecDeque<u8>,
     to_guest_offloads: Offloads,
-    agreed: Option<Agreed>,
+    agreed: Option<NegotiatedParameters>,
     sent: u64,
 }
 
@@ -83,7 +84,7 @@ fn locked(wire: &Mutex<Wire>) -> MutexGuard<'_, Wire> {
 }
 
 impl Wire {
-    fn mood(&mut self) -> io::Result<()> {
+    fn next_outcome(&mut self) -> io::Result<()> {
         let error = match self.outcomes.pop_front().unwrap_or(0) % mood::COUNT {
             mood::FULL => libc::EAGAIN,
             mood::INTERRUPTED => libc::EINTR,
@@ -111,7 +112,7 @@ impl Tap for FakeTap {
     unsafe fn read_frame(&self, buffers: &[libc::iovec]) -> io::Result<usize> {
         assert!(buffers.len() <= libc::UIO_MAXIOV as usize);
         let mut wire = locked(&self.wire);
-        wire.mood()?;
+        wire.next_outcome()?;
         let Some(message) = wire.to_guest.pop_front() else {
             return Err(io::ErrorKind::WouldBlock.into());
         };
@@ -128,7 +129,7 @@ impl Tap for FakeTap {
     unsafe fn write_frame(&self, buffers: &[libc::iovec]) -> io::Result<()> {
         assert!(buffers.len() <= libc::UIO_MAXIOV as usize);
         let mut wire = locked(&self.wire);
-        wire.mood()?;
+        wire.next_outcome()?;
         let mut message = Vec::new();
         for buffer in buffers {
             // SAFETY: the caller's buffers may be read.
@@ -174,7 +175,7 @@ impl Nic {
     }
 
     fn activate(&mut self, features: u64, at: [QueuePosition; 2]) {
-        let agreed = Agreed::new(features, MTU);
+        let agreed = NegotiatedParameters::new(features, MTU);
         locked(&self.wire).agreed = Some(agreed);
         let [receive, transmit] = [RX, TX].map(|queue| self.guest.device_queue(queue, at[queue], MAX_BUFFERS));
         self.engine.activate(receive, transmit, agreed);

@@ -99,7 +99,7 @@ fn act(machine: &mut Machine, tag: u8, mut fields: Fields) {
                 (64..96, Some(interrupt)) => interrupt.config_changed(),
                 (96..128, Some(interrupt)) => interrupt.needs_reset(),
                 (128..192, _) => device.hold_at_reset(what & 1 != 0),
-                _ => device.let_go(),
+                _ => device.release(),
             }
         }
         SLOT => {
@@ -113,7 +113,7 @@ fn act(machine: &mut Machine, tag: u8, mut fields: Fields) {
         RESET => machine.bus.reset().expect("the windows are as large as before"),
         _ => {
             // Devices that wait for their reset are drained first.
-            machine.devices.values().for_each(|device| device.let_go());
+            machine.devices.values().for_each(|device| device.release());
             let moved = machine.moved(machine.save()).expect("a saved state can be restored");
             // A restore raises interrupts again, which changes the state once.
             let saved = moved.save();

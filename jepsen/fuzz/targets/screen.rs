@@ -9,10 +9,10 @@ use libfuzzer_sys::fuzz_target;
 use vmm::bus::{MmioDevice, PioDevice};
 use vmm::devices::legacy::{PowerControl, PowerRequest};
 use vmm::devices::ps2::Ps2;
-use vmm::devices::vga::{FRAMEBUFFER_BYTES, FramebufferSlot, OLD_MEMORY, REGISTER_BYTES, Vga};
+use vmm::devices::vga::{FRAMEBUFFER_BYTES, FramebufferSlot, LEGACY_WINDOW, REGISTER_BYTES, Vga};
 use vmm::interrupt::fake::FakeLine;
 use vmm::pci::PciFunction;
-use vmm::screen::{Damage, Pages, Screen, Shown, Since, Viewer};
+use vmm::screen::{ConnectionOrigin, Damage, DisplayHandles, Pages, Screen, Viewer};
 
 /// What the viewer sends.
 const VIEWER: u8 = 0;
@@ -38,18 +38,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fuzz::mutate_pieces!();
 
-struct Nothing;
+struct NoopFramebufferSlot;
 
-impl FramebufferSlot for Nothing {
+impl FramebufferSlot for NoopFramebufferSlot {
     fn place(&self, _base: Option<u64>) {}
 }
 
-impl PowerControl for Nothing {
+impl PowerControl for NoopFramebufferSlot {
     fn request(&self, _request: PowerRequest) {}
 }
 
 /// Always reports all pages as dirty.
-impl Damage for Nothing {
+impl Damage for NoopFramebufferSlot {
     fn watch(&self, _is_watched: bool) {}
     fn take(&self, pages: &mut Pages) {
         *pages = Pages::ALL;
@@ -65,9 +65,13 @@ impl Machine {
     fn new(screen: &Screen) -> Self {
         let memory = Vga::memory().expect("there is memory");
         assert_eq!(memory.size(), FRAMEBUFFER_BYTES);
-        let vga = Vga::new(memory, Arc::new(Nothing)).expect("it has the right size");
-        let ps2 = Ps2::new(Arc::<FakeLine>::default(), Arc::<FakeLine>::default(), Arc::new(Nothing));
-        screen.show(Some(Shown { display: vga.display(), input: ps2.clone(), damage: Arc::new(Nothing) }));
+        let vga = Vga::new(memory, Arc::new(NoopFramebufferSlot)).expect("it has the right size");
+        let ps2 = Ps2::new(Arc::<FakeLine>::default(), Arc::<FakeLine>::default(), Arc::new(NoopFramebufferSlot));
+        screen.show(Some(DisplayHandles {
+            display: vga.display(),
+            input: ps2.clone(),
+            damage: Arc::new(NoopFramebufferSlot),
+        }));
         Self { vga, ps2 }
     }
 
@@ -89,21 +93,21 @@ impl Machine {
 /// Polls the viewer and checks that its output queue stays bounded.
 fn poll_viewer(viewer: &mut Viewer, now: &mut Instant) {
     *now += POLL_INTERVAL;
-    viewer.go_on(*now);
+    viewer.advance(*now);
     assert!(viewer.output().len() <= MAX_OUTPUT, "{} bytes wait for one viewer", viewer.output().len());
 }
 
 fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     let screen = Screen::new("fuzz");
     let (mut machine, mut now) = (Machine::new(&screen), Instant::now());
-    let mut viewer = screen.attach(Since::Now).expect("it is the first");
+    let mut viewer = screen.attach(ConnectionOrigin::Now).expect("it is the first");
     for (tag, body) in Pieces(data) {
         let mut fields = Fields(body);
         match tag % TAGS {
             // A viewer that violates the protocol is disconnected and replaced.
             VIEWER => {
                 if viewer.receive(body).is_err() {
-                    viewer = screen.attach(Since::Before).expect("at most two");
+                    viewer = screen.attach(ConnectionOrigin::Before).expect("at most two");
                 }
             }
             REGISTER => {
@@ -115,10 +119,10 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
             PORT => machine.port(fields.u8(), fields.u16(), fields.u16().to_le_bytes()),
             CONFIG => machine.vga.config_write(u16::from(fields.u8()) & !3, &fields.u32().to_le_bytes()),
             MEMORY => {
-                let (place, width) = (u64::from(fields.u32()) % OLD_MEMORY.1, usize::from(fields.u8()) % 8 + 1);
+                let (place, width) = (u64::from(fields.u32()) % LEGACY_WINDOW.1, usize::from(fields.u8()) % 8 + 1);
                 let mut value = fields.u64().to_le_bytes();
-                machine.vga.old_memory().write(place, &value[..width]);
-                machine.vga.old_memory().read(place, &mut value[..width]);
+                machine.vga.legacy_window().write(place, &value[..width]);
+                machine.vga.legacy_window().read(place, &mut value[..width]);
             }
             TAKE => viewer.taken(viewer.output().len().min(usize::from(fields.u16()))),
             _ => {

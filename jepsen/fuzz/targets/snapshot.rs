@@ -12,7 +12,7 @@ use consensus::store::memory_disk::MemoryDisk;
 use consensus::store::segments::file::{self, SegmentId};
 use consensus::store::segments::{Segments, StoredBatch};
 use consensus::store::snapshot::{
-    MANIFEST_FORMAT, MANIFEST_FORMAT_ENTRIES, Manifest, Part, Receiving, SnapshotError, Snapshots, StateId,
+    IncomingSnapshot, MANIFEST_FORMAT, MANIFEST_FORMAT_ENTRIES, Manifest, Part, SnapshotError, Snapshots, StateId,
 };
 use consensus::types::{LogId, StoredMembership};
 use fuzz::site::{self, SmallSite};
@@ -137,10 +137,10 @@ impl Host {
         self.install(&receiving);
     }
 
-    fn install(&mut self, receiving: &Receiving) {
+    fn install(&mut self, receiving: &IncomingSnapshot) {
         let Ok(handle) = receiving.finish() else { return };
         let Ok(installed) = self.snapshots.install(handle) else { return };
-        site::look_at(&installed.fold);
+        site::check_usable(&installed.fold);
         let loaded = Snapshots::load(self.disk.as_ref(), Path::new("/snapshots"));
         let (_, loaded) = loaded.expect("what was installed is read").expect("what was installed is there");
         assert_eq!(loaded.fold, installed.fold, "the next start has what was installed");
@@ -148,7 +148,7 @@ impl Host {
 }
 
 /// Sends the requested chunk. Returns false if none is requested.
-fn next_piece<'a>(receiving: &Receiving, whole: impl Fn(&Part) -> &'a Vec<u8>) -> Result<bool, SnapshotError> {
+fn next_piece<'a>(receiving: &IncomingSnapshot, whole: impl Fn(&Part) -> &'a Vec<u8>) -> Result<bool, SnapshotError> {
     let Some((part, offset)) = receiving.wants()? else { return Ok(false) };
     let rest = whole(&part).get(offset as usize..).unwrap_or_default();
     receiving.write(&part, offset, &rest[..rest.len().min(CHUNK_BYTES)])?;

@@ -60,7 +60,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     assert!(contents(&again.memory) == contents(&guest.memory), "memory is the same");
 });
 
-struct Received {
+struct ReceivedGuest {
     header: Header,
     memory: GuestMemory,
     payloads: BTreeMap<(PayloadKind, u32), Payload>,
@@ -73,7 +73,7 @@ fn contents(memory: &GuestMemory) -> Vec<u8> {
 }
 
 /// Receives a guest as an incoming VMM does, but without KVM.
-fn receive(stream: &[u8]) -> Option<Received> {
+fn receive(stream: &[u8]) -> Option<ReceivedGuest> {
     let (header, mut reader) = GuestReader::start(stream).ok()?;
     header.check(&here()).ok()?;
     reader.accept(&layout(&header));
@@ -107,7 +107,7 @@ fn receive(stream: &[u8]) -> Option<Received> {
         let _ = payloads.take::<serde_json::Value>(*kind, *instance);
     }
     payloads.finish().expect("each was taken once");
-    Some(Received { header, memory, payloads: kept })
+    Some(ReceivedGuest { header, memory, payloads: kept })
 }
 
 #[derive(Default)]

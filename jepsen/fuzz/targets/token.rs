@@ -28,10 +28,7 @@ fn armored(prefix: &str, fields: &[u8], checksum: &[u8]) -> String {
 /// Parses the text as a join token, an API token and a cursor, and checks that each round-trips.
 fn read(text: &str) {
     if let Ok(token) = JoinToken::from_text(text) {
-        assert!(
-            (1..=JoinToken::ADDRESSES_MAX).contains(&token.addresses.len()),
-            "every join token has a host address"
-        );
+        assert!((1..=JoinToken::ADDRESSES_MAX).contains(&token.addresses.len()), "every join token has a host address");
         assert_eq!(token.to_text().expose(), text.trim(), "one token, one text");
     }
     if let Ok(token) = ApiToken::from_text(text) {

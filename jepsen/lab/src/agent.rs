@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// The result of a command, as `lab exec` reports it.
 #[derive(Debug)]
-pub struct Finished {
+pub struct ExecResult {
     pub exit_code: i32,
     pub stdout: Vec<u8>,
     pub stderr: Vec<u8>,
@@ -51,12 +51,12 @@ impl Agent {
     }
 
     /// Whether the agent responds within `timeout`.
-    pub async fn answers(&self, timeout: Duration) -> bool {
+    pub async fn is_responsive(&self, timeout: Duration) -> bool {
         self.call_with_timeout(json!({"execute": "guest-ping"}), timeout).await.is_ok()
     }
 
     /// Runs a command to completion. On timeout, it keeps running on the host.
-    pub async fn run(&self, argv: &[String], input: &[u8], timeout: Duration) -> Result<Finished> {
+    pub async fn run(&self, argv: &[String], input: &[u8], timeout: Duration) -> Result<ExecResult> {
         let (program, arguments) = argv.split_first().context("no command to run")?;
         let mut request = json!({"path": program, "arg": arguments, "capture-output": true});
         if !input.is_empty() {
@@ -186,7 +186,7 @@ impl Connection {
     }
 }
 
-fn finished(status: &Value) -> Result<Finished> {
+fn finished(status: &Value) -> Result<ExecResult> {
     let output = |name: &str| -> Result<Vec<u8>> {
         let text = status[name].as_str().unwrap_or_default();
         BASE64.decode(text).with_context(|| format!("{name} is not base64"))
@@ -197,7 +197,7 @@ fn finished(status: &Value) -> Result<Finished> {
         (None, Some(signal)) => 128 + signal,
         (None, None) => bail!("the agent reported an exit without an exit code or signal"),
     };
-    Ok(Finished { exit_code: i32::try_from(exit_code)?, stdout: output("out-data")?, stderr: output("err-data")? })
+    Ok(ExecResult { exit_code: i32::try_from(exit_code)?, stdout: output("out-data")?, stderr: output("err-data")? })
 }
 
 #[cfg(test)]

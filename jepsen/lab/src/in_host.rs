@@ -72,7 +72,7 @@ pub fn vmm_status(vm: &str) -> Result<String> {
 
 /// Calls the API at `server` (`ip:port`) with this identity's certificate. Returns the status and body, or the
 /// connection error. The server certificate is not verified, because only client admission is being tested.
-pub fn knock(server: &str, identity: &Path) -> Result<String> {
+pub fn probe_api(server: &str, identity: &Path) -> Result<String> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let read = |name: &str| {
         let path = identity.join(name);
@@ -99,7 +99,7 @@ pub fn knock(server: &str, identity: &Path) -> Result<String> {
 
 /// Samples the number of VMM processes until `enough` exists, and returns the peak. A process counts while its command
 /// line is `... vmm run ...`, which a start that is rejected in time never reaches.
-pub fn most_vmm_at_once(enough: &Path) -> Result<usize> {
+pub fn peak_vmm_count(enough: &Path) -> Result<usize> {
     let mut most = 0;
     while !enough.exists() {
         most = most.max(vmm_processes()?);

@@ -253,9 +253,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
         match task {
             InHostTask::Consoles { root, port } => in_host::follow_consoles(root, port)?,
             InHostTask::Secrets(options) => return secrets::search(options),
-            InHostTask::Knock { server, identity } => println!("{}", in_host::knock(server, identity)?),
+            InHostTask::Knock { server, identity } => println!("{}", in_host::probe_api(server, identity)?),
             InHostTask::Clock => println!("{}", in_host::boottime_ns()),
-            InHostTask::MostVmm { enough } => println!("{}", in_host::most_vmm_at_once(enough)?),
+            InHostTask::MostVmm { enough } => println!("{}", in_host::peak_vmm_count(enough)?),
             InHostTask::Beside(options) => println!("{}", scenario::benchmark::turn::take(options)?),
             InHostTask::Q35(options) => scenario::q35::launch::run(options)?,
             InHostTask::VmmStatus { vm } => println!("{}", in_host::vmm_status(vm)?),

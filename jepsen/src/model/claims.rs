@@ -3,7 +3,7 @@
 
 use stateright::{Model, Property};
 
-use super::{Tried, check_model};
+use super::{ModelCheckResult, check_model};
 
 /// Enough for a failover and a failback, with two cancellations or one unplanned failover.
 const MAX_CLAIM_NUMBER: u8 = 4;
@@ -32,7 +32,7 @@ impl ClaimRule {
     ];
 
     /// Checks the model with or without the rule.
-    pub fn check(self, holds: bool) -> Tried {
+    pub fn check(self, holds: bool) -> ModelCheckResult {
         check_model(Claims { without: (!holds).then_some(self) })
     }
 }
@@ -72,7 +72,7 @@ struct Site {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-struct State {
+struct ClaimsState {
     sites: [Site; 2],
     /// The repository's highest claim, and the claim number that each site has requested.
     highest: Claim,
@@ -140,21 +140,21 @@ impl Claims {
 }
 
 impl Model for Claims {
-    type State = State;
+    type State = ClaimsState;
     type Action = (Action, usize);
 
-    fn init_states(&self) -> Vec<State> {
+    fn init_states(&self) -> Vec<ClaimsState> {
         let primary = Site { role: Role::Primary, is_current: true, ..Site::default() };
-        vec![State { sites: [primary, Site::default()], ..State::default() }]
+        vec![ClaimsState { sites: [primary, Site::default()], ..ClaimsState::default() }]
     }
 
-    fn actions(&self, _: &State, actions: &mut Vec<(Action, usize)>) {
+    fn actions(&self, _: &ClaimsState, actions: &mut Vec<(Action, usize)>) {
         use Action::*;
         let all = [Run, Stop, Read, Observe, Write, Request, Cancel, HandOver, TakeOver, Force, PowerOff, Boot];
         actions.extend(all.into_iter().flat_map(|action| [(action, 0), (action, 1)]));
     }
 
-    fn next_state(&self, before: &State, (action, own): (Action, usize)) -> Option<State> {
+    fn next_state(&self, before: &ClaimsState, (action, own): (Action, usize)) -> Option<ClaimsState> {
         let mut state = before.clone();
         let [site, other] = state.sites.get_disjoint_mut([own, 1 - own]).ok()?;
         let may_start = site.has_read_since_boot || self.omits(ClaimRule::ReadAfterBoot);
@@ -222,7 +222,7 @@ impl Model for Claims {
         ]
     }
 
-    fn within_boundary(&self, state: &State) -> bool {
+    fn within_boundary(&self, state: &ClaimsState) -> bool {
         state.sites.iter().all(|site| site.claim.number <= MAX_CLAIM_NUMBER)
     }
 }

@@ -32,7 +32,7 @@ pub enum Target {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct State {
+pub struct MigrationState {
     source: Source,
     target: Target,
     /// Reports in flight to the leader: the target has loaded the guest; the source has given up.
@@ -40,6 +40,10 @@ pub struct State {
     given_up: bool,
     outcomes: Vec<Outcome>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `MigrationState`")]
+pub use self::MigrationState as State;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
@@ -58,7 +62,7 @@ impl Migration {
         self.without != Some(rule)
     }
 
-    fn decide(&self, state: &mut State, outcome: Outcome) {
+    fn decide(&self, state: &mut MigrationState, outcome: Outcome) {
         if state.outcomes.is_empty() || !self.holds(Rule::OneOutcome) {
             state.outcomes.push(outcome);
         }
@@ -66,20 +70,20 @@ impl Migration {
 }
 
 impl Model for Migration {
-    type State = State;
+    type State = MigrationState;
     type Action = Action;
 
-    fn init_states(&self) -> Vec<State> {
+    fn init_states(&self) -> Vec<MigrationState> {
         let (source, target) = (Source::Runs, Target::TakesIn);
-        vec![State { source, target, loaded: false, given_up: false, outcomes: Vec::new() }]
+        vec![MigrationState { source, target, loaded: false, given_up: false, outcomes: Vec::new() }]
     }
 
-    fn actions(&self, _: &State, actions: &mut Vec<Action>) {
+    fn actions(&self, _: &MigrationState, actions: &mut Vec<Action>) {
         use Action::*;
         actions.extend([Stand, Load, GiveUp, DecideLoaded, DecideGivenUp, SourceGoesOn, SourceEnds, TargetRuns]);
     }
 
-    fn next_state(&self, before: &State, action: Action) -> Option<State> {
+    fn next_state(&self, before: &MigrationState, action: Action) -> Option<MigrationState> {
         let mut state = before.clone();
         let is_logged = |outcome| before.outcomes.contains(&outcome);
         match action {
@@ -125,7 +129,7 @@ impl Model for Migration {
         ]
     }
 
-    fn within_boundary(&self, state: &State) -> bool {
+    fn within_boundary(&self, state: &MigrationState) -> bool {
         state.outcomes.len() <= 2
     }
 }

@@ -112,7 +112,7 @@ impl Rule {
     }
 
     /// Checks the rule's model, with or without the rule.
-    pub fn try_all(self, holds: bool) -> Tried {
+    pub fn try_all(self, holds: bool) -> ModelCheckResult {
         let without = (!holds).then_some(self);
         match self {
             Rule::OneOutcome | Rule::GoOnWhenAborted | Rule::RunWhenCommitted => check_model(Migration { without }),
@@ -124,13 +124,17 @@ impl Rule {
 
 /// The result of an exhaustive check.
 #[derive(Debug)]
-pub struct Tried {
+pub struct ModelCheckResult {
     pub states: usize,
     /// The failed property and its shortest counterexample, which is empty for a reachability property.
     pub broken: Option<(&'static str, Vec<String>)>,
 }
 
-fn check_model<M>(model: M) -> Tried
+#[doc(hidden)]
+#[deprecated(note = "use `ModelCheckResult`")]
+pub use self::ModelCheckResult as Tried;
+
+fn check_model<M>(model: M) -> ModelCheckResult
 where
     M: Model + Send + Sync + 'static,
     M::State: Clone + std::fmt::Debug + std::hash::Hash + PartialEq + Send + Sync,
@@ -149,7 +153,7 @@ where
             _ => None,
         }
     });
-    Tried { states: checker.unique_state_count(), broken }
+    ModelCheckResult { states: checker.unique_state_count(), broken }
 }
 
 #[derive(Debug, Args)]
@@ -166,7 +170,7 @@ pub fn run(args: &ModelArgs) -> anyhow::Result<bool> {
     let header = ["hazard", "rule", "without it", "steps", "with it: states, all tried", "seconds"];
     table.load_preset(ASCII_MARKDOWN).set_header(header);
     let mut passed = true;
-    let mut add_row = |hazard: &str, rule: &dyn std::fmt::Debug, check: &dyn Fn(bool) -> Tried| {
+    let mut add_row = |hazard: &str, rule: &dyn std::fmt::Debug, check: &dyn Fn(bool) -> ModelCheckResult| {
         let began = Instant::now();
         let (with, without) = (check(true), check(false));
         passed &= with.broken.is_none() && without.broken.is_some();

@@ -103,7 +103,7 @@ struct Evidence {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct State {
+pub struct PermitsState {
     permit: Option<Permit>,
     /// The newest epoch that was issued.
     epoch: u8,
@@ -121,6 +121,10 @@ pub struct State {
     /// A permit was released by lease expiry while all hosts were unreachable.
     has_stormed: bool,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PermitsState`")]
+pub use self::PermitsState as State;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
@@ -161,12 +165,12 @@ impl Permits {
     }
 
     /// The permit that a host sees.
-    fn seen(state: &State, host: usize) -> Option<Permit> {
+    fn seen(state: &PermitsState, host: usize) -> Option<Permit> {
         let seen = if host == HOME && state.home.is_behind { Some(FIRST) } else { state.permit };
         seen.filter(|permit| permit.host == host)
     }
 
-    fn may_start(&self, state: &State, host: usize) -> Option<u8> {
+    fn may_start(&self, state: &PermitsState, host: usize) -> Option<u8> {
         let epoch = Self::seen(state, host)?.epoch;
         let guest = state.guests[host];
         if host == ELSEWHERE {
@@ -181,7 +185,7 @@ impl Permits {
         (may && is_own && !home.is_halted && home.lease > 0).then_some(epoch)
     }
 
-    fn tick(&self, state: &mut State) {
+    fn tick(&self, state: &mut PermitsState) {
         state.since = (state.since + 1).min(LEASE + QUIET);
         let home = &mut state.home;
         home.grant = home.grant.map(|grant| Grant { age: grant.age + 1, ..grant }).filter(|grant| grant.age <= LEASE);
@@ -198,7 +202,7 @@ impl Permits {
         }
     }
 
-    fn decide(&self, state: &mut State, evidence: Evidence) -> Option<()> {
+    fn decide(&self, state: &mut PermitsState, evidence: Evidence) -> Option<()> {
         let rule = if evidence.by_power { Rule::PowerNamesLoss } else { Rule::LeaseNamesLoss };
         let is_good = state.is_lost[HOME] && state.losses == evidence.loss || !self.holds(rule);
         let storm = !evidence.by_power && state.is_lost == [true; 2];
@@ -210,7 +214,7 @@ impl Permits {
     }
 }
 
-fn reboot(state: &mut State) {
+fn reboot(state: &mut PermitsState) {
     // The epoch marker survives on disk.
     let started = state.home.started;
     state.home = Home { has_rebooted: true, started, ..Home::new() };
@@ -232,7 +236,7 @@ impl Home {
     }
 }
 
-impl State {
+impl PermitsState {
     fn runners(&self) -> usize {
         let home = matches!(self.guests[HOME], Guest::Runs { .. }) && !self.home.is_halted;
         let elsewhere = matches!(self.guests[ELSEWHERE], Guest::Runs { .. });
@@ -246,13 +250,13 @@ impl State {
 }
 
 impl Model for Permits {
-    type State = State;
+    type State = PermitsState;
     type Action = Action;
 
     /// The guest runs at home, a moment after a grant.
-    fn init_states(&self) -> Vec<State> {
+    fn init_states(&self) -> Vec<PermitsState> {
         let epoch = FIRST.epoch;
-        vec![State {
+        vec![PermitsState {
             permit: Some(FIRST),
             epoch,
             losses: 0,
@@ -267,7 +271,7 @@ impl Model for Permits {
         }]
     }
 
-    fn actions(&self, _: &State, actions: &mut Vec<Action>) {
+    fn actions(&self, _: &PermitsState, actions: &mut Vec<Action>) {
         use Action::*;
         actions.extend([Tick, Elect, Grant, GrantByDeposed, HearGrant, Restore, CatchUp, FallQuiet, Halt, GoOn]);
         actions.extend([Reboot, ReportReboot, ConcludeByLease, SwitchOff, Decide]);
@@ -277,7 +281,7 @@ impl Model for Permits {
     }
 
     /// `None` where the action is not possible, or changes nothing.
-    fn next_state(&self, before: &State, action: Action) -> Option<State> {
+    fn next_state(&self, before: &PermitsState, action: Action) -> Option<PermitsState> {
         let mut state = before.clone();
         let home = &mut state.home;
         // A leader whose disk hangs decides nothing.
@@ -406,7 +410,7 @@ impl Model for Permits {
     }
 
     /// No rule needs more than two losses and a guest that returns to `HOME`.
-    fn within_boundary(&self, state: &State) -> bool {
+    fn within_boundary(&self, state: &PermitsState) -> bool {
         state.losses <= 2 && state.epoch <= 3
     }
 }

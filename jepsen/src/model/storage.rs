@@ -15,7 +15,7 @@ pub struct Storage {
 const TOKENS: [u8; 2] = [1, 2];
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct State {
+pub struct StorageState {
     /// The newest token that was issued.
     granted: u8,
     /// Which managers have a write in flight.
@@ -23,6 +23,10 @@ pub struct State {
     /// Objects that the storage holds, in the order in which they arrived.
     objects: Vec<u8>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `StorageState`")]
+pub use self::StorageState as State;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
@@ -34,7 +38,7 @@ pub enum Action {
 
 impl Storage {
     /// The object that a reader considers current.
-    fn current(&self, state: &State) -> Option<u8> {
+    fn current(&self, state: &StorageState) -> Option<u8> {
         match self.without == Some(Rule::ObjectsNameToken) {
             // One object, which each write replaces.
             true => state.objects.last().copied(),
@@ -44,20 +48,20 @@ impl Storage {
 }
 
 impl Model for Storage {
-    type State = State;
+    type State = StorageState;
     type Action = Action;
 
-    fn init_states(&self) -> Vec<State> {
-        vec![State { granted: TOKENS[0], under_way: [false; 2], objects: Vec::new() }]
+    fn init_states(&self) -> Vec<StorageState> {
+        vec![StorageState { granted: TOKENS[0], under_way: [false; 2], objects: Vec::new() }]
     }
 
-    fn actions(&self, _: &State, actions: &mut Vec<Action>) {
+    fn actions(&self, _: &StorageState, actions: &mut Vec<Action>) {
         actions.push(Action::TakeOver);
         actions.extend([0, 1].map(Action::Write));
         actions.extend([0, 1].map(Action::Arrive));
     }
 
-    fn next_state(&self, before: &State, action: Action) -> Option<State> {
+    fn next_state(&self, before: &StorageState, action: Action) -> Option<StorageState> {
         let mut state = before.clone();
         match action {
             Action::TakeOver => state.granted = TOKENS[1],
@@ -78,7 +82,7 @@ impl Model for Storage {
         })]
     }
 
-    fn within_boundary(&self, state: &State) -> bool {
+    fn within_boundary(&self, state: &StorageState) -> bool {
         state.objects.len() <= 4
     }
 }

@@ -11,9 +11,9 @@ use statemachine::state::{GuestStatus, ReleaseClass, RunStrategy, StopMode, Vm, 
 use statemachine::{Fold, HostId, Seq, TokenId};
 
 use super::checker::Checker;
-use super::coverage::Met;
+use super::coverage::CoveragePoint;
 use super::host::Host;
-use super::random::Dice;
+use super::random::SimRng;
 use super::trace::Trace;
 
 const RETRY_MS: u64 = 400;
@@ -62,7 +62,7 @@ fn key(request: &Request) -> &str {
     request.idempotency.as_ref().map_or("", |idempotency| &idempotency.key)
 }
 
-fn define(dice: &mut Dice, id: u64) -> Command {
+fn define(dice: &mut SimRng, id: u64) -> Command {
     let release = if dice.one_in(3) { ReleaseClass::Operator } else { ReleaseClass::Lease };
     let spec = VmSpec {
         vcpus: 1,
@@ -79,7 +79,7 @@ fn define(dice: &mut Dice, id: u64) -> Command {
 }
 
 /// A random command for a site in this state.
-fn random_command(dice: &mut Dice, fold: &Fold, id: u64) -> Command {
+fn random_command(dice: &mut SimRng, fold: &Fold, id: u64) -> Command {
     let vms: Vec<_> = fold.state.vms.iter().map(|(vm, _)| *vm).collect();
     let Some(vm) = dice.pick(&vms).copied().filter(|_| vms.len() >= 3) else { return define(dice, id) };
     match dice.below(12) {
@@ -99,7 +99,7 @@ fn random_command(dice: &mut Dice, fold: &Fold, id: u64) -> Command {
 }
 
 /// Migrates a running guest, or cancels a migration.
-fn random_migration(dice: &mut Dice, fold: &Fold) -> Option<Command> {
+fn random_migration(dice: &mut SimRng, fold: &Fold) -> Option<Command> {
     if dice.one_in(12) {
         let moving: Vec<_> = fold.state.all_moving().map(|(vm, _)| vm).collect();
         return dice.pick(&moving).map(|vm| Command::VmCancelMigration { vm: *vm });
@@ -113,7 +113,7 @@ fn random_migration(dice: &mut Dice, fold: &Fold) -> Option<Command> {
 }
 
 /// Suspends a running guest, or resumes or powers off a suspended one.
-fn random_suspension(dice: &mut Dice, fold: &Fold) -> Option<Command> {
+fn random_suspension(dice: &mut SimRng, fold: &Fold) -> Option<Command> {
     let suspended: Vec<_> =
         fold.state.suspensions.iter().filter(|(_, it)| it.suspended().is_some()).map(|(vm, _)| *vm).collect();
     let wakes = dice.one_in(2);
@@ -169,7 +169,7 @@ impl Clients {
         &mut self,
         hosts: &BTreeMap<HostId, Host>,
         checker: &mut Checker,
-        dice: &mut Dice,
+        dice: &mut SimRng,
         trace: &Trace,
         now_ms: u64,
     ) {
@@ -218,7 +218,7 @@ impl Clients {
         }
     }
 
-    fn read(&self, hosts: &BTreeMap<HostId, Host>, dice: &mut Dice) {
+    fn read(&self, hosts: &BTreeMap<HostId, Host>, dice: &mut SimRng) {
         let up: Vec<&Host> = hosts.values().filter(|host| host.runs() && host.hostd().is_some()).collect();
         let Some(host) = dice.pick(&up) else { return };
         let Some(hostd) = host.hostd() else { return };
@@ -260,18 +260,18 @@ impl Clients {
                 if pending.name.is_some() {
                     checker.acknowledged(key(&pending.request), answer.seq);
                 }
-                checker.answered(key(&pending.request), pending.first_sent_seq, answer.seq);
+                checker.check_response(key(&pending.request), pending.first_sent_seq, answer.seq);
                 self.acknowledged = self.acknowledged.max(answer.seq);
                 self.open.remove(&id);
             }
             Err(ProposeError::Rejected(why)) => {
                 trace.note(now_ms, format_args!("{} is refused: {why}", key(&pending.request)));
                 let request = Request { origin: through, ..pending.request.clone() };
-                checker.refused(&request, pending.first_sent_seq, &why);
+                checker.check_rejection(&request, pending.first_sent_seq, &why);
                 self.open.remove(&id);
             }
             Err(_) => {
-                checker.coverage.add(Met::UnknownOutcomes, 1);
+                checker.coverage.add(CoveragePoint::UnknownOutcomes, 1);
                 pending.in_flight = false;
                 pending.due_ms = now_ms + RETRY_MS;
                 if pending.tries >= MAX_ATTEMPTS {

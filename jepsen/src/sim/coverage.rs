@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Met {
+pub enum CoveragePoint {
     LeaderChanges,
     /// A leader that died and returned before another was elected.
     RestoredLeaders,
@@ -48,38 +48,42 @@ pub enum Met {
     MigrationsUndone,
 }
 
-impl Met {
+#[doc(hidden)]
+#[deprecated(note = "use `CoveragePoint`")]
+pub use self::CoveragePoint as Met;
+
+impl CoveragePoint {
     /// A campaign fails while one of these is zero.
-    pub const REQUIRED: [Met; 21] = [
-        Met::LeaderChanges,
-        Met::RestoredLeaders,
-        Met::RefusedProposals,
-        Met::SupersededBatches,
-        Met::SnapshotInstalls,
-        Met::Purges,
-        Met::MembershipChanges,
-        Met::UnsyncedWritesLost,
-        Met::LateAnswers,
-        Met::LapsedLeases,
-        Met::ResumedLeases,
-        Met::DiskFailures,
-        Met::DiskHangs,
-        Met::TrimmedStreams,
-        Met::PulledBatches,
-        Met::PullersTakenIn,
-        Met::Migrations,
-        Met::Wakings,
-        Met::MigrationsUndone,
-        Met::HostsFenced,
-        Met::SwitchedOff,
+    pub const REQUIRED: [CoveragePoint; 21] = [
+        CoveragePoint::LeaderChanges,
+        CoveragePoint::RestoredLeaders,
+        CoveragePoint::RefusedProposals,
+        CoveragePoint::SupersededBatches,
+        CoveragePoint::SnapshotInstalls,
+        CoveragePoint::Purges,
+        CoveragePoint::MembershipChanges,
+        CoveragePoint::UnsyncedWritesLost,
+        CoveragePoint::LateAnswers,
+        CoveragePoint::LapsedLeases,
+        CoveragePoint::ResumedLeases,
+        CoveragePoint::DiskFailures,
+        CoveragePoint::DiskHangs,
+        CoveragePoint::TrimmedStreams,
+        CoveragePoint::PulledBatches,
+        CoveragePoint::PullersTakenIn,
+        CoveragePoint::Migrations,
+        CoveragePoint::Wakings,
+        CoveragePoint::MigrationsUndone,
+        CoveragePoint::HostsFenced,
+        CoveragePoint::SwitchedOff,
     ];
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Coverage(BTreeMap<Met, u64>);
+pub struct Coverage(BTreeMap<CoveragePoint, u64>);
 
 impl Coverage {
-    pub fn add(&mut self, what: Met, count: u64) {
+    pub fn add(&mut self, what: CoveragePoint, count: u64) {
         *self.0.entry(what).or_default() += count;
     }
 
@@ -89,12 +93,12 @@ impl Coverage {
         }
     }
 
-    pub fn count(&self, what: Met) -> u64 {
+    pub fn count(&self, what: CoveragePoint) -> u64 {
         self.0.get(&what).copied().unwrap_or(0)
     }
 
-    pub fn missing(&self) -> Vec<Met> {
-        Met::REQUIRED.into_iter().filter(|what| self.count(*what) == 0).collect()
+    pub fn missing(&self) -> Vec<CoveragePoint> {
+        CoveragePoint::REQUIRED.into_iter().filter(|what| self.count(*what) == 0).collect()
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use super::hardware::OwnEnd;
-use super::random::Dice;
+use super::hardware::SpontaneousExit;
+use super::random::SimRng;
 
 /// A fault and its duration. Hosts are numbered in the order in which they joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Fault {
     /// Guests exit by themselves, and hostd dies shortly afterwards, before or after reporting that.
     GuestsEnd {
         host: usize,
-        how: OwnEnd,
+        how: SpontaneousExit,
         number: u64,
         kill_after_ms: u64,
         for_ms: u64,
@@ -42,7 +42,7 @@ pub enum Fault {
     /// A host can send but not receive while its guests exit: its reports arrive, but it never learns their outcome.
     EndsUnheard {
         host: usize,
-        how: OwnEnd,
+        how: SpontaneousExit,
         number: u64,
         for_ms: u64,
     },
@@ -102,26 +102,34 @@ pub enum Fault {
     /// A host is away for longer than its guests' leases.
     Gone {
         host: usize,
-        how: Gone,
+        how: OutageKind,
         for_ms: u64,
     },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Gone {
+pub enum OutageKind {
     CutOff,
     Stopped,
     PoweredOff,
     WithoutHostd,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `OutageKind`")]
+pub use self::OutageKind as Gone;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlannedFault {
     pub at_ms: u64,
     pub fault: Fault,
 }
 
-impl Planned {
+#[doc(hidden)]
+#[deprecated(note = "use `PlannedFault`")]
+pub use self::PlannedFault as Planned;
+
+impl PlannedFault {
     /// The time until which the workload must continue.
     pub fn lasts_until_ms(&self) -> u64 {
         match self.fault {
@@ -131,7 +139,7 @@ impl Planned {
     }
 }
 
-impl fmt::Display for Planned {
+impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:>9.3} {:?}", self.at_ms as f64 / 1000.0, self.fault)
     }
@@ -139,34 +147,35 @@ impl fmt::Display for Planned {
 
 /// Plans the faults for `hosts` hosts between `from_ms` and `until_ms`. With `is_gone`, one host is away long enough to
 /// be fenced.
-pub fn plan(dice: &mut Dice, hosts: usize, from_ms: u64, until_ms: u64, is_gone: bool) -> Vec<Planned> {
+pub fn plan(dice: &mut SimRng, hosts: usize, from_ms: u64, until_ms: u64, is_gone: bool) -> Vec<PlannedFault> {
     let mut planned = Vec::new();
     let mut at_ms = from_ms;
     // Quiet seeds and wild ones.
     let pace_ms = dice.range(800..6_000);
     while at_ms < until_ms {
-        planned.push(Planned { at_ms, fault: one(dice, hosts) });
+        planned.push(PlannedFault { at_ms, fault: one(dice, hosts) });
         at_ms += dice.range(pace_ms / 4..2 * pace_ms);
     }
     // Fault kinds that were added later use a separate RNG, so that older seeds keep their faults.
-    let mut later = Dice::new(pace_ms << 32 ^ from_ms);
+    let mut later = SimRng::new(pace_ms << 32 ^ from_ms);
     let mut at_ms = from_ms + later.below(3 * pace_ms);
     while at_ms < until_ms {
-        planned.push(Planned { at_ms, fault: one_of_disks_and_guests(&mut later, hosts) });
+        planned.push(PlannedFault { at_ms, fault: one_of_disks_and_guests(&mut later, hosts) });
         at_ms += later.range(pace_ms..5 * pace_ms);
     }
     // Each new leader restarts the fencing timers, so this fault comes after all others.
     if later.one_in(6) || is_gone {
         let host = later.below(hosts as u64) as usize;
-        let how = [Gone::CutOff, Gone::Stopped, Gone::PoweredOff, Gone::WithoutHostd][later.below(4) as usize];
+        let how = [OutageKind::CutOff, OutageKind::Stopped, OutageKind::PoweredOff, OutageKind::WithoutHostd]
+            [later.below(4) as usize];
         let fault = Fault::Gone { host, how, for_ms: later.range(32_000..44_000) };
-        planned.push(Planned { at_ms: until_ms, fault });
+        planned.push(PlannedFault { at_ms: until_ms, fault });
     }
     planned.sort_by_key(|planned| planned.at_ms);
     planned
 }
 
-fn one(dice: &mut Dice, hosts: usize) -> Fault {
+fn one(dice: &mut SimRng, hosts: usize) -> Fault {
     let host = dice.below(hosts as u64) as usize;
     let other = (host + 1 + dice.below(hosts as u64 - 1) as usize) % hosts;
     let short_ms = dice.range(50..3_000);
@@ -194,9 +203,9 @@ fn one(dice: &mut Dice, hosts: usize) -> Fault {
     }
 }
 
-fn one_of_disks_and_guests(dice: &mut Dice, hosts: usize) -> Fault {
+fn one_of_disks_and_guests(dice: &mut SimRng, hosts: usize) -> Fault {
     let host = dice.below(hosts as u64) as usize;
-    let how = [OwnEnd::PowersOff, OwnEnd::Killed, OwnEnd::Traceless][dice.below(3) as usize];
+    let how = [SpontaneousExit::PowersOff, SpontaneousExit::Killed, SpontaneousExit::Traceless][dice.below(3) as usize];
     let number = dice.below(2);
     match dice.below(8) {
         0 => Fault::DiskFails { host, after_changes: dice.below(40) },

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use consensus::platform::Clock;
 use consensus::store::memory_disk::MemoryDisk;
-use hostd_agent::agent::plan::Ended;
+use hostd_agent::agent::plan::GuestExit;
 use hostd_node::lease::clock::Boottime;
 use statemachine::BootId;
 use statemachine::ids::{Epoch, MigrationId, VmId};
@@ -68,7 +68,7 @@ pub struct Launch {
 
 /// How a guest's process exits without hostd's involvement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OwnEnd {
+pub enum SpontaneousExit {
     /// The guest powers itself off; its vmm writes the exit report.
     PowersOff,
     /// The VMM is killed; its configuration still identifies the epoch.
@@ -77,9 +77,13 @@ pub enum OwnEnd {
     Traceless,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `SpontaneousExit`")]
+pub use self::SpontaneousExit as OwnEnd;
+
 /// A guest event, which the checker collects after each step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sight {
+pub enum GuestEvent {
     Launched {
         vm: VmId,
         epoch: Epoch,
@@ -113,6 +117,10 @@ pub enum Sight {
     },
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `GuestEvent`")]
+pub use self::GuestEvent as Sight;
+
 #[derive(Default)]
 pub struct Machine {
     pub vmms: BTreeMap<VmId, Vmm>,
@@ -122,8 +130,8 @@ pub struct Machine {
     /// Files of guests that are suspended, on the same disk.
     pub suspended: BTreeSet<(VmId, MigrationId)>,
     /// Exit reports and configurations, in `/run`: gone after a reboot.
-    pub remains: BTreeMap<VmId, (Epoch, ReleaseClass, Ended)>,
-    pub sights: Vec<Sight>,
+    pub remains: BTreeMap<VmId, (Epoch, ReleaseClass, GuestExit)>,
+    pub sights: Vec<GuestEvent>,
     pub now_ms: u64,
 }
 
@@ -182,7 +190,7 @@ impl Machine {
             let starts = !taken && (incoming || self.marks.insert((vm, vmm.epoch)));
             if starts {
                 if !incoming {
-                    self.sights.push(Sight::Launched { vm, epoch: vmm.epoch });
+                    self.sights.push(GuestEvent::Launched { vm, epoch: vmm.epoch });
                 }
                 self.vmms.insert(vm, vmm);
             }
@@ -195,7 +203,7 @@ impl Machine {
         for (vm, vmm) in &mut self.vmms {
             if vmm.state == VmmState::Running && vmm.stands_for.is_none() && !vmm.may_enter(now) {
                 vmm.state = VmmState::Lapsed;
-                self.sights.push(Sight::Lapsed { vm: *vm, epoch: vmm.epoch });
+                self.sights.push(GuestEvent::Lapsed { vm: *vm, epoch: vmm.epoch });
             }
             if vmm.state == VmmState::Running
                 && vmm.stands_for.is_none()
@@ -217,18 +225,24 @@ impl Machine {
             (vmm.epoch, vmm.deadline, vmm.state) = (epoch, deadline, VmmState::Running);
             let suspension = MigrationId(migration.0);
             self.sights.push(match self.suspended.contains(&(vm, suspension)) {
-                true => Sight::Woke { vm, epoch, suspension },
-                false => Sight::Arrived { vm, epoch },
+                true => GuestEvent::Woke { vm, epoch, suspension },
+                false => GuestEvent::Arrived { vm, epoch },
             });
         }
     }
 
     /// Resumes a guest after an aborted migration.
-    pub fn go_on(&mut self, vm: VmId, migration: MigrationId) {
+    pub fn resume(&mut self, vm: VmId, migration: MigrationId) {
         if let Some(vmm) = self.vmms.get_mut(&vm).filter(|vmm| vmm.stands_for == Some(migration)) {
             vmm.stands_for = None;
-            self.sights.push(Sight::WentOn { vm });
+            self.sights.push(GuestEvent::WentOn { vm });
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `resume`")]
+    pub fn go_on(&mut self, vm: VmId, migration: MigrationId) {
+        self.resume(vm, migration)
     }
 
     /// hostd confirms an epoch up to a deadline of its own boot.
@@ -237,18 +251,18 @@ impl Machine {
         vmm.deadline = vmm.deadline.max(deadline);
         if vmm.state == VmmState::Lapsed && now < vmm.deadline {
             vmm.state = VmmState::Running;
-            self.sights.push(Sight::Resumed { vm, epoch });
+            self.sights.push(GuestEvent::Resumed { vm, epoch });
         }
     }
 
     /// Ends about half of the guests, selected by `number`.
-    pub fn guests_end(&mut self, how: OwnEnd, number: u64) {
+    pub fn guests_end(&mut self, how: SpontaneousExit, number: u64) {
         let due: Vec<VmId> = self.vmms.keys().copied().filter(|vm| (vm.0.as_u128() as u64 ^ number) & 1 == 0).collect();
         for vm in due {
             match how {
-                OwnEnd::PowersOff => self.end(vm, ExitReason::GuestPoweredOff, "the guest powered off"),
-                OwnEnd::Killed => self.end(vm, ExitReason::Lost, "its process is gone"),
-                OwnEnd::Traceless => {
+                SpontaneousExit::PowersOff => self.end(vm, ExitReason::GuestPoweredOff, "the guest powered off"),
+                SpontaneousExit::Killed => self.end(vm, ExitReason::Lost, "its process is gone"),
+                SpontaneousExit::Traceless => {
                     self.end(vm, ExitReason::Lost, "its process is gone");
                     self.remains.remove(&vm);
                 }
@@ -258,11 +272,11 @@ impl Machine {
 
     pub fn end(&mut self, vm: VmId, reason: ExitReason, detail: &str) {
         let Some(vmm) = self.vmms.remove(&vm) else { return };
-        let ended = Ended { reason, detail: detail.to_owned() };
+        let ended = GuestExit { reason, detail: detail.to_owned() };
         if matches!(vmm.state, VmmState::Incoming { .. }) {
             return;
         }
-        self.sights.push(Sight::Ended { vm, epoch: vmm.epoch });
+        self.sights.push(GuestEvent::Ended { vm, epoch: vmm.epoch });
         self.remains.insert(vm, (vmm.epoch, vmm.release, ended));
     }
 }

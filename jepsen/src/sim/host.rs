@@ -10,7 +10,7 @@ use consensus::causes::in_full;
 use consensus::node::{NodeConfig, NodeOn, PeerHandler, Timers};
 use consensus::platform::{Blocking, Exit, Platform};
 use consensus::store::StoreConfig;
-use consensus::transport::{Peer, PeerKind, Refusal};
+use consensus::transport::{Peer, PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_agent::agent::plan::StopTimers;
@@ -34,7 +34,7 @@ use uuid::Uuid;
 use super::clock::SimulatedClock;
 use super::hardware::Hardware;
 use super::migration_links::MigrationLinks;
-use super::network::{Life, Network};
+use super::network::{Incarnation, Network};
 use super::power::{FenceDevices, Outlets};
 use super::processes::SimulatedProcesses;
 use super::random::Seeded;
@@ -51,15 +51,19 @@ const RETENTION: Retention =
 
 /// The reason for a fatal exit, if any.
 #[derive(Clone, Default)]
-pub struct Ending(Arc<Mutex<Option<String>>>);
+pub struct FatalExit(Arc<Mutex<Option<String>>>);
 
-impl Exit for Ending {
+#[doc(hidden)]
+#[deprecated(note = "use `FatalExit`")]
+pub use self::FatalExit as Ending;
+
+impl Exit for FatalExit {
     fn fatal(&self, why: &dyn Display) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| why.to_string());
     }
 }
 
-impl Ending {
+impl FatalExit {
     pub fn why(&self) -> Option<String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -78,10 +82,10 @@ pub struct Hostd {
 
 /// A process of hostd.
 pub struct Process {
-    pub life: Life,
+    pub life: Incarnation,
     /// `None` while it starts.
     started: Arc<Mutex<Option<Hostd>>>,
-    pub ending: Ending,
+    pub ending: FatalExit,
     runtime: Runtime,
     began: tokio::time::Instant,
     began_local_ns: u64,
@@ -198,10 +202,10 @@ impl Host {
     pub fn start(&mut self, network: &Network, now_ms: u64, genesis: Option<Request>) {
         self.lives += 1;
         self.set_clock(now_ms);
-        let life = Life { host: self.id, number: self.lives };
+        let life = Incarnation { host: self.id, number: self.lives };
         let Ok(runtime) = process_runtime(self.id, self.lives) else { return };
         let began = runtime.block_on(async { tokio::time::Instant::now() });
-        let ending = Ending::default();
+        let ending = FatalExit::default();
         let started = Arc::new(Mutex::new(None));
         let transport = network.attach(life, runtime.handle().clone(), self.hardware.clock.clone());
         let platform = Platform {
@@ -265,11 +269,17 @@ impl Host {
         self.is_stopped = true;
     }
 
-    pub fn go_on(&mut self) {
+    pub fn resume(&mut self) {
         self.is_stopped = false;
         if let Some(process) = &mut self.process {
             process.was_stopped = true;
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `resume`")]
+    pub fn go_on(&mut self) {
+        self.resume()
     }
 
     pub fn runs(&self) -> bool {
@@ -315,7 +325,7 @@ fn process_runtime(host: HostId, life: u64) -> std::io::Result<Runtime> {
 struct AcceptAll;
 
 impl PeerHandler for AcceptAll {
-    fn call(&self, _: HostId, _: PeerKind, _: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, _: HostId, _: PeerKind, _: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         async { Ok(Bytes::from(codec::encode(&None::<String>))) }.boxed()
     }
 }

@@ -44,10 +44,10 @@ use statemachine::mutant::{self, Mutant};
 
 use self::checker::Violation;
 use self::coverage::Coverage;
-use self::faults::Planned;
+use self::faults::PlannedFault;
 use self::prediction::Predicted;
 use self::scenario::Scenario;
-use self::trace::Prints;
+use self::trace::TraceVerbosity;
 
 /// True milliseconds between two invariant checks.
 pub const STEP_MS: u64 = 2;
@@ -55,9 +55,9 @@ pub const STEP_MS: u64 = 2;
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     pub mutant: Option<Mutant>,
-    pub prints: Prints,
+    pub prints: TraceVerbosity,
     /// Overrides the seed's fault plan.
-    pub faults: Option<Vec<Planned>>,
+    pub faults: Option<Vec<PlannedFault>>,
 }
 
 /// How a run ended.
@@ -68,7 +68,7 @@ pub struct Outcome {
     pub trace_hash: String,
     pub simulated_ms: u64,
     pub coverage: Coverage,
-    pub faults: Vec<Planned>,
+    pub faults: Vec<PlannedFault>,
     /// Messages delivered and batches committed.
     pub messages: u64,
     pub batches: u64,

@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::clock::HostClock;
-use super::random::Dice;
+use super::random::SimRng;
 use super::trace::Trace;
 
 /// Retransmission delay of a stream record on a cut link.
@@ -29,14 +29,18 @@ const IDLE_MS: u64 = 1_500;
 const HEARTBEATS_KEPT: usize = 256;
 
 #[derive(Clone)]
-pub struct Network(Arc<Mutex<Wires>>);
+pub struct Network(Arc<Mutex<NetworkState>>);
 
 /// One life of a host's process. Messages for an earlier life are lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Life {
+pub struct Incarnation {
     pub host: HostId,
     pub number: u64,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `Incarnation`")]
+pub use self::Incarnation as Life;
 
 struct Endpoint {
     life: u64,
@@ -44,7 +48,7 @@ struct Endpoint {
     handler: Option<Arc<dyn Handler>>,
 }
 
-struct Wires {
+struct NetworkState {
     now_ms: u64,
     order: u64,
     queue: BinaryHeap<Packet>,
@@ -54,7 +58,7 @@ struct Wires {
     slow: BTreeMap<HostId, u64>,
     /// One in this many messages is lost; 0 disables loss.
     loss_one_in: u64,
-    dice: Dice,
+    dice: SimRng,
     trace: Trace,
     /// Send times of each host's heartbeats on its own clock, from which its leases may count.
     heartbeats: BTreeMap<HostId, VecDeque<u64>>,
@@ -66,16 +70,16 @@ struct Packet {
     at_ms: u64,
     order: u64,
     first_try_ms: u64,
-    from: Life,
+    from: Incarnation,
     to: HostId,
     load: Load,
 }
 
-type Answer = Result<Bytes, TransportError>;
+type ResponseResult = Result<Bytes, TransportError>;
 
 enum Load {
-    Request { channel: Channel, body: Bytes, reply: oneshot::Sender<Answer> },
-    Answer { reply: oneshot::Sender<Answer>, response: Answer },
+    Request { channel: Channel, body: Bytes, reply: oneshot::Sender<ResponseResult> },
+    Answer { reply: oneshot::Sender<ResponseResult>, response: ResponseResult },
     Open { channel: Channel, far: StreamEnd, reply: oneshot::Sender<Result<(), TransportError>> },
     Opened { reply: oneshot::Sender<Result<(), TransportError>>, response: Result<(), TransportError> },
     Record { record: Record },
@@ -115,7 +119,7 @@ impl Ord for Packet {
 
 impl Network {
     pub fn new(seed: u64, trace: Trace) -> Network {
-        Network(Arc::new(Mutex::new(Wires {
+        Network(Arc::new(Mutex::new(NetworkState {
             now_ms: 0,
             order: 0,
             queue: BinaryHeap::new(),
@@ -123,7 +127,7 @@ impl Network {
             cut: BTreeSet::new(),
             slow: BTreeMap::new(),
             loss_one_in: 0,
-            dice: Dice::new(seed ^ 0x6e65_7477),
+            dice: SimRng::new(seed ^ 0x6e65_7477),
             trace,
             heartbeats: BTreeMap::new(),
             late_answers: 0,
@@ -131,12 +135,12 @@ impl Network {
         })))
     }
 
-    fn wires(&self) -> MutexGuard<'_, Wires> {
+    fn wires(&self) -> MutexGuard<'_, NetworkState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers a new life of a host's process and returns its transport.
-    pub fn attach(&self, life: Life, runtime: Handle, clock: Arc<HostClock>) -> Arc<SimTransport> {
+    pub fn attach(&self, life: Incarnation, runtime: Handle, clock: Arc<HostClock>) -> Arc<SimTransport> {
         let endpoint = Endpoint { life: life.number, runtime, handler: None };
         self.wires().endpoints.insert(life.host, endpoint);
         Arc::new(SimTransport { life, clock, network: self.clone() })
@@ -212,13 +216,13 @@ impl Network {
         }
     }
 
-    fn send(&self, from: Life, to: HostId, load: Load) {
+    fn send(&self, from: Incarnation, to: HostId, load: Load) {
         self.wires().send(from, to, load, None);
     }
 }
 
-impl Wires {
-    fn send(&mut self, from: Life, to: HostId, load: Load, not_before_ms: Option<u64>) -> u64 {
+impl NetworkState {
+    fn send(&mut self, from: Incarnation, to: HostId, load: Load, not_before_ms: Option<u64>) -> u64 {
         let mut delay_ms = self.dice.range(1..4);
         if self.dice.one_in(40) {
             delay_ms += self.dice.range(5..40);
@@ -263,7 +267,7 @@ impl Wires {
         }
     }
 
-    fn call(&mut self, from: Life, to: HostId, load: Load) -> Option<Arrival> {
+    fn call(&mut self, from: Incarnation, to: HostId, load: Load) -> Option<Arrival> {
         let endpoint = self.endpoints.get(&to);
         let Some((endpoint, handler)) = endpoint.and_then(|it| Some((it, it.handler.clone()?))) else {
             let error = TransportError::Unreachable { host: to, why: "it is not running".to_owned() };
@@ -273,7 +277,7 @@ impl Wires {
             let why = format!("host {} was removed from this site", from.host);
             return Some(load.reject(TransportError::Refused { host: to, why }));
         }
-        let life = Life { host: to, number: endpoint.life };
+        let life = Incarnation { host: to, number: endpoint.life };
         Some(Arrival::Call { from, life, runtime: endpoint.runtime.clone(), handler, load })
     }
 
@@ -314,11 +318,11 @@ impl Load {
 
 enum Arrival {
     Nothing,
-    Answer { reply: oneshot::Sender<Answer>, response: Answer },
+    Answer { reply: oneshot::Sender<ResponseResult>, response: ResponseResult },
     Opened { reply: oneshot::Sender<Result<(), TransportError>>, response: Result<(), TransportError> },
     Record { wire: mpsc::UnboundedSender<Result<Bytes, TransportError>>, payload: Bytes },
     Broken { wire: mpsc::UnboundedSender<Result<Bytes, TransportError>>, host: HostId },
-    Call { from: Life, life: Life, runtime: Handle, handler: Arc<dyn Handler>, load: Load },
+    Call { from: Incarnation, life: Incarnation, runtime: Handle, handler: Arc<dyn Handler>, load: Load },
 }
 
 impl Arrival {
@@ -358,7 +362,7 @@ impl Arrival {
 /// One direction of a stream. Records leave in order and arrive in order.
 struct Wire {
     network: Network,
-    from: Life,
+    from: Incarnation,
     to: HostId,
     sender: mpsc::UnboundedSender<Result<Bytes, TransportError>>,
     last_ms: u64,
@@ -406,7 +410,7 @@ impl RecordSource for Source {
 
 /// One life's end of the network.
 pub struct SimTransport {
-    life: Life,
+    life: Incarnation,
     clock: Arc<HostClock>,
     network: Network,
 }
@@ -416,7 +420,7 @@ impl Transport for SimTransport {
         self.life.host
     }
 
-    fn call(&self, to: Peer, channel: Channel, body: Bytes, timeout: Duration) -> BoxFuture<'static, Answer> {
+    fn call(&self, to: Peer, channel: Channel, body: Bytes, timeout: Duration) -> BoxFuture<'static, ResponseResult> {
         let (reply, pending_response) = oneshot::channel();
         if channel == Channel::Peer(HEARTBEAT) {
             self.network.note_heartbeat(self.life.host, self.clock.boottime_ns());

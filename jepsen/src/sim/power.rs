@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_node::cluster::Cluster;
-use hostd_node::power::Switch;
+use hostd_node::power::PowerControl;
 use statemachine::command::{Actor, Command, Request};
 use statemachine::state::{PowerAction, PowerOrder, State};
 use statemachine::{HostId, fencing};
@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::host::SimNode;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mood {
+pub enum FenceDeviceBehavior {
     Obeys,
     /// Reports success and does nothing.
     Lies,
@@ -25,17 +25,28 @@ pub enum Mood {
     Dead,
 }
 
-impl Mood {
-    pub const ALL: [Mood; 6] = [Mood::Obeys, Mood::Lies, Mood::Lies, Mood::Slow, Mood::Late, Mood::Dead];
+#[doc(hidden)]
+#[deprecated(note = "use `FenceDeviceBehavior`")]
+pub use self::FenceDeviceBehavior as Mood;
+
+impl FenceDeviceBehavior {
+    pub const ALL: [FenceDeviceBehavior; 6] = [
+        FenceDeviceBehavior::Obeys,
+        FenceDeviceBehavior::Lies,
+        FenceDeviceBehavior::Lies,
+        FenceDeviceBehavior::Slow,
+        FenceDeviceBehavior::Late,
+        FenceDeviceBehavior::Dead,
+    ];
 
     /// Returns the response delay, whether it reports success, and the delay of the action.
     fn plan(self) -> (u64, bool, Option<u64>) {
         match self {
-            Mood::Obeys => (300, true, Some(300)),
-            Mood::Lies => (300, true, None),
-            Mood::Slow => (9_000, true, Some(9_000)),
-            Mood::Late => (4_000, false, Some(20_000)),
-            Mood::Dead => (20_000, false, None),
+            FenceDeviceBehavior::Obeys => (300, true, Some(300)),
+            FenceDeviceBehavior::Lies => (300, true, None),
+            FenceDeviceBehavior::Slow => (9_000, true, Some(9_000)),
+            FenceDeviceBehavior::Late => (4_000, false, Some(20_000)),
+            FenceDeviceBehavior::Dead => (20_000, false, None),
         }
     }
 }
@@ -60,7 +71,7 @@ enum Due {
 #[derive(Default)]
 struct Inner {
     now_ms: u64,
-    behaviors: BTreeMap<HostId, Mood>,
+    behaviors: BTreeMap<HostId, FenceDeviceBehavior>,
     wiring: BTreeMap<HostId, Wiring>,
     due: Vec<(u64, Due)>,
 }
@@ -74,7 +85,7 @@ impl FenceDevices {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn is(&self, host: HostId, behavior: Mood) {
+    pub fn is(&self, host: HostId, behavior: FenceDeviceBehavior) {
         self.inner().behaviors.insert(host, behavior);
     }
 
@@ -109,11 +120,11 @@ impl FenceDevices {
         let mut inner = self.inner();
         let (to, answer) = oneshot::channel();
         let (behavior, host) = match inner.wiring.get(&host) {
-            None => (inner.behaviors.get(&host).copied().unwrap_or(Mood::Obeys), host),
-            Some(Wiring::Host(other)) => (Mood::Obeys, *other),
+            None => (inner.behaviors.get(&host).copied().unwrap_or(FenceDeviceBehavior::Obeys), host),
+            Some(Wiring::Host(other)) => (FenceDeviceBehavior::Obeys, *other),
             // Switching the spare succeeds, and changes nothing in the site.
-            Some(Wiring::Spare) => (Mood::Lies, host),
-            Some(Wiring::Disconnected) => (Mood::Dead, host),
+            Some(Wiring::Spare) => (FenceDeviceBehavior::Lies, host),
+            Some(Wiring::Disconnected) => (FenceDeviceBehavior::Dead, host),
         };
         let (responds_ms, succeeds, acts_ms) = behavior.plan();
         let now_ms = inner.now_ms;
@@ -129,7 +140,7 @@ pub struct Outlets {
     pub devices: FenceDevices,
 }
 
-impl Switch for Outlets {
+impl PowerControl for Outlets {
     fn switch<'a>(
         &'a self,
         cluster: &'a dyn Cluster,
@@ -152,7 +163,8 @@ impl Switch for Outlets {
 }
 
 /// Stands in for `hostd::power::checks`: the leader records the status of each device, and which devices stop
-/// responding. A device in [`Mood::Lies`] passes and fails only later, which leaves the lease as the last defence.
+/// responding. A device in [`FenceDeviceBehavior::Lies`] passes and fails only later, which leaves the lease as the
+/// last defence.
 pub async fn verify_devices(cluster: Arc<dyn Cluster>, bmcs: FenceDevices) {
     let (own, mut folds) = (cluster.host(), cluster.watch_fold());
     while folds.changed().await.is_ok() {

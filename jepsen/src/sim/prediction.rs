@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use statemachine::fencing::protection::{Gap, Protection, keeps_quorum};
-use statemachine::rehearsal::{Fate, Rehearsal};
+use statemachine::fencing::protection::{Protection, ProtectionGap, keeps_quorum};
+use statemachine::rehearsal::{PredictedOutcome, Rehearsal};
 use statemachine::state::ReleaseClass;
 use statemachine::{Fold, HostId, VmId};
 
@@ -67,7 +67,7 @@ pub(crate) fn predict(fold: &Fold, voters: &[HostId], victim: HostId) -> Result<
 }
 
 /// As `hostd_service::operations::rehearsal`, except that no simulated host objects to a placement.
-fn rehearse(fold: &Fold, voters: &[HostId], victim: HostId) -> BTreeMap<VmId, Fate> {
+fn rehearse(fold: &Fold, voters: &[HostId], victim: HostId) -> BTreeMap<VmId, PredictedOutcome> {
     let rehearsal = Rehearsal::host_loss(fold, fold.stamp.wall_ms, &[victim]);
     let Some(mut rehearsal) = rehearsal.filter(|_| keeps_quorum(&fold.state, voters, &[victim])) else {
         return BTreeMap::new();
@@ -78,18 +78,18 @@ fn rehearse(fold: &Fold, voters: &[HostId], victim: HostId) -> BTreeMap<VmId, Fa
     rehearsal.fates()
 }
 
-fn classify(gap: Option<&Gap>, fate: Option<&Fate>) -> Result<Predicted, String> {
+fn classify(gap: Option<&ProtectionGap>, fate: Option<&PredictedOutcome>) -> Result<Predicted, String> {
     match (gap, fate) {
-        (None, Some(Fate::Starts(_))) => Ok(Predicted::Restarts),
-        (None, Some(Fate::Waits(_))) => Ok(Predicted::NoCapacity),
-        (None, _) | (_, Some(Fate::Starts(_) | Fate::Moves(_))) => {
+        (None, Some(PredictedOutcome::Starts(_))) => Ok(Predicted::Restarts),
+        (None, Some(PredictedOutcome::Waits(_))) => Ok(Predicted::NoCapacity),
+        (None, _) | (_, Some(PredictedOutcome::Starts(_) | PredictedOutcome::Moves(_))) => {
             Err(format!("`vm show` reports the gap {gap:?}, but `simulate` reports {fate:?}"))
         }
-        (Some(Gap::NotHighlyAvailable), _) => Ok(Predicted::NotHighlyAvailable),
-        (Some(Gap::StorageClass), _) => Ok(Predicted::StorageClass),
-        (Some(Gap::NoQuorum { .. }), _) => Ok(Predicted::NoQuorum),
-        (Some(Gap::Disarmed), _) => Ok(Predicted::Disarmed),
-        (Some(Gap::NoFencing { .. }), _) => Ok(Predicted::NoFencing),
+        (Some(ProtectionGap::NotHighlyAvailable), _) => Ok(Predicted::NotHighlyAvailable),
+        (Some(ProtectionGap::StorageClass), _) => Ok(Predicted::StorageClass),
+        (Some(ProtectionGap::NoQuorum { .. }), _) => Ok(Predicted::NoQuorum),
+        (Some(ProtectionGap::Disarmed), _) => Ok(Predicted::Disarmed),
+        (Some(ProtectionGap::NoFencing { .. }), _) => Ok(Predicted::NoFencing),
         (Some(gap), _) => Err(format!("`vm show` reports a gap that no scenario contains: {gap}")),
     }
 }

@@ -9,12 +9,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_agent::agent::AgentError;
-use hostd_agent::agent::adopt::Found;
-use hostd_agent::agent::guest::{Attended, GuestEvent, Seen};
+use hostd_agent::agent::adopt::RunDirStatus;
+use hostd_agent::agent::guest::{GuestEvent, MonitoredGuest, ObservedStatus};
 use hostd_agent::agent::guest_files::GuestIdentity;
 use hostd_agent::agent::marks::MarkError;
-use hostd_agent::agent::plan::{Device, Ended, Order};
-use hostd_agent::agent::work::{Looked, News, Processes, Worked};
+use hostd_agent::agent::plan::{Device, GuestExit, VmmCommand};
+use hostd_agent::agent::work::{Discovered, GuestEventSender, Processes, WorkResult};
 use hostd_agent::migration::source::Transfer;
 use rand::Rng;
 use statemachine::HostId;
@@ -46,22 +46,22 @@ fn some_ms(least: u64, most: u64) -> Duration {
     Duration::from_millis(least + Seeded.next_u64() % (most - least))
 }
 
-fn found(machine: &Machine, vm: VmId) -> Found {
+fn found(machine: &Machine, vm: VmId) -> RunDirStatus {
     if let Some(vmm) = machine.vmms.get(&vm) {
         let incoming = matches!(vmm.state, VmmState::Incoming { .. }).then(|| MigrationId(vmm.epoch.0));
-        return Found::Alive { epoch: vmm.epoch, release: vmm.release, incoming };
+        return RunDirStatus::Alive { epoch: vmm.epoch, release: vmm.release, incoming };
     }
     // A launch that is under way holds the lock.
     if machine.launches.iter().any(|launch| launch.vm == vm) {
-        return Found::Unclear("it is being launched".to_owned());
+        return RunDirStatus::Unclear("it is being launched".to_owned());
     }
     match machine.remains.get(&vm) {
-        Some((epoch, release, ended)) => Found::Gone { epoch: *epoch, release: *release, ended: ended.clone() },
-        None => Found::Nothing,
+        Some((epoch, release, ended)) => RunDirStatus::Gone { epoch: *epoch, release: *release, ended: ended.clone() },
+        None => RunDirStatus::Nothing,
     }
 }
 
-async fn launch(hardware: Hardware, identity: GuestIdentity) -> Worked {
+async fn launch(hardware: Hardware, identity: GuestIdentity) -> WorkResult {
     let GuestIdentity { vm, epoch, release, deadline, incoming, .. } = identity;
     tokio::time::sleep(some_ms(2, 40)).await;
     let (launched, is_launched) = oneshot::channel();
@@ -76,12 +76,12 @@ async fn launch(hardware: Hardware, identity: GuestIdentity) -> Worked {
         machine.launches.push(Launch { at_ms, vm, vmm, launched });
     }
     if is_launched.await == Ok(true) {
-        return Worked::Started { epoch };
+        return WorkResult::Started { epoch };
     }
     let left = found(&hardware.machine(), vm);
     match left {
-        Found::Nothing | Found::NeverRan { .. } => Worked::NotStarted { epoch },
-        found => Worked::Found { instead_of: Some(epoch), found },
+        RunDirStatus::Nothing | RunDirStatus::NeverRan { .. } => WorkResult::NotStarted { epoch },
+        found => WorkResult::Found { instead_of: Some(epoch), found },
     }
 }
 
@@ -161,22 +161,22 @@ async fn feed(hardware: Hardware, vm: VmId, suspension: MigrationId) -> Result<(
 }
 
 impl Processes for SimulatedProcesses {
-    fn look(&self) -> BoxFuture<'static, Result<Looked, AgentError>> {
+    fn look(&self) -> BoxFuture<'static, Result<Discovered, AgentError>> {
         let machine = self.hardware.machine();
         let mut vms: Vec<VmId> = machine.vmms.keys().chain(machine.remains.keys()).copied().collect();
         vms.extend(machine.launches.iter().map(|launch| launch.vm));
         vms.sort_unstable();
         vms.dedup();
         let found = vms.into_iter().map(|vm| (vm, found(&machine, vm))).collect();
-        let looked = Looked { marked: machine.marks.clone(), suspended: machine.suspended.clone(), found };
+        let looked = Discovered { marked: machine.marks.clone(), suspended: machine.suspended.clone(), found };
         futures::future::ready(Ok(looked)).boxed()
     }
 
-    fn start(&self, identity: GuestIdentity, _spec: Arc<VmSpec>) -> BoxFuture<'static, Worked> {
+    fn start(&self, identity: GuestIdentity, _spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
         launch(self.hardware.clone(), identity).boxed()
     }
 
-    fn receive(&self, identity: GuestIdentity, _spec: Arc<VmSpec>) -> BoxFuture<'static, Worked> {
+    fn receive(&self, identity: GuestIdentity, _spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
         launch(self.hardware.clone(), identity).boxed()
     }
 
@@ -219,68 +219,68 @@ impl Processes for SimulatedProcesses {
         future::ready(Ok(())).boxed()
     }
 
-    fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, Worked> {
+    fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
         let found = found(&self.hardware.machine(), vm);
         async move {
             tokio::time::sleep(some_ms(1, 20)).await;
             match found {
-                Found::Alive { .. } => Worked::Found { instead_of: None, found },
-                Found::Gone { epoch, release, ended } if epoch == permit.epoch => {
-                    Worked::Ended { epoch, release, ended }
+                RunDirStatus::Alive { .. } => WorkResult::Found { instead_of: None, found },
+                RunDirStatus::Gone { epoch, release, ended } if epoch == permit.epoch => {
+                    WorkResult::Ended { epoch, release, ended }
                 }
-                Found::Unclear(_) => {
+                RunDirStatus::Unclear(_) => {
                     tokio::time::sleep(RETRY_DELAY).await;
-                    Worked::Again
+                    WorkResult::Again
                 }
-                Found::Gone { .. } | Found::NeverRan { .. } | Found::Nothing => {
-                    let ended = Ended { reason: ExitReason::Lost, detail: "no trace of it is left".to_owned() };
-                    Worked::Ended { epoch: permit.epoch, release: permit.release, ended }
+                RunDirStatus::Gone { .. } | RunDirStatus::NeverRan { .. } | RunDirStatus::Nothing => {
+                    let ended = GuestExit { reason: ExitReason::Lost, detail: "no trace of it is left".to_owned() };
+                    WorkResult::Ended { epoch: permit.epoch, release: permit.release, ended }
                 }
             }
         }
         .boxed()
     }
 
-    fn look_again(&self, vm: VmId) -> BoxFuture<'static, Worked> {
+    fn look_again(&self, vm: VmId) -> BoxFuture<'static, WorkResult> {
         let hardware = self.hardware.clone();
         async move {
             tokio::time::sleep(RETRY_DELAY).await;
-            Worked::Found { instead_of: None, found: found(&hardware.machine(), vm) }
+            WorkResult::Found { instead_of: None, found: found(&hardware.machine(), vm) }
         }
         .boxed()
     }
 
-    fn renounce(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, Worked> {
+    fn renounce(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
         let hardware = self.hardware.clone();
         async move {
             tokio::time::sleep(some_ms(1, 20)).await;
             let mut machine = hardware.machine();
             match found(&machine, vm) {
-                found @ Found::Alive { .. } => Worked::Found { instead_of: None, found },
-                Found::Unclear(_) => Worked::Again,
+                found @ RunDirStatus::Alive { .. } => WorkResult::Found { instead_of: None, found },
+                RunDirStatus::Unclear(_) => WorkResult::Again,
                 _ => {
                     machine.marks.insert((vm, permit.epoch));
                     let detail = "stopped before it was started".to_owned();
-                    let ended = Ended { reason: ExitReason::PoweredOff, detail };
-                    Worked::Ended { epoch: permit.epoch, release: permit.release, ended }
+                    let ended = GuestExit { reason: ExitReason::PoweredOff, detail };
+                    WorkResult::Ended { epoch: permit.epoch, release: permit.release, ended }
                 }
             }
         }
         .boxed()
     }
 
-    fn forget(&self, vm: VmId, _vm_exists: bool) -> BoxFuture<'static, Worked> {
+    fn forget(&self, vm: VmId, _vm_exists: bool) -> BoxFuture<'static, WorkResult> {
         let mut machine = self.hardware.machine();
-        let taken = matches!(found(&machine, vm), Found::Alive { .. } | Found::Unclear(_));
+        let taken = matches!(found(&machine, vm), RunDirStatus::Alive { .. } | RunDirStatus::Unclear(_));
         if !taken {
             machine.remains.remove(&vm);
         }
         async move {
             if taken {
                 tokio::time::sleep(RETRY_DELAY).await;
-                return Worked::Again;
+                return WorkResult::Again;
             }
-            Worked::Forgotten
+            WorkResult::Forgotten
         }
         .boxed()
     }
@@ -292,24 +292,29 @@ impl Processes for SimulatedProcesses {
         futures::future::ready(Ok(())).boxed()
     }
 
-    fn attend(&self, who: Attended, orders: mpsc::Receiver<Order>, reports: News) -> BoxFuture<'static, ()> {
-        let Attended { vm, epoch, incoming, .. } = who;
+    fn attend(
+        &self,
+        who: MonitoredGuest,
+        orders: mpsc::Receiver<VmmCommand>,
+        reports: GuestEventSender,
+    ) -> BoxFuture<'static, ()> {
+        let MonitoredGuest { vm, epoch, incoming, .. } = who;
         let hardware = self.hardware.clone();
-        Attendant { hardware, vm, epoch, incoming, orders, reports, seen: None }.run().boxed()
+        SimulatedVmmMonitor { hardware, vm, epoch, incoming, orders, reports, seen: None }.run().boxed()
     }
 }
 
-struct Attendant {
+struct SimulatedVmmMonitor {
     hardware: Hardware,
     vm: VmId,
     epoch: Epoch,
     incoming: Option<MigrationId>,
-    orders: mpsc::Receiver<Order>,
-    reports: News,
-    seen: Option<Seen>,
+    orders: mpsc::Receiver<VmmCommand>,
+    reports: GuestEventSender,
+    seen: Option<ObservedStatus>,
 }
 
-impl Attendant {
+impl SimulatedVmmMonitor {
     async fn run(mut self) {
         let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
         loop {
@@ -333,26 +338,26 @@ impl Attendant {
         }
     }
 
-    fn execute(&self, order: Order) {
+    fn execute(&self, order: VmmCommand) {
         let now = self.hardware.now();
         let mut machine = self.hardware.machine();
         match order {
-            Order::Confirm { deadline } => machine.confirm(self.vm, self.epoch, deadline, now),
-            Order::PowerButton => {
+            VmmCommand::Confirm { deadline } => machine.confirm(self.vm, self.epoch, deadline, now),
+            VmmCommand::PowerButton => {
                 let off_at_ms = machine.now_ms + some_ms(100, 3_000).as_millis() as u64;
                 if let Some(vmm) = machine.vmms.get_mut(&self.vm) {
                     vmm.off_at_ms.get_or_insert(off_at_ms);
                 }
             }
-            Order::PowerOff | Order::Kill => machine.end(self.vm, ExitReason::PoweredOff, "powered off"),
-            Order::Run { epoch, deadline } => machine.run_incoming(self.vm, self.epoch, epoch, deadline),
-            Order::GoOn { migration } => machine.go_on(self.vm, migration),
+            VmmCommand::PowerOff | VmmCommand::Kill => machine.end(self.vm, ExitReason::PoweredOff, "powered off"),
+            VmmCommand::Run { epoch, deadline } => machine.run_incoming(self.vm, self.epoch, epoch, deadline),
+            VmmCommand::GoOn { migration } => machine.resume(self.vm, migration),
             // Simulated clients never request these.
-            Order::ArmLease { .. }
-            | Order::Reset { .. }
-            | Order::Pause
-            | Order::Resume { .. }
-            | Order::Memory { .. } => {}
+            VmmCommand::ArmLease { .. }
+            | VmmCommand::Reset { .. }
+            | VmmCommand::Pause
+            | VmmCommand::Resume { .. }
+            | VmmCommand::Memory { .. } => {}
         }
     }
 
@@ -368,7 +373,7 @@ impl Attendant {
         }
         let Some(vmm) = machine.vmms.get(&self.vm).filter(|vmm| vmm.epoch == self.epoch) else {
             let ended = machine.remains.get(&self.vm).filter(|(epoch, _, _)| *epoch == self.epoch);
-            let lost = || Ended { reason: ExitReason::Lost, detail: "no trace of it is left".to_owned() };
+            let lost = || GuestExit { reason: ExitReason::Lost, detail: "no trace of it is left".to_owned() };
             let ended = ended.map_or_else(lost, |(_, _, ended)| ended.clone());
             let marked = machine.marks.iter().filter(|(vm, _)| *vm == self.vm).map(|(_, epoch)| *epoch).collect();
             return Some(GuestEvent::Gone { ended, marked });
@@ -380,7 +385,7 @@ impl Attendant {
             _ => None,
         };
         let (status, stands_for) = (vmm.status(), vmm.stands_for);
-        let seen = Seen {
+        let seen = ObservedStatus {
             status,
             quiesced,
             deadline_ns,

@@ -10,11 +10,15 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng, TryRng};
 
 /// The simulator's RNG.
-pub struct Dice(Xoshiro256PlusPlus);
+pub struct SimRng(Xoshiro256PlusPlus);
 
-impl Dice {
-    pub fn new(seed: u64) -> Dice {
-        Dice(Xoshiro256PlusPlus::seed_from_u64(seed))
+#[doc(hidden)]
+#[deprecated(note = "use `SimRng`")]
+pub use self::SimRng as Dice;
+
+impl SimRng {
+    pub fn new(seed: u64) -> SimRng {
+        SimRng(Xoshiro256PlusPlus::seed_from_u64(seed))
     }
 
     pub fn below(&mut self, end: u64) -> u64 {

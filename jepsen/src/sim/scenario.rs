@@ -8,7 +8,7 @@ use std::fmt;
 use statemachine::state::{ReleaseClass, RunStrategy};
 
 use super::equipment::Equipment;
-use super::random::Dice;
+use super::random::SimRng;
 
 pub(crate) const DIRECTED_SEEDS: u64 = 12;
 /// All VMs have one size, so that the scheduler's choice between equal hosts does not change how many fit.
@@ -79,7 +79,7 @@ pub(crate) struct Scenario {
 impl Scenario {
     pub fn of(seed: u64) -> Scenario {
         // The world draws from the seed itself.
-        Scenario::directed(seed).unwrap_or_else(|| Scenario::random(&mut Dice::new(!seed)))
+        Scenario::directed(seed).unwrap_or_else(|| Scenario::random(&mut SimRng::new(!seed)))
     }
 
     /// Armed, without fence devices, and with room for the VMs of the victim.
@@ -133,7 +133,7 @@ impl Scenario {
         })
     }
 
-    fn random(dice: &mut Dice) -> Scenario {
+    fn random(dice: &mut SimRng) -> Scenario {
         let servers = dice.range(2..6) as usize;
         let is_crowded = dice.one_in(3);
         let mut hosts: Vec<HostPlan> = (0..servers).map(|_| random_server(dice, is_crowded)).collect();
@@ -149,7 +149,7 @@ impl Scenario {
     }
 }
 
-fn random_server(dice: &mut Dice, is_crowded: bool) -> HostPlan {
+fn random_server(dice: &mut SimRng, is_crowded: bool) -> HostPlan {
     let equipment = Equipment { is_witness: false, has_watchdog: !dice.one_in(4), clock_can_stop: dice.one_in(5) };
     let devices = [Device::Correct, Device::Correct, Device::Spare, Device::Failing];
     let device = if dice.one_in(3) { None } else { dice.pick(&devices).copied() };
@@ -157,7 +157,7 @@ fn random_server(dice: &mut Dice, is_crowded: bool) -> HostPlan {
     HostPlan { equipment, device, vms: (0..count).map(|_| random_vm(dice)).collect() }
 }
 
-fn random_vm(dice: &mut Dice) -> VmPlan {
+fn random_vm(dice: &mut SimRng) -> VmPlan {
     let release = match dice.below(6) {
         0 => ReleaseClass::Operator,
         1 => ReleaseClass::Storage,

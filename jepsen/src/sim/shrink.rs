@@ -1,7 +1,7 @@
 //! Minimizes a failing run by removing faults while it still violates the same invariant (delta debugging, Zeller
 //! 1999).
 
-use super::faults::Planned;
+use super::faults::PlannedFault;
 use super::{Options, Outcome, run};
 
 /// Maximum number of runs per minimization.
@@ -16,7 +16,7 @@ pub fn shrink(found: &Outcome, options: &Options, mut on_progress: impl FnMut(us
     while pieces <= best.faults.len().max(1) && runs < RUNS {
         let size = best.faults.len().div_ceil(pieces);
         let without = (0..best.faults.len()).step_by(size.max(1)).find_map(|from| {
-            let faults: Vec<Planned> = leave_out(&best.faults, from, size);
+            let faults: Vec<PlannedFault> = leave_out(&best.faults, from, size);
             runs += 1;
             let outcome = run(found.seed, &Options { faults: Some(faults), ..options.clone() });
             let same = outcome.violation.as_ref().is_some_and(|violation| violation.invariant == broken);
@@ -35,7 +35,7 @@ pub fn shrink(found: &Outcome, options: &Options, mut on_progress: impl FnMut(us
 }
 
 /// Faults without `size` of them from `from` on.
-pub fn leave_out(faults: &[Planned], from: usize, size: usize) -> Vec<Planned> {
+pub fn leave_out(faults: &[PlannedFault], from: usize, size: usize) -> Vec<PlannedFault> {
     let to = (from + size).min(faults.len());
     [&faults[..from], &faults[to..]].concat()
 }

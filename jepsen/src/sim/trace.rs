@@ -8,20 +8,24 @@ use statemachine::HostId;
 #[derive(Clone)]
 pub struct Trace {
     hasher: Arc<Mutex<blake3::Hasher>>,
-    prints: Prints,
+    prints: TraceVerbosity,
 }
 
 /// How much of a run is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum Prints {
+pub enum TraceVerbosity {
     #[default]
     Nothing,
     Notes,
     Packets,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `TraceVerbosity`")]
+pub use self::TraceVerbosity as Prints;
+
 impl Trace {
-    pub fn new(prints: Prints) -> Trace {
+    pub fn new(prints: TraceVerbosity) -> Trace {
         Trace { hasher: Arc::default(), prints }
     }
 
@@ -30,7 +34,7 @@ impl Trace {
         for number in [now_ms, from.0, to.0, u64::from(*kind), u64::from(*channel), *len as u64] {
             hasher.update(&number.to_le_bytes());
         }
-        if self.prints == Prints::Packets {
+        if self.prints == TraceVerbosity::Packets {
             println!("{:>9.3} {from} -> {to} kind {kind} channel {channel} {len} bytes", now_ms as f64 / 1000.0);
         }
     }
@@ -39,7 +43,7 @@ impl Trace {
     pub fn note(&self, now_ms: u64, what: impl Display) {
         let line = format!("{:>9.3} {what}", now_ms as f64 / 1000.0);
         self.hasher.lock().unwrap_or_else(PoisonError::into_inner).update(line.as_bytes());
-        if self.prints >= Prints::Notes {
+        if self.prints >= TraceVerbosity::Notes {
             println!("{line}");
         }
     }

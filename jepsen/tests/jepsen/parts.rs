@@ -3,7 +3,7 @@
 
 use jepsen::model::Rule;
 use jepsen::sim::clock::SimulatedClock;
-use jepsen::sim::faults::{Fault, Planned};
+use jepsen::sim::faults::{Fault, PlannedFault};
 use jepsen::sim::shrink::leave_out;
 use jepsen::sim::{Options, run};
 
@@ -38,8 +38,8 @@ fn a_seed_repeats_itself_and_another_differs() {
 
 #[test]
 fn faults_are_left_out_piece_by_piece() {
-    let faults: Vec<Planned> = (0..5).map(|at_ms| Planned { at_ms, fault: Fault::Join }).collect();
-    let times = |faults: Vec<Planned>| faults.iter().map(|fault| fault.at_ms).collect::<Vec<_>>();
+    let faults: Vec<PlannedFault> = (0..5).map(|at_ms| PlannedFault { at_ms, fault: Fault::Join }).collect();
+    let times = |faults: Vec<PlannedFault>| faults.iter().map(|fault| fault.at_ms).collect::<Vec<_>>();
     assert_eq!(times(leave_out(&faults, 0, 2)), [2, 3, 4]);
     assert_eq!(times(leave_out(&faults, 4, 2)), [0, 1, 2, 3]);
 }

@@ -4,12 +4,12 @@
 //! backup that hosts mount in its place.
 
 use crate::state::{State, VmSpec};
-use crate::storage::{BackupSource, DiskId, Job, Step, VolumeId, disks_of};
+use crate::storage::{BackupSource, DiskId, Job, JobStep, VolumeId, disks_of};
 
 impl Job {
     /// Whether the job is copying a backup volume. That changes no file of its VM, which may therefore start.
     pub fn is_fetching(&self) -> bool {
-        matches!(self.steps.first(), Some(Step::Fetch { .. }))
+        matches!(self.steps.first(), Some(JobStep::Fetch { .. }))
     }
 }
 

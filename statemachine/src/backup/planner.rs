@@ -9,7 +9,7 @@ use super::{
 };
 use crate::command::{BackupCommand, Command, StandbyCommand, StorageCommand};
 use crate::ids::{Seq, VmId};
-use crate::state::{Administrative, State};
+use crate::state::{AdministrativeState, State};
 use crate::storage::JobKind;
 use crate::view::is_up;
 
@@ -55,7 +55,8 @@ fn can_advance(state: &State, id: Seq, task: &BackupTask, now_ms: u64) -> bool {
 
 /// Whether the leader wants to start the VM, or to migrate it off a host in maintenance.
 fn is_needed_elsewhere(state: &State, id: VmId) -> bool {
-    let is_draining = |host| state.hosts.get(&host).is_some_and(|it| it.administrative == Administrative::Maintenance);
+    let is_draining =
+        |host| state.hosts.get(&host).is_some_and(|it| it.administrative == AdministrativeState::Maintenance);
     let Some(vm) = state.vms.get(&id) else { return false };
     vm.waits() || vm.permit.is_some_and(|permit| is_draining(permit.host))
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Claim, ClaimFile, Handover, MINUTE_MS, ObservedClaims};
-use crate::command::Objection;
+use crate::command::PreflightFailure;
 use crate::ids::{BootId, ClusterId, DomainId, HostId, Seq, SiteId, VmId};
 use crate::state::{State, VmSpec};
 use crate::storage::{JobId, own_disks_of};
@@ -221,10 +221,10 @@ impl State {
     }
 
     /// The hosts that must not start a replicated VM yet. The others need no repository for an HA restart.
-    pub fn claim_objections(&self, vm: VmId) -> Vec<Objection> {
+    pub fn claim_objections(&self, vm: VmId) -> Vec<PreflightFailure> {
         let Some(repository) = self.replicas.get(&vm).map(|it| &it.settings.repository) else { return Vec::new() };
         let is_checked = |boot| self.claim_checks.get(repository).is_some_and(|check| check.boots.contains(&boot));
-        let objection = |host: HostId| Objection {
+        let objection = |host: HostId| PreflightFailure {
             host,
             why: format!(
                 "the failover claims in repository {repository} were not read since it booted; see `quorate standby \

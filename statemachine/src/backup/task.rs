@@ -165,7 +165,7 @@ impl State {
     /// The hosts that are up and reach all of the volumes.
     pub(crate) fn hosts_that_read(&self, volumes: &[VolumeId]) -> Vec<HostId> {
         let domains: BTreeSet<DomainId> = volumes.iter().filter_map(|id| Some(self.volumes.get(id)?.domain)).collect();
-        let reaches = |host: HostId| domains.iter().all(|domain| self.out_of_reach(*domain, host).is_none());
+        let reaches = |host: HostId| domains.iter().all(|domain| self.domain_access_error(*domain, host).is_none());
         let hosts = self.hosts.iter().map(|(id, _)| *id);
         hosts.filter(|id| is_up(self, *id) && !self.is_witness(*id) && reaches(*id)).collect()
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Command, Proof};
+use super::{AuthProof, Command};
 use crate::state::{Account, Sealed, SiteCertificate};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ pub enum AuthCommand {
     /// An action for which the calling user has just presented their credentials. With a wrong code the command is
     /// accepted, so that the failure is counted, but the action is not executed.
     WithCredentials {
-        proof: Proof,
+        proof: AuthProof,
         code: Option<CodeCheck>,
         action: AccountAction,
     },

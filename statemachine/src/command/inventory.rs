@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Command, DiskOrigin, NewDisk, Original, VmSchedulingChange, VmSpecChange};
+use super::{CloneSource, Command, DiskOrigin, NewDisk, VmSchedulingChange, VmSpecChange};
 use crate::ids::{ClusterId, DataCenterId, DomainId, HostId, VmId};
 use crate::quota::Quota;
 use crate::state::{
@@ -60,7 +60,7 @@ pub enum InventoryCommand {
     VmClone {
         cluster: ClusterId,
         name: String,
-        from: Original,
+        from: CloneSource,
         full: bool,
         domain: Option<DomainId>,
         change: Box<VmSpecChange>,
@@ -139,7 +139,7 @@ pub enum NewObject {
     Clone {
         name: String,
         cluster: Option<ClusterId>,
-        from: Original,
+        from: CloneSource,
         full: bool,
         domain: Option<DomainId>,
         change: Box<VmSpecChange>,

@@ -19,7 +19,8 @@ pub struct UserChange {
 
 /// How a host authenticated a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Proof {
+#[serde(rename = "Proof")]
+pub enum AuthProof {
     /// The user presented the password with this hash.
     Password(Sealed),
     /// The user's directory authenticated them and returned these attributes.

@@ -6,7 +6,7 @@ use super::{Command, VmSpecChange};
 use crate::ids::{HostId, Seq, VmId};
 use crate::state::Sealed;
 use crate::storage::{
-    Allocation, BlockLayout, Described, DiskId, DomainId, DomainPhase, DomainPlace, Image, JobId, Outcome, Progress,
+    Allocation, BlockLayout, DiskId, DomainId, DomainPhase, DomainPlace, DomainRecord, Image, JobId, Outcome, Progress,
     SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool, VolumeId,
 };
 
@@ -30,7 +30,7 @@ pub enum StorageCommand {
     /// Imports part of the domain's contents.
     DomainStock {
         domain: DomainId,
-        items: Vec<Described>,
+        items: Vec<DomainRecord>,
     },
     DomainChange {
         domain: DomainId,
@@ -101,7 +101,7 @@ pub enum StorageCommand {
     TemplateCreate {
         name: String,
         note: String,
-        from: Original,
+        from: CloneSource,
         domain: Option<DomainId>,
         seal: bool,
     },
@@ -111,7 +111,7 @@ pub enum StorageCommand {
     /// Clones a VM, with full copies of the disks or with overlays on a template's disks.
     VmClone {
         name: String,
-        from: Original,
+        from: CloneSource,
         full: bool,
         domain: Option<DomainId>,
         change: Box<VmSpecChange>,
@@ -250,7 +250,8 @@ pub enum DiskOrigin {
 
 /// The source of a template or a clone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Original {
+#[serde(rename = "Original")]
+pub enum CloneSource {
     Vm(VmId),
     Snapshot(VmId, SnapshotId),
     Template(TemplateId),

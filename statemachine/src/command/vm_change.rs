@@ -81,12 +81,13 @@ pub enum MachineChange {
     QDirect1,
     QBios1,
     QUefi1,
-    Later(Box<LaterChange>),
+    Later(Box<Level8Change>),
 }
 
 /// Level 8. Frozen: later fields are in [`VmSpecChange::fields`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct LaterChange {
+#[serde(rename = "LaterChange")]
+pub struct Level8Change {
     pub machine: Option<MachineType>,
     /// An empty path means next to the first disk.
     pub uefi_variables: Option<String>,
@@ -101,9 +102,9 @@ pub struct LaterChange {
 
 impl MachineChange {
     /// The most compact encoding of `later`.
-    pub fn of(later: LaterChange) -> Option<MachineChange> {
+    pub fn of(later: Level8Change) -> Option<MachineChange> {
         let machine = later.machine;
-        match later == (LaterChange { machine, ..LaterChange::default() }) {
+        match later == (Level8Change { machine, ..Level8Change::default() }) {
             true => machine.map(MachineChange::from),
             false => Some(MachineChange::Later(Box::new(later))),
         }
@@ -122,12 +123,12 @@ impl MachineChange {
 
     fn over(self, spec: &mut VmSpec) {
         let later = match self {
-            MachineChange::QDirect1 => LaterChange { machine: Some(MachineType::QDirect1), ..LaterChange::default() },
-            MachineChange::QBios1 => LaterChange { machine: Some(MachineType::QBios1), ..LaterChange::default() },
-            MachineChange::QUefi1 => LaterChange { machine: Some(MachineType::QUefi1), ..LaterChange::default() },
+            MachineChange::QDirect1 => Level8Change { machine: Some(MachineType::QDirect1), ..Level8Change::default() },
+            MachineChange::QBios1 => Level8Change { machine: Some(MachineType::QBios1), ..Level8Change::default() },
+            MachineChange::QUefi1 => Level8Change { machine: Some(MachineType::QUefi1), ..Level8Change::default() },
             MachineChange::Later(later) => *later,
         };
-        let LaterChange {
+        let Level8Change {
             machine,
             uefi_variables,
             cdroms,
@@ -163,7 +164,7 @@ impl From<MachineType> for MachineChange {
             MachineType::QBios1 => MachineChange::QBios1,
             MachineType::QUefi1 => MachineChange::QUefi1,
             MachineType::QBios2 | MachineType::QUefi2 => {
-                MachineChange::Later(Box::new(LaterChange { machine: Some(machine), ..LaterChange::default() }))
+                MachineChange::Later(Box::new(Level8Change { machine: Some(machine), ..Level8Change::default() }))
             }
         }
     }
@@ -200,7 +201,7 @@ impl VmSpecChange {
         set(&mut spec.release, changed.release.map(Some));
         set(&mut spec.cpu, changed.cpu);
         set(&mut spec.pages, changed.pages);
-        set(&mut spec.first_boot, changed.first_boot.map(|seed| (!seed.is_nothing()).then_some(seed)));
+        set(&mut spec.first_boot, changed.first_boot.map(|seed| (!seed.is_unset()).then_some(seed)));
         set(&mut spec.on_watchdog, changed.on_watchdog);
         set(&mut spec.on_panic, changed.on_panic);
         set(&mut spec.migration, changed.migration);

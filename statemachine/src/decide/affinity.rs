@@ -7,7 +7,7 @@ use crate::command::{AffinityGroupChange, VmSchedulingChange};
 use crate::event::{AffinityGroupDefined, AffinityGroupRemoved, HostLabelsChanged, VmSchedulingChanged};
 use crate::ids::{AffinityGroupId, ClusterId, HostId, VmId};
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Affinity, AffinityGroup, Created, Probe, State, VmScheduling};
 
 pub(super) fn create(
@@ -60,7 +60,7 @@ pub(super) fn remove(context: &Context<'_>, group: AffinityGroupId) -> Result<De
 }
 
 fn known<'a>(context: &Context<'a>, group: AffinityGroupId) -> Result<&'a AffinityGroup, Rejection> {
-    let not_found = || Rejection::NotFound { noun: Noun::AffinityGroup, name: group.to_string() };
+    let not_found = || Rejection::NotFound { noun: EntityKind::AffinityGroup, name: group.to_string() };
     context.state.affinity_groups.get(&group).ok_or_else(not_found)
 }
 
@@ -97,7 +97,7 @@ fn changed(
     }
     let others = || context.state.affinity_groups.iter().filter(|(other, _)| **other != id).map(|(_, group)| group);
     if others().any(|other| other.name == group.name) {
-        return Err(Rejection::NameTaken { noun: Noun::AffinityGroup, name: group.name });
+        return Err(Rejection::NameTaken { noun: EntityKind::AffinityGroup, name: group.name });
     }
     let of_vm = |vm: &VmId| others().filter(|other| other.has_vm(*vm)).count();
     if let Some(vm) = change.add_vms.iter().find(|vm| of_vm(vm) >= AffinityGroup::MAX_OF_VM) {

@@ -2,7 +2,7 @@
 
 use super::{Context, Decided, form};
 use crate::event::AnnotationsChanged;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{AnnotatedObject, Annotations};
 
 const KEY_MAX: usize = 256;
@@ -16,7 +16,9 @@ pub(super) fn set(context: &Context<'_>, object: AnnotatedObject, values: &Annot
         AnnotatedObject::Site => SITE_BYTES_MAX,
         AnnotatedObject::Vm(vm) => context.vm(vm).map(|_| OBJECT_BYTES_MAX)?,
         AnnotatedObject::Disk(disk) if context.state.disks.contains(&disk) => OBJECT_BYTES_MAX,
-        AnnotatedObject::Disk(disk) => return Err(Rejection::NotFound { noun: Noun::Disk, name: disk.to_string() }),
+        AnnotatedObject::Disk(disk) => {
+            return Err(Rejection::NotFound { noun: EntityKind::Disk, name: disk.to_string() });
+        }
     };
     let mut all = context.state.annotations.get(&object).cloned().unwrap_or_default();
     let mut changed = Annotations::new();

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::table::command_table;
 use super::{Context, Decided, form, people};
-use crate::command::{AccountAction, AuthCommand, CodeCheck, Proof, UserChange};
+use crate::command::{AccountAction, AuthCommand, AuthProof, CodeCheck, UserChange};
 use crate::event::{
     Event, RecoveryCodeUsed, RecoveryCodesReplaced, SiteCertificateChanged, SiteCertificateRemoved, TotpCodeAccepted,
     TotpCodeRejected, TotpDisabled, TotpEnabled,
@@ -68,7 +68,7 @@ pub(super) fn require_no_totp(context: &Context<'_>, name: &Account) -> Result<(
 
 fn with_credentials(
     context: &Context<'_>,
-    proof: &Proof,
+    proof: &AuthProof,
     code: Option<&CodeCheck>,
     action: &AccountAction,
 ) -> Result<Decided, Rejection> {
@@ -113,7 +113,7 @@ fn consume(context: &Context<'_>, name: &Account, totp: &Totp, code: &CodeCheck)
 fn decide_action(
     context: &Context<'_>,
     name: &Account,
-    proof: &Proof,
+    proof: &AuthProof,
     action: &AccountAction,
 ) -> Result<Decided, Rejection> {
     let user = name.clone();
@@ -145,10 +145,10 @@ fn decide_action(
     }
 }
 
-fn check_local_password(context: &Context<'_>, name: &Account, proof: &Proof) -> Result<(), Rejection> {
+fn check_local_password(context: &Context<'_>, name: &Account, proof: &AuthProof) -> Result<(), Rejection> {
     match proof {
-        Proof::Password(hash) => people::check_password(people::known(context, name)?, name, hash),
-        Proof::Directory { .. } => Err(people::denied(name, "the user's directory manages their credentials")),
+        AuthProof::Password(hash) => people::check_password(people::known(context, name)?, name, hash),
+        AuthProof::Directory { .. } => Err(people::denied(name, "the user's directory manages their credentials")),
     }
 }
 

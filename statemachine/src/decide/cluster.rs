@@ -11,7 +11,7 @@ use crate::event::{
 use crate::ids::{ClusterId, DataCenterId, HostId, VmId};
 use crate::names;
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{ClusterOptions, ClusterSettings, CpuModel, Created, MemoryPolicy, SchedulingPolicy};
 
 pub(super) fn create(
@@ -63,12 +63,12 @@ pub(super) fn change(
 
 fn checked_name(context: &Context<'_>, cluster: ClusterId, typed: &str) -> Result<String, Rejection> {
     let others = context.state.clusters.iter().filter(|(id, _)| **id != cluster);
-    unique_name(Noun::Cluster, typed, others.map(|(_, other)| &other.name))
+    unique_name(EntityKind::Cluster, typed, others.map(|(_, other)| &other.name))
 }
 
 /// Validates the name of a cluster or data center. Commands take a name or an id, so a name is never a number.
 pub(super) fn unique_name<'a>(
-    noun: Noun,
+    noun: EntityKind,
     typed: &str,
     mut others: impl Iterator<Item = &'a String>,
 ) -> Result<String, Rejection> {

@@ -7,7 +7,7 @@ use super::{
     directory_sync, fencing, form, host, instance_type, metadata, migration, network, people, pinning, power, quota,
     reboot, recover, run_once, session, site, spm, storage, suspension, upgrade, vm, webhook,
 };
-use crate::command::{Command, InventoryCommand, NewObject, Objection, Placing, VmSubject};
+use crate::command::{Command, InventoryCommand, NewObject, PlacementCommand, PreflightFailure, VmSubject};
 use crate::rejection::Rejection;
 use crate::state::{AnnotatedObject, TokenPurpose};
 
@@ -130,11 +130,11 @@ command_table! {
 
     // -- running guests
     VmStart { vm, host }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::start(context, *vm, *host);
-    Considered { placing: Placing::Start { vm, host }, objections }:
+    Considered { placing: PlacementCommand::Start { vm, host }, objections }:
         level 4, role Operator, permission VmPower, scope vm(*vm)
         => vm::start(&after_preflight(context, objections)?, *vm, *host);
     VmPlace { vm }: level 1, role Leader => vm::place(context, *vm);
-    Considered { placing: Placing::Place { vm }, objections }: level 4, role Leader
+    Considered { placing: PlacementCommand::Place { vm }, objections }: level 4, role Leader
         => vm::place(&after_preflight(context, objections)?, *vm);
     VmRunOnce { vm, host, settings, objections }:
         level 12, role Admin, permission VmEdit, scope run_once(*vm, settings),
@@ -166,7 +166,7 @@ command_table! {
     // -- migration and suspend
     VmMigrate { vm, host }: level 1, role OperatorOrLeader, permission VmMigrate, scope vm(*vm)
         => migration::start(context, *vm, *host);
-    Considered { placing: Placing::Migrate { vm, host }, objections }:
+    Considered { placing: PlacementCommand::Migrate { vm, host }, objections }:
         level 4, role OperatorOrLeader, permission VmMigrate, scope vm(*vm)
         => migration::start(&after_preflight(context, objections)?, *vm, *host);
     VmCancelMigration { vm }: level 1, role Operator, permission VmMigrate, scope vm(*vm)
@@ -273,7 +273,7 @@ impl Command {
 }
 
 /// The context of [`Command::Considered`], whose events do not show that it needs level 4.
-fn after_preflight<'a>(context: &Context<'a>, objections: &'a [Objection]) -> Result<Context<'a>, Rejection> {
+fn after_preflight<'a>(context: &Context<'a>, objections: &'a [PreflightFailure]) -> Result<Context<'a>, Rejection> {
     let level = context.state.feature_level();
     if level < 4 {
         return Err(Rejection::FeatureLevel { needed: 4, level });
@@ -281,10 +281,10 @@ fn after_preflight<'a>(context: &Context<'a>, objections: &'a [Objection]) -> Re
     with_objections(context, objections)
 }
 
-fn with_objections<'a>(context: &Context<'a>, objections: &'a [Objection]) -> Result<Context<'a>, Rejection> {
-    if objections.len() > Objection::MAX {
-        return Err(form::invalid("objections", format!("at most {} are allowed", Objection::MAX)));
+fn with_objections<'a>(context: &Context<'a>, objections: &'a [PreflightFailure]) -> Result<Context<'a>, Rejection> {
+    if objections.len() > PreflightFailure::MAX {
+        return Err(form::invalid("objections", format!("at most {} are allowed", PreflightFailure::MAX)));
     }
-    objections.iter().try_for_each(|it| form::text("objection", &it.why, Objection::MAX_WORDS))?;
+    objections.iter().try_for_each(|it| form::text("objection", &it.why, PreflightFailure::MAX_WORDS))?;
     Ok(Context { objections, ..*context })
 }

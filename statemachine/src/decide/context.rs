@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::chosen_id::ChosenId;
 use super::site;
-use crate::command::{Actor, Objection, ReportId, Request};
+use crate::command::{Actor, PreflightFailure, ReportId, Request};
 use crate::ids::{BootId, ClusterId, DataCenterId, Epoch, HostId, Seq, TokenId, VmId};
 use crate::mutant::{self, Mutant};
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::scheduler::{self, Explanation};
 use crate::stamp::Stamp;
 use crate::state::{Cluster, DataCenter, Desired, Host, Permit, Roles, Scope, State, UserRole, Vm};
@@ -20,7 +20,7 @@ pub(super) struct Context<'a> {
     pub(super) seq: Seq,
     pub(super) stamp: Stamp,
     /// The failed preflight checks of the hosts that were queried for a placement.
-    pub(super) objections: &'a [Objection],
+    pub(super) objections: &'a [PreflightFailure],
     /// The id that the caller has chosen for the VM or disk that this request creates.
     pub(super) chosen_id: Option<ChosenId>,
 }
@@ -38,11 +38,11 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn data_center(&self, id: DataCenterId) -> Result<&'a DataCenter, Rejection> {
-        found(self.state.data_centers.get(&id), Noun::DataCenter, id)
+        found(self.state.data_centers.get(&id), EntityKind::DataCenter, id)
     }
 
     pub(super) fn cluster(&self, id: ClusterId) -> Result<&'a Cluster, Rejection> {
-        found(self.state.clusters.get(&id), Noun::Cluster, id)
+        found(self.state.clusters.get(&id), EntityKind::Cluster, id)
     }
 
     /// Validates `id`. The default is the first cluster that the requesting user administers, or else the site's first.
@@ -74,14 +74,14 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn vm(&self, id: VmId) -> Result<&'a Vm, Rejection> {
-        found(self.state.vms.get(&id), Noun::Vm, id)
+        found(self.state.vms.get(&id), EntityKind::Vm, id)
     }
 
     pub(super) fn host(&self, id: HostId) -> Result<&'a Host, Rejection> {
         let known = self.state.hosts.get(&id);
         match self.state.removed_hosts.get(&id).filter(|_| known.is_none()) {
             Some(at) => Err(Rejection::HostRemoved { name: id.to_string(), at: *at }),
-            None => found(known, Noun::Host, id),
+            None => found(known, EntityKind::Host, id),
         }
     }
 
@@ -128,7 +128,7 @@ impl<'a> Context<'a> {
     }
 }
 
-pub(super) fn found<T>(entity: Option<T>, noun: Noun, id: impl ToString) -> Result<T, Rejection> {
+pub(super) fn found<T>(entity: Option<T>, noun: EntityKind, id: impl ToString) -> Result<T, Rejection> {
     entity.ok_or_else(|| Rejection::NotFound { noun, name: id.to_string() })
 }
 

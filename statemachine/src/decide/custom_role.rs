@@ -6,7 +6,7 @@ use super::context::found;
 use super::{Context, Decided, form, metadata, people};
 use crate::event::{CustomRoleDefined, CustomRoleGranted, CustomRoleRemoved, CustomRoleRevoked};
 use crate::names;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{CustomRole, Permission, Principal, Scope, UserRole};
 
 const CUSTOM_ROLES_MAX: usize = 256;
@@ -20,12 +20,12 @@ pub(super) fn set(
 ) -> Result<Decided, Rejection> {
     let (name, roles) = (stored_name(name)?, &context.state.custom_roles);
     let before = match roles.get(&name) {
-        Some(_) if is_new => return Err(Rejection::NameTaken { noun: Noun::CustomRole, name }),
+        Some(_) if is_new => return Err(Rejection::NameTaken { noun: EntityKind::CustomRole, name }),
         None if is_new && roles.len() >= CUSTOM_ROLES_MAX => {
             return Err(form::invalid("role", format!("a site can have at most {CUSTOM_ROLES_MAX} custom roles")));
         }
         None if is_new => CustomRole::default(),
-        known => found(known, Noun::CustomRole, &name)?.clone(),
+        known => found(known, EntityKind::CustomRole, &name)?.clone(),
     };
     let definition = CustomRole {
         description: description.unwrap_or(&before.description).to_owned(),
@@ -70,7 +70,7 @@ pub(super) fn grant(
             people::new_assignment(context, &principal.clone(), CustomRoleGranted { principal, scope, role }.into())
         }
         (false, false) => {
-            let why = format!("{} does not have the role {role} on {}", principal.account(), scope.in_words());
+            let why = format!("{} does not have the role {role} on {}", principal.account(), scope.display_name());
             Err(form::invalid("role", why))
         }
     }
@@ -78,7 +78,7 @@ pub(super) fn grant(
 
 fn known_name(context: &Context<'_>, typed: &str) -> Result<String, Rejection> {
     let name = stored_name(typed)?;
-    found(context.state.custom_roles.get(&name), Noun::CustomRole, &name).map(|_| name)
+    found(context.state.custom_roles.get(&name), EntityKind::CustomRole, &name).map(|_| name)
 }
 
 fn stored_name(typed: &str) -> Result<String, Rejection> {

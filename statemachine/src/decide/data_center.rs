@@ -8,7 +8,7 @@ use crate::command::{Actor, Command, StorageCommand};
 use crate::event::{DataCenterChanged, DataCenterCreated, DataCenterRemoved, DomainDefined, Event};
 use crate::evolve::{At, evolve};
 use crate::ids::{ClusterId, DataCenterId, DomainId, HostId};
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{State, VmSpec};
 use crate::storage::{Domain, DomainPhase, disks_of};
 
@@ -33,7 +33,7 @@ pub(super) fn rename(context: &Context<'_>, data_center: DataCenterId, name: &st
 
 fn checked_name(context: &Context<'_>, data_center: DataCenterId, typed: &str) -> Result<String, Rejection> {
     let others = context.state.data_centers.iter().filter(|(id, _)| **id != data_center);
-    cluster::unique_name(Noun::DataCenter, typed, others.map(|(_, other)| &other.name))
+    cluster::unique_name(EntityKind::DataCenter, typed, others.map(|(_, other)| &other.name))
 }
 
 pub(super) fn remove(context: &Context<'_>, data_center: DataCenterId) -> Result<Decided, Rejection> {
@@ -45,12 +45,12 @@ pub(super) fn remove(context: &Context<'_>, data_center: DataCenterId) -> Result
     } else {
         return Ok(Decided::one(DataCenterRemoved { data_center, name }));
     };
-    Err(Rejection::StorageState { noun: Noun::DataCenter, name, why })
+    Err(Rejection::StorageState { noun: EntityKind::DataCenter, name, why })
 }
 
 /// Detaching has ended all jobs and metadata writes, so the SPMs of the two data centers never both write the domain.
 pub(super) fn move_domain(context: &Context<'_>, domain: DomainId, to: DataCenterId) -> Result<Decided, Rejection> {
-    let known = found(context.state.domains.get(&domain), Noun::Domain, domain)?;
+    let known = found(context.state.domains.get(&domain), EntityKind::Domain, domain)?;
     context.data_center(to)?;
     let why = if known.data_center == to {
         return Ok(Decided::nothing());
@@ -63,7 +63,7 @@ pub(super) fn move_domain(context: &Context<'_>, domain: DomainId, to: DataCente
     } else {
         return Ok(Decided::one(DomainDefined { domain, definition: Domain { data_center: to, ..known.clone() } }));
     };
-    Err(Rejection::StorageState { noun: Noun::Domain, name: known.name.clone(), why })
+    Err(Rejection::StorageState { noun: EntityKind::Domain, name: known.name.clone(), why })
 }
 
 fn pool_on(state: &State, domain: DomainId) -> Option<&String> {
@@ -163,7 +163,7 @@ pub(super) fn check_disks(
                  a cluster of one data center",
                 domain.name
             );
-            Err(Rejection::StorageState { noun: Noun::Disk, name: disk.name.clone(), why })
+            Err(Rejection::StorageState { noun: EntityKind::Disk, name: disk.name.clone(), why })
         }
         None => Ok(()),
     }
@@ -178,5 +178,5 @@ fn check_job(state: &State, domains: &BTreeSet<DomainId>) -> Result<(), Rejectio
          a whole domain",
         first.name
     );
-    Err(Rejection::StorageState { noun: Noun::Domain, name: other.name.clone(), why })
+    Err(Rejection::StorageState { noun: EntityKind::Domain, name: other.name.clone(), why })
 }

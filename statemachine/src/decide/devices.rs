@@ -11,7 +11,7 @@ use crate::event::{Event, VmDesiredDevices, VmDesiredMemory, VmObservedDevice};
 use crate::ids::{Epoch, VmId};
 use crate::reasons;
 use crate::rejection::Rejection;
-use crate::state::{Desired, DeviceReport, MemoryPages, Plugs, Vm, VmSpec};
+use crate::state::{Desired, DeviceReport, MemoryPages, PendingHotplugs, Vm, VmSpec};
 
 /// The hot-plug event that applies `wanted` to the running guest; also assigns slots to the devices of `wanted`. `None`
 /// if the guest is not running or already has these devices.
@@ -22,7 +22,7 @@ pub(super) fn hotplug_event(
     wanted: &mut VmSpec,
 ) -> Result<Option<Event>, Rejection> {
     let (Some(permit), Some(granted)) = (known.permit, known.granted_spec.as_ref()) else { return Ok(None) };
-    let nothing = Plugs::default();
+    let nothing = PendingHotplugs::default();
     let leaving = &context.state.plugs.get(&vm).unwrap_or(&nothing).leaving;
     if let Some(id) = wanted.device_ids().find(|id| leaving.contains(*id)) {
         return Err(wrong_state(

@@ -11,9 +11,9 @@ use crate::event::{
 use crate::ids::{BootId, HostId};
 use crate::mutant::{self, Mutant};
 use crate::reasons;
-use crate::rejection::{Noun, Rejection, TokenFault};
+use crate::rejection::{EntityKind, Rejection, TokenFault};
 use crate::state::{
-    AbortReason, Administrative, Capacity, CpuModel, Created, Evacuee, ExitReason, Fingerprint, Host, HostMachine,
+    AbortReason, AdministrativeState, Capacity, CpuModel, Created, Evacuee, ExitReason, Fingerprint, Host, HostMachine,
     HostProcessor, Liveness, Permit, SignedInBy, TokenPurpose, TokenStatus,
 };
 use crate::storage::Domain;
@@ -75,7 +75,7 @@ pub(super) fn join(
         false => check_candidate(candidate)?,
     }
     if context.state.host_by_name(&candidate.name).is_some() {
-        return Err(Rejection::NameTaken { noun: Noun::Host, name: candidate.name.clone() });
+        return Err(Rejection::NameTaken { noun: EntityKind::Host, name: candidate.name.clone() });
     }
     check_address_is_free(context, &candidate.address)?;
     if context.state.hosts.values().any(|host| host.public_key == candidate.public_key) {
@@ -132,13 +132,13 @@ pub(super) fn certificate_issue(
 
 pub(super) fn maintenance(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     match context.host(host)?.administrative {
-        Administrative::Active => {
+        AdministrativeState::Active => {
             let mut events: Vec<Event> = vec![HostMaintenanceRequested { host }.into()];
             // The host accepts no more guests, so incoming migrations would stay paused forever.
             events.extend(migration::abort_into(context.state, host, AbortReason::Cancelled));
             Ok(Decided::many(events))
         }
-        Administrative::Maintenance => Ok(Decided::nothing()),
+        AdministrativeState::Maintenance => Ok(Decided::nothing()),
     }
 }
 
@@ -147,8 +147,8 @@ pub(super) fn activate(context: &Context<'_>, host: HostId) -> Result<Decided, R
     network::hosts::check_no_change(context.state, Some(host))?;
     let shuts_down = context.state.shutdowns.contains(&host);
     match context.host(host)?.administrative {
-        Administrative::Active if !shuts_down => Ok(Decided::nothing()),
-        Administrative::Maintenance | Administrative::Active => Ok(Decided::one(HostActivated { host })),
+        AdministrativeState::Active if !shuts_down => Ok(Decided::nothing()),
+        AdministrativeState::Maintenance | AdministrativeState::Active => Ok(Decided::one(HostActivated { host })),
     }
 }
 
@@ -200,7 +200,7 @@ pub(super) fn rename(context: &Context<'_>, host: HostId, name: &str) -> Result<
     form::name("host name", name)?;
     // A host may change the case of its own name.
     if context.state.host_by_name(name).is_some_and(|(id, _)| id != host) {
-        return Err(Rejection::NameTaken { noun: Noun::Host, name: name.to_owned() });
+        return Err(Rejection::NameTaken { noun: EntityKind::Host, name: name.to_owned() });
     }
     Ok(Decided::one(HostRenamed { host, name: name.to_owned() }))
 }
@@ -230,7 +230,7 @@ pub(super) fn remove(context: &Context<'_>, host: HostId) -> Result<Decided, Rej
     if context.state.hosts.iter().all(|(id, other)| *id == host || other.is_witness()) {
         return reject("only a witness would remain, which cannot run the site; join another host first".to_owned());
     }
-    if known.administrative != Administrative::Maintenance {
+    if known.administrative != AdministrativeState::Maintenance {
         return reject(reasons::host_needs_maintenance(&known.name));
     }
     if known.usage.vms > 0 {

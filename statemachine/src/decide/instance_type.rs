@@ -4,7 +4,7 @@ use super::context::found;
 use super::{Context, Decided, form, metadata};
 use crate::event::{InstanceTypeDefined, InstanceTypeRemoved};
 use crate::names;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{InstanceType, VmSpec};
 
 const TYPES_MAX: usize = 1000;
@@ -19,12 +19,12 @@ pub(super) fn set(
 ) -> Result<Decided, Rejection> {
     let (name, types) = (stored_name(name)?, &context.state.instance_types);
     let before = match types.get(&name) {
-        Some(_) if is_new => return Err(Rejection::NameTaken { noun: Noun::InstanceType, name }),
+        Some(_) if is_new => return Err(Rejection::NameTaken { noun: EntityKind::InstanceType, name }),
         None if is_new && types.len() >= TYPES_MAX => {
             return Err(form::invalid("instance type", format!("a site can have at most {TYPES_MAX} instance types")));
         }
         None if is_new => InstanceType { description: String::new(), vcpus: 0, memory_mib: 0 },
-        known => found(known, Noun::InstanceType, &name)?.clone(),
+        known => found(known, EntityKind::InstanceType, &name)?.clone(),
     };
     let definition = InstanceType {
         description: description.unwrap_or(&before.description).to_owned(),
@@ -44,7 +44,7 @@ pub(super) fn set(
 
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
     let name = stored_name(name)?;
-    found(context.state.instance_types.get(&name), Noun::InstanceType, &name)?;
+    found(context.state.instance_types.get(&name), EntityKind::InstanceType, &name)?;
     Ok(Decided::one(InstanceTypeRemoved { name }))
 }
 

@@ -24,7 +24,7 @@ use crate::reasons;
 use crate::rejection::Rejection;
 use crate::scheduler;
 use crate::state::{
-    AbortReason, Administrative, CpuModel, Desired, GuestStatus, Liveness, Migration, MigrationPolicy,
+    AbortReason, AdministrativeState, CpuModel, Desired, GuestStatus, Liveness, Migration, MigrationPolicy,
     MigrationProgress, State, Vm,
 };
 
@@ -98,7 +98,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
 /// balancing enabled. The requesting task may have seen an older state, in which the reason still applied.
 fn check_reason(state: &State, id: VmId, vm: &Vm, from: HostId, to: HostId) -> Result<(), Rejection> {
     let Some(host) = state.hosts.get(&from) else { return Ok(()) };
-    let is_evacuating = host.administrative == Administrative::Maintenance || state.shutdowns.contains(&from);
+    let is_evacuating = host.administrative == AdministrativeState::Maintenance || state.shutdowns.contains(&from);
     let fails_back = state.evacuees.get(&id).is_some_and(|evacuee| evacuee.is_called && evacuee.from == to);
     match is_evacuating
         || fails_back

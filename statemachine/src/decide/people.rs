@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::context::found;
 use super::{Context, Decided, auth, form, session, site};
 use crate::codec;
-use crate::command::{Actor, Proof, UserChange};
+use crate::command::{Actor, AuthProof, UserChange};
 use crate::event::{
     DirectoryDefined, DirectoryFiltersChanged, DirectoryRemoved, Event, GroupMadeCaseSensitive, RoleGranted,
     RoleRevoked, TokenAssigned, TokenCreatorRecorded, TokenRevoked, UserDefined, UserRemoved,
@@ -13,7 +13,7 @@ use crate::event::{
 use crate::ids::TokenId;
 use crate::names;
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{
     Account, Directory, DirectoryProtocol, LdapFilters, Principal, Roles, Scope, Sealed, SignedInBy, TokenPurpose,
     TokenStatus, User, UserRole,
@@ -61,7 +61,7 @@ pub(super) fn user_set(context: &Context<'_>, name: &Account, change: &UserChang
 /// Unlike [`user_set`], this never changes an existing user.
 pub(super) fn user_add(context: &Context<'_>, name: &Account, change: &UserChange) -> Result<Decided, Rejection> {
     if context.state.users.contains(name) {
-        return Err(Rejection::NameTaken { noun: Noun::User, name: name.to_string() });
+        return Err(Rejection::NameTaken { noun: EntityKind::User, name: name.to_string() });
     }
     user_set(context, name, change)
 }
@@ -81,7 +81,7 @@ pub(super) fn password_change(context: &Context<'_>, old: &Sealed, new: &Sealed)
 }
 
 /// Signs a user in who has no second factor.
-pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &Proof) -> Result<Decided, Rejection> {
+pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &AuthProof) -> Result<Decided, Rejection> {
     auth::require_no_totp(context, calling_user(context)?)?;
     sign_in_by(context, SignedInBy::User, secret_hash, proof)
 }
@@ -91,15 +91,15 @@ pub(super) fn sign_in_by(
     context: &Context<'_>,
     by: SignedInBy,
     secret_hash: &[u8; 32],
-    proof: &Proof,
+    proof: &AuthProof,
 ) -> Result<Decided, Rejection> {
     let name = calling_user(context)?;
     let before = context.state.users.get(name);
     let mut user = before.cloned().unwrap_or_default();
     check_enabled(&user, name)?;
     match proof {
-        Proof::Password(hash) => check_password(&user, name, hash)?,
-        Proof::Directory { subject, full_name, groups } => {
+        AuthProof::Password(hash) => check_password(&user, name, hash)?,
+        AuthProof::Directory { subject, full_name, groups } => {
             if name.is_local() || groups.iter().any(|group| group.directory() != name.directory()) {
                 return Err(denied(name, "a directory can authenticate only its own users and groups"));
             }
@@ -173,14 +173,14 @@ pub(super) fn check_assignment(context: &Context<'_>, principal: &Principal, sco
     match scope {
         Scope::Site => {}
         Scope::Pool(key) => {
-            super::context::found(context.state.pool_name(key), crate::rejection::Noun::Pool, key.0).map(drop)?
+            super::context::found(context.state.pool_name(key), crate::rejection::EntityKind::Pool, key.0).map(drop)?
         }
         Scope::Cluster(cluster) => context.cluster(cluster).map(drop)?,
         Scope::DataCenter(id) => context.data_center(id).map(drop)?,
-        Scope::Network(key) => found(context.state.network_name(key), Noun::Network, key.0).map(drop)?,
+        Scope::Network(key) => found(context.state.network_name(key), EntityKind::Network, key.0).map(drop)?,
         Scope::Vm(vm) => context.vm(vm).map(drop)?,
-        Scope::Domain(domain) => found(context.state.domains.get(&domain), Noun::Domain, domain).map(drop)?,
-        Scope::Template(key) => found(context.state.has_template(key).then_some(()), Noun::Template, key.0)?,
+        Scope::Domain(domain) => found(context.state.domains.get(&domain), EntityKind::Domain, domain).map(drop)?,
+        Scope::Template(key) => found(context.state.has_template(key).then_some(()), EntityKind::Template, key.0)?,
     }
     // A misspelled name would grant the role to any user who is later created with that name.
     if let Principal::User(name) = principal
@@ -224,7 +224,7 @@ pub(super) fn directory_filters_set(
     name: &str,
     filters: &LdapFilters,
 ) -> Result<Decided, Rejection> {
-    found(context.state.directories.get(name), Noun::Directory, name)?;
+    found(context.state.directories.get(name), EntityKind::Directory, name)?;
     if !context.state.is_ldap(name) {
         let why =
             format!("{name} is an OpenID Connect provider, and filters are for LDAP; restrict users at the provider");
@@ -263,7 +263,7 @@ pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Direc
 }
 
 pub(super) fn directory_remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
-    found(context.state.directories.get(name), Noun::Directory, name)?;
+    found(context.state.directories.get(name), EntityKind::Directory, name)?;
     let created = tokens_created_by(context, |creator| creator.directory() == name);
     Ok(revoking(Some(DirectoryRemoved { name: name.to_owned() }.into()), created))
 }
@@ -370,7 +370,7 @@ pub(super) fn check_password(user: &User, name: &Account, compared: &Sealed) -> 
 }
 
 pub(super) fn known<'a>(context: &Context<'a>, name: &Account) -> Result<&'a User, Rejection> {
-    found(context.state.users.get(name), Noun::User, name)
+    found(context.state.users.get(name), EntityKind::User, name)
 }
 
 pub(super) fn calling_user<'a>(context: &Context<'a>) -> Result<&'a Account, Rejection> {

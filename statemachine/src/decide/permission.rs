@@ -217,7 +217,7 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
         }
         _ => (scope, needed),
     };
-    Err(forbidden(actor, &reasons::role_required(&needed, &scope.in_words())))
+    Err(forbidden(actor, &reasons::role_required(&needed, &scope.display_name())))
 }
 
 fn forbidden(actor: &Actor, why: &str) -> Rejection {

@@ -8,7 +8,7 @@ use crate::evolve::{At, evolve};
 use crate::ids::ClusterId;
 use crate::quota::{self, Quota, QuotaUsage};
 use crate::rejection::Rejection;
-use crate::storage::{MIB, size_in_words};
+use crate::storage::{MIB, format_size};
 
 pub(super) fn set(context: &Context<'_>, cluster: ClusterId, quota: Quota) -> Result<Decided, Rejection> {
     context.cluster(cluster)?;
@@ -63,8 +63,8 @@ type Formatter = fn(u64) -> String;
 fn excess(quota: Quota, before: QuotaUsage, after: QuotaUsage) -> Option<(&'static str, [String; 3])> {
     let resources: [(_, _, _, _, Formatter); 3] = [
         ("vCPU", quota.vcpus, before.vcpus, after.vcpus, |count| count.to_string()),
-        ("memory", quota.memory_mib, before.memory_mib, after.memory_mib, |mib| size_in_words(mib.saturating_mul(MIB))),
-        ("storage", quota.storage_bytes, before.storage_bytes, after.storage_bytes, size_in_words),
+        ("memory", quota.memory_mib, before.memory_mib, after.memory_mib, |mib| format_size(mib.saturating_mul(MIB))),
+        ("storage", quota.storage_bytes, before.storage_bytes, after.storage_bytes, format_size),
     ];
     resources.into_iter().find_map(|(resource, limit, before, after, format)| {
         let limit = limit.filter(|limit| after > before.max(*limit))?;

@@ -8,7 +8,7 @@ use crate::event::{
     SiteInitialised, TokenCreated, TokenRevoked, VoterCountChanged,
 };
 use crate::ids::{ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId};
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{
     Created, Fingerprint, Liveness, SchedulingPolicy, SignedInBy, Site, Token, TokenPurpose, TokenStatus,
 };
@@ -137,7 +137,7 @@ pub(super) fn token_create(
 }
 
 pub(super) fn token<'a>(context: &Context<'a>, id: TokenId) -> Result<&'a Token, Rejection> {
-    found(context.state.tokens.get(&id), Noun::Token, id)
+    found(context.state.tokens.get(&id), EntityKind::Token, id)
 }
 
 /// Checks that the token limit is not reached and that the secret is unique.

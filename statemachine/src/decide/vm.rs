@@ -16,7 +16,7 @@ use crate::event::{
 };
 use crate::ids::{self, ClusterId, DiskId, Epoch, HostId, VmId};
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{
     AbortReason, Created, Desired, DiskFault, ExitReason, GuestFacts, GuestStatus, Liveness, Nic, ReleaseClass,
     RunStrategy, State, StopMode, Vm, VmSpec, Volume,
@@ -48,7 +48,7 @@ pub(super) fn define(
     let mut events = attach::resolve_disks(context, vm, name, &mut spec)?;
     let mut spec = form::vm_spec(context, name, &spec, None)?;
     if context.state.vm_by_name(name).is_some() {
-        return Err(Rejection::NameTaken { noun: Noun::Vm, name: name.to_owned() });
+        return Err(Rejection::NameTaken { noun: EntityKind::Vm, name: name.to_owned() });
     }
     let cluster = context.cluster_or_default(cluster)?;
     attach::check_in_cluster(context.state, cluster, &spec)?;
@@ -74,7 +74,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     if let Some(name) = change.name.as_ref().filter(|name| **name != known.name) {
         let name = &form::vm_name(context, name)?;
         if context.state.vm_by_name(name).is_some_and(|(id, _)| id != vm) {
-            return Err(Rejection::NameTaken { noun: Noun::Vm, name: name.clone() });
+            return Err(Rejection::NameTaken { noun: EntityKind::Vm, name: name.clone() });
         }
         events.push(VmRenamed { vm, name: name.clone() }.into());
     }

@@ -6,7 +6,7 @@ use super::host;
 use super::vm::running_spec;
 use crate::event;
 use crate::ids::VmId;
-use crate::state::{DeviceReport, Plugs, State, VmSpec};
+use crate::state::{DeviceReport, PendingHotplugs, State, VmSpec};
 
 pub(super) fn desired(state: &mut State, e: &event::VmDesiredDevices) {
     change_running_spec(state, e.vm, |spec| spec.clone().with_slots().unwrap_or(spec).with(&e.plug));
@@ -33,7 +33,7 @@ pub(super) fn observed(state: &mut State, e: &event::VmObservedDevice) {
         }
         plugs.reported.insert(e.device.clone(), e.word.clone());
     }
-    if plugs == Plugs::default() {
+    if plugs == PendingHotplugs::default() {
         state.plugs.remove(&e.vm);
     } else {
         state.plugs.insert(e.vm, plugs);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{At, affinity};
 use crate::ids::HostId;
 use crate::state::{
-    Administrative, Certificate, EntryOwner, FenceDeviceChecks, Host, HostUsage, Liveness, Loss, PowerAction,
+    AdministrativeState, Certificate, EntryOwner, FenceDeviceChecks, Host, HostLoss, HostUsage, Liveness, PowerAction,
     PowerOrder, PowerOutcome, State,
 };
 use crate::{event, fencing};
@@ -20,7 +20,7 @@ pub(super) fn joined(state: &mut State, e: &event::HostJoined) {
         facts: e.candidate.facts.clone(),
         previous_boots: Vec::new(),
         report_counter: 0,
-        administrative: Administrative::Active,
+        administrative: AdministrativeState::Active,
         liveness: Liveness::New,
         spm_priority: 5,
         usage: HostUsage::default(),
@@ -165,7 +165,7 @@ pub(super) fn note_losses(state: &mut State, at: At) {
     let is_new = |id: &HostId, host: &Host| host.liveness == Liveness::Unreachable && !state.losses.contains(id);
     let lost: Vec<HostId> = state.hosts.iter().filter(|(id, host)| is_new(id, host)).map(|(id, _)| *id).collect();
     for host in lost {
-        state.losses.insert(host, Loss { at: at.seq, evidence: None });
+        state.losses.insert(host, HostLoss { at: at.seq, evidence: None });
     }
 }
 
@@ -182,14 +182,14 @@ pub(super) fn fenced(state: &mut State, e: &event::HostFenced, at: At) {
 }
 
 pub(super) fn maintenance_requested(state: &mut State, e: &event::HostMaintenanceRequested) {
-    state.hosts.update(&e.host, |host| host.administrative = Administrative::Maintenance);
+    state.hosts.update(&e.host, |host| host.administrative = AdministrativeState::Maintenance);
 }
 
 pub(super) fn activated(state: &mut State, e: &event::HostActivated) {
     state.shutdowns.remove(&e.host);
     // Guests without a failback request stay on their new hosts.
     state.evacuees.retain(|_, evacuee| evacuee.from != e.host || evacuee.is_called);
-    state.hosts.update(&e.host, |host| host.administrative = Administrative::Active);
+    state.hosts.update(&e.host, |host| host.administrative = AdministrativeState::Active);
 }
 
 pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: At) {

@@ -4,7 +4,7 @@ use super::vm::running_spec;
 use super::{At, host, network, usage};
 use crate::event;
 use crate::ids::{Epoch, VmId};
-use crate::state::{Administrative, Evacuee, Migration, MigrationPhase, Permit, State};
+use crate::state::{AdministrativeState, Evacuee, Migration, MigrationPhase, Permit, State};
 
 pub(super) fn started(state: &mut State, e: &event::MigrationStarted, at: At) {
     let migration = Migration {
@@ -48,7 +48,7 @@ pub(super) fn committed(state: &mut State, e: &event::MigrationCommitted, at: At
 /// Tracks where an evacuated guest came from. After a second evacuation it still belongs to the first host.
 fn note_evacuee(state: &mut State, e: &event::MigrationCommitted) {
     let in_maintenance =
-        |host| state.hosts.get(host).is_some_and(|it| it.administrative == Administrative::Maintenance);
+        |host| state.hosts.get(host).is_some_and(|it| it.administrative == AdministrativeState::Maintenance);
     let is_evacuating = in_maintenance(&e.from) || state.shutdowns.contains(&e.from);
     let known = state.evacuees.get(&e.vm).map(|evacuee| evacuee.from);
     if !is_evacuating || known == Some(e.to) {

@@ -3,7 +3,9 @@
 use super::At;
 use crate::event;
 use crate::ids::{DomainId, Seq};
-use crate::state::{AnnotatedObject, EntryOwner, Saved, Scope, State, Suspension, SuspensionPhase, TemplateKey};
+use crate::state::{
+    AnnotatedObject, EntryOwner, SavedGuestFile, Scope, State, Suspension, SuspensionPhase, TemplateKey,
+};
 use crate::storage::{DomainFacts, EndedJob, Job, Progress};
 
 pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {
@@ -70,7 +72,7 @@ pub(super) fn disk_removed(state: &mut State, e: &event::DiskRemoved) {
 pub(super) fn snapshot_restored(state: &mut State, e: &event::SnapshotRestored) {
     let (Some(snapshot), Some(id)) = (state.snapshots.get(&(e.vm, e.snapshot)), e.suspension) else { return };
     let bytes = snapshot.memory.and_then(|volume| state.volumes.get(&volume)).map_or(0, |volume| volume.bytes);
-    let phase = SuspensionPhase::Suspended(Saved { bytes, spec: snapshot.spec.clone() });
+    let phase = SuspensionPhase::Suspended(SavedGuestFile { bytes, spec: snapshot.spec.clone() });
     state.suspensions.insert(e.vm, Suspension { id, host: e.host, phase });
 }
 

@@ -6,7 +6,7 @@ use super::vm::running_spec;
 use super::{At, host};
 use crate::event;
 use crate::ids::{Epoch, VmId};
-use crate::state::{Saved, State, Suspension, SuspensionPhase, VmSpec};
+use crate::state::{SavedGuestFile, State, Suspension, SuspensionPhase, VmSpec};
 
 pub(super) fn started(state: &mut State, e: &event::SuspensionStarted, at: At) {
     let phase = SuspensionPhase::Saving { epoch: e.epoch };
@@ -16,7 +16,7 @@ pub(super) fn started(state: &mut State, e: &event::SuspensionStarted, at: At) {
 pub(super) fn completed(state: &mut State, e: &event::SuspensionCompleted) {
     host::record_report(state, e.host, e.counter);
     if let Some(spec) = running_spec(state, e.vm) {
-        let saved = Saved { bytes: e.bytes, spec };
+        let saved = SavedGuestFile { bytes: e.bytes, spec };
         state.suspensions.update(&e.vm, |it| it.phase = SuspensionPhase::Suspended(saved));
     }
 }
@@ -39,7 +39,7 @@ pub(super) fn change_spec(state: &mut State, vm: VmId, spec: Arc<VmSpec>) {
 }
 
 /// The file of a guest that resumes under this permit.
-pub(super) fn resuming_in(state: &State, vm: VmId, epoch: Epoch) -> Option<Saved> {
+pub(super) fn resuming_in(state: &State, vm: VmId, epoch: Epoch) -> Option<SavedGuestFile> {
     match &state.suspensions.get(&vm)?.phase {
         SuspensionPhase::Resuming { epoch: its, saved } if *its == epoch => Some(saved.clone()),
         _ => None,

@@ -17,7 +17,7 @@ use crate::event::ReleaseEvidence;
 use crate::ids::{HostId, Seq};
 use crate::network::ChangeStep;
 use crate::reasons;
-use crate::state::{FenceDevice, Host, Liveness, Loss, PowerAction, PowerOrder, PowerOutcome, ReleaseClass, State};
+use crate::state::{FenceDevice, Host, HostLoss, Liveness, PowerAction, PowerOrder, PowerOutcome, ReleaseClass, State};
 use crate::view::is_up;
 
 /// Why lease expiry cannot fence this host once it is lost. `None` if it can: guests with a lease stop themselves, and
@@ -86,7 +86,7 @@ pub(crate) fn highest_safe_level(state: &State) -> u32 {
 }
 
 /// The evidence to obtain for this host, if a guest or a storage role is waiting for it.
-pub fn wanted(state: &State, host: HostId) -> Option<(Loss, ReleaseEvidence)> {
+pub fn wanted(state: &State, host: HostId) -> Option<(HostLoss, ReleaseEvidence)> {
     let loss = *state.losses.get(&host)?;
     if let Some(evidence) = loss.evidence.filter(|known| released_by(state, host, *known) > 0) {
         return Some((loss, evidence));

@@ -3,7 +3,7 @@
 use crate::event::ReleaseEvidence;
 use crate::ids::{HostId, Seq};
 use crate::reasons;
-use crate::state::{Administrative, Host, Liveness, PowerAction, PowerOutcome, State};
+use crate::state::{AdministrativeState, Host, Liveness, PowerAction, PowerOutcome, State};
 
 /// If half of the hosts are unreachable, a network failure is more likely than host failures, and guests that paused
 /// without a leader resume when it returns. That must hold for the host's cluster, which the outage of another does not
@@ -31,7 +31,7 @@ fn partition_among(state: &State, failed: HostId, is_counted: impl Fn(&Host) -> 
 }
 
 fn is_off_on_purpose(state: &State, id: HostId, host: &Host) -> bool {
-    let is_evacuated = host.administrative == Administrative::Maintenance && host.usage.vms == 0;
+    let is_evacuated = host.administrative == AdministrativeState::Maintenance && host.usage.vms == 0;
     let is_powered_off = state.power_orders.get(&id).is_some_and(|order| {
         order.asked && order.action == PowerAction::Off && !matches!(order.outcome, Some(PowerOutcome::Failed(_)))
     });

@@ -17,7 +17,7 @@ use crate::storage::disks_of;
 /// A reason why a VM would not restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Gap {
+pub enum ProtectionGap {
     NotHighlyAvailable,
     /// HA was enabled after the guest started, and its host has not changed the permit yet. That takes a few seconds,
     /// but needs feature level 12 and a VMM that can arm a lease.
@@ -46,21 +46,23 @@ pub enum Gap {
     },
 }
 
-impl fmt::Display for Gap {
+impl fmt::Display for ProtectionGap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Gap::NotHighlyAvailable => f.write_str("it is not highly available"),
-            Gap::StartedWithoutHa => f.write_str(reasons::HA_NOT_ACTIVE),
-            Gap::StorageClass => f.write_str("release class `storage` is not implemented"),
-            Gap::LocalDisk { disk, host } => {
+            ProtectionGap::NotHighlyAvailable => f.write_str("it is not highly available"),
+            ProtectionGap::StartedWithoutHa => f.write_str(reasons::HA_NOT_ACTIVE),
+            ProtectionGap::StorageClass => f.write_str("release class `storage` is not implemented"),
+            ProtectionGap::LocalDisk { disk, host } => {
                 write!(f, "disk {disk} is on the local storage of host {host}; run `quorate disk move {disk} DOMAIN`")
             }
-            Gap::NoOtherHost => f.write_str(reasons::NO_FAILOVER_HOST),
-            Gap::StorageUnreachable => f.write_str("no other host reaches its storage; see `quorate storage list`"),
-            Gap::NoQuorum { host } => f.write_str(&reasons::quorum_needs_host(&host)),
-            Gap::Disarmed => f.write_str("fencing is disarmed; run `quorate fencing arm`"),
-            Gap::WatchdogSuspended { host } => f.write_str(&reasons::watchdog_not_resumed(&host)),
-            Gap::NoFencing { host, why } => f.write_str(&reasons::host_not_fenceable(&host, &why)),
+            ProtectionGap::NoOtherHost => f.write_str(reasons::NO_FAILOVER_HOST),
+            ProtectionGap::StorageUnreachable => {
+                f.write_str("no other host reaches its storage; see `quorate storage list`")
+            }
+            ProtectionGap::NoQuorum { host } => f.write_str(&reasons::quorum_needs_host(&host)),
+            ProtectionGap::Disarmed => f.write_str("fencing is disarmed; run `quorate fencing arm`"),
+            ProtectionGap::WatchdogSuspended { host } => f.write_str(&reasons::watchdog_not_resumed(&host)),
+            ProtectionGap::NoFencing { host, why } => f.write_str(&reasons::host_not_fenceable(&host, &why)),
         }
     }
 }
@@ -82,7 +84,7 @@ pub struct Protection<'a> {
     state: &'a State,
     voters: &'a [HostId],
     /// By host, and by whether the guest has a lease. Each entry takes a pass over all hosts.
-    host_gaps: RefCell<BTreeMap<(HostId, bool), Vec<Gap>>>,
+    host_gaps: RefCell<BTreeMap<(HostId, bool), Vec<ProtectionGap>>>,
 }
 
 impl<'a> Protection<'a> {
@@ -92,15 +94,17 @@ impl<'a> Protection<'a> {
     }
 
     /// Empty if the VM is protected. A VM that does not run is judged on the first host of its cluster that has a gap.
-    pub fn gaps(&self, vm: &Vm) -> Vec<Gap> {
+    pub fn gaps(&self, vm: &Vm) -> Vec<ProtectionGap> {
         let defined = vm.spec.release_class();
         let class = vm.permit.map_or(defined, |permit| permit.release);
         let restarts = vm.spec.highly_available || vm.run_strategy == RunStrategy::Always;
         let mut gaps = match class {
-            ReleaseClass::Storage => vec![Gap::StorageClass],
-            _ if !restarts => return vec![Gap::NotHighlyAvailable],
-            ReleaseClass::Operator if defined == ReleaseClass::Operator => return vec![Gap::NotHighlyAvailable],
-            ReleaseClass::Operator => vec![Gap::StartedWithoutHa],
+            ReleaseClass::Storage => vec![ProtectionGap::StorageClass],
+            _ if !restarts => return vec![ProtectionGap::NotHighlyAvailable],
+            ReleaseClass::Operator if defined == ReleaseClass::Operator => {
+                return vec![ProtectionGap::NotHighlyAvailable];
+            }
+            ReleaseClass::Operator => vec![ProtectionGap::StartedWithoutHa],
             ReleaseClass::Lease | ReleaseClass::Power => Vec::new(),
         };
         gaps.extend(self.local_disk(vm).or_else(|| self.unreachable_storage(vm)));
@@ -117,7 +121,7 @@ impl<'a> Protection<'a> {
     }
 
     /// The highly available VMs on reachable hosts that are not protected, each with its host and its gaps.
-    pub fn unprotected(&self) -> Vec<(VmId, HostId, Vec<Gap>)> {
+    pub fn unprotected(&self) -> Vec<(VmId, HostId, Vec<ProtectionGap>)> {
         let running = self.state.vms.iter().filter(|(_, vm)| vm.spec.highly_available);
         let running = running.filter_map(|(id, vm)| Some((*id, vm.permit?.host, vm)));
         let judged = running.filter(|(_, host, _)| !is_lost(self.state, *host));
@@ -143,7 +147,8 @@ impl<'a> Protection<'a> {
         if is_lost(state, id) {
             return super::outlook(state, id);
         }
-        let is_site_wide = |gap: &Gap| matches!(gap, Gap::NoOtherHost | Gap::NoQuorum { .. });
+        let is_site_wide =
+            |gap: &ProtectionGap| matches!(gap, ProtectionGap::NoOtherHost | ProtectionGap::NoQuorum { .. });
         let mut outlook = match self.host_gaps(id, true).into_iter().find(is_site_wide) {
             Some(gap) => reasons::no_failover(&gap),
             None => super::outlook(state, id) + &self.exceptions(id),
@@ -158,7 +163,7 @@ impl<'a> Protection<'a> {
     fn exceptions(&self, host: HostId) -> String {
         const NAMES_MAX: usize = 5;
         let general = self.host_gaps(host, true);
-        let is_exception = |gap: &Gap| *gap != Gap::StorageClass && !general.contains(gap);
+        let is_exception = |gap: &ProtectionGap| *gap != ProtectionGap::StorageClass && !general.contains(gap);
         let guests = self.state.permits_on(host).map(|(_, vm, _)| vm).filter(|vm| vm.spec.highly_available);
         let names: Vec<&str> =
             guests.filter(|vm| self.gaps(vm).iter().any(is_exception)).map(|vm| vm.name.as_str()).collect();
@@ -169,42 +174,43 @@ impl<'a> Protection<'a> {
         }
     }
 
-    fn local_disk(&self, vm: &Vm) -> Option<Gap> {
+    fn local_disk(&self, vm: &Vm) -> Option<ProtectionGap> {
         let state = self.state;
         disks_of(&vm.spec).find_map(|id| {
             let mut domains = state.domains_under([id].into_iter()).into_iter();
             let host = state.hosts.get(&domains.find_map(|id| state.domains.get(&id)?.place.only_host())?)?;
-            Some(Gap::LocalDisk { disk: state.disks.get(&id)?.name.clone(), host: host.name.clone() })
+            Some(ProtectionGap::LocalDisk { disk: state.disks.get(&id)?.name.clone(), host: host.name.clone() })
         })
     }
 
-    fn unreachable_storage(&self, vm: &Vm) -> Option<Gap> {
+    fn unreachable_storage(&self, vm: &Vm) -> Option<ProtectionGap> {
         let (state, own) = (self.state, vm.permit?.host);
         let domains = state.domains_under(disks_of(&vm.spec));
         let others = state.hosts.iter().filter(|(id, host)| **id != own && host.cluster == vm.cluster);
         let mut others = others.map(|(id, _)| *id).filter(|id| state.takes_guests(*id)).peekable();
         others.peek()?;
-        let is_reached = others.any(|host| domains.iter().all(|domain| state.out_of_reach(*domain, host).is_none()));
-        (!is_reached).then_some(Gap::StorageUnreachable)
+        let is_reached =
+            others.any(|host| domains.iter().all(|domain| state.domain_access_error(*domain, host).is_none()));
+        (!is_reached).then_some(ProtectionGap::StorageUnreachable)
     }
 
-    fn host_gaps(&self, host: HostId, has_lease: bool) -> Vec<Gap> {
+    fn host_gaps(&self, host: HostId, has_lease: bool) -> Vec<ProtectionGap> {
         let mut known = self.host_gaps.borrow_mut();
         known.entry((host, has_lease)).or_insert_with(|| self.compute_host_gaps(host, has_lease)).clone()
     }
 
-    fn compute_host_gaps(&self, id: HostId, has_lease: bool) -> Vec<Gap> {
+    fn compute_host_gaps(&self, id: HostId, has_lease: bool) -> Vec<ProtectionGap> {
         let state = self.state;
         let Some(host) = state.hosts.get(&id) else { return Vec::new() };
         let mut others = state.hosts.iter().filter(|(other, it)| **other != id && it.cluster == host.cluster);
         if !others.any(|(other, _)| state.takes_guests(*other)) {
-            return vec![Gap::NoOtherHost];
+            return vec![ProtectionGap::NoOtherHost];
         }
         let mut gaps = Vec::new();
         if !self.voters.is_empty() && !keeps_quorum(state, self.voters, &[id]) {
-            gaps.push(Gap::NoQuorum { host: host.name.clone() });
+            gaps.push(ProtectionGap::NoQuorum { host: host.name.clone() });
         }
-        gaps.extend(disarmed(state).map(|_| Gap::Disarmed));
+        gaps.extend(disarmed(state).map(|_| ProtectionGap::Disarmed));
         let no_lease = match has_lease {
             true => hardware_obstacle(host).or_else(|| super::suspected_partition(state, id)),
             false => Some("release class `power` requires a fence device".to_owned()),
@@ -215,9 +221,9 @@ impl<'a> Protection<'a> {
                 true => failing_devices(state, id).unwrap_or_else(|| no_verified_device(state, id)),
                 false => "add a fence device with `quorate fence-device create`".to_owned(),
             };
-            gaps.push(Gap::NoFencing { host: host.name.clone(), why: format!("{why}; {devices}") });
+            gaps.push(ProtectionGap::NoFencing { host: host.name.clone(), why: format!("{why}; {devices}") });
         } else if !has_device && state.disarmed.is_empty() && state.suspended_watchdogs.contains(&id) {
-            gaps.push(Gap::WatchdogSuspended { host: host.name.clone() });
+            gaps.push(ProtectionGap::WatchdogSuspended { host: host.name.clone() });
         }
         gaps
     }
@@ -230,3 +236,7 @@ pub const WATCHDOG_ALARM_PREFIX: &str = "fencing is disarmed, but the watchdog c
 pub fn single_voter_warning(voter: &str) -> String {
     reasons::single_voter(&voter)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ProtectionGap`")]
+pub use self::ProtectionGap as Gap;

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{HostId, Seq};
-use crate::state::{Administrative, Liveness, State};
+use crate::state::{AdministrativeState, Liveness, State};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiAddress {
@@ -82,7 +82,7 @@ impl State {
         let ApiAddress { holder, ref failed, .. } = *self.api_address()?;
         let may_work = |id: &HostId| !failed.contains(id) || failed.len() >= ApiAddress::MAX_FAILED;
         let is_staying = |id: HostId| {
-            let is_active = self.hosts.get(&id).is_some_and(|host| host.administrative == Administrative::Active);
+            let is_active = self.hosts.get(&id).is_some_and(|host| host.administrative == AdministrativeState::Active);
             is_active && !self.shutdowns.contains(&id)
         };
         // The leader is known to be up, which the log shows for other hosts only after a delay.

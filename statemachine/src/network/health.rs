@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use super::NetworkRole;
 use crate::ids::HostId;
 use crate::reasons;
-use crate::state::{Administrative, Host, Liveness, State, VmSpec};
+use crate::state::{AdministrativeState, Host, Liveness, State, VmSpec};
 
 /// A host's overlay endpoint. A host has one from its first report on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ impl State {
         let cluster = self.hosts.get(&host)?.cluster;
         let has_all = |(id, other): (&HostId, &Host)| {
             let has_reported = self.host_overlays.contains(id) || self.physical_networks.is_empty();
-            let is_active = other.administrative == Administrative::Active && !other.is_witness();
+            let is_active = other.administrative == AdministrativeState::Active && !other.is_witness();
             other.cluster == cluster && has_reported && is_active && self.is_alive(*id) && first_lacking(*id).is_none()
         };
         self.hosts.iter().any(has_all).then_some(why)

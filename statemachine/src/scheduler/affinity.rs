@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{AffinityGroupId, HostId, VmId};
 use crate::scheduler::reservation::Resources;
-use crate::state::{Administrative, Affinity, AffinityGroup, Host, Liveness, State};
+use crate::state::{AdministrativeState, Affinity, AffinityGroup, Host, Liveness, State};
 
 /// The placement rules from the groups of one VM, and of the VMs that must share its host.
 pub(crate) struct Rules<'a> {
@@ -147,7 +147,8 @@ fn affinity_set(state: &State, vm: VmId) -> BTreeSet<VmId> {
 /// Affinity ignores hosts that are about to lose their guests. A suspended VM counts on the host where it resumes.
 fn places(state: &State, vms: Vec<VmId>, affinity: Affinity) -> impl Iterator<Item = (VmId, HostId)> + '_ {
     let stays = |host: &HostId| {
-        let stays = |it: &Host| it.administrative == Administrative::Active && it.liveness != Liveness::Unreachable;
+        let stays =
+            |it: &Host| it.administrative == AdministrativeState::Active && it.liveness != Liveness::Unreachable;
         state.hosts.get(host).is_some_and(stays) && !state.shutdowns.contains(host)
     };
     vms.into_iter().flat_map(move |id| {
@@ -195,7 +196,7 @@ fn best_for(affinity: Affinity, mut hosts: BTreeMap<HostId, GroupMembers>) -> BT
 
 /// A VM whose placement violates a rule of its group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Breach {
+pub struct AffinityViolation {
     pub vm: VmId,
     pub host: HostId,
     pub affinity: Affinity,
@@ -204,7 +205,7 @@ pub struct Breach {
 }
 
 /// The current violations of a group's rules by running VMs.
-pub fn breaches(state: &State, group: AffinityGroupId) -> Vec<Breach> {
+pub fn breaches(state: &State, group: AffinityGroupId) -> Vec<AffinityViolation> {
     let Some(group) = state.affinity_groups.get(&group) else { return Vec::new() };
     let running = || {
         let on = |id: &VmId| Some((*id, state.vms.get(id)?.permit?.host));
@@ -220,13 +221,13 @@ pub fn breaches(state: &State, group: AffinityGroupId) -> Vec<Breach> {
                 true => home.filter(|(home, _)| *home != host).map(|(_, mate)| mate),
                 false => hosts.get(&host).filter(|mates| mates.first != vm).map(|mates| mates.first),
             };
-            found.extend(mate.map(|mate| Breach { vm, host, affinity, mate: Some(mate) }));
+            found.extend(mate.map(|mate| AffinityViolation { vm, host, affinity, mate: Some(mate) }));
         }
     }
     if group.with_hosts != Affinity::None {
         let affinity = group.with_hosts;
         let away = running().filter(|(_, host)| group.has_host(*host) != affinity.is_together());
-        found.extend(away.map(|(vm, host)| Breach { vm, host, affinity, mate: None }));
+        found.extend(away.map(|(vm, host)| AffinityViolation { vm, host, affinity, mate: None }));
     }
     found
 }

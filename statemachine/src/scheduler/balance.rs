@@ -41,10 +41,10 @@ pub fn next_move(
     find_violation().or_else(|| find_balancing_move(state, cluster, &may, on).map(|(vm, to)| (vm, Some(to))))
 }
 
-type May<'a> = &'a dyn Fn(&VmId, &Vm) -> bool;
+type VmPredicate<'a> = &'a dyn Fn(&VmId, &Vm) -> bool;
 
 /// Finds a guest that violates a hard rule of its groups, such as one that was added while it ran.
-fn find_violation(state: &State, cluster: ClusterId, may: May<'_>, on: Seq) -> Option<VmId> {
+fn find_violation(state: &State, cluster: ClusterId, may: VmPredicate<'_>, on: Seq) -> Option<VmId> {
     let groups = state.affinity_groups.iter().filter(|(_, group)| group.cluster == cluster);
     let broken =
         groups.filter(|(id, _)| affinity::breaches(state, **id).iter().any(|breach| breach.affinity.is_hard()));
@@ -63,7 +63,7 @@ fn rotate<T>(guests: &mut [T], on: Seq) {
     guests.rotate_left(first);
 }
 
-fn find_balancing_move(state: &State, id: ClusterId, may: May<'_>, on: Seq) -> Option<(VmId, HostId)> {
+fn find_balancing_move(state: &State, id: ClusterId, may: VmPredicate<'_>, on: Seq) -> Option<(VmId, HostId)> {
     let cluster = state.clusters.get(&id).filter(|_| state.cluster_options.get(&id).is_some_and(|it| it.balance))?;
     let members = state.hosts.iter().filter(|(host, known)| known.cluster == id && state.takes_guests(**host));
     let members = members.filter(|(_, known)| known.usage.vms > 0);

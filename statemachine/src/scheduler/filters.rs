@@ -13,7 +13,7 @@ use super::{Candidate, PlacementQuery};
 use crate::ids::HostId;
 use crate::mutant::{self, Mutant};
 use crate::reasons;
-use crate::state::{Administrative, Host, Liveness, Migration, PolicyName, SchedulingPolicy};
+use crate::state::{AdministrativeState, Host, Liveness, Migration, PolicyName, SchedulingPolicy};
 use crate::storage::disks_of;
 
 /// Append-only: it is stored in explanations.
@@ -168,7 +168,7 @@ fn host_status(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterF
     if query.state.shutdowns.contains(&candidate.id) {
         return Some(reasons::HOST_SHUTTING_DOWN.to_owned());
     }
-    if candidate.host.administrative == Administrative::Maintenance {
+    if candidate.host.administrative == AdministrativeState::Maintenance {
         return Some(reasons::HOST_IN_MAINTENANCE.to_owned());
     }
     match candidate.host.liveness {
@@ -187,7 +187,7 @@ fn cluster_in_maintenance(query: &PlacementQuery<'_>, _: &Candidate<'_>) -> Filt
 fn storage(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let state = query.state;
     let domains = state.domains_under(disks_of(query.spec()));
-    let lacking = domains.into_iter().find_map(|domain| state.out_of_reach(domain, candidate.id));
+    let lacking = domains.into_iter().find_map(|domain| state.domain_access_error(domain, candidate.id));
     lacking.or_else(|| state.lacks_storage(candidate.id))
 }
 

@@ -13,7 +13,7 @@ mod pinning;
 mod reservation;
 mod weights;
 
-pub use affinity::{Breach, breaches};
+pub use affinity::{AffinityViolation, breaches};
 pub use balance::next_move;
 pub use explanation::{Explanation, FilterCount, RankedHost, UnitRank};
 pub use filters::FilterName;
@@ -24,7 +24,7 @@ pub(crate) use balance::{is_better, is_misplaced};
 pub(crate) use filters::within_limits;
 pub(crate) use pinning::FreeTopology;
 
-use crate::command::Objection;
+use crate::command::PreflightFailure;
 use crate::ids::{HostId, Seq, VmId};
 use crate::state::{Cluster, CpuModel, Host, State, Vm, VmSpec};
 
@@ -37,7 +37,7 @@ pub(crate) struct PlacementQuery<'a> {
     /// The host that the operator requested.
     pub pinned: Option<HostId>,
     /// The preflight check failures of the hosts that were queried.
-    pub objections: &'a [Objection],
+    pub objections: &'a [PreflightFailure],
     pub affinity: affinity::Rules<'a>,
     /// The guest's CPU model, or the one that it gets when it starts.
     pub model: CpuModel,
@@ -65,7 +65,7 @@ pub fn place_among(
     state: &State,
     vm: &Vm,
     pinned: Option<HostId>,
-    objections: &[Objection],
+    objections: &[PreflightFailure],
     decided_on: Seq,
 ) -> Result<Explanation, Explanation> {
     let (explanation, _) = rank_among(state, vm, pinned, objections, decided_on);
@@ -90,7 +90,7 @@ pub fn rank_among(
     state: &State,
     vm: &Vm,
     pinned: Option<HostId>,
-    objections: &[Objection],
+    objections: &[PreflightFailure],
     decided_on: Seq,
 ) -> (Explanation, Vec<RankedHost>) {
     let Some(cluster) = state.clusters.get(&vm.cluster) else {
@@ -140,3 +140,7 @@ pub fn rank_among(
     };
     (explanation, ranked)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `AffinityViolation`")]
+pub use self::AffinityViolation as Breach;

@@ -147,8 +147,8 @@ impl Failover<'_, '_> {
 pub(super) fn leave_out_reserved(query: &PlacementQuery<'_>, ranked: &mut Vec<RankedHost>) -> Vec<RankedHost> {
     let PlacementQuery { state, vm, .. } = *query;
     let is_kept = state.cluster_options.get(&vm.cluster).is_some_and(|options| options.ha_reservation);
-    let starts_again = vm.spec.highly_available && vm.last_exit.as_ref().is_some_and(|exit| exit.at > vm.desired_at);
-    if !is_kept || starts_again || vm.permit.is_some() {
+    let is_restarting = vm.spec.highly_available && vm.last_exit.as_ref().is_some_and(|exit| exit.at > vm.desired_at);
+    if !is_kept || is_restarting || vm.permit.is_some() {
         return Vec::new();
     }
     let all = |short: Option<Shortage>| short.map_or(0, |short| short.all);

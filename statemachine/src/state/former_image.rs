@@ -10,8 +10,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cluster, DataCenter, DiskFault, GuestFacts, Host, HostProcessor, Migration, MigrationPolicy, OpenVolumes, Pause,
-    Plugs, Remembered, RememberedKey, Site, State, Suspension, Token, Vm,
+    Cluster, DataCenter, DiskFault, GuestFacts, Host, HostProcessor, IdempotencyRecord, Migration, MigrationPolicy,
+    OpenVolumes, Pause, PendingHotplugs, RememberedKey, Site, State, Suspension, Token, Vm,
 };
 use crate::digest::DigestMap;
 use crate::ids::{ClusterId, DataCenterId, HostId, Seq, TokenId, VmId};
@@ -22,26 +22,26 @@ pub enum StateImage {
     WithoutSite(Box<Entries>),
     WithSite(Box<(Site, Entries)>),
     /// Includes the maps that were added at level 3.
-    Level3(Box<(Option<Site>, Entries, Newer)>),
+    Level3(Box<(Option<Site>, Entries, ImageExtension)>),
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Newer {
+pub struct ImageExtension {
     facts: Vec<(VmId, Arc<GuestFacts>)>,
     migrations: Vec<(VmId, Migration)>,
     pauses: Vec<(VmId, Pause)>,
     disk_faults: Vec<(VmId, DiskFault)>,
-    plugs: Vec<(VmId, Plugs)>,
+    plugs: Vec<(VmId, PendingHotplugs)>,
     memory_targets: Vec<(VmId, u64)>,
     processors: Vec<(HostId, HostProcessor)>,
     migration_policies: Vec<(ClusterId, MigrationPolicy)>,
     suspensions: Vec<(VmId, Suspension)>,
 }
 
-impl Newer {
+impl ImageExtension {
     fn is_empty(&self) -> bool {
-        let Newer { facts, migrations, pauses, disk_faults, plugs, memory_targets, .. } = self;
-        let Newer { processors, migration_policies, suspensions, .. } = self;
+        let ImageExtension { facts, migrations, pauses, disk_faults, plugs, memory_targets, .. } = self;
+        let ImageExtension { processors, migration_policies, suspensions, .. } = self;
         let of_guests = facts.is_empty() && migrations.is_empty() && pauses.is_empty() && disk_faults.is_empty();
         of_guests
             && suspensions.is_empty()
@@ -61,7 +61,7 @@ pub struct Entries {
     tokens: Vec<(TokenId, Token)>,
     vms: Vec<(VmId, Vm)>,
     vm_names: Vec<(String, VmId)>,
-    remembered: Vec<(RememberedKey, Remembered)>,
+    remembered: Vec<(RememberedKey, IdempotencyRecord)>,
 }
 
 impl From<&State> for StateImage {
@@ -76,7 +76,7 @@ impl From<&State> for StateImage {
             vm_names: state.vm_names.to_entries(),
             remembered: state.remembered.to_entries(),
         };
-        let newer = Newer {
+        let newer = ImageExtension {
             facts: state.guests.to_entries(),
             migrations: state.migrations.to_entries(),
             pauses: state.pauses.to_entries(),
@@ -98,8 +98,8 @@ impl From<&State> for StateImage {
 impl From<StateImage> for State {
     fn from(image: StateImage) -> Self {
         let (site, entries, newer) = match image {
-            StateImage::WithoutSite(entries) => (None, *entries, Newer::default()),
-            StateImage::WithSite(both) => (Some(both.0), both.1, Newer::default()),
+            StateImage::WithoutSite(entries) => (None, *entries, ImageExtension::default()),
+            StateImage::WithSite(both) => (Some(both.0), both.1, ImageExtension::default()),
             StateImage::Level3(all) => *all,
         };
         let vms = DigestMap::from_entries("vm", entries.vms);
@@ -130,6 +130,10 @@ impl From<StateImage> for State {
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ImageExtension`")]
+pub use self::ImageExtension as Newer;
 
 #[cfg(test)]
 mod tests {

@@ -21,7 +21,7 @@ pub struct Host {
     /// Highest counter of this boot's reports; older reports are dropped.
     pub report_counter: u64,
     /// The state that an administrator has set.
-    pub administrative: Administrative,
+    pub administrative: AdministrativeState,
     /// The reachability that the leader observes.
     pub liveness: Liveness,
     /// oVirt's range: -1 never, 0 .. 10, default 5.
@@ -71,7 +71,8 @@ pub struct HostUsage {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Administrative {
+#[serde(rename = "Administrative")]
+pub enum AdministrativeState {
     Active,
     /// No new guests; reached `Maintenance` when the last one is gone.
     Maintenance,
@@ -87,3 +88,7 @@ pub enum Liveness {
     /// No response for 10 s.
     Unreachable,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `AdministrativeState`")]
+pub use self::AdministrativeState as Administrative;

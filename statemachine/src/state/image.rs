@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::owner::{EntryOwner, remove_entries, visit_entries};
 use super::{
     Account, AffinityGroup, AnnotatedObject, Cluster, ClusterOptions, DataCenter, Directory, DirectoryEntry, DiskFault,
-    Evacuee, FenceDevice, FenceDeviceChecks, GuestFacts, Host, HostMachine, HostProcessor, HostUpgrade, Loss,
-    Migration, MigrationPolicy, OpenVolumes, Pause, Plugs, PowerOrder, Principal, Remembered, RememberedKey, Scope,
-    Session, Setback, Site, Suspension, Token, User, UserRole, Vm, VmScheduling, Webhook,
+    Evacuee, FenceDevice, FenceDeviceChecks, GuestFacts, Host, HostLoss, HostMachine, HostProcessor, HostUpgrade,
+    IdempotencyRecord, Migration, MigrationPolicy, OpenVolumes, Pause, PendingHotplugs, PowerOrder, Principal,
+    RememberedKey, RestartBackoff, Scope, Session, Site, Suspension, Token, User, UserRole, Vm, VmScheduling, Webhook,
 };
 use crate::backup::{BackupSchedule, BackupTask, EndedBackupTask, Protection, Repository, RepositoryHealth};
 use crate::digest::{Digest, DigestMap};
@@ -111,7 +111,7 @@ macro_rules! maps {
                 0 $(+ self.$field.bytes())*
             }
 
-            pub(super) fn sum_of_maps(&self, again: bool) -> Digest {
+            pub(super) fn digest_of_maps(&self, again: bool) -> Digest {
                 let mut total = Digest::default();
                 $(total.add(if again { self.$field.recompute() } else { self.$field.digest() });)*
                 total
@@ -139,7 +139,7 @@ maps! {
     Vm: vms as "vm", VmId => Vm [requires Cluster(|_, it| &it.cluster)];
     /// VM names are unique; the index makes that rule O(log n).
     VmName: vm_names as "vm_name", String => VmId [requires Vm(|_, vm| vm)];
-    Remembered: remembered as "remembered", RememberedKey => Remembered [];
+    Remembered: remembered as "remembered", RememberedKey => IdempotencyRecord [];
     /// The last report of the guest agent, for VMs that hold a permit. Level 3.
     Guest: guests as "guest", VmId => Arc<GuestFacts> [cascade Permit];
     /// Migrations in progress, including committed ones whose guest is not up on the target yet. Level 3.
@@ -149,7 +149,7 @@ maps! {
     /// The disk errors on which guests are paused. Level 3.
     DiskFault: disk_faults as "disk_fault", VmId => DiskFault [cascade Permit];
     /// The hot-plug state of running guests. Level 3.
-    Plugs: plugs as "plugs", VmId => Plugs [cascade Permit];
+    Plugs: plugs as "plugs", VmId => PendingHotplugs [cascade Permit];
     /// The memory targets of running guests, in MiB. Level 3.
     MemoryTarget: memory_targets as "memory_target", VmId => u64 [cascade Permit];
     /// The CPU capabilities of hosts. Level 3.
@@ -161,9 +161,9 @@ maps! {
     /// Hosts that are shutting down, with their boot id. Level 4.
     Shutdown: shutdowns as "shutdown", HostId => BootId [cascade Host];
     /// Restart backoff of guests in a crash loop. Level 4.
-    Setback: setbacks as "setback", VmId => Setback [cascade Vm];
+    Setback: setbacks as "setback", VmId => RestartBackoff [cascade Vm];
     /// Unreachable hosts and their fencing evidence. Level 5.
-    Loss: losses as "loss", HostId => Loss [cascade Host];
+    Loss: losses as "loss", HostId => HostLoss [cascade Host];
     /// Since when fencing is disabled for the site. Level 5.
     Disarmed: disarmed as "disarmed", SiteId => Seq [];
     /// The fence devices of hosts. Level 5.

@@ -7,10 +7,15 @@ use crate::ids::Seq;
 
 /// Exists from the moment a host is declared unreachable until it responds again or reboots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Loss {
+#[serde(rename = "Loss")]
+pub struct HostLoss {
     /// The batch that declared it unreachable. Evidence is valid for this loss only (docs/design/hazards.md, *late
     /// evidence*).
     pub at: Seq,
     /// The evidence that its guests have stopped.
     pub evidence: Option<ReleaseEvidence>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `HostLoss`")]
+pub use self::HostLoss as Loss;

@@ -102,7 +102,7 @@ impl State {
     fn total_digest(&self, recompute: bool) -> Digest {
         let mut total = Digest::of("site", &self.site);
         // An empty map adds nothing, so a map of a later level does not affect the digest before that level.
-        total.add(self.sum_of_maps(recompute));
+        total.add(self.digest_of_maps(recompute));
         total
     }
 
@@ -139,7 +139,7 @@ impl State {
 
     /// Whether the host's state allows placing guests on it.
     pub fn takes_guests(&self, host: HostId) -> bool {
-        let up = |it: &Host| it.administrative == Administrative::Active && it.liveness == Liveness::Alive;
+        let up = |it: &Host| it.administrative == AdministrativeState::Active && it.liveness == Liveness::Alive;
         self.hosts.get(&host).is_some_and(up)
             && !self.is_witness(host)
             && !self.shutdowns.contains(&host)

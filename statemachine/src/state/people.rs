@@ -232,7 +232,7 @@ impl Scope {
         }
     }
 
-    pub fn in_words(self) -> &'static str {
+    pub fn display_name(self) -> &'static str {
         match self {
             Scope::Site => reasons::SCOPE_SITE,
             Scope::Cluster(_) => reasons::SCOPE_CLUSTER,
@@ -243,6 +243,12 @@ impl Scope {
             Scope::DataCenter(_) => reasons::SCOPE_DATA_CENTER,
             Scope::Network(_) => reasons::SCOPE_NETWORK,
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `display_name`")]
+    pub fn in_words(self) -> &'static str {
+        self.display_name()
     }
 }
 

@@ -11,7 +11,8 @@ use utoipa::ToSchema;
 
 /// The pending hot-plug operations of a guest that holds a permit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plugs {
+#[serde(rename = "Plugs")]
+pub struct PendingHotplugs {
     /// Devices whose hot-plug has not completed yet.
     pub coming: BTreeSet<String>,
     /// Devices whose hot-unplug has not completed yet.
@@ -38,3 +39,7 @@ pub enum DeviceReport {
 impl DeviceReport {
     pub const MAX_WORDS: usize = 256;
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PendingHotplugs`")]
+pub use self::PendingHotplugs as Plugs;

@@ -67,7 +67,7 @@ impl RunInitialization {
 
     pub(crate) fn apply_to(&self, spec: &mut VmSpec) {
         if let Some(first_boot) = &self.first_boot {
-            spec.first_boot = (!first_boot.is_nothing()).then(|| first_boot.clone());
+            spec.first_boot = (!first_boot.is_unset()).then(|| first_boot.clone());
         }
         if let Some(unattend) = &self.unattend {
             spec.unattend.clone_from(unattend);

@@ -233,7 +233,8 @@ impl RememberedKey {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remembered {
+#[serde(rename = "Remembered")]
+pub struct IdempotencyRecord {
     pub body_hash: [u8; 32],
     pub seq: Seq,
     pub created: Option<Created>,
@@ -252,3 +253,7 @@ pub enum Created {
     Disk(crate::ids::DiskId),
     Template(crate::ids::TemplateId),
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `IdempotencyRecord`")]
+pub use self::IdempotencyRecord as Remembered;

@@ -23,16 +23,17 @@ pub enum SuspensionPhase {
     Saving { epoch: Epoch },
     /// The guest has no permit. Its volumes must not change, because its saved memory depends on their contents.
     #[serde(rename = "asleep")]
-    Suspended(Saved),
+    Suspended(SavedGuestFile),
     /// The guest has the permit of this epoch to resume from its file, and is not reported as running yet. Once it may
     /// have run, the file is stale and must never be used again.
     #[serde(rename = "waking")]
-    Resuming { epoch: Epoch, saved: Saved },
+    Resuming { epoch: Epoch, saved: SavedGuestFile },
 }
 
 /// The file with the saved guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Saved {
+#[serde(rename = "Saved")]
+pub struct SavedGuestFile {
     pub bytes: u64,
     /// The spec that the guest was saved with, regardless of its current definition.
     pub spec: Arc<VmSpec>,
@@ -44,7 +45,7 @@ impl Suspension {
     }
 
     /// The saved file, if the guest is suspended.
-    pub fn suspended(&self) -> Option<&Saved> {
+    pub fn suspended(&self) -> Option<&SavedGuestFile> {
         match &self.phase {
             SuspensionPhase::Suspended(saved) => Some(saved),
             SuspensionPhase::Saving { .. } | SuspensionPhase::Resuming { .. } => None,
@@ -63,7 +64,11 @@ impl Suspension {
 impl Suspension {
     #[doc(hidden)]
     #[deprecated(note = "use `suspended`")]
-    pub fn asleep(&self) -> Option<&Saved> {
+    pub fn asleep(&self) -> Option<&SavedGuestFile> {
         self.suspended()
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `SavedGuestFile`")]
+pub use self::SavedGuestFile as Saved;

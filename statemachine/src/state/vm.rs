@@ -51,8 +51,14 @@ impl Vm {
 
     /// Whether the VM has exited since its start was requested and should still run, so that its next start is an
     /// automatic restart.
-    pub fn starts_again(&self) -> bool {
+    pub fn is_restarting(&self) -> bool {
         self.desired == Desired::Running && self.last_exit.as_ref().is_some_and(|exit| exit.at > self.desired_at)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `is_restarting`")]
+    pub fn starts_again(&self) -> bool {
+        self.is_restarting()
     }
 
     /// Whether the VM is restarted, on any host, after this exit.

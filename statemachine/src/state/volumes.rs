@@ -7,10 +7,10 @@ use uuid::Uuid;
 use super::Vm;
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct OpenVolumes(OrdSet<Open>);
+pub struct OpenVolumes(OrdSet<OpenVolume>);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Open {
+struct OpenVolume {
     /// The normalized path.
     path: String,
     read_only: bool,
@@ -18,9 +18,9 @@ struct Open {
     vm: VmId,
 }
 
-impl Open {
-    fn by(vm: VmId, volume: &Volume<'_>) -> Open {
-        Open { path: volume.place(), read_only: volume.read_only, shareable: volume.shareable, vm }
+impl OpenVolume {
+    fn by(vm: VmId, volume: &Volume<'_>) -> OpenVolume {
+        OpenVolume { path: volume.place(), read_only: volume.read_only, shareable: volume.shareable, vm }
     }
 }
 
@@ -33,12 +33,12 @@ impl OpenVolumes {
     }
 
     pub fn open(&mut self, vm: VmId, spec: &VmSpec) {
-        self.0.extend(spec.volumes().map(|volume| Open::by(vm, &volume)));
+        self.0.extend(spec.volumes().map(|volume| OpenVolume::by(vm, &volume)));
     }
 
     pub fn close(&mut self, vm: VmId, spec: &VmSpec) {
         for volume in spec.volumes() {
-            self.0.remove(&Open::by(vm, &volume));
+            self.0.remove(&OpenVolume::by(vm, &volume));
         }
     }
 
@@ -48,8 +48,8 @@ impl OpenVolumes {
         ways.into_iter().find_map(|(read_only, shareable)| {
             let other = Volume { read_only, shareable, ..*volume };
             let clashes = other.clashes(volume);
-            let first = Open::by(VmId(Uuid::nil()), &other);
-            let last = Open { vm: VmId(Uuid::max()), ..first.clone() };
+            let first = OpenVolume::by(VmId(Uuid::nil()), &other);
+            let last = OpenVolume { vm: VmId(Uuid::max()), ..first.clone() };
             clashes.then(|| self.0.range(first..=last).find(|open| open.vm != vm)).flatten().map(|open| open.vm)
         })
     }

@@ -10,12 +10,12 @@ use crate::ids::VmId;
 use crate::state::{Desired, State};
 
 /// An abandoned upload is canceled this long after it was ordered.
-pub const UPLOAD_LASTS_MS: u64 = 7 * 24 * 3_600_000;
+pub const UPLOAD_LIFETIME_MS: u64 = 7 * 24 * 3_600_000;
 
 pub fn due(state: &State, now_ms: u64) -> Vec<Command> {
     let mut due = cleanup_commands(state);
     let abandoned = state.jobs.iter().filter(|(_, job)| job.waits_for_client() && job.attempt.is_none());
-    let abandoned = abandoned.filter(|(_, job)| now_ms.saturating_sub(job.ordered_ms) > UPLOAD_LASTS_MS);
+    let abandoned = abandoned.filter(|(_, job)| now_ms.saturating_sub(job.ordered_ms) > UPLOAD_LIFETIME_MS);
     // No other host can finish these jobs, and they block their guests from restarting elsewhere.
     let stranded = state.jobs.iter().filter(|(_, job)| {
         let has_ended = job.live && job.vm.and_then(|vm| state.vms.get(&vm)).is_some_and(|vm| vm.permit.is_none());
@@ -26,7 +26,7 @@ pub fn due(state: &State, now_ms: u64) -> Vec<Command> {
         return due.into_iter().map(Command::from).collect();
     }
     due.extend(state.snapshot_schedules.iter().filter_map(|(vm, schedule)| scheduled(state, *vm, *schedule, now_ms)));
-    let used_up = state.pool_members.iter().filter(|(vm, _)| state.is_used_up(**vm) && is_idle(state, **vm));
+    let used_up = state.pool_members.iter().filter(|(vm, _)| state.needs_stateless_reset(**vm) && is_idle(state, **vm));
     due.extend(used_up.map(|(vm, _)| StorageCommand::PoolRefresh { vm: *vm }));
     let wanting = state
         .pools
@@ -81,3 +81,7 @@ pub(crate) fn to_prestart(state: &State, name: &str) -> Option<VmId> {
     let next = down.into_iter().find(|(id, vm)| vm.permit.is_none() && !state.waits_for_storage(*id, vm))?;
     (running.len() < state.pools.get(name)?.prestarted as usize).then_some(next.0)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `UPLOAD_LIFETIME_MS`")]
+pub use self::UPLOAD_LIFETIME_MS as UPLOAD_LASTS_MS;

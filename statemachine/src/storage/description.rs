@@ -17,12 +17,13 @@ pub struct Description {
     pub name: String,
     pub layout: BlockLayout,
     /// Each item follows the items that it references.
-    pub items: Vec<Described>,
+    pub items: Vec<DomainRecord>,
 }
 
 /// Domains store these by variant index: new variants go last, and none changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Described {
+#[serde(rename = "Described")]
+pub enum DomainRecord {
     Volume(VolumeId, StoredVolume),
     Disk(DiskId, StoredDisk),
     Template(TemplateId, Template),
@@ -32,19 +33,19 @@ pub enum Described {
     BackupVolume(VolumeId, super::BackupSource),
 }
 
-impl Described {
+impl DomainRecord {
     /// The feature level that a host needs to decode this item. A domain may have been written by a site at a higher level.
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
-            Described::Volume(..) | Described::Disk(..) => super::FEATURE_LEVEL,
-            Described::VmMetadata(..) => INVENTORY_LEVEL,
-            Described::BackupVolume(..) => crate::backup::FEATURE_LEVEL,
-            Described::Snapshot(_, _, snapshot) if snapshot.is_checkpoint() => {
+            DomainRecord::Volume(..) | DomainRecord::Disk(..) => super::FEATURE_LEVEL,
+            DomainRecord::VmMetadata(..) => INVENTORY_LEVEL,
+            DomainRecord::BackupVolume(..) => crate::backup::FEATURE_LEVEL,
+            DomainRecord::Snapshot(_, _, snapshot) if snapshot.is_checkpoint() => {
                 snapshot.spec.feature_level().max(crate::backup::FEATURE_LEVEL)
             }
-            Described::Template(_, Template { spec, .. })
-            | Described::Vm { spec, .. }
-            | Described::Snapshot(_, _, Snapshot { spec, .. }) => spec.feature_level().max(super::FEATURE_LEVEL),
+            DomainRecord::Template(_, Template { spec, .. })
+            | DomainRecord::Vm { spec, .. }
+            | DomainRecord::Snapshot(_, _, Snapshot { spec, .. }) => spec.feature_level().max(super::FEATURE_LEVEL),
         }
     }
 }
@@ -56,17 +57,17 @@ impl Description {
         let (mut named, mut under) = (BTreeSet::new(), BTreeSet::new());
         for item in &self.items {
             match item {
-                Described::Volume(id, volume) => {
+                DomainRecord::Volume(id, volume) => {
                     owners.insert(*id, volume.disk);
                     under.extend(volume.parent);
                 }
-                Described::Disk(id, disk) => {
+                DomainRecord::Disk(id, disk) => {
                     names.insert(*id, &*disk.name);
                     named.extend(disk.top);
                 }
-                Described::Snapshot(_, _, snapshot) => named.extend(snapshot.all_volumes()),
-                Described::BackupVolume(id, _) => named.extend([*id]),
-                Described::Template(..) | Described::Vm { .. } | Described::VmMetadata(..) => {}
+                DomainRecord::Snapshot(_, _, snapshot) => named.extend(snapshot.all_volumes()),
+                DomainRecord::BackupVolume(id, _) => named.extend([*id]),
+                DomainRecord::Template(..) | DomainRecord::Vm { .. } | DomainRecord::VmMetadata(..) => {}
             }
         }
         let disks: BTreeSet<_> = under.difference(&named).filter_map(|volume| owners.get(volume)).collect();
@@ -87,22 +88,28 @@ impl Description {
         let is_here =
             |spec: &VmSpec| disks_of(spec).any(|id| whole(&id).is_some_and(|it| it.content != DiskContent::Iso));
 
-        let mut items: Vec<_> = volumes().map(|(id, volume)| Described::Volume(*id, volume.clone())).collect();
+        let mut items: Vec<_> = volumes().map(|(id, volume)| DomainRecord::Volume(*id, volume.clone())).collect();
         items.extend(
-            volumes().filter_map(|(id, _)| Some(Described::BackupVolume(*id, state.backup_volumes.get(id)?.clone()))),
+            volumes()
+                .filter_map(|(id, _)| Some(DomainRecord::BackupVolume(*id, state.backup_volumes.get(id)?.clone()))),
         );
-        items.extend(here.iter().filter_map(|id| Some(Described::Disk(*id, whole(id)?.clone()))));
+        items.extend(here.iter().filter_map(|id| Some(DomainRecord::Disk(*id, whole(id)?.clone()))));
         let templates = state.templates.iter().filter(|(_, template)| is_here(&template.spec));
-        items.extend(templates.map(|(id, template)| Described::Template(*id, template.clone())));
+        items.extend(templates.map(|(id, template)| DomainRecord::Template(*id, template.clone())));
         for (id, vm) in state.vms.iter() {
             let snapshots = state.snapshots_of(*id);
             if is_here(&vm.spec) || snapshots.iter().any(|(_, snapshot)| is_here(&snapshot.spec)) {
-                items.push(Described::Vm { id: *id, name: vm.name.clone(), spec: vm.spec.clone() });
-                items.extend(state.vm_metadata.get(id).map(|metadata| Described::VmMetadata(*id, metadata.clone())));
-                items
-                    .extend(snapshots.into_iter().map(|(snapshot, it)| Described::Snapshot(*id, snapshot, it.clone())));
+                items.push(DomainRecord::Vm { id: *id, name: vm.name.clone(), spec: vm.spec.clone() });
+                items.extend(state.vm_metadata.get(id).map(|metadata| DomainRecord::VmMetadata(*id, metadata.clone())));
+                items.extend(
+                    snapshots.into_iter().map(|(snapshot, it)| DomainRecord::Snapshot(*id, snapshot, it.clone())),
+                );
             }
         }
         Some(Description { name: domain.name.clone(), layout: domain.layout.clone(), items })
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `DomainRecord`")]
+pub use self::DomainRecord as Described;

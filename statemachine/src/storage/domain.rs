@@ -225,7 +225,7 @@ impl State {
     pub fn domain_status(&self, id: DomainId, domain: &Domain) -> DomainStatus {
         let mut alive = self.hosts.iter().filter(|(_, host)| host.liveness != Liveness::Unreachable);
         match domain.phase {
-            DomainPhase::Active if alive.any(|(host, _)| self.out_of_reach(id, *host).is_none()) => {
+            DomainPhase::Active if alive.any(|(host, _)| self.domain_access_error(id, *host).is_none()) => {
                 DomainStatus::Active
             }
             DomainPhase::Active => DomainStatus::Inactive,
@@ -237,7 +237,7 @@ impl State {
     }
 
     /// Why this host cannot use the domain.
-    pub fn out_of_reach(&self, id: DomainId, host: HostId) -> Option<String> {
+    pub fn domain_access_error(&self, id: DomainId, host: HostId) -> Option<String> {
         let Some(Domain { name, place, data_center, .. }) = self.domains.get(&id) else {
             return Some(reasons::domain_not_imported(&id));
         };
@@ -253,12 +253,18 @@ impl State {
         self.domain_troubles.get(&(host, id)).map(|why| reasons::domain_unreachable(&name, &why))
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `domain_access_error`")]
+    pub fn out_of_reach(&self, id: DomainId, host: HostId) -> Option<String> {
+        self.domain_access_error(id, host)
+    }
+
     /// Why a host is `NonOperational`: it lacks a required domain that others have.
     pub fn lacks_storage(&self, host: HostId) -> Option<String> {
         let errors = self.domain_troubles.iter_from((host, DomainId::default()));
         errors.take_while(|((of, _), _)| *of == host).find_map(|((_, id), _)| {
             let domain = self.domains.get(id).filter(|domain| domain.required)?;
-            self.out_of_reach(*id, host).filter(|_| self.domain_status(*id, domain) == DomainStatus::Active)
+            self.domain_access_error(*id, host).filter(|_| self.domain_status(*id, domain) == DomainStatus::Active)
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Long-running storage operations. A [`Job`] is a list of [`Step`]s. A host claims the next step, and the log records
+//! Long-running storage operations. A [`Job`] is a list of [`JobStep`]s. A host claims the next step, and the log records
 //! an [`Attempt`]: the [`Task`]s to run, on volumes that are allocated for this attempt alone. The seq of that batch is
 //! its fencing token.
 //!
@@ -32,9 +32,9 @@ pub struct Job {
     pub locks: BTreeSet<DiskId>,
     pub domains: BTreeSet<DomainId>,
     /// The remaining steps.
-    pub steps: Vec<Step>,
+    pub steps: Vec<JobStep>,
     /// The object that the job creates. It is removed if the job fails, as are incomplete disks.
-    pub product: Option<Product>,
+    pub product: Option<JobProduct>,
     pub ordered_ms: u64,
     /// The token of the current attempt.
     pub attempt: Option<Seq>,
@@ -70,7 +70,9 @@ pub enum JobKind {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Product {
+#[schema(as = Product)]
+#[serde(rename = "Product")]
+pub enum JobProduct {
     Disk(DiskId),
     Vm(VmId),
     Template(TemplateId),
@@ -87,11 +89,12 @@ pub struct Progress {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = JobStep)]
-pub enum Step {
+#[serde(rename = "Step")]
+pub enum JobStep {
     /// Create new top volumes for disks.
     Make {
         volumes: Vec<NewVolume>,
-        then: Then,
+        then: StepEffect,
     },
     /// A client uploads to the disk's top volume, through any host.
     Receive {
@@ -211,7 +214,8 @@ pub enum ImageFormat {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = StepEffect)]
-pub enum Then {
+#[serde(rename = "Then")]
+pub enum StepEffect {
     Nothing,
     /// The old top volumes become a snapshot of the job's VM. A new volume that is not an overlay belongs to the
     /// snapshot instead of becoming a top.
@@ -237,7 +241,7 @@ pub enum Then {
     Start,
     /// The pending update of a standby VM takes effect. Level 12.
     UpdateStandby,
-    /// The volume does not become a top, but takes the writes of [`Step::Overwrite`]. Level 12.
+    /// The volume does not become a top, but takes the writes of [`JobStep::Overwrite`]. Level 12.
     Stage,
 }
 
@@ -324,11 +328,11 @@ impl Job {
 
     /// The volumes that its steps will read.
     pub fn sources(&self) -> Vec<VolumeId> {
-        let of = |step: &Step| match step {
-            Step::Make { volumes, .. } => volumes.iter().filter_map(|new| new.source.volume()).collect(),
-            Step::Overwrite { staged, .. } => vec![*staged],
-            Step::Replace { by, .. } => by.iter().flat_map(|(old, new)| [*old, *new]).collect(),
-            Step::Mirror { copies, .. } => copies.iter().flat_map(|copy| [copy.from, copy.to]).collect(),
+        let of = |step: &JobStep| match step {
+            JobStep::Make { volumes, .. } => volumes.iter().filter_map(|new| new.source.volume()).collect(),
+            JobStep::Overwrite { staged, .. } => vec![*staged],
+            JobStep::Replace { by, .. } => by.iter().flat_map(|(old, new)| [*old, *new]).collect(),
+            JobStep::Mirror { copies, .. } => copies.iter().flat_map(|copy| [copy.from, copy.to]).collect(),
             _ => Vec::new(),
         };
         self.steps.iter().flat_map(of).collect()
@@ -344,17 +348,17 @@ impl Job {
     }
 
     pub fn waits_for_client(&self) -> bool {
-        matches!(self.steps.first(), Some(Step::Receive { .. } | Step::Overwrite { .. }))
+        matches!(self.steps.first(), Some(JobStep::Receive { .. } | JobStep::Overwrite { .. }))
     }
 
     pub fn must_finish(&self) -> bool {
-        matches!(self.steps.first(), Some(Step::Replace { .. }))
+        matches!(self.steps.first(), Some(JobStep::Replace { .. }))
     }
 
     /// The backups that the job has yet to restore from.
     pub fn backup_sources(&self) -> impl Iterator<Item = &BackupSource> {
         let steps = self.steps.iter();
-        let volumes = steps.flat_map(|step| if let Step::Make { volumes, .. } = step { &volumes[..] } else { &[] });
+        let volumes = steps.flat_map(|step| if let JobStep::Make { volumes, .. } = step { &volumes[..] } else { &[] });
         volumes.filter_map(|new| match &new.source {
             Source::Backup(source) => Some(&**source),
             Source::Changes(changes) => Some(&changes.to),
@@ -364,7 +368,7 @@ impl Job {
 
     /// The image of an upload job.
     pub fn image(&self) -> Option<&Image> {
-        let Step::Make { volumes, .. } = self.steps.last()? else { return None };
+        let JobStep::Make { volumes, .. } = self.steps.last()? else { return None };
         match &volumes.first()?.source {
             Source::Upload(image) => Some(image),
             _ => None,
@@ -460,7 +464,7 @@ impl State {
     /// Whether the VM must wait for storage work before it gets a permit.
     pub fn waits_for_storage(&self, id: VmId, vm: &Vm) -> bool {
         self.job_of_vm(id, vm).is_some_and(|(_, job)| !job.is_fetching())
-            || self.is_used_up(id)
+            || self.needs_stateless_reset(id)
             || disks_of(&vm.spec).any(|disk| self.has_unsettled_header(disk))
     }
 
@@ -488,7 +492,7 @@ impl State {
         match job.mirror() {
             Some((_, phase)) => phase != MirrorPhase::Copying,
             // LUNs may have no space for another copy until that of the failed attempt is deleted.
-            None if let Some(Step::Fetch { copy, .. }) = job.steps.first() => {
+            None if let Some(JobStep::Fetch { copy, .. }) = job.steps.first() => {
                 self.domains.get(&copy.domain).is_some_and(|domain| domain.place.is_block())
                     && super::usage::Usage::of(self)
                         .unused()
@@ -515,8 +519,14 @@ impl State {
     }
 
     /// Whether a domain of the job is not active. A recovery puts domains into maintenance even if they have jobs.
-    pub fn is_held_up(&self, job: &Job) -> bool {
+    pub fn has_inactive_domain(&self, job: &Job) -> bool {
         job.domains.iter().filter_map(|id| self.domains.get(id)).any(|domain| domain.phase != DomainPhase::Active)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `has_inactive_domain`")]
+    pub fn is_held_up(&self, job: &Job) -> bool {
+        self.has_inactive_domain(job)
     }
 
     /// The attempt with this token and its job, if it is the job's current attempt.
@@ -525,3 +535,15 @@ impl State {
         Some((attempt, self.jobs.get(&attempt.job).filter(|job| job.attempt == Some(token))?))
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `JobProduct`")]
+pub use self::JobProduct as Product;
+
+#[doc(hidden)]
+#[deprecated(note = "use `StepEffect`")]
+pub use self::StepEffect as Then;
+
+#[doc(hidden)]
+#[deprecated(note = "use `JobStep`")]
+pub use self::JobStep as Step;

@@ -1,6 +1,6 @@
 //! The disks of a guest that is live migrated away from local storage (ADR 33).
 //!
-//! A job with one [`Step::Mirror`] is ordered in the batch that starts the migration, so both have the same number. It
+//! A job with one [`JobStep::Mirror`] is ordered in the batch that starts the migration, so both have the same number. It
 //! ends with the migration: at the commit its copies replace the originals, and after an abort they are unused.
 
 use std::collections::BTreeSet;
@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{DiskId, DomainId, DomainStatus, Job, JobId, Step, VolumeId, own_disks_of};
-use crate::command::Objection;
+use super::{DiskId, DomainId, DomainStatus, Job, JobId, JobStep, VolumeId, own_disks_of};
+use crate::command::PreflightFailure;
 use crate::ids::{HostId, VmId};
 use crate::state::{State, Vm, VmSpec};
 
@@ -38,7 +38,7 @@ impl Job {
     /// The volumes that a live migration copies, each after its parent.
     pub fn mirror(&self) -> Option<(&[VolumeCopy], MirrorPhase)> {
         match self.steps.first()? {
-            Step::Mirror { copies, phase } => Some((copies, *phase)),
+            JobStep::Mirror { copies, phase } => Some((copies, *phase)),
             _ => None,
         }
     }
@@ -88,7 +88,7 @@ impl State {
 
     /// What the scheduler needs to place a running VM whose local disks are copied: the VM without those disks, and the
     /// hosts that cannot store them. `None` if there is nothing to copy.
-    pub fn placement_with_mirror(&self, id: VmId, vm: &Vm) -> Option<(Vm, Vec<Objection>)> {
+    pub fn placement_with_mirror(&self, id: VmId, vm: &Vm) -> Option<(Vm, Vec<PreflightFailure>)> {
         let (running, disks) = (vm.granted_spec.as_deref()?, self.local_disks(id, vm));
         if disks.is_empty() || self.feature_level() < MIRROR_LEVEL {
             return None;
@@ -101,7 +101,7 @@ impl State {
             self.hosts.iter().filter(|(host, it)| it.cluster == vm.cluster && self.mirror_target(**host).is_none());
         let why = "it has no active local storage domain for the VM's disks; on that host, run `quorate storage create \
              NAME --path DIRECTORY`";
-        let objections = lacking.map(|(host, _)| Objection { host: *host, why: why.to_owned() }).collect();
+        let objections = lacking.map(|(host, _)| PreflightFailure { host: *host, why: why.to_owned() }).collect();
         Some((Vm { granted_spec: Some(Arc::new(spec)), ..vm.clone() }, objections))
     }
 }

@@ -46,7 +46,7 @@ pub const MIB: u64 = 1 << 20;
 pub const GIB: u64 = 1 << 30;
 
 /// Formats a size with a binary unit, such as `1.5 GiB`.
-pub fn size_in_words(bytes: u64) -> String {
+pub fn format_size(bytes: u64) -> String {
     let units = [(1 << 40, "TiB"), (GIB, "GiB"), (MIB, "MiB"), (1 << 10, "KiB")];
     match units.into_iter().find(|(unit, _)| bytes >= *unit) {
         Some((unit, name)) if bytes.is_multiple_of(unit) => format!("{} {name}", bytes / unit),
@@ -60,3 +60,7 @@ pub fn size_in_words(bytes: u64) -> String {
 pub mod chores {
     pub use super::background_tasks::*;
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `format_size`")]
+pub use self::format_size as size_in_words;

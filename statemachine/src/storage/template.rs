@@ -56,10 +56,16 @@ impl State {
     }
 
     /// Whether this is a stateless VM that has run and has not been reset yet.
-    pub fn is_used_up(&self, id: VmId) -> bool {
+    pub fn needs_stateless_reset(&self, id: VmId) -> bool {
         let (Some(member), Some(vm)) = (self.pool_members.get(&id), self.vms.get(&id)) else { return false };
         self.pools.get(&member.pool).is_some_and(|pool| pool.stateless)
             && self.held_spec(&id, vm).is_none()
             && vm.last_exit.as_ref().is_some_and(|exit| exit.at > member.fresh_at)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `needs_stateless_reset`")]
+    pub fn is_used_up(&self, id: VmId) -> bool {
+        self.needs_stateless_reset(id)
     }
 }

@@ -1,7 +1,7 @@
 //! Several data centers, chosen ids and instance types.
 
 use statemachine::command::{
-    Actor, Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, Original, StorageCommand, StorageReport,
+    Actor, CloneSource, Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, StorageCommand, StorageReport,
 };
 use statemachine::ids::{ClusterId, DataCenterId, DiskId, HostId, VmId};
 use statemachine::state::{Created, InstanceType, RunStrategy, Scope, UserRole};
@@ -48,7 +48,7 @@ fn each_data_center_has_its_own_spm_and_storage() {
     let east = add_east(&mut site);
     let state = site.state();
     assert_eq!((state.keeper(NAS), state.keeper(SAN)), (Some(site.cluster.host(1)), Some(east.host)));
-    assert_eq!(state.out_of_reach(NAS, east.host).unwrap(), "storage domain nas is in another data center");
+    assert_eq!(state.domain_access_error(NAS, east.host).unwrap(), "storage domain nas is in another data center");
 
     site.set_up(blank_disk("far", MIB, SAN));
     site.set_up(define("far", east.cluster, "far"));
@@ -64,7 +64,7 @@ fn each_data_center_has_its_own_spm_and_storage() {
     let clone = |domain| InventoryCommand::VmClone {
         cluster: east.cluster,
         name: "copy".to_owned(),
-        from: Original::Template(template),
+        from: CloneSource::Template(template),
         full: true,
         domain,
         change: Box::default(),
@@ -120,7 +120,7 @@ fn vms_follow_their_detached_domain_to_another_data_center() {
     let east = add_east(&mut site);
     site.set_up(blank_disk("far", MIB, SAN));
     site.set_up(define("far", east.cluster, "far"));
-    let (name, from) = ("remote".to_owned(), Original::Vm(site.cluster.vm("far")));
+    let (name, from) = ("remote".to_owned(), CloneSource::Vm(site.cluster.vm("far")));
     site.set_up(StorageCommand::TemplateCreate { name, note: String::new(), from, domain: None, seal: false }.into());
     let pool = VmPool { template: site.state().versions_of("remote")[0].0, size: 1, prestarted: 0, stateless: false };
     assert_rejected(
@@ -203,7 +203,7 @@ fn a_chosen_id_is_used_once_and_only_by_site_admins() {
     // The guest of the second VM must see that it is not the first one.
     let first = *site.state().vm_generations.get(&vm).unwrap();
     site.set_up(Command::VmDelete { vm });
-    let from = Original::Vm(site.cluster.vm("web"));
+    let from = CloneSource::Vm(site.cluster.vm("web"));
     site.set_up(
         with_id(
             7,

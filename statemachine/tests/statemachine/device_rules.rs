@@ -1,11 +1,11 @@
 //! Rules for device hot plug, memory ballooning, CPU models and migration policies.
 
-use statemachine::command::{Actor, Command, LaterChange, MachineChange, VmChange, VmSpecChange};
+use statemachine::command::{Actor, Command, Level8Change, MachineChange, VmChange, VmSpecChange};
 use statemachine::ids::{HostId, VmId};
 use statemachine::rejection::Rejection;
 use statemachine::state::{
     Cpu, CpuModel, DeviceReport, Devices, Disk, ExitReason, GuestStatus, HostProcessor, MachineType, MigrationPolicy,
-    Nic, Plugs, RunStrategy, StopMode, VmSpec,
+    Nic, PendingHotplugs, RunStrategy, StopMode, VmSpec,
 };
 use statemachine::{invariants, planner};
 
@@ -60,7 +60,7 @@ fn granted(cluster: &Cluster, vm: VmId) -> VmSpec {
     VmSpec::clone(known.granted_spec.as_ref().expect("it runs"))
 }
 
-fn plugs(cluster: &Cluster, vm: VmId) -> Plugs {
+fn plugs(cluster: &Cluster, vm: VmId) -> PendingHotplugs {
     cluster.fold.state.plugs.get(&vm).cloned().unwrap_or_default()
 }
 
@@ -95,7 +95,7 @@ fn an_unplugged_disk_stays_in_use_until_it_is_closed() {
     assert!(other_name.to_string().contains("/srv/root open"), "{other_name}");
 
     report_device(&mut cluster, "web", "root", DeviceReport::Unplugged);
-    assert_eq!(plugs(&cluster, vm), Plugs::default());
+    assert_eq!(plugs(&cluster, vm), PendingHotplugs::default());
     assert_eq!(granted(&cluster, vm).device_ids().collect::<Vec<_>>(), ["n0"]);
     cluster.start("db").expect("it is free");
 }
@@ -127,7 +127,7 @@ fn hot_plug_is_rejected_while_migrating_or_stopping() {
     cluster.root(Command::VmStop { vm, mode: StopMode::Shutdown }).unwrap();
     assert!(unplug(&mut cluster, vm, "data").is_err());
     cluster.exit("web", ExitReason::GuestPoweredOff);
-    assert_eq!(plugs(&cluster, vm), Plugs::default());
+    assert_eq!(plugs(&cluster, vm), PendingHotplugs::default());
     unplug(&mut cluster, vm, "data").expect("it does not run: only its definition changes");
     assert!(change(&mut cluster, vm, VmSpecChange { unplug: vec!["data".to_owned()], ..Default::default() }).is_err());
 }
@@ -139,7 +139,7 @@ fn a_modified_device_is_pending_until_the_next_start() {
     change(&mut cluster, vm, VmSpecChange { disks: Some(vec![faster]), ..VmSpecChange::default() }).unwrap();
     assert!(!granted(&cluster, vm).disks[0].read_only);
     assert!(cluster.fold.state.vms.get(&vm).unwrap().runs_with_another_spec());
-    assert_eq!(plugs(&cluster, vm), Plugs::default());
+    assert_eq!(plugs(&cluster, vm), PendingHotplugs::default());
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn a_failed_media_change_is_reported_until_resolved() {
         report_device(&mut cluster, "web", "CD1", settled);
         assert_ne!(plugs(&cluster, vm).reported.get("CD1"), Some(&missing()));
     }
-    assert_eq!(plugs(&cluster, vm), Plugs::default());
+    assert_eq!(plugs(&cluster, vm), PendingHotplugs::default());
     assert_eq!(granted(&cluster, vm).cdroms, ["/a.iso"]);
 
     let seq = cluster.fold.head.seq;
@@ -195,7 +195,7 @@ fn setting_an_ejected_image_again_reinserts_it() {
     let (mut cluster, vm) = with_cdrom();
     let again = |cluster: &mut Cluster| {
         let cdroms = Some(vec!["/a.iso".to_owned()]);
-        let machine = MachineChange::of(LaterChange { cdroms, ..LaterChange::default() });
+        let machine = MachineChange::of(Level8Change { cdroms, ..Level8Change::default() });
         change(cluster, vm, VmSpecChange { machine, ..VmSpecChange::default() }).unwrap();
         plugs(cluster, vm).reported.get("CD1").cloned()
     };
@@ -215,7 +215,7 @@ fn setting_an_ejected_image_again_reinserts_it() {
     // The same, combined with another change.
     report_device(&mut cluster, "web", "CD1", DeviceReport::NotPlugged("the guest has ejected it".to_owned()));
     let cdroms = Some(vec!["/a.iso".to_owned()]);
-    let machine = MachineChange::of(LaterChange { cdroms, ..LaterChange::default() });
+    let machine = MachineChange::of(Level8Change { cdroms, ..Level8Change::default() });
     change(&mut cluster, vm, VmSpecChange { vcpus: Some(3), machine, ..VmSpecChange::default() }).unwrap();
     assert_eq!(plugs(&cluster, vm).reported.get("CD1"), Some(&DeviceReport::Unplugged));
 }

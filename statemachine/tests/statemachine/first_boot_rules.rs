@@ -232,12 +232,12 @@ proptest! {
         later in first_boot(),
     ) {
         let mut cluster = Cluster::of(1);
-        let is_set = !first_boot.is_nothing();
+        let is_set = !first_boot.is_unset();
         if let Ok(vm) = define(&mut cluster, &name, spec(&["lan", "wan"], first_boot)) {
             if is_set {
                 stored(&cluster, vm);
             }
-            let is_set = !later.is_nothing();
+            let is_set = !later.is_unset();
             let change = VmSpecChange { first_boot: Some(later), ..VmSpecChange::default() };
             let change = VmChange { spec: change, ..VmChange::default() };
             if cluster.root(Command::VmChange { vm, change }).is_ok() && is_set {

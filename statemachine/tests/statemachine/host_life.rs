@@ -1,6 +1,6 @@
 //! Rules for guests when hosts shut down, are renamed, or cannot run them.
 
-use statemachine::command::{Actor, Command, Objection, Placing};
+use statemachine::command::{Actor, Command, PlacementCommand, PreflightFailure};
 use statemachine::event::FeatureLevelActivated;
 use statemachine::evolve::{At, evolve};
 use statemachine::ids::{HostId, Seq};
@@ -99,8 +99,8 @@ fn hosts_that_fail_preflight_are_filtered_with_a_reason() {
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("a definition");
     let vm = cluster.vm("web");
     let [first, second] = [cluster.host(0), cluster.host(1)];
-    let objection = |host| Objection { host, why: "kernel /srv/vmlinuz cannot be opened".to_owned() };
-    let start = |objections| Command::Considered { placing: Placing::Start { vm, host: None }, objections };
+    let objection = |host| PreflightFailure { host, why: "kernel /srv/vmlinuz cannot be opened".to_owned() };
+    let start = |objections| Command::Considered { placing: PlacementCommand::Start { vm, host: None }, objections };
     let rejection = cluster.root(start(vec![objection(first), objection(second)])).expect_err("no host can run it");
     assert!(rejection.to_string().contains("/srv/vmlinuz"), "{rejection}");
     cluster.root(start(vec![objection(first)])).expect("the other one can");
@@ -108,7 +108,7 @@ fn hosts_that_fail_preflight_are_filtered_with_a_reason() {
     let placement = cluster.fold.state.vms.get(&vm).and_then(|vm| vm.placement.clone()).expect("it was placed");
     assert_eq!(placement.filtered[0].filter, FilterName::HostRefuses);
 
-    let forged = Command::Considered { placing: Placing::Place { vm }, objections: Vec::new() };
+    let forged = Command::Considered { placing: PlacementCommand::Place { vm }, objections: Vec::new() };
     assert_eq!(
         cluster.root(forged).map_err(|no| no.class()),
         Err(RejectionClass::Forbidden),

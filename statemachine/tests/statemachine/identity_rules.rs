@@ -1,12 +1,12 @@
 //! Rules for the values that an imported VM keeps: SMBIOS data, boot order and disk serials.
 
 use statemachine::Rejection;
-use statemachine::command::{Actor, Command, LaterChange, MachineChange, Original, StorageCommand, VmSpecChange};
+use statemachine::command::{Actor, CloneSource, Command, Level8Change, MachineChange, StorageCommand, VmSpecChange};
 use statemachine::ids::VmId;
 use statemachine::state::{
     DeviceReport, Devices, Disk, ExitReason, MachineType, Nic, RunStrategy, Scope, Smbios, UserRole, VmFields, VmSpec,
 };
-use statemachine::storage::{Described, DomainId, DomainPlace};
+use statemachine::storage::{DomainId, DomainPlace, DomainRecord};
 use uuid::Uuid;
 
 use crate::cluster::Cluster;
@@ -96,7 +96,7 @@ fn a_removed_device_leaves_the_boot_order() {
     let none = VmSpecChange::default;
     let unplug = || VmSpecChange { unplug: ids(&["data"]), ..none() };
     let replacement = Devices { disks: vec![Disk::raw("data", "/srv/new")], nics: Vec::new() };
-    let no_drives = LaterChange { cdroms: Some(Vec::new()), ..Default::default() };
+    let no_drives = Level8Change { cdroms: Some(Vec::new()), ..Default::default() };
     for (edit, expected) in [
         (unplug(), &["lan", "CD1", "root"][..]),
         (VmSpecChange { plug: replacement, ..unplug() }, &all),
@@ -158,7 +158,7 @@ fn a_vm_on_an_imported_domain_loses_a_uuid_that_is_in_use() {
     let add = StorageCommand::DomainAdd { domain, name: "nas".to_owned(), place, secret: None, generation: 1 };
     cluster.root(add.into()).unwrap();
     let unused = Uuid::from_u128(9);
-    let items = [(5, "twin", UUID), (6, "other", unused)].map(|(id, name, uuid)| Described::Vm {
+    let items = [(5, "twin", UUID), (6, "other", unused)].map(|(id, name, uuid)| DomainRecord::Vm {
         id: VmId(Uuid::from_u128(id)),
         name: name.to_owned(),
         spec: spec(uuid).into(),
@@ -180,7 +180,7 @@ fn a_vm_on_an_imported_domain_gets_new_identifiers_if_its_defaults_are_in_use() 
         let add = StorageCommand::DomainAdd { domain, name: "nas".to_owned(), place, secret: None, generation: 1 };
         cluster.root(add.into()).unwrap();
         let spec = VmSpec { smbios: Smbios { uuid, ..Smbios::default() }, nics, ..Cluster::spec(1, 64) };
-        let items = vec![Described::Vm { id, name: "original".to_owned(), spec: spec.into() }];
+        let items = vec![DomainRecord::Vm { id, name: "original".to_owned(), spec: spec.into() }];
         cluster.root(StorageCommand::DomainStock { domain, items }.into()).unwrap();
         let imported = spec_of(&cluster, "original");
         assert_ne!(imported.smbios.uuid_of(id), UUID);
@@ -213,9 +213,9 @@ fn imported_site() -> (Site, VmId, Smbios) {
 #[test]
 fn clones_and_templates_lose_only_the_uuid_and_the_system_serial() {
     let (mut site, web, _) = imported_site();
-    let (name, from) = ("rhel".to_owned(), Original::Vm(web));
+    let (name, from) = ("rhel".to_owned(), CloneSource::Vm(web));
     site.set_up(StorageCommand::TemplateCreate { name, note: String::new(), from, domain: None, seal: false }.into());
-    let template = Original::Template(site.state().versions_of("rhel")[0].0);
+    let template = CloneSource::Template(site.state().versions_of("rhel")[0].0);
     for (name, from) in [("copy", from), ("thin", template)] {
         site.set_up(clone_vm(name, from, VmSpecChange::default()));
         let clone = spec_of(&site.cluster, name);

@@ -1,7 +1,7 @@
 //! Several clusters, VM metadata and reboots.
 
 use statemachine::command::{
-    Actor, AffinityGroupChange, Command, InventoryCommand, Original, StorageCommand, VmChange, VmMetadataChange,
+    Actor, AffinityGroupChange, CloneSource, Command, InventoryCommand, StorageCommand, VmChange, VmMetadataChange,
     VmSpecChange,
 };
 use statemachine::fold::Decision;
@@ -169,10 +169,10 @@ fn guests_get_the_cpu_model_of_their_cluster() {
 fn the_admin_of_a_second_cluster_creates_and_clones_in_that_cluster() {
     let mut site = Site::new();
     let bob = site.user("bob", UserRole::Admin, Scope::Cluster(OTHER));
-    let (payroll, base) = (site.cluster.vm("payroll"), Original::Template(site.state().versions_of("base")[0].0));
+    let (payroll, base) = (site.cluster.vm("payroll"), CloneSource::Template(site.state().versions_of("base")[0].0));
     site.submit(&bob, Cluster::define("plain", 1, 64, RunStrategy::Manual)).unwrap();
     site.submit(&bob, clone_vm("thin", base, VmSpecChange::default())).unwrap();
-    site.set_up(clone_vm("copy", Original::Vm(payroll), VmSpecChange::default()));
+    site.set_up(clone_vm("copy", CloneSource::Vm(payroll), VmSpecChange::default()));
     let state = site.state();
     assert_eq!(["plain", "thin", "copy"].map(|name| state.vm_by_name(name).unwrap().1.cluster), [OTHER; 3]);
 

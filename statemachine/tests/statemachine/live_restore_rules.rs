@@ -2,13 +2,13 @@
 
 use statemachine::backup::{BackupSchedule, BackupTiming, DrillCheck, DrillSchedule, Maintenance};
 use statemachine::command::{
-    Actor, BackupCommand, Command, DrillReport, Original, RestoreOrder, RestoreTarget, SavedDisk, SavedVm,
+    Actor, BackupCommand, CloneSource, Command, DrillReport, RestoreOrder, RestoreTarget, SavedDisk, SavedVm,
     StorageCommand, StorageReport,
 };
 use statemachine::ids::{DiskId, HostId, JobId, VmId, VolumeId};
 use statemachine::rejection::Rejection;
 use statemachine::state::{Desired, Disk, ExitReason, Nic, RunStrategy, VmSpec};
-use statemachine::storage::{Allocation, Described, Description, DomainPhase, MIB, Outcome, own_disks_of};
+use statemachine::storage::{Allocation, Description, DomainPhase, DomainRecord, MIB, Outcome, own_disks_of};
 
 use crate::backup_rules::{finish_all, plan, set_schedule, site, start};
 use crate::escalation::site::{NAS, Site, change, clone_vm, plug, set_phase, snapshot};
@@ -102,7 +102,7 @@ fn a_failed_or_canceled_copy_keeps_the_overlay_and_its_backup() {
 
     for command in [
         snapshot(vm, "early"),
-        clone_vm("clone", Original::Vm(vm), Default::default()),
+        clone_vm("clone", CloneSource::Vm(vm), Default::default()),
         Command::VmMigrate { vm, host: None },
         StorageCommand::DiskResize { disk, bytes: 2 * MIB }.into(),
         BackupCommand::Create { vm, repository: "vault".to_owned(), schedule: None }.into(),
@@ -222,7 +222,7 @@ fn the_guest_of_a_drill_is_isolated_and_stays_so() {
     assert!(!schedule(BackupTiming::Every { minutes: 60 }).selects(&state, guest));
     assert!(!state.is_retention_suspended("vault"));
     let items = Description::of(&state, NAS).unwrap().items;
-    assert!(!items.iter().any(|item| matches!(item, Described::Vm { id, .. } if *id == guest)));
+    assert!(!items.iter().any(|item| matches!(item, DomainRecord::Vm { id, .. } if *id == guest)));
     for command in [
         change(guest, plug("archive", false)),
         snapshot(guest, "kept"),

@@ -6,7 +6,7 @@ use statemachine::ids::VmId;
 use statemachine::network::{MacRange, floating_mac, gateway_mac};
 use statemachine::rejection::Rejection;
 use statemachine::state::{Nic, RunStrategy, VmSpec};
-use statemachine::storage::{Described, DomainId, DomainPlace};
+use statemachine::storage::{DomainId, DomainPlace, DomainRecord};
 use uuid::Uuid;
 
 use crate::cluster::Cluster;
@@ -41,7 +41,7 @@ fn import(cluster: &mut Cluster, nic: Nic) {
     let add = StorageCommand::DomainAdd { domain, name: "nas".to_owned(), place, secret: None, generation: 1 };
     cluster.root(add.into()).unwrap();
     let spec = VmSpec { nics: vec![nic], ..Cluster::spec(1, 64) }.into();
-    let items = vec![Described::Vm { id: VM, name: "old".to_owned(), spec }];
+    let items = vec![DomainRecord::Vm { id: VM, name: "old".to_owned(), spec }];
     cluster.root(StorageCommand::DomainStock { domain, items }.into()).unwrap();
 }
 

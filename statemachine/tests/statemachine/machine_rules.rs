@@ -1,6 +1,6 @@
 //! Tests of machine types: how each boots, and which settings it supports.
 
-use statemachine::command::{Actor, Command, LaterChange, MachineChange, VmChange, VmSpecChange};
+use statemachine::command::{Actor, Command, Level8Change, MachineChange, VmChange, VmSpecChange};
 use statemachine::rejection::Rejection;
 use statemachine::state::{
     BlockSize, Cpu, Disk, DiskBus, ExitReason, GuestStatus, MachineType, OsKind, RunStrategy, StopMode, Topology,
@@ -82,7 +82,7 @@ fn uefi_variables_are_next_to_the_first_disk_or_at_an_explicit_path() {
     let own = || Some("/srv/copy.raw.efivars".to_owned());
     let later = |machine, path: Option<&str>| {
         let uefi_variables = path.map(str::to_owned);
-        MachineChange::of(LaterChange { machine, uefi_variables, ..LaterChange::default() })
+        MachineChange::of(Level8Change { machine, uefi_variables, ..Level8Change::default() })
     };
     assert_eq!(change(later(None, Some("/srv/own"))), Some("/srv/own".to_owned()));
     assert_eq!(change(later(None, Some(""))), own());
@@ -131,7 +131,7 @@ fn windows_needs_firmware_and_keeps_local_time() {
 
     let vm = cluster.fold.state.vm_by_name("win").expect("defined").0;
     let mut change = |machine, kernel: &str, os, clock_offset_minutes| {
-        let machine = MachineChange::of(LaterChange { machine, os, clock_offset_minutes, ..LaterChange::default() });
+        let machine = MachineChange::of(Level8Change { machine, os, clock_offset_minutes, ..Level8Change::default() });
         let spec = VmSpecChange { machine, kernel: Some(kernel.to_owned()), ..VmSpecChange::default() };
         cluster.root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } })?;
         let spec = &cluster.fold.state.vm_by_name("win").expect("defined").1.spec;
@@ -166,17 +166,20 @@ fn tpm_and_secure_boot_require_uefi_and_are_dropped_with_it() {
         assert!(error.contains(expected) && error.contains("--firmware uefi"), "{error}");
     }
     let vm = cluster.fold.state.vm_by_name("win").expect("defined").0;
-    let mut change = |later: LaterChange| {
+    let mut change = |later: Level8Change| {
         let spec = VmSpecChange { machine: MachineChange::of(later), ..VmSpecChange::default() };
         cluster.root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } })?;
         let spec = &cluster.fold.state.vm_by_name("win").expect("defined").1.spec;
         Ok::<_, Rejection>((spec.tpm, spec.secure_boot))
     };
-    let kept = change(LaterChange { clock_offset_minutes: Some(60), ..LaterChange::default() });
+    let kept = change(Level8Change { clock_offset_minutes: Some(60), ..Level8Change::default() });
     assert_eq!(kept.expect("another time"), (true, true));
-    assert_eq!(change(LaterChange { secure_boot: Some(false), ..LaterChange::default() }).expect("off"), (true, false));
-    let bios = LaterChange { machine: Some(MachineType::QBios1), ..LaterChange::default() };
-    change(LaterChange { tpm: Some(true), ..bios.clone() }).expect_err("a TPM was explicitly requested");
+    assert_eq!(
+        change(Level8Change { secure_boot: Some(false), ..Level8Change::default() }).expect("off"),
+        (true, false)
+    );
+    let bios = Level8Change { machine: Some(MachineType::QBios1), ..Level8Change::default() };
+    change(Level8Change { tpm: Some(true), ..bios.clone() }).expect_err("a TPM was explicitly requested");
     assert_eq!(change(bios).expect("a BIOS"), (false, false));
 }
 
@@ -201,7 +204,7 @@ fn transitional_virtio_requires_bios_and_limits_the_device_count() {
         assert!(error.contains(expected), "{error}");
     }
     let vm = cluster.fold.state.vm_by_name("old").expect("defined").0;
-    let uefi = LaterChange { machine: Some(MachineType::QUefi1), ..LaterChange::default() };
+    let uefi = Level8Change { machine: Some(MachineType::QUefi1), ..Level8Change::default() };
     let spec = VmSpecChange { machine: MachineChange::of(uefi), ..VmSpecChange::default() };
     cluster.root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } }).expect("UEFI");
     assert!(!cluster.fold.state.vm_by_name("old").expect("defined").1.spec.virtio_transitional);

@@ -1,7 +1,9 @@
 //! Tests of users: sign-in, roles, and what is revoked when a user is removed. `rights.txt` lists what each role
 //! allows.
 
-use statemachine::command::{Actor, AuditRecord, Command, DirectoryStatus, Proof, UserChange, VmChange, VmSpecChange};
+use statemachine::command::{
+    Actor, AuditRecord, AuthProof, Command, DirectoryStatus, UserChange, VmChange, VmSpecChange,
+};
 use statemachine::event::SignInFailed;
 use statemachine::ids::{ClusterId, HostId, TokenId};
 use statemachine::state::*;
@@ -28,7 +30,7 @@ fn grant(cluster: &mut Cluster, principal: Principal, scope: Scope, role: UserRo
     cluster.root(Command::RoleSet { principal, scope, role: Some(role) }).unwrap();
 }
 
-fn sign_in(cluster: &mut Cluster, user: &str, proof: Proof) -> Result<Actor, String> {
+fn sign_in(cluster: &mut Cluster, user: &str, proof: AuthProof) -> Result<Actor, String> {
     let secret_hash = Fingerprint::of(&cluster.fold.head.seq.0.to_be_bytes()).0;
     let actor = |token| Actor::User { name: account(user), token, address: None };
     submit(cluster, &actor(None), Command::UserSignIn { secret_hash, proof })?;
@@ -36,12 +38,12 @@ fn sign_in(cluster: &mut Cluster, user: &str, proof: Proof) -> Result<Actor, Str
 }
 
 fn ann(cluster: &mut Cluster) -> Actor {
-    sign_in(cluster, "ann", Proof::Password(Sealed(vec![1]))).unwrap()
+    sign_in(cluster, "ann", AuthProof::Password(Sealed(vec![1]))).unwrap()
 }
 
 fn bob(cluster: &mut Cluster, subject: &str, groups: &[&str]) -> Result<Actor, String> {
     let groups = groups.iter().map(|name| account(name)).collect();
-    sign_in(cluster, "bob@corp", Proof::Directory { subject: subject.to_owned(), full_name: String::new(), groups })
+    sign_in(cluster, "bob@corp", AuthProof::Directory { subject: subject.to_owned(), full_name: String::new(), groups })
 }
 
 fn submit(cluster: &mut Cluster, actor: &Actor, command: Command) -> Result<(), String> {
@@ -127,7 +129,9 @@ fn a_password_change_ends_other_sessions_and_invalidates_the_old_password() {
     let (here, there) = (ann(&mut cluster), ann(&mut cluster));
     submit(&mut cluster, &here, Command::PasswordChange { old: Sealed(vec![1]), new: Sealed(vec![2]) }).unwrap();
     assert_eq!([is_signed_in(&cluster, &here), is_signed_in(&cluster, &there)], [true, false]);
-    assert!(sign_in(&mut cluster, "ann", Proof::Password(Sealed(vec![1]))).unwrap_err().contains("just been changed"));
+    assert!(
+        sign_in(&mut cluster, "ann", AuthProof::Password(Sealed(vec![1]))).unwrap_err().contains("just been changed")
+    );
 }
 
 #[test]

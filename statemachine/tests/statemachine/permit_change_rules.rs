@@ -1,7 +1,7 @@
 //! The release class of a running guest changes on its host's report, and only then.
 
 use statemachine::command::{Actor, Command, VmChange, VmSpecChange};
-use statemachine::fencing::protection::{Gap, Protection};
+use statemachine::fencing::protection::{Protection, ProtectionGap};
 use statemachine::rejection::Rejection;
 use statemachine::state::{ExitReason, GuestStatus, Permit, ReleaseClass, RunStrategy, Vm};
 
@@ -35,7 +35,7 @@ fn the_report_changes_the_class_of_the_same_permit() {
     let mut cluster = cluster_with_ha_enabled(None);
     let is_pending = |cluster: &Cluster| {
         let gaps = Protection::new(&cluster.fold.state, &[]).gaps(web(cluster));
-        (gaps.contains(&Gap::StartedWithoutHa), web(cluster).runs_with_another_spec())
+        (gaps.contains(&ProtectionGap::StartedWithoutHa), web(cluster).runs_with_another_spec())
     };
     let permit = cluster.permit("web");
     assert_eq!((permit.release, is_pending(&cluster)), (ReleaseClass::Operator, (true, true)));

@@ -9,7 +9,7 @@ use statemachine::command::{
     VmSpecChange, VmSubject,
 };
 use statemachine::ids::{ClusterId, HostId, VmId};
-use statemachine::rehearsal::{Fate, Rehearsal};
+use statemachine::rehearsal::{PredictedOutcome, Rehearsal};
 use statemachine::rejection::Rejection;
 use statemachine::scheduler::{self, FilterName, breaches};
 use statemachine::state::{
@@ -412,9 +412,14 @@ fn guests_are_evacuated_by_their_eviction_strategy() {
         simulation.fates()
     };
     let other = cluster.host(1);
-    assert_eq!(simulated[&guests[0]], Fate::Moves(other));
-    assert!(matches!(&simulated[&guests[1]], Fate::Waits(why) if why.contains("`quorate vm migrate stays`")));
-    assert_eq!([2, 3].map(|index| simulated[&guests[index]].clone()), [Fate::Starts(other), Fate::Starts(other)]);
+    assert_eq!(simulated[&guests[0]], PredictedOutcome::Moves(other));
+    assert!(
+        matches!(&simulated[&guests[1]], PredictedOutcome::Waits(why) if why.contains("`quorate vm migrate stays`"))
+    );
+    assert_eq!(
+        [2, 3].map(|index| simulated[&guests[index]].clone()),
+        [PredictedOutcome::Starts(other), PredictedOutcome::Starts(other)]
+    );
 
     let evicted = |cluster: &Cluster| {
         let state = &cluster.fold.state;

@@ -1,7 +1,7 @@
 //! Quotas. The cluster `Other` starts with one VM (1 vCPU, 64 MiB), its disk, one snapshot and a detached disk, of
 //! 1 GiB each.
 
-use statemachine::command::{Actor, Command, DiskOrigin, InventoryCommand, Original, StorageCommand, VmSpecChange};
+use statemachine::command::{Actor, CloneSource, Command, DiskOrigin, InventoryCommand, StorageCommand, VmSpecChange};
 use statemachine::ids::HostId;
 use statemachine::quota::{self, Quota, QuotaUsage};
 use statemachine::rejection::Rejection;
@@ -55,8 +55,8 @@ fn every_way_to_add_storage_is_limited() {
         snapshot(vm, "second"),
         StorageCommand::SnapshotRestore { vm, snapshot: plain, preview: true, memory: false }.into(),
         StorageCommand::SnapshotSchedule { vm, schedule: Some(SnapshotSchedule { every_minutes: 60, keep: 1 }) }.into(),
-        clone_vm("copy", Original::Vm(vm), VmSpecChange::default()),
-        clone_vm("thin", Original::Template(state.versions_of("base")[0].0), VmSpecChange::default()),
+        clone_vm("copy", CloneSource::Vm(vm), VmSpecChange::default()),
+        clone_vm("thin", CloneSource::Template(state.versions_of("base")[0].0), VmSpecChange::default()),
     ] {
         assert_exceeds(&mut site, &bob, command, "storage");
     }

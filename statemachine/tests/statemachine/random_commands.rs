@@ -19,7 +19,7 @@ struct Run {
     accepted: usize,
 }
 
-fn run(steps: &[Step]) -> Run {
+fn run(steps: &[ModelAction]) -> Run {
     let mut world = World::new();
     let mut fold = Fold::default();
     let mut log = Vec::new();
@@ -218,4 +218,4 @@ fn random_sequences_reach_permits_exits_and_reboots() {
 use proptest::strategy::ValueTree;
 
 use crate::world;
-use crate::world::{Step, World};
+use crate::world::{ModelAction, World};

@@ -7,7 +7,7 @@ use proptest::test_runner::RngSeed;
 use statemachine::command::{Actor, Command, VmChange, VmSpecChange};
 use statemachine::fencing::protection::Protection;
 use statemachine::ids::{HostId, VmId};
-use statemachine::rehearsal::{Fate, Rehearsal};
+use statemachine::rehearsal::{PredictedOutcome, Rehearsal};
 use statemachine::state::{Capacity, FenceDevice, PowerAction, PowerOutcome, ReleaseClass, RunStrategy, VmSpec};
 use statemachine::{fencing, planner};
 
@@ -143,7 +143,7 @@ fn fail_hosts(cluster: &mut Cluster, site: &Site, lost: &[HostId]) {
     }
 }
 
-fn simulate(cluster: &Cluster, lost: &[HostId]) -> BTreeMap<VmId, Fate> {
+fn simulate(cluster: &Cluster, lost: &[HostId]) -> BTreeMap<VmId, PredictedOutcome> {
     let mut simulation = Rehearsal::host_loss(&cluster.fold, 0, lost).expect("a host is left");
     while let Some(command) = simulation.upcoming() {
         simulation.give(command);
@@ -173,9 +173,9 @@ proptest! {
             let gaps = Protection::new(&before.state, &[]).gaps(known);
             prop_assert!(lost.len() > 1 || gaps.is_empty() == is_restarted, "{}: {:?}", known.name, gaps);
             match &predicted[vm] {
-                Fate::Starts(to) => prop_assert_eq!(now, Some(*to), "{}", known.name),
-                Fate::Moves(to) => prop_assert!(false, "{} moves from a lost host to {}", known.name, to),
-                Fate::Waits(_) => prop_assert!(now.is_none_or(|now| now == home), "{} runs on {:?}", known.name, now),
+                PredictedOutcome::Starts(to) => prop_assert_eq!(now, Some(*to), "{}", known.name),
+                PredictedOutcome::Moves(to) => prop_assert!(false, "{} moves from a lost host to {}", known.name, to),
+                PredictedOutcome::Waits(_) => prop_assert!(now.is_none_or(|now| now == home), "{} runs on {:?}", known.name, now),
             }
         }
     }
@@ -190,10 +190,14 @@ fn a_guest_that_fits_restarts_elsewhere_and_the_others_have_a_reason() {
     let cluster = build(&Site { hosts: vec![Proof::Watchdog; 3], guests, lost: 1, is_disarmed: false });
     let predicted = simulate(&cluster, &[cluster.host(2)]);
     let fate = |name| predicted[&cluster.vm(name)].clone();
-    assert!(matches!(fate("vm0"), Fate::Starts(_)), "{:?}", fate("vm0"));
-    assert!(matches!(fate("vm1"), Fate::Waits(why) if why.contains("not highly available")), "{:?}", fate("vm1"));
+    assert!(matches!(fate("vm0"), PredictedOutcome::Starts(_)), "{:?}", fate("vm0"));
     assert!(
-        matches!(fate("vm2"), Fate::Waits(why) if why.matches("MiB of memory requested").count() == 2),
+        matches!(fate("vm1"), PredictedOutcome::Waits(why) if why.contains("not highly available")),
+        "{:?}",
+        fate("vm1")
+    );
+    assert!(
+        matches!(fate("vm2"), PredictedOutcome::Waits(why) if why.matches("MiB of memory requested").count() == 2),
         "{:?}",
         fate("vm2")
     );

@@ -57,7 +57,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::SignOut,
         Command::UserSet { user: ann(), change: UserChange::default() },
         Command::UserRemove { user: ann() },
-        Command::UserSignIn { secret_hash, proof: Proof::Password(Sealed::default()) },
+        Command::UserSignIn { secret_hash, proof: AuthProof::Password(Sealed::default()) },
         Command::UserTokenCreate { user: ann(), secret_hash, ttl_ms: 1, note: text() },
         Command::PasswordChange { old: Sealed::default(), new: Sealed::default() },
         AuthCommand::CertificateSet { certificate: SiteCertificate::default() }.into(),
@@ -129,7 +129,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::VmChange { vm, change: VmChange::default() },
         Command::VmDelete { vm },
         Command::VmStart { vm, host: None },
-        considered(Placing::Start { vm, host: None }),
+        considered(PlacementCommand::Start { vm, host: None }),
         Command::VmRunOnce {
             vm,
             host: None,
@@ -144,9 +144,9 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             objections: Vec::new(),
         },
         Command::VmPlace { vm },
-        considered(Placing::Place { vm }),
+        considered(PlacementCommand::Place { vm }),
         Command::VmMigrate { vm, host: None },
-        considered(Placing::Migrate { vm, host: None }),
+        considered(PlacementCommand::Migrate { vm, host: None }),
         Command::VmCancelMigration { vm },
         Command::VmStop { vm, mode: StopMode::Shutdown },
         Command::VmReset { vm },
@@ -224,7 +224,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         InventoryCommand::VmClone {
             cluster: ClusterId(1),
             name: text(),
-            from: Original::Vm(vm),
+            from: CloneSource::Vm(vm),
             full: true,
             domain: None,
             change: Box::default(),
@@ -265,7 +265,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
 }
 
 fn with_credentials(action: AccountAction) -> Command {
-    AuthCommand::WithCredentials { proof: Proof::Password(Sealed::default()), code: None, action }.into()
+    AuthCommand::WithCredentials { proof: AuthProof::Password(Sealed::default()), code: None, action }.into()
 }
 
 fn variant(value: &impl Debug) -> String {

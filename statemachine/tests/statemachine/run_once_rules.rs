@@ -1,7 +1,7 @@
 //! Run once: settings that last for one run and never enter the definition.
 
 use statemachine::command::{
-    Actor, Command, DiskOrigin, LaterChange, MachineChange, NewDisk, StorageCommand, VmSpecChange,
+    Actor, Command, DiskOrigin, Level8Change, MachineChange, NewDisk, StorageCommand, VmSpecChange,
 };
 use statemachine::ids::VmId;
 use statemachine::state::{
@@ -30,7 +30,7 @@ fn rescue(vm: VmId) -> Command {
 }
 
 fn set_media(images: &[&str]) -> VmSpecChange {
-    let later = LaterChange { cdroms: Some(strings(images)), ..LaterChange::default() };
+    let later = Level8Change { cdroms: Some(strings(images)), ..Level8Change::default() };
     VmSpecChange { machine: MachineChange::of(later), ..VmSpecChange::default() }
 }
 

@@ -1,7 +1,7 @@
 //! Isolated clusters, roles on networks, and custom roles.
 
 use statemachine::command::{
-    Actor, Command, DiskOrigin, InventoryCommand, NetworkSettings, NicPolicyChange, Original, StorageCommand,
+    Actor, CloneSource, Command, DiskOrigin, InventoryCommand, NetworkSettings, NicPolicyChange, StorageCommand,
     TrafficCommand, VmSchedulingChange, VmSpecChange, VmSubject,
 };
 use statemachine::ids::VmId;
@@ -67,7 +67,7 @@ fn a_tenant_names_no_file_or_bridge_of_a_host() {
         (nics(Nic::new("net0", "br0")), "bridges of its hosts"),
     ] {
         assert_rejected(&mut site, &actor, change(payroll, spec.clone()), expected);
-        assert_rejected(&mut site, &actor, clone_vm("copy", Original::Vm(payroll), spec), expected);
+        assert_rejected(&mut site, &actor, clone_vm("copy", CloneSource::Vm(payroll), spec), expected);
     }
     assert_rejected(&mut site, &actor, define_diskless("new", OTHER), "files of its hosts");
 
@@ -87,7 +87,8 @@ fn a_tenant_needs_a_role_on_each_network_domain_and_template() {
     site.set_up(TrafficCommand::GroupCreate { name: "trusted".to_owned(), rules: Vec::new() }.into());
     let policy = |change| Command::from(TrafficCommand::NicChange { vm: payroll, nic: "net0".to_owned(), change });
     let join = policy(NicPolicyChange { security_groups: Some(["trusted".to_owned()].into()), ..Default::default() });
-    let from_template = clone_vm("thin", Original::Template(site.state().versions_of("base")[0].0), Default::default());
+    let from_template =
+        clone_vm("thin", CloneSource::Template(site.state().versions_of("base")[0].0), Default::default());
     assert_rejected(&mut site, &actor, new_disk("any", MIB, DiskOrigin::Blank), "no domain is active");
     for (command, role, scope, expected) in [
         (
@@ -152,7 +153,7 @@ fn probes_clones_and_moves_bring_nothing_into_an_isolated_cluster() {
     assert_rejected(
         &mut site,
         &actor,
-        clone_vm("copy", Original::Vm(payroll), Default::default()),
+        clone_vm("copy", CloneSource::Vm(payroll), Default::default()),
         "on the storage domain",
     );
 
@@ -161,7 +162,7 @@ fn probes_clones_and_moves_bring_nothing_into_an_isolated_cluster() {
     let clone = InventoryCommand::VmClone {
         cluster: OTHER,
         name,
-        from: Original::Vm(vm),
+        from: CloneSource::Vm(vm),
         full: true,
         domain: None,
         change: Box::default(),
@@ -248,7 +249,7 @@ fn all_permissions_on_the_site_give_no_further_role() {
     let job = statemachine::ids::JobId(site.cluster.root(snapshot(site.cluster.vm("db"), "unfinished")).unwrap().seq.0);
     assert_rejected(&mut site, &actor, StorageCommand::JobCancel { job }, "admin on the site");
     let assignments = site.state().roles.len();
-    site.submit(&actor, clone_vm("copy", Original::Vm(site.cluster.vm("web")), Default::default())).unwrap();
+    site.submit(&actor, clone_vm("copy", CloneSource::Vm(site.cluster.vm("web")), Default::default())).unwrap();
     assert_eq!(site.state().roles.len(), assignments);
     for command in [
         Command::RoleSet { principal: ann(), scope: Scope::Site, role: Some(UserRole::Admin) },

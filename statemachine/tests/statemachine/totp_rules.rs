@@ -1,6 +1,6 @@
 //! Tests of the second factor: every use of a password needs a code, a code is valid once, and guesses are delayed.
 
-use statemachine::command::{AccountAction, Actor, AuthCommand, CodeCheck, Command, Proof, UserChange};
+use statemachine::command::{AccountAction, Actor, AuthCommand, AuthProof, CodeCheck, Command, UserChange};
 use statemachine::ids::{HostId, TokenId};
 use statemachine::state::{Fingerprint, Sealed};
 
@@ -31,7 +31,7 @@ fn submit(cluster: &mut Cluster, token: Option<TokenId>, command: Command) -> Re
 }
 
 fn with_credentials(code: Option<CodeCheck>, action: AccountAction) -> Command {
-    AuthCommand::WithCredentials { proof: Proof::Password(password()), code, action }.into()
+    AuthCommand::WithCredentials { proof: AuthProof::Password(password()), code, action }.into()
 }
 
 /// The new session. `None` if the attempt was only counted.
@@ -67,7 +67,7 @@ fn no_command_accepts_the_password_without_a_correct_code() {
     let (mut cluster, session) = site();
     let (secret_hash, new) = ([9; 32], Sealed(vec![3]));
     for (token, command) in [
-        (None, Command::UserSignIn { secret_hash, proof: Proof::Password(password()) }),
+        (None, Command::UserSignIn { secret_hash, proof: AuthProof::Password(password()) }),
         (Some(session), Command::PasswordChange { old: password(), new: new.clone() }),
     ] {
         assert!(submit(&mut cluster, token, command).unwrap_err().contains("enter a code"));

@@ -8,7 +8,7 @@ use vmm_control::channel::{ChannelKey, MAX_CHANNELS};
 
 use crate::saved::channel::Channel;
 use crate::saved::channel::tls::Identity;
-use crate::saved::incoming::{Incoming, IncomingRefusal};
+use crate::saved::incoming::{Incoming, IncomingRejection};
 use crate::sync::locked;
 
 type Rejection = (ErrorCode, String);
@@ -56,6 +56,7 @@ pub(super) fn add(incoming: Option<&Incoming>, number: u16, channels: Vec<Channe
     let Ok([channel]) = <[Channel; 1]>::try_from(channels) else {
         return Err((ErrorCode::BadRequest, "add_channel takes exactly one socket".to_owned()));
     };
-    let added = incoming.ok_or(IncomingRefusal::NotIncoming).and_then(|incoming| incoming.add_channel(number, channel));
+    let added =
+        incoming.ok_or(IncomingRejection::NotIncoming).and_then(|incoming| incoming.add_channel(number, channel));
     added.map_err(|rejection| (ErrorCode::NotNow, rejection.to_string()))
 }

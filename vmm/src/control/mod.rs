@@ -29,7 +29,7 @@ use vmm_control::{
 use self::channels::ChannelKeys;
 use crate::agent_channel::AgentChannel;
 use crate::console_hub::ConsoleHub;
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::devices::legacy::boot_timer::BootTime;
 use crate::devices::legacy::pm::PowerManagement;
 use crate::devices::legacy::serial::SerialPort;
@@ -39,13 +39,13 @@ use crate::io_stop::IoStop;
 use crate::lease::{self, ConfirmError, GrantError, Lease, LeaseChange, Phase};
 use crate::machine::cdroms::Cdroms;
 use crate::machine::device_manager::DeviceManager;
-use crate::machine::{Ending, Endings, FixedHandles, Machine};
+use crate::machine::{EndReason, EndSender, FixedHandles, Machine};
 use crate::metrics::{self, ExitCounters};
 use crate::saved::channel::Outgoing;
-use crate::saved::incoming::{Incoming, IncomingRefusal, RunOrder};
+use crate::saved::incoming::{Incoming, IncomingRejection, RunOrder};
 use crate::saved::parts::Parts;
-use crate::saved::session::{Saves, Session};
-use crate::screen::{Screen, Since};
+use crate::saved::session::{SaveManager, Session};
+use crate::screen::{ConnectionOrigin, Screen};
 use crate::sync::locked;
 
 pub use server::ControlServer;
@@ -65,7 +65,7 @@ pub struct Control {
     release: ReleaseClass,
     console: Arc<ConsoleHub>,
     agent: Arc<AgentChannel>,
-    endings: Arc<Endings>,
+    endings: Arc<EndSender>,
     running: OnceLock<Running>,
     machine: Mutex<Option<MachineHandle>>,
     notices: Mutex<VecDeque<Notice>>,
@@ -93,7 +93,7 @@ pub struct Running {
     pub incidents: Arc<Incidents>,
     pub boot_time: Arc<BootTime>,
     pub exits: Arc<ExitCounters>,
-    pub saves: Arc<Saves>,
+    pub saves: Arc<SaveManager>,
     /// Set if the process was started to receive a migrated or restored guest.
     pub incoming: Option<Arc<Incoming>>,
     pub devices: Arc<DeviceManager>,
@@ -126,7 +126,7 @@ pub(crate) enum Stream {
     Agent,
     Save { migration: Option<u64>, live: Option<LiveLimits>, channels: Option<Outgoing> },
     Restore,
-    Screen(Since),
+    Screen(ConnectionOrigin),
     Picture,
 }
 
@@ -148,7 +148,7 @@ impl Control {
         config: &VmmConfig,
         console: Arc<ConsoleHub>,
         agent: Arc<AgentChannel>,
-        endings: Arc<Endings>,
+        endings: Arc<EndSender>,
     ) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self {
             hello: Hello {
@@ -256,7 +256,7 @@ impl Control {
     }
 
     fn terminate(&self) {
-        self.endings.post(Ending::PoweredOff);
+        self.endings.post(EndReason::PoweredOff);
         if let Some(incoming) = self.running.get().and_then(|running| running.incoming.as_ref()) {
             incoming.end();
         }
@@ -281,7 +281,7 @@ impl Control {
                 Err((code, message)) => Reply::error(id, code, message),
             },
             Call::Pause => {
-                running.gate.shut(Stop::Requested);
+                running.gate.shut(StopReason::Requested);
                 self.notify(Notice::Paused { reason: PauseReason::Requested, quiesced: false });
                 Reply::ok(id, json!({}))
             }
@@ -289,8 +289,8 @@ impl Control {
                 if let Err(rejection) = running.saves.resume(None) {
                     return Response::Reply(Reply::error(id, ErrorCode::NotNow, rejection.to_string()));
                 }
-                running.gate.open(Stop::Requested);
-                if running.gate.holds(Stop::IoError) {
+                running.gate.open(StopReason::Requested);
+                if running.gate.holds(StopReason::IoError) {
                     running.io_stop.resume(&running.devices.disks());
                 }
                 running.incidents.resume();
@@ -332,8 +332,12 @@ impl Control {
             },
             Call::ConsoleAttach => return Response::Stream(Stream::Console, Reply::ok(id, json!({}))),
             Call::AgentAttach => return Response::Stream(Stream::Agent, Reply::ok(id, json!({}))),
-            Call::ScreenAttach => return Response::Stream(Stream::Screen(Since::Now), Reply::ok(id, json!({}))),
-            Call::ScreenGoesOn => return Response::Stream(Stream::Screen(Since::Before), Reply::ok(id, json!({}))),
+            Call::ScreenAttach => {
+                return Response::Stream(Stream::Screen(ConnectionOrigin::Now), Reply::ok(id, json!({})));
+            }
+            Call::ScreenGoesOn => {
+                return Response::Stream(Stream::Screen(ConnectionOrigin::Before), Reply::ok(id, json!({})));
+            }
             Call::PictureAttach => return Response::Stream(Stream::Picture, Reply::ok(id, json!({}))),
             Call::SaveAttach { migration, live } => {
                 return Response::Stream(Stream::Save { migration, live, channels: None }, Reply::ok(id, json!({})));
@@ -423,7 +427,7 @@ impl Control {
             (_, Some(_)) => return Err((ErrorCode::NoLease, ConfirmError::NoLease.to_string())),
             (_, None) => {}
         }
-        let incoming = running.incoming.as_ref().ok_or(IncomingRefusal::NotIncoming);
+        let incoming = running.incoming.as_ref().ok_or(IncomingRejection::NotIncoming);
         incoming
             .and_then(|incoming| incoming.order(run_order))
             .map_err(|rejection| (ErrorCode::NotNow, rejection.to_string()))
@@ -472,11 +476,11 @@ impl Control {
     /// Reserves the incoming guest's slot for the requesting connection.
     pub(crate) fn reserve_incoming(&self) -> Result<Arc<Incoming>, (ErrorCode, String)> {
         let incoming = self.running.get().and_then(|running| running.incoming.clone());
-        let to_fault = |rejection: IncomingRefusal| {
-            let code = if rejection == IncomingRefusal::Taken { ErrorCode::Taken } else { ErrorCode::NotNow };
+        let to_fault = |rejection: IncomingRejection| {
+            let code = if rejection == IncomingRejection::Taken { ErrorCode::Taken } else { ErrorCode::NotNow };
             (code, rejection.to_string())
         };
-        let incoming = incoming.ok_or_else(|| to_fault(IncomingRefusal::NotIncoming))?;
+        let incoming = incoming.ok_or_else(|| to_fault(IncomingRejection::NotIncoming))?;
         incoming.reserve().map_err(to_fault)?;
         Ok(incoming)
     }
@@ -511,7 +515,7 @@ impl Control {
         let mut last = locked(&self.last_reset_id);
         if *last != Some(reset_id) {
             *last = Some(reset_id);
-            self.endings.post(Ending::Reset);
+            self.endings.post(EndReason::Reset);
         }
     }
 
@@ -523,15 +527,15 @@ impl Control {
             RunState::ShuttingDown
         } else if phase != Phase::Valid {
             paused(PauseReason::LeaseExpired)
-        } else if running.gate.holds(Stop::IoError) {
+        } else if running.gate.holds(StopReason::IoError) {
             paused(PauseReason::IoError)
-        } else if running.gate.holds(Stop::Saved) {
+        } else if running.gate.holds(StopReason::Saved) {
             paused(PauseReason::Saved)
         } else if incoming.is_some() {
             paused(PauseReason::Incoming)
         } else if let Some(reason) = running.incidents.paused() {
             paused(reason)
-        } else if running.gate.holds(Stop::Requested) {
+        } else if running.gate.holds(StopReason::Requested) {
             paused(PauseReason::Requested)
         } else {
             RunState::Running

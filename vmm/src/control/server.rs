@@ -158,7 +158,7 @@ const IDLE_DELAY_MS: u8 = 100;
 
 /// The result of a poll.
 #[derive(Default)]
-struct Ready {
+struct PollResult {
     listener: bool,
     signals: bool,
     input: bool,
@@ -197,7 +197,7 @@ impl Loop {
         }
     }
 
-    fn wait(&self, served_client: bool) -> io::Result<Ready> {
+    fn wait(&self, served_client: bool) -> io::Result<PollResult> {
         let machine = self.control.machine();
         let input = machine.as_ref().map(|m| locked(&m.serial).input_ready());
         let accepting = if self.clients.len() < MAX_CLIENTS { PollFlags::POLLIN } else { PollFlags::empty() };
@@ -219,15 +219,15 @@ impl Loop {
             // Handling a request touches code all over the binary, and the kernel maps 64 KiB around each fault.
             // Release those pages now that the thread is idle, along with those used during boot, including the
             // firmware.
-            program_pages::let_go();
+            program_pages::release();
             if let Some(machine) = &machine {
-                machine.parts.vm.let_go_of_rom();
+                machine.parts.vm.release_rom_pages();
             }
             found = poll(&mut fds, PollTimeout::NONE);
         }
         match found {
             Ok(_) => {}
-            Err(nix::errno::Errno::EINTR) => return Ok(Ready::default()),
+            Err(nix::errno::Errno::EINTR) => return Ok(PollResult::default()),
             Err(error) => return Err(error.into()),
         }
         let found = |at: usize| fds[at].revents().unwrap_or(PollFlags::empty());
@@ -241,7 +241,7 @@ impl Loop {
             // Clear before reading the input, so that later input notifies again.
             console.ready().clear();
         }
-        Ok(Ready {
+        Ok(PollResult {
             listener: !found(0).is_empty(),
             signals: !found(1).is_empty(),
             input: input_ready,

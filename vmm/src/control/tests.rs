@@ -38,7 +38,7 @@ fn control() -> Fixture {
     let config = VmmConfig::parse(config.to_string().as_bytes()).unwrap();
     let console = ConsoleHub::with_log(&dir.path().join("console.log")).unwrap();
     let gate = RunGate::new();
-    let (endings, _) = Endings::new(Arc::clone(&gate));
+    let (endings, _) = EndSender::new(Arc::clone(&gate));
     let agent = crate::agent_channel::AgentChannel::new().unwrap();
     let control = Control::new(&config, console, agent, Arc::clone(&endings)).unwrap();
     let incidents = {
@@ -68,7 +68,7 @@ fn control() -> Fixture {
         incidents: Arc::clone(&incidents),
         boot_time: BootTime::new(Instant::now()),
         exits: Arc::default(),
-        saves: Saves::new(Arc::clone(&gate), DiskGate::new()),
+        saves: SaveManager::new(Arc::clone(&gate), DiskGate::new()),
         incoming: None,
         devices,
         cdroms: Arc::default(),
@@ -110,7 +110,7 @@ fn a_guest_is_not_resumed_while_it_is_being_saved() {
     assert_eq!(status.saving.unwrap().state, SaveState::Saving);
     assert_eq!(stopped.error_code(Call::Resume), ErrorCode::NotNow);
     assert!(
-        stopped.gate.holds(Stop::Saved) && stopped.gate.holds(Stop::Requested),
+        stopped.gate.holds(StopReason::Saved) && stopped.gate.holds(StopReason::Requested),
         "a rejected request changes nothing"
     );
 
@@ -145,12 +145,12 @@ fn io_error_is_reported_until_resume() {
     let notices: Vec<_> = locked(&stopped.control.notices).drain(..).collect();
     assert!(notices.contains(&Notice::Paused { reason: PauseReason::IoError, quiesced: false }));
 
-    stopped.gate.shut(Stop::Lease);
+    stopped.gate.shut(StopReason::Lease);
     stopped.request(Call::Resume);
-    assert!(stopped.gate.holds(Stop::Lease) && !stopped.gate.holds(Stop::IoError));
+    assert!(stopped.gate.holds(StopReason::Lease) && !stopped.gate.holds(StopReason::IoError));
     assert!(locked(&stopped.control.notices).is_empty(), "the expired lease still pauses the guest");
     assert_eq!(stopped.status().io_error, None);
-    stopped.gate.open(Stop::Lease);
+    stopped.gate.open(StopReason::Lease);
     assert_eq!(stopped.status().run, RunState::Running);
 }
 

@@ -18,7 +18,7 @@ use crate::sys::ThreadId;
 
 /// Reasons why vCPUs must not run. They are independent: all must be cleared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stop {
+pub enum StopReason {
     /// A pause was requested over the control socket.
     Requested,
     /// The lease expired.
@@ -38,7 +38,11 @@ pub enum Stop {
     Throttled,
 }
 
-impl Stop {
+#[doc(hidden)]
+#[deprecated(note = "use `StopReason`")]
+pub use self::StopReason as Stop;
+
+impl StopReason {
     fn bit(self) -> u32 {
         match self {
             Self::Requested => 1 << 0,
@@ -55,12 +59,16 @@ impl Stop {
 
 /// What a vCPU may do next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Passage {
+pub enum GateDecision {
     Enter,
     End,
     /// The gate is closed and work is queued for the parked threads.
     Errand,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `GateDecision`")]
+pub use self::GateDecision as Passage;
 
 #[derive(Debug, Default)]
 pub struct RunGate {
@@ -120,9 +128,13 @@ pub struct Ticket<'a> {
 /// Guard that a device thread holds while it accesses guest memory: for a bounded time, and never while sleeping.
 #[derive(Debug)]
 #[must_use = "the guest counts as stopped when this is dropped"]
-pub struct Inside<'a> {
+pub struct MemoryAccessGuard<'a> {
     gate: &'a RunGate,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `MemoryAccessGuard`")]
+pub use self::MemoryAccessGuard as Inside;
 
 impl RunGate {
     /// Creates an open gate.
@@ -157,7 +169,7 @@ impl RunGate {
     }
 
     /// Sets a stop reason and kicks the vCPUs. Does not block.
-    pub fn shut(&self, reason: Stop) {
+    pub fn shut(&self, reason: StopReason) {
         self.reasons.fetch_or(reason.bit(), Ordering::SeqCst);
         let mut threads = self.threads();
         threads.clock.set_open(self.is_open());
@@ -168,7 +180,7 @@ impl RunGate {
     }
 
     /// Clears a stop reason.
-    pub fn open(&self, reason: Stop) {
+    pub fn open(&self, reason: StopReason) {
         self.reasons.fetch_and(!reason.bit(), Ordering::SeqCst);
         // Under the lock, so that a vCPU that is about to park sees the change or the wake-up.
         let mut threads = self.threads();
@@ -179,10 +191,10 @@ impl RunGate {
 
     /// Admits a device thread to guest memory. Returns `None` while the gate is closed; the thread should then sleep
     /// until notified.
-    pub fn try_enter(&self) -> Option<Inside<'_>> {
+    pub fn try_enter(&self) -> Option<MemoryAccessGuard<'_>> {
         // Increment before checking: either this thread sees the closed gate, or the closing thread sees the count.
         self.inside.fetch_add(1, Ordering::SeqCst);
-        let inside = Inside { gate: self };
+        let inside = MemoryAccessGuard { gate: self };
         self.is_open().then_some(inside)
     }
 
@@ -197,12 +209,12 @@ impl RunGate {
         self.threads().clock.read()
     }
 
-    pub fn holds(&self, reason: Stop) -> bool {
+    pub fn holds(&self, reason: StopReason) -> bool {
         self.reasons.load(Ordering::SeqCst) & reason.bit() != 0
     }
 
     pub fn is_open(&self) -> bool {
-        self.reasons.load(Ordering::SeqCst) & !Stop::Throttled.bit() == 0
+        self.reasons.load(Ordering::SeqCst) & !StopReason::Throttled.bit() == 0
     }
 
     fn lets_vcpus_pass(&self) -> bool {
@@ -225,9 +237,9 @@ impl RunGate {
 
 impl Ticket<'_> {
     /// Blocks until the vCPU may enter the guest, has queued work, or must exit.
-    pub fn pass(&self) -> Passage {
+    pub fn pass(&self) -> GateDecision {
         if self.gate.lets_vcpus_pass() {
-            return Passage::Enter;
+            return GateDecision::Enter;
         }
         let mut threads = self.gate.threads();
         threads.parked += 1;
@@ -235,14 +247,14 @@ impl Ticket<'_> {
         let passage = loop {
             // Throttling is not a pause: guest time keeps running.
             self.was_paused.set(self.was_paused.get() || !self.gate.is_open());
-            if self.gate.holds(Stop::End) {
-                break Passage::End;
+            if self.gate.holds(StopReason::End) {
+                break GateDecision::End;
             }
             if self.gate.lets_vcpus_pass() {
-                break Passage::Enter;
+                break GateDecision::Enter;
             }
             if self.work_generation.replace(threads.work_generation) != threads.work_generation {
-                break Passage::Errand;
+                break GateDecision::Errand;
             }
             threads = self.gate.changed.wait(threads).unwrap_or_else(PoisonError::into_inner);
         };
@@ -251,8 +263,14 @@ impl Ticket<'_> {
     }
 
     /// Returns whether this vCPU has seen the guest paused since the last call.
-    pub fn take_standstill(&self) -> bool {
+    pub fn take_pause_flag(&self) -> bool {
         self.was_paused.take()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `take_pause_flag`")]
+    pub fn take_standstill(&self) -> bool {
+        self.take_pause_flag()
     }
 }
 
@@ -266,7 +284,7 @@ impl Drop for Ticket<'_> {
     }
 }
 
-impl Drop for Inside<'_> {
+impl Drop for MemoryAccessGuard<'_> {
     fn drop(&mut self) {
         self.gate.inside.fetch_sub(1, Ordering::SeqCst);
         if !self.gate.is_open() {
@@ -294,16 +312,16 @@ mod tests {
     #[test]
     fn a_vcpu_passes_only_when_every_reason_is_gone() {
         let gate = RunGate::new();
-        gate.shut(Stop::Lease);
-        gate.shut(Stop::Requested);
+        gate.shut(StopReason::Lease);
+        gate.shut(StopReason::Requested);
         let (passed, has_passed) = std::sync::mpsc::channel();
         let vcpu = std::thread::spawn({
             let gate = gate.clone();
             move || {
                 let ticket = gate.enlist();
                 passed.send(ticket.pass()).unwrap();
-                // Exits on `Stop::End`.
-                while ticket.pass() == Passage::Enter {
+                // Exits on `StopReason::End`.
+                while ticket.pass() == GateDecision::Enter {
                     std::thread::yield_now();
                 }
             }
@@ -313,11 +331,11 @@ mod tests {
             std::thread::yield_now();
         }
         assert!(gate.wait_parked(soon()));
-        gate.open(Stop::Requested);
+        gate.open(StopReason::Requested);
         assert!(has_passed.try_recv().is_err());
-        gate.open(Stop::Lease);
-        assert_eq!(has_passed.recv().unwrap(), Passage::Enter);
-        gate.shut(Stop::End);
+        gate.open(StopReason::Lease);
+        assert_eq!(has_passed.recv().unwrap(), GateDecision::Enter);
+        gate.shut(StopReason::End);
         vcpu.join().unwrap();
         assert!(gate.wait_parked(soon()), "no thread is registered");
     }
@@ -325,7 +343,7 @@ mod tests {
     #[test]
     fn parked_thread_runs_each_work_item_once() {
         let gate = RunGate::new();
-        gate.shut(Stop::Saved);
+        gate.shut(StopReason::Saved);
         let (passage_tx, passage_rx) = std::sync::mpsc::channel();
         let vcpu = std::thread::spawn({
             let gate = gate.clone();
@@ -334,7 +352,7 @@ mod tests {
                 loop {
                     let passage = ticket.pass();
                     passage_tx.send(passage).unwrap();
-                    if passage == Passage::End {
+                    if passage == GateDecision::End {
                         return;
                     }
                 }
@@ -345,19 +363,19 @@ mod tests {
         }
         for _ in 0..3 {
             gate.wake_for_work();
-            assert_eq!(passage_rx.recv().unwrap(), Passage::Errand);
+            assert_eq!(passage_rx.recv().unwrap(), GateDecision::Errand);
             assert!(gate.wait_parked(Instant::now() + Duration::from_secs(20)));
             assert!(passage_rx.try_recv().is_err());
         }
-        gate.shut(Stop::End);
-        assert_eq!(passage_rx.recv().unwrap(), Passage::End);
+        gate.shut(StopReason::End);
+        assert_eq!(passage_rx.recv().unwrap(), GateDecision::End);
         vcpu.join().unwrap();
     }
 
     #[test]
     fn a_throttled_vcpu_waits_and_device_threads_do_not() {
         let gate = RunGate::new();
-        gate.shut(Stop::Throttled);
+        gate.shut(StopReason::Throttled);
         assert!(gate.is_open() && gate.try_enter().is_some());
         let vcpu = std::thread::spawn({
             let gate = gate.clone();
@@ -367,21 +385,23 @@ mod tests {
             std::thread::yield_now();
         }
         assert!(!vcpu.is_finished());
-        gate.open(Stop::Throttled);
-        assert_eq!(vcpu.join().unwrap(), Passage::Enter);
+        gate.open(StopReason::Throttled);
+        assert_eq!(vcpu.join().unwrap(), GateDecision::Enter);
     }
 
     #[test]
     fn vcpu_reports_pauses_but_not_throttling() {
-        for (reason, was_paused) in [(Stop::Lease, true), (Stop::Requested, true), (Stop::Throttled, false)] {
+        for (reason, was_paused) in
+            [(StopReason::Lease, true), (StopReason::Requested, true), (StopReason::Throttled, false)]
+        {
             let gate = RunGate::new();
             gate.shut(reason);
             let vcpu = std::thread::spawn({
                 let gate = gate.clone();
                 move || {
                     let ticket = gate.enlist();
-                    assert_eq!(ticket.pass(), Passage::Enter);
-                    (ticket.take_standstill(), ticket.take_standstill())
+                    assert_eq!(ticket.pass(), GateDecision::Enter);
+                    (ticket.take_pause_flag(), ticket.take_pause_flag())
                 }
             });
             while gate.threads().parked == 0 {
@@ -396,7 +416,7 @@ mod tests {
     fn a_device_thread_is_waited_for_and_kept_out() {
         let gate = RunGate::new();
         let inside = gate.try_enter().expect("a new gate is open");
-        gate.shut(Stop::Requested);
+        gate.shut(StopReason::Requested);
         assert!(gate.try_enter().is_none());
         assert!(!gate.wait_parked(Instant::now()));
         let waiter = std::thread::spawn({
@@ -412,17 +432,17 @@ mod tests {
         let gate = RunGate::new();
         let first = gate.ran_for();
         while gate.ran_for() == first {}
-        gate.shut(Stop::Requested);
+        gate.shut(StopReason::Requested);
         let at_pause = gate.ran_for();
         assert!(at_pause > first);
-        gate.shut(Stop::Lease);
-        gate.open(Stop::Requested);
+        gate.shut(StopReason::Lease);
+        gate.open(StopReason::Requested);
         let until = Instant::now() + Duration::from_millis(20);
         while Instant::now() < until {
             assert_eq!(gate.ran_for(), at_pause);
         }
         let resumed = Instant::now();
-        gate.open(Stop::Lease);
+        gate.open(StopReason::Lease);
         while gate.ran_for() == at_pause {}
         assert!(gate.ran_for() - at_pause <= resumed.elapsed(), "the pause was counted");
     }
@@ -432,15 +452,15 @@ mod tests {
         let gate = RunGate::new();
         let event = Arc::new(EventNotifier::new().unwrap());
         gate.notify_when_open(&event);
-        gate.shut(Stop::Requested);
-        gate.shut(Stop::Lease);
-        gate.open(Stop::Lease);
+        gate.shut(StopReason::Requested);
+        gate.shut(StopReason::Lease);
+        gate.open(StopReason::Lease);
         assert!(gate.try_enter().is_none());
-        gate.open(Stop::Requested);
+        gate.open(StopReason::Requested);
         assert!(gate.try_enter().is_some());
         assert!(event.clear());
         drop(event);
-        gate.open(Stop::Requested);
+        gate.open(StopReason::Requested);
         assert!(gate.threads().notifiers.is_empty(), "a dropped notifier is removed");
     }
 }

@@ -12,7 +12,7 @@ use kvm_bindings::{CpuId, KVM_RUN_X86_SMM};
 use kvm_ioctls::{VcpuExit, VcpuFd};
 use vmm_control::PanicKind;
 
-use super::gate::{Passage, RunGate};
+use super::gate::{GateDecision, RunGate};
 use super::hyperv;
 use super::work::WorkQueue;
 use crate::bus::{MmioBus, PioBus};
@@ -78,7 +78,7 @@ pub struct Vcpu {
 }
 
 /// What to do after an exit.
-enum Next {
+enum ExitAction {
     /// KVM has a pending access to complete.
     Enter,
     /// The guest is at an instruction boundary.
@@ -112,7 +112,7 @@ impl Vcpu {
         self.cpuid = cpuid;
     }
 
-    /// Runs the vCPU until `Stop::End` is set. `ready` is called once the thread can be stopped.
+    /// Runs the vCPU until `StopReason::End` is set. `ready` is called once the thread can be stopped.
     pub fn run(mut self, ready: impl FnOnce()) {
         let gate = Arc::clone(&self.shared.gate);
         let flag: *mut u8 = &mut self.fd.get_kvm_run().immediate_exit;
@@ -135,14 +135,14 @@ impl Vcpu {
             immediate.clear();
             // From here on a kick makes KVM_RUN return at once.
             match ticket.pass() {
-                Passage::End => break,
-                Passage::Enter if ticket.take_standstill() => {
+                GateDecision::End => break,
+                GateDecision::Enter if ticket.take_pause_flag() => {
                     // Notify the guest that it was paused, or its watchdog treats the elapsed time as a lockup. Fails
                     // harmlessly if the guest does not use kvmclock.
                     let _ = self.fd.kvmclock_ctrl();
                 }
-                Passage::Enter => {}
-                Passage::Errand => {
+                GateDecision::Enter => {}
+                GateDecision::Errand => {
                     self.run_queued_work(&immediate);
                     continue;
                 }
@@ -157,11 +157,11 @@ impl Vcpu {
         drop(timer);
     }
 
-    fn report(&self, next: Next) {
-        if let Next::Report(event) = next {
+    fn report(&self, next: ExitAction) {
+        if let ExitAction::Report(event) = next {
             self.shared.events.report(event);
             // Keep this vCPU out of the guest until the owner tears the machine down.
-            self.shared.gate.shut(super::gate::Stop::End);
+            self.shared.gate.shut(super::gate::StopReason::End);
         }
     }
 
@@ -174,15 +174,15 @@ impl Vcpu {
         for _ in 0..MAX_PIECES {
             immediate.set();
             match self.enter() {
-                Next::Enter => {}
-                Next::Idle => break,
-                event @ Next::Report(_) => return self.report(event),
+                ExitAction::Enter => {}
+                ExitAction::Idle => break,
+                event @ ExitAction::Report(_) => return self.report(event),
             }
         }
         work(&self.fd, &self.cpuid);
     }
 
-    fn enter(&mut self) -> Next {
+    fn enter(&mut self) -> ExitAction {
         let exits = &self.shared.exits;
         // String I/O transfers several elements to one port; the element size is in `kvm_run`.
         let run: *mut kvm_bindings::kvm_run = self.fd.get_kvm_run();
@@ -194,7 +194,7 @@ impl Vcpu {
                 for element in data.chunks(usize::from(size.max(1))) {
                     self.shared.pio.write(port, element);
                 }
-                return Next::Enter;
+                return ExitAction::Enter;
             }
             Ok(VcpuExit::IoIn(port, data)) => {
                 exits.port.add(1);
@@ -203,36 +203,36 @@ impl Vcpu {
                 for element in data.chunks_mut(usize::from(size.max(1))) {
                     self.shared.pio.read(port, element);
                 }
-                return Next::Enter;
+                return ExitAction::Enter;
             }
             Ok(VcpuExit::MmioRead(address, data)) => {
                 exits.memory.add(1);
                 // SAFETY: the mapping lives as long as `self.fd`.
                 let in_smm = u32::from(unsafe { (*run).flags }) & KVM_RUN_X86_SMM != 0;
                 self.shared.load(in_smm, address, data);
-                return Next::Enter;
+                return ExitAction::Enter;
             }
             Ok(VcpuExit::MmioWrite(address, data)) => {
                 exits.memory.add(1);
                 // SAFETY: as above.
                 let in_smm = u32::from(unsafe { (*run).flags }) & KVM_RUN_X86_SMM != 0;
                 self.shared.store(in_smm, address, data);
-                return Next::Enter;
+                return ExitAction::Enter;
             }
             Ok(VcpuExit::Intr | VcpuExit::IrqWindowOpen | VcpuExit::Hlt) => {
                 exits.interrupted.add(1);
-                return Next::Idle;
+                return ExitAction::Idle;
             }
-            Ok(VcpuExit::Shutdown) => return Next::Report(VcpuEvent::Reset),
+            Ok(VcpuExit::Shutdown) => return ExitAction::Report(VcpuEvent::Reset),
             Ok(VcpuExit::SystemEvent(kind, _)) => match kind {
-                kvm_bindings::KVM_SYSTEM_EVENT_RESET => return Next::Report(VcpuEvent::Reset),
+                kvm_bindings::KVM_SYSTEM_EVENT_RESET => return ExitAction::Report(VcpuEvent::Reset),
                 kvm_bindings::KVM_SYSTEM_EVENT_SHUTDOWN => {
-                    return Next::Report(VcpuEvent::PowerOff);
+                    return ExitAction::Report(VcpuEvent::PowerOff);
                 }
                 // Windows has written its bug check code to the Hyper-V crash MSRs.
                 kvm_bindings::KVM_SYSTEM_EVENT_CRASH => {
                     self.shared.panics.panicked(PanicKind::Panicked);
-                    return Next::Enter;
+                    return ExitAction::Enter;
                 }
                 other => format!("unexpected KVM system event {other}"),
             },
@@ -243,7 +243,7 @@ impl Vcpu {
                 let reaches_firmware = self.shared.smram.is_some_and(|memory| hyperv::writes_to(exit, memory));
                 if !reaches_firmware {
                     hyperv::answer(exit);
-                    return Next::Enter;
+                    return ExitAction::Enter;
                 }
                 "the guest placed a Hyper-V SynIC page in the firmware's SMRAM".to_owned()
             }
@@ -264,13 +264,13 @@ impl Vcpu {
             Err(error) => match error.errno() {
                 libc::EINTR | libc::EAGAIN => {
                     exits.interrupted.add(1);
-                    return Next::Idle;
+                    return ExitAction::Idle;
                 }
                 _ => format!("KVM cannot run the guest: {error}"),
             },
         };
         exits.faults.add(1);
-        Next::Report(VcpuEvent::Fault(self.describe(&fault)))
+        ExitAction::Report(VcpuEvent::Fault(self.describe(&fault)))
     }
 
     /// The fault with this vCPU's registers, for the log and the exit report.

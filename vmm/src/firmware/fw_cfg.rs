@@ -97,11 +97,17 @@ impl FwCfg {
     }
 
     /// Makes an existing file writable by the guest.
-    pub fn let_write(&mut self, name: &str, receiver: Receiver) {
+    pub fn make_writable(&mut self, name: &str, receiver: Receiver) {
         let keys = (FIRST_FILE..).zip(&self.files);
         if let Some((key, _)) = keys.into_iter().find(|(_, (other, _))| *other == name) {
             self.receivers.insert(key, receiver);
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `make_writable`")]
+    pub fn let_write(&mut self, name: &str, receiver: Receiver) {
+        self.make_writable(name, receiver)
     }
 
     pub fn save(&self) -> SavedFwCfg {
@@ -249,7 +255,7 @@ mod tests {
         let (mut device, memory) = device();
         let (sender, received) = std::sync::mpsc::channel();
         device.add_file("answer", Box::new(|| vec![0; 4]));
-        device.let_write("answer", Box::new(move |data| sender.send(data.to_vec()).unwrap()));
+        device.make_writable("answer", Box::new(move |data| sender.send(data.to_vec()).unwrap()));
         memory.write_slice(b"four", GuestAddress(0x2000)).unwrap();
         for (key, len, status) in [(FIRST_FILE, 4, DMA_ERROR), (FIRST_FILE + 1, 3, DMA_ERROR), (FIRST_FILE + 1, 4, 0)] {
             let select = u32::from(key) << 16 | DMA_SELECT;

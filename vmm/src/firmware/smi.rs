@@ -136,7 +136,7 @@ pub fn add_fw_cfg_files(fw_cfg: &mut FwCfg, smi: &Arc<Mutex<Smi>>) {
             locked(&smi).state.requested_features = u64::from_le_bytes(requested);
         }
     };
-    fw_cfg.let_write(REQUESTED_FEATURES, Box::new(on_write));
+    fw_cfg.make_writable(REQUESTED_FEATURES, Box::new(on_write));
 }
 
 #[doc(hidden)]

@@ -22,7 +22,7 @@ use super::FirmwareError;
 use super::flash::{Commands, Effect};
 use crate::bus::MmioDevice;
 use crate::devices::block::{DiskFaults, DiskFiles};
-use crate::lease::quiesce::{DiskGate, Drained, Quiesce, QuiesceError};
+use crate::lease::quiesce::{DiskGate, DrainResult, Quiesce, QuiesceError};
 use crate::machine::kvm::{KvmError, KvmVm};
 use crate::machine::layout::{FOUR_GIB, UEFI_BYTES};
 use crate::machine::open_device::Storage;
@@ -74,11 +74,11 @@ pub struct Variables {
     gate: Arc<DiskGate>,
     faults: Arc<dyn DiskFaults>,
     memory: Arc<MmapRegion>,
-    state: Mutex<State>,
+    state: Mutex<VariableStoreState>,
     changed: Condvar,
 }
 
-struct State {
+struct VariableStoreState {
     commands: Commands,
     /// The dirty blocks of each of the file's two images.
     unwritten: [BTreeSet<usize>; 2],
@@ -91,7 +91,7 @@ struct State {
     is_writing: bool,
 }
 
-impl State {
+impl VariableStoreState {
     fn has_work(&self) -> bool {
         self.is_due || self.tpm.is_due()
     }
@@ -149,7 +149,7 @@ impl Variables {
     ) -> Result<Arc<Self>, FlashError> {
         let memory = Arc::new(MmapRegion::new(IMAGE_BYTES).map_err(FlashError::Memory)?);
         let everything = || (0..BLOCKS).collect::<BTreeSet<_>>();
-        let state = State {
+        let state = VariableStoreState {
             commands: Commands::default(),
             unwritten: [everything(), everything()],
             is_changed: false,
@@ -206,7 +206,7 @@ impl Variables {
         block
     }
 
-    fn write_byte(&self, state: &mut State, at: usize, value: u8) {
+    fn write_byte(&self, state: &mut VariableStoreState, at: usize, value: u8) {
         let block = at / BLOCK_BYTES;
         match state.commands.write(value) {
             Effect::None => return,
@@ -227,7 +227,11 @@ impl Variables {
 
     // -- the thread
 
-    fn wait<'a>(&self, state: MutexGuard<'a, State>, at_most: Option<Duration>) -> MutexGuard<'a, State> {
+    fn wait<'a>(
+        &self,
+        state: MutexGuard<'a, VariableStoreState>,
+        at_most: Option<Duration>,
+    ) -> MutexGuard<'a, VariableStoreState> {
         match at_most {
             None => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
             Some(time) => self.changed.wait_timeout(state, time).unwrap_or_else(PoisonError::into_inner).0,
@@ -274,7 +278,7 @@ impl Variables {
         }
     }
 
-    fn order(&self, state: &mut State, generation: u64) -> PendingWrite {
+    fn order(&self, state: &mut VariableStoreState, generation: u64) -> PendingWrite {
         let image = (generation % 2) as usize;
         let mut whole = vec![0; IMAGE_BYTES];
         self.get(0, &mut whole);
@@ -320,12 +324,18 @@ impl Variables {
     }
 
     /// Queues the TPM state for writing. Returns a sequence number for [`wait_for_tpm`](Self::wait_for_tpm).
-    pub fn keep_tpm(&self, secrets: Vec<u8>) -> u64 {
+    pub fn queue_tpm_write(&self, secrets: Vec<u8>) -> u64 {
         let mut state = locked(&self.state);
         state.tpm.newest = Arc::new(secrets);
         state.tpm.submitted += 1;
         self.changed.notify_all();
         state.tpm.submitted
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `queue_tpm_write`")]
+    pub fn keep_tpm(&self, secrets: Vec<u8>) -> u64 {
+        self.queue_tpm_write(secrets)
     }
 
     /// Blocks until that state is durable, however long the disk gate stays closed.
@@ -374,7 +384,7 @@ impl Storage for Variables {
 }
 
 impl Quiesce for Variables {
-    fn cancel_and_drain(&self, until: Instant) -> Result<Drained, QuiesceError> {
+    fn cancel_and_drain(&self, until: Instant) -> Result<DrainResult, QuiesceError> {
         // A write holds its gate pass until it completes.
         while self.gate.submitters() > 0 {
             if Instant::now() >= until {
@@ -382,17 +392,17 @@ impl Quiesce for Variables {
             }
             std::thread::sleep(Duration::from_millis(1));
         }
-        Ok(Drained::default())
+        Ok(DrainResult::default())
     }
 
     fn close(&self) {
         locked(&self.state).file = None;
-        self.files.let_go();
+        self.files.release();
     }
 
     fn has_file(&self) -> bool {
         let state = locked(&self.state);
-        state.file.is_some() || state.is_writing || self.files.are_here()
+        state.file.is_some() || state.is_writing || self.files.are_available()
     }
 
     fn want_file(&self) {
@@ -400,7 +410,7 @@ impl Quiesce for Variables {
     }
 
     fn reopen(&self) -> Result<(), QuiesceError> {
-        let is_open = |state: &State| state.file.is_some() || state.is_writing;
+        let is_open = |state: &VariableStoreState| state.file.is_some() || state.is_writing;
         if is_open(&locked(&self.state)) {
             return Ok(());
         }
@@ -570,11 +580,11 @@ mod tests {
     fn acknowledged_tpm_state_is_durable() {
         let guest = Guest::new();
         assert_eq!(guest.variables.read_tpm().unwrap(), None);
-        guest.variables.wait_for_tpm(guest.variables.keep_tpm(b"first".to_vec()));
+        guest.variables.wait_for_tpm(guest.variables.queue_tpm_write(b"first".to_vec()));
         guest.gate.close();
         guest.variables.cancel_and_drain(Instant::now() + TIMEOUT).unwrap();
         guest.variables.close();
-        let second = guest.variables.keep_tpm(b"second".to_vec());
+        let second = guest.variables.queue_tpm_write(b"second".to_vec());
         let stored = || {
             let file = fs::File::open(guest.dir.path().join("vars")).unwrap();
             VariableFile::open(file).unwrap().0.read_tpm().unwrap().unwrap()

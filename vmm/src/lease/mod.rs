@@ -36,7 +36,7 @@ use rustix::time::{
 use vmm_control::MAX_LEASE_NS;
 
 use self::quiesce::{DiskGate, Quiesce};
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::event_notifier::EventNotifier;
 use crate::metrics::LeaseCounters;
 use crate::sync::locked;
@@ -109,7 +109,7 @@ pub struct Lease {
     /// For an incoming guest, 0 until the permit is granted.
     epoch: AtomicU64,
     deadline_ns: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<LeaseState>,
     gate: Arc<RunGate>,
     disk_gate: Arc<DiskGate>,
     /// Wakes the lease thread on demand; `timer` wakes it at the deadline.
@@ -119,7 +119,7 @@ pub struct Lease {
     counters: LeaseCounters,
 }
 
-struct State {
+struct LeaseState {
     phase: Phase,
     ended: bool,
     /// The disks that other hosts can open.
@@ -143,7 +143,7 @@ impl Lease {
         let lease = Self {
             epoch: AtomicU64::new(epoch),
             deadline_ns: AtomicU64::new(deadline_ns.unwrap_or(NEVER)),
-            state: Mutex::new(State {
+            state: Mutex::new(LeaseState {
                 phase: Phase::Valid,
                 ended: false,
                 disks: Vec::new(),
@@ -163,7 +163,7 @@ impl Lease {
         Ok(Arc::new(lease))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, LeaseState> {
         locked(&self.state)
     }
 
@@ -263,7 +263,7 @@ impl Lease {
             }
             state.phase = Phase::Expired;
             self.disk_gate.close();
-            self.gate.shut(Stop::Lease);
+            self.gate.shut(StopReason::Lease);
         }
         self.wake.notify();
         self.counters.expired.add(1);
@@ -301,7 +301,7 @@ impl Lease {
         Ok(deadline_ns)
     }
 
-    fn rearm(&self, state: &mut State, deadline_ns: u64) {
+    fn rearm(&self, state: &mut LeaseState, deadline_ns: u64) {
         let vcpus = state.timers.iter().filter_map(Weak::upgrade);
         let results = vcpus.map(|timer| timer.arm(deadline_ns)).chain([self.arm_timer(deadline_ns)]);
         for error in results.filter_map(Result::err) {
@@ -324,7 +324,7 @@ impl Lease {
             Phase::Valid if needs_files => {
                 state.phase = Phase::Reviving;
                 self.disk_gate.close();
-                self.gate.shut(Stop::Lease);
+                self.gate.shut(StopReason::Lease);
             }
             _ => return,
         }
@@ -332,8 +332,14 @@ impl Lease {
     }
 
     /// Wakes the lease thread after a disk has received its files.
-    pub fn files_came(&self) {
+    pub fn notify_files_received(&self) {
         self.wake.notify();
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `notify_files_received`")]
+    pub fn files_came(&self) {
+        self.notify_files_received()
     }
 
     /// Opens the disk gate for a new machine if the lease is valid. Atomic with the check, so that it cannot undo a

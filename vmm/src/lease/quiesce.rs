@@ -10,13 +10,17 @@ use std::time::Instant;
 
 /// The result of a drain: every in-flight request has completed or was canceled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Drained {
+pub struct DrainResult {
     /// Requests that completed, successfully or not.
     pub completed: u64,
     /// Requests that the kernel canceled before executing them. The device resubmits them after [`Quiesce::reopen`], so
     /// the guest sees no error.
     pub cancelled: u64,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `DrainResult`")]
+pub use self::DrainResult as Drained;
 
 /// The reason why a disk could not be drained or reopened.
 #[derive(Debug, thiserror::Error)]
@@ -45,11 +49,11 @@ pub enum QuiesceError {
 pub trait Quiesce: Send + Sync {
     /// Cancels what it can and waits for the remaining requests. On success no request of this disk is in the kernel.
     /// The gate is already closed, so nothing new can be submitted.
-    fn cancel_and_drain(&self, until: Instant) -> Result<Drained, QuiesceError>;
+    fn cancel_and_drain(&self, until: Instant) -> Result<DrainResult, QuiesceError>;
 
     /// The drain at the end of a lease. It also succeeds if storage fails to write data that only this process holds:
     /// the disk then stays open, and writes nothing until [`reopen`](Self::reopen).
-    fn drain_at_expiry(&self, until: Instant) -> Result<Drained, QuiesceError> {
+    fn drain_at_expiry(&self, until: Instant) -> Result<DrainResult, QuiesceError> {
         self.cancel_and_drain(until)
     }
 
@@ -86,9 +90,13 @@ pub struct DiskGate {
 /// Held while a request is submitted to the kernel.
 #[derive(Debug)]
 #[must_use = "the pass must be held until the submission has returned"]
-pub struct Pass<'a> {
+pub struct SubmitGuard<'a> {
     gate: &'a DiskGate,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `SubmitGuard`")]
+pub use self::SubmitGuard as Pass;
 
 impl DiskGate {
     /// Creates an open gate.
@@ -97,11 +105,11 @@ impl DiskGate {
     }
 
     /// A pass for one submission, or `None` when the gate is closed: the request then stays queued in the device.
-    pub fn try_enter(&self) -> Option<Pass<'_>> {
+    pub fn try_enter(&self) -> Option<SubmitGuard<'_>> {
         // The increment is also the check. If the gate was closed, it is undone.
         let before = self.state.fetch_add(1, Ordering::SeqCst);
         if before & SHUT == 0 {
-            return Some(Pass { gate: self });
+            return Some(SubmitGuard { gate: self });
         }
         self.state.fetch_sub(1, Ordering::SeqCst);
         None
@@ -145,7 +153,7 @@ impl DiskGate {
     }
 }
 
-impl Drop for Pass<'_> {
+impl Drop for SubmitGuard<'_> {
     fn drop(&mut self) {
         self.gate.state.fetch_sub(1, Ordering::SeqCst);
     }

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::quiesce::{DiskGate, Drained, Quiesce, QuiesceError};
+use super::quiesce::{DiskGate, DrainResult, Quiesce, QuiesceError};
 use super::{ConfirmError, GrantError, Lease, LeaseChange, Phase, check_deadline, thread};
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::sys::boottime_ns;
 
 const EPOCH: u64 = 41;
@@ -41,7 +41,7 @@ impl FakeDisk {
 }
 
 impl Quiesce for FakeDisk {
-    fn cancel_and_drain(&self, until: Instant) -> Result<Drained, QuiesceError> {
+    fn cancel_and_drain(&self, until: Instant) -> Result<DrainResult, QuiesceError> {
         self.drains.fetch_add(1, Ordering::SeqCst);
         if let Some(gate) = &*self.gate.lock().unwrap() {
             assert!(!gate.is_open(), "nothing may be submitted during a drain");
@@ -53,7 +53,7 @@ impl Quiesce for FakeDisk {
             // The lease thread may have real-time priority, so spinning would starve the other tests.
             std::thread::sleep(Duration::from_millis(1));
         }
-        Ok(Drained::default())
+        Ok(DrainResult::default())
     }
 
     fn close(&self) {
@@ -141,7 +141,7 @@ fn at_the_deadline_the_guest_stops_its_disks_are_drained_and_closed() {
     let disk = FakeDisk::opened();
     let guest = Guest::new(Some(SOON_NS), std::slice::from_ref(&disk));
     assert_eq!(guest.next(), LeaseChange::Expired);
-    assert!(guest.gate.holds(Stop::Lease) && !guest.disk_gate.is_open());
+    assert!(guest.gate.holds(StopReason::Lease) && !guest.disk_gate.is_open());
     assert_eq!(guest.next(), LeaseChange::Quiesced);
     assert_eq!(guest.lease.phase(), Phase::Quiesced);
     assert!(!disk.is_open());
@@ -200,7 +200,7 @@ fn a_guest_whose_disk_does_not_open_stays_stopped_until_it_does() {
     guest.confirm(5 * SECOND_NS).unwrap();
     assert_eq!(guest.next(), LeaseChange::Quiesced);
     assert!(!other.is_open(), "a disk that reopened is closed again");
-    assert!(guest.gate.holds(Stop::Lease));
+    assert!(guest.gate.holds(StopReason::Lease));
     disk.does_not_open.store(false, Ordering::SeqCst);
     guest.confirm(6 * SECOND_NS).unwrap();
     assert_eq!(guest.next(), LeaseChange::Resumed);
@@ -215,15 +215,15 @@ fn a_guest_waits_for_the_files_of_its_disks_and_for_no_longer_than_its_lease() {
     guest.expire_soon();
     // The files do not arrive before the deadline.
     assert_eq!(guest.next(), LeaseChange::Quiesced);
-    assert!(disk.wants.load(Ordering::SeqCst) > 0 && guest.gate.holds(Stop::Lease) && !disk.is_open());
+    assert!(disk.wants.load(Ordering::SeqCst) > 0 && guest.gate.holds(StopReason::Lease) && !disk.is_open());
 
     let wants = disk.wants.load(Ordering::SeqCst);
     guest.confirm(10 * SECOND_NS).unwrap();
     wait_until("the file request", || disk.wants.load(Ordering::SeqCst) > wants);
     assert_eq!(guest.lease.phase(), Phase::Reviving);
-    assert!(guest.gate.holds(Stop::Lease) && !guest.disk_gate.is_open());
+    assert!(guest.gate.holds(StopReason::Lease) && !guest.disk_gate.is_open());
     disk.is_handed.store(false, Ordering::SeqCst);
-    guest.lease.files_came();
+    guest.lease.notify_files_received();
     assert_eq!(guest.next(), LeaseChange::Resumed);
     assert!(disk.is_open() && guest.gate.is_open() && guest.disk_gate.is_open());
 }
@@ -235,10 +235,10 @@ fn a_machine_without_its_files_does_not_run_though_its_lease_is_valid() {
     let disk = Arc::new(FakeDisk::default());
     disk.is_handed.store(true, Ordering::SeqCst);
     guest.lease.guard_disks(vec![disk.clone()]);
-    assert!(guest.gate.holds(Stop::Lease) && !guest.disk_gate.is_open());
+    assert!(guest.gate.holds(StopReason::Lease) && !guest.disk_gate.is_open());
     wait_until("the file request", || disk.wants.load(Ordering::SeqCst) > 0);
     disk.is_handed.store(false, Ordering::SeqCst);
-    guest.lease.files_came();
+    guest.lease.notify_files_received();
     assert_eq!(guest.next(), LeaseChange::Resumed);
     assert!(disk.is_open() && guest.gate.is_open() && guest.disk_gate.is_open());
 }

@@ -11,7 +11,7 @@ use nix::poll::{PollTimeout, poll};
 
 use super::quiesce::Quiesce;
 use super::{Lease, LeaseChange, Phase};
-use crate::cpu::gate::Stop;
+use crate::cpu::gate::StopReason;
 use crate::event_notifier::readable;
 use crate::sandbox::Role;
 use crate::sys::raise_priority;
@@ -160,7 +160,7 @@ impl Lease {
             }
             state.phase = Phase::Valid;
             self.disk_gate.open();
-            self.gate.open(Stop::Lease);
+            self.gate.open(StopReason::Lease);
         }
         self.counters.resumed.add(1);
         (self.listener)(LeaseChange::Resumed);

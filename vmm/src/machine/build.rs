@@ -27,7 +27,7 @@ use super::layout::{
 use super::msi::KvmMsi;
 use super::open_device::{Connections, Frontend, PlugError};
 use super::smm::Smm;
-use super::{Endings, Machine};
+use super::{EndSender, Machine};
 use crate::acpi::{self, AcpiError};
 use crate::agent_channel::AgentChannel;
 use crate::boot::{self, Boot, BootError, BootFiles};
@@ -72,9 +72,9 @@ use crate::pci::profile::Profile;
 use crate::pci::topology::MAX_SLOTS;
 use crate::pci::{PciBus, PciError, PciMap, Topology};
 use crate::saved::header::{Shape, chosen_cpu};
-use crate::saved::parts::{GivenProcessor, LegacyParts, Parts};
+use crate::saved::parts::{GuestCpu, LegacyParts, Parts};
 use crate::saved::processor::Leaves;
-use crate::saved::session::Saves;
+use crate::saved::session::SaveManager;
 use crate::saved::vcpu::VcpuCapabilities;
 use crate::screen::Screen;
 use crate::smbios::{self, Board, SmbiosError};
@@ -163,25 +163,29 @@ pub struct Context {
     /// Set after a watchdog reset until the guest acknowledges it.
     pub watchdog_has_fired: Arc<AtomicBool>,
     pub lease: Arc<Lease>,
-    pub endings: Arc<Endings>,
+    pub endings: Arc<EndSender>,
     pub boot_time: Arc<BootTime>,
     pub exits: Arc<ExitCounters>,
-    pub saves: Arc<Saves>,
+    pub saves: Arc<SaveManager>,
     /// The per-vCPU CPUID of an incoming guest, which it keeps across resets.
     pub given_cpuid: OnceLock<Vec<CpuId>>,
 }
 
 /// How a machine starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Beginning {
+pub enum StartMode {
     /// Boot normally.
     Boot,
     /// Start with empty memory and closed disks, to receive a migrated or restored guest.
     Incoming,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `StartMode`")]
+pub use self::StartMode as Beginning;
+
 /// Builds a machine without starting it.
-pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, MachineError> {
+pub fn build(context: &Context, beginning: StartMode) -> Result<Machine, MachineError> {
     let config = &context.config;
     let layout = Layout::of(config.machine, config.memory_bytes, config.max_memory_bytes());
     let layout = layout.with_smm(config.secure_boot()).with_numa_nodes(config.numa_nodes);
@@ -200,11 +204,11 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
     let Hierarchy { bus, connections, fixed, graphics } =
         add_pci(context, &layout, &vm, &memory, smm.as_ref(), (&pio, &mmio), beginning)?;
     let entry = match (&context.boot, beginning) {
-        (Boot::Kernel(files), Beginning::Boot) => Some(load_guest(context, files, &memory, &layout)?),
-        (Boot::Kernel(_), Beginning::Incoming) => None,
+        (Boot::Kernel(files), StartMode::Boot) => Some(load_guest(context, files, &memory, &layout)?),
+        (Boot::Kernel(_), StartMode::Incoming) => None,
         (Boot::Firmware(firmware), beginning) => {
             firmware.map(&vm).map_err(BootError::from)?;
-            if beginning == Beginning::Boot {
+            if beginning == StartMode::Boot {
                 firmware.copy(&memory).map_err(BootError::from)?;
             }
             if let Some(variables) = &context.variables {
@@ -218,7 +222,7 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
                 writers.insert(variables::BASE, IMAGE_BYTES as u64, window)?;
             }
             if let Some(tpm) = &context.tpm {
-                if beginning == Beginning::Boot {
+                if beginning == StartMode::Boot {
                     tpm.turn_on()?;
                 }
                 mmio.insert(tpm::BASE, tpm::BYTES, Arc::new(Mutex::new(TpmWindow(Arc::clone(tpm)))))?;
@@ -321,11 +325,11 @@ fn shape(config: &VmmConfig) -> Shape {
     }
 }
 
-fn given_processor(vcpus: &[Vcpu], guest_cpuid: &Leaves) -> Result<GivenProcessor, KvmError> {
+fn given_processor(vcpus: &[Vcpu], guest_cpuid: &Leaves) -> Result<GuestCpu, KvmError> {
     let first = vcpus.first().ok_or(KvmError::Missing("a vCPU"))?;
     let tsc_khz = first.fd().get_tsc_khz().map_err(kvm::ioctl_failed("read the TSC frequency"))?;
     let cpuid = Leaves::from(first.cpuid()).with_arch_capabilities(guest_cpuid.arch_capabilities());
-    Ok(GivenProcessor { cpuid, tsc_khz })
+    Ok(GuestCpu { cpuid, tsc_khz })
 }
 
 /// The PCI bus, the resources for connecting hot-plugged devices, and the fixed functions.
@@ -354,7 +358,7 @@ fn add_pci(
     memory: &GuestMemory,
     smm: Option<&Arc<Smm>>,
     (pio, mmio): (&PioBus, &MmioBus),
-    beginning: Beginning,
+    beginning: StartMode,
 ) -> Result<Hierarchy, MachineError> {
     let [low, high] = layout.pci();
     let map = PciMap {
@@ -371,14 +375,14 @@ fn add_pci(
     let devices = context.devices.open_frontends(beginning)?;
     if let Some(lines) = connections.lines.as_ref().filter(|_| profile.is_version_2) {
         let ports = match beginning {
-            Beginning::Boot => profile.ports_for(&devices.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()),
+            StartMode::Boot => profile.ports_for(&devices.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()),
             // The restore hides the ports that the guest does not have.
-            Beginning::Incoming => profile.max_ports(),
+            StartMode::Incoming => profile.max_ports(),
         };
         topology.use_version_2(ports, Arc::clone(lines));
     }
     if profile.is_transitional {
-        topology.hand_ports_on();
+        topology.enable_io_forwarding();
     }
     if let Some(smm) = smm {
         topology.offer_smm(&(Arc::clone(smm) as _));
@@ -415,7 +419,7 @@ fn add_legacy_devices(
     vm: &Arc<KvmVm>,
     memory: &GuestMemory,
     pio: &PioBus,
-    beginning: Beginning,
+    beginning: StartMode,
 ) -> Result<LegacyParts, MachineError> {
     let power = Arc::clone(&context.endings);
     let insert = |port: u16, count: u64, device: Arc<Mutex<dyn PioDevice>>| pio.insert(u64::from(port), count, device);
@@ -447,7 +451,7 @@ fn add_legacy_devices(
     insert(PORT_PVPANIC, 1, pvpanic.clone())?;
     let generation =
         VmGeneration::new(memory.clone(), layout.generation(), Arc::clone(&pm), context.config.generation());
-    if beginning == Beginning::Boot {
+    if beginning == StartMode::Boot {
         generation.place()?;
     }
     Ok(LegacyParts { pm, clock, serial, reset, pvpanic, generation: Arc::new(generation), fw_cfg: None })

@@ -24,8 +24,8 @@ use std::time::Instant;
 use pnet_base::MacAddr;
 use vmm_control::{DeviceConfig, DeviceStatus, DiskConfig, NicConfig, Notice, VmmConfig};
 
-use super::build::Beginning;
-use super::inventory::{Inventory, Place, Plug, Refusal, Unplug};
+use super::build::StartMode;
+use super::inventory::{DeviceRejection, Inventory, Plug, SlotAssignment, Unplug};
 pub use super::open_device::OpenFiles;
 use super::open_device::{
     Backend, Connections, Frontend, Handle, Host, OpenDevice, PlugError, Storage, close_with_retry,
@@ -60,14 +60,14 @@ enum Event {
 }
 
 #[derive(Default)]
-struct State {
+struct DeviceManagerState {
     live: Option<CurrentMachine>,
     /// Machine generation, used to ignore slot events from earlier machines.
     machine: u64,
     /// Handles of the machine's devices, including those being unplugged.
-    handles: BTreeMap<Place, Handle>,
+    handles: BTreeMap<SlotAssignment, Handle>,
     /// Backends of the devices for the next machine.
-    backends: BTreeMap<Place, Backend>,
+    backends: BTreeMap<SlotAssignment, Backend>,
 }
 
 pub struct DeviceManager {
@@ -75,7 +75,7 @@ pub struct DeviceManager {
     /// The queue pairs wanted for each virtio NIC, if the machine type has multiqueue NICs.
     nic_queue_pairs: Option<u16>,
     inventory: Mutex<Inventory>,
-    state: Mutex<State>,
+    state: Mutex<DeviceManagerState>,
     machine_attached: Condvar,
     files_received: Condvar,
     /// Held while connecting or removing a device, and while detaching the machine.
@@ -97,7 +97,7 @@ impl DeviceManager {
     ) -> Result<Arc<Self>, Box<dyn std::error::Error>> {
         let inventory = Inventory::new(config)?;
         let mut taps = config.nics.iter().map(|nic| nic.id.clone()).zip(taps).collect();
-        let mut state = State::default();
+        let mut state = DeviceManagerState::default();
         for (place, device) in inventory.present() {
             if let Some(backend) = host.backend(&device, &mut taps, &mut files)? {
                 state.backends.insert(place, backend);
@@ -124,13 +124,13 @@ impl DeviceManager {
     // -- Requests from hostd: the response comes from the inventory, and other threads do the work.
 
     /// Reserves a slot for a disk and opens it in the background. Returns before the disk is attached.
-    pub fn plug_disk(self: &Arc<Self>, disk: DiskConfig, files: Vec<OwnedFd>) -> Result<DeviceStatus, Refusal> {
+    pub fn plug_disk(self: &Arc<Self>, disk: DiskConfig, files: Vec<OwnedFd>) -> Result<DeviceStatus, DeviceRejection> {
         let files = self.host.disk_files(&disk, files)?;
         self.plug(DeviceConfig::Disk(disk), Some(Backend::Files(files)))
     }
 
     /// Reserves a slot for a NIC and opens it in the background. If the NIC is already known, `tap` is closed.
-    pub fn plug_nic(self: &Arc<Self>, nic: NicConfig, tap: Option<OwnedFd>) -> Result<DeviceStatus, Refusal> {
+    pub fn plug_nic(self: &Arc<Self>, nic: NicConfig, tap: Option<OwnedFd>) -> Result<DeviceStatus, DeviceRejection> {
         self.plug_nic_with_queues(nic, tap.into_iter().collect())
     }
 
@@ -139,13 +139,13 @@ impl DeviceManager {
         self: &Arc<Self>,
         nic: NicConfig,
         queues: Vec<OwnedFd>,
-    ) -> Result<DeviceStatus, Refusal> {
+    ) -> Result<DeviceStatus, DeviceRejection> {
         self.plug(DeviceConfig::Nic(nic), (!queues.is_empty()).then_some(Backend::NewTap(queues)))
     }
 
-    fn plug(self: &Arc<Self>, device: DeviceConfig, backend: Option<Backend>) -> Result<DeviceStatus, Refusal> {
+    fn plug(self: &Arc<Self>, device: DeviceConfig, backend: Option<Backend>) -> Result<DeviceStatus, DeviceRejection> {
         if self.host.lease.phase() != Phase::Valid {
-            return Err(Refusal::LeaseOver);
+            return Err(DeviceRejection::LeaseOver);
         }
         let id = device.id().to_owned();
         // Read the status under the same lock, or a disk that fails immediately would be missing from the response.
@@ -156,20 +156,20 @@ impl DeviceManager {
         if let Plug::Open(place) = planned {
             let Some(backend) = backend else {
                 locked(&self.inventory).gone(place);
-                return Err(Refusal::NoTap);
+                return Err(DeviceRejection::NoTap);
             };
             let manager = Arc::clone(self);
             let task = move || manager.open_and_connect(place, &device, backend);
             if let Err(source) = Role::PlugOpen.spawn("", task) {
                 locked(&self.inventory).gone(place);
-                return Err(Refusal::Thread { id, source });
+                return Err(DeviceRejection::Thread { id, source });
             }
         }
         Ok(status)
     }
 
     /// Requests that the guest release a device or, with `force`, removes it.
-    pub fn unplug(&self, id: &str, force: bool) -> Result<DeviceStatus, Refusal> {
+    pub fn unplug(&self, id: &str, force: bool) -> Result<DeviceStatus, DeviceRejection> {
         let (what, status) = {
             let mut inventory = locked(&self.inventory);
             (inventory.unplug(id, force, Instant::now())?, inventory.device(id)?)
@@ -179,7 +179,7 @@ impl DeviceManager {
     }
 
     /// Sets a NIC's link up or down.
-    pub fn set_link(&self, nic: &str, up: bool) -> Result<(), Refusal> {
+    pub fn set_link(&self, nic: &str, up: bool) -> Result<(), DeviceRejection> {
         let slot = locked(&self.inventory).set_link(nic, up)?;
         let entry = self.handles().into_iter().find(|(place, _)| place.slot == slot);
         if let Some(nic) = entry.and_then(|(_, handle)| handle.nic())
@@ -192,10 +192,10 @@ impl DeviceManager {
     }
 
     /// Passes open files to a disk that is waiting for them.
-    pub fn hand_files(&self, disk: &str, files: Vec<OwnedFd>) -> Result<(), Refusal> {
+    pub fn hand_files(&self, disk: &str, files: Vec<OwnedFd>) -> Result<(), DeviceRejection> {
         let handle = self.storage().into_iter().find(|handle| handle.name() == disk);
-        handle.ok_or_else(|| Refusal::NotFound { id: disk.to_owned() })?.files().hand(files)?;
-        self.host.lease.files_came();
+        handle.ok_or_else(|| DeviceRejection::NotFound { id: disk.to_owned() })?.files().hand(files)?;
+        self.host.lease.notify_files_received();
         let _state_guard = locked(&self.state);
         self.files_received.notify_all();
         Ok(())
@@ -230,7 +230,7 @@ impl DeviceManager {
 
     // -- Calls from the machine
 
-    fn handles(&self) -> Vec<(Place, Handle)> {
+    fn handles(&self) -> Vec<(SlotAssignment, Handle)> {
         locked(&self.state).handles.iter().map(|(place, handle)| (*place, handle.clone())).collect()
     }
 
@@ -275,7 +275,7 @@ impl DeviceManager {
 
     /// Opens the devices for a new machine. An incoming guest's disks stay closed until
     /// [`open_disks`](Self::open_disks).
-    pub(super) fn open_frontends(&self, beginning: Beginning) -> Result<Vec<(u8, Frontend)>, PlugError> {
+    pub(super) fn open_frontends(&self, beginning: StartMode) -> Result<Vec<(u8, Frontend)>, PlugError> {
         let present = locked(&self.inventory).present();
         let mut devices = Vec::with_capacity(present.len());
         for (place, device) in present {
@@ -289,7 +289,7 @@ impl DeviceManager {
 
     #[doc(hidden)]
     #[deprecated(note = "returns only the virtio devices; `machine::build::build` connects all devices")]
-    pub fn open_all(&self, beginning: Beginning) -> Result<Vec<SlotDevice>, PlugError> {
+    pub fn open_all(&self, beginning: StartMode) -> Result<Vec<SlotDevice>, PlugError> {
         let virtio = |(slot, frontend)| match frontend {
             Frontend::Virtio(device) => Some((slot, device)),
             Frontend::Emulated(_) => None,
@@ -370,14 +370,14 @@ impl DeviceManager {
     }
 
     /// Publishes a device's handle, for stopping it, reading its metrics and setting its link state.
-    fn publish_handle(&self, place: Place, handle: Handle) {
+    fn publish_handle(&self, place: SlotAssignment, handle: Handle) {
         locked(&self.state).handles.insert(place, handle.clone());
         // Check after publishing, so that a concurrent request either finds the NIC or is seen here.
         self.keep_link_down(place, &handle);
     }
 
     /// Sets the link of a new or restored NIC down, if that was requested.
-    fn keep_link_down(&self, place: Place, handle: &Handle) {
+    fn keep_link_down(&self, place: SlotAssignment, handle: &Handle) {
         if let Some(nic) = handle.nic()
             && nic.is_link_up()
             && !locked(&self.inventory).link_is_up(place.slot)
@@ -398,9 +398,9 @@ impl DeviceManager {
     // -- Hot plug
 
     /// Body of the thread that hot-plugs one device.
-    fn open_and_connect(&self, place: Place, device: &DeviceConfig, backend: Backend) {
+    fn open_and_connect(&self, place: SlotAssignment, device: &DeviceConfig, backend: Backend) {
         let id = device.id().to_owned();
-        let opened = self.host.open(device, Some(backend), Beginning::Boot, self.nic_queue_pairs);
+        let opened = self.host.open(device, Some(backend), StartMode::Boot, self.nic_queue_pairs);
         let connected = opened.and_then(|opened| self.connect(place, opened));
         let wanted = locked(&self.inventory).is_wanted(place);
         match connected {
@@ -423,7 +423,7 @@ impl DeviceManager {
     }
 
     /// Inserts a device into its slot. Closes it and returns false if the hot plug was canceled.
-    fn connect(&self, place: Place, opened: OpenDevice) -> Result<bool, PlugError> {
+    fn connect(&self, place: SlotAssignment, opened: OpenDevice) -> Result<bool, PlugError> {
         let OpenDevice { device, handle } = opened;
         let connected = {
             let _connect_guard = self.hold();
@@ -510,7 +510,7 @@ impl DeviceManager {
     }
 
     /// Body of the thread that tears down one device.
-    fn end_device(&self, place: Place) {
+    fn end_device(&self, place: SlotAssignment) {
         let handle = locked(&self.state).handles.get(&place).cloned();
         // If the machine stops meanwhile, its teardown handles the device.
         let is_attached = || locked(&self.state).handles.contains_key(&place);

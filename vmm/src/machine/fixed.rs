@@ -14,7 +14,7 @@ use crate::devices::xhci::Xhci;
 use crate::pci::Topology;
 use crate::pci::profile::Profile;
 use crate::pci::topology::{BALLOON_DEVICE, CDROM_DEVICE, RNG_DEVICE, USB_DEVICE, WATCHDOG_DEVICE};
-use crate::virtio::{Place, VirtioDevice};
+use crate::virtio::{PciAttachment, VirtioDevice};
 
 /// Control and metrics handles of the fixed devices. None of them keeps guest memory alive.
 #[derive(Clone)]
@@ -50,7 +50,7 @@ pub(super) fn add(
     connections: &Connections,
 ) -> Result<FixedHandles, MachineError> {
     let integrate = |number: u8, device: Arc<dyn VirtioDevice>| {
-        let place = Place { is_integrated: true, pin: connections.pin(number) };
+        let place = PciAttachment { is_integrated: true, pin: connections.pin(number) };
         connections.create_function(Profile::of(&context.config), place, device)
     };
     let mut watchdog = None;

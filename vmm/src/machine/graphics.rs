@@ -12,7 +12,7 @@ use super::build::MachineError;
 use super::input::GuestInput;
 use super::kvm::KvmVm;
 use super::layout::{GSI_KEYBOARD, GSI_MOUSE};
-use super::picture::{PIECE_BYTES, Packed, SavedPicture};
+use super::picture::{CompressedPieces, PIECE_BYTES, SavedPicture};
 use crate::bus::{MmioBus, PioBus, PioDevice};
 use crate::devices::legacy::PowerControl;
 use crate::devices::ps2::{self, Ps2, SavedPs2};
@@ -20,7 +20,7 @@ use crate::devices::vga::{self, FRAMEBUFFER_BYTES, FramebufferSlot, Vga};
 use crate::devices::xhci::Xhci;
 use crate::pci::Topology;
 use crate::pci::topology::GRAPHICS_DEVICE;
-use crate::screen::{Damage, Pages, Shown};
+use crate::screen::{Damage, DisplayHandles, Pages};
 use crate::state::Version;
 use crate::sync::locked;
 
@@ -29,7 +29,7 @@ pub enum GraphicsError {
     #[error("the saved framebuffer is corrupt")]
     Picture,
     #[error(transparent)]
-    Keyboard(#[from] ps2::Overfull),
+    Keyboard(#[from] ps2::InvalidPs2State),
 }
 
 /// Graphics state that is saved in addition to the PCI function.
@@ -72,7 +72,7 @@ impl Graphics {
         };
         insert(vga::MODE_PORTS, Arc::new(Mutex::new(vga.mode_ports())))?;
         insert(vga::VGA_PORTS, Arc::new(Mutex::new(vga.vga_ports())))?;
-        mmio.insert(vga::OLD_MEMORY.0, vga::OLD_MEMORY.1, Arc::new(Mutex::new(vga.old_memory())))?;
+        mmio.insert(vga::LEGACY_WINDOW.0, vga::LEGACY_WINDOW.1, Arc::new(Mutex::new(vga.legacy_window())))?;
         insert((ps2::DATA_PORT, 1), Arc::new(Mutex::new(ps2.data_port())))?;
         insert((ps2::COMMAND_PORT, 1), Arc::new(Mutex::new(ps2.command_port())))?;
         let input = Arc::new(GuestInput::new(Arc::clone(&ps2) as _, tablet));
@@ -80,9 +80,9 @@ impl Graphics {
     }
 
     /// The display and input handles for VNC clients.
-    pub fn shown(&self) -> Shown {
+    pub fn shown(&self) -> DisplayHandles {
         let input = Arc::clone(&self.input) as _;
-        Shown { display: self.vga.display(), input, damage: Arc::clone(&self.framebuffer) as _ }
+        DisplayHandles { display: self.vga.display(), input, damage: Arc::clone(&self.framebuffer) as _ }
     }
 
     /// The framebuffer's host address range, which counts as guest memory and not as VMM overhead.
@@ -92,7 +92,7 @@ impl Graphics {
     }
 
     /// Compresses the framebuffer ahead of a save, to shorten the pause.
-    pub fn look_ahead(&self) {
+    pub fn prepare_save(&self) {
         let mut packed = locked(&self.framebuffer.packed);
         let mut piece = vec![0; PIECE_BYTES];
         for number in 0..PIECES {
@@ -101,8 +101,14 @@ impl Graphics {
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `prepare_save`")]
+    pub fn look_ahead(&self) {
+        self.prepare_save()
+    }
+
     pub fn save(&self) -> SavedGraphics {
-        self.look_ahead();
+        self.prepare_save();
         let picture = std::mem::take(&mut *locked(&self.framebuffer.packed)).into_saved();
         SavedGraphics { version: Version, keyboard: self.ps2.save(), picture }
     }
@@ -123,7 +129,7 @@ struct Framebuffer {
     memory: Arc<MmapRegion>,
     slot: Mutex<Slot>,
     /// The compressed framebuffer, while a save is in progress.
-    packed: Mutex<Packed>,
+    packed: Mutex<CompressedPieces>,
 }
 
 #[derive(Default)]

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use vmm_control::{ConfigError, DeviceKind, DeviceState, DeviceStatus, DiskConfig, ErrorCode, Fault, VmmConfig};
 
-use crate::devices::block::files::FilesRefusal;
+use crate::devices::block::files::FilesRejection;
 use crate::pci::topology::slot_address;
 
 /// Maximum of concurrent opens. With hung storage, each one blocks a thread.
@@ -24,7 +24,7 @@ pub const PRESS_SPACING: Duration = Duration::from_secs(6);
 
 /// The reason why a device request was rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum DeviceRejection {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error("no free slot for {id}")]
@@ -56,7 +56,7 @@ pub enum Refusal {
     #[error("the request has no tap; send its file descriptor with the request")]
     NoTap,
     #[error(transparent)]
-    Files(#[from] FilesRefusal),
+    Files(#[from] FilesRejection),
     #[error("cannot start a thread to open {id}")]
     Thread {
         id: String,
@@ -65,11 +65,15 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
+#[doc(hidden)]
+#[deprecated(note = "use `DeviceRejection`")]
+pub use self::DeviceRejection as Refusal;
+
+impl DeviceRejection {
     fn code(&self) -> ErrorCode {
         match self {
             Self::Config(_) | Self::Ambiguous { .. } | Self::NoNic { .. } | Self::NoTap => ErrorCode::BadRequest,
-            Self::Files(FilesRefusal::NotWanted { .. }) => ErrorCode::NotNow,
+            Self::Files(FilesRejection::NotWanted { .. }) => ErrorCode::NotNow,
             Self::Files(_) => ErrorCode::BadRequest,
             Self::NoSlot { .. } | Self::SlotTaken { .. } | Self::IdTaken { .. } => ErrorCode::Taken,
             Self::Leaving { .. } | Self::Coming { .. } | Self::TakenAway { .. } | Self::Busy | Self::LeaseOver => {
@@ -96,13 +100,17 @@ pub type Ticket = u64;
 
 /// Identifies one use of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct SlotAssignment {
     pub slot: u8,
     pub ticket: Ticket,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `SlotAssignment`")]
+pub use self::SlotAssignment as Place;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum PlugState {
     Opening { abandoned: bool },
     Present,
     Leaving { pressed: Option<Instant>, forced: bool },
@@ -112,7 +120,7 @@ enum State {
 struct Entry {
     config: DeviceConfig,
     ticket: Ticket,
-    state: State,
+    state: PlugState,
     /// A NIC's link state.
     link_up: bool,
 }
@@ -120,7 +128,7 @@ struct Entry {
 /// The action needed for a hot plug request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plug {
-    Open(Place),
+    Open(SlotAssignment),
     /// The request repeats an earlier one.
     Known,
 }
@@ -147,53 +155,53 @@ pub struct Inventory {
 
 impl Inventory {
     /// Assigns slots to a configuration's devices: first those with an explicit slot, then the others in order.
-    pub fn new(config: &VmmConfig) -> Result<Self, Refusal> {
+    pub fn new(config: &VmmConfig) -> Result<Self, DeviceRejection> {
         config.check_guest()?;
         let (named, others): (Vec<_>, Vec<_>) = config.devices().partition(|device| device.slot().is_some());
         let mut inventory = Self { bare: config.without_devices(), entries: BTreeMap::new(), tickets: 0 };
         for device in named.into_iter().chain(others) {
             let slot = inventory.find_slot(&device)?;
-            inventory.insert_entry(slot, device, State::Present);
+            inventory.insert_entry(slot, device, PlugState::Present);
         }
         Ok(inventory)
     }
 
-    fn insert_entry(&mut self, slot: u8, config: DeviceConfig, state: State) -> Place {
+    fn insert_entry(&mut self, slot: u8, config: DeviceConfig, state: PlugState) -> SlotAssignment {
         self.tickets += 1;
         let ticket = self.tickets;
         let link_up = !matches!(&config, DeviceConfig::Nic(nic) if nic.link_down);
         self.entries.insert(slot, Entry { config, ticket, state, link_up });
-        Place { slot, ticket }
+        SlotAssignment { slot, ticket }
     }
 
-    fn find_slot(&self, device: &DeviceConfig) -> Result<u8, Refusal> {
+    fn find_slot(&self, device: &DeviceConfig) -> Result<u8, DeviceRejection> {
         let Some(slot) = device.slot() else {
             let free = device.kind().slots_of(self.bare.machine).find(|slot| !self.entries.contains_key(slot));
-            return free.ok_or_else(|| Refusal::NoSlot { id: device.id().to_owned() });
+            return free.ok_or_else(|| DeviceRejection::NoSlot { id: device.id().to_owned() });
         };
         match self.entries.get(&slot) {
             None => Ok(slot),
-            Some(other) => Err(Refusal::SlotTaken { slot, other: other.config.id().to_owned() }),
+            Some(other) => Err(DeviceRejection::SlotTaken { slot, other: other.config.id().to_owned() }),
         }
     }
 
-    fn find(&self, id: &str) -> Result<u8, Refusal> {
+    fn find(&self, id: &str) -> Result<u8, DeviceRejection> {
         let mut found = self.entries.iter().filter(|(_, entry)| entry.config.id() == id).map(|(slot, _)| *slot);
         match (found.next(), found.next()) {
-            (None, _) => Err(Refusal::NotFound { id: id.to_owned() }),
+            (None, _) => Err(DeviceRejection::NotFound { id: id.to_owned() }),
             (Some(slot), None) => Ok(slot),
-            (Some(_), Some(_)) => Err(Refusal::Ambiguous { id: id.to_owned() }),
+            (Some(_), Some(_)) => Err(DeviceRejection::Ambiguous { id: id.to_owned() }),
         }
     }
 
-    fn at(&mut self, place: Place) -> Option<&mut Entry> {
+    fn at(&mut self, place: SlotAssignment) -> Option<&mut Entry> {
         self.entries.get_mut(&place.slot).filter(|entry| entry.ticket == place.ticket)
     }
 
     /// Registers a hot plug request. Idempotent: a repeated request returns [`Plug::Known`].
-    pub fn plug(&mut self, device: DeviceConfig) -> Result<Plug, Refusal> {
+    pub fn plug(&mut self, device: DeviceConfig) -> Result<Plug, DeviceRejection> {
         match self.find(device.id()) {
-            Err(Refusal::NotFound { .. }) => {}
+            Err(DeviceRejection::NotFound { .. }) => {}
             Err(other) => return Err(other),
             Ok(slot) => {
                 let id = || device.id().to_owned();
@@ -201,21 +209,21 @@ impl Inventory {
                 let same_slot = device.slot().is_none_or(|requested| requested == slot);
                 let same_device = |entry: &Entry| entry.config.clone().without_slot() == device.clone().without_slot();
                 return match self.entries.get(&slot) {
-                    Some(entry) if !same_slot || !same_device(entry) => Err(Refusal::IdTaken { id: id() }),
-                    Some(Entry { state: State::Leaving { .. } | State::Opening { abandoned: true }, .. }) => {
-                        Err(Refusal::Leaving { id: id() })
-                    }
+                    Some(entry) if !same_slot || !same_device(entry) => Err(DeviceRejection::IdTaken { id: id() }),
+                    Some(Entry {
+                        state: PlugState::Leaving { .. } | PlugState::Opening { abandoned: true }, ..
+                    }) => Err(DeviceRejection::Leaving { id: id() }),
                     _ => Ok(Plug::Known),
                 };
             }
         }
         let slot = self.find_slot(&device)?;
         self.with(&device).check_guest()?;
-        let opening = self.entries.values().filter(|entry| matches!(entry.state, State::Opening { .. }));
+        let opening = self.entries.values().filter(|entry| matches!(entry.state, PlugState::Opening { .. }));
         if opening.count() >= MAX_OPENING {
-            return Err(Refusal::Busy);
+            return Err(DeviceRejection::Busy);
         }
-        Ok(Plug::Open(self.insert_entry(slot, device, State::Opening { abandoned: false })))
+        Ok(Plug::Open(self.insert_entry(slot, device, PlugState::Opening { abandoned: false })))
     }
 
     /// Records a disk's new files, so that the next machine opens them.
@@ -236,33 +244,33 @@ impl Inventory {
     }
 
     /// Marks a device as opened and ready to connect. Returns false if the hot plug was canceled.
-    pub fn opened(&mut self, place: Place) -> bool {
+    pub fn opened(&mut self, place: SlotAssignment) -> bool {
         let wanted = self.is_wanted(place);
         if let Some(entry) = self.at(place).filter(|_| wanted) {
-            entry.state = State::Present;
+            entry.state = PlugState::Present;
         }
         wanted
     }
 
     /// Whether no unplug has been requested since the hot plug.
-    pub fn is_wanted(&self, place: Place) -> bool {
+    pub fn is_wanted(&self, place: SlotAssignment) -> bool {
         let entry = self.entries.get(&place.slot).filter(|entry| entry.ticket == place.ticket);
-        entry.is_some_and(|entry| matches!(entry.state, State::Opening { abandoned: false } | State::Present))
+        entry.is_some_and(|entry| matches!(entry.state, PlugState::Opening { abandoned: false } | PlugState::Present))
     }
 
     /// Registers a hot unplug request.
-    pub fn unplug(&mut self, id: &str, force: bool, now: Instant) -> Result<Unplug, Refusal> {
+    pub fn unplug(&mut self, id: &str, force: bool, now: Instant) -> Result<Unplug, DeviceRejection> {
         let slot = self.find(id)?;
         let Some(entry) = self.entries.get_mut(&slot) else {
-            return Err(Refusal::NotFound { id: id.to_owned() });
+            return Err(DeviceRejection::NotFound { id: id.to_owned() });
         };
         let (pressed, forced) = match entry.state {
-            State::Opening { .. } => {
-                entry.state = State::Opening { abandoned: true };
+            PlugState::Opening { .. } => {
+                entry.state = PlugState::Opening { abandoned: true };
                 return Ok(Unplug::Wait);
             }
-            State::Present => (None, force),
-            State::Leaving { pressed, forced } => (pressed, forced || force),
+            PlugState::Present => (None, force),
+            PlugState::Leaving { pressed, forced } => (pressed, forced || force),
         };
         let just_pressed = pressed.is_some_and(|pressed| now.saturating_duration_since(pressed) < PRESS_SPACING);
         let (what, pressed) = match (force, just_pressed) {
@@ -270,25 +278,25 @@ impl Inventory {
             (false, true) => (Unplug::Wait, pressed),
             (false, false) => (Unplug::Ask(slot), Some(now)),
         };
-        entry.state = State::Leaving { pressed, forced };
+        entry.state = PlugState::Leaving { pressed, forced };
         Ok(what)
     }
 
     /// Marks a device as leaving, because the restored state has a pending removal or the guest ejected it.
-    pub fn leaves(&mut self, slot: u8) -> Option<Place> {
+    pub fn leaves(&mut self, slot: u8) -> Option<SlotAssignment> {
         let entry = self.entries.get_mut(&slot)?;
-        if entry.state == State::Present {
-            entry.state = State::Leaving { pressed: None, forced: false };
+        if entry.state == PlugState::Present {
+            entry.state = PlugState::Leaving { pressed: None, forced: false };
         }
-        matches!(entry.state, State::Leaving { .. }).then_some(Place { slot, ticket: entry.ticket })
+        matches!(entry.state, PlugState::Leaving { .. }).then_some(SlotAssignment { slot, ticket: entry.ticket })
     }
 
     /// The pending unplug actions, to issue when a machine starts with these devices.
     pub fn leaving(&self) -> Vec<Unplug> {
         let leaving = |(slot, entry): (&u8, &Entry)| match entry.state {
-            State::Leaving { forced: true, .. } => Some(Unplug::Pull(*slot)),
-            State::Leaving { forced: false, .. } => Some(Unplug::Ask(*slot)),
-            State::Opening { .. } | State::Present => None,
+            PlugState::Leaving { forced: true, .. } => Some(Unplug::Pull(*slot)),
+            PlugState::Leaving { forced: false, .. } => Some(Unplug::Ask(*slot)),
+            PlugState::Opening { .. } | PlugState::Present => None,
         };
         self.entries.iter().filter_map(leaving).collect()
     }
@@ -296,53 +304,58 @@ impl Inventory {
     /// Records that the guest declined to release a device, and returns its id.
     pub fn kept(&mut self, slot: u8) -> Option<String> {
         let entry = self.entries.get_mut(&slot)?;
-        if !matches!(entry.state, State::Leaving { .. }) {
+        if !matches!(entry.state, PlugState::Leaving { .. }) {
             return None;
         }
-        entry.state = State::Present;
+        entry.state = PlugState::Present;
         Some(entry.config.id().to_owned())
     }
 
     /// Removes a device and returns its id, unless the slot has been reused.
-    pub fn gone(&mut self, place: Place) -> Option<String> {
+    pub fn gone(&mut self, place: SlotAssignment) -> Option<String> {
         self.at(place)?;
         self.entries.remove(&place.slot).map(|entry| entry.config.id().to_owned())
     }
 
     /// Removes and returns the devices being unplugged. Called on reset, after which the guest no longer uses them.
-    pub fn drop_leaving(&mut self) -> Vec<(Place, String)> {
-        let leaving = self.entries.iter().filter(|(_, entry)| matches!(entry.state, State::Leaving { .. }));
-        let places: Vec<_> = leaving.map(|(slot, entry)| Place { slot: *slot, ticket: entry.ticket }).collect();
+    pub fn drop_leaving(&mut self) -> Vec<(SlotAssignment, String)> {
+        let leaving = self.entries.iter().filter(|(_, entry)| matches!(entry.state, PlugState::Leaving { .. }));
+        let places: Vec<_> =
+            leaving.map(|(slot, entry)| SlotAssignment { slot: *slot, ticket: entry.ticket }).collect();
         places.into_iter().filter_map(|place| Some((place, self.gone(place)?))).collect()
     }
 
     /// Checks that no hot plug or forced unplug is in progress.
-    pub fn check_settled(&self) -> Result<(), Refusal> {
+    pub fn check_settled(&self) -> Result<(), DeviceRejection> {
         for entry in self.entries.values() {
             let id = || entry.config.id().to_owned();
             match entry.state {
-                State::Opening { abandoned: false } => return Err(Refusal::Coming { id: id() }),
-                State::Leaving { forced: true, .. } => return Err(Refusal::TakenAway { id: id() }),
+                PlugState::Opening { abandoned: false } => return Err(DeviceRejection::Coming { id: id() }),
+                PlugState::Leaving { forced: true, .. } => return Err(DeviceRejection::TakenAway { id: id() }),
                 // A canceled hot plug never reaches the guest.
-                State::Opening { abandoned: true } | State::Present | State::Leaving { forced: false, .. } => {}
+                PlugState::Opening { abandoned: true }
+                | PlugState::Present
+                | PlugState::Leaving { forced: false, .. } => {}
             }
         }
         Ok(())
     }
 
     /// The devices that a new machine is built with.
-    pub fn present(&self) -> Vec<(Place, DeviceConfig)> {
-        let present = self.entries.iter().filter(|(_, entry)| !matches!(entry.state, State::Opening { .. }));
-        present.map(|(slot, entry)| (Place { slot: *slot, ticket: entry.ticket }, entry.config.clone())).collect()
+    pub fn present(&self) -> Vec<(SlotAssignment, DeviceConfig)> {
+        let present = self.entries.iter().filter(|(_, entry)| !matches!(entry.state, PlugState::Opening { .. }));
+        present
+            .map(|(slot, entry)| (SlotAssignment { slot: *slot, ticket: entry.ticket }, entry.config.clone()))
+            .collect()
     }
 
     /// Records a NIC's link state and returns its slot.
-    pub fn set_link(&mut self, nic: &str, up: bool) -> Result<u8, Refusal> {
+    pub fn set_link(&mut self, nic: &str, up: bool) -> Result<u8, DeviceRejection> {
         let is_this = |entry: &Entry| entry.config.kind() == DeviceKind::Nic && entry.config.id() == nic;
         let Some((slot, entry)) = self.entries.iter_mut().find(|(_, entry)| is_this(entry)) else {
             let id = nic.to_owned();
             let is_disk = self.entries.values().any(|entry| entry.config.id() == nic);
-            return Err(if is_disk { Refusal::NoNic { id } } else { Refusal::NotFound { id } });
+            return Err(if is_disk { DeviceRejection::NoNic { id } } else { DeviceRejection::NotFound { id } });
         };
         entry.link_up = up;
         Ok(*slot)
@@ -352,10 +365,10 @@ impl Inventory {
         self.entries.get(&slot).is_none_or(|entry| entry.link_up)
     }
 
-    pub fn device(&self, id: &str) -> Result<DeviceStatus, Refusal> {
+    pub fn device(&self, id: &str) -> Result<DeviceStatus, DeviceRejection> {
         let slot = self.find(id)?;
         let found = self.status().into_iter().find(|device| device.slot == slot);
-        found.ok_or_else(|| Refusal::NotFound { id: id.to_owned() })
+        found.ok_or_else(|| DeviceRejection::NotFound { id: id.to_owned() })
     }
 
     pub fn status(&self) -> Vec<DeviceStatus> {
@@ -366,9 +379,9 @@ impl Inventory {
                 slot: *slot,
                 address: slot_address(*slot)?.to_string(),
                 state: match entry.state {
-                    State::Opening { abandoned: false } => DeviceState::Plugging,
-                    State::Present => DeviceState::Present,
-                    State::Leaving { .. } | State::Opening { abandoned: true } => DeviceState::Unplugging,
+                    PlugState::Opening { abandoned: false } => DeviceState::Plugging,
+                    PlugState::Present => DeviceState::Present,
+                    PlugState::Leaving { .. } | PlugState::Opening { abandoned: true } => DeviceState::Unplugging,
                 },
                 link_up: (entry.config.kind() == DeviceKind::Nic).then_some(entry.link_up),
             })

@@ -54,7 +54,7 @@ fn slots(inventory: &Inventory) -> Vec<(String, u8)> {
     inventory.status().into_iter().map(|device| (device.id, device.slot)).collect()
 }
 
-fn place(plug: Result<Plug, Refusal>) -> Place {
+fn place(plug: Result<Plug, DeviceRejection>) -> SlotAssignment {
     match plug.unwrap() {
         Plug::Open(place) => place,
         Plug::Known => panic!("expected a new device"),
@@ -128,7 +128,7 @@ fn concurrent_opens_are_limited() {
     for i in 1..MAX_OPENING {
         place(inventory.plug(a_disk(&format!("d{i}"))));
     }
-    assert!(matches!(inventory.plug(a_disk("more")), Err(Refusal::Busy)));
+    assert!(matches!(inventory.plug(a_disk("more")), Err(DeviceRejection::Busy)));
     assert_eq!(inventory.plug(a_disk("d0")).unwrap(), Plug::Known);
     assert!(inventory.opened(first));
     place(inventory.plug(a_disk("more")));
@@ -144,7 +144,7 @@ fn an_unplug_presses_the_button_once_in_six_seconds() {
     assert_eq!(inventory.unplug("a", false, later(5)).unwrap(), Unplug::Wait, "a second press would cancel the first");
     assert_eq!(inventory.unplug("a", false, later(6)).unwrap(), Unplug::Ask(1));
     assert_eq!(inventory.unplug("a", true, later(6)).unwrap(), Unplug::Pull(1));
-    assert!(matches!(inventory.plug(a_disk("a")), Err(Refusal::Leaving { .. })));
+    assert!(matches!(inventory.plug(a_disk("a")), Err(DeviceRejection::Leaving { .. })));
     assert_eq!(inventory.kept(1), Some("a".to_owned()));
     assert_eq!((inventory.kept(1), state(&inventory, "a")), (None, Some(DeviceState::Present)));
     assert_eq!(inventory.unplug("a", false, later(7)).unwrap(), Unplug::Ask(1), "a new request presses again");
@@ -158,10 +158,10 @@ fn unplug_during_open_cancels_the_plug() {
         assert_eq!(inventory.unplug("a", force, Instant::now()).unwrap(), Unplug::Wait);
     }
     assert_eq!(state(&inventory, "a"), Some(DeviceState::Unplugging));
-    assert!(matches!(inventory.plug(a_disk("a")), Err(Refusal::Leaving { .. })));
+    assert!(matches!(inventory.plug(a_disk("a")), Err(DeviceRejection::Leaving { .. })));
     assert!(!inventory.opened(place) && inventory.present().is_empty());
     assert_eq!(inventory.gone(place), Some("a".to_owned()));
-    assert!(matches!(inventory.unplug("a", false, Instant::now()), Err(Refusal::NotFound { .. })));
+    assert!(matches!(inventory.unplug("a", false, Instant::now()), Err(DeviceRejection::NotFound { .. })));
 }
 
 #[test]
@@ -190,16 +190,16 @@ fn reset_completes_pending_unplugs() {
 #[test]
 fn disk_and_nic_with_same_id_are_distinguished_where_possible() {
     let mut inventory = Inventory::new(&config(&[disk("x", None)], &[nic("x", 1, None)])).unwrap();
-    assert!(matches!(inventory.unplug("x", false, Instant::now()), Err(Refusal::Ambiguous { .. })));
+    assert!(matches!(inventory.unplug("x", false, Instant::now()), Err(DeviceRejection::Ambiguous { .. })));
     assert_eq!(inventory.set_link("x", false).unwrap(), LAST_SLOT);
     assert!(!inventory.link_is_up(LAST_SLOT) && inventory.link_is_up(1));
     let mut inventory = Inventory::new(&config(&[disk("x", None)], &[])).unwrap();
-    assert!(matches!(inventory.set_link("x", false), Err(Refusal::NoNic { .. })));
-    assert!(matches!(inventory.set_link("y", false), Err(Refusal::NotFound { .. })));
+    assert!(matches!(inventory.set_link("x", false), Err(DeviceRejection::NoNic { .. })));
+    assert!(matches!(inventory.set_link("y", false), Err(DeviceRejection::NotFound { .. })));
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum InventoryAction {
     PlugDisk(u8, Option<u8>),
     PlugNic(u8, Option<u8>),
     Unplug(u8, bool),
@@ -209,17 +209,17 @@ enum Step {
     Reset,
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<InventoryAction>> {
     let slot = prop::option::weighted(0.3, any::<u8>().prop_map(|slot| slot % (LAST_SLOT + 3)));
     let id = 0u8..40;
     let step = prop_oneof![
-        4 => (id.clone(), slot.clone()).prop_map(|(id, slot)| Step::PlugDisk(id, slot)),
-        2 => (id.clone(), slot).prop_map(|(id, slot)| Step::PlugNic(id, slot)),
-        2 => (id, any::<bool>()).prop_map(|(id, force)| Step::Unplug(id, force)),
-        4 => (0usize..64).prop_map(Step::Opened),
-        2 => (0usize..64).prop_map(Step::Gone),
-        1 => any::<u8>().prop_map(Step::Kept),
-        1 => Just(Step::Reset),
+        4 => (id.clone(), slot.clone()).prop_map(|(id, slot)| InventoryAction::PlugDisk(id, slot)),
+        2 => (id.clone(), slot).prop_map(|(id, slot)| InventoryAction::PlugNic(id, slot)),
+        2 => (id, any::<bool>()).prop_map(|(id, force)| InventoryAction::Unplug(id, force)),
+        4 => (0usize..64).prop_map(InventoryAction::Opened),
+        2 => (0usize..64).prop_map(InventoryAction::Gone),
+        1 => any::<u8>().prop_map(InventoryAction::Kept),
+        1 => Just(InventoryAction::Reset),
     ];
     prop::collection::vec(step, 0..120)
 }
@@ -230,30 +230,30 @@ proptest! {
     #[test]
     fn inventory_invariants_always_hold(steps in steps()) {
         let mut inventory = Inventory::new(&config(&[disk("boot", None)], &[])).unwrap();
-        let mut places: Vec<Place> = Vec::new();
+        let mut places: Vec<SlotAssignment> = Vec::new();
         for step in steps {
             let before = inventory.status();
             match step {
-                Step::PlugDisk(id, slot) => {
+                InventoryAction::PlugDisk(id, slot) => {
                     if let Ok(Plug::Open(place)) = inventory.plug(DeviceConfig::Disk(disk(&format!("d{id}"), slot))) {
                         prop_assert!(slot.is_none_or(|slot| slot == place.slot));
                         places.push(place);
                     }
                 }
-                Step::PlugNic(id, slot) => {
+                InventoryAction::PlugNic(id, slot) => {
                     if let Ok(Plug::Open(place)) = inventory.plug(DeviceConfig::Nic(nic(&format!("n{id}"), id, slot))) {
                         places.push(place);
                     }
                 }
-                Step::Unplug(id, force) => drop(inventory.unplug(&format!("d{id}"), force, Instant::now())),
-                Step::Opened(at) => if let Some(place) = places.get(at) {
+                InventoryAction::Unplug(id, force) => drop(inventory.unplug(&format!("d{id}"), force, Instant::now())),
+                InventoryAction::Opened(at) => if let Some(place) = places.get(at) {
                     inventory.opened(*place);
                 },
-                Step::Gone(at) => if let Some(place) = places.get(at) {
+                InventoryAction::Gone(at) => if let Some(place) = places.get(at) {
                     inventory.gone(*place);
                 },
-                Step::Kept(slot) => drop(inventory.kept(slot)),
-                Step::Reset => drop(inventory.drop_leaving()),
+                InventoryAction::Kept(slot) => drop(inventory.kept(slot)),
+                InventoryAction::Reset => drop(inventory.drop_leaving()),
             }
             let after = inventory.status();
             let slots: BTreeSet<u8> = after.iter().map(|device| device.slot).collect();

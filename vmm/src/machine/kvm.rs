@@ -18,7 +18,7 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 use super::layout::{KVM_IDENTITY_MAP, KVM_TSS, LAPIC_BASE, VGA_HOLE, Window};
 use crate::firmware::smi::SmiSink;
 use crate::incident::NmiSink;
-use crate::interrupt::{Bell, IoEvents, IrqLine, LevelLine};
+use crate::interrupt::{DoorbellAccess, IoEvents, IrqLine, LevelLine};
 use crate::memory::GuestMemory;
 use crate::saved::frame::PAGE_BYTES;
 
@@ -226,12 +226,18 @@ impl KvmVm {
     }
 
     /// Releases the firmware's resident pages, which are rarely needed after boot. A later read faults them back in.
-    pub fn let_go_of_rom(&self) {
+    pub fn release_rom_pages(&self) {
         if let Some(rom) = self.rom.get() {
             // SAFETY: the mapping is file-backed and read-only, so later reads return the same data. Pages that stay
             // resident are harmless.
             let _ = unsafe { madvise(rom.as_ptr().cast(), rom.size(), Advice::LinuxDontNeed) };
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `release_rom_pages`")]
+    pub fn let_go_of_rom(&self) {
+        self.release_rom_pages()
     }
 
     /// Enables or disables dirty page logging for `memory`, which must be this guest's. Enable it only during pre-copy,
@@ -351,18 +357,24 @@ impl SmiSink for KvmVm {
 }
 
 impl IoEvents for KvmVm {
-    fn register(&self, bell: Bell, fd: &EventFd) -> io::Result<()> {
+    fn register(&self, bell: DoorbellAccess, fd: &EventFd) -> io::Result<()> {
         match bell {
-            Bell::Memory(address) => self.fd.register_ioevent(fd, &IoEventAddress::Mmio(address), NoDatamatch),
-            Bell::Port(port, value) => self.fd.register_ioevent(fd, &IoEventAddress::Pio(port.into()), value),
+            DoorbellAccess::Memory(address) => {
+                self.fd.register_ioevent(fd, &IoEventAddress::Mmio(address), NoDatamatch)
+            }
+            DoorbellAccess::Port(port, value) => self.fd.register_ioevent(fd, &IoEventAddress::Pio(port.into()), value),
         }
         .map_err(to_io)
     }
 
-    fn unregister(&self, bell: Bell, fd: &EventFd) -> io::Result<()> {
+    fn unregister(&self, bell: DoorbellAccess, fd: &EventFd) -> io::Result<()> {
         match bell {
-            Bell::Memory(address) => self.fd.unregister_ioevent(fd, &IoEventAddress::Mmio(address), NoDatamatch),
-            Bell::Port(port, value) => self.fd.unregister_ioevent(fd, &IoEventAddress::Pio(port.into()), value),
+            DoorbellAccess::Memory(address) => {
+                self.fd.unregister_ioevent(fd, &IoEventAddress::Mmio(address), NoDatamatch)
+            }
+            DoorbellAccess::Port(port, value) => {
+                self.fd.unregister_ioevent(fd, &IoEventAddress::Pio(port.into()), value)
+            }
         }
         .map_err(to_io)
     }

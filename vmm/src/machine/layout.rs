@@ -19,7 +19,7 @@
 use vmm_control::MachineType;
 
 use crate::cpu::model::MIN_ADDRESS_BITS;
-use crate::devices::vga::OLD_MEMORY;
+use crate::devices::vga::LEGACY_WINDOW;
 use crate::pci::smram::TSEG_BYTES;
 
 /// The last 1 KiB below the legacy hole is reserved for BIOS data.
@@ -31,7 +31,7 @@ pub const VM_GENERATION_ID: u64 = 0xe_f000;
 pub const SMBIOS_START: u64 = 0xf_0000;
 pub const HIGH_MEMORY_START: u64 = 0x10_0000;
 /// The legacy VGA window. Only device DMA reaches the RAM behind it, so that RAM stays empty.
-pub const VGA_HOLE: Window = Window { base: OLD_MEMORY.0, size: OLD_MEMORY.1 };
+pub const VGA_HOLE: Window = Window { base: LEGACY_WINDOW.0, size: LEGACY_WINDOW.1 };
 /// A constant, 1 GiB aligned split: huge pages fit, and the 32-bit map does not depend on the guest's size.
 pub const RAM_BELOW_4G_MAX: u64 = 0x8000_0000;
 

@@ -34,7 +34,7 @@ use kvm_bindings::CpuId;
 use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
 use vmm_control::PanicKind;
 
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::cpu::vcpu::{Vcpu, VcpuEvent, VcpuEvents};
 use crate::devices::legacy::pm::PowerManagement;
 use crate::devices::legacy::serial::SerialPort;
@@ -44,12 +44,16 @@ use crate::lease::quiesce::QuiesceError;
 use crate::sandbox::Role;
 use crate::saved::parts::{Parts, PartsError};
 use crate::saved::payload::Payloads;
-use crate::saved::session::Saves;
+use crate::saved::session::SaveManager;
 use crate::screen::Screen;
 use crate::sync::locked;
 
-pub use build::{Beginning, Context, MachineError, build};
+pub use build::{Context, MachineError, StartMode, build};
 pub use fixed::FixedHandles;
+
+#[doc(hidden)]
+#[deprecated(note = "use `StartMode`")]
+pub use self::StartMode as Beginning;
 
 /// Timeout for draining disk I/O when a machine is torn down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +62,7 @@ const ENDING_QUEUE_LEN: usize = 64;
 
 /// The reason why a machine stops. The first one reported wins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ending {
+pub enum EndReason {
     Reset,
     GuestPoweredOff,
     /// Requested externally, over the control socket or by a signal.
@@ -70,58 +74,70 @@ pub enum Ending {
     Fault(String),
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `EndReason`")]
+pub use self::EndReason as Ending;
+
 /// The channel through which vCPUs, devices and the control thread request the end of the machine. Never blocks.
-pub struct Endings {
-    sender: SyncSender<Ending>,
+pub struct EndSender {
+    sender: SyncSender<EndReason>,
     gate: Arc<RunGate>,
 }
 
-impl Endings {
-    pub fn new(gate: Arc<RunGate>) -> (Arc<Self>, EndingsReceiver) {
+#[doc(hidden)]
+#[deprecated(note = "use `EndSender`")]
+pub use self::EndSender as Endings;
+
+impl EndSender {
+    pub fn new(gate: Arc<RunGate>) -> (Arc<Self>, EndReceiver) {
         let (sender, receiver) = sync_channel(ENDING_QUEUE_LEN);
-        (Arc::new(Self { sender, gate }), EndingsReceiver(receiver))
+        (Arc::new(Self { sender, gate }), EndReceiver(receiver))
     }
 
     /// Stops the vCPUs before their next instruction and notifies the owner.
-    pub fn post(&self, ending: Ending) {
-        self.gate.shut(Stop::End);
+    pub fn post(&self, ending: EndReason) {
+        self.gate.shut(StopReason::End);
         // If the queue is full, the machine is already stopping.
         let _ = self.sender.try_send(ending);
     }
 }
 
-impl PowerControl for Endings {
+impl PowerControl for EndSender {
     fn request(&self, request: PowerRequest) {
         self.post(match request {
-            PowerRequest::Reset => Ending::Reset,
-            PowerRequest::PowerOff => Ending::GuestPoweredOff,
+            PowerRequest::Reset => EndReason::Reset,
+            PowerRequest::PowerOff => EndReason::GuestPoweredOff,
         });
     }
 }
 
-impl VcpuEvents for Endings {
+impl VcpuEvents for EndSender {
     fn report(&self, event: VcpuEvent) {
         self.post(match event {
-            VcpuEvent::Reset => Ending::Reset,
-            VcpuEvent::PowerOff => Ending::GuestPoweredOff,
-            VcpuEvent::Fault(what) => Ending::Fault(what),
+            VcpuEvent::Reset => EndReason::Reset,
+            VcpuEvent::PowerOff => EndReason::GuestPoweredOff,
+            VcpuEvent::Fault(what) => EndReason::Fault(what),
         });
     }
 }
 
 /// The receiving end, held by the machine's owner.
-pub struct EndingsReceiver(Receiver<Ending>);
+pub struct EndReceiver(Receiver<EndReason>);
 
-impl EndingsReceiver {
-    pub fn wait(&self) -> Result<Ending, RecvError> {
+#[doc(hidden)]
+#[deprecated(note = "use `EndReceiver`")]
+pub use self::EndReceiver as EndingsReceiver;
+
+impl EndReceiver {
+    pub fn wait(&self) -> Result<EndReason, RecvError> {
         self.0.recv()
     }
 
     /// Discards the endings of the previous machine. Returns a pending power-off request, which applies across resets.
-    pub fn drain(&self) -> Option<Ending> {
+    pub fn drain(&self) -> Option<EndReason> {
         let mut kept = None;
         while let Ok(ending) = self.0.try_recv() {
-            if ending == Ending::PoweredOff {
+            if ending == EndReason::PoweredOff {
                 kept = Some(ending);
             }
         }
@@ -135,7 +151,7 @@ pub struct Machine {
     parts: Arc<Parts>,
     vcpus: Vec<Vcpu>,
     threads: Vec<JoinHandle<()>>,
-    saves: Arc<Saves>,
+    saves: Arc<SaveManager>,
     fixed: FixedHandles,
     nmi: Arc<dyn NmiSink>,
     /// The graphical console, used if the machine boots firmware.
@@ -197,7 +213,7 @@ impl Machine {
     pub fn start(&mut self) -> Result<(), MachineError> {
         self.screen.show(self.parts.graphics.as_ref().map(|graphics| graphics.shown()));
         let (ready, is_ready) = sync_channel(self.vcpus.len());
-        self.parts.shared.gate.open(Stop::End);
+        self.parts.shared.gate.open(StopReason::End);
         let count = self.vcpus.len();
         for (index, vcpu) in self.vcpus.drain(..).enumerate() {
             let ready = ready.clone();
@@ -223,7 +239,7 @@ impl Machine {
     /// Stops the vCPUs and drains all I/O. Returns true if no request is left in the kernel, and false if storage does
     /// not respond. The guest's memory stays mapped until the last request completes.
     pub fn stop(&mut self) -> bool {
-        self.parts.shared.gate.shut(Stop::End);
+        self.parts.shared.gate.shut(StopReason::End);
         // Abort any save first, because it uses the vCPUs and the disks.
         self.saves.give_up();
         self.screen.show(None);

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use pnet_base::MacAddr;
 use vmm_control::{DeviceConfig, DiskBus, DiskConfig, NicConfig, NicModel, Notice};
 
-use super::build::Beginning;
+use super::build::StartMode;
 use crate::cpu::gate::RunGate;
 use crate::devices::block::config::ScsiIdentity;
-use crate::devices::block::files::{FilesRefusal, OnWant};
+use crate::devices::block::files::{FileRequestCallback, FilesRejection};
 use crate::devices::block::profile::DiskProfile;
 use crate::devices::block::{Block, BlockConfig, BlockError, BlockHandle, DiskFaults, DiskFiles};
 use crate::devices::net::{KernelTap, Net, NetConfig, NetError, NetHandle, TapError};
@@ -31,7 +31,7 @@ use crate::pci::profile::Profile;
 use crate::pci::{PciError, SharedFunction};
 use crate::saved::header::{DeviceShape, DiskShape, NicShape};
 use crate::virtio::pci::TransportError;
-use crate::virtio::{Place, VirtioDevice, VirtioPci};
+use crate::virtio::{PciAttachment, VirtioDevice, VirtioPci};
 
 /// Timeout of one attempt to drain an unplugged disk, and the delay before the next attempt.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ pub enum PlugError {
 /// A disk's virtio device, and the handle for stopping it and reading its metrics.
 pub type OpenDisk = (Arc<dyn VirtioDevice>, Arc<BlockHandle>);
 /// Opens a disk or, for an incoming guest, only inspects it. May block on storage indefinitely.
-pub type DiskOpener = Box<dyn Fn(&DiskConfig, Arc<DiskFiles>, Beginning) -> Result<OpenDisk, BlockError> + Send + Sync>;
+pub type DiskOpener = Box<dyn Fn(&DiskConfig, Arc<DiskFiles>, StartMode) -> Result<OpenDisk, BlockError> + Send + Sync>;
 
 /// Open disk files, by disk id.
 pub type OpenFiles = BTreeMap<String, Vec<OwnedFd>>;
@@ -113,15 +113,15 @@ impl Host {
             let (gate, faults) = (Arc::clone(&gate), Arc::clone(&faults));
             let (config, identity) = (BlockConfig::from(disk), ScsiIdentity::from(disk));
             let (_, handle) = match beginning {
-                Beginning::Boot => Block::open_with_identity(config, identity, files, gate, faults)?,
-                Beginning::Incoming => Block::closed_with_identity(config, identity, files, gate, faults)?,
+                StartMode::Boot => Block::open_with_identity(config, identity, files, gate, faults)?,
+                StartMode::Incoming => Block::closed_with_identity(config, identity, files, gate, faults)?,
             };
             Ok((Block::with_profile(&handle, profile), handle))
         })
     }
 
     /// Builds a disk's file set from the passed descriptors, if any.
-    pub fn disk_files(&self, disk: &DiskConfig, handed: Vec<OwnedFd>) -> Result<Arc<DiskFiles>, FilesRefusal> {
+    pub fn disk_files(&self, disk: &DiskConfig, handed: Vec<OwnedFd>) -> Result<Arc<DiskFiles>, FilesRejection> {
         if handed.is_empty() && self.opens_paths {
             return Ok(DiskFiles::by_path());
         }
@@ -129,14 +129,14 @@ impl Host {
     }
 
     /// Returns a callback that notifies hostd when a disk needs its files.
-    pub fn file_requester(notify: &Arc<dyn Fn(Notice) + Send + Sync>) -> OnWant {
+    pub fn file_requester(notify: &Arc<dyn Fn(Notice) + Send + Sync>) -> FileRequestCallback {
         let notify = Arc::clone(notify);
         Arc::new(move |disk| notify(Notice::FilesWanted { disk: disk.to_owned() }))
     }
 
     #[doc(hidden)]
     #[deprecated(note = "use `file_requester`")]
-    pub fn ask_for_files(notify: &Arc<dyn Fn(Notice) + Send + Sync>) -> OnWant {
+    pub fn ask_for_files(notify: &Arc<dyn Fn(Notice) + Send + Sync>) -> FileRequestCallback {
         Self::file_requester(notify)
     }
 
@@ -146,7 +146,7 @@ impl Host {
         device: &DeviceConfig,
         taps: &mut BTreeMap<String, KernelTap>,
         files: &mut OpenFiles,
-    ) -> Result<Option<Backend>, FilesRefusal> {
+    ) -> Result<Option<Backend>, FilesRejection> {
         match device {
             DeviceConfig::Disk(disk) => {
                 let handed = files.remove(&disk.id).unwrap_or_default();
@@ -160,7 +160,7 @@ impl Host {
         &self,
         device: &DeviceConfig,
         backend: Option<Backend>,
-        beginning: Beginning,
+        beginning: StartMode,
         nic_queue_pairs: Option<u16>,
     ) -> Result<OpenDevice, PlugError> {
         match (device, backend) {
@@ -178,7 +178,7 @@ impl Host {
         &self,
         disk: &DiskConfig,
         files: Arc<DiskFiles>,
-        beginning: Beginning,
+        beginning: StartMode,
     ) -> Result<OpenDevice, PlugError> {
         let (device, handle) = match disk.bus {
             DiskBus::Virtio | DiskBus::Scsi => {
@@ -218,12 +218,16 @@ impl Connections {
     /// Wraps a device as a PCI function for a slot.
     pub fn connect(&self, slot: u8, device: Arc<dyn VirtioDevice>) -> Result<Arc<VirtioPci>, TransportError> {
         let profile = self.version_1_profile();
-        self.create_function(profile, Place { is_integrated: false, pin: self.slot_pin(profile, slot) }, device)
+        self.create_function(profile, PciAttachment { is_integrated: false, pin: self.slot_pin(profile, slot) }, device)
     }
 
     /// Wraps a device as an integrated PCI function with this device number on bus 0.
     pub fn integrate(&self, number: u8, device: Arc<dyn VirtioDevice>) -> Result<Arc<VirtioPci>, TransportError> {
-        self.create_function(self.version_1_profile(), Place { is_integrated: true, pin: self.pin(number) }, device)
+        self.create_function(
+            self.version_1_profile(),
+            PciAttachment { is_integrated: true, pin: self.pin(number) },
+            device,
+        )
     }
 
     fn version_1_profile(&self) -> Profile {
@@ -242,7 +246,7 @@ impl Connections {
     pub(super) fn create_function(
         &self,
         profile: Profile,
-        place: Place,
+        place: PciAttachment,
         device: Arc<dyn VirtioDevice>,
     ) -> Result<Arc<VirtioPci>, TransportError> {
         VirtioPci::with_profile(profile, place, device, self.memory.clone(), &*self.msi, Arc::clone(&self.io_events))
@@ -270,7 +274,7 @@ impl Frontend {
         let pin = connections.slot_pin(profile, slot);
         match self {
             Self::Virtio(device) => {
-                Ok(connections.create_function(profile, Place { is_integrated: false, pin }, device)?)
+                Ok(connections.create_function(profile, PciAttachment { is_integrated: false, pin }, device)?)
             }
             Self::Emulated(build) => build(connections, pin),
         }

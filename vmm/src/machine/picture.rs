@@ -32,9 +32,9 @@ impl SavedPicture {
 
 /// The pieces compressed so far, each with the checksum of its input.
 #[derive(Default)]
-pub struct Packed(BTreeMap<usize, (u64, String)>);
+pub struct CompressedPieces(BTreeMap<usize, (u64, String)>);
 
-impl Packed {
+impl CompressedPieces {
     /// Updates a piece, compressing it only if it has changed.
     pub fn look(&mut self, number: usize, piece: &[u8]) {
         if piece.iter().all(|byte| *byte == 0) {
@@ -64,7 +64,7 @@ mod tests {
 
     const PIECES: usize = 4;
 
-    fn update_piece(packed: &mut Packed, picture: &[u8]) {
+    fn update_piece(packed: &mut CompressedPieces, picture: &[u8]) {
         picture.chunks(PIECE_BYTES).enumerate().for_each(|(number, piece)| packed.look(number, piece));
     }
 
@@ -75,7 +75,7 @@ mod tests {
         #[test]
         fn framebuffer_round_trips(drawn in prop::collection::vec((0..PIECES * PIECE_BYTES, any::<u8>()), 0..20), late in 0usize..20) {
             let mut picture = vec![0; PIECES * PIECE_BYTES];
-            let mut packed = Packed::default();
+            let mut packed = CompressedPieces::default();
             for (number, (at, value)) in drawn.iter().enumerate() {
                 if number == late {
                     update_piece(&mut packed, &picture);
@@ -94,12 +94,12 @@ mod tests {
 
     #[test]
     fn invalid_pieces_are_rejected() {
-        let mut packed = Packed::default();
+        let mut packed = CompressedPieces::default();
         packed.look(1, &[7; PIECE_BYTES]);
         let saved = packed.into_saved();
         assert!(saved.pieces(2).all(|piece| piece.is_some()));
         assert!(saved.pieces(1).all(|piece| piece.is_none()), "index out of range");
-        let mut short = Packed::default();
+        let mut short = CompressedPieces::default();
         short.look(0, &[7; 99]);
         assert!(short.into_saved().pieces(1).all(|piece| piece.is_none()));
     }

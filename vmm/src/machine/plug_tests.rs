@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use virtio_bindings::virtio_blk::{VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT};
 use vmm_control::{DeviceState, DeviceStatus, DiskConfig, DiskFault, ErrorCode, Notice};
 
-use super::build::Beginning;
+use super::build::StartMode;
 use super::device_manager::{DeviceManager, OpenFiles};
 use super::inventory_tests::{config, disk};
 use super::open_device::{Connections, DiskOpener, Host};
@@ -112,7 +112,7 @@ fn build(
     let mut topology = Topology::new(map, msi.clone()).unwrap();
     topology.set_slot_events(manager.slot_events());
     topology.add_root_port(0).unwrap();
-    for (slot, device) in manager.open_frontends(Beginning::Boot).unwrap() {
+    for (slot, device) in manager.open_frontends(StartMode::Boot).unwrap() {
         topology.add_root_port_device(slot, device.connect(&connections, Default::default(), slot).unwrap()).unwrap();
     }
     topology.add_empty_root_ports().unwrap();
@@ -495,7 +495,7 @@ fn pending_unplug_survives_migration() {
     let map = target.bus.map().clone();
     let mut topology = Topology::new(map, msi.clone()).unwrap();
     topology.set_slot_events(target.manager.slot_events());
-    for (slot, device) in target.manager.open_frontends(Beginning::Boot).unwrap() {
+    for (slot, device) in target.manager.open_frontends(StartMode::Boot).unwrap() {
         topology.add_root_port_device(slot, device.connect(&connections, Default::default(), slot).unwrap()).unwrap();
     }
     topology.add_empty_root_ports().unwrap();

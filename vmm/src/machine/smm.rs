@@ -11,7 +11,7 @@ use vmm_control::VmmConfig;
 use super::build::MachineError;
 use super::kvm::{KvmError, KvmVm};
 use super::layout::{PORT_PM_BASE, Window};
-use super::picture::{PIECE_BYTES, Packed, SavedPicture};
+use super::picture::{CompressedPieces, PIECE_BYTES, SavedPicture};
 use crate::bus::{MmioBus, PioBus};
 use crate::cpu::vcpu::{VcpuEvent, VcpuEvents};
 use crate::devices::legacy::rtc::RealTimeClock;
@@ -46,7 +46,11 @@ pub fn check(kvm: &Kvm) -> Result<(), KvmError> {
 
 #[derive(Debug, thiserror::Error)]
 #[error("the saved SMRAM is corrupt")]
-pub struct NoSmram;
+pub struct InvalidSmramState;
+
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidSmramState`")]
+pub use self::InvalidSmramState as NoSmram;
 
 /// SMM state that is saved in addition to the bridges, whose registers hold the open and lock bits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +71,7 @@ pub struct Smm {
     /// Devices that a vCPU can reach only in SMM.
     pub mmio: Arc<MmioBus>,
     /// The compressed SMRAM, while a save is in progress.
-    packed: Mutex<Packed>,
+    packed: Mutex<CompressedPieces>,
 }
 
 impl Smm {
@@ -96,7 +100,7 @@ impl Smm {
     }
 
     /// Compresses SMRAM ahead of a save, to shorten the pause.
-    pub fn look_ahead(&self) {
+    pub fn prepare_save(&self) {
         let mut packed = locked(&self.packed);
         let mut piece = vec![0; PIECE_BYTES];
         for number in 0..PIECES {
@@ -107,17 +111,23 @@ impl Smm {
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `prepare_save`")]
+    pub fn look_ahead(&self) {
+        self.prepare_save()
+    }
+
     pub fn save(&self) -> SavedSmm {
-        self.look_ahead();
+        self.prepare_save();
         let memory = std::mem::take(&mut *locked(&self.packed)).into_saved();
         SavedSmm { version: Version, smi: locked(&self.smi).save(), memory }
     }
 
-    pub fn restore(&self, saved: &SavedSmm) -> Result<(), NoSmram> {
+    pub fn restore(&self, saved: &SavedSmm) -> Result<(), InvalidSmramState> {
         locked(&self.smi).restore(saved.smi);
         for piece in saved.memory.pieces(PIECES) {
-            let (number, piece) = piece.ok_or(NoSmram)?;
-            self.memory.get_slice(number * PIECE_BYTES, PIECE_BYTES).map_err(|_| NoSmram)?.copy_from(&piece);
+            let (number, piece) = piece.ok_or(InvalidSmramState)?;
+            self.memory.get_slice(number * PIECE_BYTES, PIECE_BYTES).map_err(|_| InvalidSmramState)?.copy_from(&piece);
         }
         Ok(())
     }

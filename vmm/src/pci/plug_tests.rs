@@ -350,23 +350,23 @@ fn a_reset_of_the_bus_keeps_what_was_plugged() {
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum HotPlugAction {
     Write(u8, u16, Vec<u8>),
     Insert(u8),
     RequestRemoval(u8),
     TakeOut(u8),
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<HotPlugAction>> {
     let slot = 0u8..4;
     let bytes = prop::collection::vec(any::<u8>(), 1..9);
     // The capabilities of a port are below 0x98; most writes go to its slot registers.
     let register = prop_oneof![Just(0x58u16), 0x54u16..0x60, 0x70u16..0x98, 0u16..256];
     let step = prop_oneof![
-        6 => (slot.clone(), register, bytes).prop_map(|(slot, at, data)| Step::Write(slot, at, data)),
-        1 => slot.clone().prop_map(Step::Insert),
-        2 => slot.clone().prop_map(Step::RequestRemoval),
-        1 => slot.prop_map(Step::TakeOut),
+        6 => (slot.clone(), register, bytes).prop_map(|(slot, at, data)| HotPlugAction::Write(slot, at, data)),
+        1 => slot.clone().prop_map(HotPlugAction::Insert),
+        2 => slot.clone().prop_map(HotPlugAction::RequestRemoval),
+        1 => slot.prop_map(HotPlugAction::TakeOut),
     ];
     prop::collection::vec(step, 0..120)
 }
@@ -382,18 +382,18 @@ proptest! {
         let mut inside: [Option<Arc<FakeDevice>>; 4] = [const { None }; 4];
         for step in steps {
             match step {
-                Step::Write(slot, at, data) => {
+                HotPlugAction::Write(slot, at, data) => {
                     machine.bus.config_write(PciAddress::on_root_bus(FIRST_SLOT_DEVICE + slot), at, &data);
                 }
-                Step::Insert(slot) => {
+                HotPlugAction::Insert(slot) => {
                     let device = FakeDevice::new();
                     let taken = machine.bus.insert(slot, device.clone()).is_err();
                     let place = &mut inside[usize::from(slot)];
                     prop_assert_eq!(taken, place.is_some());
                     place.get_or_insert(device);
                 }
-                Step::RequestRemoval(slot) => machine.bus.request_removal(slot).unwrap(),
-                Step::TakeOut(slot) => {
+                HotPlugAction::RequestRemoval(slot) => machine.bus.request_removal(slot).unwrap(),
+                HotPlugAction::TakeOut(slot) => {
                     let was = inside[usize::from(slot)].take();
                     prop_assert_eq!(machine.bus.take_out(slot).is_ok(), was.is_some());
                     if let Some(was) = was {

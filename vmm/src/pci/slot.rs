@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum SlotAction {
         Write(u16, u16),
         Insert,
         RequestRemoval,
@@ -354,14 +354,14 @@ mod tests {
         Restore(Removal),
     }
 
-    fn steps() -> impl Strategy<Value = Vec<Step>> {
+    fn steps() -> impl Strategy<Value = Vec<SlotAction>> {
         let removal = prop_oneof![Just(Removal::NotAsked), Just(Removal::Asked), Just(Removal::Heard)];
         let step = prop_oneof![
-            4 => any::<(u16, u16)>().prop_map(|(control, clear)| Step::Write(control, clear)),
-            1 => Just(Step::Insert),
-            2 => Just(Step::RequestRemoval),
-            1 => Just(Step::TakeOut),
-            1 => removal.prop_map(Step::Restore),
+            4 => any::<(u16, u16)>().prop_map(|(control, clear)| SlotAction::Write(control, clear)),
+            1 => Just(SlotAction::Insert),
+            2 => Just(SlotAction::RequestRemoval),
+            1 => Just(SlotAction::TakeOut),
+            1 => removal.prop_map(SlotAction::Restore),
         ];
         prop::collection::vec(step, 0..60)
     }
@@ -376,25 +376,25 @@ mod tests {
             for step in steps {
                 let was_requested = driver.slot.removal() != Removal::NotAsked;
                 let effect = match step {
-                    Step::Write(control, clear) => {
+                    SlotAction::Write(control, clear) => {
                         let effect = driver.write(control, clear);
                         prop_assert!(effect != Effect::Ejected || was_requested);
                         prop_assert!(effect != Effect::Kept || was_requested);
                         effect
                     }
-                    Step::Insert if !inside => {
+                    SlotAction::Insert if !inside => {
                         driver.slot.insert(&mut driver.registers);
                         inside = true;
                         Effect::Nothing
                     }
-                    Step::Insert => Effect::Nothing,
-                    Step::RequestRemoval => driver.slot.request_removal(&mut driver.registers),
-                    Step::TakeOut => {
+                    SlotAction::Insert => Effect::Nothing,
+                    SlotAction::RequestRemoval => driver.slot.request_removal(&mut driver.registers),
+                    SlotAction::TakeOut => {
                         driver.slot.take_out(&mut driver.registers);
                         inside = false;
                         Effect::Nothing
                     }
-                    Step::Restore(removal) => {
+                    SlotAction::Restore(removal) => {
                         driver.registers.status ^= PRESENT;
                         driver.slot = Slot::restored(inside, removal, &mut driver.registers);
                         Effect::Nothing

@@ -128,8 +128,14 @@ impl Topology {
     }
 
     /// Enables I/O port forwarding for the slots that are added after this call.
-    pub fn hand_ports_on(&mut self) {
+    pub fn enable_io_forwarding(&mut self) {
         self.forwards_io_ports = true;
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `enable_io_forwarding`")]
+    pub fn hand_ports_on(&mut self) {
+        self.enable_io_forwarding()
     }
 
     /// Adds the system management mode registers to both bridges.

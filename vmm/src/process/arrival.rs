@@ -5,16 +5,16 @@ use std::sync::Arc;
 use vmm_control::{ExitReason, Notice, PauseReason};
 
 use super::{Outcome, Prepared, write_start_marker};
-use crate::cpu::gate::Stop;
+use crate::cpu::gate::StopReason;
 use crate::devices::net::announce;
-use crate::machine::{self, Beginning, Machine, MachineError};
+use crate::machine::{self, Machine, MachineError, StartMode};
 use crate::saved::incoming::{Incoming, RunOrder};
 
 /// Returns the machine with the guest loaded, the permit granted, the disks open and the epoch consumed. The guest
 /// stays paused until its vCPUs have started and the incoming stop reason is cleared.
 pub(super) fn receive(prepared: &Prepared, incoming: &Arc<Incoming>) -> Result<Machine, Outcome> {
     let context = &prepared.context;
-    let mut machine = machine::build(context, Beginning::Incoming).map_err(start_failed)?;
+    let mut machine = machine::build(context, StartMode::Incoming).map_err(start_failed)?;
     let source = match incoming.wait_source() {
         Ok(Some(source)) => source,
         Ok(None) => return Err(canceled()),
@@ -46,7 +46,7 @@ pub(super) fn resume_incoming(prepared: &Prepared) {
     };
     if incoming.is_running() {
         context.disk_gate.release();
-        context.gate.open(Stop::Incoming);
+        context.gate.open(StopReason::Incoming);
         announce::start(context.devices.cables());
         tracing::info!(epoch = context.lease.epoch(), "incoming guest resumed");
         prepared.control.notify(Notice::Resumed);

@@ -39,11 +39,11 @@ pub enum ConfineError {
 /// The directories in which the sandboxed process may create, change and remove files. Disks are not included: they are
 /// already open or are passed as descriptors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reach {
+pub struct AllowedPaths {
     directories: BTreeSet<PathBuf>,
 }
 
-impl Reach {
+impl AllowedPaths {
     /// The directories that this configuration needs.
     pub fn of(config: &VmmConfig, control: &Path) -> Self {
         let parent = |path: &Path| path.parent().unwrap_or(Path::new("/")).to_owned();
@@ -52,7 +52,7 @@ impl Reach {
 }
 
 /// Applies all restrictions except the seccomp filters.
-pub(super) fn enter(reach: &Reach, user: Option<UserId>) -> Result<(), ConfineError> {
+pub(super) fn enter(reach: &AllowedPaths, user: Option<UserId>) -> Result<(), ConfineError> {
     let threads = fs::read_dir("/proc/self/task").map_err(ConfineError::Proc)?.count();
     if threads != 1 {
         return Err(ConfineError::Threads(threads));
@@ -107,7 +107,7 @@ fn become_user(user: UserId) -> rustix::io::Result<()> {
     rustix::thread::set_thread_res_uid(user, user, user)
 }
 
-fn restrict_files(reach: &Reach) -> Result<(), ConfineError> {
+fn restrict_files(reach: &AllowedPaths) -> Result<(), ConfineError> {
     let rights = AccessFs::ReadFile
         | AccessFs::WriteFile
         | AccessFs::Truncate
@@ -183,7 +183,7 @@ mod tests {
         let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (mine, not_mine) = (own.path().join("console.log"), other.path().join("disk"));
         fs::write(&not_mine, "secret").unwrap();
-        let reach = Reach { directories: [own.path().to_owned()].into() };
+        let reach = AllowedPaths { directories: [own.path().to_owned()].into() };
         // Restrict only the spawned thread.
         let thread = std::thread::spawn(move || {
             rustix::thread::set_no_new_privs(true).unwrap();
@@ -203,7 +203,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let thread = std::thread::spawn(move || {
             rustix::thread::set_no_new_privs(true).unwrap();
-            restrict_files(&Reach::default()).unwrap();
+            restrict_files(&AllowedPaths::default()).unwrap();
             std::net::TcpStream::connect(address).err().map(|error| error.kind())
         });
         assert_eq!(thread.join().unwrap(), has_network_rules.then_some(io::ErrorKind::PermissionDenied));

@@ -35,8 +35,12 @@ mod violation;
 use crate::sys;
 
 pub(crate) use confine::restrict_helper;
-pub use confine::{ConfineError, Reach};
+pub use confine::{AllowedPaths, ConfineError};
 pub use filter::FilterError;
+
+#[doc(hidden)]
+#[deprecated(note = "use `AllowedPaths`")]
+pub use self::AllowedPaths as Reach;
 #[cfg(test)]
 pub(crate) use filter::filter_this_thread;
 pub use role::Role;
@@ -55,7 +59,7 @@ pub enum SandboxError {
 
 /// Enters the sandbox irreversibly. Call on the main thread before any other thread exists. If `user` is set, the
 /// process switches to that user.
-pub fn enter(reach: &Reach, user: Option<UserId>) -> Result<(), SandboxError> {
+pub fn enter(reach: &AllowedPaths, user: Option<UserId>) -> Result<(), SandboxError> {
     confine::enter(reach, user)?;
     filter_calls()
 }

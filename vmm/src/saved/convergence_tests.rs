@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::precopy::{GiveUp, Limits, MAX_THROTTLE_PERCENT, Next, Precopy, Round, SAMPLE_INTERVAL};
+use super::precopy::{AbortReason, Limits, MAX_THROTTLE_PERCENT, Precopy, Round, RoundDecision, SAMPLE_INTERVAL};
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -42,7 +42,7 @@ const LARGE_GUEST: Scenario = Scenario {
 #[derive(Debug)]
 struct Outcome {
     /// The time that the link needs for the final pass.
-    pause: Result<Duration, GiveUp>,
+    pause: Result<Duration, AbortReason>,
     elapsed: Duration,
     throttle_percent: u8,
     /// The round in which throttling began.
@@ -113,12 +113,12 @@ fn migrate(scenario: Scenario) -> Outcome {
         let measured = Round { sent_bytes: pages * page_bytes, took, dirty_bytes: guest.dirty_pages * page_bytes };
         pages = guest.dirty_pages;
         let pause = match precopy.after(measured) {
-            Next::Round { throttle_percent: next } => {
+            RoundDecision::Round { throttle_percent: next } => {
                 throttle_percent = next;
                 continue;
             }
-            Next::Final => Ok(page_time * pages as u32),
-            Next::GiveUp(reason) => Err(reason),
+            RoundDecision::Final => Ok(page_time * pages as u32),
+            RoundDecision::GiveUp(reason) => Err(reason),
         };
         return Outcome { pause, elapsed, throttle_percent, throttled_in_round };
     }
@@ -180,7 +180,7 @@ fn guest_that_cannot_converge_is_given_up_at_full_throttle() {
     for pattern in [Pattern::Sweep, Pattern::Random] {
         let outcome = migrate(Scenario { pattern, dma_bytes_per_second: 2 * GIB, ..LARGE_GUEST });
         let at_full_throttle =
-            matches!(outcome.pause, Err(GiveUp::NoProgress { throttle_percent: MAX_THROTTLE_PERCENT, .. }));
+            matches!(outcome.pause, Err(AbortReason::NoProgress { throttle_percent: MAX_THROTTLE_PERCENT, .. }));
         assert!(at_full_throttle && outcome.elapsed < Duration::from_secs(1200), "{outcome:?} for {pattern:?}");
     }
 }

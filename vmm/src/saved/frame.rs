@@ -32,7 +32,11 @@ pub const MAX_RUN_PAGES: u64 = 256;
 pub const MAX_STATE_BYTES: u64 = 64 << 20;
 pub const MAX_HEADER_BYTES: u64 = 512 << 10;
 /// Maximum length of a rejection message.
-pub const MAX_WORDS_BYTES: u64 = 4 << 10;
+pub const MAX_REJECTION_BYTES: u64 = 4 << 10;
+
+#[doc(hidden)]
+#[deprecated(note = "use `MAX_REJECTION_BYTES`")]
+pub use self::MAX_REJECTION_BYTES as MAX_WORDS_BYTES;
 
 const PREAMBLE_BYTES: usize = 16;
 const HEAD_BYTES: usize = 16;
@@ -116,14 +120,14 @@ impl FrameKind {
             Self::State => MAX_STATE_BYTES,
             Self::Channels => 2,
             Self::Accepted | Self::Loaded => 0,
-            Self::Refused | Self::Abort => MAX_WORDS_BYTES,
+            Self::Refused | Self::Abort => MAX_REJECTION_BYTES,
         }
     }
 }
 
 /// An error message, truncated to fit into a frame.
 pub(super) fn message_body(message: &str) -> &[u8] {
-    &message.as_bytes()[..message.floor_char_boundary(MAX_WORDS_BYTES as usize)]
+    &message.as_bytes()[..message.floor_char_boundary(MAX_REJECTION_BYTES as usize)]
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -411,7 +415,7 @@ mod tests {
         let mut bytes = write(&[(FrameKind::Header, b"{}".to_vec())]);
         bytes[24..28].copy_from_slice(&u32::MAX.to_le_bytes());
         assert!(matches!(read(&bytes).1, FrameError::TooLong { kind: FrameKind::Header, .. }));
-        let too_long = vec![0; MAX_WORDS_BYTES as usize + 1];
+        let too_long = vec![0; MAX_REJECTION_BYTES as usize + 1];
         let result = FrameWriter::answers(Vec::new()).write(FrameKind::Refused, &[&too_long]);
         assert!(matches!(result, Err(FrameError::TooLong { .. })));
     }

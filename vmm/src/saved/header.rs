@@ -117,7 +117,7 @@ pub struct Header {
 
 /// The destination's configuration and capabilities.
 #[derive(Debug, Clone)]
-pub struct Here {
+pub struct Destination {
     pub shape: Shape,
     pub host: HostFacts,
     /// What KVM supports.
@@ -125,6 +125,10 @@ pub struct Here {
     pub tsc_khz: u32,
     pub scales_tsc: bool,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `Destination`")]
+pub use self::Destination as Here;
 
 /// The reason why a saved guest cannot run on this host.
 #[derive(Debug, thiserror::Error)]
@@ -156,7 +160,7 @@ impl Header {
     }
 
     /// Checks that the guest can run on this host.
-    pub fn check(&self, here: &Here) -> Result<(), HeaderError> {
+    pub fn check(&self, here: &Destination) -> Result<(), HeaderError> {
         self.shape.check(&here.shape)?;
         processor::check(&self.cpuid, &here.cpuid)?;
         if !tsc_fits(self.tsc_khz, here.tsc_khz, here.scales_tsc) {
@@ -252,9 +256,9 @@ pub(super) mod tests {
         DeviceShape::Nic(NicShape { mac: MacAddr::new(2, 0, 0, 0, 0, last), mtu })
     }
 
-    pub fn here() -> Here {
+    pub fn here() -> Destination {
         let cpuid = processor();
-        Here {
+        Destination {
             shape: Shape {
                 vm: Uuid::from_u128(7),
                 machine: MachineType::QDirect1,
@@ -279,7 +283,7 @@ pub(super) mod tests {
 
     /// The header of a guest that matches [`here`].
     pub fn header() -> Header {
-        let Here { shape, host, cpuid, tsc_khz, .. } = here();
+        let Destination { shape, host, cpuid, tsc_khz, .. } = here();
         Header { shape, host, cpuid, tsc_khz, payloads: PayloadKind::versions(|_| true) }
     }
 
@@ -315,7 +319,7 @@ pub(super) mod tests {
         let mut guest = header();
         guest.cpuid = crate::cpu::model::leaves(CpuModel::X86_64V3, &v3, 39).unwrap();
         guest.shape.cpu = Some(CpuConfig::of(CpuModel::X86_64V3, 2));
-        let here = |cpuid: Leaves| Here { shape: guest.shape.clone(), cpuid, ..here() };
+        let here = |cpuid: Leaves| Destination { shape: guest.shape.clone(), cpuid, ..here() };
         guest.check(&here(v3.clone())).unwrap();
         // A destination with CLWB and another stepping; neither is part of the model.
         let mut more = v3.clone();
@@ -380,7 +384,7 @@ pub(super) mod tests {
         drifted.check(&here()).unwrap();
         drifted.tsc_khz += 1;
         assert!(matches!(drifted.check(&here()), Err(HeaderError::Tsc { .. })));
-        drifted.check(&Here { scales_tsc: true, ..here() }).unwrap();
+        drifted.check(&Destination { scales_tsc: true, ..here() }).unwrap();
 
         let mut newer = header();
         newer.payloads.insert(PayloadKind::Vcpu, 99);

@@ -71,7 +71,7 @@ pub struct RunOrder {
 
 /// The reason why a request is invalid in the current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum IncomingRefusal {
+pub enum IncomingRejection {
     #[error("this VMM is not waiting for an incoming guest")]
     NotIncoming,
     #[error("a guest is already being received on another connection")]
@@ -80,13 +80,17 @@ pub enum IncomingRefusal {
     NotLoaded,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `IncomingRejection`")]
+pub use self::IncomingRejection as IncomingRefusal;
+
 /// The connection that carries the guest, and the bytes read together with the request.
 pub struct Source {
     pub socket: UnixStream,
     pub received: Vec<u8>,
 }
 
-enum State {
+enum IncomingPhase {
     Waiting,
     /// Reserved for a client whose connection is being upgraded to a stream.
     Reserved,
@@ -99,7 +103,7 @@ enum State {
 }
 
 pub struct Incoming {
-    state: Mutex<State>,
+    state: Mutex<IncomingPhase>,
     changed: Condvar,
     bytes: AtomicU64,
     channels: PendingChannels,
@@ -107,20 +111,20 @@ pub struct Incoming {
 
 impl Default for Incoming {
     fn default() -> Self {
-        let (state, changed) = (Mutex::new(State::Waiting), Condvar::new());
+        let (state, changed) = (Mutex::new(IncomingPhase::Waiting), Condvar::new());
         Self { state, changed, bytes: AtomicU64::new(0), channels: PendingChannels::default() }
     }
 }
 
 impl Incoming {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, IncomingPhase> {
         locked(&self.state)
     }
 
-    fn change(&self, to: State) {
+    fn change(&self, to: IncomingPhase) {
         let mut state = self.state();
         // `Ended` is final.
-        if !matches!(*state, State::Ended) {
+        if !matches!(*state, IncomingPhase::Ended) {
             *state = to;
         }
         drop(state);
@@ -128,40 +132,42 @@ impl Incoming {
     }
 
     /// Reserves the restore for one client.
-    pub fn reserve(&self) -> Result<(), IncomingRefusal> {
+    pub fn reserve(&self) -> Result<(), IncomingRejection> {
         let mut state = self.state();
         match *state {
-            State::Waiting => {
-                *state = State::Reserved;
+            IncomingPhase::Waiting => {
+                *state = IncomingPhase::Reserved;
                 Ok(())
             }
-            State::Running | State::Ended => Err(IncomingRefusal::NotIncoming),
-            _ => Err(IncomingRefusal::Taken),
+            IncomingPhase::Running | IncomingPhase::Ended => Err(IncomingRejection::NotIncoming),
+            _ => Err(IncomingRejection::Taken),
         }
     }
 
     /// Delivers the reserved client's connection. `None` means that it was lost before any data, so another client may
     /// try.
     pub fn deliver(&self, source: Option<Source>) {
-        self.change(source.map_or(State::Waiting, State::Arrived));
+        self.change(source.map_or(IncomingPhase::Waiting, IncomingPhase::Arrived));
     }
 
     /// Keeps a direct channel until the stream refers to it.
-    pub(crate) fn add_channel(&self, number: u16, channel: Channel) -> Result<(), IncomingRefusal> {
+    pub(crate) fn add_channel(&self, number: u16, channel: Channel) -> Result<(), IncomingRejection> {
         if self.status().is_none_or(|status| status.state == IncomingState::Loaded) {
-            return Err(IncomingRefusal::NotIncoming);
+            return Err(IncomingRejection::NotIncoming);
         }
         self.channels.add(number, channel);
         Ok(())
     }
 
     /// Allows the loaded guest to run.
-    pub fn order(&self, order: RunOrder) -> Result<(), IncomingRefusal> {
+    pub fn order(&self, order: RunOrder) -> Result<(), IncomingRejection> {
         let mut state = self.state();
         match *state {
-            State::Loaded => *state = State::Ordered(order),
-            State::Ordered(_) | State::Running | State::Ended => return Err(IncomingRefusal::NotIncoming),
-            _ => return Err(IncomingRefusal::NotLoaded),
+            IncomingPhase::Loaded => *state = IncomingPhase::Ordered(order),
+            IncomingPhase::Ordered(_) | IncomingPhase::Running | IncomingPhase::Ended => {
+                return Err(IncomingRejection::NotIncoming);
+            }
+            _ => return Err(IncomingRejection::NotLoaded),
         }
         drop(state);
         self.changed.notify_all();
@@ -171,12 +177,12 @@ impl Incoming {
     /// Cancels the restore.
     pub fn end(&self) {
         let mut state = self.state();
-        if let State::Loading(socket) = &*state {
+        if let IncomingPhase::Loading(socket) = &*state {
             // Fails only if the peer has already disconnected.
             let _ = socket.shutdown(Shutdown::Both);
         }
-        if !matches!(*state, State::Running) {
-            *state = State::Ended;
+        if !matches!(*state, IncomingPhase::Running) {
+            *state = IncomingPhase::Ended;
         }
         drop(state);
         self.changed.notify_all();
@@ -184,24 +190,24 @@ impl Incoming {
 
     /// Marks the guest as running. Returns true on the first call.
     pub fn is_running(&self) -> bool {
-        let before = std::mem::replace(&mut *self.state(), State::Running);
-        !matches!(before, State::Running)
+        let before = std::mem::replace(&mut *self.state(), IncomingPhase::Running);
+        !matches!(before, IncomingPhase::Running)
     }
 
     pub fn is_loaded(&self) {
-        self.change(State::Loaded);
+        self.change(IncomingPhase::Loaded);
     }
 
     pub fn has_ended(&self) -> bool {
-        matches!(*self.state(), State::Ended)
+        matches!(*self.state(), IncomingPhase::Ended)
     }
 
     pub fn status(&self) -> Option<IncomingStatus> {
         let state = match *self.state() {
-            State::Waiting | State::Reserved => IncomingState::Waiting,
-            State::Arrived(_) | State::Loading(_) => IncomingState::Loading,
-            State::Loaded | State::Ordered(_) => IncomingState::Loaded,
-            State::Running | State::Ended => return None,
+            IncomingPhase::Waiting | IncomingPhase::Reserved => IncomingState::Waiting,
+            IncomingPhase::Arrived(_) | IncomingPhase::Loading(_) => IncomingState::Loading,
+            IncomingPhase::Loaded | IncomingPhase::Ordered(_) => IncomingState::Loaded,
+            IncomingPhase::Running | IncomingPhase::Ended => return None,
         };
         Some(IncomingStatus { state, bytes_received: self.bytes.load(Ordering::Relaxed) })
     }
@@ -211,11 +217,11 @@ impl Incoming {
         let mut state = self.state();
         loop {
             match &*state {
-                State::Ended => return Ok(None),
-                State::Arrived(source) => {
-                    let loading = State::Loading(source.socket.try_clone()?);
+                IncomingPhase::Ended => return Ok(None),
+                IncomingPhase::Arrived(source) => {
+                    let loading = IncomingPhase::Loading(source.socket.try_clone()?);
                     return match std::mem::replace(&mut *state, loading) {
-                        State::Arrived(source) => Ok(Some(source)),
+                        IncomingPhase::Arrived(source) => Ok(Some(source)),
                         _ => Ok(None),
                     };
                 }
@@ -229,8 +235,8 @@ impl Incoming {
         let mut state = self.state();
         loop {
             match &*state {
-                State::Ended => return None,
-                State::Ordered(order) => return Some(order.clone()),
+                IncomingPhase::Ended => return None,
+                IncomingPhase::Ordered(order) => return Some(order.clone()),
                 _ => state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
             }
         }
@@ -345,9 +351,9 @@ mod tests {
     #[test]
     fn a_guest_runs_only_after_it_was_loaded_and_once() {
         let incoming = Incoming::default();
-        assert_eq!(incoming.order(order(42)), Err(IncomingRefusal::NotLoaded));
+        assert_eq!(incoming.order(order(42)), Err(IncomingRejection::NotLoaded));
         incoming.reserve().unwrap();
-        assert_eq!(incoming.reserve(), Err(IncomingRefusal::Taken));
+        assert_eq!(incoming.reserve(), Err(IncomingRejection::Taken));
         // That client disconnected, so another may reserve.
         incoming.deliver(None);
         incoming.reserve().unwrap();
@@ -356,16 +362,16 @@ mod tests {
         let taken = incoming.wait_source().unwrap().unwrap();
         assert_eq!(taken.received, b"begun");
         assert_eq!(incoming.status().unwrap().state, IncomingState::Loading);
-        assert_eq!(incoming.reserve(), Err(IncomingRefusal::Taken));
-        assert_eq!(incoming.order(order(42)), Err(IncomingRefusal::NotLoaded));
+        assert_eq!(incoming.reserve(), Err(IncomingRejection::Taken));
+        assert_eq!(incoming.order(order(42)), Err(IncomingRejection::NotLoaded));
         incoming.is_loaded();
         assert_eq!(incoming.status().unwrap().state, IncomingState::Loaded);
         incoming.order(order(42)).unwrap();
-        assert_eq!(incoming.order(order(43)), Err(IncomingRefusal::NotIncoming));
+        assert_eq!(incoming.order(order(43)), Err(IncomingRejection::NotIncoming));
         assert_eq!(incoming.wait_order(), Some(order(42)));
         assert!(incoming.is_running() && !incoming.is_running());
         assert_eq!(incoming.status(), None);
-        assert_eq!(incoming.reserve(), Err(IncomingRefusal::NotIncoming));
+        assert_eq!(incoming.reserve(), Err(IncomingRejection::NotIncoming));
     }
 
     #[test]
@@ -388,6 +394,6 @@ mod tests {
         let mut taken = incoming.wait_source().unwrap().unwrap();
         incoming.end();
         assert_eq!(taken.socket.read(&mut [0]).unwrap(), 0);
-        assert_eq!(incoming.order(order(1)), Err(IncomingRefusal::NotIncoming));
+        assert_eq!(incoming.order(order(1)), Err(IncomingRejection::NotIncoming));
     }
 }

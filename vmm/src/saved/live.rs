@@ -16,9 +16,9 @@ use super::dirty::DirtyLog;
 use super::frame::PAGE_BYTES;
 use super::output::Output;
 use super::parts::Parts;
-use super::precopy::{self, Limits, Next, Precopy, SAMPLE_INTERVAL};
+use super::precopy::{self, Limits, Precopy, RoundDecision, SAMPLE_INTERVAL};
 use super::round::Round;
-use super::session::{SaveError, Saves};
+use super::session::{SaveError, SaveManager};
 use super::throttle::Throttle;
 use crate::devices::block::limit::Limiter;
 
@@ -28,7 +28,7 @@ const CANCEL_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Copies memory until the guest can be paused. The remaining pages are in `log`, which must already be started. The
 /// returned throttle stays in effect until it is dropped; drop it after pausing the guest.
 pub(super) fn copy<W: Write>(
-    saves: &Saves,
+    saves: &SaveManager,
     parts: &Parts,
     socket: &UnixStream,
     limits: LiveLimits,
@@ -82,9 +82,9 @@ pub(super) fn copy<W: Write>(
         let next = precopy.after(precopy::Round { sent_bytes, took, dirty_bytes });
         tracing::debug!(round = nth, sent_bytes, ?took, dirty_bytes, ?next, "pre-copy round finished");
         match next {
-            Next::Round { throttle_percent } => set_throttle(throttle_percent)?,
-            Next::Final => return Ok(throttle),
-            Next::GiveUp(reason) => return Err(reason.into()),
+            RoundDecision::Round { throttle_percent } => set_throttle(throttle_percent)?,
+            RoundDecision::Final => return Ok(throttle),
+            RoundDecision::GiveUp(reason) => return Err(reason.into()),
         }
     }
 }
@@ -96,7 +96,7 @@ fn per_second(bytes: u64, time: Duration) -> u64 {
 
 /// Rate limiting and cancellation for a copy.
 struct Pace<'a> {
-    saves: &'a Saves,
+    saves: &'a SaveManager,
     socket: &'a UnixStream,
     started: Instant,
     limiter: Option<Limiter>,
@@ -129,7 +129,7 @@ impl Pace<'_> {
 }
 
 /// Fails if the save is aborted, or if its client disconnects within `wait`.
-pub(super) fn check_cancellation(saves: &Saves, socket: &UnixStream, wait: Duration) -> Result<(), SaveError> {
+pub(super) fn check_cancellation(saves: &SaveManager, socket: &UnixStream, wait: Duration) -> Result<(), SaveError> {
     let hung_up = hangs_up_within(socket, wait).map_err(SaveError::Connection)?;
     // Aborting a save also shuts its connection down.
     if saves.is_aborted() {

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::sync::Arc;
 
-use super::channel::{Senders, Sent};
+use super::channel::{SendTotals, Senders};
 use super::round::{Round, Share};
 use super::session::SaveError;
 use super::stream::GuestWriter;
@@ -14,12 +14,12 @@ pub(super) struct Output<W> {
     pub senders: Option<Senders>,
 }
 
-pub(super) fn sent_by<W: Write>(writer: &GuestWriter<W>) -> Sent {
-    Sent { pages: writer.totals().pages, bytes: writer.bytes() }
+pub(super) fn sent_by<W: Write>(writer: &GuestWriter<W>) -> SendTotals {
+    SendTotals { pages: writer.totals().pages, bytes: writer.bytes() }
 }
 
 impl<W: Write> Output<W> {
-    pub fn sent(&self) -> Sent {
+    pub fn sent(&self) -> SendTotals {
         sent_by(&self.writer) + self.senders.as_ref().map(Senders::sent).unwrap_or_default()
     }
 
@@ -28,7 +28,7 @@ impl<W: Write> Output<W> {
     pub fn send(
         &mut self,
         round: &Arc<Round>,
-        mut step: impl FnMut(u64, Sent) -> Result<(), SaveError>,
+        mut step: impl FnMut(u64, SendTotals) -> Result<(), SaveError>,
     ) -> Result<(), SaveError> {
         if let Some(senders) = &mut self.senders {
             let main = sent_by(&self.writer);

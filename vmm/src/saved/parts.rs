@@ -15,7 +15,7 @@ use kvm_ioctls::VcpuFd;
 use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
 
 use super::frame::PAGE_BYTES;
-use super::header::{Header, Here, HostFacts, Shape};
+use super::header::{Destination, Header, HostFacts, Shape};
 use super::payload::{Payload, PayloadError, PayloadKind, Payloads};
 use super::processor::{Leaves, Model};
 use super::vcpu::{self, SavedVcpu, VcpuCapabilities, VcpuStateError};
@@ -24,8 +24,8 @@ use crate::cpu::vcpu::{Shared, Vcpu};
 use crate::devices::legacy::pm::PowerManagement;
 use crate::devices::legacy::pvpanic::{PvPanic, PvPanicError};
 use crate::devices::legacy::reset::ResetPort;
-use crate::devices::legacy::rtc::{NoClock, RealTimeClock};
-use crate::devices::legacy::serial::{NoSerial, SerialPort};
+use crate::devices::legacy::rtc::{InvalidRtcState, RealTimeClock};
+use crate::devices::legacy::serial::{InvalidSerialState, SerialPort};
 use crate::devices::legacy::vmgenid::{VmGeneration, VmGenerationError};
 use crate::devices::tpm::{Tpm, TpmError};
 use crate::firmware::fw_cfg::FwCfg;
@@ -34,7 +34,7 @@ use crate::lease::quiesce::{DiskGate, QuiesceError};
 use crate::machine::device_manager::DeviceManager;
 use crate::machine::graphics::{Graphics, GraphicsError};
 use crate::machine::kvm::{KvmError, KvmVm};
-use crate::machine::smm::{NoSmram, Smm};
+use crate::machine::smm::{InvalidSmramState, Smm};
 use crate::memory::GuestMemory;
 use crate::pci::topology::USB_DEVICE;
 use crate::pci::{PciBus, PciError};
@@ -65,9 +65,9 @@ pub enum PartsError {
     #[error(transparent)]
     Payload(#[from] PayloadError),
     #[error(transparent)]
-    RealTimeClock(#[from] NoClock),
+    RealTimeClock(#[from] InvalidRtcState),
     #[error(transparent)]
-    Serial(#[from] NoSerial),
+    Serial(#[from] InvalidSerialState),
     #[error(transparent)]
     PanicPort(#[from] PvPanicError),
     #[error(transparent)]
@@ -79,7 +79,7 @@ pub enum PartsError {
     #[error(transparent)]
     Tpm(#[from] TpmError),
     #[error(transparent)]
-    Smram(#[from] NoSmram),
+    Smram(#[from] InvalidSmramState),
 }
 
 /// Devices that are not on the PCI bus.
@@ -113,19 +113,23 @@ pub struct Parts {
     /// The CPUID leaves that this host's KVM supports.
     pub supported: Leaves,
     pub abilities: VcpuCapabilities,
-    pub processor: Mutex<GivenProcessor>,
+    pub processor: Mutex<GuestCpu>,
 }
 
 /// The CPU as the guest sees it, set at boot or by a restore.
 #[derive(Debug, Clone)]
-pub struct GivenProcessor {
+pub struct GuestCpu {
     /// The first vCPU's CPUID, including pseudo-leaves.
     pub cpuid: Leaves,
     pub tsc_khz: u32,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `GuestCpu`")]
+pub use self::GuestCpu as GivenProcessor;
+
 impl Parts {
-    fn given(&self) -> GivenProcessor {
+    fn given(&self) -> GuestCpu {
         locked(&self.processor).clone()
     }
 
@@ -140,8 +144,8 @@ impl Parts {
     }
 
     /// This machine as a restore destination. Call before restoring.
-    pub fn here(&self) -> Here {
-        Here {
+    pub fn here(&self) -> Destination {
+        Destination {
             shape: self.shape(),
             host: self.host(),
             cpuid: self.supported.clone(),
@@ -151,7 +155,7 @@ impl Parts {
     }
 
     pub fn header(&self) -> Header {
-        let GivenProcessor { cpuid, tsc_khz } = self.given();
+        let GuestCpu { cpuid, tsc_khz } = self.given();
         let (shape, host) = (self.shape(), self.host());
         let payloads = PayloadKind::versions(|kind| match kind {
             PayloadKind::FwCfg => self.legacy.fw_cfg.is_some(),
@@ -165,16 +169,22 @@ impl Parts {
     }
 
     /// Precomputes expensive, rarely changing state while the guest still runs.
-    pub fn look_ahead(&self) {
+    pub fn prepare_save(&self) {
         if let Some(graphics) = &self.graphics {
-            graphics.look_ahead();
+            graphics.prepare_save();
         }
         if let Some(tpm) = &self.tpm {
-            tpm.look_ahead();
+            tpm.prepare_save();
         }
         if let Some(smm) = &self.smm {
-            smm.look_ahead();
+            smm.prepare_save();
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `prepare_save`")]
+    pub fn look_ahead(&self) {
+        self.prepare_save()
     }
 
     /// Pages of guest memory.
@@ -293,7 +303,7 @@ impl Parts {
             saved.restore(index, vcpu.fd(), &self.supported, &self.abilities)?;
             let cpuid = saved.cpuid(index)?;
             if index == 0 {
-                let processor = GivenProcessor { cpuid: saved.guest_cpuid(), tsc_khz: saved.tsc_khz() };
+                let processor = GuestCpu { cpuid: saved.guest_cpuid(), tsc_khz: saved.tsc_khz() };
                 *locked(&self.processor) = processor;
             }
             vcpu.set_cpuid(cpuid.clone());

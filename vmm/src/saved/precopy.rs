@@ -57,19 +57,23 @@ pub struct Round {
 
 /// The decision after a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum RoundDecision {
     /// Run another round, with the vCPUs stopped for this share of the time.
     Round {
         throttle_percent: u8,
     },
     /// Pause the guest and send the remainder.
     Final,
-    GiveUp(GiveUp),
+    GiveUp(AbortReason),
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `RoundDecision`")]
+pub use self::RoundDecision as Next;
 
 /// The reason why pre-copy was aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum GiveUp {
+pub enum AbortReason {
     #[error(
         "the guest dirties memory faster than it can be sent: no progress in {seconds} seconds, with its vCPUs \
          throttled by {throttle_percent} %"
@@ -78,6 +82,10 @@ pub enum GiveUp {
     #[error("pre-copy did not converge within {seconds} seconds")]
     TooLong { seconds: u64 },
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `AbortReason`")]
+pub use self::AbortReason as GiveUp;
 
 /// The state of the round in progress.
 #[derive(Debug, Clone, Copy, Default)]
@@ -125,9 +133,9 @@ impl Precopy {
     }
 
     /// Returns the abort reason if the current round, after `in_round`, exceeds the total timeout.
-    pub fn overtime(&self, in_round: Duration) -> Option<GiveUp> {
+    pub fn overtime(&self, in_round: Duration) -> Option<AbortReason> {
         let seconds = self.limits.total.as_secs();
-        (self.elapsed.saturating_add(in_round) > self.limits.total).then_some(GiveUp::TooLong { seconds })
+        (self.elapsed.saturating_add(in_round) > self.limits.total).then_some(AbortReason::TooLong { seconds })
     }
 
     /// Returns the throttle for a sample within a round. Since the round started, `done_bytes` of its memory were sent
@@ -145,22 +153,22 @@ impl Precopy {
     }
 
     /// Decides the next step after a round.
-    pub fn after(&mut self, round: Round) -> Next {
+    pub fn after(&mut self, round: Round) -> RoundDecision {
         let Round { sent_bytes, took, dirty_bytes } = round;
         self.elapsed = self.elapsed.saturating_add(took);
         let overtime = self.overtime(Duration::ZERO);
         if dirty_bytes < SMALL_BYTES {
-            return Next::Final;
+            return RoundDecision::Final;
         }
         if fits(dirty_bytes, sent_bytes, took, self.limits.downtime) {
             let halved = dirty_bytes <= self.dirty_bytes / 2;
             if !halved || self.shortening_rounds == SHORTENING_ROUNDS || overtime.is_some() {
-                return Next::Final;
+                return RoundDecision::Final;
             }
             self.shortening_rounds += 1;
         }
         if let Some(reason) = overtime {
-            return Next::GiveUp(reason);
+            return RoundDecision::GiveUp(reason);
         }
         // Only rounds that ran at full throttle from their start count towards the progress timeout.
         if self.current.throttle_percent < MAX_THROTTLE_PERCENT || dirty_bytes < self.least_bytes {
@@ -169,14 +177,14 @@ impl Precopy {
         let stuck = self.elapsed.saturating_sub(self.least_at);
         if stuck >= PROGRESS_TIMEOUT {
             let (seconds, throttle_percent) = (stuck.as_secs(), self.throttle_percent);
-            return Next::GiveUp(GiveUp::NoProgress { seconds, throttle_percent });
+            return RoundDecision::GiveUp(AbortReason::NoProgress { seconds, throttle_percent });
         }
         if !self.current.is_counted && !shrinks(self.dirty_bytes, dirty_bytes) {
             self.slow_down(self.dirty_bytes, dirty_bytes);
         }
         self.dirty_bytes = dirty_bytes;
         self.current = CurrentRound { throttle_percent: self.throttle_percent, ..CurrentRound::default() };
-        Next::Round { throttle_percent: self.throttle_percent }
+        RoundDecision::Round { throttle_percent: self.throttle_percent }
     }
 
     /// Raises the throttle so that the guest dirties half as much as is sent, assuming that its writes are proportional
@@ -225,30 +233,30 @@ mod tests {
 
     #[test]
     fn a_guest_that_hardly_writes_stops_after_the_first_round() {
-        assert_eq!(precopy().after(round(1024, 1000, 0)), Next::Final);
-        assert_eq!(precopy().after(round(1024, 1000, 310)), Next::Round { throttle_percent: 0 });
+        assert_eq!(precopy().after(round(1024, 1000, 0)), RoundDecision::Final);
+        assert_eq!(precopy().after(round(1024, 1000, 310)), RoundDecision::Round { throttle_percent: 0 });
         // The bandwidth is unknown, but the remainder is negligible.
         let little = Round { dirty_bytes: MIB - 1, ..round(0, 1000, 0) };
-        assert_eq!(precopy().after(little), Next::Final);
-        assert_eq!(precopy().after(round(0, 0, 2)), Next::Round { throttle_percent: 0 });
+        assert_eq!(precopy().after(little), RoundDecision::Final);
+        assert_eq!(precopy().after(round(0, 0, 2)), RoundDecision::Round { throttle_percent: 0 });
         // All memory is dirty again, but the measured bandwidth is unlimited.
-        assert_eq!(precopy().after(round(1, 0, 1024)), Next::Final);
+        assert_eq!(precopy().after(round(1, 0, 1024)), RoundDecision::Final);
     }
 
     #[test]
     fn extra_rounds_run_while_they_halve_the_remainder() {
-        let on = Next::Round { throttle_percent: 0 };
+        let on = RoundDecision::Round { throttle_percent: 0 };
         let mut halving = precopy();
         assert_eq!(halving.after(round(1024, 1000, 300)), on);
         assert_eq!(halving.after(round(300, 300, 150)), on);
-        assert_eq!(halving.after(round(150, 150, 75)), Next::Final, "extra rounds are limited");
+        assert_eq!(halving.after(round(150, 150, 75)), RoundDecision::Final, "extra rounds are limited");
 
         let mut steady = precopy();
         assert_eq!(steady.after(round(1024, 1000, 300)), on);
-        assert_eq!(steady.after(round(300, 300, 160)), Next::Final);
+        assert_eq!(steady.after(round(300, 300, 160)), RoundDecision::Final);
 
         let mut late = precopy();
-        assert_eq!(late.after(round(8192, 801_000, 2)), Next::Final, "a copy that can finish is not aborted");
+        assert_eq!(late.after(round(8192, 801_000, 2)), RoundDecision::Final, "a copy that can finish is not aborted");
     }
 
     #[test]
@@ -257,7 +265,7 @@ mod tests {
         let mut throttle = Vec::new();
         for dirty_mib in [500, 500, 500, 400, 500, 500, 500, 500, 500, 500, 500, 500, 500] {
             match precopy.after(round(100, 1000, dirty_mib)) {
-                Next::Round { throttle_percent } => throttle.push(throttle_percent),
+                RoundDecision::Round { throttle_percent } => throttle.push(throttle_percent),
                 other => panic!("{other:?}"),
             }
         }
@@ -270,27 +278,27 @@ mod tests {
         assert_eq!(precopy.during(MIB, 600 * MIB), 0);
         assert_eq!(precopy.during(2 * MIB, 1000 * MIB), 75);
         assert_eq!(precopy.during(500 * MIB, 1000 * MIB), 75);
-        assert_eq!(precopy.after(round(1024, 20_000, 1000)), Next::Round { throttle_percent: 75 });
+        assert_eq!(precopy.after(round(1024, 20_000, 1000)), RoundDecision::Round { throttle_percent: 75 });
     }
 
     #[test]
     fn copy_without_progress_is_aborted() {
         let mut precopy = Precopy::new(Limits::new(Duration::ZERO, Some(Duration::MAX), MEMORY), MEMORY);
         for throttle_percent in [0, 0, 50, 75, 88, 94, 97, 99, 99] {
-            assert_eq!(precopy.after(round(500, 100_000, 500)), Next::Round { throttle_percent });
+            assert_eq!(precopy.after(round(500, 100_000, 500)), RoundDecision::Round { throttle_percent });
         }
-        let given_up = Next::GiveUp(GiveUp::NoProgress { seconds: 150, throttle_percent: 99 });
+        let given_up = RoundDecision::GiveUp(AbortReason::NoProgress { seconds: 150, throttle_percent: 99 });
         assert_eq!(precopy.after(round(500, 50_000, 500)), given_up);
 
         let mut gaining = self::precopy();
         for dirty_mib in (493..500).rev() {
-            assert!(matches!(gaining.after(round(500, 100_000, dirty_mib)), Next::Round { .. }));
+            assert!(matches!(gaining.after(round(500, 100_000, dirty_mib)), RoundDecision::Round { .. }));
         }
         assert_eq!(gaining.overtime(SECOND * 100), None);
-        assert_eq!(gaining.overtime(SECOND * 101), Some(GiveUp::TooLong { seconds: 800 }));
-        let too_long = Next::GiveUp(GiveUp::TooLong { seconds: 800 });
+        assert_eq!(gaining.overtime(SECOND * 101), Some(AbortReason::TooLong { seconds: 800 }));
+        let too_long = RoundDecision::GiveUp(AbortReason::TooLong { seconds: 800 });
         assert_eq!(gaining.after(round(500, 101_000, 400)), too_long);
-        assert_eq!(gaining.after(round(500, 1, 0)), Next::Final, "a copy that can finish is not aborted");
+        assert_eq!(gaining.after(round(500, 1, 0)), RoundDecision::Final, "a copy that can finish is not aborted");
     }
 
     #[test]
@@ -318,21 +326,21 @@ mod tests {
                 let took = Duration::from_micros(micros);
                 elapsed += took;
                 match precopy.after(Round { sent_bytes, took, dirty_bytes }) {
-                    Next::Round { throttle_percent } => {
+                    RoundDecision::Round { throttle_percent } => {
                         prop_assert!(throttle_percent >= before && throttle_percent <= MAX_THROTTLE_PERCENT);
                         prop_assert!(elapsed <= limits.total);
                         before = throttle_percent;
                     }
-                    Next::Final => {
+                    RoundDecision::Final => {
                         let needs = took.as_secs_f64() * dirty_bytes as f64 / sent_bytes as f64;
                         prop_assert!(dirty_bytes < MIB || needs <= downtime.as_secs_f64() * 1.000_001);
                         break;
                     }
-                    Next::GiveUp(GiveUp::TooLong { .. }) => {
+                    RoundDecision::GiveUp(AbortReason::TooLong { .. }) => {
                         prop_assert!(elapsed > limits.total);
                         break;
                     }
-                    Next::GiveUp(GiveUp::NoProgress { .. }) => {
+                    RoundDecision::GiveUp(AbortReason::NoProgress { .. }) => {
                         prop_assert!(elapsed >= PROGRESS_TIMEOUT && before == MAX_THROTTLE_PERCENT);
                         break;
                     }
@@ -352,7 +360,7 @@ mod tests {
                 let written = writes_mib as f64 * MIB as f64 * took.as_secs_f64() * f64::from(100 - throttle) / 100.0;
                 let dirty_bytes = (written as u64).min(MEMORY / 2);
                 match precopy.after(Round { sent_bytes: sending, took, dirty_bytes }) {
-                    Next::Round { throttle_percent } => (sending, throttle) = (dirty_bytes, throttle_percent),
+                    RoundDecision::Round { throttle_percent } => (sending, throttle) = (dirty_bytes, throttle_percent),
                     other => {
                         end = Some(other);
                         break;
@@ -361,7 +369,7 @@ mod tests {
             }
             let can = writes_mib < mib_per_second * 50;
             prop_assert!(end.is_some());
-            prop_assert!(!can || mib_per_second < 100 || end == Some(Next::Final), "{end:?}");
+            prop_assert!(!can || mib_per_second < 100 || end == Some(RoundDecision::Final), "{end:?}");
         }
     }
 }

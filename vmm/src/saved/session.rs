@@ -8,8 +8,8 @@
 //!    +----- resume ----- Failed ------- begin -------> Saving
 //! ```
 //!
-//! From the start of a save until `resume`, the guest is paused ([`Stop::Saved`]) and its disk gate is held, so that
-//! the sent state stays current until it is explicitly discarded. A live save copies memory while the guest runs
+//! From the start of a save until `resume`, the guest is paused ([`StopReason::Saved`]) and its disk gate is held, so
+//! that the sent state stays current until it is explicitly discarded. A live save copies memory while the guest runs
 //! ([`live`]) and pauses it only for the final pass; an earlier failure leaves it running. The machine may be torn down
 //! in any state, which aborts a save in progress.
 
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use vmm_control::{LiveLimits, SaveState, SaveStatus};
 
-use super::channel::{ChannelError, Outgoing, Senders, Sent};
+use super::channel::{ChannelError, Outgoing, SendTotals, Senders};
 use super::dirty::DirtyLog;
 use super::frame::PAGE_BYTES;
 use super::header::Header;
@@ -31,9 +31,9 @@ use super::memory::{self, MemoryCopyError};
 use super::output::{Output, sent_by};
 use super::parts::{Parts, PartsError};
 use super::payload::Payload;
-use super::precopy::GiveUp;
+use super::precopy::AbortReason;
 use super::stream::{GuestWriter, StreamError};
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::lease::quiesce::DiskGate;
 use crate::machine::kvm::KvmError;
 use crate::sync::locked;
@@ -59,7 +59,7 @@ pub enum SaveError {
     #[error("the receiver of the guest state disconnected")]
     ClientGone,
     #[error(transparent)]
-    TooBusy(#[from] GiveUp),
+    TooBusy(#[from] AbortReason),
     #[error(transparent)]
     Kvm(#[from] KvmError),
     #[error("cannot start the vCPU throttle thread")]
@@ -70,12 +70,16 @@ pub enum SaveError {
 
 /// The reason why a save cannot be started or a guest resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum SaveRefusal {
+pub enum SaveRejection {
     #[error("the guest is already being saved on another connection")]
     Taken,
     #[error("the guest is being saved; close the save connection first")]
     UnderWay,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `SaveRejection`")]
+pub use self::SaveRejection as SaveRefusal;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
@@ -85,7 +89,7 @@ enum Phase {
     Failed(String),
 }
 
-struct State {
+struct SaveManagerState {
     phase: Phase,
     /// The migration that the current or last save belongs to.
     migration: Option<u64>,
@@ -123,47 +127,52 @@ impl Progress {
         throttle_percent.store(0, Ordering::Relaxed);
     }
 
-    pub fn has_sent(&self, sent: Sent) {
+    pub fn has_sent(&self, sent: SendTotals) {
         self.pages_sent.store(sent.pages, Ordering::Relaxed);
         self.bytes_sent.store(sent.bytes, Ordering::Relaxed);
     }
 }
 
 /// The save state of one process.
-pub struct Saves {
+pub struct SaveManager {
     gate: Arc<RunGate>,
     disk_gate: Arc<DiskGate>,
-    state: Mutex<State>,
+    state: Mutex<SaveManagerState>,
     changed: Condvar,
     progress: Progress,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `SaveManager`")]
+pub use self::SaveManager as Saves;
+
 /// One save. Dropping it before completion marks it as failed.
 pub struct Session {
-    saves: Arc<Saves>,
+    saves: Arc<SaveManager>,
     live: Option<LiveLimits>,
     channels: Option<Outgoing>,
 }
 
-impl Saves {
+impl SaveManager {
     pub fn new(gate: Arc<RunGate>, disk_gate: Arc<DiskGate>) -> Arc<Self> {
-        let state = State { phase: Phase::Idle, migration: None, aborted: false, paused_since: None, stream: None };
+        let state =
+            SaveManagerState { phase: Phase::Idle, migration: None, aborted: false, paused_since: None, stream: None };
         let (state, changed, progress) = (Mutex::new(state), Condvar::new(), Progress::default());
         Arc::new(Self { gate, disk_gate, state, changed, progress })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SaveManagerState> {
         locked(&self.state)
     }
 
     /// Starts a save, optionally for a migration. Unless it is live, pauses the guest without waiting for it to stop.
-    pub fn begin(self: &Arc<Self>, migration: Option<u64>, live: Option<LiveLimits>) -> Result<Session, SaveRefusal> {
+    pub fn begin(self: &Arc<Self>, migration: Option<u64>, live: Option<LiveLimits>) -> Result<Session, SaveRejection> {
         let mut state = self.state();
         if state.phase == Phase::Saving {
-            return Err(SaveRefusal::Taken);
+            return Err(SaveRejection::Taken);
         }
         let paused_since = state.paused_since;
-        *state = State { phase: Phase::Saving, migration, aborted: false, paused_since, stream: None };
+        *state = SaveManagerState { phase: Phase::Saving, migration, aborted: false, paused_since, stream: None };
         self.progress.reset();
         if live.is_none() {
             self.stop_guest(&mut state);
@@ -171,18 +180,18 @@ impl Saves {
         Ok(Session { saves: Arc::clone(self), live, channels: None })
     }
 
-    fn stop_guest(&self, state: &mut State) {
+    fn stop_guest(&self, state: &mut SaveManagerState) {
         state.paused_since = Some(Instant::now());
-        self.gate.shut(Stop::Saved);
+        self.gate.shut(StopReason::Saved);
         self.disk_gate.hold();
     }
 
     /// Resumes the guest after a finished or failed save for `migration`. Returns true if there was such a save. Has no
     /// effect during pre-copy, when the guest still runs.
-    pub fn resume(&self, migration: Option<u64>) -> Result<bool, SaveRefusal> {
+    pub fn resume(&self, migration: Option<u64>) -> Result<bool, SaveRejection> {
         let mut state = self.state();
         match state.phase {
-            Phase::Saving if state.paused_since.is_some() => Err(SaveRefusal::UnderWay),
+            Phase::Saving if state.paused_since.is_some() => Err(SaveRejection::UnderWay),
             Phase::Saving | Phase::Idle => Ok(false),
             // The destination may already be running the guest.
             _ if state.migration != migration => Ok(false),
@@ -190,7 +199,7 @@ impl Saves {
                 state.phase = Phase::Idle;
                 if state.paused_since.take().is_some() {
                     self.disk_gate.release();
-                    self.gate.open(Stop::Saved);
+                    self.gate.open(StopReason::Saved);
                 }
                 Ok(true)
             }
@@ -205,7 +214,7 @@ impl Saves {
             // Fails only if the peer has already disconnected.
             let _ = stream.shutdown(Shutdown::Both);
         }
-        let is_saving = |state: &mut State| state.phase == Phase::Saving;
+        let is_saving = |state: &mut SaveManagerState| state.phase == Phase::Saving;
         let waited =
             self.changed.wait_timeout_while(state, ABORT_TIMEOUT, is_saving).unwrap_or_else(PoisonError::into_inner);
         if waited.1.timed_out() {
@@ -350,9 +359,9 @@ impl Session {
             output.writer.channels(channels.len() as u16)?;
         }
         output.senders = channels.map(|channels| Senders::start(channels, limits.bytes_per_second)).transpose()?;
-        parts.look_ahead();
+        parts.prepare_save();
         let throttle = live::copy(saves, parts, socket, limits, (&mut *log, &mut *output))?;
-        parts.look_ahead();
+        parts.prepare_save();
         self.stop()?;
         drop(throttle);
         stopped();
@@ -390,7 +399,7 @@ impl Session {
         since.map_or(0, |since| u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
-    fn report_progress(&self, done: u64, pages: u64, sent: Sent) {
+    fn report_progress(&self, done: u64, pages: u64, sent: SendTotals) {
         let progress = &self.saves.progress;
         progress.pages_done.store(done, Ordering::Relaxed);
         progress.remaining_bytes.store((pages - done) * PAGE_BYTES, Ordering::Relaxed);
@@ -441,12 +450,12 @@ mod tests {
 
     use super::*;
 
-    fn saves() -> (Arc<Saves>, Arc<RunGate>, Arc<DiskGate>) {
+    fn saves() -> (Arc<SaveManager>, Arc<RunGate>, Arc<DiskGate>) {
         let (gate, disk_gate) = (RunGate::new(), DiskGate::new());
-        (Saves::new(gate.clone(), disk_gate.clone()), gate, disk_gate)
+        (SaveManager::new(gate.clone(), disk_gate.clone()), gate, disk_gate)
     }
 
-    fn state_of(saves: &Saves) -> Option<SaveState> {
+    fn state_of(saves: &SaveManager) -> Option<SaveState> {
         saves.status().map(|status| status.state)
     }
 
@@ -455,15 +464,15 @@ mod tests {
         let (saves, gate, disk_gate) = saves();
         assert_eq!(saves.resume(None), Ok(false));
         let session = saves.begin(None, None).unwrap();
-        assert!(gate.holds(Stop::Saved) && !disk_gate.is_open());
-        assert_eq!(saves.begin(None, None).err(), Some(SaveRefusal::Taken));
-        assert_eq!(saves.resume(None), Err(SaveRefusal::UnderWay));
+        assert!(gate.holds(StopReason::Saved) && !disk_gate.is_open());
+        assert_eq!(saves.begin(None, None).err(), Some(SaveRejection::Taken));
+        assert_eq!(saves.resume(None), Err(SaveRejection::UnderWay));
         assert_eq!(state_of(&saves), Some(SaveState::Saving));
 
         saves.finish(Phase::Saved);
         drop(session);
         assert_eq!(state_of(&saves), Some(SaveState::Saved));
-        assert!(gate.holds(Stop::Saved) && !disk_gate.is_open(), "the sent state stays current");
+        assert!(gate.holds(StopReason::Saved) && !disk_gate.is_open(), "the sent state stays current");
         assert_eq!(saves.resume(None), Ok(true));
         assert!(gate.is_open() && disk_gate.is_open());
         assert_eq!(saves.status(), None);
@@ -477,7 +486,7 @@ mod tests {
         drop(session);
         for other in [None, Some(6)] {
             assert_eq!(saves.resume(other), Ok(false));
-            assert!(gate.holds(Stop::Saved) && !disk_gate.is_open());
+            assert!(gate.holds(StopReason::Saved) && !disk_gate.is_open());
             assert_eq!(saves.status().and_then(|status| status.migration), Some(7));
         }
         assert_eq!(saves.resume(Some(7)), Ok(true));
@@ -491,12 +500,12 @@ mod tests {
         let status = saves.status().unwrap();
         assert_eq!(status.state, SaveState::Failed);
         assert!(status.error.unwrap().contains("client disconnected"));
-        assert!(gate.holds(Stop::Saved));
+        assert!(gate.holds(StopReason::Saved));
 
         let again = saves.begin(None, None).unwrap();
         assert_eq!(state_of(&saves), Some(SaveState::Saving));
         drop(again);
-        gate.shut(Stop::Lease);
+        gate.shut(StopReason::Lease);
         assert_eq!(saves.resume(None), Ok(true));
         assert!(!gate.is_open(), "the lease is a separate stop reason");
     }
@@ -507,7 +516,7 @@ mod tests {
         let live = Some(LiveLimits::default());
         let session = saves.begin(Some(7), live).unwrap();
         assert!(gate.is_open() && disk_gate.is_open());
-        assert_eq!(saves.begin(None, live).err(), Some(SaveRefusal::Taken));
+        assert_eq!(saves.begin(None, live).err(), Some(SaveRejection::Taken));
         assert_eq!(saves.resume(None), Ok(false), "a requested pause can be resumed during pre-copy");
         saves.progress.throttle_percent.store(30, Ordering::Relaxed);
         drop(session);
@@ -517,13 +526,13 @@ mod tests {
 
         let session = saves.begin(None, live).unwrap();
         session.stop().unwrap();
-        assert!(gate.holds(Stop::Saved) && !disk_gate.is_open());
-        assert_eq!(saves.resume(None), Err(SaveRefusal::UnderWay));
+        assert!(gate.holds(StopReason::Saved) && !disk_gate.is_open());
+        assert_eq!(saves.resume(None), Err(SaveRejection::UnderWay));
         drop(session);
-        assert!(gate.holds(Stop::Saved), "the final pass may have arrived");
+        assert!(gate.holds(StopReason::Saved), "the final pass may have arrived");
         // The guest is already paused, so a failed live save leaves it paused.
         drop(saves.begin(None, live).unwrap());
-        assert!(gate.holds(Stop::Saved) && !disk_gate.is_open());
+        assert!(gate.holds(StopReason::Saved) && !disk_gate.is_open());
         assert_eq!(saves.resume(None), Ok(true));
         assert!(gate.is_open() && disk_gate.is_open());
 
@@ -551,7 +560,7 @@ mod tests {
         assert!(before.elapsed() < ABORT_TIMEOUT);
         saver.join().unwrap();
         assert_eq!(state_of(&saves), Some(SaveState::Failed));
-        assert!(gate.holds(Stop::Saved));
+        assert!(gate.holds(StopReason::Saved));
         drop(far);
     }
 }

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::precopy::MAX_THROTTLE_PERCENT;
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::sandbox::Role;
 use crate::sync::locked;
 
@@ -55,11 +55,11 @@ impl Shared {
     fn run(&self, gate: &RunGate) {
         loop {
             let stopped_time = PERIOD * u32::from(self.settings().percent) / 100;
-            gate.shut(Stop::Throttled);
+            gate.shut(StopReason::Throttled);
             if self.ends_within(stopped_time) {
                 return;
             }
-            gate.open(Stop::Throttled);
+            gate.open(StopReason::Throttled);
             if self.ends_within(PERIOD - stopped_time) {
                 return;
             }
@@ -82,7 +82,7 @@ impl Drop for Throttle {
         {
             tracing::error!("the vCPU throttle thread panicked");
         }
-        self.gate.open(Stop::Throttled);
+        self.gate.open(StopReason::Throttled);
     }
 }
 
@@ -98,12 +98,12 @@ mod tests {
         assert!(throttle.thread.is_none(), "no thread starts at 0 %");
         throttle.set(50).unwrap();
         for is_throttled in [true, false, true, false, true] {
-            while gate.holds(Stop::Throttled) != is_throttled {
+            while gate.holds(StopReason::Throttled) != is_throttled {
                 std::thread::yield_now();
             }
         }
         throttle.set(u8::MAX).unwrap();
         drop(throttle);
-        assert!(!gate.holds(Stop::Throttled) && gate.is_open());
+        assert!(!gate.holds(StopReason::Throttled) && gate.is_open());
     }
 }

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::Since;
+use super::ConnectionOrigin;
 use super::input::{Buttons, Input, Key, PointerEvent};
 use super::picture;
 use super::protocol::RfbError;
@@ -20,7 +20,11 @@ use crate::sync::locked;
 pub const MAX_VIEWERS: usize = 8;
 /// Interval between dirty page scans: 25 frames per second. After each scan, the guest's next write to each page causes
 /// a VM exit.
-pub const LOOK_EVERY: Duration = Duration::from_millis(40);
+pub const SCAN_INTERVAL: Duration = Duration::from_millis(40);
+
+#[doc(hidden)]
+#[deprecated(note = "use `SCAN_INTERVAL`")]
+pub use self::SCAN_INTERVAL as LOOK_EVERY;
 /// Maximum of keys that one viewer may hold down.
 const HELD_KEYS: usize = 32;
 
@@ -40,16 +44,20 @@ pub struct TooManyViewers;
 
 /// A machine's display, input and dirty tracking handles.
 #[derive(Clone)]
-pub struct Shown {
+pub struct DisplayHandles {
     pub display: Display,
     pub input: Arc<dyn Input>,
     pub damage: Arc<dyn Damage>,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `DisplayHandles`")]
+pub use self::DisplayHandles as Shown;
+
 /// One guest's graphical console.
 pub struct Screen {
     name: Arc<str>,
-    state: Mutex<State>,
+    state: Mutex<ScreenState>,
     /// Signaled when a viewer has received a complete update.
     sent: Condvar,
 }
@@ -63,8 +71,8 @@ struct ViewerState {
 }
 
 #[derive(Default)]
-struct State {
-    machine: Option<Shown>,
+struct ScreenState {
+    machine: Option<DisplayHandles>,
     /// Machine generation counter.
     machines: u64,
     viewers: Vec<ViewerState>,
@@ -74,7 +82,7 @@ struct State {
     last_scan: Option<Instant>,
 }
 
-impl State {
+impl ScreenState {
     fn watch(&self, is_watched: bool) {
         if let Some(machine) = &self.machine {
             machine.damage.watch(is_watched);
@@ -89,7 +97,7 @@ impl Screen {
     }
 
     /// Switches to this machine, or to a blank display. Releases the previous machine and its memory.
-    pub fn show(&self, machine: Option<Shown>) {
+    pub fn show(&self, machine: Option<DisplayHandles>) {
         let mut state = locked(&self.state);
         let is_watched = !state.viewers.is_empty();
         if is_watched {
@@ -110,7 +118,7 @@ impl Screen {
     /// Waits for updates in progress to complete, so that a migration destination can continue each connection.
     pub fn finish(&self, at_most: Duration) {
         let state = locked(&self.state);
-        let is_sending = |state: &mut State| state.viewers.iter().any(|viewer| viewer.is_sending);
+        let is_sending = |state: &mut ScreenState| state.viewers.iter().any(|viewer| viewer.is_sending);
         drop(self.sent.wait_timeout_while(state, at_most, is_sending).unwrap_or_else(PoisonError::into_inner));
     }
 
@@ -120,7 +128,7 @@ impl Screen {
     }
 
     /// Attaches a viewer. A new one starts with the RFB handshake; a continued one has done that with another VMM.
-    pub fn attach(self: &Arc<Self>, since: Since) -> Result<Viewer, TooManyViewers> {
+    pub fn attach(self: &Arc<Self>, since: ConnectionOrigin) -> Result<Viewer, TooManyViewers> {
         let mut state = locked(&self.state);
         if state.viewers.len() >= MAX_VIEWERS {
             return Err(TooManyViewers);
@@ -155,7 +163,7 @@ impl Screen {
     /// The pages written since this viewer's last scan. The first viewer in each interval queries KVM for all.
     fn written(&self, viewer: u64, now: Instant) -> Pages {
         let mut state = locked(&self.state);
-        if state.last_scan.is_none_or(|last| now.saturating_duration_since(last) >= LOOK_EVERY) {
+        if state.last_scan.is_none_or(|last| now.saturating_duration_since(last) >= SCAN_INTERVAL) {
             state.last_scan = Some(now);
             let mut pages = Pages::NONE;
             if let Some(machine) = &state.machine {
@@ -169,9 +177,9 @@ impl Screen {
 
     /// Whether an update may start for this viewer; if so, marks it as sending. A continued viewer waits until the
     /// migrated guest runs.
-    fn may_begin(&self, viewer: u64, since: Since) -> bool {
+    fn may_begin(&self, viewer: u64, since: ConnectionOrigin) -> bool {
         let mut state = locked(&self.state);
-        if state.is_over || since == Since::Before && state.machine.is_none() {
+        if state.is_over || since == ConnectionOrigin::Before && state.machine.is_none() {
             return false;
         }
         state.viewers.iter_mut().filter(|watcher| watcher.number == viewer).for_each(|it| it.is_sending = true);
@@ -193,7 +201,7 @@ impl Screen {
 pub struct Viewer {
     screen: Arc<Screen>,
     number: u64,
-    since: Since,
+    since: ConnectionOrigin,
     session: Session,
     /// The sending state last reported to the screen.
     is_sending: bool,
@@ -237,28 +245,40 @@ impl Viewer {
 
     /// Produces the next output. Returns how long the caller may sleep without viewer input, or `None` if no update
     /// request is pending.
-    pub fn go_on(&mut self, now: Instant) -> Option<Duration> {
-        let wants_news = self.session.wants_news();
+    pub fn advance(&mut self, now: Instant) -> Option<Duration> {
+        let wants_news = self.session.wants_update();
         if wants_news && self.next_scan.is_none_or(|next| now >= next) && self.screen.may_begin(self.number, self.since)
         {
             self.is_sending = true;
-            self.next_scan = Some(now + LOOK_EVERY);
+            self.next_scan = Some(now + SCAN_INTERVAL);
             // Collect the dirty pages before reading pixels, so that a later write appears in the next scan.
             let written = self.screen.written(self.number, now);
             self.session.look(&self.screen.scene(), &written);
         }
-        self.session.go_on(&self.screen.scene());
+        self.session.advance(&self.screen.scene());
         self.report_sending();
         // If no update may start now, poll again after the interval.
-        self.session.wants_news().then(|| match self.next_scan {
+        self.session.wants_update().then(|| match self.next_scan {
             Some(next) if next > now => next - now,
-            _ => LOOK_EVERY,
+            _ => SCAN_INTERVAL,
         })
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `advance`")]
+    pub fn go_on(&mut self, now: Instant) -> Option<Duration> {
+        self.advance(now)
+    }
+
     /// Delays the next scan by twice the encoding time, because the guest's vCPUs may be waiting for this CPU.
-    pub fn worked(&mut self, time: Duration) {
+    pub fn record_encoding_time(&mut self, time: Duration) {
         self.next_scan = self.next_scan.map(|next| next + 2 * time);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `record_encoding_time`")]
+    pub fn worked(&mut self, time: Duration) {
+        self.record_encoding_time(time)
     }
 
     /// The bytes to send to the viewer.

@@ -37,12 +37,20 @@ mod zrle_tests;
 
 /// Whether a viewer's connection is new or continued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Since {
+pub enum ConnectionOrigin {
     Now,
     /// The source VMM did the handshake and sent updates until the guest migrated.
     Before,
 }
 
-pub use hub::{Damage, Screen, Shown, TooManyViewers, Viewer};
+#[doc(hidden)]
+#[deprecated(note = "use `ConnectionOrigin`")]
+pub use self::ConnectionOrigin as Since;
+
+pub use hub::{Damage, DisplayHandles, Screen, TooManyViewers, Viewer};
 pub use serve::{ViewerError, serve_viewer};
 pub use tiles::Pages;
+
+#[doc(hidden)]
+#[deprecated(note = "use `DisplayHandles`")]
+pub use self::DisplayHandles as Shown;

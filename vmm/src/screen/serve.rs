@@ -29,8 +29,8 @@ pub fn serve_viewer(mut viewer: Viewer, mut stream: UnixStream, received: &[u8])
     let mut buffer = [0; 4096];
     loop {
         let started = Instant::now();
-        let sleep = viewer.go_on(started);
-        viewer.worked(started.elapsed());
+        let sleep = viewer.advance(started);
+        viewer.record_encoding_time(started.elapsed());
         let mut wanted = PollFlags::POLLIN;
         wanted.set(PollFlags::POLLOUT, !viewer.output().is_empty());
         let mut fds = [PollFd::new(stream.as_fd(), wanted)];

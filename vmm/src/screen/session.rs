@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::Since;
+use super::ConnectionOrigin;
 use super::input::{Buttons, Key, Leds, PointerEvent};
 use super::pixels::{PixelLayout, PixelWriter};
 use super::protocol::{Head, Message, MessageReader, Region, RfbError, encoding};
@@ -70,7 +70,7 @@ pub enum Event {
 }
 
 pub struct Session {
-    since: Since,
+    since: ConnectionOrigin,
     phase: Phase,
     head: Head,
     reader: MessageReader,
@@ -94,10 +94,10 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn new(since: Since) -> Self {
+    pub fn new(since: ConnectionOrigin) -> Self {
         let (phase, greeting) = match since {
-            Since::Now => (Phase::Version, VERSION.to_vec()),
-            Since::Before => (Phase::Running, Vec::new()),
+            ConnectionOrigin::Now => (Phase::Version, VERSION.to_vec()),
+            ConnectionOrigin::Before => (Phase::Running, Vec::new()),
         };
         Self {
             since,
@@ -203,8 +203,14 @@ impl Session {
     }
 
     /// Whether an update request is pending and all earlier output has been consumed.
-    pub fn wants_news(&self) -> bool {
+    pub fn wants_update(&self) -> bool {
         self.phase == Phase::Running && self.request.is_some() && self.plan.is_empty() && self.output.is_empty()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `wants_update`")]
+    pub fn wants_news(&self) -> bool {
+        self.wants_update()
     }
 
     /// Whether a message is incomplete, so that another VMM could not continue the connection.
@@ -219,7 +225,7 @@ impl Session {
         } else {
             self.tiles.touch_all();
         }
-        let Some(region) = self.request.filter(|_| self.wants_news()) else {
+        let Some(region) = self.request.filter(|_| self.wants_update()) else {
             return;
         };
         let can_resize = self.capabilities.resize || self.capabilities.extended_resize;
@@ -325,7 +331,7 @@ impl Session {
     }
 
     /// Continues the handshake or the current update until the output buffer is full.
-    pub fn go_on(&mut self, scene: &Scene) {
+    pub fn advance(&mut self, scene: &Scene) {
         if self.phase == Phase::Greeting {
             self.send_server_init(scene);
         }
@@ -339,6 +345,12 @@ impl Session {
                 self.rectangle([0; 4], encoding::LAST_RECT);
             }
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `advance`")]
+    pub fn go_on(&mut self, scene: &Scene) {
+        self.advance(scene)
     }
 
     fn send_server_init(&mut self, scene: &Scene) {

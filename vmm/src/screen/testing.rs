@@ -7,8 +7,8 @@ use std::time::Instant;
 use flate2::{Decompress, FlushDecompress};
 use vm_memory::VolatileMemory;
 
-use super::Since;
-use super::hub::{Damage, LOOK_EVERY, Screen, Shown, Viewer};
+use super::ConnectionOrigin;
+use super::hub::{Damage, DisplayHandles, SCAN_INTERVAL, Screen, Viewer};
 use super::input::{Input, Key, Leds, PointerEvent};
 use super::protocol::encoding;
 use super::tiles::{PAGE_BYTES, Pages};
@@ -78,8 +78,8 @@ impl Guest {
         guest
     }
 
-    pub fn machine(&self) -> Shown {
-        Shown { display: self.vga.display(), input: self.world.clone(), damage: self.world.clone() }
+    pub fn machine(&self) -> DisplayHandles {
+        DisplayHandles { display: self.vga.display(), input: self.world.clone(), damage: self.world.clone() }
     }
 
     pub fn set_mode(&self, width: u16, height: u16) {
@@ -113,33 +113,33 @@ impl Guest {
         lines.flat_map(|y| (0..usize::from(mode.width)).map(move |x| (x, y))).map(|(x, y)| pixel(x, y)).collect()
     }
 
-    pub fn connect(&self, encodings: &[i32]) -> TestViewer<Direct> {
-        TestViewer::connect(self.direct(Since::Now), encodings)
+    pub fn connect(&self, encodings: &[i32]) -> TestViewer<InMemoryConnection> {
+        TestViewer::connect(self.direct(ConnectionOrigin::Now), encodings)
     }
 
-    pub fn direct(&self, since: Since) -> Direct {
-        Direct { viewer: self.screen.attach(since).unwrap(), clock: self.clock.clone() }
+    pub fn direct(&self, since: ConnectionOrigin) -> InMemoryConnection {
+        InMemoryConnection { viewer: self.screen.attach(since).unwrap(), clock: self.clock.clone() }
     }
 }
 
 /// A viewer connection without a socket. Each read of empty output advances the shared clock; no output reads as EOF.
-pub struct Direct {
+pub struct InMemoryConnection {
     pub viewer: Viewer,
     clock: Arc<Mutex<Instant>>,
 }
 
-impl Direct {
-    pub fn go_on(&mut self) {
+impl InMemoryConnection {
+    pub fn advance(&mut self) {
         let mut now = self.clock.lock().unwrap();
-        *now += LOOK_EVERY;
-        self.viewer.go_on(*now);
+        *now += SCAN_INTERVAL;
+        self.viewer.advance(*now);
     }
 }
 
-impl Read for Direct {
+impl Read for InMemoryConnection {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.viewer.output().is_empty() {
-            self.go_on();
+            self.advance();
         }
         let len = buffer.len().min(self.viewer.output().len());
         buffer[..len].copy_from_slice(&self.viewer.output()[..len]);
@@ -148,7 +148,7 @@ impl Read for Direct {
     }
 }
 
-impl Write for Direct {
+impl Write for InMemoryConnection {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.viewer.receive(bytes).map_err(io::Error::other)?;
         Ok(bytes.len())

@@ -6,8 +6,8 @@ use std::os::unix::net::UnixStream;
 
 use proptest::prelude::*;
 
-use super::Since;
-use super::hub::{LOOK_EVERY, MAX_VIEWERS};
+use super::ConnectionOrigin;
+use super::hub::{MAX_VIEWERS, SCAN_INTERVAL};
 use super::input::{Buttons, Key, Leds, PointerEvent, Scancode};
 use super::protocol::encoding::*;
 use super::serve::serve_viewer;
@@ -147,7 +147,7 @@ fn viewer_continues_after_migration() {
         viewer.request(true);
         assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "the destination sends the next update");
 
-        viewer.stream = there.direct(Since::Before);
+        viewer.stream = there.direct(ConnectionOrigin::Before);
         viewer.can(encodings);
         while viewer.update(false) == 0 {}
         assert_eq!(viewer.pixels, there.picture());
@@ -178,8 +178,8 @@ fn keys_and_leds_are_forwarded() {
 #[test]
 fn dirty_tracking_is_on_only_with_viewers() {
     let guest = Guest::new(64, 64);
-    let viewers: Vec<_> = (0..MAX_VIEWERS).map(|_| guest.screen.attach(Since::Now).unwrap()).collect();
-    assert!(guest.screen.attach(Since::Now).is_err());
+    let viewers: Vec<_> = (0..MAX_VIEWERS).map(|_| guest.screen.attach(ConnectionOrigin::Now).unwrap()).collect();
+    assert!(guest.screen.attach(ConnectionOrigin::Now).is_err());
     assert_eq!(*guest.world.watched.lock().unwrap(), [true]);
     guest.screen.show(None);
     guest.screen.show(Some(guest.machine()));
@@ -214,7 +214,7 @@ fn stalled_viewer_blocks_no_other_and_uses_little_memory() {
         slow.request(false);
         for color in colors {
             slow.request(true);
-            slow.stream.go_on();
+            slow.stream.advance();
             let waiting = slow.stream.viewer.output().len();
             assert!((60 << 10..100 << 10).contains(&waiting), "{waiting}");
             guest.draw(0, 0, &vec![color; 1280 * 30]);
@@ -235,7 +235,7 @@ fn encoding_time_delays_the_next_scan() {
     let guest = Guest::new(64, 64);
     let mut viewer = guest.connect(&[ZRLE]);
     viewer.update(false);
-    viewer.stream.viewer.worked(LOOK_EVERY);
+    viewer.stream.viewer.record_encoding_time(SCAN_INTERVAL);
     viewer.request(true);
     guest.draw(0, 0, &[1]);
     let scans = (0..).find(|_| viewer.stream.read(&mut [0; 1]).unwrap() > 0);
@@ -248,7 +248,7 @@ fn a_socket_carries_it_all() {
     guest.draw(0, 0, &noise(400 * 300));
     let (ours, theirs) = UnixStream::pair().unwrap();
     ours.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
-    let viewer = guest.screen.attach(Since::Now).unwrap();
+    let viewer = guest.screen.attach(ConnectionOrigin::Now).unwrap();
     let thread = Role::Stream.spawn("", move || serve_viewer(viewer, theirs, &[])).unwrap();
     let mut viewer = TestViewer::connect(ours, &[ZRLE]);
     viewer.update(false);
@@ -265,12 +265,12 @@ fn a_socket_carries_it_all() {
 #[test]
 fn old_protocol_versions_get_their_handshake() {
     for (version, response) in [(b"RFB 003.003\n", vec![0, 0, 0, 1]), (b"RFB 003.007\n", vec![1, 1])] {
-        let mut session = Session::new(Since::Now);
+        let mut session = Session::new(ConnectionOrigin::Now);
         session.taken(12);
         assert_eq!(session.receive(&mut &version[..]), Ok(None));
         assert_eq!(session.output(), response);
     }
-    assert!(Session::new(Since::Now).receive(&mut &b"GET / HTTP/1.1\r\n"[..]).is_err());
+    assert!(Session::new(ConnectionOrigin::Now).receive(&mut &b"GET / HTTP/1.1\r\n"[..]).is_err());
 }
 
 /// Generates valid messages with arbitrary field values.

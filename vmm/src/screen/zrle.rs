@@ -3,7 +3,7 @@
 
 use flate2::{Compress, Compression, FlushCompress, Status};
 
-use super::Since;
+use super::ConnectionOrigin;
 use super::pixels::PixelWriter;
 
 /// The maximum size of a ZRLE palette.
@@ -93,9 +93,9 @@ pub struct Zrle {
 impl Zrle {
     /// Starts a zlib stream, or continues another VMM's by omitting the header. The new data has no back references to
     /// the old.
-    pub fn new(since: Since) -> Self {
+    pub fn new(since: ConnectionOrigin) -> Self {
         // Use the fastest level: the pixels are mostly run-length encoded already, and the vCPUs compete for the CPU.
-        let zlib = Compress::new(Compression::fast(), since == Since::Now);
+        let zlib = Compress::new(Compression::fast(), since == ConnectionOrigin::Now);
         Self { zlib, palette: Palette::new(), tile: Vec::new() }
     }
 

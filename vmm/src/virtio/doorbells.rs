@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
-use crate::interrupt::{Bell, IoEvents};
+use crate::interrupt::{DoorbellAccess, IoEvents};
 
 /// One for each queue.
 pub(super) struct Doorbells {
@@ -16,16 +16,16 @@ pub(super) struct Doorbells {
 
 /// The guest addresses of a device's doorbells, while they are mapped.
 #[derive(Default)]
-pub(super) struct Bells {
-    place: Option<fn(u64, u16) -> Bell>,
+pub(super) struct DoorbellAddresses {
+    place: Option<fn(u64, u16) -> DoorbellAccess>,
     base: Option<u64>,
     /// The doorbells that are registered with KVM.
-    registered: Vec<(usize, Bell)>,
+    registered: Vec<(usize, DoorbellAccess)>,
 }
 
-impl Bells {
+impl DoorbellAddresses {
     /// `place` computes a queue's doorbell from the base address of the registers.
-    pub fn at(place: fn(u64, u16) -> Bell) -> Self {
+    pub fn at(place: fn(u64, u16) -> DoorbellAccess) -> Self {
         Self { place: Some(place), ..Self::default() }
     }
 }
@@ -53,7 +53,7 @@ impl Doorbells {
     }
 
     /// Moves the doorbells to a new base address, or unregisters them.
-    pub fn follow(&self, bells: &mut Bells, base: Option<u64>) {
+    pub fn follow(&self, bells: &mut DoorbellAddresses, base: Option<u64>) {
         if bells.base == base {
             return;
         }

@@ -34,5 +34,9 @@ mod tests;
 
 pub use chain::{Chain, Segments};
 pub use device::{Activation, ActiveQueue, DeviceKind, VirtioDevice, VirtioInterrupt};
-pub use pci::{Place, VirtioPci};
+pub use pci::{PciAttachment, VirtioPci};
 pub use queue::{DeviceQueue, QueueError};
+
+#[doc(hidden)]
+#[deprecated(note = "use `PciAttachment`")]
+pub use self::PciAttachment as Place;

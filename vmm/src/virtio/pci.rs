@@ -25,11 +25,11 @@ use virtio_queue::{Queue, QueueT};
 use vm_memory::GuestAddress;
 
 use super::device::{Activation, ActiveQueue, DeviceError, DeviceKind, QueuePosition, VirtioDevice, VirtioInterrupt};
-use super::doorbells::{Bells, Doorbells};
+use super::doorbells::{DoorbellAddresses, Doorbells};
 use super::irq::Irq;
 use super::registers::{Effect, PORTS, Registers, legacy_field, status};
 use crate::error::chain;
-use crate::interrupt::{Bell, IoEvents, MsiSink};
+use crate::interrupt::{DoorbellAccess, IoEvents, MsiSink};
 use crate::memory::GuestMemory;
 use crate::pci::config_space::{ConfigError, ConfigSpace, Identity, SavedConfigSpace, command, register};
 use crate::pci::intx::{PIN_A, Pin};
@@ -103,12 +103,16 @@ pub enum TransportError {
 
 /// How a function is attached to the PCI hierarchy.
 #[derive(Default)]
-pub struct Place {
+pub struct PciAttachment {
     /// On bus 0, part of the root complex, and not in the slot of a root port.
     pub is_integrated: bool,
     /// The INTx pin. [`VirtioPci::at`] makes a function with a pin transitional.
     pub pin: Option<Pin>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PciAttachment`")]
+pub use self::PciAttachment as Place;
 
 /// A virtio device as a PCI function.
 pub struct VirtioPci {
@@ -128,10 +132,10 @@ struct Inner {
     msix_at: u16,
     express_at: u16,
     window_at: u16,
-    bells: Bells,
+    bells: DoorbellAddresses,
     /// Base of the legacy I/O ports, and their doorbell, which is an ioeventfd while the device is active.
     ports: Option<u64>,
-    port_bells: Bells,
+    port_bells: DoorbellAddresses,
     /// The device was given queues since its last reset.
     active: bool,
     /// The status from before a reset that is still in progress.
@@ -161,11 +165,11 @@ impl VirtioPci {
         msi: &dyn MsiSink,
         io_events: Arc<dyn IoEvents>,
     ) -> Result<Arc<Self>, TransportError> {
-        Self::at(Place::default(), device, memory, msi, io_events)
+        Self::at(PciAttachment::default(), device, memory, msi, io_events)
     }
 
     pub fn at(
-        place: Place,
+        place: PciAttachment,
         device: Arc<dyn VirtioDevice>,
         memory: GuestMemory,
         msi: &dyn MsiSink,
@@ -178,13 +182,13 @@ impl VirtioPci {
     /// `place` has a pin exactly if the profile has INTx.
     pub(crate) fn with_profile(
         profile: Profile,
-        place: Place,
+        place: PciAttachment,
         device: Arc<dyn VirtioDevice>,
         memory: GuestMemory,
         msi: &dyn MsiSink,
         io_events: Arc<dyn IoEvents>,
     ) -> Result<Arc<Self>, TransportError> {
-        let Place { is_integrated, pin } = place;
+        let PciAttachment { is_integrated, pin } = place;
         let add_express = if is_integrated { express::add_integrated_endpoint } else { express::add_endpoint };
         let kind = device.kind();
         let sizes = device.queue_sizes();
@@ -206,11 +210,13 @@ impl VirtioPci {
                 msix_at,
                 express_at,
                 window_at,
-                bells: Bells::at(|base, queue| {
-                    Bell::Memory(base + NOTIFY + u64::from(queue) * u64::from(NOTIFY_MULTIPLIER))
+                bells: DoorbellAddresses::at(|base, queue| {
+                    DoorbellAccess::Memory(base + NOTIFY + u64::from(queue) * u64::from(NOTIFY_MULTIPLIER))
                 }),
                 ports: None,
-                port_bells: Bells::at(|base, queue| Bell::Port((base + legacy_field::NOTIFY) as u16, queue)),
+                port_bells: DoorbellAddresses::at(|base, queue| {
+                    DoorbellAccess::Port((base + legacy_field::NOTIFY) as u16, queue)
+                }),
                 active: false,
                 resetting: None,
             })
@@ -643,6 +649,6 @@ impl VirtioPci {
         msi: &dyn MsiSink,
         io_events: Arc<dyn IoEvents>,
     ) -> Result<Arc<Self>, TransportError> {
-        Self::at(Place { is_integrated: true, pin: None }, device, memory, msi, io_events)
+        Self::at(PciAttachment { is_integrated: true, pin: None }, device, memory, msi, io_events)
     }
 }

@@ -11,7 +11,7 @@ use super::device::{DeviceError, QueuePosition};
 use super::registers::status;
 use super::testing::{Buffer, Descriptor, FakeDriver, INDIRECT, NEXT, WRITE, attach};
 use super::*;
-use crate::interrupt::Bell;
+use crate::interrupt::DoorbellAccess;
 use crate::pci::PciFunction;
 use crate::sync::locked;
 
@@ -261,10 +261,10 @@ fn doorbells_follow_the_bar() {
     let msi = crate::interrupt::fake::FakeMsi::new();
     let function = VirtioPci::new(device, testing::guest_memory(), &*msi, io_events.clone()).unwrap();
     function.routed(0, Some(0x10_0000));
-    assert_eq!(io_events.doorbells()[0].0, Bell::Memory(0x10_3000));
+    assert_eq!(io_events.doorbells()[0].0, DoorbellAccess::Memory(0x10_3000));
     function.routed(0, Some(0x20_0000));
     assert_eq!(io_events.doorbells().len(), 1);
-    assert_eq!(io_events.doorbells()[0].0, Bell::Memory(0x20_3000));
+    assert_eq!(io_events.doorbells()[0].0, DoorbellAccess::Memory(0x20_3000));
     function.routed(0, None);
     assert!(io_events.doorbells().is_empty());
 }

@@ -23,7 +23,7 @@ const POLL_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// What to wait for after a pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pass {
+pub enum PassOutcome {
     /// A doorbell.
     Idle,
     /// Nothing: there is more to do.
@@ -32,7 +32,11 @@ pub enum Pass {
     At(Duration),
 }
 
-impl Pass {
+#[doc(hidden)]
+#[deprecated(note = "use `PassOutcome`")]
+pub use self::PassOutcome as Pass;
+
+impl PassOutcome {
     /// Combines the results of two parts of a device; the earlier wake-up wins.
     pub fn and(self, other: Self) -> Self {
         match (self, other) {
@@ -59,7 +63,7 @@ pub trait Work: Send + 'static {
     fn events(&self) -> Vec<Arc<EventNotifier>>;
 
     /// One bounded pass over the queues. `now` counts from the start of the thread.
-    fn serve(&mut self, now: Duration) -> Result<Pass, WorkError>;
+    fn serve(&mut self, now: Duration) -> Result<PassOutcome, WorkError>;
 
     /// Drops the queues and returns the interrupt handle of their driver.
     fn stop(&mut self) -> Option<Arc<dyn VirtioInterrupt>>;
@@ -138,14 +142,14 @@ impl<W: Work> Drop for Worker<W> {
 impl<W: Work> Shared<W> {
     fn run(&self) {
         // `None` while the guest is paused.
-        let mut pass = Some(Pass::Idle);
+        let mut pass = Some(PassOutcome::Idle);
         while !self.ending.load(Ordering::Acquire) {
             self.wait(pass);
             pass = self.pass();
         }
     }
 
-    fn pass(&self) -> Option<Pass> {
+    fn pass(&self) -> Option<PassOutcome> {
         let inside = self.gate.try_enter()?;
         let mut work = locked(&self.work);
         match work.serve(self.started.elapsed()) {
@@ -158,16 +162,16 @@ impl<W: Work> Shared<W> {
                 if let Some(driver) = driver {
                     driver.needs_reset();
                 }
-                Some(Pass::Idle)
+                Some(PassOutcome::Idle)
             }
         }
     }
 
-    fn wait(&self, pass: Option<Pass>) {
+    fn wait(&self, pass: Option<PassOutcome>) {
         let timeout = match pass {
-            Some(Pass::More) => PollTimeout::ZERO,
-            Some(Pass::At(at)) => poll_timeout(at.saturating_sub(self.started.elapsed())),
-            Some(Pass::Idle) | None => PollTimeout::NONE,
+            Some(PassOutcome::More) => PollTimeout::ZERO,
+            Some(PassOutcome::At(at)) => poll_timeout(at.saturating_sub(self.started.elapsed())),
+            Some(PassOutcome::Idle) | None => PollTimeout::NONE,
         };
         // The events are shared, because the driver may reset its queues while this thread sleeps. While the gate is
         // closed, doorbells are left pending.
@@ -197,20 +201,20 @@ mod tests {
 
     use super::*;
 
-    fn pass() -> impl Strategy<Value = Pass> {
+    fn pass() -> impl Strategy<Value = PassOutcome> {
         prop_oneof![
-            Just(Pass::Idle),
-            Just(Pass::More),
-            any::<u32>().prop_map(|s| Pass::At(Duration::from_secs(s.into())))
+            Just(PassOutcome::Idle),
+            Just(PassOutcome::More),
+            any::<u32>().prop_map(|s| PassOutcome::At(Duration::from_secs(s.into())))
         ]
     }
 
     /// The time of the next pass.
-    fn time_of(pass: Pass) -> Duration {
+    fn time_of(pass: PassOutcome) -> Duration {
         match pass {
-            Pass::More => Duration::ZERO,
-            Pass::At(at) => at,
-            Pass::Idle => Duration::MAX,
+            PassOutcome::More => Duration::ZERO,
+            PassOutcome::At(at) => at,
+            PassOutcome::Idle => Duration::MAX,
         }
     }
 
@@ -224,16 +228,16 @@ mod tests {
     /// Reports each pass and returns the result that the test has set.
     struct PassRecorder {
         passes: Sender<Duration>,
-        next: Pass,
+        next: PassOutcome,
     }
 
     impl Work for PassRecorder {
         fn events(&self) -> Vec<Arc<EventNotifier>> {
             Vec::new()
         }
-        fn serve(&mut self, now: Duration) -> Result<Pass, WorkError> {
+        fn serve(&mut self, now: Duration) -> Result<PassOutcome, WorkError> {
             self.passes.send(now).unwrap();
-            Ok(std::mem::replace(&mut self.next, Pass::Idle))
+            Ok(std::mem::replace(&mut self.next, PassOutcome::Idle))
         }
         fn stop(&mut self) -> Option<Arc<dyn VirtioInterrupt>> {
             None
@@ -243,7 +247,8 @@ mod tests {
     fn worker() -> (Worker<PassRecorder>, Arc<RunGate>, Receiver<Duration>) {
         let (passes, observed) = channel();
         let gate = RunGate::new();
-        let worker = Worker::start("test", Arc::clone(&gate), PassRecorder { passes, next: Pass::Idle }).unwrap();
+        let worker =
+            Worker::start("test", Arc::clone(&gate), PassRecorder { passes, next: PassOutcome::Idle }).unwrap();
         (worker, gate, observed)
     }
 
@@ -251,10 +256,10 @@ mod tests {
     fn pass_runs_at_its_deadline() {
         let (worker, _, observed) = worker();
         let in_a_moment = worker.shared.started.elapsed() + Duration::from_millis(30);
-        worker.with(|work| work.next = Pass::At(in_a_moment));
+        worker.with(|work| work.next = PassOutcome::At(in_a_moment));
         observed.recv().unwrap();
         assert!(observed.recv().unwrap() >= in_a_moment);
-        worker.with(|work| work.next = Pass::More);
+        worker.with(|work| work.next = PassOutcome::More);
         observed.recv().unwrap();
         observed.recv().unwrap();
         drop(worker);
@@ -265,10 +270,10 @@ mod tests {
     #[test]
     fn pass_is_deferred_during_a_pause() {
         let (worker, gate, observed) = worker();
-        gate.shut(crate::cpu::gate::Stop::Requested);
-        worker.with(|work| work.next = Pass::More);
+        gate.shut(crate::cpu::gate::StopReason::Requested);
+        worker.with(|work| work.next = PassOutcome::More);
         assert!(observed.recv_timeout(Duration::from_millis(50)).is_err());
-        gate.open(crate::cpu::gate::Stop::Requested);
+        gate.open(crate::cpu::gate::StopReason::Requested);
         observed.recv().unwrap();
         observed.recv().unwrap();
     }

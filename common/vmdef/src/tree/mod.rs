@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 use crate::values;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-enum Use {
+enum VisitState {
     #[default]
     Unvisited,
     Entered,
@@ -36,7 +36,7 @@ pub(crate) struct Node {
     name: String,
     value: String,
     children: Vec<Node>,
-    state: Cell<Use>,
+    state: Cell<VisitState>,
     /// Replaces the node's path in notices.
     label: OnceCell<String>,
 }
@@ -76,16 +76,16 @@ impl Node {
         self.label.get_or_init(|| label.into());
     }
 
-    fn mark(&self, state: Use) {
+    fn mark(&self, state: VisitState) {
         self.state.set(self.state.get().max(state));
     }
 
     pub(crate) fn is_entered(&self) -> bool {
-        self.state.get() >= Use::Entered
+        self.state.get() >= VisitState::Entered
     }
 
     fn is_finished(&self) -> bool {
-        self.state.get() == Use::Finished
+        self.state.get() == VisitState::Finished
     }
 
     pub(crate) fn peek_children(&self) -> impl Iterator<Item = &Node> {
@@ -106,7 +106,7 @@ impl Node {
     }
 
     pub(crate) fn enter(&self) -> &Node {
-        self.mark(Use::Entered);
+        self.mark(VisitState::Entered);
         self
     }
 
@@ -125,7 +125,7 @@ impl Node {
     /// Consumes the value at `path` if `parse` accepts it. Any other value remains, and is reported.
     pub(crate) fn take<'a, T>(&'a self, path: &str, parse: impl FnOnce(&'a str) -> Option<T>) -> Option<T> {
         let parsed = parse(&self.peek_node(path)?.value)?;
-        self.child(path)?.mark(Use::ValueRead);
+        self.child(path)?.mark(VisitState::ValueRead);
         Some(parsed)
     }
 
@@ -165,6 +165,6 @@ impl Node {
     /// Accounts for a whole subtree whose relevance depends on other settings, which a table cannot express. The
     /// reason is for the reader of the code.
     pub(crate) fn dismiss(&self, _reason: &'static str) {
-        self.mark(Use::Finished);
+        self.mark(VisitState::Finished);
     }
 }

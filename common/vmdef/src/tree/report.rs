@@ -1,7 +1,7 @@
 //! Describes the nodes that no reader has consumed.
 
 use super::pattern::{Irrelevant, Match, Patterns};
-use super::{Node, Use};
+use super::{Node, VisitState};
 
 const MAX_DETAIL_CHARS: usize = 160;
 /// Notices end up in logs, so they hide the values below nodes with these words in their names.
@@ -22,7 +22,7 @@ impl Node {
     /// One notice for each unconsumed subtree or value that `irrelevant` does not list.
     pub(crate) fn unconsumed(&self, irrelevant: &[&[Irrelevant]]) -> Vec<String> {
         let mut walk = Walk { patterns: Patterns::new(irrelevant), path: Vec::new(), notices: Vec::new() };
-        if !self.value.is_empty() && self.state.get() < Use::ValueRead {
+        if !self.value.is_empty() && self.state.get() < VisitState::ValueRead {
             walk.notices.push(format!("{}: {}", self.name, shorten(&self.value)));
         }
         walk.visit_children(self);
@@ -32,7 +32,7 @@ impl Node {
     /// Consumes the subtree and returns its values, for a notice that the reader words itself.
     pub(crate) fn report(&self) -> String {
         let details = Walk { patterns: Patterns::new(&[]), path: vec![self], notices: Vec::new() }.details(self);
-        self.mark(Use::Finished);
+        self.mark(VisitState::Finished);
         details
     }
 }
@@ -54,20 +54,20 @@ impl<'a> Walk<'a> {
 
     fn visit(&mut self, node: &'a Node) {
         let state = match (node.state.get(), node.children.is_empty()) {
-            (Use::ValueRead, true) => return,
+            (VisitState::ValueRead, true) => return,
             (state, _) => match self.patterns.classify(&self.path) {
                 Match::Subtree => return,
-                Match::Value => Use::ValueRead,
+                Match::Value => VisitState::ValueRead,
                 // A reader labels a device that it does not import, to get one notice for all of it.
-                Match::Container if node.label.get().is_none() => state.max(Use::Entered),
+                Match::Container if node.label.get().is_none() => state.max(VisitState::Entered),
                 Match::Container | Match::None => state,
             },
         };
-        if state == Use::Unvisited {
+        if state == VisitState::Unvisited {
             let details = self.details(node);
             return self.add_notice(&details);
         }
-        if state == Use::Entered && !node.value.is_empty() {
+        if state == VisitState::Entered && !node.value.is_empty() {
             self.add_notice(&shorten(self.value(node)));
         }
         self.visit_children(node);

@@ -113,7 +113,7 @@ fn a_superseded_batch_ends_the_session_and_all_who_wait_must_retry() {
     session.entry_applied(&seqs(2..=2)).unwrap();
     assert_eq!(released(&mut session), ["one"]);
     let broken = session.entry_applied(&[Applied::Superseded]).unwrap_err();
-    assert_eq!(broken, Broken::Superseded { expected: Seq(3) });
+    assert_eq!(broken, SessionError::Superseded { expected: Seq(3) });
     assert!(released(&mut session).is_empty());
     assert_eq!(session.end().collect::<Vec<_>>(), ["two", "three"]);
 }
@@ -124,10 +124,10 @@ fn a_result_for_other_batches_is_never_taken_for_ours() {
         let mut session = Session::begin(&site());
         session.decide(&define("web1"), NOW_MS, "one");
         session.take_entry().unwrap();
-        assert!(matches!(session.entry_applied(&results), Err(Broken::Misplaced { .. })));
+        assert!(matches!(session.entry_applied(&results), Err(SessionError::Misplaced { .. })));
     }
     let mut idle: Session<&str> = Session::begin(&site());
-    assert!(matches!(idle.entry_applied(&seqs(2..=2)), Err(Broken::Misplaced { .. })));
+    assert!(matches!(idle.entry_applied(&seqs(2..=2)), Err(SessionError::Misplaced { .. })));
 }
 
 #[test]

@@ -51,13 +51,13 @@ pub struct Segments {
     dir: PathBuf,
     index: Arc<dyn EventIndex>,
     seal_at_bytes: usize,
-    state: Mutex<State>,
+    state: Mutex<SegmentsState>,
     /// Held while a segment is written, so that they are written one by one.
     sealing: Mutex<()>,
 }
 
 #[derive(Default)]
-struct State {
+struct SegmentsState {
     /// Ascending by both first and last seq.
     sealed: Vec<SegmentFile>,
     /// The newest batches, contiguous: all unsealed ones, and some sealed ones.
@@ -67,7 +67,7 @@ struct State {
     seal_requested: bool,
 }
 
-impl State {
+impl SegmentsState {
     /// Head of the chain up to which segments are on disk.
     fn sealed_head(&self) -> Head {
         self.sealed.last().map_or(Head::default(), |segment| segment.head)
@@ -108,12 +108,12 @@ impl Segments {
             tracing::info!(segment = %leftover.path.display(), "removing a segment left by an interrupted snapshot");
             disk.remove(&leftover.path)?;
         }
-        let state = State { sealed, ..State::default() };
+        let state = SegmentsState { sealed, ..SegmentsState::default() };
         let dir = dir.to_owned();
         Ok(Segments { disk, dir, index, seal_at_bytes, state: Mutex::new(state), sealing: Mutex::new(()) })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SegmentsState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -176,7 +176,7 @@ impl Segments {
     }
 
     /// Evicts sealed batches only above the size limit, because subscribers mostly read the end of the stream.
-    fn trim_tail(&self, state: &mut State) {
+    fn trim_tail(&self, state: &mut SegmentsState) {
         let sealed = state.sealed_head().seq;
         while state.tail_bytes > self.seal_at_bytes && state.tail.front().is_some_and(|batch| batch.seq <= sealed) {
             if let Some(batch) = state.tail.pop_front() {

@@ -9,12 +9,12 @@ const MAX_ENTRIES_FACTOR: u64 = 10;
 
 /// What was applied since the last snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Since {
+pub struct AppliedSinceSnapshot {
     pub entries: u64,
     pub bytes: u64,
 }
 
-impl Since {
+impl AppliedSinceSnapshot {
     /// A large state is rewritten once the log since the last snapshot is as large. So each logged byte costs at most
     /// one more in snapshots, and a start reads at most twice the state.
     pub fn is_due(self, every_entries: u64, state_bytes: u64) -> bool {
@@ -68,7 +68,7 @@ mod tests {
             (600, large, large, true),
         ];
         for (entries, bytes, state_bytes, due) in cases {
-            let since = Since { entries, bytes };
+            let since = AppliedSinceSnapshot { entries, bytes };
             assert_eq!(since.is_due(INTERVAL, state_bytes), due, "{since:?} after a state of {state_bytes} bytes");
         }
     }

@@ -24,16 +24,24 @@ use statemachine::digest::Digest;
 use statemachine::{Fold, Seq};
 use thiserror::Error;
 
-pub use self::due::{Log, Since};
+pub use self::due::{AppliedSinceSnapshot, Log};
 use self::manifest::hex;
 pub use self::manifest::{MANIFEST_FORMAT, MANIFEST_FORMAT_ENTRIES, Manifest, Part, StateId};
-use self::past::Past;
-pub use self::receiving::Receiving;
+use self::past::RetainedSnapshots;
+pub use self::receiving::IncomingSnapshot;
 use self::state_file::{Staged, state_path};
 use crate::store::disk::{Disk, DiskError, write_atomically};
 use crate::store::segments::file::SegmentId;
 use crate::store::segments::{SegmentError, Segments};
 use crate::types::{LogId, Snapshot, StoredMembership};
+
+#[doc(hidden)]
+#[deprecated(note = "use `AppliedSinceSnapshot`")]
+pub use self::AppliedSinceSnapshot as Since;
+
+#[doc(hidden)]
+#[deprecated(note = "use `IncomingSnapshot`")]
+pub use self::IncomingSnapshot as Receiving;
 
 const CURRENT: &str = "current";
 const STATE_SUFFIX: &str = ".state";
@@ -119,7 +127,7 @@ pub struct Snapshots {
     incoming: PathBuf,
     segments: Arc<Segments>,
     current: Mutex<Option<Arc<Manifest>>>,
-    past: Mutex<Past>,
+    past: Mutex<RetainedSnapshots>,
     /// Held while a snapshot is built or installed.
     writing: Mutex<()>,
 }
@@ -161,7 +169,7 @@ impl Snapshots {
     ) -> Result<Arc<Snapshots>, SnapshotError> {
         disk.create_dir_all(incoming)?;
         let current = Mutex::new(current.map(Arc::new));
-        let past = Mutex::new(Past::open(disk.as_ref(), dir)?);
+        let past = Mutex::new(RetainedSnapshots::open(disk.as_ref(), dir)?);
         let (dir, incoming) = (dir.to_owned(), incoming.to_owned());
         Ok(Arc::new(Snapshots { disk, dir, incoming, segments, current, past, writing: Mutex::new(()) }))
     }
@@ -187,7 +195,7 @@ impl Snapshots {
         self.lock_past().first(self.segments.oldest()).or_else(current).unwrap_or(Seq(1))
     }
 
-    fn lock_past(&self) -> MutexGuard<'_, Past> {
+    fn lock_past(&self) -> MutexGuard<'_, RetainedSnapshots> {
         self.past.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -218,7 +226,7 @@ impl Snapshots {
         let (state, format) = (staged.id, staged.format);
         staged.publish(self.disk.as_ref(), &self.dir)?;
         let unwanted = fold.state.site.as_ref().map_or(Seq::ZERO, |site| site.trimmed_upto);
-        let gone_upto = self.lock_past().may_go(unwanted, self.segments.oldest());
+        let gone_upto = self.lock_past().removable_up_to(unwanted, self.segments.oldest());
         let kept = |id: &SegmentId| id.last > gone_upto;
         let handle = self.publish(Manifest {
             format,
@@ -270,13 +278,13 @@ impl Snapshots {
     }
 
     /// Starts or resumes receiving a peer's snapshot.
-    pub fn receive(self: &Arc<Self>, manifest: &[u8]) -> Result<Receiving, SnapshotError> {
+    pub fn receive(self: &Arc<Self>, manifest: &[u8]) -> Result<IncomingSnapshot, SnapshotError> {
         let manifest = Manifest::decode(manifest, &self.incoming.join("manifest"))?;
         manifest.check()?;
         let own = self.segments.sealed_head().seq;
         let lacking = manifest.segments.iter().filter(|id| id.last > own && !self.segments.holds(id));
         let parts = lacking.map(|id| Part::Segment(*id)).chain([Part::State(manifest.state)]).collect();
-        Ok(Receiving::new(self.clone(), manifest, parts))
+        Ok(IncomingSnapshot::new(self.clone(), manifest, parts))
     }
 
     /// Makes a received snapshot the current one. Blocks; the caller swaps its state for the one that is returned.

@@ -16,11 +16,11 @@ const PARTS: u64 = 8;
 
 /// Oldest first.
 #[derive(Default)]
-pub struct Past(Vec<Arc<Manifest>>);
+pub struct RetainedSnapshots(Vec<Arc<Manifest>>);
 
-impl Past {
+impl RetainedSnapshots {
     /// Loads the retained states in the directory, and removes unreadable ones.
-    pub fn open(disk: &dyn Disk, dir: &Path) -> Result<Past, DiskError> {
+    pub fn open(disk: &dyn Disk, dir: &Path) -> Result<RetainedSnapshots, DiskError> {
         let mut kept = Vec::new();
         for name in disk.list(dir)?.into_iter().filter(|name| name.ends_with(SUFFIX)) {
             let path = dir.join(name);
@@ -30,11 +30,11 @@ impl Past {
             }
         }
         kept.sort_by_key(|manifest| manifest.head.seq);
-        Ok(Past(kept))
+        Ok(RetainedSnapshots(kept))
     }
 
     /// The seq up to which events may be removed, given that they are not needed up to `unwanted`.
-    pub fn may_go(&self, unwanted: Seq, oldest: Seq) -> Seq {
+    pub fn removable_up_to(&self, unwanted: Seq, oldest: Seq) -> Seq {
         match self.nearest(unwanted) {
             Some(manifest) => manifest.head.seq,
             // Folding can still start from the empty state, which needs all events.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::{Manifest, Part, SnapshotError, SnapshotHandle, Snapshots};
 
 /// An incoming snapshot. Received data is kept if the transfer is interrupted.
-pub struct Receiving {
+pub struct IncomingSnapshot {
     home: Arc<Snapshots>,
     manifest: Arc<Manifest>,
     parts: Vec<Part>,
@@ -14,9 +14,9 @@ pub struct Receiving {
     complete: AtomicUsize,
 }
 
-impl Receiving {
-    pub(super) fn new(home: Arc<Snapshots>, manifest: Manifest, parts: Vec<Part>) -> Receiving {
-        Receiving { home, manifest: Arc::new(manifest), parts, complete: AtomicUsize::new(0) }
+impl IncomingSnapshot {
+    pub(super) fn new(home: Arc<Snapshots>, manifest: Manifest, parts: Vec<Part>) -> IncomingSnapshot {
+        IncomingSnapshot { home, manifest: Arc::new(manifest), parts, complete: AtomicUsize::new(0) }
     }
 
     /// The part and offset of the next chunk to request. `None` if all parts are complete. Blocks.

@@ -32,7 +32,7 @@ const STAGED: &str = "state.tmp";
 
 /// The state as one value.
 #[derive(Serialize, Deserialize)]
-struct Whole {
+struct SingleValueState {
     head: Head,
     stamp: Stamp,
     image: StateImage,
@@ -72,7 +72,7 @@ impl Staged {
     }
 
     fn write_whole(disk: &dyn Disk, dir: &Path, fold: &Fold) -> Result<Option<Staged>, SnapshotError> {
-        let whole = Whole { head: fold.head, stamp: fold.stamp, image: StateImage::from(&fold.state) };
+        let whole = SingleValueState { head: fold.head, stamp: fold.stamp, image: StateImage::from(&fold.state) };
         let content = codec::encode(&whole);
         if content.len() > MAX_PAYLOAD {
             return Ok(None);
@@ -155,7 +155,7 @@ pub fn read(disk: &dyn Disk, dir: &Path, manifest: &Manifest) -> Result<Fold, Sn
     let mut reader = Reader::open(disk, path, manifest.state)?;
     let fold = match manifest.format {
         MANIFEST_FORMAT => {
-            let Whole { head, stamp, image } = reader.next_value(RecordKind::SnapshotState)?;
+            let SingleValueState { head, stamp, image } = reader.next_value(RecordKind::SnapshotState)?;
             Fold { state: State::from(image), head, stamp }
         }
         _ => {

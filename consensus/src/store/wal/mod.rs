@@ -37,7 +37,7 @@ pub enum WalError {
 }
 
 /// Observes the log's records, in order, while the log is opened and written.
-pub trait Follow {
+pub trait WalObserver {
     /// Returns an error message for an entry that does not follow the previous one.
     fn entry(
         &mut self,
@@ -50,6 +50,10 @@ pub trait Follow {
     fn truncate(&mut self, last: Option<LogId>);
     fn reset(&mut self, purged: LogId);
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `WalObserver`")]
+pub use self::WalObserver as Follow;
 
 /// The next segment's file, preallocated while the current one fills.
 #[derive(Clone, Default)]
@@ -95,10 +99,14 @@ pub struct Wal {
 
 /// What opening found.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct Opened {
+pub struct OpenedWal {
     /// A tail that never became durable was cut.
     pub torn_tail_cut: bool,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `OpenedWal`")]
+pub use self::OpenedWal as Opened;
 
 fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016}{SUFFIX}"))
@@ -116,8 +124,8 @@ impl Wal {
         disk: Arc<dyn Disk>,
         dir: &Path,
         segment_bytes: u64,
-        follow: &mut dyn Follow,
-    ) -> Result<(Wal, Opened), WalError> {
+        follow: &mut dyn WalObserver,
+    ) -> Result<(Wal, OpenedWal), WalError> {
         disk.create_dir_all(dir)?;
         let mut segments = Vec::new();
         for name in disk.list(dir)? {
@@ -133,10 +141,10 @@ impl Wal {
             let spare = Spare::default();
             let dir = dir.to_owned();
             let wal = Wal { disk, dir, segment_bytes, segments: vec![1], file, file_len, end, spare };
-            return Ok((wal, Opened::default()));
+            return Ok((wal, OpenedWal::default()));
         };
         let mut previous: Option<(u64, u64)> = None;
-        let mut opened = Opened::default();
+        let mut opened = OpenedWal::default();
         for number in segments.iter().copied() {
             let damaged = |why: String| WalError::Damaged { segment: number, why };
             let path = segment_path(dir, number);
@@ -183,7 +191,7 @@ impl Wal {
     }
 
     /// Appends entries; durable on return. Returns how many bytes were written.
-    pub fn append(&mut self, entries: &[Entry], follow: &mut dyn Follow) -> Result<usize, WalError> {
+    pub fn append(&mut self, entries: &[Entry], follow: &mut dyn WalObserver) -> Result<usize, WalError> {
         let mut group = Vec::new();
         let mut placed: Vec<(usize, u64, u64)> = Vec::new();
         let mut written = 0;
@@ -204,14 +212,14 @@ impl Wal {
     }
 
     /// Drops entries after `last`; durable on return.
-    pub fn truncate(&mut self, last: Option<LogId>, follow: &mut dyn Follow) -> Result<(), WalError> {
+    pub fn truncate(&mut self, last: Option<LogId>, follow: &mut dyn WalObserver) -> Result<(), WalError> {
         self.control(RecordRef::Truncate(last))?;
         follow.truncate(last);
         Ok(())
     }
 
     /// Empties the log, which continues after `purged`; durable on return.
-    pub fn reset(&mut self, purged: LogId, follow: &mut dyn Follow) -> Result<(), WalError> {
+    pub fn reset(&mut self, purged: LogId, follow: &mut dyn WalObserver) -> Result<(), WalError> {
         self.control(RecordRef::Reset(purged))?;
         follow.reset(purged);
         Ok(())
@@ -280,7 +288,7 @@ impl Wal {
         &self,
         placed: &mut Vec<(usize, u64, u64)>,
         entries: &[Entry],
-        follow: &mut dyn Follow,
+        follow: &mut dyn WalObserver,
     ) -> Result<(), WalError> {
         let segment = self.number();
         for (position, offset, len) in placed.drain(..) {

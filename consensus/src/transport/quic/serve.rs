@@ -11,7 +11,7 @@ use statemachine::{HostId, SiteId};
 use super::frame::{self, RequestFrame};
 use super::{Handler, PeerStream, QuicSink, QuicSource, TransportError, URGENT};
 use crate::pki::PeerName;
-use crate::transport::Refusal;
+use crate::transport::RequestRejection;
 
 /// Bounds the cost of a peer that stalls its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -95,7 +95,7 @@ async fn stream(
     let request = match RequestFrame::decode(first) {
         Ok(request) => request,
         // A newer peer may send a request that this build does not know, so respond with an error.
-        Err(error) => return respond(from, &mut send, Err(Refusal::new(error))).await,
+        Err(error) => return respond(from, &mut send, Err(RequestRejection::new(error))).await,
     };
     if request.channel.is_urgent() {
         let _ = send.set_priority(URGENT);
@@ -115,7 +115,7 @@ async fn stream(
     respond(
         from,
         &mut send,
-        response.unwrap_or_else(|_| Err(Refusal::new("the request exceeded the caller's timeout"))),
+        response.unwrap_or_else(|_| Err(RequestRejection::new("the request exceeded the caller's timeout"))),
     )
     .await
 }
@@ -123,10 +123,11 @@ async fn stream(
 async fn respond(
     from: HostId,
     send: &mut SendStream,
-    response: Result<bytes::Bytes, Refusal>,
+    response: Result<bytes::Bytes, RequestRejection>,
 ) -> Result<(), TransportError> {
     let too_long = matches!(&response, Ok(body) if body.len() > frame::MAX_BODY);
-    let response = if too_long { Err(Refusal::new("the response exceeds the message size limit")) } else { response };
+    let response =
+        if too_long { Err(RequestRejection::new("the response exceeds the message size limit")) } else { response };
     frame::write_record(from, send, RecordKind::PeerResponse, &frame::encode_response(&response)).await?;
     send.finish().map_err(|error| TransportError::Closed { host: from, why: error.to_string() })
 }

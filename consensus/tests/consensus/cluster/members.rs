@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::{PeerHandler, Role};
-use consensus::transport::{PeerKind, Refusal, TransportError};
+use consensus::transport::{PeerKind, RequestRejection, TransportError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use statemachine::HostId;
@@ -97,9 +97,9 @@ async fn a_lagging_host_learns_of_its_removal_before_replication_ends() {
 struct Echo(HostId);
 
 impl PeerHandler for Echo {
-    fn call(&self, from: HostId, kind: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, kind: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let response = format!("{} to {} on {}: {}", from, self.0, kind.0, String::from_utf8_lossy(&body));
-        async move { if kind.0 == 13 { Err(Refusal::new("not 13")) } else { Ok(response.into()) } }.boxed()
+        async move { if kind.0 == 13 { Err(RequestRejection::new("not 13")) } else { Ok(response.into()) } }.boxed()
     }
 }
 

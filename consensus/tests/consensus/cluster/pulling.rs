@@ -132,7 +132,8 @@ async fn a_learner_that_lost_its_slot_while_it_was_away_pulls_and_gets_another()
     for _ in 0..5 {
         site.join().await;
     }
-    let members = |current: &consensus::membership::Current| current.addresses.keys().copied().collect::<Vec<_>>();
+    let members =
+        |current: &consensus::membership::CurrentMembership| current.addresses.keys().copied().collect::<Vec<_>>();
     let leader = site.leader().await;
     let reconciled = async |site: &Site| {
         let _ = site.node(leader).reconcile_membership().await;

@@ -9,7 +9,7 @@ use consensus::pki::{ClusterCa, Identity};
 use consensus::platform::RealEntropy;
 use consensus::transport::quic::QuicTransport;
 use consensus::transport::quic::keys::TransportKeys;
-use consensus::transport::{Channel, Handler, Peer, PeerKind, PeerStream, Refusal, Transport, TransportError};
+use consensus::transport::{Channel, Handler, Peer, PeerKind, PeerStream, RequestRejection, Transport, TransportError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use statemachine::command::Command;
@@ -218,7 +218,12 @@ impl Handler for Pong {
         true
     }
 
-    fn call(&self, _from: HostId, _channel: Channel, _body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(
+        &self,
+        _from: HostId,
+        _channel: Channel,
+        _body: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         async { Ok(Bytes::new()) }.boxed()
     }
 

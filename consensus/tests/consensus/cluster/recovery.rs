@@ -18,7 +18,7 @@ async fn alone(site: &mut Site, host: HostId) {
     let platform = Platform { disk: Arc::new(site.disk(host)), ..Platform::real() };
     let store = Store::open(platform, "/data".as_ref()).await.unwrap();
     let address = store.whole().await.unwrap().fold.state.hosts.get(&host).unwrap().address.clone();
-    store.go_on_alone(host, address).await.unwrap();
+    store.force_single_member(host, address).await.unwrap();
     site.start(host).await;
 }
 
@@ -112,20 +112,20 @@ async fn the_recovery_of_a_data_directory_may_be_repeated() {
     let root = tempfile::tempdir().unwrap();
     let ca = ClusterCa::create(statemachine::SiteId(uuid::Uuid::from_u128(7)), now_ms()).unwrap();
     let own = identity(&ca, FIRST);
-    let missing = recover::look(root.path()).await;
+    let missing = recover::preview(root.path()).await;
     assert!(matches!(missing, Err(RecoverError::Identity(_))), "{missing:?}");
     std::fs::create_dir_all(root.path().join("identity")).unwrap();
     own.save(&root.path().join("identity")).unwrap();
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let config = || NodeConfig::new(root.path().join("raft"), socket, socket.to_string());
     let node = Node::bootstrap(config(), own.clone(), genesis(socket.to_string())).await.unwrap();
-    let in_use = recover::look(root.path()).await;
+    let in_use = recover::preview(root.path()).await;
     assert!(matches!(in_use, Err(RecoverError::Store(StoreError::InUse { .. }))), "{in_use:?}");
     node.close().await;
 
-    let seen = recover::look(root.path()).await.unwrap();
+    let seen = recover::preview(root.path()).await.unwrap();
     assert_eq!((seen.generation, seen.host.as_str(), seen.leave.len()), (1, "host1", 0));
-    let done = recover::carry_out(root.path(), now_ms()).await.unwrap();
+    let done = recover::execute(root.path(), now_ms()).await.unwrap();
     assert_eq!(done, seen, "the recovery matches its preview");
     let now = Identity::load(&root.path().join("identity")).unwrap();
     assert_eq!(now.host(), FIRST);
@@ -137,17 +137,17 @@ async fn the_recovery_of_a_data_directory_may_be_repeated() {
     // Power was lost before the identities were exchanged, and the command is repeated.
     std::fs::rename(root.path().join("identity"), root.path().join("identity.next")).unwrap();
     std::fs::rename(root.path().join("identity.generation-0"), root.path().join("identity")).unwrap();
-    recover::carry_out(root.path(), now_ms()).await.unwrap();
+    recover::execute(root.path(), now_ms()).await.unwrap();
     let again = Identity::load(&root.path().join("identity")).unwrap();
     assert_eq!(again.ca_pem(), now.ca_pem(), "the new CA is reused");
 
     // Power was lost between the two renames.
     std::fs::rename(root.path().join("identity"), root.path().join("identity.next")).unwrap();
-    recover::carry_out(root.path(), now_ms()).await.unwrap();
+    recover::execute(root.path(), now_ms()).await.unwrap();
     assert_eq!(Identity::load(&root.path().join("identity")).unwrap().ca_pem(), now.ca_pem());
 
     // The host failed before the recovery reached the log, and is recovered again.
-    let once_more = recover::carry_out(root.path(), now_ms()).await.unwrap();
+    let once_more = recover::execute(root.path(), now_ms()).await.unwrap();
     assert_eq!(once_more.generation, 1, "the log has no recovery yet");
     let again = Identity::load(&root.path().join("identity")).unwrap();
     let begun = recover::begun(&root.path().join("identity")).unwrap().unwrap();

@@ -11,7 +11,7 @@ use consensus::node::{Node, NodeConfig, Timers};
 use consensus::pki::{ClusterCa, HostKey, Identity};
 use consensus::platform::{Exit, Platform};
 use consensus::store::memory_disk::MemoryDisk;
-use consensus::transport::memory::Switchboard;
+use consensus::transport::memory::MemoryNetwork;
 use consensus::transport::quic::QuicTransport;
 use consensus::transport::quic::keys::{KEYS_FILE, TransportKeys};
 use consensus::transport::{Peer, Transport};
@@ -55,7 +55,7 @@ struct Machine {
 }
 
 enum Net {
-    Memory(Switchboard),
+    Memory(MemoryNetwork),
     Quic(Box<ClusterCa>),
 }
 
@@ -69,11 +69,11 @@ pub struct Site {
 
 impl Site {
     pub async fn over_memory() -> Site {
-        Site::found(Net::Memory(Switchboard::new()), |_| ()).await
+        Site::found(Net::Memory(MemoryNetwork::new()), |_| ()).await
     }
 
     pub async fn over_memory_with(config: fn(&mut NodeConfig)) -> Site {
-        Site::found(Net::Memory(Switchboard::new()), config).await
+        Site::found(Net::Memory(MemoryNetwork::new()), config).await
     }
 
     pub async fn over_quic() -> Site {
@@ -232,7 +232,7 @@ impl Site {
         self.machines.keys().copied().collect()
     }
 
-    pub fn switchboard(&self) -> &Switchboard {
+    pub fn switchboard(&self) -> &MemoryNetwork {
         match &self.net {
             Net::Memory(switchboard) => switchboard,
             Net::Quic(_) => panic!("this site has real links"),

@@ -6,12 +6,12 @@ use statemachine::state::{ExitReason, ReleaseClass};
 use vmm_control::ExitReport;
 
 use super::launcher::Launcher;
-use super::plan::Ended;
+use super::plan::GuestExit;
 use super::run_dir::RunDir;
 use crate::text;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum RunDirStatus {
     /// The VM never ran here, or its files were cleaned up.
     Nothing,
     /// The VMM is alive. Its identity is confirmed later over the control socket.
@@ -24,7 +24,7 @@ pub enum Found {
     Gone {
         epoch: Epoch,
         release: ReleaseClass,
-        ended: Ended,
+        ended: GuestExit,
     },
     /// A configuration was written, but no guest ever ran with it.
     NeverRan {
@@ -36,59 +36,63 @@ pub enum Found {
 }
 
 /// Inspects a VM's run directory, lock, cgroup, exit report and mark.
-pub fn inspect(launcher: &Launcher, vm: VmId) -> Found {
+pub fn inspect(launcher: &Launcher, vm: VmId) -> RunDirStatus {
     let run_dir = RunDir::of(&launcher.vms_dir, vm);
     let locked = match run_dir.is_locked() {
         Ok(locked) => locked,
-        Err(error) => return Found::Unclear(error.to_string()),
+        Err(error) => return RunDirStatus::Unclear(error.to_string()),
     };
     let config = run_dir.config();
     if locked {
         return match config {
-            Some(config) => {
-                Found::Alive { epoch: Epoch(config.epoch), release: config.release, incoming: run_dir.incoming() }
+            Some(config) => RunDirStatus::Alive {
+                epoch: Epoch(config.epoch),
+                release: config.release,
+                incoming: run_dir.incoming(),
+            },
+            None => {
+                RunDirStatus::Unclear("a process holds the VM's lock, but its configuration cannot be read".to_owned())
             }
-            None => Found::Unclear("a process holds the VM's lock, but its configuration cannot be read".to_owned()),
         };
     }
     match launcher.groups.of(vm).is_empty() {
         Ok(true) => {}
-        Ok(false) => return Found::Unclear("the VM's cgroup still contains a process".to_owned()),
-        Err(error) => return Found::Unclear(format!("cannot read the VM's cgroup: {error}")),
+        Ok(false) => return RunDirStatus::Unclear("the VM's cgroup still contains a process".to_owned()),
+        Err(error) => return RunDirStatus::Unclear(format!("cannot read the VM's cgroup: {error}")),
     }
-    let Some(config) = config else { return Found::Nothing };
+    let Some(config) = config else { return RunDirStatus::Nothing };
     let (epoch, release) = (Epoch(config.epoch), config.release);
     let report = match ExitReport::read(&run_dir.of_process()) {
         Ok(report) => report.filter(|report| report.epoch == epoch.0),
-        Err(error) => return Found::Gone { epoch, release, ended: lost(&error.to_string()) },
+        Err(error) => return RunDirStatus::Gone { epoch, release, ended: lost(&error.to_string()) },
     };
     match report {
-        Some(report) => Found::Gone { epoch, release, ended: ended(&report) },
+        Some(report) => RunDirStatus::Gone { epoch, release, ended: ended(&report) },
         None if launcher.marks.contains(vm, epoch) => {
-            let output = run_dir.last_words();
-            Found::Gone { epoch, release, ended: lost(&output) }
+            let output = run_dir.last_log_line();
+            RunDirStatus::Gone { epoch, release, ended: lost(&output) }
         }
-        None => Found::NeverRan { epoch, words: run_dir.last_words() },
+        None => RunDirStatus::NeverRan { epoch, words: run_dir.last_log_line() },
     }
 }
 
 /// The exit of a guest whose VMM left no exit report.
-pub fn lost(output: &str) -> Ended {
+pub fn lost(output: &str) -> GuestExit {
     let detail = match output.is_empty() {
         true => "the VMM exited without a report".to_owned(),
         false => format!("the VMM exited without a report; last output: {output}"),
     };
-    Ended { reason: ExitReason::Lost, detail: text::detail(&detail) }
+    GuestExit { reason: ExitReason::Lost, detail: text::detail(&detail) }
 }
 
-pub fn start_failed(output: &str) -> Ended {
-    Ended { reason: ExitReason::StartFailed, detail: text::detail(output) }
+pub fn start_failed(output: &str) -> GuestExit {
+    GuestExit { reason: ExitReason::StartFailed, detail: text::detail(output) }
 }
 
-fn ended(report: &ExitReport) -> Ended {
+fn ended(report: &ExitReport) -> GuestExit {
     let reason = match report.reason {
         vmm_control::ExitReason::PoweredOff if report.by_signal => {
-            return Ended { reason: ExitReason::Lost, detail: "the VMM was terminated by a signal".to_owned() };
+            return GuestExit { reason: ExitReason::Lost, detail: "the VMM was terminated by a signal".to_owned() };
         }
         vmm_control::ExitReason::GuestPoweredOff => ExitReason::GuestPoweredOff,
         vmm_control::ExitReason::PoweredOff => ExitReason::PoweredOff,
@@ -100,5 +104,9 @@ fn ended(report: &ExitReport) -> Ended {
         | vmm_control::ExitReason::Internal => ExitReason::GuestFault,
         vmm_control::ExitReason::StartFailed | vmm_control::ExitReason::RestoreFailed => ExitReason::StartFailed,
     };
-    Ended { reason, detail: text::detail(&report.detail) }
+    GuestExit { reason, detail: text::detail(&report.detail) }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `RunDirStatus`")]
+pub use self::RunDirStatus as Found;

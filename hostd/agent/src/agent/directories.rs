@@ -24,7 +24,7 @@ const OWNER: u32 = 0o700;
 /// Must run before hostd creates any other file. From then on, new files are private to root by default.
 pub fn prepare(config: &Config) -> io::Result<()> {
     umask(Mode::RWXG | Mode::RWXO);
-    make_passage(&config.marks_dir())?;
+    create_traversable_dir(&config.marks_dir())?;
     make_traversable(&config.data_dir)?;
     let vms = config.vms_run_dir();
     create_dirs(&vms)?;
@@ -34,7 +34,7 @@ pub fn prepare(config: &Config) -> io::Result<()> {
             restrict_entries(&path)?;
         }
     }
-    make_passage(&vms)?;
+    create_traversable_dir(&vms)?;
     make_traversable(&config.run_dir)?;
     for dir in [&config.data_dir, &config.run_dir] {
         check_parents(dir);
@@ -43,7 +43,7 @@ pub fn prepare(config: &Config) -> io::Result<()> {
 }
 
 /// Creates a hostd directory that VMMs may traverse, or corrects the mode of an existing one.
-pub fn make_passage(dir: &Path) -> io::Result<()> {
+pub fn create_traversable_dir(dir: &Path) -> io::Result<()> {
     create_dirs(dir)?;
     if mode(dir)? != TRAVERSE_MODE {
         set_mode(dir, TRAVERSE_MODE)?;
@@ -130,6 +130,10 @@ fn with_context<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::
     move |error| io::Error::new(error.kind(), format!("cannot {operation} {}: {error}", path.display()))
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `create_traversable_dir`")]
+pub use self::create_traversable_dir as make_passage;
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::process::CommandExt;
@@ -139,7 +143,7 @@ mod tests {
     use statemachine::ids::{Epoch, VmId};
 
     use super::*;
-    use crate::agent::marks::Marks;
+    use crate::agent::marks::EpochMarks;
     use crate::agent::run_dir::RunDir;
     use crate::agent::user::GuestUser;
 
@@ -177,7 +181,7 @@ mod tests {
             let run_dir = RunDir::of(&self.config.vms_run_dir(), vm);
             run_dir.create().unwrap();
             run_dir.create_for(user).unwrap();
-            let marks = Marks::at(self.config.marks_dir());
+            let marks = EpochMarks::at(self.config.marks_dir());
             marks.prepare_for(vm, user).unwrap();
             for file in [run_dir.control_socket(), marks.path(vm, Epoch(41))] {
                 assert!(self.guest(&["touch", file.to_str().unwrap()]), "cannot create {}", file.display());

@@ -72,13 +72,13 @@ impl CpuShares {
 
 /// A guest's resource limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
+pub struct ResourceLimits {
     pub vcpus: u32,
     pub memory_mib: u64,
     pub cpu: CpuShares,
 }
 
-impl Bounds {
+impl ResourceLimits {
     fn tasks_max(self) -> u32 {
         // Each NIC, including those that are hot-plugged later, has a further thread per queue pair after the first.
         let pair_threads = MAX_NICS as u32 * (self.vcpus.clamp(1, MAX_NIC_QUEUE_PAIRS.into()) - 1);
@@ -138,7 +138,7 @@ pub struct Group {
 
 impl Group {
     /// The arguments that precede the VMM's command line. `name` appears in the systemd unit's description.
-    pub fn launch_prefix(&self, name: &str, bounds: Bounds) -> Vec<String> {
+    pub fn launch_prefix(&self, name: &str, bounds: ResourceLimits) -> Vec<String> {
         match self.manager {
             Manager::Hostd => Vec::new(),
             Manager::Systemd => {
@@ -161,7 +161,7 @@ impl Group {
 
     /// Creates the cgroup if hostd manages it, and returns the `cgroup.procs` file that the new process writes itself
     /// into. If a controller is unavailable, logs a warning and the guest runs without that limit.
-    pub fn prepare(&self, bounds: Bounds) -> io::Result<Option<PathBuf>> {
+    pub fn prepare(&self, bounds: ResourceLimits) -> io::Result<Option<PathBuf>> {
         let (Some(dir), Manager::Hostd) = (&self.dir, self.manager) else { return Ok(None) };
         fs::create_dir_all(dir)?;
         let bounded = [
@@ -229,6 +229,10 @@ fn set(dir: &Path, file: &str, value: &str) -> io::Result<()> {
     written.map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `ResourceLimits`")]
+pub use self::ResourceLimits as Bounds;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -247,8 +251,8 @@ mod tests {
         (root, Group { dir: Some(dir), manager: Manager::Hostd, unit: "quorate-vm.scope".to_owned() })
     }
 
-    fn bounds(weight: u16, cap_percent: Option<u32>) -> Bounds {
-        Bounds { vcpus: 4, memory_mib: 4096, cpu: CpuShares::new(weight, cap_percent).unwrap() }
+    fn bounds(weight: u16, cap_percent: Option<u32>) -> ResourceLimits {
+        ResourceLimits { vcpus: 4, memory_mib: 4096, cpu: CpuShares::new(weight, cap_percent).unwrap() }
     }
 
     #[test]

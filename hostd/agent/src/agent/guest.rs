@@ -16,14 +16,14 @@ use tokio::time::{Instant, MissedTickBehavior};
 use vmm_control::protocol::ARM_LEASE_VERSION;
 use vmm_control::{Call, DeviceState, IncomingState, Notice, PauseReason, RunState, SaveState, SaveStatus, Status};
 
-use super::adopt::{self, Found};
+use super::adopt::{self, RunDirStatus};
 use super::launcher::Launcher;
 use super::lease_watch::LeaseWatch;
-use super::plan::{Ended, Order};
+use super::plan::{GuestExit, VmmCommand};
 use super::run_dir::RunDir;
 use super::vmm_client::{ClientError, VmmClient, raw_stream};
 use crate::guest_agent::agents::{Agents, Entry};
-use crate::guest_agent::task::{AgentOrders, Attendant};
+use crate::guest_agent::task::{GuestAgentHandle, GuestAgentTask};
 use crate::lease::clock::Boottime;
 use crate::text;
 
@@ -36,7 +36,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// Identifies a guest whose VMM is alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Attended {
+pub struct MonitoredGuest {
     pub vm: VmId,
     /// As [`super::plan::Guest::epoch`].
     pub epoch: Epoch,
@@ -47,7 +47,7 @@ pub struct Attended {
 /// An event about a guest, sent to the agent's loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GuestEvent {
-    Seen(Seen),
+    Seen(ObservedStatus),
     /// Facts from the guest agent that changed enough to be logged.
     Facts(Arc<GuestFacts>),
     /// The incoming guest now runs under this permit, whose epoch identifies it from here on.
@@ -71,9 +71,9 @@ pub enum GuestEvent {
         refusal: Option<String>,
     },
     /// An order did not take effect; it may be planned again.
-    Undone(Order),
+    Undone(VmmCommand),
     Gone {
-        ended: Ended,
+        ended: GuestExit,
         /// The VM's marked epochs, read after all of its processes had exited.
         marked: Vec<Epoch>,
     },
@@ -85,7 +85,7 @@ pub enum GuestEvent {
 
 /// A guest's status as its VMM reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct ObservedStatus {
     pub status: GuestStatus,
     pub quiesced: bool,
     pub deadline_ns: Option<u64>,
@@ -110,8 +110,8 @@ pub struct Seen {
     pub ejected: BTreeSet<String>,
 }
 
-impl Seen {
-    fn of(status: &Status, pid: Option<i32>) -> Seen {
+impl ObservedStatus {
+    fn of(status: &Status, pid: Option<i32>) -> ObservedStatus {
         let seen = match status.run {
             // Opening its disks may still fail.
             RunState::Running if status.starting => GuestStatus::PoweringUp,
@@ -135,7 +135,7 @@ impl Seen {
         let devices = status.devices.iter().map(|device| (device.id.clone(), device.state)).collect();
         let links = status.devices.iter().filter_map(|device| Some((device.id.clone(), device.link_up?)));
         let files_wanted = status.files_wanted.iter().cloned().collect();
-        Seen {
+        ObservedStatus {
             status: seen,
             quiesced,
             deadline_ns,
@@ -187,7 +187,7 @@ pub struct GuestTask {
     is_sending: bool,
     logged_transfer: Option<u64>,
     launcher: Launcher,
-    orders: mpsc::Receiver<Order>,
+    orders: mpsc::Receiver<VmmCommand>,
     events: mpsc::Sender<(VmId, Epoch, GuestEvent)>,
 }
 
@@ -199,7 +199,7 @@ struct AgentGone;
 struct GuestAgentLink {
     open: watch::Sender<bool>,
     facts: mpsc::Receiver<GuestFacts>,
-    orders: AgentOrders,
+    orders: GuestAgentHandle,
     was_paused: bool,
     _entry: Entry,
 }
@@ -211,7 +211,7 @@ impl GuestAgentLink {
             let socket = socket.clone();
             async move { raw_stream(&socket, Call::AgentAttach).await }
         };
-        let (attendant, ends) = Attendant::new(connect, is_open, None);
+        let (attendant, ends) = GuestAgentTask::new(connect, is_open, None);
         // Not supervised: this task parses guest input, and a guest must not be able to end hostd.
         tokio::spawn(attendant.run());
         let entry = agents.enter(vm, epoch, ends.orders.clone(), ends.view);
@@ -246,12 +246,12 @@ fn has_exited(process: &OwnedFd) -> bool {
 
 impl GuestTask {
     pub fn new(
-        identity: Attended,
+        identity: MonitoredGuest,
         launcher: Launcher,
-        orders: mpsc::Receiver<Order>,
+        orders: mpsc::Receiver<VmmCommand>,
         events: mpsc::Sender<(VmId, Epoch, GuestEvent)>,
     ) -> GuestTask {
-        let Attended { vm, epoch, release, incoming } = identity;
+        let MonitoredGuest { vm, epoch, release, incoming } = identity;
         GuestTask {
             vm,
             epoch,
@@ -402,7 +402,7 @@ impl GuestTask {
                     self.send_event(GuestEvent::LeaseWatched).await?;
                 }
                 agent_link.update(&status);
-                self.send_event(GuestEvent::Seen(Seen::of(&status, client.pid()))).await?;
+                self.send_event(GuestEvent::Seen(ObservedStatus::of(&status, client.pid()))).await?;
                 Ok(Ok(()))
             }
             Err(error) => Ok(Err(error)),
@@ -434,20 +434,20 @@ impl GuestTask {
     async fn execute(
         &mut self,
         client: &mut VmmClient,
-        order: Order,
+        order: VmmCommand,
         process: Option<&OwnedFd>,
         agent_link: &mut GuestAgentLink,
     ) -> Result<Result<(), ClientError>, AgentGone> {
         // The commit of a migration can come before the next poll, and its figures end with the VMM.
-        if order == Order::PowerOff
+        if order == VmmCommand::PowerOff
             && self.is_sending
             && let Ok(status) = client.status().await
         {
             self.log_transfer(&status);
         }
         let call = match order {
-            Order::Confirm { deadline } => Call::Confirm { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
-            Order::ArmLease { .. } if self.protocol < ARM_LEASE_VERSION => {
+            VmmCommand::Confirm { deadline } => Call::Confirm { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
+            VmmCommand::ArmLease { .. } if self.protocol < ARM_LEASE_VERSION => {
                 if !std::mem::replace(&mut self.warned_of_old_vmm, true) {
                     tracing::warn!(
                         vm = %self.vm,
@@ -457,20 +457,20 @@ impl GuestTask {
                 }
                 return Ok(Ok(()));
             }
-            Order::ArmLease { deadline } => Call::ArmLease { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
-            Order::PowerButton => Call::PowerButton,
-            Order::PowerOff => Call::PowerOff,
-            Order::Reset { id } => Call::Reset { id: id.0 },
-            Order::Pause => Call::Pause,
-            Order::Resume { .. } => Call::Resume,
-            Order::GoOn { migration } => Call::GoOn { migration: migration.0 },
-            Order::Run { epoch, deadline } => Call::Run {
+            VmmCommand::ArmLease { deadline } => Call::ArmLease { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
+            VmmCommand::PowerButton => Call::PowerButton,
+            VmmCommand::PowerOff => Call::PowerOff,
+            VmmCommand::Reset { id } => Call::Reset { id: id.0 },
+            VmmCommand::Pause => Call::Pause,
+            VmmCommand::Resume { .. } => Call::Resume,
+            VmmCommand::GoOn { migration } => Call::GoOn { migration: migration.0 },
+            VmmCommand::Run { epoch, deadline } => Call::Run {
                 epoch: epoch.0,
                 deadline_ns: (self.release == ReleaseClass::Lease).then(|| deadline.as_ns()),
                 started_marker: self.launcher.marks.path(self.vm, epoch),
             },
-            Order::Memory { mib } => Call::BalloonSet { bytes: mib << 20 },
-            Order::Kill => {
+            VmmCommand::Memory { mib } => Call::BalloonSet { bytes: mib << 20 },
+            VmmCommand::Kill => {
                 self.kill(process);
                 return Ok(Ok(()));
             }
@@ -491,11 +491,11 @@ impl GuestTask {
         if done.is_ok()
             && matches!(
                 order,
-                Order::Confirm { .. }
-                    | Order::ArmLease { .. }
-                    | Order::Pause
-                    | Order::Resume { .. }
-                    | Order::GoOn { .. }
+                VmmCommand::Confirm { .. }
+                    | VmmCommand::ArmLease { .. }
+                    | VmmCommand::Pause
+                    | VmmCommand::Resume { .. }
+                    | VmmCommand::GoOn { .. }
             )
         {
             // These orders may change the run state.
@@ -539,7 +539,7 @@ impl GuestTask {
     }
 
     /// If the guest has exited, returns its exit and the VM's marked epochs.
-    async fn check_exit(&self) -> Option<(Ended, Vec<Epoch>)> {
+    async fn check_exit(&self) -> Option<(GuestExit, Vec<Epoch>)> {
         let (launcher, vm) = (self.launcher.clone(), self.vm);
         let inspect = move || (adopt::inspect(&launcher, vm), launcher.marks.of(vm));
         let (found, marked) = tokio::task::spawn_blocking(inspect).await.ok()?;
@@ -553,19 +553,19 @@ impl GuestTask {
         }
     }
 
-    fn end_of(&self, found: Found) -> Option<Ended> {
+    fn end_of(&self, found: RunDirStatus) -> Option<GuestExit> {
         match found {
-            Found::Alive { .. } => None,
-            Found::Unclear(why) => {
+            RunDirStatus::Alive { .. } => None,
+            RunDirStatus::Unclear(why) => {
                 tracing::debug!(vm = %self.vm, epoch = %self.epoch, "cannot determine the guest's exit yet: {why}");
                 None
             }
-            Found::Gone { epoch, ended, .. } if epoch == self.epoch => Some(ended),
-            Found::NeverRan { epoch, words: reason } if epoch == self.epoch => {
+            RunDirStatus::Gone { epoch, ended, .. } if epoch == self.epoch => Some(ended),
+            RunDirStatus::NeverRan { epoch, words: reason } if epoch == self.epoch => {
                 let reason = if reason.is_empty() { "the VMM exited before it ran the guest" } else { &reason };
                 Some(adopt::start_failed(reason))
             }
-            Found::Gone { .. } | Found::NeverRan { .. } | Found::Nothing => Some(adopt::lost("")),
+            RunDirStatus::Gone { .. } | RunDirStatus::NeverRan { .. } | RunDirStatus::Nothing => Some(adopt::lost("")),
         }
     }
 
@@ -575,7 +575,7 @@ impl GuestTask {
             tokio::select! {
                 () = tokio::time::sleep_until(until) => return Ok(()),
                 order = self.orders.recv() => match order {
-                    Some(Order::Kill) => self.kill(process),
+                    Some(VmmCommand::Kill) => self.kill(process),
                     Some(order) => self.send_event(GuestEvent::Undone(order)).await?,
                     None => return Err(AgentGone),
                 },
@@ -591,3 +591,11 @@ impl GuestTask {
 #[doc(hidden)]
 #[deprecated(note = "use `GuestEvent`")]
 pub type Told = GuestEvent;
+
+#[doc(hidden)]
+#[deprecated(note = "use `MonitoredGuest`")]
+pub use self::MonitoredGuest as Attended;
+
+#[doc(hidden)]
+#[deprecated(note = "use `ObservedStatus`")]
+pub use self::ObservedStatus as Seen;

@@ -106,7 +106,7 @@ pub struct GuestIdentity {
 
 /// The paths that a guest's VMM writes to.
 #[derive(Debug, Clone)]
-pub struct GuestPlaces {
+pub struct GuestPaths {
     pub run_dir: PathBuf,
     pub mark: PathBuf,
 }
@@ -116,7 +116,7 @@ pub fn vmm_config(
     identity: &GuestIdentity,
     spec: &VmSpec,
     allowed: &[PathBuf],
-    places: GuestPlaces,
+    places: GuestPaths,
 ) -> Result<VmmConfig, GuestFilesError> {
     let resolve = |what: &str, path: &str, device: bool| resolve(what, Path::new(path), allowed, device);
     let mut disks = Vec::with_capacity(spec.disks.len());
@@ -128,7 +128,7 @@ pub fn vmm_config(
         disks.iter_mut().for_each(disable_unsupported_discard);
         for disk in &disks {
             // Only a warning, because the guest may have written these bytes itself.
-            if let Err(error @ ImageError::IsQcow2 { .. }) = image::look(disk, false) {
+            if let Err(error @ ImageError::IsQcow2 { .. }) = image::validate_images(disk, false) {
                 tracing::warn!(vm = identity.name, disk = disk.id, "{error}");
             }
         }
@@ -397,6 +397,10 @@ fn inside(what: &str, path: &Path, allowed: &[PathBuf]) -> Result<PathBuf, Guest
     Ok(target)
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `GuestPaths`")]
+pub use self::GuestPaths as GuestPlaces;
+
 #[cfg(test)]
 mod tests {
     use vmm_control::{DiskFormat, RateLimit};
@@ -452,7 +456,7 @@ mod tests {
     }
 
     fn config_of(images: &Images, spec: &VmSpec, identity: GuestIdentity) -> Result<VmmConfig, GuestFilesError> {
-        let places = GuestPlaces { run_dir: "/run/quorate/vm/7".into(), mark: "/var/lib/quorate/marks/7/41".into() };
+        let places = GuestPaths { run_dir: "/run/quorate/vm/7".into(), mark: "/var/lib/quorate/marks/7/41".into() };
         vmm_config(&identity, spec, std::slice::from_ref(&images.allowed), places)
     }
 

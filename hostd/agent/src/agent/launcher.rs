@@ -18,9 +18,9 @@ use vmm_control::protocol::PROTOCOL_VERSION;
 use vmm_control::{LeaseConfig, VmmConfig};
 
 use super::first_boot::{self, FirstBootError};
-use super::group::{Bounds, CpuShares, CpuSharesError, Group, Groups};
-use super::guest_files::{self, GuestFilesError, GuestIdentity, GuestPlaces};
-use super::marks::{MarkError, Marks};
+use super::group::{CpuShares, CpuSharesError, Group, Groups, ResourceLimits};
+use super::guest_files::{self, GuestFilesError, GuestIdentity, GuestPaths};
+use super::marks::{EpochMarks, MarkError};
 use super::resolve::Resolver;
 use super::run_dir::{Lock, RunDir, RunDirError};
 use super::suspended::SuspendedGuests;
@@ -103,14 +103,14 @@ fn create_taps(
 }
 
 /// The guest's resource limits.
-fn bounds(spec: &VmSpec) -> Result<Bounds, CpuSharesError> {
+fn bounds(spec: &VmSpec) -> Result<ResourceLimits, CpuSharesError> {
     let weight = spec.cpu.weight.map_or(CpuShares::EQUAL_WEIGHT, |weight| u16::try_from(weight).unwrap_or(u16::MAX));
     let cpu = CpuShares::new(weight, spec.cpu.cap_percent)?;
     // The fixed overhead covers the disks of a version 1 machine. Each further disk that a guest can hot-plug may need
     // bounce buffers and a qcow2 cache.
     const MIB_PER_DISK: u64 = 32;
     let further_disks = spec.machine.max_disks().saturating_sub(VmSpec::MAX_DISKS) as u64;
-    Ok(Bounds { vcpus: spec.vcpus, memory_mib: spec.memory_mib + further_disks * MIB_PER_DISK, cpu })
+    Ok(ResourceLimits { vcpus: spec.vcpus, memory_mib: spec.memory_mib + further_disks * MIB_PER_DISK, cpu })
 }
 
 /// The host-wide configuration for launching guests.
@@ -118,7 +118,7 @@ fn bounds(spec: &VmSpec) -> Result<Bounds, CpuSharesError> {
 pub struct Launcher {
     /// `<run_dir>/vm`.
     pub vms_dir: PathBuf,
-    pub marks: Marks,
+    pub marks: EpochMarks,
     pub(super) suspended: SuspendedGuests,
     pub vmm: PathBuf,
     pub allowed_paths: Vec<PathBuf>,
@@ -150,7 +150,7 @@ impl Launcher {
         }
         self.marks.prepare_for(identity.vm, user)?;
         let mark = self.marks.path(identity.vm, identity.epoch);
-        let places = GuestPlaces { run_dir: run_dir.of_process(), mark };
+        let places = GuestPaths { run_dir: run_dir.of_process(), mark };
         let here = self.stored.resolve(spec, &self.allowed_paths)?;
         let mut config = guest_files::vmm_config(identity, &here.spec, &here.allowed, places)
             .map_err(|error| error.with_configured_paths(&self.allowed_paths))?;
@@ -205,7 +205,7 @@ impl Launcher {
         identity: &GuestIdentity,
         run_dir: &RunDir,
         user: Option<GuestUser>,
-        (group, bounds): (&Group, Bounds),
+        (group, bounds): (&Group, ResourceLimits),
         lock: &Lock,
         taps: &[NicTap],
     ) -> Result<(), LaunchError> {

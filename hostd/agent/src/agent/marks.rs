@@ -33,14 +33,14 @@ fn failed<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error)
 }
 
 #[derive(Debug, Clone)]
-pub struct Marks {
+pub struct EpochMarks {
     dir: PathBuf,
 }
 
-impl Marks {
+impl EpochMarks {
     /// `dir` is `<data_dir>/marks`.
-    pub fn at(dir: impl Into<PathBuf>) -> Marks {
-        Marks { dir: dir.into() }
+    pub fn at(dir: impl Into<PathBuf>) -> EpochMarks {
+        EpochMarks { dir: dir.into() }
     }
 
     pub fn path(&self, vm: VmId, epoch: Epoch) -> PathBuf {
@@ -70,7 +70,7 @@ impl Marks {
     pub fn prepare(&self, vm: VmId) -> Result<(), MarkError> {
         let dir = self.dir.join(vm.to_string());
         if !dir.exists() {
-            directories::make_passage(&self.dir).map_err(failed("open", &self.dir))?;
+            directories::create_traversable_dir(&self.dir).map_err(failed("open", &self.dir))?;
             fs::create_dir_all(&dir).map_err(failed("create", &dir))?;
             for made in [&dir, &self.dir].into_iter().map(PathBuf::as_path).chain(self.dir.parent()) {
                 sync(made)?;
@@ -85,7 +85,7 @@ impl Marks {
         Ok(())
     }
 
-    /// Like [`Marks::prepare`], and makes `user` the owner of the directory.
+    /// Like [`EpochMarks::prepare`], and makes `user` the owner of the directory.
     pub fn prepare_for(&self, vm: VmId, user: Option<GuestUser>) -> Result<(), MarkError> {
         self.prepare(vm)?;
         let dir = self.dir.join(vm.to_string());
@@ -119,6 +119,10 @@ fn names<T: std::str::FromStr>(dir: &Path) -> Result<Vec<T>, MarkError> {
     Ok(entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect())
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `EpochMarks`")]
+pub use self::EpochMarks as Marks;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,7 +131,7 @@ mod tests {
     #[test]
     fn a_burnt_epoch_is_found_again() {
         let dir = tempfile::tempdir().unwrap();
-        let marks = Marks::at(dir.path().join("marks"));
+        let marks = EpochMarks::at(dir.path().join("marks"));
         let vm = VmId(Uuid::from_u128(1));
         assert_eq!(marks.load().unwrap(), BTreeSet::new());
         marks.burn(vm, Epoch(41)).unwrap();
@@ -144,7 +148,7 @@ mod tests {
     #[test]
     fn only_the_newest_marks_of_a_vm_are_kept() {
         let dir = tempfile::tempdir().unwrap();
-        let marks = Marks::at(dir.path());
+        let marks = EpochMarks::at(dir.path());
         let vm = VmId(Uuid::from_u128(1));
         for epoch in 95..=110 {
             marks.burn(vm, Epoch(epoch)).unwrap();

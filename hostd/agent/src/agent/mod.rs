@@ -56,7 +56,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::group::Groups;
 use self::launcher::Launcher;
-use self::marks::Marks;
+use self::marks::EpochMarks;
 use self::plan::StopTimers;
 use self::reconcile::Reconciler;
 use self::resolve::Resolver;
@@ -129,7 +129,7 @@ pub async fn start(
 ) -> Result<AgentHandle, AgentError> {
     let launcher = Launcher {
         vms_dir: config.vms_dir.clone(),
-        marks: Marks::at(config.marks_dir),
+        marks: EpochMarks::at(config.marks_dir),
         suspended: SuspendedGuests::at(config.suspended_dir),
         vmm: config.vmm,
         allowed_paths: config.allowed_paths,
@@ -256,7 +256,11 @@ mod tests;
 #[doc(hidden)]
 #[deprecated(note = "use `hostd::cluster`")]
 pub mod cluster {
-    pub use hostd_node::cluster::{Cluster, MembershipStep, Unanswered};
+    pub use hostd_node::cluster::{Cluster, ClusterRequestError, MembershipStep};
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `ClusterRequestError`")]
+    pub use self::ClusterRequestError as Unanswered;
 }
 
 #[doc(hidden)]

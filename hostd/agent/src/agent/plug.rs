@@ -70,10 +70,10 @@ pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Res
             filled.map_err(|source| PlugError::Disk { id: disk.id.clone(), source })?;
             // The files are already locked, and an older VMM does not know this field.
             config.shareable = false;
-            Line::to(launcher, vm, epoch)?.execute(Call::PlugDisk { config: Box::new(config) }, &files)
+            ControlConnection::to(launcher, vm, epoch)?.execute(Call::PlugDisk { config: Box::new(config) }, &files)
         }
         Device::Nic(nic) => {
-            let connection = Line::to(launcher, vm, epoch)?;
+            let connection = ControlConnection::to(launcher, vm, epoch)?;
             let running = RunDir::of(&launcher.vms_dir, vm).config();
             plug_nic(&launcher.networks, connection, running.as_ref(), vm, nic)
         }
@@ -83,7 +83,7 @@ pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Res
 /// `running` is the VMM's configuration, whose vCPU count may differ from the VM's current definition.
 fn plug_nic(
     networks: &Networks,
-    mut connection: Line,
+    mut connection: ControlConnection,
     running: Option<&VmmConfig>,
     vm: VmId,
     nic: &Nic,
@@ -120,7 +120,8 @@ pub fn hand_files(launcher: &Launcher, vm: VmId, epoch: Epoch, disk: &str, spec:
         None => return Err(PlugError::NotItsDisk(disk.to_owned())),
     };
     let files = open(&config)?;
-    Line::to(launcher, vm, epoch)?.execute(Call::DiskFiles { epoch: epoch.0, disk: disk.to_owned() }, &files)
+    ControlConnection::to(launcher, vm, epoch)?
+        .execute(Call::DiskFiles { epoch: epoch.0, disk: disk.to_owned() }, &files)
 }
 
 /// Changes the medium of a CD-ROM drive. An empty `image` empties the drive.
@@ -136,16 +137,17 @@ pub fn set_medium(launcher: &Launcher, vm: VmId, epoch: Epoch, drive: &str, imag
             (Some(medium.name), bytes, vec![OwnedFd::from(file)])
         }
     };
-    Line::to(launcher, vm, epoch)?.execute(Call::SetMedium { drive, name, bytes }, &files)
+    ControlConnection::to(launcher, vm, epoch)?.execute(Call::SetMedium { drive, name, bytes }, &files)
 }
 
 pub(super) fn set_link(launcher: &Launcher, vm: VmId, epoch: Epoch, nic: String, up: bool) -> Result<(), PlugError> {
-    Line::to(launcher, vm, epoch)?.execute(Call::SetLink { nic, up }, &[])
+    ControlConnection::to(launcher, vm, epoch)?.execute(Call::SetLink { nic, up }, &[])
 }
 
 /// Requests that the guest release a device. Succeeds if the device is already gone.
 pub fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Result<(), PlugError> {
-    match Line::to(launcher, vm, epoch)?.execute(Call::Unplug { id: device.to_owned(), force: false }, &[]) {
+    match ControlConnection::to(launcher, vm, epoch)?.execute(Call::Unplug { id: device.to_owned(), force: false }, &[])
+    {
         Err(PlugError::Refused(fault)) if fault.code == ErrorCode::NotFound => Ok(()),
         other => other,
     }
@@ -153,21 +155,21 @@ pub fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Resu
 
 /// A dedicated control connection, because requests may carry descriptors. It is bound to the VMM of one epoch, so its
 /// requests cannot reach a later VMM, which may have no right to the device (S2).
-pub struct Line {
+pub struct ControlConnection {
     path: PathBuf,
     reader: BufReader<UnixStream>,
     /// The VMM's protocol version.
     protocol: u32,
 }
 
-impl Line {
-    fn to(launcher: &Launcher, vm: VmId, epoch: Epoch) -> Result<Line, PlugError> {
-        Line::at(RunDir::of(&launcher.vms_dir, vm).control_socket(), vm, epoch)
+impl ControlConnection {
+    fn to(launcher: &Launcher, vm: VmId, epoch: Epoch) -> Result<ControlConnection, PlugError> {
+        ControlConnection::at(RunDir::of(&launcher.vms_dir, vm).control_socket(), vm, epoch)
     }
 
-    pub fn at(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<Line, PlugError> {
+    pub fn at(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<ControlConnection, PlugError> {
         let stream = UnixStream::connect(&path).map_err(|source| PlugError::Socket { path: path.clone(), source })?;
-        let mut connection = Line { path, reader: BufReader::new(stream), protocol: 0 };
+        let mut connection = ControlConnection { path, reader: BufReader::new(stream), protocol: 0 };
         let hello: Hello = connection.answer(Call::Hello)?;
         connection.protocol = hello.protocol;
         match hello.vm == vm.0 && hello.epoch == epoch.0 {
@@ -257,7 +259,7 @@ mod tests {
             let path = dir.path().join(name);
             let process = process(&path, vm, 42);
             let unplug = Call::Unplug { id: "data".to_owned(), force: false };
-            let result = Line::at(path, vm, Epoch(epoch)).and_then(|mut line| line.execute(unplug, &[]));
+            let result = ControlConnection::at(path, vm, Epoch(epoch)).and_then(|mut line| line.execute(unplug, &[]));
             (result, process.join().unwrap())
         };
         assert!(matches!(unplug_as(42, "same"), (Ok(()), 2)));
@@ -318,7 +320,7 @@ mod with_tun {
             {
                 std::thread::scope(|scope| {
                     let vmm = scope.spawn(|| count_descriptors(&listener, protocol));
-                    let connection = Line::at(path.clone(), VM, Epoch(1)).unwrap();
+                    let connection = ControlConnection::at(path.clone(), VM, Epoch(1)).unwrap();
                     plug_nic(&Networks::default(), connection, running, VM, &nic).unwrap();
                     assert_eq!(vmm.join().unwrap(), expected, "protocol {protocol}");
                 });

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use statemachine::codec;
@@ -15,11 +15,11 @@ use statemachine::ids::{Epoch, HostId, MigrationId};
 use statemachine::state::{MemoryPages, VmSpec};
 
 use super::AgentConfig;
-use super::guest_files::{self, GuestIdentity, GuestPlaces};
-use super::resolve::{Resolved, Resolver};
+use super::guest_files::{self, GuestIdentity, GuestPaths};
+use super::resolve::{ResolvedSpec, Resolver};
 use crate::lease::clock::Boottime;
 use crate::network::tap;
-use crate::placing::Question;
+use crate::placing::PreflightRequest;
 
 /// The host configuration that preflight checks depend on.
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ impl From<&AgentConfig> for Preflight {
 
 impl Preflight {
     /// Why this host cannot run any guest.
-    pub fn impediment(&self) -> Option<String> {
+    pub fn host_preflight_failure(&self) -> Option<String> {
         if let Err(error) = fs::OpenOptions::new().read(true).write(true).open(&self.kvm) {
             return Some(format!(
                 "cannot open {}: {error}; enable virtualization in the firmware, and load kvm_intel or kvm_amd",
@@ -56,17 +56,23 @@ impl Preflight {
         fs::metadata(&self.vmm).err().map(|error| format!("cannot find {vmm}: {error}; check `vmm` in hostd.toml"))
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `host_preflight_failure`")]
+    pub fn impediment(&self) -> Option<String> {
+        self.host_preflight_failure()
+    }
+
     /// The first failed preflight check, or `None` if the guest could start here now. Blocks on the storage of its
     /// files.
-    pub fn objection(&self, request: &Question) -> Option<String> {
-        self.impediment()
+    pub fn objection(&self, request: &PreflightRequest) -> Option<String> {
+        self.host_preflight_failure()
             .or_else(|| self.check_files(request).err().map(|error| error.to_string()))
             .or_else(|| {
                 // Hosts report the problems of networks to the log, for the scheduler's filter `Network`.
                 let mut bridged = request.spec.nics.iter().filter(|nic| !nic.is_on_network());
                 bridged.find_map(|nic| tap::find(&nic.bridge).err()).map(|error| error.to_string())
             })
-            .or_else(|| short_of_huge_pages(Path::new("/sys/kernel/mm/hugepages"), &request.spec))
+            .or_else(|| huge_page_shortage(Path::new("/sys/kernel/mm/hugepages"), &request.spec))
     }
 
     /// The paths under which guest files are allowed.
@@ -75,11 +81,11 @@ impl Preflight {
     }
 
     /// Resolves stored disks to this host's files. Blocks on their storage.
-    pub fn resolve(&self, spec: &VmSpec) -> Result<Resolved, guest_files::GuestFilesError> {
+    pub fn resolve(&self, spec: &VmSpec) -> Result<ResolvedSpec, guest_files::GuestFilesError> {
         self.stored.resolve(spec, &self.allowed_paths)
     }
 
-    fn check_files(&self, request: &Question) -> Result<(), guest_files::GuestFilesError> {
+    fn check_files(&self, request: &PreflightRequest) -> Result<(), guest_files::GuestFilesError> {
         let identity = GuestIdentity {
             vm: request.vm,
             name: request.name.clone(),
@@ -92,7 +98,7 @@ impl Preflight {
             // Existing UEFI variables are checked by the start itself.
             has_run: false,
         };
-        let places = GuestPlaces { run_dir: self.vms_dir.clone(), mark: self.vms_dir.join("mark") };
+        let places = GuestPaths { run_dir: self.vms_dir.clone(), mark: self.vms_dir.join("mark") };
         let mut here = self.stored.look(&request.spec, &self.allowed_paths)?;
         // The request omits UEFI variables that the migration will copy. Any file can stand in for them here.
         if request.incoming && here.spec.machine.has_variables() && here.spec.uefi_variables.is_none() {
@@ -109,12 +115,13 @@ impl Preflight {
 pub struct PreflightHandler(pub Arc<Preflight>);
 
 impl PeerHandler for PreflightHandler {
-    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let host = self.0.clone();
         async move {
-            let request = codec::decode::<Question>(&body).map_err(|error| Refusal::new(error.to_string()))?;
+            let request =
+                codec::decode::<PreflightRequest>(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
             let result = tokio::task::spawn_blocking(move || host.objection(&request)).await;
-            let failure = result.map_err(|_| Refusal::new("hostd is stopping"))?;
+            let failure = result.map_err(|_| RequestRejection::new("hostd is stopping"))?;
             Ok(Bytes::from(codec::encode(&failure)))
         }
         .boxed()
@@ -122,7 +129,7 @@ impl PeerHandler for PreflightHandler {
 }
 
 /// An error message if the kernel's counters below `root` show too few free huge pages.
-fn short_of_huge_pages(root: &Path, spec: &VmSpec) -> Option<String> {
+fn huge_page_shortage(root: &Path, spec: &VmSpec) -> Option<String> {
     let (kib, page_size) = match spec.pages {
         MemoryPages::Any => return None,
         MemoryPages::Mib2 => (2 << 10, "2 MiB"),
@@ -165,16 +172,16 @@ mod tests {
         }
     }
 
-    fn request(dir: &Path) -> Question {
+    fn request(dir: &Path) -> PreflightRequest {
         let kernel = dir.join("kernel").display().to_string();
         let spec = VmSpec { kernel, initrd: None, disks: Vec::new(), ..spec(ReleaseClass::Operator) };
-        Question { vm: VmId::default(), name: "web".to_owned(), spec: spec.into(), incoming: false }
+        PreflightRequest { vm: VmId::default(), name: "web".to_owned(), spec: spec.into(), incoming: false }
     }
 
-    fn with(request: Question, change: impl FnOnce(&mut VmSpec)) -> Question {
+    fn with(request: PreflightRequest, change: impl FnOnce(&mut VmSpec)) -> PreflightRequest {
         let mut spec = VmSpec::clone(&request.spec);
         change(&mut spec);
-        Question { spec: spec.into(), ..request }
+        PreflightRequest { spec: spec.into(), ..request }
     }
 
     #[test]
@@ -184,7 +191,7 @@ mod tests {
         assert_eq!(host.objection(&request(path)), None);
         let missing = with(request(path), |spec| spec.kernel = path.join("none").display().to_string());
         assert!(host.objection(&missing).unwrap().contains("none"), "starts and migrations have the same checks");
-        assert!(host.objection(&Question { incoming: true, ..missing.clone() }).is_some());
+        assert!(host.objection(&PreflightRequest { incoming: true, ..missing.clone() }).is_some());
         fs::write(path.join("none"), "k").unwrap();
         assert_eq!(host.objection(&missing), None);
 
@@ -203,11 +210,11 @@ mod tests {
         let set = |free: &str| fs::write(dir.path().join("hugepages-2048kB/free_hugepages"), free).unwrap();
         let spec = |pages| VmSpec { pages, memory_mib: 512, ..VmSpec::default() };
         set("256\n");
-        assert_eq!(short_of_huge_pages(dir.path(), &spec(MemoryPages::Mib2)), None);
-        assert_eq!(short_of_huge_pages(dir.path(), &spec(MemoryPages::Any)), None);
+        assert_eq!(huge_page_shortage(dir.path(), &spec(MemoryPages::Mib2)), None);
+        assert_eq!(huge_page_shortage(dir.path(), &spec(MemoryPages::Any)), None);
         set("255\n");
-        let message = short_of_huge_pages(dir.path(), &spec(MemoryPages::Mib2)).unwrap();
+        let message = huge_page_shortage(dir.path(), &spec(MemoryPages::Mib2)).unwrap();
         assert!(message.contains("256") && message.contains("255"), "{message}");
-        assert!(short_of_huge_pages(dir.path(), &spec(MemoryPages::Gib1)).is_some());
+        assert!(huge_page_shortage(dir.path(), &spec(MemoryPages::Gib1)).is_some());
     }
 }

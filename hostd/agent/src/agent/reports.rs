@@ -10,7 +10,7 @@ use statemachine::fold::Fold;
 use statemachine::ids::{BootId, Epoch, HostId, Seq, VmId};
 use statemachine::state::{HostMachine, HostProcessor, Liveness};
 
-use super::plan::{Ended, News, NewsKind};
+use super::plan::{GuestExit, GuestReport, GuestReportKind};
 use crate::cluster::Cluster;
 use crate::lease::clock::Boottime;
 
@@ -19,43 +19,45 @@ const RETRY_MAX_MS: u64 = 5_000;
 
 /// The subject of a report. At most one report per subject is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subject {
+pub enum ReportSubject {
     Host,
     Processor,
     Machine,
     Load,
-    Guest(VmId, NewsKind),
+    Guest(VmId, GuestReportKind),
 }
 
 /// A pending report about a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Owed {
+pub struct PendingReport {
     pub vm: VmId,
     pub epoch: Epoch,
-    pub news: News,
+    pub news: GuestReport,
 }
 
-impl Owed {
+impl PendingReport {
     fn command(&self, report: ReportId) -> Command {
-        let Owed { vm, epoch, ref news } = *self;
+        let PendingReport { vm, epoch, ref news } = *self;
         match news.clone() {
-            News::Exited(Ended { reason, detail }) => Command::ReportVmExited { report, vm, epoch, reason, detail },
-            News::Status(status) => Command::ReportVmStatus { report, vm, epoch, status },
-            News::MigrationFailed(migration, detail) => {
+            GuestReport::Exited(GuestExit { reason, detail }) => {
+                Command::ReportVmExited { report, vm, epoch, reason, detail }
+            }
+            GuestReport::Status(status) => Command::ReportVmStatus { report, vm, epoch, status },
+            GuestReport::MigrationFailed(migration, detail) => {
                 Command::ReportMigrationFailed { report, vm, migration, detail }
             }
-            News::MigrationLoaded(migration) => Command::ReportMigrationLoaded { report, vm, migration },
-            News::MigrationProgress(migration, progress) => {
+            GuestReport::MigrationLoaded(migration) => Command::ReportMigrationLoaded { report, vm, migration },
+            GuestReport::MigrationProgress(migration, progress) => {
                 Command::ReportMigrationProgress { report, vm, migration, progress }
             }
-            News::SuspensionFailed(suspension, detail) => {
+            GuestReport::SuspensionFailed(suspension, detail) => {
                 Command::ReportSuspensionFailed { report, vm, suspension, detail }
             }
-            News::Suspended(suspension, bytes) => Command::ReportVmSuspended { report, vm, suspension, bytes },
-            News::Device(device, word) => Command::ReportVmDevice { report, vm, epoch, device, word },
-            News::DiskFault(fault) => Command::ReportVmDiskFault { report, vm, epoch, fault },
-            News::Facts(facts) => Command::ReportVmGuest { report, vm, epoch, facts },
-            News::ReleaseClass(release) => Command::ReportVmReleaseClass { report, vm, epoch, release },
+            GuestReport::Suspended(suspension, bytes) => Command::ReportVmSuspended { report, vm, suspension, bytes },
+            GuestReport::Device(device, word) => Command::ReportVmDevice { report, vm, epoch, device, word },
+            GuestReport::DiskFault(fault) => Command::ReportVmDiskFault { report, vm, epoch, fault },
+            GuestReport::Facts(facts) => Command::ReportVmGuest { report, vm, epoch, facts },
+            GuestReport::ReleaseClass(release) => Command::ReportVmReleaseClass { report, vm, epoch, release },
         }
     }
 }
@@ -74,8 +76,8 @@ struct Backoff {
 pub struct Reports {
     host: HostId,
     boot: BootId,
-    held: BTreeMap<Subject, Backoff>,
-    in_flight: Option<Subject>,
+    held: BTreeMap<ReportSubject, Backoff>,
+    in_flight: Option<ReportSubject>,
     counter: u64,
     /// This host's CPU capabilities, once queried.
     pub processor: Option<HostProcessor>,
@@ -108,7 +110,13 @@ impl Reports {
 
     /// The next pending report, unless one is in flight. The host's facts go first, because until then the log treats
     /// this boot's reports as those of another boot.
-    pub fn next(&mut self, facts: &HostFacts, fold: &Fold, owed: &[Owed], now: Boottime) -> Option<(Subject, Request)> {
+    pub fn next(
+        &mut self,
+        facts: &HostFacts,
+        fold: &Fold,
+        owed: &[PendingReport],
+        now: Boottime,
+    ) -> Option<(ReportSubject, Request)> {
         if self.in_flight.is_some() {
             return None;
         }
@@ -118,14 +126,14 @@ impl Reports {
         let news = known.facts != *facts || known.liveness == Liveness::New;
         if news {
             let facts = facts.clone();
-            return self.take(Subject::Host, fold, now, |report| Command::ReportHost { report, facts });
+            return self.take(ReportSubject::Host, fold, now, |report| Command::ReportHost { report, facts });
         }
         let level = fold.state.site.as_ref().map_or(0, |site| site.feature_level);
         let processor = self.processor.clone().filter(|_| level >= HostProcessor::FEATURE_LEVEL);
         let processor = processor.map(|own| own.at_level(level));
         if let Some(processor) = processor.filter(|own| fold.state.processors.get(&self.host) != Some(own)) {
             let result =
-                self.take(Subject::Processor, fold, now, |report| Command::ReportProcessor { report, processor });
+                self.take(ReportSubject::Processor, fold, now, |report| Command::ReportProcessor { report, processor });
             if result.is_some() {
                 return result;
             }
@@ -133,33 +141,34 @@ impl Reports {
         let machine = self.machine.as_ref().filter(|_| level >= HostMachine::FEATURE_LEVEL);
         if let Some(machine) = machine.filter(|own| fold.state.machines.get(&self.host) != Some(own)) {
             let machine = Box::new(machine.clone());
-            let result = self.take(Subject::Machine, fold, now, |report| Command::ReportMachine { report, machine });
+            let result =
+                self.take(ReportSubject::Machine, fold, now, |report| Command::ReportMachine { report, machine });
             if result.is_some() {
                 return result;
             }
         }
         let busy = self.busy.filter(|_| level >= 5);
         if let Some(busy) = busy.filter(|busy| fold.state.busy_hosts.contains(&self.host) != *busy) {
-            let result = self.take(Subject::Load, fold, now, |report| Command::ReportLoad { report, busy });
+            let result = self.take(ReportSubject::Load, fold, now, |report| Command::ReportLoad { report, busy });
             if result.is_some() {
                 return result;
             }
         }
-        let mut owed: Vec<&Owed> = owed.iter().collect();
+        let mut owed: Vec<&PendingReport> = owed.iter().collect();
         owed.sort_by_key(|owed| owed.news.kind());
         owed.into_iter().find_map(|owed| {
-            let subject = Subject::Guest(owed.vm, owed.news.kind());
+            let subject = ReportSubject::Guest(owed.vm, owed.news.kind());
             self.take(subject, fold, now, |report| owed.command(report))
         })
     }
 
     fn take(
         &mut self,
-        subject: Subject,
+        subject: ReportSubject,
         fold: &Fold,
         now: Boottime,
         command: impl FnOnce(ReportId) -> Command,
-    ) -> Option<(Subject, Request)> {
+    ) -> Option<(ReportSubject, Request)> {
         let waits = |held: &Backoff| held.until > now || held.seq.is_some_and(|seq| fold.head.seq < seq);
         if self.held.get(&subject).is_some_and(waits) {
             return None;
@@ -172,7 +181,7 @@ impl Reports {
         Some((subject, Request { actor: Actor::Host(self.host), origin: self.host, idempotency: None, command }))
     }
 
-    pub fn settle(&mut self, subject: Subject, result: &ReportResult, now: Boottime) {
+    pub fn settle(&mut self, subject: ReportSubject, result: &ReportResult, now: Boottime) {
         self.in_flight = None;
         match result {
             ReportResult::Decided(seq) => {
@@ -208,6 +217,14 @@ pub async fn tell(cluster: Arc<dyn Cluster>, request: Request) -> ReportResult {
 #[deprecated(note = "use `ReportResult`")]
 pub type Told = ReportResult;
 
+#[doc(hidden)]
+#[deprecated(note = "use `PendingReport`")]
+pub use self::PendingReport as Owed;
+
+#[doc(hidden)]
+#[deprecated(note = "use `ReportSubject`")]
+pub use self::ReportSubject as Subject;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -220,11 +237,11 @@ mod tests {
         let host = site.hosts[0];
         let vm = site.define("web", spec(ReleaseClass::Operator));
         let epoch = site.start(vm, host);
-        let owed = [Owed { vm, epoch, news: News::Status(GuestStatus::Up) }];
+        let owed = [PendingReport { vm, epoch, news: GuestReport::Status(GuestStatus::Up) }];
         let now = Boottime::from_ms(1);
         let mut reports = Reports::new(host, boot(9));
         let (subject, request) = reports.next(&facts(boot(9)), &site.now(), &owed, now).unwrap();
-        assert_eq!(subject, Subject::Host);
+        assert_eq!(subject, ReportSubject::Host);
         assert_eq!(reports.next(&facts(boot(9)), &site.now(), &owed, now), None, "one is in flight");
         let before = site.now();
         let seq = site.request(&request).unwrap().seq;
@@ -234,9 +251,9 @@ mod tests {
         let site = Site::with_hosts(1);
         let vm = site.define("web", spec(ReleaseClass::Operator));
         let epoch = site.start(vm, host);
-        let owed = [Owed { vm, epoch, news: News::Status(GuestStatus::Up) }];
+        let owed = [PendingReport { vm, epoch, news: GuestReport::Status(GuestStatus::Up) }];
         let (subject, request) = reports.next(&facts(boot(1)), &site.now(), &owed, now).unwrap();
-        assert_eq!(subject, Subject::Guest(vm, NewsKind::Status));
+        assert_eq!(subject, ReportSubject::Guest(vm, GuestReportKind::Status));
         site.request(&request).unwrap();
     }
 
@@ -256,7 +273,7 @@ mod tests {
         assert_eq!(reports.next(&facts(boot(1)), &site.now(), &[], now), None);
         reports.processor = Some(processor);
         let (subject, request) = reports.next(&facts(boot(1)), &site.now(), &[], now).unwrap();
-        assert_eq!(subject, Subject::Processor);
+        assert_eq!(subject, ReportSubject::Processor);
         let seq = site.request(&request).unwrap().seq;
         reports.settle(subject, &ReportResult::Decided(seq), now);
         assert_eq!(reports.next(&facts(boot(1)), &site.now(), &[], now), None);
@@ -268,7 +285,7 @@ mod tests {
         let host = site.hosts[0];
         let status = |name| {
             let vm = site.define(name, spec(ReleaseClass::Operator));
-            Owed { vm, epoch: site.start(vm, host), news: News::Status(GuestStatus::Up) }
+            PendingReport { vm, epoch: site.start(vm, host), news: GuestReport::Status(GuestStatus::Up) }
         };
         let owed = [status("a"), status("b")];
         let now = Boottime::from_ms(1);

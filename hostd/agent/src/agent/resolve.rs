@@ -44,7 +44,7 @@ pub struct Resolver {
 }
 
 /// A definition that contains only paths, and the allowed paths for them.
-pub struct Resolved {
+pub struct ResolvedSpec {
     pub spec: VmSpec,
     pub allowed: Vec<PathBuf>,
 }
@@ -179,17 +179,17 @@ impl Resolver {
     }
 
     /// Blocks on storage. An unreachable ISO image is left unresolved, because the guest may be able to run without it.
-    pub fn resolve(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Resolved, GuestFilesError> {
+    pub fn resolve(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
         self.resolve_by(Volumes::linked_chain, spec, allowed)
     }
 
     /// Like [`Resolver::resolve`] for a preflight check, with no side effects on this host. No guest may use these
     /// paths.
-    pub fn look(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Resolved, GuestFilesError> {
+    pub fn look(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
         self.resolve_by(Volumes::unmapped, spec, allowed)
     }
 
-    fn resolve_by(&self, chain: Chain, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Resolved, GuestFilesError> {
+    fn resolve_by(&self, chain: Chain, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
         let (mut spec, mut allowed) = (spec.clone(), allowed.to_vec());
         spec.disks.iter_mut().for_each(|disk| self.pause_on_backup_errors(disk));
         let mut chains = Vec::new();
@@ -212,11 +212,11 @@ impl Resolver {
                 .map(|it| BackingImage { path: it.path.display().to_string(), format: it.format })
                 .collect();
         }
-        Ok(Resolved { spec, allowed })
+        Ok(ResolvedSpec { spec, allowed })
     }
 
     pub fn disk_config(&self, disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, GuestFilesError> {
-        let Resolved { spec, allowed } =
+        let ResolvedSpec { spec, allowed } =
             self.resolve(&VmSpec { disks: vec![disk.clone()], ..VmSpec::default() }, allowed)?;
         guest_files::disk_config(&spec.disks[0], &allowed)
     }
@@ -231,3 +231,7 @@ impl Resolver {
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ResolvedSpec`")]
+pub use self::ResolvedSpec as Resolved;

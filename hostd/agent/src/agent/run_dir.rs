@@ -103,7 +103,7 @@ impl RunDir {
 
     /// Creates the directory. It is traversable, so that the VMM's user can reach its subdirectory.
     pub fn create(&self) -> Result<(), RunDirError> {
-        directories::make_passage(&self.path).map_err(failed("create", &self.path))
+        directories::create_traversable_dir(&self.path).map_err(failed("create", &self.path))
     }
 
     /// Creates the VMM's subdirectory, owned by `user`.
@@ -208,11 +208,17 @@ impl RunDir {
     }
 
     /// The last line of the VMM's log, for a process that exited without a report.
-    pub fn last_words(&self) -> String {
+    pub fn last_log_line(&self) -> String {
         let text = fs::read(self.vmm_log()).unwrap_or_default();
         let tail = &text[text.len().saturating_sub(1024)..];
         let tail = String::from_utf8_lossy(tail);
         tail.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default().to_owned()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `last_log_line`")]
+    pub fn last_words(&self) -> String {
+        self.last_log_line()
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy, copy_buf, sink};
 use vmm_control::Call;
 
 use super::vmm_client::{ClientError, raw_stream};
-use crate::migration::source::{TransferError, sent_whole};
+use crate::migration::source::{TransferError, wait_for_save_result};
 
 /// Buffer size for copies between the VMM and the file.
 const BUFFER_BYTES: usize = 1 << 20;
@@ -129,7 +129,7 @@ impl SuspendedGuests {
         file.flush().await.map_err(failed)?;
         file.sync_all().await.map_err(failed)?;
         drop(guest);
-        sent_whole(socket).await?;
+        wait_for_save_result(socket).await?;
         Ok(bytes)
     }
 

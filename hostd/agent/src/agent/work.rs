@@ -16,12 +16,12 @@ use statemachine::state::{ExitReason, HostMachine, HostProcessor, Permit, Releas
 use thiserror::Error;
 use tokio::sync::mpsc;
 
-use super::adopt::{self, Found};
-use super::guest::{Attended, GuestEvent, GuestTask};
+use super::adopt::{self, RunDirStatus};
+use super::guest::{GuestEvent, GuestTask, MonitoredGuest};
 use super::guest_files::GuestIdentity;
 use super::launcher::{LaunchError, Launcher};
 use super::marks::MarkError;
-use super::plan::{Device, Ended, Order};
+use super::plan::{Device, GuestExit, VmmCommand};
 use super::run_dir::{RunDir, RunDirError};
 use super::{machine, plug, processor};
 use crate::kernel;
@@ -45,7 +45,7 @@ pub enum AgentError {
 
 /// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Worked {
+pub enum WorkResult {
     /// A VMM holds the lock and must be monitored.
     Started {
         epoch: Epoch,
@@ -57,12 +57,12 @@ pub enum Worked {
     Ended {
         epoch: Epoch,
         release: ReleaseClass,
-        ended: Ended,
+        ended: GuestExit,
     },
     /// The VM's current state, which replaces the epoch that was to be started, if any.
     Found {
         instead_of: Option<Epoch>,
-        found: Found,
+        found: RunDirStatus,
     },
     Forgotten,
     /// The operation had no effect and will be planned again.
@@ -71,20 +71,20 @@ pub enum Worked {
 
 /// What exists on a host when hostd starts: the used epochs and the state of each VM.
 #[derive(Debug, Default)]
-pub struct Looked {
+pub struct Discovered {
     pub marked: BTreeSet<(VmId, Epoch)>,
     /// Guests that are suspended here.
     pub suspended: BTreeSet<(VmId, MigrationId)>,
-    pub found: Vec<(VmId, Found)>,
+    pub found: Vec<(VmId, RunDirStatus)>,
 }
 
 /// The channel for guest events to the agent's loop.
-pub type News = mpsc::Sender<(VmId, Epoch, GuestEvent)>;
+pub type GuestEventSender = mpsc::Sender<(VmId, Epoch, GuestEvent)>;
 
 /// Manages guests as processes of this host. Every operation returns its result, and a failure is never mistaken for a
 /// guest's exit.
 pub trait Processes: Send + Sync + 'static {
-    fn look(&self) -> BoxFuture<'static, Result<Looked, AgentError>>;
+    fn look(&self) -> BoxFuture<'static, Result<Discovered, AgentError>>;
 
     /// This host's CPU capabilities, or `None` if they are unknown.
     fn processor(&self) -> BoxFuture<'static, Option<HostProcessor>>;
@@ -100,10 +100,10 @@ pub trait Processes: Send + Sync + 'static {
     }
 
     /// Starts the process of a permit whose epoch was never used.
-    fn start(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, Worked>;
+    fn start(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult>;
 
     /// Starts a VMM that receives the guest of `identity.incoming` without running it.
-    fn receive(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, Worked>;
+    fn receive(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult>;
 
     /// Sends a guest to its migration target. Returns when the stream has ended.
     fn send(&self, transfer: Transfer) -> BoxFuture<'static, Result<(), String>>;
@@ -147,34 +147,39 @@ pub trait Processes: Send + Sync + 'static {
     fn unplug(&self, vm: VmId, epoch: Epoch, device: String) -> BoxFuture<'static, Result<(), String>>;
 
     /// Inspects a marked epoch for which this hostd knows no guest.
-    fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, Worked>;
+    fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult>;
 
     /// Inspects a VM again after an inconclusive result.
-    fn look_again(&self, vm: VmId) -> BoxFuture<'static, Worked>;
+    fn look_again(&self, vm: VmId) -> BoxFuture<'static, WorkResult>;
 
     /// Marks an epoch that was never started as used.
-    fn renounce(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, Worked>;
+    fn renounce(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult>;
 
     /// Cleans up after a guest, once the log has its exit.
-    fn forget(&self, vm: VmId, vm_exists: bool) -> BoxFuture<'static, Worked>;
+    fn forget(&self, vm: VmId, vm_exists: bool) -> BoxFuture<'static, WorkResult>;
 
     /// Marks the epoch of an exit as used before the exit is reported: once the log has released it, a restarted hostd must
     /// not find it unused and start it.
     fn burn_before(&self, request: &Request) -> BoxFuture<'static, Result<(), MarkError>>;
 
     /// Monitors a guest: sends it orders and reports its events.
-    fn attend(&self, who: Attended, orders: mpsc::Receiver<Order>, events: News) -> BoxFuture<'static, ()>;
+    fn attend(
+        &self,
+        who: MonitoredGuest,
+        orders: mpsc::Receiver<VmmCommand>,
+        events: GuestEventSender,
+    ) -> BoxFuture<'static, ()>;
 }
 
 impl Processes for Launcher {
-    fn look(&self) -> BoxFuture<'static, Result<Looked, AgentError>> {
+    fn look(&self) -> BoxFuture<'static, Result<Discovered, AgentError>> {
         let launcher = self.clone();
-        let task = blocking(move || -> Result<Looked, AgentError> {
+        let task = blocking(move || -> Result<Discovered, AgentError> {
             let marked = launcher.marks.load()?;
             let vms = RunDir::list(&launcher.vms_dir)?;
             let found = vms.into_iter().map(|vm| (vm, adopt::inspect(&launcher, vm))).collect();
             let suspended = launcher.suspended.look().map_err(AgentError::Suspended)?;
-            Ok(Looked { marked, suspended, found })
+            Ok(Discovered { marked, suspended, found })
         });
         async move { task.await.unwrap_or(Err(AgentError::Stopping)) }.boxed()
     }
@@ -205,11 +210,11 @@ impl Processes for Launcher {
         result.boxed()
     }
 
-    fn start(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, Worked> {
+    fn start(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
         start(self.clone(), identity, spec).boxed()
     }
 
-    fn receive(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, Worked> {
+    fn receive(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, WorkResult> {
         start(self.clone(), identity, spec).boxed()
     }
 
@@ -281,19 +286,19 @@ impl Processes for Launcher {
         async move { unplugging.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
     }
 
-    fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, Worked> {
+    fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
         look_into(self.clone(), vm, permit).boxed()
     }
 
-    fn look_again(&self, vm: VmId) -> BoxFuture<'static, Worked> {
+    fn look_again(&self, vm: VmId) -> BoxFuture<'static, WorkResult> {
         look_again(self.clone(), vm).boxed()
     }
 
-    fn renounce(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, Worked> {
+    fn renounce(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, WorkResult> {
         renounce(self.clone(), vm, permit).boxed()
     }
 
-    fn forget(&self, vm: VmId, vm_exists: bool) -> BoxFuture<'static, Worked> {
+    fn forget(&self, vm: VmId, vm_exists: bool) -> BoxFuture<'static, WorkResult> {
         forget(self.clone(), vm, vm_exists).boxed()
     }
 
@@ -311,7 +316,12 @@ impl Processes for Launcher {
         .boxed()
     }
 
-    fn attend(&self, who: Attended, orders: mpsc::Receiver<Order>, events: News) -> BoxFuture<'static, ()> {
+    fn attend(
+        &self,
+        who: MonitoredGuest,
+        orders: mpsc::Receiver<VmmCommand>,
+        events: GuestEventSender,
+    ) -> BoxFuture<'static, ()> {
         GuestTask::new(who, self.clone(), orders, events).run().boxed()
     }
 }
@@ -320,61 +330,63 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     tokio::task::spawn_blocking(work).await.ok()
 }
 
-async fn inspect(launcher: &Launcher, vm: VmId) -> Found {
+async fn inspect(launcher: &Launcher, vm: VmId) -> RunDirStatus {
     let launcher = launcher.clone();
     let found = blocking(move || adopt::inspect(&launcher, vm)).await;
-    found.unwrap_or_else(|| Found::Unclear("hostd is stopping".to_owned()))
+    found.unwrap_or_else(|| RunDirStatus::Unclear("hostd is stopping".to_owned()))
 }
 
-async fn start(launcher: Launcher, identity: GuestIdentity, spec: Arc<VmSpec>) -> Worked {
+async fn start(launcher: Launcher, identity: GuestIdentity, spec: Arc<VmSpec>) -> WorkResult {
     let (vm, epoch, release) = (identity.vm, identity.epoch, identity.release);
     let stored = launcher.stored.clone();
     if identity.incoming.is_none() && blocking(move || stored.take_lease(vm, epoch)).await != Some(false) {
-        return Worked::NotStarted { epoch };
+        return WorkResult::NotStarted { epoch };
     }
     let launched = {
         let launcher = launcher.clone();
         blocking(move || launcher.launch(&identity, &spec)).await
     };
     match launched {
-        None => Worked::NotStarted { epoch },
-        Some(Ok(())) => Worked::Started { epoch },
+        None => WorkResult::NotStarted { epoch },
+        Some(Ok(())) => WorkResult::Started { epoch },
         Some(Err(LaunchError::StillThere | LaunchError::Used)) => {
             tracing::warn!(%vm, %epoch, "not starting the guest: the VM still has a process, or its epoch was used");
             tokio::time::sleep(RETRY_DELAY).await;
             match inspect(&launcher, vm).await {
-                Found::Nothing | Found::NeverRan { .. } => Worked::NotStarted { epoch },
-                found => Worked::Found { instead_of: Some(epoch), found },
+                RunDirStatus::Nothing | RunDirStatus::NeverRan { .. } => WorkResult::NotStarted { epoch },
+                found => WorkResult::Found { instead_of: Some(epoch), found },
             }
         }
         Some(Err(error)) => {
             tracing::error!(%vm, %epoch, "cannot start the guest: {error}");
-            Worked::Ended { epoch, release, ended: adopt::start_failed(&error.to_string()) }
+            WorkResult::Ended { epoch, release, ended: adopt::start_failed(&error.to_string()) }
         }
     }
 }
 
-async fn look_into(launcher: Launcher, vm: VmId, permit: Permit) -> Worked {
+async fn look_into(launcher: Launcher, vm: VmId, permit: Permit) -> WorkResult {
     match inspect(&launcher, vm).await {
-        found @ Found::Alive { .. } => Worked::Found { instead_of: None, found },
-        Found::Gone { epoch, release, ended } if epoch == permit.epoch => Worked::Ended { epoch, release, ended },
-        Found::Unclear(why) => {
+        found @ RunDirStatus::Alive { .. } => WorkResult::Found { instead_of: None, found },
+        RunDirStatus::Gone { epoch, release, ended } if epoch == permit.epoch => {
+            WorkResult::Ended { epoch, release, ended }
+        }
+        RunDirStatus::Unclear(why) => {
             tracing::warn!(%vm, epoch = %permit.epoch, "cannot determine the state of this guest yet: {why}");
             tokio::time::sleep(RETRY_DELAY).await;
-            Worked::Again
+            WorkResult::Again
         }
-        Found::Gone { .. } | Found::NeverRan { .. } | Found::Nothing => {
-            Worked::Ended { epoch: permit.epoch, release: permit.release, ended: adopt::lost("") }
+        RunDirStatus::Gone { .. } | RunDirStatus::NeverRan { .. } | RunDirStatus::Nothing => {
+            WorkResult::Ended { epoch: permit.epoch, release: permit.release, ended: adopt::lost("") }
         }
     }
 }
 
-async fn look_again(launcher: Launcher, vm: VmId) -> Worked {
+async fn look_again(launcher: Launcher, vm: VmId) -> WorkResult {
     tokio::time::sleep(RETRY_DELAY).await;
-    Worked::Found { instead_of: None, found: inspect(&launcher, vm).await }
+    WorkResult::Found { instead_of: None, found: inspect(&launcher, vm).await }
 }
 
-async fn renounce(launcher: Launcher, vm: VmId, permit: Permit) -> Worked {
+async fn renounce(launcher: Launcher, vm: VmId, permit: Permit) -> WorkResult {
     let renounced = {
         let launcher = launcher.clone();
         blocking(move || -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
@@ -389,20 +401,20 @@ async fn renounce(launcher: Launcher, vm: VmId, permit: Permit) -> Worked {
     match renounced {
         Some(Ok(true)) => {
             let detail = "stopped before it was started".to_owned();
-            let ended = Ended { reason: ExitReason::PoweredOff, detail };
-            Worked::Ended { epoch: permit.epoch, release: permit.release, ended }
+            let ended = GuestExit { reason: ExitReason::PoweredOff, detail };
+            WorkResult::Ended { epoch: permit.epoch, release: permit.release, ended }
         }
-        Some(Ok(false)) => Worked::Found { instead_of: None, found: inspect(&launcher, vm).await },
+        Some(Ok(false)) => WorkResult::Found { instead_of: None, found: inspect(&launcher, vm).await },
         Some(Err(error)) => {
             tracing::error!(%vm, epoch = %permit.epoch, "cannot release an unneeded permit: {error}");
             tokio::time::sleep(RETRY_DELAY).await;
-            Worked::Again
+            WorkResult::Again
         }
-        None => Worked::Again,
+        None => WorkResult::Again,
     }
 }
 
-async fn forget(launcher: Launcher, vm: VmId, vm_exists: bool) -> Worked {
+async fn forget(launcher: Launcher, vm: VmId, vm_exists: bool) -> WorkResult {
     let cleared = blocking(move || {
         let run_dir = RunDir::of(&launcher.vms_dir, vm);
         run_dir.create()?;
@@ -413,16 +425,28 @@ async fn forget(launcher: Launcher, vm: VmId, vm_exists: bool) -> Worked {
         Ok::<bool, super::run_dir::RunDirError>(true)
     });
     match cleared.await {
-        Some(Ok(true)) => Worked::Forgotten,
+        Some(Ok(true)) => WorkResult::Forgotten,
         Some(Ok(false)) => {
             tokio::time::sleep(RETRY_DELAY).await;
-            Worked::Again
+            WorkResult::Again
         }
         Some(Err(error)) => {
             tracing::warn!(%vm, "cannot clean up after a guest: {error}");
             tokio::time::sleep(RETRY_DELAY).await;
-            Worked::Again
+            WorkResult::Again
         }
-        None => Worked::Again,
+        None => WorkResult::Again,
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestEventSender`")]
+pub use self::GuestEventSender as News;
+
+#[doc(hidden)]
+#[deprecated(note = "use `WorkResult`")]
+pub use self::WorkResult as Worked;
+
+#[doc(hidden)]
+#[deprecated(note = "use `Discovered`")]
+pub use self::Discovered as Looked;

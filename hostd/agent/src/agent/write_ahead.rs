@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use statemachine::State;
 use statemachine::state::VmSpec;
 use statemachine::storage::{DiskId, DomainId, VolumeId};
-use storage::recorded::Recorded;
+use storage::recorded::RecordedMetadata;
 use storage::volumes::Volumes;
 use storage::{Error, Result};
 
@@ -29,7 +29,7 @@ pub(crate) fn of_guest(volumes: &Volumes, state: &State, disks: &[DiskId]) {
     let domains: BTreeSet<_> = chains.iter().flat_map(|(_, chain)| chain).map(|(_, volume)| volume.domain).collect();
     let started = Instant::now();
     for domain in domains {
-        let has_all = |record: &Recorded| {
+        let has_all = |record: &RecordedMetadata| {
             chains.iter().all(|(disk, chain)| {
                 let mut here = chain.iter().filter(|(_, volume)| volume.domain == domain);
                 here.all(|(id, it)| record.has(*id, it) && (it.disk != *disk || record.top(*disk) == Some(chain[0].0)))
@@ -45,7 +45,7 @@ pub(crate) fn of_guest(volumes: &Volumes, state: &State, disks: &[DiskId]) {
 /// Waits for the metadata before a merge writes to `parent`. A merge can be postponed, so a timeout is an error.
 pub(crate) fn of_merge(volumes: &Volumes, state: &State, child: VolumeId, parent: VolumeId) -> Result {
     let lower = state.volumes.get(&parent).ok_or(Error::Interrupted)?;
-    let allows = |record: &Recorded| record.has(parent, lower) && record.hides(child, parent);
+    let allows = |record: &RecordedMetadata| record.has(parent, lower) && record.hides(child, parent);
     let behind = "the metadata of its storage domain is stale, so the merge is postponed; see `quorate status`";
     wait(volumes, state, lower.domain, Instant::now(), allows).then_some(()).ok_or(Error::Refused(behind.to_owned()))
 }
@@ -57,7 +57,7 @@ fn wait(
     state: &State,
     domain: DomainId,
     started: Instant,
-    condition: impl Fn(&Recorded) -> bool,
+    condition: impl Fn(&RecordedMetadata) -> bool,
 ) -> bool {
     loop {
         match volumes.recorded(domain) {

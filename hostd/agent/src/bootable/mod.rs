@@ -40,11 +40,11 @@ const WRAPPED: [(&[u8], &str); 9] = [
 
 /// The boot warnings for a VM. Blocks on the storage of its files.
 pub fn doubts(name: &str, spec: &VmSpec, allowed: &[PathBuf]) -> Vec<Message> {
-    doubts_as(name, spec, allowed, spec)
+    warnings_with_names(name, spec, allowed, spec)
 }
 
 /// Like [`doubts`], but the messages use the disk names in `called` instead of file paths.
-pub fn doubts_as(name: &str, spec: &VmSpec, allowed: &[PathBuf], called: &VmSpec) -> Vec<Message> {
+pub fn warnings_with_names(name: &str, spec: &VmSpec, allowed: &[PathBuf], called: &VmSpec) -> Vec<Message> {
     let images = spec.cdroms.iter().zip(&called.cdroms).filter(|(image, _)| !image.is_empty());
     let is_not_iso = |image: &str| {
         let head = guest_files::medium(image, allowed).ok().and_then(|medium| head_of_file(&medium.path));
@@ -140,3 +140,7 @@ fn head_of_file(path: &Path) -> Option<Vec<u8>> {
     head.resize(HEAD_BYTES, 0);
     Some(head)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `warnings_with_names`")]
+pub use self::warnings_with_names as doubts_as;

@@ -9,12 +9,12 @@ use tokio::sync::watch;
 
 use super::AgentError;
 use super::freeze::FrozenGuard;
-use super::task::{AgentOrders, AgentView};
+use super::task::{AgentView, GuestAgentHandle};
 
 /// One guest's agent.
 #[derive(Debug, Clone)]
 pub struct Agent {
-    pub orders: AgentOrders,
+    pub orders: GuestAgentHandle,
     pub view: watch::Receiver<AgentView>,
     frozen: Arc<Mutex<Option<FrozenGuard>>>,
 }
@@ -43,7 +43,7 @@ pub struct Agents(Arc<Mutex<BTreeMap<VmId, (Epoch, Agent)>>>);
 
 impl Agents {
     /// Registers an agent until the returned entry is dropped.
-    pub fn enter(&self, vm: VmId, epoch: Epoch, orders: AgentOrders, view: watch::Receiver<AgentView>) -> Entry {
+    pub fn enter(&self, vm: VmId, epoch: Epoch, orders: GuestAgentHandle, view: watch::Receiver<AgentView>) -> Entry {
         let agent = Agent { orders, view, frozen: Arc::default() };
         lock(&self.0).insert(vm, (epoch, agent));
         Entry { agents: self.clone(), vm, epoch }

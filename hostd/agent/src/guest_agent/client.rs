@@ -15,11 +15,11 @@ use super::wire::{MARK, Received, WireError};
 use super::{AgentError, responses};
 
 /// Maximum response size. The largest legitimate response is the output of `guest-exec`.
-pub const MAX_ANSWER_BYTES: usize = 1 << 20;
+pub const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The response to `guest-sync-delimited` is only a number.
 const MAX_SYNC_BYTES: usize = 256;
 /// An agent responds to a sync immediately, unless it is busy with an earlier request.
-pub const SYNC_WITHIN: Duration = Duration::from_secs(5);
+pub const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Every agent's JSON parser can represent 53-bit integers.
 const SYNC_ID_MASK: u64 = (1 << 53) - 1;
 
@@ -53,7 +53,7 @@ struct ErrorResponse {
 
 /// A response whose content is ignored.
 #[derive(Debug, Deserialize)]
-pub struct Done {}
+pub struct IgnoredResponse {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     /// `stream` may still contain data from earlier exchanges.
@@ -95,8 +95,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         match response {
             Response { error: Some(ErrorResponse { class, desc }), .. } => {
                 self.synced = true;
-                let message = responses::text(&desc, responses::MAX_WORDS_BYTES);
-                let message = message.or_else(|| responses::text(&class, responses::MAX_WORDS_BYTES));
+                let message = responses::text(&desc, responses::MAX_ERROR_BYTES);
+                let message = message.or_else(|| responses::text(&class, responses::MAX_ERROR_BYTES));
                 Err(AgentError::Refused { command, words: message.unwrap_or_else(|| "no reason given".to_owned()) })
             }
             Response { value: Some(value), error: None } => {
@@ -139,9 +139,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
                 }
             }
         };
-        match timeout_at(Instant::now() + SYNC_WITHIN, exchange).await {
+        match timeout_at(Instant::now() + SYNC_TIMEOUT, exchange).await {
             Ok(result) => result?,
-            Err(_) => return Err(AgentError::Silent { command, within: SYNC_WITHIN }),
+            Err(_) => return Err(AgentError::Silent { command, within: SYNC_TIMEOUT }),
         }
         self.synced = true;
         Ok(())
@@ -160,8 +160,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
 
     async fn read_response(&mut self, command: Command) -> Result<Vec<u8>, AgentError> {
         loop {
-            let line = self.received.line(&mut self.stream, MAX_ANSWER_BYTES).await;
-            let line = line.map_err(|error| wire_error(error, command, MAX_ANSWER_BYTES))?;
+            let line = self.received.line(&mut self.stream, MAX_RESPONSE_BYTES).await;
+            let line = line.map_err(|error| wire_error(error, command, MAX_RESPONSE_BYTES))?;
             if !line.trim_ascii().is_empty() {
                 return Ok(line);
             }
@@ -176,3 +176,15 @@ fn wire_error(error: WireError, command: Command, limit: usize) -> AgentError {
         WireError::TooLong => AgentError::TooLong { command, limit },
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `IgnoredResponse`")]
+pub use self::IgnoredResponse as Done;
+
+#[doc(hidden)]
+#[deprecated(note = "use `SYNC_TIMEOUT`")]
+pub use self::SYNC_TIMEOUT as SYNC_WITHIN;
+
+#[doc(hidden)]
+#[deprecated(note = "use `MAX_RESPONSE_BYTES`")]
+pub use self::MAX_RESPONSE_BYTES as MAX_ANSWER_BYTES;

@@ -4,7 +4,7 @@ use serde_json::json;
 use tokio::io::DuplexStream;
 
 use super::AgentError;
-use super::client::{GuestAgent, MAX_ANSWER_BYTES};
+use super::client::{GuestAgent, MAX_RESPONSE_BYTES};
 use super::commands::{Command, ShutdownMode};
 use super::exec::{ExecRequest, ExecStatus, MAX_OUTPUT_BYTES};
 use super::fake_guest::{FakeGuest, pair};
@@ -143,7 +143,7 @@ async fn an_oversized_response_is_rejected_and_skipped() {
     let (mut agent, mut guest) = agent();
     let script = async {
         guest.sync_then("guest-get-host-name").await;
-        let huge = vec![b'x'; MAX_ANSWER_BYTES + 100_000];
+        let huge = vec![b'x'; MAX_RESPONSE_BYTES + 100_000];
         guest.write_raw(&huge).await;
         guest.write_raw(b"\n{\"return\": {}}\n").await;
         guest.sync_then("guest-ping").await;
@@ -205,8 +205,8 @@ async fn the_end_of_the_stream_closes_the_connection() {
         drop(guest);
     };
     let error = together!(async { agent.ping().await.unwrap_err() }, script);
-    assert!(matches!(error, AgentError::Closed) && error.is_the_end());
-    assert!(agent.ping().await.unwrap_err().is_the_end());
+    assert!(matches!(error, AgentError::Closed) && error.needs_reconnect());
+    assert!(agent.ping().await.unwrap_err().needs_reconnect());
 }
 
 #[tokio::test]

@@ -9,13 +9,13 @@ use statemachine::state::{GuestFilesystem, GuestInterface, GuestOs};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::AgentError;
-use super::client::{Done, GuestAgent};
+use super::client::{GuestAgent, IgnoredResponse};
 use super::responses::{self, FilesystemUse};
 
 /// A healthy agent responds in milliseconds.
-pub const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Freezing flushes the guest's dirty pages and runs its freeze hooks.
-pub const FREEZE_WITHIN: Duration = Duration::from_secs(60);
+pub const FREEZE_TIMEOUT: Duration = Duration::from_secs(60);
 /// An agent rejects a shutdown immediately and sends no response on success, so silence for this long means success.
 pub const SHUTDOWN_REJECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -104,7 +104,7 @@ pub struct AgentInfo {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     pub async fn ping(&mut self) -> Result<(), AgentError> {
-        self.query::<Done>(Command::Ping).await.map(|_| ())
+        self.query::<IgnoredResponse>(Command::Ping).await.map(|_| ())
     }
 
     /// Queries the agent's capabilities. Later requests for unsupported commands fail without being sent.
@@ -142,7 +142,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
             ShutdownMode::Halt => "halt",
         };
         let result = self
-            .send_command::<Done>(Command::Shutdown, Some(json!({ "mode": mode })), SHUTDOWN_REJECTION_TIMEOUT)
+            .send_command::<IgnoredResponse>(
+                Command::Shutdown,
+                Some(json!({ "mode": mode })),
+                SHUTDOWN_REJECTION_TIMEOUT,
+            )
             .await;
         match result {
             // On success the agent sends no response and may close the connection.
@@ -167,7 +171,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     /// Returns how many file systems were frozen. [`thaw`](Self::thaw) must follow even after an error, because some
     /// may be frozen.
     pub(super) async fn freeze(&mut self) -> Result<u64, AgentError> {
-        self.send_command(Command::Freeze, None, FREEZE_WITHIN).await
+        self.send_command(Command::Freeze, None, FREEZE_TIMEOUT).await
     }
 
     /// Returns how many file systems were thawed; 0 when none was frozen any more.
@@ -179,16 +183,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     pub async fn set_time(&mut self, now: SystemTime) -> Result<(), AgentError> {
         let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let nanoseconds = i64::try_from(since.as_nanos()).unwrap_or(i64::MAX);
-        self.send_command::<Done>(Command::SetTime, Some(json!({ "time": nanoseconds })), ANSWER_WITHIN)
+        self.send_command::<IgnoredResponse>(Command::SetTime, Some(json!({ "time": nanoseconds })), RESPONSE_TIMEOUT)
             .await
             .map(|_| ())
     }
 
     async fn query<T: serde::de::DeserializeOwned>(&mut self, command: Command) -> Result<T, AgentError> {
-        self.send_command(command, None::<Value>, ANSWER_WITHIN).await
+        self.send_command(command, None::<Value>, RESPONSE_TIMEOUT).await
     }
 }
 
 #[doc(hidden)]
 #[deprecated(note = "use `SHUTDOWN_REJECTION_TIMEOUT`")]
 pub const OBEYS_AFTER: Duration = SHUTDOWN_REJECTION_TIMEOUT;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RESPONSE_TIMEOUT`")]
+pub use self::RESPONSE_TIMEOUT as ANSWER_WITHIN;
+
+#[doc(hidden)]
+#[deprecated(note = "use `FREEZE_TIMEOUT`")]
+pub use self::FREEZE_TIMEOUT as FREEZE_WITHIN;

@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::AgentError;
 use super::client::GuestAgent;
-use super::commands::{ANSWER_WITHIN, Command};
+use super::commands::{Command, RESPONSE_TIMEOUT};
 
 /// Limit on the path, arguments and environment together.
 const MAX_ARGUMENT_BYTES: usize = 32 << 10;
@@ -113,14 +113,14 @@ fn output(encoded: &str, truncated: bool) -> Result<Output, AgentError> {
 impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     pub async fn exec(&mut self, request: &ExecRequest) -> Result<GuestPid, AgentError> {
         request.check()?;
-        let raw: RawExec = self.send_command(Command::Exec, Some(request.encode()), ANSWER_WITHIN).await?;
+        let raw: RawExec = self.send_command(Command::Exec, Some(request.encode()), RESPONSE_TIMEOUT).await?;
         Ok(GuestPid(raw.pid))
     }
 
     /// The agent forgets a process once it has reported its exit.
     pub async fn exec_status(&mut self, process: GuestPid) -> Result<ExecStatus, AgentError> {
         let arguments = json!({ "pid": process.0 });
-        let raw: RawStatus = self.send_command(Command::ExecStatus, Some(arguments), ANSWER_WITHIN).await?;
+        let raw: RawStatus = self.send_command(Command::ExecStatus, Some(arguments), RESPONSE_TIMEOUT).await?;
         if !raw.exited {
             return Ok(ExecStatus::Running);
         }

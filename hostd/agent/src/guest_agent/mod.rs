@@ -11,7 +11,7 @@
 //! [`freeze`] ensures that a guest is never left with frozen file systems. [`exec`] runs commands for administrators.
 //! The API finds a guest's agent in [`agents`].
 //!
-//! Start reading at [`task::Attendant`].
+//! Start reading at [`task::GuestAgentTask`].
 
 pub mod agents;
 pub mod client;
@@ -78,8 +78,14 @@ pub enum AgentError {
 
 impl AgentError {
     /// Whether a new connection is needed.
-    pub fn is_the_end(&self) -> bool {
+    pub fn needs_reconnect(&self) -> bool {
         matches!(self, AgentError::Closed | AgentError::Io(_))
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `needs_reconnect`")]
+    pub fn is_the_end(&self) -> bool {
+        self.needs_reconnect()
     }
 }
 

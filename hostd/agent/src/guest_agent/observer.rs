@@ -22,14 +22,14 @@ use statemachine::state::{GuestFacts, GuestFilesystem, GuestInterface, GuestOs};
 
 use super::commands::Command;
 
-pub const PING_EVERY: Duration = Duration::from_secs(10);
-pub const INTERFACES_EVERY: Duration = Duration::from_secs(30);
-pub const REST_EVERY: Duration = Duration::from_secs(300);
-pub const REPORT_EVERY: Duration = Duration::from_secs(30);
+pub const PING_INTERVAL: Duration = Duration::from_secs(10);
+pub const INTERFACES_INTERVAL: Duration = Duration::from_secs(30);
+pub const OTHER_FACTS_INTERVAL: Duration = Duration::from_secs(300);
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay before a query that timed out is repeated. The query itself may be what hangs the agent.
-pub const RETRY_EVERY: Duration = Duration::from_secs(60);
+pub const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum interval between pings of an unresponsive agent.
-pub const SILENCE_MAX: Duration = Duration::from_secs(300);
+pub const PING_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 /// A time on the caller's monotonic clock.
 pub type At = Duration;
@@ -65,16 +65,16 @@ impl Query {
 
     fn interval(self) -> Duration {
         match self {
-            Query::Ping => PING_EVERY,
-            Query::Interfaces => INTERFACES_EVERY,
-            Query::Info | Query::HostName | Query::Os | Query::Filesystems => REST_EVERY,
+            Query::Ping => PING_INTERVAL,
+            Query::Interfaces => INTERFACES_INTERVAL,
+            Query::Info | Query::HostName | Query::Os | Query::Filesystems => OTHER_FACTS_INTERVAL,
         }
     }
 }
 
 /// The result of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum QueryResponse {
     Info(BTreeSet<Command>),
     Interfaces(BTreeSet<GuestInterface>),
     HostName(Option<String>),
@@ -83,22 +83,22 @@ pub enum Answer {
     Pong,
 }
 
-impl Answer {
+impl QueryResponse {
     fn to(&self) -> Query {
         match self {
-            Answer::Info(_) => Query::Info,
-            Answer::Interfaces(_) => Query::Interfaces,
-            Answer::HostName(_) => Query::HostName,
-            Answer::Os(_) => Query::Os,
-            Answer::Filesystems(_) => Query::Filesystems,
-            Answer::Pong => Query::Ping,
+            QueryResponse::Info(_) => Query::Info,
+            QueryResponse::Interfaces(_) => Query::Interfaces,
+            QueryResponse::HostName(_) => Query::HostName,
+            QueryResponse::Os(_) => Query::Os,
+            QueryResponse::Filesystems(_) => Query::Filesystems,
+            QueryResponse::Pong => Query::Ping,
         }
     }
 }
 
 /// Why a query failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NoAnswer {
+pub enum QueryFailure {
     /// The agent returned an error or an invalid response, so it is alive.
     Refused,
     Silent,
@@ -159,7 +159,7 @@ impl Observer {
 
     /// When [`due_query`](Self::due_query) or [`report`](Self::report) next returns something.
     pub fn next(&self) -> Option<At> {
-        let report = self.has_changes().then(|| self.reported_at.map_or(Duration::ZERO, |at| at + REPORT_EVERY));
+        let report = self.has_changes().then(|| self.reported_at.map_or(Duration::ZERO, |at| at + REPORT_INTERVAL));
         self.allowed_queries().map(|(_, due)| due).chain(report).min()
     }
 
@@ -168,43 +168,43 @@ impl Observer {
         self.timeouts > 1
     }
 
-    pub fn answered(&mut self, response: Answer, now: At) {
+    pub fn answered(&mut self, response: QueryResponse, now: At) {
         let query = response.to();
         match response {
-            Answer::Info(supported) => {
+            QueryResponse::Info(supported) => {
                 self.supported = supported;
                 let supported = &self.supported;
                 // Do not wait for unsupported queries.
                 self.missing.retain(|query| supported.contains(&query.command()));
             }
-            Answer::Interfaces(interfaces) => self.facts.interfaces = interfaces,
-            Answer::HostName(hostname) => self.facts.hostname = hostname,
-            Answer::Os(os) => self.facts.os = Some(os),
-            Answer::Filesystems(filesystems) => self.facts.filesystems = filesystems,
-            Answer::Pong => {}
+            QueryResponse::Interfaces(interfaces) => self.facts.interfaces = interfaces,
+            QueryResponse::HostName(hostname) => self.facts.hostname = hostname,
+            QueryResponse::Os(os) => self.facts.os = Some(os),
+            QueryResponse::Filesystems(filesystems) => self.facts.filesystems = filesystems,
+            QueryResponse::Pong => {}
         }
         self.done(query, now);
         self.alive(now);
     }
 
-    pub fn failed(&mut self, query: Query, why: NoAnswer, now: At) {
+    pub fn failed(&mut self, query: Query, why: QueryFailure, now: At) {
         self.done(query, now);
         match why {
-            NoAnswer::Refused => self.alive(now),
-            NoAnswer::Silent => {
+            QueryFailure::Refused => self.alive(now),
+            QueryFailure::Silent => {
                 // No other query can be sent without the command list.
-                let delay = if query == Query::Info { PING_EVERY } else { RETRY_EVERY.min(query.interval()) };
+                let delay = if query == Query::Info { PING_INTERVAL } else { RETRY_INTERVAL.min(query.interval()) };
                 self.postpone(query, now + delay);
                 self.timeouts = self.timeouts.saturating_add(1);
-                let wait = PING_EVERY * 2u32.saturating_pow(self.timeouts.min(16) - 1);
-                self.postpone(Query::Ping, now + wait.min(SILENCE_MAX));
+                let wait = PING_INTERVAL * 2u32.saturating_pow(self.timeouts.min(16) - 1);
+                self.postpone(Query::Ping, now + wait.min(PING_INTERVAL_MAX));
             }
         }
     }
 
     /// Returns the facts if a report is due, and records them as reported.
     pub fn report(&mut self, now: At) -> Option<GuestFacts> {
-        let too_soon = self.reported_at.is_some_and(|at| now < at + REPORT_EVERY);
+        let too_soon = self.reported_at.is_some_and(|at| now < at + REPORT_INTERVAL);
         if too_soon || !self.has_changes() {
             return None;
         }
@@ -239,7 +239,7 @@ impl Observer {
 
     fn alive(&mut self, now: At) {
         self.timeouts = 0;
-        self.postpone(Query::Ping, now + PING_EVERY);
+        self.postpone(Query::Ping, now + PING_INTERVAL);
     }
 
     fn postpone(&mut self, query: Query, until: At) {
@@ -252,3 +252,35 @@ impl Observer {
 #[doc(hidden)]
 #[deprecated(note = "use `Query`")]
 pub type Ask = Query;
+
+#[doc(hidden)]
+#[deprecated(note = "use `QueryResponse`")]
+pub use self::QueryResponse as Answer;
+
+#[doc(hidden)]
+#[deprecated(note = "use `QueryFailure`")]
+pub use self::QueryFailure as NoAnswer;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PING_INTERVAL`")]
+pub use self::PING_INTERVAL as PING_EVERY;
+
+#[doc(hidden)]
+#[deprecated(note = "use `INTERFACES_INTERVAL`")]
+pub use self::INTERFACES_INTERVAL as INTERFACES_EVERY;
+
+#[doc(hidden)]
+#[deprecated(note = "use `OTHER_FACTS_INTERVAL`")]
+pub use self::OTHER_FACTS_INTERVAL as REST_EVERY;
+
+#[doc(hidden)]
+#[deprecated(note = "use `REPORT_INTERVAL`")]
+pub use self::REPORT_INTERVAL as REPORT_EVERY;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RETRY_INTERVAL`")]
+pub use self::RETRY_INTERVAL as RETRY_EVERY;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PING_INTERVAL_MAX`")]
+pub use self::PING_INTERVAL_MAX as SILENCE_MAX;

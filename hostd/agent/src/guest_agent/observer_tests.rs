@@ -18,14 +18,14 @@ fn everything() -> BTreeSet<Command> {
     queries.map(Query::command).into()
 }
 
-fn response_to(query: Query, name: &str) -> Answer {
+fn response_to(query: Query, name: &str) -> QueryResponse {
     match query {
-        Query::Info => Answer::Info(everything()),
-        Query::Interfaces => Answer::Interfaces(BTreeSet::new()),
-        Query::HostName => Answer::HostName(Some(name.to_owned())),
-        Query::Os => Answer::Os(GuestOs::default()),
-        Query::Filesystems => Answer::Filesystems(BTreeSet::new()),
-        Query::Ping => Answer::Pong,
+        Query::Info => QueryResponse::Info(everything()),
+        Query::Interfaces => QueryResponse::Interfaces(BTreeSet::new()),
+        Query::HostName => QueryResponse::HostName(Some(name.to_owned())),
+        Query::Os => QueryResponse::Os(GuestOs::default()),
+        Query::Filesystems => QueryResponse::Filesystems(BTreeSet::new()),
+        Query::Ping => QueryResponse::Pong,
     }
 }
 
@@ -110,14 +110,14 @@ fn what_an_earlier_process_reported_is_not_reported_again() {
 #[test]
 fn only_supported_queries_are_sent_and_awaited() {
     let mut observer = connected();
-    observer.answered(Answer::Info(BTreeSet::from([Command::Info, Command::HostName])), s(0));
+    observer.answered(QueryResponse::Info(BTreeSet::from([Command::Info, Command::HostName])), s(0));
     assert_eq!(round(&mut observer, "old", s(0)), [Query::HostName]);
     assert_eq!(observer.report(s(0)).unwrap().hostname.as_deref(), Some("old"));
     assert_eq!(round(&mut observer, "old", s(299)), [], "not even a ping");
     // The agent rejects a command that it listed. The facts are complete without it.
     let mut observer = connected();
     observer.answered(response_to(Query::Info, ""), s(0));
-    observer.failed(Query::Filesystems, NoAnswer::Refused, s(0));
+    observer.failed(Query::Filesystems, QueryFailure::Refused, s(0));
     assert_eq!(round(&mut observer, "web", s(0)), [Query::Interfaces, Query::HostName, Query::Os]);
     assert!(observer.report(s(0)).is_some());
 }
@@ -126,19 +126,19 @@ fn only_supported_queries_are_sent_and_awaited() {
 fn an_unresponsive_agent_is_only_pinged_with_backoff() {
     let mut observer = connected();
     observer.answered(response_to(Query::Info, ""), s(0));
-    observer.failed(Query::Interfaces, NoAnswer::Silent, s(5));
+    observer.failed(Query::Interfaces, QueryFailure::Silent, s(5));
     assert!(!observer.is_silent(), "one timeout is tolerated");
     let mut pings = Vec::new();
     for second in 5..1000 {
         if let Some(query) = observer.due_query(s(second)) {
             assert_eq!(query, Query::Ping);
             pings.push(second);
-            observer.failed(query, NoAnswer::Silent, s(second));
+            observer.failed(query, QueryFailure::Silent, s(second));
         }
     }
     assert_eq!(pings, [15, 35, 75, 155, 315, 615, 915]);
     assert!(observer.is_silent());
-    observer.answered(Answer::Pong, s(1000));
+    observer.answered(QueryResponse::Pong, s(1000));
     assert!(!observer.is_silent());
     assert_eq!(round(&mut observer, "web", s(1000)).len(), 5, "the due queries are sent");
 }
@@ -151,25 +151,25 @@ fn a_reconnect_repeats_all_queries_and_drops_old_facts() {
     observer.disconnected();
     assert_eq!((observer.due_query(s(100)), observer.report(s(100))), (None, None));
     observer.connected(s(100));
-    observer.answered(Answer::Info(BTreeSet::from([Command::Info, Command::OsInfo])), s(100));
+    observer.answered(QueryResponse::Info(BTreeSet::from([Command::Info, Command::OsInfo])), s(100));
     round(&mut observer, "two", s(100));
     assert_eq!(observer.report(s(100)).unwrap().hostname, None);
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum ObserverInput {
     Wait(u64),
     Respond { name: u8 },
     Fail(bool),
     Reconnect,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = ObserverInput> {
     prop_oneof![
-        4 => (1u64..40_000).prop_map(Step::Wait),
-        8 => (0u8..3).prop_map(|name| Step::Respond { name }),
-        2 => any::<bool>().prop_map(Step::Fail),
-        1 => Just(Step::Reconnect),
+        4 => (1u64..40_000).prop_map(ObserverInput::Wait),
+        8 => (0u8..3).prop_map(|name| ObserverInput::Respond { name }),
+        2 => any::<bool>().prop_map(ObserverInput::Fail),
+        1 => Just(ObserverInput::Reconnect),
     ]
 }
 
@@ -185,37 +185,37 @@ proptest! {
         let mut name = "n0".to_owned();
         for step in steps {
             match step {
-                Step::Wait(milliseconds) => now += Duration::from_millis(milliseconds),
-                Step::Reconnect => {
+                ObserverInput::Wait(milliseconds) => now += Duration::from_millis(milliseconds),
+                ObserverInput::Reconnect => {
                     observer.disconnected();
                     observer.connected(now);
                     sent.clear();
                 }
-                Step::Respond { .. } | Step::Fail(_) => {
+                ObserverInput::Respond { .. } | ObserverInput::Fail(_) => {
                     let Some(query) = observer.due_query(now) else { continue };
                     if let Some(before) = sent.insert(query, now) {
-                        prop_assert!(now - before >= PING_EVERY, "{query:?}");
+                        prop_assert!(now - before >= PING_INTERVAL, "{query:?}");
                     }
                     match step {
-                        Step::Respond { name: number } => {
+                        ObserverInput::Respond { name: number } => {
                             name = format!("n{number}");
                             observer.answered(response_to(query, &name), now);
                         }
-                        Step::Fail(true) => observer.failed(query, NoAnswer::Silent, now),
-                        _ => observer.failed(query, NoAnswer::Refused, now),
+                        ObserverInput::Fail(true) => observer.failed(query, QueryFailure::Silent, now),
+                        _ => observer.failed(query, QueryFailure::Refused, now),
                     }
                 }
             }
             if let Some(facts) = observer.report(now) {
                 if let Some((at, before)) = &last {
-                    prop_assert!(now - *at >= REPORT_EVERY);
+                    prop_assert!(now - *at >= REPORT_INTERVAL);
                     prop_assert_ne!(before, &facts);
                 }
                 last = Some((now, facts));
             }
         }
         // The guest responds from here on, so the facts are current after the longest backoff plus one interval.
-        let end = now + SILENCE_MAX + REST_EVERY + REPORT_EVERY;
+        let end = now + PING_INTERVAL_MAX + OTHER_FACTS_INTERVAL + REPORT_INTERVAL;
         while let Some(next) = observer.next().filter(|next| *next <= end) {
             now = now.max(next);
             round(&mut observer, &name, now);

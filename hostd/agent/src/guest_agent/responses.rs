@@ -15,26 +15,26 @@ use serde::{Deserialize, Deserializer};
 use statemachine::state::{GuestFacts, GuestFilesystem, GuestInterface, GuestOs, names_an_interface};
 
 /// Maximum length of a guest's error message.
-pub const MAX_WORDS_BYTES: usize = 256;
+pub const MAX_ERROR_BYTES: usize = 256;
 /// Maximum number of commands read from `guest-info`. QEMU's agent has fewer than a hundred.
 const MAX_COMMANDS: usize = 512;
 
 /// The first `N` items of a list; the others are skipped without being built.
 #[derive(Debug, PartialEq, Eq)]
-pub struct FirstOf<T, const N: usize>(pub Vec<T>);
+pub struct TruncatedList<T, const N: usize>(pub Vec<T>);
 
-impl<T, const N: usize> Default for FirstOf<T, N> {
+impl<T, const N: usize> Default for TruncatedList<T, N> {
     fn default() -> Self {
-        FirstOf(Vec::new())
+        TruncatedList(Vec::new())
     }
 }
 
-impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for FirstOf<T, N> {
+impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for TruncatedList<T, N> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Items<T, const N: usize>(PhantomData<T>);
 
         impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for Items<T, N> {
-            type Value = FirstOf<T, N>;
+            type Value = TruncatedList<T, N>;
 
             fn expecting(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
                 formatter.write_str("a list")
@@ -45,11 +45,11 @@ impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for FirstOf<T, N
                 while first.len() < N {
                     match items.next_element()? {
                         Some(item) => first.push(item),
-                        None => return Ok(FirstOf(first)),
+                        None => return Ok(TruncatedList(first)),
                     }
                 }
                 while items.next_element::<IgnoredAny>()?.is_some() {}
-                Ok(FirstOf(first))
+                Ok(TruncatedList(first))
             }
         }
 
@@ -82,7 +82,7 @@ pub struct RawInfo {
     #[serde(default)]
     pub version: String,
     #[serde(default)]
-    pub supported_commands: FirstOf<RawCommand, MAX_COMMANDS>,
+    pub supported_commands: TruncatedList<RawCommand, MAX_COMMANDS>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -132,7 +132,7 @@ impl RawOs {
 }
 
 /// `guest-network-get-interfaces`. More are read than are kept, because some are filtered out.
-pub type RawInterfaces = FirstOf<RawInterface, { 4 * GuestFacts::MAX_INTERFACES }>;
+pub type RawInterfaces = TruncatedList<RawInterface, { 4 * GuestFacts::MAX_INTERFACES }>;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -140,7 +140,7 @@ pub struct RawInterface {
     name: String,
     hardware_address: Option<String>,
     #[serde(default)]
-    ip_addresses: FirstOf<RawAddress, { 4 * GuestFacts::MAX_ADDRESSES }>,
+    ip_addresses: TruncatedList<RawAddress, { 4 * GuestFacts::MAX_ADDRESSES }>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -174,7 +174,7 @@ pub fn clean_interfaces(raw: RawInterfaces) -> BTreeSet<GuestInterface> {
 }
 
 /// `guest-get-fsinfo`.
-pub type RawFilesystems = FirstOf<RawFilesystem, { 4 * GuestFacts::MAX_FILESYSTEMS }>;
+pub type RawFilesystems = TruncatedList<RawFilesystem, { 4 * GuestFacts::MAX_FILESYSTEMS }>;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -212,6 +212,14 @@ pub fn clean_filesystems(raw: RawFilesystems) -> (BTreeSet<GuestFilesystem>, Vec
     (filesystems, uses)
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `TruncatedList`")]
+pub use self::TruncatedList as FirstOf;
+
+#[doc(hidden)]
+#[deprecated(note = "use `MAX_ERROR_BYTES`")]
+pub use self::MAX_ERROR_BYTES as MAX_WORDS_BYTES;
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -231,11 +239,15 @@ mod tests {
     #[test]
     fn only_the_first_items_of_a_long_list_are_kept() {
         let list = format!("[{}1]", "1,".repeat(100_000));
-        assert_eq!(serde_json::from_str::<FirstOf<u8, 3>>(&list).unwrap().0, [1, 1, 1]);
-        assert_eq!(serde_json::from_str::<FirstOf<u8, 3>>("[1,2]").unwrap().0, [1, 2]);
-        assert!(serde_json::from_str::<FirstOf<u8, 3>>("{}").is_err());
+        assert_eq!(serde_json::from_str::<TruncatedList<u8, 3>>(&list).unwrap().0, [1, 1, 1]);
+        assert_eq!(serde_json::from_str::<TruncatedList<u8, 3>>("[1,2]").unwrap().0, [1, 2]);
+        assert!(serde_json::from_str::<TruncatedList<u8, 3>>("{}").is_err());
         let deep = format!("[1,2,3,{}{}]", "[".repeat(1_000_000), "]".repeat(1_000_000));
-        assert_eq!(serde_json::from_str::<FirstOf<u8, 3>>(&deep).unwrap().0, [1, 2, 3], "skipped without a stack");
+        assert_eq!(
+            serde_json::from_str::<TruncatedList<u8, 3>>(&deep).unwrap().0,
+            [1, 2, 3],
+            "skipped without a stack"
+        );
     }
 
     #[test]

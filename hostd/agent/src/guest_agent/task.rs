@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::AgentError;
 use super::client::GuestAgent;
-use super::commands::{Command, FREEZE_WITHIN, ShutdownMode};
+use super::commands::{Command, FREEZE_TIMEOUT, ShutdownMode};
 use super::exec::{ExecRequest, ExecStatus, GuestPid};
 use super::freeze::{At, Freeze, FrozenGuard, ThawReply};
-use super::observer::{Answer, NoAnswer, Observer, Query};
+use super::observer::{Observer, Query, QueryFailure, QueryResponse};
 use super::responses::FilesystemUse;
 
 /// Capacity of a guest's order queue.
@@ -29,7 +29,7 @@ const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 type ReplyTo<T> = oneshot::Sender<Result<T, AgentError>>;
 
 #[derive(Debug)]
-enum Order {
+enum AgentRequest {
     Shutdown(ShutdownMode, ReplyTo<()>),
     SetTime(ReplyTo<()>),
     Exec(Box<ExecRequest>, ReplyTo<GuestPid>),
@@ -57,36 +57,36 @@ pub struct AgentView {
     pub filesystems: Vec<FilesystemUse>,
 }
 
-/// Sends orders to one guest agent. Without an [`Attendant`], each fails with [`AgentError::Absent`].
+/// Sends orders to one guest agent. Without a [`GuestAgentTask`], each fails with [`AgentError::Absent`].
 #[derive(Debug, Clone)]
-pub struct AgentOrders(mpsc::Sender<Order>);
+pub struct GuestAgentHandle(mpsc::Sender<AgentRequest>);
 
-impl AgentOrders {
+impl GuestAgentHandle {
     /// Requests a shutdown or reboot. This is more reliable than the power button, which a guest may ignore.
     pub async fn shutdown(&self, mode: ShutdownMode) -> Result<(), AgentError> {
-        self.order(|reply| Order::Shutdown(mode, reply)).await
+        self.order(|reply| AgentRequest::Shutdown(mode, reply)).await
     }
 
     /// Sets the guest's clock to this host's. Needed after a pause, during which the guest's clock stops.
     pub async fn set_time(&self) -> Result<(), AgentError> {
-        self.order(Order::SetTime).await
+        self.order(AgentRequest::SetTime).await
     }
 
     pub async fn exec(&self, request: ExecRequest) -> Result<GuestPid, AgentError> {
         request.check()?;
-        self.order(|reply| Order::Exec(Box::new(request), reply)).await
+        self.order(|reply| AgentRequest::Exec(Box::new(request), reply)).await
     }
 
     pub async fn exec_status(&self, process: GuestPid) -> Result<ExecStatus, AgentError> {
-        self.order(|reply| Order::ExecStatus(process, reply)).await
+        self.order(|reply| AgentRequest::ExecStatus(process, reply)).await
     }
 
     /// Freezes the guest's file systems, for `limit` at most ([`super::freeze::MAX_FROZEN`]).
     pub async fn freeze(&self, limit: Duration) -> Result<FrozenGuard, AgentError> {
-        self.order(|reply| Order::Freeze(limit, reply)).await
+        self.order(|reply| AgentRequest::Freeze(limit, reply)).await
     }
 
-    async fn order<T>(&self, order: impl FnOnce(ReplyTo<T>) -> Order) -> Result<T, AgentError> {
+    async fn order<T>(&self, order: impl FnOnce(ReplyTo<T>) -> AgentRequest) -> Result<T, AgentError> {
         let (reply, response) = oneshot::channel();
         self.0.send(order(reply)).await.map_err(|_| AgentError::Absent)?;
         response.await.unwrap_or(Err(AgentError::Absent))
@@ -95,13 +95,13 @@ impl AgentOrders {
 
 /// The state of the task that serves one guest agent.
 #[derive(Debug)]
-pub struct Attendant<C> {
+pub struct GuestAgentTask<C> {
     connect: C,
     /// Whether a process in the guest has the port open, from the VMM's status.
     open: watch::Receiver<bool>,
     facts: mpsc::Sender<GuestFacts>,
     view: watch::Sender<AgentView>,
-    orders: mpsc::Receiver<Order>,
+    orders: mpsc::Receiver<AgentRequest>,
     observer: Observer,
     freeze: Freeze,
     released: Option<oneshot::Receiver<ThawReply>>,
@@ -110,8 +110,8 @@ pub struct Attendant<C> {
 
 /// The caller's ends of an attendant's channels.
 #[derive(Debug)]
-pub struct Ends {
-    pub orders: AgentOrders,
+pub struct GuestAgentChannels {
+    pub orders: GuestAgentHandle,
     pub view: watch::Receiver<AgentView>,
     /// Facts to report: rare, and each differs from the one before.
     pub facts: mpsc::Receiver<GuestFacts>,
@@ -122,14 +122,14 @@ struct ChannelsClosed;
 
 /// An event that wakes the idle task.
 enum Wakeup {
-    Order(Order),
+    Order(AgentRequest),
     /// The guard was released, or dropped if there is no reply channel.
     Released(Option<ThawReply>),
     PortChanged,
     Time,
 }
 
-impl<C, F, S, E> Attendant<C>
+impl<C, F, S, E> GuestAgentTask<C>
 where
     C: FnMut() -> F,
     F: Future<Output = Result<S, E>>,
@@ -137,15 +137,22 @@ where
     E: std::fmt::Display,
 {
     /// `connect` opens a stream to the agent's port. `known` holds the facts that were last reported for this guest.
-    pub fn new(connect: C, open: watch::Receiver<bool>, known: Option<GuestFacts>) -> (Attendant<C>, Ends) {
+    pub fn new(
+        connect: C,
+        open: watch::Receiver<bool>,
+        known: Option<GuestFacts>,
+    ) -> (GuestAgentTask<C>, GuestAgentChannels) {
         let (orders_sender, orders) = mpsc::channel(ORDERS_MAX);
         let (view, view_receiver) = watch::channel(AgentView::default());
         // One report may wait; the next comes half a minute later.
         let (facts, facts_receiver) = mpsc::channel(1);
         let observer = Observer::new(known);
         let (freeze, released, started) = (Freeze::default(), None, Instant::now());
-        let attendant = Attendant { connect, open, facts, view, orders, observer, freeze, released, started };
-        (attendant, Ends { orders: AgentOrders(orders_sender), view: view_receiver, facts: facts_receiver })
+        let attendant = GuestAgentTask { connect, open, facts, view, orders, observer, freeze, released, started };
+        (
+            attendant,
+            GuestAgentChannels { orders: GuestAgentHandle(orders_sender), view: view_receiver, facts: facts_receiver },
+        )
     }
 
     /// Runs until the sender of `open`, or all order senders, are dropped.
@@ -187,7 +194,7 @@ where
         Ok(())
     }
 
-    fn reject(&self, order: Option<Order>) -> Result<(), ChannelsClosed> {
+    fn reject(&self, order: Option<AgentRequest>) -> Result<(), ChannelsClosed> {
         // Dropping the reply channel fails the order with `Absent`.
         order.map(drop).ok_or(ChannelsClosed)
     }
@@ -233,7 +240,7 @@ where
                 }
             };
             match done {
-                Err(error) if error.is_the_end() => return Ok(error),
+                Err(error) if error.needs_reconnect() => return Ok(error),
                 _ => {}
             }
         }
@@ -287,15 +294,15 @@ where
                 self.view.send_if_modified(|view| {
                     std::mem::replace(&mut view.version, info.version.clone()) != info.version
                 });
-                Answer::Info(info.supported)
+                QueryResponse::Info(info.supported)
             }),
-            Query::Ping => agent.ping().await.map(|()| Answer::Pong),
-            Query::HostName => agent.host_name().await.map(Answer::HostName),
-            Query::Os => agent.os().await.map(Answer::Os),
-            Query::Interfaces => agent.interfaces().await.map(Answer::Interfaces),
+            Query::Ping => agent.ping().await.map(|()| QueryResponse::Pong),
+            Query::HostName => agent.host_name().await.map(QueryResponse::HostName),
+            Query::Os => agent.os().await.map(QueryResponse::Os),
+            Query::Interfaces => agent.interfaces().await.map(QueryResponse::Interfaces),
             Query::Filesystems => agent.filesystems().await.map(|(filesystems, uses)| {
                 self.view.send_if_modified(|view| std::mem::replace(&mut view.filesystems, uses.clone()) != uses);
-                Answer::Filesystems(filesystems)
+                QueryResponse::Filesystems(filesystems)
             }),
         };
         let now = self.now();
@@ -306,7 +313,7 @@ where
             }
             Err(error) => {
                 let silent = matches!(error, AgentError::Silent { .. });
-                self.observer.failed(query, if silent { NoAnswer::Silent } else { NoAnswer::Refused }, now);
+                self.observer.failed(query, if silent { QueryFailure::Silent } else { QueryFailure::Refused }, now);
                 tracing::debug!("guest agent query failed: {error}");
                 Err(error)
             }
@@ -336,17 +343,17 @@ where
         }
     }
 
-    async fn execute(&mut self, agent: &mut GuestAgent<S>, order: Order) -> Result<(), AgentError> {
+    async fn execute(&mut self, agent: &mut GuestAgent<S>, order: AgentRequest) -> Result<(), AgentError> {
         if self.freeze.is_frozen() {
             order.reject_frozen();
             return Ok(());
         }
         match order {
-            Order::Shutdown(mode, reply) => reply_with(reply, agent.shutdown(mode).await),
-            Order::SetTime(reply) => reply_with(reply, agent.set_time(SystemTime::now()).await),
-            Order::Exec(request, reply) => reply_with(reply, agent.exec(&request).await),
-            Order::ExecStatus(process, reply) => reply_with(reply, agent.exec_status(process).await),
-            Order::Freeze(limit, reply) => self.freeze(agent, limit, reply).await,
+            AgentRequest::Shutdown(mode, reply) => reply_with(reply, agent.shutdown(mode).await),
+            AgentRequest::SetTime(reply) => reply_with(reply, agent.set_time(SystemTime::now()).await),
+            AgentRequest::Exec(request, reply) => reply_with(reply, agent.exec(&request).await),
+            AgentRequest::ExecStatus(process, reply) => reply_with(reply, agent.exec_status(process).await),
+            AgentRequest::Freeze(limit, reply) => self.freeze(agent, limit, reply).await,
         }
     }
 
@@ -361,7 +368,7 @@ where
             let _ = reply.send(Err(AgentError::Unsupported { command }));
             return Ok(());
         }
-        self.freeze.begins(self.now(), FREEZE_WITHIN, limit);
+        self.freeze.begins(self.now(), FREEZE_TIMEOUT, limit);
         match agent.freeze().await {
             Ok(filesystems) => {
                 self.freeze.holds(self.now(), limit);
@@ -405,20 +412,34 @@ where
     }
 }
 
-impl Order {
+impl AgentRequest {
     fn reject_frozen(self) {
         match self {
-            Order::Shutdown(_, reply) | Order::SetTime(reply) => drop(reply.send(Err(AgentError::Frozen))),
-            Order::Exec(_, reply) => drop(reply.send(Err(AgentError::Frozen))),
-            Order::ExecStatus(_, reply) => drop(reply.send(Err(AgentError::Frozen))),
-            Order::Freeze(_, reply) => drop(reply.send(Err(AgentError::Frozen))),
+            AgentRequest::Shutdown(_, reply) | AgentRequest::SetTime(reply) => {
+                drop(reply.send(Err(AgentError::Frozen)))
+            }
+            AgentRequest::Exec(_, reply) => drop(reply.send(Err(AgentError::Frozen))),
+            AgentRequest::ExecStatus(_, reply) => drop(reply.send(Err(AgentError::Frozen))),
+            AgentRequest::Freeze(_, reply) => drop(reply.send(Err(AgentError::Frozen))),
         }
     }
 }
 
 /// Sends the result to the caller. Returns an error only if the connection has ended.
 fn reply_with<T>(reply: ReplyTo<T>, result: Result<T, AgentError>) -> Result<(), AgentError> {
-    let ended = result.as_ref().is_err_and(AgentError::is_the_end);
+    let ended = result.as_ref().is_err_and(AgentError::needs_reconnect);
     let _ = reply.send(result);
     if ended { Err(AgentError::Closed) } else { Ok(()) }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestAgentHandle`")]
+pub use self::GuestAgentHandle as AgentOrders;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestAgentTask`")]
+pub use self::GuestAgentTask as Attendant;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestAgentChannels`")]
+pub use self::GuestAgentChannels as Ends;

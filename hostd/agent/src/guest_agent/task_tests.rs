@@ -17,7 +17,7 @@ use super::AgentError;
 use super::commands::ShutdownMode;
 use super::exec::{ExecRequest, ExecStatus};
 use super::fake_guest::{FakeGuest, pair};
-use super::task::{Attendant, Ends, Health};
+use super::task::{GuestAgentChannels, GuestAgentTask, Health};
 
 const COMMANDS: [&str; 13] = [
     "guest-ping",
@@ -51,7 +51,7 @@ struct Guest {
 struct World {
     guest: Arc<Mutex<Guest>>,
     open: watch::Sender<bool>,
-    ends: Ends,
+    ends: GuestAgentChannels,
     started: Instant,
     agent: Arc<Mutex<Option<JoinHandle<()>>>>,
     /// One entry for each connection attempt that is to fail.
@@ -133,7 +133,7 @@ impl World {
             };
             std::future::ready(connected)
         };
-        let (attendant, ends) = Attendant::new(connect, is_open, known);
+        let (attendant, ends) = GuestAgentTask::new(connect, is_open, known);
         let task = tokio::spawn(attendant.run());
         World { guest, open, ends, started, agent, failed_connects, task }
     }

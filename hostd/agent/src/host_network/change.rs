@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hostnet::{Checks, Progress, Surroundings, Trial, Verdict};
+use hostnet::{CheckTargets, Checks, Progress, Trial, Verdict};
 use statemachine::command::HostNetworkCommand;
 use statemachine::network::{ChangeStep, Infrastructure, NetworkRole, PendingChange};
 use statemachine::{HostId, State};
@@ -19,7 +19,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 const CANCELLED: &str = statemachine::reasons::JOB_CANCELED;
 
 /// What has to work after the change, besides the [`Checks`].
-struct Expected {
+struct ExpectedConnectivity {
     /// The hosts that can connect to this one. Empty on a site without another host that is up.
     peers: Vec<HostId>,
     failing_networks: BTreeSet<String>,
@@ -58,7 +58,12 @@ impl HostNetwork {
         }
     }
 
-    async fn start(&self, trial: &Trial, state: &State, pending: &PendingChange) -> Result<(Checks, Expected), String> {
+    async fn start(
+        &self,
+        trial: &Trial,
+        state: &State,
+        pending: &PendingChange,
+    ) -> Result<(Checks, ExpectedConnectivity), String> {
         if pending.step == ChangeStep::Cancelled {
             return Err(CANCELLED.to_owned());
         }
@@ -68,8 +73,8 @@ impl HostNetwork {
         let (peers, hosts) = peers::survey(&self.member, state).await?.into_iter().unzip();
         let roles = NetworkRole::ALL.into_iter().filter_map(|it| Some((it.to_string(), state.role_subnet(own, it)?)));
         let surroundings =
-            Surroundings { cluster_address, peers, servers: servers(state).await, roles: roles.collect() };
-        let expected = Expected {
+            CheckTargets { cluster_address, peers, servers: servers(state).await, roles: roles.collect() };
+        let expected = ExpectedConnectivity {
             peers: hosts,
             failing_networks: self.networks.failing(cluster_address).await.into_keys().collect(),
         };
@@ -91,7 +96,7 @@ impl HostNetwork {
         trial: &Trial,
         pending: &PendingChange,
         mut checks: Checks,
-        expected: &Expected,
+        expected: &ExpectedConnectivity,
     ) -> Result<BTreeSet<IpAddr>, String> {
         while progress(trial).await == Progress::Switching {
             sleep(POLL_INTERVAL).await;
@@ -136,7 +141,7 @@ impl HostNetwork {
         }
     }
 
-    async fn check_site(&self, expected: &Expected, skips_networks: bool) -> Result<(), String> {
+    async fn check_site(&self, expected: &ExpectedConnectivity, skips_networks: bool) -> Result<(), String> {
         if !timeout(QUORUM_TIMEOUT, self.member.read_linearizable()).await.is_ok_and(|read| read.is_ok()) {
             return Err("the host no longer reaches the leader of the site".to_owned());
         }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use hostnet::Peer;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use statemachine::network::HostNetworkChange;
-use statemachine::state::Administrative;
+use statemachine::state::AdministrativeState;
 use statemachine::{HostId, State, codec, view};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -113,19 +113,19 @@ impl HostNetworkHandler {
 }
 
 impl PeerHandler for HostNetworkHandler {
-    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let (member, cluster_address) = (self.member.upgrade(), self.cluster_address);
         async move {
-            let member = member.ok_or_else(|| Refusal::new("this host is stopping"))?;
+            let member = member.ok_or_else(|| RequestRejection::new("this host is stopping"))?;
             let fold = member.fold();
-            Ok(Bytes::from(match codec::decode(&body).map_err(|error| Refusal::new(error.to_string()))? {
+            Ok(Bytes::from(match codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))? {
                 Request::Plan(change) => {
                     // In a site of two hosts, the vote moves only with the maintenance.
                     let is_active = fold
                         .state
                         .hosts
                         .get(&member.own())
-                        .is_some_and(|it| it.administrative == Administrative::Active);
+                        .is_some_and(|it| it.administrative == AdministrativeState::Active);
                     let quorum = if is_active { Ok(()) } else { check_quorum(&member, &fold.state) };
                     let vlans = super::guest_vlans(&fold.state);
                     let planned = blocking(move || hostnet::prepare(&change, cluster_address, &vlans).map(drop)).await;
@@ -135,8 +135,12 @@ impl PeerHandler for HostNetworkHandler {
                     codec::encode(&blocking(hostnet::addresses).await.map_err(|error| error.to_string()))
                 }
                 Request::ConnectBack => {
-                    let address =
-                        &fold.state.hosts.get(&from).ok_or_else(|| Refusal::new("the caller is no host"))?.address;
+                    let address = &fold
+                        .state
+                        .hosts
+                        .get(&from)
+                        .ok_or_else(|| RequestRejection::new("the caller is no host"))?
+                        .address;
                     let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address.as_str())).await;
                     let connected = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
                     codec::encode(&connected.map(drop).map_err(|error| format!("TCP to {address}: {error}")))

@@ -5,7 +5,7 @@ use std::ops::Range;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::super::usage::{BalloonReading, GuestReport, UsageEstimator};
+use super::super::usage::{BalloonReading, BalloonStatistics, UsageEstimator};
 use super::*;
 
 fn host(available_mib: u64) -> HostMemory {
@@ -115,7 +115,8 @@ impl SimulatedGuest {
     }
 
     fn poll(&mut self, now_ms: u64) -> Guest {
-        let report = self.report.map(|(available_mib, at_ms)| GuestReport { available_mib, age_ms: now_ms - at_ms });
+        let report =
+            self.report.map(|(available_mib, at_ms)| BalloonStatistics { available_mib, age_ms: now_ms - at_ms });
         let reading = BalloonReading { memory_mib: self.memory_mib, actual_mib: self.actual_mib, report };
         Guest {
             floor_mib: self.guaranteed_mib,

@@ -29,7 +29,7 @@ use vmm_control::balloon::BalloonCounters;
 pub use self::balloons::HostMemory;
 use self::balloons::{Guest, PLENTIFUL_PERCENT};
 use self::ksm::Ksm;
-use self::usage::{BalloonReading, GuestReport, UsageEstimator};
+use self::usage::{BalloonReading, BalloonStatistics, UsageEstimator};
 use crate::agent::plan::Phase;
 use crate::agent::{AgentHandle, GuestView};
 use crate::background::{Pass, PassResult, Task, TaskDriver};
@@ -182,7 +182,7 @@ impl MemoryManager {
         let (client, counters) = tokio::time::timeout(RESPONSE_TIMEOUT, query).await.ok()??;
         let available_bytes = counters.guest.and_then(|stats| stats.available_bytes.or(stats.free_bytes));
         let report = available_bytes.zip(counters.guest_age_ms);
-        let report = report.map(|(bytes, age_ms)| GuestReport { available_mib: bytes >> 20, age_ms });
+        let report = report.map(|(bytes, age_ms)| BalloonStatistics { available_mib: bytes >> 20, age_ms });
         let reading = BalloonReading { memory_mib: spec.memory_mib, actual_mib: counters.actual_bytes >> 20, report };
         let ceiling_mib = state.memory_targets.get(&vm).copied().unwrap_or(spec.memory_mib);
         let guaranteed_mib = state.guaranteed_mib(self.cluster.host(), spec)?;

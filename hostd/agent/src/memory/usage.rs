@@ -15,11 +15,11 @@ pub(super) struct BalloonReading {
     pub memory_mib: u64,
     /// The guest's memory without its balloon.
     pub actual_mib: u64,
-    pub report: Option<GuestReport>,
+    pub report: Option<BalloonStatistics>,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct GuestReport {
+pub(super) struct BalloonStatistics {
     pub available_mib: u64,
     pub age_ms: u64,
 }
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     fn reading(actual_mib: u64, available_mib: u64, age_ms: u64) -> BalloonReading {
-        BalloonReading { memory_mib: 1000, actual_mib, report: Some(GuestReport { available_mib, age_ms }) }
+        BalloonReading { memory_mib: 1000, actual_mib, report: Some(BalloonStatistics { available_mib, age_ms }) }
     }
 
     #[test]

@@ -33,7 +33,7 @@ const HEAD_BYTES: usize = 12;
 const RESPONSE_MAX_BYTES: u64 = 64 << 10;
 
 /// An item for a channel to send. Each channel gets one `End`.
-enum Piece {
+enum ChannelItem {
     Record { number: u64, bytes: Bytes },
     End { records: u64 },
 }
@@ -75,13 +75,13 @@ where
             if (&mut input).take(RECORD_BYTES as u64).read_buf(&mut bytes).await? == 0 {
                 break;
             }
-            if tx.send(Piece::Record { number: records, bytes: bytes.freeze() }).await.is_err() {
+            if tx.send(ChannelItem::Record { number: records, bytes: bytes.freeze() }).await.is_err() {
                 break;
             }
             records += 1;
         }
         for _ in 0..count {
-            if tx.send(Piece::End { records }).await.is_err() {
+            if tx.send(ChannelItem::End { records }).await.is_err() {
                 break;
             }
         }
@@ -103,7 +103,10 @@ where
     }
 }
 
-async fn send_channel<L: AsyncRead + AsyncWrite>(channel: L, rx: Arc<Mutex<mpsc::Receiver<Piece>>>) -> io::Result<()> {
+async fn send_channel<L: AsyncRead + AsyncWrite>(
+    channel: L,
+    rx: Arc<Mutex<mpsc::Receiver<ChannelItem>>>,
+) -> io::Result<()> {
     let (mut reader, mut out) = split(channel);
     let hung_up = |what: io::Result<u64>| match what {
         Ok(peer_data) if peer_data >= RESPONSE_MAX_BYTES => invalid_data("the peer sent too much data"),
@@ -126,16 +129,19 @@ async fn drain_until_closed<L: AsyncRead>(reader: &mut ReadHalf<L>) -> io::Resul
     copy(&mut reader.take(RESPONSE_MAX_BYTES), &mut sink()).await
 }
 
-async fn send_pieces<L: AsyncWrite>(out: &mut WriteHalf<L>, rx: Arc<Mutex<mpsc::Receiver<Piece>>>) -> io::Result<()> {
+async fn send_pieces<L: AsyncWrite>(
+    out: &mut WriteHalf<L>,
+    rx: Arc<Mutex<mpsc::Receiver<ChannelItem>>>,
+) -> io::Result<()> {
     loop {
         let piece = rx.lock().await.recv().await;
         match piece {
-            Some(Piece::Record { number, bytes }) => {
+            Some(ChannelItem::Record { number, bytes }) => {
                 out.write_all(&head(number, bytes.len())).await?;
                 out.write_all(&bytes).await?;
                 out.flush().await?;
             }
-            Some(Piece::End { records }) => {
+            Some(ChannelItem::End { records }) => {
                 out.write_all(&head(records, 0)).await?;
                 return out.shutdown().await;
             }

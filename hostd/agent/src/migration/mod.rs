@@ -98,14 +98,14 @@ pub use self::https::MIGRATION_PROTOCOL;
 #[deprecated(note = "use `source`")]
 pub mod carrier {
     pub use super::source::{
-        Transfer as Journey, TransferError as CarryError, limits, send as carry, sent_whole as handed_over,
+        Transfer as Journey, TransferError as CarryError, limits, send as carry, wait_for_save_result as handed_over,
     };
 }
 
 #[doc(hidden)]
 #[deprecated(note = "use `target`")]
 pub mod door {
-    pub use super::target::Incoming as Arrivals;
+    pub use super::target::IncomingMigrations as Arrivals;
 }
 
 #[doc(hidden)]

@@ -80,7 +80,7 @@ pub async fn send(dialer: Arc<dyn Dialer>, socket: &Path, transfer: Transfer) ->
     drop(vmm_stream);
     // The VMM knows whether everything was sent. The target decides whether it arrived, and requests the commit or
     // reports a failure.
-    match (sent_whole(socket).await, &sent) {
+    match (wait_for_save_result(socket).await, &sent) {
         // Add the connection error, because the VMM does not know why the stream closed.
         (Err(error), Err(broken)) => {
             return Err(TransferError::NotSent(format!("{error} (connection error: {broken})")));
@@ -138,7 +138,7 @@ async fn connect(dialer: &dyn Dialer, socket: &Path, transfer: Transfer) -> Resu
 }
 
 /// Polls the VMM for the result of a save. It updates its status shortly after closing the stream.
-pub async fn sent_whole(socket: &Path) -> Result<SaveStatus, TransferError> {
+pub async fn wait_for_save_result(socket: &Path) -> Result<SaveStatus, TransferError> {
     let poll = async || {
         let status = VmmClient::connect(socket).await?.status().await?;
         match status.saving {
@@ -159,3 +159,7 @@ pub async fn sent_whole(socket: &Path) -> Result<SaveStatus, TransferError> {
 #[cfg(test)]
 #[path = "source_tests.rs"]
 mod tests;
+
+#[doc(hidden)]
+#[deprecated(note = "use `wait_for_save_result`")]
+pub use self::wait_for_save_result as sent_whole;

@@ -30,26 +30,26 @@ const CONNECT_ALL_TIMEOUT: Duration = Duration::from_secs(90);
 type Connection = TokioIo<Upgraded>;
 
 /// Incoming migrations that have their first connection and wait for the others.
-pub struct Incoming<L = Connection> {
+pub struct IncomingMigrations<L = Connection> {
     waiting: Mutex<HashMap<MigrationId, mpsc::Sender<(u16, L)>>>,
 }
 
-impl<L> Default for Incoming<L> {
+impl<L> Default for IncomingMigrations<L> {
     fn default() -> Self {
-        Incoming { waiting: Mutex::default() }
+        IncomingMigrations { waiting: Mutex::default() }
     }
 }
 
 /// One such migration. Dropping it unregisters it.
 struct IncomingGuest<L = Connection> {
-    incoming: Arc<Incoming<L>>,
+    incoming: Arc<IncomingMigrations<L>>,
     migration: MigrationId,
     of: u16,
     tx: mpsc::Sender<(u16, L)>,
     rx: mpsc::Receiver<(u16, L)>,
 }
 
-impl<L> Incoming<L> {
+impl<L> IncomingMigrations<L> {
     fn waiting(&self) -> MutexGuard<'_, HashMap<MigrationId, mpsc::Sender<(u16, L)>>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -92,7 +92,7 @@ impl<L> Drop for IncomingGuest<L> {
     }
 }
 
-impl Incoming {
+impl IncomingMigrations {
     /// Accepts the first connection. The VMM at `socket` gets the stream once all `of` connections are open.
     pub fn begin(
         self: &Arc<Self>,
@@ -177,6 +177,10 @@ where
     drained.await.map(|_| ())
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `IncomingMigrations`")]
+pub use self::IncomingMigrations as Incoming;
+
 #[cfg(test)]
 mod tests {
     use statemachine::command::Command;
@@ -192,7 +196,7 @@ mod tests {
 
     /// The result for connection 0 and `others` out of `of`, and the number of migrations left registered.
     fn arrived(of: u16, others: &[u16]) -> (Option<io::Result<Vec<u16>>>, usize) {
-        let incoming: Arc<Incoming<u16>> = Arc::default();
+        let incoming: Arc<IncomingMigrations<u16>> = Arc::default();
         assert!(incoming.first(MIGRATION).is_none(), "nothing is registered before the first connection");
         let mut guest = incoming.expect(MIGRATION, of);
         for nth in others {

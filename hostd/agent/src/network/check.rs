@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use overlay::SegmentReport;
@@ -57,12 +57,12 @@ pub async fn probe_hosts(
 pub struct CheckHandler(pub Networks);
 
 impl PeerHandler for CheckHandler {
-    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let shared = self.0.0.clone();
         async move {
-            let shared = shared.ok_or_else(|| Refusal::new("this host has no networks"))?;
+            let shared = shared.ok_or_else(|| RequestRejection::new("this host has no networks"))?;
             let Request { network, seq, nonce } =
-                codec::decode(&body).map_err(|error| Refusal::new(error.to_string()))?;
+                codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
             let mut fold = shared.fold.clone();
             let caught_up = fold.wait_for(|fold| fold.head.seq >= seq).map(|applied| applied.is_ok());
             let probe = match tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use overlay::TrackedConnection;
@@ -69,15 +69,15 @@ async fn send(shared: &Arc<Shared>, cluster: &dyn Cluster, vm: VmId, to: HostId,
 pub struct ConnectionHandler(pub Networks);
 
 impl PeerHandler for ConnectionHandler {
-    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let shared = self.0.0.clone();
         async move {
-            let shared = shared.ok_or_else(|| Refusal::new("this host has no networks"))?;
+            let shared = shared.ok_or_else(|| RequestRejection::new("this host has no networks"))?;
             let (vm, connections, is_final): (VmId, Vec<TrackedConnection>, bool) =
-                codec::decode(&body).map_err(|error| Refusal::new(error.to_string()))?;
+                codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
             let result = shared.run(move |overlay| overlay.import_connections(vm, &connections, is_final)).await;
-            let result = result.ok_or_else(|| Refusal::new("this host has not caught up with the log"))?;
-            result.map(|()| Bytes::new()).map_err(|error| Refusal::new(error.to_string()))
+            let result = result.ok_or_else(|| RequestRejection::new("this host has not caught up with the log"))?;
+            result.map(|()| Bytes::new()).map_err(|error| RequestRejection::new(error.to_string()))
         }
         .boxed()
     }

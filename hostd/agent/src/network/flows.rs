@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::node::PeerHandler;
 use consensus::tasks;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use overlay::UdpFlow;
@@ -89,20 +89,20 @@ async fn send(shared: &Arc<Shared>, cluster: &dyn Cluster, vm: VmId, to: HostId)
 pub struct FlowHandler(pub Networks);
 
 impl PeerHandler for FlowHandler {
-    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let shared = self.0.0.clone();
         async move {
-            let shared = shared.ok_or_else(|| Refusal::new("this host has no networks"))?;
+            let shared = shared.ok_or_else(|| RequestRejection::new("this host has no networks"))?;
             let (vm, flows): (VmId, Vec<UdpFlow>) =
-                codec::decode(&body).map_err(|error| Refusal::new(error.to_string()))?;
+                codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
             let fold = shared.fold.borrow().clone();
             let source = fold.state.moving(vm).map(|migration| migration.from);
             if source.or_else(|| fold.state.former_gateways.get(&vm)?.first().copied()) != Some(from) {
-                return Err(Refusal::new("the VM does not migrate from the calling host"));
+                return Err(RequestRejection::new("the VM does not migrate from the calling host"));
             }
             let import = shared.run(move |overlay| overlay.import_flows(vm, flows)).await;
-            let import = import.ok_or_else(|| Refusal::new("this host has not caught up with the log"))?;
-            blocking(import).await.map(|()| Bytes::new()).map_err(|error| Refusal::new(error.to_string()))
+            let import = import.ok_or_else(|| RequestRejection::new("this host has not caught up with the log"))?;
+            blocking(import).await.map(|()| Bytes::new()).map_err(|error| RequestRejection::new(error.to_string()))
         }
         .boxed()
     }

@@ -1,13 +1,13 @@
 //! Converts samples to a chart series of means over equal steps. It does no I/O.
 
 use hostd_api::chart::{Chart, ChartPoint};
-use hostd_api::sample::{SAMPLE_EVERY_MS, Sample};
+use hostd_api::sample::{SAMPLE_PERIOD_MS, Sample};
 use hostd_api::usage::{Span, VmUsage};
 use statemachine::VmId;
 
 /// The chart of one guest, or of the host if `vm` is `None`. `samples` must be oldest first.
 pub fn draw(samples: impl IntoIterator<Item = Sample>, vm: Option<VmId>, minutes: u32) -> Chart {
-    let step_ms = (u64::from(minutes) * 60_000 / Chart::POINTS).max(SAMPLE_EVERY_MS);
+    let step_ms = (u64::from(minutes) * 60_000 / Chart::POINTS).max(SAMPLE_PERIOD_MS);
     let (mut points, mut mean) = (Vec::new(), Mean::default());
     let mut before: Option<Sample> = None;
     for sample in samples {

@@ -21,11 +21,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
-use hostd_api::sample::{SAMPLE_EVERY_MS, Sample};
+use hostd_api::sample::{SAMPLE_PERIOD_MS, Sample};
 use statemachine::{BootId, VmId};
 use tokio::sync::watch;
 
-use self::ring::{Keep, Ring};
+use self::ring::{Ring, SampleRetention};
 use self::sizes::Sizes;
 use crate::agent::AgentHandle;
 use crate::background::{Pass, PassResult, Task};
@@ -38,7 +38,7 @@ use crate::network::blocking;
 const PARALLEL_QUERIES_MAX: usize = 32;
 
 /// The newest sample.
-pub type Latest = watch::Receiver<Option<Arc<Sample>>>;
+pub type LatestSample = watch::Receiver<Option<Arc<Sample>>>;
 
 pub struct Sampler {
     pub cluster: Arc<dyn Cluster>,
@@ -47,7 +47,7 @@ pub struct Sampler {
     pub directory: PathBuf,
     /// The directories that may hold VM disks.
     pub allowed_paths: Vec<PathBuf>,
-    pub keep: Keep,
+    pub keep: SampleRetention,
 }
 
 struct SampleWriter {
@@ -79,8 +79,8 @@ impl Sampler {
     pub fn task(self, latest: watch::Sender<Option<Arc<Sample>>>) -> Task {
         let clock = self.cluster.platform().clock.clone();
         let writer = SampleWriter { sampler: self, sizes: Sizes::default(), ring: None, latest };
-        Task::new("sampler", Duration::from_millis(SAMPLE_EVERY_MS), writer, |writer| writer.pass().boxed())
-            .varying_period(move || Duration::from_millis(SAMPLE_EVERY_MS - clock.wall_ms() % SAMPLE_EVERY_MS))
+        Task::new("sampler", Duration::from_millis(SAMPLE_PERIOD_MS), writer, |writer| writer.pass().boxed())
+            .varying_period(move || Duration::from_millis(SAMPLE_PERIOD_MS - clock.wall_ms() % SAMPLE_PERIOD_MS))
             .wait_first()
             .real_time()
     }
@@ -115,3 +115,7 @@ impl Sampler {
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `LatestSample`")]
+pub use self::LatestSample as Latest;

@@ -13,7 +13,7 @@ use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use hostd_api::sample::Sample;
 
-pub use crate::config::Keep;
+pub use crate::config::SampleRetention;
 
 const SUFFIX: &str = ".jsonl.gz";
 /// The time span of one file.
@@ -22,14 +22,14 @@ const FILE_SPAN_MS: u64 = 600_000;
 /// The writer of the sample files.
 pub struct Ring {
     directory: PathBuf,
-    keep: Keep,
+    keep: SampleRetention,
     last_id: u64,
     current: Option<(u64, File)>,
 }
 
 impl Ring {
     /// Continues after the last sample of an earlier hostd.
-    pub fn open(directory: PathBuf, keep: Keep) -> Ring {
+    pub fn open(directory: PathBuf, keep: SampleRetention) -> Ring {
         let newest = files(&directory).ok().and_then(|files| files.last().copied());
         let last = newest.and_then(|first| Some(samples(&path(&directory, first)).ok()?.last()?.id));
         Ring { directory, keep, last_id: last.or(newest).unwrap_or(0), current: None }
@@ -136,6 +136,10 @@ fn files(directory: &Path) -> io::Result<Vec<u64>> {
     Ok(files)
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `SampleRetention`")]
+pub use self::SampleRetention as Keep;
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -143,7 +147,7 @@ mod tests {
     use super::*;
     use crate::test_site::sample;
 
-    const DAY: Keep = Keep { hours: 24, bytes: 1 << 30 };
+    const DAY: SampleRetention = SampleRetention { hours: 24, bytes: 1 << 30 };
 
     fn ids(directory: &Path, after: u64) -> Vec<u64> {
         read(directory, after, usize::MAX, usize::MAX).unwrap().iter().map(|sample| sample.id).collect()
@@ -200,13 +204,13 @@ mod tests {
     #[test]
     fn retention_limits_apply_and_write_errors_are_returned() {
         let dir = tempfile::tempdir().unwrap();
-        let mut ring = Ring::open(dir.path().into(), Keep { hours: 1, bytes: 1 << 30 });
+        let mut ring = Ring::open(dir.path().into(), SampleRetention { hours: 1, bytes: 1 << 30 });
         for minute in 0..180 {
             ring.append(&mut sample(minute * 60_000 + 1)).unwrap();
         }
         let kept = ids(dir.path(), 0);
         assert!(kept[0] > 100 * 60_000 && kept[0] <= 120 * 60_000, "an hour and a file at least: {kept:?}");
-        let mut ring = Ring::open(dir.path().into(), Keep { hours: 24, bytes: 1 });
+        let mut ring = Ring::open(dir.path().into(), SampleRetention { hours: 24, bytes: 1 });
         ring.append(&mut sample(200 * 60_000)).unwrap();
         assert_eq!(ids(dir.path(), 0), [200 * 60_000], "the newest file stays");
         let mut ring = Ring::open(dir.path().join("200").with_file_name("12000000.jsonl.gz").join("x"), DAY);

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use hostd_api::Problem;
-use hostd_api::chart::{Chart, HistoryQuestion};
+use hostd_api::chart::{Chart, HistoryQuery};
 use hostd_api::problem::Code;
 use statemachine::HostId;
 use statemachine::state::Liveness;
@@ -35,7 +35,7 @@ static QUERY_SLOTS: Semaphore = Semaphore::const_new(8);
 pub struct Warehouse(AtomicU64);
 
 impl Warehouse {
-    pub async fn chart(&self, member: &Member, query: HistoryQuestion) -> Result<Chart, Problem> {
+    pub async fn chart(&self, member: &Member, query: HistoryQuery) -> Result<Chart, Problem> {
         let busy = |_| {
             Problem::new(Code::Busy, "too many concurrent queries to the data warehouse")
                 .action("try again in a moment")
@@ -71,7 +71,7 @@ impl Warehouse {
 pub struct HistoryHandler(pub Arc<PathBuf>);
 
 impl PeerHandler for HistoryHandler {
-    fn call(&self, _: HostId, _: PeerKind, query: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, _: HostId, _: PeerKind, query: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let socket = self.0.clone();
         let forward = async move {
             let (mut dwhd, mut response) = (UnixStream::connect(&*socket).await?, Vec::new());
@@ -82,7 +82,7 @@ impl PeerHandler for HistoryHandler {
         };
         forward
             .map(|response| {
-                response.map_err(|error| Refusal::new(format!("dwhd does not respond on this host: {error}")))
+                response.map_err(|error| RequestRejection::new(format!("dwhd does not respond on this host: {error}")))
             })
             .boxed()
     }

@@ -13,7 +13,7 @@ use storage::thin::{GrowthPolicy, POLL_INTERVAL};
 use storage::work::used_bytes;
 
 use super::guest::Guest;
-use super::{Storage, Subject};
+use super::{Storage, StorageSubject};
 
 /// For a guest that has no thin top on a LUN, and after an extension failed.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -75,7 +75,7 @@ pub(super) fn watch(storage: &Arc<Storage>, vm: VmId, epoch: Epoch) {
 
 /// An earlier hostd may have exited while the guest's disks were closed.
 fn release_if_left(storage: &Arc<Storage>, guest: &Guest<'_>, vm: VmId) -> bool {
-    let claim = storage.claim(vec![Subject::DisksOf(vm)], true).filter(|_| storage.log.may_act());
+    let claim = storage.claim(vec![StorageSubject::DisksOf(vm)], true).filter(|_| storage.log.may_act());
     let is_idle = claim.is_some() && storage.log.fold().state.jobs.values().all(|job| job.vm != Some(vm));
     is_idle.then(|| guest.release()).is_some()
 }

@@ -11,14 +11,14 @@ use statemachine::state::VmSpec;
 use statemachine::storage::{DiskId, MIB, Progress, VolumeId};
 use statemachine::{Epoch, State, VmId};
 use storage::work::Permit;
-use storage::{At, Error, Result};
+use storage::{Error, PathContext, Result};
 use vmm_control::open::{Access, open_files};
 use vmm_control::{Call, Status, SwitchState};
 
 use super::Storage;
-use crate::agent::plug::Line;
+use crate::agent::plug::ControlConnection;
 use crate::agent::run_dir::RunDir;
-use crate::migration::source::sent_whole;
+use crate::migration::source::wait_for_save_result;
 
 /// The first VMM protocol version that can close disks.
 const MIN_PROTOCOL: u32 = 7;
@@ -52,8 +52,8 @@ impl<'a> Guest<'a> {
         RunDir::of(&self.storage.config.vms_run_dir(), self.vm).control_socket()
     }
 
-    pub(super) fn connection(&self) -> Result<Line> {
-        Line::at(self.socket(), self.vm, self.epoch).map_err(failed)
+    pub(super) fn connection(&self) -> Result<ControlConnection> {
+        ControlConnection::at(self.socket(), self.vm, self.epoch).map_err(failed)
     }
 
     pub(super) fn spec(&self) -> Result<Arc<VmSpec>> {
@@ -95,7 +95,7 @@ impl<'a> Guest<'a> {
     }
 
     /// The VMM's status, once it is neither closing nor opening disks.
-    fn settled(&self, connection: &mut Line) -> Result<Status> {
+    fn settled(&self, connection: &mut ControlConnection) -> Result<Status> {
         loop {
             let status: Status = connection.answer(Call::Status).map_err(failed)?;
             match &status.switch {
@@ -153,7 +153,7 @@ impl<'a> Guest<'a> {
         }
         file.sync_all().at("write", path)?;
         let socket = self.socket();
-        self.storage.log.wait(async move { sent_whole(&socket).await })?.map_err(failed)?;
+        self.storage.log.wait(async move { wait_for_save_result(&socket).await })?.map_err(failed)?;
         Ok(progress.done_bytes)
     }
 

@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use hostd_api::rows::Message;
-use statemachine::storage::{DomainId, DomainPhase, JobId, SpaceLevel, disks_of, size_in_words};
+use statemachine::storage::{DomainId, DomainPhase, JobId, SpaceLevel, disks_of, format_size};
 use statemachine::{HostId, Seq, State, VmId};
 use storage::lun::PathCount;
 use storage::volumes::Volumes;
@@ -66,7 +66,7 @@ pub struct Storage {
     agent: Arc<AgentHandle>,
     pub config: Config,
     /// The number of threads that work on each subject.
-    claims: Mutex<BTreeMap<Subject, usize>>,
+    claims: Mutex<BTreeMap<StorageSubject, usize>>,
     health: Mutex<BTreeMap<DomainId, DomainHealth>>,
     /// Notified when a thread ends, because another may be due.
     freed: watch::Sender<()>,
@@ -79,7 +79,7 @@ pub struct Storage {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Subject {
+enum StorageSubject {
     Domain(DomainId),
     LeasesOn(DomainId),
     Job(JobId),
@@ -95,7 +95,7 @@ enum Subject {
 }
 
 /// A thread's claim on its subjects, released on drop however the thread ends.
-struct Claim(Arc<Storage>, Vec<Subject>);
+struct Claim(Arc<Storage>, Vec<StorageSubject>);
 
 impl Drop for Claim {
     fn drop(&mut self) {
@@ -156,7 +156,7 @@ impl Storage {
     }
 
     /// Claims the subjects. With `alone`, returns `None` if another thread has claimed one of them.
-    fn claim(self: &Arc<Self>, subjects: Vec<Subject>, alone: bool) -> Option<Claim> {
+    fn claim(self: &Arc<Self>, subjects: Vec<StorageSubject>, alone: bool) -> Option<Claim> {
         let mut claims = locked(&self.claims);
         if alone && subjects.iter().any(|subject| claims.contains_key(subject)) {
             return None;
@@ -165,7 +165,7 @@ impl Storage {
         Some(Claim(self.clone(), subjects))
     }
 
-    fn start(self: &Arc<Self>, subjects: Vec<Subject>, body: impl FnOnce(&Arc<Storage>) + Send + 'static) {
+    fn start(self: &Arc<Self>, subjects: Vec<StorageSubject>, body: impl FnOnce(&Arc<Storage>) + Send + 'static) {
         let Some(claim) = self.claim(subjects, true) else { return };
         let body = move || {
             body(&claim.0);
@@ -197,7 +197,7 @@ impl Storage {
     /// Runs whether or not this host has a grant.
     async fn watch_leases(self: &Arc<Self>) -> PassResult {
         for (domain, _) in leases::held(self, &self.log.fold().state) {
-            self.start(vec![Subject::LeasesOn(domain)], move |storage| leases::watch(storage, domain));
+            self.start(vec![StorageSubject::LeasesOn(domain)], move |storage| leases::watch(storage, domain));
         }
         Ok(Pass::Done)
     }
@@ -220,41 +220,41 @@ impl Storage {
             return;
         }
         for (&id, _) in state.domains.iter().filter(|(_, domain)| monitor::concerns(state, domain, own)) {
-            self.start(vec![Subject::Domain(id)], move |storage| monitor::watch(storage, id));
+            self.start(vec![StorageSubject::Domain(id)], move |storage| monitor::watch(storage, id));
         }
         // Release attempts without a thread: those of an earlier hostd, or those whose response was lost.
         for (&token, attempt) in state.attempts.iter().filter(|(_, attempt)| attempt.host == own) {
-            self.start(vec![Subject::Job(attempt.job)], move |storage| worker::give_back(storage, token));
+            self.start(vec![StorageSubject::Job(attempt.job)], move |storage| worker::abandon_attempt(storage, token));
         }
         for (&id, job) in state.jobs.iter().filter(|(_, job)| worker::is_due(self, state, job)) {
             // The copies of live restores count separately, because they take hours and are retried without end.
             let is_alike = |id| state.jobs.get(&id).is_some_and(|it| it.is_fetching()) == job.is_fetching();
             let running_jobs =
-                locked(&self.claims).keys().filter(|it| matches!(it, Subject::Job(id) if is_alike(*id))).count();
+                locked(&self.claims).keys().filter(|it| matches!(it, StorageSubject::Job(id) if is_alike(*id))).count();
             if running_jobs < JOBS_MAX || job.must_finish() {
                 // During the copy of a live restore, the guest may need its disks reopened on a new mount.
-                let disks = job.vm.filter(|_| !job.is_fetching()).map(Subject::DisksOf);
+                let disks = job.vm.filter(|_| !job.is_fetching()).map(StorageSubject::DisksOf);
                 let (subjects, is_fetching) =
-                    ([Subject::Job(id)].into_iter().chain(disks).collect(), job.is_fetching());
+                    ([StorageSubject::Job(id)].into_iter().chain(disks).collect(), job.is_fetching());
                 self.start(subjects, move |storage| worker::work(storage, id, is_fetching));
             }
         }
         for (&id, _) in state.backup_tasks.iter().filter(|(_, task)| backup::task::is_due(self, state, task)) {
-            self.start(vec![Subject::BackupTask(id)], move |storage| backup::task::run(storage, id));
+            self.start(vec![StorageSubject::BackupTask(id)], move |storage| backup::task::run(storage, id));
         }
         backup::mounts::start_due(self, state);
         backup::drill::start_due(self, state);
         for guest in self.agent.running().iter().filter(|guest| guest.is_alive()) {
             let (vm, epoch) = (guest.vm, guest.epoch);
             if guest::spec(state, vm, epoch).is_some_and(|spec| disks_of(&spec).next().is_some()) {
-                self.start(vec![Subject::GrowthOf(vm)], move |storage| growth::watch(storage, vm, epoch));
+                self.start(vec![StorageSubject::GrowthOf(vm)], move |storage| growth::watch(storage, vm, epoch));
             }
         }
     }
 
     /// Whether this host has determined if it can reach the domain.
     fn has_tried(&self, state: &State, domain: DomainId) -> bool {
-        self.volumes.store(domain).is_ok() || state.out_of_reach(domain, self.log.host()).is_some()
+        self.volumes.store(domain).is_ok() || state.domain_access_error(domain, self.log.host()).is_some()
     }
 
     /// Waits for a newly started hostd to connect these domains.
@@ -313,7 +313,7 @@ impl Storage {
                 alarms.push(Message::new("storage-queueing", [named(), ("map", map)], text));
             }
             if let Some(space) = state.domain_space(*id).filter(|space| domain.level(*space) != SpaceLevel::Enough) {
-                let (free, critical) = (size_in_words(space.free_bytes), size_in_words(domain.critical(space)));
+                let (free, critical) = (format_size(space.free_bytes), format_size(domain.critical(space)));
                 let text = format!(
                     "storage domain {name} has {free} free, and rejects new allocations below {critical}; delete \
                      disks or snapshots, or add space"

@@ -17,7 +17,7 @@ use storage::{Error, Result};
 use tokio::runtime::Handle;
 
 use super::upload::{IDLE_TIMEOUT_S, ZERO_STEP_BYTES};
-use super::{Storage, Subject, apart, worker};
+use super::{Storage, StorageSubject, apart, worker};
 
 const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -29,7 +29,7 @@ pub async fn write(
 ) -> Result {
     // A job has one attempt at a time, so parallel requests wait for each other.
     let claim = loop {
-        match storage.claim(vec![Subject::Job(job)], true) {
+        match storage.claim(vec![StorageSubject::Job(job)], true) {
             Some(claim) => break claim,
             None => tokio::time::sleep(QUEUE_POLL_INTERVAL).await,
         }

@@ -16,7 +16,7 @@ use storage::staged::StagedWriter;
 use storage::{Error, Result};
 use tokio::sync::mpsc;
 
-use super::{Storage, Subject, apart, worker};
+use super::{Storage, StorageSubject, apart, worker};
 
 /// Progress is synced and committed after this many bytes are written.
 const SYNC_INTERVAL_BYTES: u64 = 256 * MIB;
@@ -47,7 +47,7 @@ pub async fn receive_with(
     mut body: impl Stream<Item = Bytes> + Unpin,
 ) -> Result<u64> {
     let (batches, received) = mpsc::channel(4);
-    let claim = storage.claim(vec![Subject::Job(job)], false).ok_or(Error::Interrupted)?;
+    let claim = storage.claim(vec![StorageSubject::Job(job)], false).ok_or(Error::Interrupted)?;
     // The thread ends its attempt even if this request is dropped.
     let writing = apart(move || attempt(&{ claim }.0, job, offset, received));
     let reading = async move {

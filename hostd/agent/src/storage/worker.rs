@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use statemachine::command::StorageReport;
 use statemachine::state::Disk;
 use statemachine::storage::{
-    Attempt, DiskContent, Job, JobId, MIB, Outcome, Progress, Source, Step, Task, VolumeId, extents,
+    Attempt, DiskContent, Job, JobId, JobStep, MIB, Outcome, Progress, Source, Task, VolumeId, extents,
 };
 use statemachine::{Seq, State, VmId};
 use storage::volumes::Layer;
 use storage::work::{Permit, Work};
-use storage::{At, Error, Result};
+use storage::{Error, PathContext, Result};
 
 use super::guest::Guest;
 use super::{Storage, backup, locked, mirror, write_ahead};
@@ -37,12 +37,12 @@ pub(super) fn is_due(storage: &Storage, state: &State, job: &Job) -> bool {
         && !job.waits_for_client()
         && state.worker(job) == Some(storage.log.host())
         && job.domains.iter().all(|id| storage.has_tried(state, *id))
-        && !state.is_held_up(job)
+        && !state.has_inactive_domain(job)
         && !state.is_queued(job)
 }
 
 /// Ends an attempt that has no thread.
-pub(super) fn give_back(storage: &Storage, token: Seq) {
+pub(super) fn abandon_attempt(storage: &Storage, token: Seq) {
     storage.log.end(token, &Outcome::Interrupted);
 }
 
@@ -148,7 +148,8 @@ impl Run<'_> {
             _ => {}
         }
         // Before the first step of a live move, after which the disk needs both domains.
-        if let Some(Step::Move { disk, domain }) = self.state().jobs.get(&attempt.job).and_then(|job| job.steps.get(1))
+        if let Some(JobStep::Move { disk, domain }) =
+            self.state().jobs.get(&attempt.job).and_then(|job| job.steps.get(1))
         {
             work.check_move(*disk, *domain)?;
         }
@@ -224,7 +225,7 @@ impl Run<'_> {
     fn adopt(&self, work: &Work<'_>, disk: &Disk, volume: VolumeId) -> Result<u64> {
         let config = guest_files::disk_config(disk, &self.storage.config.allowed_paths)
             .map_err(|why| Error::Refused(why.to_string()))?;
-        vmm_control::image::look(&config, true).map_err(|why| Error::Refused(why.to_string()))?;
+        vmm_control::image::validate_images(&config, true).map_err(|why| Error::Refused(why.to_string()))?;
         let _read_lock =
             vmm_control::lock::open(&config.path, false, vmm_control::lock::Claim::Read).at("open", &config.path)?;
         let under = config.backing.into_iter().map(|image| Layer { path: image.path, format: image.format });

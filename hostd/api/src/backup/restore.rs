@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::write::WriteAnswer;
+use crate::write::WriteResponse;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -110,10 +110,15 @@ pub enum RestoreMode {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RestoreAnswer {
+#[schema(as = RestoreAnswer)]
+pub struct RestoreResponse {
     /// `seq` is the id of the storage job.
     #[serde(flatten)]
-    pub write: WriteAnswer,
+    pub write: WriteResponse,
     /// What the restored VM lacks, one sentence each.
     pub warnings: Vec<String>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `RestoreResponse`")]
+pub use self::RestoreResponse as RestoreAnswer;

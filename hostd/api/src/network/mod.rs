@@ -26,7 +26,7 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use statemachine::command::NetworkSettings;
 use statemachine::network::{Network, NicAddress, dns_names};
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::{HostId, Rejection, State, VmId};
 use utoipa::ToSchema;
 
@@ -289,7 +289,7 @@ impl NetworkDetails {
             let (network, nics) = (physical::view(state, name, network), physical::nics(state, name));
             return Ok(NetworkDetails { network, addresses: Vec::new(), nics });
         }
-        let missing = || Rejection::NotFound { noun: Noun::Network, name: crate::find::shortened(name) };
+        let missing = || Rejection::NotFound { noun: EntityKind::Network, name: crate::find::shortened(name) };
         let network = state.networks.get(name).ok_or_else(missing)?;
         let held = state.addresses_in(network).filter_map(|(ip, id)| {
             let (vm, is_it) = (state.vms.get(&id)?, |address: &NicAddress| address.network == name && address.ip == ip);

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 use statemachine::command::NicPolicyChange;
 use statemachine::network::{Endpoint, IpProtocol, Rule, TrafficExplanation};
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::{Rejection, State, VmId};
 use utoipa::{IntoParams, ToSchema};
 
@@ -86,7 +86,7 @@ impl SecurityGroupView {
 
 impl SecurityGroupDetails {
     pub fn of(state: &State, name: &str) -> Result<SecurityGroupDetails, Rejection> {
-        let missing = || Rejection::NotFound { noun: Noun::SecurityGroup, name: find::shortened(name) };
+        let missing = || Rejection::NotFound { noun: EntityKind::SecurityGroup, name: find::shortened(name) };
         let rules = state.security_groups.get(name).ok_or_else(missing)?.rules.iter().cloned().collect();
         let nics: Vec<_> = members(state).remove(name).into_iter().flatten().collect();
         Ok(SecurityGroupDetails {

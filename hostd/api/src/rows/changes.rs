@@ -1,4 +1,4 @@
-//! Computes the rows of a [`Scene`] in chunks, and the rows that changed or were deleted between two scenes.
+//! Computes the rows of a [`RowInputs`] in chunks, and the rows that changed or were deleted between two scenes.
 //!
 //! Rows are compared only for entities whose inputs changed. Entries that both states share are skipped, so the cost
 //! depends on the size of the change rather than of the site.
@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use statemachine::state::{Host, Liveness};
 use statemachine::{HostId, State, VmId};
 
-use super::{Gone, Rows, Scene};
+use super::{DeletedRows, RowInputs, Rows};
 
 /// VMs per chunk: about 50 KB, so that other tasks can run between chunks.
 const VMS_PER_CHUNK: usize = 256;
 
 impl Rows {
     /// All rows of the scene, in chunks.
-    pub fn whole(scene: &Scene) -> impl Iterator<Item = Rows> + use<> {
+    pub fn whole(scene: &RowInputs) -> impl Iterator<Item = Rows> + use<> {
         let state = scene.state();
         let head = Rows {
             hosts: state.hosts.iter().filter_map(|(id, _)| scene.host(*id)).collect(),
@@ -34,7 +34,7 @@ impl Rows {
     }
 
     /// The changes from `before` to `after`, or `None` if the rows are the same.
-    pub fn between(before: &Scene, after: &Scene) -> Option<Rows> {
+    pub fn between(before: &RowInputs, after: &RowInputs) -> Option<Rows> {
         let mut rows = Rows::of(after);
         for id in changed_vms(before, after) {
             match (before.vm(id), after.vm(id)) {
@@ -69,17 +69,17 @@ impl Rows {
         self.gone.vms.retain(|id| sees(*id));
         let Rows { seq, at, vms, clusters, site, gone, hosts: _, alarms: _ } = self;
         let nothing = Rows { seq, at, ..Rows::default() };
-        let rows = Rows { vms, clusters, site, gone: Gone { hosts: Vec::new(), ..gone }, ..nothing.clone() };
+        let rows = Rows { vms, clusters, site, gone: DeletedRows { hosts: Vec::new(), ..gone }, ..nothing.clone() };
         (rows != nothing).then_some(rows)
     }
 
-    fn of(scene: &Scene) -> Rows {
+    fn of(scene: &RowInputs) -> Rows {
         Rows { seq: scene.fold.head.seq, at: scene.fold.stamp.at_ms, ..Rows::default() }
     }
 }
 
 /// The VMs whose row may differ.
-fn changed_vms(before: &Scene, after: &Scene) -> BTreeSet<VmId> {
+fn changed_vms(before: &RowInputs, after: &RowInputs) -> BTreeSet<VmId> {
     let mut changed = changed_by_log(before.state(), after.state());
     changed.extend(before.beside.times.changed(&after.beside.times));
     let notices = (&before.beside.vm_notices, &after.beside.vm_notices);
@@ -114,7 +114,7 @@ fn shown_by_guests(host: &Host) -> (String, bool) {
     (host.name.clone(), host.liveness == Liveness::Unreachable)
 }
 
-fn changed_hosts(before: &Scene, after: &Scene) -> BTreeSet<HostId> {
+fn changed_hosts(before: &RowInputs, after: &RowInputs) -> BTreeSet<HostId> {
     let (was, is) = (before.state(), after.state());
     let mut changed: BTreeSet<HostId> = was.hosts.changed(&is.hosts).copied().collect();
     changed.extend(was.shutdowns.changed(&is.shutdowns));
@@ -122,7 +122,7 @@ fn changed_hosts(before: &Scene, after: &Scene) -> BTreeSet<HostId> {
     let spm_changed = was.data_centers.changed(&is.data_centers).next().is_some();
     let clusters_changed = was.clusters.changed(&is.clusters).next().is_some();
     let beside = (&before.beside, &after.beside);
-    let lead = |beside: &super::Beside| (beside.leader, beside.voters.clone());
+    let lead = |beside: &super::LocalRowInputs| (beside.leader, beside.voters.clone());
     if spm_changed
         || clusters_changed
         || lead(beside.0) != lead(beside.1)
@@ -133,7 +133,7 @@ fn changed_hosts(before: &Scene, after: &Scene) -> BTreeSet<HostId> {
     changed
 }
 
-impl Gone {
+impl DeletedRows {
     pub fn is_empty(&self) -> bool {
         self.vms.is_empty() && self.hosts.is_empty() && self.clusters.is_empty()
     }

@@ -1,19 +1,19 @@
 //! Notices that explain why a VM is waiting or paused, or what is wrong with a host, and the next step. VM notices that
-//! need the scheduler or other hosts come from [`super::Beside`].
+//! need the scheduler or other hosts come from [`super::LocalRowInputs`].
 
 use std::collections::BTreeMap;
 
-use statemachine::state::{Administrative, GuestStatus, Host, Vm};
+use statemachine::state::{AdministrativeState, GuestStatus, Host, Vm};
 use statemachine::view::VmStatus;
 use statemachine::{HostId, State, VmId, fencing};
 
-use super::{Message, Scene};
+use super::{Message, RowInputs};
 use crate::host::LeavingGuest;
 
 /// Maximum number of host notices. More hosts become unreachable only in a network outage.
 const HOSTS_MAX: usize = 64;
 
-pub(super) fn of_vm(scene: &Scene, id: VmId, vm: &Vm, status: VmStatus) -> Option<Message> {
+pub(super) fn of_vm(scene: &RowInputs, id: VmId, vm: &Vm, status: VmStatus) -> Option<Message> {
     let state = scene.state();
     let name = || ("vm", vm.name.clone());
     match status {
@@ -37,7 +37,7 @@ pub(super) fn of_vm(scene: &Scene, id: VmId, vm: &Vm, status: VmStatus) -> Optio
     }
 }
 
-fn pause_notice(scene: &Scene, id: VmId, vm: &Vm) -> Option<Message> {
+fn pause_notice(scene: &RowInputs, id: VmId, vm: &Vm) -> Option<Message> {
     let name = ("vm", vm.name.clone());
     let message = match vm.observed?.status {
         GuestStatus::PausedUser => {
@@ -65,7 +65,7 @@ fn pause_notice(scene: &Scene, id: VmId, vm: &Vm) -> Option<Message> {
 }
 
 /// The notice for a VM that exited unexpectedly and is in restart backoff.
-fn backoff(scene: &Scene, id: VmId, vm: &Vm) -> Option<Message> {
+fn backoff(scene: &RowInputs, id: VmId, vm: &Vm) -> Option<Message> {
     let backoff = scene.state().setbacks.get(&id)?;
     let why = vm.last_exit.as_ref().map(|exit| exit.detail.clone()).unwrap_or_default();
     let because = if why.is_empty() { String::new() } else { format!(": {why}") };
@@ -84,7 +84,7 @@ fn backoff(scene: &Scene, id: VmId, vm: &Vm) -> Option<Message> {
 /// periodically.
 pub fn of_hosts(state: &State) -> BTreeMap<HostId, Message> {
     let concerned = state.hosts.iter().filter(|(id, host)| {
-        state.losses.contains(id) || host.administrative == Administrative::Maintenance && host.usage.vms > 0
+        state.losses.contains(id) || host.administrative == AdministrativeState::Maintenance && host.usage.vms > 0
     });
     let (lost, in_maintenance): (Vec<_>, Vec<_>) =
         concerned.take(HOSTS_MAX).partition(|(id, _)| state.losses.contains(id));

@@ -8,7 +8,7 @@ use statemachine::state::{Cluster, GuestFacts, Host, Migration, Vm, VmScheduling
 use statemachine::view::vm_status;
 use statemachine::{ClusterId, Fold, HostId, State, VmId};
 
-use super::times::{Times, since};
+use super::times::{StatusChangeTimes, since};
 use super::{AlarmRow, ClusterRow, HostRow, Message, Progress, SiteRow, VmRow, notice};
 use crate::host::status_in;
 
@@ -17,25 +17,25 @@ const ADDRESSES_MAX: usize = 8;
 
 /// One host's view of the site at a point in time. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Scene {
+pub struct RowInputs {
     pub fold: Arc<Fold>,
-    pub beside: Arc<Beside>,
+    pub beside: Arc<LocalRowInputs>,
 }
 
 /// Row inputs that are not in the log: the serving host's local knowledge, and results that are slow to compute.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Beside {
+pub struct LocalRowInputs {
     pub leader: Option<HostId>,
     pub can_write: bool,
     pub voters: BTreeSet<HostId>,
     pub alarms: Vec<AlarmRow>,
-    pub times: Times,
+    pub times: StatusChangeTimes,
     /// Why VMs wait for a host.
     pub vm_notices: BTreeMap<VmId, Message>,
     pub host_notices: BTreeMap<HostId, Message>,
 }
 
-impl Scene {
+impl RowInputs {
     pub(super) fn state(&self) -> &State {
         &self.fold.state
     }
@@ -53,13 +53,13 @@ impl Scene {
     }
 
     pub fn site(&self) -> Option<SiteRow> {
-        let Beside { leader, can_write, .. } = *self.beside;
+        let LocalRowInputs { leader, can_write, .. } = *self.beside;
         self.state().site.as_ref().map(|site| SiteRow { id: site.id, name: site.name.clone(), leader, can_write })
     }
 }
 
 impl VmRow {
-    fn of(scene: &Scene, id: VmId, vm: &Vm) -> VmRow {
+    fn of(scene: &RowInputs, id: VmId, vm: &Vm) -> VmRow {
         let state = scene.state();
         let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec);
         let guest = state.guests.get(&id).map(Arc::as_ref);
@@ -110,7 +110,7 @@ impl Progress {
 }
 
 impl HostRow {
-    fn of(scene: &Scene, id: HostId, host: &Host) -> HostRow {
+    fn of(scene: &RowInputs, id: HostId, host: &Host) -> HostRow {
         let (state, beside) = (scene.state(), &scene.beside);
         let data_center = state.clusters.get(&host.cluster).map(|cluster| cluster.data_center);
         let spm = data_center.and_then(|center| state.data_centers.get(&center)?.spm);

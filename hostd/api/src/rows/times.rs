@@ -13,15 +13,15 @@ use super::changes::changed_by_log;
 
 /// For each VM, a batch and its time in ms. The time is valid only for that batch.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Times(OrdMap<VmId, (Seq, u64)>);
+pub struct StatusChangeTimes(OrdMap<VmId, (Seq, u64)>);
 
-impl Times {
+impl StatusChangeTimes {
     pub(super) fn of(&self, id: VmId, since: Seq) -> Option<u64> {
         self.0.get(&id).filter(|(seq, _)| *seq == since).map(|(_, at_ms)| *at_ms)
     }
 
     /// The VMs whose entries differ.
-    pub(super) fn changed<'a>(&'a self, later: &'a Times) -> impl Iterator<Item = VmId> + 'a {
+    pub(super) fn changed<'a>(&'a self, later: &'a StatusChangeTimes) -> impl Iterator<Item = VmId> + 'a {
         self.0.diff(&later.0).map(|difference| match difference {
             DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => *id,
         })

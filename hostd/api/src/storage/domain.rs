@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use statemachine::State;
 use statemachine::storage::{
-    Described, Description, DiskId, DomainId, DomainPhase, DomainPlace, DomainStatus, Space, SpaceLevel,
+    Description, DiskId, DomainId, DomainPhase, DomainPlace, DomainRecord, DomainStatus, Space, SpaceLevel,
 };
 use utoipa::ToSchema;
 
@@ -54,13 +54,13 @@ impl DomainFound {
         let mut found = DomainFound { id, name: description.name.clone(), ..DomainFound::default() };
         for item in &description.items {
             match item {
-                Described::Vm { name, .. } => found.vms.push(name.clone()),
-                Described::Template(_, template) => {
+                DomainRecord::Vm { name, .. } => found.vms.push(name.clone()),
+                DomainRecord::Template(_, template) => {
                     found.templates.push(format!("{}@{}", template.name, template.version))
                 }
-                Described::Disk(..) => found.disks += 1,
-                Described::Snapshot(..) => found.snapshots += 1,
-                Described::Volume(..) | Described::VmMetadata(..) | Described::BackupVolume(..) => {}
+                DomainRecord::Disk(..) => found.disks += 1,
+                DomainRecord::Snapshot(..) => found.snapshots += 1,
+                DomainRecord::Volume(..) | DomainRecord::VmMetadata(..) | DomainRecord::BackupVolume(..) => {}
             }
         }
         found.vms.sort();

@@ -1,26 +1,26 @@
 //! Lookup of domains, disks, snapshots and templates by name or id.
 
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::storage::{DiskId, DomainId, SnapshotId, TemplateId};
 use statemachine::{Rejection, State, VmId, names};
 
-pub fn missing(noun: Noun, text: &str) -> Rejection {
+pub fn missing(noun: EntityKind, text: &str) -> Rejection {
     Rejection::NotFound { noun, name: crate::find::shortened(text) }
 }
 
 pub fn domain(state: &State, text: &str) -> Result<DomainId, Rejection> {
     let by_id = text.parse().ok().filter(|id| state.domains.contains(id));
-    by_id.or_else(|| state.domain_by_name(&names::normal(text))).ok_or_else(|| missing(Noun::Domain, text))
+    by_id.or_else(|| state.domain_by_name(&names::normal(text))).ok_or_else(|| missing(EntityKind::Domain, text))
 }
 
 pub fn disk(state: &State, text: &str) -> Result<DiskId, Rejection> {
-    state.find_disk(text).ok_or_else(|| missing(Noun::Disk, text))
+    state.find_disk(text).ok_or_else(|| missing(EntityKind::Disk, text))
 }
 
 pub fn snapshot(state: &State, vm: VmId, text: &str) -> Result<SnapshotId, Rejection> {
     let mut all = state.snapshots_of(vm).into_iter();
     let found = all.find(|(id, snapshot)| snapshot.name == names::normal(text) || text.parse() == Ok(*id));
-    found.map(|(id, _)| id).ok_or_else(|| missing(Noun::Snapshot, text))
+    found.map(|(id, _)| id).ok_or_else(|| missing(EntityKind::Snapshot, text))
 }
 
 /// `NAME@VERSION`; a name alone is its newest version.
@@ -29,5 +29,5 @@ pub fn template(state: &State, text: &str) -> Result<TemplateId, Rejection> {
     let mut versions = state.versions_of(&names::normal(name)).into_iter();
     let named = versions.rfind(|(_, it)| version.is_none_or(|version| version.parse() == Ok(it.version)));
     let by_id = text.parse().ok().filter(|id| state.templates.contains(id));
-    by_id.or(named.map(|(id, _)| id)).ok_or_else(|| missing(Noun::Template, text))
+    by_id.or(named.map(|(id, _)| id)).ok_or_else(|| missing(EntityKind::Template, text))
 }

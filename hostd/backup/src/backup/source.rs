@@ -23,9 +23,9 @@ const DIRECTORY_MODE: u32 = 1 << 31 | 0o700;
 const FILE_MODE: u32 = 0o600;
 
 #[derive(Clone)]
-pub(super) struct Source(Arc<State>);
+pub(super) struct Source(Arc<SourceState>);
 
-struct State {
+struct SourceState {
     plan: Arc<Plan>,
     backend: Arc<Backend>,
     environment: Arc<dyn Environment>,
@@ -53,7 +53,15 @@ impl Source {
         let changed_bytes = changed_sizes.sum();
         environment.progress(0, changed_bytes);
         let (read_error, changed_bytes_read, read_bytes) = Default::default();
-        Self(Arc::new(State { plan, backend, environment, read_error, changed_bytes, changed_bytes_read, read_bytes }))
+        Self(Arc::new(SourceState {
+            plan,
+            backend,
+            environment,
+            read_error,
+            changed_bytes,
+            changed_bytes_read,
+            read_bytes,
+        }))
     }
 
     /// The first error in reading a disk or writing the repository, which the archiver may have ignored.

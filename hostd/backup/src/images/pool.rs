@@ -19,13 +19,13 @@ pub(super) struct ReadPool(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<ReadPoolState>,
     has_work: Condvar,
 }
 
 /// The maps are keyed by the sequence number of a read.
 #[derive(Default)]
-struct State {
+struct ReadPoolState {
     next_number: u64,
     queued: BTreeMap<u64, Read>,
     /// The queued and the running reads, with the time of their submission.

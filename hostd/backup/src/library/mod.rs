@@ -9,8 +9,8 @@ use rustic_core::{RepositoryBackends, RepositoryOptions};
 pub(crate) use self::backend::Backend;
 use crate::error::Result;
 
-pub(crate) type Opened = rustic_core::Repository<rustic_core::OpenStatus>;
-pub(crate) type Indexed = rustic_core::Repository<rustic_core::IndexedFullStatus>;
+pub(crate) type OpenedRepository = rustic_core::Repository<rustic_core::OpenStatus>;
+pub(crate) type IndexedRepository = rustic_core::Repository<rustic_core::IndexedFullStatus>;
 
 pub(crate) fn attach(backend: Arc<Backend>) -> Result<rustic_core::Repository<()>> {
     let options = RepositoryOptions::default().no_cache(true);

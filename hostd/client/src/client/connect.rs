@@ -9,7 +9,7 @@ use reqwest::{Certificate, Method, RequestBuilder, Url};
 use textfile::Text;
 
 use super::error::ClientError;
-use super::forward::Forwarded;
+use super::forward::ForwardedRequest;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size limit of the CA and token files. A larger file is the wrong file.
@@ -66,16 +66,23 @@ impl Endpoint {
     }
 
     /// Builds a copy of `request` for this endpoint.
-    pub fn passed_on(&self, request: &Forwarded) -> RequestBuilder {
+    pub fn forwarded_request(&self, request: &ForwardedRequest) -> RequestBuilder {
         let mut url = self.base.clone();
         url.set_path(&request.path);
         url.set_query(request.query.as_deref());
-        let passed_on = self.http.request(request.method.clone(), url).headers(request.headers.clone());
-        let passed_on = if request.body.is_empty() { passed_on } else { passed_on.body(request.body.clone()) };
+        let forwarded_request = self.http.request(request.method.clone(), url).headers(request.headers.clone());
+        let forwarded_request =
+            if request.body.is_empty() { forwarded_request } else { forwarded_request.body(request.body.clone()) };
         match &self.token {
-            Some(token) if request.with_token => passed_on.bearer_auth(token.expose()),
-            _ => passed_on,
+            Some(token) if request.with_token => forwarded_request.bearer_auth(token.expose()),
+            _ => forwarded_request,
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `forwarded_request`")]
+    pub fn passed_on(&self, request: &ForwardedRequest) -> RequestBuilder {
+        self.forwarded_request(request)
     }
 
     pub(super) fn has_dns_name(&self) -> bool {

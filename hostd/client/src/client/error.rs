@@ -8,7 +8,7 @@ use common::certificate_time::WrongTime;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::token_text::TokenTextError;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use thiserror::Error;
 
 use super::connect::Endpoint;
@@ -20,7 +20,7 @@ pub enum ClientError {
     Problem(Box<Problem>),
     /// The result of a dry run: nothing was changed, and these events would follow.
     #[error("nothing was changed: this was a dry run")]
-    Tried(Box<WriteAnswer>),
+    Tried(Box<WriteResponse>),
     #[error("cannot reach hostd at {whom}: {why}; {next}")]
     Unreachable { whom: String, why: String, next: &'static str },
     /// The connection was established, then closed or timed out. The outcome of the request is unknown.

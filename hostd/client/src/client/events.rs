@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use hostd_api::event::{self, EventView, EventsQuery, Mark, StartFrom, StateItem};
+use hostd_api::event::{self, EventView, EventsQuery, StartFrom, StateItem, StreamPosition};
 use hostd_api::problem::Code;
 use hostd_api::{Cursor, Problem};
 use reqwest::{Method, Response, header};
@@ -14,7 +14,7 @@ use super::sse::{SseEvent, SseParser};
 use super::{Client, ClientError};
 
 /// After three missed bookmarks, the connection counts as dead even if TCP reports no error.
-const IDLE_TIMEOUT: Duration = Duration::from_millis(3 * event::BOOKMARK_EVERY_MS);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(3 * event::BOOKMARK_INTERVAL_MS);
 /// How long a following client tries to reconnect.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,10 +23,10 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 pub enum StreamItem {
     Event(Box<EventView>),
     State(Box<StateItem>),
-    Synced(Mark),
-    Bookmark(Mark),
+    Synced(StreamPosition),
+    Bookmark(StreamPosition),
     /// The last item when `follow` is false.
-    End(Mark),
+    End(StreamPosition),
 }
 
 #[derive(Debug)]

@@ -26,7 +26,7 @@ pub struct Forwarder {
 
 /// A request as it was received.
 #[derive(Debug)]
-pub struct Forwarded {
+pub struct ForwardedRequest {
     pub method: Method,
     pub path: String,
     pub query: Option<String>,
@@ -36,7 +36,7 @@ pub struct Forwarded {
     pub with_token: bool,
 }
 
-impl Forwarded {
+impl ForwardedRequest {
     /// A write with an idempotency key is applied once, however often it is sent.
     fn may_be_repeated(&self) -> bool {
         self.method == Method::GET || self.headers.contains_key(IDEMPOTENCY_KEY_HEADER)
@@ -45,7 +45,7 @@ impl Forwarded {
 
 /// A response, with the index of its endpoint for [`Forwarder::lost`].
 #[derive(Debug)]
-pub struct Answered {
+pub struct ForwardedResponse {
     pub response: Response,
     pub by: usize,
 }
@@ -60,21 +60,21 @@ impl Forwarder {
     }
 
     /// Tries the host that responded last, then the others. Any response counts, including an error response.
-    pub async fn send(&self, request: &Forwarded) -> Result<Answered, ClientError> {
+    pub async fn send(&self, request: &ForwardedRequest) -> Result<ForwardedResponse, ClientError> {
         let (first, count) = (self.current.load(Ordering::Relaxed), self.endpoints.len());
         let limit = match request.may_be_repeated() {
             // The host first reads the repository, and for a guest's files starts libguestfs.
-            _ if request.path.starts_with("/v1/repositories/") => super::storage::STORAGE_ANSWERS_WITHIN,
+            _ if request.path.starts_with("/v1/repositories/") => super::storage::STORAGE_TIMEOUT,
             true => HEADERS_TIMEOUT,
             false => NON_RETRYABLE_TIMEOUT,
         };
         let mut last = ClientError::NoServer;
         for by in (first..first + count).map(|turn| turn % count) {
             let endpoint = &self.endpoints[by];
-            last = match timeout(limit, endpoint.passed_on(request).send()).await {
+            last = match timeout(limit, endpoint.forwarded_request(request).send()).await {
                 Ok(Ok(response)) => {
                     self.current.store(by, Ordering::Relaxed);
-                    return Ok(Answered { response, by });
+                    return Ok(ForwardedResponse { response, by });
                 }
                 Ok(Err(error)) => ClientError::of_transport(endpoint, error),
                 Err(_) => ClientError::Broken { whom: endpoint.to_string(), why: "the request timed out".to_owned() },
@@ -92,3 +92,11 @@ impl Forwarder {
         let _ = self.current.compare_exchange(by, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ForwardedRequest`")]
+pub use self::ForwardedRequest as Forwarded;
+
+#[doc(hidden)]
+#[deprecated(note = "use `ForwardedResponse`")]
+pub use self::ForwardedResponse as Answered;

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
 use hostd_api::read::At;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, PROBLEM_MEDIA_TYPE, Problem};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, header};
 use serde::Serialize;
@@ -80,8 +80,14 @@ impl Client {
     }
 
     /// Makes reads return the state as of `at`. Only resources with a history can be read.
-    pub fn looking_at(self, at: Option<At>) -> Client {
+    pub fn reading_at(self, at: Option<At>) -> Client {
         Client { read_options: ReadOptions { at }, ..self }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `reading_at`")]
+    pub fn looking_at(self, at: Option<At>) -> Client {
+        self.reading_at(at)
     }
 
     /// Reads `path`, whose parts are escaped here.
@@ -195,7 +201,7 @@ impl Client {
         };
         fields.insert(DRY_RUN.to_owned(), true.into());
         let request = |endpoint: &Endpoint| endpoint.request(method.clone(), path).json(&fields);
-        let response: WriteAnswer = self.send_with_retry(request).await?;
+        let response: WriteResponse = self.send_with_retry(request).await?;
         Err(ClientError::Tried(Box::new(response)))
     }
 

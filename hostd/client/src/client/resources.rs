@@ -7,14 +7,14 @@ use hostd_api::cluster::{ClusterPatch, ClusterView};
 use hostd_api::difference::{DiffQuery, DiffView};
 use hostd_api::digest::{DigestQuery, StateDigest};
 use hostd_api::guest::{
-    AgentView, DEFAULT_EXEC_WAIT_S, EmptyResponse, Exec, ExecAnswer, Freeze, Frozen, MAX_EXEC_WAIT_S,
+    AgentView, DEFAULT_EXEC_WAIT_S, EmptyResponse, Exec, ExecResponse, Freeze, Frozen, MAX_EXEC_WAIT_S,
 };
 use hostd_api::host::{
-    DeviceAnswer, DrainView, FenceDeviceBody, HostFence, HostPatch, HostView, PowerRequest, SpmView,
+    DrainView, FenceDeviceBody, FenceDeviceTestResult, HostFence, HostPatch, HostView, PowerRequest, SpmView,
 };
 use hostd_api::people::{DirectoryBody, DirectoryView, RoleBinding, RolesQuery, UserPatch, UserTokenCreate, UserView};
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::rehearsal::{RehearsalView, Suppose};
+use hostd_api::rehearsal::{RehearsalView, Scenario};
 use hostd_api::rows::Message;
 use hostd_api::sample::{SamplePage, SamplesQuery};
 use hostd_api::session::{SessionView, SignInLink};
@@ -22,9 +22,11 @@ use hostd_api::site::{InitRequest, JoinRequest, LeaveRequest, Membership, SitePa
 use hostd_api::status::Status;
 use hostd_api::support::{LogLevel, SupportView};
 use hostd_api::token::{TokenCreate, TokenCreated, TokenView};
-use hostd_api::vm::{EmptyBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView, WhyView};
+use hostd_api::vm::{
+    EmptyBody, PlacementExplanationView, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView,
+};
 use hostd_api::webhook::{WebhookBody, WebhookResend, WebhookView};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use serde::Serialize;
 use statemachine::{Seq, TokenId};
 
@@ -59,7 +61,7 @@ impl Client {
         self.post(&["v1", "join-witness"], request).await
     }
 
-    pub async fn leave(&self) -> Result<WriteAnswer, ClientError> {
+    pub async fn leave(&self) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "leave"], &LeaveRequest {}).await
     }
 
@@ -81,7 +83,7 @@ impl Client {
         self.get(&["v1", "tokens"], &()).await
     }
 
-    pub async fn token_revoke(&self, token: TokenId) -> Result<WriteAnswer, ClientError> {
+    pub async fn token_revoke(&self, token: TokenId) -> Result<WriteResponse, ClientError> {
         self.delete(&["v1", "tokens", &token.to_string()]).await
     }
 
@@ -89,11 +91,11 @@ impl Client {
         self.get(&["v1", "users"], &ReadQuery::default()).await
     }
 
-    pub async fn user_set(&self, user: &str, patch: &UserPatch) -> Result<WriteAnswer, ClientError> {
+    pub async fn user_set(&self, user: &str, patch: &UserPatch) -> Result<WriteResponse, ClientError> {
         self.patch(&["v1", "users", user], patch).await
     }
 
-    pub async fn user_remove(&self, user: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn user_remove(&self, user: &str) -> Result<WriteResponse, ClientError> {
         self.delete(&["v1", "users", user]).await
     }
 
@@ -105,7 +107,7 @@ impl Client {
         self.get(&["v1", "roles"], query).await
     }
 
-    pub async fn role_set(&self, binding: &RoleBinding) -> Result<WriteAnswer, ClientError> {
+    pub async fn role_set(&self, binding: &RoleBinding) -> Result<WriteResponse, ClientError> {
         self.put(&["v1", "roles"], binding).await
     }
 
@@ -113,11 +115,11 @@ impl Client {
         self.get(&["v1", "directories"], &ReadQuery::default()).await
     }
 
-    pub async fn directory_set(&self, name: &str, body: &DirectoryBody) -> Result<WriteAnswer, ClientError> {
+    pub async fn directory_set(&self, name: &str, body: &DirectoryBody) -> Result<WriteResponse, ClientError> {
         self.put(&["v1", "directories", name], body).await
     }
 
-    pub async fn directory_remove(&self, name: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn directory_remove(&self, name: &str) -> Result<WriteResponse, ClientError> {
         self.delete(&["v1", "directories", name]).await
     }
 
@@ -133,15 +135,15 @@ impl Client {
         self.get(&["v1", "webhooks"], &()).await
     }
 
-    pub async fn webhook_set(&self, name: &str, body: &WebhookBody) -> Result<WriteAnswer, ClientError> {
+    pub async fn webhook_set(&self, name: &str, body: &WebhookBody) -> Result<WriteResponse, ClientError> {
         self.put(&["v1", "webhooks", name], body).await
     }
 
-    pub async fn webhook_remove(&self, name: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn webhook_remove(&self, name: &str) -> Result<WriteResponse, ClientError> {
         self.delete(&["v1", "webhooks", name]).await
     }
 
-    pub async fn webhook_resend(&self, name: &str, body: &WebhookResend) -> Result<WriteAnswer, ClientError> {
+    pub async fn webhook_resend(&self, name: &str, body: &WebhookResend) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "webhooks", name, "resend"], body).await
     }
 
@@ -157,19 +159,19 @@ impl Client {
         self.post(&["v1", "hosts", host, "log-level"], level).await
     }
 
-    pub async fn host_change(&self, host: &str, patch: &HostPatch) -> Result<WriteAnswer, ClientError> {
+    pub async fn host_change(&self, host: &str, patch: &HostPatch) -> Result<WriteResponse, ClientError> {
         self.patch(&["v1", "hosts", host], patch).await
     }
 
-    pub async fn site_change(&self, patch: &SitePatch) -> Result<WriteAnswer, ClientError> {
+    pub async fn site_change(&self, patch: &SitePatch) -> Result<WriteResponse, ClientError> {
         self.patch(&["v1", "site"], patch).await
     }
 
-    pub async fn site_upgrade(&self, request: &SiteUpgrade) -> Result<WriteAnswer, ClientError> {
+    pub async fn site_upgrade(&self, request: &SiteUpgrade) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "site", "upgrade"], request).await
     }
 
-    pub async fn site_upgrade_stop(&self) -> Result<WriteAnswer, ClientError> {
+    pub async fn site_upgrade_stop(&self) -> Result<WriteResponse, ClientError> {
         self.delete(&["v1", "site", "upgrade"]).await
     }
 
@@ -177,7 +179,7 @@ impl Client {
         self.get(&["v1", "affinity-groups"], &()).await
     }
 
-    pub async fn affinity_group_create(&self, body: &AffinityGroupCreate) -> Result<WriteAnswer, ClientError> {
+    pub async fn affinity_group_create(&self, body: &AffinityGroupCreate) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "affinity-groups"], body).await
     }
 
@@ -185,43 +187,43 @@ impl Client {
         &self,
         group: &str,
         patch: &AffinityGroupPatch,
-    ) -> Result<WriteAnswer, ClientError> {
+    ) -> Result<WriteResponse, ClientError> {
         self.patch(&["v1", "affinity-groups", group], patch).await
     }
 
-    pub async fn affinity_group_remove(&self, group: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn affinity_group_remove(&self, group: &str) -> Result<WriteResponse, ClientError> {
         self.delete(&["v1", "affinity-groups", group]).await
     }
 
-    pub async fn host_maintenance(&self, host: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn host_maintenance(&self, host: &str) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "hosts", host, "maintenance"], &EmptyBody {}).await
     }
 
-    pub async fn host_activate(&self, host: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn host_activate(&self, host: &str) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "hosts", host, "activate"], &EmptyBody {}).await
     }
 
-    pub async fn host_call_back(&self, host: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn host_call_back(&self, host: &str) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "hosts", host, "call-back"], &EmptyBody {}).await
     }
 
-    pub async fn host_fence(&self, host: &str, request: &HostFence) -> Result<WriteAnswer, ClientError> {
+    pub async fn host_fence(&self, host: &str, request: &HostFence) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "hosts", host, "fence"], request).await
     }
 
-    pub async fn host_power(&self, host: &str, request: &PowerRequest) -> Result<WriteAnswer, ClientError> {
+    pub async fn host_power(&self, host: &str, request: &PowerRequest) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "hosts", host, "power"], request).await
     }
 
-    pub async fn fence_device_set(&self, host: &str, device: &FenceDeviceBody) -> Result<WriteAnswer, ClientError> {
+    pub async fn fence_device_set(&self, host: &str, device: &FenceDeviceBody) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "hosts", host, "fence-devices"], device).await
     }
 
-    pub async fn fence_device_remove(&self, host: &str, device: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn fence_device_remove(&self, host: &str, device: &str) -> Result<WriteResponse, ClientError> {
         self.delete(&["v1", "hosts", host, "fence-devices", device]).await
     }
 
-    pub async fn fence_devices_test(&self, host: &str) -> Result<Vec<DeviceAnswer>, ClientError> {
+    pub async fn fence_devices_test(&self, host: &str) -> Result<Vec<FenceDeviceTestResult>, ClientError> {
         self.post_query(&["v1", "hosts", host, "fence-devices", "test"], &EmptyBody {}, GUEST_AGENT_TIMEOUT).await
     }
 
@@ -231,7 +233,7 @@ impl Client {
     }
 
     /// Simulates the effect of a scenario on guests.
-    pub async fn rehearse(&self, suppose: &Suppose) -> Result<RehearsalView, ClientError> {
+    pub async fn rehearse(&self, suppose: &Scenario) -> Result<RehearsalView, ClientError> {
         self.post_query(&["v1", "rehearsals"], suppose, SIMULATION_TIMEOUT).await
     }
 
@@ -240,11 +242,11 @@ impl Client {
         self.post(&["v1", "drain"], &EmptyBody {}).await
     }
 
-    pub async fn host_remove(&self, host: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn host_remove(&self, host: &str) -> Result<WriteResponse, ClientError> {
         self.delete(&["v1", "hosts", host]).await
     }
 
-    pub async fn vm_create(&self, request: &VmCreate) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_create(&self, request: &VmCreate) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "vms"], request).await
     }
 
@@ -256,32 +258,32 @@ impl Client {
         self.get(&["v1", "vms", vm], &at_least(min_seq)).await
     }
 
-    pub async fn vm_change(&self, vm: &str, patch: &VmPatch) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_change(&self, vm: &str, patch: &VmPatch) -> Result<WriteResponse, ClientError> {
         self.patch(&["v1", "vms", vm], patch).await
     }
 
-    pub async fn vm_delete(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_delete(&self, vm: &str) -> Result<WriteResponse, ClientError> {
         self.delete(&["v1", "vms", vm]).await
     }
 
     /// `POST /v1/vms/{vm}/{action}`. A new action needs no method of its own.
-    pub async fn vm_action(&self, vm: &str, action: &str, body: &impl Serialize) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_action(&self, vm: &str, action: &str, body: &impl Serialize) -> Result<WriteResponse, ClientError> {
         self.post(&["v1", "vms", vm, action], body).await
     }
 
-    pub async fn vm_start(&self, vm: &str, request: &VmStart) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_start(&self, vm: &str, request: &VmStart) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "start", request).await
     }
 
-    pub async fn vm_stop(&self, vm: &str, request: &VmStop) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_stop(&self, vm: &str, request: &VmStop) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "stop", request).await
     }
 
-    pub async fn vm_reset(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_reset(&self, vm: &str) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "reset", &EmptyBody {}).await
     }
 
-    pub async fn vm_memory(&self, vm: &str, mib: u64) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_memory(&self, vm: &str, mib: u64) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "memory", &VmMemory { mib }).await
     }
 
@@ -289,27 +291,27 @@ impl Client {
         self.get(&["v1", "clusters"], &()).await
     }
 
-    pub async fn cluster_change(&self, cluster: &str, patch: &ClusterPatch) -> Result<WriteAnswer, ClientError> {
+    pub async fn cluster_change(&self, cluster: &str, patch: &ClusterPatch) -> Result<WriteResponse, ClientError> {
         self.patch(&["v1", "clusters", cluster], patch).await
     }
 
-    pub async fn vm_migrate(&self, vm: &str, request: &VmMigrate) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_migrate(&self, vm: &str, request: &VmMigrate) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "migrate", request).await
     }
 
-    pub async fn vm_cancel_migration(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_cancel_migration(&self, vm: &str) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "cancel-migration", &EmptyBody {}).await
     }
 
-    pub async fn vm_suspend(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_suspend(&self, vm: &str) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "suspend", &EmptyBody {}).await
     }
 
-    pub async fn vm_pause(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_pause(&self, vm: &str) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "pause", &EmptyBody {}).await
     }
 
-    pub async fn vm_resume(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
+    pub async fn vm_resume(&self, vm: &str) -> Result<WriteResponse, ClientError> {
         self.vm_action(vm, "resume", &EmptyBody {}).await
     }
 
@@ -317,7 +319,7 @@ impl Client {
         self.get(&["v1", "vms", vm, "agent"], &()).await
     }
 
-    pub async fn guest_exec(&self, vm: &str, request: &Exec) -> Result<ExecAnswer, ClientError> {
+    pub async fn guest_exec(&self, vm: &str, request: &Exec) -> Result<ExecResponse, ClientError> {
         let wait_s = request.wait_s.unwrap_or(DEFAULT_EXEC_WAIT_S).min(MAX_EXEC_WAIT_S);
         let timeout = Duration::from_secs(wait_s.into()) + GUEST_AGENT_TIMEOUT;
         self.post_once(&["v1", "vms", vm, "agent", "exec"], request, timeout).await
@@ -337,7 +339,7 @@ impl Client {
         self.get_once(&["v1", "vms", vm, "boot"], &at_least(Some(seq))).await
     }
 
-    pub async fn why(&self, vm: &str) -> Result<Item<WhyView>, ClientError> {
+    pub async fn why(&self, vm: &str) -> Result<Item<PlacementExplanationView>, ClientError> {
         self.get(&["v1", "vms", vm, "why"], &()).await
     }
 

@@ -11,23 +11,22 @@ use hostd_api::read::List;
 use hostd_api::storage::{
     ContentQuery, DiskExtents, DomainFound, DomainImport, DomainRemove, UploadChecksum, UploadRange, UploadView,
 };
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use reqwest::{Body, Method, header};
 
 use super::connect::Endpoint;
 use super::{Client, ClientError, body_of};
 
 /// Long enough for a host to mount, to log in, to watch oVirt's leases, or to map a large disk.
-pub const STORAGE_ANSWERS_WITHIN: Duration = Duration::from_secs(1800);
+pub const STORAGE_TIMEOUT: Duration = Duration::from_secs(1800);
 
 impl Client {
     /// Imports a domain. In a dry run, only returns the domain's contents.
     pub async fn domain_import(&self, import: &DomainImport) -> Result<DomainFound, ClientError> {
         let mut body = serde_json::json!(import);
         body[DRY_RUN] = self.dry_run.into();
-        let request = |it: &Endpoint| {
-            it.request(Method::POST, &["v1", "storage-imports"]).json(&body).timeout(STORAGE_ANSWERS_WITHIN)
-        };
+        let request =
+            |it: &Endpoint| it.request(Method::POST, &["v1", "storage-imports"]).json(&body).timeout(STORAGE_TIMEOUT);
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
     }
@@ -35,7 +34,7 @@ impl Client {
     /// Reads all labels of a repository, which takes minutes on a host that has not cached them.
     pub async fn backups(&self, repository: &str, query: &BackupQuery) -> Result<List<BackupView>, ClientError> {
         let path = ["v1", "repositories", repository, "backups"];
-        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_ANSWERS_WITHIN);
+        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_TIMEOUT);
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
     }
@@ -43,7 +42,7 @@ impl Client {
     /// The backup with the last state of a VM, if it has any. May take as long as [`Self::backups`].
     pub async fn newest_backup(&self, query: &NewestBackupQuery) -> Result<List<BackupView>, ClientError> {
         let path = ["v1", "newest-backup"];
-        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_ANSWERS_WITHIN);
+        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_TIMEOUT);
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
     }
@@ -55,7 +54,7 @@ impl Client {
         query: &BackupFileQuery,
     ) -> Result<BackupDirectory, ClientError> {
         let path = ["v1", "repositories", repository, "backups", backup, "files"];
-        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_ANSWERS_WITHIN);
+        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_TIMEOUT);
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
     }
@@ -74,11 +73,17 @@ impl Client {
         Ok((bytes, is_archive, response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error))))
     }
 
-    pub fn only_tries(&self) -> bool {
+    pub fn is_dry_run(&self) -> bool {
         self.dry_run
     }
 
-    pub async fn domain_remove(&self, domain: &str, force: bool) -> Result<WriteAnswer, ClientError> {
+    #[doc(hidden)]
+    #[deprecated(note = "use `is_dry_run`")]
+    pub fn only_tries(&self) -> bool {
+        self.is_dry_run()
+    }
+
+    pub async fn domain_remove(&self, domain: &str, force: bool) -> Result<WriteResponse, ClientError> {
         self.write(Method::DELETE, &["v1", "storage", domain], &DomainRemove { force }).await
     }
 
@@ -105,9 +110,7 @@ impl Client {
 
     pub async fn upload_checksum(&self, disk: &str, range: UploadRange) -> Result<UploadChecksum, ClientError> {
         let request = |it: &Endpoint| {
-            it.request(Method::GET, &["v1", "disks", disk, "upload-checksum"])
-                .query(&range)
-                .timeout(STORAGE_ANSWERS_WITHIN)
+            it.request(Method::GET, &["v1", "disks", disk, "upload-checksum"]).query(&range).timeout(STORAGE_TIMEOUT)
         };
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
@@ -128,7 +131,7 @@ impl Client {
 
     pub async fn extents(&self, disk: &str, query: &ContentQuery) -> Result<DiskExtents, ClientError> {
         let request = |it: &Endpoint| {
-            it.request(Method::GET, &["v1", "disks", disk, "extents"]).query(query).timeout(STORAGE_ANSWERS_WITHIN)
+            it.request(Method::GET, &["v1", "disks", disk, "extents"]).query(query).timeout(STORAGE_TIMEOUT)
         };
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
@@ -171,3 +174,7 @@ impl Client {
         Ok(response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error)))
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `STORAGE_TIMEOUT`")]
+pub use self::STORAGE_TIMEOUT as STORAGE_ANSWERS_WITHIN;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use hostd_api::Cursor;
-use hostd_api::event::{EventsQuery, Mark, StartFrom};
+use hostd_api::event::{EventsQuery, StartFrom, StreamPosition};
 use hostd_api::problem::Code;
 use hostd_api::vm::VmStart;
 use statemachine::{Seq, SiteId};
@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
 use super::events::StreamItem;
-use super::forward::{Forwarded, Forwarder};
+use super::forward::{ForwardedRequest, Forwarder};
 use super::*;
 
 /// Serves one response per connection, in order, and records the requests.
@@ -141,7 +141,7 @@ fn sse(frames: &[(&str, String)]) -> String {
 }
 
 fn mark(seq: u64) -> String {
-    serde_json::to_string(&Mark::after(SiteId::default(), Seq(seq))).unwrap()
+    serde_json::to_string(&StreamPosition::after(SiteId::default(), Seq(seq))).unwrap()
 }
 
 #[tokio::test]
@@ -195,11 +195,11 @@ fn forwarder(hosts: &[&FakeHostd]) -> Forwarder {
     Forwarder::of(endpoints.collect())
 }
 
-fn forwarded(method: Method, headers: &[(&'static str, &'static str)]) -> Forwarded {
+fn forwarded(method: Method, headers: &[(&'static str, &'static str)]) -> ForwardedRequest {
     let header = |(name, value): &(&'static str, &'static str)| {
         (header::HeaderName::from_static(name), header::HeaderValue::from_static(value))
     };
-    Forwarded {
+    ForwardedRequest {
         method,
         path: "/v1/vms/%C3%A4".to_owned(),
         query: Some("at=7".to_owned()),

@@ -22,7 +22,7 @@ pub struct Peer {
 }
 
 #[derive(Debug, Clone)]
-pub struct Surroundings {
+pub struct CheckTargets {
     pub cluster_address: IpAddr,
     pub peers: Vec<Peer>,
     /// Storage servers and fence devices.
@@ -34,7 +34,7 @@ pub struct Surroundings {
 pub struct Checks {
     change: HostNetworkChange,
     /// Only with the servers and roles that the host had before the change.
-    surroundings: Surroundings,
+    surroundings: CheckTargets,
     /// The peers' cluster addresses that responded to pings before the change.
     responded: BTreeSet<IpAddr>,
     /// The peers' addresses in this host's subnets that did not.
@@ -47,7 +47,7 @@ pub struct Checks {
 
 impl Checks {
     /// Records what works before the change.
-    pub fn new(change: HostNetworkChange, mut surroundings: Surroundings) -> Result<Checks> {
+    pub fn new(change: HostNetworkChange, mut surroundings: CheckTargets) -> Result<Checks> {
         let kernel = Kernel::read()?;
         let peers = surroundings.peers.iter().map(|peer| peer.cluster_address);
         let own: Vec<IpNet> = kernel.links.iter().flat_map(Link::usable).collect();
@@ -148,7 +148,7 @@ impl Checks {
     }
 
     fn check_paths(&self, config: &HostNetworkConfig, kernel: &Kernel) -> Result {
-        let Surroundings { peers, servers, .. } = &self.surroundings;
+        let CheckTargets { peers, servers, .. } = &self.surroundings;
         let is_released = config.interfaces.is_empty();
         let links = kernel.links.iter().filter(|link| is_released || config.interfaces.contains_key(&link.name));
         let subnets = links.flat_map(|link| link.usable().map(move |own| (link, own)));

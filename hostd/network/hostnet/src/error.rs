@@ -25,11 +25,11 @@ pub enum Error {
     Check(String),
 }
 
-pub(crate) trait During<T> {
+pub(crate) trait OperationContext<T> {
     fn during(self, operation: impl Into<String>) -> Result<T>;
 }
 
-impl<T, E: Into<io::Error>> During<T> for std::result::Result<T, E> {
+impl<T, E: Into<io::Error>> OperationContext<T> for std::result::Result<T, E> {
     fn during(self, operation: impl Into<String>) -> Result<T> {
         self.map_err(|source| Error::System { operation: operation.into(), source: source.into() })
     }

@@ -9,7 +9,7 @@ use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::{During, Result};
+use crate::error::{OperationContext, Result};
 
 /// `None` if the file does not exist.
 pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>> {

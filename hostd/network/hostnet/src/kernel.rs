@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::{During, Result};
+use crate::error::{OperationContext, Result};
 use crate::program;
 
 /// The ports of guest networks in the host's namespace, which hostd restores by itself.

@@ -37,7 +37,11 @@ mod switch;
 mod trial;
 pub mod units;
 
-pub use checks::{Checks, Peer, Surroundings};
+pub use checks::{CheckTargets, Checks, Peer};
 pub use error::Error;
 pub use kernel::addresses;
 pub use trial::{Prepared, Progress, Trial, Verdict, prepare, status};
+
+#[doc(hidden)]
+#[deprecated(note = "use `CheckTargets`")]
+pub use self::CheckTargets as Surroundings;

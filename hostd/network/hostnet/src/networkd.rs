@@ -10,7 +10,7 @@ use statemachine::network::{BondMode, HostInterface, HostNetworkConfig, Interfac
 use crate::error::Result;
 use crate::files;
 use crate::kernel::Link;
-use crate::plan::Taken;
+use crate::plan::ManagedNic;
 
 pub(crate) const SERVICE: &str = "systemd-networkd.service";
 pub(crate) const SOCKET: &str = "systemd-networkd.socket";
@@ -21,7 +21,7 @@ const SETTINGS_FILE: &str = "/etc/systemd/networkd.conf.d/quorate.conf";
 pub(crate) const HEADER: &str = "# Written by Quorate. Change it with `quorate host network set`.\n";
 
 /// networkd uses the first file that matches an interface, so these shadow those of an administrator or of netplan.
-pub(crate) fn files(config: &HostNetworkConfig, taken: &BTreeMap<String, Taken>) -> BTreeMap<PathBuf, String> {
+pub(crate) fn files(config: &HostNetworkConfig, taken: &BTreeMap<String, ManagedNic>) -> BTreeMap<PathBuf, String> {
     let path = |name: String| Path::new(DIRECTORY).join(name);
     // networkd would delete the routes and rules of other programs, such as a VPN, when it starts.
     let settings = "[Network]\nManageForeignRoutingPolicyRules=no\nManageForeignRoutes=no\nManageForeignNextHops=no\n";
@@ -46,7 +46,7 @@ pub(crate) fn boot_file(config: &HostNetworkConfig, cluster_address: IpAddr) -> 
     format!("{HEADER}[Unit]\nWants={SERVICE}{waits}\n")
 }
 
-fn netdev(config: &HostNetworkConfig, taken: &BTreeMap<String, Taken>, name: &str) -> Option<String> {
+fn netdev(config: &HostNetworkConfig, taken: &BTreeMap<String, ManagedNic>, name: &str) -> Option<String> {
     let (kind, section) = match config.kind(name) {
         InterfaceKind::Nic => return None,
         InterfaceKind::Bond { mode, .. } => {
@@ -68,7 +68,7 @@ fn netdev(config: &HostNetworkConfig, taken: &BTreeMap<String, Taken>, name: &st
     Some(format!("[NetDev]\nName={name}\nKind={kind}\nMTUBytes={}\n{mac}\n{section}", config.mtu(name)))
 }
 
-fn network(config: &HostNetworkConfig, taken: &BTreeMap<String, Taken>, name: &str) -> String {
+fn network(config: &HostNetworkConfig, taken: &BTreeMap<String, ManagedNic>, name: &str) -> String {
     let interface = config.interfaces.get(name).cloned().unwrap_or_default();
     let yes = |is_on: bool| if is_on { "yes" } else { "no" };
     // An upgrade of the kernel or of systemd can rename a NIC.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with, sockopt};
 
-use crate::error::{During, Result};
+use crate::error::{OperationContext, Result};
 
 /// The size of an ordinary ping.
 pub(crate) const SMALL: u32 = 84;

@@ -22,7 +22,7 @@ pub(crate) struct Generation {
     pub(crate) config: HostNetworkConfig,
     /// The NICs, and the bonds, bridges and VLANs of other network managers. They stay taken until the release, because
     /// the former configuration of one of them usually involves the others.
-    pub(crate) taken: BTreeMap<String, Taken>,
+    pub(crate) taken: BTreeMap<String, ManagedNic>,
     pub(crate) files: BTreeMap<PathBuf, String>,
     pub(crate) boot_file: Option<String>,
     /// The disabled stanzas of ifupdown, and those of them that were up, in the order of the files.
@@ -36,7 +36,7 @@ pub(crate) struct Generation {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Taken {
+pub(crate) struct ManagedNic {
     pub(crate) mac: String,
     /// Whether `mac` identifies the hardware.
     pub(crate) is_permanent: bool,
@@ -70,8 +70,8 @@ impl Generation {
     }
 
     /// The entry of a link, also if it was renamed since.
-    pub(crate) fn taken(&self, link: &Link) -> Option<&Taken> {
-        let is_same = |taken: &&Taken| taken.is_permanent && link.permanent_mac.as_ref() == Some(&taken.mac);
+    pub(crate) fn taken(&self, link: &Link) -> Option<&ManagedNic> {
+        let is_same = |taken: &&ManagedNic| taken.is_permanent && link.permanent_mac.as_ref() == Some(&taken.mac);
         self.taken.values().find(is_same).or_else(|| self.taken.get(&link.name))
     }
 
@@ -233,7 +233,7 @@ fn take(current: &Generation, host: &Observed, config: &HostNetworkConfig, new: 
             Some(known) => (known.mtu, known.former_mac.clone()),
             None => (link.mtu, if is_member { mac.clone() } else { link.mac.clone() }),
         };
-        next.taken.insert(link.name.clone(), Taken { mac, is_permanent, mtu, former_mac });
+        next.taken.insert(link.name.clone(), ManagedNic { mac, is_permanent, mtu, former_mac });
     }
     next.connections.extend(new.iter().filter_map(|link| host.connections.get(&link.name).cloned()));
     Ok(next)

@@ -5,7 +5,7 @@ use std::process::{Command, Output, Stdio};
 
 use common::program::{SYSTEM_PATH, run_daemonizing};
 
-use crate::error::{During, Error, Result};
+use crate::error::{Error, OperationContext, Result};
 
 /// `ifup` waits a minute for DHCP.
 const TIMEOUT: &str = "75s";

@@ -12,7 +12,7 @@ use std::path::Path;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{During, Result};
+use crate::error::{OperationContext, Result};
 use crate::files;
 use crate::plan::Generation;
 

@@ -22,9 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Collects errors, because a rollback has to do all that it can.
 #[derive(Default)]
-struct Steps(Option<Error>);
+struct ErrorCollector(Option<Error>);
 
-impl Steps {
+impl ErrorCollector {
     fn note<T: Default>(&mut self, result: Result<T>) -> T {
         result.unwrap_or_else(|error| {
             eprintln!("{error}");
@@ -40,11 +40,11 @@ impl Steps {
 
 /// Switches the files and the running network. Returns the first error after all steps.
 pub(crate) fn switch(from: &Generation, to: &Generation) -> Result {
-    let mut steps = Steps::default();
+    let mut steps = ErrorCollector::default();
     let resolver = steps.note(name_servers());
     // `ifdown` needs the stanza, and stops the DHCP client. It fails if an interrupted switch has left either missing.
     for name in to.stanzas_up.iter().rev().filter(|name| !from.stanzas.contains(*name)) {
-        Steps::default().note(run(&["ifdown", "--force", name]));
+        ErrorCollector::default().note(run(&["ifdown", "--force", name]));
     }
     steps.note(write_files(from, to));
     let has_network_manager = steps.note(network_manager::is_running());
@@ -77,7 +77,7 @@ pub(crate) fn switch(from: &Generation, to: &Generation) -> Result {
 
 /// Switches only the files, which is all that a boot needs.
 pub(crate) fn write_files(from: &Generation, to: &Generation) -> Result {
-    let mut steps = Steps::default();
+    let mut steps = ErrorCollector::default();
     from.files.keys().filter(|path| !to.files.contains_key(*path)).for_each(|path| steps.note(files::remove(path)));
     to.files.iter().for_each(|(path, text)| steps.note(files::write(path, text.as_bytes())));
     if !from.stanzas.is_empty() || !to.stanzas.is_empty() {
@@ -157,7 +157,7 @@ fn keep_name_servers(before: Option<&[u8]>) -> Result {
 }
 
 fn reset_links(from: &Generation, to: &Generation) -> Result {
-    let (kernel, mut steps) = (Kernel::read()?, Steps::default());
+    let (kernel, mut steps) = (Kernel::read()?, ErrorCollector::default());
     let links: Vec<_> = kernel.links.iter().filter(|link| from.owns(link) || to.owns(link)).collect();
     let deleted: BTreeSet<&String> = links.iter().filter(|link| link.is_virtual()).map(|link| &link.name).collect();
     // The kernel deletes a VLAN interface with its parent.

@@ -14,10 +14,10 @@ type Parser<T> = fn(&[u8]) -> Result<T>;
 pub(crate) struct WatchedFile<T> {
     path: PathBuf,
     parse: Parser<T>,
-    state: RefCell<State<T>>,
+    state: RefCell<LoadedFile<T>>,
 }
 
-struct State<T> {
+struct LoadedFile<T> {
     value: Rc<T>,
     /// The file that was last read, valid or not. It stays open so that a replacement cannot reuse its inode number:
     /// timestamps are too coarse to distinguish two quick replacements.
@@ -50,7 +50,11 @@ impl<T> WatchedFile<T> {
 
     /// Uses `default` until the file has been loaded.
     pub(crate) fn with_default(path: PathBuf, parse: Parser<T>, default: T) -> Self {
-        Self { path, parse, state: RefCell::new(State { value: Rc::new(default), last_read: None, last_logged: None }) }
+        Self {
+            path,
+            parse,
+            state: RefCell::new(LoadedFile { value: Rc::new(default), last_read: None, last_logged: None }),
+        }
     }
 
     /// Returns the current content, or the last valid content if the file is missing, unreadable or invalid.
@@ -68,7 +72,7 @@ impl<T> WatchedFile<T> {
     }
 
     /// An I/O error may be temporary and is retried at the next access. Invalid content is parsed only once.
-    fn reload(&self, state: &mut State<T>) -> Result<()> {
+    fn reload(&self, state: &mut LoadedFile<T>) -> Result<()> {
         let (version, file, bytes) = read(&self.path)?;
         state.last_read = Some((version, file));
         state.value = Rc::new((self.parse)(&bytes)?);

@@ -9,7 +9,7 @@ use rtnetlink::packet_route::address::{
 };
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage as Message};
 
-use crate::error::{During, Result, unless};
+use crate::error::{OperationContext, Result, unless};
 use crate::links::Links;
 
 /// Marks these addresses, so that a later process finds them. `ip -details address` shows it as `proto`.

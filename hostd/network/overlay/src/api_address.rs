@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::claim::{Claim, Holding, Lifetime, Place};
+use crate::claim::{AddressLocation, Claim, ClaimStatus, Lifetime};
 use crate::error::{Error, Result};
 use crate::links::Links;
 use statemachine::reasons;
@@ -23,14 +23,14 @@ impl SiteAddress {
         for (device, address) in links.claimed()?.into_iter().filter(|claimed| Some(*claimed) != wanted) {
             links.delete_address(device, address)?;
         }
-        let identity = |place: &Place| (place.device, place.address, place.mac);
+        let identity = |place: &AddressLocation| (place.device, place.address, place.mac);
         let (known, place) = (self.0.take(), place?);
         let claim = known.filter(|claim| identity(&claim.place) == identity(&place)).unwrap_or_else(|| {
             let mut claim = Claim::new(place);
             claim.is_handed_over = is_handed_over;
             claim
         });
-        Ok(self.0.insert(claim).hold(&mut links, Lifetime::Until(end))? != Holding::NotYet)
+        Ok(self.0.insert(claim).hold(&mut links, Lifetime::Until(end))? != ClaimStatus::NotYet)
     }
 
     /// Also removes an address that an earlier process has added.
@@ -59,7 +59,7 @@ pub fn site_addresses() -> BTreeSet<IpAddr> {
 }
 
 /// The address gets the longest prefix, so it adds no route and is never the source of the host's own connections.
-fn find_place(links: &mut Links, ip: IpAddr) -> Result<Place> {
+fn find_place(links: &mut Links, ip: IpAddr) -> Result<AddressLocation> {
     let reject = |why: String| Err(Error::NotReady(why));
     let own = links.addresses()?.into_iter().filter(|(_, address, is_claimed)| !is_claimed && address.contains(&ip));
     let own: Vec<_> = own.collect();
@@ -71,8 +71,12 @@ fn find_place(links: &mut Links, ip: IpAddr) -> Result<Place> {
         None => reject(reasons::subnet_without_interface(&ip)),
         Some(link) if !link.is_ethernet => reject(format!("{} is not an Ethernet interface", link.name)),
         Some(link) if !link.has_carrier => reject(format!("{} has no link", link.name)),
-        Some(link) => {
-            Ok(Place { namespace: None, device: link.index, address: ip.into(), mac: link.mac, probe_mac: link.mac })
-        }
+        Some(link) => Ok(AddressLocation {
+            namespace: None,
+            device: link.index,
+            address: ip.into(),
+            mac: link.mac,
+            probe_mac: link.mac,
+        }),
     }
 }

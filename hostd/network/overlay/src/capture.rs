@@ -11,7 +11,7 @@ use nix::sys::time::TimeVal;
 use pnet_base::MacAddr;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
 
-use crate::error::{During, Result};
+use crate::error::{OperationContext, Result};
 use crate::namespace::Namespace;
 use crate::{packet, tap};
 

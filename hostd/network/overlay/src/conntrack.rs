@@ -10,7 +10,7 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessa
 use rtnetlink::sys::protocols::NETLINK_NETFILTER;
 use statemachine::network::IpProtocol;
 
-use crate::error::{During, Result, unless};
+use crate::error::{OperationContext, Result, unless};
 use crate::netlink::Netlink;
 
 /// A TCP connection or a UDP flow over IPv4.

@@ -41,12 +41,12 @@ impl Error {
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
 
-pub(crate) trait During<T> {
+pub(crate) trait OperationContext<T> {
     /// Names the failed operation, as the rest of the sentence "cannot ...".
     fn during(self, operation: impl Into<String>) -> Result<T>;
 }
 
-impl<T, E: Into<io::Error>> During<T> for std::result::Result<T, E> {
+impl<T, E: Into<io::Error>> OperationContext<T> for std::result::Result<T, E> {
     fn during(self, operation: impl Into<String>) -> Result<T> {
         self.map_err(|error| Error::System { operation: operation.into(), source: error.into() })
     }

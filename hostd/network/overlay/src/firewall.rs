@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use ipnet::Ipv4Net;
 use statemachine::network::HostPort;
 
-use crate::error::{During, Result};
+use crate::error::{OperationContext, Result};
 use crate::host::{HostNetwork, UPLINK_PREFIX};
 use crate::namespace::{is_enabled, set_sysctl};
 use crate::network::TRANSIT;

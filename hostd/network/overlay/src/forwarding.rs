@@ -12,7 +12,7 @@ use rtnetlink::packet_route::neighbour::{
 };
 use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage as Message};
 
-use crate::error::{During, Result, unless};
+use crate::error::{OperationContext, Result, unless};
 use crate::links::Links;
 
 /// `device` is an interface index.

@@ -11,7 +11,7 @@ use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, 
 use rtnetlink::{LinkBridge, LinkVeth, LinkVxlan, LinkWireguard, RouteMessageBuilder};
 use statemachine::network::{Infrastructure, Network};
 
-use crate::error::{During, Result};
+use crate::error::{OperationContext, Result};
 use crate::links::Links;
 use crate::namespace::on_new_thread;
 use crate::underlay::VXLAN_BYTES;

@@ -17,7 +17,7 @@ use rtnetlink::sys::protocols::NETLINK_ROUTE;
 use rtnetlink::{AddressMessageBuilder, LinkBridgeVlan, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder};
 use statemachine::network::VlanRange;
 
-use crate::error::{During, Error, Result, unless};
+use crate::error::{Error, OperationContext, Result, unless};
 use crate::netlink::Netlink;
 
 pub(crate) struct Links(pub(crate) Netlink);

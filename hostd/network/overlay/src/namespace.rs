@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 
-use crate::error::{During, Result, unless};
+use crate::error::{OperationContext, Result, unless};
 
 /// `NSFS_MAGIC` in linux/magic.h.
 const NAMESPACE_FILE_SYSTEM: i64 = 0x6e73_6673;

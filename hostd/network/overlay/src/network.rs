@@ -13,7 +13,7 @@ use rtnetlink::{LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth};
 use statemachine::HostId;
 use statemachine::network::{Change, Entry, HostPlan, Network, floating_mac, gateway_mac};
 
-use crate::error::{During, Result};
+use crate::error::{OperationContext, Result};
 use crate::floating::{self, Side};
 use crate::forwarding::{self, Forward};
 use crate::host::UPLINK_PREFIX;

@@ -7,7 +7,7 @@ use rtnetlink::sys::Socket;
 use rtnetlink::sys::protocols::NETLINK_NETFILTER;
 use serde_json::Value;
 
-use crate::error::{During, Error, Result};
+use crate::error::{Error, OperationContext, Result};
 use crate::program;
 
 /// `NFNLGRP_NFTABLES` in linux/netfilter/nfnetlink.h.

@@ -10,7 +10,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with, 
 use statemachine::HostId;
 use statemachine::network::OverlayStatus;
 
-use crate::error::{During, Result};
+use crate::error::{OperationContext, Result};
 use crate::namespace::Namespace;
 
 /// The rounds in a row without a response that make a peer unreachable.

@@ -3,7 +3,7 @@
 use std::io;
 use std::process::{Command, Output};
 
-use crate::error::{During, Error, Result};
+use crate::error::{Error, OperationContext, Result};
 
 /// `None` if the program is not installed.
 pub(crate) fn run(program: &str, arguments: &[&str], input: &str) -> Result<Option<Output>> {

@@ -14,7 +14,7 @@ use statemachine::state::{Liveness, Nic};
 use statemachine::{HostId, State, VmId};
 
 use crate::denied::{self, ServerAddresses};
-use crate::error::{During, Error, Result};
+use crate::error::{Error, OperationContext, Result};
 use crate::firewall::{self, Firewall};
 use crate::floating::{self, FloatingIps};
 use crate::host::{HostNetwork, check_support};

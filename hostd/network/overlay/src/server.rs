@@ -18,7 +18,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use rustix::process::{Pid, Signal, kill_process};
 use statemachine::network::{Entry, Network, dns_names, gateway_mac};
 
-use crate::error::{During, Error, Result, unless};
+use crate::error::{Error, OperationContext, Result, unless};
 use crate::namespace::Namespace;
 use crate::packet;
 use crate::rules::BRIDGE;

@@ -13,7 +13,7 @@ use netlink_packet_wireguard::{
 };
 use rtnetlink::sys::protocols::NETLINK_GENERIC;
 
-use crate::error::{During, Error, Result};
+use crate::error::{Error, OperationContext, Result};
 use crate::netlink::Netlink;
 
 pub(crate) type Key = [u8; 32];

@@ -22,17 +22,23 @@ impl Clocks {
         Clocks { leader, ahead_ms: i64::try_from(ahead).unwrap_or(if ahead > 0 { i64::MAX } else { i64::MIN }) }
     }
 
-    pub fn apart_ms(&self) -> u64 {
+    pub fn skew_ms(&self) -> u64 {
         self.ahead_ms.unsigned_abs()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `skew_ms`")]
+    pub fn apart_ms(&self) -> u64 {
+        self.skew_ms()
     }
 
     /// The alarm for excessive skew, with both times and the fix. `now_ms` is this host's wall clock.
     pub fn alarm(&self, now_ms: u64) -> Option<Message> {
-        if self.apart_ms() < ALARM_MS {
+        if self.skew_ms() < ALARM_MS {
             return None;
         }
         let direction = if self.ahead_ms > 0 { "behind" } else { "ahead of" };
-        let skew = SignedDuration::from_secs((self.apart_ms() / 1000).cast_signed());
+        let skew = SignedDuration::from_secs((self.skew_ms() / 1000).cast_signed());
         let second = |ms: u64| time::of_ms(ms / 1000 * 1000);
         let (here, there) = (second(now_ms), second(now_ms.saturating_add_signed(self.ahead_ms)));
         let text = format!(

@@ -17,12 +17,12 @@ const EXPIRY_ALARM_MS: u64 = 30 * DAY_MS;
 /// This host's certificates and the result of the last renewal check.
 pub struct Certificates {
     directory: PathBuf,
-    now: Mutex<Current>,
+    now: Mutex<CertificateState>,
     /// Serializes renewal checks, because two concurrent ones would get two certificates.
     pub(crate) turn: tokio::sync::Mutex<()>,
 }
 
-struct Current {
+struct CertificateState {
     identity: Identity,
     /// `None` on the leader, and before the leader's first response.
     clocks: Option<Clocks>,
@@ -34,12 +34,12 @@ impl Certificates {
     pub fn new(directory: PathBuf, identity: Identity) -> Certificates {
         Certificates {
             directory,
-            now: Mutex::new(Current { identity, clocks: None, last_error: None }),
+            now: Mutex::new(CertificateState { identity, clocks: None, last_error: None }),
             turn: tokio::sync::Mutex::default(),
         }
     }
 
-    fn now(&self) -> MutexGuard<'_, Current> {
+    fn now(&self) -> MutexGuard<'_, CertificateState> {
         self.now.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -19,11 +19,11 @@ use std::time::Duration;
 use consensus::decider::ProposeError;
 use consensus::store::event_store::EventStore;
 use futures::FutureExt;
-use statemachine::command::{Command, Placing};
+use statemachine::command::{Command, PlacementCommand};
 use statemachine::fold::{Answer, Fold};
 use statemachine::ids::{HostId, VmId};
 use statemachine::planner;
-use statemachine::state::{Administrative, HostUsage, Liveness, Migration};
+use statemachine::state::{AdministrativeState, HostUsage, Liveness, Migration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -86,8 +86,8 @@ impl PlacementErrors {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    fn record(&self, placing: Option<Placing>, outcome: &Result<Answer, ProposeError>) {
-        let Some(Placing::Place { vm }) = placing else { return };
+    fn record(&self, placing: Option<PlacementCommand>, outcome: &Result<Answer, ProposeError>) {
+        let Some(PlacementCommand::Place { vm }) = placing else { return };
         let mut placement_errors = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match outcome {
             Err(ProposeError::Rejected(why)) => drop(placement_errors.insert(vm, why.to_string())),
@@ -161,7 +161,7 @@ struct Planner {
     migrations: Proposer,
     grants: Arc<Grants>,
     placement_errors: Arc<PlacementErrors>,
-    resources: Vec<(HostId, Liveness, Administrative, HostUsage)>,
+    resources: Vec<(HostId, Liveness, AdministrativeState, HostUsage)>,
 }
 
 impl Planner {
@@ -175,7 +175,7 @@ impl Planner {
         let Some(ready) = self.ready_commands() else { return Ok(Pass::Skipped) };
         let proposals = self.commands.propose(ready).await;
         for proposal in &proposals {
-            self.placement_errors.record(Placing::of(&proposal.command), &proposal.result);
+            self.placement_errors.record(PlacementCommand::of(&proposal.command), &proposal.result);
         }
         require_decided(&proposals)
     }
@@ -224,14 +224,15 @@ async fn balance(proposer: &Proposer, cooldowns: &mut BTreeMap<VmId, Instant>) -
         if migrations.is_empty() || proposer.cluster.leadership().borrow().ready_session().is_none() {
             break;
         }
-        cooldowns.extend(migrations.iter().filter_map(Placing::of).map(|placing| (placing.vm(), Instant::now())));
+        cooldowns
+            .extend(migrations.iter().filter_map(PlacementCommand::of).map(|placing| (placing.vm(), Instant::now())));
         require_decided(&proposer.propose(migrations).await)?;
     }
     Ok(Pass::Done)
 }
 
 /// The host properties that placement depends on.
-fn resources_of(fold: &Fold) -> Vec<(HostId, Liveness, Administrative, HostUsage)> {
+fn resources_of(fold: &Fold) -> Vec<(HostId, Liveness, AdministrativeState, HostUsage)> {
     let hosts = fold.state.hosts.iter();
     hosts.map(|(id, host)| (*id, host.liveness, host.administrative, host.usage)).collect()
 }
@@ -265,7 +266,8 @@ async fn trim_events(proposer: &Proposer, events: &EventStore, retention: &Reten
 async fn release_spm(cluster: &dyn Cluster) -> PassResult {
     let (own, fold) = (cluster.host(), cluster.fold());
     let state = &fold.state;
-    let in_maintenance = state.hosts.get(&own).is_some_and(|host| host.administrative == Administrative::Maintenance);
+    let in_maintenance =
+        state.hosts.get(&own).is_some_and(|host| host.administrative == AdministrativeState::Maintenance);
     let mut outcome = Ok(Pass::Done);
     if in_maintenance || state.shutdowns.contains(&own) || state.lacks_storage(own).is_some() {
         for (&data_center, known) in state.data_centers.iter() {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::DutyCounters;
 use super::backoff::Backoff;
 use crate::cluster::Cluster;
-use crate::placing::{self, Silent};
+use crate::placing::{self, UnresponsiveHosts};
 
 pub struct Proposal {
     pub command: Command,
@@ -38,7 +38,7 @@ impl Proposer {
 
     /// Proposes the commands in sequence, with the preflight checks of those that place a VM.
     pub async fn propose(&self, commands: Vec<Command>) -> Vec<Proposal> {
-        let (own, mut silent, mut proposals) = (self.cluster.host(), Silent::new(), Vec::new());
+        let (own, mut silent, mut proposals) = (self.cluster.host(), UnresponsiveHosts::new(), Vec::new());
         for command in commands {
             let checked = placing::considered(self.cluster.as_ref(), command.clone(), &mut silent).await;
             self.counters.issued.fetch_add(1, Ordering::Relaxed);

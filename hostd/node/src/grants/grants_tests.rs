@@ -18,10 +18,10 @@ fn beat(host: HostId, boot: BootId) -> Heartbeat {
     }
 }
 
-async fn request_grant(grants: &Grants, from: HostId, heartbeat: &Heartbeat) -> Result<Grant, Refusal> {
-    match GrantAnswer::decode(&grants.handle(from, heartbeat.encode()).await).expect("a valid response") {
-        GrantAnswer::Granted(grant) => Ok(grant),
-        GrantAnswer::Refused(refusal) => Err(refusal),
+async fn request_grant(grants: &Grants, from: HostId, heartbeat: &Heartbeat) -> Result<Grant, GrantRejection> {
+    match GrantResponse::decode(&grants.handle(from, heartbeat.encode()).await).expect("a valid response") {
+        GrantResponse::Granted(grant) => Ok(grant),
+        GrantResponse::Refused(refusal) => Err(refusal),
     }
 }
 
@@ -32,13 +32,13 @@ async fn grants_need_a_quorum_even_for_the_leader_itself() {
     let epochs = [h1, h2].map(|host| site.start(site.define(&format!("vm{host}"), spec(ReleaseClass::Lease)), host));
     let cluster = TestCluster::of(&site, h1);
     let grants = Grants::spawn(Timers::default(), cluster.clone());
-    assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(Refusal::NotLeader));
+    assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(GrantRejection::NotLeader));
     cluster.set_leadership(Leadership::Leading { session: 1, ready: false });
     assert_eq!(grants.leases(), [], "the lease manager has not run yet");
     while grants.leases().is_empty() {
         tokio::task::yield_now().await;
     }
-    assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(Refusal::NotReady));
+    assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(GrantRejection::NotReady));
     cluster.lead(1);
     while !grants.leases().iter().any(|lease| lease.may_be_granted) {
         tokio::task::yield_now().await;
@@ -48,7 +48,7 @@ async fn grants_need_a_quorum_even_for_the_leader_itself() {
         assert_eq!((grant.nonce, grant.epochs), (Nonce(7), vec![epoch]));
     }
     cluster.has_majority.store(false, Ordering::SeqCst);
-    assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(Refusal::NoMajority));
+    assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(GrantRejection::NoMajority));
 }
 
 #[tokio::test]
@@ -58,9 +58,9 @@ async fn a_spoofed_or_malformed_heartbeat_is_rejected() {
     cluster.lead(1);
     let grants = Grants::spawn(Timers::default(), cluster);
     let stolen = beat(site.hosts[0], boot(1));
-    assert_eq!(request_grant(&grants, site.hosts[1], &stolen).await, Err(Refusal::WrongSender));
+    assert_eq!(request_grant(&grants, site.hosts[1], &stolen).await, Err(GrantRejection::WrongSender));
     let response = grants.handle(site.hosts[0], Bytes::from_static(b"\xff\xff\xff")).await;
-    assert_eq!(GrantAnswer::decode(&response).unwrap(), GrantAnswer::Refused(Refusal::Malformed));
+    assert_eq!(GrantResponse::decode(&response).unwrap(), GrantResponse::Refused(GrantRejection::Malformed));
 }
 
 /// On the real clock, a delay of this thread could span both timeouts, and the host would never be suspected.
@@ -81,7 +81,7 @@ async fn a_heartbeat_timeout_is_logged_and_a_heartbeat_recovers_the_host() {
     };
     reaches(h2, Liveness::Suspected).await;
     reaches(h2, Liveness::Unreachable).await;
-    assert_eq!(request_grant(&grants, h2, &beat(h2, boot(2))).await, Err(Refusal::NoGrant));
+    assert_eq!(request_grant(&grants, h2, &beat(h2, boot(2))).await, Err(GrantRejection::NoGrant));
     reaches(h2, Liveness::Alive).await;
     let until = Instant::now() + Duration::from_secs(30);
     while request_grant(&grants, h2, &beat(h2, boot(2))).await.is_err() {

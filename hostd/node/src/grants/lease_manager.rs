@@ -25,12 +25,12 @@ use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, HostId, Seq};
 use statemachine::mutant::{self, Mutant};
 use statemachine::state::{Host, Liveness, MigrationPhase};
-use vmm_control::{MAX_LEASE_NS, QUIET_WITHIN_NS};
+use vmm_control::{MAX_LEASE_NS, QUIESCE_TIMEOUT_NS};
 
-use super::wire::{Grant, Heartbeat, Refusal};
+use super::wire::{Grant, GrantRejection, Heartbeat};
 
 /// A time on this host's monotonic clock, counted from the start of the process.
-pub type Mono = Duration;
+pub type MonotonicTime = Duration;
 
 /// Time from a host's last grant until a power-off by its fence devices is trusted (docs/design/hazards.md, *lying
 /// device*).
@@ -70,12 +70,12 @@ pub struct Round(pub u64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     pub ticket: Ticket,
-    pub outcome: Result<Grant, Refusal>,
+    pub outcome: Result<Grant, GrantRejection>,
 }
 
 /// A liveness change that the leader proposes for a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Word {
+pub enum LivenessChange {
     Suspect,
     Lost,
     Recover,
@@ -86,13 +86,13 @@ pub enum Word {
     },
 }
 
-impl Word {
+impl LivenessChange {
     pub fn command(self, host: HostId) -> Command {
         match self {
-            Word::Suspect => Command::HostSuspect { host },
-            Word::Lost => Command::HostLost { host },
-            Word::Recover => Command::HostRecover { host },
-            Word::Fence { lost_at, evidence } => Command::HostFence { host, lost_at, evidence },
+            LivenessChange::Suspect => Command::HostSuspect { host },
+            LivenessChange::Lost => Command::HostLost { host },
+            LivenessChange::Recover => Command::HostRecover { host },
+            LivenessChange::Fence { lost_at, evidence } => Command::HostFence { host, lost_at, evidence },
         }
     }
 }
@@ -108,7 +108,7 @@ pub enum Outcome {
 }
 
 #[derive(Debug, Clone)]
-struct Waiting {
+struct PendingHeartbeat {
     ticket: Ticket,
     heartbeat: Heartbeat,
 }
@@ -116,12 +116,12 @@ struct Waiting {
 /// The state of a host in this session.
 #[derive(Debug, Clone, Copy, Default)]
 struct HostState {
-    last_heartbeat: Option<Mono>,
-    granted: Option<Mono>,
+    last_heartbeat: Option<MonotonicTime>,
+    granted: Option<MonotonicTime>,
     /// `HostLost` was proposed in this session, and no recovery has been applied since.
     condemned: bool,
-    in_flight: Option<Word>,
-    not_before: Mono,
+    in_flight: Option<LivenessChange>,
+    not_before: MonotonicTime,
     /// The host's wall clock minus the leader's, at the last heartbeat.
     clock_offset_ms: i64,
     /// The latest epoch for which a round started early.
@@ -132,13 +132,13 @@ struct HostState {
 struct Session {
     number: u64,
     ready: bool,
-    since: Mono,
+    since: MonotonicTime,
     hosts: BTreeMap<HostId, HostState>,
     /// At most one per host, so bounded by the hosts that hold a certificate.
-    waiting: BTreeMap<HostId, Waiting>,
+    waiting: BTreeMap<HostId, PendingHeartbeat>,
     /// The round in progress and the heartbeats that it serves.
-    round: Option<(Round, BTreeMap<HostId, Waiting>)>,
-    last_round: Option<Mono>,
+    round: Option<(Round, BTreeMap<HostId, PendingHeartbeat>)>,
+    last_round: Option<MonotonicTime>,
 }
 
 #[derive(Debug, Clone)]
@@ -175,7 +175,7 @@ impl LeaseManager {
 
     /// Notes that this host is the leader in session `number`. A new session starts with empty state. Returns
     /// rejections for the heartbeats of the previous session.
-    pub fn lead(&mut self, number: u64, ready: bool, now: Mono) -> Vec<Verdict> {
+    pub fn lead(&mut self, number: u64, ready: bool, now: MonotonicTime) -> Vec<Verdict> {
         if let Some(session) = self.session.as_mut().filter(|session| session.number == number) {
             session.ready = ready;
             return Vec::new();
@@ -197,7 +197,10 @@ impl LeaseManager {
     pub fn follow(&mut self) -> Vec<Verdict> {
         let Some(session) = self.session.take() else { return Vec::new() };
         let in_round = session.round.into_iter().flat_map(|(_, served)| served.into_values());
-        in_round.chain(session.waiting.into_values()).map(|waiting| reject(&waiting, Refusal::NotLeader)).collect()
+        in_round
+            .chain(session.waiting.into_values())
+            .map(|waiting| reject(&waiting, GrantRejection::NotLeader))
+            .collect()
     }
 
     pub fn leads(&self) -> Option<u64> {
@@ -206,21 +209,21 @@ impl LeaseManager {
 
     /// Queues a heartbeat that arrived at `now`, at `wall_ms` on the leader's wall clock. Returns the immediate
     /// rejections; a grant comes from a later [`Self::end_round`].
-    pub fn heartbeat(&mut self, heartbeat: Heartbeat, now: Mono, wall_ms: u64) -> (Ticket, Vec<Verdict>) {
+    pub fn heartbeat(&mut self, heartbeat: Heartbeat, now: MonotonicTime, wall_ms: u64) -> (Ticket, Vec<Verdict>) {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
-        let waiting = Waiting { ticket, heartbeat };
+        let waiting = PendingHeartbeat { ticket, heartbeat };
         let Some(session) = &mut self.session else {
-            return (ticket, vec![reject(&waiting, Refusal::NotLeader)]);
+            return (ticket, vec![reject(&waiting, GrantRejection::NotLeader)]);
         };
         let known = session.hosts.entry(waiting.heartbeat.host).or_default();
         known.last_heartbeat = Some(now);
         known.clock_offset_ms = (i128::from(waiting.heartbeat.wall_ms) - i128::from(wall_ms)) as i64;
         if !session.ready {
-            return (ticket, vec![reject(&waiting, Refusal::NotReady)]);
+            return (ticket, vec![reject(&waiting, GrantRejection::NotReady)]);
         }
         let replaced = session.waiting.insert(waiting.heartbeat.host, waiting);
-        (ticket, replaced.iter().map(|older| reject(older, Refusal::Superseded)).collect())
+        (ticket, replaced.iter().map(|older| reject(older, GrantRejection::Superseded)).collect())
     }
 
     /// Lets the next round start immediately if a migrated guest is paused until a waiting heartbeat gets its grant.
@@ -236,16 +239,16 @@ impl LeaseManager {
     }
 
     /// When the next round may start. `None` while no heartbeat is waiting or a round is in progress.
-    pub fn next_round_at(&self) -> Option<Mono> {
+    pub fn next_round_at(&self) -> Option<MonotonicTime> {
         let session = self.session.as_ref().filter(|session| session.ready)?;
         if session.waiting.is_empty() || session.round.is_some() {
             return None;
         }
-        Some(session.last_round.map_or(Mono::ZERO, |last| last + self.timers.round_every))
+        Some(session.last_round.map_or(MonotonicTime::ZERO, |last| last + self.timers.round_every))
     }
 
     /// Starts a round for all waiting heartbeats, if one is due. The caller starts the ReadIndex *after* this call.
-    pub fn begin_round(&mut self, now: Mono) -> Option<(Round, u64)> {
+    pub fn begin_round(&mut self, now: MonotonicTime) -> Option<(Round, u64)> {
         if self.next_round_at().is_none_or(|at| now < at) {
             return None;
         }
@@ -259,7 +262,7 @@ impl LeaseManager {
 
     /// Ends a round. `read` is the seq that the ReadIndex confirmed, or `None` if it failed. `fold` is this host's
     /// applied state, read after the round ended.
-    pub fn end_round(&mut self, round: Round, read: Option<Seq>, fold: &Fold, now: Mono) -> Vec<Verdict> {
+    pub fn end_round(&mut self, round: Round, read: Option<Seq>, fold: &Fold, now: MonotonicTime) -> Vec<Verdict> {
         let Some(session) = &mut self.session else { return Vec::new() };
         let Some((_, served)) = session.round.take_if(|(current, _)| *current == round) else { return Vec::new() };
         let proven = session.ready && read.is_some_and(|read| fold.head.seq >= read);
@@ -283,7 +286,7 @@ impl LeaseManager {
     }
 
     /// Returns the liveness changes that are due. Each stays in flight until [`Self::settle`].
-    pub fn due(&mut self, fold: &Fold, now: Mono) -> Vec<(HostId, Word)> {
+    pub fn due(&mut self, fold: &Fold, now: MonotonicTime) -> Vec<(HostId, LivenessChange)> {
         let timers = self.timers;
         let Some(session) = self.session.as_mut().filter(|session| session.ready) else { return Vec::new() };
         let mut due = Vec::new();
@@ -297,7 +300,7 @@ impl LeaseManager {
             let change = change(seen.liveness, known, silent, &timers);
             let Some(change) = change.or_else(|| fence(fold, *host, seen, ungranted)) else { continue };
             // Stop grants before proposing, whatever the proposal's outcome.
-            known.condemned |= change == Word::Lost;
+            known.condemned |= change == LivenessChange::Lost;
             known.in_flight = Some(change);
             due.push((*host, change));
         }
@@ -305,7 +308,7 @@ impl LeaseManager {
     }
 
     /// Completes an in-flight proposal. `fold` is the applied state, read after the outcome arrived.
-    pub fn settle(&mut self, host: HostId, change: Word, outcome: Outcome, fold: &Fold, now: Mono) {
+    pub fn settle(&mut self, host: HostId, change: LivenessChange, outcome: Outcome, fold: &Fold, now: MonotonicTime) {
         let Some(session) = &mut self.session else { return };
         let Some(known) = session.hosts.get_mut(&host).filter(|known| known.in_flight == Some(change)) else { return };
         known.in_flight = None;
@@ -315,7 +318,7 @@ impl LeaseManager {
         };
         // Only one proposal per host is in flight, so no `HostLost` can commit after this recovery.
         let alive = fold.state.hosts.get(&host).is_some_and(|host| host.liveness == Liveness::Alive);
-        if change == Word::Recover && fold.head.seq >= seq && alive {
+        if change == LivenessChange::Recover && fold.head.seq >= seq && alive {
             known.condemned = false;
         }
     }
@@ -330,7 +333,7 @@ impl LeaseManager {
         session.and_then(|session| session.hosts.get(&host)).is_some_and(|known| known.last_heartbeat.is_some())
     }
 
-    pub fn leases(&self, fold: &Fold, now: Mono) -> Vec<HostLease> {
+    pub fn leases(&self, fold: &Fold, now: MonotonicTime) -> Vec<HostLease> {
         let Some(session) = &self.session else { return Vec::new() };
         let lease = |host: &HostId| {
             let known = session.hosts.get(host).copied().unwrap_or_default();
@@ -346,12 +349,16 @@ impl LeaseManager {
 
     /// The offset in milliseconds of this leader's wall clock from the median of the hosts with recent heartbeats, and
     /// the host nearest to that median. `None` with fewer than three clocks, because two do not show which is wrong.
-    pub fn clock_error(&self, now: Mono) -> Option<(i64, HostId)> {
+    pub fn clock_error(&self, now: MonotonicTime) -> Option<(i64, HostId)> {
         self.clock_error_among(now, |_| true)
     }
 
     /// [`Self::clock_error`], with the nearest of the hosts that `may_lead`.
-    pub(crate) fn clock_error_among(&self, now: Mono, may_lead: impl Fn(HostId) -> bool) -> Option<(i64, HostId)> {
+    pub(crate) fn clock_error_among(
+        &self,
+        now: MonotonicTime,
+        may_lead: impl Fn(HostId) -> bool,
+    ) -> Option<(i64, HostId)> {
         let session = self.session.as_ref()?;
         let fresh = |known: &&HostState| {
             known.last_heartbeat.is_some_and(|last_heartbeat| now.saturating_sub(last_heartbeat) < self.timers.suspect)
@@ -379,19 +386,25 @@ impl Session {
         condemned || fold.state.hosts.get(&host).is_none_or(|host| host.liveness == Liveness::Unreachable)
     }
 
-    fn grant_or_reject(&mut self, waiting: &Waiting, proven: bool, fold: &Fold, now: Mono) -> Verdict {
+    fn grant_or_reject(
+        &mut self,
+        waiting: &PendingHeartbeat,
+        proven: bool,
+        fold: &Fold,
+        now: MonotonicTime,
+    ) -> Verdict {
         let Heartbeat { host, boot, nonce, .. } = waiting.heartbeat;
         if fold.state.removed_hosts.contains(&host) {
-            return reject(waiting, Refusal::Removed);
+            return reject(waiting, GrantRejection::Removed);
         }
         if !proven {
-            return reject(waiting, Refusal::NoMajority);
+            return reject(waiting, GrantRejection::NoMajority);
         }
         if !fold.state.hosts.contains(&host) {
-            return reject(waiting, Refusal::Unknown);
+            return reject(waiting, GrantRejection::Unknown);
         }
         if self.in_no_grant(host, fold) {
-            return reject(waiting, Refusal::NoGrant);
+            return reject(waiting, GrantRejection::NoGrant);
         }
         self.hosts.entry(host).or_default().granted = Some(now);
         let permits = fold.state.permits_on(host).filter(|(_, _, permit)| permit.boot == boot);
@@ -401,44 +414,44 @@ impl Session {
     }
 }
 
-fn reject(waiting: &Waiting, why: Refusal) -> Verdict {
+fn reject(waiting: &PendingHeartbeat, why: GrantRejection) -> Verdict {
     Verdict { ticket: waiting.ticket, outcome: Err(why) }
 }
 
 /// The liveness change, if any, that the time since the last heartbeat requires.
-fn change(liveness: Liveness, known: &HostState, silent: Duration, timers: &Timers) -> Option<Word> {
+fn change(liveness: Liveness, known: &HostState, silent: Duration, timers: &Timers) -> Option<LivenessChange> {
     let quiet = silent >= timers.suspect;
     let lost = silent >= timers.lost;
     match liveness {
         // The host has never reported, so it runs no guests and nothing depends on it.
         Liveness::New => None,
-        Liveness::Alive if lost => Some(Word::Lost),
-        Liveness::Alive if quiet => Some(Word::Suspect),
-        Liveness::Alive => known.condemned.then_some(Word::Recover),
-        Liveness::Suspected if lost => Some(Word::Lost),
+        Liveness::Alive if lost => Some(LivenessChange::Lost),
+        Liveness::Alive if quiet => Some(LivenessChange::Suspect),
+        Liveness::Alive => known.condemned.then_some(LivenessChange::Recover),
+        Liveness::Suspected if lost => Some(LivenessChange::Lost),
         Liveness::Suspected if quiet => None,
         Liveness::Unreachable if quiet => None,
         // Require an actual heartbeat, because `silent` is also short right after an election.
-        Liveness::Suspected | Liveness::Unreachable => known.last_heartbeat.map(|_| Word::Recover),
+        Liveness::Suspected | Liveness::Unreachable => known.last_heartbeat.map(|_| LivenessChange::Recover),
     }
 }
 
 /// The fence proposal, if any, for a host that has had no grant for `ungranted`. Evidence that is already in the log
 /// needs no further wait.
-fn fence(fold: &Fold, id: HostId, host: &Host, ungranted: Duration) -> Option<Word> {
+fn fence(fold: &Fold, id: HostId, host: &Host, ungranted: Duration) -> Option<LivenessChange> {
     let (loss, evidence) = fencing::wanted(&fold.state, id)?;
     // A fence device may report a false power-off, so wait until at least the vCPUs have stopped.
-    let after = if evidence == ReleaseEvidence::Power { POWER_FENCE_DELAY } else { quiet_after(host) };
+    let after = if evidence == ReleaseEvidence::Power { POWER_FENCE_DELAY } else { lease_fencing_delay(host) };
     let trusted = evidence == ReleaseEvidence::Power && mutant::is_on(Mutant::DeviceBelievedAtOnce);
     let is_over = ungranted >= after || trusted || mutant::is_on(Mutant::FencedWithinLease);
-    (loss.evidence == Some(evidence) || is_over).then_some(Word::Fence { lost_at: loss.at, evidence })
+    (loss.evidence == Some(evidence) || is_over).then_some(LivenessChange::Fence { lost_at: loss.at, evidence })
 }
 
 /// Time from a host's last grant until none of its leased guests can write: the lease expires, then disk I/O drains or
 /// the watchdog resets the host (docs/design/hazards.md, *late write*).
-pub fn quiet_after(host: &Host) -> Duration {
+pub fn lease_fencing_delay(host: &Host) -> Duration {
     let watchdog = Duration::from_millis(host.facts.watchdog_timeout_ms.unwrap_or(0).into());
-    Duration::from_nanos(MAX_LEASE_NS + QUIET_WITHIN_NS) + watchdog + MARGIN
+    Duration::from_nanos(MAX_LEASE_NS + QUIESCE_TIMEOUT_NS) + watchdog + MARGIN
 }
 
 #[doc(hidden)]
@@ -448,3 +461,15 @@ pub use self::LeaseManager as Keeper;
 #[cfg(test)]
 #[path = "lease_manager_tests.rs"]
 mod tests;
+
+#[doc(hidden)]
+#[deprecated(note = "use `MonotonicTime`")]
+pub use self::MonotonicTime as Mono;
+
+#[doc(hidden)]
+#[deprecated(note = "use `LivenessChange`")]
+pub use self::LivenessChange as Word;
+
+#[doc(hidden)]
+#[deprecated(note = "use `lease_fencing_delay`")]
+pub use self::lease_fencing_delay as quiet_after;

@@ -8,7 +8,7 @@ use super::super::wire::Nonce;
 use super::*;
 use crate::test_site::{Site, boot, spec};
 
-fn secs(s: u64) -> Mono {
+fn secs(s: u64) -> MonotonicTime {
     Duration::from_secs(s)
 }
 
@@ -31,7 +31,7 @@ fn leading() -> LeaseManager {
     manager
 }
 
-fn run_round(manager: &mut LeaseManager, site: &Site, now: Mono) -> Vec<Result<Grant, Refusal>> {
+fn run_round(manager: &mut LeaseManager, site: &Site, now: MonotonicTime) -> Vec<Result<Grant, GrantRejection>> {
     let (round, _) = manager.begin_round(now).expect("a round is due");
     let fold = site.now();
     manager.end_round(round, Some(fold.head.seq), &fold, now).into_iter().map(|verdict| verdict.outcome).collect()
@@ -98,7 +98,7 @@ fn a_round_that_proved_nothing_or_is_ahead_of_applied_state_grants_nothing() {
         manager.heartbeat(beat(site.hosts[0], boot(1)), secs(101), 0);
         let (round, _) = manager.begin_round(secs(101)).unwrap();
         let verdicts = manager.end_round(round, read, &fold, secs(101));
-        assert_eq!(verdicts[0].outcome, Err(Refusal::NoMajority));
+        assert_eq!(verdicts[0].outcome, Err(GrantRejection::NoMajority));
     }
 }
 
@@ -109,13 +109,13 @@ fn a_leader_grants_nothing_before_its_barrier_and_nothing_in_the_name_of_an_earl
     let fold = site.now();
     let mut manager = LeaseManager::new(Timers::default());
     let rejection = |verdicts: Vec<Verdict>| verdicts[0].outcome.clone().unwrap_err();
-    assert_eq!(rejection(manager.heartbeat(beat(host, boot(1)), secs(1), 0).1), Refusal::NotLeader);
+    assert_eq!(rejection(manager.heartbeat(beat(host, boot(1)), secs(1), 0).1), GrantRejection::NotLeader);
     manager.lead(1, false, secs(1));
-    assert_eq!(rejection(manager.heartbeat(beat(host, boot(1)), secs(1), 0).1), Refusal::NotReady);
+    assert_eq!(rejection(manager.heartbeat(beat(host, boot(1)), secs(1), 0).1), GrantRejection::NotReady);
     manager.lead(1, true, secs(2));
     manager.heartbeat(beat(host, boot(1)), secs(2), 0);
     let (round, _) = manager.begin_round(secs(2)).unwrap();
-    assert_eq!(rejection(manager.lead(2, true, secs(3))), Refusal::NotLeader, "waiting heartbeats are rejected");
+    assert_eq!(rejection(manager.lead(2, true, secs(3))), GrantRejection::NotLeader, "waiting heartbeats are rejected");
     assert_eq!(manager.end_round(round, Some(fold.head.seq), &fold, secs(3)), [], "the round died with its session");
 }
 
@@ -123,13 +123,13 @@ fn a_leader_grants_nothing_before_its_barrier_and_nothing_in_the_name_of_an_earl
 fn a_new_leader_recovers_an_unreachable_host_only_after_a_heartbeat() {
     let site = Site::with_hosts(2);
     let lost = site.hosts[1];
-    site.duty(Word::Lost.command(lost));
+    site.duty(LivenessChange::Lost.command(lost));
     let mut manager = leading();
     let of_lost =
         |manager: &mut LeaseManager, now| manager.due(&site.now(), now).into_iter().find(|(host, _)| *host == lost);
     assert_eq!(of_lost(&mut manager, secs(100)), None);
     manager.heartbeat(beat(lost, boot(2)), secs(101), 0);
-    assert_eq!(of_lost(&mut manager, secs(101)), Some((lost, Word::Recover)));
+    assert_eq!(of_lost(&mut manager, secs(101)), Some((lost, LivenessChange::Recover)));
 }
 
 #[test]
@@ -141,26 +141,26 @@ fn a_silent_host_is_suspected_then_lost_and_returns_by_an_applied_recovery() {
     manager.heartbeat(beat(h1, boot(1)), now, 0);
     assert_eq!(manager.due(&site.now(), now), [], "the timeout counts from the election, 4 s ago");
     now = secs(105);
-    assert_eq!(manager.due(&site.now(), now), [(h2, Word::Suspect)]);
+    assert_eq!(manager.due(&site.now(), now), [(h2, LivenessChange::Suspect)]);
     assert_eq!(manager.due(&site.now(), now), [], "only one proposal per host is in flight");
-    let seq = site.duty(Word::Suspect.command(h2)).seq;
-    manager.settle(h2, Word::Suspect, Outcome::Settled(seq), &site.now(), now);
+    let seq = site.duty(LivenessChange::Suspect.command(h2)).seq;
+    manager.settle(h2, LivenessChange::Suspect, Outcome::Settled(seq), &site.now(), now);
     assert!(!manager.in_no_grant(h2, &site.now()), "a suspected host still gets grants");
 
     now = secs(110);
     manager.heartbeat(beat(h1, boot(1)), now, 0);
-    assert_eq!(manager.due(&site.now(), now), [(h2, Word::Lost)]);
+    assert_eq!(manager.due(&site.now(), now), [(h2, LivenessChange::Lost)]);
     // The network heals in the very moment of the proposal.
     manager.heartbeat(beat(h2, boot(2)), now, 0);
     let verdicts = run_round(&mut manager, &site, now);
-    assert_eq!(verdicts[1], Err(Refusal::NoGrant), "although it is only suspected in the applied state");
+    assert_eq!(verdicts[1], Err(GrantRejection::NoGrant), "although it is only suspected in the applied state");
 
-    let seq = site.duty(Word::Lost.command(h2)).seq;
-    manager.settle(h2, Word::Lost, Outcome::Settled(seq), &site.now(), now);
-    assert_eq!(manager.due(&site.now(), now), [(h2, Word::Recover)], "it sent a heartbeat");
+    let seq = site.duty(LivenessChange::Lost.command(h2)).seq;
+    manager.settle(h2, LivenessChange::Lost, Outcome::Settled(seq), &site.now(), now);
+    assert_eq!(manager.due(&site.now(), now), [(h2, LivenessChange::Recover)], "it sent a heartbeat");
     assert!(manager.in_no_grant(h2, &site.now()));
-    let seq = site.duty(Word::Recover.command(h2)).seq;
-    manager.settle(h2, Word::Recover, Outcome::Settled(seq), &site.now(), now);
+    let seq = site.duty(LivenessChange::Recover.command(h2)).seq;
+    manager.settle(h2, LivenessChange::Recover, Outcome::Settled(seq), &site.now(), now);
     assert!(!manager.in_no_grant(h2, &site.now()));
 }
 
@@ -173,7 +173,7 @@ fn an_unreachable_host_is_fenced_after_its_last_lease_and_watchdog_expire() {
     let mut manager = leading();
     manager.heartbeat(beat(h2, boot(2)), secs(101), 0);
     run_round(&mut manager, &site, secs(101));
-    let lost_at = site.duty(Word::Lost.command(h2)).seq;
+    let lost_at = site.duty(LivenessChange::Lost.command(h2)).seq;
     let evidence = ReleaseEvidence::Lease;
     // 12.5 s of lease, 5 s for its disks, 10 s for the watchdog, and a margin of 2 s.
     let over = secs(101) + Duration::from_millis(29_500);
@@ -184,15 +184,15 @@ fn an_unreachable_host_is_fenced_after_its_last_lease_and_watchdog_expire() {
         manager.due(&site.now(), now)
     };
     assert_eq!(changes(&mut manager, over - Duration::from_millis(1)), []);
-    assert_eq!(changes(&mut manager, over), [(h2, Word::Fence { lost_at, evidence })]);
+    assert_eq!(changes(&mut manager, over), [(h2, LivenessChange::Fence { lost_at, evidence })]);
 
     // A new leader does not know what the last one granted.
     let mut manager = LeaseManager::new(Timers::default());
     manager.lead(2, true, over);
     assert_eq!(changes(&mut manager, over + secs(29)), []);
-    assert_eq!(changes(&mut manager, over + secs(30)), [(h2, Word::Fence { lost_at, evidence })]);
-    site.duty(Word::Fence { lost_at, evidence }.command(h2));
-    manager.settle(h2, Word::Fence { lost_at, evidence }, Outcome::Unsettled, &site.now(), over + secs(30));
+    assert_eq!(changes(&mut manager, over + secs(30)), [(h2, LivenessChange::Fence { lost_at, evidence })]);
+    site.duty(LivenessChange::Fence { lost_at, evidence }.command(h2));
+    manager.settle(h2, LivenessChange::Fence { lost_at, evidence }, Outcome::Unsettled, &site.now(), over + secs(30));
     assert_eq!(changes(&mut manager, over + secs(60)), [], "the host has no permits left");
 }
 
@@ -204,7 +204,7 @@ fn a_leader_stall_does_not_count_toward_heartbeat_timeouts() {
     manager.heartbeat(beat(host, boot(1)), secs(103), 0);
     manager.stalled(secs(16));
     assert_eq!(manager.due(&site.now(), secs(120)), [], "one second without a heartbeat, plus a stall of sixteen");
-    assert_eq!(manager.due(&site.now(), secs(124)), [(host, Word::Suspect)]);
+    assert_eq!(manager.due(&site.now(), secs(124)), [(host, LivenessChange::Suspect)]);
 }
 
 #[test]
@@ -213,19 +213,19 @@ fn a_proposal_of_unknown_fate_keeps_the_host_in_no_grant_until_a_recovery_is_app
     let host = site.hosts[0];
     let mut manager = leading();
     let now = secs(110);
-    assert_eq!(manager.due(&site.now(), now), [(host, Word::Lost)]);
-    manager.settle(host, Word::Lost, Outcome::Unsettled, &site.now(), now);
+    assert_eq!(manager.due(&site.now(), now), [(host, LivenessChange::Lost)]);
+    manager.settle(host, LivenessChange::Lost, Outcome::Unsettled, &site.now(), now);
     manager.heartbeat(beat(host, boot(1)), now, 0);
     assert!(manager.in_no_grant(host, &site.now()));
     assert_eq!(manager.due(&site.now(), now), [], "a failed proposal delays the next");
     let now = now + RETRY_DELAY;
     assert_eq!(
         manager.due(&site.now(), now),
-        [(host, Word::Recover)],
+        [(host, LivenessChange::Recover)],
         "even if the host is alive in the applied state"
     );
-    let seq = site.duty(Word::Recover.command(host)).seq;
-    manager.settle(host, Word::Recover, Outcome::Settled(seq), &site.now(), now);
+    let seq = site.duty(LivenessChange::Recover.command(host)).seq;
+    manager.settle(host, LivenessChange::Recover, Outcome::Settled(seq), &site.now(), now);
     assert!(!manager.in_no_grant(host, &site.now()));
 }
 
@@ -233,10 +233,10 @@ fn a_proposal_of_unknown_fate_keeps_the_host_in_no_grant_until_a_recovery_is_app
 fn a_new_leader_rejects_hosts_that_its_predecessor_declared_unreachable() {
     let site = Site::with_hosts(2);
     let host = site.hosts[1];
-    site.duty(Word::Lost.command(host));
+    site.duty(LivenessChange::Lost.command(host));
     let mut manager = leading();
     manager.heartbeat(beat(host, boot(2)), secs(101), 0);
-    assert_eq!(run_round(&mut manager, &site, secs(101)), [Err(Refusal::NoGrant)]);
+    assert_eq!(run_round(&mut manager, &site, secs(101)), [Err(GrantRejection::NoGrant)]);
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn removed_and_unknown_hosts_get_distinct_rejections() {
     let mut manager = leading();
     manager.heartbeat(beat(host, boot(2)), secs(101), 0);
     manager.heartbeat(beat(HostId(999), boot(2)), secs(101), 0);
-    assert_eq!(run_round(&mut manager, &site, secs(101)), [Err(Refusal::Removed), Err(Refusal::Unknown)]);
+    assert_eq!(run_round(&mut manager, &site, secs(101)), [Err(GrantRejection::Removed), Err(GrantRejection::Unknown)]);
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn a_leader_whose_clock_is_off_knows_by_how_much_and_who_is_right() {
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum LeaseManagerInput {
     Wait(u64),
     Beat(usize),
     BeginRound,
@@ -278,16 +278,16 @@ enum Step {
     Late,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = LeaseManagerInput> {
     prop_oneof![
-        4 => (0..4_000u64).prop_map(Step::Wait),
-        6 => (0..3usize).prop_map(Step::Beat),
-        5 => Just(Step::BeginRound),
-        5 => any::<bool>().prop_map(Step::EndRound),
-        3 => Just(Step::Due),
-        3 => any::<bool>().prop_map(Step::Settle),
-        1 => Just(Step::NewSession),
-        1 => Just(Step::Late),
+        4 => (0..4_000u64).prop_map(LeaseManagerInput::Wait),
+        6 => (0..3usize).prop_map(LeaseManagerInput::Beat),
+        5 => Just(LeaseManagerInput::BeginRound),
+        5 => any::<bool>().prop_map(LeaseManagerInput::EndRound),
+        3 => Just(LeaseManagerInput::Due),
+        3 => any::<bool>().prop_map(LeaseManagerInput::Settle),
+        1 => Just(LeaseManagerInput::NewSession),
+        1 => Just(LeaseManagerInput::Late),
     ]
 }
 
@@ -308,25 +308,25 @@ proptest! {
         let mut arrived: BTreeMap<Ticket, (HostId, u64)> = BTreeMap::new();
         let mut clock = 0u64;
         let mut round: Option<(Round, u64)> = None;
-        let mut in_flight: Vec<(HostId, Word)> = Vec::new();
-        let mut given_up: Vec<(HostId, Word)> = Vec::new();
+        let mut in_flight: Vec<(HostId, LivenessChange)> = Vec::new();
+        let mut given_up: Vec<(HostId, LivenessChange)> = Vec::new();
         let mut condemned: BTreeSet<HostId> = BTreeSet::new();
         for step in steps {
             clock += 1;
             match step {
-                Step::Wait(ms) => now += Duration::from_millis(ms),
-                Step::Beat(n) => {
+                LeaseManagerInput::Wait(ms) => now += Duration::from_millis(ms),
+                LeaseManagerInput::Beat(n) => {
                     let (ticket, verdicts) = manager.heartbeat(beat(site.hosts[n], boot(n as u128 + 1)), now, 0);
                     prop_assert!(verdicts.iter().all(|verdict| verdict.outcome.is_err()));
                     arrived.insert(ticket, (site.hosts[n], clock));
                 }
-                Step::BeginRound => {
+                LeaseManagerInput::BeginRound => {
                     if let Some((begun, of)) = manager.begin_round(now) {
                         prop_assert_eq!(of, session);
                         round = Some((begun, clock));
                     }
                 }
-                Step::EndRound(proved) => {
+                LeaseManagerInput::EndRound(proved) => {
                     let Some((ended, began)) = round.take() else { continue };
                     let fold = site.now();
                     for verdict in manager.end_round(ended, proved.then_some(fold.head.seq), &fold, now) {
@@ -340,21 +340,21 @@ proptest! {
                         prop_assert_eq!(grant.epochs, vec![permits[&host]]);
                     }
                 }
-                Step::Due => {
+                LeaseManagerInput::Due => {
                     for (host, change) in manager.due(&site.now(), now) {
-                        if change == Word::Lost {
+                        if change == LivenessChange::Lost {
                             condemned.insert(host);
                         }
                         in_flight.push((host, change));
                     }
                 }
-                Step::Settle(decided) => {
+                LeaseManagerInput::Settle(decided) => {
                     if in_flight.is_empty() { continue }
                     let (host, change) = in_flight.remove(0);
                     if decided {
                         let seq = site.duty(change.command(host)).seq;
                         manager.settle(host, change, Outcome::Settled(seq), &site.now(), now);
-                        if change == Word::Recover {
+                        if change == LivenessChange::Recover {
                             condemned.remove(&host);
                         }
                     } else {
@@ -362,7 +362,7 @@ proptest! {
                         given_up.push((host, change));
                     }
                 }
-                Step::NewSession => {
+                LeaseManagerInput::NewSession => {
                     // The barrier of a session settles whatever its predecessors left.
                     for (host, change) in in_flight.drain(..).chain(given_up.drain(..)) {
                         site.duty(change.command(host));
@@ -371,9 +371,9 @@ proptest! {
                     manager.lead(session, true, now);
                     condemned.clear();
                 }
-                Step::Late => {
+                LeaseManagerInput::Late => {
                     // Only while no later proposal for that host is decided, because the decider preserves order.
-                    let alone = |(host, _): &(HostId, Word)| in_flight.iter().all(|(other, _)| other != host);
+                    let alone = |(host, _): &(HostId, LivenessChange)| in_flight.iter().all(|(other, _)| other != host);
                     if let Some((host, change)) = given_up.pop().filter(alone) {
                         site.duty(change.command(host));
                     }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use consensus::decider::Leadership;
 use consensus::node::PeerHandler;
 use consensus::tasks;
-use consensus::transport::{PeerKind, Refusal as PeerRefusal};
+use consensus::transport::{PeerKind, RequestRejection as PeerRefusal};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use statemachine::command::{Actor, Request};
@@ -27,8 +27,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use self::lease_manager::{HostLease, LeaseManager, Mono, Outcome, Round, Ticket, Timers, Verdict, Word};
-use self::wire::{Grant, GrantAnswer, Heartbeat, Refusal};
+use self::lease_manager::{
+    HostLease, LeaseManager, LivenessChange, MonotonicTime, Outcome, Round, Ticket, Timers, Verdict,
+};
+use self::wire::{Grant, GrantRejection, GrantResponse, Heartbeat};
 use crate::cluster::Cluster;
 use crate::config::Config;
 
@@ -63,7 +65,7 @@ pub struct GrantCounters {
 
 struct Arrival {
     heartbeat: Heartbeat,
-    respond: oneshot::Sender<Result<Grant, Refusal>>,
+    respond: oneshot::Sender<Result<Grant, GrantRejection>>,
 }
 
 /// Handle to this host's lease manager.
@@ -104,24 +106,24 @@ impl Grants {
     pub async fn handle(&self, from: HostId, body: Bytes) -> Bytes {
         let outcome = match Heartbeat::decode(&body) {
             Ok(heartbeat) if heartbeat.host == from => self.request_grant(heartbeat).await,
-            Ok(_) => Err(Refusal::WrongSender),
+            Ok(_) => Err(GrantRejection::WrongSender),
             Err(error) => {
                 tracing::warn!(%from, "cannot decode a heartbeat: {error}");
-                Err(Refusal::Malformed)
+                Err(GrantRejection::Malformed)
             }
         };
         let counter = if outcome.is_ok() { &self.counters.granted } else { &self.counters.refused };
         counter.fetch_add(1, Ordering::Relaxed);
         match outcome {
-            Ok(grant) => GrantAnswer::Granted(grant).encode(),
-            Err(refusal) => GrantAnswer::Refused(refusal).encode(),
+            Ok(grant) => GrantResponse::Granted(grant).encode(),
+            Err(refusal) => GrantResponse::Refused(refusal).encode(),
         }
     }
 
-    async fn request_grant(&self, heartbeat: Heartbeat) -> Result<Grant, Refusal> {
+    async fn request_grant(&self, heartbeat: Heartbeat) -> Result<Grant, GrantRejection> {
         let (respond, response) = oneshot::channel();
-        self.arrivals.try_send(Arrival { heartbeat, respond }).map_err(|_| Refusal::Busy)?;
-        response.await.unwrap_or(Err(Refusal::NotLeader))
+        self.arrivals.try_send(Arrival { heartbeat, respond }).map_err(|_| GrantRejection::Busy)?;
+        response.await.unwrap_or(Err(GrantRejection::NotLeader))
     }
 
     pub fn counters(&self) -> &GrantCounters {
@@ -164,14 +166,14 @@ fn lock(manager: &Mutex<LeaseManager>) -> std::sync::MutexGuard<'_, LeaseManager
     manager.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-type ProposalResult = (HostId, Word, Outcome);
+type ProposalResult = (HostId, LivenessChange, Outcome);
 
 struct Task {
     cluster: Arc<dyn Cluster>,
     manager: Arc<Mutex<LeaseManager>>,
     counters: Arc<GrantCounters>,
     started: Instant,
-    waiting: HashMap<Ticket, oneshot::Sender<Result<Grant, Refusal>>>,
+    waiting: HashMap<Ticket, oneshot::Sender<Result<Grant, GrantRejection>>>,
     rounds: mpsc::Sender<(Round, Option<Seq>)>,
     proposals: mpsc::Sender<ProposalResult>,
     clock_checked_at: Instant,
@@ -218,7 +220,7 @@ impl Task {
         }
     }
 
-    fn now(&self) -> Mono {
+    fn now(&self) -> MonotonicTime {
         self.started.elapsed()
     }
 
@@ -300,21 +302,21 @@ impl Task {
         }
     }
 
-    fn propose(&self, host: HostId, change: Word, fold: &Fold) {
+    fn propose(&self, host: HostId, change: LivenessChange, fold: &Fold) {
         let name = fold.state.hosts.get(&host).map_or_else(String::new, |host| host.name.clone());
         match change {
-            Word::Suspect => tracing::warn!(%host, name, "host missed its heartbeats and is suspected"),
-            Word::Lost => tracing::error!(%host, name, "host heartbeat timed out; the host is unreachable"),
-            Word::Recover => tracing::info!(%host, name, "host is sending heartbeats again"),
-            Word::Fence { evidence, .. } => {
+            LivenessChange::Suspect => tracing::warn!(%host, name, "host missed its heartbeats and is suspected"),
+            LivenessChange::Lost => tracing::error!(%host, name, "host heartbeat timed out; the host is unreachable"),
+            LivenessChange::Recover => tracing::info!(%host, name, "host is sending heartbeats again"),
+            LivenessChange::Fence { evidence, .. } => {
                 tracing::warn!(%host, name, ?evidence, "host is fenced; its VMs may restart elsewhere");
             }
         }
         let counter = match change {
-            Word::Suspect => &self.counters.suspected,
-            Word::Lost => &self.counters.lost,
-            Word::Recover => &self.counters.recovered,
-            Word::Fence { .. } => &self.counters.fenced,
+            LivenessChange::Suspect => &self.counters.suspected,
+            LivenessChange::Lost => &self.counters.lost,
+            LivenessChange::Recover => &self.counters.recovered,
+            LivenessChange::Fence { .. } => &self.counters.fenced,
         };
         counter.fetch_add(1, Ordering::Relaxed);
         let own = self.cluster.host();
@@ -333,7 +335,7 @@ impl Task {
         });
     }
 
-    fn settle(&mut self, host: HostId, change: Word, outcome: Outcome) {
+    fn settle(&mut self, host: HostId, change: LivenessChange, outcome: Outcome) {
         let fold = self.cluster.fold();
         lock(&self.manager).settle(host, change, outcome, &fold, self.now());
     }

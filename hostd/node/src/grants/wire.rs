@@ -49,7 +49,7 @@ pub struct Grant {
 
 /// Why a heartbeat got no grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum GrantRejection {
     #[error("this host is not the leader")]
     NotLeader,
     #[error("the leader has not applied the log of its predecessors yet")]
@@ -75,9 +75,9 @@ pub enum Refusal {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum GrantAnswer {
+pub enum GrantResponse {
     Granted(Grant),
-    Refused(Refusal),
+    Refused(GrantRejection),
 }
 
 impl Heartbeat {
@@ -90,12 +90,12 @@ impl Heartbeat {
     }
 }
 
-impl GrantAnswer {
+impl GrantResponse {
     pub fn encode(&self) -> Bytes {
         codec::encode(self).into()
     }
 
-    pub fn decode(body: &[u8]) -> Result<GrantAnswer, CodecError> {
+    pub fn decode(body: &[u8]) -> Result<GrantResponse, CodecError> {
         decode(body)
     }
 }
@@ -106,6 +106,14 @@ fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> 
     }
     codec::decode(body)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `GrantRejection`")]
+pub use self::GrantRejection as Refusal;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GrantResponse`")]
+pub use self::GrantResponse as GrantAnswer;
 
 #[cfg(test)]
 mod tests {
@@ -137,7 +145,7 @@ mod tests {
         #[test]
         fn decoding_arbitrary_bytes_does_not_panic(body in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = Heartbeat::decode(&body);
-            let _ = GrantAnswer::decode(&body);
+            let _ = GrantResponse::decode(&body);
         }
     }
 }

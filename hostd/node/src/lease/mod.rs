@@ -28,7 +28,7 @@ use self::view::GuestView;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::grants::lease_manager::switchovers;
-use crate::grants::wire::{GrantAnswer, HEARTBEAT, Heartbeat, Nonce};
+use crate::grants::wire::{GrantResponse, HEARTBEAT, Heartbeat, Nonce};
 
 /// Delay after a heartbeat that got no grant, instead of the full interval.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -224,7 +224,7 @@ impl Sender {
         self.counters.sent.fetch_add(1, Ordering::Relaxed);
         let response = self.cluster.peer_call(leader, HEARTBEAT, heartbeat.encode(), self.config.heartbeat).await;
         let response = match response {
-            Ok(body) => GrantAnswer::decode(&body),
+            Ok(body) => GrantResponse::decode(&body),
             Err(error) => {
                 self.counters.failed.fetch_add(1, Ordering::Relaxed);
                 tracing::debug!(%leader, "heartbeat failed: {error}");
@@ -232,7 +232,7 @@ impl Sender {
             }
         };
         match response {
-            Ok(GrantAnswer::Granted(grant)) => match self.record.accept(&grant, Boottime::of(clock.as_ref())) {
+            Ok(GrantResponse::Granted(grant)) => match self.record.accept(&grant, Boottime::of(clock.as_ref())) {
                 Ok(confirmed) => {
                     self.counters.granted.fetch_add(1, Ordering::Relaxed);
                     self.publish.send_replace(Some(confirmed.clone()));
@@ -240,7 +240,7 @@ impl Sender {
                 }
                 Err(fault) => self.no_grant(leader, fault),
             },
-            Ok(GrantAnswer::Refused(why)) => {
+            Ok(GrantResponse::Refused(why)) => {
                 self.counters.refused.fetch_add(1, Ordering::Relaxed);
                 tracing::debug!(%leader, "the leader rejected a heartbeat: {why}");
                 false

@@ -49,7 +49,7 @@ pub enum GrantFault {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Sent {
+struct SentHeartbeat {
     nonce: Nonce,
     at: Boottime,
 }
@@ -60,7 +60,7 @@ pub struct LeaseRecord {
     boot: BootId,
     lease_ms: u64,
     /// Outstanding heartbeats, oldest first.
-    sent: VecDeque<Sent>,
+    sent: VecDeque<SentHeartbeat>,
     grant: Option<ConfirmedGrant>,
 }
 
@@ -74,7 +74,7 @@ impl LeaseRecord {
         if self.sent.len() == SENT_MAX {
             self.sent.pop_front();
         }
-        self.sent.push_back(Sent { nonce, at: now });
+        self.sent.push_back(SentHeartbeat { nonce, at: now });
     }
 
     /// Accepts a grant. Earlier outstanding heartbeats are dropped, because their responses would be stale.
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum LeaseInput {
         Send,
         /// A response to the nth nonce, which may never have been sent, with a boot and a host that may be wrong.
         Response {
@@ -190,10 +190,10 @@ mod tests {
         },
     }
 
-    fn step() -> impl Strategy<Value = (u64, Step)> {
+    fn step() -> impl Strategy<Value = (u64, LeaseInput)> {
         let response =
-            (0..40u64, 1..3u128, 5..7u64).prop_map(|(nonce, boot, host)| Step::Response { nonce, boot, host });
-        (0..9_000u64, prop_oneof![Just(Step::Send), response])
+            (0..40u64, 1..3u128, 5..7u64).prop_map(|(nonce, boot, host)| LeaseInput::Response { nonce, boot, host });
+        (0..9_000u64, prop_oneof![Just(LeaseInput::Send), response])
     }
 
     proptest! {
@@ -208,11 +208,11 @@ mod tests {
             for (gap, step) in steps {
                 now = now.plus_ms(gap);
                 match step {
-                    Step::Send => {
+                    LeaseInput::Send => {
                         record.send(Nonce(sends.len() as u64), now);
                         sends.push(now);
                     }
-                    Step::Response { nonce, boot: boot_number, host } => {
+                    LeaseInput::Response { nonce, boot: boot_number, host } => {
                         let response = Grant { boot: boot(boot_number), host: HostId(host), ..grant(nonce) };
                         let Ok(accepted) = record.accept(&response, now) else { continue };
                         let own = sends.get(nonce as usize).copied();

@@ -8,7 +8,7 @@ use super::clock::Boottime;
 
 /// How a guest ended, as it will be reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ended {
+pub struct GuestExit {
     pub reason: ExitReason,
     pub detail: String,
 }
@@ -28,7 +28,7 @@ pub enum Phase {
         quiesced: bool,
     },
     /// The VMM's lock is free and its cgroup is empty.
-    Gone(Ended),
+    Gone(GuestExit),
 }
 
 /// A read-only view of a guest on this host.
@@ -58,3 +58,7 @@ impl GuestView {
         self.is_alive() && self.incoming.is_none()
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestExit`")]
+pub use self::GuestExit as Ended;

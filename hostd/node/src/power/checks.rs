@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
-use hostd_api::host::DeviceAnswer;
+use hostd_api::host::FenceDeviceTestResult;
 use hostd_api::rows::Message;
 use serde::Deserialize;
 use statemachine::command::{Actor, Command};
@@ -43,7 +43,7 @@ const INCONCLUSIVE: &str = "it reports the host as off, and the host is listed a
     check; repeat the test in a few seconds";
 
 /// The status in a result, unless the log already has it or cannot accept it.
-fn status_to_record(device_result: &DeviceAnswer, logged: Option<PowerAction>) -> Option<PowerAction> {
+fn status_to_record(device_result: &FenceDeviceTestResult, logged: Option<PowerAction>) -> Option<PowerAction> {
     device_result.power.filter(|power| fencing::changes_record(logged, *power))
 }
 
@@ -52,7 +52,7 @@ struct Check {
     at: Instant,
     /// The definitions that were checked.
     devices: Vec<FenceDevice>,
-    device_results: Vec<DeviceAnswer>,
+    device_results: Vec<FenceDeviceTestResult>,
     /// By device name.
     off_plugs: BTreeMap<String, Vec<String>>,
     /// The host responded before and after the devices were queried, in the same boot.
@@ -65,11 +65,12 @@ impl Check {
         if !fencing::verifies_devices(state) {
             return CHECK_INTERVAL;
         }
-        let logged = |device_result: &DeviceAnswer| fencing::reported_power(state, host, &device_result.device);
+        let logged =
+            |device_result: &FenceDeviceTestResult| fencing::reported_power(state, host, &device_result.device);
         let is_unrecorded =
-            |device_result: &DeviceAnswer| status_to_record(device_result, logged(device_result)).is_some();
+            |device_result: &FenceDeviceTestResult| status_to_record(device_result, logged(device_result)).is_some();
         // Only `fence_kdump` returns neither a status nor an error.
-        let is_unverified = |device_result: &DeviceAnswer| {
+        let is_unverified = |device_result: &FenceDeviceTestResult| {
             device_result.power.is_some() && logged(device_result) != Some(PowerAction::On)
         };
         if is_alive(state, host) && self.device_results.iter().any(is_unrecorded) {
@@ -86,7 +87,7 @@ impl Check {
     }
 
     /// Why this device would not fence its host.
-    fn failure<'a>(&self, state: &State, host: HostId, device_result: &'a DeviceAnswer) -> Option<&'a str> {
+    fn failure<'a>(&self, state: &State, host: HostId, device_result: &'a FenceDeviceTestResult) -> Option<&'a str> {
         if device_result.error.is_some() || device_result.power.is_none() {
             return device_result.error.as_deref();
         }
@@ -107,11 +108,11 @@ impl Check {
     }
 
     /// The response to `quorate fence-device test`. `off` passes only for a host that is not listed as up.
-    fn results(&self, state: &State, host: HostId) -> Vec<DeviceAnswer> {
-        let result = |device_result: &DeviceAnswer| {
+    fn results(&self, state: &State, host: HostId) -> Vec<FenceDeviceTestResult> {
+        let result = |device_result: &FenceDeviceTestResult| {
             let contradicts_log = device_result.power == Some(PowerAction::Off) && is_alive(state, host);
             let error = self.failure(state, host, device_result).or(contradicts_log.then_some(INCONCLUSIVE));
-            DeviceAnswer {
+            FenceDeviceTestResult {
                 error: error.map(|why| self.naming_plugs(&device_result.device, why)),
                 ..device_result.clone()
             }
@@ -130,7 +131,7 @@ pub struct Checks(Mutex<BTreeMap<HostId, Check>>);
 
 impl Checks {
     /// Queries the devices of a host and records the results. Runs on the leader, which can decrypt their passwords.
-    pub async fn check_devices(&self, member: &Member, host: HostId) -> Vec<DeviceAnswer> {
+    pub async fn check_devices(&self, member: &Member, host: HostId) -> Vec<FenceDeviceTestResult> {
         let (at, fold) = (Instant::now(), member.fold());
         let Some(devices) = fold.state.fence_devices.get(&host).cloned() else { return Vec::new() };
         // The log lists a host as alive for seconds after it lost power. Relying on that would disqualify a correct
@@ -139,7 +140,7 @@ impl Checks {
         let (mut device_results, mut off_plugs) = (Vec::new(), BTreeMap::new());
         for (device, status) in devices.iter().zip(query(member, host, &devices).await) {
             let Some(status) = status.transpose() else {
-                device_results.push(DeviceAnswer { device: device.name.clone(), power: None, error: None });
+                device_results.push(FenceDeviceTestResult { device: device.name.clone(), power: None, error: None });
                 continue;
             };
             device_results.push(device_result(&device.name, status.clone().map(|status| status.power)));
@@ -157,7 +158,7 @@ impl Checks {
 
     #[doc(hidden)]
     #[deprecated(note = "use `check_devices`")]
-    pub async fn ask(&self, member: &Member, host: HostId) -> Vec<DeviceAnswer> {
+    pub async fn ask(&self, member: &Member, host: HostId) -> Vec<FenceDeviceTestResult> {
         self.check_devices(member, host).await
     }
 
@@ -293,8 +294,8 @@ async fn check_next(member: &Member, checks: &Checks) -> PassResult {
     Ok(Pass::Again(Duration::ZERO))
 }
 
-fn device_result(device: &str, status: Result<PowerAction, String>) -> DeviceAnswer {
-    DeviceAnswer { device: device.to_owned(), power: status.as_ref().ok().copied(), error: status.err() }
+fn device_result(device: &str, status: Result<PowerAction, String>) -> FenceDeviceTestResult {
+    FenceDeviceTestResult { device: device.to_owned(), power: status.as_ref().ok().copied(), error: status.err() }
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ use crate::text;
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Power control of a host, through fence agents or a simulation.
-pub trait Switch: Send + Sync + 'static {
+pub trait PowerControl: Send + Sync + 'static {
     /// Executes the order if it is still current.
     fn switch<'a>(
         &'a self,
@@ -52,7 +52,7 @@ pub trait Switch: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), String>>;
 }
 
-impl Switch for Agents {
+impl PowerControl for Agents {
     fn switch<'a>(
         &'a self,
         cluster: &'a dyn Cluster,
@@ -69,7 +69,7 @@ impl Switch for Agents {
 }
 
 /// Executes each power order assigned to this host once.
-pub fn task(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) -> Task {
+pub fn task(cluster: Arc<dyn Cluster>, devices: Arc<dyn PowerControl>) -> Task {
     let folds = cluster.watch_fold();
     let executor = OrderExecutor { cluster, devices, started: BTreeSet::new() };
     Task::new("power-fencing", NO_PERIOD, executor, |executor| executor.pass().boxed()).on_change(folds)
@@ -77,19 +77,19 @@ pub fn task(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) -> Task {
 
 #[doc(hidden)]
 #[deprecated(note = "use `task`")]
-pub async fn execute_orders(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
+pub async fn execute_orders(cluster: Arc<dyn Cluster>, devices: Arc<dyn PowerControl>) {
     task(cluster.clone(), devices).run_until_closed(cluster.watch_fold()).await;
 }
 
 #[doc(hidden)]
 #[deprecated(note = "use `task`")]
-pub async fn obey(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
+pub async fn obey(cluster: Arc<dyn Cluster>, devices: Arc<dyn PowerControl>) {
     task(cluster.clone(), devices).run_until_closed(cluster.watch_fold()).await;
 }
 
 struct OrderExecutor {
     cluster: Arc<dyn Cluster>,
-    devices: Arc<dyn Switch>,
+    devices: Arc<dyn PowerControl>,
     started: BTreeSet<Seq>,
 }
 
@@ -107,7 +107,7 @@ impl OrderExecutor {
     }
 }
 
-async fn execute(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>, host: HostId, order: PowerOrder) {
+async fn execute(cluster: Arc<dyn Cluster>, devices: Arc<dyn PowerControl>, host: HostId, order: PowerOrder) {
     let name = cluster.fold().state.hosts.get(&host).map(|host| host.name.clone()).unwrap_or_default();
     tracing::warn!(%host, name, action = ?order.action, "executing a power order for another host");
     let switched = tokio::select! {
@@ -145,3 +145,7 @@ async fn report_outcome(cluster: &dyn Cluster, host: HostId, order: Seq, outcome
         tokio::time::sleep(REPORT_RETRY_DELAY).await;
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PowerControl`")]
+pub use self::PowerControl as Switch;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::node::PeerHandler;
 use consensus::pki::sealing;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_api::Problem;
@@ -39,19 +39,19 @@ fn context(host: HostId, device: &str, option: &str) -> String {
 }
 
 /// The encryption keys of a site.
-pub struct Seal {
+pub struct SecretKeys {
     current: LessSafeKey,
     /// From before recoveries; only for decrypting.
     former: Vec<LessSafeKey>,
 }
 
-impl Seal {
-    pub fn of_authority(key_pem: &str) -> Seal {
+impl SecretKeys {
+    pub fn of_authority(key_pem: &str) -> SecretKeys {
         let cipher = |key: [u8; 32]| match UnboundKey::new(&CHACHA20_POLY1305, &key) {
             Ok(key) => LessSafeKey::new(key),
             Err(_) => unreachable!("a derived key has the cipher's key length"),
         };
-        Seal {
+        SecretKeys {
             current: cipher(sealing::current_key(key_pem)),
             former: sealing::former_keys(key_pem).map(cipher).collect(),
         }
@@ -116,9 +116,9 @@ enum SecretsRequest {
     Repository(String),
 }
 
-fn load_keys(member: &Member) -> Result<Seal, String> {
+fn load_keys(member: &Member) -> Result<SecretKeys, String> {
     let ca = member.authority().load().map_err(|error| error.to_string())?;
-    ca.map(|ca| Seal::of_authority(ca.key_pem())).ok_or_else(|| "this host does not have the CA key".to_owned())
+    ca.map(|ca| SecretKeys::of_authority(ca.key_pem())).ok_or_else(|| "this host does not have the CA key".to_owned())
 }
 
 /// The decrypted fence devices of a host. Works only on a voter.
@@ -243,12 +243,13 @@ fn open_site_certificate(member: &Member, fingerprint: &str) -> Result<String, S
 pub struct SecretsHandler(pub Weak<Member>);
 
 impl PeerHandler for SecretsHandler {
-    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let member = self.0.clone();
         async move {
-            let member = member.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
-            let request = serde_json::from_slice(&body).map_err(|_| Refusal::new("malformed secrets request"))?;
-            response(&member, from, request).await.map(Bytes::from).map_err(Refusal::new)
+            let member = member.upgrade().ok_or_else(|| RequestRejection::new("this host is stopping"))?;
+            let request =
+                serde_json::from_slice(&body).map_err(|_| RequestRejection::new("malformed secrets request"))?;
+            response(&member, from, request).await.map(Bytes::from).map_err(RequestRejection::new)
         }
         .boxed()
     }
@@ -314,13 +315,17 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
     json.map_err(|error| error.to_string())
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `SecretKeys`")]
+pub use self::SecretKeys as Seal;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_secret_decrypts_only_with_its_key_and_context() {
-        let (seal, other) = (Seal::of_authority("key"), Seal::of_authority("another key"));
+        let (seal, other) = (SecretKeys::of_authority("key"), SecretKeys::of_authority("another key"));
         let here = context(HostId(3), "ipmi", "password");
         let sealed = seal.encrypt(&here, "s3cret");
         assert!(!sealed.0.windows(6).any(|bytes| bytes == b"s3cret"));

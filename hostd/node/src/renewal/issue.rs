@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use consensus::node::PeerHandler;
 use consensus::pki::{HOST_LIFETIME_MS, PkiError, Validity, request_fingerprint};
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_api::Problem;
@@ -32,7 +32,7 @@ pub struct RenewalRequest {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Answer {
+pub struct RenewalResponse {
     /// The leader's wall clock.
     pub now_ms: u64,
     pub ca_certificate: String,
@@ -46,13 +46,13 @@ pub async fn answer(
     grants: &Grants,
     host: HostId,
     request: RenewalRequest,
-) -> Result<Answer, Problem> {
+) -> Result<RenewalResponse, Problem> {
     let certificate = match &request.csr {
         Some(csr) => Some(certify(member, grants, host, &request.certificate, csr).await?),
         None => None,
     };
     let ca_certificate = member.certificates().identity().ca_pem().to_owned();
-    Ok(Answer { now_ms: member.now_ms(), ca_certificate, certificate })
+    Ok(RenewalResponse { now_ms: member.now_ms(), ca_certificate, certificate })
 }
 
 async fn certify(
@@ -133,17 +133,17 @@ pub struct RenewalHandler {
 }
 
 impl PeerHandler for RenewalHandler {
-    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let (member, grants) = (self.member.clone(), self.grants.clone());
         async move {
-            let member = member.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
+            let member = member.upgrade().ok_or_else(|| RequestRejection::new("this host is stopping"))?;
             let request: RenewalRequest =
-                serde_json::from_slice(&body).map_err(|_| Refusal::new("malformed renewal request"))?;
+                serde_json::from_slice(&body).map_err(|_| RequestRejection::new("malformed renewal request"))?;
             let response = match member.raft().leader == Some(member.own()) {
                 true => answer(&member, &grants, from, request).await,
                 false => Err(Problem::new(Code::Retry, "the leader has changed")),
             };
-            serde_json::to_vec(&response).map(Bytes::from).map_err(Refusal::new)
+            serde_json::to_vec(&response).map(Bytes::from).map_err(RequestRejection::new)
         }
         .boxed()
     }
@@ -152,3 +152,7 @@ impl PeerHandler for RenewalHandler {
 #[doc(hidden)]
 #[deprecated(note = "use `RenewalRequest`")]
 pub use self::RenewalRequest as Ask;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RenewalResponse`")]
+pub use self::RenewalResponse as Answer;

@@ -23,7 +23,7 @@ use hostd_api::problem::Code;
 use statemachine::HostId;
 
 use self::clock::Clocks;
-use self::issue::{Answer, RenewalRequest};
+use self::issue::{RenewalRequest, RenewalResponse};
 use crate::background::{Pass, PassResult, Task};
 pub use crate::certificates::clock;
 use crate::grants::Grants;
@@ -109,7 +109,7 @@ fn compare_clocks(member: &Member, leader: HostId, there_ms: u64) -> bool {
         (Some(_), None) => tracing::info!("the clocks of this host and the leader agree again"),
         _ => {}
     }
-    clocks.is_none_or(|clocks| clocks.apart_ms() <= DAY_MS)
+    clocks.is_none_or(|clocks| clocks.skew_ms() <= DAY_MS)
 }
 
 /// On the leader: renews the CA certificate in the last third of its lifetime, or if it is not valid at the leader's
@@ -130,14 +130,14 @@ async fn call_leader(
     grants: &Grants,
     leader: HostId,
     request: RenewalRequest,
-) -> Result<Answer, Problem> {
+) -> Result<RenewalResponse, Problem> {
     if leader == member.own() {
         return issue::answer(member, grants, leader, request).await;
     }
     let body = serde_json::to_vec(&request).map_err(internal)?;
     let called = member.node().peer_call(leader, kind::RENEWAL, Bytes::from(body), REQUEST_TIMEOUT).await;
     let response = called.map_err(|error| Problem::new(Code::Retry, format!("the leader did not respond: {error}")))?;
-    serde_json::from_slice::<Result<Answer, Problem>>(&response).map_err(internal)?
+    serde_json::from_slice::<Result<RenewalResponse, Problem>>(&response).map_err(internal)?
 }
 
 fn internal(error: impl std::error::Error) -> Problem {

@@ -26,21 +26,21 @@ const RESUME_DELAY: Duration = Duration::from_secs(TIMEOUT.as_secs() + 2);
 
 /// Each seq is that of the `fencing disarm` to which the suspension belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum SuspensionAction {
     Enforce,
     RecordSuspension(Seq),
     Suspend,
     RecordResumption(Seq),
 }
 
-fn next_step(state: &State, host: HostId, is_supported: bool) -> Step {
+fn next_step(state: &State, host: HostId, is_supported: bool) -> SuspensionAction {
     let recorded = state.suspended_watchdogs.get(&host).copied();
     match (fencing::watchdog_suspension(state), recorded) {
-        (Some(_), _) if !is_supported => Step::Enforce,
-        (Some(wanted), _) if recorded == Some(wanted) => Step::Suspend,
-        (Some(wanted), _) => Step::RecordSuspension(wanted),
-        (None, Some(ended)) => Step::RecordResumption(ended),
-        (None, None) => Step::Enforce,
+        (Some(_), _) if !is_supported => SuspensionAction::Enforce,
+        (Some(wanted), _) if recorded == Some(wanted) => SuspensionAction::Suspend,
+        (Some(wanted), _) => SuspensionAction::RecordSuspension(wanted),
+        (None, Some(ended)) => SuspensionAction::RecordResumption(ended),
+        (None, None) => SuspensionAction::Enforce,
     }
 }
 
@@ -75,7 +75,7 @@ struct MarkerSync {
     /// The seq on which the first grant to this process was based.
     granted: Option<Seq>,
     /// The current step, and since when the marker has matched it.
-    step: Option<(Step, Instant)>,
+    step: Option<(SuspensionAction, Instant)>,
 }
 
 impl MarkerSync {
@@ -89,13 +89,16 @@ impl MarkerSync {
         }
         let step = next_step(&fold.state, host, self.suspension.is_supported());
         let unchanged = self.step.take().filter(|(previous, _)| *previous == step);
-        let updated = if step == Step::Suspend { self.suspension.activate() } else { self.suspension.deactivate() };
+        let updated =
+            if step == SuspensionAction::Suspend { self.suspension.activate() } else { self.suspension.deactivate() };
         updated.map_err(|error| format!("cannot update {}: {error}", self.suspension.marker().display()))?;
         let (_, since) = *self.step.insert(unchanged.unwrap_or((step, Instant::now())));
         let (disarmed_at, is_suspended) = match step {
-            Step::RecordSuspension(seq) => (seq, true),
-            Step::RecordResumption(seq) if since.elapsed() >= RESUME_DELAY => (seq, false),
-            Step::Enforce | Step::Suspend | Step::RecordResumption(_) => return Ok(Pass::Done),
+            SuspensionAction::RecordSuspension(seq) => (seq, true),
+            SuspensionAction::RecordResumption(seq) if since.elapsed() >= RESUME_DELAY => (seq, false),
+            SuspensionAction::Enforce | SuspensionAction::Suspend | SuspensionAction::RecordResumption(_) => {
+                return Ok(Pass::Done);
+            }
         };
         let command = Command::ReportWatchdog { host, disarmed_at, is_suspended };
         background::report(self.cluster.as_ref(), "the watchdog's mode", command).await

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use hostd_api::host::{DeviceAnswer, HostView};
-use hostd_api::uuids::{self, Seqed};
+use hostd_api::host::{FenceDeviceTestResult, HostView};
+use hostd_api::uuids::{self, SeqEntityKind};
 use serde_json::{Value, json};
 use statemachine::state::{PowerAction, PowerOutcome};
 use statemachine::view::HostStatus;
@@ -62,7 +62,8 @@ pub(super) async fn chosen(call: &Call, path: &str) -> Result<Option<String>> {
     let given = call.input.peek(path);
     match call.referenced(path, "hosts").await {
         Err(fault) if fault.status == 403 => {
-            let number = given.id().parse().ok().and_then(|id| uuids::seq(call.environment.site, Seqed::Host, id));
+            let number =
+                given.id().parse().ok().and_then(|id| uuids::seq(call.environment.site, SeqEntityKind::Host, id));
             number.map(|number| number.to_string()).or(given["name"].scalar()).map(Some).ok_or(fault)
         }
         found => Ok(found?.map(|host| host.key().to_owned())),
@@ -140,7 +141,8 @@ async fn fence(call: Call) -> Result<Value> {
     match call.input.choice("fence_type", &types)?.ok_or_else(|| call.input.missing("fence_type"))? {
         "status" => {
             let tested = call.write_raw("POST", &format!("{host}/fence-devices/test"), json!({})).await?;
-            let mut states: Vec<_> = decode::<Vec<DeviceAnswer>>(&tested)?.into_iter().map(|it| it.power).collect();
+            let mut states: Vec<_> =
+                decode::<Vec<FenceDeviceTestResult>>(&tested)?.into_iter().map(|it| it.power).collect();
             states.dedup();
             let status = if let [Some(agreed)] = states[..] { json!(agreed) } else { json!("unknown") };
             return Ok(json!({"power_management": {"status": status}}));

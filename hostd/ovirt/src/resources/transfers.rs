@@ -18,7 +18,7 @@ const ENDED_MAX: usize = 128;
 /// Downloads that are never finalized must not fill the site's annotations.
 const DOWNLOADS_MAX: usize = 512;
 /// When an abandoned transfer is forgotten. Its job is canceled at the same age.
-const LASTS_S: i64 = 7 * 24 * 3600;
+const TRANSFER_LIFETIME_S: i64 = 7 * 24 * 3600;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Transfer {
@@ -141,7 +141,7 @@ impl Transfer {
                 Direction::Download { .. } => downloads.next().is_none(),
                 Direction::Upload { .. } => false,
             };
-            if is_surplus || self.changed_s.saturating_sub(other.changed_s) > LASTS_S {
+            if is_surplus || self.changed_s.saturating_sub(other.changed_s) > TRANSFER_LIFETIME_S {
                 values[format!("{KEY_PREFIX}{id}")] = "".into();
             }
         }

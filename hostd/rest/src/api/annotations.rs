@@ -1,7 +1,7 @@
 //! `/v1/annotations`.
 
 use hostd_api::annotations::{AnnotationsPatch, AnnotationsQuery, AnnotationsView};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::annotations;
@@ -16,16 +16,16 @@ routes! {
 
     /// Sets or removes annotations of the site.
     PATCH "/v1/annotations" [Administer]
-    set_on_site(writer, body: Body<AnnotationsPatch>) -> WriteAnswer
+    set_on_site(writer, body: Body<AnnotationsPatch>) -> WriteResponse
         => annotations::set_on_site(&writer, body).await?;
 
     /// Sets or removes annotations of a VM.
     PATCH "/v1/vms/{vm}/annotations" [Administer, VmEdit] { tag: "vms" }
-    set_on_vm(writer, vm: Path, body: Body<AnnotationsPatch>) -> WriteAnswer
+    set_on_vm(writer, vm: Path, body: Body<AnnotationsPatch>) -> WriteResponse
         => annotations::set_on_vm(&writer, &vm, body).await?;
 
     /// Sets or removes annotations of a disk.
     PATCH "/v1/disks/{disk}/annotations" [Create, DiskManage] { tag: "disks" }
-    set_on_disk(writer, disk: Path, body: Body<AnnotationsPatch>) -> WriteAnswer
+    set_on_disk(writer, disk: Path, body: Body<AnnotationsPatch>) -> WriteResponse
         => annotations::set_on_disk(&writer, &disk, body).await?;
 }

@@ -2,7 +2,7 @@
 
 use hostd_api::backup::{BackupCreate, BackupScheduleBody, BackupScheduleView, BackupStatus, BackupTaskView};
 use hostd_api::read::ReadQuery;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::backups::{restore, schedules, tasks};
@@ -12,12 +12,12 @@ routes! {
 
     /// Backs up a VM now. The response's `seq` is the id of the backup task.
     POST "/v1/vms/{vm}/backups" [Administer]
-    create(writer, vm: Path, body: Body<BackupCreate>) -> WriteAnswer
+    create(writer, vm: Path, body: Body<BackupCreate>) -> WriteResponse
         => tasks::create(&writer, &vm, body).await?;
 
     /// Continues a live restore whose job has ended early. The response's `seq` is the id of the new job.
     POST "/v1/vms/{vm}/resume-restore" [Administer]
-    resume_restore(writer, vm: Path) -> WriteAnswer
+    resume_restore(writer, vm: Path) -> WriteResponse
         => restore::resume(&writer, &vm).await?;
 
     /// The backups and repository maintenance in progress, after the latest ones that have ended.
@@ -32,7 +32,7 @@ routes! {
 
     /// Cancels a backup task.
     POST "/v1/backup-tasks/{task}/cancel" [Administer]
-    cancel_task(writer, task: Path("The id")) -> WriteAnswer
+    cancel_task(writer, task: Path("The id")) -> WriteResponse
         => tasks::cancel(&writer, &task).await?;
 
     /// The backup schedules.
@@ -42,12 +42,12 @@ routes! {
 
     /// Creates or replaces a backup schedule.
     PUT "/v1/backup-schedules/{schedule}" [Administer]
-    set_schedule(writer, schedule: Path("The name"), body: Body<BackupScheduleBody>) -> WriteAnswer
+    set_schedule(writer, schedule: Path("The name"), body: Body<BackupScheduleBody>) -> WriteResponse
         => schedules::set(&writer, schedule, body).await?;
 
     /// Deletes a backup schedule. Its backups stay, and no longer expire.
     DELETE "/v1/backup-schedules/{schedule}" [Administer]
-    remove_schedule(writer, schedule: Path("The name")) -> WriteAnswer
+    remove_schedule(writer, schedule: Path("The name")) -> WriteResponse
         => schedules::remove(&writer, &schedule).await?;
 
     /// The backup coverage of every VM, and everything that is in no backup.

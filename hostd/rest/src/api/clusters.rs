@@ -3,7 +3,7 @@
 use hostd_api::cluster::{ClusterPatch, ClusterView, MemoryPolicyPatch};
 use hostd_api::inventory::{ClusterBody, ClusterChoice, QuotaView};
 use hostd_api::read::ReadQuery;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::quota::Quota;
 
 use super::route::routes;
@@ -19,27 +19,27 @@ routes! {
 
     /// Changes the given policies of a cluster.
     PATCH "/v1/clusters/{cluster}" [Administer]
-    change(writer, cluster: Path, body: Body<ClusterPatch>) -> WriteAnswer
+    change(writer, cluster: Path, body: Body<ClusterPatch>) -> WriteResponse
         => clusters::change(&writer, &cluster, body).await?;
 
     /// Creates an empty cluster.
     POST "/v1/clusters" [Administer]
-    create(writer, body: Body<ClusterBody>) -> WriteAnswer
+    create(writer, body: Body<ClusterBody>) -> WriteResponse
         => clusters::create(&writer, body).await?;
 
     /// Renames a cluster, or changes its description or CPU model.
     PATCH "/v1/clusters/{cluster}/settings" [Administer]
-    change_settings(writer, cluster: Path, body: Body<ClusterBody>) -> WriteAnswer
+    change_settings(writer, cluster: Path, body: Body<ClusterBody>) -> WriteResponse
         => clusters::change_settings(&writer, &cluster, body).await?;
 
     /// Turns automatic ballooning or KSM on or off in a cluster.
     PATCH "/v1/clusters/{cluster}/memory" [Administer]
-    change_memory_policy(writer, cluster: Path, body: Body<MemoryPolicyPatch>) -> WriteAnswer
+    change_memory_policy(writer, cluster: Path, body: Body<MemoryPolicyPatch>) -> WriteResponse
         => clusters::change_memory_policy(&writer, &cluster, body).await?;
 
     /// Deletes a cluster that has no hosts, VMs or disks, with its roles and policies.
     DELETE "/v1/clusters/{cluster}" [Administer]
-    remove(writer, cluster: Path) -> WriteAnswer
+    remove(writer, cluster: Path) -> WriteResponse
         => clusters::remove(&writer, &cluster).await?;
 
     /// The limits and the usage of each cluster that the caller may see.
@@ -49,16 +49,16 @@ routes! {
 
     /// Replaces the quota of a cluster. An omitted limit is unlimited.
     PUT "/v1/clusters/{cluster}/quota" [Administer]
-    set_quota(writer, cluster: Path, body: Body<Quota>) -> WriteAnswer
+    set_quota(writer, cluster: Path, body: Body<Quota>) -> WriteResponse
         => clusters::set_quota(&writer, &cluster, body).await?;
 
     /// Moves a host that runs no VMs to another cluster.
     PUT "/v1/hosts/{host}/cluster" [Administer] { tag: "hosts" }
-    move_host(writer, host: Path, body: Body<ClusterChoice>) -> WriteAnswer
+    move_host(writer, host: Path, body: Body<ClusterChoice>) -> WriteResponse
         => clusters::move_host(&writer, &host, &body.cluster).await?;
 
     /// Moves a stopped VM with its disks to another cluster. The caller must be an admin of both.
     PUT "/v1/vms/{vm}/cluster" [Administer] { tag: "vms" }
-    move_vm(writer, vm: Path, body: Body<ClusterChoice>) -> WriteAnswer
+    move_vm(writer, vm: Path, body: Body<ClusterChoice>) -> WriteResponse
         => clusters::move_vm(&writer, &vm, &body.cluster).await?;
 }

@@ -41,7 +41,7 @@ routes! {
     /// Alternatively
     /// open a WebSocket, as for the serial console.
     GET "/v1/vms/{vm}/screen" [CheckedByOperation, VmConsole]
-    screen(requester, vm: Path, query: Query<GoesOn>, request: Request) -> Upgrade("RFB in both directions follows")
+    screen(requester, vm: Path, query: Query<ResumeQuery>, request: Request) -> Upgrade("RFB in both directions follows")
         => open_connection(requester, vm, request, SCREEN, query.goes_on).await?;
 
     /// A screenshot of a running VM.
@@ -60,7 +60,7 @@ fn upgrade_headers(line: ConsoleKind) -> [(&'static str, &'static str); 2] {
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub struct GoesOn {
+pub struct ResumeQuery {
     /// Resume a VNC session that was established before the guest migrated. Used between hosts.
     #[serde(default)]
     goes_on: bool,

@@ -13,13 +13,13 @@ use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::session::SESSION_COOKIE;
 
-use crate::auth::{Peer, Refusal};
+use crate::auth::{AuthError, Peer};
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// Where a request originates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Speaker {
+pub enum RequestOrigin {
     /// Not a browser, or a browser that sends a token explicitly.
     Program,
     OwnPage,
@@ -33,7 +33,7 @@ pub(super) fn guard(request: &mut Request) -> Result<(), Problem> {
     Ok(())
 }
 
-fn classify(request: &Request) -> Result<Speaker, Problem> {
+fn classify(request: &Request) -> Result<RequestOrigin, Problem> {
     let is_local = matches!(request.extensions().get(), Some(Peer::Local { .. }));
     let headers = request.headers();
     // Browsers before 2023 do not send `Sec-Fetch-Site`, and none does for a page that was loaded over plain HTTP under
@@ -42,16 +42,16 @@ fn classify(request: &Request) -> Result<Speaker, Problem> {
         || session_cookie(headers).is_some()
         || is_local && headers.contains_key(header::ACCEPT_LANGUAGE);
     if !is_browser {
-        return Ok(Speaker::Program);
+        return Ok(RequestOrigin::Program);
     }
     let source = match () {
-        () if !is_local && headers.contains_key(header::AUTHORIZATION) => Speaker::Program,
-        () if is_same_origin(request, is_local) => Speaker::OwnPage,
-        () => Speaker::Elsewhere,
+        () if !is_local && headers.contains_key(header::AUTHORIZATION) => RequestOrigin::Program,
+        () if is_same_origin(request, is_local) => RequestOrigin::OwnPage,
+        () => RequestOrigin::Elsewhere,
     };
     let only_reads = [Method::GET, Method::HEAD].contains(request.method()) && !headers.contains_key(header::UPGRADE);
-    if source == Speaker::Elsewhere && !only_reads {
-        return Err(Refusal::Elsewhere.into());
+    if source == RequestOrigin::Elsewhere && !only_reads {
+        return Err(AuthError::Elsewhere.into());
     }
     // A cross-site form can send neither JSON nor a file by PUT.
     let is_file = request.method() == Method::PUT && has_type(headers, "application/octet-stream");

@@ -19,7 +19,12 @@ fn request(is_local: bool, method: Method, headers: &[(&str, &str)], body: &'sta
     request.extension(peer).body(Body::from(body)).unwrap()
 }
 
-fn verdict(is_local: bool, method: Method, headers: &[(&str, &str)], body: &'static str) -> Result<Speaker, String> {
+fn verdict(
+    is_local: bool,
+    method: Method,
+    headers: &[(&str, &str)],
+    body: &'static str,
+) -> Result<RequestOrigin, String> {
     classify(&request(is_local, method, headers, body)).map_err(|problem| problem.code().to_owned())
 }
 
@@ -32,11 +37,11 @@ fn api_clients_are_unaffected() {
     for is_local in [true, false] {
         // As curl sends it.
         let form = [("content-type", "application/x-www-form-urlencoded"), ("user-agent", "curl/7.88.1")];
-        assert_eq!(verdict(is_local, Method::POST, &form, "{}"), Ok(Speaker::Program));
-        assert_eq!(verdict(is_local, Method::GET, &[("host", "hostd")], ""), Ok(Speaker::Program));
+        assert_eq!(verdict(is_local, Method::POST, &form, "{}"), Ok(RequestOrigin::Program));
+        assert_eq!(verdict(is_local, Method::GET, &[("host", "hostd")], ""), Ok(RequestOrigin::Program));
     }
     let bearer = [("authorization", "Bearer x"), ("origin", "https://grafana.example"), JSON];
-    assert_eq!(verdict(false, Method::POST, &bearer, "{}"), Ok(Speaker::Program), "a token is sent on purpose");
+    assert_eq!(verdict(false, Method::POST, &bearer, "{}"), Ok(RequestOrigin::Program), "a token is sent on purpose");
 }
 
 #[test]
@@ -49,10 +54,14 @@ fn cross_site_writes_are_rejected() {
                 assert_eq!(verdict(is_local, method.clone(), &headers, "{}"), Err("cross-site".to_owned()), "{site}");
             }
             assert_eq!(verdict(is_local, method.clone(), &[COOKIE, JSON], "{}"), Err("cross-site".to_owned()));
-            assert_eq!(verdict(is_local, method.clone(), &[COOKIE, OWN, JSON], "{}"), Ok(Speaker::OwnPage));
-            assert_eq!(verdict(is_local, method, &[OWN], ""), Ok(Speaker::OwnPage), "without a body, no type");
+            assert_eq!(verdict(is_local, method.clone(), &[COOKIE, OWN, JSON], "{}"), Ok(RequestOrigin::OwnPage));
+            assert_eq!(verdict(is_local, method, &[OWN], ""), Ok(RequestOrigin::OwnPage), "without a body, no type");
         }
-        assert_eq!(verdict(is_local, Method::GET, &[COOKIE], ""), Ok(Speaker::Elsewhere), "it gets no permissions");
+        assert_eq!(
+            verdict(is_local, Method::GET, &[COOKIE], ""),
+            Ok(RequestOrigin::Elsewhere),
+            "it gets no permissions"
+        );
     }
     assert_eq!(
         verdict(true, Method::POST, &[("authorization", "Bearer x"), ("origin", "https://a.example")], ""),
@@ -74,26 +83,26 @@ fn a_browser_sends_json_or_nothing() {
 #[test]
 fn a_dns_rebinding_name_is_not_same_origin() {
     for (host, expected) in [
-        ("localhost:8080", Speaker::OwnPage),
-        ("127.0.0.1", Speaker::OwnPage),
-        ("[::1]:8080", Speaker::OwnPage),
-        ("evil.example:8080", Speaker::Elsewhere),
-        ("localhost.evil.example", Speaker::Elsewhere),
-        ("127.0.0.1.evil.example:8080", Speaker::Elsewhere),
+        ("localhost:8080", RequestOrigin::OwnPage),
+        ("127.0.0.1", RequestOrigin::OwnPage),
+        ("[::1]:8080", RequestOrigin::OwnPage),
+        ("evil.example:8080", RequestOrigin::Elsewhere),
+        ("localhost.evil.example", RequestOrigin::Elsewhere),
+        ("127.0.0.1.evil.example:8080", RequestOrigin::Elsewhere),
     ] {
         assert_eq!(verdict(true, Method::GET, &[("host", host), OWN], ""), Ok(expected), "{host}");
     }
     // Over plain HTTP such a page sends no origin headers.
     let quiet = [("host", "evil.example:8080"), ("accept-language", "en")];
-    assert_eq!(verdict(true, Method::GET, &quiet, ""), Ok(Speaker::Elsewhere));
+    assert_eq!(verdict(true, Method::GET, &quiet, ""), Ok(RequestOrigin::Elsewhere));
 }
 
 #[test]
 fn a_websocket_must_be_same_origin() {
     let upgrade =
         |is_local, origin| verdict(is_local, Method::GET, &[COOKIE, ("upgrade", "websocket"), ("origin", origin)], "");
-    assert_eq!(upgrade(false, "https://h1.example:7443"), Ok(Speaker::OwnPage));
-    assert_eq!(upgrade(true, "http://localhost:8080"), Ok(Speaker::OwnPage));
+    assert_eq!(upgrade(false, "https://h1.example:7443"), Ok(RequestOrigin::OwnPage));
+    assert_eq!(upgrade(true, "http://localhost:8080"), Ok(RequestOrigin::OwnPage));
     for origin in
         ["http://h1.example:7443", "https://h1.example", "https://h1.example:9090", "null", "https://evil.example"]
     {

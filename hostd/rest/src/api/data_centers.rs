@@ -2,7 +2,7 @@
 
 use hostd_api::data_center::{DataCenterBody, DataCenterChoice, DataCenterView};
 use hostd_api::read::ReadQuery;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::data_centers;
@@ -17,21 +17,21 @@ routes! {
 
     /// Creates an empty data center.
     POST "/v1/data-centers" [Administer]
-    create(writer, body: Body<DataCenterBody>) -> WriteAnswer
+    create(writer, body: Body<DataCenterBody>) -> WriteResponse
         => data_centers::create(&writer, body.name).await?;
 
     /// Renames a data center.
     PATCH "/v1/data-centers/{data_center}" [Administer]
-    rename(writer, data_center: Path, body: Body<DataCenterBody>) -> WriteAnswer
+    rename(writer, data_center: Path, body: Body<DataCenterBody>) -> WriteResponse
         => data_centers::rename(&writer, &data_center, body.name).await?;
 
     /// Deletes a data center that has no clusters or storage domains, with its roles.
     DELETE "/v1/data-centers/{data_center}" [Administer]
-    remove(writer, data_center: Path) -> WriteAnswer
+    remove(writer, data_center: Path) -> WriteResponse
         => data_centers::remove(&writer, &data_center).await?;
 
     /// Moves a detached storage domain to another data center.
     PUT "/v1/storage/{domain}/data-center" [Administer] { tag: "storage" }
-    move_domain(writer, domain: Path, body: Body<DataCenterChoice>) -> WriteAnswer
+    move_domain(writer, domain: Path, body: Body<DataCenterChoice>) -> WriteResponse
         => data_centers::move_domain(&writer, &domain, &body.data_center).await?;
 }

@@ -4,7 +4,7 @@ use hostd_api::backup::{
     FailoverPrediction, SiteBackupStatus, StandbyAdd, StandbyFailover, StandbySelection, StandbyView,
 };
 use hostd_api::read::ReadQuery;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::backups::{site, standbys};
@@ -19,12 +19,12 @@ routes! {
 
     /// Verifies the site's own backup, and uploads the latest changes now.
     POST "/v1/site/backup" [Administer]
-    back_up_site(writer) -> WriteAnswer
+    back_up_site(writer) -> WriteResponse
         => site::request(&writer).await?;
 
     /// Turns on the schedules, pools, webhooks and backups of a restored site.
     POST "/v1/site/resume" [Administer]
-    resume_site(writer) -> WriteAnswer
+    resume_site(writer) -> WriteResponse
         => site::resume(&writer).await?;
 
     /// The VMs that can fail over to or from this site.
@@ -34,32 +34,32 @@ routes! {
 
     /// Keeps standby copies of VMs of another site, or changes their settings.
     POST "/v1/standbys" [Administer]
-    add_standbys(writer, body: Body<StandbyAdd>) -> WriteAnswer
+    add_standbys(writer, body: Body<StandbyAdd>) -> WriteResponse
         => standbys::add(&writer, body).await?;
 
     /// Lets the other sites of a repository copy VMs of this site, and take them over.
     POST "/v1/standbys/enable" [Administer]
-    enable_standbys(writer, body: Body<StandbyAdd>) -> WriteAnswer
+    enable_standbys(writer, body: Body<StandbyAdd>) -> WriteResponse
         => standbys::enable(&writer, body).await?;
 
     /// Ends the replication of VMs of this site.
     POST "/v1/standbys/disable" [Administer]
-    disable_standbys(writer, body: Body<StandbySelection>) -> WriteAnswer
+    disable_standbys(writer, body: Body<StandbySelection>) -> WriteResponse
         => standbys::disable(&writer, body).await?;
 
     /// Moves VMs to this site. A planned failover has ended when their state is `primary`.
     POST "/v1/standbys/failover" [Administer]
-    fail_over(writer, body: Body<StandbyFailover>) -> WriteAnswer
+    fail_over(writer, body: Body<StandbyFailover>) -> WriteResponse
         => standbys::failover(&writer, body).await?;
 
     /// Cancels planned failovers, on either site.
     POST "/v1/standbys/cancel" [Administer]
-    cancel_failover(writer, body: Body<StandbySelection>) -> WriteAnswer
+    cancel_failover(writer, body: Body<StandbySelection>) -> WriteResponse
         => standbys::cancel(&writer, body).await?;
 
     /// Confirms that no other site has taken over a VM, so that VMs start although the claims cannot be read.
     POST "/v1/standbys/unblock" [Administer]
-    unblock_standbys(writer) -> WriteAnswer
+    unblock_standbys(writer) -> WriteResponse
         => standbys::unblock(&writer).await?;
 
     /// Where each standby VM would start after an unplanned failover. Changes nothing.

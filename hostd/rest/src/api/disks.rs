@@ -4,7 +4,7 @@ use axum::Json;
 use hostd_api::read::ReadQuery;
 use hostd_api::storage::{DiskAdopt, DiskCreate, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView};
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::disks;
@@ -22,7 +22,7 @@ routes! {
 
     /// Creates an empty disk, a copy, or a disk for an upload. The response's `seq` is the job id.
     POST "/v1/disks" [Create, DiskManage]
-    create(writer, (body, id): BodyWithId<DiskCreate>) -> WriteAnswer
+    create(writer, (body, id): BodyWithId<DiskCreate>) -> WriteResponse
         => disks::create(&writer, body, id).await?;
 
     /// One disk.
@@ -35,22 +35,22 @@ routes! {
 
     /// Renames a disk, or sets whether it is wiped on deletion.
     PATCH "/v1/disks/{disk}" [Administer]
-    change(writer, disk: Path, body: Body<DiskPatch>) -> WriteAnswer
+    change(writer, disk: Path, body: Body<DiskPatch>) -> WriteResponse
         => disks::change(&writer, &disk, body).await?;
 
     /// Deletes a disk that is not in use.
     DELETE "/v1/disks/{disk}" [Create, DiskManage]
-    remove(writer, disk: Path) -> WriteAnswer
+    remove(writer, disk: Path) -> WriteResponse
         => disks::remove(&writer, &disk).await?;
 
     /// Enlarges a disk, even while its guest runs.
     POST "/v1/disks/{disk}/resize" [Create, DiskManage]
-    resize(writer, disk: Path, body: Body<DiskResize>) -> WriteAnswer
+    resize(writer, disk: Path, body: Body<DiskResize>) -> WriteResponse
         => disks::resize(&writer, &disk, body).await?;
 
     /// Moves a disk and its snapshots to another domain, even while its guest runs.
     POST "/v1/disks/{disk}/move" [Create]
-    relocate(writer, disk: Path, body: Body<DiskMove>) -> WriteAnswer
+    relocate(writer, disk: Path, body: Body<DiskMove>) -> WriteResponse
         => disks::relocate(&writer, &disk, body).await?;
 
     /// Exposes a disk's volumes as files or devices on the receiving host for five minutes, for tools such as \
@@ -61,6 +61,6 @@ routes! {
 
     /// Converts a VM's writable image files to disks on a domain. The files must be on the receiving host.
     POST "/v1/vms/{vm}/adopt" [Administer]
-    adopt(writer, vm: Path, body: Body<DiskAdopt>) -> WriteAnswer
+    adopt(writer, vm: Path, body: Body<DiskAdopt>) -> WriteResponse
         => disks::adopt(&writer, &vm, body).await?;
 }

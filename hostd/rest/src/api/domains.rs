@@ -5,7 +5,7 @@ use hostd_api::storage::{
     DomainAdd, DomainExtend, DomainFound, DomainGrow, DomainImport, DomainPatch, DomainPortals, DomainRemove,
     DomainView, IscsiDiscovery, IscsiTargets,
 };
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::domains;
@@ -20,7 +20,7 @@ routes! {
 
     /// Creates an empty storage domain through the receiving host. Storage that is not empty is rejected.
     POST "/v1/storage" [Administer]
-    add(writer, body: SecretBody<DomainAdd>("")) -> WriteAnswer
+    add(writer, body: SecretBody<DomainAdd>("")) -> WriteResponse
         => domains::add(writer, body).await?;
 
     /// Imports a domain of another site or of oVirt, with all its contents. This may take minutes.
@@ -35,27 +35,27 @@ routes! {
 
     /// Activates a domain, puts it into maintenance, detaches it, or changes its settings.
     PATCH "/v1/storage/{domain}" [Create]
-    change(writer, domain: Path, body: SecretBody<DomainPatch>(&domain)) -> WriteAnswer
+    change(writer, domain: Path, body: SecretBody<DomainPatch>(&domain)) -> WriteResponse
         => domains::change(&writer, &domain, body).await?;
 
     /// Deletes a domain and its disks from the site. The data on the storage is not touched.
     DELETE "/v1/storage/{domain}" [Administer]
-    remove(writer, domain: Path, body: Body<DomainRemove>) -> WriteAnswer
+    remove(writer, domain: Path, body: Body<DomainRemove>) -> WriteResponse
         => domains::remove(&writer, &domain, body).await?;
 
     /// Adds empty LUNs to a block domain.
     POST "/v1/storage/{domain}/luns" [Administer]
-    extend(writer, domain: Path, body: Body<DomainExtend>) -> WriteAnswer
+    extend(writer, domain: Path, body: Body<DomainExtend>) -> WriteResponse
         => domains::extend(&writer, &domain, body.luns).await?;
 
     /// Adds the space that the LUNs of a block domain have gained on the array. Fails if none has.
     POST "/v1/storage/{domain}/grow" [Administer]
-    grow(writer, domain: Path, _: Body<DomainGrow>) -> WriteAnswer
+    grow(writer, domain: Path, _: Body<DomainGrow>) -> WriteResponse
         => domains::grow(&writer, &domain).await?;
 
     /// Replaces the portals of an iSCSI domain. Hosts log in to new ones; existing sessions stay.
     PUT "/v1/storage/{domain}/portals" [Administer]
-    set_portals(writer, domain: Path, body: Body<DomainPortals>) -> WriteAnswer
+    set_portals(writer, domain: Path, body: Body<DomainPortals>) -> WriteResponse
         => domains::set_portals(&writer, &domain, body.portals).await?;
 
     /// Discovers the iSCSI targets that a portal offers to the receiving host.

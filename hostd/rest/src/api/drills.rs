@@ -2,7 +2,7 @@
 
 use hostd_api::backup::{DrillCreate, DrillScreenshot, DrillStatus};
 use hostd_api::read::ReadQuery;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::backups::drills;
@@ -17,17 +17,17 @@ routes! {
 
     /// Boots a backup of the VM in isolation. The response's `seq` is the id of the drill.
     POST "/v1/drills/{vm}" [Administer]
-    create(writer, vm: Path, body: Body<DrillCreate>) -> WriteAnswer
+    create(writer, vm: Path, body: Body<DrillCreate>) -> WriteResponse
         => drills::create(&writer, &vm, body).await?;
 
     /// Removes the result of the VM's last drill, which clears its alarm.
     DELETE "/v1/drills/{vm}" [Administer]
-    dismiss(writer, vm: Path) -> WriteAnswer
+    dismiss(writer, vm: Path) -> WriteResponse
         => drills::dismiss(&writer, &vm).await?;
 
     /// Cancels the VM's drill, which then counts as failed.
     POST "/v1/drills/{vm}/cancel" [Administer]
-    cancel(writer, vm: Path) -> WriteAnswer
+    cancel(writer, vm: Path) -> WriteResponse
         => drills::cancel(&writer, &vm).await?;
 
     /// The guest's display at the end of the VM's last drill.

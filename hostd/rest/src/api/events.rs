@@ -42,4 +42,8 @@ pub async fn stream(
 
 #[doc(hidden)]
 #[deprecated(note = "use `hostd::stream`")]
-pub use hostd_service::stream::{rendered::Rendered, source::Source, source::SourceError};
+pub use hostd_service::stream::{rendered::RenderedLog, source::Source, source::SourceError};
+
+#[doc(hidden)]
+#[deprecated(note = "use `RenderedLog`")]
+pub use self::RenderedLog as Rendered;

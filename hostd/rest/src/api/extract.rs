@@ -18,10 +18,10 @@ use serde::de::DeserializeOwned;
 use statemachine::state::Permission;
 
 use super::client_release::Release;
-use super::csrf::{Speaker, session_cookie};
+use super::csrf::{RequestOrigin, session_cookie};
 use super::failure::Failure;
 use super::{Api, older_clients};
-use crate::auth::{self, Peer, Shown};
+use crate::auth::{self, Peer, PresentedCredentials};
 use crate::operations::access::{self, RequestScope, WriteAccess};
 use crate::operations::{FilteredReader, Reader, Requester, Writer};
 
@@ -88,24 +88,24 @@ fn peer(parts: &Parts) -> Result<Peer, Failure> {
     let peer = parts.extensions.get::<Peer>().copied();
     let peer = peer.ok_or_else(|| Failure::new(Code::Internal, "the connection has no peer"))?;
     match (peer, request_origin(parts)?) {
-        (Peer::Local { .. }, Speaker::Elsewhere) => Err(auth::Refusal::Elsewhere.into()),
+        (Peer::Local { .. }, RequestOrigin::Elsewhere) => Err(auth::AuthError::Elsewhere.into()),
         _ => Ok(peer),
     }
 }
 
-fn request_origin(parts: &Parts) -> Result<Speaker, Failure> {
-    let request_origin = parts.extensions.get::<Speaker>().copied();
+fn request_origin(parts: &Parts) -> Result<RequestOrigin, Failure> {
+    let request_origin = parts.extensions.get::<RequestOrigin>().copied();
     request_origin.ok_or_else(|| Failure::new(Code::Internal, "this operation bypasses the CSRF check (api/csrf.rs)"))
 }
 
-fn credentials(parts: &Parts) -> Result<Shown<'_>, Failure> {
+fn credentials(parts: &Parts) -> Result<PresentedCredentials<'_>, Failure> {
     if let Some(header) = text_header(&parts.headers, header::AUTHORIZATION.as_str())? {
-        return Ok(Shown::Authorization(header));
+        return Ok(PresentedCredentials::Authorization(header));
     }
     match (session_cookie(&parts.headers), request_origin(parts)?) {
-        (None, _) => Ok(Shown::Nothing),
-        (Some(text), Speaker::OwnPage) => Ok(Shown::Cookie(text)),
-        (Some(_), Speaker::Program | Speaker::Elsewhere) => Err(auth::Refusal::Elsewhere.into()),
+        (None, _) => Ok(PresentedCredentials::Nothing),
+        (Some(text), RequestOrigin::OwnPage) => Ok(PresentedCredentials::Cookie(text)),
+        (Some(_), RequestOrigin::Program | RequestOrigin::Elsewhere) => Err(auth::AuthError::Elsewhere.into()),
     }
 }
 

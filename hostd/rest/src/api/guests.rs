@@ -1,6 +1,6 @@
 //! `/v1/vms/{vm}/agent`: guest agent requests. Any host accepts them and forwards them to the host that runs the guest.
 
-use hostd_api::guest::{AgentView, EmptyResponse, Exec, ExecAnswer, Freeze, Frozen};
+use hostd_api::guest::{AgentView, EmptyResponse, Exec, ExecResponse, Freeze, Frozen};
 use hostd_api::vm::EmptyBody;
 
 use super::route::routes;
@@ -16,7 +16,7 @@ routes! {
 
     /// Runs a command in the guest and waits for it to exit.
     POST "/v1/vms/{vm}/agent/exec" [CheckedByOperation, VmAgent]
-    exec(requester, vm: Path, body: Body<Exec>) -> ExecAnswer
+    exec(requester, vm: Path, body: Body<Exec>) -> ExecResponse
         => guests::exec(&requester, &vm, body).await?;
 
     /// Flushes and freezes the guest's file systems until `thaw` or the time limit.

@@ -4,9 +4,9 @@ use hostd_api::action::HostActions;
 use hostd_api::host::{DrainView, HostFence, HostPatch, HostView, SpmView};
 use hostd_api::read::ReadQuery;
 use hostd_api::search::SearchQuery;
-use hostd_api::site::{HostJoinAnswer, HostJoinRequest};
+use hostd_api::site::{HostJoinRequest, HostJoinResponse};
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::hosts;
@@ -31,7 +31,7 @@ routes! {
 
     /// Changes the given fields of a host.
     PATCH "/v1/hosts/{host}" [Administer]
-    change(writer, host: Path, body: Body<HostPatch>) -> WriteAnswer
+    change(writer, host: Path, body: Body<HostPatch>) -> WriteResponse
         => hosts::change(&writer, &host, body).await?;
 
     /// Migrates or shuts down this host's guests before its shutdown. Repeat the request to see the remaining guests.
@@ -41,32 +41,32 @@ routes! {
 
     /// Evacuates a host. It gets no new guests, and is in maintenance when the last one has left.
     POST "/v1/hosts/{host}/maintenance" [Administer, HostMaintenance]
-    maintenance(writer, host: Path, _: Body<EmptyBody>) -> WriteAnswer
+    maintenance(writer, host: Path, _: Body<EmptyBody>) -> WriteResponse
         => hosts::maintenance(&writer, &host).await?;
 
     /// Activates a host, so that it accepts guests again.
     POST "/v1/hosts/{host}/activate" [Administer, HostMaintenance]
-    activate(writer, host: Path, _: Body<EmptyBody>) -> WriteAnswer
+    activate(writer, host: Path, _: Body<EmptyBody>) -> WriteResponse
         => hosts::activate(&writer, &host).await?;
 
     /// Activates a host and fails back the guests that were evacuated for its maintenance.
     POST "/v1/hosts/{host}/call-back" [Administer, HostMaintenance]
-    call_back(writer, host: Path, _: Body<EmptyBody>) -> WriteAnswer
+    call_back(writer, host: Path, _: Body<EmptyBody>) -> WriteResponse
         => hosts::call_back(&writer, &host).await?;
 
     /// Confirms that an unreachable host is powered off, so that its guests may start elsewhere.
     POST "/v1/hosts/{host}/fence" [Administer]
-    fence(writer, host: Path, body: Body<HostFence>) -> WriteAnswer
+    fence(writer, host: Path, body: Body<HostFence>) -> WriteResponse
         => hosts::fence(&writer, &host, body).await?;
 
     /// Deletes a host, whose certificate is then rejected. It must be in maintenance and have no guests.
     DELETE "/v1/hosts/{host}" [Administer]
-    remove(writer, host: Path) -> WriteAnswer
+    remove(writer, host: Path) -> WriteResponse
         => hosts::remove(&writer, &host).await?;
 
     /// Admits a machine that presents a join token, a signing request and its facts. Needs no other credentials.
     POST "/v1/hosts/join" [CheckedByOperation]
-    join(requester, body: Body<HostJoinRequest>) -> HostJoinAnswer
+    join(requester, body: Body<HostJoinRequest>) -> HostJoinResponse
         => hosts::join(&requester, body).await?;
 
     /// The current SPM.

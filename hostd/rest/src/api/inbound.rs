@@ -5,7 +5,7 @@ use hostd_api::network::{
     PortForwardCreate, PortForwardView,
 };
 use hostd_api::read::ReadQuery;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::network::FloatingRange;
 
 use super::route::routes;
@@ -21,12 +21,12 @@ routes! {
 
     /// Forwards a port of every host to a guest on an overlay network.
     POST "/v1/port-forwards" [Administer]
-    create_port_forward(writer, body: Body<PortForwardCreate>) -> WriteAnswer
+    create_port_forward(writer, body: Body<PortForwardCreate>) -> WriteResponse
         => inbound::create_forward(&writer, body).await?;
 
     /// Deletes a port forward, and ends its connections.
     DELETE "/v1/port-forwards/{protocol}/{port}" [Administer]
-    remove_port_forward(writer, protocol: Path("`tcp` or `udp`"), port: Path("Of the hosts")) -> WriteAnswer
+    remove_port_forward(writer, protocol: Path("`tcp` or `udp`"), port: Path("Of the hosts")) -> WriteResponse
         => inbound::remove_forward(&writer, &protocol, &port).await?;
 
     /// Lists the ranges of floating IP addresses.
@@ -36,12 +36,12 @@ routes! {
 
     /// Sets the range of a physical network's floating IP addresses.
     PUT "/v1/networks/{network}/floating-range" [Administer]
-    set_floating_range(writer, network: Path("Name"), body: Body<FloatingRange>) -> WriteAnswer
+    set_floating_range(writer, network: Path("Name"), body: Body<FloatingRange>) -> WriteResponse
         => inbound::set_range(&writer, network, Some(body)).await?;
 
     /// Deletes a range that has no floating IP address.
     DELETE "/v1/networks/{network}/floating-range" [Administer]
-    remove_floating_range(writer, network: Path("Name")) -> WriteAnswer
+    remove_floating_range(writer, network: Path("Name")) -> WriteResponse
         => inbound::set_range(&writer, network, None).await?;
 
     /// Lists the floating IP addresses, with their problems.
@@ -51,22 +51,22 @@ routes! {
 
     /// Allocates a floating IP address. In the list, its `created_seq` is the `seq` of the response.
     POST "/v1/floating-ips" [Administer]
-    create_floating_ip(writer, body: Body<FloatingIpCreate>) -> WriteAnswer
+    create_floating_ip(writer, body: Body<FloatingIpCreate>) -> WriteResponse
         => inbound::create_floating(&writer, body).await?;
 
     /// Returns a detached floating IP address to its range.
     DELETE "/v1/floating-ips/{ip}" [Administer]
-    remove_floating_ip(writer, ip: Path("The floating address")) -> WriteAnswer
+    remove_floating_ip(writer, ip: Path("The floating address")) -> WriteResponse
         => inbound::remove_floating(&writer, &ip).await?;
 
     /// Attaches a floating IP address to a NIC, or moves it there.
     PUT "/v1/floating-ips/{ip}/attachment" [Administer]
-    attach_floating_ip(writer, ip: Path("The floating address"), body: Body<FloatingAttachment>) -> WriteAnswer
+    attach_floating_ip(writer, ip: Path("The floating address"), body: Body<FloatingAttachment>) -> WriteResponse
         => inbound::attach(&writer, &ip, Some(body)).await?;
 
     /// Detaches a floating IP address. It stays allocated.
     DELETE "/v1/floating-ips/{ip}/attachment" [Administer]
-    detach_floating_ip(writer, ip: Path("The floating address")) -> WriteAnswer
+    detach_floating_ip(writer, ip: Path("The floating address")) -> WriteResponse
         => inbound::attach(&writer, &ip, None).await?;
 
     /// The site's API address and its holder; null if it has none.
@@ -76,11 +76,11 @@ routes! {
 
     /// Sets one address for the API and the portal, which moves to another host when its host fails.
     PUT "/v1/site/address" [Administer] { tag: "site" }
-    set_api_address(writer, body: Body<ApiAddressBody>) -> WriteAnswer
+    set_api_address(writer, body: Body<ApiAddressBody>) -> WriteResponse
         => inbound::set_api_address(&writer, Some(body)).await?;
 
     /// Deletes the site's API address.
     DELETE "/v1/site/address" [Administer] { tag: "site" }
-    remove_api_address(writer) -> WriteAnswer
+    remove_api_address(writer) -> WriteResponse
         => inbound::set_api_address(&writer, None).await?;
 }

@@ -2,7 +2,7 @@
 
 use hostd_api::instance_type::{InstanceTypeBody, InstanceTypeView};
 use hostd_api::read::ReadQuery;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::instance_types;
@@ -17,16 +17,16 @@ routes! {
 
     /// Creates an instance type.
     POST "/v1/instance-types/{name}" [Administer]
-    create(writer, name: Path("The name, in any case"), body: Body<InstanceTypeBody>) -> WriteAnswer
+    create(writer, name: Path("The name, in any case"), body: Body<InstanceTypeBody>) -> WriteResponse
         => instance_types::set(&writer, name, true, body).await?;
 
     /// Changes the given fields of an instance type.
     PATCH "/v1/instance-types/{name}" [Administer]
-    change(writer, name: Path("The name, in any case"), body: Body<InstanceTypeBody>) -> WriteAnswer
+    change(writer, name: Path("The name, in any case"), body: Body<InstanceTypeBody>) -> WriteResponse
         => instance_types::set(&writer, name, false, body).await?;
 
     /// Deletes an instance type. VMs keep their size.
     DELETE "/v1/instance-types/{name}" [Administer]
-    remove(writer, name: Path("The name, in any case")) -> WriteAnswer
+    remove(writer, name: Path("The name, in any case")) -> WriteResponse
         => instance_types::remove(&writer, name).await?;
 }

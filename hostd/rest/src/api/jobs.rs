@@ -3,7 +3,7 @@
 use hostd_api::read::ReadQuery;
 use hostd_api::storage::JobView;
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::jobs;
@@ -23,6 +23,6 @@ routes! {
 
     /// Cancels a job immediately and removes its partial results.
     POST "/v1/jobs/{job}/cancel" [Create, DiskManage]
-    cancel(writer, job: Path("Its id"), _: Body<EmptyBody>) -> WriteAnswer
+    cancel(writer, job: Path("Its id"), _: Body<EmptyBody>) -> WriteResponse
         => jobs::cancel(&writer, &job).await?;
 }

@@ -6,7 +6,7 @@ use hostd_api::network::{
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::{networks, physical_networks};
@@ -26,32 +26,32 @@ routes! {
 
     /// Creates an overlay or a physical network.
     POST "/v1/networks" [Administer]
-    create(writer, body: Body<NetworkCreate>) -> WriteAnswer
+    create(writer, body: Body<NetworkCreate>) -> WriteResponse
         => networks::create(&writer, body).await?;
 
     /// Changes the given fields of a network.
     PATCH "/v1/networks/{network}" [Administer]
-    change(writer, network: Path("Name"), body: Body<NetworkPatch>) -> WriteAnswer
+    change(writer, network: Path("Name"), body: Body<NetworkPatch>) -> WriteResponse
         => networks::change(&writer, &network, body).await?;
 
     /// Deletes a network that no VM uses.
     DELETE "/v1/networks/{network}" [Administer]
-    remove(writer, network: Path("Name")) -> WriteAnswer
+    remove(writer, network: Path("Name")) -> WriteResponse
         => networks::remove(&writer, &network).await?;
 
     /// Creates or changes a NIC profile of a physical network. It applies to running guests immediately.
     PUT "/v1/networks/{network}/profiles/{profile}" [Administer]
-    set_profile(writer, network: Path("Name"), profile: Path("Name"), body: Body<ProfileBody>) -> WriteAnswer
+    set_profile(writer, network: Path("Name"), profile: Path("Name"), body: Body<ProfileBody>) -> WriteResponse
         => physical_networks::set_profile(&writer, network, profile, Some(body)).await?;
 
     /// Deletes a NIC profile that no VM uses.
     DELETE "/v1/networks/{network}/profiles/{profile}" [Administer]
-    remove_profile(writer, network: Path("Name"), profile: Path("Name")) -> WriteAnswer
+    remove_profile(writer, network: Path("Name"), profile: Path("Name")) -> WriteResponse
         => physical_networks::set_profile(&writer, network, profile, None).await?;
 
     /// Moves all NICs from a bridge to the untagged network on it, which is created if it does not exist.
     POST "/v1/networks/{network}/adopt" [Administer]
-    adopt(writer, network: Path("Name"), body: Body<BridgeAdopt>) -> WriteAnswer
+    adopt(writer, network: Path("Name"), body: Body<BridgeAdopt>) -> WriteResponse
         => physical_networks::adopt(&writer, network, body.bridge).await?;
 
     /// Sends probes between all hosts on a network, and names the hosts that have a problem. It takes about three \
@@ -62,7 +62,7 @@ routes! {
 
     /// Sets the link of a NIC up or down. It applies to a running guest immediately, and is kept across restarts.
     PUT "/v1/vms/{vm}/nics/{nic}/link" [Administer, VmEdit] { tag: "vms" }
-    set_link(writer, vm: Path, nic: Path("The NIC's id"), body: Body<NicLink>) -> WriteAnswer
+    set_link(writer, vm: Path, nic: Path("The NIC's id"), body: Body<NicLink>) -> WriteResponse
         => physical_networks::set_link(&writer, &vm, nic, body.up).await?;
 
     /// Lists the MAC pool of each cluster.
@@ -72,6 +72,6 @@ routes! {
 
     /// Sets the ranges from which the new NICs of a cluster get their MAC addresses. Existing NICs keep theirs.
     PUT "/v1/mac-pools/{cluster}" [Administer]
-    set_mac_pool(writer, cluster: Path, body: Body<MacPoolBody>) -> WriteAnswer
+    set_mac_pool(writer, cluster: Path, body: Body<MacPoolBody>) -> WriteResponse
         => physical_networks::set_mac_pool(&writer, &cluster, body).await?;
 }

@@ -41,7 +41,7 @@ const RESPONSES: &[(&str, ShapeAt)] = &[
     ("/v1/hosts", shape::<List<host::HostView>>),
     ("/v1/hosts/{host}", shape::<Item<host::HostView>>),
     ("/v1/hosts/{host}/actions", shape::<Item<action::HostActions>>),
-    ("/v1/hosts/{host}/fence-devices/test", shape::<Vec<host::DeviceAnswer>>),
+    ("/v1/hosts/{host}/fence-devices/test", shape::<Vec<host::FenceDeviceTestResult>>),
     ("/v1/hosts/{host}/network", shape::<Item<network::HostNetworkView>>),
     ("/v1/imports/preview", shape::<transfer::ImportPreview>),
     ("/v1/jobs", shape::<List<storage::JobView>>),
@@ -79,7 +79,7 @@ const RESPONSES: &[(&str, ShapeAt)] = &[
     ("/v1/vms/{vm}/actions", shape::<Item<action::VmActions>>),
     ("/v1/vms/{vm}/agent", shape::<guest::AgentView>),
     ("/v1/vms/{vm}/snapshots", shape::<Item<storage::VmSnapshots>>),
-    ("/v1/vms/{vm}/why", shape::<Item<vm::WhyView>>),
+    ("/v1/vms/{vm}/why", shape::<Item<vm::PlacementExplanationView>>),
 ];
 
 /// What a type expects at a path. [`Probe`] returns it as its error, and so never has to produce a valid value.

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use axum::Json;
 use hostd_api::DRY_RUN;
-use hostd_api::event::{EventView, Mark, StateItem};
+use hostd_api::event::{EventView, StateItem, StreamPosition};
 use hostd_api::rows::{Rows, RowsMark, Synced};
 use hostd_api::session::SESSION_COOKIE;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ routes! {
              with `Sec-Fetch-Site: same-origin` and `application/json`. Writes accept an `Idempotency-Key` and \
              return their seq; pass it as `min_seq` to read your own write."
     ),
-    components(schemas(EventView, StateItem, Mark, Rows, Synced, RowsMark))
+    components(schemas(EventView, StateItem, StreamPosition, Rows, Synced, RowsMark))
 )]
 pub struct Description;
 

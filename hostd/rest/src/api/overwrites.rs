@@ -4,7 +4,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hostd_api::storage::{DiskCreate, OverwriteRange};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::content::{forward, upload_body};
 use super::failure::Failure;
@@ -19,7 +19,7 @@ routes! {
     ///
     /// The job copies the disk, and then accepts writes. Canceling it leaves the disk unchanged.
     POST "/v1/disks/{disk}/overwrites" [Administer]
-    begin(writer, disk: Path) -> WriteAnswer
+    begin(writer, disk: Path) -> WriteResponse
         => disks::overwrite(&writer, &disk).await?;
 
     /// Writes one range of an overwrite.
@@ -30,12 +30,12 @@ routes! {
 
     /// Ends the writes of an overwrite. The disk has the new content when the job is done.
     POST "/v1/jobs/{job}/commit" [Administer]
-    commit(writer, job: Path("Job id")) -> WriteAnswer
+    commit(writer, job: Path("Job id")) -> WriteResponse
         => jobs::commit_overwrite(&writer, &job).await?;
 
     /// Creates an empty ISO image, for an overwrite to fill.
     POST "/v1/iso-images" [Create]
-    create_iso(writer, (body, id): BodyWithId<DiskCreate>) -> WriteAnswer
+    create_iso(writer, (body, id): BodyWithId<DiskCreate>) -> WriteResponse
         => disks::create_iso(&writer, body, id).await?;
 }
 

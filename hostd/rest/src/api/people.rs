@@ -7,7 +7,7 @@ use hostd_api::people::{
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::token::TokenCreated;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::state::LdapFilters;
 
 use super::route::routes;
@@ -27,17 +27,17 @@ routes! {
 
     /// Creates a user. Fails with 409 if the user exists.
     POST "/v1/users/{user}" [Administer]
-    add(writer, user: Path("`alice`, or `alice@DIRECTORY`"), body: SecretBody<UserPatch>(&user)) -> WriteAnswer
+    add(writer, user: Path("`alice`, or `alice@DIRECTORY`"), body: SecretBody<UserPatch>(&user)) -> WriteResponse
         => people::add_user(&writer, &user, body).await?;
 
     /// Creates a user, or changes the given fields.
     PATCH "/v1/users/{user}" [Administer]
-    set(writer, user: Path("`alice`, or `alice@DIRECTORY`"), body: SecretBody<UserPatch>(&user)) -> WriteAnswer
+    set(writer, user: Path("`alice`, or `alice@DIRECTORY`"), body: SecretBody<UserPatch>(&user)) -> WriteResponse
         => people::set_user(&writer, &user, body).await?;
 
     /// Deletes a user, with their roles and tokens.
     DELETE "/v1/users/{user}" [Administer]
-    remove(writer, user: Path("")) -> WriteAnswer
+    remove(writer, user: Path("")) -> WriteResponse
         => people::remove_user(&writer, &user).await?;
 
     /// Creates an API token that acts as the user. Its text is returned only in this response.
@@ -53,7 +53,7 @@ routes! {
 
     /// Grants, replaces or revokes a role on the site, a cluster or a VM.
     PUT "/v1/roles" [Administer]
-    set(writer, body: Body<RoleBinding>) -> DocumentedAs(WriteAnswer)
+    set(writer, body: Body<RoleBinding>) -> DocumentedAs(WriteResponse)
         => Json(people::set_role(&writer, body).await?);
 
     /// The roles on a pool.
@@ -63,7 +63,7 @@ routes! {
 
     /// Grants, replaces or revokes the role of a user or a group on a pool.
     PUT "/v1/pools/{pool}/roles" [Administer]
-    set(writer, pool: Path("Its name"), body: Body<RoleBody>) -> DocumentedAs(WriteAnswer)
+    set(writer, pool: Path("Its name"), body: Body<RoleBody>) -> DocumentedAs(WriteResponse)
         => Json(people::set_pool_role(&writer, &pool, body).await?);
 
     /// Lists the LDAP directories and OpenID Connect providers, without their secrets.
@@ -75,17 +75,17 @@ routes! {
 
     /// Creates or replaces a directory. It is tested first, and rejected if the test fails.
     PUT "/v1/directories/{name}" [Administer]
-    set(writer, name: Path(""), body: SecretBody<DirectoryBody>(&name)) -> WriteAnswer
+    set(writer, name: Path(""), body: SecretBody<DirectoryBody>(&name)) -> WriteResponse
         => people::set_directory(&writer, name, body).await?;
 
     /// Deletes a directory, its users, and the roles of its users and groups.
     DELETE "/v1/directories/{name}" [Administer]
-    remove(writer, name: Path("")) -> WriteAnswer
+    remove(writer, name: Path("")) -> WriteResponse
         => people::remove_directory(&writer, name).await?;
 
     /// Replaces both filters of an LDAP directory. Each must match at least one entry.
     PUT "/v1/directories/{name}/filters" [Administer]
-    set(writer, name: Path(""), body: Body<LdapFilters>) -> WriteAnswer
+    set(writer, name: Path(""), body: Body<LdapFilters>) -> WriteResponse
         => set_filters(&writer, name, body).await?;
 
     /// Looks up a user and their groups in an LDAP directory, without their password. It needs the role admin on the \

@@ -1,8 +1,8 @@
 //! `/v1/hosts/{host}/fence-devices` and `/v1/hosts/{host}/power`: fence devices and host power control.
 
-use hostd_api::host::{DeviceAnswer, FenceDeviceBody, PowerRequest};
+use hostd_api::host::{FenceDeviceBody, FenceDeviceTestResult, PowerRequest};
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::power;
@@ -12,22 +12,22 @@ routes! {
 
     /// Creates a fence device, or replaces the one with the same name.
     POST "/v1/hosts/{host}/fence-devices" [Administer]
-    set_device(writer, host: Path, body: SecretBody<FenceDeviceBody>(&host)) -> WriteAnswer
+    set_device(writer, host: Path, body: SecretBody<FenceDeviceBody>(&host)) -> WriteResponse
         => power::set_device(&writer, &host, body).await?;
 
     /// Deletes a fence device.
     DELETE "/v1/hosts/{host}/fence-devices/{device}" [Administer]
-    remove_device(writer, host: Path, device: Path("Its name")) -> WriteAnswer
+    remove_device(writer, host: Path, device: Path("Its name")) -> WriteResponse
         => power::remove_device(&writer, &host, device).await?;
 
     /// Queries the power status from each fence device of the host, and switches nothing. A device that reports the
     /// running host as on becomes verified; one that reports it as off is no longer used for fencing.
     POST "/v1/hosts/{host}/fence-devices/test" [CheckedByOperation]
-    test(requester, host: Path, _: Body<EmptyBody>) -> Vec<DeviceAnswer>
+    test(requester, host: Path, _: Body<EmptyBody>) -> Vec<FenceDeviceTestResult>
         => power::test_devices(&requester, &host).await?;
 
     /// Powers a host off or on through its fence devices. The host's `power_order` shows the outcome.
     POST "/v1/hosts/{host}/power" [Administer, HostPower]
-    switch(writer, host: Path, body: Body<PowerRequest>) -> WriteAnswer
+    switch(writer, host: Path, body: Body<PowerRequest>) -> WriteResponse
         => power::switch(&writer, &host, body).await?;
 }

@@ -2,10 +2,10 @@
 
 use hostd_api::backup::{
     BackupDetails, BackupQuery, BackupRestore, BackupView, NewestBackupQuery, RecoveryKey, RepositoryAdd,
-    RepositoryPatch, RepositoryView, RestoreAnswer,
+    RepositoryPatch, RepositoryView, RestoreResponse,
 };
 use hostd_api::read::ReadQuery;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::backups::{newest, repositories, restore, tasks};
@@ -20,17 +20,17 @@ routes! {
 
     /// Creates a repository, or adds an existing one with its recovery key.
     POST "/v1/repositories" [Administer]
-    add(writer, body: Body<RepositoryAdd>) -> WriteAnswer
+    add(writer, body: Body<RepositoryAdd>) -> WriteResponse
         => repositories::add(&writer, body).await?;
 
     /// Confirms the recovery key, replaces the S3 credentials, or turns daily maintenance on or off.
     PATCH "/v1/repositories/{repository}" [Administer]
-    change(writer, repository: Path("The name"), body: Body<RepositoryPatch>) -> WriteAnswer
+    change(writer, repository: Path("The name"), body: Body<RepositoryPatch>) -> WriteResponse
         => repositories::change(&writer, &repository, body).await?;
 
     /// Removes a repository from the site. Its data stays.
     DELETE "/v1/repositories/{repository}" [Administer]
-    remove(writer, repository: Path("The name")) -> WriteAnswer
+    remove(writer, repository: Path("The name")) -> WriteResponse
         => repositories::remove(&writer, &repository).await?;
 
     /// The recovery key, for an admin of the site, until it is confirmed.
@@ -40,12 +40,12 @@ routes! {
 
     /// Reads and checks all data of a repository. The response's `seq` is the id of the backup task.
     POST "/v1/repositories/{repository}/verify" [Administer]
-    verify(writer, repository: Path("The name")) -> WriteAnswer
+    verify(writer, repository: Path("The name")) -> WriteResponse
         => tasks::verify(&writer, &repository).await?;
 
     /// Applies retention and frees unused space. The response's `seq` is the id of the backup task.
     POST "/v1/repositories/{repository}/prune" [Administer]
-    prune(writer, repository: Path("The name")) -> WriteAnswer
+    prune(writer, repository: Path("The name")) -> WriteResponse
         => tasks::prune(&writer, &repository).await?;
 
     /// The backups in a repository, oldest first. This reads the repository.
@@ -69,7 +69,7 @@ routes! {
 
     /// Deletes a backup. Later prunes free its space.
     DELETE "/v1/repositories/{repository}/backups/{backup}" [Administer]
-    remove_backup(writer, repository: Path("The name"), backup: Path("The id, or a unique prefix of it")) -> WriteAnswer
+    remove_backup(writer, repository: Path("The name"), backup: Path("The id, or a unique prefix of it")) -> WriteResponse
         => restore::remove(&writer, &repository, &backup).await?;
 
     /// Restores a backup. The response's `seq` is the id of the storage job.
@@ -79,6 +79,6 @@ routes! {
         repository: Path("The name"),
         backup: Path("The id, or a unique prefix of it"),
         body: Body<BackupRestore>,
-    ) -> RestoreAnswer
+    ) -> RestoreResponse
         => restore::restore(&writer, &repository, &backup, body).await?;
 }

@@ -3,7 +3,7 @@
 use axum::Json;
 use hostd_api::read::ReadQuery;
 use hostd_api::role::{CustomRoleBody, CustomRoleView, PermissionView, RoleAssignment};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::roles;
@@ -18,12 +18,12 @@ routes! {
 
     /// Grants a role. A built-in role replaces the previous built-in role on that object; custom roles add to it.
     POST "/v1/role-assignments" [Administer]
-    grant(writer, body: Body<RoleAssignment>) -> DocumentedAs(WriteAnswer)
+    grant(writer, body: Body<RoleAssignment>) -> DocumentedAs(WriteResponse)
         => Json(roles::assign(&writer, body, true).await?);
 
     /// Revokes a role.
     POST "/v1/role-assignments/revoke" [Administer]
-    revoke(writer, body: Body<RoleAssignment>) -> DocumentedAs(WriteAnswer)
+    revoke(writer, body: Body<RoleAssignment>) -> DocumentedAs(WriteResponse)
         => Json(roles::assign(&writer, body, false).await?);
 
     /// The permissions that a custom role can have.
@@ -38,16 +38,16 @@ routes! {
 
     /// Creates a custom role.
     POST "/v1/custom-roles/{name}" [Administer]
-    create(writer, name: Path("The name, in any case"), body: Body<CustomRoleBody>) -> WriteAnswer
+    create(writer, name: Path("The name, in any case"), body: Body<CustomRoleBody>) -> WriteResponse
         => roles::set(&writer, name, true, body).await?;
 
     /// Changes the given fields of a custom role.
     PATCH "/v1/custom-roles/{name}" [Administer]
-    change(writer, name: Path("The name, in any case"), body: Body<CustomRoleBody>) -> WriteAnswer
+    change(writer, name: Path("The name, in any case"), body: Body<CustomRoleBody>) -> WriteResponse
         => roles::set(&writer, name, false, body).await?;
 
     /// Deletes a custom role that no user or group has.
     DELETE "/v1/custom-roles/{name}" [Administer]
-    remove(writer, name: Path("The name, in any case")) -> WriteAnswer
+    remove(writer, name: Path("The name, in any case")) -> WriteResponse
         => roles::remove(&writer, name).await?;
 }

@@ -11,7 +11,7 @@ use hostd_api::Problem;
 use hostd_api::credentials::{LoginResponse, PasswordChangeBody, SignInBody};
 use hostd_api::problem::Code;
 use hostd_api::session::{
-    OidcSignIn, OidcStart, OidcStarted, SESSION_COOKIE, SessionView, SignIn, SignInLink, SignInWays,
+    OidcSignIn, OidcStart, OidcStarted, SESSION_COOKIE, SessionView, SignIn, SignInLink, SignInMethods,
 };
 use serde_json::Value;
 use statemachine::state::Account;
@@ -22,7 +22,7 @@ use super::failure::Failure;
 use super::route::routes;
 use super::route_docs::response_header;
 use crate::host::Host;
-use crate::operations::sessions::{self, Admitted};
+use crate::operations::sessions::{self, NewSession};
 use crate::operations::{audit, credentials};
 
 routes! {
@@ -42,7 +42,7 @@ routes! {
 
     /// The directories that users can sign in with. Needs no credentials.
     GET "/v1/session/ways" [Public]
-    ways(api) -> SignInWays
+    ways(api) -> SignInMethods
         => sessions::sign_in_methods(&*api.host()?);
 
     /// Signs a browser in as a local or LDAP user.
@@ -125,8 +125,8 @@ impl Attempt {
         }
     }
 
-    fn respond(&self, user: Option<Account>, outcome: Result<Admitted, Problem>) -> Result<Response, Failure> {
-        let Admitted { secret, session } = outcome.inspect_err(|problem| self.record_failure(user, problem))?;
+    fn respond(&self, user: Option<Account>, outcome: Result<NewSession, Problem>) -> Result<Response, Failure> {
+        let NewSession { secret, session } = outcome.inspect_err(|problem| self.record_failure(user, problem))?;
         let cookie = cookie(secret.expose(), sessions::seconds_left(&self.host, &session));
         Ok(([(header::SET_COOKIE, cookie)], Json(session)).into_response())
     }

@@ -2,7 +2,7 @@
 
 use hostd_api::site::{InitRequest, JoinRequest, LeaveRequest, Membership, SitePatch, SiteUpgrade};
 use hostd_api::status::Status;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::site;
@@ -17,17 +17,17 @@ routes! {
 
     /// Changes a site setting.
     PATCH "/v1/site" [Administer]
-    change(writer, body: Body<SitePatch>) -> WriteAnswer
+    change(writer, body: Body<SitePatch>) -> WriteResponse
         => site::change(&writer, body).await?;
 
     /// Upgrades the hosts one at a time, each with the command in its `hostd.toml`.
     POST "/v1/site/upgrade" [Administer]
-    upgrade(writer, body: Body<SiteUpgrade>) -> WriteAnswer
+    upgrade(writer, body: Body<SiteUpgrade>) -> WriteResponse
         => site::upgrade(&writer, body).await?;
 
     /// Cancels an upgrade for the hosts that it has not reached yet.
     DELETE "/v1/site/upgrade" [Administer]
-    stop_upgrade(writer) -> WriteAnswer
+    stop_upgrade(writer) -> WriteResponse
         => site::stop_upgrade(&writer).await?;
 
     /// This host becomes the first of a new site.
@@ -47,6 +47,6 @@ routes! {
 
     /// This host removes itself and sets its state aside. It must be in maintenance and hold no guest.
     POST "/v1/leave" [LocalRoot]
-    leave(api, _: Body<LeaveRequest>) -> WriteAnswer
+    leave(api, _: Body<LeaveRequest>) -> WriteResponse
         => api.process.clone().leave().await?.into();
 }

@@ -2,7 +2,7 @@
 
 use hostd_api::read::ReadQuery;
 use hostd_api::site_certificate::{SiteCertificateBody, SiteCertificateView};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::site_certificate;
@@ -17,11 +17,11 @@ routes! {
 
     /// Sets or replaces the site certificate. Hosts present it for its DNS names, without a restart.
     PUT "/v1/site/certificate" [Administer]
-    set(writer, body: SecretBody<SiteCertificateBody>("site certificate")) -> WriteAnswer
+    set(writer, body: SecretBody<SiteCertificateBody>("site certificate")) -> WriteResponse
         => site_certificate::set(&writer, body).await?;
 
     /// Deletes the site certificate. Hosts then present only their own certificates.
     DELETE "/v1/site/certificate" [Administer]
-    remove(writer) -> WriteAnswer
+    remove(writer) -> WriteResponse
         => site_certificate::remove(&writer).await?;
 }

@@ -2,7 +2,7 @@
 
 use hostd_api::read::ReadQuery;
 use hostd_api::storage::{SnapshotCreate, SnapshotRestore, VmSnapshots};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::storage::SnapshotSchedule;
 
 use super::route::routes;
@@ -18,26 +18,26 @@ routes! {
 
     /// Takes a snapshot of all of a VM's own disks at one point in time. The response's `seq` is the job id.
     POST "/v1/vms/{vm}/snapshots" [Administer, VmSnapshot]
-    create(writer, vm: Path, body: Body<SnapshotCreate>) -> WriteAnswer
+    create(writer, vm: Path, body: Body<SnapshotCreate>) -> WriteResponse
         => snapshots::create(&writer, &vm, body).await?;
 
     /// Deletes a snapshot and merges its layers, even while the guest runs.
     DELETE "/v1/vms/{vm}/snapshots/{snapshot}" [Administer, VmSnapshot]
-    remove(writer, vm: Path, snapshot: Path) -> WriteAnswer
+    remove(writer, vm: Path, snapshot: Path) -> WriteResponse
         => snapshots::remove(&writer, &vm, &snapshot).await?;
 
     /// Restores a stopped VM to a snapshot. All snapshots are kept.
     POST "/v1/vms/{vm}/snapshots/{snapshot}/restore" [Administer, VmSnapshot]
-    restore(writer, vm: Path, snapshot: Path, body: Body<SnapshotRestore>) -> WriteAnswer
+    restore(writer, vm: Path, snapshot: Path, body: Body<SnapshotRestore>) -> WriteResponse
         => snapshots::restore(&writer, &vm, &snapshot, body).await?;
 
     /// Schedules periodic snapshots, of which the oldest are deleted.
     PUT "/v1/vms/{vm}/snapshot-schedule" [Administer, VmSnapshot]
-    schedule(writer, vm: Path, body: Body<SnapshotSchedule>) -> WriteAnswer
+    schedule(writer, vm: Path, body: Body<SnapshotSchedule>) -> WriteResponse
         => snapshots::schedule(&writer, &vm, body).await?;
 
     /// Removes the snapshot schedule. Existing snapshots are kept.
     DELETE "/v1/vms/{vm}/snapshot-schedule" [Administer, VmSnapshot]
-    unschedule(writer, vm: Path) -> WriteAnswer
+    unschedule(writer, vm: Path) -> WriteResponse
         => snapshots::unschedule(&writer, &vm).await?;
 }

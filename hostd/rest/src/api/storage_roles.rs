@@ -4,7 +4,7 @@ use axum::Json;
 use hostd_api::people::RoleBody;
 use hostd_api::read::ReadQuery;
 use hostd_api::storage::StorageRoleView;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::storage_roles::{self, RoleObject};
@@ -24,7 +24,7 @@ routes! {
 
     /// Grants, replaces or revokes the role of a user or a group on a storage domain.
     PUT "/v1/storage/{domain}/roles" [Administer]
-    set(writer, domain: Path, body: Body<RoleBody>) -> DocumentedAs(WriteAnswer)
+    set(writer, domain: Path, body: Body<RoleBody>) -> DocumentedAs(WriteResponse)
         => Json(storage_roles::set(&writer, RoleObject::Domain(&domain), body).await?);
 
     /// The roles on a template.
@@ -34,6 +34,6 @@ routes! {
 
     /// Grants, replaces or revokes the role of a user or a group on all versions of a template.
     PUT "/v1/templates/{template}/roles" [Administer]
-    set(writer, template: Path("Its name, without a version"), body: Body<RoleBody>) -> DocumentedAs(WriteAnswer)
+    set(writer, template: Path("Its name, without a version"), body: Body<RoleBody>) -> DocumentedAs(WriteResponse)
         => Json(storage_roles::set(&writer, RoleObject::Template(&template), body).await?);
 }

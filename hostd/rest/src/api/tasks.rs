@@ -2,7 +2,7 @@
 
 use hostd_api::read::ReadQuery;
 use hostd_api::task::TaskView;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::tasks;
@@ -24,6 +24,6 @@ routes! {
 
     /// Cancels an active task. It needs the same permission as the cancel route of the task's kind.
     POST "/v1/tasks/{task}/cancel" [Take]
-    cancel(writer, task: Path("Its id, such as job-412")) -> WriteAnswer
+    cancel(writer, task: Path("Its id, such as job-412")) -> WriteResponse
         => tasks::cancel(&writer, &task).await?;
 }

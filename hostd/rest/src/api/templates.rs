@@ -3,7 +3,7 @@
 use hostd_api::read::ReadQuery;
 use hostd_api::storage::{PoolBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone};
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::templates;
@@ -18,22 +18,22 @@ routes! {
 
     /// Creates a template, or its next version. The response's `seq` is the job id.
     POST "/v1/templates" [Administer, TemplateManage]
-    create(writer, body: Body<TemplateCreate>) -> WriteAnswer
+    create(writer, body: Body<TemplateCreate>) -> WriteResponse
         => templates::create(&writer, body).await?;
 
     /// Deletes one version of a template. Its thin clones keep the layers that they need.
     DELETE "/v1/templates/{template}" [Create, TemplateManage]
-    remove(writer, template: Path) -> WriteAnswer
+    remove(writer, template: Path) -> WriteResponse
         => templates::remove(&writer, &template).await?;
 
     /// Creates a VM from a template, a VM or a snapshot. The response's `seq` is the job id.
     POST "/v1/clones" [Create, VmCreate]
-    clone(writer, (body, id): BodyWithId<VmClone>) -> WriteAnswer
+    clone(writer, (body, id): BodyWithId<VmClone>) -> WriteResponse
         => templates::clone(&writer, None, body, id).await?;
 
     /// Like `POST /v1/clones`, and creates the VM in this cluster.
     POST "/v1/clusters/{cluster}/clones" [Create, VmCreate]
-    clone_into(writer, cluster: Path, (body, id): BodyWithId<VmClone>) -> WriteAnswer
+    clone_into(writer, cluster: Path, (body, id): BodyWithId<VmClone>) -> WriteResponse
         => templates::clone(&writer, Some(&cluster), body, id).await?;
 
     /// The pools that the caller may see.
@@ -43,19 +43,19 @@ routes! {
 
     /// Creates or changes a pool.
     PUT "/v1/pools/{pool}" [Administer]
-    set_pool(writer, pool: Path("Its name"), body: Body<PoolBody>) -> WriteAnswer
+    set_pool(writer, pool: Path("Its name"), body: Body<PoolBody>) -> WriteResponse
         => templates::set_pool(&writer, pool, body).await?;
 
     /// Deletes a pool. Its VMs remain as ordinary VMs.
     DELETE "/v1/pools/{pool}" [Administer]
-    remove_pool(writer, pool: Path("Its name")) -> WriteAnswer
+    remove_pool(writer, pool: Path("Its name")) -> WriteResponse
         => templates::remove_pool(&writer, &pool).await?;
 
     /// Takes a free VM of a pool and starts it.
     ///
     /// The response's `id` is that of the VM. A user with only a role on the pool becomes the VM's operator.
     POST "/v1/pools/{pool}/take" [Take]
-    take(writer, pool: Path("Its name"), _: Body<EmptyBody>) -> WriteAnswer
+    take(writer, pool: Path("Its name"), _: Body<EmptyBody>) -> WriteResponse
         => templates::take(&writer, &pool).await?;
 
     /// The disks and NICs of a template.

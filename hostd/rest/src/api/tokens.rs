@@ -3,7 +3,7 @@
 use axum::Json;
 use hostd_api::read::ReadQuery;
 use hostd_api::token::{TokenCreate, TokenCreated, TokenView};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::tokens;
@@ -25,6 +25,6 @@ routes! {
 
     /// Revokes a token.
     DELETE "/v1/tokens/{id}" [Administer]
-    revoke(writer, id: NumericPath<u64>("")) -> WriteAnswer
+    revoke(writer, id: NumericPath<u64>("")) -> WriteResponse
         => tokens::revoke(&writer, &id).await?;
 }

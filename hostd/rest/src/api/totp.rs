@@ -1,7 +1,7 @@
 //! `/v1/session/totp` and `/v1/users/{user}/totp`: two-factor authentication of local users.
 
 use hostd_api::credentials::{RecoveryCodes, TotpConfirmation, TotpEnableBody, TotpSecret, TotpStatus};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::route::routes;
 use crate::operations::credentials;
@@ -36,6 +36,6 @@ routes! {
 
     /// Removes the second factor of a user who has lost it, and ends their sessions.
     DELETE "/v1/users/{user}/totp" [Administer] { tag: "people" }
-    reset(writer, user: Path("")) -> WriteAnswer
+    reset(writer, user: Path("")) -> WriteResponse
         => credentials::reset_totp(&writer, &user).await?;
 }

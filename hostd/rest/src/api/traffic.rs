@@ -6,7 +6,7 @@ use hostd_api::network::{
     SecurityGroupView,
 };
 use hostd_api::read::ReadQuery;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::network::TrafficExplanation;
 
 use super::route::routes;
@@ -27,22 +27,22 @@ routes! {
 
     /// Creates a security group.
     POST "/v1/security-groups" [Administer, SecurityGroupManage]
-    create(writer, body: Body<SecurityGroupCreate>) -> WriteAnswer
+    create(writer, body: Body<SecurityGroupCreate>) -> WriteResponse
         => security_groups::create(&writer, body).await?;
 
     /// Adds and removes rules. They apply to running guests immediately, also to their open connections.
     PATCH "/v1/security-groups/{group}" [Administer, SecurityGroupManage]
-    change(writer, group: Path("Name"), body: Body<SecurityGroupPatch>) -> WriteAnswer
+    change(writer, group: Path("Name"), body: Body<SecurityGroupPatch>) -> WriteResponse
         => security_groups::change(&writer, group, body).await?;
 
     /// Deletes a security group that no NIC and no other group uses.
     DELETE "/v1/security-groups/{group}" [Administer, SecurityGroupManage]
-    remove(writer, group: Path("Name")) -> WriteAnswer
+    remove(writer, group: Path("Name")) -> WriteResponse
         => security_groups::remove(&writer, group).await?;
 
     /// Changes the security groups, rate limits or mirroring of a NIC. It applies to a running guest immediately.
     PATCH "/v1/vms/{vm}/nics/{nic}" [Administer, VmEdit] { tag: "vms" }
-    change_nic(writer, vm: Path, nic: Path("The NIC's id"), body: Body<NicPatch>) -> WriteAnswer
+    change_nic(writer, vm: Path, nic: Path("The NIC's id"), body: Body<NicPatch>) -> WriteResponse
         => security_groups::change_nic(&writer, &vm, nic, body).await?;
 
     /// Captures the frames of a running guest's NIC. It needs the role admin on the cluster, and records an event.

@@ -6,9 +6,9 @@ use hostd_api::inventory::VmMetadataPatch;
 use hostd_api::read::ReadQuery;
 use hostd_api::search::SearchQuery;
 use hostd_api::vm::{
-    EmptyBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmRunOnceBody, VmStart, VmStop, VmView, WhyView,
+    EmptyBody, PlacementExplanationView, VmCreate, VmMemory, VmMigrate, VmPatch, VmRunOnceBody, VmStart, VmStop, VmView,
 };
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::list;
 use super::route::routes;
@@ -27,7 +27,7 @@ routes! {
 
     /// Creates a VM. `Always` VMs start as soon as a host has capacity.
     POST "/v1/vms" [Create, VmCreate]
-    create(writer, (body, id): BodyWithId<VmCreate>) -> WriteAnswer
+    create(writer, (body, id): BodyWithId<VmCreate>) -> WriteResponse
         => vms::create(&writer, body, id).await?;
 
     /// One VM, by name or id.
@@ -47,69 +47,69 @@ routes! {
     ///
     /// A changed spec takes effect at the next start, but disks and NICs are hot-plugged and unplugged immediately.
     PATCH "/v1/vms/{vm}" [Administer, VmEdit]
-    change(writer, vm: Path, body: Body<VmPatch>) -> WriteAnswer
+    change(writer, vm: Path, body: Body<VmPatch>) -> WriteResponse
         => vms::change(&writer, &vm, body).await?;
 
     /// Deletes a VM that is not running.
     DELETE "/v1/vms/{vm}" [Administer, VmDelete]
-    delete(writer, vm: Path) -> WriteAnswer
+    delete(writer, vm: Path) -> WriteResponse
         => vms::delete(&writer, &vm).await?;
 
     /// Places and starts a VM.
     POST "/v1/vms/{vm}/start" [Operate, VmPower]
-    start(writer, vm: Path, body: Body<VmStart>) -> WriteAnswer
+    start(writer, vm: Path, body: Body<VmStart>) -> WriteResponse
         => vms::start(&writer, &vm, body.host.as_deref()).await?;
 
     /// Starts a stopped VM with a boot order, CD-ROM images, cloud-init settings or an unattend file for this run only.
     ///
     /// The definition does not change. The caller needs the same role as for setting these values in the definition.
     POST "/v1/vms/{vm}/run-once" [Administer, VmEdit]
-    run_once(writer, vm: Path, body: Body<VmRunOnceBody>) -> WriteAnswer
+    run_once(writer, vm: Path, body: Body<VmRunOnceBody>) -> WriteResponse
         => vms::run_once_with(&writer, &vm, body).await?;
 
     /// Stops a VM, by ACPI shutdown or by immediate power-off.
     POST "/v1/vms/{vm}/stop" [Operate, VmPower]
-    stop(writer, vm: Path, body: Body<VmStop>) -> WriteAnswer
+    stop(writer, vm: Path, body: Body<VmStop>) -> WriteResponse
         => vms::stop(&writer, &vm, body).await?;
 
     /// Resets a running VM on its current host.
     POST "/v1/vms/{vm}/reset" [Operate, VmPower]
-    reset(writer, vm: Path, _: Body<EmptyBody>) -> WriteAnswer
+    reset(writer, vm: Path, _: Body<EmptyBody>) -> WriteResponse
         => vms::reset(&writer, &vm).await?;
 
     /// Live-migrates a running VM to another host.
     POST "/v1/vms/{vm}/migrate" [Operate, VmMigrate]
-    migrate(writer, vm: Path, body: Body<VmMigrate>) -> WriteAnswer
+    migrate(writer, vm: Path, body: Body<VmMigrate>) -> WriteResponse
         => vms::migrate(&writer, &vm, body.host.as_deref()).await?;
 
     /// Cancels a migration that is not committed. The VM stays on its source host.
     POST "/v1/vms/{vm}/cancel-migration" [Operate, VmMigrate]
-    cancel_migration(writer, vm: Path, _: Body<EmptyBody>) -> WriteAnswer
+    cancel_migration(writer, vm: Path, _: Body<EmptyBody>) -> WriteResponse
         => vms::cancel_migration(&writer, &vm).await?;
 
     /// Suspends a running VM to a file on its host, where `start` resumes it.
     POST "/v1/vms/{vm}/suspend" [Operate, VmPower]
-    suspend(writer, vm: Path, _: Body<EmptyBody>) -> WriteAnswer
+    suspend(writer, vm: Path, _: Body<EmptyBody>) -> WriteResponse
         => vms::suspend(&writer, &vm).await?;
 
     /// Sets the balloon target of a running VM, which reclaims or returns guest memory as far as possible.
     POST "/v1/vms/{vm}/memory" [Administer, VmEdit]
-    memory(writer, vm: Path, body: Body<VmMemory>) -> WriteAnswer
+    memory(writer, vm: Path, body: Body<VmMemory>) -> WriteResponse
         => vms::memory(&writer, &vm, body).await?;
 
     /// Pauses a running VM's vCPUs. Its memory and disks are unchanged.
     POST "/v1/vms/{vm}/pause" [Operate, VmPower]
-    pause(writer, vm: Path, _: Body<EmptyBody>) -> WriteAnswer
+    pause(writer, vm: Path, _: Body<EmptyBody>) -> WriteResponse
         => vms::pause(&writer, &vm).await?;
 
     /// Resumes a paused VM. A VM that was paused by a disk error retries immediately.
     POST "/v1/vms/{vm}/resume" [Operate, VmPower]
-    resume(writer, vm: Path, _: Body<EmptyBody>) -> WriteAnswer
+    resume(writer, vm: Path, _: Body<EmptyBody>) -> WriteResponse
         => vms::resume(&writer, &vm).await?;
 
     /// Explains a VM's placement, with the reasons that the scheduler stored.
     GET "/v1/vms/{vm}/why" [Read]
-    why(reader, vm: Path, query: Query<ReadQuery>) -> Item<WhyView>
+    why(reader, vm: Path, query: Query<ReadQuery>) -> Item<PlacementExplanationView>
         => vms::why(&reader, &vm, &query).await?;
 
     /// The ids of the VMs that `GET /v1/vms` would return, for clients that already have their rows.
@@ -119,11 +119,11 @@ routes! {
 
     /// Changes a VM's description, comment, tags or delete protection.
     PATCH "/v1/vms/{vm}/metadata" [Administer, VmEdit]
-    change_metadata(writer, vm: Path, body: Body<VmMetadataPatch>) -> WriteAnswer
+    change_metadata(writer, vm: Path, body: Body<VmMetadataPatch>) -> WriteResponse
         => vms::change_metadata(&writer, &vm, body).await?;
 
     /// Shuts a VM down by ACPI and starts it again, which applies its pending changes.
     POST "/v1/vms/{vm}/reboot" [Operate, VmPower]
-    reboot(writer, vm: Path, _: Body<EmptyBody>) -> WriteAnswer
+    reboot(writer, vm: Path, _: Body<EmptyBody>) -> WriteResponse
         => vms::reboot(&writer, &vm).await?;
 }

@@ -13,8 +13,8 @@ use statemachine::state::Permission;
 use statemachine::{Fold, State};
 
 use super::Writer;
-use super::actions::Possibilities;
-use crate::auth::{self, Caller, Peer, Refusal, Right, Shown};
+use super::actions::AvailableActions;
+use crate::auth::{self, AuthError, Caller, Peer, PresentedCredentials, Right};
 use crate::host::Host;
 
 /// The parts of a request that decide which role of a user applies.
@@ -67,7 +67,7 @@ pub struct WritePermit(Requester);
 pub fn require_local_root(peer: Peer, own_uid: u32) -> Result<(), Problem> {
     match peer {
         Peer::Local { uid } if uid == 0 || uid == own_uid => Ok(()),
-        Peer::Local { uid } => Err(Refusal::NotRoot { uid }.into()),
+        Peer::Local { uid } => Err(AuthError::NotRoot { uid }.into()),
         Peer::Remote { .. } => {
             let problem = Problem::new(Code::Forbidden, "only root on the host itself may make this request");
             Err(problem.action("run the command on that host, over its Unix socket"))
@@ -79,7 +79,7 @@ impl Requester {
     pub fn authenticate(
         host: Arc<Host>,
         peer: Peer,
-        credentials: Shown<'_>,
+        credentials: PresentedCredentials<'_>,
         own_uid: u32,
         scope: RequestScope<'_>,
     ) -> Result<Requester, Problem> {
@@ -125,7 +125,7 @@ impl Requester {
     }
 
     /// Requires `right`, except of a forwarding host, which has authorized its own caller. Returns the right that was checked.
-    pub(super) fn require_unless_forwarded(&self, right: Right) -> Result<Right, Refusal> {
+    pub(super) fn require_unless_forwarded(&self, right: Right) -> Result<Right, AuthError> {
         let right = if self.is_forwarded() { Right::Look } else { right };
         self.caller.require(right).map(|()| right)
     }
@@ -165,9 +165,9 @@ impl Reader {
     }
 
     /// Evaluates commands in the name of this caller without proposing them.
-    pub(super) fn possibilities<'a>(&self, fold: &'a Fold) -> Possibilities<'a> {
+    pub(super) fn possibilities<'a>(&self, fold: &'a Fold) -> AvailableActions<'a> {
         let member = &self.host.member;
         let (origin, now_ms) = (member.own(), member.now_ms());
-        Possibilities { fold, actor: self.caller.actor_in(&fold.state, origin, None), origin, now_ms }
+        AvailableActions { fold, actor: self.caller.actor_in(&fold.state, origin, None), origin, now_ms }
     }
 }

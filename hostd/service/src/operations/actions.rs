@@ -2,7 +2,7 @@
 //! not proposed.
 
 use hostd_api::Problem;
-use hostd_api::action::{HostActions, Possibility, VmActions};
+use hostd_api::action::{ActionAvailability, HostActions, VmActions};
 use hostd_api::problem::Code;
 use statemachine::command::{Actor, Command, Request, VmChange, VmSpecChange};
 use statemachine::fold::Decision;
@@ -13,14 +13,14 @@ use super::built_in_domain::missing_target;
 use crate::auth::{Caller, Right};
 
 /// The caller, state and time for which actions are evaluated.
-pub struct Possibilities<'a> {
+pub struct AvailableActions<'a> {
     pub fold: &'a Fold,
     pub actor: Actor,
     pub origin: HostId,
     pub now_ms: u64,
 }
 
-impl Possibilities<'_> {
+impl AvailableActions<'_> {
     pub fn of_vm(&self, vm: VmId) -> VmActions {
         let change = |spec| Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } };
         VmActions {
@@ -32,8 +32,8 @@ impl Possibilities<'_> {
             resume: self.of(Command::VmPause { vm, paused: false }),
             suspend: self.of(Command::VmSuspend { vm }),
             migrate: match self.of(Command::VmMigrate { vm, host: None }) {
-                Possibility::Refused(why) if missing_target(self.fold, vm, None, &why).is_some() => {
-                    Possibility::Possible
+                ActionAvailability::Refused(why) if missing_target(self.fold, vm, None, &why).is_some() => {
+                    ActionAvailability::Possible
                 }
                 other => other,
             },
@@ -57,32 +57,36 @@ impl Possibilities<'_> {
     }
 
     /// A console is no command. A token needs the same permission as for a reset, and a user may have a custom role.
-    fn console(&self, vm: VmId) -> Possibility {
+    fn console(&self, vm: VmId) -> ActionAvailability {
         let Actor::User { token: Some(token), .. } = self.actor else { return self.right_to(Command::VmReset { vm }) };
         let user = Caller::User { token, scope: Scope::Site, role: None, permissions: &[Permission::VmConsole] };
         match user.on(&self.fold.state, Scope::Vm(vm)).require(Right::Operate) {
-            Ok(()) => Possibility::Possible,
-            Err(denial) => Possibility::Refused(Box::new(denial.into())),
+            Ok(()) => ActionAvailability::Possible,
+            Err(denial) => ActionAvailability::Refused(Box::new(denial.into())),
         }
     }
 
     /// Whether the caller has the permission for a command, regardless of its outcome.
-    fn right_to(&self, command: Command) -> Possibility {
+    fn right_to(&self, command: Command) -> ActionAvailability {
         match self.of(command) {
-            Possibility::Refused(problem) if problem.is(Code::Forbidden) => Possibility::Refused(problem),
-            _ => Possibility::Possible,
+            ActionAvailability::Refused(problem) if problem.is(Code::Forbidden) => ActionAvailability::Refused(problem),
+            _ => ActionAvailability::Possible,
         }
     }
 
-    fn of(&self, command: Command) -> Possibility {
+    fn of(&self, command: Command) -> ActionAvailability {
         let request = Request { actor: self.actor.clone(), origin: self.origin, idempotency: None, command };
         match self.fold.decide(&request, self.now_ms) {
-            Decision::Batch { .. } => Possibility::Possible,
-            Decision::Settled(_) => Possibility::Pointless,
-            Decision::Rejected(rejection) => Possibility::Refused(Box::new(Problem::from(&rejection))),
+            Decision::Batch { .. } => ActionAvailability::Possible,
+            Decision::Settled(_) => ActionAvailability::Pointless,
+            Decision::Rejected(rejection) => ActionAvailability::Refused(Box::new(Problem::from(&rejection))),
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `AvailableActions`")]
+pub use self::AvailableActions as Possibilities;
 
 #[cfg(test)]
 mod tests {
@@ -90,13 +94,13 @@ mod tests {
     use crate::test_site::{Site, spec};
     use statemachine::state::{GuestStatus, ReleaseClass};
 
-    fn possibilities(fold: &Fold, origin: HostId) -> Possibilities<'_> {
-        Possibilities { fold, actor: Actor::Root(origin), origin, now_ms: fold.stamp.at_ms }
+    fn possibilities(fold: &Fold, origin: HostId) -> AvailableActions<'_> {
+        AvailableActions { fold, actor: Actor::Root(origin), origin, now_ms: fold.stamp.at_ms }
     }
 
-    fn why(possibility: &Possibility) -> &str {
+    fn why(possibility: &ActionAvailability) -> &str {
         match possibility {
-            Possibility::Refused(problem) => &problem.detail,
+            ActionAvailability::Refused(problem) => &problem.detail,
             other => panic!("not rejected: {other:?}"),
         }
     }
@@ -107,17 +111,17 @@ mod tests {
         let vm = site.define("web", spec(ReleaseClass::Operator));
         let fold = site.now();
         let down = possibilities(&fold, site.hosts[0]).of_vm(vm);
-        assert_eq!((&down.start, &down.delete), (&Possibility::Possible, &Possibility::Possible));
-        assert_eq!(down.shut_down, Possibility::Pointless);
+        assert_eq!((&down.start, &down.delete), (&ActionAvailability::Possible, &ActionAvailability::Possible));
+        assert_eq!(down.shut_down, ActionAvailability::Pointless);
         assert!(why(&down.pause).contains("only a running VM"), "{}", why(&down.pause));
 
         site.start(vm, site.hosts[0]);
         site.status(vm, site.hosts[0], GuestStatus::Up);
         let fold = site.now();
         let up = possibilities(&fold, site.hosts[0]).of_vm(vm);
-        assert_eq!(up.start, Possibility::Pointless);
+        assert_eq!(up.start, ActionAvailability::Pointless);
         for possibility in [&up.shut_down, &up.power_off, &up.reset, &up.pause, &up.suspend, &up.migrate] {
-            assert_eq!(possibility, &Possibility::Possible);
+            assert_eq!(possibility, &ActionAvailability::Possible);
         }
         assert!(why(&up.delete).contains("stop it first"));
     }
@@ -128,11 +132,17 @@ mod tests {
         let host = site.hosts[1];
         let fold = site.now();
         let actions = possibilities(&fold, host).of_host(host);
-        assert_eq!((actions.maintenance, actions.activate), (Possibility::Possible, Possibility::Pointless));
+        assert_eq!(
+            (actions.maintenance, actions.activate),
+            (ActionAvailability::Possible, ActionAvailability::Pointless)
+        );
         assert!(why(&actions.remove).contains("maintenance") && !why(&actions.confirm_off).is_empty());
         site.root(Command::HostMaintenance { host });
         let fold = site.now();
         let actions = possibilities(&fold, host).of_host(host);
-        assert_eq!((actions.maintenance, actions.activate), (Possibility::Pointless, Possibility::Possible));
+        assert_eq!(
+            (actions.maintenance, actions.activate),
+            (ActionAvailability::Pointless, ActionAvailability::Possible)
+        );
     }
 }

@@ -2,14 +2,14 @@
 
 use hostd_api::affinity::{AffinityGroupCreate, AffinityGroupPatch, AffinityGroupView};
 use hostd_api::read::{List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{AffinityGroupChange, Command};
 use statemachine::{AffinityGroupId, HostId, VmId};
 
 use super::{Reader, Writer};
 
-pub async fn create(writer: &Writer, body: AffinityGroupCreate) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, body: AffinityGroupCreate) -> Result<WriteResponse, Problem> {
     let cluster = match &body.cluster {
         Some(cluster) => Some(writer.named(|state| find::cluster(state, cluster)).await?),
         None => None,
@@ -26,7 +26,7 @@ pub async fn create(writer: &Writer, body: AffinityGroupCreate) -> Result<WriteA
     writer.write(Command::AffinityGroupCreate { name: body.name, cluster, change }).await
 }
 
-pub async fn change(writer: &Writer, name: &str, patch: AffinityGroupPatch) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, name: &str, patch: AffinityGroupPatch) -> Result<WriteResponse, Problem> {
     let group = group(writer, name).await?;
     let change = AffinityGroupChange {
         name: patch.name,
@@ -41,7 +41,7 @@ pub async fn change(writer: &Writer, name: &str, patch: AffinityGroupPatch) -> R
     writer.write(Command::AffinityGroupChange { group, change }).await
 }
 
-pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     writer.write(Command::AffinityGroupRemove { group: group(writer, name).await? }).await
 }
 

@@ -4,7 +4,7 @@ use hostd_api::Problem;
 use hostd_api::annotations::{AnnotationsPatch, AnnotationsQuery, AnnotationsView};
 use hostd_api::problem::Code;
 use hostd_api::read::List;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::command::InventoryCommand;
 use statemachine::reasons;
 use statemachine::state::{AnnotatedObject, Annotations, Roles, UserRole};
@@ -43,19 +43,19 @@ fn parse(text: &str) -> Option<AnnotatedObject> {
     }
 }
 
-pub async fn set_on_site(writer: &Writer, patch: AnnotationsPatch) -> Result<WriteAnswer, Problem> {
+pub async fn set_on_site(writer: &Writer, patch: AnnotationsPatch) -> Result<WriteResponse, Problem> {
     set(writer, AnnotatedObject::Site, patch).await
 }
 
-pub async fn set_on_vm(writer: &Writer, name: &str, patch: AnnotationsPatch) -> Result<WriteAnswer, Problem> {
+pub async fn set_on_vm(writer: &Writer, name: &str, patch: AnnotationsPatch) -> Result<WriteResponse, Problem> {
     set(writer, AnnotatedObject::Vm(writer.vm(name).await?), patch).await
 }
 
-pub async fn set_on_disk(writer: &Writer, name: &str, patch: AnnotationsPatch) -> Result<WriteAnswer, Problem> {
+pub async fn set_on_disk(writer: &Writer, name: &str, patch: AnnotationsPatch) -> Result<WriteResponse, Problem> {
     writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     set(writer, AnnotatedObject::Disk(writer.disk(name).await?), patch).await
 }
 
-async fn set(writer: &Writer, object: AnnotatedObject, patch: AnnotationsPatch) -> Result<WriteAnswer, Problem> {
+async fn set(writer: &Writer, object: AnnotatedObject, patch: AnnotationsPatch) -> Result<WriteResponse, Problem> {
     writer.write(InventoryCommand::Annotate { object, values: patch.values }.into()).await
 }

@@ -31,7 +31,7 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     ha_warnings.extend(waits_for_operator(vm));
     ha_warnings.extend(network_alarms::of_vm(&fold.state, id, vm));
     ha_warnings.extend(network_alarms::blocked_probes(&fold.state, id, vm));
-    let is_out_of_reach = |domain| fold.state.out_of_reach(domain, own).is_some();
+    let is_out_of_reach = |domain| fold.state.domain_access_error(domain, own).is_some();
     if vm.permit.is_none()
         && (fold.state.waits_for_storage(id, vm)
             || fold.state.domains_under(disks_of(&spec)).into_iter().any(is_out_of_reach))
@@ -50,8 +50,9 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
                 .await;
         }
         let slot = CHECK_SLOTS.acquire().await;
-        let find_warnings =
-            move || able.resolve(&spec).map(|here| bootable::doubts_as(&name, &here.spec, &here.allowed, &named_spec));
+        let find_warnings = move || {
+            able.resolve(&spec).map(|here| bootable::warnings_with_names(&name, &here.spec, &here.allowed, &named_spec))
+        };
         let task = tokio::task::spawn_blocking(move || (find_warnings().unwrap_or_default(), slot).0);
         let found = task.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
         Ok(List { applied_seq, items: [found, ha_warnings].concat() })

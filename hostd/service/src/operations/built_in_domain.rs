@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::storage::DomainAdd;
-use hostd_api::write::WriteAnswer;
-use statemachine::command::{Actor, Command, Objection, Request, StorageCommand};
+use hostd_api::write::WriteResponse;
+use statemachine::command::{Actor, Command, PreflightFailure, Request, StorageCommand};
 use statemachine::storage::{DomainId, DomainPlace};
 use statemachine::{Fold, HostId, State, VmId, scheduler};
 
@@ -43,7 +43,7 @@ impl Writer {
         &self,
         name: Option<&str>,
         command: impl FnOnce(Option<DomainId>) -> C,
-    ) -> Result<WriteAnswer, Problem> {
+    ) -> Result<WriteResponse, Problem> {
         let (command, host): (Command, _) = (command(self.domain_if_named(name).await?).into(), self.host.member.own());
         let has_shared = {
             let state = &self.host.member.fold().state;
@@ -77,7 +77,7 @@ impl Writer {
             return Ok(());
         }
         let path = self.host.storage.config.data_dir.join("storage");
-        storage::At::at(tokio::fs::create_dir_all(&path).await, "create", &path).map_err(domains::problem)?;
+        storage::PathContext::at(tokio::fs::create_dir_all(&path).await, "create", &path).map_err(domains::problem)?;
         domains::add(self.clone(), definition(&self.host, host)).await.map(drop)
     }
 
@@ -87,7 +87,7 @@ impl Writer {
         host: HostId,
         creator: Actor,
         command: Command,
-    ) -> Result<WriteAnswer, Problem> {
+    ) -> Result<WriteResponse, Problem> {
         let request = |actor, origin, command| Request { actor, origin, idempotency: None, command };
         let domain = DomainId::default();
         let requests = vec![
@@ -104,13 +104,13 @@ pub(super) fn missing_target(fold: &Fold, vm: VmId, pinned: Option<HostId>, reje
     let (state, known) = (&fold.state, fold.state.vms.get(&vm).filter(|_| rejection.code() == "no-host-fits")?);
     let (without_disks, mut lacking) = state.placement_with_mirror(vm, known)?;
     // A host whose local domain is inactive gets no second one.
-    lacking.retain(|Objection { host, .. }| has_local_domain(state, *host));
+    lacking.retain(|PreflightFailure { host, .. }| has_local_domain(state, *host));
     let (_, ranked) = scheduler::rank_among(state, &without_disks, pinned, &lacking, fold.head.seq);
     ranked.into_iter().map(|ranked| ranked.host).find(|host| !has_local_domain(state, *host))
 }
 
 /// Migrates a VM, and gives the target its built-in domain if no host could take the VM's local disks otherwise.
-pub(super) async fn migrate(writer: &Writer, vm: VmId, pinned: Option<HostId>) -> Result<WriteAnswer, Problem> {
+pub(super) async fn migrate(writer: &Writer, vm: VmId, pinned: Option<HostId>) -> Result<WriteResponse, Problem> {
     let command = || Command::VmMigrate { vm, host: pinned };
     // The first try also checks the caller's permission.
     let rejection = match writer.write(command()).await {
@@ -144,13 +144,17 @@ pub fn serve(host: &Arc<Host>) {
 struct BuiltInDomainHandler(Weak<Host>);
 
 impl PeerHandler for BuiltInDomainHandler {
-    fn call(&self, _: HostId, _: PeerKind, _: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, _: HostId, _: PeerKind, _: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let host: Option<Arc<Host>> = self.0.upgrade();
         async move {
-            let host = host.ok_or_else(|| Refusal::new("this hostd is stopping"))?;
+            let host = host.ok_or_else(|| RequestRejection::new("this hostd is stopping"))?;
             let writer =
                 Writer { host, caller: Caller::Root, address: None, key: None, body_hash: [0; 32], dry_run: false };
-            writer.create_built_in_domain().await.map(|()| Bytes::new()).map_err(|problem| Refusal::new(problem.detail))
+            writer
+                .create_built_in_domain()
+                .await
+                .map(|()| Bytes::new())
+                .map_err(|problem| RequestRejection::new(problem.detail))
         }
         .boxed()
     }

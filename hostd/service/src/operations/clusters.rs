@@ -4,7 +4,7 @@ use hostd_api::cluster::{ClusterPatch, ClusterSchedulingBody, ClusterView, Memor
 use hostd_api::inventory::{ClusterBody, QuotaView};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, InventoryCommand};
 use statemachine::quota::Quota;
@@ -33,7 +33,7 @@ impl Writer {
     }
 }
 
-pub async fn create(writer: &Writer, body: ClusterBody) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, body: ClusterBody) -> Result<WriteResponse, Problem> {
     let name = body.name.ok_or_else(|| Problem::new(Code::BadRequest, "a new cluster needs a name"))?;
     let (description, cpu_model) = (body.description.unwrap_or_default(), body.cpu_model.unwrap_or_default());
     let settings = ClusterSettings { description, cpu_model, isolated: body.isolated.unwrap_or_default() };
@@ -42,7 +42,7 @@ pub async fn create(writer: &Writer, body: ClusterBody) -> Result<WriteAnswer, P
     writer.write(InventoryCommand::ClusterCreate { name, settings, data_center }.into()).await
 }
 
-pub async fn change_settings(writer: &Writer, name: &str, body: ClusterBody) -> Result<WriteAnswer, Problem> {
+pub async fn change_settings(writer: &Writer, name: &str, body: ClusterBody) -> Result<WriteResponse, Problem> {
     let cluster = writer.cluster(name).await?;
     let ClusterBody { name, description, cpu_model, isolated, data_center } = body;
     if data_center.is_some() {
@@ -56,33 +56,33 @@ pub async fn change_memory_policy(
     writer: &Writer,
     name: &str,
     patch: MemoryPolicyPatch,
-) -> Result<WriteAnswer, Problem> {
+) -> Result<WriteResponse, Problem> {
     let (cluster, MemoryPolicyPatch { ballooning, ksm }) = (writer.cluster(name).await?, patch);
     writer.write(InventoryCommand::MemoryPolicySet { cluster, ballooning, ksm }.into()).await
 }
 
-pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let cluster = writer.cluster(name).await?;
     writer.write(InventoryCommand::ClusterRemove { cluster }.into()).await
 }
 
-pub async fn set_quota(writer: &Writer, name: &str, quota: Quota) -> Result<WriteAnswer, Problem> {
+pub async fn set_quota(writer: &Writer, name: &str, quota: Quota) -> Result<WriteResponse, Problem> {
     let cluster = writer.cluster(name).await?;
     writer.write(InventoryCommand::QuotaSet { cluster, quota }.into()).await
 }
 
-pub async fn move_host(writer: &Writer, name: &str, cluster: &str) -> Result<WriteAnswer, Problem> {
+pub async fn move_host(writer: &Writer, name: &str, cluster: &str) -> Result<WriteResponse, Problem> {
     let (host, cluster) = (writer.host(name).await?, writer.cluster(cluster).await?);
     writer.write(InventoryCommand::HostClusterSet { host, cluster }.into()).await
 }
 
-pub async fn move_vm(writer: &Writer, name: &str, cluster: &str) -> Result<WriteAnswer, Problem> {
+pub async fn move_vm(writer: &Writer, name: &str, cluster: &str) -> Result<WriteResponse, Problem> {
     let (vm, cluster) = (writer.vm(name).await?, writer.cluster(cluster).await?);
     writer.write(InventoryCommand::VmClusterSet { vm, cluster }.into()).await
 }
 
 /// Fields that the patch omits are unchanged.
-pub async fn change(writer: &Writer, name: &str, patch: ClusterPatch) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, name: &str, patch: ClusterPatch) -> Result<WriteResponse, Problem> {
     let cluster = writer.named(|state| find::cluster(state, name)).await?;
     let schedule = |change: ClusterSchedulingBody| Command::ClusterSchedule { cluster, change: change.into() };
     let migration = match (patch.migration, patch.scheduling) {

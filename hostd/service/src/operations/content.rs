@@ -13,7 +13,7 @@ use hostd_api::storage::frames::{BufferPool, DATA_MAX_BYTES, Decoder, Frame};
 use hostd_api::storage::{
     ContentQuery, DiskExtents, ExtentView, OverwriteRange, UploadChecksum, UploadRange, UploadView, find,
 };
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::storage::{DiskContent, DiskId, JobKind, VolumeId};
 use statemachine::{Fold, HostId, Rejection, State, codec};
 use storage::volumes::Layer;
@@ -68,7 +68,7 @@ pub async fn locate(requester: &Requester, name: &str) -> Result<DiskLocation, P
     host.storage.connected(domains.clone()).await;
     let unreachable = domains
         .into_iter()
-        .find(|id| host.storage.volumes.store(*id).is_err() || fold.state.out_of_reach(*id, own).is_some());
+        .find(|id| host.storage.volumes.store(*id).is_err() || fold.state.domain_access_error(*id, own).is_some());
     let owner = unreachable.and_then(|id| fold.state.keeper(id));
     Ok(match owner.filter(|owner| *owner != own && !requester.is_forwarded()) {
         Some(owner) => DiskLocation::Remote(RemoteDisk { host: owner, fold, member: host.member.clone() }),
@@ -264,7 +264,7 @@ impl Download {
 
 fn rejection(state: &State, disk: DiskId, why: &str) -> Rejection {
     let name = state.disks.get(&disk).map_or_else(|| disk.to_string(), |disk| disk.name.clone());
-    Rejection::StorageState { noun: Noun::Disk, name, why: why.to_owned() }
+    Rejection::StorageState { noun: EntityKind::Disk, name, why: why.to_owned() }
 }
 
 /// The backing chain that is read. The data is valid while the state still yields the same value.
@@ -280,7 +280,7 @@ impl Frozen {
     fn of(state: &State, disk: DiskId, snapshot: Option<&str>) -> Result<Frozen, Rejection> {
         let (top, version) = match snapshot {
             Some(name) => {
-                let missing = || find::missing(Noun::Snapshot, name);
+                let missing = || find::missing(EntityKind::Snapshot, name);
                 let ((vm, _), _) =
                     state.snapshots.iter().find(|(_, it)| it.volumes.contains_key(&disk)).ok_or_else(missing)?;
                 let id = find::snapshot(state, *vm, name)?;

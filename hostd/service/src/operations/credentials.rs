@@ -8,20 +8,20 @@ use hostd_api::credentials::{
     TotpStatus,
 };
 use hostd_api::problem::Code;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, SecretText};
-use statemachine::command::{AccountAction, Actor, AuthCommand, CodeCheck, Command, Proof};
+use statemachine::command::{AccountAction, Actor, AuthCommand, AuthProof, CodeCheck, Command};
 use statemachine::fold::Answer;
 use statemachine::state::Account;
 
-use super::sessions::{Admitted, admitted};
+use super::sessions::{NewSession, admitted};
 use super::tokens::new_secret;
 use super::{FilteredReader, Writer};
 use crate::host::Host;
 use crate::people::{self, Credentials, password, totp};
 
 /// Signs a browser in as a local or LDAP user.
-pub async fn sign_in(host: &Host, address: IpAddr, body: SignInBody) -> Result<Admitted, Problem> {
+pub async fn sign_in(host: &Host, address: IpAddr, body: SignInBody) -> Result<NewSession, Problem> {
     create_session(host, address, body, |secret_hash| AccountAction::SignIn { secret_hash }).await
 }
 
@@ -36,7 +36,7 @@ async fn create_session(
     address: IpAddr,
     body: SignInBody,
     action: fn([u8; 32]) -> AccountAction,
-) -> Result<Admitted, Problem> {
+) -> Result<NewSession, Problem> {
     let ((name, proof), secret) = (identify(host, address, &body).await?, new_secret());
     let actor = Actor::User { name: name.clone(), token: None, address: Some(address) };
     let result = submit(host, actor, &name, proof, body.code.as_ref(), action(secret.hash())).await;
@@ -47,7 +47,7 @@ async fn create_session(
     admitted(host, result?, secret, address).await
 }
 
-async fn identify(host: &Host, address: IpAddr, body: &SignInBody) -> Result<(Account, Proof), Problem> {
+async fn identify(host: &Host, address: IpAddr, body: &SignInBody) -> Result<(Account, AuthProof), Problem> {
     let (mut shown, ending) = (body.without_code(), format!("@{}", body.directory));
     shown.user = shown.user.trim().trim_end_matches(&ending).to_owned();
     if shown.directory != Account::LOCAL {
@@ -63,10 +63,10 @@ async fn identify(host: &Host, address: IpAddr, body: &SignInBody) -> Result<(Ac
     Ok((name, proof))
 }
 
-async fn check_password(host: &Host, name: &Account, entered: &SecretText) -> Result<Proof, Problem> {
+async fn check_password(host: &Host, name: &Account, entered: &SecretText) -> Result<AuthProof, Problem> {
     // Read linearizably, so that a password or a second factor that was just set on another host counts.
     let hash = host.member.read_linearizable().await?.state.users.get(name).and_then(|user| user.password.clone());
-    password::check(entered, hash).await.map(Proof::Password)
+    password::check(entered, hash).await.map(AuthProof::Password)
 }
 
 /// Proposes the action of a user whose password is correct.
@@ -74,7 +74,7 @@ async fn submit(
     host: &Host,
     actor: Actor,
     name: &Account,
-    proof: Proof,
+    proof: AuthProof,
     code: Option<&SecretText>,
     action: AccountAction,
 ) -> Result<Answer, Problem> {
@@ -92,7 +92,7 @@ async fn submit(
     let command = match (proof, code, action) {
         // Hosts of earlier releases can decode only these two commands.
         (proof, None, AccountAction::SignIn { secret_hash }) => Command::UserSignIn { secret_hash, proof },
-        (Proof::Password(old), None, AccountAction::PasswordChange { new }) => Command::PasswordChange { old, new },
+        (AuthProof::Password(old), None, AccountAction::PasswordChange { new }) => Command::PasswordChange { old, new },
         (proof, code, action) => AuthCommand::WithCredentials { proof, code, action }.into(),
     };
     let answer = member.propose(actor, None, command).await?;
@@ -186,6 +186,6 @@ impl FilteredReader {
     }
 }
 
-pub async fn reset_totp(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn reset_totp(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     writer.write(AuthCommand::TotpReset { user: super::people::user(name)? }.into()).await
 }

@@ -2,7 +2,7 @@
 
 use hostd_api::data_center::DataCenterView;
 use hostd_api::read::{List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::InventoryCommand;
 use statemachine::state::Scope;
@@ -19,21 +19,21 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Dat
     Ok(List { applied_seq: fold.head.seq, items })
 }
 
-pub async fn create(writer: &Writer, name: String) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, name: String) -> Result<WriteResponse, Problem> {
     writer.write(InventoryCommand::DataCenterCreate { name }.into()).await
 }
 
-pub async fn rename(writer: &Writer, current: &str, name: String) -> Result<WriteAnswer, Problem> {
+pub async fn rename(writer: &Writer, current: &str, name: String) -> Result<WriteResponse, Problem> {
     let data_center = writer.named(|state| find::data_center(state, current)).await?;
     writer.write(InventoryCommand::DataCenterRename { data_center, name }.into()).await
 }
 
-pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let data_center = writer.named(|state| find::data_center(state, name)).await?;
     writer.write(InventoryCommand::DataCenterRemove { data_center }.into()).await
 }
 
-pub async fn move_domain(writer: &Writer, domain: &str, to: &str) -> Result<WriteAnswer, Problem> {
+pub async fn move_domain(writer: &Writer, domain: &str, to: &str) -> Result<WriteResponse, Problem> {
     let (domain, data_center) =
         (writer.domain(domain).await?, writer.named(|state| find::data_center(state, to)).await?);
     writer.write(InventoryCommand::DomainDataCenterSet { domain, data_center }.into()).await

@@ -3,7 +3,7 @@
 use hostd_api::Problem;
 use hostd_api::people::DirectoryUserReport;
 use hostd_api::problem::Code;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::command::Command;
 use statemachine::state::{Account, LdapFilters, Principal};
 use statemachine::{Rejection, State};
@@ -13,7 +13,7 @@ use crate::auth::Right;
 use crate::people::{self, GroupLookup};
 
 /// Replaces both filters. Removing them needs no server, so that it works during an outage.
-pub async fn set_filters(writer: &Writer, name: String, filters: LdapFilters) -> Result<WriteAnswer, Problem> {
+pub async fn set_filters(writer: &Writer, name: String, filters: LdapFilters) -> Result<WriteResponse, Problem> {
     let member = &writer.host.member;
     let command = Command::DirectoryFiltersSet { name: name.clone(), filters: filters.clone() };
     if filters != LdapFilters::default() {

@@ -9,10 +9,10 @@ use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::{
     DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, attachments, find,
 };
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::command::{Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, StorageCommand};
 use statemachine::reasons;
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::{Roles, UserRole};
 use statemachine::storage::{DISK_PREFIX, DiskContent, DiskId, DomainId, StoredDisk};
 use statemachine::{Seq, State};
@@ -66,7 +66,7 @@ impl DiskFilter {
 impl Writer {
     pub(super) async fn disk(&self, name: &str) -> Result<DiskId, Problem> {
         let sees = |roles: &Roles, state: &State, id| DiskFilter::for_roles(roles.clone(), state).shows(state, id);
-        self.visible(|state| find::disk(state, name), sees, || find::missing(Noun::Disk, name)).await
+        self.visible(|state| find::disk(state, name), sees, || find::missing(EntityKind::Disk, name)).await
     }
 
     /// Runs a write whose definition has these `paths`. If it is denied, a disk among them that the caller does not
@@ -110,18 +110,18 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
     let vms = state.vms_with(id).map(|(_, vm)| vm.name.clone()).collect();
     let filter = DiskFilter::of(reader, state);
     let disk = DiskView::of(state, id, vms).and_then(|disk| DiskFilter::apply(filter.as_ref(), state, disk));
-    let disk = disk.ok_or_else(|| find::missing(Noun::Disk, name))?;
+    let disk = disk.ok_or_else(|| find::missing(EntityKind::Disk, name))?;
     let domains = state.split_disks().remove(&id).unwrap_or_default();
     let mut split_over: Vec<_> = domains.iter().filter_map(|id| Some(state.domains.get(id)?.name.clone())).collect();
     split_over.sort();
     Ok(Item { applied_seq: fold.head.seq, item: DiskDetails { disk, split_over } })
 }
 
-pub async fn create(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
     create_from(writer, body, id, DiskOrigin::Blank).await
 }
 
-pub async fn create_iso(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteAnswer, Problem> {
+pub async fn create_iso(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     if body.upload.is_some() || body.copy_of.is_some() {
         return Err(Problem::new(Code::BadRequest, "an empty ISO image has no source").action("use `POST /v1/disks`"));
@@ -135,7 +135,7 @@ async fn create_from(
     body: DiskCreate,
     id: Option<ChosenId>,
     blank: DiskOrigin,
-) -> Result<WriteAnswer, Problem> {
+) -> Result<WriteResponse, Problem> {
     if body.upload.is_some() || body.copy_of.is_some() {
         writer.reject_without_admin_cluster()?;
     }
@@ -163,30 +163,30 @@ async fn create_from(
     }
 }
 
-pub async fn change(writer: &Writer, name: &str, body: DiskPatch) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, name: &str, body: DiskPatch) -> Result<WriteResponse, Problem> {
     let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskChange { disk, name: body.name, wipe: body.wipe }.into()).await
 }
 
-pub async fn overwrite(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn overwrite(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskOverwrite { disk }.into()).await
 }
 
-pub async fn resize(writer: &Writer, name: &str, body: DiskResize) -> Result<WriteAnswer, Problem> {
+pub async fn resize(writer: &Writer, name: &str, body: DiskResize) -> Result<WriteResponse, Problem> {
     writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskResize { disk, bytes: body.bytes }.into()).await
 }
 
-pub async fn relocate(writer: &Writer, name: &str, body: DiskMove) -> Result<WriteAnswer, Problem> {
+pub async fn relocate(writer: &Writer, name: &str, body: DiskMove) -> Result<WriteResponse, Problem> {
     writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let disk = writer.disk(name).await?;
     let domain = writer.domain(&body.storage).await?;
     writer.write(StorageCommand::DiskMove { disk, domain }.into()).await
 }
 
-pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskRemove { disk }.into()).await
@@ -197,14 +197,15 @@ pub async fn paths(writer: &Writer, name: &str) -> Result<DiskPaths, Problem> {
     writer.require_site_admin()?;
     let disk = writer.disk(name).await?;
     let (fold, volumes) = (writer.host.member.read_linearizable().await?, writer.host.storage.volumes.clone());
-    let top = fold.state.disks.get(&disk).and_then(|disk| disk.top).ok_or_else(|| find::missing(Noun::Disk, name))?;
+    let top =
+        fold.state.disks.get(&disk).and_then(|disk| disk.top).ok_or_else(|| find::missing(EntityKind::Disk, name))?;
     writer.host.storage.connected(fold.state.domains_under([disk].into_iter())).await;
     let layers = apart(move || volumes.linked_chain(&fold.state, top)).await.map_err(problem)?;
     Ok(DiskPaths { paths: layers.iter().map(|layer| layer.path.display().to_string()).collect() })
 }
 
 /// Converts the image files of a VM to disks on a domain.
-pub async fn adopt(writer: &Writer, name: &str, body: DiskAdopt) -> Result<WriteAnswer, Problem> {
+pub async fn adopt(writer: &Writer, name: &str, body: DiskAdopt) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let vm = writer.vm(name).await?;
     writer.write_on_domain(body.storage.as_deref(), |domain| StorageCommand::DiskAdopt { vm, domain }).await

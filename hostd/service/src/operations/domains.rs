@@ -9,17 +9,17 @@ use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{
     DomainAdd, DomainFound, DomainImport, DomainPatch, DomainRemove, DomainView, IscsiDiscovery, IscsiTargets, find,
 };
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, SecretText};
 use statemachine::command::{DomainChange, Request, StorageCommand};
 use statemachine::decide::decide;
 use statemachine::evolve::{At, evolve};
 use statemachine::reasons;
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::{Roles, Scope, Sealed, UserRole};
 use statemachine::storage::{Description, DomainId, DomainPhase, DomainPlace};
 use statemachine::{State, codec};
-use storage::import::Found;
+use storage::import::DiscoveredDomain;
 use storage::medium::{self, Access, Medium};
 use storage::records::{self, Head};
 use storage::store::Store;
@@ -45,7 +45,8 @@ pub fn problem(error: storage::Error) -> Problem {
 
 impl Writer {
     pub async fn domain(&self, name: &str) -> Result<DomainId, Problem> {
-        self.visible(|state| find::domain(state, name), Roles::sees_domain, || find::missing(Noun::Domain, name)).await
+        self.visible(|state| find::domain(state, name), Roles::sees_domain, || find::missing(EntityKind::Domain, name))
+            .await
     }
 
     pub async fn domain_if_named(&self, name: Option<&str>) -> Result<Option<DomainId>, Problem> {
@@ -55,8 +56,8 @@ impl Writer {
 
     /// Proposes one command of a multi-step request. Steps depend on the storage contents and differ on a retry, so
     /// they have no idempotency key.
-    async fn step(&self, command: StorageCommand) -> Result<WriteAnswer, Problem> {
-        self.propose(None, command.into()).await.map(WriteAnswer::from)
+    async fn step(&self, command: StorageCommand) -> Result<WriteResponse, Problem> {
+        self.propose(None, command.into()).await.map(WriteResponse::from)
     }
 
     async fn encrypt_password(
@@ -123,7 +124,7 @@ async fn establish(
     (domain, generation): (DomainId, u64),
     notice: Duration,
     make: impl FnOnce(Medium) -> storage::Result<(Store, Description)> + Send + 'static,
-) -> Result<WriteAnswer, Problem> {
+) -> Result<WriteResponse, Problem> {
     let head = Head { domain, site: writer.host.member.site(), generation, number: 0, detached: false };
     let (connect, volumes) = (writer.connection(&body, Access::Use), writer.host.storage.volumes.clone());
     let made = move || {
@@ -167,7 +168,7 @@ async fn remove_unfinished(writer: &Writer, domain: DomainId) -> bool {
     false
 }
 
-pub async fn add(writer: Writer, body: DomainAdd) -> Result<WriteAnswer, Problem> {
+pub async fn add(writer: Writer, body: DomainAdd) -> Result<WriteResponse, Problem> {
     let (domain, name) = (DomainId(uuid::Uuid::new_v4()), body.name.clone());
     if writer.dry_run {
         return writer.write(adding(domain, &body, None, 1).into()).await;
@@ -199,7 +200,7 @@ pub async fn import(
     import_notes::complete(&mut response, &state, &imported, &found.description);
     let volumes = Arc::clone(&writer.host.storage.volumes);
     let take_over = move |medium| {
-        let Found { store, mut description, ovirt, .. } = storage::import::look(&medium, &state)?;
+        let DiscoveredDomain { store, mut description, ovirt, .. } = storage::import::discover(&medium, &state)?;
         if (store.id, &description) != (domain, &found.description) {
             return Err(storage::Error::Refused(
                 "the domain changed during the import, so it is still in use".to_owned(),
@@ -216,11 +217,16 @@ pub async fn import(
 }
 
 /// Reads the domain to import, and sorts the LUNs in `body` into the domain's own order.
-async fn inspect(writer: &Writer, body: &mut DomainAdd, state: State, force: bool) -> Result<Found, Problem> {
+async fn inspect(
+    writer: &Writer,
+    body: &mut DomainAdd,
+    state: State,
+    force: bool,
+) -> Result<DiscoveredDomain, Problem> {
     let (connect, is_real_run) = (writer.connection(body, Access::Look), !writer.dry_run);
     let inspected = apart(move || {
         let medium = connect()?;
-        let found = storage::import::look(&medium, &state)?;
+        let found = storage::import::discover(&medium, &state)?;
         if is_real_run && found.is_attached && !force {
             let owner = if found.ovirt.is_some() { "a data center of oVirt" } else { "another site" };
             let message = format!(
@@ -275,7 +281,7 @@ async fn check_activation(writer: &Writer, domain: DomainId, name: &str) -> Resu
     }
 }
 
-pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<WriteResponse, Problem> {
     writer.reject_without_role(UserRole::Admin, reasons::SCOPE_DOMAIN, Roles::highest_on_domains)?;
     let domain = writer.domain(name).await?;
     // The domain is read and the password is encrypted before the state machine authorizes the command.
@@ -300,7 +306,7 @@ pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<W
     writer.write(StorageCommand::DomainChange { domain, change }.into()).await
 }
 
-pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<WriteAnswer, Problem> {
+pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<WriteResponse, Problem> {
     let (domain, fold) = (writer.domain(name).await?, writer.host.member.read_linearizable().await?);
     writer.host.storage.connected([domain].into()).await;
     let store = writer.host.storage.volumes.store(domain).map_err(problem)?;
@@ -336,13 +342,13 @@ pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<Wri
     writer.step(StorageCommand::DomainLayOut { domain, luns, layout: extended.await.map_err(problem)? }).await
 }
 
-pub async fn set_portals(writer: &Writer, name: &str, portals: Vec<String>) -> Result<WriteAnswer, Problem> {
+pub async fn set_portals(writer: &Writer, name: &str, portals: Vec<String>) -> Result<WriteResponse, Problem> {
     let domain = writer.domain(name).await?;
     writer.write(StorageCommand::DomainSetPortals { domain, portals }.into()).await
 }
 
 /// This host resizes the volume group. The others rescan when the log has the new sizes.
-pub async fn grow(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn grow(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let (domain, fold) = (writer.domain(name).await?, writer.host.member.read_linearizable().await?);
     let luns = fold.state.domains.get(&domain).into_iter().flat_map(|known| &known.layout.luns);
     let before: Vec<_> = luns.map(|lun| lun.extents).collect();
@@ -382,11 +388,12 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
     let fold = reader.host.member.read(query).await?;
     let (state, id) = (&fold.state, find::domain(&fold.state, name)?);
     let is_visible = reader.caller.narrow_roles(state).is_none_or(|roles| roles.sees_domain(state, id));
-    let item = DomainView::of(state, id).filter(|_| is_visible).ok_or_else(|| find::missing(Noun::Domain, name))?;
+    let item =
+        DomainView::of(state, id).filter(|_| is_visible).ok_or_else(|| find::missing(EntityKind::Domain, name))?;
     Ok(Item { applied_seq: fold.head.seq, item })
 }
 
-pub async fn remove(writer: &Writer, name: &str, body: DomainRemove) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: &str, body: DomainRemove) -> Result<WriteResponse, Problem> {
     let domain = writer.domain(name).await?;
     writer.write(StorageCommand::DomainRemove { domain, force: body.force }.into()).await
 }

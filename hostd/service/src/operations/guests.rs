@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hostd_api::Problem;
 use hostd_api::guest::{
-    AgentHealth, AgentView, DEFAULT_EXEC_WAIT_S, EmptyResponse, Exec, ExecAnswer, FilesystemView, Freeze, Frozen,
+    AgentHealth, AgentView, DEFAULT_EXEC_WAIT_S, EmptyResponse, Exec, ExecResponse, FilesystemView, Freeze, Frozen,
     MAX_EXEC_WAIT_S,
 };
 use hostd_api::problem::Code;
@@ -44,7 +44,7 @@ pub async fn show(requester: &Requester, name: &str) -> Result<AgentView, Proble
     }
 }
 
-pub async fn exec(requester: &Requester, name: &str, request: Exec) -> Result<ExecAnswer, Problem> {
+pub async fn exec(requester: &Requester, name: &str, request: Exec) -> Result<ExecResponse, Problem> {
     let wait_s = request.wait_s.unwrap_or(DEFAULT_EXEC_WAIT_S).min(MAX_EXEC_WAIT_S);
     let wait = Duration::from_secs(wait_s.into());
     requester.require_unless_forwarded(Right::Administer)?;
@@ -172,7 +172,7 @@ fn view(agent: &Agent) -> AgentView {
     }
 }
 
-async fn run(agent: &Agent, body: &Exec, wait: Duration) -> Result<ExecAnswer, AgentError> {
+async fn run(agent: &Agent, body: &Exec, wait: Duration) -> Result<ExecResponse, AgentError> {
     let input = STANDARD.decode(&body.input).map_err(|_| AgentError::NotBase64)?;
     let request = ExecRequest {
         path: body.path.clone(),
@@ -185,7 +185,7 @@ async fn run(agent: &Agent, body: &Exec, wait: Duration) -> Result<ExecAnswer, A
     loop {
         match agent.orders.exec_status(program).await? {
             ExecStatus::Exited(outcome) => {
-                return Ok(ExecAnswer {
+                return Ok(ExecResponse {
                     ended: true,
                     code: outcome.code,
                     signal: outcome.signal,
@@ -197,7 +197,7 @@ async fn run(agent: &Agent, body: &Exec, wait: Duration) -> Result<ExecAnswer, A
             ExecStatus::Running if Instant::now() >= until => {
                 let none = String::new;
                 let (output, errors) = (none(), none());
-                return Ok(ExecAnswer { ended: false, code: None, signal: None, output, errors, cut: false });
+                return Ok(ExecResponse { ended: false, code: None, signal: None, output, errors, cut: false });
             }
             ExecStatus::Running => tokio::time::sleep(EXEC_POLL_INTERVAL).await,
         }

@@ -3,7 +3,7 @@
 use hostd_agent::host_network::check_on_host;
 use hostd_api::network::{HostNetworkBody, HostNetworkView, NetworkRoleBody, NetworkRoleView, host_name};
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, HostNetworkCommand};
 use statemachine::network::NetworkRole;
@@ -15,7 +15,7 @@ pub async fn show(reader: &Reader, host: &str, query: &ReadQuery) -> Result<Item
     reader.item(query, |state| Ok(HostNetworkView::of(state, find::host(state, host)?))).await
 }
 
-pub async fn change(writer: &Writer, host: &str, body: HostNetworkBody) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, host: &str, body: HostNetworkBody) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let (member, host, change) = (&writer.host.member, writer.host(host).await?, body.change());
     let command = Command::from(HostNetworkCommand::Change { host, change: change.clone(), expected: body.expected });
@@ -40,12 +40,12 @@ pub async fn change(writer: &Writer, host: &str, body: HostNetworkBody) -> Resul
     writer.write(command).await
 }
 
-pub async fn confirm(writer: &Writer, host: &str) -> Result<WriteAnswer, Problem> {
+pub async fn confirm(writer: &Writer, host: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     writer.write(HostNetworkCommand::Confirm { host: writer.host(host).await? }.into()).await
 }
 
-pub async fn cancel(writer: &Writer, host: &str) -> Result<WriteAnswer, Problem> {
+pub async fn cancel(writer: &Writer, host: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     writer.write(HostNetworkCommand::Cancel { host: writer.host(host).await? }.into()).await
 }
@@ -60,7 +60,7 @@ pub async fn set_role(
     cluster: &str,
     role: &str,
     body: Option<NetworkRoleBody>,
-) -> Result<WriteAnswer, Problem> {
+) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let unknown =
         || Rejection::Invalid { field: "role".to_owned(), why: "use migration, display or storage".to_owned() };

@@ -5,8 +5,8 @@ use hostd_api::host::{DrainView, HostFence, HostPatch, HostView, SpmView};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
-use hostd_api::site::{HostJoinAnswer, HostJoinRequest};
-use hostd_api::write::WriteAnswer;
+use hostd_api::site::{HostJoinRequest, HostJoinResponse};
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::HostId;
 use statemachine::command::{Command, HostChange};
@@ -16,7 +16,7 @@ use super::{Reader, Requester, Writer};
 use crate::admit;
 use crate::host::Host;
 
-pub async fn change(writer: &Writer, name: &str, patch: HostPatch) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, name: &str, patch: HostPatch) -> Result<WriteResponse, Problem> {
     let host = writer.host(name).await?;
     let HostPatch { spm_priority, failure_domain, name, address, labels } = patch;
     if let Some(address) = address {
@@ -90,28 +90,28 @@ pub async fn spm(reader: &Reader, query: &ReadQuery) -> Result<List<SpmView>, Pr
     reader.list(query, SpmView::all).await
 }
 
-pub async fn maintenance(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn maintenance(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let host = writer.host(name).await?;
     writer.write(Command::HostMaintenance { host }).await
 }
 
-pub async fn activate(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn activate(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let host = writer.host(name).await?;
     writer.write(Command::HostActivate { host }).await
 }
 
-pub async fn call_back(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn call_back(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let host = writer.host(name).await?;
     writer.write(Command::HostCallBack { host }).await
 }
 
-pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let host = writer.host(name).await?;
     writer.write(Command::HostRemove { host }).await
 }
 
 /// Records an operator's confirmation that the host is powered off.
-pub async fn fence(writer: &Writer, name: &str, body: HostFence) -> Result<WriteAnswer, Problem> {
+pub async fn fence(writer: &Writer, name: &str, body: HostFence) -> Result<WriteResponse, Problem> {
     let host = writer.host(name).await?;
     if !body.is_off {
         let message = "manual fencing requires confirmation that the host is powered off";
@@ -122,7 +122,7 @@ pub async fn fence(writer: &Writer, name: &str, body: HostFence) -> Result<Write
 }
 
 /// The join token in the request is the only credential required.
-pub async fn join(requester: &Requester, request: HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
+pub async fn join(requester: &Requester, request: HostJoinRequest) -> Result<HostJoinResponse, Problem> {
     admit::handle_join(&requester.host.member, request).await
 }
 

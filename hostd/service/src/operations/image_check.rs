@@ -27,7 +27,7 @@ pub async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a DiskBody
         disks.iter().find_map(|(disk, is_format_explicit)| {
             // A path that is missing or disallowed here may be valid on the host that runs the VM.
             let config = guest_files::disk_config(disk, able.allowed_paths()).ok()?;
-            let error = image::look(&config, *is_format_explicit).err()?;
+            let error = image::validate_images(&config, *is_format_explicit).err()?;
             // Other errors may be transient, for example while the image is being written.
             let is_wrong = matches!(
                 error,

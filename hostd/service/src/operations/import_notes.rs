@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use hostd_api::storage::DomainFound;
 use statemachine::State;
 use statemachine::state::VmSpec;
-use statemachine::storage::{Described, Description, DiskId};
+use statemachine::storage::{Description, DiskId, DomainRecord};
 
 /// Adds the notes, and corrects the number of snapshots.
 pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, description: &Description) {
     let vm_name = |vm| after.vms.get(vm).map_or("", |vm| vm.name.as_str());
     for item in &description.items {
         match item {
-            Described::Vm { id, spec, .. } => {
+            DomainRecord::Vm { id, spec, .. } => {
                 let Some(vm) = after.vms.get(id) else { continue };
                 let name = &vm.name;
                 found.notes.extend(missing_disks(after, &vm.spec).map(|disk| {
@@ -40,7 +40,7 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
                     }
                 }
             }
-            Described::Snapshot(vm, id, snapshot) if !after.snapshots.contains(&(*vm, *id)) => {
+            DomainRecord::Snapshot(vm, id, snapshot) if !after.snapshots.contains(&(*vm, *id)) => {
                 found.snapshots -= 1;
                 found.notes.push(format!(
                     "snapshot {:?} of VM {} is not imported: one of its disks does not have it any more",
@@ -48,7 +48,7 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
                     vm_name(vm)
                 ));
             }
-            Described::Snapshot(vm, id, snapshot) => {
+            DomainRecord::Snapshot(vm, id, snapshot) => {
                 let renamed = after.snapshots.get(&(*vm, *id)).filter(|here| here.name != snapshot.name);
                 found.notes.extend(renamed.map(|here| {
                     format!("snapshot {:?} of VM {} is named {:?} in this site", snapshot.name, vm_name(vm), here.name)

@@ -9,7 +9,7 @@ use hostd_api::network::{
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::Rejection;
 use statemachine::command::{Command, InboundCommand, NicChoice};
 use statemachine::network::{FloatingRange, HostPort};
@@ -20,13 +20,13 @@ pub async fn forwards(reader: &Reader, query: &ReadQuery) -> Result<List<PortFor
     reader.list(query, PortForwardView::all).await
 }
 
-pub async fn create_forward(writer: &Writer, body: PortForwardCreate) -> Result<WriteAnswer, Problem> {
+pub async fn create_forward(writer: &Writer, body: PortForwardCreate) -> Result<WriteResponse, Problem> {
     let PortForwardCreate { protocol, port, vm, nic, target_port } = body;
     let (to, target_port) = (choose(writer, &vm, nic).await?, target_port.unwrap_or(port));
     writer.write(InboundCommand::ForwardCreate { port: HostPort { protocol, port }, to, target_port }.into()).await
 }
 
-pub async fn remove_forward(writer: &Writer, protocol: &str, port: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove_forward(writer: &Writer, protocol: &str, port: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let (protocol, port) = protocol.parse().ok().zip(port.parse().ok()).ok_or_else(|| invalid("port", "tcp/8080"))?;
     writer.write(InboundCommand::ForwardRemove { port: HostPort { protocol, port } }.into()).await
@@ -36,7 +36,11 @@ pub async fn ranges(reader: &Reader, query: &ReadQuery) -> Result<List<FloatingR
     reader.list(query, FloatingRangeView::all).await
 }
 
-pub async fn set_range(writer: &Writer, network: String, range: Option<FloatingRange>) -> Result<WriteAnswer, Problem> {
+pub async fn set_range(
+    writer: &Writer,
+    network: String,
+    range: Option<FloatingRange>,
+) -> Result<WriteResponse, Problem> {
     writer.write(InboundCommand::RangeSet { network, range }.into()).await
 }
 
@@ -44,7 +48,7 @@ pub async fn floating_ips(reader: &Reader, query: &ReadQuery) -> Result<List<Flo
     reader.list(query, FloatingIpView::all).await
 }
 
-pub async fn create_floating(writer: &Writer, body: FloatingIpCreate) -> Result<WriteAnswer, Problem> {
+pub async fn create_floating(writer: &Writer, body: FloatingIpCreate) -> Result<WriteResponse, Problem> {
     let FloatingIpCreate { network, ip, vm, nic } = body;
     let to = match (vm, nic) {
         (Some(vm), nic) => Some(choose(writer, &vm, nic).await?),
@@ -57,7 +61,7 @@ pub async fn create_floating(writer: &Writer, body: FloatingIpCreate) -> Result<
 }
 
 /// Without a body, it detaches the address.
-pub async fn attach(writer: &Writer, ip: &str, body: Option<FloatingAttachment>) -> Result<WriteAnswer, Problem> {
+pub async fn attach(writer: &Writer, ip: &str, body: Option<FloatingAttachment>) -> Result<WriteResponse, Problem> {
     let ip = floating_ip(writer, ip)?;
     let to = match body {
         Some(FloatingAttachment { vm, nic }) => Some(choose(writer, &vm, nic).await?),
@@ -66,7 +70,7 @@ pub async fn attach(writer: &Writer, ip: &str, body: Option<FloatingAttachment>)
     writer.write(InboundCommand::FloatingAttach { ip, to }.into()).await
 }
 
-pub async fn remove_floating(writer: &Writer, ip: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove_floating(writer: &Writer, ip: &str) -> Result<WriteResponse, Problem> {
     writer.write(InboundCommand::FloatingRemove { ip: floating_ip(writer, ip)? }.into()).await
 }
 
@@ -75,7 +79,7 @@ pub async fn api_address(reader: &Reader, query: &ReadQuery) -> Result<Item<Opti
 }
 
 /// Without a body, it deletes the address.
-pub async fn set_api_address(writer: &Writer, body: Option<ApiAddressBody>) -> Result<WriteAnswer, Problem> {
+pub async fn set_api_address(writer: &Writer, body: Option<ApiAddressBody>) -> Result<WriteResponse, Problem> {
     let own_port = writer.host.member.configured().1.parse().map_or(0, |own: SocketAddr| own.port());
     let address = body.map(|body| SocketAddr::new(body.ip.to_canonical(), body.port.unwrap_or(own_port)));
     let (member, command) = (&writer.host.member, Command::from(InboundCommand::ApiSet { address }));

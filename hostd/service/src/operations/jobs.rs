@@ -3,10 +3,10 @@
 use hostd_api::Problem;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{JobStatus, JobView, find};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::HostId;
 use statemachine::command::StorageCommand;
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::storage::JobKind;
 
 use super::{FilteredReader, Writer};
@@ -55,15 +55,15 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Job
 pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<JobView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let item = name.parse().ok().and_then(|id| JobView::of(&fold.state, id)).filter(is_visible(reader));
-    Ok(Item { applied_seq: fold.head.seq, item: item.ok_or_else(|| find::missing(Noun::Job, name))? })
+    Ok(Item { applied_seq: fold.head.seq, item: item.ok_or_else(|| find::missing(EntityKind::Job, name))? })
 }
 
-pub async fn cancel(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
-    let job = name.parse().map_err(|_| find::missing(Noun::Job, name))?;
+pub async fn cancel(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+    let job = name.parse().map_err(|_| find::missing(EntityKind::Job, name))?;
     writer.write(StorageCommand::JobCancel { job }.into()).await
 }
 
-pub async fn commit_overwrite(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
-    let job = name.parse().map_err(|_| find::missing(Noun::Job, name))?;
+pub async fn commit_overwrite(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+    let job = name.parse().map_err(|_| find::missing(EntityKind::Job, name))?;
     writer.write(StorageCommand::DiskOverwriteCommit { job }.into()).await
 }

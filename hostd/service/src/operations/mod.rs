@@ -69,7 +69,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hostd_api::problem::Code;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Actor, Command, IdempotencyKey};
 use statemachine::fold::Answer;
@@ -137,12 +137,12 @@ impl Writer {
     }
 
     /// Proposes a command on behalf of this caller.
-    pub async fn write(&self, command: Command) -> Result<WriteAnswer, Problem> {
+    pub async fn write(&self, command: Command) -> Result<WriteResponse, Problem> {
         if self.dry_run {
             // Boxed, so that other writes do not copy this large future.
             return Box::pin(self.host.member.rehearse(self.actor(), command)).await;
         }
-        self.propose(self.key.clone(), command).await.map(WriteAnswer::from)
+        self.propose(self.key.clone(), command).await.map(WriteResponse::from)
     }
 
     /// Proposes one of several commands of a request. Its key is derived from the request's key, so each part is

@@ -6,10 +6,10 @@ use hostd_api::Problem;
 use hostd_api::network::{NetworkCreate, NetworkDetails, NetworkPatch, NetworkView};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use overlay::HostNetwork;
 use statemachine::command::{Command, NetworkSettings};
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::{NetworkKey, Roles, Scope};
 use statemachine::{Rejection, State};
 
@@ -52,7 +52,7 @@ pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
     reader.item(query, |state| Ok(NetworkDetails::of(state, name)?)).await
 }
 
-pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteResponse, Problem> {
     let (name, settings) = body.into_parts();
     writer.require_site_admin()?;
     if settings.has_segment() {
@@ -90,9 +90,9 @@ pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteAnswer,
     .await
 }
 
-pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    let not_found = || Rejection::NotFound { noun: Noun::Network, name: crate::text::one_line(name, 64) };
+    let not_found = || Rejection::NotFound { noun: EntityKind::Network, name: crate::text::one_line(name, 64) };
     let kind =
         |state: &State| state.has_network(name).then(|| state.networks.get(name).is_none()).ok_or_else(not_found);
     // `decide` rejects the settings of the other kind.
@@ -109,7 +109,7 @@ pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<
     if encrypts { write_if_supported(writer, name, true, command).await } else { writer.write(command).await }
 }
 
-pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     writer.write(Command::NetworkRemove { name: name.to_owned() }).await
 }
 
@@ -137,7 +137,7 @@ async fn write_if_supported(
     name: &str,
     encrypted: bool,
     command: Command,
-) -> Result<WriteAnswer, Problem> {
+) -> Result<WriteResponse, Problem> {
     let member = &writer.host.member;
     if !member.fold().state.is_witness(member.own())
         && let Err(unsupported) = on_host(name, move || overlay::check_support(encrypted)).await

@@ -7,10 +7,10 @@ use hostd_api::people::{
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, UserChange};
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::{Account, Directory, DirectoryProtocol, PoolKey, Principal, Roles, Scope, User};
 use statemachine::{Rejection, State, names};
 
@@ -37,13 +37,13 @@ async fn user_change(patch: UserPatch) -> Result<UserChange, Problem> {
     Ok(change)
 }
 
-pub async fn add_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<WriteAnswer, Problem> {
+pub async fn add_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<WriteResponse, Problem> {
     let user = user(name)?;
     let change = user_change(patch).await?;
     writer.write(Command::UserAdd { user, change }).await
 }
 
-pub async fn set_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<WriteAnswer, Problem> {
+pub async fn set_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<WriteResponse, Problem> {
     let user = user(name)?;
     let change = user_change(patch).await?;
     if change.password.is_none() {
@@ -99,7 +99,7 @@ pub(super) fn find_pool(state: &State, typed: &str) -> Result<String, Rejection>
     let name = names::normal(typed);
     match state.pools.get(&name) {
         Some(_) => Ok(name),
-        None => Err(hostd_api::storage::find::missing(Noun::Pool, typed)),
+        None => Err(hostd_api::storage::find::missing(EntityKind::Pool, typed)),
     }
 }
 
@@ -130,7 +130,7 @@ pub async fn set_role(writer: &Writer, binding: RoleBinding) -> Result<RoleRespo
     Ok(RoleResponse { write, warning })
 }
 
-pub async fn set_directory(writer: &Writer, name: String, body: DirectoryBody) -> Result<WriteAnswer, Problem> {
+pub async fn set_directory(writer: &Writer, name: String, body: DirectoryBody) -> Result<WriteResponse, Problem> {
     let member = &writer.host.member;
     let command =
         |directory: &Directory| Command::DirectorySet { name: name.clone(), directory: directory.clone().into() };
@@ -141,7 +141,7 @@ pub async fn set_directory(writer: &Writer, name: String, body: DirectoryBody) -
         directory.secret =
             Some(secrets::seal_named(member, secrets::DIRECTORY, &name, secret.expose().to_owned()).await?);
     }
-    directory.protocol = people::try_out(member, &name, body).await?;
+    directory.protocol = people::test_configuration(member, &name, body).await?;
     check_issuer_is_kept(&member.read_linearizable().await?.state, &name, &directory.protocol)?;
     writer.write(command(&directory)).await
 }
@@ -184,10 +184,10 @@ pub async fn roles(reader: &Reader, query: RolesQuery) -> Result<List<RoleBindin
     Ok(List { applied_seq: fold.head.seq, items })
 }
 
-pub async fn remove_user(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove_user(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     writer.write(Command::UserRemove { user: user(name)? }).await
 }
 
-pub async fn remove_directory(writer: &Writer, name: String) -> Result<WriteAnswer, Problem> {
+pub async fn remove_directory(writer: &Writer, name: String) -> Result<WriteResponse, Problem> {
     writer.write(Command::DirectoryRemove { name }).await
 }

@@ -7,7 +7,7 @@ use hostd_api::network::{
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, PhysicalSettings, ProfileSettings};
 use statemachine::network::PhysicalNetwork;
@@ -40,13 +40,13 @@ pub async fn set_profile(
     network: String,
     name: String,
     body: Option<ProfileBody>,
-) -> Result<WriteAnswer, Problem> {
+) -> Result<WriteResponse, Problem> {
     let settings = body.map(|ProfileBody { filter, trunk }| ProfileSettings { filter, trunk });
     writer.write(Command::NicProfileSet { network, name, settings }).await
 }
 
 /// A request that fails halfway leaves some NICs on the bridge, where they still work, and can be repeated.
-pub async fn adopt(writer: &Writer, network: String, bridge: String) -> Result<WriteAnswer, Problem> {
+pub async fn adopt(writer: &Writer, network: String, bridge: String) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let member = &writer.host.member;
     let command = |mtu| Command::BridgeAdopt { bridge: bridge.clone(), network: network.clone(), mtu };
@@ -112,7 +112,7 @@ fn reported(state: &State, name: &str, hosts: &[HostId]) -> Result<Results, Reje
     Ok(hosts.iter().map(result).collect())
 }
 
-pub async fn set_link(writer: &Writer, vm: &str, nic: String, is_up: bool) -> Result<WriteAnswer, Problem> {
+pub async fn set_link(writer: &Writer, vm: &str, nic: String, is_up: bool) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(vm).await?;
     writer.write(Command::VmLink { vm, nic, is_up }).await
 }
@@ -122,7 +122,7 @@ pub async fn mac_pools(reader: &Reader, query: &ReadQuery) -> Result<List<MacPoo
     Ok(List { applied_seq: fold.head.seq, items: MacPoolView::all(&fold.state) })
 }
 
-pub async fn set_mac_pool(writer: &Writer, cluster: &str, body: MacPoolBody) -> Result<WriteAnswer, Problem> {
+pub async fn set_mac_pool(writer: &Writer, cluster: &str, body: MacPoolBody) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let cluster = writer.named(|state| find::cluster(state, cluster)).await?;
     writer.write(Command::MacPoolSet { cluster, ranges: body.ranges }).await

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hostd_api::host::{DeviceAnswer, FenceDeviceBody, PowerRequest};
+use hostd_api::host::{FenceDeviceBody, FenceDeviceTestResult, PowerRequest};
 use hostd_api::problem::Code;
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::Rejection;
 use statemachine::command::Command;
@@ -22,7 +22,7 @@ const SELECTORS: [&str; 5] = ["ip", "ipaddr", "ipport", "plug", "port"];
 
 /// The leader first encrypts the secrets, including credentials among the options, so that the log never has them in
 /// plain text.
-pub async fn set_device(writer: &Writer, host: &str, body: FenceDeviceBody) -> Result<WriteAnswer, Problem> {
+pub async fn set_device(writer: &Writer, host: &str, body: FenceDeviceBody) -> Result<WriteResponse, Problem> {
     let (member, host) = (&writer.host.member, writer.host(host).await?);
     let FenceDeviceBody { name, agent, mut options, secrets, order } = body;
     if let Some(option) = secrets.keys().find(|option| options.contains_key(*option)) {
@@ -60,7 +60,7 @@ fn check(option: &str, secret: &str) -> Result<(), Problem> {
     Err(Problem::new(Code::BadRequest, format!("the secret {option} {why}")).about(&format!("secret {option}")))
 }
 
-pub async fn remove_device(writer: &Writer, host: &str, name: String) -> Result<WriteAnswer, Problem> {
+pub async fn remove_device(writer: &Writer, host: &str, name: String) -> Result<WriteResponse, Problem> {
     let action = format!("`quorate host show {host}` lists its devices");
     let host = writer.host(host).await?;
     let result = writer.write(Command::FenceDeviceRemove { host, name: name.clone() }).await;
@@ -71,7 +71,7 @@ pub async fn remove_device(writer: &Writer, host: &str, name: String) -> Result<
     })
 }
 
-pub async fn switch(writer: &Writer, host: &str, body: PowerRequest) -> Result<WriteAnswer, Problem> {
+pub async fn switch(writer: &Writer, host: &str, body: PowerRequest) -> Result<WriteResponse, Problem> {
     let host = writer.host(host).await?;
     writer.write(Command::HostPower { host, action: body.action, by: None }).await
 }
@@ -80,7 +80,7 @@ pub async fn switch(writer: &Writer, host: &str, body: PowerRequest) -> Result<W
 const DEVICE_TEST_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// Queries each fence device of a host for its power status, on the leader.
-pub async fn test_devices(requester: &Requester, name: &str) -> Result<Vec<DeviceAnswer>, Problem> {
+pub async fn test_devices(requester: &Requester, name: &str) -> Result<Vec<FenceDeviceTestResult>, Problem> {
     requester.require_unless_forwarded(Right::Administer)?;
     let member = &requester.host.member;
     let fold = member.fold();

@@ -4,10 +4,10 @@ use hostd_api::people::RoleResponse;
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::role::{CustomRoleBody, CustomRoleView, PermissionView, RoleAssignment, ScopeKind};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, InventoryCommand};
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::{NetworkKey, PoolKey, Scope, UserRole};
 use statemachine::{Rejection, State};
 
@@ -36,7 +36,7 @@ fn find_scope(state: &State, kind: ScopeKind, object: Option<&str>) -> Result<Sc
             state
                 .network_name(key)
                 .map(|_| Scope::Network(key))
-                .ok_or_else(|| hostd_api::storage::find::missing(Noun::Network, name))
+                .ok_or_else(|| hostd_api::storage::find::missing(EntityKind::Network, name))
         }
     }
 }
@@ -53,7 +53,7 @@ pub async fn assign(writer: &Writer, body: RoleAssignment, is_granted: bool) -> 
         (Some(role), _) => {
             let fold = writer.host.member.read_linearizable().await?;
             if let Some(held) = fold.state.roles.get(&(principal.clone(), scope)).filter(|held| **held != role) {
-                let why = format!("{} is {held} on {}, not {role}", principal.account(), scope.in_words());
+                let why = format!("{} is {held} on {}, not {role}", principal.account(), scope.display_name());
                 return Err(Rejection::Invalid { field: "role".to_owned(), why }.into());
             }
             Command::RoleSet { principal, scope, role: None }
@@ -73,11 +73,11 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<CustomRoleV
     reader.list(query, CustomRoleView::all).await
 }
 
-pub async fn set(writer: &Writer, name: String, is_new: bool, body: CustomRoleBody) -> Result<WriteAnswer, Problem> {
+pub async fn set(writer: &Writer, name: String, is_new: bool, body: CustomRoleBody) -> Result<WriteResponse, Problem> {
     let CustomRoleBody { description, permissions } = body;
     writer.write(InventoryCommand::CustomRoleSet { name, is_new, description, permissions }.into()).await
 }
 
-pub async fn remove(writer: &Writer, name: String) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: String) -> Result<WriteResponse, Problem> {
     writer.write(InventoryCommand::CustomRoleRemove { name }.into()).await
 }

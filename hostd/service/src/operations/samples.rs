@@ -5,9 +5,9 @@ use std::time::Duration;
 use std::{io, path};
 
 use futures::{StreamExt, stream};
-use hostd_api::chart::{Chart, ChartOf, ChartQuery, HistoryQuestion};
+use hostd_api::chart::{Chart, ChartQuery, ChartSubject, HistoryQuery};
 use hostd_api::problem::Code;
-use hostd_api::sample::{SAMPLE_EVERY_MS, SamplePage, SamplesQuery};
+use hostd_api::sample::{SAMPLE_PERIOD_MS, SamplePage, SamplesQuery};
 use hostd_api::top::TopView;
 use hostd_api::{Problem, find};
 use statemachine::{HostId, view};
@@ -21,7 +21,7 @@ const PAGE: u32 = 1000;
 /// The maximum size of the samples in one response.
 const PAGE_BYTES: usize = 1 << 20;
 /// Long enough for two samples, even if a host is late.
-const TOP_WINDOW_MS: u64 = 3 * SAMPLE_EVERY_MS;
+const TOP_WINDOW_MS: u64 = 3 * SAMPLE_PERIOD_MS;
 const TOP_HOST_TIMEOUT: Duration = Duration::from_secs(3);
 const TOP_CONCURRENT_HOSTS: usize = 32;
 
@@ -62,14 +62,14 @@ async fn samples_of(reader: &Reader, host: HostId, query: SamplesQuery) -> Resul
 pub async fn host_usage(reader: &Reader, name: &str, query: ChartQuery) -> Result<Chart, Problem> {
     let fold = reader.host.member.fold();
     let host = find::host(&fold.state, name)?;
-    usage(reader, ChartOf::Host(host), Some(host), query).await
+    usage(reader, ChartSubject::Host(host), Some(host), query).await
 }
 
 pub async fn vm_usage(reader: &Reader, name: &str, query: ChartQuery) -> Result<Chart, Problem> {
     let fold = reader.host.member.fold();
     let (id, vm) = reader.caller.vm(&fold.state, name)?;
     let host = vm.permit.map(|permit| permit.host).or_else(|| vm.last_exit.as_ref().map(|exit| exit.host));
-    usage(reader, ChartOf::Vm(id), host, query).await
+    usage(reader, ChartSubject::Vm(id), host, query).await
 }
 
 async fn own(host: Arc<Host>, query: SamplesQuery) -> Result<SamplePage, Problem> {
@@ -84,7 +84,7 @@ async fn own(host: Arc<Host>, query: SamplesQuery) -> Result<SamplePage, Problem
 }
 
 /// `at`: the host that has its samples.
-async fn usage(reader: &Reader, of: ChartOf, at: Option<HostId>, query: ChartQuery) -> Result<Chart, Problem> {
+async fn usage(reader: &Reader, of: ChartSubject, at: Option<HostId>, query: ChartQuery) -> Result<Chart, Problem> {
     let Reader { host, caller } = reader;
     let member = &host.member;
     let minutes = query.minutes.unwrap_or(60);
@@ -93,12 +93,12 @@ async fn usage(reader: &Reader, of: ChartOf, at: Option<HostId>, query: ChartQue
         return Err(Problem::new(Code::BadRequest, message));
     }
     if minutes > ChartQuery::HOST_MINUTES {
-        return host.warehouse.chart(member, HistoryQuestion { of, minutes }).await;
+        return host.warehouse.chart(member, HistoryQuery { of, minutes }).await;
     }
     let Some(at) = at else { return Ok(Chart::default()) };
     let (vm, resource) = match of {
-        ChartOf::Host(host) => (None, format!("hosts/{host}")),
-        ChartOf::Vm(vm) => (Some(vm), format!("vms/{vm}")),
+        ChartSubject::Host(host) => (None, format!("hosts/{host}")),
+        ChartSubject::Vm(vm) => (Some(vm), format!("vms/{vm}")),
     };
     // A request from another host is not forwarded again, even if the VM has migrated since.
     if at != member.own() && !matches!(caller, Caller::Host(_)) {

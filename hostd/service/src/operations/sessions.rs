@@ -8,25 +8,25 @@ use std::time::Instant;
 use hostd_api::problem::Code;
 use hostd_api::session::{
     LINK_FRAGMENT, OidcSignIn, OidcStart, OidcStarted, PasswordChange, PasswordSignIn, SessionView, SignInLink,
-    SignInWays,
+    SignInMethods,
 };
 use hostd_api::token_text::TokenTextError;
 use hostd_api::{ApiToken, Problem, Secret, SecretText, find, time};
 use statemachine::State;
-use statemachine::command::{Actor, Command, Proof};
+use statemachine::command::{Actor, AuthProof, Command};
 use statemachine::fold::Answer;
 use statemachine::ids::TokenId;
 use statemachine::state::{Account, Created, DirectoryProtocol, Scope, TokenPurpose};
 
 use super::tokens::new_secret;
 use super::{FilteredReader, Writer, credentials};
-use crate::auth::{self, Caller, Refusal};
+use crate::auth::{self, AuthError, Caller};
 use crate::host::Host;
 use crate::people::{self, Credentials, oidc};
-use crate::sign_in::LINK_LASTS;
+use crate::sign_in::LINK_LIFETIME;
 
 /// A newly created browser session.
-pub struct Admitted {
+pub struct NewSession {
     /// The secret for the session cookie.
     pub secret: SecretText,
     pub session: SessionView,
@@ -35,9 +35,9 @@ pub struct Admitted {
 /// Creates a single-use link that signs a browser in as root.
 pub fn link(host: &Host) -> SignInLink {
     let secret = new_secret();
-    host.sign_ins.expect(secret.hash(), Instant::now() + LINK_LASTS);
+    host.sign_ins.expect(secret.hash(), Instant::now() + LINK_LIFETIME);
     let (_, address) = host.member.configured();
-    let lasts_ms = u64::try_from(LINK_LASTS.as_millis()).unwrap_or(u64::MAX);
+    let lasts_ms = u64::try_from(LINK_LIFETIME.as_millis()).unwrap_or(u64::MAX);
     SignInLink {
         url: SecretText::new(format!("https://{address}/#{LINK_FRAGMENT}{}", SignInLink::secret_text(&secret))),
         expires: time::of_ms(host.member.now_ms().saturating_add(lasts_ms)),
@@ -45,7 +45,7 @@ pub fn link(host: &Host) -> SignInLink {
 }
 
 /// Signs a browser in with the secret of a link or an API token.
-pub async fn sign_in(host: Arc<Host>, address: IpAddr, shown: &SecretText) -> Result<Admitted, Problem> {
+pub async fn sign_in(host: Arc<Host>, address: IpAddr, shown: &SecretText) -> Result<NewSession, Problem> {
     let member = host.member.clone();
     if let Some(link) = SignInLink::secret_of(shown.expose()) {
         let until = host.sign_ins.take(&link.hash(), Instant::now()).ok_or_else(|| {
@@ -67,14 +67,14 @@ pub async fn sign_in(host: Arc<Host>, address: IpAddr, shown: &SecretText) -> Re
             );
             problem.action("copy all of it again")
         }
-        error => Refusal::from(error).into(),
+        error => AuthError::from(error).into(),
     })?;
     let caller = auth::check_token(&token.secret.hash(), &member.fold().state, member.now_ms())?;
     admit(host, caller, address).await
 }
 
 /// Signs a browser in as a local or LDAP user who has no second factor.
-pub async fn by_password(host: &Host, address: IpAddr, shown: PasswordSignIn) -> Result<Admitted, Problem> {
+pub async fn by_password(host: &Host, address: IpAddr, shown: PasswordSignIn) -> Result<NewSession, Problem> {
     credentials::sign_in(host, address, shown.into()).await
 }
 
@@ -91,7 +91,7 @@ pub fn start_oidc(host: &Host, start: &OidcStart) -> Result<OidcStarted, Problem
 }
 
 /// Signs a browser in after its redirect from an OpenID Connect provider.
-pub async fn by_code(host: &Host, address: IpAddr, shown: OidcSignIn) -> Result<Admitted, Problem> {
+pub async fn by_code(host: &Host, address: IpAddr, shown: OidcSignIn) -> Result<NewSession, Problem> {
     admit_user(host, address, people::identify(&host.member, Credentials::Code(shown)).await?).await
 }
 
@@ -105,13 +105,13 @@ pub async fn change_password(
     FilteredReader { host, caller }.set_password(address, change.into()).await
 }
 
-async fn admit_user(host: &Host, address: IpAddr, (name, proof): (Account, Proof)) -> Result<Admitted, Problem> {
+async fn admit_user(host: &Host, address: IpAddr, (name, proof): (Account, AuthProof)) -> Result<NewSession, Problem> {
     let (actor, secret) = (Actor::User { name, token: None, address: Some(address) }, new_secret());
     let result = host.member.propose(actor, None, Command::UserSignIn { secret_hash: secret.hash(), proof }).await?;
     admitted(host, result, secret, address).await
 }
 
-async fn admit(host: Arc<Host>, caller: Caller, address: IpAddr) -> Result<Admitted, Problem> {
+async fn admit(host: Arc<Host>, caller: Caller, address: IpAddr) -> Result<NewSession, Problem> {
     let (writer, secret) = (writer(host, caller, Some(address)), new_secret());
     let result = writer.propose(None, Command::SignIn { secret_hash: secret.hash() }).await?;
     admitted(&writer.host, result, secret, address).await
@@ -122,7 +122,7 @@ pub(super) async fn admitted(
     result: Answer,
     secret: Secret,
     address: IpAddr,
-) -> Result<Admitted, Problem> {
+) -> Result<NewSession, Problem> {
     let member = &host.member;
     host.sign_ins.refund(address);
     let Some(Created::Token(id)) = result.created else {
@@ -131,7 +131,7 @@ pub(super) async fn admitted(
     let fold = member.catch_up(result.seq).await?;
     tracing::info!(token = %id, %address, "a session was created");
     let secret = ApiToken { site: member.site(), secret }.to_text();
-    Ok(Admitted { secret, session: session_of(&fold.state, id)? })
+    Ok(NewSession { secret, session: session_of(&fold.state, id)? })
 }
 
 pub async fn sign_out(host: Arc<Host>, caller: Caller, address: Option<IpAddr>) -> Result<(), Problem> {
@@ -155,13 +155,13 @@ pub fn show(host: &Host, caller: Caller) -> Result<SessionView, Problem> {
             })
         }
         Caller::Token { id, .. } | Caller::User { token: id, .. } => session_of(state, id),
-        Caller::Host(_) => Err(Refusal::HostMayNot.into()),
-        Caller::Anonymous => Err(Refusal::Unnamed.into()),
+        Caller::Host(_) => Err(AuthError::HostMayNot.into()),
+        Caller::Anonymous => Err(AuthError::Unnamed.into()),
     }
 }
 
 fn session_of(state: &State, id: TokenId) -> Result<SessionView, Problem> {
-    let token = state.tokens.get(&id).ok_or(Refusal::SignedOut { why: "this site does not know it" })?;
+    let token = state.tokens.get(&id).ok_or(AuthError::SignedOut { why: "this site does not know it" })?;
     let (user, roles) = (state.token_users.get(&id), state.roles_of(id));
     let note = || if token.note.is_empty() { format!("token {id}") } else { token.note.clone() };
     Ok(SessionView {
@@ -182,8 +182,8 @@ fn writer(host: Arc<Host>, caller: Caller, address: Option<IpAddr>) -> Writer {
 }
 
 /// Requires no authentication: the sign-in page shows the result.
-pub fn sign_in_methods(host: &Host) -> SignInWays {
-    SignInWays::of(&host.member.fold().state)
+pub fn sign_in_methods(host: &Host) -> SignInMethods {
+    SignInMethods::of(&host.member.fold().state)
 }
 
 /// The rate limit that an API applies before each sign-in or password change. The error has the seconds to wait.
@@ -211,3 +211,7 @@ impl FilteredReader {
         sign_out(self.host, self.caller, address).await
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `NewSession`")]
+pub use self::NewSession as Admitted;

@@ -6,7 +6,7 @@ use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::site::{Membership, SitePatch, SiteUpgrade};
 use hostd_api::status::{Counts, MemberStatus, Status};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::command::Command;
 
 use super::{Reader, Writer};
@@ -59,7 +59,7 @@ pub fn membership(host: &Host) -> Membership {
     }
 }
 
-pub async fn change(writer: &Writer, body: SitePatch) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, body: SitePatch) -> Result<WriteResponse, Problem> {
     let command = match (body.voters, body.fencing_armed) {
         (Some(voters), None) => Command::VoterCount { voters },
         (None, Some(armed)) => Command::FencingSwitch { armed },
@@ -73,7 +73,7 @@ pub async fn change(writer: &Writer, body: SitePatch) -> Result<WriteAnswer, Pro
     writer.write(command).await
 }
 
-pub async fn upgrade(writer: &Writer, body: SiteUpgrade) -> Result<WriteAnswer, Problem> {
+pub async fn upgrade(writer: &Writer, body: SiteUpgrade) -> Result<WriteResponse, Problem> {
     let mut hosts = BTreeSet::new();
     for name in &body.hosts {
         hosts.insert(writer.host(name).await?);
@@ -81,6 +81,6 @@ pub async fn upgrade(writer: &Writer, body: SiteUpgrade) -> Result<WriteAnswer, 
     writer.write(Command::SiteUpgrade { hosts, reboot: body.reboot }).await
 }
 
-pub async fn stop_upgrade(writer: &Writer) -> Result<WriteAnswer, Problem> {
+pub async fn stop_upgrade(writer: &Writer) -> Result<WriteResponse, Problem> {
     writer.write(Command::SiteUpgradeStop).await
 }

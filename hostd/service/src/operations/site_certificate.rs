@@ -3,7 +3,7 @@
 use hostd_api::Problem;
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::site_certificate::{SiteCertificateBody, SiteCertificateView};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::command::AuthCommand;
 
 use super::{Reader, Writer};
@@ -14,7 +14,7 @@ pub async fn show(reader: &Reader, query: &ReadQuery) -> Result<Item<Option<Site
     reader.item(query, |state| Ok(SiteCertificateView::of(state))).await
 }
 
-pub async fn set(writer: &Writer, body: SiteCertificateBody) -> Result<WriteAnswer, Problem> {
+pub async fn set(writer: &Writer, body: SiteCertificateBody) -> Result<WriteResponse, Problem> {
     let member = &writer.host.member;
     let (mut certificate, key) = validate(&body, member.now_ms())?;
     certificate.key = secrets::seal_named(member, secrets::CERTIFICATE, &certificate.fingerprint, key).await?;
@@ -23,6 +23,6 @@ pub async fn set(writer: &Writer, body: SiteCertificateBody) -> Result<WriteAnsw
     writer.write(AuthCommand::CertificateSet { certificate }.into()).await
 }
 
-pub async fn remove(writer: &Writer) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer) -> Result<WriteResponse, Problem> {
     writer.write(AuthCommand::CertificateRemove.into()).await
 }

@@ -3,7 +3,7 @@
 use hostd_api::Problem;
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::{SnapshotCreate, SnapshotRestore, VmSnapshots, find};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::command::StorageCommand;
 use statemachine::storage::SnapshotSchedule;
 
@@ -13,23 +13,23 @@ pub async fn list(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
     reader.item(query, |state| reader.caller.vm(state, name).map(|(vm, _)| VmSnapshots::of(state, vm))).await
 }
 
-pub async fn create(writer: &Writer, name: &str, body: SnapshotCreate) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, name: &str, body: SnapshotCreate) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     let SnapshotCreate { name, note, memory } = body;
     writer.write(StorageCommand::SnapshotCreate { vm, name, note, memory }.into()).await
 }
 
-pub async fn schedule(writer: &Writer, name: &str, body: SnapshotSchedule) -> Result<WriteAnswer, Problem> {
+pub async fn schedule(writer: &Writer, name: &str, body: SnapshotSchedule) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(StorageCommand::SnapshotSchedule { vm, schedule: Some(body) }.into()).await
 }
 
-pub async fn unschedule(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn unschedule(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(StorageCommand::SnapshotSchedule { vm, schedule: None }.into()).await
 }
 
-pub async fn remove(writer: &Writer, name: &str, snapshot: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: &str, snapshot: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     let snapshot = writer.named(|state| find::snapshot(state, vm, snapshot)).await?;
     writer.write(StorageCommand::SnapshotRemove { vm, snapshot }.into()).await
@@ -40,7 +40,7 @@ pub async fn restore(
     name: &str,
     snapshot: &str,
     body: SnapshotRestore,
-) -> Result<WriteAnswer, Problem> {
+) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     let snapshot = writer.named(|state| find::snapshot(state, vm, snapshot)).await?;
     let (preview, memory) = (body.preview, !body.without_memory);

@@ -5,7 +5,7 @@ use hostd_api::people::{RoleBody, RoleResponse};
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::{StorageRoleView, find};
 use statemachine::command::Command;
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::{Scope, TemplateKey};
 use statemachine::{Rejection, State, names};
 
@@ -31,7 +31,7 @@ impl RoleObject<'_> {
             RoleObject::Template(typed) => {
                 let name = names::normal(typed);
                 match state.versions_of(&name).is_empty() {
-                    true => Err(find::missing(Noun::Template, typed)),
+                    true => Err(find::missing(EntityKind::Template, typed)),
                     false => Ok(Scope::Template(TemplateKey::of(&name))),
                 }
             }

@@ -10,7 +10,7 @@ use hostd_api::Problem;
 use hostd_api::event::{EventFilter, EventsQuery};
 use hostd_api::problem::Code;
 use hostd_api::read::At;
-use hostd_api::rows::{Beside, Scene, notice};
+use hostd_api::rows::{LocalRowInputs, RowInputs, notice};
 use prometheus::IntGauge;
 use statemachine::state::Roles;
 use tokio::sync::mpsc;
@@ -22,7 +22,7 @@ use crate::auth::{Caller, Right};
 use crate::member::Member;
 use crate::metrics::Metrics;
 use crate::past;
-use crate::rows::Live;
+use crate::rows::RowSubscription;
 use crate::rows::stream::{self, Stream};
 use crate::stream::outlet::{self, StreamTimeouts};
 use crate::stream::pump::Pump;
@@ -80,8 +80,8 @@ pub async fn rows(
     let roles = caller.narrow_roles(&member.fold().state);
     if let Some(at) = at {
         let fold = past::at(member.node(), at).await?;
-        let beside = Beside { host_notices: notice::of_hosts(&fold.state), ..Beside::default() };
-        let scene = Scene { fold, beside: Arc::new(beside) };
+        let beside = LocalRowInputs { host_notices: notice::of_hosts(&fold.state), ..LocalRowInputs::default() };
+        let scene = RowInputs { fold, beside: Arc::new(beside) };
         let frames = stream::whole(&scene, &member.configured().0, roles);
         return Ok(futures::stream::iter(frames).boxed());
     }
@@ -90,7 +90,7 @@ pub async fn rows(
     let (sender, receiver) = outlet::buffer_of(QUEUED_FRAMES);
     let clock = member.clone();
     let stream = Stream {
-        latest: Live::subscribe_with_times(&host).await,
+        latest: RowSubscription::subscribe_with_times(&host).await,
         host: member.configured().0.clone(),
         patience: StreamTimeouts::default(),
         cancel: member.cancel().clone(),

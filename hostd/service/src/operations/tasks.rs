@@ -11,7 +11,7 @@ use hostd_api::problem::Code;
 use hostd_api::read::{Consistency, Item, List, ReadQuery};
 use hostd_api::storage::JobView;
 use hostd_api::task::{TaskId, TaskKind, TaskLog, TaskState, TaskView};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::command::{BackupCommand, Command, HostNetworkCommand, StorageCommand};
 use statemachine::state::{Permission, Scope};
 use statemachine::storage::{JobId, JobKind};
@@ -63,7 +63,7 @@ pub async fn show(reader: &FilteredReader, id: &str, query: &ReadQuery) -> Resul
     Ok(Item { applied_seq: fold.head.seq, item })
 }
 
-pub async fn cancel(writer: &Writer, id: &str) -> Result<WriteAnswer, Problem> {
+pub async fn cancel(writer: &Writer, id: &str) -> Result<WriteResponse, Problem> {
     // Most commands name a VM or a host, so after a stale read they would cancel its next operation.
     let query = ReadQuery { consistency: Some(Consistency::Linearizable), ..ReadQuery::default() };
     let reader = FilteredReader { host: writer.host.clone(), caller: writer.caller };

@@ -7,10 +7,10 @@ use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{
     OriginalBody, PoolBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone, find,
 };
-use hostd_api::write::WriteAnswer;
-use statemachine::command::{InventoryCommand, NewObject, Original, StorageCommand};
+use hostd_api::write::WriteResponse;
+use statemachine::command::{CloneSource, InventoryCommand, NewObject, StorageCommand};
 use statemachine::reasons;
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::{PoolKey, Roles, Scope, UserRole};
 use statemachine::storage::{TemplateId, VmPool};
 use statemachine::{State, names};
@@ -21,16 +21,16 @@ async fn template(writer: &Writer, name: &str) -> Result<TemplateId, Problem> {
     let sees = |roles: &Roles, state: &State, id| {
         state.templates.get(&id).is_some_and(|template| roles.sees_template(state, &template.name))
     };
-    writer.visible(|state| find::template(state, name), sees, || find::missing(Noun::Template, name)).await
+    writer.visible(|state| find::template(state, name), sees, || find::missing(EntityKind::Template, name)).await
 }
 
-async fn original(writer: &Writer, from: &OriginalBody) -> Result<Original, Problem> {
+async fn original(writer: &Writer, from: &OriginalBody) -> Result<CloneSource, Problem> {
     match from {
-        OriginalBody::Vm(vm) => writer.vm(vm).await.map(Original::Vm),
-        OriginalBody::Template(name) => template(writer, name).await.map(Original::Template),
+        OriginalBody::Vm(vm) => writer.vm(vm).await.map(CloneSource::Vm),
+        OriginalBody::Template(name) => template(writer, name).await.map(CloneSource::Template),
         OriginalBody::Snapshot { vm, snapshot } => {
             let vm = writer.vm(vm).await?;
-            Ok(Original::Snapshot(vm, writer.named(|state| find::snapshot(state, vm, snapshot)).await?))
+            Ok(CloneSource::Snapshot(vm, writer.named(|state| find::snapshot(state, vm, snapshot)).await?))
         }
     }
 }
@@ -50,20 +50,20 @@ pub async fn devices(reader: &FilteredReader, name: &str, query: &ReadQuery) -> 
     let (state, roles) = (&fold.state, reader.caller.narrow_roles(&fold.state));
     let template = state.templates.get(&find::template(state, name)?);
     let template = template.filter(|it| roles.is_none_or(|roles| roles.sees_template(state, &it.name)));
-    let spec = &template.ok_or_else(|| find::missing(Noun::Template, name))?.spec;
+    let spec = &template.ok_or_else(|| find::missing(EntityKind::Template, name))?.spec;
     Ok(Item {
         applied_seq: fold.head.seq,
         item: TemplateDevices { disks: spec.disks.clone(), nics: spec.nics.clone() },
     })
 }
 
-pub async fn create(writer: &Writer, body: TemplateCreate) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, body: TemplateCreate) -> Result<WriteResponse, Problem> {
     let TemplateCreate { name, from, note, storage, seal } = body;
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
     writer.write(StorageCommand::TemplateCreate { name, note, from, domain, seal }.into()).await
 }
 
-pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     writer.reject_without_role(UserRole::Admin, reasons::SCOPE_TEMPLATE, Roles::highest_on_templates)?;
     let template = template(writer, name).await?;
     writer.write(StorageCommand::TemplateRemove { template }.into()).await
@@ -75,7 +75,7 @@ pub async fn clone(
     cluster: Option<&str>,
     body: VmClone,
     id: Option<ChosenId>,
-) -> Result<WriteAnswer, Problem> {
+) -> Result<WriteResponse, Problem> {
     match body.from {
         OriginalBody::Template(_) => {
             writer.reject_without_role(UserRole::Operator, reasons::SCOPE_TEMPLATE, Roles::highest_on_templates)?;
@@ -116,7 +116,7 @@ pub async fn pools(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Po
 }
 
 /// Creates a pool, or changes the fields that the body names.
-pub async fn set_pool(writer: &Writer, name: String, body: PoolBody) -> Result<WriteAnswer, Problem> {
+pub async fn set_pool(writer: &Writer, name: String, body: PoolBody) -> Result<WriteResponse, Problem> {
     let fold = writer.host.member.read_linearizable().await?;
     let before = fold.state.pools.get(&names::normal(&name));
     let template = body.template.map(|name| find::template(&fold.state, &name)).transpose()?;
@@ -129,10 +129,10 @@ pub async fn set_pool(writer: &Writer, name: String, body: PoolBody) -> Result<W
     writer.write(StorageCommand::PoolSet { name, pool }.into()).await
 }
 
-pub async fn remove_pool(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove_pool(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     writer.write(StorageCommand::PoolRemove { name: names::normal(name) }.into()).await
 }
 
-pub async fn take(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn take(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     writer.write(StorageCommand::PoolTake { name: names::normal(name) }.into()).await
 }

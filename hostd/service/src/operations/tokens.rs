@@ -4,7 +4,7 @@ use hostd_api::people::UserTokenCreate;
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::token::{TokenCreate, TokenCreated, TokenDetails};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{ApiToken, JoinToken, Problem, Secret, SecretText, time};
 use rand::Rng;
 use statemachine::command::Command;
@@ -78,7 +78,7 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<TokenDetail
     reader.list(query, |state| TokenDetails::all(state, reader.host.member.now_ms())).await
 }
 
-pub async fn revoke(writer: &Writer, id: &str) -> Result<WriteAnswer, Problem> {
+pub async fn revoke(writer: &Writer, id: &str) -> Result<WriteResponse, Problem> {
     let token: TokenId = id.parse().map_err(|_| {
         Problem::new(Code::BadRequest, "a token is identified by its number")
             .action("`quorate token list` shows the numbers")

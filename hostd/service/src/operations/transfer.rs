@@ -15,7 +15,7 @@ use hostd_api::transfer::{
 use hostd_api::vm::VmView;
 use hostd_api::words::printable;
 use statemachine::State;
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::{MachineType, Scope};
 use statemachine::storage::StoredDisk;
 use tokio::sync::Semaphore;
@@ -117,7 +117,7 @@ pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Pr
     let contents = Contents::of(&vm);
     let sizes_of = |disk: &ExportedDisk<'_>| {
         let view = DiskView::of(state, disk.id, BTreeSet::new());
-        let view = view.ok_or_else(|| find::missing(Noun::Disk, &disk.id.to_string()))?;
+        let view = view.ok_or_else(|| find::missing(EntityKind::Disk, &disk.id.to_string()))?;
         Ok(DiskSizes { capacity: view.bytes, file: None })
     };
     let sizes: Vec<_> = contents.disks.iter().map(sizes_of).collect::<Result<_, Problem>>()?;

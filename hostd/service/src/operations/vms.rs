@@ -7,12 +7,12 @@ use hostd_api::inventory::{ChosenId, VmMetadataPatch};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
 use hostd_api::spec::VmSpecBody;
-use hostd_api::vm::{VmCreate, VmMemory, VmPatch, VmRunOnce, VmRunOnceBody, VmStop, VmView, WhyView};
+use hostd_api::vm::{PlacementExplanationView, VmCreate, VmMemory, VmPatch, VmRunOnce, VmRunOnceBody, VmStop, VmView};
 use hostd_api::vm_details::VmDetails;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, InventoryCommand, NewObject, VmSubject};
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::{Roles, RunInitialization};
 use statemachine::{Fold, HostId, Seq, State, VmId};
 
@@ -20,7 +20,7 @@ use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::cluster::Cluster;
 use crate::placing;
 
-pub async fn create(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
     writer.hiding_disks(paths_of(&body.spec).collect(), define(writer, body, id)).await
 }
 
@@ -30,7 +30,7 @@ pub(super) fn paths_of(spec: &VmSpecBody) -> impl Iterator<Item = String> {
     disks.chain(spec.cdroms.iter().flatten()).chain(&spec.uefi_variables).cloned()
 }
 
-async fn define(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteAnswer, Problem> {
+async fn define(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
     let VmCreate { name, cluster, run_strategy, spec, scheduling } = body;
     image_check::check(writer, spec.disks.iter().flatten()).await?;
     let spec = spec.into_spec();
@@ -46,13 +46,13 @@ async fn define(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result
     writer.write(Command::VmSchedule { subject, scheduling: scheduling.into() }).await
 }
 
-pub async fn change(writer: &Writer, name: &str, patch: VmPatch) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, name: &str, patch: VmPatch) -> Result<WriteResponse, Problem> {
     let plugged = patch.plug.iter().flat_map(|plug| &plug.disks).map(|disk| disk.path.clone());
     let paths = patch.spec.iter().flat_map(paths_of).chain(plugged).collect();
     writer.hiding_disks(paths, apply(writer, name, patch)).await
 }
 
-async fn apply(writer: &Writer, name: &str, mut patch: VmPatch) -> Result<WriteAnswer, Problem> {
+async fn apply(writer: &Writer, name: &str, mut patch: VmPatch) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     let all = patch.spec.iter().flat_map(|spec| spec.disks.iter().flatten());
     image_check::check(writer, all.chain(patch.plug.iter().flat_map(|plug| &plug.disks))).await?;
@@ -64,18 +64,18 @@ async fn apply(writer: &Writer, name: &str, mut patch: VmPatch) -> Result<WriteA
 }
 
 /// Starts a VM, on `host` if it is given.
-pub async fn start(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteAnswer, Problem> {
+pub async fn start(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteResponse, Problem> {
     let (vm, host) = vm_and_host(writer, name, host).await?;
     writer.write(Command::VmStart { vm, host }).await
 }
 
 /// Starts a stopped VM with a boot order or CD-ROM images for this run only.
-pub async fn run_once(writer: &Writer, name: &str, body: VmRunOnce) -> Result<WriteAnswer, Problem> {
+pub async fn run_once(writer: &Writer, name: &str, body: VmRunOnce) -> Result<WriteResponse, Problem> {
     run_once_with(writer, name, body.into()).await
 }
 
 /// Like [`run_once`], also with cloud-init settings or an unattend file.
-pub async fn run_once_with(writer: &Writer, name: &str, body: VmRunOnceBody) -> Result<WriteAnswer, Problem> {
+pub async fn run_once_with(writer: &Writer, name: &str, body: VmRunOnceBody) -> Result<WriteResponse, Problem> {
     let (vm, host) = vm_and_host(writer, name, body.host.as_deref()).await?;
     let paths = body.cdroms.clone().unwrap_or_default();
     let settings = VmRunOnce { host: None, boot_order: body.boot_order, cdroms: body.cdroms }.into_settings();
@@ -88,7 +88,7 @@ pub async fn run_once_with(writer: &Writer, name: &str, body: VmRunOnceBody) -> 
 }
 
 /// Live-migrates a VM, to `host` if it is given.
-pub async fn migrate(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteAnswer, Problem> {
+pub async fn migrate(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteResponse, Problem> {
     let (vm, host) = vm_and_host(writer, name, host).await?;
     built_in_domain::migrate(writer, vm, host).await
 }
@@ -100,7 +100,7 @@ async fn vm_and_host(writer: &Writer, name: &str, host: Option<&str>) -> Result<
     let is_in_cluster = |_: &Roles, state: &State, id| {
         state.hosts.get(&id).map(|host| host.cluster) == state.vms.get(&vm).map(|vm| vm.cluster)
     };
-    let missing = || hostd_api::storage::find::missing(Noun::Host, host);
+    let missing = || hostd_api::storage::find::missing(EntityKind::Host, host);
     Ok((vm, Some(writer.visible(|state| find::host(state, host), is_in_cluster, missing).await?)))
 }
 
@@ -142,60 +142,60 @@ pub fn actions(reader: &Reader, name: &str) -> Result<Item<VmActions>, Problem> 
 }
 
 /// The reasons for the placement of a VM, or for the lack of one.
-pub async fn why(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<WhyView>, Problem> {
+pub async fn why(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<PlacementExplanationView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let (id, vm) = reader.caller.vm(&fold.state, name)?;
     let node: &dyn Cluster = reader.host.member.node();
     let obstacle = placing::obstacle(query.at.is_none().then_some(node), &fold, id, vm).await;
-    Ok(Item { applied_seq: fold.head.seq, item: WhyView::of(&fold.state, id, vm, obstacle) })
+    Ok(Item { applied_seq: fold.head.seq, item: PlacementExplanationView::of(&fold.state, id, vm, obstacle) })
 }
 
-pub async fn delete(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn delete(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(Command::VmDelete { vm }).await
 }
 
-pub async fn change_metadata(writer: &Writer, name: &str, patch: VmMetadataPatch) -> Result<WriteAnswer, Problem> {
+pub async fn change_metadata(writer: &Writer, name: &str, patch: VmMetadataPatch) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(InventoryCommand::VmMetadataSet { vm, change: patch.into() }.into()).await
 }
 
-pub async fn reboot(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn reboot(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(InventoryCommand::VmReboot { vm }.into()).await
 }
 
-pub async fn reset(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn reset(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(Command::VmReset { vm }).await
 }
 
-pub async fn cancel_migration(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn cancel_migration(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(Command::VmCancelMigration { vm }).await
 }
 
-pub async fn suspend(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn suspend(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(Command::VmSuspend { vm }).await
 }
 
-pub async fn pause(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn pause(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(Command::VmPause { vm, paused: true }).await
 }
 
-pub async fn resume(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn resume(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(Command::VmPause { vm, paused: false }).await
 }
 
-pub async fn stop(writer: &Writer, name: &str, body: VmStop) -> Result<WriteAnswer, Problem> {
+pub async fn stop(writer: &Writer, name: &str, body: VmStop) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(Command::VmStop { vm, mode: body.mode }).await
 }
 
-pub async fn memory(writer: &Writer, name: &str, body: VmMemory) -> Result<WriteAnswer, Problem> {
+pub async fn memory(writer: &Writer, name: &str, body: VmMemory) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(Command::VmMemory { vm, mib: body.mib }).await
 }

@@ -2,8 +2,8 @@
 
 use hostd_api::problem::Code;
 use hostd_api::read::List;
-use hostd_api::webhook::{StuckView, WebhookBody, WebhookResend, WebhookView};
-use hostd_api::write::WriteAnswer;
+use hostd_api::webhook::{DeliveryFailureView, WebhookBody, WebhookResend, WebhookView};
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, time};
 use reqwest::Url;
 use statemachine::command::Command;
@@ -16,7 +16,7 @@ use crate::webhooks::receiver::Receiver;
 
 const SECRET_LENGTHS: std::ops::RangeInclusive<usize> = 16..=256;
 
-pub async fn set(writer: &Writer, name: String, body: WebhookBody) -> Result<WriteAnswer, Problem> {
+pub async fn set(writer: &Writer, name: String, body: WebhookBody) -> Result<WriteResponse, Problem> {
     let WebhookBody { url, kinds, cloud_events, secret } = body;
     let (url, receiver) = address(url.expose(), secret.expose(), cloud_events)?;
     let is_signed = matches!(receiver, Receiver::Web(_));
@@ -63,16 +63,16 @@ pub async fn list(reader: &Reader) -> List<WebhookView> {
     }
     let stuck = |name: &str| {
         let stuck = reader.host.webhooks.stuck(name)?;
-        Some(StuckView { since: time::of_ms(stuck.since_ms), tries: stuck.tries, why: stuck.why })
+        Some(DeliveryFailureView { since: time::of_ms(stuck.since_ms), tries: stuck.tries, why: stuck.why })
     };
     List { applied_seq: fold.head.seq, items: WebhookView::all(&fold.state, stuck) }
 }
 
-pub async fn remove(writer: &Writer, name: String) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: String) -> Result<WriteResponse, Problem> {
     writer.write(Command::WebhookRemove { name }).await
 }
 
-pub async fn resend(writer: &Writer, name: String, body: WebhookResend) -> Result<WriteAnswer, Problem> {
+pub async fn resend(writer: &Writer, name: String, body: WebhookResend) -> Result<WriteResponse, Problem> {
     writer.write(Command::WebhookResend { name, after: body.after }).await
 }
 

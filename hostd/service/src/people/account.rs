@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use hostd_api::words::printable;
 use statemachine::State;
-use statemachine::command::Proof;
+use statemachine::command::AuthProof;
 use statemachine::state::{Account, DirectoryEntry, Roles, User};
 
 /// A person as a directory describes them.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Person {
+pub(super) struct DirectoryUser {
     pub name: String,
     /// The id that survives a rename.
     pub subject: String,
@@ -21,10 +21,10 @@ pub(super) struct Person {
     pub groups: Result<Vec<String>, String>,
 }
 
-impl Person {
+impl DirectoryUser {
     /// Groups whose names the site cannot store have no roles either, and are left out.
-    pub fn resolve(self, state: &State, directory: &str) -> Result<(Account, Proof), String> {
-        let Person { name, subject, full_name, groups, .. } = self;
+    pub fn resolve(self, state: &State, directory: &str) -> Result<(Account, AuthProof), String> {
+        let DirectoryUser { name, subject, full_name, groups, .. } = self;
         let subject = subject_hash(&subject);
         let named = match is_trimmed(&name) {
             true => Account::user(&format!("{name}@{directory}")),
@@ -52,7 +52,7 @@ impl Person {
             }
         };
         let groups = group_accounts(state, &groups, directory);
-        Ok((user, Proof::Directory { subject, full_name: shortened(&full_name, User::MAX_TEXT), groups }))
+        Ok((user, AuthProof::Directory { subject, full_name: shortened(&full_name, User::MAX_TEXT), groups }))
     }
 }
 
@@ -121,14 +121,14 @@ mod tests {
     #[test]
     fn a_directory_names_only_its_own_users_and_groups() {
         let groups = Ok(["Domain Admins", "ops@local", "a\u{202e}b", " admins"].map(str::to_owned).into());
-        let person = Person {
+        let person = DirectoryUser {
             name: "Root@local".to_owned(),
             subject: "1".to_owned(),
             id_filter: None,
             full_name: "김\n".repeat(99),
             groups,
         };
-        let (user, Proof::Directory { full_name, groups, .. }) = person.resolve(&State::default(), "corp").unwrap()
+        let (user, AuthProof::Directory { full_name, groups, .. }) = person.resolve(&State::default(), "corp").unwrap()
         else {
             panic!("a password")
         };

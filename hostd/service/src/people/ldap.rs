@@ -20,7 +20,7 @@ use statemachine::state::{LdapDirectory, LdapFilters, User};
 pub(crate) use self::groups::GroupLookup;
 use self::server::{ANY, Bind, Server, equals, first_value, not_shown, values};
 pub(super) use self::status::StatusReader;
-use super::{DIRECTORY_TIMEOUT, Denial, Person};
+use super::{DIRECTORY_TIMEOUT, Denial, DirectoryUser};
 
 /// For the search for a user, if another server remains to be tried.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
@@ -31,7 +31,7 @@ const IDS: [&str; 4] = ["entryUUID", "objectGUID", "ipaUniqueID", "nsUniqueId"];
 const FULL_NAMES: [&str; 2] = ["displayName", "cn"];
 
 /// Checks every server, because a wrong second one would otherwise show only when it is needed.
-pub(super) async fn try_out(
+pub(super) async fn test_configuration(
     directory: &LdapDirectory,
     tls: ClientConfig,
     secret: Option<SecretText>,
@@ -103,7 +103,7 @@ pub(crate) fn compact_dn(text: &str) -> String {
 
 /// A user who was looked up without their password.
 pub(super) struct UserLookup {
-    pub person: Person,
+    pub person: DirectoryUser,
     pub dn: String,
     pub is_disabled: bool,
     pub matches_filter: bool,
@@ -131,7 +131,7 @@ pub(super) async fn identify(
     tls: ClientConfig,
     secret: Option<SecretText>,
     shown: &PasswordSignIn,
-) -> Result<Person, Denial> {
+) -> Result<DirectoryUser, Denial> {
     let typed = shown.user.trim();
     // A bind without a password is anonymous, and succeeds (RFC 4513, 5.1.2).
     if shown.password.expose().is_empty() || !(1..=User::MAX_TEXT).contains(&typed.len()) {
@@ -170,13 +170,13 @@ async fn read_person(
     filters: &LdapFilters,
     user: &SearchEntry,
     typed: &str,
-) -> Result<Person, String> {
+) -> Result<DirectoryUser, String> {
     let attribute = name_attribute(server, directory);
     let names = own_names(server, &directory.base_dn, attribute, user).await?;
     let name = user_name(user, attribute, &names, typed)
         .ok_or_else(|| format!("it does not show the {attribute} of users"))?;
     let groups = groups::of_user(server, directory, filters, user, &names).await?;
-    Ok(Person {
+    Ok(DirectoryUser {
         name: name.to_owned(),
         subject: subject(server, &directory.base_dn, user).await?,
         id_filter: id_filter(user),

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use hostd_api::people::{DirectoryBody, DirectoryUserReport};
@@ -31,12 +31,12 @@ use hostd_api::{Problem, SecretText, find};
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use statemachine::command::{DirectoryStatus, Proof};
+use statemachine::command::{AuthProof, DirectoryStatus};
 use statemachine::state::{Account, DirectoryProtocol, LdapDirectory, LdapFilters};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::account::{Person, directory_entry, shortened};
+use self::account::{DirectoryUser, directory_entry, shortened};
 pub(crate) use self::ldap::{GroupLookup, compact_dn, is_same_dn};
 use crate::member::Member;
 use crate::peer::kind;
@@ -84,11 +84,15 @@ enum DirectoryRequest {
 }
 
 /// Tests a directory's configuration. Returns it, completed with the directory's own metadata.
-pub async fn try_out(member: &Member, name: &str, directory: DirectoryBody) -> Result<DirectoryProtocol, Problem> {
+pub async fn test_configuration(
+    member: &Member,
+    name: &str,
+    directory: DirectoryBody,
+) -> Result<DirectoryProtocol, Problem> {
     request(member, &DirectoryRequest::Try { name: name.to_owned(), directory }).await
 }
 
-pub async fn identify(member: &Member, credentials: Credentials) -> Result<(Account, Proof), Problem> {
+pub async fn identify(member: &Member, credentials: Credentials) -> Result<(Account, AuthProof), Problem> {
     request(member, &DirectoryRequest::Identify(credentials)).await
 }
 
@@ -125,11 +129,18 @@ async fn request<T: DeserializeOwned>(member: &Member, request: &DirectoryReques
 pub struct DirectoryHandler(pub Weak<Member>);
 
 impl PeerHandler for DirectoryHandler {
-    fn call(&self, _: statemachine::HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(
+        &self,
+        _: statemachine::HostId,
+        _: PeerKind,
+        body: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let member = self.0.clone();
         async move {
-            let member = member.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
-            let json = match serde_json::from_slice(&body).map_err(|_| Refusal::new("malformed directory request"))? {
+            let member = member.upgrade().ok_or_else(|| RequestRejection::new("this host is stopping"))?;
+            let json = match serde_json::from_slice(&body)
+                .map_err(|_| RequestRejection::new("malformed directory request"))?
+            {
                 DirectoryRequest::Try { name, directory } => {
                     serde_json::to_vec(&bounded(&name, serve_try(directory)).await)
                 }
@@ -146,7 +157,7 @@ impl PeerHandler for DirectoryHandler {
                     serde_json::to_vec(&serve_test_user(&member, &name, user).await)
                 }
             };
-            json.map(Bytes::from).map_err(|error| Refusal::new(error.to_string()))
+            json.map(Bytes::from).map_err(|error| RequestRejection::new(error.to_string()))
         }
         .boxed()
     }
@@ -155,13 +166,13 @@ impl PeerHandler for DirectoryHandler {
 async fn serve_try(DirectoryBody { mut protocol, ca, secret }: DirectoryBody) -> Result<DirectoryProtocol, Denial> {
     let tls = trust::tls(&ca)?;
     match &mut protocol {
-        DirectoryProtocol::Ldap(directory) => ldap::try_out(directory, tls, secret).await?,
+        DirectoryProtocol::Ldap(directory) => ldap::test_configuration(directory, tls, secret).await?,
         DirectoryProtocol::Oidc(provider) => oidc::discover(provider, tls).await?,
     }
     Ok(protocol)
 }
 
-async fn serve_identify(member: &Member, credentials: Credentials) -> Result<(Account, Proof), Problem> {
+async fn serve_identify(member: &Member, credentials: Credentials) -> Result<(Account, AuthProof), Problem> {
     let (Credentials::Password(PasswordSignIn { directory: name, .. })
     | Credentials::Code(OidcSignIn { directory: name, .. })) = &credentials;
     let name = name.clone();
@@ -182,7 +193,7 @@ async fn serve_identify(member: &Member, credentials: Credentials) -> Result<(Ac
     tracing::info!(directory = name, user = ?person.name, groups = ?person.groups, "a directory authenticated a user");
     let entry = directory_entry(&person.name, person.id_filter.clone());
     let (user, proof) = person.resolve(&member.fold().state, &name).map_err(|why| failure(&name, &why))?;
-    if let Proof::Directory { subject, .. } = &proof {
+    if let AuthProof::Directory { subject, .. } = &proof {
         let status = DirectoryStatus::Active { entry, groups: None };
         recheck::record(member, user.clone(), Some(subject.clone()), status).await;
     }
@@ -265,3 +276,7 @@ fn failure(directory: &str, why: &str) -> Problem {
     // The errors of the TLS library arrive as text.
     if why.contains("certificate") { problem.about("CA certificate") } else { problem.with_reason_code() }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `test_configuration`")]
+pub use self::test_configuration as try_out;

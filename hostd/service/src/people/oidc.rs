@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use statemachine::state::OidcProvider;
 
-use super::Person;
+use super::DirectoryUser;
 use crate::trust;
 
 const DISCOVERY: &str = "/.well-known/openid-configuration";
@@ -70,7 +70,7 @@ pub(super) async fn identify(
     tls: ClientConfig,
     secret: Option<SecretText>,
     shown: &OidcSignIn,
-) -> Result<Person, String> {
+) -> Result<DirectoryUser, String> {
     let client = trust::https(tls)?;
     let metadata = metadata(&client, &provider.issuer).await?;
     let tokens = json(token_request(&client, provider, &metadata, secret.as_ref(), shown)?).await?;
@@ -188,7 +188,7 @@ fn token_error(error: jsonwebtoken::errors::Error) -> String {
 }
 
 /// `more` is the userinfo response, which supplies claims that the ID token lacks.
-fn person(provider: &OidcProvider, claims: &Value, more: &Value) -> Result<Person, String> {
+fn person(provider: &OidcProvider, claims: &Value, more: &Value) -> Result<DirectoryUser, String> {
     let find_claim =
         |name: &str| claim(claims, name).or_else(|| claim(more, name).filter(|_| more["sub"] == claims["sub"]));
     let text = |name: &str| find_claim(name).and_then(Value::as_str).map(str::to_owned);
@@ -209,7 +209,7 @@ fn person(provider: &OidcProvider, claims: &Value, more: &Value) -> Result<Perso
         _ => Ok(text(by_group).into_iter().collect()),
     };
     let (subject, full_name) = (text("sub").unwrap_or_default(), text("name").unwrap_or_default());
-    Ok(Person { name, subject, id_filter: None, full_name, groups })
+    Ok(DirectoryUser { name, subject, id_filter: None, full_name, groups })
 }
 
 /// Looks up a claim by its name, or by a path like `realm_access.roles`.
@@ -252,7 +252,7 @@ async fn json(request: RequestBuilder) -> Result<Value, String> {
 
 /// The status of the response, and its JSON object or the error that it reports.
 async fn send(request: RequestBuilder) -> Result<(StatusCode, Result<Value, String>), String> {
-    let failed = |error: reqwest::Error| trust::unreached(in_full(&error));
+    let failed = |error: reqwest::Error| trust::explain_connection_error(in_full(&error));
     let (mut response, mut body) = (request.send().await.map_err(failed)?, Vec::new());
     while let Some(piece) = response.chunk().await.map_err(failed)? {
         body.extend_from_slice(&piece);

@@ -2,7 +2,7 @@
 
 use hostd_api::people::{DirectoryGroupReport, DirectoryUserReport};
 use statemachine::State;
-use statemachine::command::Proof;
+use statemachine::command::AuthProof;
 use statemachine::state::{Account, Roles, Scope};
 
 use super::account::group_account;
@@ -15,7 +15,7 @@ pub(super) fn of_user(state: &State, directory: &str, lookup: UserLookup) -> Res
         DirectoryGroupReport { name, has_role }
     };
     let listed = person.groups.clone()?.into_iter().map(group_report).collect();
-    let (name, Proof::Directory { subject, full_name, groups }) = person.resolve(state, directory)? else {
+    let (name, AuthProof::Directory { subject, full_name, groups }) = person.resolve(state, directory)? else {
         return Err("it returned no directory user".to_owned());
     };
     let mut user = state.users.get(&name).cloned().unwrap_or_default();

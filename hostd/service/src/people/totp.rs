@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::transport::{PeerKind, Refusal};
+use consensus::transport::{PeerKind, RequestRejection};
 use data_encoding::BASE32_NOPAD;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -165,13 +165,13 @@ fn compare(member: &Member, CompareRequest { user, secret, code }: CompareReques
 pub(crate) struct TotpHandler(pub Weak<Member>);
 
 impl PeerHandler for TotpHandler {
-    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let member = self.0.clone();
         async move {
-            let member = member.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
-            let request = serde_json::from_slice(&body).map_err(|_| Refusal::new("malformed TOTP request"))?;
+            let member = member.upgrade().ok_or_else(|| RequestRejection::new("this host is stopping"))?;
+            let request = serde_json::from_slice(&body).map_err(|_| RequestRejection::new("malformed TOTP request"))?;
             let json = serde_json::to_vec(&compare(&member, request));
-            json.map(Bytes::from).map_err(|error| Refusal::new(error.to_string()))
+            json.map(Bytes::from).map_err(|error| RequestRejection::new(error.to_string()))
         }
         .boxed()
     }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use hostd_api::rows::{Rows, SSE_ROWS, Scene};
+use hostd_api::rows::{RowInputs, Rows, SSE_ROWS};
 use serde::Serialize;
 
 use crate::stream::frame;
@@ -12,8 +12,8 @@ use crate::stream::frame;
 const KEPT_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Clone)]
-pub struct Latest {
-    pub scene: Scene,
+pub struct LatestRows {
+    pub scene: RowInputs,
     /// The number of changes so far.
     pub number: u64,
     /// The most recent changes. The last one is change `number`.
@@ -21,13 +21,13 @@ pub struct Latest {
     bytes: usize,
 }
 
-impl Latest {
-    pub fn of(scene: Scene) -> Latest {
-        Latest { scene, number: 0, frames: VecDeque::new(), bytes: 0 }
+impl LatestRows {
+    pub fn of(scene: RowInputs) -> LatestRows {
+        LatestRows { scene, number: 0, frames: VecDeque::new(), bytes: 0 }
     }
 
     /// Advances to `scene`. Returns whether any row changed.
-    pub fn go_on(&mut self, scene: Scene) -> bool {
+    pub fn go_on(&mut self, scene: RowInputs) -> bool {
         let rows = Rows::between(&self.scene, &scene);
         self.scene = scene;
         let Some(rows) = rows else { return false };
@@ -44,7 +44,7 @@ impl Latest {
     }
 
     /// The frames that update a subscriber that has the rows of `scene` and the changes up to `number`.
-    pub fn since(&self, number: u64, scene: &Scene) -> Vec<Bytes> {
+    pub fn since(&self, number: u64, scene: &RowInputs) -> Vec<Bytes> {
         let behind = usize::try_from(self.number.saturating_sub(number)).unwrap_or(usize::MAX);
         match self.frames.len().checked_sub(behind) {
             Some(skip) => self.frames.iter().skip(skip).cloned().collect(),

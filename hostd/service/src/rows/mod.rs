@@ -4,7 +4,7 @@
 //! fold, leader, alarms --> Scene --Rows::between--> frame, rendered once --> each subscriber's stream
 //! ```
 //!
-//! [`Live`] is the shared subscription, which `crate::row_feed` updates. [`latest`] is the state that subscribers
+//! [`RowSubscription`] is the shared subscription, which `crate::row_feed` updates. [`latest`] is the state that subscribers
 //! share, and [`stream`] serves one of them. [`waits`] determines why VMs wait, and [`passed`] when they entered their
 //! status. [`hostd_api::rows`] defines the content of a row.
 
@@ -20,14 +20,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-pub use self::latest::Latest;
+pub use self::latest::LatestRows;
 
 /// The shared subscription, which is active only while there are subscribers.
 #[derive(Default)]
-pub struct Live(Mutex<Option<Arc<watch::Sender<Latest>>>>);
+pub struct RowSubscription(Mutex<Option<Arc<watch::Sender<LatestRows>>>>);
 
-impl Live {
-    pub(crate) fn following(&self) -> MutexGuard<'_, Option<Arc<watch::Sender<Latest>>>> {
+impl RowSubscription {
+    pub(crate) fn following(&self) -> MutexGuard<'_, Option<Arc<watch::Sender<LatestRows>>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `LatestRows`")]
+pub use self::LatestRows as Latest;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RowSubscription`")]
+pub use self::RowSubscription as Live;

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hostd_api::Problem;
 use hostd_api::event::{SSE_BOOKMARK, SSE_CLOSED, SSE_SYNCED};
-use hostd_api::rows::{Rows, RowsMark, Scene, Synced};
+use hostd_api::rows::{RowInputs, Rows, RowsMark, Synced};
 use statemachine::state::{Roles, Scope};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::latest::{Latest, frame_of, rows_frame};
+use super::latest::{LatestRows, frame_of, rows_frame};
 use crate::metrics::Metrics;
-use crate::stream::outlet::{self, Sender, StreamTimeouts, Unsent};
+use crate::stream::outlet::{self, FrameSendError, Sender, StreamTimeouts};
 
 pub struct Stream {
-    pub latest: watch::Receiver<Latest>,
+    pub latest: watch::Receiver<LatestRows>,
     /// Name of the serving host.
     pub host: String,
     /// The roles of a user who has no role on the site. `None` for a caller who sees everything.
@@ -34,7 +34,7 @@ pub struct Stream {
 }
 
 /// The frames of all rows of a scene, followed by `synced`.
-pub fn whole(scene: &Scene, host: &str, roles: Option<Roles>) -> impl Iterator<Item = Bytes> + use<> {
+pub fn whole(scene: &RowInputs, host: &str, roles: Option<Roles>) -> impl Iterator<Item = Bytes> + use<> {
     let (seq, at) = (scene.fold.head.seq, scene.fold.stamp.at_ms);
     let synced = frame_of(SSE_SYNCED, &Synced { seq, at, host: host.to_owned() });
     let own = scene.clone();
@@ -47,7 +47,7 @@ pub fn whole(scene: &Scene, host: &str, roles: Option<Roles>) -> impl Iterator<I
 
 /// The changes from `before` to `after` for a user without a role on the site. The user sees the clusters that they
 /// have a role on, and those of their VMs.
-fn narrow(mut rows: Rows, roles: &Roles, before: &Scene, after: &Scene) -> Option<Rows> {
+fn narrow(mut rows: Rows, roles: &Roles, before: &RowInputs, after: &RowInputs) -> Option<Rows> {
     let (was, is) = (&before.fold.state, &after.fold.state);
     let (vms, hidden): (Vec<_>, Vec<_>) = rows.vms.into_iter().partition(|row| roles.sees(is, row.id));
     rows.vms = vms;
@@ -80,7 +80,7 @@ impl Stream {
     }
 
     async fn serve(&mut self, sender: &Sender) -> Result<Infallible, Ending> {
-        let Latest { mut scene, mut number, .. } = self.latest.borrow_and_update().clone();
+        let LatestRows { mut scene, mut number, .. } = self.latest.borrow_and_update().clone();
         for frame in whole(&scene, &self.host, self.roles.clone()) {
             self.send(sender, frame).await?;
         }
@@ -90,7 +90,7 @@ impl Stream {
             for frame in self.changes(&latest, number, &scene) {
                 self.send(sender, frame).await?;
             }
-            Latest { scene, number, .. } = latest;
+            LatestRows { scene, number, .. } = latest;
             if marked.elapsed() >= self.patience.bookmark {
                 (self.allowed)().map_err(Some)?;
                 let mark = RowsMark { seq: scene.fold.head.seq, at: (self.now_ms)() };
@@ -107,7 +107,7 @@ impl Stream {
     }
 
     /// Subscribers that see everything share frames; the others get filtered ones.
-    fn changes(&self, latest: &Latest, number: u64, known: &Scene) -> Vec<Bytes> {
+    fn changes(&self, latest: &LatestRows, number: u64, known: &RowInputs) -> Vec<Bytes> {
         let Some(roles) = &self.roles else { return latest.since(number, known) };
         let rows = Rows::between(known, &latest.scene).and_then(|rows| narrow(rows, roles, known, &latest.scene));
         rows.iter().map(rows_frame).collect()
@@ -115,9 +115,9 @@ impl Stream {
 
     async fn send(&self, sender: &Sender, frame: Bytes) -> Result<(), Ending> {
         sender.send(frame, self.patience.stall, &self.cancel).await.map_err(|unsent| match unsent {
-            Unsent::Gone => None,
-            Unsent::Stopping => Some(outlet::stopping()),
-            Unsent::TooSlow(problem) => {
+            FrameSendError::Gone => None,
+            FrameSendError::Stopping => Some(outlet::stopping()),
+            FrameSendError::TooSlow(problem) => {
                 self.metrics.events_overflows.inc();
                 Some(problem.action("connect again: a new stream starts with all rows"))
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
-use hostd_api::rows::{Beside, Rows, Scene, VmRow, notice};
+use hostd_api::rows::{LocalRowInputs, RowInputs, Rows, VmRow, notice};
 use serde_json::Value;
 use statemachine::command::{Actor, Command};
 use statemachine::state::ReleaseClass;
@@ -15,7 +15,7 @@ use statemachine::{VmId, fencing};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::latest::Latest;
+use super::latest::LatestRows;
 use super::stream::Stream;
 use crate::metrics::Metrics;
 use crate::stream::outlet::{StreamTimeouts, buffer_of};
@@ -23,8 +23,8 @@ use crate::test_site::{Site, spec};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
-fn scene(site: &Site) -> Scene {
-    Scene { fold: Arc::new(site.now()), beside: Arc::new(Beside::default()) }
+fn scene(site: &Site) -> RowInputs {
+    RowInputs { fold: Arc::new(site.now()), beside: Arc::new(LocalRowInputs::default()) }
 }
 
 /// Event and data of a frame.
@@ -35,7 +35,7 @@ fn parse(frame: &Bytes) -> (String, Value) {
     (event.strip_prefix("event: ").unwrap().to_owned(), data)
 }
 
-fn stream(latest: &watch::Sender<Latest>) -> Stream {
+fn stream(latest: &watch::Sender<LatestRows>) -> Stream {
     Stream {
         latest: latest.subscribe(),
         host: "h1".to_owned(),
@@ -63,7 +63,7 @@ fn take(page: &mut BTreeMap<VmId, VmRow>, data: Value) {
 async fn a_reader_gets_everything_a_mark_and_then_what_changes() {
     let site = Site::with_hosts(2);
     let web = site.define("web", spec(ReleaseClass::Operator));
-    let (latest, _) = watch::channel(Latest::of(scene(&site)));
+    let (latest, _) = watch::channel(LatestRows::of(scene(&site)));
     let (sender, mut frames) = buffer_of(16);
     tokio::spawn(stream(&latest).run(sender));
     let (event, head) = next(&mut frames).await.unwrap();
@@ -92,7 +92,7 @@ async fn a_reader_gets_everything_a_mark_and_then_what_changes() {
 async fn a_reader_that_falls_behind_misses_no_row() {
     let site = Site::with_hosts(1);
     let first = scene(&site);
-    let (latest, _) = watch::channel(Latest::of(first.clone()));
+    let (latest, _) = watch::channel(LatestRows::of(first.clone()));
     let (sender, mut frames) = buffer_of(1);
     let mut slow = stream(&latest);
     slow.patience.stall = DEADLINE;
@@ -126,7 +126,7 @@ async fn a_stalled_reader_gets_an_overflow_error() {
     for number in 0..2000 {
         site.define(&format!("vm-{number}"), spec(ReleaseClass::Operator));
     }
-    let (latest, _) = watch::channel(Latest::of(scene(&site)));
+    let (latest, _) = watch::channel(LatestRows::of(scene(&site)));
     let (sender, mut frames) = buffer_of(2);
     let mut slow = stream(&latest);
     slow.patience.stall = Duration::from_millis(20);
@@ -145,7 +145,7 @@ async fn a_stalled_reader_gets_an_overflow_error() {
 #[tokio::test]
 async fn an_idle_stream_sends_bookmarks_until_access_is_revoked() {
     let site = Site::with_hosts(1);
-    let (latest, _) = watch::channel(Latest::of(scene(&site)));
+    let (latest, _) = watch::channel(LatestRows::of(scene(&site)));
     let (sender, mut frames) = buffer_of(16);
     let mut quiet = stream(&latest);
     quiet.patience.bookmark = Duration::from_millis(20);

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::background::{Pass, PassResult, Task};
 use crate::cluster::Cluster;
-use crate::placing::{self, Silent};
+use crate::placing::{self, UnresponsiveHosts};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of VMs that get a reason in their row. For the others, it is on the VM's page.
@@ -32,7 +32,7 @@ async fn publish(cluster: &dyn Cluster, notices: &watch::Sender<BTreeMap<VmId, M
 async fn find_reasons(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Message> {
     let state = &fold.state;
     let waiting = state.vms.iter().filter(|(id, vm)| vm.waits() && !state.suspensions.contains(id));
-    let (mut found, mut silent) = (BTreeMap::new(), Silent::new());
+    let (mut found, mut silent) = (BTreeMap::new(), UnresponsiveHosts::new());
     for (id, vm) in waiting.take(VMS_MAX) {
         let objections = placing::objections(cluster, fold, (*id, vm), None, &mut silent).await;
         let objections = [state.claim_objections(*id), objections].concat();

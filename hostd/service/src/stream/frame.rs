@@ -1,7 +1,7 @@
 //! One Server-Sent Event as bytes.
 
 use bytes::Bytes;
-use hostd_api::event::{EventView, Mark, SSE_CLOSED, SSE_EVENT, SSE_STATE, StateItem};
+use hostd_api::event::{EventView, SSE_CLOSED, SSE_EVENT, SSE_STATE, StateItem, StreamPosition};
 use hostd_api::{Cursor, Problem};
 use serde::Serialize;
 
@@ -15,7 +15,7 @@ pub fn state(item: &StateItem) -> Bytes {
 
 /// `synced`, `bookmark`, `end`.
 pub fn mark(name: &str, cursor: Cursor) -> Bytes {
-    frame(name, Some(cursor), &Mark { cursor, seq: cursor.seq })
+    frame(name, Some(cursor), &StreamPosition { cursor, seq: cursor.seq })
 }
 
 /// The server's final frame. `cursor` resumes without a gap; it is `None` while a `from=state` snapshot is incomplete.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hostd_api::Problem;
-use hostd_api::event::BOOKMARK_EVERY_MS;
+use hostd_api::event::BOOKMARK_INTERVAL_MS;
 use hostd_api::problem::Code;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +23,7 @@ pub struct StreamTimeouts {
 
 impl Default for StreamTimeouts {
     fn default() -> StreamTimeouts {
-        StreamTimeouts { bookmark: Duration::from_millis(BOOKMARK_EVERY_MS * 4 / 5), stall: Duration::from_secs(10) }
+        StreamTimeouts { bookmark: Duration::from_millis(BOOKMARK_INTERVAL_MS * 4 / 5), stall: Duration::from_secs(10) }
     }
 }
 
@@ -34,7 +34,7 @@ pub struct Sender {
 }
 
 /// Why a frame was not sent.
-pub enum Unsent {
+pub enum FrameSendError {
     /// The reader disconnected.
     Gone,
     /// This host is stopping.
@@ -54,18 +54,18 @@ pub fn buffer_of(writes: usize) -> (Sender, mpsc::Receiver<Bytes>) {
 }
 
 impl Sender {
-    pub async fn send(&self, bytes: Bytes, stall: Duration, cancel: &CancellationToken) -> Result<(), Unsent> {
+    pub async fn send(&self, bytes: Bytes, stall: Duration, cancel: &CancellationToken) -> Result<(), FrameSendError> {
         tokio::select! {
             biased;
-            () = cancel.cancelled() => Err(Unsent::Stopping),
+            () = cancel.cancelled() => Err(FrameSendError::Stopping),
             sent = self.frames.send_timeout(bytes, stall) => match sent {
                 Ok(()) => Ok(()),
-                Err(mpsc::error::SendTimeoutError::Closed(_)) => Err(Unsent::Gone),
+                Err(mpsc::error::SendTimeoutError::Closed(_)) => Err(FrameSendError::Gone),
                 Err(mpsc::error::SendTimeoutError::Timeout(_)) => {
                     let stalled = stall.as_secs();
                     let writes = self.frames.max_capacity() - 1;
                     let message = format!("the client read nothing for {stalled} s while {writes} writes were queued");
-                    Err(Unsent::TooSlow(Problem::new(Code::Overflow, message)))
+                    Err(FrameSendError::TooSlow(Problem::new(Code::Overflow, message)))
                 }
             },
         }
@@ -89,3 +89,7 @@ pub fn stopping() -> Problem {
 #[doc(hidden)]
 #[deprecated(note = "use `StreamTimeouts`")]
 pub use self::StreamTimeouts as Patience;
+
+#[doc(hidden)]
+#[deprecated(note = "use `FrameSendError`")]
+pub use self::FrameSendError as Unsent;

@@ -13,9 +13,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::outlet::{self, Sender, StreamTimeouts, Unsent};
-use super::reader::{Framed, Reader};
-use super::rendered::{Rendered, RenderedBatch};
+use super::outlet::{self, FrameSendError, Sender, StreamTimeouts};
+use super::reader::{PositionedFrame, Reader};
+use super::rendered::{RenderedBatch, RenderedLog};
 use super::source::{Source, SourceError};
 use super::{frame, start};
 use crate::metrics::Metrics;
@@ -30,7 +30,7 @@ const READ_BATCHES: usize = 64;
 
 pub struct Pump<S> {
     pub reader: Reader,
-    pub source: Arc<Rendered<S>>,
+    pub source: Arc<RenderedLog<S>>,
     /// For `from=state`: the state to send first. Events start after its head.
     pub snapshot: Option<Arc<Fold>>,
     pub follow: bool,
@@ -92,7 +92,7 @@ impl<S: Source> Pump<S> {
         loop {
             head.mark_unchanged();
             let (batches, read) = (self.read().await?, Instant::now());
-            let passing: Vec<Framed> = batches.iter().flat_map(|batch| self.reader.take(batch)).collect();
+            let passing: Vec<PositionedFrame> = batches.iter().flat_map(|batch| self.reader.take(batch)).collect();
             for together in together(&passing) {
                 self.send(frames, joined(together)).await?;
                 self.metrics.events_delivered.inc_by(together.len() as u64);
@@ -156,9 +156,9 @@ impl<S: Source> Pump<S> {
 
     async fn send(&self, frames: &Sender, bytes: Bytes) -> Result<(), Ending> {
         frames.send(bytes, self.patience.stall, &self.cancel).await.map_err(|unsent| match unsent {
-            Unsent::Gone => Ending::Gone,
-            Unsent::Stopping => stopping(),
-            Unsent::TooSlow(problem) => {
+            FrameSendError::Gone => Ending::Gone,
+            FrameSendError::Stopping => stopping(),
+            FrameSendError::TooSlow(problem) => {
                 self.metrics.events_overflows.inc();
                 Ending::Closed(problem.action("resume after the `cursor` of this response; nothing is lost"))
             }
@@ -167,7 +167,7 @@ impl<S: Source> Pump<S> {
 }
 
 /// Groups frames into writes.
-fn together(passing: &[Framed]) -> impl Iterator<Item = &[Framed]> {
+fn together(passing: &[PositionedFrame]) -> impl Iterator<Item = &[PositionedFrame]> {
     let mut bytes = 0;
     passing.chunk_by(move |before, _| {
         bytes += before.bytes.len();
@@ -180,7 +180,7 @@ fn together(passing: &[Framed]) -> impl Iterator<Item = &[Framed]> {
 }
 
 /// Concatenates frames. A single frame is shared with other readers rather than copied.
-fn joined(together: &[Framed]) -> Bytes {
+fn joined(together: &[PositionedFrame]) -> Bytes {
     match together {
         [only] => only.bytes.clone(),
         many => many.iter().flat_map(|framed| framed.bytes.iter().copied()).collect(),

@@ -15,7 +15,7 @@ pub struct Reader {
 }
 
 /// A frame, and the reader's position after it.
-pub struct Framed {
+pub struct PositionedFrame {
     pub bytes: Bytes,
     pub cursor: Cursor,
 }
@@ -38,10 +38,11 @@ impl Reader {
     }
 
     /// The frames of a batch that pass the filter. The cursor advances past the batch in any case.
-    pub fn take(&mut self, batch: &RenderedBatch) -> Vec<Framed> {
+    pub fn take(&mut self, batch: &RenderedBatch) -> Vec<PositionedFrame> {
         let wanted = batch.events.iter().filter(|event| self.cursor.precedes(event.view.seq, event.view.position));
         let passing = wanted.filter(|event| self.filter.passes(&event.view));
-        let framed = passing.map(|event| Framed { bytes: event.frame.clone(), cursor: event.view.cursor }).collect();
+        let framed =
+            passing.map(|event| PositionedFrame { bytes: event.frame.clone(), cursor: event.view.cursor }).collect();
         if batch.seq >= self.cursor.seq {
             let history = batch.events.first().map_or(self.cursor.site, |event| event.view.cursor.site);
             self.cursor = Cursor::after_batch(history, batch.seq);
@@ -55,3 +56,7 @@ impl Reader {
         items.filter(|item| self.filter.passes_state(item)).map(|item| frame::state(&item))
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PositionedFrame`")]
+pub use self::PositionedFrame as Framed;

@@ -45,31 +45,31 @@ impl RenderedBatch {
 }
 
 /// A log, and the frames of its newest batches.
-pub struct Rendered<S> {
+pub struct RenderedLog<S> {
     site: SiteId,
     /// The histories that recoveries began, each with its first seq.
     histories: Box<dyn Fn() -> Vec<(Seq, SiteId)> + Send + Sync>,
     source: S,
-    newest: Mutex<Newest>,
+    newest: Mutex<BatchCache>,
     /// Ensures that only one reader renders the batches that all are waiting for.
     render_lock: tokio::sync::Mutex<()>,
 }
 
 /// Consecutive batches.
 #[derive(Default)]
-struct Newest {
+struct BatchCache {
     batches: VecDeque<Arc<RenderedBatch>>,
     bytes: usize,
 }
 
-impl<S: Source> Rendered<S> {
-    pub fn new(site: SiteId, source: S) -> Rendered<S> {
+impl<S: Source> RenderedLog<S> {
+    pub fn new(site: SiteId, source: S) -> RenderedLog<S> {
         let histories = Box::new(Vec::new);
-        Rendered { site, histories, source, newest: Mutex::default(), render_lock: tokio::sync::Mutex::default() }
+        RenderedLog { site, histories, source, newest: Mutex::default(), render_lock: tokio::sync::Mutex::default() }
     }
 
     pub(crate) fn with_histories(self, histories: impl Fn() -> Vec<(Seq, SiteId)> + Send + Sync + 'static) -> Self {
-        Rendered { histories: Box::new(histories), ..self }
+        RenderedLog { histories: Box::new(histories), ..self }
     }
 
     pub(super) fn histories(&self) -> Vec<(Seq, SiteId)> {
@@ -121,12 +121,12 @@ impl<S: Source> Rendered<S> {
         Ok(batches.iter().map(render).map(Arc::new).collect())
     }
 
-    fn newest(&self) -> std::sync::MutexGuard<'_, Newest> {
+    fn newest(&self) -> std::sync::MutexGuard<'_, BatchCache> {
         self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Newest {
+impl BatchCache {
     /// `None` on a cache miss.
     fn after(&self, after: Seq, limit: usize) -> Option<Vec<Arc<RenderedBatch>>> {
         let first = self.batches.front()?.seq;
@@ -140,7 +140,7 @@ impl Newest {
         let Some(first) = batches.first() else { return };
         match self.batches.back() {
             Some(last) if first.seq <= last.seq => return,
-            Some(last) if first.seq != last.seq.next() => *self = Newest::default(),
+            Some(last) if first.seq != last.seq.next() => *self = BatchCache::default(),
             _ => {}
         }
         self.bytes += batches.iter().map(|batch| batch.bytes()).sum::<usize>();
@@ -152,3 +152,7 @@ impl Newest {
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `RenderedLog`")]
+pub use self::RenderedLog as Rendered;

@@ -7,14 +7,14 @@ use hostd_api::problem::Code;
 use hostd_api::{Cursor, Problem};
 use statemachine::{Seq, SiteId};
 
-use super::rendered::Rendered;
+use super::rendered::RenderedLog;
 use super::source::Source;
 
 /// A cursor from another host may be ahead of this one for a moment.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Begin {
+pub struct StreamStart {
     pub after: Cursor,
     /// Send the current state first, then live events.
     pub with_state: bool,
@@ -24,8 +24,8 @@ pub async fn resolve<S: Source>(
     query: &EventsQuery,
     last_event_id: Option<&str>,
     site: SiteId,
-    source: &Rendered<S>,
-) -> Result<Begin, Problem> {
+    source: &RenderedLog<S>,
+) -> Result<StreamStart, Problem> {
     // A browser that reconnects repeats its URL, so the header takes precedence.
     let (after, from) = match (last_event_id, &query.after) {
         (Some(id), _) => (Some(id), None),
@@ -41,14 +41,14 @@ pub async fn resolve<S: Source>(
     };
     if let (None, Some(seq)) = (after, query.after_seq) {
         let oldest = Seq(source.oldest().0.saturating_sub(1));
-        return Ok(Begin { after: source.cursor_after(seq.max(oldest).min(source.head())), with_state: false });
+        return Ok(StreamStart { after: source.cursor_after(seq.max(oldest).min(source.head())), with_state: false });
     }
     let Some(after) = after else {
         let seq = match from.unwrap_or(StartFrom::Now) {
             StartFrom::Oldest => Seq(source.oldest().0.saturating_sub(1)),
             StartFrom::Now | StartFrom::State => source.head(),
         };
-        return Ok(Begin { after: source.cursor_after(seq), with_state: from == Some(StartFrom::State) });
+        return Ok(StreamStart { after: source.cursor_after(seq), with_state: from == Some(StartFrom::State) });
     };
     let cursor: Cursor = after
         .parse()
@@ -61,7 +61,7 @@ pub async fn resolve<S: Source>(
     };
     let history = check_history(cursor, site, &source.histories()).map_err(in_history)?;
     check(cursor, history, source.oldest(), source.head()).map_err(in_history)?;
-    Ok(Begin { after: cursor, with_state: false })
+    Ok(StreamStart { after: cursor, with_state: false })
 }
 
 /// Rejects a cursor of events that a recovery has lost. Returns the id that a valid cursor has.
@@ -84,7 +84,7 @@ fn check_history(cursor: Cursor, site: SiteId, histories: &[(Seq, SiteId)]) -> R
     }
 }
 
-async fn wait_until_reached<S: Source>(cursor: Cursor, source: &Rendered<S>) {
+async fn wait_until_reached<S: Source>(cursor: Cursor, source: &RenderedLog<S>) {
     let mut head = source.watch_head();
     let reached = head.wait_for(|head| *head >= cursor.seq);
     // After a timeout, `check` reports the error.
@@ -124,3 +124,7 @@ pub fn trimmed(site: SiteId, oldest: Seq) -> Problem {
         )
         .at(before)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `StreamStart`")]
+pub use self::StreamStart as Begin;

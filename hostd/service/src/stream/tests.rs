@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::outlet::{StreamTimeouts, buffer_of};
 use super::pump::Pump;
 use super::reader::Reader;
-use super::rendered::Rendered;
+use super::rendered::RenderedLog;
 use super::source::{Source, SourceError};
 use super::start;
 use crate::metrics::Metrics;
@@ -111,8 +111,8 @@ fn filter(kind: Option<&str>, entity: Option<&str>) -> EventFilter {
     EventFilter::of(&query).unwrap()
 }
 
-fn shared(source: List) -> Arc<Rendered<List>> {
-    Arc::new(Rendered::new(site(), source))
+fn shared(source: List) -> Arc<RenderedLog<List>> {
+    Arc::new(RenderedLog::new(site(), source))
 }
 
 fn pump(source: List, after: Cursor, filter: EventFilter, follow: bool) -> Pump<List> {

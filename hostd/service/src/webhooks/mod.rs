@@ -29,7 +29,7 @@ use crate::background::{Pass, PassResult, Task};
 use crate::member::Member;
 use crate::power::secrets;
 use crate::stream::log::LogSource;
-use crate::stream::rendered::Rendered;
+use crate::stream::rendered::RenderedLog;
 use crate::stream::source::SourceError;
 use notification::Notification;
 use receiver::Receiver;
@@ -47,7 +47,7 @@ const CHECKPOINT_KIND: &str = "WebhookDelivered";
 
 /// The status of a failing delivery.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stuck {
+pub struct DeliveryFailure {
     pub since_ms: u64,
     pub tries: u32,
     pub why: String,
@@ -55,14 +55,14 @@ pub struct Stuck {
 
 /// Failing deliveries by webhook name, while this host is the leader.
 #[derive(Default)]
-pub struct Webhooks(Mutex<BTreeMap<String, Stuck>>);
+pub struct Webhooks(Mutex<BTreeMap<String, DeliveryFailure>>);
 
 impl Webhooks {
-    pub fn stuck(&self, name: &str) -> Option<Stuck> {
+    pub fn stuck(&self, name: &str) -> Option<DeliveryFailure> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
     }
 
-    fn note(&self, name: &str, stuck: Option<Stuck>) {
+    fn note(&self, name: &str, stuck: Option<DeliveryFailure>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match stuck {
             Some(stuck) => drop(all.insert(name.to_owned(), stuck)),
@@ -71,7 +71,7 @@ impl Webhooks {
     }
 
     /// Runs deliveries whenever this host is the leader. A failing receiver has its own alarm.
-    pub(crate) fn task(self: Arc<Self>, member: Arc<Member>, events: Arc<Rendered<LogSource>>) -> Task {
+    pub(crate) fn task(self: Arc<Self>, member: Arc<Member>, events: Arc<RenderedLog<LogSource>>) -> Task {
         let leadership = member.node().leadership();
         let dispatcher = Dispatcher { all: self, member, events, running: BTreeMap::new() };
         Task::with_reset("webhooks", POLL_INTERVAL, dispatcher, |it| it.pass().boxed(), Dispatcher::stop_all)
@@ -80,7 +80,7 @@ impl Webhooks {
 
     #[doc(hidden)]
     #[deprecated(note = "`Host::start` starts this task")]
-    pub async fn serve(self: Arc<Self>, member: Arc<Member>, events: Arc<Rendered<LogSource>>) {
+    pub async fn serve(self: Arc<Self>, member: Arc<Member>, events: Arc<RenderedLog<LogSource>>) {
         self.task(member, events).run().await;
     }
 }
@@ -88,7 +88,7 @@ impl Webhooks {
 struct Dispatcher {
     all: Arc<Webhooks>,
     member: Arc<Member>,
-    events: Arc<Rendered<LogSource>>,
+    events: Arc<RenderedLog<LogSource>>,
     running: BTreeMap<String, (Webhook, Arc<AtomicU64>, AbortOnDropHandle<()>)>,
 }
 
@@ -148,7 +148,7 @@ struct Delivery {
     checkpoint: Arc<AtomicU64>,
     all: Arc<Webhooks>,
     member: Arc<Member>,
-    events: Arc<Rendered<LogSource>>,
+    events: Arc<RenderedLog<LogSource>>,
 }
 
 impl Delivery {
@@ -218,7 +218,7 @@ impl Delivery {
             .with_jitter()
             .without_max_times()
             .build();
-        let mut stuck: Option<Stuck> = None;
+        let mut stuck: Option<DeliveryFailure> = None;
         loop {
             let Err(why) = self.send(client, event).await else {
                 if stuck.is_some() {
@@ -229,7 +229,7 @@ impl Delivery {
             };
             let known = stuck.get_or_insert_with(|| {
                 tracing::warn!(webhook = self.name, "cannot deliver event {}.{}: {why}", event.seq, event.position);
-                Stuck { since_ms: self.member.now_ms(), tries: 0, why: String::new() }
+                DeliveryFailure { since_ms: self.member.now_ms(), tries: 0, why: String::new() }
             });
             (known.tries, known.why) = (known.tries + 1, why);
             self.all.note(&self.name, Some(known.clone()));
@@ -245,6 +245,10 @@ impl Delivery {
         receiver.take(client, &Notification::of(event, &self.member.fold().state, self.member.now_ms() / 1000)).await
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `DeliveryFailure`")]
+pub use self::DeliveryFailure as Stuck;
 
 #[cfg(test)]
 mod tests {

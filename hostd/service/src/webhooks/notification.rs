@@ -8,13 +8,13 @@ pub struct Notification<'a> {
     pub site: SiteId,
     pub site_name: String,
     pub event: &'a EventView,
-    pub about: Vec<About>,
+    pub about: Vec<AffectedEntity>,
     pub unix_s: u64,
 }
 
 /// An entity that the event affects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct About {
+pub struct AffectedEntity {
     /// `vm`, `host`, ...
     pub noun: String,
     pub id: String,
@@ -33,7 +33,7 @@ pub enum Severity {
 impl<'a> Notification<'a> {
     pub fn of(event: &'a EventView, state: &State, unix_s: u64) -> Notification<'a> {
         let (site, site_name) = state.site.as_ref().map(|site| (site.id, site.name.clone())).unwrap_or_default();
-        let about = event.entities.iter().filter_map(|entity| About::of(entity, state)).collect();
+        let about = event.entities.iter().filter_map(|entity| AffectedEntity::of(entity, state)).collect();
         Notification { site, site_name, event, about, unix_s }
     }
 
@@ -68,14 +68,14 @@ impl<'a> Notification<'a> {
     }
 }
 
-impl About {
-    fn of(entity: &str, state: &State) -> Option<About> {
+impl AffectedEntity {
+    fn of(entity: &str, state: &State) -> Option<AffectedEntity> {
         let (noun, id) = entity.split_once('/')?;
         let name = match noun {
             "vm" => id.parse().ok().and_then(|id| state.vms.get(&VmId(id))).map(|vm| vm.name.clone()),
             "host" => id.parse().ok().and_then(|id| state.hosts.get(&HostId(id))).map(|host| host.name.clone()),
             _ => None,
         };
-        Some(About { noun: noun.to_owned(), id: id.to_owned(), name: name.unwrap_or_else(|| id.to_owned()) })
+        Some(AffectedEntity { noun: noun.to_owned(), id: id.to_owned(), name: name.unwrap_or_else(|| id.to_owned()) })
     }
 }

@@ -8,7 +8,7 @@ use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 
 use crate::error::reject;
 use crate::system::{System, entries};
-use crate::{At, Result};
+use crate::{PathContext, Result};
 
 pub(super) const PASSWORD: &str = "node.session.auth.password";
 /// open-iscsi's build option `dbroot`. An upgraded host can have both, and the placeholder identifies the one in use.

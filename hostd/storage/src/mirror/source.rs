@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{SeekFrom, seek};
-use statemachine::storage::{MIB, size_in_words};
+use statemachine::storage::{MIB, format_size};
 
 use super::wire::{DATA_MAX, Frame, unexpected};
-use crate::direct::Direct;
+use crate::direct::DirectFile;
 use crate::error::reject;
-use crate::{At, Result};
+use crate::{PathContext, Result};
 
 /// The unit in which holes and zeros are detected.
 const CHUNK_BYTES: u64 = 64 << 10;
@@ -112,7 +112,7 @@ fn send_rounds(
             return reject(format!(
                 "the guest writes its disks faster than they can be copied: each round still has {} and takes {:.1} s; \
                  migrate it when it writes less, or raise `--migrate-bandwidth` or `--migrate-downtime`",
-                size_in_words(bytes),
+                format_size(bytes),
                 duration.as_secs_f64()
             ));
         }
@@ -147,7 +147,7 @@ struct Round<'a, S> {
 impl<S: Read + Write> Round<'_, S> {
     fn send_file(&mut self, file: usize, source: &SourceFile, ranges: Vec<Range<u64>>) -> Result {
         // The VMM writes with O_DIRECT, so a cached page could be stale.
-        let (path, data) = (&source.path, Direct::open(&source.path, false)?);
+        let (path, data) = (&source.path, DirectFile::open(&source.path, false)?);
         let (holes, bytes) = (File::open(path).at("open", path)?, data.bytes()?);
         Frame::Length { file, bytes }.write(self.stream, &[])?;
         for range in ranges {

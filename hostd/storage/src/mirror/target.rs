@@ -10,7 +10,7 @@ use statemachine::storage::{MIB, Progress, StoredDisk, VolumeCopy};
 
 use super::wire::{DATA_MAX, Frame, unexpected};
 use crate::error::reject;
-use crate::{At, Result, store};
+use crate::{PathContext, Result, store};
 
 /// Bounds the dirty page cache, and with it the time that the source waits for a sync.
 const SYNC_INTERVAL_BYTES: u64 = 128 * MIB;

@@ -9,8 +9,8 @@ use serde_json::Value;
 use statemachine::State;
 use statemachine::VmId;
 use statemachine::storage::{
-    Allocation, Consistency, Described, Description, DiskContent, DiskId, DiskOwner, Snapshot, SnapshotKind,
-    StoredDisk, Template, TemplateId, VolumeId, size_in_words,
+    Allocation, Consistency, Description, DiskContent, DiskId, DiskOwner, DomainRecord, Snapshot, SnapshotKind,
+    StoredDisk, Template, TemplateId, VolumeId, format_size,
 };
 
 use super::layout::{Domain, Location, Volume};
@@ -46,8 +46,8 @@ pub(super) fn describe(domain: &Domain, site: &State) -> (Description, Vec<Strin
     for volume in volumes.values_mut() {
         volume.wipe = disks.get(&volume.disk).is_some_and(|disk| disk.wipe);
     }
-    let volumes = volumes.into_iter().map(|(id, volume)| Described::Volume(id, volume));
-    let items = volumes.chain(disks.into_iter().map(|(id, disk)| Described::Disk(id, disk))).chain(rest).collect();
+    let volumes = volumes.into_iter().map(|(id, volume)| DomainRecord::Volume(id, volume));
+    let items = volumes.chain(disks.into_iter().map(|(id, disk)| DomainRecord::Disk(id, disk))).chain(rest).collect();
     let name = domain.keys.get("DESCRIPTION").cloned().unwrap_or_default();
     let description = Description { name, layout: domain.store.layout.clone(), items };
     let merged = description.disks_to_merge().into_iter();
@@ -60,7 +60,7 @@ fn wrong_size(disk: &str, volume: &Volume) -> Option<String> {
     // A raw logical volume is rounded up to whole extents.
     let is_rounded = volume.stored.allocation != Allocation::Thin && !volume.stored.extents.is_empty();
     (declared != actual && !is_rounded).then(|| {
-        let (declared, actual) = (size_in_words(declared), size_in_words(actual));
+        let (declared, actual) = (format_size(declared), format_size(actual));
         format!(
             "disk {disk:?}: a volume has {declared} in its metadata and {actual} in its image; the image's size is used"
         )
@@ -218,10 +218,10 @@ fn own_disks(domain: &Domain, machine: &Machine, disks: &mut BTreeMap<DiskId, St
     }
 }
 
-fn definitions(machine: Machine) -> Vec<Described> {
+fn definitions(machine: Machine) -> Vec<DomainRecord> {
     let Machine { id, name, version, spec, snapshots, .. } = machine;
     if let Some(version) = version {
-        return vec![Described::Template(
+        return vec![DomainRecord::Template(
             TemplateId(id),
             Template { name, version, note: String::new(), spec: Arc::new(spec) },
         )];
@@ -237,7 +237,7 @@ fn definitions(machine: Machine) -> Vec<Described> {
             volumes: source.volumes,
             memory: None,
         };
-        Described::Snapshot(VmId(id), source.id, snapshot)
+        DomainRecord::Snapshot(VmId(id), source.id, snapshot)
     });
-    std::iter::once(Described::Vm { id: VmId(id), name, spec: Arc::new(spec) }).chain(snapshots).collect()
+    std::iter::once(DomainRecord::Vm { id: VmId(id), name, spec: Arc::new(spec) }).chain(snapshots).collect()
 }

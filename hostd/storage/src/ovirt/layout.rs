@@ -14,7 +14,7 @@ use statemachine::storage::extents::{self, Extents};
 use statemachine::storage::{Allocation, BlockLayout, DomainId, MIB, StoredVolume, VolumeId};
 use vmm_control::image::header;
 
-use crate::direct::Direct;
+use crate::direct::DirectFile;
 use crate::error::reject;
 use crate::medium::Medium;
 use crate::store::{self, Store};
@@ -158,7 +158,7 @@ impl Domain {
         };
         let root = directory.join(id.to_string());
         let keys_of =
-            |path: PathBuf| Ok::<_, Error>(keys(&Direct::open(&store::regular(path)?, false)?.read(0, 64 << 10)?));
+            |path: PathBuf| Ok::<_, Error>(keys(&DirectFile::open(&store::regular(path)?, false)?.read(0, 64 << 10)?));
         let mut volumes = BTreeMap::new();
         for disk in store::list(&root.join("images"))?.iter().filter(|name| name.parse::<uuid::Uuid>().is_ok()) {
             let image_dir = root.join("images").join(disk);
@@ -218,14 +218,16 @@ impl Domain {
     pub(super) fn bytes(&self, location: &Location, offset: u64, len: u64) -> Result<Vec<u8>> {
         let extents = match location {
             Location::File(path) => {
-                return Direct::open(&store::regular(path.clone())?, false)?.read(offset, len as usize);
+                return DirectFile::open(&store::regular(path.clone())?, false)?.read(offset, len as usize);
             }
             Location::Extents(extents) => extents,
         };
         let mut bytes = Vec::new();
         for piece in self.store.pieces(extents, offset + len)?.iter().filter(|piece| piece.at + piece.bytes > offset) {
             let skip = offset.saturating_sub(piece.at);
-            bytes.extend(Direct::open(piece.device, false)?.read(piece.offset + skip, (piece.bytes - skip) as usize)?);
+            bytes.extend(
+                DirectFile::open(piece.device, false)?.read(piece.offset + skip, (piece.bytes - skip) as usize)?,
+            );
         }
         Ok(bytes)
     }

@@ -13,10 +13,10 @@ use statemachine::State;
 pub use self::layout::Domain;
 pub(crate) use self::layout::ids_in;
 use crate::Result;
-use crate::import::Found;
+use crate::import::DiscoveredDomain;
 use crate::medium::Medium;
 
-pub(crate) fn scan(medium: &Medium, state: &State) -> Result<Found> {
+pub(crate) fn scan(medium: &Medium, state: &State) -> Result<DiscoveredDomain> {
     let mut domain = Domain::read(medium)?;
     let changes_headers = domain.rename_copies(state);
     let (description, mut notes) = describe::describe(&domain, state);
@@ -27,7 +27,14 @@ pub(crate) fn scan(medium: &Medium, state: &State) -> Result<Found> {
     }));
     let own = state.site.as_ref().map(|site| site.id.to_string());
     let is_attached = domain.keys.get(layout::POOL).is_some_and(|pool| !pool.is_empty() && Some(pool) != own.as_ref());
-    Ok(Found { store: domain.store.clone(), description, generation: 0, is_attached, notes, ovirt: Some(domain) })
+    Ok(DiscoveredDomain {
+        store: domain.store.clone(),
+        description,
+        generation: 0,
+        is_attached,
+        notes,
+        ovirt: Some(domain),
+    })
 }
 
 /// Derives a deterministic ID, which is the same in every import.

@@ -6,14 +6,14 @@ use std::io::{ErrorKind, Write};
 use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use ring::digest;
 use statemachine::SiteId;
-use statemachine::storage::{Described, Description};
+use statemachine::storage::{Description, DomainRecord};
 
 use super::layout::{Domain, Location, POOL};
 use crate::error::ignore_kind;
 use crate::medium::Medium;
 use crate::store::{self, Store};
 use crate::volumes::Volumes;
-use crate::{At, Error, Result, nfs, qemu_img, volume_group};
+use crate::{Error, PathContext, Result, nfs, qemu_img, volume_group};
 
 const CHECKSUM: &str = "_SHA_CKSUM";
 
@@ -23,7 +23,7 @@ impl Domain {
         let ids = description
             .items
             .iter()
-            .filter_map(|item| if let Described::Volume(id, _) = item { Some(id) } else { None });
+            .filter_map(|item| if let DomainRecord::Volume(id, _) = item { Some(id) } else { None });
         let taken: Vec<_> = ids.filter_map(|id| self.volumes.get_key_value(id)).collect();
         let mut store = self.store.clone();
         store.create_directories()?;

@@ -4,28 +4,28 @@ use std::fs::{self, File};
 use std::ops::Range;
 use std::path::Path;
 
-use statemachine::storage::{Allocation, Image, ImageFormat, Progress, StoredDisk, Task, VolumeId, size_in_words};
+use statemachine::storage::{Allocation, Image, ImageFormat, Progress, StoredDisk, Task, VolumeId, format_size};
 use vmm_control::image::header;
 
 use super::Work;
-use crate::direct::{BLOCK, Direct};
+use crate::direct::{BLOCK, DirectFile};
 use crate::error::reject;
 use crate::qemu_img::{self, Node};
-use crate::{At, Error, Result, plain_qcow2, staged, store};
+use crate::{Error, PathContext, Result, plain_qcow2, staged, store};
 
 impl Work<'_> {
     /// Converts an uploaded file. Returns the size of the disk.
     pub fn convert(&self, from: VolumeId, image: &Image, to: VolumeId) -> Result<u64> {
         let path = self.volumes.layer(from, &self.volume(from)?)?.path;
         image.sha256.iter().try_for_each(|expected| self.verify(&path, image.bytes, expected))?;
-        let node = Node::single(&path, checked_driver(image.format, &Direct::open(&path, false)?.read(0, BLOCK)?)?);
+        let node = Node::single(&path, checked_driver(image.format, &DirectFile::open(&path, false)?.read(0, BLOCK)?)?);
         let info = qemu_img::info(&node, &self.watch(0)).map_err(|why| explain_truncation(image.format, why))?;
         let target = self.volume(to)?;
         if info.has_parent() {
             return reject(external_files_message());
         }
         if (1..info.virtual_size).contains(&target.bytes) {
-            let (has, wanted) = (size_in_words(info.virtual_size), size_in_words(target.bytes));
+            let (has, wanted) = (format_size(info.virtual_size), format_size(target.bytes));
             return reject(format!(
                 "the image has a virtual size of {has}, which does not fit into {wanted}; specify a larger size, or \
                  none"
@@ -33,7 +33,8 @@ impl Work<'_> {
         }
         // qemu-img would read zeros past the end of the file. A raw image is padded to a whole sector.
         let is_raw = matches!(image.format, ImageFormat::Raw | ImageFormat::Iso);
-        let is_beyond = |it: &qemu_img::Mapped| it.data && it.offset.is_some_and(|at| at + it.length > image.bytes);
+        let is_beyond =
+            |it: &qemu_img::MappedRange| it.data && it.offset.is_some_and(|at| at + it.length > image.bytes);
         let possible = info.virtual_size.min(StoredDisk::MAX_BYTES);
         let map = if is_raw { Vec::new() } else { qemu_img::map(&node, 0, possible, &self.watch(0))? };
         if map.iter().any(is_beyond) || image.format == ImageFormat::Qcow2 && lacks_tables(&path, image.bytes)? {
@@ -91,7 +92,7 @@ impl Work<'_> {
 fn lacks_tables(path: &Path, bytes: u64) -> Result<bool> {
     const OFFSET_BITS: u64 = 0x00ff_ffff_ffff_fe00;
     let number = |field: &[u8]| field.iter().fold(0, |high, byte| high << 8 | u64::from(*byte));
-    let file = Direct::open(path, false)?;
+    let file = DirectFile::open(path, false)?;
     let header = file.read(0, BLOCK)?;
     let [cluster_bits, entries, offset] = [20..24, 36..40, 40..48].map(|field| number(&header[field]));
     if offset.saturating_add(8 * entries) > bytes {

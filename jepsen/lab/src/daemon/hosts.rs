@@ -161,7 +161,7 @@ impl Hosts {
         let mut rows = Vec::new();
         for host in &state.hosts {
             let agent_up = match (host.power, self.hosts.get(&host.id)) {
-                (Power::On, Some(known)) => known.agent.answers(Duration::from_secs(2)).await,
+                (Power::On, Some(known)) => known.agent.is_responsive(Duration::from_secs(2)).await,
                 _ => false,
             };
             rows.push(json!({
@@ -243,7 +243,7 @@ impl Hosts {
                 continue;
             }
             let open = state.power == Power::On && qmp::frontend_is_open(&socket, "agent").await.unwrap_or(false);
-            if open && host.agent.answers(Duration::from_secs(2)).await {
+            if open && host.agent.is_responsive(Duration::from_secs(2)).await {
                 let text = format!("{id} responds after {:.1} s", start.elapsed().as_secs_f64());
                 let _ = progress.try_send(Reply::Progress { text });
                 return Ok(());

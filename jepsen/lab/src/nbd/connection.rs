@@ -130,7 +130,7 @@ async fn transmission(client: Client, export: Arc<Export>, mut reader: Reader, w
         let (client, export, writer) = (client.clone(), Arc::clone(&export), Arc::clone(&writer));
         while waiters.try_join_next().is_some() {}
         waiters.spawn(async move {
-            export.until_it_answers(client.host).await;
+            export.wait_until_responsive(client.host).await;
             let reply = build_reply(&client, &export, request, &data);
             // If the client has disconnected meanwhile, the connection loop notices too.
             let _ = writer.lock().await.write_all(&reply).await;

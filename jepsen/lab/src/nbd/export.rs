@@ -124,7 +124,7 @@ impl Export {
     }
 
     /// Waits until the disk is not hung for this host.
-    pub async fn until_it_answers(&self, host: HostId) {
+    pub async fn wait_until_responsive(&self, host: HostId) {
         let mut hung = self.hung.subscribe();
         // Cannot fail: the sender lives as long as the export.
         let _ = hung.wait_for(|hosts| !hosts.contains(&host)).await;

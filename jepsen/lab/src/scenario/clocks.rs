@@ -60,7 +60,7 @@ async fn advance_clock(stage: &Stage, host: HostId, days: u32) -> Result<()> {
 
 /// Checks that there is a leader, all hosts are up, a write commits, and no host has an alarm.
 async fn verify_site(stage: &Stage, via: HostId, day: u32) -> Result<()> {
-    stage.hostd_answers(via).await?;
+    stage.wait_for_hostd(via).await?;
     stage.leader(via).await?;
     stage.hosts_are_up().await?;
     stage.quorate(via, &["host", "set", "host1", "--failure-domain", &format!("day{day}")]).await?;

@@ -92,7 +92,7 @@ impl Timers {
         let file = "/etc/quorate/hostd.toml";
         let line = format!("sed -i {} {file} && cp {file} /var/lib/quorate/ && service hostd restart", edits.join(" "));
         stage.sh(host, &line).await?;
-        stage.hostd_answers(host).await
+        stage.wait_for_hostd(host).await
     }
 }
 
@@ -142,7 +142,7 @@ async fn lose_the_leader(stage: &Stage, probe: &Probe, fault: Fault) -> Result<F
         stage.hang_disk(lost, OWN_DISK, false).await?;
     }
     stage.power(lost, PowerAction::On).await?;
-    stage.hostd_answers(lost).await?;
+    stage.wait_for_hostd(lost).await?;
     Ok(Failover { lost, next: next?, took_s: took_ns? as f64 / 1e9 })
 }
 

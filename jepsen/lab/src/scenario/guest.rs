@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::memory::{MOST_BEYOND_RAM_MIB, beyond_ram};
-use super::stage::{ConsoleLine, Finished, Stage};
+use super::memory::{MAX_OVERHEAD_MIB, beyond_ram};
+use super::stage::{CommandOutput, ConsoleLine, Stage};
 use crate::state::HostId;
 
 pub const KERNEL: &str = "/usr/share/quorate/images/guest-vmlinuz";
@@ -108,7 +108,7 @@ impl Guest {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let beyond_mib = beyond_ram(&stage.sh(host, &mine).await?, ram_mib)?.pss_mib();
-            if beyond_mib <= MOST_BEYOND_RAM_MIB || Instant::now() > deadline {
+            if beyond_mib <= MAX_OVERHEAD_MIB || Instant::now() > deadline {
                 stage.record_vmm_overhead(beyond_mib);
                 return Ok(beyond_mib);
             }
@@ -165,7 +165,7 @@ impl Guest {
     /// Runs a shell script in the guest through its agent, and returns its stdout. The script must succeed.
     pub async fn sh(&self, stage: &Stage, via: HostId, script: &str) -> Result<String> {
         let exec = ["guest", "exec", &self.name, "--timeout", "2m", "--", "/bin/sh", "-c", script];
-        let Finished { code, stdout, stderr } = stage.try_quorate_quietly(via, &exec).await?;
+        let CommandOutput { code, stdout, stderr } = stage.try_quorate_quietly(via, &exec).await?;
         ensure!(code == 0, "{script:?} in {} exited with {code}: {stdout}{stderr}", self.name);
         Ok(stdout)
     }

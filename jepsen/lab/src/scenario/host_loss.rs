@@ -197,7 +197,7 @@ async fn lose(stage: &Stage, guests: &[Guest], case: Case) -> Result<f64> {
 /// Waits until all hosts and guests are up.
 async fn settle(stage: &Stage, guests: &[Guest]) -> Result<()> {
     for host in stage.hosts() {
-        stage.hostd_answers(host).await?;
+        stage.wait_for_hostd(host).await?;
     }
     stage.voters_reach(stage.host_count()).await?;
     stage.hosts_are_up().await?;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 
-use super::readme::{self, RESPONSE_TIMEOUT, VM, answers};
+use super::readme::{self, RESPONSE_TIMEOUT, VM, wait_for_shell};
 use super::stage::Stage;
 use super::table::Table;
 use super::{domains, installer, reboot};
@@ -78,7 +78,7 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
     stage.log_step("the guest after its migration, as its host sees it");
     let via = HostId(1);
     let runner = runner(stage, via).await?;
-    answers(stage, runner, 2).await?;
+    wait_for_shell(stage, runner, 2).await?;
     let scope = format!("systemctl show -p Description,MemoryMax,TasksMax 'quorate-vm-*.scope'; {OOM_SCORE}");
     let scope = stage.sh(runner, &scope).await?;
     scope.lines().for_each(|line| println!("  {line}"));
@@ -96,7 +96,7 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
     try_join_all(stage.hosts().map(async |host| {
         let lines = format!("[upgrade]\\ncommand = \"{}\"\\n", upgrade(host));
         stage.sh(host, &format!("printf '{lines}' >>/etc/quorate/hostd.toml && systemctl restart hostd")).await?;
-        stage.hostd_answers(host).await
+        stage.wait_for_hostd(host).await
     }))
     .await?;
     stage.hosts_are_up().await?;
@@ -141,7 +141,7 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
         .await?;
     stage.echo = true;
     table.seconds("leader power-off -> next commit", lost.elapsed().as_secs_f64());
-    answers(stage, runner, 3).await?;
+    wait_for_shell(stage, runner, 3).await?;
     stage.quorate(runner, &["vm", "list"]).await?;
     table.row("the guest", "responds on its console".to_owned(), "keeps running");
 

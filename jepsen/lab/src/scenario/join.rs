@@ -25,7 +25,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
         let settings =
             format!("[raft]\nsnapshot_every_entries = {SNAPSHOT_INTERVAL}\nkeep_behind_snapshot_entries = 5\n");
         stage.sh(host, &format!("(cat /etc/quorate/hostd.toml; printf '{settings}') >/var/lib/quorate/hostd.toml; cp /var/lib/quorate/hostd.toml /etc/quorate/; service hostd restart")).await?;
-        stage.hostd_answers(host).await?;
+        stage.wait_for_hostd(host).await?;
     }
 
     stage.log_step("create two clusters");
@@ -59,7 +59,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("a host of another cluster");
     let good = stage.new_token(FIRST).await?;
     assert_rejected(stage, ELSEWHERE, &["join", &good], "belongs to site elsewhere already").await?;
-    let knocked = knock(stage, ELSEWHERE, FIRST).await?;
+    let knocked = probe_api(stage, ELSEWHERE, FIRST).await?;
     ensure!(knocked.contains("no connection"), "a host of another cluster was accepted: {knocked}");
     let logged = stage.sh(FIRST, "grep 'another cluster' /var/log/hostd.log").await?;
     println!("host1's log | {}", logged.trim());
@@ -69,14 +69,14 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage
         .sh(ELSEWHERE, "service hostd stop; cd /var/lib/quorate && rm -rf identity raft marks; service hostd start")
         .await?;
-    stage.hostd_answers(ELSEWHERE).await?;
+    stage.wait_for_hostd(ELSEWHERE).await?;
     table.seconds_within("join", join(stage, ELSEWHERE, &good).await?, 5.0);
     assert_rejected(stage, OUTSIDER, &["join", &foreign], "not of the site that the token names").await?;
 
     stage.log_step("a removed host with a valid certificate");
     stage.quorate(FIRST, &["host", "maintenance", "host2"]).await?;
     stage.quorate(FIRST, &["host", "remove", "host2"]).await?;
-    let knocked = knock(stage, SECOND, FIRST).await?;
+    let knocked = probe_api(stage, SECOND, FIRST).await?;
     ensure!(knocked.contains("403") && knocked.contains("was removed from this site at seq"), "{knocked}");
     let status = stage
         .until("host2 knows that it was removed", Duration::from_secs(30), async || {
@@ -132,7 +132,7 @@ async fn assert_rejected(stage: &Stage, host: HostId, arguments: &[&str], expect
     Ok(())
 }
 
-pub(super) async fn knock(stage: &Stage, from: HostId, at: HostId) -> Result<String> {
+pub(super) async fn probe_api(stage: &Stage, from: HostId, at: HostId) -> Result<String> {
     let server = format!("{}:7443", at.address());
     let output = stage.sh(from, &format!("lab in-host knock --server {server}")).await?;
     println!("{from} | GET https://{server}/v1/vms, by its certificate: {}", output.trim());

@@ -5,24 +5,24 @@ use anyhow::{Result, ensure};
 
 const SCREEN_KIB: u64 = 16 << 10;
 /// The VMM's maximum memory overhead.
-pub const MOST_BEYOND_RAM_MIB: f64 = 5.0;
+pub const MAX_OVERHEAD_MIB: f64 = 5.0;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct BeyondRam {
+pub struct MemoryOverhead {
     pub pss_kib: u64,
     pub private_kib: u64,
 }
 
-impl BeyondRam {
+impl MemoryOverhead {
     pub fn pss_mib(self) -> f64 {
         self.pss_kib as f64 / 1024.0
     }
 }
 
 /// Computes the overhead from a process's smaps.
-pub fn beyond_ram(smaps: &str, ram_mib: u64) -> Result<BeyondRam> {
+pub fn beyond_ram(smaps: &str, ram_mib: u64) -> Result<MemoryOverhead> {
     let ram_kib = ram_mib << 10;
-    let (mut sum, mut rams, mut is_ram) = (BeyondRam::default(), 0, false);
+    let (mut sum, mut rams, mut is_ram) = (MemoryOverhead::default(), 0, false);
     for line in smaps.lines() {
         let Some((name, kib)) = field(line) else { continue };
         match name {
@@ -72,7 +72,7 @@ VmFlags: rd wr mr mw me ac
 
     #[test]
     fn guest_ram_is_left_out_and_all_else_counts() {
-        assert_eq!(beyond_ram(SMAPS, 192).expect("sums"), BeyondRam { pss_kib: 340, private_kib: 240 });
+        assert_eq!(beyond_ram(SMAPS, 192).expect("sums"), MemoryOverhead { pss_kib: 340, private_kib: 240 });
     }
 
     #[test]

@@ -39,13 +39,14 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let up = guest.start(stage, CLIENT_HOST, HOMES[0]).await?;
     println!("  {} | {}", HOMES[0], up.line);
 
-    let (mut legs, mut seen, mut stops) = (Vec::new(), Seen::default(), 0);
+    let (mut legs, mut seen, mut stops) = (Vec::new(), MigrationObservations::default(), 0);
     while is_more_due(&legs, runs as usize) {
         busy(stage, &guest).await?;
         let (since_ns, before) = (stage.now_ns(), legs.len());
         let end = back_and_forth(stage, &guest, runs as usize, &mut legs).await;
         if let Some(last) = legs[before..].last() {
-            seen = seen.and(Seen::collect(stage, &guest, since_ns..last.at_ns, legs.len() - before).await?);
+            seen = seen
+                .and(MigrationObservations::collect(stage, &guest, since_ns..last.at_ns, legs.len() - before).await?);
         }
         match end {
             Ok(()) => {}
@@ -69,7 +70,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     Ok(())
 }
 
-fn table(legs: &[Leg], throttled: usize, runs: u32, seen: &Seen, stops: u32) -> Table {
+fn table(legs: &[Leg], throttled: usize, runs: u32, seen: &MigrationObservations, stops: u32) -> Table {
     let mut table = Table::default();
     table.row("migrations", legs.len().to_string(), "");
     let mut column = |name: &str, of: fn(&Leg) -> f64| {
@@ -268,7 +269,7 @@ fn seq(line: &str) -> Option<u32> {
 
 /// External observations of consecutive migrations.
 #[derive(Debug, Default, Clone, Copy)]
-struct Seen {
+struct MigrationObservations {
     /// How often the disk's writer changed.
     writer_changes: usize,
     stamps_missing: u64,
@@ -281,9 +282,9 @@ struct Seen {
     unanswered_s: f64,
 }
 
-impl Seen {
-    fn and(self, other: Seen) -> Seen {
-        Seen {
+impl MigrationObservations {
+    fn and(self, other: MigrationObservations) -> MigrationObservations {
+        MigrationObservations {
             writer_changes: self.writer_changes + other.writer_changes,
             stamps_missing: self.stamps_missing.max(other.stamps_missing),
             silent_s: self.silent_s.max(other.silent_s),
@@ -293,7 +294,12 @@ impl Seen {
         }
     }
 
-    async fn collect(stage: &Stage, guest: &Guest, when: Range<u64>, migrations: usize) -> Result<Seen> {
+    async fn collect(
+        stage: &Stage,
+        guest: &Guest,
+        when: Range<u64>,
+        migrations: usize,
+    ) -> Result<MigrationObservations> {
         let mut writes = stage.writes(DISK)?;
         writes.retain(|write| when.contains(&write.t_ns));
         let mut counters: Vec<Counter> = Vec::new();
@@ -301,14 +307,14 @@ impl Seen {
             counters.extend(stage.counters(home, &guest.id, when.start)?);
         }
         counters.retain(|counter| when.contains(&counter.t_ns));
-        let unanswered_s = unanswered(stage, &when).await?;
+        let unanswered_s = longest_ping_outage(stage, &when).await?;
         let (counted, cut) = check_counters(&counters, migrations)?;
-        Ok(Seen { unanswered_s, counted, cut, ..one_writer(writes, migrations)? })
+        Ok(MigrationObservations { unanswered_s, counted, cut, ..one_writer(writes, migrations)? })
     }
 }
 
 /// Checks that the disk's writer changed exactly once per migration.
-fn one_writer(mut writes: Vec<DiskWrite>, migrations: usize) -> Result<Seen> {
+fn one_writer(mut writes: Vec<DiskWrite>, migrations: usize) -> Result<MigrationObservations> {
     writes.sort_by_key(|write| write.t_ns);
     let writer_changes = writes.windows(2).filter(|pair| pair[0].host != pair[1].host).count();
     ensure!(
@@ -319,7 +325,12 @@ fn one_writer(mut writes: Vec<DiskWrite>, migrations: usize) -> Result<Seen> {
     ensure!(stamps.windows(2).all(|pair| pair[0] <= pair[1]), "an older stamp came after a newer one");
     let stamps_missing = stamps.windows(2).map(|pair| pair[1].saturating_sub(pair[0] + 1)).max().unwrap_or_default();
     let gap_ns = writes.windows(2).map(|pair| pair[1].t_ns - pair[0].t_ns).max().unwrap_or_default();
-    Ok(Seen { writer_changes, stamps_missing, silent_s: gap_ns as f64 / 1e9, ..Seen::default() })
+    Ok(MigrationObservations {
+        writer_changes,
+        stamps_missing,
+        silent_s: gap_ns as f64 / 1e9,
+        ..MigrationObservations::default()
+    })
 }
 
 /// Checks for a single boot and for no repeated or missing counter value, except a line split across two hosts by a
@@ -336,7 +347,7 @@ fn check_counters(counters: &[Counter], migrations: usize) -> Result<(usize, usi
 }
 
 /// The longest ping outage in seconds. The ping log is lost if its host was reset.
-async fn unanswered(stage: &Stage, when: &Range<u64>) -> Result<f64> {
+async fn longest_ping_outage(stage: &Stage, when: &Range<u64>) -> Result<f64> {
     let output = stage.sh(CLIENT_HOST, "kill -INT $(pidof ping); cat /tmp/pings; true").await.unwrap_or_default();
     let sent = (when.end - when.start) / 1_000_000 / u64::from(PING_INTERVAL_MS);
     let heard: BTreeSet<u32> = output.lines().filter_map(seq).filter(|seq| u64::from(*seq) <= sent).collect();

@@ -27,7 +27,7 @@ enum Victim {
 
 /// When the victim loses power.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Moment {
+enum FailurePoint {
     /// Right after the migration is in the log.
     Begun,
     /// While memory is copied.
@@ -39,7 +39,8 @@ enum Moment {
 }
 
 const VICTIMS: [Victim; 3] = [Victim::Source, Victim::Target, Victim::Leader];
-const MOMENTS: [Moment; 4] = [Moment::Begun, Moment::Copying, Moment::Sent, Moment::Committed];
+const MOMENTS: [FailurePoint; 4] =
+    [FailurePoint::Begun, FailurePoint::Copying, FailurePoint::Sent, FailurePoint::Committed];
 
 /// The outcome of one run.
 struct Outcome {
@@ -106,7 +107,7 @@ async fn alive(stage: &Stage, lost: Option<HostId>) -> Result<HostId> {
     stage.hosts().find(|host| Some(*host) != lost).context("a lab has hosts")
 }
 
-async fn inject_fault(stage: &Stage, guest: &Guest, victim: Victim, moment: Moment) -> Result<Outcome> {
+async fn inject_fault(stage: &Stage, guest: &Guest, victim: Victim, moment: FailurePoint) -> Result<Outcome> {
     let source = guest.home(stage, HostId(1)).await?;
     let leader = stage.leader(HostId(1)).await?;
     // If the leader is the victim, avoid it as the target.
@@ -131,13 +132,13 @@ async fn inject_fault(stage: &Stage, guest: &Guest, victim: Victim, moment: Mome
         Ok(writes.into_iter().find(|write| write.t_ns > lost_ns))
     };
     let next = stage.until("the guest writes again", RECOVERY_TIMEOUT, writes).await?;
-    stage.hostd_answers(lost).await?;
+    stage.wait_for_hostd(lost).await?;
     let restarted = next.stamp().is_some_and(|(_, now, _)| Some(now) != boot.as_deref());
     Ok(Outcome { silent_s: (next.t_ns - lost_ns) as f64 / 1e9, moved: next.host == target.0, restarted })
 }
 
 /// Waits until the migration reaches `moment` or ends. The exact point of the fault varies between runs.
-async fn wait_for(stage: &Stage, guest: &Guest, via: HostId, moment: Moment, source: HostId, target: HostId) {
+async fn wait_for(stage: &Stage, guest: &Guest, via: HostId, moment: FailurePoint, source: HostId, target: HostId) {
     let begun = Instant::now();
     let sent = "grep -c 'sent the whole guest state' /var/log/hostd.log; true";
     let before = stage.sh(source, sent).await.unwrap_or_default();
@@ -146,10 +147,10 @@ async fn wait_for(stage: &Stage, guest: &Guest, via: HostId, moment: Moment, sou
         let migration = field(&shown, "migration").filter(|migration| !migration.is_null());
         let there = field(&shown, "host_name").and_then(Value::as_str) == Some(&target.to_string());
         let reached = match moment {
-            Moment::Begun => true,
-            Moment::Copying => migration.is_some_and(|migration| !migration["progress"].is_null()),
-            Moment::Sent => stage.sh(source, sent).await.is_ok_and(|now| now != before),
-            Moment::Committed => there,
+            FailurePoint::Begun => true,
+            FailurePoint::Copying => migration.is_some_and(|migration| !migration["progress"].is_null()),
+            FailurePoint::Sent => stage.sh(source, sent).await.is_ok_and(|now| now != before),
+            FailurePoint::Committed => there,
         };
         if reached || there || migration.is_none() && begun.elapsed() > Duration::from_secs(2) {
             return;

@@ -11,7 +11,7 @@ use super::table::Table;
 use crate::control::LinkChange;
 use crate::state::HostId;
 
-const CUT_FOR: Duration = Duration::from_secs(60);
+const PARTITION_DURATION: Duration = Duration::from_secs(60);
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.form_cluster().await?;
@@ -42,7 +42,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     for host in cut {
         stage.link(host, LinkChange::Cut).await?;
     }
-    tokio::time::sleep(CUT_FOR).await;
+    tokio::time::sleep(PARTITION_DURATION).await;
     for host in cut {
         stage.link(host, LinkChange::Heal).await?;
     }

@@ -64,7 +64,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("hostd restarts, one guest stops, and the other gets its memory back");
     stage.sh(HOST, "service hostd restart").await?;
-    stage.hostd_answers(HOST).await?;
+    stage.wait_for_hostd(HOST).await?;
     for guest in &guests[1..] {
         power_off(stage, guest).await?;
     }

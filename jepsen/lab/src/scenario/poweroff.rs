@@ -36,7 +36,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
         let seq = one_digest(stage).await?;
         let took = (stage.now_ns() - on_ns) as f64 / 1e9;
         let via = HostId(1 + (run % u32::from(stage.host_count() as u8)) as u8);
-        cursor = all_are_there(stage, via, &commits, cursor).await?;
+        cursor = verify_commits(stage, via, &commits, cursor).await?;
         println!(
             "  run {run:2}: {} acknowledged, all there; one digest at {seq} {took:.1} s after power on",
             commits.len()
@@ -88,7 +88,7 @@ async fn one_digest(stage: &Stage) -> Result<u64> {
 }
 
 /// Every commit is in the stream of this host at its seq. Returns the cursor behind what was read.
-async fn all_are_there(
+async fn verify_commits(
     stage: &Stage,
     host: HostId,
     commits: &[Commit],

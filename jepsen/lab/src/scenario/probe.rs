@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use hostd_api::IDEMPOTENCY_KEY_HEADER;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use reqwest::Certificate;
 use serde_json::json;
 use uuid::Uuid;
@@ -64,7 +64,7 @@ pub async fn run(options: ProbeOptions) -> Result<()> {
                     .header(IDEMPOTENCY_KEY_HEADER, Uuid::new_v4().to_string())
                     .json(&json!({"spec": {"cmdline": wrote}}));
                 if let Some(response) = attempt.send().await.ok().filter(|response| response.status().is_success())
-                    && let Ok(WriteAnswer { seq, .. }) = response.json().await
+                    && let Ok(WriteResponse { seq, .. }) = response.json().await
                 {
                     println!("{} {seq} {wrote}", clock::now_ns());
                 }

@@ -35,7 +35,7 @@ pub async fn run_while(stage: &Stage, section: &str, settings: &str, is_wanted: 
         let hosts: Vec<HostId> = line.host.map_or_else(|| stage.hosts().collect(), |host| vec![host]);
         if line.command.contains(" vm console ") {
             println!("{}# {}", hosts[0], line.command);
-            answers(stage, hosts[0], 1).await?;
+            wait_for_shell(stage, hosts[0], 1).await?;
             continue;
         }
         let file = line.command.strip_prefix("editor ").filter(|_| !settings.is_empty());
@@ -54,7 +54,7 @@ pub async fn run_while(stage: &Stage, section: &str, settings: &str, is_wanted: 
 }
 
 /// Waits until a shell on the guest's console evaluates an expression.
-pub async fn answers(stage: &Stage, via: HostId, number: u32) -> Result<()> {
+pub async fn wait_for_shell(stage: &Stage, via: HostId, number: u32) -> Result<()> {
     let command_line = format!("echo 'echo sum-{number}-$((6*7))' | timeout 20 quorate vm console {VM} --for 5s");
     let sum = format!("sum-{number}-42");
     stage

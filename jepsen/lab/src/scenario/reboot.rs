@@ -24,18 +24,18 @@ const REBOOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What a guest is expected to do when its host shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum ExpectedOutcome {
     Migrates,
     StartsElsewhere,
     StartsHereAgain,
 }
 
-const GUESTS: [(&str, Fate); 5] = [
-    ("move1", Fate::Migrates),
-    ("move2", Fate::Migrates),
-    ("move3", Fate::Migrates),
-    ("stay1", Fate::StartsElsewhere),
-    ("local1", Fate::StartsHereAgain),
+const GUESTS: [(&str, ExpectedOutcome); 5] = [
+    ("move1", ExpectedOutcome::Migrates),
+    ("move2", ExpectedOutcome::Migrates),
+    ("move3", ExpectedOutcome::Migrates),
+    ("stay1", ExpectedOutcome::StartsElsewhere),
+    ("local1", ExpectedOutcome::StartsHereAgain),
 ];
 
 pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, table: &mut Table) -> Result<()> {
@@ -47,10 +47,10 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, tab
     }
     stage.sh(host, &format!("cp {INITRD} {OWN_INITRD}")).await?;
     for (name, fate) in GUESTS {
-        let initrd = if fate == Fate::StartsHereAgain { OWN_INITRD } else { INITRD };
+        let initrd = if fate == ExpectedOutcome::StartsHereAgain { OWN_INITRD } else { INITRD };
         let mut words = vec!["vm", "create", name, "--vcpus", "1", "--memory", "128MiB", "--kernel", KERNEL];
         words.extend(["--initrd", initrd, "--cmdline", "console=ttyS0 quiet", "--no-nics"]);
-        if fate == Fate::StartsElsewhere {
+        if fate == ExpectedOutcome::StartsElsewhere {
             words.extend(["--migrate-automatically", "false"]);
         }
         stage.quorate(via, &words).await?;
@@ -79,8 +79,11 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, tab
         let home = home(stage, via, name).await?;
         let migrated = after == before[name];
         println!("  {name}: {}, on {home}", if migrated { "migrated" } else { "shut down and started again" });
-        ensure!(migrated == (fate == Fate::Migrates), "{name}: expected {fate:?}");
-        ensure!((home == host) == (fate == Fate::StartsHereAgain), "{name}: expected {fate:?}, but it is on {home}");
+        ensure!(migrated == (fate == ExpectedOutcome::Migrates), "{name}: expected {fate:?}");
+        ensure!(
+            (home == host) == (fate == ExpectedOutcome::StartsHereAgain),
+            "{name}: expected {fate:?}, but it is on {home}"
+        );
     }
     let ended: Vec<String> = ends(stage, via).await?.into_iter().skip(earlier_exits).collect();
     let shut_down = ended.iter().filter(|reason| *reason == "guest_powered_off").count();

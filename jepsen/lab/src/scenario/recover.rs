@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::guest::{Guest, GuestSpec, field};
-use super::join::knock;
+use super::join::probe_api;
 use super::stage::Stage;
 use super::table::Table;
 use crate::control::PowerAction;
@@ -56,7 +56,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     );
     stage.quorate(SURVIVOR, &RECOVER_ARGS).await?;
     stage.sh(SURVIVOR, "service hostd start").await?;
-    stage.hostd_answers(SURVIVOR).await?;
+    stage.wait_for_hostd(SURVIVOR).await?;
     let since_ns = stage.now_ns();
     guest.reaches(stage, SURVIVOR, "Up", TIMEOUT).await?;
     stage.wait_for_console(SURVIVOR, "counter", since_ns, TIMEOUT).await?;
@@ -75,8 +75,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("a lost host returns with its old state and is rejected");
     let back_ns = stage.now_ns();
     stage.power(LOST[0], PowerAction::On).await?;
-    stage.hostd_answers(LOST[0]).await?;
-    let knocked = knock(stage, LOST[0], SURVIVOR).await?;
+    stage.wait_for_hostd(LOST[0]).await?;
+    let knocked = probe_api(stage, LOST[0], SURVIVOR).await?;
     ensure!(knocked.contains("no connection"), "a host of the old generation was accepted: {knocked}");
     let logged = stage.sh(SURVIVOR, "grep -m1 'another cluster' /var/log/hostd.log").await?;
     println!("{SURVIVOR}'s log | {}", logged.trim());
@@ -87,11 +87,11 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("wipe both hosts and join them again");
     stage.power(LOST[1], PowerAction::On).await?;
     for host in LOST {
-        stage.hostd_answers(host).await?;
+        stage.wait_for_hostd(host).await?;
         stage
             .sh(host, "service hostd stop; cd /var/lib/quorate && rm -rf identity raft marks; service hostd start")
             .await?;
-        stage.hostd_answers(host).await?;
+        stage.wait_for_hostd(host).await?;
         let token = stage.new_token(SURVIVOR).await?;
         stage.quorate(host, &["join", &token]).await?;
     }

@@ -118,7 +118,7 @@ async fn under_a_guest(
             Ok((hostd_pid(stage, runner).await? != before).then_some(()))
         })
         .await?;
-    stage.hostd_answers(runner).await?;
+    stage.wait_for_hostd(runner).await?;
     guest.reaches(stage, runner, "Up", Duration::from_secs(60)).await?;
     // Long enough for an unrenewed lease to expire.
     tokio::time::sleep(Duration::from_secs(16)).await;

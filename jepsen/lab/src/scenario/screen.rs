@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::guest::{BOOT_LIMIT, Guest};
-use super::memory::MOST_BEYOND_RAM_MIB;
+use super::memory::MAX_OVERHEAD_MIB;
 use super::stage::Stage;
 use super::table::{Table, spread};
 use super::uefi;
@@ -95,7 +95,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
         stage.until("the variable that was typed is in its file", TIMEOUT, written).await?;
     }
     let mut table = Table::default();
-    let promise = format!("{MOST_BEYOND_RAM_MIB} MiB");
+    let promise = format!("{MAX_OVERHEAD_MIB} MiB");
     table.row("memory overhead with a VNC client", format!("{beyond_mib:.2} MiB"), &promise);
     table.row("migrations with an open VNC session", runs.to_string(), "");
     table.row("tiles received", viewer.tiles.to_string(), "");

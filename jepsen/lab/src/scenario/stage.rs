@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::ScenarioOptions;
 use super::guest::Guest;
-use super::memory::MOST_BEYOND_RAM_MIB;
+use super::memory::MAX_OVERHEAD_MIB;
 use crate::control::{self, LinkChange, PowerAction, Request};
 use crate::image::run;
 use crate::paths::LabDir;
@@ -39,7 +39,7 @@ const BOOT_TRIES: u32 = 3;
 const EMULATOR_FAILURE_MARKERS: [&str; 2] = ["Kernel panic", "soft lockup"];
 
 /// What a program in a host printed, and its exit code.
-pub struct Finished {
+pub struct CommandOutput {
     pub code: i64,
     pub stdout: String,
     pub stderr: String,
@@ -110,8 +110,8 @@ impl Stage {
             }
         }
         let Some(most) = self.beyond_ram_mib.get() else { return Ok(()) };
-        println!("\nlargest VMM memory overhead: {most:.2} MiB, limit {MOST_BEYOND_RAM_MIB} MiB");
-        ensure!(most <= MOST_BEYOND_RAM_MIB, "a vmm has {most:.2} MiB beyond guest RAM");
+        println!("\nlargest VMM memory overhead: {most:.2} MiB, limit {MAX_OVERHEAD_MIB} MiB");
+        ensure!(most <= MAX_OVERHEAD_MIB, "a vmm has {most:.2} MiB beyond guest RAM");
         Ok(())
     }
 
@@ -243,7 +243,7 @@ impl Stage {
                 if panicked && before.is_some_and(|before| before.get(&host) != Some(&boot)) {
                     revived = true;
                     println!("  {host} panicked in the emulator and rebooted");
-                    self.hostd_answers(host).await?;
+                    self.wait_for_hostd(host).await?;
                 }
                 continue;
             }
@@ -251,7 +251,7 @@ impl Stage {
             println!("  the emulator hung {host}; power-cycling it");
             self.power(host, PowerAction::Off).await?;
             self.power(host, PowerAction::On).await?;
-            self.hostd_answers(host).await?;
+            self.wait_for_hostd(host).await?;
         }
         Ok(revived)
     }
@@ -274,11 +274,11 @@ impl Stage {
     }
 
     /// Runs a program in a host.
-    pub async fn run(&self, host: HostId, argv: &[&str]) -> Result<Finished> {
+    pub async fn run(&self, host: HostId, argv: &[&str]) -> Result<CommandOutput> {
         self.run_within(host, argv, COMMAND_TIMEOUT_S).await
     }
 
-    pub async fn run_within(&self, host: HostId, argv: &[&str], timeout_s: u64) -> Result<Finished> {
+    pub async fn run_within(&self, host: HostId, argv: &[&str], timeout_s: u64) -> Result<CommandOutput> {
         let argv: Vec<String> = argv.iter().map(|word| (*word).to_owned()).collect();
         let what = argv.join(" ");
         let response = self.send(Request::Exec { host, argv, input: String::new(), timeout_s }).await;
@@ -287,7 +287,7 @@ impl Stage {
             let bytes = BASE64.decode(response[field].as_str().unwrap_or_default())?;
             Ok(String::from_utf8_lossy(&bytes).into_owned())
         };
-        Ok(Finished {
+        Ok(CommandOutput {
             code: response["exit_code"].as_i64().context("no exit code")?,
             stdout: text("stdout")?,
             stderr: text("stderr")?,
@@ -304,7 +304,7 @@ impl Stage {
     }
 
     /// Runs `quorate` on a host and prints the command and its output. The command may fail.
-    pub async fn try_quorate(&self, host: HostId, arguments: &[&str]) -> Result<Finished> {
+    pub async fn try_quorate(&self, host: HostId, arguments: &[&str]) -> Result<CommandOutput> {
         let done = self.try_quorate_quietly(host, arguments).await?;
         if self.echo {
             println!("{host}# quorate {}", shell_words(arguments));
@@ -314,7 +314,7 @@ impl Stage {
     }
 
     /// Like [`Self::try_quorate`], without printing.
-    pub async fn try_quorate_quietly(&self, host: HostId, arguments: &[&str]) -> Result<Finished> {
+    pub async fn try_quorate_quietly(&self, host: HostId, arguments: &[&str]) -> Result<CommandOutput> {
         let argv: Vec<&str> = std::iter::once("/usr/bin/quorate").chain(arguments.iter().copied()).collect();
         self.run(host, &argv).await
     }
@@ -371,7 +371,7 @@ impl Stage {
     }
 
     /// Waits until hostd responds on this host.
-    pub async fn hostd_answers(&self, host: HostId) -> Result<()> {
+    pub async fn wait_for_hostd(&self, host: HostId) -> Result<()> {
         let what = format!("hostd on {host} responds");
         self.until(&what, Duration::from_secs(60), async || self.query(host, &["status"]).await.map(Some)).await?;
         Ok(())
@@ -404,7 +404,7 @@ impl Stage {
     /// Forms the cluster: `init` on the first host, one token and one `join` for each other. Seconds each join took.
     pub async fn form_cluster(&self) -> Result<Vec<f64>> {
         for host in self.hosts() {
-            self.hostd_answers(host).await?;
+            self.wait_for_hostd(host).await?;
         }
         if self.is_formed.replace(true) {
             return Ok(Vec::new());

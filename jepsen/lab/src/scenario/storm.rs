@@ -13,7 +13,7 @@ use crate::control::{LinkChange, PowerAction};
 use crate::state::HostId;
 
 /// Twice as long as a host that is lost alone keeps its guests.
-const QUIET_FOR: Duration = Duration::from_secs(60);
+const QUIET_DURATION: Duration = Duration::from_secs(60);
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
@@ -43,7 +43,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     }
     let placed_s = placed_elsewhere(stage, via, moved, switched).await?;
     table.seconds_within("fence device: its guest is started elsewhere after", placed_s, 40.0);
-    tokio::time::sleep(QUIET_FOR.saturating_sub(cut.elapsed())).await;
+    tokio::time::sleep(QUIET_DURATION.saturating_sub(cut.elapsed())).await;
     ensure!(kept.epoch(stage, via).await? == epoch, "{} has another permit", kept.name);
     stage.quorate(via, &["host", "show", &waits.to_string()]).await?;
     let status = stage.quorate(via, &["status"]).await?;
@@ -69,7 +69,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("fencing is disarmed, and a host loses its power");
     stage.quorate(via, &["fencing", "disarm"]).await?;
     stage.power(waits, PowerAction::Off).await?;
-    tokio::time::sleep(QUIET_FOR).await;
+    tokio::time::sleep(QUIET_DURATION).await;
     ensure!(kept.epoch(stage, via).await? == epoch, "{} has another permit", kept.name);
     let status = stage.quorate(via, &["status"]).await?;
     ensure!(status.contains("quorate fencing arm"), "`quorate status` does not suggest arming fencing");

@@ -45,7 +45,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("its host loses its power and comes back");
     stage.power(HOME, PowerAction::Off).await?;
     stage.power(HOME, PowerAction::On).await?;
-    stage.hostd_answers(HOME).await?;
+    stage.wait_for_hostd(HOME).await?;
     stage.voters_reach(stage.host_count()).await?;
     stage.hosts_are_up().await?;
     ensure!(guest.status(stage, CLIENT_HOST).await? == "Suspended", "the VM is no longer suspended");

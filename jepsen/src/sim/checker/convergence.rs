@@ -11,13 +11,13 @@ use statemachine::{HostId, Seq};
 
 use super::Checker;
 use super::log::{READ_BATCHES, READ_BYTES};
-use crate::sim::coverage::Met;
+use crate::sim::coverage::CoveragePoint;
 use crate::sim::hardware::{Vmm, VmmState};
 use crate::sim::host::{Host, SimNode};
 
 impl Checker {
     /// Checks L1 and the end-of-run invariants. Returns the reason while the site has not converged.
-    pub fn at_rest(&mut self, hosts: &BTreeMap<HostId, Host>) -> Result<(), String> {
+    pub fn check_converged(&mut self, hosts: &BTreeMap<HostId, Host>) -> Result<(), String> {
         let mut folds = Vec::new();
         for host in hosts.values() {
             let Some(hostd) = host.hostd() else { return Err(format!("host {} has not started", host.id)) };
@@ -44,6 +44,12 @@ impl Checker {
         Ok(())
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `check_converged`")]
+    pub fn at_rest(&mut self, hosts: &BTreeMap<HostId, Host>) -> Result<(), String> {
+        self.check_converged(hosts)
+    }
+
     /// E1: whatever a host was away for, purged or not, its stream from the oldest event to the head is the log, byte for byte.
     fn serves_all(&mut self, host: HostId, node: &SimNode) {
         let trimmed_upto = self.fold.state.site.as_ref().map_or(Seq(0), |site| site.trimmed_upto);
@@ -52,7 +58,7 @@ impl Checker {
             return self
                 .violate("E1", format!("host {host} serves nothing up to {after}, and {trimmed_upto} is trimmed"));
         }
-        self.coverage.add(Met::TrimmedStreams, u64::from(after > Seq(0)));
+        self.coverage.add(CoveragePoint::TrimmedStreams, u64::from(after > Seq(0)));
         while after < self.fold.head.seq {
             let read = node.events().read(after, READ_BATCHES, READ_BYTES).now_or_never();
             let Some(Ok(batches)) = read else {

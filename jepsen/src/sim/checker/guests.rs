@@ -6,8 +6,8 @@ use statemachine::state::ReleaseClass;
 use std::collections::BTreeMap;
 
 use super::Checker;
-use crate::sim::coverage::Met;
-use crate::sim::hardware::Sight;
+use crate::sim::coverage::CoveragePoint;
+use crate::sim::hardware::GuestEvent;
 use crate::sim::host::{Host, LEASE};
 
 /// One step of the simulation, and the resolution of tokio's timers.
@@ -19,22 +19,22 @@ impl Checker {
         let sights = std::mem::take(&mut host.hardware.machine().sights);
         for sight in sights {
             match sight {
-                Sight::Launched { vm, epoch } => self.launched(host, vm, epoch),
-                Sight::Arrived { vm, epoch } => {
-                    self.coverage.add(Met::Migrations, 1);
+                GuestEvent::Launched { vm, epoch } => self.launched(host, vm, epoch),
+                GuestEvent::Arrived { vm, epoch } => {
+                    self.coverage.add(CoveragePoint::Migrations, 1);
                     self.launched(host, vm, epoch);
                 }
-                Sight::Woke { vm, epoch, suspension } => {
-                    self.coverage.add(Met::Wakings, 1);
+                GuestEvent::Woke { vm, epoch, suspension } => {
+                    self.coverage.add(CoveragePoint::Wakings, 1);
                     self.launched(host, vm, epoch);
                     if !self.woken.insert((vm, suspension)) {
                         self.violate("R1", format!("vm {vm} resumed twice from the file of suspension {suspension}"));
                     }
                 }
-                Sight::WentOn { .. } => self.coverage.add(Met::MigrationsUndone, 1),
-                Sight::Lapsed { .. } => self.coverage.add(Met::LapsedLeases, 1),
-                Sight::Resumed { .. } => self.coverage.add(Met::ResumedLeases, 1),
-                Sight::Ended { .. } => {}
+                GuestEvent::WentOn { .. } => self.coverage.add(CoveragePoint::MigrationsUndone, 1),
+                GuestEvent::Lapsed { .. } => self.coverage.add(CoveragePoint::LapsedLeases, 1),
+                GuestEvent::Resumed { .. } => self.coverage.add(CoveragePoint::ResumedLeases, 1),
+                GuestEvent::Ended { .. } => {}
             }
         }
         if !host.runs() {
@@ -55,7 +55,7 @@ impl Checker {
     }
 
     fn launched(&mut self, host: &Host, vm: VmId, epoch: Epoch) {
-        self.coverage.add(Met::GuestStarts, 1);
+        self.coverage.add(CoveragePoint::GuestStarts, 1);
         if !self.launched.insert((vm, epoch)) {
             self.violate("R1", format!("epoch {epoch} of vm {vm} was started twice, now on host {}", host.id));
         }

@@ -8,7 +8,7 @@ use statemachine::state::Liveness;
 use statemachine::{Event, Fold, HostId, invariants};
 
 use super::{Checker, HostObservation, LogPoint};
-use crate::sim::coverage::Met;
+use crate::sim::coverage::CoveragePoint;
 use crate::sim::host::{Host, SimNode};
 
 /// Batches taken from a host at a time.
@@ -103,13 +103,13 @@ impl Checker {
             } else if seen.unreachable_since_ms.is_none() {
                 seen.unreachable_since_ms = Some(now_ms);
                 seen.unreachable.push((seq, None));
-                self.coverage.add(Met::HostsLost, 1);
+                self.coverage.add(CoveragePoint::HostsLost, 1);
             }
         }
         let removed = before.removed_hosts.iter().count() < self.fold.state.removed_hosts.iter().count();
-        self.coverage.add(Met::HostsRemoved, u64::from(removed));
+        self.coverage.add(CoveragePoint::HostsRemoved, u64::from(removed));
         let fenced = batch.events.iter().filter(|event| matches!(event, Event::HostFenced(_))).count();
-        self.coverage.add(Met::HostsFenced, fenced as u64);
+        self.coverage.add(CoveragePoint::HostsFenced, fenced as u64);
     }
 
     /// E2: equal seq, equal chain, equal digest.
@@ -134,7 +134,8 @@ impl Checker {
         if session != seen.session {
             let same_term = seen.session != 0 && seen.session_term == term;
             (seen.session, seen.session_term) = (session, term);
-            self.coverage.add(if same_term { Met::RefusedProposals } else { Met::LeaderChanges }, 1);
+            self.coverage
+                .add(if same_term { CoveragePoint::RefusedProposals } else { CoveragePoint::LeaderChanges }, 1);
         }
         if !ready {
             return;
@@ -153,20 +154,20 @@ impl Checker {
         let Some(seen) = self.seen.get_mut(&host) else { return };
         let installs = metrics.disk.snapshots_installed;
         let superseded = metrics.disk.batches_superseded;
-        self.coverage.add(Met::SnapshotInstalls, installs.saturating_sub(seen.installs));
-        self.coverage.add(Met::SupersededBatches, superseded.saturating_sub(seen.superseded));
-        self.coverage.add(Met::Purges, u64::from(metrics.purged_index > seen.purged));
+        self.coverage.add(CoveragePoint::SnapshotInstalls, installs.saturating_sub(seen.installs));
+        self.coverage.add(CoveragePoint::SupersededBatches, superseded.saturating_sub(seen.superseded));
+        self.coverage.add(CoveragePoint::Purges, u64::from(metrics.purged_index > seen.purged));
         (seen.installs, seen.superseded, seen.purged) = (installs, superseded, metrics.purged_index);
         let pulled = metrics.disk.batches_pulled;
-        self.coverage.add(Met::PulledBatches, pulled.saturating_sub(seen.pulled));
+        self.coverage.add(CoveragePoint::PulledBatches, pulled.saturating_sub(seen.pulled));
         let taken_in = pulled > 0 && metrics.applied_index > 0;
-        self.coverage.add(Met::PullersTakenIn, u64::from(taken_in && !seen.was_taken_in));
+        self.coverage.add(CoveragePoint::PullersTakenIn, u64::from(taken_in && !seen.was_taken_in));
         (seen.pulled, seen.was_taken_in) = (pulled, taken_in);
         if metrics.is_leader {
             let voters = node.status().voters;
             if voters != self.members {
                 self.members = voters;
-                self.coverage.add(Met::MembershipChanges, 1);
+                self.coverage.add(CoveragePoint::MembershipChanges, 1);
             }
         }
     }

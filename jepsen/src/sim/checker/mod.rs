@@ -150,8 +150,14 @@ impl Checker {
         self.violate("panic", message.to_owned());
     }
 
-    pub fn never_came(&mut self, what: &str) {
+    pub fn report_timeout(&mut self, what: &str) {
         self.violate("L1", format!("timed out: {what}"));
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `report_timeout`")]
+    pub fn never_came(&mut self, what: &str) {
+        self.report_timeout(what)
     }
 
     /// A host that was removed before it ever ran stays away.

@@ -6,12 +6,12 @@ use statemachine::rejection::Rejection;
 use statemachine::{Fold, HostId, Seq};
 
 use super::Checker;
-use crate::sim::coverage::Met;
+use crate::sim::coverage::CoveragePoint;
 
 impl Checker {
     /// An acknowledged command must be in the log (D1).
     pub fn acknowledged(&mut self, key: &str, seq: Seq) {
-        self.coverage.add(Met::AcceptedCommands, 1);
+        self.coverage.add(CoveragePoint::AcceptedCommands, 1);
         if seq <= self.fold.head.seq {
             self.proven(seq, key);
         } else if let Some(other) = self.unproven.insert(seq, key.to_owned())
@@ -29,14 +29,20 @@ impl Checker {
     }
 
     /// A successful response must be based on a state that is no older than the request.
-    pub fn answered(&mut self, key: &str, sent_seq: Seq, seq: Seq) {
+    pub fn check_response(&mut self, key: &str, sent_seq: Seq, seq: Seq) {
         if seq < sent_seq {
             self.violate("D1", format!("{key} succeeded as of {seq}, but was sent when the log was at {sent_seq}"));
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `check_response`")]
+    pub fn answered(&mut self, key: &str, sent_seq: Seq, seq: Seq) {
+        self.check_response(key, sent_seq, seq)
+    }
+
     /// A rejection must be valid for some committed state since the request was sent.
-    pub fn refused(&mut self, request: &Request, sent_seq: Seq, why: &Rejection) {
+    pub fn check_rejection(&mut self, request: &Request, sent_seq: Seq, why: &Rejection) {
         let reaches_back = self.recent.front().is_some_and(|oldest| oldest.head.seq <= sent_seq);
         // The log does not record which voters responded to the leader's probe.
         let protects_quorum = why.to_string().contains("the site would have no quorum");
@@ -52,6 +58,12 @@ impl Checker {
                 format!("{key} was rejected for a reason that never held since it was sent at {sent_seq}: {why}");
             self.violate("D1", what);
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `check_rejection`")]
+    pub fn refused(&mut self, request: &Request, sent_seq: Seq, why: &Rejection) {
+        self.check_rejection(request, sent_seq, why)
     }
 
     /// A linearizable read that began after these acknowledgements must see them.

@@ -2,7 +2,7 @@
 //! prediction with the simulated processes. The checker watches the usual invariants throughout.
 
 use statemachine::command::{Command, HostChange, VmChange};
-use statemachine::state::{Administrative, FenceDevice, RunStrategy, VmSpec};
+use statemachine::state::{AdministrativeState, FenceDevice, RunStrategy, VmSpec};
 use statemachine::{HostId, VmId, fencing};
 
 use super::World;
@@ -185,7 +185,7 @@ impl World {
         while self.now_ms < end_ms && !self.broke() {
             self.step();
             let known = &self.checker.fold.state.hosts;
-            let is_active = |id| known.get(&id).is_some_and(|host| host.administrative == Administrative::Active);
+            let is_active = |id| known.get(&id).is_some_and(|host| host.administrative == AdministrativeState::Active);
             if let Some(host) =
                 self.hosts.values().find(|host| host.id != victim && !host.is_powered && is_active(host.id))
             {

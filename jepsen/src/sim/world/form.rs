@@ -12,8 +12,8 @@ use super::World;
 use crate::sim::clock::SimulatedClock;
 use crate::sim::equipment::Equipment;
 use crate::sim::host::{Host, address, boot_id, facts};
-use crate::sim::power::Mood;
-use crate::sim::random::Dice;
+use crate::sim::power::FenceDeviceBehavior;
+use crate::sim::random::SimRng;
 
 /// Timeout of each setup step.
 const FORMED_MS: u64 = 60_000;
@@ -101,9 +101,9 @@ impl World {
         if self.seed % 4 != 2 {
             return;
         }
-        let mut dice = Dice::new(self.seed);
+        let mut dice = SimRng::new(self.seed);
         for host in self.hosts.keys().copied().collect::<Vec<_>>() {
-            self.devices.is(host, *dice.pick(&Mood::ALL).unwrap_or(&Mood::Obeys));
+            self.devices.is(host, *dice.pick(&FenceDeviceBehavior::ALL).unwrap_or(&FenceDeviceBehavior::Obeys));
             let (name, agent) = ("bmc".to_owned(), "fence_lab".to_owned());
             let device = FenceDevice { name, agent, options: [].into(), secrets: [].into(), order: 1 };
             self.clients.submit(Command::FenceDeviceSet { host, device: Box::new(device) }, self.now_ms);
@@ -115,7 +115,7 @@ impl World {
         let deadline_ms = self.now_ms + FORMED_MS;
         while !self.broke() && !holds(self) {
             if self.now_ms > deadline_ms {
-                self.checker.never_came(what);
+                self.checker.report_timeout(what);
                 return;
             }
             self.step();

@@ -5,8 +5,8 @@ use statemachine::command::Command;
 use statemachine::state::PowerAction;
 
 use super::World;
-use crate::sim::coverage::Met;
-use crate::sim::faults::{Fault, Gone};
+use crate::sim::coverage::CoveragePoint;
+use crate::sim::faults::{Fault, OutageKind};
 use crate::sim::host::Host;
 use crate::sim::network::Network;
 
@@ -47,7 +47,7 @@ impl World {
                     }
                 }),
                 End::KillHostd { host, for_ms } => self.kill_hostd(host, for_ms),
-                End::Resume(id) => self.on_host(id, |host, _| host.go_on()),
+                End::Resume(id) => self.on_host(id, |host, _| host.resume()),
                 End::DiskResumes(id) => self.on_host(id, |host, _| host.hardware.disk.hang(false)),
                 End::Heal(links) => links.into_iter().for_each(|(from, to)| self.network.heal(from, to)),
                 End::Fast(id) => self.network.slow(id, 0),
@@ -103,7 +103,7 @@ impl World {
             }
             Fault::Stop { host, for_ms } => {
                 let Some(id) = self.nth(host) else { return };
-                self.checker.coverage.add(Met::Pauses, 1);
+                self.checker.coverage.add(CoveragePoint::Pauses, 1);
                 self.on_host(id, |host, _| host.stop());
                 self.after(for_ms, End::Resume(id));
             }
@@ -153,10 +153,10 @@ impl World {
                 }
             }
             Fault::Gone { host, how, for_ms } => self.inject(&match how {
-                Gone::CutOff => Fault::Isolate { host, for_ms },
-                Gone::Stopped => Fault::Stop { host, for_ms },
-                Gone::PoweredOff => Fault::PowerCut { host, for_ms, seed: for_ms },
-                Gone::WithoutHostd => Fault::KillHostd { host, for_ms },
+                OutageKind::CutOff => Fault::Isolate { host, for_ms },
+                OutageKind::Stopped => Fault::Stop { host, for_ms },
+                OutageKind::PoweredOff => Fault::PowerCut { host, for_ms, seed: for_ms },
+                OutageKind::WithoutHostd => Fault::KillHostd { host, for_ms },
             }),
             Fault::DiskFails { host, after_changes } => {
                 let Some(id) = self.nth(host) else { return };
@@ -168,7 +168,7 @@ impl World {
             Fault::DiskHangs { host, for_ms } => {
                 let Some(id) = self.nth(host) else { return };
                 let runs = self.hosts.get(&id).is_some_and(Host::runs);
-                self.checker.coverage.add(Met::DiskHangs, u64::from(runs));
+                self.checker.coverage.add(CoveragePoint::DiskHangs, u64::from(runs));
                 let excused_until_ms = self.now_ms + for_ms + AFTER_HANG_MS;
                 self.on_host(id, |host, _| {
                     host.excused_until_ms = excused_until_ms;
@@ -184,16 +184,16 @@ impl World {
     }
 
     fn kill_hostd(&mut self, id: HostId, for_ms: u64) {
-        self.checker.coverage.add(Met::HostdKills, 1);
+        self.checker.coverage.add(CoveragePoint::HostdKills, 1);
         self.on_host(id, |host, network| host.kill(network));
         self.after(for_ms, End::StartHostd(id));
     }
 
     pub(super) fn cut_power(&mut self, id: HostId, for_ms: u64, seed: u64) {
-        self.checker.coverage.add(Met::PowerCuts, 1);
+        self.checker.coverage.add(CoveragePoint::PowerCuts, 1);
         let mut lost = 0;
         self.on_host(id, |host, network| lost = host.cut_power(network, seed));
-        self.checker.coverage.add(Met::UnsyncedWritesLost, lost);
+        self.checker.coverage.add(CoveragePoint::UnsyncedWritesLost, lost);
         self.after(for_ms, End::PowerOn(id));
     }
 
@@ -203,7 +203,7 @@ impl World {
             self.trace.note(self.now_ms, format_args!("host {id} is switched {action:?}"));
             match action {
                 PowerAction::Off if self.hosts.get(&id).is_some_and(|host| host.is_powered) => {
-                    self.checker.coverage.add(Met::SwitchedOff, 1);
+                    self.checker.coverage.add(CoveragePoint::SwitchedOff, 1);
                     self.cut_power(id, FOUND_OFF_MS, self.now_ms);
                 }
                 PowerAction::Off => {}
@@ -213,7 +213,7 @@ impl World {
     }
 
     fn cut_links(&mut self, for_ms: u64, is_cut: impl Fn(HostId, HostId) -> bool) {
-        self.checker.coverage.add(Met::Partitions, 1);
+        self.checker.coverage.add(CoveragePoint::Partitions, 1);
         let ids: Vec<HostId> = self.hosts.keys().copied().collect();
         let pairs = ids.iter().flat_map(|from| ids.iter().map(|to| (*from, *to)));
         let links: Vec<_> = pairs.filter(|(from, to)| from != to && is_cut(*from, *to)).collect();

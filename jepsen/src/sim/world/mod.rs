@@ -15,14 +15,14 @@ use self::form::secret_hash;
 use self::inject::End;
 use crate::sim::checker::Checker;
 use crate::sim::clients::Clients;
-use crate::sim::coverage::Met;
+use crate::sim::coverage::CoveragePoint;
 use crate::sim::equipment::Equipment;
-use crate::sim::faults::{self, Planned};
+use crate::sim::faults::{self, PlannedFault};
 use crate::sim::host::Host;
 use crate::sim::migration_links::MigrationLinks;
 use crate::sim::network::Network;
 use crate::sim::power::FenceDevices;
-use crate::sim::random::{Dice, seed_product};
+use crate::sim::random::{SimRng, seed_product};
 use crate::sim::trace::Trace;
 use crate::sim::{Options, Outcome, STEP_MS, panics};
 
@@ -48,9 +48,9 @@ pub struct World {
     devices: FenceDevices,
     checker: Checker,
     clients: Clients,
-    dice: Dice,
+    dice: SimRng,
     trace: Trace,
-    faults: Option<Vec<Planned>>,
+    faults: Option<Vec<PlannedFault>>,
     ends: Vec<(u64, End)>,
     joins: u64,
     /// Candidate numbers of pending joins.
@@ -81,7 +81,7 @@ impl World {
             devices: FenceDevices::default(),
             checker: Checker::default(),
             clients: Clients::default(),
-            dice: Dice::new(seed),
+            dice: SimRng::new(seed),
             trace,
             faults: options.faults.clone(),
             ends: Vec::new(),
@@ -110,11 +110,11 @@ impl World {
         // Other seeds keep the random draws that they had before migration was added.
         self.clients.moves = self.seed % 3 == 1;
         self.clients.sleeps = self.seed % 6 == 5;
-        let until_ms = planned.iter().map(Planned::lasts_until_ms).fold(until_ms, u64::max);
+        let until_ms = planned.iter().map(PlannedFault::lasts_until_ms).fold(until_ms, u64::max);
         self.storm(&planned, until_ms);
         self.converge();
         let mut coverage = self.checker.coverage.clone();
-        coverage.add(Met::LateAnswers, self.network.late_answers());
+        coverage.add(CoveragePoint::LateAnswers, self.network.late_answers());
         self.trace.note(self.now_ms, format_args!("digest {:?}", self.checker.fold.state.digest()));
         Outcome {
             seed: self.seed,
@@ -164,7 +164,7 @@ impl World {
                 continue;
             }
             if why.contains(POWER_GONE) && self.hosts.get(&id).is_some_and(|host| host.disk_fails) {
-                self.checker.coverage.add(Met::DiskFailures, 1);
+                self.checker.coverage.add(CoveragePoint::DiskFailures, 1);
                 self.cut_power(id, DISK_REPAIR_MS, self.now_ms);
                 continue;
             }
@@ -187,7 +187,7 @@ impl World {
             && before == id
             && old_life != life
         {
-            self.checker.coverage.add(Met::RestoredLeaders, 1);
+            self.checker.coverage.add(CoveragePoint::RestoredLeaders, 1);
         }
         self.led = Some((id, life));
     }
@@ -209,7 +209,7 @@ impl World {
         }
     }
 
-    fn storm(&mut self, planned: &[Planned], until_ms: u64) {
+    fn storm(&mut self, planned: &[PlannedFault], until_ms: u64) {
         let mut next = 0;
         while self.now_ms < until_ms && !self.broke() {
             while let Some(due) = planned.get(next).filter(|due| due.at_ms <= self.now_ms) {
@@ -246,7 +246,7 @@ impl World {
         }
         self.end_due(true);
         for host in self.hosts.values_mut().filter(|host| host.disk_fails) {
-            host.hardware.disk.mend();
+            host.hardware.disk.clear_failure();
             host.disk_fails = false;
         }
         let deadline_ms = self.now_ms + CONVERGENCE_TIMEOUT_MS;
@@ -268,7 +268,7 @@ impl World {
                 self.joining.retain(|number| tokens.values().any(|token| token.secret_hash == secret_hash(*number)));
             }
             let converge = if self.clients.is_idle() && self.joining.is_empty() {
-                self.checker.at_rest(&self.hosts)
+                self.checker.check_converged(&self.hosts)
             } else {
                 Err("clients wait".to_owned())
             };
@@ -276,7 +276,7 @@ impl World {
                 Ok(()) => return,
                 Err(why) if self.now_ms > deadline_ms => {
                     self.describe();
-                    return self.checker.never_came(&why);
+                    return self.checker.report_timeout(&why);
                 }
                 Err(_) => {}
             }

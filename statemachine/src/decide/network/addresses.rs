@@ -15,7 +15,7 @@ use crate::ids::VmId;
 use crate::mutant::{self, Mutant};
 use crate::network::Network;
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Nic, State, VmSpec};
 
 /// Appends the releases and assignments that follow from `events`.
@@ -125,7 +125,7 @@ pub fn address_problem(state: &State, vm: VmId, nic: &Nic) -> Option<Rejection> 
 fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
     let name = &nic.network;
     let Some(network) = state.networks.get(name) else {
-        return Err(Rejection::NotFound { noun: Noun::Network, name: name.clone() });
+        return Err(Rejection::NotFound { noun: EntityKind::Network, name: name.clone() });
     };
     let holder = |ip: Ipv4Addr| state.addresses.get(&(network.vni, ip));
     let (first, last) = network.pool().into_inner();

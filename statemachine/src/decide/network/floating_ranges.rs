@@ -8,7 +8,7 @@ use crate::decide::{Context, Decided, form};
 use crate::event::FloatingRangeChanged;
 use crate::network::{FloatingRange, Infrastructure, overlaps};
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::State;
 
 pub(super) fn set(context: &Context<'_>, network: &str, range: Option<FloatingRange>) -> Result<Decided, Rejection> {
@@ -64,7 +64,7 @@ fn check_physical(state: &State, name: &str) -> Result<(), Rejection> {
     if state.networks.get(name).is_some() {
         return Err(state_error(name, "it is an overlay; floating addresses come from a physical network".to_owned()));
     }
-    found(state.physical_networks.get(name), Noun::Network, name).map(drop)
+    found(state.physical_networks.get(name), EntityKind::Network, name).map(drop)
 }
 
 fn check(state: &State, network: &str, range: &FloatingRange) -> Result<(), String> {

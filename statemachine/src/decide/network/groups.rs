@@ -9,12 +9,12 @@ use crate::event::{SecurityGroupDefined, SecurityGroupRemoved};
 use crate::names;
 use crate::network::{Rule, SecurityGroup};
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 
 pub(super) fn create(context: &Context<'_>, name: &str, rules: &[Rule]) -> Result<Decided, Rejection> {
     check_name(name)?;
     if context.state.security_groups.get(name).is_some() {
-        return Err(Rejection::NameTaken { noun: Noun::SecurityGroup, name: name.to_owned() });
+        return Err(Rejection::NameTaken { noun: EntityKind::SecurityGroup, name: name.to_owned() });
     }
     if context.state.security_groups.len() >= SecurityGroup::MAX {
         return Err(form::invalid("security group", format!("a site can have at most {}", SecurityGroup::MAX)));
@@ -57,7 +57,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
 
 fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a SecurityGroup, Rejection> {
     form::text("security group name", name, form::NOTE_MAX)?;
-    found(context.state.security_groups.get(name), Noun::SecurityGroup, name)
+    found(context.state.security_groups.get(name), EntityKind::SecurityGroup, name)
 }
 
 fn define(context: &Context<'_>, name: &str, mut rules: BTreeSet<Rule>, new: &[Rule]) -> Result<Decided, Rejection> {

@@ -17,7 +17,7 @@ use crate::network::{
     PendingChange, overlaps,
 };
 use crate::rejection::Rejection;
-use crate::state::{Administrative, State};
+use crate::state::{AdministrativeState, State};
 use crate::{fencing, upgrade, view};
 
 const FIELD: &str = "host network";
@@ -108,7 +108,7 @@ fn request(
         "it does not respond; repair its network at its console, where `hostd network release` restores the \
          configuration from before Quorate"
             .to_owned()
-    } else if known.administrative != Administrative::Maintenance || known.usage.vms > 0 {
+    } else if known.administrative != AdministrativeState::Maintenance || known.usage.vms > 0 {
         format!("a change interrupts its network; first run `quorate host maintenance {} --wait`", known.name)
     } else if fencing::manages_storage(state, host) {
         "it is still the SPM or runs a storage job; try again when `quorate spm` and `quorate job list` no longer name it"

@@ -13,7 +13,7 @@ use crate::event::{
 use crate::ids::VmId;
 use crate::network::{FloatingIp, ForwardTarget, HostPort, IpProtocol, overlay_port};
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Host, Liveness, Nic, ReleaseClass, State};
 
 const MAX_FORWARDS: usize = 4096;
@@ -42,7 +42,7 @@ fn remove_forward(context: &Context<'_>, port: HostPort) -> Result<Decided, Reje
     let udp = HostPort { protocol: IpProtocol::Udp, ..port };
     let vm = context.state.forwarded_to(port).ok_or_else(|| match context.state.forwarded_to(udp) {
         Some(_) => form::invalid("port forward", format!("only {udp} is forwarded; specify that")),
-        None => not_found(Noun::PortForward, port),
+        None => not_found(EntityKind::PortForward, port),
     })?;
     Ok(Decided::one(forward_removed(vm, port)))
 }
@@ -208,9 +208,9 @@ fn forward_removed(vm: VmId, HostPort { protocol, port }: HostPort) -> PortForwa
 }
 
 fn known<'a>(context: &Context<'a>, ip: Ipv4Addr) -> Result<&'a FloatingIp, Rejection> {
-    context.state.floating_ips.get(&ip).ok_or_else(|| not_found(Noun::FloatingIp, ip))
+    context.state.floating_ips.get(&ip).ok_or_else(|| not_found(EntityKind::FloatingIp, ip))
 }
 
-fn not_found(noun: Noun, name: impl ToString) -> Rejection {
+fn not_found(noun: EntityKind, name: impl ToString) -> Rejection {
     Rejection::NotFound { noun, name: name.to_string() }
 }

@@ -26,7 +26,7 @@ use crate::ids::{BootId, HostId};
 use crate::names;
 use crate::network::{Network, OverlayStatus, overlaps};
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Nic, State, Vm, VmSpec};
 
 /// The highest VNI is for probes between hosts.
@@ -141,14 +141,14 @@ fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a Network, Rejection
         let why = "it is a physical network, which has no subnet, NAT, IPv6, encryption or allowed destinations";
         return Err(state_error(name, why.to_owned()));
     }
-    found(context.state.networks.get(name), Noun::Network, name)
+    found(context.state.networks.get(name), EntityKind::Network, name)
 }
 
 /// Checks the name of a new network of either kind, and returns its VNI or number.
 fn admit(state: &State, name: &str) -> Result<u32, Rejection> {
     names::network(name).map_err(|why| form::invalid("network name", why))?;
     if state.has_network(name) {
-        return Err(Rejection::NameTaken { noun: Noun::Network, name: name.to_owned() });
+        return Err(Rejection::NameTaken { noun: EntityKind::Network, name: name.to_owned() });
     }
     let vni = next_vni(state).filter(|_| state.networks.len() + state.physical_networks.len() < Network::MAX);
     vni.ok_or_else(|| form::invalid("network", format!("a site can have at most {} networks", Network::MAX)))

@@ -10,7 +10,7 @@ use crate::decide::{Context, Decided, form};
 use crate::event::{Event, PhysicalNetworkDefined, VmSpecChanged};
 use crate::network::{NicFilter, NicProfile, PhysicalNetwork};
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Nic, VmSpec};
 
 /// The profile for the NICs of a bridge, if the network's default profile would filter their frames.
@@ -90,7 +90,7 @@ pub(super) fn known<'a>(context: &Context<'a>, name: &str, lacks: &str) -> Resul
     if context.state.networks.get(name).is_some() {
         return Err(state_error(name, format!("it is an overlay network, which has no {lacks}")));
     }
-    found(context.state.physical_networks.get(name), Noun::Network, name)
+    found(context.state.physical_networks.get(name), EntityKind::Network, name)
 }
 
 /// The event for `definition`, unless the network already has it.

@@ -1,7 +1,7 @@
 //! Which shared objects a user's command may bring into a cluster (ADR 42). In an isolated cluster each needs a role,
 //! and the files and bridges of hosts need `admin` on the site. What a VM already has stays, whoever added it.
 
-use crate::command::{NicPolicyChange, Original, VmSchedulingChange, VmSpecChange};
+use crate::command::{CloneSource, NicPolicyChange, VmSchedulingChange, VmSpecChange};
 use crate::decide::Context;
 use crate::ids::{ClusterId, DomainId, SnapshotId, VmId};
 use crate::reasons;
@@ -107,15 +107,15 @@ impl Isolation<'_> {
     pub(in crate::decide) fn clone_vm(
         &self,
         target: Option<ClusterId>,
-        from: Original,
+        from: CloneSource,
         domain: Option<DomainId>,
         change: &VmSpecChange,
     ) -> Checked {
         self.domain(domain)?;
         let (vm, snapshot) = match from {
-            Original::Vm(vm) => (vm, None),
-            Original::Snapshot(vm, snapshot) => (vm, self.state.snapshots.get(&(vm, snapshot))),
-            Original::Template(id) => {
+            CloneSource::Vm(vm) => (vm, None),
+            CloneSource::Snapshot(vm, snapshot) => (vm, self.state.snapshots.get(&(vm, snapshot))),
+            CloneSource::Template(id) => {
                 let (Some(template), Ok(cluster)) =
                     (self.state.templates.get(&id), self.context.cluster_or_default(target))
                 else {

@@ -1,11 +1,11 @@
 //! The scope on which a user needs a role for a command. It follows from the command's effect: restoring or cloning a
 //! definition needs the same role as setting it directly.
 
-use crate::command::{Original, VmChange, VmSpecChange};
+use crate::command::{CloneSource, VmChange, VmSpecChange};
 use crate::decide::Context;
 use crate::ids::{ClusterId, DiskId, SnapshotId, VmId};
 use crate::state::{PoolKey, Roles, RunOnce, Scope, State, VmSpec};
-use crate::storage::{DISK_PREFIX, DiskContent, JobId, JobKind, Product};
+use crate::storage::{DISK_PREFIX, DiskContent, JobId, JobKind, JobProduct};
 
 /// The site is the scope of every command without a narrower one, and of commands whose object does not exist.
 pub(super) fn required(context: &Context<'_>, roles: &Roles) -> Scope {
@@ -54,7 +54,7 @@ impl ScopeRules<'_> {
 
     pub(in crate::decide) fn created_disk(&self, job: JobId) -> Option<Scope> {
         match self.state.jobs.get(&job).map(|job| (job.kind, job.product))? {
-            (JobKind::Create, Some(Product::Disk(disk))) => self.disk(disk),
+            (JobKind::Create, Some(JobProduct::Disk(disk))) => self.disk(disk),
             _ => None,
         }
     }
@@ -93,13 +93,13 @@ impl ScopeRules<'_> {
     pub(in crate::decide) fn clone_vm(
         &self,
         target: Option<ClusterId>,
-        from: Original,
+        from: CloneSource,
         change: &VmSpecChange,
     ) -> Option<Scope> {
         let (vm, snapshot) = match from {
-            Original::Vm(vm) => (vm, None),
-            Original::Snapshot(vm, snapshot) => (vm, Some(self.state.snapshots.get(&(vm, snapshot))?)),
-            Original::Template(template) => {
+            CloneSource::Vm(vm) => (vm, None),
+            CloneSource::Snapshot(vm, snapshot) => (vm, Some(self.state.snapshots.get(&(vm, snapshot))?)),
+            CloneSource::Template(template) => {
                 let spec = &self.state.templates.get(&template)?.spec;
                 return self.attach(target.or(self.default_cluster())?, spec, &change.over(spec));
             }

@@ -1,7 +1,7 @@
 //! What roles on storage domains and templates allow. These roles only add to those on the site and on clusters, and
 //! none of them reads or attaches a disk, or names a path or an address that hosts would open.
 
-use crate::command::{DomainChange, Original, VmChange, VmSpecChange};
+use crate::command::{CloneSource, DomainChange, VmChange, VmSpecChange};
 use crate::ids::{ClusterId, DiskId, DomainId, TemplateId};
 use crate::state::{Roles, Scope, State, TemplateKey, UserRole};
 use crate::storage::{DiskContent, DomainPhase};
@@ -39,11 +39,11 @@ impl StorageRoles<'_> {
     /// The creator becomes the admin of the clone, so the clone may differ only in what that role could change later.
     pub(in crate::decide) fn clone_vm(
         &self,
-        from: Original,
+        from: CloneSource,
         domain: Option<DomainId>,
         change: &VmSpecChange,
     ) -> Option<ScopedRoles> {
-        let Original::Template(template) = from else { return None };
+        let CloneSource::Template(template) = from else { return None };
         let needed = [(self.template(template)?, UserRole::Operator)].into_iter().chain(domain.map(operator));
         let change = VmChange { spec: change.clone(), ..VmChange::default() };
         change.is_of_the_guest_alone().then(|| needed.collect())

@@ -1,18 +1,18 @@
 //! Storage checks for VM commands: which stored disks a definition may use, and when its guest may open them.
 
 use super::draft::{Draft, state_error};
-use super::job::{self, Order};
+use super::job::{self, JobRequest};
 use super::{RuleResult, disk};
 use crate::decide::context::{found, wrong_state};
 use crate::decide::{Context, form};
 use crate::event::{DiskDefined, DiskRemoved, Event, SnapshotRemoved};
 use crate::ids::{ClusterId, VmId};
 use crate::reasons;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::{Disk, DiskFormat, State, Vm, VmSpec};
 use crate::storage::{
-    Allocation, DISK_PREFIX, DiskContent, DiskId, DiskOwner, DomainId, DomainPhase, JobKind, NewVolume, Source, Step,
-    StoredDisk, Then, disks_of, own_disks_of, places_of,
+    Allocation, DISK_PREFIX, DiskContent, DiskId, DiskOwner, DomainId, DomainPhase, JobKind, JobStep, NewVolume,
+    Source, StepEffect, StoredDisk, disks_of, own_disks_of, places_of,
 };
 
 /// The suffix after the VM name in the name of the disk with its UEFI variables.
@@ -36,9 +36,9 @@ pub(in crate::decide) fn resolve_disks(
             continue;
         }
         form::text("disk", typed, form::NOTE_MAX)?;
-        let id = found(state.find_disk(typed), Noun::Disk, typed)?;
+        let id = found(state.find_disk(typed), EntityKind::Disk, typed)?;
         let retyped = uploaded.as_ref().filter(|it| it.disk == id).map(|it| &it.definition);
-        check_content(found(retyped.or(state.disks.get(&id)), Noun::Disk, typed)?, content)?;
+        check_content(found(retyped.or(state.disks.get(&id)), EntityKind::Disk, typed)?, content)?;
         *path = id.path();
     }
     for device in &mut spec.disks {
@@ -67,7 +67,9 @@ pub(in crate::decide) fn resolve_disks(
         let name = format!("{name}-{VARIABLES}");
         let disk = disk::define(draft, disk::without_volume(&name, DiskContent::Variables, domain, DiskOwner::Vm))?;
         spec.uefi_variables = Some(disk.path());
-        Order::new(JobKind::Create, &name).make(vec![empty_variables(disk, domain)], Then::Nothing).submit(draft)
+        JobRequest::new(JobKind::Create, &name)
+            .make(vec![empty_variables(disk, domain)], StepEffect::Nothing)
+            .submit(draft)
     });
     decided.map(|decided| [freed, decided.events].concat())
 }
@@ -77,7 +79,7 @@ pub(in crate::decide) fn check_media<'a>(state: &State, paths: impl Iterator<Ite
     for typed in paths.filter_map(|path| path.strip_prefix(DISK_PREFIX)) {
         form::text("disk", typed, form::NOTE_MAX)?;
         let disk = state.find_disk(typed).and_then(|id| state.disks.get(&id));
-        check_content(found(disk, Noun::Disk, typed)?, DiskContent::Iso)?;
+        check_content(found(disk, EntityKind::Disk, typed)?, DiskContent::Iso)?;
     }
     Ok(())
 }
@@ -103,7 +105,7 @@ fn uploaded_variables(state: &State, spec: &VmSpec) -> RuleResult<Option<DiskDef
         _ => {
             let why = "it is a hard disk, and UEFI variables are a raw disk of 2 MiB; upload saved variables with \
                        `quorate disk upload FILE --size 2MiB --preallocated`";
-            Err(state_error(Noun::Disk, &known.name, why))
+            Err(state_error(EntityKind::Disk, &known.name, why))
         }
     }
 }
@@ -142,7 +144,7 @@ fn check_content(disk: &StoredDisk, wanted: DiskContent) -> RuleResult {
         (_, DiskContent::Iso) => "it is an ISO image; attach it with --cdrom",
         (_, DiskContent::Variables) => "it contains UEFI variables; attach it with --uefi-variables",
     };
-    Err(state_error(Noun::Disk, &disk.name, why))
+    Err(state_error(EntityKind::Disk, &disk.name, why))
 }
 
 /// A writable disk is exclusive to its VM, and stays so while one of that VM's snapshots includes it.
@@ -156,7 +158,7 @@ pub(super) fn check_exclusive(state: &State, vm: VmId, spec: &VmSpec) -> RuleRes
             |other: &VmId, it: &Vm| state.specs_of(other, it).any(|spec| spec.volumes().any(|it| it.clashes(&volume)));
         if let Some((_, other)) = state.vms_with(id).find(|(other, it)| *other != vm && clashes(other, it)) {
             let why = reasons::disk_attached(&other.name, &disk.name);
-            return Err(state_error(Noun::Disk, &disk.name, why));
+            return Err(state_error(EntityKind::Disk, &disk.name, why));
         }
         let mut snapshots = state.snapshots.iter();
         let kept = snapshots.find(|((of, _), it)| {
@@ -167,7 +169,7 @@ pub(super) fn check_exclusive(state: &State, vm: VmId, spec: &VmSpec) -> RuleRes
                 "snapshots of VM {} include it; delete them, or run `quorate disk copy {} NAME`",
                 other.name, disk.name
             );
-            return Err(state_error(Noun::Disk, &disk.name, why));
+            return Err(state_error(EntityKind::Disk, &disk.name, why));
         }
     }
     Ok(())
@@ -179,7 +181,7 @@ pub(in crate::decide) fn check_in_cluster(state: &State, cluster: ClusterId, spe
     let mut domains = state.domains_under(disks_of(spec)).into_iter().filter_map(|id| state.domains.get(&id));
     let Some(domain) = domains.find(|domain| domain.place.only_host().is_some_and(is_foreign)) else { return Ok(()) };
     let why = reasons::DOMAIN_OUTSIDE_CLUSTER;
-    Err(state_error(Noun::Domain, &domain.name, why))
+    Err(state_error(EntityKind::Domain, &domain.name, why))
 }
 
 /// Checks that a guest may open these disks now.
@@ -198,14 +200,14 @@ pub(in crate::decide) fn check_usable(state: &State, vm: &Vm, disks: &[DiskId]) 
         if state.has_unsettled_header(*id) {
             let why = "a host failed while changing its top layer, so it needs a new layer first; see `quorate job list \
                  --all`";
-            return Err(state_error(Noun::Disk, &disk.name, why));
+            return Err(state_error(EntityKind::Disk, &disk.name, why));
         }
         // An imported definition may refer to a template's disk.
         check_content(disk, disk.content)?;
         // Two guests would corrupt the metadata of a shared qcow2 image.
         if disk.shareable && chain[0].1.allocation == Allocation::Thin || chain.len() > Disk::MAX_BACKING + 1 {
             return Err(state_error(
-                Noun::Disk,
+                EntityKind::Disk,
                 &disk.name,
                 "its layers must be merged first; see `quorate job list --all`",
             ));
@@ -214,7 +216,7 @@ pub(in crate::decide) fn check_usable(state: &State, vm: &Vm, disks: &[DiskId]) 
     let mut domains = state.domains_under(disks.iter().copied()).into_iter().filter_map(|id| state.domains.get(&id));
     match domains.find(|domain| domain.phase != DomainPhase::Active) {
         Some(domain) => Err(state_error(
-            Noun::Domain,
+            EntityKind::Domain,
             &domain.name,
             format!("it is not active; run `quorate storage activate {}`", domain.name),
         )),
@@ -254,7 +256,7 @@ pub(in crate::decide) fn cleanup_events(state: &State, vm: VmId, known: &Vm) -> 
 /// A restore replaces the definition when it ends, and was authorized against the definition at its start. The refresh
 /// of a pool VM has the same job kind, but keeps the definition.
 pub(in crate::decide) fn check_not_restoring(state: &State, id: VmId, vm: &Vm) -> RuleResult {
-    let restores = |step: &Step| matches!(step, Step::Make { then: Then::Restore { .. }, .. });
+    let restores = |step: &JobStep| matches!(step, JobStep::Make { then: StepEffect::Restore { .. }, .. });
     match state.job_of_vm(id, vm).is_some_and(|(_, job)| job.steps.iter().any(restores)) {
         true => check_idle(state, id, vm),
         false => Ok(()),

@@ -7,12 +7,12 @@ use super::{RuleResult, job};
 use crate::event::{AttemptBegan, JobProgressed, VolumeDefined};
 use crate::ids::{HostId, Seq};
 use crate::mutant::{self, Mutant};
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Disk, Liveness, State};
 use crate::storage::usage::Usage;
 use crate::storage::{
-    Attempt, DiskContent, DiskId, DomainId, Job, JobId, NewVolume, Progress, Source, Step, StoredDisk, StoredVolume,
-    Task, Then, VolumeId, extents, own_disks_of, size_in_words,
+    Attempt, DiskContent, DiskId, DomainId, Job, JobId, JobStep, NewVolume, Progress, Source, StepEffect, StoredDisk,
+    StoredVolume, Task, VolumeId, extents, format_size, own_disks_of,
 };
 
 pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult {
@@ -20,8 +20,9 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult
     // A client that reconnects has abandoned its previous request, which would only write the same bytes.
     let is_its_turn = job.waits_for_client() || job.attempt.is_none() && draft.state.worker(&job) == Some(host);
     let is_reachable = draft.context().host(host)?.liveness != Liveness::Unreachable;
-    let is_written = |step: &Step| matches!(step, Step::Overwrite { staged, .. } if super::overwrite::is_being_written(&draft.state, id, *staged));
-    let waits = job.steps.iter().any(is_written) || draft.state.is_held_up(&job) || draft.state.is_queued(&job);
+    let is_written = |step: &JobStep| matches!(step, JobStep::Overwrite { staged, .. } if super::overwrite::is_being_written(&draft.state, id, *staged));
+    let waits =
+        job.steps.iter().any(is_written) || draft.state.has_inactive_domain(&job) || draft.state.is_queued(&job);
     if !(is_its_turn || mutant::is_on(Mutant::TakeoverBeforeEvidence)) || !is_reachable || waits {
         return Err(Rejection::StaleReport);
     }
@@ -30,7 +31,7 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult
         job.must_finish() || job.steps.first().is_some_and(|step| covers_unsettled_header(&draft.state, step));
     if job.live && permit.is_none() && !must_finish || super::backup::live::defers_merge(&draft.state, &job) {
         // The VM may be waiting for this job before it restarts.
-        let is_done = job.steps.iter().all(|step| matches!(step, Step::Merge { .. }));
+        let is_done = job.steps.iter().all(|step| matches!(step, JobStep::Merge { .. }));
         job::end(draft, id, (!is_done).then(|| "the guest stopped during the job".to_owned()));
         return Ok(());
     }
@@ -44,25 +45,27 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult
     Ok(())
 }
 
-fn covers_unsettled_header(state: &State, step: &Step) -> bool {
-    matches!(step, Step::Make { volumes, .. } if volumes.iter().any(|new| state.has_unsettled_header(new.disk)))
+fn covers_unsettled_header(state: &State, step: &JobStep) -> bool {
+    matches!(step, JobStep::Make { volumes, .. } if volumes.iter().any(|new| state.has_unsettled_header(new.disk)))
 }
 
 fn tasks(draft: &mut Draft<'_>, job: &Job) -> RuleResult<Vec<Task>> {
     let state = draft.base.state;
     Ok(match job.steps.first().ok_or(Rejection::StaleReport)? {
-        Step::Make { volumes, then } => make(draft, job, volumes, then)?,
-        Step::Fetch { copy, .. } => make(draft, job, std::slice::from_ref(copy), &Then::Nothing)?,
-        Step::Overwrite { staged, .. } => vec![Task::Receive(*staged)],
-        Step::Receive { disk } => vec![Task::Receive(draft.top(*disk)?.0)],
-        Step::Move { disk, domain } => relocate(draft, *disk, *domain)?,
-        Step::Merge { disk, .. } => merge(state, job, *disk),
-        Step::Replace { disk, by } => {
+        JobStep::Make { volumes, then } => make(draft, job, volumes, then)?,
+        JobStep::Fetch { copy, .. } => make(draft, job, std::slice::from_ref(copy), &StepEffect::Nothing)?,
+        JobStep::Overwrite { staged, .. } => vec![Task::Receive(*staged)],
+        JobStep::Receive { disk } => vec![Task::Receive(draft.top(*disk)?.0)],
+        JobStep::Move { disk, domain } => relocate(draft, *disk, *domain)?,
+        JobStep::Merge { disk, .. } => merge(state, job, *disk),
+        JobStep::Replace { disk, by } => {
             let rebases = rebases(state, *disk, by).into_iter().map(|(volume, onto)| Task::Rebase { volume, onto });
             hold(state, job, [*disk], false).into_iter().chain(rebases).collect()
         }
-        Step::Mirror { copies, .. } => copies.iter().map(|it| Task::CopyLayer { from: it.from, to: it.to }).collect(),
-        Step::Delete { volumes } => {
+        JobStep::Mirror { copies, .. } => {
+            copies.iter().map(|it| Task::CopyLayer { from: it.from, to: it.to }).collect()
+        }
+        JobStep::Delete { volumes } => {
             let usage = Usage::of(state);
             let unused = volumes.iter().filter(|id| state.volumes.contains(id) && !usage.is_needed(**id));
             unused.map(|id| Task::Delete(*id)).collect()
@@ -77,7 +80,7 @@ fn hold(state: &State, job: &Job, disks: impl IntoIterator<Item = DiskId>, freez
     (!disks.is_empty()).then_some(Task::Hold { disks, freeze })
 }
 
-fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) -> RuleResult<Vec<Task>> {
+fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &StepEffect) -> RuleResult<Vec<Task>> {
     let mut tasks = Vec::new();
     let mut systems = Vec::new();
     for NewVolume { disk, domain, allocation, bytes, source } in volumes.iter().cloned() {
@@ -88,7 +91,11 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) ->
             _ => None,
         };
         if parent.and_then(|under| draft.state.chain(under)).is_some_and(|chain| chain.len() > Disk::MAX_BACKING) {
-            return Err(state_error(Noun::Disk, &known.name, "it has too many layers; delete some of its snapshots"));
+            return Err(state_error(
+                EntityKind::Disk,
+                &known.name,
+                "it has too many layers; delete some of its snapshots",
+            ));
         }
         let definition =
             StoredVolume { domain, disk, parent, allocation, bytes, extents: Vec::new(), wipe: known.wipe };
@@ -111,15 +118,15 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) ->
     // paused.
     let layers: Vec<_> = volumes.iter().take_while(|new| matches!(new.source, Source::Over(_))).collect();
     let freeze = match then {
-        Then::Snapshot { .. } => volumes.iter().all(|new| new.source != Source::Memory),
+        StepEffect::Snapshot { .. } => volumes.iter().all(|new| new.source != Source::Memory),
         _ => job::is_creating(&draft.state, job),
     };
     if let Some(hold) = hold(&draft.state, job, layers.iter().map(|new| new.disk), freeze) {
         tasks.insert(layers.len(), hold);
     }
     match (then, job.vm) {
-        (Then::Seal, _) => tasks.push(Task::Seal(systems)),
-        (Then::Restore { snapshot, memory: true, .. }, Some(vm)) => {
+        (StepEffect::Seal, _) => tasks.push(Task::Seal(systems)),
+        (StepEffect::Restore { snapshot, memory: true, .. }, Some(vm)) => {
             tasks.extend(draft.snapshot(vm, *snapshot)?.memory.map(Task::LoadMemory));
         }
         _ => {}
@@ -156,9 +163,9 @@ fn check_reserve(draft: &Draft<'_>, id: DomainId) -> RuleResult {
                 "the job would use the last {1}, which are reserved for running guests; delete disks, or run \
                  `quorate storage extend {0} --lun DEVICE` or `quorate storage set {0} --critical SIZE`",
                 domain.name,
-                size_in_words(domain.critical(space))
+                format_size(domain.critical(space))
             );
-            Err(state_error(Noun::Domain, &domain.name, why))
+            Err(state_error(EntityKind::Domain, &domain.name, why))
         }
         _ => Ok(()),
     }
@@ -168,9 +175,9 @@ fn full(draft: &Draft<'_>, domain: DomainId, wanted: u64) -> RuleResult<Rejectio
     let name = draft.domain(domain)?.name;
     let why = format!(
         "it has no space for {}; delete disks or snapshots, or run `quorate storage extend {name} --lun DEVICE`",
-        size_in_words(wanted)
+        format_size(wanted)
     );
-    Ok(state_error(Noun::Domain, &name, why))
+    Ok(state_error(EntityKind::Domain, &name, why))
 }
 
 /// The volumes of the disk's top and of its snapshots, with their backing chains. Parents precede their children.

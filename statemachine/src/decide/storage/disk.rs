@@ -1,7 +1,7 @@
 //! Disk commands: create, upload, copy, resize, move, merge, delete and adopt.
 
 use super::draft::{Draft, free_name, new_name, state_error};
-use super::job::{self, Order};
+use super::job::{self, JobRequest};
 use super::{RuleResult, attach, domain};
 use crate::command::{DiskOrigin, NewDisk};
 use crate::decide::chosen_id::ChosenId;
@@ -10,16 +10,16 @@ use crate::decide::form;
 use crate::event::{DiskClusterAssigned, DiskDefined, DiskRemoved, VolumeDefined};
 use crate::ids::VmId;
 use crate::reasons;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::{Created, Disk, DiskFormat, INVENTORY_LEVEL};
 use crate::storage::usage::Usage;
 use crate::storage::{
-    Allocation, DiskContent, DiskId, DiskOwner, DomainId, Image, ImageFormat, Job, JobKind, MIB, MIRROR_LEVEL,
-    NewVolume, Product, Source, Step, StoredDisk, StoredVolume, Task, Then, disks_of, size_in_words,
+    Allocation, DiskContent, DiskId, DiskOwner, DomainId, Image, ImageFormat, Job, JobKind, JobProduct, JobStep, MIB,
+    MIRROR_LEVEL, NewVolume, Source, StepEffect, StoredDisk, StoredVolume, Task, disks_of, format_size,
 };
 
 pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) -> RuleResult {
-    let name = new_name(Noun::Disk, &new.name, |name| draft.state.disk_names.get(name).is_some())?;
+    let name = new_name(EntityKind::Disk, &new.name, |name| draft.state.disk_names.get(name).is_some())?;
     let (content, beside) = match from {
         DiskOrigin::Upload(Image { format: ImageFormat::Iso, .. }) | DiskOrigin::BlankIso => (DiskContent::Iso, None),
         DiskOrigin::Copy(original) => draft.disk(*original).map(|disk| (disk.content, Some(disk.domain)))?,
@@ -55,12 +55,12 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
             return Err(form::invalid("size", "an empty disk requires a size, such as `--size 20GiB`"));
         }
         DiskOrigin::Blank | DiskOrigin::BlankIso => {
-            Order::new(JobKind::Create, &name).make(vec![volume], Then::Nothing)
+            JobRequest::new(JobKind::Create, &name).make(vec![volume], StepEffect::Nothing)
         }
         DiskOrigin::Upload(image) => upload(&name, volume, image)?,
         DiskOrigin::Copy(original) => copy(draft, volume, *original)?,
     };
-    (order.0.subject, order.0.product) = (name, Some(Product::Disk(disk)));
+    (order.0.subject, order.0.product) = (name, Some(JobProduct::Disk(disk)));
     draft.set_created(Created::Disk(disk));
     order.submit(draft)
 }
@@ -93,17 +93,17 @@ fn size(bytes: u64) -> RuleResult<u64> {
     match (MIB..=StoredDisk::MAX_BYTES).contains(&bytes) {
         true => Ok(bytes.next_multiple_of(MIB)),
         false => {
-            let (requested, max) = (size_in_words(bytes), size_in_words(StoredDisk::MAX_BYTES));
+            let (requested, max) = (format_size(bytes), format_size(StoredDisk::MAX_BYTES));
             Err(form::invalid("size", format!("{requested} is out of range; use 1 MiB to {max}")))
         }
     }
 }
 
-fn upload(name: &str, volume: NewVolume, image: &Image) -> RuleResult<Order> {
+fn upload(name: &str, volume: NewVolume, image: &Image) -> RuleResult<JobRequest> {
     if !(1..=StoredDisk::MAX_BYTES).contains(&image.bytes) {
         return Err(form::invalid(
             "image",
-            format!("the image is empty, or larger than {}", size_in_words(StoredDisk::MAX_BYTES)),
+            format!("the image is empty, or larger than {}", format_size(StoredDisk::MAX_BYTES)),
         ));
     }
     if image
@@ -114,31 +114,36 @@ fn upload(name: &str, volume: NewVolume, image: &Image) -> RuleResult<Order> {
         return Err(form::invalid("sha256", "must be 64 hexadecimal digits, as `sha256sum` prints them"));
     }
     let file = NewVolume { allocation: Allocation::Sparse, bytes: image.bytes, source: Source::Unwritten, ..volume };
-    let received =
-        Order::new(JobKind::Upload, name).make(vec![file], Then::Nothing).step(Step::Receive { disk: volume.disk });
-    Ok(received.make(vec![NewVolume { source: Source::Upload(image.clone()), ..volume }], Then::Nothing))
+    let received = JobRequest::new(JobKind::Upload, name)
+        .make(vec![file], StepEffect::Nothing)
+        .step(JobStep::Receive { disk: volume.disk });
+    Ok(received.make(vec![NewVolume { source: Source::Upload(image.clone()), ..volume }], StepEffect::Nothing))
 }
 
-fn copy(draft: &Draft<'_>, volume: NewVolume, original: DiskId) -> RuleResult<Order> {
-    let order = Order::on_disk(draft, JobKind::Copy, original)?;
+fn copy(draft: &Draft<'_>, volume: NewVolume, original: DiskId) -> RuleResult<JobRequest> {
+    let order = JobRequest::on_disk(draft, JobKind::Copy, original)?;
     let ((top, known), disk) = (draft.top(original)?, draft.disk(original)?);
     if volume.bytes != 0 && volume.bytes < known.bytes {
         return Err(form::invalid(
             "size",
-            format!("{} has a size of {}, and a copy cannot be smaller", disk.name, size_in_words(known.bytes)),
+            format!("{} has a size of {}, and a copy cannot be smaller", disk.name, format_size(known.bytes)),
         ));
     }
     let copy = vec![NewVolume { bytes: volume.bytes.max(known.bytes), source: Source::Copy(top), ..volume }];
     if !order.0.live || disk.content != DiskContent::Data {
-        return Ok(order.make(copy, Then::Nothing));
+        return Ok(order.make(copy, StepEffect::Nothing));
     }
-    Ok(order.make(vec![job::layer_on(draft, original)?], Then::Nothing).make(copy, Then::Nothing).merge([original]))
+    Ok(order
+        .make(vec![job::layer_on(draft, original)?], StepEffect::Nothing)
+        .make(copy, StepEffect::Nothing)
+        .merge([original]))
 }
 
 pub(super) fn change(draft: &mut Draft<'_>, disk: DiskId, name: Option<&str>, wipe: Option<bool>) -> RuleResult {
     let (before, state) = (draft.disk(disk)?, draft.base.state);
     let is_taken = |name: &str| state.disk_names.get(name).is_some_and(|other| *other != disk);
-    let (name, wipe) = (new_name(Noun::Disk, name.unwrap_or(&before.name), is_taken)?, wipe.unwrap_or(before.wipe));
+    let (name, wipe) =
+        (new_name(EntityKind::Disk, name.unwrap_or(&before.name), is_taken)?, wipe.unwrap_or(before.wipe));
     if (&name, wipe) != (&before.name, before.wipe) {
         draft.emit(DiskDefined { disk, definition: StoredDisk { name, wipe, ..before } });
     }
@@ -150,21 +155,21 @@ pub(super) fn change(draft: &mut Draft<'_>, disk: DiskId, name: Option<&str>, wi
 
 /// Adds a larger overlay and merges it, so that nothing that a guest or a snapshot reads is changed in place.
 pub(super) fn resize(draft: &mut Draft<'_>, disk: DiskId, bytes: u64) -> RuleResult {
-    let (known, order) = (draft.disk(disk)?, Order::on_disk(draft, JobKind::Resize, disk)?);
+    let (known, order) = (draft.disk(disk)?, JobRequest::on_disk(draft, JobKind::Resize, disk)?);
     let (layer, bytes) = (job::layer_on(draft, disk)?, size(bytes)?);
-    let reject = |why: String| Err(state_error(Noun::Disk, &known.name, why));
+    let reject = |why: String| Err(state_error(EntityKind::Disk, &known.name, why));
     if !known.is_resizable() {
         return reject("ISO images, UEFI variables and template disks cannot be resized".to_owned());
     }
     if bytes < layer.bytes {
-        return reject(format!("its size is {}, and a disk cannot shrink", size_in_words(layer.bytes)));
+        return reject(format!("its size is {}, and a disk cannot shrink", format_size(layer.bytes)));
     }
     if order.0.vm.is_some_and(|vm| draft.state.suspensions.contains(&vm)) {
         return reject("its VM is suspended, and can resume only with unchanged disks".to_owned());
     }
     match bytes == layer.bytes {
         true => Ok(()),
-        false => order.make(vec![NewVolume { bytes, ..layer }], Then::Nothing).merge([disk]).submit(draft),
+        false => order.make(vec![NewVolume { bytes, ..layer }], StepEffect::Nothing).merge([disk]).submit(draft),
     }
 }
 
@@ -175,7 +180,7 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
         let vms: Vec<_> = draft.state.vms_with(disk).map(|(vm, _)| Some(vm)).collect();
         draft.state.jobs.retain(|_, job| !(vms.len() == 1 && vms.contains(&job.vm) && is_on_another_disk(job, disk)));
     }
-    let (known, mut order) = (draft.disk(disk)?, Order::on_disk(draft, JobKind::Move, disk)?);
+    let (known, mut order) = (draft.disk(disk)?, JobRequest::on_disk(draft, JobKind::Move, disk)?);
     let layer = NewVolume { domain, ..job::layer_on(draft, disk)? };
     // A snapshot on another branch may be elsewhere while the disk's own chain is on the target.
     order.0.domains = draft.state.split_disks().remove(&disk).unwrap_or_default();
@@ -186,7 +191,11 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
     let ahead = draft.base.state.jobs.values().filter(|job| job.vm.is_some() && job.vm == order.0.vm);
     order.0.domains.extend(ahead.flat_map(|job| job.domains.iter().copied()).collect::<Vec<_>>());
     if order.0.live && known.content != DiskContent::Data {
-        return Err(state_error(Noun::Disk, &known.name, "UEFI variables can be moved only while their VM is stopped"));
+        return Err(state_error(
+            EntityKind::Disk,
+            &known.name,
+            "UEFI variables can be moved only while their VM is stopped",
+        ));
     }
     let is_its = |task: &Task| matches!(task, Task::Rebase { volume, .. } if draft.state.volumes.get(volume).is_some_and(|it| it.disk == disk));
     if let Some(stale) = draft.state.attempts.values().find(|attempt| attempt.tasks.iter().any(is_its)) {
@@ -194,24 +203,24 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
             "host {0} failed while changing its layers; bring the host back online, or run `quorate host delete {0}`",
             draft.context().host(stale.host)?.name
         );
-        return Err(state_error(Noun::Disk, &known.name, why));
+        return Err(state_error(EntityKind::Disk, &known.name, why));
     }
     if order.0.live {
-        order = order.make(vec![layer], Then::Nothing);
+        order = order.make(vec![layer], StepEffect::Nothing);
     }
-    order.step(Step::Move { disk, domain }).merge([disk]).submit(draft)
+    order.step(JobStep::Move { disk, domain }).merge([disk]).submit(draft)
 }
 
 /// A move or a merge, which locks all disks of its VM but changes only the one that its last step merges.
 fn is_on_another_disk(job: &Job, disk: DiskId) -> bool {
     matches!(job.kind, JobKind::Move | JobKind::Merge | JobKind::CheckpointMerge)
-        && matches!(job.steps.last(), Some(Step::Merge { disk: other, .. }) if *other != disk)
+        && matches!(job.steps.last(), Some(JobStep::Merge { disk: other, .. }) if *other != disk)
 }
 
 pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
-    let mut order = Order::on_disk(draft, JobKind::Merge, disk)?;
+    let mut order = JobRequest::on_disk(draft, JobKind::Merge, disk)?;
     if draft.state.has_unsettled_header(disk) {
-        return order.make(vec![job::layer_on(draft, disk)?], Then::Nothing).submit(draft);
+        return order.make(vec![job::layer_on(draft, disk)?], StepEffect::Nothing).submit(draft);
     }
     let is_due = Usage::of(&draft.state).merges().any(|(of, ..)| of == disk);
     // A pending VM start takes priority over an optional merge.
@@ -251,7 +260,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
         Some(format!("it belongs to a template; run `quorate template delete {}@{}`", template.name, template.version))
     };
     if let Some(why) = attached.or_else(in_snapshot).or_else(in_template) {
-        return Err(state_error(Noun::Disk, &name, why));
+        return Err(state_error(EntityKind::Disk, &name, why));
     }
     draft.emit(DiskRemoved { disk, name });
     Ok(())
@@ -260,7 +269,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
 pub(super) fn adopt(draft: &mut Draft<'_>, id: VmId, domain: Option<DomainId>) -> RuleResult {
     let (vm, domain) = (draft.vm(id)?, domain::choose(draft, domain)?);
     attach::check_down(&draft.state, id, &vm)?;
-    let mut order = Order::on_vm(draft, JobKind::Adopt, id)?;
+    let mut order = JobRequest::on_vm(draft, JobKind::Adopt, id)?;
     order.0.host = Some(draft.base.request.origin);
     let own = vm.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
     let variables =
@@ -286,5 +295,5 @@ pub(super) fn adopt(draft: &mut Draft<'_>, id: VmId, domain: Option<DomainId>) -
         let bytes = if content == DiskContent::Variables { StoredDisk::VARIABLES_BYTES } else { 0 };
         volumes.push(NewVolume { disk, domain, allocation, bytes, source: Source::Path(Box::new(file)) });
     }
-    if volumes.is_empty() { Ok(()) } else { order.make(volumes, Then::Adopt).submit(draft) }
+    if volumes.is_empty() { Ok(()) } else { order.make(volumes, StepEffect::Adopt).submit(draft) }
 }

@@ -7,7 +7,7 @@
 
 use super::RuleResult;
 use super::draft::{Draft, new_name, state_error};
-use super::job::{self, Order};
+use super::job::{self, JobRequest};
 use crate::command::DomainChange;
 use crate::decide::form;
 use crate::event::{
@@ -15,12 +15,12 @@ use crate::event::{
 };
 use crate::ids::HostId;
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Created, Sealed};
 use crate::storage::usage::Usage;
 use crate::storage::{
-    BlockLayout, Domain, DomainId, DomainPhase, DomainPlace, DomainStatus, Iscsi, JobKind, LunName, MULTIPATH_LEVEL,
-    Space, Step, disks_of, extents,
+    BlockLayout, Domain, DomainId, DomainPhase, DomainPlace, DomainStatus, Iscsi, JobKind, JobStep, LunName,
+    MULTIPATH_LEVEL, Space, disks_of, extents,
 };
 
 /// One local domain for each host of a full site, and as many again.
@@ -40,9 +40,9 @@ pub(super) fn add(
 ) -> RuleResult {
     if let Some(known) = draft.state.domains.get(&domain) {
         let why = format!("it already exists in this site; see `quorate storage show {}`", known.name);
-        return Err(state_error(Noun::Domain, &known.name, why));
+        return Err(state_error(EntityKind::Domain, &known.name, why));
     }
-    let name = new_name(Noun::Domain, name, |name| draft.state.domain_by_name(name).is_some())?;
+    let name = new_name(EntityKind::Domain, name, |name| draft.state.domain_by_name(name).is_some())?;
     if draft.state.domains.len() >= DOMAINS_MAX {
         return Err(form::invalid("storage", format!("a site can have at most {DOMAINS_MAX} domains")));
     }
@@ -103,7 +103,7 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
         }
     }
     match draft.state.domains.iter().find(|(other, domain)| **other != id && domain.place == *place) {
-        Some((_, other)) => Err(state_error(Noun::Domain, &other.name, reasons::LOCATION_IN_USE)),
+        Some((_, other)) => Err(state_error(EntityKind::Domain, &other.name, reasons::LOCATION_IN_USE)),
         None => Ok(()),
     }
 }
@@ -135,7 +135,7 @@ pub(super) fn set_portals(draft: &mut Draft<'_>, domain: DomainId, portals: &[St
     let before = draft.domain(domain)?;
     let mut definition = before.clone();
     let DomainPlace::Block { iscsi: Some(iscsi), .. } = &mut definition.place else {
-        return Err(state_error(Noun::Domain, &before.name, "it is not an iSCSI domain, so it has no portals"));
+        return Err(state_error(EntityKind::Domain, &before.name, "it is not an iSCSI domain, so it has no portals"));
     };
     iscsi.portal = portals.join(",");
     check_location(draft, domain, &definition.place)?;
@@ -150,11 +150,11 @@ pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> 
     require_multipath_level(draft)?;
     let before = draft.domain(domain)?;
     if !before.place.is_block() {
-        return Err(state_error(Noun::Domain, &before.name, "it is a file domain; grow its file system instead"));
+        return Err(state_error(EntityKind::Domain, &before.name, "it is a file domain; grow its file system instead"));
     }
     let known = &before.layout.luns;
     if known.len() != extents.len() || known.iter().zip(extents).any(|(lun, extents)| *extents < lun.extents) {
-        return Err(state_error(Noun::Domain, &before.name, "its LUNs do not match the recorded layout"));
+        return Err(state_error(EntityKind::Domain, &before.name, "its LUNs do not match the recorded layout"));
     }
     let mut definition = before.clone();
     definition.layout.luns.iter_mut().zip(extents).for_each(|(lun, extents)| lun.extents = *extents);
@@ -168,14 +168,18 @@ pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> 
 pub(super) fn lay_out(draft: &mut Draft<'_>, domain: DomainId, names: &[String], layout: &BlockLayout) -> RuleResult {
     let mut definition = draft.domain(domain)?;
     let DomainPlace::Block { luns, .. } = &mut definition.place else {
-        return Err(state_error(Noun::Domain, &definition.name, "it is a file domain; grow its file system instead"));
+        return Err(state_error(
+            EntityKind::Domain,
+            &definition.name,
+            "it is a file domain; grow its file system instead",
+        ));
     };
     *luns = names.to_vec();
     check_location(draft, domain, &definition.place)?;
     let only_adds =
         layout.luns.starts_with(&definition.layout.luns) && layout.reserved.starts_with(&definition.layout.reserved);
     if !only_adds || names.len() != layout.luns.len() || !extents::is_sound(&draft.state, domain, layout) {
-        return Err(state_error(Noun::Domain, &definition.name, "its LUNs do not match the recorded layout"));
+        return Err(state_error(EntityKind::Domain, &definition.name, "its LUNs do not match the recorded layout"));
     }
     draft.emit(DomainDefined { domain, definition: Domain { layout: layout.clone(), ..definition } });
     Ok(())
@@ -186,7 +190,7 @@ pub(super) fn change(draft: &mut Draft<'_>, domain: DomainId, change: &DomainCha
     let mut definition = before.clone();
     if let Some(name) = &change.name {
         let is_taken = |name: &str| draft.state.domain_by_name(name).is_some_and(|other| other != domain);
-        definition.name = new_name(Noun::Domain, name, is_taken)?;
+        definition.name = new_name(EntityKind::Domain, name, is_taken)?;
     }
     if change.warning_percent.is_some_and(|percent| percent > 100) {
         return Err(form::invalid("warning", "must be 0 to 100 percent"));
@@ -213,7 +217,7 @@ fn next_phase(draft: &Draft<'_>, id: DomainId, domain: &Domain, wanted: DomainPh
                  again",
                 domain.name
             );
-            Err(state_error(Noun::Domain, &domain.name, why))
+            Err(state_error(EntityKind::Domain, &domain.name, why))
         }
         (_, Uninitialized) => Err(form::invalid("phase", "must be active, maintenance or detached")),
         (_, Active) => Ok(Active),
@@ -236,13 +240,13 @@ fn check_no_split_disk(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> Rule
         "disk {disk} has layers on it and on {other}, because a move did not finish; with both domains active, run \
          `quorate disk move {disk} {other}`"
     );
-    Err(state_error(Noun::Domain, &domain.name, why))
+    Err(state_error(EntityKind::Domain, &domain.name, why))
 }
 
 fn check_unused(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResult {
     check_no_guest(draft, id, domain)?;
     match draft.state.jobs.iter().find(|(_, job)| job.domains.contains(&id)) {
-        Some(busy) => Err(state_error(Noun::Domain, &domain.name, job::busy_message((*busy.0, busy.1)))),
+        Some(busy) => Err(state_error(EntityKind::Domain, &domain.name, job::busy_message((*busy.0, busy.1)))),
         None => Ok(()),
     }
 }
@@ -254,7 +258,7 @@ fn check_no_guest(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResul
     });
     match user {
         Some((_, vm)) => Err(state_error(
-            Noun::Domain,
+            EntityKind::Domain,
             &domain.name,
             format!("VM {0} is using it; run `quorate vm stop {0}`", vm.name),
         )),
@@ -266,7 +270,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, domain: DomainId, force: bool) -> Ru
     let known = draft.domain(domain)?;
     if known.is_attached() && !force {
         let why = reasons::domain_attached(&known.name);
-        return Err(state_error(Noun::Domain, &known.name, why));
+        return Err(state_error(EntityKind::Domain, &known.name, why));
     }
     // Release 6b0a5d2 detached such domains.
     if known.phase == DomainPhase::Detached && !force {
@@ -287,7 +291,7 @@ pub(super) fn sweep(draft: &mut Draft<'_>, domain: DomainId) -> RuleResult {
     let volumes: Vec<_> = unused.map(|(id, _)| id).take(SWEPT_MAX).collect();
     match volumes.is_empty() {
         true => Ok(()),
-        false => Order::new(JobKind::Cleanup, &name).step(Step::Delete { volumes }).submit(draft),
+        false => JobRequest::new(JobKind::Cleanup, &name).step(JobStep::Delete { volumes }).submit(draft),
     }
 }
 

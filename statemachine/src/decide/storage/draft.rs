@@ -11,7 +11,7 @@ use crate::evolve::{At, evolve};
 use crate::ids::{self, VmId};
 use crate::names;
 use crate::reasons;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Created, State, Vm};
 use crate::storage::{
     DiskId, Domain, DomainId, Snapshot, SnapshotId, StoredDisk, StoredVolume, Template, TemplateId, VolumeId,
@@ -66,19 +66,19 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn domain(&self, id: DomainId) -> RuleResult<Domain> {
-        found(self.state.domains.get(&id).cloned(), Noun::Domain, id)
+        found(self.state.domains.get(&id).cloned(), EntityKind::Domain, id)
     }
 
     pub(super) fn disk(&self, id: DiskId) -> RuleResult<StoredDisk> {
-        found(self.state.disks.get(&id).cloned(), Noun::Disk, id)
+        found(self.state.disks.get(&id).cloned(), EntityKind::Disk, id)
     }
 
     pub(super) fn snapshot(&self, vm: VmId, id: SnapshotId) -> RuleResult<Snapshot> {
-        found(self.state.snapshots.get(&(vm, id)).cloned(), Noun::Snapshot, id)
+        found(self.state.snapshots.get(&(vm, id)).cloned(), EntityKind::Snapshot, id)
     }
 
     pub(super) fn template(&self, id: TemplateId) -> RuleResult<Template> {
-        found(self.state.templates.get(&id).cloned(), Noun::Template, id)
+        found(self.state.templates.get(&id).cloned(), EntityKind::Template, id)
     }
 
     /// Returns the volume if its whole backing chain exists.
@@ -94,19 +94,19 @@ impl<'a> Draft<'a> {
 
     pub(super) fn top(&self, id: DiskId) -> RuleResult<(VolumeId, StoredVolume)> {
         let disk = self.disk(id)?;
-        let top = disk
-            .top
-            .ok_or_else(|| state_error(Noun::Disk, &disk.name, "it is still being created; see `quorate job list`"))?;
+        let top = disk.top.ok_or_else(|| {
+            state_error(EntityKind::Disk, &disk.name, "it is still being created; see `quorate job list`")
+        })?;
         Ok((top, self.volume(top)?))
     }
 }
 
-pub(super) fn state_error(noun: Noun, name: &str, why: impl Into<String>) -> Rejection {
+pub(super) fn state_error(noun: EntityKind, name: &str, why: impl Into<String>) -> Rejection {
     Rejection::StorageState { noun, name: name.to_owned(), why: why.into() }
 }
 
 /// Validates and normalizes a name. The rules for VM names apply, and the name must not parse as an id.
-pub(super) fn new_name(noun: Noun, typed: &str, is_taken: impl Fn(&str) -> bool) -> RuleResult<String> {
+pub(super) fn new_name(noun: EntityKind, typed: &str, is_taken: impl Fn(&str) -> bool) -> RuleResult<String> {
     let field = format!("{} name", noun.label());
     match names::vm(typed).map_err(|why| form::invalid(&field, why))? {
         name if name.parse::<Uuid>().is_ok() => Err(form::invalid(&field, reasons::NAME_LIKE_ID)),
@@ -117,7 +117,7 @@ pub(super) fn new_name(noun: Noun, typed: &str, is_taken: impl Fn(&str) -> bool)
 
 /// The valid, unused name closest to `wanted`, for objects that are named automatically.
 pub(super) fn free_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
-    let is_free = |name: &String| new_name(Noun::Disk, name, &is_taken).is_ok_and(|kept| kept == *name);
+    let is_free = |name: &String| new_name(EntityKind::Disk, name, &is_taken).is_ok_and(|kept| kept == *name);
     let plain =
         |character: char| if character.is_alphanumeric() || "._+".contains(character) { character } else { '-' };
     let stem: String = names::normal(wanted).chars().take(names::VM_MAX - 8).map(plain).collect();

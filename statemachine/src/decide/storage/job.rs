@@ -9,19 +9,19 @@ use crate::decide::{Context, form, suspension};
 use crate::event::{AttemptEnded, AttemptFenced, DiskRemoved, Event, JobEnded, JobOrdered, TemplateRemoved, VmDeleted};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::State;
 use crate::storage::{
-    Allocation, DiskId, DomainId, DomainStatus, Job, JobId, JobKind, NewVolume, Product, Progress, Source, Step, Then,
-    own_disks_of, size_in_words,
+    Allocation, DiskId, DomainId, DomainStatus, Job, JobId, JobKind, JobProduct, JobStep, NewVolume, Progress, Source,
+    StepEffect, format_size, own_disks_of,
 };
 
 /// A job that has not been submitted yet.
-pub(super) struct Order(pub(super) Job);
+pub(super) struct JobRequest(pub(super) Job);
 
-impl Order {
-    pub(super) fn new(kind: JobKind, subject: &str) -> Order {
-        Order(Job {
+impl JobRequest {
+    pub(super) fn new(kind: JobKind, subject: &str) -> JobRequest {
+        JobRequest(Job {
             kind,
             subject: subject.to_owned(),
             vm: None,
@@ -39,7 +39,7 @@ impl Order {
     }
 
     /// A job on the disks of a VM. Fails if another operation is about to change them.
-    pub(super) fn on_vm(draft: &Draft<'_>, kind: JobKind, id: VmId) -> RuleResult<Order> {
+    pub(super) fn on_vm(draft: &Draft<'_>, kind: JobKind, id: VmId) -> RuleResult<JobRequest> {
         let (vm, state) = (draft.vm(id)?, &draft.state);
         super::attach::check_idle(state, id, &vm)?;
         suspension::check_not_suspending(&draft.context(), id, &vm)?;
@@ -51,45 +51,45 @@ impl Order {
             return Err(wrong_state(&vm, why));
         }
         let locks = state.specs_of(&id, &vm).flat_map(own_disks_of).collect();
-        Ok(Order(Job { vm: Some(id), live: vm.permit.is_some(), locks, ..Order::new(kind, &vm.name).0 }))
+        Ok(JobRequest(Job { vm: Some(id), live: vm.permit.is_some(), locks, ..JobRequest::new(kind, &vm.name).0 }))
     }
 
     /// A job on one disk. A guest may keep using the disk if it has exclusive access.
-    pub(super) fn on_disk(draft: &Draft<'_>, kind: JobKind, id: DiskId) -> RuleResult<Order> {
+    pub(super) fn on_disk(draft: &Draft<'_>, kind: JobKind, id: DiskId) -> RuleResult<JobRequest> {
         let (disk, state) = (draft.disk(id)?, &draft.state);
         check_free(state, id)?;
-        let mut order = Order::new(kind, &disk.name);
+        let mut order = JobRequest::new(kind, &disk.name);
         for (vm, known) in state.vms_with(id) {
             if state.specs_of(&vm, known).flat_map(own_disks_of).any(|own| own == id) {
-                order = Order(Job { subject: disk.name.clone(), ..Order::on_vm(draft, kind, vm)?.0 });
+                order = JobRequest(Job { subject: disk.name.clone(), ..JobRequest::on_vm(draft, kind, vm)?.0 });
             } else if state.held_spec(&vm, known).is_some() {
                 let why =
                     format!("VM {0} is using it as a shared or read-only disk; run `quorate vm stop {0}`", known.name);
-                return Err(state_error(Noun::Disk, &disk.name, why));
+                return Err(state_error(EntityKind::Disk, &disk.name, why));
             }
         }
         order.0.locks.insert(id);
         Ok(order)
     }
 
-    pub(super) fn step(mut self, step: Step) -> Order {
+    pub(super) fn step(mut self, step: JobStep) -> JobRequest {
         self.0.steps.push(step);
         self
     }
 
-    pub(super) fn make(mut self, volumes: Vec<NewVolume>, then: Then) -> Order {
+    pub(super) fn make(mut self, volumes: Vec<NewVolume>, then: StepEffect) -> JobRequest {
         self.0.locks.extend(volumes.iter().map(|new| new.disk));
-        self.step(Step::Make { volumes, then })
+        self.step(JobStep::Make { volumes, then })
     }
 
     /// Also the last step of every job that pauses a guest's disks, so that they are resumed by the time the job ends.
-    pub(super) fn merge(self, disks: impl IntoIterator<Item = DiskId>) -> Order {
-        disks.into_iter().fold(self, |order, disk| order.step(Step::Merge { disk, rounds: 0 }))
+    pub(super) fn merge(self, disks: impl IntoIterator<Item = DiskId>) -> JobRequest {
+        disks.into_iter().fold(self, |order, disk| order.step(JobStep::Merge { disk, rounds: 0 }))
     }
 
     /// The job's id is the seq of this batch.
     pub(super) fn submit(self, draft: &mut Draft<'_>) -> RuleResult {
-        let Order(mut job) = self;
+        let JobRequest(mut job) = self;
         if draft.state.jobs.len() >= Job::MAX {
             return Err(form::invalid(
                 "job",
@@ -121,7 +121,7 @@ impl Order {
 
 /// Checks that the domains can take these volumes now.
 pub(super) fn check_space(draft: &Draft<'_>, volumes: Vec<NewVolume>) -> RuleResult {
-    let Order(job) = Order::new(JobKind::Create, "").make(volumes, Then::Nothing);
+    let JobRequest(job) = JobRequest::new(JobKind::Create, "").make(volumes, StepEffect::Nothing);
     needs(&draft.state, &job).into_iter().try_for_each(|(domain, bytes)| check_domain(draft, domain, None, Some(bytes)))
 }
 
@@ -135,12 +135,12 @@ fn needs(state: &State, job: &Job) -> BTreeMap<DomainId, u64> {
     let mut needs = BTreeMap::new();
     for step in &job.steps {
         match step {
-            Step::Make { volumes, .. } => {
+            JobStep::Make { volumes, .. } => {
                 volumes.iter().for_each(|new| *needs.entry(new.domain).or_default() += allocated(new))
             }
-            Step::Fetch { copy, .. } => *needs.entry(copy.domain).or_default() += allocated(copy),
-            Step::Move { domain, .. } => drop(needs.entry(*domain).or_default()),
-            Step::Mirror { copies, .. } => {
+            JobStep::Fetch { copy, .. } => *needs.entry(copy.domain).or_default() += allocated(copy),
+            JobStep::Move { domain, .. } => drop(needs.entry(*domain).or_default()),
+            JobStep::Mirror { copies, .. } => {
                 needs.extend(copies.iter().filter_map(|copy| Some((state.volumes.get(&copy.to)?.domain, 0))));
             }
             _ => {}
@@ -153,7 +153,7 @@ fn domains(state: &State, job: &Job) -> BTreeSet<DomainId> {
     let mut domains = state.domains_under(job.locks.iter().copied());
     let read = job.sources().into_iter().filter_map(|source| state.chain(source)).flatten();
     domains.extend(read.map(|(_, volume)| volume.domain));
-    if let [Step::Delete { volumes }] = &job.steps[..] {
+    if let [JobStep::Delete { volumes }] = &job.steps[..] {
         domains.extend(volumes.iter().filter_map(|id| Some(state.volumes.get(id)?.domain)));
     }
     domains
@@ -161,20 +161,22 @@ fn domains(state: &State, job: &Job) -> BTreeSet<DomainId> {
 
 fn check_domain(draft: &Draft<'_>, id: DomainId, worker: Option<HostId>, needed: Option<u64>) -> RuleResult {
     let (domain, state) = (draft.domain(id)?, &draft.state);
-    let reject = |why: String| Err(state_error(Noun::Domain, &domain.name, why));
+    let reject = |why: String| Err(state_error(EntityKind::Domain, &domain.name, why));
     let status = state.domain_status(id, &domain);
     if status != DomainStatus::Active {
         return reject(format!("it is {status:?}; see `quorate storage show {}`", domain.name));
     }
-    if let Some((host, why)) = worker.and_then(|host| Some((state.hosts.get(&host)?, state.out_of_reach(id, host)?))) {
+    if let Some((host, why)) =
+        worker.and_then(|host| Some((state.hosts.get(&host)?, state.domain_access_error(id, host)?)))
+    {
         return reject(format!("the job must run on host {}, and {why}", host.name));
     }
     match needed.and_then(|needed| Some((needed, state.domain_space(id)?))) {
         Some((needed, space)) if space.free_bytes.saturating_sub(needed) <= domain.critical(space) => reject(format!(
             "{}it has {} free and reserves the last {} for running guests; delete disks or snapshots, or add space",
-            if needed == 0 { String::new() } else { format!("this needs {}, but ", size_in_words(needed)) },
-            size_in_words(space.free_bytes),
-            size_in_words(domain.critical(space)),
+            if needed == 0 { String::new() } else { format!("this needs {}, but ", format_size(needed)) },
+            format_size(space.free_bytes),
+            format_size(domain.critical(space)),
         )),
         _ => Ok(()),
     }
@@ -194,7 +196,7 @@ pub(super) fn layer_on(draft: &Draft<'_>, disk: DiskId) -> RuleResult<NewVolume>
 
 pub(super) fn check_free(state: &State, disk: DiskId) -> RuleResult {
     match state.job_of_disk(disk).zip(state.disks.get(&disk)) {
-        Some((job, disk)) => Err(state_error(Noun::Disk, &disk.name, busy_message(job))),
+        Some((job, disk)) => Err(state_error(EntityKind::Disk, &disk.name, busy_message(job))),
         None => Ok(()),
     }
 }
@@ -212,9 +214,9 @@ pub(super) fn cancel(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
     if draft.state.ended_jobs.contains(&id) {
         return Ok(());
     }
-    if found(draft.state.jobs.get(&id), Noun::Job, id)?.must_finish() {
+    if found(draft.state.jobs.get(&id), EntityKind::Job, id)?.must_finish() {
         return Err(state_error(
-            Noun::Job,
+            EntityKind::Job,
             &id.to_string(),
             "it is switching volumes, which cannot be undone; try again in a moment",
         ));
@@ -237,15 +239,15 @@ pub(super) fn end(draft: &mut Draft<'_>, id: JobId, failure: Option<String>) {
         return;
     }
     for disk in job.locks {
-        let is_product = job.product == Some(Product::Disk(disk));
+        let is_product = job.product == Some(JobProduct::Disk(disk));
         if let Some(known) = draft.disk(disk).ok().filter(|known| is_product || known.top.is_none()) {
             draft.emit(DiskRemoved { disk, name: known.name });
         }
     }
     match job.product {
-        Some(Product::Vm(vm)) => draft.emit(VmDeleted { vm }),
-        Some(Product::Template(template)) => draft.emit(TemplateRemoved { template, name: job.subject }),
-        Some(Product::Disk(_)) | None => {}
+        Some(JobProduct::Vm(vm)) => draft.emit(VmDeleted { vm }),
+        Some(JobProduct::Template(template)) => draft.emit(TemplateRemoved { template, name: job.subject }),
+        Some(JobProduct::Disk(_)) | None => {}
     }
 }
 

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use super::draft::{Draft, state_error};
-use super::job::{self, Order};
+use super::job::{self, JobRequest};
 use super::{RuleResult, attempt, outcome};
 use crate::command::{Command, StorageCommand};
 use crate::decide::context::wrong_state;
 use crate::decide::{Context, migration};
 use crate::event::{Event, JobAdvanced, JobEnded, MigrationAborted};
 use crate::ids::{HostId, Seq, VmId};
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{AbortReason, State, Vm};
-use crate::storage::{DiskContent, JobId, JobKind, MirrorPhase, Step, StoredVolume, VolumeCopy, disks_of};
+use crate::storage::{DiskContent, JobId, JobKind, JobStep, MirrorPhase, StoredVolume, VolumeCopy, disks_of};
 
 /// Rejects the migration of a VM that also uses a local disk which is not its own, because other VMs may need that disk.
 pub(in crate::decide) fn check_only_own_disks(state: &State, id: VmId, vm: &Vm) -> RuleResult {
@@ -37,7 +37,7 @@ pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) 
     let domain = state.mirror_target(target).ok_or(Rejection::StaleReport)?;
     let source = vm.permit.map(|permit| permit.host);
     let decided = Draft::decide(context, |draft| {
-        let (mut order, mut copies) = (Order::on_vm(draft, JobKind::Move, id)?, Vec::new());
+        let (mut order, mut copies) = (JobRequest::on_vm(draft, JobKind::Move, id)?, Vec::new());
         for disk in state.local_disks(id, vm) {
             let (name, mut copy_of) = (draft.disk(disk)?.name, BTreeMap::new());
             for (from, volume) in attempt::family(state, disk) {
@@ -50,7 +50,7 @@ pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) 
                             "it has layers on a storage domain that cannot be copied with its VM; first run `quorate disk \
                              move {name} DOMAIN`"
                         );
-                        return Err(state_error(Noun::Disk, &name, why));
+                        return Err(state_error(EntityKind::Disk, &name, why));
                     }
                 }
                 let copy = StoredVolume { domain, disk, parent: parent.or(volume.parent), ..volume.clone() };
@@ -61,7 +61,7 @@ pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) 
             order.0.locks.insert(disk);
         }
         order.0.host = Some(target);
-        order.step(Step::Mirror { copies, phase: MirrorPhase::Copying }).submit(draft)
+        order.step(JobStep::Mirror { copies, phase: MirrorPhase::Copying }).submit(draft)
     });
     decided.map(|decided| decided.events)
 }
@@ -70,7 +70,7 @@ pub(super) fn synchronized(draft: &mut Draft<'_>, host: HostId, token: Seq) -> R
     let current = draft.base.state.current_attempt(token).filter(|(attempt, _)| attempt.host == host);
     let (attempt, job) = current.ok_or(Rejection::StaleReport)?;
     if let Some((copies, MirrorPhase::Copying)) = job.mirror() {
-        let steps = vec![Step::Mirror { copies: copies.to_vec(), phase: MirrorPhase::Synchronized }];
+        let steps = vec![JobStep::Mirror { copies: copies.to_vec(), phase: MirrorPhase::Synchronized }];
         draft.emit(JobAdvanced { job: attempt.job, steps });
     }
     Ok(())

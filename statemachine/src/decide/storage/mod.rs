@@ -26,12 +26,12 @@ use self::draft::Draft;
 pub(super) use self::job::{fence, forget_host};
 use super::table::command_table;
 use super::{Context, Decided};
-use crate::command::{Actor, DiskOrigin, Original, StorageCommand, StorageReport, VmSpecChange};
+use crate::command::{Actor, CloneSource, DiskOrigin, StorageCommand, StorageReport, VmSpecChange};
 use crate::event::{Event, JobOwnerRecorded};
 use crate::ids::{ClusterId, DomainId, HostId};
 use crate::rejection::Rejection;
 use crate::state::{INVENTORY_LEVEL, State};
-use crate::storage::{Described, JobId, JobKind};
+use crate::storage::{DomainRecord, JobId, JobKind};
 
 type RuleResult<T = ()> = Result<T, Rejection>;
 
@@ -46,7 +46,7 @@ command_table! {
         => domain::add(draft, *domain, name, place, secret.clone(), *generation);
     DomainLayOut { domain, luns, layout }: level 11, role Admin => domain::lay_out(draft, *domain, luns, layout);
     DomainStock { domain, items }:
-        level 11 max(items.iter().map(Described::feature_level).fold(0, u32::max)), role Admin
+        level 11 max(items.iter().map(DomainRecord::feature_level).fold(0, u32::max)), role Admin
         => stock::import_items(draft, *domain, items);
     DomainChange { domain, change }: level 11, role Admin, storage_roles change_domain(*domain, change)
         => domain::change(draft, *domain, change);
@@ -121,7 +121,7 @@ pub(super) fn clone_into(
     context: &Context<'_>,
     cluster: Option<ClusterId>,
     name: &str,
-    from: Original,
+    from: CloneSource,
     full: bool,
     domain: Option<DomainId>,
     change: &VmSpecChange,

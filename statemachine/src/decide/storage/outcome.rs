@@ -15,8 +15,8 @@ use crate::mutant::{self, Mutant};
 use crate::rejection::Rejection;
 use crate::state::{Desired, DiskFormat, VmSpec};
 use crate::storage::{
-    Attempt, Consistency, DiskId, Job, MirrorPhase, NewVolume, Outcome, PoolMember, Snapshot, SnapshotId, SnapshotKind,
-    Source, Step, StoredDisk, StoredVolume, Task, Then, VolumeId, places_of,
+    Attempt, Consistency, DiskId, Job, JobStep, MirrorPhase, NewVolume, Outcome, PoolMember, Snapshot, SnapshotId,
+    SnapshotKind, Source, StepEffect, StoredDisk, StoredVolume, Task, VolumeId, places_of,
 };
 
 /// How often a merge tries to catch up with a guest's writes. After that, the disk keeps the extra layer until a later
@@ -42,17 +42,17 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
         (Outcome::Done { sizes, frozen }, _) => {
             CompletedAttempt { job, attempt, token, frozen: *frozen }.apply(draft, step, sizes)
         }
-        (Outcome::TooLarge, Step::Merge { disk, rounds }) => catch_up(draft, *disk, *rounds),
+        (Outcome::TooLarge, JobStep::Merge { disk, rounds }) => catch_up(draft, *disk, *rounds),
         (Outcome::Failed(_), _) if !job.must_finish() && !job.is_fetching() => {
             job::end(draft, attempt.job, failure);
             return Ok(());
         }
         // The next attempt starts again, and counts as stalled until it makes progress.
-        (_, Step::Fetch { .. }) => {
+        (_, JobStep::Fetch { .. }) => {
             draft.emit(JobProgressed { job: attempt.job, progress: Default::default() });
             return Ok(());
         }
-        (_, Step::Mirror { .. }) => {
+        (_, JobStep::Mirror { .. }) => {
             job::end(draft, attempt.job, Some("the target host interrupted the copy of the disks".to_owned()));
             return Ok(());
         }
@@ -68,9 +68,9 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
 
 /// Adds a new top, so that the old one can be merged while the guest runs. The guest has less time to fill each new
 /// top.
-fn catch_up(draft: &Draft<'_>, disk: DiskId, rounds: u8) -> RuleResult<Vec<Step>> {
-    let push = Step::Make { volumes: vec![job::layer_on(draft, disk)?], then: Then::Nothing };
-    Ok(if rounds < ROUNDS_MAX { vec![push, Step::Merge { disk, rounds: rounds + 1 }] } else { Vec::new() })
+fn catch_up(draft: &Draft<'_>, disk: DiskId, rounds: u8) -> RuleResult<Vec<JobStep>> {
+    let push = JobStep::Make { volumes: vec![job::layer_on(draft, disk)?], then: StepEffect::Nothing };
+    Ok(if rounds < ROUNDS_MAX { vec![push, JobStep::Merge { disk, rounds: rounds + 1 }] } else { Vec::new() })
 }
 
 /// A current attempt that has succeeded.
@@ -83,57 +83,67 @@ struct CompletedAttempt<'a> {
 
 impl CompletedAttempt<'_> {
     /// Returns the steps that replace this one.
-    fn apply(&self, draft: &mut Draft<'_>, step: &Step, sizes: &BTreeMap<VolumeId, u64>) -> RuleResult<Vec<Step>> {
+    fn apply(
+        &self,
+        draft: &mut Draft<'_>,
+        step: &JobStep,
+        sizes: &BTreeMap<VolumeId, u64>,
+    ) -> RuleResult<Vec<JobStep>> {
         let tasks = &self.attempt.tasks;
         for (volume, bytes) in tasks.iter().filter_map(Task::made).filter_map(|id| Some((id, *sizes.get(&id)?))) {
             change_volume(draft, volume, |known| known.bytes = bytes.min(StoredDisk::MAX_BYTES))?;
         }
         match (step, tasks.last()) {
-            (Step::Make { then: Then::Stage, .. }, Some(Task::Fill { volume, .. })) => {
-                return Ok(vec![Step::Overwrite { disk: draft.volume(*volume)?.disk, staged: *volume }]);
+            (JobStep::Make { then: StepEffect::Stage, .. }, Some(Task::Fill { volume, .. })) => {
+                return Ok(vec![JobStep::Overwrite { disk: draft.volume(*volume)?.disk, staged: *volume }]);
             }
-            (Step::Overwrite { .. }, _) => return Ok(vec![step.clone()]),
-            (Step::Make { volumes, then }, _) => self.made(draft, volumes, then)?,
-            (Step::Fetch { base, copy }, _) => {
+            (JobStep::Overwrite { .. }, _) => return Ok(vec![step.clone()]),
+            (JobStep::Make { volumes, then }, _) => self.made(draft, volumes, then)?,
+            (JobStep::Fetch { base, copy }, _) => {
                 let by = tasks.iter().filter_map(Task::made).map(|made| (*base, made)).collect();
-                return Ok(vec![Step::Replace { disk: copy.disk, by }]);
+                return Ok(vec![JobStep::Replace { disk: copy.disk, by }]);
             }
-            (Step::Move { disk, .. }, _) => {
+            (JobStep::Move { disk, .. }, _) => {
                 let pair =
                     |task: &Task| if let Task::CopyLayer { from, to } = task { Some((*from, *to)) } else { None };
-                return Ok(vec![Step::Replace { disk: *disk, by: tasks.iter().filter_map(pair).collect() }]);
+                return Ok(vec![JobStep::Replace { disk: *disk, by: tasks.iter().filter_map(pair).collect() }]);
             }
-            (Step::Merge { disk, .. }, Some(Task::Commit { child, parent })) => {
+            (JobStep::Merge { disk, .. }, Some(Task::Commit { child, parent })) => {
                 let bytes = draft.volume(*child)?.bytes;
                 change_volume(draft, *parent, |parent| parent.bytes = bytes)?;
                 let by = BTreeMap::from([(*child, *parent)]);
                 if !attempt::rebases(&draft.state, *disk, &by).is_empty() {
-                    return Ok(vec![Step::Replace { disk: *disk, by }, step.clone()]);
+                    return Ok(vec![JobStep::Replace { disk: *disk, by }, step.clone()]);
                 }
                 replace(draft, *disk, &by)?;
                 return Ok(vec![step.clone()]);
             }
-            (Step::Replace { disk, by }, _) => {
+            (JobStep::Replace { disk, by }, _) => {
                 replace(draft, *disk, by)?;
                 if draft.state.has_unsettled_header(*disk) {
-                    return Ok(vec![Step::Make { volumes: vec![job::layer_on(draft, *disk)?], then: Then::Nothing }]);
+                    return Ok(vec![JobStep::Make {
+                        volumes: vec![job::layer_on(draft, *disk)?],
+                        then: StepEffect::Nothing,
+                    }]);
                 }
             }
-            (Step::Mirror { copies, .. }, _) => {
-                return Ok(vec![Step::Mirror { copies: copies.clone(), phase: MirrorPhase::Complete }]);
+            (JobStep::Mirror { copies, .. }, _) => {
+                return Ok(vec![JobStep::Mirror { copies: copies.clone(), phase: MirrorPhase::Complete }]);
             }
-            (Step::Delete { .. }, _) => self.attempt.written().for_each(|volume| draft.emit(VolumeRemoved { volume })),
-            (Step::Receive { .. } | Step::Merge { .. }, _) => {}
+            (JobStep::Delete { .. }, _) => {
+                self.attempt.written().for_each(|volume| draft.emit(VolumeRemoved { volume }))
+            }
+            (JobStep::Receive { .. } | JobStep::Merge { .. }, _) => {}
         }
         Ok(Vec::new())
     }
 
-    fn made(&self, draft: &mut Draft<'_>, volumes: &[NewVolume], then: &Then) -> RuleResult {
+    fn made(&self, draft: &mut Draft<'_>, volumes: &[NewVolume], then: &StepEffect) -> RuleResult {
         let (mut kept, mut memory) = (BTreeMap::new(), None);
         for (new, made) in volumes.iter().zip(self.attempt.tasks.iter().filter_map(Task::made)) {
             match (&new.source, then) {
                 (Source::Memory, _) => memory = Some(made),
-                (Source::Copy(_), Then::Snapshot { .. }) => drop(kept.insert(new.disk, made)),
+                (Source::Copy(_), StepEffect::Snapshot { .. }) => drop(kept.insert(new.disk, made)),
                 _ => kept.extend(set_top(draft, new.disk, made)?.map(|old| (new.disk, old))),
             }
         }
@@ -156,15 +166,17 @@ impl CompletedAttempt<'_> {
             memory,
         };
         match then.clone() {
-            Then::Snapshot { name, note, kind } => define_snapshot(draft, vm, Snapshot { name, note, kind, ..before }),
-            Then::Restore { snapshot, preview, memory } => {
+            StepEffect::Snapshot { name, note, kind } => {
+                define_snapshot(draft, vm, Snapshot { name, note, kind, ..before })
+            }
+            StepEffect::Restore { snapshot, preview, memory } => {
                 if preview {
                     define_snapshot(draft, vm, before);
                 }
                 self.restored(draft, vm, snapshot, memory)?;
             }
-            Then::Adopt => draft.emit(VmSpecChanged { vm, spec: Arc::new(adopted(&known.spec, volumes)) }),
-            Then::Refresh => {
+            StepEffect::Adopt => draft.emit(VmSpecChanged { vm, spec: Arc::new(adopted(&known.spec, volumes)) }),
+            StepEffect::Refresh => {
                 generation::renew(draft, vm);
                 if let Some(member) = draft.state.pool_members.get(&vm).cloned() {
                     let taken = member.taken && known.desired == Desired::Running;
@@ -177,13 +189,13 @@ impl CompletedAttempt<'_> {
                     }
                 }
             }
-            Then::RenewGeneration => generation::renew(draft, vm),
-            Then::Start => {
+            StepEffect::RenewGeneration => generation::renew(draft, vm),
+            StepEffect::Start => {
                 generation::renew(draft, vm);
                 draft.apply_rule(|context| crate::decide::vm::want_running(context, vm))?;
             }
-            Then::UpdateStandby => super::backup::standby::update::completed(draft, vm, before)?,
-            Then::Nothing | Then::Seal | Then::Stage => {}
+            StepEffect::UpdateStandby => super::backup::standby::update::completed(draft, vm, before)?,
+            StepEffect::Nothing | StepEffect::Seal | StepEffect::Stage => {}
         }
         Ok(())
     }

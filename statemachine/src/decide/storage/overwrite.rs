@@ -4,31 +4,35 @@
 //! undo.
 
 use super::draft::{Draft, state_error};
-use super::job::{self, Order};
+use super::job::{self, JobRequest};
 use super::{RuleResult, attach};
 use crate::decide::context::found;
 use crate::event::JobAdvanced;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::State;
 use crate::storage::{
-    Allocation, DiskContent, DiskId, DiskOwner, JobId, JobKind, NewVolume, Source, Step, Then, VolumeId,
+    Allocation, DiskContent, DiskId, DiskOwner, JobId, JobKind, JobStep, NewVolume, Source, StepEffect, VolumeId,
 };
 
 pub(super) fn begin(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     let known = draft.disk(disk)?;
     if known.content == DiskContent::Variables || matches!(known.owner, DiskOwner::Template(_)) {
-        return Err(state_error(Noun::Disk, &known.name, "UEFI variables and template disks cannot be overwritten"));
+        return Err(state_error(
+            EntityKind::Disk,
+            &known.name,
+            "UEFI variables and template disks cannot be overwritten",
+        ));
     }
     draft.state.vms_with(disk).try_for_each(|(id, vm)| attach::check_down(&draft.state, id, vm))?;
     // Restore tools fill all disks of a VM in parallel, so each job locks only its own.
     draft.state.jobs.retain(|_, job| job.kind != JobKind::Overwrite || job.locks.contains(&disk));
-    let mut order = Order::on_disk(draft, JobKind::Overwrite, disk)?;
+    let mut order = JobRequest::on_disk(draft, JobKind::Overwrite, disk)?;
     order.0.locks = [disk].into();
     draft.state.jobs = draft.base.state.jobs.clone();
     let result = copy(draft, disk, draft.top(disk)?.0)?;
     let staged = NewVolume { allocation: Allocation::Sparse, ..result.clone() };
     job::check_space(draft, vec![staged.clone(), result])?;
-    order.make(vec![staged], Then::Stage).submit(draft)
+    order.make(vec![staged], StepEffect::Stage).submit(draft)
 }
 
 /// With the allocation of the disk's first volume, because a snapshot makes every top thin.
@@ -45,18 +49,20 @@ pub(super) fn is_being_written(state: &State, job: JobId, staged: VolumeId) -> b
 }
 
 pub(super) fn commit(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
-    let job = found(draft.base.state.jobs.get(&id), Noun::Job, id)?;
+    let job = found(draft.base.state.jobs.get(&id), EntityKind::Job, id)?;
     let (disk, staged) = match job.steps.first() {
-        Some(Step::Overwrite { disk, staged }) if !is_being_written(&draft.state, id, *staged) => (*disk, *staged),
-        Some(Step::Make { then: Then::RenewGeneration, .. }) if job.kind == JobKind::Overwrite => return Ok(()),
+        Some(JobStep::Overwrite { disk, staged }) if !is_being_written(&draft.state, id, *staged) => (*disk, *staged),
+        Some(JobStep::Make { then: StepEffect::RenewGeneration, .. }) if job.kind == JobKind::Overwrite => {
+            return Ok(());
+        }
         _ => {
             let why = "it is not an overwrite that waits for data, or a write is in progress; see `quorate job list`";
-            return Err(state_error(Noun::Job, &id.to_string(), why));
+            return Err(state_error(EntityKind::Job, &id.to_string(), why));
         }
     };
     let volumes = vec![copy(draft, disk, staged)?];
     // A rejection keeps what was written, whereas a failure of the last step discards it.
     job::check_space(draft, volumes.clone())?;
-    draft.emit(JobAdvanced { job: id, steps: vec![Step::Make { volumes, then: Then::RenewGeneration }] });
+    draft.emit(JobAdvanced { job: id, steps: vec![JobStep::Make { volumes, then: StepEffect::RenewGeneration }] });
     Ok(())
 }

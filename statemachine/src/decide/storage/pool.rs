@@ -1,25 +1,25 @@
 //! VM pools: a fixed number of thin clones of a template, some of them prestarted, that users take on demand.
 
 use super::draft::{Draft, new_name, state_error};
-use super::job::{self, Order};
+use super::job::{self, JobRequest};
 use super::{RuleResult, snapshot, template};
-use crate::command::{Actor, Original, VmSpecChange};
+use crate::command::{Actor, CloneSource, VmSpecChange};
 use crate::decide::context::found;
 use crate::decide::{form, vm};
 use crate::event::{PoolDefined, PoolMemberChanged, PoolRemoved, RoleGranted, RoleRevoked};
 use crate::ids::VmId;
 use crate::names;
 use crate::reasons;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::{Created, Desired, PoolKey, Principal, Scope, State, UserRole, VmSpec};
-use crate::storage::{DiskId, JobKind, PoolMember, Then, VmPool, background_tasks, own_disks_of};
+use crate::storage::{DiskId, JobKind, PoolMember, StepEffect, VmPool, background_tasks, own_disks_of};
 
 const POOLS_MAX: usize = 500;
 
 /// Reducing the size deletes no VM. After a template change, each stateless VM is reset to the new template when it
 /// stops.
 pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult {
-    let name = new_name(Noun::Pool, name, |_| false)?;
+    let name = new_name(EntityKind::Pool, name, |_| false)?;
     own_disks_of(&draft.template(pool.template)?.spec).try_for_each(|disk| job::check_free(&draft.state, disk))?;
     let cluster = draft.state.default_cluster().ok_or(crate::rejection::Rejection::NotInitialised)?;
     crate::decide::data_center::check_disks(&draft.state, cluster, None, &draft.template(pool.template)?.spec)?;
@@ -34,7 +34,7 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
             Err(form::invalid("pool", format!("a site can have at most {POOLS_MAX} pools")))
         }
         Some(known) if pool.stateless && !known.stateless => {
-            Err(state_error(Noun::Pool, &name, reasons::POOL_HAS_STATE))
+            Err(state_error(EntityKind::Pool, &name, reasons::POOL_HAS_STATE))
         }
         Some(known) if *known == pool => Ok(()),
         _ => {
@@ -46,7 +46,7 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
 
 fn known(draft: &Draft<'_>, name: &str) -> RuleResult<VmPool> {
     form::text("pool name", name, form::NOTE_MAX)?;
-    found(draft.state.pools.get(name).copied(), Noun::Pool, name)
+    found(draft.state.pools.get(name).copied(), EntityKind::Pool, name)
 }
 
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
@@ -107,7 +107,7 @@ pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> RuleResult {
             .get(id)
             .map(|vm| (vm.desired == Desired::Running, vm.permit.is_none() != (vm.desired == Desired::Running)))
     };
-    let none = || state_error(Noun::Pool, name, reasons::pool_exhausted(&name));
+    let none = || state_error(EntityKind::Pool, name, reasons::pool_exhausted(&name));
     let (vm, member) = free.max_by_key(|(id, _)| rank(id)).ok_or_else(none)?;
     draft.emit(PoolMemberChanged { vm, member: PoolMember { taken: true, ..member.clone() } });
     // A role that was granted on the free VM would give access to this user's session.
@@ -131,7 +131,7 @@ pub(super) fn fill(draft: &mut Draft<'_>, name: &str) -> RuleResult {
             draft,
             None,
             &free,
-            Original::Template(pool.template),
+            CloneSource::Template(pool.template),
             false,
             None,
             &VmSpecChange::default(),
@@ -144,7 +144,9 @@ pub(super) fn fill(draft: &mut Draft<'_>, name: &str) -> RuleResult {
 
 /// Resets the disks that the VM got from the template. Disks that were attached later are unchanged.
 pub(super) fn refresh(draft: &mut Draft<'_>, id: VmId) -> RuleResult {
-    let Some(member) = draft.state.pool_members.get(&id).filter(|_| draft.state.is_used_up(id)) else { return Ok(()) };
+    let Some(member) = draft.state.pool_members.get(&id).filter(|_| draft.state.needs_stateless_reset(id)) else {
+        return Ok(());
+    };
     let (template, vm) = (draft.template(known(draft, &member.pool)?.template)?, draft.vm(id)?);
     let mut volumes = Vec::new();
     for (device, original) in devices(&template.spec) {
@@ -155,11 +157,11 @@ pub(super) fn refresh(draft: &mut Draft<'_>, id: VmId) -> RuleResult {
             volumes.push(snapshot::from(draft, disk, draft.top(original)?.0)?);
         }
     }
-    let mut order = Order::on_vm(draft, JobKind::Restore, id)?;
+    let mut order = JobRequest::on_vm(draft, JobKind::Restore, id)?;
     if order.0.locks.is_empty() {
         order.0.host = Some(draft.base.request.origin);
     }
-    order.make(volumes, Then::Refresh).submit(draft)
+    order.make(volumes, StepEffect::Refresh).submit(draft)
 }
 
 /// The VM's exclusive disks with their device ids. The UEFI variables have no device id.

@@ -1,7 +1,7 @@
 //! Snapshot commands. A restore deletes no snapshot: later ones remain as a branch.
 
 use super::draft::{Draft, free_name, new_name, state_error};
-use super::job::{self, Order};
+use super::job::{self, JobRequest};
 use super::{RuleResult, attach};
 use crate::command::Actor;
 use crate::decide::context::wrong_state;
@@ -9,11 +9,11 @@ use crate::decide::{form, vm};
 use crate::event::{SnapshotRemoved, SnapshotScheduleChanged};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::{State, Vm};
 use crate::storage::{
     Allocation, CHAIN_MAX, DiskContent, DiskId, JobKind, MIB, NewVolume, Snapshot, SnapshotId, SnapshotKind,
-    SnapshotSchedule, Source, Then, VolumeId, own_disks_of,
+    SnapshotSchedule, Source, StepEffect, VolumeId, own_disks_of,
 };
 
 /// The most scheduled snapshots to retain. Leaves space in the backing chain for the next one, and for some manual
@@ -37,12 +37,12 @@ fn take(
     note: &str,
     memory: bool,
 ) -> RuleResult {
-    let (vm, order) = (draft.vm(id)?, Order::on_vm(draft, JobKind::Snapshot, id)?);
+    let (vm, order) = (draft.vm(id)?, JobRequest::on_vm(draft, JobKind::Snapshot, id)?);
     let (disks, others) = (stored_disks(&vm)?, draft.base.state.snapshots_of(id));
     let is_taken = |name: &str| name == Snapshot::BEFORE_PREVIEW || others.iter().any(|(_, other)| other.name == name);
     let stem = if kind == SnapshotKind::Scheduled { "scheduled" } else { "snapshot" };
     let name = match name {
-        Some(name) => new_name(Noun::Snapshot, name, is_taken)?,
+        Some(name) => new_name(EntityKind::Snapshot, name, is_taken)?,
         None => free_name(&format!("{stem}-{}", draft.base.seq), is_taken),
     };
     form::text("note", note, form::NOTE_MAX)?;
@@ -77,7 +77,7 @@ fn take(
         volumes.push(NewVolume { allocation: Allocation::Sparse, bytes, source: Source::Memory, ..volumes[0] });
     }
     let settling = disks.first().copied().filter(|_| order.0.live);
-    order.make(volumes, Then::Snapshot { name, note: note.to_owned(), kind }).merge(settling).submit(draft)
+    order.make(volumes, StepEffect::Snapshot { name, note: note.to_owned(), kind }).merge(settling).submit(draft)
 }
 
 /// The VM's exclusive writable disks, which must all be stored disks.
@@ -114,7 +114,7 @@ fn host_for_memory(state: &State, vm: &Vm, snapshot: &Snapshot) -> RuleResult<Op
         return Ok(last);
     }
     let domains = state.domains_under(snapshot.volumes.keys().copied());
-    let reaches = |host: &HostId| domains.iter().all(|domain| state.out_of_reach(*domain, *host).is_none());
+    let reaches = |host: &HostId| domains.iter().all(|domain| state.domain_access_error(*domain, *host).is_none());
     let why = reasons::SNAPSHOT_MEMORY_INCOMPATIBLE;
     state.hosts.iter().map(|(id, _)| *id).filter(is_usable).find(reaches).map(Some).ok_or_else(|| wrong_state(vm, why))
 }
@@ -128,7 +128,7 @@ pub(super) fn restore(
 ) -> RuleResult {
     let (vm, known) = (draft.vm(id)?, draft.snapshot(id, snapshot)?);
     attach::check_down(&draft.state, id, &vm)?;
-    let mut order = Order::on_vm(draft, JobKind::Restore, id)?;
+    let mut order = JobRequest::on_vm(draft, JobKind::Restore, id)?;
     if preview && draft.state.snapshots_of(id).iter().any(|(_, it)| it.kind == SnapshotKind::BeforePreview) {
         let why = format!(
             "a snapshot preview is active; run `quorate snapshot commit {0}` or `quorate snapshot undo {0}`",
@@ -144,19 +144,22 @@ pub(super) fn restore(
     }
     let volumes =
         known.volumes.iter().map(|(disk, volume)| from(draft, *disk, *volume)).collect::<RuleResult<Vec<_>>>()?;
-    order.make(volumes, Then::Restore { snapshot, preview, memory }).merge(known.volumes.into_keys()).submit(draft)
+    order
+        .make(volumes, StepEffect::Restore { snapshot, preview, memory })
+        .merge(known.volumes.into_keys())
+        .submit(draft)
 }
 
 /// The snapshot is removed in this batch, so that it cannot be restored once the merge starts to overwrite it.
 pub(super) fn remove(draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId) -> RuleResult {
-    let (known, mut order) = (draft.snapshot(vm, snapshot)?, Order::on_vm(draft, JobKind::Merge, vm)?);
+    let (known, mut order) = (draft.snapshot(vm, snapshot)?, JobRequest::on_vm(draft, JobKind::Merge, vm)?);
     if known.is_checkpoint() && matches!(draft.base.request.actor, Actor::Duty(_)) {
         order.0.kind = JobKind::CheckpointMerge;
     }
     let reads_it =
         |job: &crate::storage::Job| job.sources().iter().any(|read| known.all_volumes().any(|id| id == *read));
     if let Some((id, reader)) = draft.state.jobs.iter().find(|(_, job)| reads_it(job)) {
-        return Err(state_error(Noun::Snapshot, &known.name, job::busy_message((*id, reader))));
+        return Err(state_error(EntityKind::Snapshot, &known.name, job::busy_message((*id, reader))));
     }
     let disks: Vec<_> = known.volumes.into_keys().filter(|disk| draft.state.disks.contains(disk)).collect();
     draft.emit(SnapshotRemoved { vm, snapshot, name: known.name });

@@ -6,30 +6,30 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::draft::{Draft, free_name, state_error};
-use super::job::Order;
+use super::job::JobRequest;
 use super::{RuleResult, attach, generation, stock_snapshots};
 use crate::decide::form;
 use crate::decide::vm::{check_can_define, check_macs, other_vm_with_uuid};
 use crate::event::{DiskDefined, DomainDefined, TemplateDefined, VmDefined, VolumeDefined};
 use crate::ids::{self, VmId};
 use crate::network::substitute_mac;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::{Nic, RunStrategy, VmSpec};
 use crate::storage::{
-    Described, DiskOwner, Domain, DomainId, DomainPhase, JobKind, Snapshot, StoredDisk, Template, Then, disks_of,
-    extents,
+    DiskOwner, Domain, DomainId, DomainPhase, DomainRecord, JobKind, Snapshot, StepEffect, StoredDisk, Template,
+    disks_of, extents,
 };
 
 /// Imports `items`. An empty list completes the import and activates the domain.
-pub(super) fn import_items(draft: &mut Draft<'_>, domain: DomainId, items: &[Described]) -> RuleResult {
+pub(super) fn import_items(draft: &mut Draft<'_>, domain: DomainId, items: &[DomainRecord]) -> RuleResult {
     let known = draft.domain(domain)?;
     if known.phase != DomainPhase::Uninitialized {
-        return Err(state_error(Noun::Domain, &known.name, "it is already imported"));
+        return Err(state_error(EntityKind::Domain, &known.name, "it is already imported"));
     }
     stock_snapshots::mark_unconfirmed(draft, domain, items);
     items.iter().try_for_each(|item| import_item(draft, domain, item.clone()))?;
     if !extents::is_sound(&draft.state, domain, &known.layout) {
-        return Err(state_error(Noun::Domain, &known.name, "its volumes overlap, or lie outside its LUNs"));
+        return Err(state_error(EntityKind::Domain, &known.name, "its volumes overlap, or lie outside its LUNs"));
     }
     if !items.is_empty() {
         return Ok(());
@@ -41,18 +41,18 @@ pub(super) fn import_items(draft: &mut Draft<'_>, domain: DomainId, items: &[Des
     let attached: BTreeSet<_> = state.vms.values().flat_map(|vm| disks_of(&vm.spec)).collect();
     let unattached = state.disks.iter().filter(|(id, disk)| disk.domain == domain && !attached.contains(*id));
     attach::disown(state, unattached.map(|(id, _)| *id)).into_iter().for_each(|event| draft.emit(event));
-    let order = Order::new(JobKind::Create, &known.name);
+    let order = JobRequest::new(JobKind::Create, &known.name);
     draft.emit(DomainDefined { domain, definition: Domain { phase: DomainPhase::Active, ..known } });
     // The UEFI variables of oVirt's VMs, which were not on the domain.
     let unmade = draft.state.disks.iter().filter(|(_, disk)| disk.domain == domain && disk.top.is_none());
     let volumes: Vec<_> = unmade.map(|(disk, _)| attach::empty_variables(*disk, domain)).collect();
-    if volumes.is_empty() { Ok(()) } else { order.make(volumes, Then::Nothing).submit(draft) }
+    if volumes.is_empty() { Ok(()) } else { order.make(volumes, StepEffect::Nothing).submit(draft) }
 }
 
-fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> RuleResult {
+fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> RuleResult {
     let state = draft.state.clone();
     match item {
-        Described::Volume(volume, definition) => {
+        DomainRecord::Volume(volume, definition) => {
             if definition.domain != domain
                 || definition.bytes > StoredDisk::MAX_BYTES
                 || state.volumes.contains(&volume)
@@ -62,7 +62,7 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Rule
             draft.emit(VolumeDefined { volume, definition });
         }
         // The domain that has a disk's top is authoritative for that disk.
-        Described::Disk(disk, found)
+        DomainRecord::Disk(disk, found)
             if state.disks.get(&disk).is_none_or(|known| known.domain == domain && found.top.is_some()) =>
         {
             if found.top.and_then(|top| state.volumes.get(&top)).is_some_and(|top| top.disk != disk) {
@@ -72,21 +72,21 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Rule
             draft.emit(DiskDefined { disk, definition: StoredDisk { name, ..found } });
         }
         // Two domains both claim the top, so one is stale. Only a template's disk is identical on both.
-        Described::Disk(disk, found)
+        DomainRecord::Disk(disk, found)
             if found.domain == domain && found.top.is_some() && !matches!(found.owner, DiskOwner::Template(_)) =>
         {
             let why =
                 "it also exists on this domain, because it was being moved; delete it in this site to import that copy";
-            return Err(state_error(Noun::Disk, &draft.disk(disk)?.name, why));
+            return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, why));
         }
-        Described::Template(template, found) if !state.templates.contains(&template) => {
+        DomainRecord::Template(template, found) if !state.templates.contains(&template) => {
             let is_taken = |name: &str| state.versions_of(name).iter().any(|(_, it)| it.version == found.version);
             let name = free_name(&found.name, is_taken);
             form::text("note", &found.note, form::NOTE_MAX)?;
             let spec = checked(draft, &name, &found.spec)?;
             draft.emit(TemplateDefined { template, definition: Template { name, spec, ..found } });
         }
-        Described::Vm { id: vm, name, spec } if !state.vms.contains(&vm) => {
+        DomainRecord::Vm { id: vm, name, spec } if !state.vms.contains(&vm) => {
             let name = free_name(&name, |name| state.vm_by_name(name).is_some());
             let spec = checked(draft, &name, &without_used_identifiers(draft, vm, &spec))?;
             let data_center = draft.domain(domain)?.data_center;
@@ -97,18 +97,18 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Rule
             generation::renew(draft, vm);
         }
         // The domain may be a replica or a restored copy.
-        Described::Vm { id: vm, .. } => generation::renew(draft, vm),
-        Described::Snapshot(vm, snapshot, found) => {
+        DomainRecord::Vm { id: vm, .. } => generation::renew(draft, vm),
+        DomainRecord::Snapshot(vm, snapshot, found) => {
             let spec = checked(draft, &draft.vm(vm)?.name, &found.spec)?;
             form::text("note", &found.note, form::NOTE_MAX)?;
             stock_snapshots::import(draft, domain, vm, snapshot, Snapshot { spec, ..found })?;
         }
-        Described::VmMetadata(vm, found) if state.vms.contains(&vm) && !state.vm_metadata.contains(&vm) => {
+        DomainRecord::VmMetadata(vm, found) if state.vms.contains(&vm) && !state.vm_metadata.contains(&vm) => {
             let metadata = crate::decide::changed_metadata(&found, &Default::default())?;
             draft.emit(crate::event::VmMetadataChanged { vm, metadata });
         }
-        Described::BackupVolume(volume, source) => super::backup::live::import(draft, domain, volume, source)?,
-        Described::Disk(..) | Described::Template(..) | Described::VmMetadata(..) => {}
+        DomainRecord::BackupVolume(volume, source) => super::backup::live::import(draft, domain, volume, source)?,
+        DomainRecord::Disk(..) | DomainRecord::Template(..) | DomainRecord::VmMetadata(..) => {}
     }
     Ok(())
 }

@@ -19,9 +19,9 @@ use super::draft::{Draft, free_name, state_error};
 use crate::decide::form;
 use crate::event::{SnapshotDefined, SnapshotRemoved};
 use crate::ids::VmId;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::State;
-use crate::storage::{Described, DiskId, DomainId, DomainPhase, DomainStatus, Snapshot, SnapshotId, VolumeId};
+use crate::storage::{DiskId, DomainId, DomainPhase, DomainRecord, DomainStatus, Snapshot, SnapshotId, VolumeId};
 
 const UNCONFIRMED: VolumeId = VolumeId(Uuid::nil());
 
@@ -34,12 +34,12 @@ fn is_unconfirmed(snapshot: &Snapshot) -> bool {
 }
 
 /// Runs before `items` are applied.
-pub(super) fn mark_unconfirmed(draft: &mut Draft<'_>, domain: DomainId, items: &[Described]) {
+pub(super) fn mark_unconfirmed(draft: &mut Draft<'_>, domain: DomainId, items: &[DomainRecord]) {
     let (state, mut volumes, mut disks) = (draft.base.state, BTreeSet::new(), BTreeSet::new());
     for item in items {
         match item {
-            Described::Volume(volume, _) => volumes.extend([*volume]),
-            Described::Disk(disk, _) if state.disks.get(disk).is_none_or(|known| known.domain == domain) => {
+            DomainRecord::Volume(volume, _) => volumes.extend([*volume]),
+            DomainRecord::Disk(disk, _) if state.disks.get(disk).is_none_or(|known| known.domain == domain) => {
                 disks.extend([*disk])
             }
             _ => {}
@@ -111,7 +111,7 @@ fn check_log_is_current(draft: &Draft<'_>, id: DomainId, snapshot: &str) -> Rule
          run `quorate storage delete {} --force` and then import both domains",
         domain.name
     );
-    Err(state_error(Noun::Domain, &domain.name, why))
+    Err(state_error(EntityKind::Domain, &domain.name, why))
 }
 
 /// Also removes snapshots that name a top, whose content changes with each write.

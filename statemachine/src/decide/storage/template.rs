@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::draft::{Draft, new_name, state_error};
-use super::job::{self, Order};
+use super::job::{self, JobRequest};
 use super::{RuleResult, attach, disk, snapshot};
-use crate::command::{Actor, Original, VmSpecChange};
+use crate::command::{Actor, CloneSource, VmSpecChange};
 use crate::decide::{form, vm};
 use crate::event::{DiskRemoved, RoleGranted, TemplateDefined, TemplateRemoved};
 use crate::ids::{ClusterId, VmId};
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::{Created, Principal, RunStrategy, Scope, UserRole, VmSpec};
 use crate::storage::{
-    DiskContent, DiskId, DiskOwner, DomainId, JobKind, NewVolume, Product, Source, StoredDisk, Template, TemplateId,
-    Then, VolumeId, own_disks_of, places_of,
+    DiskContent, DiskId, DiskOwner, DomainId, JobKind, JobProduct, NewVolume, Source, StepEffect, StoredDisk, Template,
+    TemplateId, VolumeId, own_disks_of, places_of,
 };
 
 const TEMPLATES_MAX: usize = 2000;
@@ -23,23 +23,23 @@ pub(super) fn create(
     draft: &mut Draft<'_>,
     name: &str,
     note: &str,
-    from: Original,
+    from: CloneSource,
     domain: Option<DomainId>,
     seal: bool,
 ) -> RuleResult {
-    let name = new_name(Noun::Template, name, |_| false)?;
+    let name = new_name(EntityKind::Template, name, |_| false)?;
     form::text("note", note, form::NOTE_MAX)?;
     if draft.state.templates.len() >= TEMPLATES_MAX {
         return Err(form::invalid("template", format!("a site can have at most {TEMPLATES_MAX} templates")));
     }
     let version = draft.state.versions_of(&name).last().map_or(1, |(_, last)| last.version.saturating_add(1));
     let template = TemplateId(draft.new_id());
-    let mut copy = Duplicate::of(draft, JobKind::Template, from)?;
+    let mut copy = ClonePlan::of(draft, JobKind::Template, from)?;
     copy.make_disks(draft, &format!("{name}.{version}"), DiskOwner::Template(template), domain, false)?;
     let definition = Template { name: name.clone(), version, note: note.to_owned(), spec: Arc::new(copy.spec.clone()) };
     draft.emit(TemplateDefined { template, definition });
     draft.set_created(Created::Template(template));
-    copy.submit(draft, &name, Product::Template(template), if seal { Then::Seal } else { Then::Nothing })
+    copy.submit(draft, &name, JobProduct::Template(template), if seal { StepEffect::Seal } else { StepEffect::Nothing })
 }
 
 /// Thin clones keep their backing volumes for as long as they need them.
@@ -47,7 +47,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, template: TemplateId) -> RuleResult 
     let known = draft.template(template)?;
     if let Some((pool, _)) = draft.state.pools.iter().find(|(_, pool)| pool.template == template) {
         return Err(state_error(
-            Noun::Template,
+            EntityKind::Template,
             &known.name,
             format!("a pool uses it; run `quorate pool delete {pool}`"),
         ));
@@ -67,13 +67,13 @@ pub(super) fn clone(
     draft: &mut Draft<'_>,
     cluster: Option<ClusterId>,
     name: &str,
-    from: Original,
+    from: CloneSource,
     full: bool,
     domain: Option<DomainId>,
     change: &VmSpecChange,
 ) -> RuleResult<VmId> {
-    let mut copy = Duplicate::of(draft, JobKind::Clone, from)?;
-    copy.make_disks(draft, name, DiskOwner::Vm, domain, !full && matches!(from, Original::Template(_)))?;
+    let mut copy = ClonePlan::of(draft, JobKind::Clone, from)?;
+    copy.make_disks(draft, name, DiskOwner::Vm, domain, !full && matches!(from, CloneSource::Template(_)))?;
     let spec = change.over(&copy.spec);
     if spec.machine != copy.spec.machine || !own_disks_of(&copy.spec).all(|own| own_disks_of(&spec).any(|it| it == own))
     {
@@ -83,13 +83,13 @@ pub(super) fn clone(
         ));
     }
     let cluster = match from {
-        Original::Vm(vm) | Original::Snapshot(vm, _) => cluster.or(Some(draft.vm(vm)?.cluster)),
-        Original::Template(_) => cluster,
+        CloneSource::Vm(vm) | CloneSource::Snapshot(vm, _) => cluster.or(Some(draft.vm(vm)?.cluster)),
+        CloneSource::Template(_) => cluster,
     };
     draft.apply_rule(|context| vm::define(context, name, cluster, &spec, RunStrategy::Manual))?;
     let vm = vm::new_id(draft.base);
     draft.set_created(Created::Vm(vm));
-    copy.submit(draft, name, Product::Vm(vm), Then::Nothing).map(|()| vm)
+    copy.submit(draft, name, JobProduct::Vm(vm), StepEffect::Nothing).map(|()| vm)
 }
 
 /// Makes a user who cloned with only a role on the template the admin of the clone, which they could not use otherwise.
@@ -101,52 +101,56 @@ pub(super) fn grant_to_creator(draft: &mut Draft<'_>, vm: VmId) {
     }
 }
 
-struct Duplicate {
+struct ClonePlan {
     spec: VmSpec,
     /// The source volume for each disk of the original.
     sources: BTreeMap<DiskId, VolumeId>,
-    order: Order,
+    order: JobRequest,
     /// The disks of a running guest, which get an overlay for the duration of the copy.
     layered: Vec<DiskId>,
     volumes: Vec<NewVolume>,
 }
 
-impl Duplicate {
-    fn of(draft: &Draft<'_>, kind: JobKind, from: Original) -> RuleResult<Duplicate> {
+impl ClonePlan {
+    fn of(draft: &Draft<'_>, kind: JobKind, from: CloneSource) -> RuleResult<ClonePlan> {
         let tops = |spec: &VmSpec| -> RuleResult<BTreeMap<DiskId, VolumeId>> {
             let top = |disk| job::check_free(&draft.state, disk).and_then(|()| Ok((disk, draft.top(disk)?.0)));
             own_disks_of(spec).map(top).collect()
         };
         let (spec, sources, mut order) = match from {
-            Original::Template(id) => {
+            CloneSource::Template(id) => {
                 let spec = draft.template(id)?.spec;
-                (spec.clone(), tops(&spec)?, Order::new(kind, ""))
+                (spec.clone(), tops(&spec)?, JobRequest::new(kind, ""))
             }
             // Lock the VM, so that its backing chains are not merged during the copy.
-            Original::Snapshot(vm, id) => {
-                let (snapshot, mut order) = (draft.snapshot(vm, id)?, Order::on_vm(draft, kind, vm)?);
+            CloneSource::Snapshot(vm, id) => {
+                let (snapshot, mut order) = (draft.snapshot(vm, id)?, JobRequest::on_vm(draft, kind, vm)?);
                 if !own_disks_of(&snapshot.spec).all(|disk| snapshot.volumes.contains_key(&disk)) {
-                    return Err(state_error(Noun::Snapshot, &snapshot.name, "it does not include all disks of its VM"));
+                    return Err(state_error(
+                        EntityKind::Snapshot,
+                        &snapshot.name,
+                        "it does not include all disks of its VM",
+                    ));
                 }
                 order.0.locks.extend(snapshot.volumes.keys());
                 (snapshot.spec, snapshot.volumes, order)
             }
-            Original::Vm(id) => {
-                let (vm, order) = (draft.vm(id)?, Order::on_vm(draft, kind, id)?);
+            CloneSource::Vm(id) => {
+                let (vm, order) = (draft.vm(id)?, JobRequest::on_vm(draft, kind, id)?);
                 snapshot::stored_disks(&vm)?;
                 (vm.spec.clone(), tops(&vm.spec)?, order)
             }
         };
         let mut layered = Vec::new();
-        if order.0.live && matches!(from, Original::Vm(_)) {
+        if order.0.live && matches!(from, CloneSource::Vm(_)) {
             layered
                 .extend(sources.keys().filter(|id| draft.disk(**id).is_ok_and(|it| it.content == DiskContent::Data)));
             order = order.make(
                 layered.iter().map(|disk| job::layer_on(draft, *disk)).collect::<RuleResult<_>>()?,
-                Then::Nothing,
+                StepEffect::Nothing,
             );
         }
-        Ok(Duplicate {
+        Ok(ClonePlan {
             spec: without_identity(&attach::without_lost_media(&draft.state, &spec)),
             sources,
             order,
@@ -184,7 +188,7 @@ impl Duplicate {
         Ok(())
     }
 
-    fn submit(self, draft: &mut Draft<'_>, name: &str, product: Product, then: Then) -> RuleResult {
+    fn submit(self, draft: &mut Draft<'_>, name: &str, product: JobProduct, then: StepEffect) -> RuleResult {
         if self.volumes.is_empty() {
             return Ok(());
         }

@@ -2,7 +2,8 @@
 
 use statemachine::State;
 use statemachine::command::{
-    Command, DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, VmSchedulingChange, VmSpecChange, VmSubject,
+    CloneSource, Command, DiskOrigin, DomainChange, NewDisk, StorageCommand, VmSchedulingChange, VmSpecChange,
+    VmSubject,
 };
 use statemachine::ids::{DomainId, VmId};
 use statemachine::state::{Nic, Principal, Scope, Sealed, StopMode, UserRole};
@@ -83,7 +84,7 @@ impl Generator {
         let name = self.name();
         let domain = self.pick(state.domains.iter().map(|(id, _)| *id));
         let disk = self.pick(state.disks.iter().map(|(id, _)| *id));
-        let from = Original::Template(self.pick(state.templates.iter().map(|(id, _)| *id)));
+        let from = CloneSource::Template(self.pick(state.templates.iter().map(|(id, _)| *id)));
         let change_domain = |change| Command::from(StorageCommand::DomainChange { domain, change });
         let unchanged = DomainChange::default();
         match self.below(14) {
@@ -120,7 +121,8 @@ impl Generator {
         let disk = self.pick(state.disks.iter().map(|(id, _)| *id));
         let template = self.pick(state.templates.iter().map(|(id, _)| *id));
         let saved = self.pick(state.snapshots_of(vm).into_iter().map(|(id, _)| id));
-        let from = [Original::Vm(vm), Original::Snapshot(vm, saved), Original::Template(template)][self.below(3)];
+        let from =
+            [CloneSource::Vm(vm), CloneSource::Snapshot(vm, saved), CloneSource::Template(template)][self.below(3)];
         // Definitions name disks by id or by name.
         let typed = match state.disks.get(&disk) {
             Some(known) if self.one_in(2) => known.name.clone(),

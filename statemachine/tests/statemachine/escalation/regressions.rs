@@ -1,7 +1,7 @@
 //! One test for each known escalation, and for the permitted commands next to it.
 
 use statemachine::Rejection;
-use statemachine::command::{Actor, Command, DiskOrigin, Original, StorageCommand, VmSpecChange};
+use statemachine::command::{Actor, CloneSource, Command, DiskOrigin, StorageCommand, VmSpecChange};
 use statemachine::ids::{HostId, VmId};
 use statemachine::state::{Created, PoolKey, Principal, Scope, StopMode, UserRole};
 use statemachine::storage::{JobKind, MIB};
@@ -81,7 +81,7 @@ fn a_cluster_admin_creates_resizes_and_clones_in_their_cluster() {
     let state = site.state();
     let (disk, template) = (state.find_disk("app-root").unwrap(), state.versions_of("base")[0].0);
     site.submit(&ann, StorageCommand::DiskResize { disk, bytes: 2 * MIB }.into()).unwrap();
-    for (name, from) in [("copy", Original::Vm(site.cluster.vm("app"))), ("thin", Original::Template(template))] {
+    for (name, from) in [("copy", CloneSource::Vm(site.cluster.vm("app"))), ("thin", CloneSource::Template(template))] {
         site.submit(&ann, clone_vm(name, from, VmSpecChange::default())).unwrap();
     }
     let state = site.state();
@@ -99,7 +99,7 @@ fn a_cluster_admin_cannot_reach_the_disks_of_another_cluster() {
         for command in [
             change(web, plug(name, true)),
             define("app", DEFAULT, name),
-            clone_vm("app", Original::Vm(web), plug(name, true)),
+            clone_vm("app", CloneSource::Vm(web), plug(name, true)),
             new_disk("copy", MIB, DiskOrigin::Copy(disk)),
             StorageCommand::DiskResize { disk, bytes: 2 * SECRET_BYTES }.into(),
             StorageCommand::DiskRemove { disk }.into(),
@@ -107,7 +107,7 @@ fn a_cluster_admin_cannot_reach_the_disks_of_another_cluster() {
             assert_needs(&mut site, &ann, command, "admin on the site");
         }
     }
-    let clone = clone_vm("app", Original::Vm(payroll), VmSpecChange::default());
+    let clone = clone_vm("app", CloneSource::Vm(payroll), VmSpecChange::default());
     assert_needs(&mut site, &ann, clone, "admin on the cluster");
 }
 

@@ -1,8 +1,8 @@
 //! A site with two clusters, a template and a pool, whose hosts finish all work at once.
 
 use statemachine::command::{
-    Actor, Command, DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, StorageReport, UserChange, VmChange,
-    VmSpecChange,
+    Actor, CloneSource, Command, DiskOrigin, DomainChange, NewDisk, StorageCommand, StorageReport, UserChange,
+    VmChange, VmSpecChange,
 };
 use statemachine::fold::Answer;
 use statemachine::ids::{ClusterId, DataCenterId, DomainId, HostId, TokenId, VmId};
@@ -84,7 +84,7 @@ pub fn restore(site: &Site, vm: &str, name: &str) -> Command {
     StorageCommand::SnapshotRestore { vm, snapshot, preview: false, memory: false }.into()
 }
 
-pub fn clone_vm(name: &str, from: Original, change: VmSpecChange) -> Command {
+pub fn clone_vm(name: &str, from: CloneSource, change: VmSpecChange) -> Command {
     StorageCommand::VmClone { name: name.to_owned(), from, full: false, domain: None, change: Box::new(change) }.into()
 }
 
@@ -106,7 +106,7 @@ impl Site {
             site.set_up(define(name, cluster, name));
         }
         let [web, db, payroll] = ["web", "db", "payroll"].map(|name| site.cluster.vm(name));
-        let (name, from) = ("base".to_owned(), Original::Vm(db));
+        let (name, from) = ("base".to_owned(), CloneSource::Vm(db));
         for command in [
             new_disk("archive", SECRET_BYTES, DiskOrigin::Blank),
             change(payroll, plug("archive", false)),
@@ -132,7 +132,7 @@ impl Site {
         site.set_up(new_disk("seed", SPARE_BYTES, DiskOrigin::Blank));
         site.set_up(define("seed", DEFAULT, "seed"));
         for (name, vm) in [("spare", "seed"), ("spare", "seed"), ("secret", "payroll")] {
-            let (name, from) = (name.to_owned(), Original::Vm(site.cluster.vm(vm)));
+            let (name, from) = (name.to_owned(), CloneSource::Vm(site.cluster.vm(vm)));
             site.set_up(
                 StorageCommand::TemplateCreate { name, note: String::new(), from, domain: None, seal: false }.into(),
             );

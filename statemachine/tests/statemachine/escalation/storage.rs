@@ -1,6 +1,6 @@
 //! Roles on storage domains and templates: commands for the property test, and the cases that need several roles.
 
-use statemachine::command::{Command, Original, StorageCommand, VmSpecChange};
+use statemachine::command::{CloneSource, Command, StorageCommand, VmSpecChange};
 use statemachine::ids::{DiskId, HostId, TemplateId};
 use statemachine::state::{Principal, Scope, TemplateKey, UserRole};
 use statemachine::storage::{DomainPhase, MIB};
@@ -30,7 +30,7 @@ pub fn permitted_commands(site: &Site) -> Vec<Command> {
         StorageCommand::DiskResize { disk: scratch, bytes: 2 * MIB }.into(),
         StorageCommand::DiskRemove { disk: scratch }.into(),
         set_phase(SAN, DomainPhase::Active),
-        clone_vm("first", Original::Template(template), VmSpecChange::default()),
+        clone_vm("first", CloneSource::Template(template), VmSpecChange::default()),
         StorageCommand::TemplateRemove { template }.into(),
     ]
 }
@@ -56,7 +56,7 @@ fn moving_a_disk_needs_admin_on_both_domains() {
 fn cloning_to_a_named_domain_needs_operator_on_it() {
     let mut site = Site::with_storage();
     let ann = site.user("ann", UserRole::Operator, spare());
-    let (name, from) = ("dev".to_owned(), Original::Template(template(&site, "spare")));
+    let (name, from) = ("dev".to_owned(), CloneSource::Template(template(&site, "spare")));
     let command: Command =
         StorageCommand::VmClone { name, from, full: true, domain: Some(SAN), change: Box::default() }.into();
     assert_needs(&mut site, &ann, command.clone(), "operator on the storage domain");

@@ -1,6 +1,6 @@
 //! Lease expiry is no evidence for a host that suspended its watchdog while fencing was disarmed.
 
-use statemachine::fencing::protection::{Gap, Protection};
+use statemachine::fencing::protection::{Protection, ProtectionGap};
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn site_with_guest() -> (Cluster, HostId) {
     (cluster, home)
 }
 
-fn gaps(cluster: &Cluster) -> Vec<Gap> {
+fn gaps(cluster: &Cluster) -> Vec<ProtectionGap> {
     let state = &cluster.fold.state;
     Protection::new(state, &[]).gaps(state.vms.get(&cluster.vm("db")).expect("defined"))
 }
@@ -52,10 +52,10 @@ fn arming_does_not_fence_a_host_until_it_has_resumed_its_watchdog() {
     assert_eq!(fencing::enforcing_hosts(&cluster.fold.state), ["host1", "host2", "host3"]);
     report(&mut cluster, home, disarmed_at, true).expect("fencing is disarmed");
     assert_eq!(fencing::enforcing_hosts(&cluster.fold.state), ["host1", "host2"]);
-    assert_eq!(gaps(&cluster), [Gap::Disarmed]);
+    assert_eq!(gaps(&cluster), [ProtectionGap::Disarmed]);
 
     switch(&mut cluster, true);
-    assert_eq!(gaps(&cluster), [Gap::WatchdogSuspended { host: "host3".to_owned() }]);
+    assert_eq!(gaps(&cluster), [ProtectionGap::WatchdogSuspended { host: "host3".to_owned() }]);
     let lost_at = mark_unreachable(&mut cluster, home);
     assert_eq!(fencing::wanted(&cluster.fold.state, home), None);
     let error = fence(&mut cluster, home, lost_at).expect_err("its guest may still write").to_string();

@@ -1,6 +1,6 @@
 //! What is predicted for a VM before its host is lost, and when a fence device is not used.
 
-use statemachine::fencing::protection::{Gap, Protection};
+use statemachine::fencing::protection::{Protection, ProtectionGap};
 
 use super::*;
 
@@ -48,7 +48,7 @@ fn the_power_is_not_cut_where_that_does_harm_and_a_lease_is_enough() {
     }
 }
 
-fn gaps_of_db(cluster: &Cluster, voters: &[HostId]) -> Vec<Gap> {
+fn gaps_of_db(cluster: &Cluster, voters: &[HostId]) -> Vec<ProtectionGap> {
     let (_, vm) = cluster.fold.state.vm_by_name("db").expect("defined");
     Protection::new(&cluster.fold.state, voters).gaps(vm)
 }
@@ -59,7 +59,7 @@ fn a_vm_is_not_protected_on_a_host_whose_clock_may_stop() {
     assert_eq!(gaps_of_db(&cluster, &[]), []);
     change(&mut cluster, home, |facts| facts.clock_runs_while_stopped = false);
     let gaps = gaps_of_db(&cluster, &[]);
-    assert!(matches!(&gaps[..], [Gap::NoFencing { why, .. }] if why.contains("its clock may")), "{gaps:?}");
+    assert!(matches!(&gaps[..], [ProtectionGap::NoFencing { why, .. }] if why.contains("its clock may")), "{gaps:?}");
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_failing_device_protects_nothing_until_it_works_or_is_changed() {
     set_failing(&mut cluster, true);
     let gaps = gaps_of_db(&cluster, &[]);
     assert!(
-        matches!(&gaps[..], [Gap::NoFencing { why, .. }] if why.contains("ipmi failed its last check")),
+        matches!(&gaps[..], [ProtectionGap::NoFencing { why, .. }] if why.contains("ipmi failed its last check")),
         "{gaps:?}"
     );
     let outlook = Protection::new(&cluster.fold.state, &[]).outlook(home);
@@ -89,7 +89,7 @@ fn a_failing_device_protects_nothing_until_it_works_or_is_changed() {
 fn a_vm_is_not_protected_on_a_host_that_the_quorum_depends_on() {
     let (mut cluster, home) = site_with_guest(ReleaseClass::Lease);
     let voters = [0, 1, 2].map(|index| cluster.host(index));
-    let no_quorum = || Gap::NoQuorum { host: "host3".to_owned() };
+    let no_quorum = || ProtectionGap::NoQuorum { host: "host3".to_owned() };
     assert_eq!(gaps_of_db(&cluster, &voters), []);
     assert_eq!(gaps_of_db(&cluster, &[home]), [no_quorum()]);
     let outlook = Protection::new(&cluster.fold.state, &[home]).outlook(home);
@@ -105,7 +105,7 @@ fn no_failover_is_promised_for_a_loss_that_would_silence_half_of_the_hosts() {
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
     start_on(&mut cluster, "db", home);
     mark_unreachable(&mut cluster, other);
-    assert!(matches!(gaps_of_db(&cluster, &[])[..], [Gap::NoFencing { .. }]));
+    assert!(matches!(gaps_of_db(&cluster, &[])[..], [ProtectionGap::NoFencing { .. }]));
     let outlook = Protection::new(&cluster.fold.state, &[]).outlook(home);
     assert!(outlook.contains("2 of 4 hosts are unreachable"), "{outlook}");
 }

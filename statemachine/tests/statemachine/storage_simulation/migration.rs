@@ -1,6 +1,6 @@
 //! Live migration of a VM whose disk is on local storage.
 
-use statemachine::command::{Actor, Command, Original, StorageCommand, StorageReport, VmChange, VmSpecChange};
+use statemachine::command::{Actor, CloneSource, Command, StorageCommand, StorageReport, VmChange, VmSpecChange};
 use statemachine::ids::{HostId, MigrationId, Seq, VmId};
 use statemachine::state::{Disk, ExitReason, MigrationPolicy};
 use statemachine::storage::{DomainId, DomainPlace, JobId, MIB, MirrorPhase, Outcome, VolumeId};
@@ -34,9 +34,9 @@ impl Scenario {
         }
         site.ok(new_disk("golden", OLD, MIB));
         site.ok(Cluster::define_on_disk("golden", "disk:golden", false));
-        let (name, note, from) = ("base".to_owned(), String::new(), Original::Vm(site.cluster.vm("golden")));
+        let (name, note, from) = ("base".to_owned(), String::new(), CloneSource::Vm(site.cluster.vm("golden")));
         site.ok(StorageCommand::TemplateCreate { name, note, from, domain: Some(OLD), seal: false });
-        let from = Original::Template(*site.state().templates.iter().next().unwrap().0);
+        let from = CloneSource::Template(*site.state().templates.iter().next().unwrap().0);
         let change = Box::default();
         site.ok(StorageCommand::VmClone { name: "app".to_owned(), from, full: false, domain: Some(OLD), change });
         let vm = site.cluster.vm("app");

@@ -1,6 +1,6 @@
 //! One simulation run: a random sequence of user operations and faults.
 
-use statemachine::command::{Actor, Command, Original, StorageCommand};
+use statemachine::command::{Actor, CloneSource, Command, StorageCommand};
 use statemachine::ids::{DataCenterId, HostId, VmId};
 use statemachine::state::ExitReason;
 use statemachine::storage::{Description, MIB, Outcome};
@@ -95,8 +95,8 @@ fn order(site: &Site, rng: &mut Rng, number: u64) -> Option<Command> {
     let (state, name, note) = (site.state(), format!("n{number}"), String::new());
     let (vm, disk, domain) = (rng.key(state.vms.iter())?, rng.key(state.disks.iter())?, [NAS, SAN][rng.below(2)]);
     let (kept, template) = (rng.key(state.snapshots.iter()), rng.key(state.templates.iter()));
-    let from = [None, kept.map(|(vm, id)| Original::Snapshot(vm, id)), template.map(Original::Template)];
-    let from = from[rng.below(3)].unwrap_or(Original::Vm(vm));
+    let from = [None, kept.map(|(vm, id)| CloneSource::Snapshot(vm, id)), template.map(CloneSource::Template)];
+    let from = from[rng.below(3)].unwrap_or(CloneSource::Vm(vm));
     let command = match rng.below(24) {
         0..6 => SnapshotCreate { vm, name: Some(name), note, memory: rng.below(4) == 0 },
         6..11 => SnapshotRemove { vm: kept?.0, snapshot: kept?.1 },

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use statemachine::command::{Command, Original, StorageCommand};
+use statemachine::command::{CloneSource, Command, StorageCommand};
 use statemachine::state::VmSpec;
 use statemachine::storage::{DiskId, JobId, SnapshotId, disks_of};
 use statemachine::{Event, State, invariants};
@@ -38,9 +38,9 @@ impl Oracle {
             return None;
         };
         let disk = match from {
-            Original::Snapshot(_, snapshot) => return Some((None, vec![self.snapshots[&snapshot].clone()])),
-            Original::Vm(vm) => disk_of(&state.vms.get(&vm)?.spec),
-            Original::Template(template) => disk_of(&state.templates.get(&template)?.spec),
+            CloneSource::Snapshot(_, snapshot) => return Some((None, vec![self.snapshots[&snapshot].clone()])),
+            CloneSource::Vm(vm) => disk_of(&state.vms.get(&vm)?.spec),
+            CloneSource::Template(template) => disk_of(&state.templates.get(&template)?.spec),
         };
         Some((Some(disk), vec![self.disks[&disk].clone()]))
     }

@@ -7,15 +7,15 @@ use statemachine::state::{
     CpuModel, DeviceReport, Devices, Disk, HostMachine, HostProcessor, MigrationPolicy, Nic, State,
 };
 
-use super::Step;
+use super::ModelAction;
 
 pub enum SentBy {
     User(Command),
     Host(Command),
 }
 
-pub fn step(state: &State, step: &Step, vm: VmId, epoch: Epoch, report: ReportId) -> SentBy {
-    let Step { action, a, b, .. } = *step;
+pub fn step(state: &State, step: &ModelAction, vm: VmId, epoch: Epoch, report: ReportId) -> SentBy {
+    let ModelAction { action, a, b, .. } = *step;
     let change = |spec| SentBy::User(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
     match action {
         53 | 54 => change(VmSpecChange { plug: plug(a, b), ..VmSpecChange::default() }),

@@ -27,15 +27,15 @@ use uuid::Uuid;
 
 /// A choice of action, and numbers that pick its objects.
 #[derive(Debug, Clone)]
-pub struct Step {
+pub struct ModelAction {
     pub action: u8,
     pub a: u16,
     pub b: u16,
     pub keyed: bool,
 }
 
-pub fn step() -> impl Strategy<Value = Step> {
-    (0..88u8, any::<u16>(), any::<u16>(), prop::bool::weighted(0.2)).prop_map(|(action, a, b, keyed)| Step {
+pub fn step() -> impl Strategy<Value = ModelAction> {
+    (0..88u8, any::<u16>(), any::<u16>(), prop::bool::weighted(0.2)).prop_map(|(action, a, b, keyed)| ModelAction {
         action,
         a,
         b,
@@ -133,13 +133,13 @@ impl World {
         self.clock_ms
     }
 
-    pub fn resolve(&mut self, step: &Step, fold: &Fold) -> Request {
+    pub fn resolve(&mut self, step: &ModelAction, fold: &Fold) -> Request {
         let state = &fold.state;
         // The clock mostly runs, and sometimes jumps back.
         self.clock_ms =
             if step.b.is_multiple_of(50) { self.clock_ms.saturating_sub(500_000) } else { self.clock_ms + 700 };
         self.counter += 1;
-        let Step { action, a, b, .. } = *step;
+        let ModelAction { action, a, b, .. } = *step;
         // Rare code paths need more steps.
         let action = match action {
             60..=63 => 41,
@@ -216,7 +216,7 @@ impl World {
             10 => (root, leader, Command::HostCallBack { host: any_host }),
             11 => {
                 let idle = state.hosts.iter().find(|(_, host)| {
-                    host.administrative == statemachine::state::Administrative::Maintenance && host.usage.vms == 0
+                    host.administrative == statemachine::state::AdministrativeState::Maintenance && host.usage.vms == 0
                 });
                 let host = idle.map_or(any_host, |(id, _)| *id);
                 (root, leader, Command::HostRemove { host })
@@ -392,8 +392,8 @@ fn is_up(state: &State, vm: VmId) -> bool {
     observed.is_some_and(|observed| observed.status == GuestStatus::Up)
 }
 
-fn webhook_step(state: &State, step: &Step, leader: HostId) -> (Actor, HostId, Command) {
-    let Step { a, b, .. } = *step;
+fn webhook_step(state: &State, step: &ModelAction, leader: HostId) -> (Actor, HostId, Command) {
+    let ModelAction { a, b, .. } = *step;
     let name = "chat".to_owned();
     let from = state.webhook_cursors.get(&name).copied().unwrap_or_default();
     match (state.webhooks.is_empty(), b % 5) {
@@ -417,8 +417,8 @@ fn webhook_step(state: &State, step: &Step, leader: HostId) -> (Actor, HostId, C
 }
 
 /// A random step of fencing, fence device management or a site upgrade.
-fn fencing_step(state: &State, step: &Step, any_host: HostId) -> (Actor, HostId, Command) {
-    let Step { a, b, .. } = *step;
+fn fencing_step(state: &State, step: &ModelAction, any_host: HostId) -> (Actor, HostId, Command) {
+    let ModelAction { a, b, .. } = *step;
     let leader = state.hosts.iter().next().map_or(any_host, |(id, _)| *id);
     let (root, leader_task) = (Actor::Root(leader), Actor::Duty(leader));
     let lost: Vec<HostId> = state.losses.iter().map(|(host, _)| *host).collect();
@@ -484,8 +484,8 @@ fn fencing_step(state: &State, step: &Step, any_host: HostId) -> (Actor, HostId,
 }
 
 /// A random report or user command for a migration in progress.
-fn migration_step(state: &State, step: &Step, counter: u64) -> Option<(Actor, HostId, Command)> {
-    let Step { a, b, .. } = *step;
+fn migration_step(state: &State, step: &ModelAction, counter: u64) -> Option<(Actor, HostId, Command)> {
+    let ModelAction { a, b, .. } = *step;
     let moving: Vec<(VmId, Migration)> = state.migrations.iter().map(|(vm, moving)| (*vm, moving.clone())).collect();
     let (vm, Migration { id, from, to, .. }) = moving.get(usize::from(a) % moving.len().max(1))?.clone();
     // Sometimes an older one, and sometimes the wrong host.
@@ -519,8 +519,8 @@ fn migration_step(state: &State, step: &Step, counter: u64) -> Option<(Actor, Ho
 }
 
 /// A random step for a guest that is suspending, suspended or resuming.
-fn suspension_step(state: &State, step: &Step, counter: u64) -> Option<(Actor, HostId, Command)> {
-    let Step { a, b, .. } = *step;
+fn suspension_step(state: &State, step: &ModelAction, counter: u64) -> Option<(Actor, HostId, Command)> {
+    let ModelAction { a, b, .. } = *step;
     let all: Vec<(VmId, Suspension)> = state.suspensions.iter().map(|(vm, it)| (*vm, it.clone())).collect();
     // Sometimes another one is begun.
     let (vm, Suspension { id, host, phase }) = all.get(usize::from(a) % (all.len() + 1))?.clone();

@@ -1,10 +1,10 @@
 //! Random steps about users, roles and directories. Few names, so that they collide.
 
-use statemachine::command::{Actor, Command, Proof, UserChange};
+use statemachine::command::{Actor, AuthProof, Command, UserChange};
 use statemachine::ids::{ClusterId, HostId, VmId};
 use statemachine::state::*;
 
-use super::Step;
+use super::ModelAction;
 
 pub fn account(name: &str) -> Account {
     Account::user(name).expect("a name")
@@ -21,7 +21,7 @@ pub fn directory() -> Directory {
     Directory { protocol: DirectoryProtocol::Ldap(ldap), ca: "PEM".to_owned(), secret: Some(Sealed(vec![1, 2])) }
 }
 
-pub fn step(state: &State, step: &Step, vm: VmId, leader: HostId) -> (Actor, HostId, Command) {
+pub fn step(state: &State, step: &ModelAction, vm: VmId, leader: HostId) -> (Actor, HostId, Command) {
     let (a, b) = (usize::from(step.a), usize::from(step.b));
     let user = account(["ann", "bob@corp"][a % 2]);
     let (name, password) = ("corp".to_owned(), Sealed(vec![7]));
@@ -37,8 +37,8 @@ pub fn step(state: &State, step: &Step, vm: VmId, leader: HostId) -> (Actor, Hos
         (6, _) => Command::UserTokenCreate { user, secret_hash, ttl_ms: 5000, note: String::new() },
         (7 | 8, _) => {
             let by_directory =
-                Proof::Directory { subject: "1".to_owned(), full_name: name, groups: [user.clone()].into() };
-            let proof = if user.is_local() { Proof::Password(password) } else { by_directory };
+                AuthProof::Directory { subject: "1".to_owned(), full_name: name, groups: [user.clone()].into() };
+            let proof = if user.is_local() { AuthProof::Password(password) } else { by_directory };
             return (
                 Actor::User { name: user, token: None, address: None },
                 leader,

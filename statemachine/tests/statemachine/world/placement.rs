@@ -8,7 +8,7 @@ use statemachine::command::{
 use statemachine::ids::{AffinityGroupId, ClusterId, HostId, VmId};
 use statemachine::state::{Affinity, Eviction, PolicyName, Probe, RunStrategy, State};
 
-use super::Step;
+use super::ModelAction;
 
 const RULES: [Affinity; 5] =
     [Affinity::None, Affinity::Together, Affinity::Apart, Affinity::PreferTogether, Affinity::PreferApart];
@@ -21,8 +21,8 @@ const POLICIES: [PolicyName; 5] = [
     PolicyName::ClusterMaintenance,
 ];
 
-pub fn step(state: &State, step: &Step, vm: VmId, host: HostId, report: ReportId) -> (Actor, HostId, Command) {
-    let Step { a, b, .. } = *step;
+pub fn step(state: &State, step: &ModelAction, vm: VmId, host: HostId, report: ReportId) -> (Actor, HostId, Command) {
+    let ModelAction { a, b, .. } = *step;
     let leader = state.hosts.iter().next().map_or(host, |(id, _)| *id);
     let root = Actor::Root(leader);
     let groups: Vec<AffinityGroupId> = state.affinity_groups.iter().map(|(id, _)| *id).collect();

@@ -27,26 +27,26 @@ fn image() -> Image {
     Image { format: ImageFormat::Vmdk, bytes: 9, sha256: Some("00".to_owned()) }
 }
 
-fn steps() -> Vec<Step> {
+fn steps() -> Vec<JobStep> {
     let (disk, domain, file) = (DISK, DOMAIN, Box::new(Disk::raw("root", "/srv/a")));
     let made = [
-        (Source::Zeros, Then::Nothing),
-        (Source::Unwritten, Then::Nothing),
-        (Source::Over(LOWER), Then::Restore { snapshot: SNAPSHOT, preview: true, memory: false }),
-        (Source::Copy(LOWER), Then::Seal),
-        (Source::Upload(image()), Then::Refresh),
-        (Source::Path(file), Then::Adopt),
-        (Source::Memory, Then::Snapshot { name: name(), note: "why".to_owned(), kind: SnapshotKind::Scheduled }),
+        (Source::Zeros, StepEffect::Nothing),
+        (Source::Unwritten, StepEffect::Nothing),
+        (Source::Over(LOWER), StepEffect::Restore { snapshot: SNAPSHOT, preview: true, memory: false }),
+        (Source::Copy(LOWER), StepEffect::Seal),
+        (Source::Upload(image()), StepEffect::Refresh),
+        (Source::Path(file), StepEffect::Adopt),
+        (Source::Memory, StepEffect::Snapshot { name: name(), note: "why".to_owned(), kind: SnapshotKind::Scheduled }),
     ];
     let new = |source| vec![NewVolume { disk, domain, allocation: Allocation::Sparse, bytes: MIB, source }];
     let others = [
-        Step::Receive { disk },
-        Step::Move { disk, domain },
-        Step::Merge { disk, rounds: 2 },
-        Step::Replace { disk, by: [(UPPER, LOWER)].into() },
-        Step::Delete { volumes: vec![UPPER] },
+        JobStep::Receive { disk },
+        JobStep::Move { disk, domain },
+        JobStep::Merge { disk, rounds: 2 },
+        JobStep::Replace { disk, by: [(UPPER, LOWER)].into() },
+        JobStep::Delete { volumes: vec![UPPER] },
     ];
-    made.into_iter().map(|(source, then)| Step::Make { volumes: new(source), then }).chain(others).collect()
+    made.into_iter().map(|(source, then)| JobStep::Make { volumes: new(source), then }).chain(others).collect()
 }
 
 fn tasks() -> Vec<Task> {
@@ -105,8 +105,8 @@ pub fn events() -> Vec<Event> {
         host: Some(host),
         locks: [disk].into(),
         domains: [domain].into(),
-        steps: vec![Step::Receive { disk }],
-        product: Some(Product::Template(template)),
+        steps: vec![JobStep::Receive { disk }],
+        product: Some(JobProduct::Template(template)),
         ordered_ms: 11,
         attempt: Some(token),
         progress,
@@ -146,7 +146,7 @@ pub fn events() -> Vec<Event> {
 
 pub fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
     use StorageCommand as C;
-    let (domain, disk, snapshot, from) = (DOMAIN, DISK, SNAPSHOT, Original::Vm(vm));
+    let (domain, disk, snapshot, from) = (DOMAIN, DISK, SNAPSHOT, CloneSource::Vm(vm));
     vec![
         C::DomainAdd { domain, name: name(), place: DomainPlace::Shared { path: name() }, secret: None, generation: 1 },
         C::DomainLayOut { domain, luns: Vec::new(), layout: BlockLayout::default() },

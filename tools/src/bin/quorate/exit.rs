@@ -99,7 +99,7 @@ impl Show for FailureView<'_> {
 mod tests {
     use hostd_api::problem::Code;
     use statemachine::Rejection;
-    use statemachine::rejection::Noun;
+    use statemachine::rejection::EntityKind;
 
     use super::*;
 
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn exit_codes_distinguish_failure_kinds() {
-        let no_vm = Rejection::NotFound { noun: Noun::Vm, name: "web1".into() };
+        let no_vm = Rejection::NotFound { noun: EntityKind::Vm, name: "web1".into() };
         assert_eq!(rejected(Problem::from(&no_vm)).code(), 3);
         assert_eq!(rejected(Problem::from(&Rejection::AlreadyInitialised)).code(), 1);
         assert_eq!(rejected(Problem::new(Code::NotFound, "no such token")).code(), 3);

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use rustix::process::Pid;
 
-use super::record::State::{Absent, Missing, Stopped, Unknown, Up};
-use super::record::{Change, Comparison, Range, Record, SAMPLE_S, State, Vm, now_s};
+use super::record::ModelVmState::{Absent, Missing, Stopped, Unknown, Up};
+use super::record::{Change, Comparison, ModelVmState, Range, Record, SAMPLE_S, Vm, now_s};
 use super::rig::{HOSTS, Rig, vcpu_seconds, wait_for};
 use super::{reports, views};
 use crate::site::until;
@@ -16,7 +16,7 @@ use crate::site::until;
 /// The guests that run throughout. `web` survives the lost majority, `db` loses its lease, and `app` loses its host.
 const GUESTS: [&str; 3] = ["web", "db", "app"];
 /// After an outage, the log learns in several steps what became of a host or a guest.
-const RECOVERING: &[State] = &[Up, Stopped, Missing, Unknown];
+const RECOVERING: &[ModelVmState] = &[Up, Stopped, Missing, Unknown];
 
 struct Script {
     rig: Rig,

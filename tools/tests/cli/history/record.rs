@@ -16,7 +16,7 @@ pub fn now_s() -> f64 {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum State {
+pub enum ModelVmState {
     /// Not created yet, or deleted.
     Absent,
     /// Off by request.
@@ -65,7 +65,7 @@ pub struct Change {
 #[derive(Debug, Default)]
 pub struct Record {
     /// For each host and VM: from when on which states are possible.
-    timelines: BTreeMap<String, Vec<(f64, &'static [State])>>,
+    timelines: BTreeMap<String, Vec<(f64, &'static [ModelVmState])>>,
     pub outages: Vec<Range>,
     pub vms: BTreeMap<String, Vm>,
     /// The sizes in MiB of the disks that no VM has.
@@ -78,12 +78,12 @@ pub struct Record {
 }
 
 impl Record {
-    pub fn set(&mut self, name: &str, states: &'static [State]) {
+    pub fn set(&mut self, name: &str, states: &'static [ModelVmState]) {
         self.timelines.entry(name.to_owned()).or_default().push((now_s(), states));
     }
 
     /// The seconds of `period` in which `name` was in one of the `wanted` states: certainly, and possibly.
-    pub fn seconds(&self, name: &str, wanted: &[State], period: Range) -> Range {
+    pub fn seconds(&self, name: &str, wanted: &[ModelVmState], period: Range) -> Range {
         let (timeline, mut seconds) = (&self.timelines[name], Range(0.0, 0.0));
         for (index, (from_s, states)) in timeline.iter().enumerate() {
             let to_s = timeline.get(index + 1).map_or(f64::MAX, |next| next.0);

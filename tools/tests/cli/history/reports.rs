@@ -3,13 +3,13 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::record::State::{Missing, Stopped, Unknown, Up};
-use super::record::{Comparison, Range, Record, SAMPLE_S, State};
+use super::record::ModelVmState::{Missing, Stopped, Unknown, Up};
+use super::record::{Comparison, ModelVmState, Range, Record, SAMPLE_S};
 use super::rig::{GUEST_BYTES_PER_S, HOSTS, Rig};
 
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const BUCKETS: u32 = 24;
-const EXISTING: &[State] = &[Stopped, Up, Missing, Unknown];
+const EXISTING: &[ModelVmState] = &[Stopped, Up, Missing, Unknown];
 
 /// The reports of one warehouse.
 pub struct Reports<'a> {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::record::State::{Unknown, Up};
+use super::record::ModelVmState::{Unknown, Up};
 use super::record::{Comparison, Range, Record};
 use super::rig::{HOSTS, Rig, wait_for};
 

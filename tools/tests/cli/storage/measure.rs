@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Instant;
 
 use hostd_api::storage::DiskCreate;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use tools::client::{Client, Options};
 
 use crate::site::{Host, TestDir, until};
@@ -101,7 +101,7 @@ async fn twenty_thousand_disks() {
                     allocation,
                     ..DiskCreate::default()
                 };
-                client.post::<WriteAnswer>(&["v1", "disks"], &body).await.unwrap()
+                client.post::<WriteResponse>(&["v1", "disks"], &body).await.unwrap()
             };
             futures::future::join_all((made..made + 100).map(new)).await;
             until("they are made", || host.json("job list")["items"][0].is_null());

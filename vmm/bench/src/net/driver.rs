@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use virtio_bindings::virtio_net::{VIRTIO_NET_CTRL_MQ, VIRTIO_NET_CTRL_MQ_VQ_PAIRS_SET, VIRTIO_NET_OK};
-use vmm::cpu::gate::{RunGate, Stop};
+use vmm::cpu::gate::{RunGate, StopReason};
 use vmm::devices::net::header::{FrameHeader, HEADER_BYTES};
 
 use super::tap::Network;
@@ -112,14 +112,14 @@ impl<'a> Driver<'a> {
         let started = Instant::now();
         while recorder.requests() == 0 || started.elapsed() < duration {
             // A NIC with several queue pairs drops the frames for a queue that has had no buffers for 20 ms.
-            self.gate.shut(Stop::Requested);
+            self.gate.shut(StopReason::Requested);
             let frames = recorder.untimed(|| self.network.queue_burst(message))?;
             // The device gets exactly the buffers that the burst needs, so it cannot start early on the next one.
             let mut buffers = 0..frames * message.len().div_ceil(buffer_bytes);
             let mut added = [Instant::now(); RING_SIZE as usize];
             (0..RING_SIZE).zip(&mut buffers).for_each(|(head, _)| self.add_buffer(head, buffer_bytes));
             self.receive.publish()?;
-            self.gate.open(Stop::Requested);
+            self.gate.open(StopReason::Requested);
             for _ in 0..frames {
                 let bytes = self.next_frame(&mut used)?;
                 ensure!(bytes == message.len(), "received {bytes} bytes instead of {}", message.len());

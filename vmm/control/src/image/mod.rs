@@ -69,7 +69,7 @@ fn backing_advice(image: &Path, name: &str, format: Option<DiskFormat>) -> Strin
 
 /// Validates a disk's images before first use, without modifying them. `format_is_explicit` is true if the definition
 /// specifies the format instead of using the default.
-pub fn look(disk: &DiskConfig, format_is_explicit: bool) -> Result<(), ImageError> {
+pub fn validate_images(disk: &DiskConfig, format_is_explicit: bool) -> Result<(), ImageError> {
     let layers = std::iter::once((&disk.path, disk.format)).chain(disk.backing.iter().map(|it| (&it.path, it.format)));
     let layers: Vec<_> = layers.collect();
     for (at, (path, format)) in layers.iter().enumerate() {
@@ -88,6 +88,10 @@ pub fn look(disk: &DiskConfig, format_is_explicit: bool) -> Result<(), ImageErro
     }
     Ok(())
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `validate_images`")]
+pub use self::validate_images as look;
 
 /// The beginning of a file, and its length.
 fn start(path: &Path) -> io::Result<(Vec<u8>, u64)> {

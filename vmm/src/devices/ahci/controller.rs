@@ -9,7 +9,7 @@ use super::execution::{AtapiCdrom, PIECE_BYTES};
 use super::function::{AhciFunction, GuestResources};
 use super::hba::Hba;
 use super::port::Port;
-use crate::lease::quiesce::{DiskGate, Pass};
+use crate::lease::quiesce::{DiskGate, SubmitGuard};
 use crate::memory::GuestMemory;
 use crate::pci::config_space::ConfigSpace;
 use crate::pci::intx::Pin;
@@ -78,7 +78,7 @@ impl Controller {
     }
 
     /// Returns the next port with work, or `None` after shutdown.
-    fn wait_for_work(&self) -> Option<(usize, Pass<'_>)> {
+    fn wait_for_work(&self) -> Option<(usize, SubmitGuard<'_>)> {
         let mut function = locked(&self.function);
         while function.is_attached() {
             let timeout = match self.next_port(&function) {
@@ -105,7 +105,7 @@ impl Controller {
     }
 
     /// Waits for the gate to open. `None` after shutdown.
-    fn reenter_gate(&self) -> Option<Pass<'_>> {
+    fn reenter_gate(&self) -> Option<SubmitGuard<'_>> {
         let mut function = locked(&self.function);
         while function.is_attached() {
             if let Some(pass) = self.gate.try_enter() {
@@ -118,7 +118,7 @@ impl Controller {
 
     /// Executes a command, or reads one chunk for it. The pass is dropped during the read, which does not access the
     /// guest, so that hung storage cannot delay lease expiry or a save.
-    fn step(&self, number: usize, buffer: &mut [u8], pass: Pass<'_>) {
+    fn step(&self, number: usize, buffer: &mut [u8], pass: SubmitGuard<'_>) {
         self.last_port.store(number, Ordering::Relaxed);
         let Some(drive) = &self.drives[number] else {
             return;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use serde::{Deserialize, Serialize};
 
 use crate::devices::scsi::cdrom::{Cdrom, SECTOR_BYTES, SavedCdrom};
-use crate::devices::scsi::{Answer, Blocks, Command, Sense};
+use crate::devices::scsi::{Blocks, Command, CommandResponse, Sense};
 use crate::metrics::Counter;
 use crate::sync::locked;
 
@@ -231,13 +231,13 @@ impl Drive {
             inner.ejected = Some(medium);
         }
         match (response, &inner.medium) {
-            (Answer::Data(data), _) => Reply::Data(data),
-            (Answer::Sense(sense), _) => Reply::Sense(sense),
-            (Answer::Read(blocks), Some(medium)) => {
+            (CommandResponse::Data(data), _) => Reply::Data(data),
+            (CommandResponse::Sense(sense), _) => Reply::Sense(sense),
+            (CommandResponse::Read(blocks), Some(medium)) => {
                 self.metrics.reads.add(1);
                 Reply::Read { medium: Arc::clone(medium), blocks }
             }
-            (Answer::Read(_), None) => Reply::Sense(Sense::NO_MEDIUM),
+            (CommandResponse::Read(_), None) => Reply::Sense(Sense::NO_MEDIUM),
         }
     }
 

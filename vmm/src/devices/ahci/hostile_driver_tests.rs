@@ -69,7 +69,7 @@ fn an_invalid_received_fis_address_is_ignored() {
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum DriverAction {
     Register(u64, Vec<u8>),
     Config(u16, Vec<u8>),
     Poke(u64, Vec<u8>),
@@ -89,7 +89,7 @@ fn address() -> impl Strategy<Value = u64> {
     prop_oneof![4 => 0..0x20_0000u64, 1 => any::<u64>(), 1 => MEMORY_BYTES as u64 - 4096..MEMORY_BYTES as u64 + 4096]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = DriverAction> {
     let register = prop_oneof![(0..6u64).prop_map(|at| at * 4), (0..17u64).prop_map(|at| 0x100 + at * 4), 0..0xff8u64];
     let opcode =
         prop::sample::select(vec![0x00u8, 0x03, 0x12, 0x1b, 0x1e, 0x28, 0x43, 0x46, 0x4a, 0x5a, 0xa8, 0xad, 0xbe]);
@@ -106,15 +106,15 @@ fn step() -> impl Strategy<Value = Step> {
     let frame = prop_oneof![4 => Just(0xa0u8), 1 => Just(0xa1), 1 => any::<u8>()];
     prop_oneof![
         4 => (register.clone(), prop_oneof![bytes(4..5), bytes(0..9), Just(vec![0x11, 0, 0, 0])])
-            .prop_map(|(register, data)| Step::Register(register, data)),
-        1 => (0..0x100u16, bytes(0..9)).prop_map(|(register, data)| Step::Config(register, data)),
-        1 => (address(), bytes(1..64)).prop_map(|(at, data)| Step::Poke(at, data)),
-        6 => (0..32u32, frame, packet, buffers).prop_map(|(slot, frame, packet, buffers)| Step::Command(slot, frame, packet, buffers)),
-        4 => Just(Step::Serve),
-        1 => Just(Step::Eject),
-        1 => Just(Step::Insert),
-        1 => Just(Step::Migrate),
-        1 => (register, 0..9usize).prop_map(|(register, len)| Step::Read(register, len)),
+            .prop_map(|(register, data)| DriverAction::Register(register, data)),
+        1 => (0..0x100u16, bytes(0..9)).prop_map(|(register, data)| DriverAction::Config(register, data)),
+        1 => (address(), bytes(1..64)).prop_map(|(at, data)| DriverAction::Poke(at, data)),
+        6 => (0..32u32, frame, packet, buffers).prop_map(|(slot, frame, packet, buffers)| DriverAction::Command(slot, frame, packet, buffers)),
+        4 => Just(DriverAction::Serve),
+        1 => Just(DriverAction::Eject),
+        1 => Just(DriverAction::Insert),
+        1 => Just(DriverAction::Migrate),
+        1 => (register, 0..9usize).prop_map(|(register, len)| DriverAction::Read(register, len)),
     ]
 }
 
@@ -128,32 +128,32 @@ proptest! {
         guest.start_port();
         for step in steps {
             match step {
-                Step::Register(register, data) => guest.ahci.bar_write(5, register, &data),
-                Step::Config(register, data) => guest.ahci.config_write(register, &data),
-                Step::Poke(at, data) => {
+                DriverAction::Register(register, data) => guest.ahci.bar_write(5, register, &data),
+                DriverAction::Config(register, data) => guest.ahci.config_write(register, &data),
+                DriverAction::Poke(at, data) => {
                     let _ = guest.memory.write_slice(&data, GuestAddress(at));
                 }
-                Step::Command(slot, frame, packet, buffers) => {
+                DriverAction::Command(slot, frame, packet, buffers) => {
                     guest.prepare(slot, &command(frame), &packet, &buffers);
                     guest.write(PX_CI, 1 << slot);
                 }
-                Step::Serve => {
+                DriverAction::Serve => {
                     guest.ahci.step_here();
                 }
-                Step::Eject => {
+                DriverAction::Eject => {
                     guest.drive.eject();
                 }
-                Step::Insert => {
+                DriverAction::Insert => {
                     let _ = guest.drive.insert(medium(SECTORS));
                 }
-                Step::Migrate => {
+                DriverAction::Migrate => {
                     let saved = guest.ahci.save().unwrap();
                     let new = Guest::with(guest.drive.clone(), guest.memory.clone());
                     new.ahci.restore(saved.clone()).unwrap();
                     prop_assert_eq!(new.ahci.save().unwrap(), saved);
                     guest = new;
                 }
-                Step::Read(register, len) => guest.ahci.bar_read(5, register, &mut vec![0; len]),
+                DriverAction::Read(register, len) => guest.ahci.bar_read(5, register, &mut vec![0; len]),
             }
         }
         guest.run();

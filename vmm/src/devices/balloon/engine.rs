@@ -13,7 +13,7 @@ use crate::event_notifier::EventNotifier;
 use crate::memory::GuestMemory;
 use crate::sync::locked;
 use crate::virtio::device::QueuePosition;
-use crate::virtio::worker::{Pass, Work, WorkError};
+use crate::virtio::worker::{PassOutcome, Work, WorkError};
 use crate::virtio::{Activation, Chain, DeviceQueue, QueueError, VirtioInterrupt};
 
 /// How often statistics are requested from the guest.
@@ -109,13 +109,13 @@ impl Engine {
         self.active.as_ref().map(Active::positions).unwrap_or_default()
     }
 
-    fn try_serve(&mut self, now: Duration) -> Result<Pass, WorkError> {
+    fn try_serve(&mut self, now: Duration) -> Result<PassOutcome, WorkError> {
         let Self { ram, metrics, stats, active } = self;
         let Some(active) = active else {
-            return Ok(Pass::Idle);
+            return Ok(PassOutcome::Idle);
         };
         let reclaimer = Reclaimer { ram, metrics };
-        let mut pass = Pass::Idle;
+        let mut pass = PassOutcome::Idle;
         if let Some(queue) = &mut active.inflate {
             pass = pass.and(serve_chains(queue, CHAINS_PER_PASS, |memory, chain| reclaimer.inflate(memory, chain))?);
         }
@@ -139,12 +139,12 @@ fn serve_chains(
     queue: &mut DeviceQueue,
     limit: usize,
     mut each: impl FnMut(&GuestMemory, &Chain),
-) -> Result<Pass, QueueError> {
+) -> Result<PassOutcome, QueueError> {
     queue.disable_doorbell()?;
-    let (mut pass, mut served) = (Pass::More, 0);
+    let (mut pass, mut served) = (PassOutcome::More, 0);
     while served < limit {
         let Some(chain) = queue.pop_or_wait()? else {
-            pass = Pass::Idle;
+            pass = PassOutcome::Idle;
             break;
         };
         each(queue.memory(), &chain);
@@ -214,13 +214,13 @@ impl Reclaimer<'_> {
 }
 
 impl Statistics {
-    fn serve(&mut self, now: Duration, last: &LastStats) -> Result<Pass, QueueError> {
+    fn serve(&mut self, now: Duration, last: &LastStats) -> Result<PassOutcome, QueueError> {
         if self.held.is_some() && now >= self.request_at {
             self.request_update()?;
         }
         if self.held.is_none() {
             let Some(chain) = self.queue.pop_or_wait()? else {
-                return Ok(Pass::Idle);
+                return Ok(PassOutcome::Idle);
             };
             let mut bytes = vec![0; chain.readable.len().min(stats::MAX_BYTES as u64) as usize];
             if chain.readable.read(self.queue.memory(), &mut bytes) {
@@ -229,7 +229,7 @@ impl Statistics {
             self.held = Some(chain);
             self.request_at = now + STATS_INTERVAL;
         }
-        Ok(Pass::At(self.request_at))
+        Ok(PassOutcome::At(self.request_at))
     }
 
     fn request_update(&mut self) -> Result<(), QueueError> {
@@ -246,7 +246,7 @@ impl Work for Engine {
         self.active.as_ref().map(|active| active.kicks.clone()).unwrap_or_default()
     }
 
-    fn serve(&mut self, now: Duration) -> Result<Pass, WorkError> {
+    fn serve(&mut self, now: Duration) -> Result<PassOutcome, WorkError> {
         self.try_serve(now).inspect_err(|_| self.metrics.driver_errors.add(1))
     }
 

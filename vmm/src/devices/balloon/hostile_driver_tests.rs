@@ -9,7 +9,7 @@ use super::config::{DEFLATE, INFLATE, PAGE_BYTES, QUEUE_SIZES, REPORTS, STATISTI
 use super::engine::MAX_PAGES_PER_CHAIN;
 use super::tests::{Guest, MIB, RELEASABLE, engine, page};
 use crate::virtio::testing::{Buffer, Descriptor, NEXT, WRITE, hostile};
-use crate::virtio::worker::{Pass, Work};
+use crate::virtio::worker::{PassOutcome, Work};
 
 /// Test memory that the guest may not release and that holds no ring or buffer.
 const TABLES: GuestAddress = GuestAddress(0xe_0000);
@@ -96,11 +96,11 @@ fn statistics_come_one_at_a_time_however_many_are_offered() {
     }
     let mut now = Duration::ZERO;
     for taken in 0..8 {
-        let Pass::At(at) = engine.serve(now).unwrap() else {
+        let PassOutcome::At(at) = engine.serve(now).unwrap() else {
             panic!("expected a held buffer and a time to return it");
         };
         assert_eq!((0..).map_while(|_| driver.try_used(queue)).count(), usize::from(taken > 0));
-        assert_eq!(engine.serve(now).unwrap(), Pass::At(at), "the others wait for their turn");
+        assert_eq!(engine.serve(now).unwrap(), PassOutcome::At(at), "the others wait for their turn");
         now = at;
     }
 }
@@ -128,7 +128,7 @@ proptest! {
         for offer in &offers {
             offer.make(&mut driver);
             match engine.serve(now) {
-                Ok(Pass::At(at)) => now = at,
+                Ok(PassOutcome::At(at)) => now = at,
                 Ok(_) => {}
                 Err(_) => break,
             }

@@ -11,14 +11,14 @@ use super::config::{DEFLATE, FEATURES, INFLATE, PAGE_BYTES, QUEUE_SIZES, REPORTS
 use super::engine::{Engine, LastStats, STATS_INTERVAL};
 use super::metrics::BalloonMetrics;
 use super::{Balloon, BalloonHandle, Ram};
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
 use crate::machine::layout::Window;
 use crate::memory::GuestMemory;
 use crate::pci::PciFunction;
 use crate::sync::locked;
 use crate::virtio::testing::{Buffer, FakeDriver, activated, attach};
-use crate::virtio::worker::{Pass, Work};
+use crate::virtio::worker::{PassOutcome, Work};
 use crate::virtio::{VirtioDevice, VirtioPci};
 
 pub const MIB: u64 = 1 << 20;
@@ -187,14 +187,14 @@ fn free_memory_that_is_reported_is_taken_on_either_queue() {
 fn a_paused_guest_keeps_its_memory() {
     let mut guest = Guest::new();
     guest.fill(page(0), 0xa5);
-    guest.gate.shut(Stop::Requested);
+    guest.gate.shut(StopReason::Requested);
     assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     let at = guest.driver.buffer(&page(0).to_le_bytes());
     guest.driver.submit(usize::from(INFLATE), &[Buffer::Out(at, 4)]);
     // Far longer than processing a page takes, so a device that ignored the gate would be caught.
     std::thread::sleep(Duration::from_millis(50));
     assert!(guest.driver.try_used(usize::from(INFLATE)).is_none() && guest.is_full_of(page(0), 0xa5));
-    guest.gate.open(Stop::Requested);
+    guest.gate.open(StopReason::Requested);
     guest.driver.used(usize::from(INFLATE));
     assert!(guest.is_full_of(page(0), 0));
 }
@@ -230,17 +230,17 @@ fn statistics_are_requested_at_the_interval() {
     let (mut driver, mut engine, _, last) = engine();
     let queue = usize::from(STATISTICS);
     let start = Duration::from_secs(5);
-    assert_eq!(engine.serve(start).unwrap(), Pass::Idle, "no request before the driver's first report");
+    assert_eq!(engine.serve(start).unwrap(), PassOutcome::Idle, "no request before the driver's first report");
     let report = stats(&[(4, 1)]);
     let at = driver.buffer(&report);
     driver.submit(queue, &[Buffer::Out(at, report.len() as u32)]);
     let request_at = start + STATS_INTERVAL;
-    assert_eq!(engine.serve(start).unwrap(), Pass::At(request_at));
-    assert_eq!(engine.serve(request_at - Duration::from_nanos(1)).unwrap(), Pass::At(request_at));
+    assert_eq!(engine.serve(start).unwrap(), PassOutcome::At(request_at));
+    assert_eq!(engine.serve(request_at - Duration::from_nanos(1)).unwrap(), PassOutcome::At(request_at));
     assert!(driver.try_used(queue).is_none());
     assert_eq!(
         engine.serve(request_at).unwrap(),
-        Pass::Idle,
+        PassOutcome::Idle,
         "statistics were requested, and the driver has not responded yet"
     );
     assert!(driver.try_used(queue).is_some());
@@ -248,7 +248,7 @@ fn statistics_are_requested_at_the_interval() {
     driver.memory.write_slice(&stats(&[(4, 2)]), GuestAddress(at)).unwrap();
     driver.submit(queue, &[Buffer::Out(at, report.len() as u32)]);
     let later = request_at + Duration::from_secs(1);
-    assert_eq!(engine.serve(later).unwrap(), Pass::At(later + STATS_INTERVAL));
+    assert_eq!(engine.serve(later).unwrap(), PassOutcome::At(later + STATS_INTERVAL));
     let (stats, at) = locked(&last).unwrap();
     assert_eq!((stats.free_bytes, at), (Some(2), later));
 }
@@ -263,7 +263,7 @@ fn a_restored_balloon_resumes_and_rereads_the_statistics() {
     let at = guest.driver.buffer(&report);
     guest.driver.submit(usize::from(STATISTICS), &[Buffer::Out(at, report.len() as u32)]);
     guest.driver.wait("the statistics", |_| guest.handle.counters().guest.is_some());
-    guest.gate.shut(Stop::Requested);
+    guest.gate.shut(StopReason::Requested);
     assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     let saved = guest.driver.function.save().unwrap();
 

@@ -16,7 +16,7 @@ use super::fault::DiskFaults;
 use super::files::DiskFiles;
 use super::profile::{DiskProfile, first_request_queue};
 use super::request::Request;
-use super::state::{SavedBlock, Unfinished};
+use super::state::{SavedBlock, UnfinishedWork};
 use super::thread::{self, BlockHandle, Command, Link, Setup};
 use super::virtio_scsi;
 use crate::bus::read_registers;
@@ -36,7 +36,7 @@ pub struct Block {
     link: Arc<Link>,
     profile: DiskProfile,
     /// From a saved state, held until the queues are activated.
-    restored: Mutex<Unfinished>,
+    restored: Mutex<UnfinishedWork>,
 }
 
 impl Block {

@@ -89,20 +89,20 @@ impl DirtyLog {
 }
 
 /// The backend of a raw disk, where a request's range is that of the file.
-pub(super) struct Logged {
+pub(super) struct DirtyLoggingBackend {
     backend: Box<dyn Backend>,
     log: Arc<DirtyLog>,
     /// Kept at all times, because a write may be in flight when a session starts.
     in_flight: BTreeMap<Token, (u64, u64)>,
 }
 
-impl Logged {
+impl DirtyLoggingBackend {
     pub(super) fn new(backend: Box<dyn Backend>, log: Arc<DirtyLog>) -> Self {
         Self { backend, log, in_flight: BTreeMap::new() }
     }
 }
 
-impl Backend for Logged {
+impl Backend for DirtyLoggingBackend {
     fn name(&self) -> &'static str {
         self.backend.name()
     }

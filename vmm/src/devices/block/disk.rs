@@ -14,7 +14,7 @@ use super::BlockError;
 use super::alignment::{self, ALIGNMENTS};
 use super::backend::{Backend, DISCARD_MODE};
 use super::config::{BlockConfig, SECTOR_BYTES};
-use super::dirty::{DirtyLog, Logged};
+use super::dirty::{DirtyLog, DirtyLoggingBackend};
 use super::files::DiskFiles;
 use super::qcow2::chain::{Checked, Layer};
 use super::qcow2::driver::{self, IoEngine};
@@ -113,13 +113,13 @@ impl OpenDisk {
             }
         };
         Ok(match log {
-            Some(log) => Box::new(Logged::new(backend, log)),
+            Some(log) => Box::new(DirtyLoggingBackend::new(backend, log)),
             None => backend,
         })
     }
 }
 
-struct Opened {
+struct OpenedFile {
     file: File,
     facts: FileFacts,
     direct: Option<usize>,
@@ -133,7 +133,7 @@ fn open_file(
     (layer, path): (usize, &Path),
     write: bool,
     limit: usize,
-) -> Result<Opened, BlockError> {
+) -> Result<OpenedFile, BlockError> {
     let failed = |source| BlockError::Open { disk: config.name.clone(), path: path.to_owned(), source };
     let file = files.open(layer, path, write).map_err(failed)?;
     let mut file = file.ok_or_else(|| BlockError::NotHandedOver { disk: config.name.clone() })?;
@@ -149,7 +149,7 @@ fn open_file(
     let can_discard = write && (is_device || can_punch_holes(&file, bytes));
     let alignment = enable_direct_io(&file, bytes, limit).map_err(|errno| failed(errno.into()))?;
     let facts = FileFacts { bytes, is_device, block_bytes: block_bytes(alignment), can_discard };
-    Ok(Opened { file, facts, direct: alignment.filter(|alignment| *alignment <= limit) })
+    Ok(OpenedFile { file, facts, direct: alignment.filter(|alignment| *alignment <= limit) })
 }
 
 fn block_bytes(alignment: Option<usize>) -> u32 {
@@ -234,7 +234,7 @@ pub fn look(config: &BlockConfig, files: &DiskFiles) -> Result<FileFacts, BlockE
     let path = &config.path;
     let failed = |source| BlockError::Open { disk: config.name.clone(), path: path.clone(), source };
     let file = files.open(0, path, false).map_err(failed)?;
-    files.let_go();
+    files.release();
     let mut file = file.ok_or_else(|| BlockError::NotHandedOver { disk: config.name.clone() })?;
     let is_device = file.metadata().map_err(failed)?.file_type().is_block_device();
     let file_bytes = file.seek(SeekFrom::End(0)).map_err(failed)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use vmm_control::RateLimit;
 
 use super::config::{Geometry, MAX_CHAIN_BUFFERS, QUEUE_SIZE};
-use super::engine::{Engine, Served};
+use super::engine::{Engine, ServeOutcome};
 use super::tests::{NO_STATUS, config};
 use super::worker::{Medium, Work, Workers};
 use super::{BlockConfig, BlockMetrics};
@@ -105,7 +105,7 @@ impl EngineFixture {
     }
 
     /// Lets the engine submit one batch, and processes all of its completions.
-    pub(super) fn step(&mut self) -> Served {
+    pub(super) fn step(&mut self) -> ServeOutcome {
         let served = self.engine.serve(self.now).unwrap();
         self.driver.wait("the I/O in flight", |_| {
             self.engine.reap(self.now).unwrap();
@@ -121,7 +121,7 @@ impl EngineFixture {
             if self.status(status_at) != NO_STATUS {
                 return self.status(status_at);
             }
-            if let Served::Throttled(delay) = served {
+            if let ServeOutcome::Throttled(delay) = served {
                 self.now += delay;
             }
         }

@@ -12,7 +12,7 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 use super::backend::{Backend, Completion, Io, Token};
 use super::config::BlockConfig;
-use super::engine::Served;
+use super::engine::ServeOutcome;
 use super::engine_fixture::EngineFixture;
 use super::tests::{Guest, NO_STATUS, OK, guest_on_with, pattern};
 use crate::lease::quiesce::Quiesce;
@@ -369,10 +369,10 @@ fn throttled_requests_are_quiesced_like_others() {
     let mut disk = EngineFixture::new(Some(RateLimit { iops: Some(1), ..RateLimit::default() }));
     let at = disk.driver.buffer(&[1; 512]);
     let writes = [(); 2].map(|()| disk.submit(VIRTIO_BLK_T_OUT, &[Buffer::Out(at, 512)]));
-    assert_eq!(disk.step(), Served::Throttled(Duration::from_secs(1)));
+    assert_eq!(disk.step(), ServeOutcome::Throttled(Duration::from_secs(1)));
     disk.expire_lease();
     disk.now += Duration::from_secs(2);
-    assert_eq!(disk.step(), Served::Stalled);
+    assert_eq!(disk.step(), ServeOutcome::Stalled);
     assert_eq!(writes.map(|write| disk.status(write)), [OK, NO_STATUS]);
     disk.renew_lease();
     assert_eq!((disk.complete(writes[1]), disk.transfer_sizes()), (OK, vec![512, 512]));

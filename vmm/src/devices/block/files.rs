@@ -28,11 +28,15 @@ use super::disk::FileFacts;
 use crate::sync::locked;
 
 /// Called when a disk requests its files. Must not block.
-pub type OnWant = Arc<dyn Fn(&str) + Send + Sync>;
+pub type FileRequestCallback = Arc<dyn Fn(&str) + Send + Sync>;
+
+#[doc(hidden)]
+#[deprecated(note = "use `FileRequestCallback`")]
+pub use self::FileRequestCallback as OnWant;
 
 /// Why passed files were rejected. Their descriptors are closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FilesRefusal {
+pub enum FilesRejection {
     #[error("disk {disk} did not request its files: they are already open, or the guest may not run now")]
     NotWanted { disk: String },
     #[error("disk {disk} needs {expected} files, but {came} were passed")]
@@ -41,25 +45,33 @@ pub enum FilesRefusal {
     ReadOnly { disk: String },
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `FilesRejection`")]
+pub use self::FilesRejection as FilesRefusal;
+
 /// The files of one disk, for as long as it is attached to the guest.
 pub enum DiskFiles {
     /// The process opens the files by path when it needs them.
     ByPath,
-    Handed(HandedFiles),
+    Handed(PassedFiles),
 }
 
-pub struct HandedFiles {
+pub struct PassedFiles {
     disk: String,
     layers: AtomicUsize,
     writes: bool,
-    held: Mutex<Held>,
-    on_want: OnWant,
+    held: Mutex<PassedFilesState>,
+    on_want: FileRequestCallback,
     /// Outlives the open files, so that no write after a reset or a lease pause is missed.
     dirty: Arc<DirtyLog>,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `PassedFiles`")]
+pub use self::PassedFiles as HandedFiles;
+
 #[derive(Default)]
-struct Held {
+struct PassedFilesState {
     /// Empty while the files are closed.
     files: Vec<File>,
     wanted: bool,
@@ -77,8 +89,12 @@ impl DiskFiles {
     }
 
     /// Wraps descriptors that were passed to a sandboxed process. They may be read-only, for probing.
-    pub fn handed(config: &DiskConfig, files: Vec<OwnedFd>, on_want: OnWant) -> Result<Arc<Self>, FilesRefusal> {
-        let handed = HandedFiles {
+    pub fn handed(
+        config: &DiskConfig,
+        files: Vec<OwnedFd>,
+        on_want: FileRequestCallback,
+    ) -> Result<Arc<Self>, FilesRejection> {
+        let handed = PassedFiles {
             disk: config.id.clone(),
             layers: AtomicUsize::new(config.backing.len() + 1),
             writes: !config.read_only,
@@ -90,7 +106,7 @@ impl DiskFiles {
         Ok(Arc::new(Self::Handed(handed)))
     }
 
-    fn held(&self) -> Option<MutexGuard<'_, Held>> {
+    fn held(&self) -> Option<MutexGuard<'_, PassedFilesState>> {
         match self {
             Self::ByPath => None,
             Self::Handed(handed) => Some(locked(&handed.held)),
@@ -107,8 +123,14 @@ impl DiskFiles {
     }
 
     /// Whether the disk can be opened now.
-    pub fn are_here(&self) -> bool {
+    pub fn are_available(&self) -> bool {
         self.held().is_none_or(|held| !held.files.is_empty())
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `are_available`")]
+    pub fn are_here(&self) -> bool {
+        self.are_available()
     }
 
     /// Requests the files if they are closed, and accepts them from now on.
@@ -131,26 +153,32 @@ impl DiskFiles {
     }
 
     /// Accepts requested files.
-    pub fn hand(&self, files: Vec<OwnedFd>) -> Result<(), FilesRefusal> {
+    pub fn hand(&self, files: Vec<OwnedFd>) -> Result<(), FilesRejection> {
         match self {
             // Not reached: a process that opens files by path never requests any.
-            Self::ByPath => Err(FilesRefusal::NotWanted { disk: String::new() }),
+            Self::ByPath => Err(FilesRejection::NotWanted { disk: String::new() }),
             Self::Handed(handed) => handed.take(files),
         }
     }
 
     /// Closes the files. Duplicates held by an open disk are not affected.
-    pub fn let_go(&self) {
+    pub fn release(&self) {
         if let Some(mut held) = self.held() {
             held.files.clear();
             held.wanted = false;
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `release`")]
+    pub fn let_go(&self) {
+        self.release()
+    }
+
     /// Closes the files and stops requesting them until [`replace`](Self::replace) is called.
     pub fn take_back(&self) {
         if let Some(mut held) = self.held() {
-            *held = Held { is_taken_back: true, facts: held.facts, ..Held::default() };
+            *held = PassedFilesState { is_taken_back: true, facts: held.facts, ..PassedFilesState::default() };
         }
     }
 
@@ -159,8 +187,8 @@ impl DiskFiles {
     }
 
     /// Accepts the files of a different backing chain.
-    pub fn replace(&self, config: &DiskConfig, files: Vec<OwnedFd>) -> Result<(), FilesRefusal> {
-        let Self::Handed(handed) = self else { return Err(FilesRefusal::NotWanted { disk: config.id.clone() }) };
+    pub fn replace(&self, config: &DiskConfig, files: Vec<OwnedFd>) -> Result<(), FilesRejection> {
+        let Self::Handed(handed) = self else { return Err(FilesRejection::NotWanted { disk: config.id.clone() }) };
         handed.layers.store(config.backing.len() + 1, Ordering::SeqCst);
         let files = handed.usable(files)?;
         let mut held = locked(&handed.held);
@@ -191,32 +219,32 @@ impl DiskFiles {
     }
 }
 
-impl HandedFiles {
-    fn usable(&self, files: Vec<OwnedFd>) -> Result<Vec<File>, FilesRefusal> {
+impl PassedFiles {
+    fn usable(&self, files: Vec<OwnedFd>) -> Result<Vec<File>, FilesRejection> {
         let files = self.counted(files)?;
         let may_write = |file: &File| fcntl_getfl(file).is_ok_and(|flags| flags.contains(OFlags::RDWR));
         if self.writes && !files.first().is_some_and(may_write) {
-            return Err(FilesRefusal::ReadOnly { disk: self.disk.clone() });
+            return Err(FilesRejection::ReadOnly { disk: self.disk.clone() });
         }
         Ok(files)
     }
 
-    fn take(&self, files: Vec<OwnedFd>) -> Result<(), FilesRefusal> {
+    fn take(&self, files: Vec<OwnedFd>) -> Result<(), FilesRejection> {
         let files = self.usable(files)?;
         let mut held = locked(&self.held);
         if !held.wanted {
-            return Err(FilesRefusal::NotWanted { disk: self.disk.clone() });
+            return Err(FilesRejection::NotWanted { disk: self.disk.clone() });
         }
         held.wanted = false;
         held.files = files;
         Ok(())
     }
 
-    fn counted(&self, files: Vec<OwnedFd>) -> Result<Vec<File>, FilesRefusal> {
+    fn counted(&self, files: Vec<OwnedFd>) -> Result<Vec<File>, FilesRejection> {
         let (expected, came) = (self.layers.load(Ordering::SeqCst), files.len());
         match came == expected {
             true => Ok(files.into_iter().map(File::from).collect()),
-            false => Err(FilesRefusal::Count { disk: self.disk.clone(), expected, came }),
+            false => Err(FilesRejection::Count { disk: self.disk.clone(), expected, came }),
         }
     }
 }
@@ -240,30 +268,30 @@ mod tests {
         let disk = disk(&dir);
         let wants = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&wants);
-        let on_want: OnWant = Arc::new(move |disk| {
+        let on_want: FileRequestCallback = Arc::new(move |disk| {
             assert_eq!(disk, "data");
             counted.fetch_add(1, Ordering::SeqCst);
         });
         let usable = || open_files(&disk, Access::Use).unwrap();
         let files = DiskFiles::handed(&disk, usable(), on_want).unwrap();
-        assert!(files.are_here() && files.open(0, Path::new("/nowhere"), true).unwrap().is_some());
-        let not_wanted = FilesRefusal::NotWanted { disk: "data".to_owned() };
+        assert!(files.are_available() && files.open(0, Path::new("/nowhere"), true).unwrap().is_some());
+        let not_wanted = FilesRejection::NotWanted { disk: "data".to_owned() };
         assert_eq!(files.hand(usable()), Err(not_wanted.clone()), "the files are already open");
-        files.let_go();
+        files.release();
         assert!(files.open(0, &disk.path, true).unwrap().is_none(), "the path is not used");
         assert_eq!(files.hand(usable()), Err(not_wanted.clone()), "the files were not requested");
         files.want();
-        assert!(!files.are_here() && files.is_wanted());
+        assert!(!files.are_available() && files.is_wanted());
         assert_eq!(wants.load(Ordering::SeqCst), 1);
         let read_only = open_files(&disk, Access::Look).unwrap();
-        assert_eq!(files.hand(read_only), Err(FilesRefusal::ReadOnly { disk: "data".to_owned() }));
+        assert_eq!(files.hand(read_only), Err(FilesRejection::ReadOnly { disk: "data".to_owned() }));
         let two = usable().into_iter().chain(usable()).collect();
-        assert_eq!(files.hand(two), Err(FilesRefusal::Count { disk: "data".to_owned(), expected: 1, came: 2 }));
+        assert_eq!(files.hand(two), Err(FilesRejection::Count { disk: "data".to_owned(), expected: 1, came: 2 }));
         files.hand(usable()).unwrap();
-        assert!(files.are_here() && !files.is_wanted());
-        files.let_go();
+        assert!(files.are_available() && !files.is_wanted());
+        files.release();
         files.want();
-        files.let_go();
+        files.release();
         assert_eq!(files.hand(usable()), Err(not_wanted), "the lease expired again before the files arrived");
     }
 }

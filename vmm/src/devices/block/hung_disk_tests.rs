@@ -15,7 +15,7 @@ use super::backend::{Backend, Completion, Io, Token};
 use super::pending::ERESTARTSYS;
 use super::tests::{DISK_BYTES, Guest, NO_STATUS, OK, guest_on, guest_with, pattern};
 use super::uring::Uring;
-use crate::lease::quiesce::{Drained, Quiesce, QuiesceError};
+use crate::lease::quiesce::{DrainResult, Quiesce, QuiesceError};
 use crate::sync::locked;
 use crate::virtio::testing::{Buffer, TEST_TIMEOUT};
 
@@ -178,7 +178,7 @@ fn draining_a_hung_disk_times_out() {
 }
 
 /// The lease of a guest with an unflushed write expires, and storage fails the flush.
-fn expire_with_failed_flush(caches_only_in_process: bool) -> (Guest, Remote, Result<Drained, QuiesceError>) {
+fn expire_with_failed_flush(caches_only_in_process: bool) -> (Guest, Remote, Result<DrainResult, QuiesceError>) {
     let (mut guest, remote) = hung_guest();
     locked(&remote.shared).caches_only_in_process = caches_only_in_process;
     let at = guest.driver.buffer(&[1; 512]);

@@ -9,7 +9,7 @@ use vm_memory::{GuestAddress, GuestMemoryBackend, GuestMemoryRegion};
 use vmm_control::RateLimit;
 
 use super::config::MAX_REQUEST_BYTES;
-use super::engine::Served;
+use super::engine::ServeOutcome;
 use super::engine_fixture::EngineFixture;
 use super::tests::{NO_STATUS, OK};
 use crate::virtio::testing::{Buffer, MEMORY_BYTES, test_data};
@@ -74,7 +74,7 @@ fn no_part_is_written_after_the_gate_closes() {
     let write = disk.submit(VIRTIO_BLK_T_OUT, &[Buffer::Out(source, MIB); 17]);
     disk.step();
     disk.gate.close();
-    assert_eq!(disk.step(), Served::Stalled);
+    assert_eq!(disk.step(), ServeOutcome::Stalled);
     disk.expire_lease();
     assert_eq!((disk.status(write), disk.transfer_sizes()), (NO_STATUS, vec![PARTS[0]]));
 

@@ -7,7 +7,7 @@ use vmm_control::{DiskBus, OnError, RateLimit};
 
 use super::Block;
 use super::config::{MAX_CHAIN_BUFFERS, QUEUE_SIZE};
-use super::engine::{Served, Virtqueues};
+use super::engine::{ServeOutcome, Virtqueues};
 use super::engine_fixture::EngineFixture;
 use super::fault_tests::guest_with_policy;
 use super::migration_tests::Destination;
@@ -124,7 +124,7 @@ fn the_queues_share_the_rate_limit_in_turn() {
     let mut disk = with_reads(Some(limit), [50, 50, 50], 1);
     let mut total = [0; 3];
     while disk.now.as_millis() < 3000 {
-        let Served::Throttled(delay) = disk.step() else { panic!("the requests exceed the rate limit") };
+        let ServeOutcome::Throttled(delay) = disk.step() else { panic!("the requests exceed the rate limit") };
         disk.now += delay;
         total.iter_mut().zip(completions(&mut disk)).for_each(|(total, new)| *total += new);
         assert!(total[0] >= total[1] && total[1] >= total[2] && total[0] <= total[2] + 1, "{total:?}");

@@ -69,7 +69,7 @@ pub(super) enum Prepared {
     Unusable,
 }
 
-pub(super) enum Step {
+pub(super) enum RequestProgress {
     /// The request was canceled.
     Park,
     /// The transfer is incomplete, or the kernel requires a retry.
@@ -190,29 +190,29 @@ impl Pending {
     }
 
     /// Applies a completion result and returns the next step.
-    pub(super) fn advance(&mut self, result: i64) -> Step {
+    pub(super) fn advance(&mut self, result: i64) -> RequestProgress {
         let transfers = matches!(self.request.operation, Operation::Read { .. } | Operation::Write { .. });
         match i32::try_from(-result) {
-            Ok(libc::ECANCELED | ERESTARTSYS) => Step::Park,
+            Ok(libc::ECANCELED | ERESTARTSYS) => RequestProgress::Park,
             Ok(libc::EINTR | libc::EAGAIN) if self.retries < MAX_RETRIES => {
                 self.retries += 1;
-                Step::Resubmit
+                RequestProgress::Resubmit
             }
-            Ok(errno) if !transfers && self.can_never_succeed(errno) => Step::End(Status::Unsupported),
-            Ok(errno) if errno > 0 => Step::Failed(errno),
-            _ if !transfers => Step::End(Status::Ok),
+            Ok(errno) if !transfers && self.can_never_succeed(errno) => RequestProgress::End(Status::Unsupported),
+            Ok(errno) if errno > 0 => RequestProgress::Failed(errno),
+            _ if !transfers => RequestProgress::End(Status::Ok),
             _ => {
                 self.done += result.unsigned_abs();
                 if self.done >= self.request.data.len() {
-                    Step::End(Status::Ok)
+                    RequestProgress::End(Status::Ok)
                 } else if result == 0 {
                     // The file is shorter than the disk, so it was truncated.
-                    Step::Failed(libc::EIO)
+                    RequestProgress::Failed(libc::EIO)
                 } else {
                     if self.is_part_complete() {
                         self.charge = Charge::Uncharged;
                     }
-                    Step::Resubmit
+                    RequestProgress::Resubmit
                 }
             }
         }

@@ -92,7 +92,7 @@ pub enum Reply {
 
 /// The response to the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct DriverResponse {
     pub head: u16,
     pub status: Status,
     pub at: Segments,
@@ -102,15 +102,23 @@ pub struct Answer {
     pub written: u32,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `DriverResponse`")]
+pub use self::DriverResponse as Answer;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Parsed {
+pub enum ParsedRequest {
     Disk(Request),
     /// The request completes without disk I/O.
-    Now(Answer),
+    Now(DriverResponse),
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `ParsedRequest`")]
+pub use self::ParsedRequest as Parsed;
+
 /// Parses one virtio-blk chain.
-pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<Parsed, ChainError> {
+pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<ParsedRequest, ChainError> {
     let head = chain.head;
     let too_short = |what| ChainError::TooShort { head, what };
     let header_at = chain.readable.take_front(HEADER_BYTES as u64).ok_or(too_short("no request header"))?;
@@ -151,13 +159,15 @@ pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<
             if !to_driver.write(memory, &disk.serial[..len]) {
                 return Err(ChainError::Copy { head });
             }
-            return Ok(Parsed::Now(Answer::byte(head, status_at, Status::Ok, len as u32)));
+            return Ok(ParsedRequest::Now(DriverResponse::byte(head, status_at, Status::Ok, len as u32)));
         }
         _ => Err(Status::Unsupported),
     };
     Ok(match outcome {
-        Ok((operation, data)) => Parsed::Disk(Request { head, operation, data, reply: Reply::Status(status_at) }),
-        Err(status) => Parsed::Now(Answer::byte(head, status_at, status, 0)),
+        Ok((operation, data)) => {
+            ParsedRequest::Disk(Request { head, operation, data, reply: Reply::Status(status_at) })
+        }
+        Err(status) => ParsedRequest::Now(DriverResponse::byte(head, status_at, status, 0)),
     })
 }
 
@@ -217,7 +227,7 @@ pub fn discard(disk: &Geometry, offset: u64, len: u64) -> Result<Operation, Stat
     if start < end { Ok(Operation::Discard { offset: start, len: end - start }) } else { Err(Status::Ok) }
 }
 
-impl Answer {
+impl DriverResponse {
     fn byte(head: u16, at: Segments, status: Status, written: u32) -> Self {
         Self { head, status, at, words: vec![status.byte()], written }
     }
@@ -225,13 +235,17 @@ impl Answer {
 
 impl Request {
     /// Builds the response after the I/O has completed.
-    pub fn answer(self, status: Status, written: u32) -> Answer {
+    pub fn answer(self, status: Status, written: u32) -> DriverResponse {
         let Self { head, operation, reply, .. } = self;
         match reply {
-            Reply::Status(at) => Answer::byte(head, at, status, written),
-            Reply::Response { at, residual } => {
-                Answer { head, status, at, words: Response::ended(operation, status, residual).bytes(), written }
-            }
+            Reply::Status(at) => DriverResponse::byte(head, at, status, written),
+            Reply::Response { at, residual } => DriverResponse {
+                head,
+                status,
+                at,
+                words: Response::ended(operation, status, residual).bytes(),
+                written,
+            },
         }
     }
 
@@ -298,7 +312,7 @@ mod tests {
     }
 
     /// A request of `kind` at `sector` with data buffers of these lengths.
-    fn parse_request(disk: &Geometry, kind: u32, sector: u64, out: u32, back: u32) -> Parsed {
+    fn parse_request(disk: &Geometry, kind: u32, sector: u64, out: u32, back: u32) -> ParsedRequest {
         let memory = guest_memory();
         memory.write_obj(kind, GuestAddress(0)).unwrap();
         memory.write_obj(sector, GuestAddress(8)).unwrap();
@@ -311,16 +325,16 @@ mod tests {
         parse(chain, &memory, disk).unwrap()
     }
 
-    fn status(parsed: Parsed) -> Status {
+    fn status(parsed: ParsedRequest) -> Status {
         match parsed {
-            Parsed::Now(answer) => answer.status,
-            Parsed::Disk(request) => panic!("{request:?} would be executed"),
+            ParsedRequest::Now(answer) => answer.status,
+            ParsedRequest::Disk(request) => panic!("{request:?} would be executed"),
         }
     }
 
     #[test]
     fn a_read_within_the_disk_is_accepted() {
-        let Parsed::Disk(request) = parse_request(&disk(false, 512), VIRTIO_BLK_T_IN, 2040, 0, 4096) else {
+        let ParsedRequest::Disk(request) = parse_request(&disk(false, 512), VIRTIO_BLK_T_IN, 2040, 0, 4096) else {
             panic!("expected a disk read");
         };
         assert_eq!(request.operation, Operation::Read { offset: 2040 * 512 });
@@ -356,7 +370,7 @@ mod tests {
             );
         }
         assert_eq!(status(parse_request(&disk, VIRTIO_BLK_T_DISCARD, 0, 16, 0)), Status::IoError);
-        assert!(matches!(parse_request(&disk, VIRTIO_BLK_T_IN, 0, 0, 512), Parsed::Disk(_)));
+        assert!(matches!(parse_request(&disk, VIRTIO_BLK_T_IN, 0, 0, 512), ParsedRequest::Disk(_)));
     }
 
     #[test]
@@ -368,7 +382,7 @@ mod tests {
         let readable: Vec<(u64, u32)> = [(0, 16 + 4)].into_iter().chain(pieces).collect();
         let chain = Chain { head: 0, readable: segments(&readable), writable: segments(&[(0x2000, 1)]) };
         assert_eq!(chain.readable.count() + chain.writable.count(), MAX_CHAIN_BUFFERS);
-        let Parsed::Disk(request) = parse(chain, &memory, &disk).unwrap() else {
+        let ParsedRequest::Disk(request) = parse(chain, &memory, &disk).unwrap() else {
             panic!("expected a disk write");
         };
         assert!(request.fits(&disk, &memory));
@@ -385,7 +399,9 @@ mod tests {
             parse(chain, &memory, disk).unwrap()
         };
         let large_blocks = Geometry { discard_bytes: Some(4096), ..disk(false, 512) };
-        let Parsed::Disk(request) = parse_request(&large_blocks, 1, 24) else { panic!("two whole blocks are covered") };
+        let ParsedRequest::Disk(request) = parse_request(&large_blocks, 1, 24) else {
+            panic!("two whole blocks are covered")
+        };
         assert_eq!(request.operation, Operation::Discard { offset: 4096, len: 8192 });
         assert_eq!(status(parse_request(&large_blocks, 1, 7)), Status::Ok, "no whole block is covered");
         let no_discard = Geometry { discard_bytes: None, ..disk(false, 512) };
@@ -436,7 +452,7 @@ mod tests {
                 readable: segments(&[(0, 16 + out)]),
                 writable: segments(&[(0x10_0000, back), (0x20_0000, 1)]),
             };
-            let Parsed::Disk(request) = parse(chain, &memory, &disk).unwrap() else {
+            let ParsedRequest::Disk(request) = parse(chain, &memory, &disk).unwrap() else {
                 return Ok(());
             };
             prop_assert!(request.fits(&disk, &memory));

@@ -74,7 +74,7 @@ const CAPACITY_CHANGE: &str = "capacity_change";
 
 /// The work that a restored disk must complete.
 #[derive(Debug, Default)]
-pub(super) struct Unfinished {
+pub(super) struct UnfinishedWork {
     /// In submission order, each with the number of its request queue.
     pub(super) requests: Vec<(u16, Request)>,
     pub(super) capacity_change: CapacityChange,
@@ -126,7 +126,7 @@ impl SavedBlock {
 
     pub(super) fn encode(
         disk: &Geometry,
-        unfinished: &Unfinished,
+        unfinished: &UnfinishedWork,
         has_large_requests: bool,
     ) -> Result<Value, DeviceError> {
         let pending =
@@ -142,7 +142,7 @@ impl SavedBlock {
     }
 
     /// Decodes a state and checks that it matches `disk`. Also returns whether the guest has sent a large request.
-    pub(super) fn decode(disk: &Geometry, mut state: Value) -> Result<(Unfinished, bool), DeviceError> {
+    pub(super) fn decode(disk: &Geometry, mut state: Value) -> Result<(UnfinishedWork, bool), DeviceError> {
         let has_large_requests = state["version"] == 3;
         if has_large_requests {
             state["version"] = 2.into();
@@ -152,7 +152,7 @@ impl SavedBlock {
         let saved: Self = decode_state(DEVICE, state)?;
         saved.check(disk)?;
         let requests = saved.pending.into_iter().map(|request| (request.queue, request.into())).collect();
-        Ok((Unfinished { requests, capacity_change }, has_large_requests))
+        Ok((UnfinishedWork { requests, capacity_change }, has_large_requests))
     }
 
     /// Checks that `disk` matches the saved disk.

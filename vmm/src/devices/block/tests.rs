@@ -17,7 +17,7 @@ use super::disk::FileFacts;
 use super::worker::Workers;
 use super::*;
 use crate::lease::quiesce::{DiskGate, Quiesce};
-use crate::machine::build::Beginning;
+use crate::machine::build::StartMode;
 use crate::machine::open_device::Host;
 use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, NEXT, TEST_TIMEOUT, WRITE, attach};
 
@@ -85,13 +85,13 @@ pub(super) fn guest_in(dir: tempfile::TempDir, config: BlockConfig) -> Guest {
 }
 
 /// A guest whose disk is opened as the machine opens it. `disk` is a `DiskConfig` without its path.
-pub(super) fn guest_from_json(mut disk: serde_json::Value, beginning: Beginning) -> Guest {
+pub(super) fn guest_from_json(mut disk: serde_json::Value, beginning: StartMode) -> Guest {
     let (dir, path) = disk_file();
     disk["path"] = serde_json::json!(path);
     let (gate, faults) = (DiskGate::new(), Arc::new(Faults::default()));
     let open = Host::disk_opener(gate.clone(), faults.clone());
     let (block, handle) = open(&serde_json::from_value(disk).unwrap(), DiskFiles::by_path(), beginning).unwrap();
-    if beginning == Beginning::Incoming {
+    if beginning == StartMode::Incoming {
         handle.reopen().unwrap();
     }
     Guest { driver: attach(block), handle, gate, path, faults, _dir: dir }

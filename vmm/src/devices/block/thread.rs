@@ -15,15 +15,15 @@ use super::BlockError;
 use super::backend::Backend;
 use super::config::{BlockConfig, Geometry, SECTOR_BYTES, ScsiIdentity};
 use super::disk::{self, FileFacts, OpenDisk, ReopenError};
-use super::engine::{Engine, QueueState, Served, Virtqueues};
+use super::engine::{Engine, QueueState, ServeOutcome, Virtqueues};
 use super::fault::DiskFaults;
 use super::files::DiskFiles;
 use super::metrics::BlockMetrics;
 use super::profile::DiskProfile;
 use super::sata;
-use super::state::Unfinished;
+use super::state::UnfinishedWork;
 use crate::event_notifier::{EventNotifier, poll_timeout, readable};
-use crate::lease::quiesce::{DiskGate, Drained, Quiesce, QuiesceError};
+use crate::lease::quiesce::{DiskGate, DrainResult, Quiesce, QuiesceError};
 use crate::sandbox::Role;
 use crate::sync::locked;
 use crate::virtio::device::DeviceError;
@@ -46,7 +46,7 @@ pub(super) struct Setup {
     pub interrupt: Arc<dyn VirtioInterrupt>,
     pub write_through: bool,
     /// Restored from a saved state.
-    pub unfinished: Unfinished,
+    pub unfinished: UnfinishedWork,
 }
 
 /// Why a disk is drained.
@@ -74,7 +74,7 @@ pub(super) enum Command {
     /// The caller waits until `until`.
     Drain {
         until: Instant,
-        reply: Sender<Drained>,
+        reply: Sender<DrainResult>,
         purpose: Purpose,
     },
     Close(Sender<Closed>),
@@ -217,7 +217,7 @@ struct DiskThread {
     link: std::sync::Weak<Link>,
     active: Option<Active>,
     /// The callers waiting for a drain. Lease expiry, VM shutdown and hot unplug can overlap.
-    drains: Vec<(Instant, Sender<Drained>, Purpose)>,
+    drains: Vec<(Instant, Sender<DrainResult>, Purpose)>,
     /// A reset that waits for requests in flight.
     reset: Option<u64>,
     /// The caller waiting for the thread to exit.
@@ -240,12 +240,15 @@ impl DiskThread {
             self.drains.retain(|(until, ..)| until.elapsed() < DRAIN_GRACE_PERIOD);
             // An unplugged disk is drained while the gate stays open for the other disks, so it must submit nothing
             // until the drain completes.
-            let served =
-                if self.drains.is_empty() { self.engine.serve(self.started.elapsed()) } else { Ok(Served::Stalled) };
+            let served = if self.drains.is_empty() {
+                self.engine.serve(self.started.elapsed())
+            } else {
+                Ok(ServeOutcome::Stalled)
+            };
             poll_after = match served {
-                Ok(Served::Stalled) => Some(GATE_POLL_INTERVAL),
-                Ok(Served::Throttled(wait)) => Some(wait),
-                Ok(Served::Idle) | Err(_) => None,
+                Ok(ServeOutcome::Stalled) => Some(GATE_POLL_INTERVAL),
+                Ok(ServeOutcome::Throttled(wait)) => Some(wait),
+                Ok(ServeOutcome::Idle) | Err(_) => None,
             };
             self.handle_driver_error(served.map(|_| ()));
             if let Some(fault) = self.engine.take_fault() {
@@ -366,11 +369,11 @@ impl DiskThread {
         if let Some(drain) = self.engine.drained() {
             for (_, reply, _) in self.drains.drain(..) {
                 // Sending fails if the caller has timed out.
-                let _ = reply.send(Drained { completed: drain.completed, cancelled: drain.cancelled });
+                let _ = reply.send(DrainResult { completed: drain.completed, cancelled: drain.cancelled });
             }
         } else if self.engine.is_frozen() {
             for (_, reply, _) in self.drains.extract_if(.., |(.., purpose)| *purpose == Purpose::LeaseExpiry) {
-                let _ = reply.send(Drained::default());
+                let _ = reply.send(DrainResult::default());
             }
         }
         if self.engine.in_flight() == 0
@@ -458,13 +461,13 @@ impl BlockHandle {
         QuiesceError::NoAnswer { disk: self.name.clone() }
     }
 
-    fn drain(&self, until: Instant, purpose: Purpose) -> Result<Drained, QuiesceError> {
+    fn drain(&self, until: Instant, purpose: Purpose) -> Result<DrainResult, QuiesceError> {
         let (reply, drained) = channel();
         let sent = self.link.send(Command::Drain { until, reply, purpose });
         match drained.recv_timeout(until.saturating_duration_since(Instant::now())) {
             Ok(drained) => Ok(drained),
             // A disk that was unplugged meanwhile counts as drained.
-            Err(_) if self.has_ended() => Ok(Drained::default()),
+            Err(_) if self.has_ended() => Ok(DrainResult::default()),
             Err(_) if sent.is_err() => Err(self.unresponsive()),
             Err(RecvTimeoutError::Disconnected) => Err(self.unresponsive()),
             Err(RecvTimeoutError::Timeout) => match self.metrics().in_flight.get() {
@@ -483,11 +486,11 @@ impl BlockHandle {
 }
 
 impl Quiesce for BlockHandle {
-    fn cancel_and_drain(&self, until: Instant) -> Result<Drained, QuiesceError> {
+    fn cancel_and_drain(&self, until: Instant) -> Result<DrainResult, QuiesceError> {
         self.drain(until, Purpose::Flush)
     }
 
-    fn drain_at_expiry(&self, until: Instant) -> Result<Drained, QuiesceError> {
+    fn drain_at_expiry(&self, until: Instant) -> Result<DrainResult, QuiesceError> {
         self.drain(until, Purpose::LeaseExpiry)
     }
 
@@ -497,7 +500,7 @@ impl Quiesce for BlockHandle {
             return;
         }
         match closed.recv_timeout(RESPONSE_TIMEOUT) {
-            Ok(Closed::Yes) => self.files.let_go(),
+            Ok(Closed::Yes) => self.files.release(),
             Ok(Closed::Frozen) => {
                 tracing::warn!(disk = %self.name, "cannot write the qcow2 metadata to storage; keeping it in memory");
             }
@@ -511,7 +514,7 @@ impl Quiesce for BlockHandle {
     }
 
     fn has_file(&self) -> bool {
-        self.has_ended() || self.files.are_here()
+        self.has_ended() || self.files.are_available()
     }
 
     fn want_file(&self) {

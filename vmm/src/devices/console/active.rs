@@ -8,7 +8,7 @@ use super::metrics::ConsoleMetrics;
 use super::port::{CHAINS_PER_PASS, PortQueues};
 use crate::event_notifier::EventNotifier;
 use crate::virtio::device::QueuePosition;
-use crate::virtio::worker::Pass;
+use crate::virtio::worker::PassOutcome;
 use crate::virtio::{Activation, DeviceQueue, QueueError, VirtioInterrupt};
 
 /// The queues that the driver configured at DRIVER_OK. A queue pair is served only if both queues are enabled.
@@ -27,8 +27,8 @@ pub struct ControlQueues {
 }
 
 /// The result of reading the driver's control messages.
-pub struct Listened {
-    pub pass: Pass,
+pub struct ControlReadResult {
+    pub pass: PassOutcome,
     /// At least one message changed something.
     pub heard: bool,
 }
@@ -90,13 +90,13 @@ impl ControlQueues {
         &mut self,
         mut handle: impl FnMut(&[u8]) -> bool,
         metrics: &ConsoleMetrics,
-    ) -> Result<Listened, QueueError> {
+    ) -> Result<ControlReadResult, QueueError> {
         let queue = &mut self.transmit;
         queue.disable_doorbell()?;
-        let (mut pass, mut served, mut changed) = (Pass::More, 0, false);
+        let (mut pass, mut served, mut changed) = (PassOutcome::More, 0, false);
         while served < CHAINS_PER_PASS {
             let Some(chain) = queue.pop_or_wait()? else {
-                pass = Pass::Idle;
+                pass = PassOutcome::Idle;
                 break;
             };
             let mut message = [0; MAX_MESSAGE_BYTES];
@@ -112,7 +112,7 @@ impl ControlQueues {
         if served > 0 {
             queue.notify()?;
         }
-        Ok(Listened { pass, heard: changed })
+        Ok(ControlReadResult { pass, heard: changed })
     }
 
     /// Sends the pending messages, as far as the driver has provided buffers.
@@ -120,17 +120,17 @@ impl ControlQueues {
         &mut self,
         control: &mut Control,
         metrics: &ConsoleMetrics,
-    ) -> Result<Pass, QueueError> {
+    ) -> Result<PassOutcome, QueueError> {
         let queue = &mut self.receive;
         queue.disable_doorbell()?;
-        let (mut pass, mut served) = (Pass::More, 0);
+        let (mut pass, mut served) = (PassOutcome::More, 0);
         while served < CHAINS_PER_PASS {
             let Some(message) = control.next_message() else {
-                pass = Pass::Idle;
+                pass = PassOutcome::Idle;
                 break;
             };
             let Some(chain) = queue.pop_or_wait()? else {
-                pass = Pass::Idle;
+                pass = PassOutcome::Idle;
                 break;
             };
             let bytes = message.encode();

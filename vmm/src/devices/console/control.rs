@@ -66,7 +66,7 @@ impl Message {
 
 /// The effect of a message from the driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Heard {
+pub enum ControlEffect {
     /// Only this state machine changed.
     Noted,
     /// A guest process opened or closed a port.
@@ -74,6 +74,10 @@ pub enum Heard {
     /// The message is too short, has an unknown port or event, or is unexpected.
     Ignored,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ControlEffect`")]
+pub use self::ControlEffect as Heard;
 
 /// The ports as the driver knows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,9 +122,9 @@ impl Control {
     }
 
     /// Handles a message from the driver.
-    pub fn hear(&mut self, message: &[u8]) -> Heard {
+    pub fn handle_message(&mut self, message: &[u8]) -> ControlEffect {
         let Some(header) = message.first_chunk::<HEADER_BYTES>() else {
-            return Heard::Ignored;
+            return ControlEffect::Ignored;
         };
         let [a, b, c, d, e, f, g, h] = *header;
         let id = u32::from_le_bytes([a, b, c, d]);
@@ -128,11 +132,11 @@ impl Control {
         if event == event::DEVICE_READY {
             // Any other value means that the driver failed to set up the device and has no ports.
             self.ports.iter_mut().for_each(|port| port.add = value == 1);
-            return Heard::Noted;
+            return ControlEffect::Noted;
         }
         let index = usize::try_from(id).unwrap_or(usize::MAX);
         let Some(port) = self.ports.get_mut(index) else {
-            return Heard::Ignored;
+            return ControlEffect::Ignored;
         };
         match (event, value) {
             (event::PORT_READY, 1) => {
@@ -140,18 +144,24 @@ impl Control {
                 port.describe = true;
                 // The driver has set the port up again and considers it closed.
                 port.reported_host = None;
-                Heard::Noted
+                ControlEffect::Noted
             }
             (event::PORT_READY, _) => {
                 *port = PortControl { host: port.host, ..PortControl::default() };
-                Heard::Opened { port: index, open: false }
+                ControlEffect::Opened { port: index, open: false }
             }
             (event::PORT_OPEN, value) if port.ready => {
                 port.guest_open = value != 0;
-                Heard::Opened { port: index, open: port.guest_open }
+                ControlEffect::Opened { port: index, open: port.guest_open }
             }
-            _ => Heard::Ignored,
+            _ => ControlEffect::Ignored,
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `handle_message`")]
+    pub fn hear(&mut self, message: &[u8]) -> ControlEffect {
+        self.handle_message(message)
     }
 
     /// Returns the next message to send to the driver.
@@ -249,9 +259,9 @@ mod tests {
 
     fn set_up() -> Control {
         let mut control = Control::default();
-        control.hear(&message(u32::MAX, event::DEVICE_READY, 1));
+        control.handle_message(&message(u32::MAX, event::DEVICE_READY, 1));
         for port in 0..PORTS as u32 {
-            control.hear(&message(port, event::PORT_READY, 1));
+            control.handle_message(&message(port, event::PORT_READY, 1));
         }
         messages(&mut control);
         control
@@ -261,12 +271,12 @@ mod tests {
     fn both_ports_are_announced_to_the_driver() {
         let mut control = Control::default();
         assert_eq!(messages(&mut control), [], "no messages before DEVICE_READY");
-        control.hear(&message(u32::MAX, event::DEVICE_READY, 1));
+        control.handle_message(&message(u32::MAX, event::DEVICE_READY, 1));
         assert_eq!(messages(&mut control), [Message::PortAdd { port: 0 }, Message::PortAdd { port: 1 }]);
-        control.hear(&message(0, event::PORT_READY, 1));
+        control.handle_message(&message(0, event::PORT_READY, 1));
         let console = [Message::ConsolePort { port: 0 }, Message::PortOpen { port: 0, open: true }];
         assert_eq!(messages(&mut control), console);
-        control.hear(&message(1, event::PORT_READY, 1));
+        control.handle_message(&message(1, event::PORT_READY, 1));
         assert_eq!(messages(&mut control), [Message::PortName { port: 1, name: AGENT_NAME }]);
         assert_eq!(Message::PortName { port: 1, name: "ab" }.encode(), b"\x01\0\0\0\x07\0\x01\0ab");
         assert_eq!(Message::PortOpen { port: 1, open: false }.encode(), b"\x01\0\0\0\x06\0\0\0");
@@ -297,13 +307,19 @@ mod tests {
         control.agent_host_is(Some(7));
         messages(&mut control);
         for _ in 0..1000 {
-            control.hear(&message(1, event::PORT_READY, 1));
+            control.handle_message(&message(1, event::PORT_READY, 1));
         }
         let opened = Message::PortOpen { port: 1, open: true };
         assert_eq!(messages(&mut control), [Message::PortName { port: 1, name: AGENT_NAME }, opened]);
-        assert_eq!(control.hear(&message(1, event::PORT_OPEN, 1)), Heard::Opened { port: 1, open: true });
+        assert_eq!(
+            control.handle_message(&message(1, event::PORT_OPEN, 1)),
+            ControlEffect::Opened { port: 1, open: true }
+        );
         // The driver failed to set up the port, so no more messages are sent for it.
-        assert_eq!(control.hear(&message(1, event::PORT_READY, 0)), Heard::Opened { port: 1, open: false });
+        assert_eq!(
+            control.handle_message(&message(1, event::PORT_READY, 0)),
+            ControlEffect::Opened { port: 1, open: false }
+        );
         assert!(!control.guest_open(AGENT));
         assert_eq!(messages(&mut control), []);
     }
@@ -318,10 +334,14 @@ mod tests {
             &message(u32::MAX, event::PORT_OPEN, 1),
             &message(1, 999, 1),
         ] {
-            assert_eq!(control.hear(bad), Heard::Ignored);
+            assert_eq!(control.handle_message(bad), ControlEffect::Ignored);
         }
         let mut early = Control::default();
-        assert_eq!(early.hear(&message(1, event::PORT_OPEN, 1)), Heard::Ignored, "the port is not ready");
+        assert_eq!(
+            early.handle_message(&message(1, event::PORT_OPEN, 1)),
+            ControlEffect::Ignored,
+            "the port is not ready"
+        );
         assert_eq!(control, set_up());
     }
 
@@ -330,7 +350,7 @@ mod tests {
         let mut control = set_up();
         control.agent_host_is(Some(7));
         messages(&mut control);
-        control.hear(&message(1, event::PORT_OPEN, 1));
+        control.handle_message(&message(1, event::PORT_OPEN, 1));
         let saved = serde_json::to_value(control.save()).unwrap();
         let mut restored = Control::restore(serde_json::from_value(saved).unwrap());
         assert!(restored.guest_open(AGENT));
@@ -351,7 +371,7 @@ mod tests {
         ) {
             let mut control = Control::default();
             for (id, event, value, host, read) in steps {
-                control.hear(&message(id, event, value));
+                control.handle_message(&message(id, event, value));
                 control.agent_host_is(host);
                 if read {
                     messages(&mut control);

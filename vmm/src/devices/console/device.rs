@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::ConsoleDeviceError;
 use super::active::Active;
 use super::config::{AGENT, CONFIG_BYTES, CONSOLE, MAX_NR_PORTS_OFFSET, MULTIPORT, PORTS, QUEUE_SIZES};
-use super::control::{Control, Heard};
+use super::control::{Control, ControlEffect};
 use super::metrics::ConsoleMetrics;
 use super::port::Port;
 use super::state::{SavedConsole, SavedPort};
@@ -17,7 +17,7 @@ use crate::cpu::gate::RunGate;
 use crate::event_notifier::EventNotifier;
 use crate::state::Version;
 use crate::virtio::device::{DeviceError, QueuePosition, decode_state, encode_state};
-use crate::virtio::worker::{Pass, Work, WorkError, Worker};
+use crate::virtio::worker::{PassOutcome, Work, WorkError, Worker};
 use crate::virtio::{Activation, DeviceKind, QueueError, VirtioDevice, VirtioInterrupt};
 
 const NAME: &str = "console";
@@ -104,15 +104,15 @@ impl Engine {
         self.active = Some(Active::new(activation));
     }
 
-    fn try_serve(&mut self) -> Result<Pass, QueueError> {
+    fn try_serve(&mut self) -> Result<PassOutcome, QueueError> {
         let Self { ports, control, agent, active, metrics, .. } = self;
         let Some(active) = active.as_mut() else {
-            return Ok(Pass::Idle);
+            return Ok(PassOutcome::Idle);
         };
         if control.agent_host_is(agent.acknowledge()) {
             ports[AGENT].forget_carry();
         }
-        let mut pass = Pass::Idle;
+        let mut pass = PassOutcome::Idle;
         // Serve ports before control messages, so that data written before a port was closed is read first.
         for (port, queues) in ports.iter_mut().zip(&mut active.ports) {
             if let Some(queues) = queues {
@@ -120,22 +120,22 @@ impl Engine {
             }
         }
         if let Some(queues) = &mut active.control {
-            let on_message = |message: &[u8]| match control.hear(message) {
-                Heard::Noted => true,
-                Heard::Opened { port: AGENT, open } => {
+            let on_message = |message: &[u8]| match control.handle_message(message) {
+                ControlEffect::Noted => true,
+                ControlEffect::Opened { port: AGENT, open } => {
                     if !open {
                         ports[AGENT].forget_carry();
                     }
                     agent.set_guest_open(open);
                     true
                 }
-                Heard::Opened { .. } => true,
-                Heard::Ignored => false,
+                ControlEffect::Opened { .. } => true,
+                ControlEffect::Ignored => false,
             };
             let input = queues.listen(on_message, metrics)?;
             // Data may have been waiting for the port to open.
             if input.heard {
-                pass = Pass::More;
+                pass = PassOutcome::More;
             }
             pass = pass.and(input.pass).and(queues.send_control_messages(control, metrics)?);
         }
@@ -152,7 +152,7 @@ impl Work for Engine {
         active.kicks().iter().chain(sources).cloned().collect()
     }
 
-    fn serve(&mut self, _now: Duration) -> Result<Pass, WorkError> {
+    fn serve(&mut self, _now: Duration) -> Result<PassOutcome, WorkError> {
         Ok(self.try_serve().inspect_err(|_| self.metrics.driver_errors.add(1))?)
     }
 

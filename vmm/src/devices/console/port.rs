@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::config::MAX_CHAIN_BYTES;
 use super::metrics::{ConsoleMetrics, PortMetrics};
 use crate::console_hub::{ConsoleSink, ConsoleSource};
-use crate::virtio::worker::Pass;
+use crate::virtio::worker::PassOutcome;
 use crate::virtio::{DeviceQueue, QueueError, Segments};
 
 /// Maximum input that is read from the host side and held for a guest buffer.
@@ -67,25 +67,25 @@ impl Port {
     }
 
     /// Transfers bytes in both directions.
-    pub fn serve(&mut self, queues: &mut PortQueues) -> Result<Pass, QueueError> {
+    pub fn serve(&mut self, queues: &mut PortQueues) -> Result<PassOutcome, QueueError> {
         let printed = self.print(&mut queues.transmit)?;
         let typed = self.deliver(&mut queues.receive)?;
         Ok(printed.and(typed))
     }
 
     /// Copies guest output to the host side while it has space. Otherwise chains stay in the ring and the guest waits.
-    fn print(&mut self, queue: &mut DeviceQueue) -> Result<Pass, QueueError> {
+    fn print(&mut self, queue: &mut DeviceQueue) -> Result<PassOutcome, QueueError> {
         queue.disable_doorbell()?;
-        let mut pass = Pass::More;
+        let mut pass = PassOutcome::More;
         let mut served = 0;
         while served < CHAINS_PER_PASS {
             if !self.sink.has_room() {
                 // The sink notifies when it has space again.
-                pass = Pass::Idle;
+                pass = PassOutcome::Idle;
                 break;
             }
             let Some(mut chain) = queue.pop_or_wait()? else {
-                pass = Pass::Idle;
+                pass = PassOutcome::Idle;
                 break;
             };
             let cut = chain.readable.len().saturating_sub(MAX_CHAIN_BYTES);
@@ -118,18 +118,18 @@ impl Port {
     }
 
     /// Copies host input into the guest's available buffers. The remainder stays in the host side's bounded queue.
-    fn deliver(&mut self, queue: &mut DeviceQueue) -> Result<Pass, QueueError> {
+    fn deliver(&mut self, queue: &mut DeviceQueue) -> Result<PassOutcome, QueueError> {
         queue.disable_doorbell()?;
-        let mut pass = Pass::More;
+        let mut pass = PassOutcome::More;
         let mut served = 0;
         while served < CHAINS_PER_PASS {
             self.refill();
             if self.unread.is_empty() {
-                pass = Pass::Idle;
+                pass = PassOutcome::Idle;
                 break;
             }
             let Some(chain) = queue.pop_or_wait()? else {
-                pass = Pass::Idle;
+                pass = PassOutcome::Idle;
                 break;
             };
             let len = chain.writable.len().min(self.unread.len() as u64) as usize;

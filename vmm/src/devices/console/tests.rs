@@ -7,7 +7,7 @@ use super::Console;
 use super::config::{CONSOLE, MULTIPORT, RECEIVE, TRANSMIT};
 use crate::agent_channel::AgentChannel;
 use crate::console_hub::{ClientRead, ConsoleClient, ConsoleHub};
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::pci::PciFunction;
 use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, NEXT, TEST_TIMEOUT, attach};
 
@@ -38,13 +38,13 @@ fn a_paused_guest_receives_no_input() {
     let driver = attach(console.clone());
     let mut guest = Guest { driver, console, hub, client };
     guest.driver.start_with(!MULTIPORT);
-    gate.shut(Stop::Saved);
+    gate.shut(StopReason::Saved);
     assert!(gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     guest.offer_input(64);
     guest.client.send_input(b"typed");
     guest.console.wake_here();
     assert_eq!(guest.driver.try_used(RX), None);
-    gate.open(Stop::Saved);
+    gate.open(StopReason::Saved);
     assert_eq!(guest.driver.used(RX).1, 5, "opening the gate wakes the thread");
 }
 

@@ -39,7 +39,11 @@ struct Registers {
 /// A saved serial port state that cannot be restored.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid saved serial port state: {0}")]
-pub struct NoSerial(String);
+pub struct InvalidSerialState(String);
+
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidSerialState`")]
+pub use self::InvalidSerialState as NoSerial;
 
 /// The UART. Input waits in the console's queue and enters the FIFO as the guest reads from it.
 pub struct SerialPort {
@@ -82,9 +86,10 @@ impl SerialPort {
 
     /// Restores a saved state. A pending interrupt is raised again, because the edge is not saved and a driver waiting
     /// to transmit would wait forever.
-    pub fn restore(&mut self, SavedSerial(state): SavedSerial) -> Result<(), NoSerial> {
+    pub fn restore(&mut self, SavedSerial(state): SavedSerial) -> Result<(), InvalidSerialState> {
         let (line, output) = (Line(Arc::clone(&self.line)), Output(Arc::clone(&self.console)));
-        self.uart = Serial::from_state(&state, line, NoEvents, output).map_err(|error| NoSerial(error.to_string()))?;
+        self.uart = Serial::from_state(&state, line, NoEvents, output)
+            .map_err(|error| InvalidSerialState(error.to_string()))?;
         Ok(())
     }
 

@@ -9,8 +9,8 @@ use vm_memory::bitmap::Bitmap;
 use vm_memory::{GuestAddress, GuestMemoryBackend, GuestMemoryRegion, MmapRegion};
 
 use super::batch::BatchedTap;
-use super::config::{Agreed, FEATURES, MAX_BUFFERS, Offloads, QUEUE_SIZES, RECEIVE, TRANSMIT};
-use super::engine::{Engine, Waits};
+use super::config::{FEATURES, MAX_BUFFERS, NegotiatedParameters, Offloads, QUEUE_SIZES, RECEIVE, TRANSMIT};
+use super::engine::{Engine, WaitConditions};
 use super::header::{FrameHeader, HEADER_BYTES};
 use super::read_ahead::{ReadAhead, SMALL_FRAMES_AFTER_LARGE};
 use super::tests::{PLAIN, RX, SEGMENTS, TX, frame, socket_tap};
@@ -107,12 +107,12 @@ impl Nic {
         let mut engine = Engine::new(tap, Arc::clone(&metrics));
         let (driver, mut activation) = activated(FEATURES, QUEUE_SIZES);
         let [receive, transmit] = [RECEIVE, TRANSMIT].map(|index| activation.take(index, MAX_BUFFERS).unwrap().0);
-        engine.activate(receive, transmit, Agreed::new(activation.features, 1500));
+        engine.activate(receive, transmit, NegotiatedParameters::new(activation.features, 1500));
         Self { driver, engine, wire, calls, metrics, buffers: Vec::new() }
     }
 
     /// Runs passes until the NIC would sleep.
-    fn serve(&mut self) -> Waits {
+    fn serve(&mut self) -> WaitConditions {
         std::iter::repeat_with(|| self.engine.serve().unwrap()).take(100).find(|waits| !waits.more).unwrap()
     }
 

@@ -100,7 +100,7 @@ impl Offloads {
 
 /// The negotiated parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Agreed {
+pub struct NegotiatedParameters {
     pub from_guest: Offloads,
     pub to_guest: Offloads,
     pub mergeable: bool,
@@ -110,7 +110,11 @@ pub struct Agreed {
     pub frame_limit: usize,
 }
 
-impl Agreed {
+#[doc(hidden)]
+#[deprecated(note = "use `NegotiatedParameters`")]
+pub use self::NegotiatedParameters as Agreed;
+
+impl NegotiatedParameters {
     pub fn new(features: u64, mtu: u16) -> Self {
         let has_mtu = features & 1 << VIRTIO_NET_F_MTU != 0;
         Self {
@@ -155,7 +159,7 @@ mod tests {
 
     #[test]
     fn the_frame_limit_follows_the_negotiated_features() {
-        assert_eq!(Agreed::new(FEATURES, 1500).longest_frame(), MAX_FRAME_BYTES);
-        assert_eq!(Agreed::new(1 << VIRTIO_NET_F_MTU, 1500).longest_frame(), 1518);
+        assert_eq!(NegotiatedParameters::new(FEATURES, 1500).longest_frame(), MAX_FRAME_BYTES);
+        assert_eq!(NegotiatedParameters::new(1 << VIRTIO_NET_F_MTU, 1500).longest_frame(), 1518);
     }
 }

@@ -6,7 +6,7 @@ use virtio_bindings::virtio_net::VIRTIO_NET_S_ANNOUNCE;
 
 use super::NetError;
 use super::batch::BatchedTap;
-use super::config::{Agreed, FEATURES, MAX_BUFFERS, NetConfig, QUEUE_SIZES, RECEIVE, TRANSMIT};
+use super::config::{FEATURES, MAX_BUFFERS, NegotiatedParameters, NetConfig, QUEUE_SIZES, RECEIVE, TRANSMIT};
 use super::control::{self, ControlState, MAX_PAIRS};
 use super::multiqueue::{ANNOUNCE_ROUNDS, Multiqueue};
 use super::pair_threads::PairTaps;
@@ -133,7 +133,7 @@ impl VirtioDevice for Net {
         self.link.send(Command::Activate(Box::new(Start {
             receive,
             transmit,
-            agreed: Agreed::new(activation.features, self.config.mtu),
+            agreed: NegotiatedParameters::new(activation.features, self.config.mtu),
             driver: Driver { kicks: vec![receive_kick, transmit_kick], interrupt: activation.interrupt },
         })))
     }

@@ -11,7 +11,7 @@ use crate::interrupt::fake::{FakeIoEvents, FakeLine, FakeMsi};
 use crate::pci::intx::Lines;
 use crate::virtio::driver_profiles::Profile;
 use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, NEXT, WRITE};
-use crate::virtio::{Place, VirtioPci};
+use crate::virtio::{PciAttachment, VirtioPci};
 
 const CHECKSUM_ONLY: Offloads = Offloads { checksum: true, ..Offloads::NONE };
 const MAC: [u8; 6] = [2, 3, 4, 5, 6, 7];
@@ -130,7 +130,7 @@ fn firmware_uses_two_queues_and_is_not_asked_to_announce() {
 fn legacy_guest() -> Guest {
     let (mut guest, net) = multiqueue_guest(2);
     let line = Arc::<FakeLine>::default();
-    let place = Place { is_integrated: false, pin: Some(Lines::new(|_| line.clone()).pin(3)) };
+    let place = PciAttachment { is_integrated: false, pin: Some(Lines::new(|_| line.clone()).pin(3)) };
     let memory = guest.driver.memory.clone();
     guest.driver.function = VirtioPci::at(place, net, memory, &*FakeMsi::new(), FakeIoEvents::new()).unwrap();
     guest.driver.write(18, 1, 3);

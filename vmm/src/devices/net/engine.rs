@@ -8,14 +8,14 @@ use std::time::Instant;
 
 use nix::poll::{PollFd, PollFlags};
 
-use super::config::{Agreed, Offloads};
+use super::config::{NegotiatedParameters, Offloads};
 use super::header::HEADER_BYTES;
 use super::metrics::NetMetrics;
 use super::multiqueue::Multiqueue;
 use super::pair_threads::PairThreads;
-use super::receive::{Received, Receiver};
+use super::receive::{ReceiveResult, Receiver};
 use super::tap::Tap;
-use super::transmit::{Sent, Transmitter};
+use super::transmit::{TransmitResult, Transmitter};
 use crate::virtio::device::QueuePosition;
 use crate::virtio::{DeviceQueue, QueueError};
 
@@ -24,7 +24,7 @@ const STALE_FRAMES: usize = 4096;
 
 /// What to wait for after a pass.
 #[derive(Debug, Default)]
-pub struct Waits {
+pub struct WaitConditions {
     /// Do not wait: more work is pending.
     pub more: bool,
     /// Wait for a frame on the tap.
@@ -35,22 +35,26 @@ pub struct Waits {
     pub tap_error: Option<io::Error>,
 }
 
-impl Waits {
-    pub(super) fn record_sent(&mut self, sent: Sent) {
+#[doc(hidden)]
+#[deprecated(note = "use `WaitConditions`")]
+pub use self::WaitConditions as Waits;
+
+impl WaitConditions {
+    pub(super) fn record_sent(&mut self, sent: TransmitResult) {
         match sent {
-            Sent::More => self.more = true,
-            Sent::AwaitsFrames => {}
-            Sent::AwaitsRoom => self.tap_writable = true,
-            Sent::TapGone(error) => self.tap_error = Some(error),
+            TransmitResult::More => self.more = true,
+            TransmitResult::AwaitsFrames => {}
+            TransmitResult::AwaitsRoom => self.tap_writable = true,
+            TransmitResult::TapGone(error) => self.tap_error = Some(error),
         }
     }
 
-    pub(super) fn record_received(&mut self, received: Received) {
+    pub(super) fn record_received(&mut self, received: ReceiveResult) {
         match received {
-            Received::More => self.more = true,
-            Received::AwaitsFrame => self.tap_readable = true,
-            Received::AwaitsBuffers => {}
-            Received::TapGone(error) => self.tap_error = Some(error),
+            ReceiveResult::More => self.more = true,
+            ReceiveResult::AwaitsFrame => self.tap_readable = true,
+            ReceiveResult::AwaitsBuffers => {}
+            ReceiveResult::TapGone(error) => self.tap_error = Some(error),
         }
     }
 
@@ -66,7 +70,7 @@ impl Waits {
 /// A NIC model that has its own rings instead of virtqueues.
 pub(super) trait EmulatedNic: Send {
     /// Transfers a bounded number of frames in both directions. `tap` is `None` while the link is down.
-    fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Waits;
+    fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> WaitConditions;
 }
 
 /// The device side of a NIC.
@@ -92,8 +96,8 @@ struct Queues {
 }
 
 impl Queues {
-    fn serve(&mut self, live_tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<Waits, QueueError> {
-        let mut waits = Waits::default();
+    fn serve(&mut self, live_tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<WaitConditions, QueueError> {
+        let mut waits = WaitConditions::default();
         waits.record_sent(self.transmit.serve(live_tap, metrics)?);
         if let Some(tap) = live_tap.filter(|_| waits.tap_error.is_none()) {
             waits.record_received(self.receive.serve(tap, metrics)?);
@@ -154,7 +158,7 @@ impl Engine {
     }
 
     /// Starts serving the queues with the negotiated features.
-    pub fn activate(&mut self, receive: DeviceQueue, transmit: DeviceQueue, agreed: Agreed) {
+    pub fn activate(&mut self, receive: DeviceQueue, transmit: DeviceQueue, agreed: NegotiatedParameters) {
         self.prepare_tap(agreed.to_guest);
         self.queues =
             Some(Queues { receive: Receiver::new(receive, agreed), transmit: Transmitter::new(transmit, agreed) });
@@ -234,7 +238,7 @@ impl Engine {
     }
 
     /// Transfers frames in both directions. An error is a protocol violation by the driver.
-    pub fn serve(&mut self) -> Result<Waits, QueueError> {
+    pub fn serve(&mut self) -> Result<WaitConditions, QueueError> {
         let live_tap = self.has_link().then_some(&*self.tap);
         let mut waits = match (&mut self.emulated, &mut self.queues) {
             (Some(nic), _) => nic.serve(live_tap, &self.metrics),
@@ -243,7 +247,7 @@ impl Engine {
                 Some((queues, _)) => {
                     queues.serve(live_tap, self.pair_threads.as_mut(), &self.metrics, Instant::now())?
                 }
-                None => Waits::default(),
+                None => WaitConditions::default(),
             },
         };
         if waits.tap_error.is_some() {

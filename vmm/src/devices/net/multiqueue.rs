@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use virtio_bindings::virtio_net::VIRTIO_NET_F_GUEST_ANNOUNCE;
 
-use super::config::{Agreed, MAX_BUFFERS, Offloads};
+use super::config::{MAX_BUFFERS, NegotiatedParameters, Offloads};
 use super::control::{self, ControlState};
-use super::engine::Waits;
+use super::engine::WaitConditions;
 use super::metrics::NetMetrics;
 use super::pair_thread::PairQueues;
 use super::pair_threads::PairThreads;
-use super::receive::{Received, Receiver};
+use super::receive::{ReceiveResult, Receiver};
 use super::steering::Steering;
 use super::tap::Tap;
 use super::thread::Driver;
@@ -58,7 +58,7 @@ impl Multiqueue {
         state: Arc<Mutex<ControlState>>,
     ) -> Option<(Self, Driver)> {
         let features = activation.features;
-        let agreed = Agreed::new(features, mtu);
+        let agreed = NegotiatedParameters::new(features, mtu);
         let pairs = control::pairs(features, max_pairs);
         let mut take = |index, kicks: &mut Vec<_>| {
             let (queue, kick) = activation.take(index, MAX_BUFFERS)?;
@@ -131,8 +131,8 @@ impl Multiqueue {
         threads: Option<&mut PairThreads>,
         metrics: &NetMetrics,
         now: Instant,
-    ) -> Result<Waits, QueueError> {
-        let mut waits = Waits { more: self.serve_control(threads)?, ..Waits::default() };
+    ) -> Result<WaitConditions, QueueError> {
+        let mut waits = WaitConditions { more: self.serve_control(threads)?, ..WaitConditions::default() };
         self.request_announcement(now);
         let active = usize::from(locked(&self.state).active_pairs).clamp(1, self.receivers.len());
         let offloads = self.offloads();
@@ -156,7 +156,7 @@ impl Multiqueue {
         self.steering.deadline = None;
         if let Some(tap) = tap.filter(|_| waits.tap_error.is_none()) {
             let received = match &mut self.receivers[..active] {
-                [None, ..] => Received::AwaitsBuffers,
+                [None, ..] => ReceiveResult::AwaitsBuffers,
                 [Some(only)] if !self.steering.has_staged_frame() => only.serve(tap, metrics)?,
                 receivers => self.steering.serve(receivers, tap, metrics, now)?,
             };

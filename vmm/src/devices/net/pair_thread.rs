@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use nix::poll::PollTimeout;
 
-use super::engine::Waits;
+use super::engine::WaitConditions;
 use super::metrics::NetMetrics;
 use super::receive::Receiver;
 use super::tap::Tap;
@@ -52,8 +52,8 @@ pub(super) struct PairState {
 }
 
 impl PairState {
-    fn serve(&mut self, metrics: &NetMetrics) -> Result<Waits, QueueError> {
-        let mut waits = Waits::default();
+    fn serve(&mut self, metrics: &NetMetrics) -> Result<WaitConditions, QueueError> {
+        let mut waits = WaitConditions::default();
         let Some(queues) = &mut self.queues else { return Ok(waits) };
         let tap = self.link_up.then_some(&*self.tap);
         // An inactive pair transmits too, so that frames queued before the driver reduced the pairs are completed.
@@ -114,7 +114,7 @@ pub(super) struct PairThread {
 
 impl PairThread {
     pub fn run(self) {
-        let (mut waits, mut kicks) = (Waits::default(), None::<Kicks>);
+        let (mut waits, mut kicks) = (WaitConditions::default(), None::<Kicks>);
         loop {
             let kicked = if waits.more { [false; 2] } else { self.wait(&waits, kicks.as_deref().unwrap_or_default()) };
             let mut state = self.pair.lock();
@@ -127,7 +127,7 @@ impl PairThread {
     }
 
     /// Transfers frames if there is a driver and the guest may run.
-    fn pass(&self, state: &mut PairState, kicked: [bool; 2]) -> Option<(Waits, Option<Kicks>)> {
+    fn pass(&self, state: &mut PairState, kicked: [bool; 2]) -> Option<(WaitConditions, Option<Kicks>)> {
         let kicks = Arc::clone(&state.queues.as_ref()?.kicks);
         // Faults are reported inside the gate, so that the main thread has them before it saves a paused guest.
         let _inside = self.gate.try_enter()?;
@@ -159,7 +159,7 @@ impl PairThread {
     }
 
     /// Sleeps until there is something to do. Returns which of `kicks` are readable.
-    fn wait(&self, waits: &Waits, kicks: &[Arc<EventNotifier>]) -> [bool; 2] {
+    fn wait(&self, waits: &WaitConditions, kicks: &[Arc<EventNotifier>]) -> [bool; 2] {
         let events = std::iter::once(&self.pair.wake).chain(kicks).map(readable);
         let mut fds: Vec<_> = events.chain(waits.tap_events(self.tap.as_fd())).collect();
         poll_all(&self.nic, &mut fds, PollTimeout::NONE);

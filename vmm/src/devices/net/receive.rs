@@ -10,7 +10,7 @@ use std::io;
 
 use vm_memory::Permissions;
 
-use super::config::{Agreed, MAX_BUFFERS, MAX_FRAME_BYTES, MIN_FRAME_BYTES, Offloads};
+use super::config::{MAX_BUFFERS, MAX_FRAME_BYTES, MIN_FRAME_BYTES, NegotiatedParameters, Offloads};
 use super::header::{FrameHeader, HEADER_BYTES};
 use super::metrics::NetMetrics;
 use super::tap::{HostBuffers, Tap};
@@ -33,7 +33,7 @@ type ReadFrame<'a> = dyn FnMut(&[libc::iovec]) -> io::Result<usize> + 'a;
 
 /// The result of a pass.
 #[derive(Debug)]
-pub enum Received {
+pub enum ReceiveResult {
     /// More frames may be pending.
     More,
     /// The tap is empty.
@@ -45,14 +45,14 @@ pub enum Received {
 }
 
 /// A popped chain that no frame has filled yet.
-struct Ready {
+struct AvailableChain {
     chain: Chain,
     bytes: u64,
 }
 
 /// The chains passed to one read, from the front of the pool.
 #[derive(Clone, Copy)]
-struct Listed {
+struct ReadChains {
     chains: usize,
     bytes: u64,
 }
@@ -62,13 +62,13 @@ struct Split {
     header: FrameHeader,
     /// Header and frame.
     bytes: u64,
-    filled: Listed,
+    filled: ReadChains,
 }
 
 pub struct Receiver {
     queue: DeviceQueue,
-    agreed: Agreed,
-    pool: VecDeque<Ready>,
+    agreed: NegotiatedParameters,
+    pool: VecDeque<AvailableChain>,
     pool_bytes: u64,
     pool_buffers: usize,
     split: Option<Split>,
@@ -84,7 +84,7 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    pub fn new(queue: DeviceQueue, agreed: Agreed) -> Self {
+    pub fn new(queue: DeviceQueue, agreed: NegotiatedParameters) -> Self {
         Self {
             queue,
             agreed,
@@ -107,7 +107,7 @@ impl Receiver {
     }
 
     /// Receives a bounded number of frames.
-    pub fn serve(&mut self, tap: &dyn Tap, metrics: &NetMetrics) -> Result<Received, QueueError> {
+    pub fn serve(&mut self, tap: &dyn Tap, metrics: &NetMetrics) -> Result<ReceiveResult, QueueError> {
         // SAFETY: `fill` passes mapped and writable buffers.
         let result = self.fill(&mut |list| unsafe { tap.read_frame(list) }, metrics)?;
         self.notify()?;
@@ -133,7 +133,7 @@ impl Receiver {
     }
 
     /// Receives a bounded number of frames from `read`, without notifying the driver.
-    pub(super) fn fill(&mut self, read: &mut ReadFrame<'_>, metrics: &NetMetrics) -> Result<Received, QueueError> {
+    pub(super) fn fill(&mut self, read: &mut ReadFrame<'_>, metrics: &NetMetrics) -> Result<ReceiveResult, QueueError> {
         self.queue.disable_doorbell()?;
         let mut wait = None;
         for _ in 0..FRAMES_PER_PASS {
@@ -145,7 +145,7 @@ impl Receiver {
         self.queue.complete_together(&self.used)?;
         self.needs_notification |= !self.used.is_empty();
         self.used.clear();
-        Ok(wait.unwrap_or(Received::More))
+        Ok(wait.unwrap_or(ReceiveResult::More))
     }
 
     /// Whether the next read gets several chains. Without mergeable buffers a frame has one chain, however short.
@@ -154,7 +154,7 @@ impl Receiver {
     }
 
     /// Receives one frame, or returns the reason to wait.
-    fn step(&mut self, read: &mut ReadFrame<'_>, metrics: &NetMetrics) -> Result<Option<Received>, QueueError> {
+    fn step(&mut self, read: &mut ReadFrame<'_>, metrics: &NetMetrics) -> Result<Option<ReceiveResult>, QueueError> {
         if self.split.is_some() {
             return self.finish(metrics);
         }
@@ -163,7 +163,7 @@ impl Receiver {
         self.return_short_chains(metrics);
         if self.pool.is_empty() {
             // `enable_doorbell` returns true if a chain arrived meanwhile; the next step pops it.
-            return Ok((!self.queue.enable_doorbell()?).then_some(Received::AwaitsBuffers));
+            return Ok((!self.queue.enable_doorbell()?).then_some(ReceiveResult::AwaitsBuffers));
         }
         let mut header = [0; HEADER_BYTES];
         let listed = self.lay_out(&mut header)?;
@@ -175,8 +175,8 @@ impl Receiver {
                 self.process_frame(FrameHeader::decode(&header), bytes as u64, listed, metrics)?;
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Some(Received::AwaitsFrame)),
-            Err(error) => return Ok(Some(Received::TapGone(error))),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Some(ReceiveResult::AwaitsFrame)),
+            Err(error) => return Ok(Some(ReceiveResult::TapGone(error))),
         }
         self.finish(metrics)
     }
@@ -195,12 +195,12 @@ impl Receiver {
             let bytes = chain.writable.len();
             self.pool_bytes += bytes;
             self.pool_buffers += chain.writable.count();
-            self.pool.push_back(Ready { chain, bytes });
+            self.pool.push_back(AvailableChain { chain, bytes });
         }
         Ok(())
     }
 
-    fn take_first(&mut self) -> Option<Ready> {
+    fn take_first(&mut self) -> Option<AvailableChain> {
         let ready = self.pool.pop_front()?;
         self.pool_bytes -= ready.bytes;
         self.pool_buffers -= ready.chain.writable.count();
@@ -219,10 +219,10 @@ impl Receiver {
 
     /// Builds the iovec list for one read: a local header, which is validated before the guest sees it; the chains,
     /// after the header's space in the first; and the overflow buffer.
-    fn lay_out(&mut self, header: &mut [u8; HEADER_BYTES]) -> Result<Listed, QueueError> {
+    fn lay_out(&mut self, header: &mut [u8; HEADER_BYTES]) -> Result<ReadChains, QueueError> {
         let max_chains = if self.expects_large_frame() { self.pool.len() } else { 1 };
         let list = &mut self.list.0;
-        let mut listed = Listed { chains: 0, bytes: 0 };
+        let mut listed = ReadChains { chains: 0, bytes: 0 };
         list.clear();
         list.push(libc::iovec { iov_base: header.as_mut_ptr().cast(), iov_len: HEADER_BYTES });
         for ready in self.pool.iter().take(max_chains) {
@@ -248,7 +248,7 @@ impl Receiver {
         &mut self,
         header: FrameHeader,
         bytes: u64,
-        listed: Listed,
+        listed: ReadChains,
         metrics: &NetMetrics,
     ) -> Result<(), QueueError> {
         // Mark the pages first: guest memory has changed even if the frame is dropped.
@@ -269,7 +269,7 @@ impl Receiver {
         Ok(())
     }
 
-    fn mark_written(&self, bytes: u64, listed: Listed) -> Result<(), QueueError> {
+    fn mark_written(&self, bytes: u64, listed: ReadChains) -> Result<(), QueueError> {
         let mut left = bytes;
         for ready in self.pool.iter().take(listed.chains) {
             if left == 0 {
@@ -285,7 +285,7 @@ impl Receiver {
     }
 
     /// Continues the frame that has spilled into the overflow buffer, if there is one.
-    fn finish(&mut self, metrics: &NetMetrics) -> Result<Option<Received>, QueueError> {
+    fn finish(&mut self, metrics: &NetMetrics) -> Result<Option<ReceiveResult>, QueueError> {
         self.fetch(self.split.as_ref().map_or(0, |split| split.bytes))?;
         let Some(split) = self.split.take() else { return Ok(None) };
         if self.pool_bytes < split.bytes {
@@ -295,7 +295,7 @@ impl Receiver {
                 return Ok(None);
             }
             self.split = Some(split);
-            return Ok((!self.queue.enable_doorbell()?).then_some(Received::AwaitsBuffers));
+            return Ok((!self.queue.enable_doorbell()?).then_some(ReceiveResult::AwaitsBuffers));
         }
         let mut rest = &self.overflow[..(split.bytes - split.filled.bytes) as usize];
         for ready in self.pool.iter().skip(split.filled.chains) {

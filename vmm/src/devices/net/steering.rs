@@ -11,7 +11,7 @@ use super::control::MAX_PAIRS;
 use super::flows::FlowTable;
 use super::header::HEADER_BYTES;
 use super::metrics::NetMetrics;
-use super::receive::{Received, Receiver};
+use super::receive::{ReceiveResult, Receiver};
 use super::tap::{READ_BUFFER_BYTES, Tap, scatter};
 use crate::virtio::QueueError;
 
@@ -44,17 +44,17 @@ impl Steering {
         tap: &dyn Tap,
         metrics: &NetMetrics,
         now: Instant,
-    ) -> Result<Received, QueueError> {
+    ) -> Result<ReceiveResult, QueueError> {
         let mut unfinished = false;
         for receiver in receivers.iter_mut().flatten().filter(|receiver| receiver.has_partial_frame()) {
             let result = receiver.fill(&mut |_| Err(io::ErrorKind::WouldBlock.into()), metrics)?;
-            unfinished |= matches!(result, Received::More);
+            unfinished |= matches!(result, ReceiveResult::More);
         }
         let result = self.distribute(receivers, tap, metrics, now)?;
         for receiver in receivers.iter_mut().flatten() {
             receiver.notify()?;
         }
-        Ok(if unfinished && !matches!(result, Received::TapGone(_)) { Received::More } else { result })
+        Ok(if unfinished && !matches!(result, ReceiveResult::TapGone(_)) { ReceiveResult::More } else { result })
     }
 
     fn distribute(
@@ -63,7 +63,7 @@ impl Steering {
         tap: &dyn Tap,
         metrics: &NetMetrics,
         now: Instant,
-    ) -> Result<Received, QueueError> {
+    ) -> Result<ReceiveResult, QueueError> {
         self.staging.resize(READ_BUFFER_BYTES, 0);
         let mut total_bytes = 0;
         for _ in 0..FRAMES_PER_PASS {
@@ -73,8 +73,8 @@ impl Steering {
             let len = match self.staged.take().map_or_else(|| self.read(tap), Ok) {
                 Ok(len) => len,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Received::AwaitsFrame),
-                Err(error) => return Ok(Received::TapGone(error)),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(ReceiveResult::AwaitsFrame),
+                Err(error) => return Ok(ReceiveResult::TapGone(error)),
             };
             total_bytes += len;
             let bytes = &self.staging[..len];
@@ -101,7 +101,7 @@ impl Steering {
             }
             metrics.rx_dropped.add(1);
         }
-        Ok(Received::More)
+        Ok(ReceiveResult::More)
     }
 
     fn read(&mut self, tap: &dyn Tap) -> io::Result<usize> {

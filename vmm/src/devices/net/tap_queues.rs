@@ -46,9 +46,9 @@ impl TapQueues {
     pub fn update(&self, wanted: QueueSet) -> Option<Instant> {
         let mut limiter = locked(&self.limiter);
         match limiter.next_step(wanted, self.created.elapsed()) {
-            Step::Done => None,
-            Step::Wait(delay) => Some(Instant::now() + delay),
-            Step::Change { queue, attach } => {
+            QueueChangeStep::Done => None,
+            QueueChangeStep::Wait(delay) => Some(Instant::now() + delay),
+            QueueChangeStep::Change { queue, attach } => {
                 // A failed change is not retried, because the usual cause is that the interface was deleted.
                 if let Err(error) = set_queue(&self.descriptors[queue], attach) {
                     tracing::warn!(%error, queue, attach, "cannot attach or detach a queue of the tap");
@@ -69,7 +69,7 @@ fn set_queue(descriptor: &OwnedFd, attach: bool) -> io::Result<()> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum QueueChangeStep {
     Done,
     Wait(Duration),
     Change { queue: usize, attach: bool },
@@ -88,22 +88,22 @@ impl ChangeLimiter {
     }
 
     /// The caller must execute a returned change.
-    fn next_step(&mut self, wanted: QueueSet, now: Duration) -> Step {
+    fn next_step(&mut self, wanted: QueueSet, now: Duration) -> QueueChangeStep {
         // Detach first, because frames on an unused queue are lost. Start with the last queue, because the kernel moves
         // the last queue into a gap, which would redirect its flows.
         let (queue, attach) = match (self.attached & !wanted, wanted & !self.attached) {
-            (0, 0) => return Step::Done,
+            (0, 0) => return QueueChangeStep::Done,
             (0, missing) => (missing.trailing_zeros(), true),
             (unused, _) => (unused.ilog2(), false),
         };
         self.bucket.fill(now);
         let delay = self.bucket.wait(1);
         if !delay.is_zero() {
-            return Step::Wait(delay);
+            return QueueChangeStep::Wait(delay);
         }
         self.bucket.take(1);
         self.attached ^= 1 << queue;
-        Step::Change { queue: queue as usize, attach }
+        QueueChangeStep::Change { queue: queue as usize, attach }
     }
 }
 
@@ -113,8 +113,8 @@ mod tests {
 
     fn changes(limiter: &mut ChangeLimiter, wanted: QueueSet, now: Duration) -> Vec<(usize, bool)> {
         let next = || match limiter.next_step(wanted, now) {
-            Step::Change { queue, attach } => Some((queue, attach)),
-            Step::Done | Step::Wait(_) => None,
+            QueueChangeStep::Change { queue, attach } => Some((queue, attach)),
+            QueueChangeStep::Done | QueueChangeStep::Wait(_) => None,
         };
         std::iter::from_fn(next).collect()
     }
@@ -125,7 +125,7 @@ mod tests {
         assert_eq!(changes(&mut limiter, 0b0001, Duration::ZERO), [(3, false), (2, false), (1, false)]);
         assert_eq!(changes(&mut limiter, 0b0111, Duration::ZERO), [(1, true), (2, true)]);
         assert_eq!(changes(&mut limiter, 0b1011, Duration::ZERO), [(2, false), (3, true)]);
-        assert_eq!(limiter.next_step(0b1011, Duration::ZERO), Step::Done);
+        assert_eq!(limiter.next_step(0b1011, Duration::ZERO), QueueChangeStep::Done);
     }
 
     #[test]
@@ -139,9 +139,9 @@ mod tests {
         let mut now = Duration::from_secs(10);
         loop {
             match limiter.next_step(0b1111, now) {
-                Step::Done => break,
-                Step::Wait(delay) => now += delay,
-                Step::Change { .. } => {}
+                QueueChangeStep::Done => break,
+                QueueChangeStep::Wait(delay) => now += delay,
+                QueueChangeStep::Change { .. } => {}
             }
         }
         assert_eq!(limiter.attached, 0b1111);

@@ -17,7 +17,7 @@ use super::config::{FEATURES, Offloads, RECEIVE, TRANSMIT};
 use super::header::{FrameHeader, HEADER_BYTES};
 use super::tap::{read_message, write_message};
 use super::*;
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
 use crate::pci::PciFunction;
 use crate::sync::locked;
@@ -166,7 +166,7 @@ impl Guest {
     }
 
     pub(super) fn pause(&self) {
-        self.gate.shut(Stop::Requested);
+        self.gate.shut(StopReason::Requested);
         assert!(self.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     }
 
@@ -376,7 +376,7 @@ fn without_mergeable_buffers_a_frame_has_one_or_is_dropped() {
 fn a_paused_guest_neither_sends_nor_receives() {
     let mut guest = Guest::started();
     let at = guest.offer(1536);
-    guest.gate.shut(Stop::Requested);
+    guest.gate.shut(StopReason::Requested);
     assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     let sent = frame(500, 11);
     guest.send(PLAIN, &sent);
@@ -386,7 +386,7 @@ fn a_paused_guest_neither_sends_nor_receives() {
     assert!(guest.driver.try_used(RX).is_none() && guest.driver.try_used(TX).is_none());
     assert_eq!(guest.driver.bytes(at, 1536), vec![0; 1536], "guest memory is unchanged");
     assert!(guest.try_receive().is_none());
-    guest.gate.open(Stop::Requested);
+    guest.gate.open(StopReason::Requested);
     assert_eq!(guest.take(&[at]).1, sent);
     assert_eq!(guest.receive().1, sent);
 }

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollTimeout, poll};
 
 use super::NetError;
-use super::config::{Agreed, NetConfig};
+use super::config::{NegotiatedParameters, NetConfig};
 use super::control::ControlState;
-use super::engine::{EmulatedNic, Engine, Waits};
+use super::engine::{EmulatedNic, Engine, WaitConditions};
 use super::metrics::NetMetrics;
 use super::multiqueue::Multiqueue;
 use super::pair_thread::Fault;
@@ -52,7 +52,7 @@ pub(super) enum Command {
 pub(super) struct Start {
     pub receive: DeviceQueue,
     pub transmit: DeviceQueue,
-    pub agreed: Agreed,
+    pub agreed: NegotiatedParameters,
     pub driver: Driver,
 }
 
@@ -179,7 +179,7 @@ struct NicThread {
 impl NicThread {
     fn run(mut self) {
         // `None` while the guest is paused.
-        let mut waits = Some(Waits::default());
+        let mut waits = Some(WaitConditions::default());
         loop {
             // Each pass checks all queues regardless of notifications, so a busy thread need not poll.
             if !waits.as_ref().is_some_and(|waits| waits.more) {
@@ -197,7 +197,7 @@ impl NicThread {
     }
 
     /// Transfers frames if the guest may run.
-    fn pass(&mut self) -> Option<Waits> {
+    fn pass(&mut self) -> Option<WaitConditions> {
         let gate = Arc::clone(&self.gate);
         let inside = gate.try_enter()?;
         let served = self.engine.serve();
@@ -212,7 +212,7 @@ impl NicThread {
             }
             Err(error) => {
                 self.stop_driver(&error);
-                Some(Waits::default())
+                Some(WaitConditions::default())
             }
         }
     }
@@ -236,7 +236,7 @@ impl NicThread {
     }
 
     /// Sleeps until there is something to do.
-    fn wait(&self, waits: Option<&Waits>) {
+    fn wait(&self, waits: Option<&WaitConditions>) {
         // The tap's queues are also updated while the guest is paused.
         let queue_update = self.engine.pair_threads.as_ref().and_then(|threads| threads.deadline);
         let timeout = match waits.and(self.engine.deadline()).into_iter().chain(queue_update).min() {

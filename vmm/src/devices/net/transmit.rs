@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use vm_memory::Permissions;
 
-use super::config::{Agreed, MAX_FRAME_BYTES, MIN_FRAME_BYTES};
+use super::config::{MAX_FRAME_BYTES, MIN_FRAME_BYTES, NegotiatedParameters};
 use super::flows::FLOW_BYTES;
 use super::header::{FrameHeader, HEADER_BYTES};
 use super::metrics::NetMetrics;
@@ -23,7 +23,7 @@ type Observer<'a> = &'a mut dyn FnMut(&[u8]);
 
 /// The result of a pass.
 #[derive(Debug)]
-pub enum Sent {
+pub enum TransmitResult {
     /// More frames may be pending.
     More,
     /// The ring is empty; the doorbell is enabled.
@@ -36,7 +36,7 @@ pub enum Sent {
 
 pub struct Transmitter {
     queue: DeviceQueue,
-    agreed: Agreed,
+    agreed: NegotiatedParameters,
     /// Popped chains in ring order. Between passes, these are the frames that could not be written to the tap yet.
     held: Vec<Chain>,
     /// The remaining fields are reused for each batch, to avoid allocations.
@@ -59,7 +59,7 @@ struct Frame {
 }
 
 impl Transmitter {
-    pub fn new(queue: DeviceQueue, agreed: Agreed) -> Self {
+    pub fn new(queue: DeviceQueue, agreed: NegotiatedParameters) -> Self {
         let (held, frames, list, results, used) = Default::default();
         Self { queue, agreed, held, frames, list, results, used }
     }
@@ -71,7 +71,7 @@ impl Transmitter {
     }
 
     /// Sends a bounded number of frames. Without a tap they are dropped.
-    pub fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<Sent, QueueError> {
+    pub fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<TransmitResult, QueueError> {
         self.serve_observed(tap, metrics, None)
     }
 
@@ -81,7 +81,7 @@ impl Transmitter {
         tap: Option<&dyn Tap>,
         metrics: &NetMetrics,
         observer: Option<Observer<'_>>,
-    ) -> Result<Sent, QueueError> {
+    ) -> Result<TransmitResult, QueueError> {
         self.queue.disable_doorbell()?;
         let is_ring_empty = self.fetch(observer)?;
         self.frames.clear();
@@ -91,10 +91,12 @@ impl Transmitter {
             self.write(tap);
         }
         Ok(match self.complete(metrics)? {
-            Some(error) if is_gone(&error) => Sent::TapGone(error),
-            Some(_) => Sent::AwaitsRoom,
-            None if is_ring_empty && self.held.is_empty() && !self.queue.enable_doorbell()? => Sent::AwaitsFrames,
-            None => Sent::More,
+            Some(error) if is_gone(&error) => TransmitResult::TapGone(error),
+            Some(_) => TransmitResult::AwaitsRoom,
+            None if is_ring_empty && self.held.is_empty() && !self.queue.enable_doorbell()? => {
+                TransmitResult::AwaitsFrames
+            }
+            None => TransmitResult::More,
         })
     }
 

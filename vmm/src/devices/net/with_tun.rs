@@ -20,7 +20,7 @@ use super::header::{FrameHeader, HEADER_BYTES};
 use super::tap::{KernelTap, read_message, write_message};
 use super::tests::{PLAIN, RX, SEGMENTS, TX};
 use super::*;
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::virtio::testing::{Buffer, FakeDriver, TEST_TIMEOUT, attach};
 
 const GUEST_MAC: MacAddr = MacAddr(0x52, 0x54, 0, 0, 0, 2);
@@ -356,7 +356,7 @@ fn frames_from_a_pause_pass_in_order_after_it() {
     let socket = host_socket();
     let port = socket.local_addr().unwrap().port();
     let (to, from) = ((guest.host.mac, HOST_IP), (GUEST_MAC, GUEST_IP));
-    guest.gate.shut(Stop::Requested);
+    guest.gate.shut(StopReason::Requested);
     assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     let lengths = 100..140;
     for len in lengths.clone() {
@@ -366,7 +366,7 @@ fn frames_from_a_pause_pass_in_order_after_it() {
         guest.driver.submit(TX, &[Buffer::Out(at, bytes.len() as u32)]);
     }
     assert_eq!(guest.handle.metrics().tx_frames.get(), 0);
-    guest.gate.open(Stop::Requested);
+    guest.gate.open(StopReason::Requested);
     for len in lengths {
         assert_eq!(guest.receive(UDP).1[42..], payload(len));
         let mut got = [0; 256];

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Overfull;
+use super::InvalidPs2State;
 use super::keyboard::Keyboard;
 use super::mouse::Mouse;
 use super::scancode::Translator;
@@ -228,7 +228,7 @@ impl Controller {
     }
 
     /// Validates an untrusted saved state.
-    pub fn checked(self) -> Result<Self, Overfull> {
+    pub fn checked(self) -> Result<Self, InvalidPs2State> {
         Ok(Self { keyboard: self.keyboard.checked()?, mouse: self.mouse.checked()?, ..self })
     }
 

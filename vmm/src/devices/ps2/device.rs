@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
 
-use super::Overfull;
+use super::InvalidPs2State;
 use super::controller::{Controller, Effect, Source};
 use super::keysym;
 use crate::bus::PioDevice;
@@ -54,7 +54,7 @@ impl Ps2 {
         SavedPs2 { version: Version, controller: locked(&self.controller).clone() }
     }
 
-    pub fn restore(&self, saved: SavedPs2) -> Result<(), Overfull> {
+    pub fn restore(&self, saved: SavedPs2) -> Result<(), InvalidPs2State> {
         let mut restored = saved.controller.checked()?;
         // Viewers do not migrate, so release their keys and buttons.
         restored.keyboard.release_all();

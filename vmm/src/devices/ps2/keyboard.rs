@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use super::scancode::{LONGEST_RELEASE, Set, pause, sent};
-use super::{Overfull, reply};
+use super::{InvalidPs2State, reply};
 use crate::screen::input::{Leds, Scancode};
 
 /// The scan code buffer size. A user types only a few keys before a busy guest reads them, but automated input sends
@@ -189,10 +189,10 @@ impl Keyboard {
     }
 
     /// Validates an untrusted saved state.
-    pub fn checked(self) -> Result<Self, Overfull> {
+    pub fn checked(self) -> Result<Self, InvalidPs2State> {
         let waiting = self.codes.len() + LONGEST_RELEASE * self.held.len();
         if waiting > QUEUE_BYTES || self.replies.len() > REPLY_BYTES {
-            return Err(Overfull { found: waiting.max(self.replies.len()) });
+            return Err(InvalidPs2State { found: waiting.max(self.replies.len()) });
         }
         Ok(self)
     }

@@ -34,6 +34,10 @@ mod reply {
 /// A saved keyboard controller state that cannot be restored.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("the saved keyboard or mouse has {found} bytes waiting, which exceeds its buffer")]
-pub struct Overfull {
+pub struct InvalidPs2State {
     found: usize,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidPs2State`")]
+pub use self::InvalidPs2State as Overfull;

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Overfull, reply};
+use super::{InvalidPs2State, reply};
 use crate::screen::input::{Buttons, PointerEvent};
 
 /// Maximum queued motions, one per button change.
@@ -256,10 +256,10 @@ impl Mouse {
     }
 
     /// Validates an untrusted saved state.
-    pub fn checked(mut self) -> Result<Self, Overfull> {
+    pub fn checked(mut self) -> Result<Self, InvalidPs2State> {
         // A response may be followed by a packet.
         if self.sending.len() > REPLY_BYTES + 4 || self.motions.len() > MOTIONS + 1 {
-            return Err(Overfull { found: self.sending.len().max(self.motions.len()) });
+            return Err(InvalidPs2State { found: self.sending.len().max(self.motions.len()) });
         }
         for motion in &mut self.motions {
             *motion = motion.bounded();

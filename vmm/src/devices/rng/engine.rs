@@ -10,7 +10,7 @@ use super::metrics::RngMetrics;
 use crate::event_notifier::EventNotifier;
 use crate::token_bucket::TokenBucket;
 use crate::virtio::device::QueuePosition;
-use crate::virtio::worker::{Pass, Work, WorkError};
+use crate::virtio::worker::{PassOutcome, Work, WorkError};
 use crate::virtio::{Activation, DeviceQueue, VirtioInterrupt};
 
 /// Maximum bytes per request. Linux requests 64 bytes or a page.
@@ -77,25 +77,25 @@ impl Engine {
         self.active.as_ref().map(|active| active.queue.position())
     }
 
-    fn try_serve(&mut self, now: Duration) -> Result<Pass, WorkError> {
+    fn try_serve(&mut self, now: Duration) -> Result<PassOutcome, WorkError> {
         let Some(Active { queue, .. }) = &mut self.active else {
-            return Ok(Pass::Idle);
+            return Ok(PassOutcome::Idle);
         };
         queue.disable_doorbell()?;
         self.rate.fill(now);
         let mut served = 0;
         let pass = loop {
             if served == CHAINS_PER_PASS {
-                break Pass::More;
+                break PassOutcome::More;
             }
             // Check the limit before popping, so that a waiting request stays in the ring and survives a save.
             let wait = self.rate.wait(MAX_REQUEST_BYTES as u64);
             if !wait.is_zero() {
                 self.metrics.limited.add(1);
-                break Pass::At(now + wait);
+                break PassOutcome::At(now + wait);
             }
             let Some(chain) = queue.pop_or_wait()? else {
-                break Pass::Idle;
+                break PassOutcome::Idle;
             };
             let mut bytes = [0; MAX_REQUEST_BYTES];
             let bytes = &mut bytes[..chain.writable.len().min(MAX_REQUEST_BYTES as u64) as usize];
@@ -119,7 +119,7 @@ impl Work for Engine {
         self.active.iter().map(|active| Arc::clone(&active.kick)).collect()
     }
 
-    fn serve(&mut self, now: Duration) -> Result<Pass, WorkError> {
+    fn serve(&mut self, now: Duration) -> Result<PassOutcome, WorkError> {
         self.try_serve(now).inspect_err(|_| self.metrics.errors.add(1))
     }
 

@@ -9,12 +9,12 @@ use proptest::prelude::*;
 
 use super::engine::{BYTES_PER_SECOND, Engine, Entropy, HostEntropy, MAX_REQUEST_BYTES};
 use super::{Rng, RngMetrics};
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::pci::PciFunction;
 use crate::virtio::VirtioDevice;
 use crate::virtio::device::DeviceError;
 use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, MEMORY_BYTES, NEXT, WRITE, activated, attach, hostile};
-use crate::virtio::worker::{Pass, Work};
+use crate::virtio::worker::{PassOutcome, Work};
 
 const MIB: u64 = 1 << 20;
 
@@ -144,14 +144,14 @@ fn a_host_without_entropy_stops_the_device_rather_than_give_zeros() {
 fn a_paused_guest_gets_no_entropy() {
     let mut guest = guest();
     let at = guest.driver.buffer(&[0; 8]);
-    guest.gate.shut(Stop::Requested);
+    guest.gate.shut(StopReason::Requested);
     assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     guest.driver.submit(0, &[Buffer::In(at, 8)]);
     // Far longer than serving a request takes, so a device that ignored the gate would be caught.
     std::thread::sleep(Duration::from_millis(50));
     assert!(guest.driver.try_used(0).is_none());
     assert_eq!(guest.driver.bytes(at, 8), [0; 8]);
-    guest.gate.open(Stop::Requested);
+    guest.gate.open(StopReason::Requested);
     assert_eq!(guest.driver.used(0).1, 8, "the doorbell that rang during the pause was not lost");
 }
 
@@ -162,7 +162,7 @@ fn a_restored_device_serves_the_next_request() {
     guest.driver.submit(0, &[Buffer::In(at, 8)]);
     guest.driver.used(0);
     // As for every save, the guest and its device are paused.
-    guest.gate.shut(Stop::Requested);
+    guest.gate.shut(StopReason::Requested);
     assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     let saved = guest.driver.function.save().unwrap();
 
@@ -201,9 +201,9 @@ fn a_greedy_driver_is_rate_limited() {
         // Until the ring is empty again.
         loop {
             match engine.serve(now).unwrap() {
-                Pass::Idle => break,
-                Pass::More => {}
-                Pass::At(next) => {
+                PassOutcome::Idle => break,
+                PassOutcome::More => {}
+                PassOutcome::At(next) => {
                     assert!(next > now);
                     now = next;
                 }
@@ -222,7 +222,7 @@ fn a_greedy_driver_is_rate_limited() {
     let (before, start) = (metrics.requests.get(), now);
     for _ in 0..100_000 {
         driver.submit(0, &[Buffer::Out(at, 1)]);
-        if let Pass::At(next) = engine.serve(now).unwrap() {
+        if let PassOutcome::At(next) = engine.serve(now).unwrap() {
             now = next;
         }
         if now >= start + Duration::from_secs(1) {
@@ -249,7 +249,7 @@ proptest! {
             offer.make(&mut driver);
             named.extend(offer.writable());
             match engine.serve(now) {
-                Ok(Pass::At(at)) => now = at,
+                Ok(PassOutcome::At(at)) => now = at,
                 Ok(_) => {}
                 Err(_) => break,
             }

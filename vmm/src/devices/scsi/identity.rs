@@ -1,6 +1,6 @@
 //! INQUIRY and REPORT LUNS: a device's identity and its logical units (SPC-4, 6.6 and 6.33).
 
-use super::{Answer, Command, Sense};
+use super::{Command, CommandResponse, Sense};
 
 const REVISION: &str = "1.0";
 /// Version SPC-3, and its response data format.
@@ -59,18 +59,18 @@ pub fn text(value: &str, len: usize) -> Vec<u8> {
 
 impl Identity {
     /// `others` are the VPD pages specific to this device type, in page number order.
-    pub fn inquiry(&self, command: Command, others: &[(u8, Vec<u8>)]) -> Answer {
+    pub fn inquiry(&self, command: Command, others: &[(u8, Vec<u8>)]) -> CommandResponse {
         self.inquiry_as(Vendor::Quorate, command, others)
     }
 
-    pub(super) fn inquiry_as(&self, vendor: Vendor, command: Command, others: &[(u8, Vec<u8>)]) -> Answer {
+    pub(super) fn inquiry_as(&self, vendor: Vendor, command: Command, others: &[(u8, Vec<u8>)]) -> CommandResponse {
         let allocation = command.u16(3).into();
         let is_vpd = command.u8(1) & 1 != 0;
         let page = command.u8(2);
         if !is_vpd {
             return match page {
-                0 => Answer::data(self.standard(vendor), allocation),
-                _ => Answer::Sense(Sense::INVALID_FIELD),
+                0 => CommandResponse::data(self.standard(vendor), allocation),
+                _ => CommandResponse::Sense(Sense::INVALID_FIELD),
             };
         }
         let body = match page {
@@ -82,12 +82,12 @@ impl Identity {
             DEVICE_IDENTIFICATION => self.designator(vendor),
             _ => match others.iter().find(|(number, _)| *number == page) {
                 Some((_, body)) => body.clone(),
-                None => return Answer::Sense(Sense::INVALID_FIELD),
+                None => return CommandResponse::Sense(Sense::INVALID_FIELD),
             },
         };
         let mut data = vec![self.device_type, page, 0, body.len() as u8];
         data.extend(body);
-        Answer::data(data, allocation)
+        CommandResponse::data(data, allocation)
     }
 
     fn standard(&self, vendor: Vendor) -> Vec<u8> {
@@ -120,18 +120,18 @@ impl Identity {
 }
 
 /// Reports LUN 0 as the only unit.
-pub fn report_one_lun(command: Command) -> Answer {
+pub fn report_one_lun(command: Command) -> CommandResponse {
     const LUN_BYTES: u8 = 8;
     let mut data = vec![0, 0, 0, LUN_BYTES, 0, 0, 0, 0];
     data.extend([0; LUN_BYTES as usize]);
-    Answer::data(data, command.u32(6) as usize)
+    CommandResponse::data(data, command.u32(6) as usize)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn inquire(command: &[u8]) -> Answer {
+    fn inquire(command: &[u8]) -> CommandResponse {
         let serial = "installer-iso".to_owned();
         let drive = Identity { device_type: 5, is_removable: true, takes_many: false, product: "CD-ROM", serial };
         drive.inquiry(Command(command), &[(0xb1, vec![7, 7])])
@@ -139,20 +139,23 @@ mod tests {
 
     #[test]
     fn inquiry_data_is_truncated_to_the_allocation_length() {
-        let Answer::Data(data) = inquire(&[0x12, 0, 0, 0, 96, 0]) else { panic!("expected data") };
+        let CommandResponse::Data(data) = inquire(&[0x12, 0, 0, 0, 96, 0]) else { panic!("expected data") };
         assert_eq!((data.len(), data[0], data[1], data[4]), (36, 5, 0x80, 31));
         assert_eq!(&data[8..], b"Quorate CD-ROM          1.0 ");
-        assert_eq!(inquire(&[0x12, 0, 0, 0, 5, 0]), Answer::Data(data[..5].to_vec()));
+        assert_eq!(inquire(&[0x12, 0, 0, 0, 5, 0]), CommandResponse::Data(data[..5].to_vec()));
     }
 
     #[test]
     fn exactly_the_listed_vpd_pages_exist() {
-        assert_eq!(inquire(&[0x12, 1, 0, 0, 255, 0]), Answer::Data(vec![5, 0, 0, 4, 0, 0x80, 0x83, 0xb1]));
-        assert_eq!(inquire(&[0x12, 1, 0xb1, 0, 255, 0]), Answer::Data(vec![5, 0xb1, 0, 2, 7, 7]));
-        assert_eq!(inquire(&[0x12, 1, 0x80, 0, 255, 0]), Answer::Data(b"\x05\x80\x00\x0dinstaller-iso".to_vec()));
-        let Answer::Data(data) = inquire(&[0x12, 1, 0x83, 0, 255, 0]) else { panic!("expected data") };
+        assert_eq!(inquire(&[0x12, 1, 0, 0, 255, 0]), CommandResponse::Data(vec![5, 0, 0, 4, 0, 0x80, 0x83, 0xb1]));
+        assert_eq!(inquire(&[0x12, 1, 0xb1, 0, 255, 0]), CommandResponse::Data(vec![5, 0xb1, 0, 2, 7, 7]));
+        assert_eq!(
+            inquire(&[0x12, 1, 0x80, 0, 255, 0]),
+            CommandResponse::Data(b"\x05\x80\x00\x0dinstaller-iso".to_vec())
+        );
+        let CommandResponse::Data(data) = inquire(&[0x12, 1, 0x83, 0, 255, 0]) else { panic!("expected data") };
         assert_eq!(data, b"\x05\x83\x00\x19\x02\x01\x00\x15Quorate installer-iso");
-        assert_eq!(inquire(&[0x12, 1, 0xb0, 0, 255, 0]), Answer::Sense(Sense::INVALID_FIELD));
-        assert_eq!(inquire(&[0x12, 0, 0x80, 0, 255, 0]), Answer::Sense(Sense::INVALID_FIELD));
+        assert_eq!(inquire(&[0x12, 1, 0xb0, 0, 255, 0]), CommandResponse::Sense(Sense::INVALID_FIELD));
+        assert_eq!(inquire(&[0x12, 0, 0x80, 0, 255, 0]), CommandResponse::Sense(Sense::INVALID_FIELD));
     }
 }

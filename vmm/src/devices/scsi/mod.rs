@@ -7,8 +7,8 @@
 //! - [`cdrom`]: a CD-ROM drive.
 //! - [`disk`]: a disk.
 //!
-//! A device receives a [`Command`] and returns an [`Answer`]. The transport copies data to the guest, reads the medium,
-//! and delivers the sense data: ATAPI on request, virtio-scsi with the response.
+//! A device receives a [`Command`] and returns a [`CommandResponse`]. The transport copies data to the guest, reads the
+//! medium, and delivers the sense data: ATAPI on request, virtio-scsi with the response.
 
 pub mod cdrom;
 pub mod command;
@@ -22,7 +22,7 @@ pub use sense::Sense;
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum CommandResponse {
     /// The command succeeded and returns these bytes, possibly none.
     Data(Vec<u8>),
     /// The command returns these blocks, which are within the medium.
@@ -31,6 +31,10 @@ pub enum Answer {
     Sense(Sense),
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `CommandResponse`")]
+pub use self::CommandResponse as Answer;
+
 /// At least one block of a medium.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Blocks {
@@ -38,7 +42,7 @@ pub struct Blocks {
     pub count: u32,
 }
 
-impl Answer {
+impl CommandResponse {
     /// Success without data.
     pub const DONE: Self = Self::Data(Vec::new());
 

@@ -1,18 +1,18 @@
 //! MODE SENSE (SPC-4, 6.11 and 6.12): mode pages, preceded by the header for the command's length.
 
 use super::command::opcode;
-use super::{Answer, Command, Sense};
+use super::{Command, CommandResponse, Sense};
 
 const ALL_PAGES: u8 = 0x3f;
 
 /// `pages` are the current mode pages, each starting with its number and length; none is changeable. `about` holds the
 /// header's medium type and device-specific parameter.
-pub fn sense(command: Command, about: [u8; 2], pages: impl IntoIterator<Item = Vec<u8>>) -> Answer {
+pub fn sense(command: Command, about: [u8; 2], pages: impl IntoIterator<Item = Vec<u8>>) -> CommandResponse {
     const CHANGEABLE: u8 = 1;
     const SAVED: u8 = 3;
     let (control, wanted) = (command.u8(2) >> 6, command.u8(2) & 0x3f);
     if control == SAVED {
-        return Answer::Sense(Sense::NOTHING_IS_SAVED);
+        return CommandResponse::Sense(Sense::NOTHING_IS_SAVED);
     }
     let mut body = Vec::new();
     for mut page in pages {
@@ -24,7 +24,7 @@ pub fn sense(command: Command, about: [u8; 2], pages: impl IntoIterator<Item = V
         }
     }
     if body.is_empty() {
-        return Answer::Sense(Sense::INVALID_FIELD);
+        return CommandResponse::Sense(Sense::INVALID_FIELD);
     }
     let [medium, special] = about;
     let (mut data, allocation) = match command.opcode() {
@@ -32,5 +32,5 @@ pub fn sense(command: Command, about: [u8; 2], pages: impl IntoIterator<Item = V
         _ => (vec![0, body.len() as u8 + 6, medium, special, 0, 0, 0, 0], command.u16(7).into()),
     };
     data.extend(body);
-    Answer::data(data, allocation)
+    CommandResponse::data(data, allocation)
 }

@@ -8,7 +8,7 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 
 use super::emulator::{Emulator, EmulatorError, Kind, RESPONSE_TIMEOUT};
-use super::registers::{Refusal, Registers};
+use super::registers::{Registers, TpmErrorCode};
 use crate::bus::MmioDevice;
 use crate::error::chain;
 use crate::firmware::variables::{FlashError, Variables};
@@ -58,7 +58,7 @@ impl fmt::Debug for SavedTpm {
 
 pub struct Tpm {
     variables: Arc<Variables>,
-    state: Mutex<State>,
+    state: Mutex<ChipState>,
     changed: Condvar,
     /// Held while waiting for a command; `state` never is.
     chip: Mutex<Chip>,
@@ -86,7 +86,7 @@ impl Chip {
 }
 
 #[derive(Default)]
-struct State {
+struct ChipState {
     registers: Registers,
     /// A machine counter, used to drop responses to a previous machine's commands.
     machine: u64,
@@ -116,7 +116,7 @@ impl Tpm {
     /// Power-cycles the TPM for a new machine. If it has failed, the guest restarts without a TPM.
     pub fn turn_on(&self) -> Result<(), TpmError> {
         let mut state = self.wait_idle(2 * RESPONSE_TIMEOUT)?;
-        *state = State { machine: state.machine + 1, write_seq: state.write_seq, ..State::default() };
+        *state = ChipState { machine: state.machine + 1, write_seq: state.write_seq, ..ChipState::default() };
         drop(state);
         let mut chip = locked(&self.chip);
         // After the first power-on, swtpm's own state is authoritative.
@@ -133,13 +133,19 @@ impl Tpm {
     }
 
     /// Waits for the current command while the guest still runs, to keep that wait out of the pause.
-    pub fn look_ahead(&self) {
+    pub fn prepare_save(&self) {
         // A timeout is reported later, by the save of the paused guest.
         drop(self.wait_idle(RESPONSE_TIMEOUT));
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `prepare_save`")]
+    pub fn look_ahead(&self) {
+        self.prepare_save()
+    }
+
     /// Waits until no command is in progress.
-    fn wait_idle(&self, timeout: Duration) -> Result<MutexGuard<'_, State>, TpmError> {
+    fn wait_idle(&self, timeout: Duration) -> Result<MutexGuard<'_, ChipState>, TpmError> {
         let until = Instant::now() + timeout;
         let mut state = locked(&self.state);
         while state.job.is_some() || state.is_working {
@@ -193,10 +199,10 @@ impl Tpm {
         let mut chip = locked(&self.chip);
         match chip.with_emulator(|emulator| Ok((emulator.run(command)?, emulator.state(Kind::Permanent)?))) {
             Ok((response, now)) if chip.permanent.as_ref() == Some(&now) => (response, None),
-            Ok((response, now)) => (response, Some(self.variables.keep_tpm(chip.permanent.insert(now).clone()))),
+            Ok((response, now)) => (response, Some(self.variables.queue_tpm_write(chip.permanent.insert(now).clone()))),
             Err(error) => {
                 tracing::error!("TPM command failed; returning TPM_RC_FAILURE to the guest: {}", chain(&error));
-                (Refusal::Failure.answer(), None)
+                (TpmErrorCode::Failure.answer(), None)
             }
         }
     }
@@ -224,22 +230,22 @@ impl Tpm {
 
     pub fn restore(&self, saved: SavedTpm) -> Result<(), TpmError> {
         let SavedTpm { version: Version, registers, answer: response, permanent, volatile } = saved;
-        if !registers.are_whole() || registers.is_running() != response.is_some() {
+        if !registers.are_valid() || registers.is_running() != response.is_some() {
             return Err(TpmError::Damaged);
         }
         let mut chip = locked(&self.chip);
         let permanent_state = Some(permanent).filter(|permanent| !permanent.is_empty());
         chip.with_emulator(|emulator| match &permanent_state {
-            Some(permanent) if !volatile.is_empty() => emulator.go_on(permanent, &volatile),
+            Some(permanent) if !volatile.is_empty() => emulator.resume(permanent, &volatile),
             permanent_state => emulator.turn_on(permanent_state.as_deref()),
         })?;
         // The state may have changed on the source without having been written.
-        let write_seq = permanent_state.clone().map_or(0, |permanent| self.variables.keep_tpm(permanent));
+        let write_seq = permanent_state.clone().map_or(0, |permanent| self.variables.queue_tpm_write(permanent));
         (chip.permanent, chip.has_been_on) = (permanent_state, true);
         drop(chip);
         let mut state = locked(&self.state);
         let job = response.is_some().then_some(Job::Deliver);
-        *state = State { registers, machine: state.machine + 1, job, is_working: false, response, write_seq };
+        *state = ChipState { registers, machine: state.machine + 1, job, is_working: false, response, write_seq };
         self.changed.notify_all();
         Ok(())
     }

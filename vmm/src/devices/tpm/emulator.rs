@@ -109,11 +109,17 @@ impl Emulator {
     }
 
     /// Resumes from the saved state of another swtpm.
-    pub fn go_on(&mut self, permanent: &[u8], volatile: &[u8]) -> Result<(), EmulatorError> {
+    pub fn resume(&mut self, permanent: &[u8], volatile: &[u8]) -> Result<(), EmulatorError> {
         self.request(CMD_STOP, &[], "stop")?;
         self.set_state(Kind::Permanent, permanent)?;
         self.set_state(Kind::Volatile, volatile)?;
         self.init(DELETE_VOLATILE)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `resume`")]
+    pub fn go_on(&mut self, permanent: &[u8], volatile: &[u8]) -> Result<(), EmulatorError> {
+        self.resume(permanent, volatile)
     }
 
     fn init(&mut self, flags: u32) -> Result<(), EmulatorError> {

@@ -53,14 +53,18 @@ const TPM_ST_NO_SESSIONS: u16 = 0x8001;
 /// Error codes that the VMM returns in place of swtpm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
-pub enum Refusal {
+pub enum TpmErrorCode {
     /// The TPM has failed.
     Failure = 0x101,
     /// The command's length field is invalid.
     CommandSize = 0x142,
 }
 
-impl Refusal {
+#[doc(hidden)]
+#[deprecated(note = "use `TpmErrorCode`")]
+pub use self::TpmErrorCode as Refusal;
+
+impl TpmErrorCode {
     pub fn answer(self) -> Vec<u8> {
         let header = [(HEADER_BYTES as u32).to_be_bytes(), (self as u32).to_be_bytes()].concat();
         [&TPM_ST_NO_SESSIONS.to_be_bytes()[..], &header].concat()
@@ -136,7 +140,7 @@ impl Registers {
                 self.is_running = true;
                 let command = length(&self.buffer).map(|length| self.buffer[..length].to_vec());
                 if command.is_none() {
-                    self.answer(&Refusal::CommandSize.answer());
+                    self.answer(&TpmErrorCode::CommandSize.answer());
                 }
                 return command;
             }
@@ -153,7 +157,13 @@ impl Registers {
     }
 
     /// Whether these are valid saved registers.
-    pub fn are_whole(&self) -> bool {
+    pub fn are_valid(&self) -> bool {
         self.buffer.len() == BUFFER_BYTES
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `are_valid`")]
+    pub fn are_whole(&self) -> bool {
+        self.are_valid()
     }
 }

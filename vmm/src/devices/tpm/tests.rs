@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use vmm_control::variables::IMAGE_BYTES;
 use vmm_control::{DiskConfig, DiskFault};
 
-use super::registers::{BUFFER_BYTES, Refusal, Registers};
+use super::registers::{BUFFER_BYTES, Registers, TpmErrorCode};
 use super::*;
 use crate::bus::MmioDevice;
 use crate::devices::block::{DiskFaults, DiskFiles};
@@ -71,7 +71,7 @@ fn a_command_with_an_invalid_length_is_rejected() {
         assert_eq!(registers.write(START, &[1]), None);
         let mut response = [0; 10];
         registers.read(BUFFER, &mut response);
-        assert_eq!(response, *Refusal::CommandSize.answer(), "{length}");
+        assert_eq!(response, *TpmErrorCode::CommandSize.answer(), "{length}");
         assert!(!registers.is_running());
     }
     let mut registers = Registers::default();
@@ -276,9 +276,9 @@ fn a_failed_tpm_reports_failure_with_swtpm() {
     guest.run(STARTUP);
     let persisted = guest.persisted();
     guest.tpm.lose_emulator();
-    assert_eq!(code(&guest.run(RANDOM)), Refusal::Failure as u32);
+    assert_eq!(code(&guest.run(RANDOM)), TpmErrorCode::Failure as u32);
     guest.tpm.turn_on().expect("a guest restarts without its TPM");
-    assert_eq!(code(&guest.run(STARTUP)), Refusal::Failure as u32);
+    assert_eq!(code(&guest.run(STARTUP)), TpmErrorCode::Failure as u32);
 
     let mut target = Guest::new(dir.path(), true);
     target.tpm.restore(guest.tpm.save().unwrap()).unwrap();

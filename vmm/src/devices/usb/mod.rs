@@ -11,4 +11,8 @@ pub mod descriptors;
 pub mod tablet;
 
 pub use control::{Setup, Stall};
-pub use tablet::{Overfull, Tablet};
+pub use tablet::{InvalidTabletState, Tablet};
+
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidTabletState`")]
+pub use self::InvalidTabletState as Overfull;

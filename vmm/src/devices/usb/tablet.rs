@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::control::{Setup, Stall, hid_request, receiver, request};
-use super::descriptors::{FARTHEST, REPORT_BYTES, descriptor};
+use super::descriptors::{MAX_COORDINATE, REPORT_BYTES, descriptor};
 use crate::screen::input::{Buttons, PointerEvent};
 
 /// Maximum queued reports. Movements are coalesced; clicks and wheel turns are not.
@@ -14,9 +14,13 @@ const REPORTS: usize = 64;
 /// A saved tablet state that cannot be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the saved tablet has {found} reports waiting, which exceeds its queue")]
-pub struct Overfull {
+pub struct InvalidTabletState {
     found: usize,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidTabletState`")]
+pub use self::InvalidTabletState as Overfull;
 
 /// One input report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,8 +64,8 @@ pub struct Tablet {
 /// Scales the center of a pixel to a coordinate, so that the pointer lands in that pixel however the guest rounds.
 fn scale(pixel: u16, len: u16) -> u16 {
     let len = u64::from(len.max(1));
-    let middle = (2 * u64::from(pixel) + 1) * (u64::from(FARTHEST) + 1) / (2 * len);
-    middle.min(FARTHEST.into()) as u16
+    let middle = (2 * u64::from(pixel) + 1) * (u64::from(MAX_COORDINATE) + 1) / (2 * len);
+    middle.min(MAX_COORDINATE.into()) as u16
 }
 
 impl Tablet {
@@ -142,10 +146,10 @@ impl Tablet {
     }
 
     /// Validates an untrusted saved state.
-    pub fn checked(self) -> Result<Self, Overfull> {
+    pub fn checked(self) -> Result<Self, InvalidTabletState> {
         match self.waiting.len() {
             0..=REPORTS => Ok(self),
-            found => Err(Overfull { found }),
+            found => Err(InvalidTabletState { found }),
         }
     }
 }
@@ -277,7 +281,7 @@ mod tests {
         fn scaling_preserves_the_pixel(len in 1u16..=16384, pixel in any::<u16>()) {
             let pixel = pixel % len;
             let coordinate = u32::from(scale(pixel, len));
-            prop_assert!(coordinate <= u32::from(FARTHEST));
+            prop_assert!(coordinate <= u32::from(MAX_COORDINATE));
             prop_assert_eq!(coordinate * u32::from(len) / 0x8000, u32::from(pixel));
         }
 

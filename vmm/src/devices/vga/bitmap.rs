@@ -7,7 +7,7 @@ use super::registers::{VgaRegisters, crt, graphics};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bitmap {
     pub raster: Raster,
-    dots: Dots,
+    dots: PixelEncoding,
     /// CGA-style interleaving: the address bits that the line number within a row replaces.
     banks: [Option<u16>; 2],
     /// The colors of the dot values. `None` if the values index the whole palette.
@@ -16,7 +16,7 @@ pub struct Bitmap {
 
 /// How a word encodes the colors of its eight dots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Dots {
+enum PixelEncoding {
     /// A bit in each plane.
     Sixteen,
     /// Two bits side by side: four dots in an even plane, four in the odd one after it.
@@ -29,13 +29,13 @@ impl Bitmap {
     pub fn new(registers: &VgaRegisters) -> Self {
         let (mode, addressing) = (registers.graphics(graphics::MODE), registers.crt(crt::MODE));
         let dots = match mode & (graphics::FOUR_COLOURS | graphics::ALL_COLOURS) {
-            0 => Dots::Sixteen,
-            graphics::FOUR_COLOURS => Dots::Four,
-            _ => Dots::All,
+            0 => PixelEncoding::Sixteen,
+            graphics::FOUR_COLOURS => PixelEncoding::Four,
+            _ => PixelEncoding::All,
         };
         let first = 1 << (12 + (addressing >> 6 & 1));
         let banks = [(1, first), (2, 1 << 13)].map(|(is_off, bit)| (addressing & is_off == 0).then_some(bit));
-        let colours = (dots != Dots::All).then(|| registers.sixteen_colours());
+        let colours = (dots != PixelEncoding::All).then(|| registers.sixteen_colours());
         Self { raster: Raster::new(registers, 8), dots, banks, colours }
     }
 
@@ -52,7 +52,7 @@ impl Bitmap {
     }
 }
 
-impl Dots {
+impl PixelEncoding {
     fn of(self, word: u32) -> [u8; CELL_DOTS] {
         let planes = word.to_le_bytes();
         std::array::from_fn(|dot| match self {

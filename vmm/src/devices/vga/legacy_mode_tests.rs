@@ -32,12 +32,12 @@ impl Bios {
     }
 
     pub fn store(&self, offset: u64, bytes: &[u8]) {
-        self.0.old_memory().write(offset, bytes);
+        self.0.legacy_window().write(offset, bytes);
     }
 
     fn load<const N: usize>(&self, offset: u64) -> [u8; N] {
         let mut bytes = [0; N];
-        self.0.old_memory().read(offset, &mut bytes);
+        self.0.legacy_window().read(offset, &mut bytes);
         bytes
     }
 

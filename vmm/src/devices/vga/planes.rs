@@ -14,13 +14,17 @@ pub const WORDS: usize = 1 << 16;
 
 /// The target of an access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct PlaneAddress {
     pub address: u16,
     /// The plane to read.
     plane: u8,
     /// A byte mask of the planes to write, subject to the map mask.
     planes: u32,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PlaneAddress`")]
+pub use self::PlaneAddress as Place;
 
 /// Sets all bits of the bytes whose planes are in `planes`.
 pub fn spread(planes: u8) -> u32 {
@@ -32,7 +36,7 @@ fn repeated(byte: u8) -> u32 {
 }
 
 /// Decodes an access at `offset` in the legacy window. The adapter responds only in part of the window.
-pub fn locate(registers: &VgaRegisters, offset: u32) -> Option<Place> {
+pub fn locate(registers: &VgaRegisters, offset: u32) -> Option<PlaneAddress> {
     let (start, bytes) = match registers.graphics(graphics::MISCELLANEOUS) >> 2 & 3 {
         0 => (0, 0x2_0000),
         1 => (0, 0x1_0000),
@@ -48,11 +52,11 @@ pub fn locate(registers: &VgaRegisters, offset: u32) -> Option<Place> {
     } else {
         (at, chosen, 0b1111)
     };
-    Some(Place { address: address as u16, plane, planes: spread(planes) })
+    Some(PlaneAddress { address: address as u16, plane, planes: spread(planes) })
 }
 
 /// Returns the byte that the CPU reads from a word.
-pub fn read(registers: &VgaRegisters, place: Place, word: u32) -> u8 {
+pub fn read(registers: &VgaRegisters, place: PlaneAddress, word: u32) -> u8 {
     if registers.graphics(graphics::MODE) & graphics::COMPARE == 0 {
         return word.to_le_bytes()[usize::from(place.plane)];
     }
@@ -63,7 +67,7 @@ pub fn read(registers: &VgaRegisters, place: Place, word: u32) -> u8 {
 }
 
 /// Returns a word's new value after a CPU write.
-pub fn write(registers: &VgaRegisters, place: Place, value: u8, latches: u32, word: u32) -> u32 {
+pub fn write(registers: &VgaRegisters, place: PlaneAddress, value: u8, latches: u32, word: u32) -> u32 {
     let rotation = registers.graphics(graphics::ROTATION);
     let rotated = repeated(value.rotate_right(u32::from(rotation & 7)));
     let colour = spread(registers.graphics(graphics::COLOUR));

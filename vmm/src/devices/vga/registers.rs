@@ -168,15 +168,19 @@ impl Default for VgaRegisters {
 /// A saved palette of the wrong size.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("the saved palette has {found} bytes, not {PALETTE_BYTES}")]
-pub struct NoPalette {
+pub struct InvalidPalette {
     found: usize,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidPalette`")]
+pub use self::InvalidPalette as NoPalette;
+
 impl VgaRegisters {
     /// Validates an untrusted saved state.
-    pub fn checked(mut self) -> Result<Self, NoPalette> {
+    pub fn checked(mut self) -> Result<Self, InvalidPalette> {
         if self.palette.colours.len() != PALETTE_BYTES {
-            return Err(NoPalette { found: self.palette.colours.len() });
+            return Err(InvalidPalette { found: self.palette.colours.len() });
         }
         self.palette.read_at %= PALETTE_BYTES as u16;
         self.palette.write_at %= PALETTE_BYTES as u16;
@@ -387,6 +391,6 @@ pub mod tests {
         let saved = serde_json::to_string(&vga).unwrap();
         assert_eq!(serde_json::from_str::<VgaRegisters>(&saved).unwrap().checked().unwrap(), vga);
         vga.palette.colours.pop();
-        assert_eq!(vga.checked(), Err(NoPalette { found: 767 }));
+        assert_eq!(vga.checked(), Err(InvalidPalette { found: 767 }));
     }
 }

@@ -16,16 +16,26 @@ use crate::sync::locked;
 /// The size of the framebuffer bank that the window shows in a linear mode.
 const BANK_BYTES: u64 = 64 << 10;
 
-/// The device for [`OLD_MEMORY`](super::OLD_MEMORY).
-pub struct OldMemory(Arc<Shared>);
+/// The device for [`LEGACY_WINDOW`](super::LEGACY_WINDOW).
+pub struct LegacyWindow(Arc<Shared>);
+
+#[doc(hidden)]
+#[deprecated(note = "use `LegacyWindow`")]
+pub use self::LegacyWindow as OldMemory;
 
 impl Vga {
-    pub fn old_memory(&self) -> OldMemory {
-        OldMemory(self.display().shared)
+    pub fn legacy_window(&self) -> LegacyWindow {
+        LegacyWindow(self.display().shared)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `legacy_window`")]
+    pub fn old_memory(&self) -> LegacyWindow {
+        self.legacy_window()
     }
 }
 
-impl MmioDevice for OldMemory {
+impl MmioDevice for LegacyWindow {
     fn read(&mut self, offset: u64, data: &mut [u8]) {
         let mut registers = locked(&self.0.registers);
         if registers.modes.window().is_some() {
@@ -65,7 +75,7 @@ impl MmioDevice for OldMemory {
 }
 
 /// In a linear mode the window starts with one framebuffer bank, for systems that cannot access the BAR.
-impl OldMemory {
+impl LegacyWindow {
     fn read_bank(&self, registers: &Registers, offset: u64, data: &mut [u8]) {
         let place = registers.modes.bank() + offset as usize;
         match self.0.memory.get_slice(place, data.len()) {

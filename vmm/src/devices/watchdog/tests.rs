@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::timer::{RELOAD, TIMER_1, TIMER_2, Timer};
 use super::{Watchdog, WatchdogHandle};
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::incident::WatchdogSink;
 use crate::interrupt::fake::FakeMsi;
 use crate::pci::topology::WATCHDOG_DEVICE;
@@ -206,7 +206,7 @@ fn an_invalid_saved_timer_is_rejected() {
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum DriverAction {
     Config(u16),
     Lock(u8),
     Write(u64, Vec<u8>),
@@ -217,17 +217,17 @@ enum Step {
     Migrate,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = DriverAction> {
     prop_oneof![
-        any::<u16>().prop_map(Step::Config),
-        any::<u8>().prop_map(Step::Lock),
+        any::<u16>().prop_map(DriverAction::Config),
+        any::<u8>().prop_map(DriverAction::Lock),
         (prop_oneof![Just(0u64), Just(4), Just(12), 0u64..17], prop::collection::vec(any::<u8>(), 0..9))
-            .prop_map(|(offset, data)| Step::Write(offset, data)),
-        Just(Step::Keys),
-        (0u64..17, 0usize..9).prop_map(|(offset, len)| Step::Read(offset, len)),
-        (0u64..2_000_000_000_000).prop_map(Step::Pass),
-        Just(Step::Reset),
-        Just(Step::Migrate),
+            .prop_map(|(offset, data)| DriverAction::Write(offset, data)),
+        Just(DriverAction::Keys),
+        (0u64..17, 0usize..9).prop_map(|(offset, len)| DriverAction::Read(offset, len)),
+        (0u64..2_000_000_000_000).prop_map(DriverAction::Pass),
+        Just(DriverAction::Reset),
+        Just(DriverAction::Migrate),
     ]
 }
 
@@ -240,20 +240,20 @@ proptest! {
         let mut may_fire = false;
         for step in steps {
             let was = driver.timer.lock();
-            let held = was & LOCKED != 0 && !matches!(step, Step::Reset);
+            let held = was & LOCKED != 0 && !matches!(step, DriverAction::Reset);
             match step {
-                Step::Config(value) => driver.timer.write_config(value),
-                Step::Lock(value) => {
+                DriverAction::Config(value) => driver.timer.write_config(value),
+                DriverAction::Lock(value) => {
                     driver.timer.write_lock(value, driver.now);
                     may_fire |= was & ON == 0;
                 }
-                Step::Write(offset, data) => {
+                DriverAction::Write(offset, data) => {
                     driver.timer.write(offset, &data, driver.now);
                     may_fire = true;
                 }
-                Step::Keys => driver.unlock(),
-                Step::Read(offset, len) => driver.timer.read(offset, &mut vec![0; len]),
-                Step::Pass(nanos) => {
+                DriverAction::Keys => driver.unlock(),
+                DriverAction::Read(offset, len) => driver.timer.read(offset, &mut vec![0; len]),
+                DriverAction::Pass(nanos) => {
                     driver.now += Duration::from_nanos(nanos);
                     if driver.timer.advance(driver.now) {
                         prop_assert!(driver.timer.lock() & ON != 0 && may_fire);
@@ -261,8 +261,8 @@ proptest! {
                     }
                     prop_assert!(!driver.timer.advance(driver.now), "fired twice at the same time");
                 }
-                Step::Reset => driver.timer.reset(),
-                Step::Migrate => {
+                DriverAction::Reset => driver.timer.reset(),
+                DriverAction::Migrate => {
                     let saved = driver.timer.save(driver.now);
                     let new = Timer::restore(&saved, driver.now).unwrap();
                     // A stage whose expiry has not been processed yet ends immediately.
@@ -395,7 +395,7 @@ fn the_timer_does_not_run_while_the_guest_is_paused() {
     // Two stages of 100 ms.
     machine.start(100_000);
     let timeout = Duration::from_millis(193);
-    for reason in [Stop::Requested, Stop::Lease, Stop::IoError, Stop::Incident] {
+    for reason in [StopReason::Requested, StopReason::Lease, StopReason::IoError, StopReason::Incident] {
         machine.gate.shut(reason);
         let paused_at = machine.gate.ran_for();
         // Longer than both stages together.
@@ -413,11 +413,11 @@ fn the_timer_does_not_run_while_the_guest_is_paused() {
 fn a_stopped_watchdog_does_not_fire() {
     let machine = Machine::new();
     // The pause keeps the timer from expiring before the stop.
-    machine.gate.shut(Stop::Requested);
+    machine.gate.shut(StopReason::Requested);
     machine.start(20_000);
     machine.handle.stop();
     machine.handle.stop();
-    machine.gate.open(Stop::Requested);
+    machine.gate.open(StopReason::Requested);
     let until = machine.gate.ran_for() + Duration::from_millis(60);
     while machine.gate.ran_for() < until {
         std::thread::yield_now();
@@ -430,16 +430,16 @@ fn a_stopped_watchdog_does_not_fire() {
 fn a_restored_watchdog_keeps_running() {
     let old = Machine::new();
     old.start(1_000_000);
-    old.gate.shut(Stop::Requested);
+    old.gate.shut(StopReason::Requested);
     let saved = old.bus.save().unwrap();
     let new = Machine::new();
-    new.gate.shut(Stop::Requested);
+    new.gate.shut(StopReason::Requested);
     new.bus.restore(saved.clone()).unwrap();
     let mut lock = [0];
     new.bus.config_read(FUNCTION, 0x68, &mut lock);
     assert_eq!(lock, [ON]);
     assert_eq!(new.bus.save().unwrap(), saved);
-    new.gate.open(Stop::Requested);
+    new.gate.open(StopReason::Requested);
     new.until_fired(1);
     assert!(old.gate.ran_for() + new.gate.ran_for() >= Duration::from_millis(1930));
 

@@ -56,7 +56,7 @@ enum Unlock {
 
 /// Which timer counts, and when it ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Counting {
+enum Countdown {
     Stopped,
     First { ends: Duration },
     Second { ends: Duration },
@@ -71,7 +71,7 @@ pub struct Timer {
     unlock: Unlock,
     /// The machine was restarted by this timer, or would have been. Survives a reset.
     timed_out: bool,
-    counting: Counting,
+    counting: Countdown,
 }
 
 /// The saved state of a [`Timer`], with the remaining time instead of the deadline.
@@ -96,7 +96,11 @@ enum SavedCounting {
 /// An invalid saved timer state.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("invalid saved watchdog state: {0}")]
-pub struct Impossible(&'static str);
+pub struct InvalidTimerState(&'static str);
+
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidTimerState`")]
+pub use self::InvalidTimerState as Impossible;
 
 impl Timer {
     /// The power-on state. `timed_out` is the flag from the previous machine's watchdog.
@@ -107,7 +111,7 @@ impl Timer {
             preload: [PRELOAD_MAX; 2],
             unlock: Unlock::Locked,
             timed_out,
-            counting: Counting::Stopped,
+            counting: Countdown::Stopped,
         }
     }
 
@@ -143,7 +147,7 @@ impl Timer {
         self.lock = value & LOCK_WRITABLE;
         match (was_on, self.is_on()) {
             (false, true) => self.restart(now),
-            (_, false) => self.counting = Counting::Stopped,
+            (_, false) => self.counting = Countdown::Stopped,
             (true, true) => {}
         }
     }
@@ -195,9 +199,9 @@ impl Timer {
     /// Free-running mode skips the first stage.
     fn restart(&mut self, now: Duration) {
         self.counting = if self.lock & LOCK_FREE_RUNNING != 0 {
-            Counting::Second { ends: now + self.period(1) }
+            Countdown::Second { ends: now + self.period(1) }
         } else {
-            Counting::First { ends: now + self.period(0) }
+            Countdown::First { ends: now + self.period(0) }
         };
     }
 
@@ -209,22 +213,22 @@ impl Timer {
     /// When [`advance`](Self::advance) is to be called next.
     pub fn next_end(&self) -> Option<Duration> {
         match self.counting {
-            Counting::Stopped => None,
-            Counting::First { ends } | Counting::Second { ends } => Some(ends),
+            Countdown::Stopped => None,
+            Countdown::First { ends } | Countdown::Second { ends } => Some(ends),
         }
     }
 
     /// Advances the time. Returns true if the output fires because the guest has not reloaded the watchdog.
     pub fn advance(&mut self, now: Duration) -> bool {
-        if let Counting::First { ends } = self.counting
+        if let Countdown::First { ends } = self.counting
             && ends <= now
         {
             // The second stage starts at the first stage's deadline, not at `now`.
-            self.counting = Counting::Second { ends: ends + self.period(1) };
+            self.counting = Countdown::Second { ends: ends + self.period(1) };
         }
         match self.counting {
-            Counting::Second { ends } if ends <= now => {
-                self.counting = Counting::Stopped;
+            Countdown::Second { ends } if ends <= now => {
+                self.counting = Countdown::Stopped;
                 let fires = self.config & CONFIG_OUTPUT_OFF == 0;
                 self.timed_out |= fires;
                 fires
@@ -242,33 +246,33 @@ impl Timer {
             unlock: self.unlock,
             timed_out: self.timed_out,
             counting: match self.counting {
-                Counting::Stopped => SavedCounting::Stopped,
-                Counting::First { ends } => SavedCounting::First { left_ns: left_ns(ends) },
-                Counting::Second { ends } => SavedCounting::Second { left_ns: left_ns(ends) },
+                Countdown::Stopped => SavedCounting::Stopped,
+                Countdown::First { ends } => SavedCounting::First { left_ns: left_ns(ends) },
+                Countdown::Second { ends } => SavedCounting::Second { left_ns: left_ns(ends) },
             },
         }
     }
 
     /// Restores a timer that resumes at `now` with the saved remaining time.
-    pub fn restore(saved: &SavedTimer, now: Duration) -> Result<Self, Impossible> {
+    pub fn restore(saved: &SavedTimer, now: Duration) -> Result<Self, InvalidTimerState> {
         if saved.config & !CONFIG_WRITABLE != 0 || saved.lock & !LOCK_WRITABLE != 0 {
-            return Err(Impossible("reserved bits are set"));
+            return Err(InvalidTimerState("reserved bits are set"));
         }
         if saved.preload.iter().any(|preload| *preload > PRELOAD_MAX) {
-            return Err(Impossible("a preload value exceeds its register"));
+            return Err(InvalidTimerState("a preload value exceeds its register"));
         }
         let ends = |left_ns: u64| {
             let left = Duration::from_nanos(left_ns);
             let possible = left <= period(PRELOAD_MAX, KILOHERTZ_SHIFT);
-            possible.then_some(now + left).ok_or(Impossible("the remaining time exceeds the maximum period"))
+            possible.then_some(now + left).ok_or(InvalidTimerState("the remaining time exceeds the maximum period"))
         };
         let counting = match saved.counting {
-            SavedCounting::Stopped => Counting::Stopped,
-            SavedCounting::First { left_ns } => Counting::First { ends: ends(left_ns)? },
-            SavedCounting::Second { left_ns } => Counting::Second { ends: ends(left_ns)? },
+            SavedCounting::Stopped => Countdown::Stopped,
+            SavedCounting::First { left_ns } => Countdown::First { ends: ends(left_ns)? },
+            SavedCounting::Second { left_ns } => Countdown::Second { ends: ends(left_ns)? },
         };
-        if saved.lock & LOCK_ON == 0 && counting != Counting::Stopped {
-            return Err(Impossible("the timer is running while it is disabled"));
+        if saved.lock & LOCK_ON == 0 && counting != Countdown::Stopped {
+            return Err(InvalidTimerState("the timer is running while it is disabled"));
         }
         let SavedTimer { config, lock, preload, unlock, timed_out, .. } = *saved;
         Ok(Self { config, lock, preload, unlock, timed_out, counting })

@@ -3,7 +3,7 @@
 use super::context::{CONTROL, Contexts, Endpoint, EndpointState, REPORTS, SLOT, SlotState};
 use super::controller::{Controller, Slot};
 use super::port::TABLET_PORT;
-use super::ring::{Ring, Steps};
+use super::ring::{Ring, WorkBudget};
 use super::trb::{Completion, Fault, Trb, flag, kind, load};
 use crate::memory::GuestMemory;
 
@@ -18,7 +18,7 @@ const FLAG_REPORTS: u32 = 1 << REPORTS;
 
 impl Controller {
     /// Executes a command. Returns its completion code and slot.
-    pub(super) fn execute(&mut self, trb: Trb, memory: &GuestMemory, steps: &mut Steps) -> SlotResult {
+    pub(super) fn execute(&mut self, trb: Trb, memory: &GuestMemory, steps: &mut WorkBudget) -> SlotResult {
         let number = trb.slot();
         match trb.kind() {
             kind::NO_OP_COMMAND => return Ok((Completion::Success, 0)),
@@ -86,7 +86,13 @@ impl Controller {
     }
 
     /// Stops an endpoint. A waiting transfer gets a Stopped event and stays in the ring.
-    fn stop_endpoint(&mut self, number: u8, endpoint: u8, memory: &GuestMemory, steps: &mut Steps) -> CommandResult {
+    fn stop_endpoint(
+        &mut self,
+        number: u8,
+        endpoint: u8,
+        memory: &GuestMemory,
+        steps: &mut WorkBudget,
+    ) -> CommandResult {
         let Some(slot) = self.slots.get_mut(&number) else { return Ok(Completion::SlotNotEnabled) };
         let mut waiting = None;
         let code = slot.change(endpoint, memory, |endpoint| {
@@ -149,7 +155,7 @@ impl Slot {
         let Some(endpoint) = self.endpoint(number) else { return Ok(()) };
         // Linux rings all endpoints when a port resumes, even if no report transfer is queued.
         let mut ring = endpoint.ring;
-        let is_rung = number == CONTROL || ring.block(memory, &mut Steps::default())?.is_some();
+        let is_rung = number == CONTROL || ring.block(memory, &mut WorkBudget::default())?.is_some();
         match endpoint.state {
             EndpointState::Running => endpoint.is_rung |= is_rung,
             EndpointState::Stopped => {

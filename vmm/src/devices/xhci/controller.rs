@@ -8,7 +8,7 @@ use super::context::{Endpoint, SlotState};
 use super::event::{Interrupter, set_half};
 use super::port::{EMPTY_PORT, Port, TABLET_PORT};
 use super::registers::{Register, operational, register};
-use super::ring::{Ring, Steps};
+use super::ring::{Ring, WorkBudget};
 use super::trb::{Completion, Fault, Trb, kind};
 use super::{SLOTS, XhciError};
 use crate::devices::usb::Tablet;
@@ -244,7 +244,7 @@ impl Controller {
     }
 
     fn try_process(&mut self, memory: &GuestMemory) -> Result<(), Fault> {
-        let mut steps = Steps::default();
+        let mut steps = WorkBudget::default();
         if self.port.has_news && self.interrupter.has_room(1, memory)? {
             self.port.has_news = false;
             self.events |= status::PORT_CHANGED;
@@ -305,7 +305,7 @@ impl Controller {
     pub fn has_listener(&self) -> bool {
         let is_on = self.runs() && self.port.is_enabled && self.tablet.is_configured();
         let slot = self.owner.filter(|_| is_on).and_then(|owner| self.slots.get(&owner));
-        slot.is_some_and(|slot| slot.reports.is_at_work())
+        slot.is_some_and(|slot| slot.reports.is_active())
     }
 
     /// Queues a viewer's pointer event, which [`Self::go_on`] delivers.

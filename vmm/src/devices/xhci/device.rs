@@ -21,7 +21,7 @@ use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction};
 use crate::screen::input::PointerEvent;
 use crate::state::Version;
 use crate::virtio::VirtioInterrupt;
-use crate::virtio::worker::{Pass, Work, WorkError, Worker};
+use crate::virtio::worker::{PassOutcome, Work, WorkError, Worker};
 
 const NAME: &str = "usb";
 /// QEMU's IDs, for which no driver has a quirk.
@@ -163,9 +163,9 @@ impl Work for Engine {
         Vec::new()
     }
 
-    fn serve(&mut self, _now: Duration) -> Result<Pass, WorkError> {
+    fn serve(&mut self, _now: Duration) -> Result<PassOutcome, WorkError> {
         self.change(|controller, memory| controller.go_on(memory));
-        Ok(Pass::Idle)
+        Ok(PassOutcome::Idle)
     }
 
     fn stop(&mut self) -> Option<Arc<dyn VirtioInterrupt>> {

@@ -31,7 +31,7 @@ const MAX_ENTRIES: u32 = 4096;
 /// The ring's location and enqueue position, read when the first event is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Place {
+struct EventRingPosition {
     base: u64,
     entries: u32,
     /// The entry to write next.
@@ -39,7 +39,7 @@ struct Place {
     cycle: bool,
 }
 
-impl Place {
+impl EventRingPosition {
     fn address(&self, entry: u32) -> u64 {
         self.base.wrapping_add(u64::from(entry) * TRB_BYTES)
     }
@@ -58,7 +58,7 @@ pub struct Interrupter {
     dequeue: u64,
     /// An interrupt was sent, and the driver has not yet reported that it has handled the events.
     is_busy: bool,
-    place: Option<Place>,
+    place: Option<EventRingPosition>,
 }
 
 impl Default for Interrupter {
@@ -157,13 +157,18 @@ impl Interrupter {
         Ok(unread + events < place.entries)
     }
 
-    fn read_segment(&self, memory: &GuestMemory) -> Result<Place, Fault> {
+    fn read_segment(&self, memory: &GuestMemory) -> Result<EventRingPosition, Fault> {
         let [a, b, c, d, e, f, g, h, entries @ ..] = load::<12>(memory, self.table)?;
         let entries = u32::from_le_bytes(entries) & 0xffff;
         if !(MIN_ENTRIES..=MAX_ENTRIES).contains(&entries) {
             return Err(Fault::EventRing(entries));
         }
-        Ok(Place { base: u64::from_le_bytes([a, b, c, d, e, f, g, h]) & !0x3f, entries, next: 0, cycle: true })
+        Ok(EventRingPosition {
+            base: u64::from_le_bytes([a, b, c, d, e, f, g, h]) & !0x3f,
+            entries,
+            next: 0,
+            cycle: true,
+        })
     }
 
     /// Posts an event. The caller has checked for space.
@@ -190,8 +195,9 @@ impl Interrupter {
 
     /// Validates an untrusted saved state. `None` if the ring is invalid.
     pub fn checked(self) -> Option<Self> {
-        let is_possible =
-            |place: Place| (MIN_ENTRIES..=MAX_ENTRIES).contains(&place.entries) && place.next < place.entries;
+        let is_possible = |place: EventRingPosition| {
+            (MIN_ENTRIES..=MAX_ENTRIES).contains(&place.entries) && place.next < place.entries
+        };
         self.place.is_none_or(is_possible).then_some(self)
     }
 }

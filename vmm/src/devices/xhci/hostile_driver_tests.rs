@@ -99,7 +99,7 @@ fn invalid_commands_and_transfers_fail_individually() {
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+enum DriverAction {
     Register(u64, Vec<u8>),
     Config(u16, Vec<u8>),
     Poke(u64, Vec<u8>),
@@ -115,7 +115,7 @@ fn bytes(len: std::ops::Range<usize>) -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(any::<u8>(), len)
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = DriverAction> {
     let operational = prop::sample::select(vec![USBCMD, USBSTS, CRCR, CRCR + 4, DCBAAP, CONFIG, PORTSC]);
     let others = prop::sample::select(vec![IMAN, ERSTSZ, ERSTBA, ERDP, DOORBELLS, DOORBELLS + 4]);
     let register = prop_oneof![operational, others];
@@ -125,17 +125,17 @@ fn step() -> impl Strategy<Value = Step> {
     let target = (prop_oneof![6 => Just(1u32), 1 => 0..12u32], prop_oneof![Just(1u32), Just(3), 0..32u32], any::<u8>());
     prop_oneof![
         3 => (prop_oneof![3 => register, 1 => 0..0x4000u64], prop_oneof![bytes(4..5), bytes(0..9)])
-            .prop_map(|(register, data)| Step::Register(register, data)),
-        1 => (0..0x100u16, bytes(0..9)).prop_map(|(register, data)| Step::Config(register, data)),
-        2 => (address, bytes(1..24)).prop_map(|(at, data)| Step::Poke(at, data)),
+            .prop_map(|(register, data)| DriverAction::Register(register, data)),
+        1 => (0..0x100u16, bytes(0..9)).prop_map(|(register, data)| DriverAction::Config(register, data)),
+        2 => (address, bytes(1..24)).prop_map(|(at, data)| DriverAction::Poke(at, data)),
         4 => (command, parameter, target).prop_map(|(kind, parameter, (slot, endpoint, flags))| {
-            Step::Command(kind, parameter, slot << 24 | endpoint << 16 | u32::from(flags & 2) << 8)
+            DriverAction::Command(kind, parameter, slot << 24 | endpoint << 16 | u32::from(flags & 2) << 8)
         }),
-        3 => (any::<[u8; 8]>(), 0..0x2_0000u32).prop_map(|(setup, len)| Step::Request(setup, len)),
-        4 => Just(Step::QueueReport),
-        4 => any::<(u16, u16, u8)>().prop_map(|(x, y, buttons)| Step::Point(x, y, buttons)),
-        3 => Just(Step::Read),
-        1 => Just(Step::Migrate),
+        3 => (any::<[u8; 8]>(), 0..0x2_0000u32).prop_map(|(setup, len)| DriverAction::Request(setup, len)),
+        4 => Just(DriverAction::QueueReport),
+        4 => any::<(u16, u16, u8)>().prop_map(|(x, y, buttons)| DriverAction::Point(x, y, buttons)),
+        3 => Just(DriverAction::Read),
+        1 => Just(DriverAction::Migrate),
     ]
 }
 
@@ -152,29 +152,29 @@ proptest! {
         for step in steps {
             let memory = guest.memory.clone();
             match step {
-                Step::Register(register, data) => guest.xhci.bar_write(0, register, &data),
-                Step::Config(register, data) => guest.xhci.config_write(register, &data),
-                Step::Poke(at, data) => {
+                DriverAction::Register(register, data) => guest.xhci.bar_write(0, register, &data),
+                DriverAction::Config(register, data) => guest.xhci.config_write(register, &data),
+                DriverAction::Poke(at, data) => {
                     let _ = memory.write_slice(&data, GuestAddress(at));
                 }
-                Step::Command(kind, parameter, control) => {
+                DriverAction::Command(kind, parameter, control) => {
                     guest.commands.put(&memory, Trb::new(kind, parameter, 0, control));
                     guest.write(DOORBELLS, 0);
                 }
-                Step::Request(setup, len) => {
+                DriverAction::Request(setup, len) => {
                     guest.control.put(&memory, Trb::new(kind::SETUP_STAGE, u64::from_le_bytes(setup), 8, 1 << 6));
                     guest.control.put(&memory, Trb::new(kind::DATA_STAGE, BUFFER, len, flag::SHORT));
                     guest.control.put(&memory, Trb::new(kind::STATUS_STAGE, 0, 0, IOC));
                     guest.write(DOORBELLS + 4, 1);
                 }
-                Step::QueueReport => _ = guest.queue_report(1),
-                Step::Point(x, y, buttons) => _ = guest.point(x, y, buttons),
-                Step::Read => {
+                DriverAction::QueueReport => _ = guest.queue_report(1),
+                DriverAction::Point(x, y, buttons) => _ = guest.point(x, y, buttons),
+                DriverAction::Read => {
                     guest.write(USBSTS, guest.read(USBSTS));
                     guest.peek().truncate(0);
                     guest.has_read();
                 }
-                Step::Migrate => {
+                DriverAction::Migrate => {
                     guest = guest.moved();
                     // Raising an interrupt again changes the state, but only on the first restore.
                     let saved = guest.xhci.save().unwrap();

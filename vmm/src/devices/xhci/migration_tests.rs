@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::testing::*;
 use super::*;
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::interrupt::fake::FakeMsi;
 use crate::pci::topology::USB_DEVICE;
 use crate::pci::{PciAddress, PciBus, PciError, PciFunction, PciMap, Topology};
@@ -30,7 +30,7 @@ fn input_during_a_save_is_delivered_after_restore() {
     let mut guest = Guest::new();
     guest.start();
     let slot = guest.listen();
-    guest.gate.shut(Stop::Saved);
+    guest.gate.shut(StopReason::Saved);
     for event in [at(1, 1, 0), at(50, 60, 1), at(70, 80, 0)] {
         assert!(guest.xhci.pointer(event));
         guest.xhci.step_here();

@@ -56,5 +56,5 @@ pub enum XhciError {
     #[error("the saved USB controller has invalid slots")]
     Slots,
     #[error(transparent)]
-    Tablet(#[from] crate::devices::usb::Overfull),
+    Tablet(#[from] crate::devices::usb::InvalidTabletState),
 }

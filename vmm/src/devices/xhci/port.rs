@@ -26,13 +26,13 @@ mod bit {
 mod link {
     pub const IN_USE: u32 = 0;
     pub const SUSPENDED: u32 = 3;
-    pub const LOOKS: u32 = 5;
+    pub const RX_DETECT: u32 = 5;
     /// USB 2: connected, but not reset yet.
-    pub const POLLS: u32 = 7;
+    pub const POLLING: u32 = 7;
 }
 
 /// The register of a port without a device.
-pub const EMPTY_PORT: u32 = bit::POWERED | link::LOOKS << bit::LINK_SHIFT;
+pub const EMPTY_PORT: u32 = bit::POWERED | link::RX_DETECT << bit::LINK_SHIFT;
 
 /// The port. This is also the saved state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ impl Default for Port {
     /// The state after a controller reset: a connect change, which drivers check for at startup.
     fn default() -> Self {
         let changes = bit::CONNECTION_CHANGED;
-        Self { is_enabled: false, link: link::POLLS, changes, wakes: 0, has_news: false }
+        Self { is_enabled: false, link: link::POLLING, changes, wakes: 0, has_news: false }
     }
 }
 
@@ -72,7 +72,7 @@ impl Port {
             return true;
         }
         if value & bit::ENABLED != 0 {
-            (self.is_enabled, self.link) = (false, link::POLLS);
+            (self.is_enabled, self.link) = (false, link::POLLING);
         } else if value & bit::WRITES_LINK != 0 && self.is_enabled {
             match value >> bit::LINK_SHIFT & 0xf {
                 link::IN_USE if self.link == link::SUSPENDED => {

@@ -10,15 +10,19 @@ use crate::memory::GuestMemory;
 const MAX_TRBS: u32 = 4096;
 
 /// The remaining work budget of one access.
-pub struct Steps(u32);
+pub struct WorkBudget(u32);
 
-impl Default for Steps {
+#[doc(hidden)]
+#[deprecated(note = "use `WorkBudget`")]
+pub use self::WorkBudget as Steps;
+
+impl Default for WorkBudget {
     fn default() -> Self {
         Self(MAX_TRBS)
     }
 }
 
-impl Steps {
+impl WorkBudget {
     fn take(&mut self) -> Result<(), Fault> {
         self.0 = self.0.checked_sub(1).ok_or(Fault::Endless)?;
         Ok(())
@@ -48,7 +52,7 @@ impl Ring {
     }
 
     /// Returns the next TRB, or `None` if the driver has submitted no more.
-    pub fn block(&mut self, memory: &GuestMemory, steps: &mut Steps) -> Result<Option<Block>, Fault> {
+    pub fn block(&mut self, memory: &GuestMemory, steps: &mut WorkBudget) -> Result<Option<Block>, Fault> {
         loop {
             steps.take()?;
             let at = self.next;
@@ -65,7 +69,7 @@ impl Ring {
     }
 
     /// Returns the next chain of at least one TRB, if the driver has submitted all of it.
-    pub fn chain(&mut self, memory: &GuestMemory, steps: &mut Steps) -> Result<Option<Vec<Block>>, Fault> {
+    pub fn chain(&mut self, memory: &GuestMemory, steps: &mut WorkBudget) -> Result<Option<Vec<Block>>, Fault> {
         let mut chain = Vec::new();
         loop {
             let Some(block) = self.block(memory, steps)? else {

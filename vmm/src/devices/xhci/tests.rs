@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::testing::*;
 use super::trb::{Trb, kind};
 use super::*;
-use crate::cpu::gate::{RunGate, Stop};
+use crate::cpu::gate::{RunGate, StopReason};
 use crate::interrupt::fake::{FakeLine, FakeMsi};
 use crate::machine::input::GuestInput;
 use crate::pci::intx::Lines;
@@ -313,14 +313,14 @@ fn a_paused_guest_gets_its_reports_on_resume() {
     guest.vectors = msi.function(0).unwrap();
     guest.start();
     guest.listen();
-    guest.gate.shut(Stop::Requested);
+    guest.gate.shut(StopReason::Requested);
     assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     guest.xhci.pointer(at(10, 20, 0));
     guest.xhci.pointer(at(30, 40, 0));
     // Longer than the thread takes.
     std::thread::sleep(Duration::from_millis(30));
     assert_eq!(guest.peek(), []);
-    guest.gate.open(Stop::Requested);
+    guest.gate.open(StopReason::Requested);
     let until = Instant::now() + TEST_TIMEOUT;
     let events = loop {
         assert!(Instant::now() < until, "the guest received no event");

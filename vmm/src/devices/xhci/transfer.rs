@@ -2,7 +2,7 @@
 
 use super::context::{CONTROL, Endpoint, EndpointState, REPORTS};
 use super::controller::Controller;
-use super::ring::{Block, Steps};
+use super::ring::{Block, WorkBudget};
 use super::trb::{Completion, Fault, Trb, flag, kind, store};
 use crate::devices::usb::{Setup, Stall};
 use crate::memory::GuestMemory;
@@ -12,14 +12,14 @@ type Pipe = (u8, u8);
 
 impl Controller {
     /// Executes one transfer of a slot. Returns false if none is ready.
-    pub(super) fn transfer(&mut self, slot: u8, memory: &GuestMemory, steps: &mut Steps) -> Result<bool, Fault> {
+    pub(super) fn transfer(&mut self, slot: u8, memory: &GuestMemory, steps: &mut WorkBudget) -> Result<bool, Fault> {
         Ok(self.control(slot, memory, steps)? || self.report(slot, memory, steps)?)
     }
 
     /// A control request starts only when all its stages are submitted.
-    fn control(&mut self, slot: u8, memory: &GuestMemory, steps: &mut Steps) -> Result<bool, Fault> {
+    fn control(&mut self, slot: u8, memory: &GuestMemory, steps: &mut WorkBudget) -> Result<bool, Fault> {
         let pipe = (slot, CONTROL);
-        let Some(control) = self.endpoint(pipe).filter(|control| control.is_at_work()) else {
+        let Some(control) = self.endpoint(pipe).filter(|control| control.is_active()) else {
             return Ok(false);
         };
         let mut ring = control.ring;
@@ -70,7 +70,7 @@ impl Controller {
     }
 
     /// Delivers a report if the driver has queued a transfer for it.
-    fn report(&mut self, slot: u8, memory: &GuestMemory, steps: &mut Steps) -> Result<bool, Fault> {
+    fn report(&mut self, slot: u8, memory: &GuestMemory, steps: &mut WorkBudget) -> Result<bool, Fault> {
         let is_polled = self.owner == Some(slot) && self.has_listener() && self.tablet.has_report();
         let pipe = (slot, REPORTS);
         let Some(reports) = self.endpoint(pipe).filter(|_| is_polled) else {

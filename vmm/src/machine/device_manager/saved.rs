@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use super::super::inventory::{Place, Refusal, Unplug};
+use super::super::inventory::{DeviceRejection, SlotAssignment, Unplug};
 use super::DeviceManager;
 use crate::lease::quiesce::QuiesceError;
 use crate::pci::{PciBus, PciError};
@@ -17,7 +17,7 @@ const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 impl DeviceManager {
     /// Checks that a save can start: no hot plug or forced unplug is in progress. A pending cooperative unplug is
     /// allowed; it is saved, and the guest completes it on the destination.
-    pub fn check_settled(&self) -> Result<(), Refusal> {
+    pub fn check_settled(&self) -> Result<(), DeviceRejection> {
         locked(&self.inventory).check_settled()
     }
 
@@ -44,7 +44,7 @@ impl DeviceManager {
         let present = locked(&self.inventory).present();
         let handles = locked(&self.state).handles.clone();
         let in_slot = present.into_iter().filter(|(place, _)| bus.is_occupied(place.slot));
-        let shape = |(place, device): (Place, _)| Some((place.slot, handles.get(&place)?.shape(device)?));
+        let shape = |(place, device): (SlotAssignment, _)| Some((place.slot, handles.get(&place)?.shape(device)?));
         in_slot.filter_map(shape).collect()
     }
 

@@ -22,7 +22,7 @@ use crate::devices::block::BlockHandle;
 use crate::error::chain;
 use crate::lease::Phase;
 use crate::lease::quiesce::Quiesce;
-use crate::machine::inventory::Refusal;
+use crate::machine::inventory::DeviceRejection;
 use crate::sandbox::Role;
 use crate::sync::locked;
 
@@ -41,13 +41,13 @@ impl DeviceManager {
         locked(&self.switch).as_ref().map(|switch| switch.status.clone())
     }
 
-    pub fn close_disks(self: &Arc<Self>, disks: Vec<String>) -> Result<(), Refusal> {
+    pub fn close_disks(self: &Arc<Self>, disks: Vec<String>) -> Result<(), DeviceRejection> {
         let mut switch = locked(&self.switch);
         if switch.is_some() {
-            return Err(Refusal::Switching);
+            return Err(DeviceRejection::Switching);
         }
         if self.host.lease.phase() != Phase::Valid {
-            return Err(Refusal::LeaseOver);
+            return Err(DeviceRejection::LeaseOver);
         }
         disks.iter().try_for_each(|id| locked(&self.inventory).device(id).map(drop))?;
         let named = disks.clone();
@@ -57,22 +57,22 @@ impl DeviceManager {
         Ok(())
     }
 
-    pub fn stage_disk(&self, config: DiskConfig, files: Vec<OwnedFd>) -> Result<(), Refusal> {
+    pub fn stage_disk(&self, config: DiskConfig, files: Vec<OwnedFd>) -> Result<(), DeviceRejection> {
         let mut switch = locked(&self.switch);
         let switch = closed(&mut switch)?;
         if !switch.status.disks.contains(&config.id) {
-            return Err(Refusal::NotFound { id: config.id });
+            return Err(DeviceRejection::NotFound { id: config.id });
         }
         switch.staged.insert(config.id.clone(), (config, files));
         Ok(())
     }
 
-    pub fn open_staged(self: &Arc<Self>) -> Result<(), Refusal> {
+    pub fn open_staged(self: &Arc<Self>) -> Result<(), DeviceRejection> {
         let mut switch = locked(&self.switch);
         let switch = closed(&mut switch)?;
         let staged = std::mem::take(&mut switch.staged);
         if matches!(self.host.lease.phase(), Phase::Expired | Phase::Quiesced) {
-            return Err(Refusal::LeaseOver);
+            return Err(DeviceRejection::LeaseOver);
         }
         self.spawn_switch_step(move |manager| manager.open_all_staged(staged).map(|()| false))?;
         (switch.status.state, switch.status.failure) = (SwitchState::Opening, None);
@@ -84,7 +84,7 @@ impl DeviceManager {
     fn spawn_switch_step(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<bool, String> + Send + 'static,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), DeviceRejection> {
         let manager = Arc::clone(self);
         let task = move || {
             let _no_reset = manager.hold();
@@ -95,7 +95,10 @@ impl DeviceManager {
             let status = SwitchStatus { state: SwitchState::Closed, disks, failure: done.clone().err() };
             *locked(&manager.switch) = (done != Ok(false)).then(|| Switch { status, staged: Staged::new() });
         };
-        Role::PlugOpen.spawn("", task).map(drop).map_err(|source| Refusal::Thread { id: "disks".to_owned(), source })
+        Role::PlugOpen
+            .spawn("", task)
+            .map(drop)
+            .map_err(|source| DeviceRejection::Thread { id: "disks".to_owned(), source })
     }
 
     fn close_all(&self, named: &[String]) -> Result<(), String> {
@@ -109,7 +112,7 @@ impl DeviceManager {
         disks.iter().try_for_each(|disk| disk.cancel_and_drain(until).map(drop)).map_err(|error| chain(&error))?;
         for disk in disks {
             disk.close();
-            let hangs = disk.files().are_here();
+            let hangs = disk.files().are_available();
             disk.files().take_back();
             if hangs {
                 return Err(format!("cannot close disk {}", disk.name()));
@@ -131,13 +134,13 @@ impl DeviceManager {
         // If the lease has expired meanwhile, this closes the disks again. If it was renewed, it is waiting for their
         // files.
         self.update_guarded_disks();
-        self.host.lease.files_came();
+        self.host.lease.notify_files_received();
         self.host.lease.disk_gate().end_switch();
         self.disks().iter().for_each(|disk| disk.kick());
         Ok(())
     }
 }
 
-fn closed(switch: &mut Option<Switch>) -> Result<&mut Switch, Refusal> {
-    switch.as_mut().filter(|switch| switch.status.state == SwitchState::Closed).ok_or(Refusal::NotClosed)
+fn closed(switch: &mut Option<Switch>) -> Result<&mut Switch, DeviceRejection> {
+    switch.as_mut().filter(|switch| switch.status.state == SwitchState::Closed).ok_or(DeviceRejection::NotClosed)
 }

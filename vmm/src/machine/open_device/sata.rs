@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vmm_control::DiskConfig;
 
-use super::{Beginning, BlockHandle, Connections, DiskFiles, Frontend, Host, PlugError};
+use super::{BlockHandle, Connections, DiskFiles, Frontend, Host, PlugError, StartMode};
 use crate::devices::block::sata::Sata;
 use crate::pci::SharedFunction;
 use crate::pci::intx::Pin;
@@ -13,7 +13,7 @@ pub(super) fn open(
     host: &Host,
     config: &DiskConfig,
     files: Arc<DiskFiles>,
-    beginning: Beginning,
+    beginning: StartMode,
 ) -> Result<(Frontend, Arc<BlockHandle>), PlugError> {
     // The controller takes the place of the virtio device. The handle keeps the disk thread running.
     let (_virtio, handle) = (host.disks)(config, files, beginning)?;

@@ -21,9 +21,13 @@ use vmm_control::channel::{ChannelKey, Compression};
 
 pub(super) use self::receiver::PendingChannels;
 pub use self::receiver::receive;
-pub use self::sender::{Senders, Sent};
+pub use self::sender::{SendTotals, Senders};
 use self::tls::Identity;
 use super::memory::MemoryCopyError;
+
+#[doc(hidden)]
+#[deprecated(note = "use `SendTotals`")]
+pub use self::SendTotals as Sent;
 
 /// One end of a channel, before the TLS handshake.
 #[derive(Debug)]

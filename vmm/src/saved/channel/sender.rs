@@ -21,14 +21,14 @@ use crate::sync::locked;
 
 /// Totals since the start of a save.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Sent {
+pub struct SendTotals {
     /// Pages with their contents.
     pub pages: u64,
     /// After compression and before encryption.
     pub bytes: u64,
 }
 
-impl Add for Sent {
+impl Add for SendTotals {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -78,8 +78,11 @@ impl Senders {
         Ok(senders)
     }
 
-    pub fn sent(&self) -> Sent {
-        Sent { pages: self.shared.pages.load(Ordering::Relaxed), bytes: self.shared.bytes.load(Ordering::Relaxed) }
+    pub fn sent(&self) -> SendTotals {
+        SendTotals {
+            pages: self.shared.pages.load(Ordering::Relaxed),
+            bytes: self.shared.bytes.load(Ordering::Relaxed),
+        }
     }
 
     pub(in crate::saved) fn remove_bandwidth_limit(&self) {
@@ -91,7 +94,7 @@ impl Senders {
     pub fn send<E: From<ChannelError>>(
         &mut self,
         round: &Arc<Round>,
-        step: impl FnMut(u64, Sent) -> Result<(), E>,
+        step: impl FnMut(u64, SendTotals) -> Result<(), E>,
     ) -> Result<(), E> {
         self.shared.done.store(0, Ordering::Relaxed);
         self.execute(|| Job::Send(Arc::clone(round)), step)
@@ -105,7 +108,7 @@ impl Senders {
     fn execute<E: From<ChannelError>>(
         &self,
         job: impl Fn() -> Job,
-        mut step: impl FnMut(u64, Sent) -> Result<(), E>,
+        mut step: impl FnMut(u64, SendTotals) -> Result<(), E>,
     ) -> Result<(), E> {
         for queue in &self.jobs {
             // A thread that has ended has reported its error.

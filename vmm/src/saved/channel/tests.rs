@@ -160,7 +160,8 @@ fn cancellation_ends_senders_that_wait_for_the_bandwidth_limit() {
     let receiver = receive_into(&memory(), far);
     // The first record uses up the budget of three days.
     let mut senders = start(near, Compression::None, Some(1));
-    let cancel = |_, sent: Sent| if sent.pages < 3 * 64 { Ok(()) } else { Err(ChannelError::Stalled { seconds: 0 }) };
+    let cancel =
+        |_, sent: SendTotals| if sent.pages < 3 * 64 { Ok(()) } else { Err(ChannelError::Stalled { seconds: 0 }) };
     let result = senders.send(&Arc::new(Round::all(&source)), cancel);
     assert!(matches!(result, Err(ChannelError::Stalled { seconds: 0 })), "{result:?}");
     assert_eq!(senders.sent().pages, 3 * 64, "one record is paid, and one of each channel is not");

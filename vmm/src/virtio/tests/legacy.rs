@@ -3,7 +3,7 @@
 use vm_memory::{Bytes, GuestAddress};
 
 use super::*;
-use crate::interrupt::Bell;
+use crate::interrupt::DoorbellAccess;
 use crate::interrupt::fake::{FakeIoEvents, FakeLine, FakeMsi};
 use crate::memory::GuestMemory;
 use crate::pci::intx::Lines;
@@ -30,7 +30,7 @@ impl Guest {
     fn with(memory: GuestMemory) -> Self {
         let (device, line, io_events) = (Arc::new(Echo::default()), Arc::<FakeLine>::default(), FakeIoEvents::new());
         let pin = Lines::new(|_| line.clone()).pin(3);
-        let place = Place { is_integrated: false, pin: Some(pin) };
+        let place = PciAttachment { is_integrated: false, pin: Some(pin) };
         let function =
             VirtioPci::at(place, device.clone(), memory.clone(), &*FakeMsi::new(), io_events.clone()).unwrap();
         function.config_write(0x10, &(PORTS as u32).to_le_bytes());
@@ -93,7 +93,7 @@ fn queue_works_before_driver_ok_and_interrupts_by_intx() {
     guest.probe();
     assert!(guest.io_events.doorbells().is_empty(), "the first notification activates the device");
     assert_eq!(guest.echo(0, 77), 77);
-    assert_eq!(guest.io_events.doorbells()[0].0, Bell::Port(PORTS as u16 + 16, 0));
+    assert_eq!(guest.io_events.doorbells()[0].0, DoorbellAccess::Port(PORTS as u16 + 16, 0));
     assert!(guest.line.asserted());
     assert_eq!((guest.read(19, 1), guest.line.asserted(), guest.read(19, 1)), (1, false, 0));
     guest.write(18, 1, 7);

@@ -11,7 +11,7 @@ const ISR: u64 = 0x1000;
 
 fn attach(memory: GuestMemory) -> (testing::FakeDriver, Arc<Echo>, Arc<FakeLine>) {
     let (device, line, msi) = (Arc::new(Echo::default()), Arc::<FakeLine>::default(), FakeMsi::new());
-    let place = Place { is_integrated: false, pin: Some(Lines::new(|_| line.clone()).pin(3)) };
+    let place = PciAttachment { is_integrated: false, pin: Some(Lines::new(|_| line.clone()).pin(3)) };
     let profile = Profile { is_version_2: true, is_transitional: false };
     let function = VirtioPci::with_profile(profile, place, device.clone(), memory.clone(), &*msi, FakeIoEvents::new());
     (testing::FakeDriver::of(function.unwrap(), memory, msi.function(0).unwrap(), &[16]), device, line)

@@ -34,27 +34,27 @@ fn set_status(agent: &mut Agent, vm: VmId, devices: &[DeviceState]) {
 }
 
 #[derive(Debug, PartialEq)]
-enum Step {
+enum DeviceAction {
     Plug,
     Unplug,
     Report(DeviceReport),
 }
 
 /// The planned steps for `data`, which are recorded as started.
-fn steps(agent: &mut Agent) -> Vec<Step> {
+fn steps(agent: &mut Agent) -> Vec<DeviceAction> {
     let now = agent.now;
     let mut steps = Vec::new();
     for action in agent.plan() {
         match action {
             Action::Plug { vm, device, .. } => {
                 guest(agent, vm).begin_plug(device.id(), now);
-                steps.push(Step::Plug);
+                steps.push(DeviceAction::Plug);
             }
             Action::Unplug { vm, device, .. } => {
                 guest(agent, vm).note_device(&device, now);
-                steps.push(Step::Unplug);
+                steps.push(DeviceAction::Unplug);
             }
-            Action::Report { news: News::Device(_, report), .. } => steps.push(Step::Report(report)),
+            Action::Report { news: GuestReport::Device(_, report), .. } => steps.push(DeviceAction::Report(report)),
             _ => {}
         }
     }
@@ -68,7 +68,7 @@ fn later(agent: &mut Agent, ms: u64) {
 #[test]
 fn a_device_is_plugged_once_and_reported_when_present() {
     let (mut agent, vm) = with_data_coming();
-    assert_eq!(steps(&mut agent), [Step::Plug]);
+    assert_eq!(steps(&mut agent), [DeviceAction::Plug]);
     later(&mut agent, 60_000);
     assert_eq!(steps(&mut agent), [], "the VMM has not responded");
     guest(&mut agent, vm).plug_answered("data", None);
@@ -77,7 +77,7 @@ fn a_device_is_plugged_once_and_reported_when_present() {
     set_status(&mut agent, vm, &[DeviceState::Plugging]);
     assert_eq!(steps(&mut agent), []);
     set_status(&mut agent, vm, &[DeviceState::Present]);
-    assert_eq!(steps(&mut agent), [Step::Report(DeviceReport::Plugged)]);
+    assert_eq!(steps(&mut agent), [DeviceAction::Report(DeviceReport::Plugged)]);
 }
 
 #[test]
@@ -87,12 +87,12 @@ fn a_failed_hot_plug_is_retried_with_backoff() {
     let mut tried = Vec::new();
     for second in 0..40 {
         let planned = steps(&mut agent);
-        if planned.contains(&Step::Plug) {
+        if planned.contains(&DeviceAction::Plug) {
             tried.push(second);
             guest(&mut agent, vm).plug_answered("data", Some(why()));
             set_status(&mut agent, vm, &[]);
             set_status(&mut agent, vm, &[]);
-            assert_eq!(steps(&mut agent), [Step::Report(DeviceReport::NotPlugged(why()))]);
+            assert_eq!(steps(&mut agent), [DeviceAction::Report(DeviceReport::NotPlugged(why()))]);
         }
         later(&mut agent, 1_000);
     }
@@ -104,27 +104,27 @@ fn an_unplug_is_retried_until_the_device_is_closed() {
     let (mut agent, vm) = with_data_coming();
     unplug(&mut agent, vm);
     set_status(&mut agent, vm, &[DeviceState::Present]);
-    assert_eq!(steps(&mut agent), [Step::Unplug]);
+    assert_eq!(steps(&mut agent), [DeviceAction::Unplug]);
     set_status(&mut agent, vm, &[DeviceState::Unplugging]);
     later(&mut agent, 1_000);
     assert_eq!(steps(&mut agent), []);
     later(&mut agent, 1_000);
-    assert_eq!(steps(&mut agent), [Step::Unplug]);
+    assert_eq!(steps(&mut agent), [DeviceAction::Unplug]);
     guest(&mut agent, vm).device_words.insert("data".to_owned(), "in use".to_owned());
-    assert_eq!(steps(&mut agent), [Step::Report(DeviceReport::Kept("in use".to_owned()))]);
+    assert_eq!(steps(&mut agent), [DeviceAction::Report(DeviceReport::Kept("in use".to_owned()))]);
     set_status(&mut agent, vm, &[]);
     let now = agent.now;
-    guest(&mut agent, vm).begin_handing("data", now);
+    guest(&mut agent, vm).begin_file_handover("data", now);
     assert_eq!(steps(&mut agent), [], "its files are being opened for the guest (S2)");
     guest(&mut agent, vm).handing.clear();
-    assert_eq!(steps(&mut agent), [Step::Report(DeviceReport::Unplugged)]);
+    assert_eq!(steps(&mut agent), [DeviceAction::Report(DeviceReport::Unplugged)]);
 }
 
 #[test]
 fn a_disk_that_may_still_be_opened_is_not_reported_as_unplugged() {
     // S2: once it is reported as unplugged, another guest may use the disk.
     let (mut agent, vm) = with_data_coming();
-    assert_eq!(steps(&mut agent), [Step::Plug]);
+    assert_eq!(steps(&mut agent), [DeviceAction::Plug]);
     unplug(&mut agent, vm);
     set_status(&mut agent, vm, &[]);
     assert_eq!(steps(&mut agent), [], "the request is in flight");
@@ -134,7 +134,7 @@ fn a_disk_that_may_still_be_opened_is_not_reported_as_unplugged() {
     assert_eq!(steps(&mut agent), [], "this status may predate the response");
     set_status(&mut agent, vm, &[DeviceState::Present]);
     later(&mut agent, 2_000);
-    assert_eq!(steps(&mut agent), [Step::Unplug]);
+    assert_eq!(steps(&mut agent), [DeviceAction::Unplug]);
 
     guest(&mut agent, vm).devices = None;
     assert_eq!(steps(&mut agent), [], "without a status, the VMM may have any device");
@@ -145,7 +145,7 @@ fn replugging_a_device_resets_its_retry_state() {
     let (mut agent, vm) = with_data_coming();
     unplug(&mut agent, vm);
     set_status(&mut agent, vm, &[DeviceState::Present]);
-    assert_eq!(steps(&mut agent), [Step::Unplug]);
+    assert_eq!(steps(&mut agent), [DeviceAction::Unplug]);
     guest(&mut agent, vm).device_words.insert("data".to_owned(), "in use".to_owned());
     set_status(&mut agent, vm, &[DeviceState::Unplugging]);
     set_status(&mut agent, vm, &[]);
@@ -157,7 +157,7 @@ fn replugging_a_device_resets_its_retry_state() {
     agent.site.must(Actor::Host(host), command);
     let plug = Devices { disks: vec![Disk::raw("data", "/srv/data")], nics: Vec::new() };
     change(&mut agent, vm, VmSpecChange { plug, ..VmSpecChange::default() });
-    assert_eq!(steps(&mut agent), [Step::Plug], "immediately, and without the earlier unplug error");
+    assert_eq!(steps(&mut agent), [DeviceAction::Plug], "immediately, and without the earlier unplug error");
 }
 
 #[test]
@@ -188,10 +188,10 @@ fn a_memory_target_is_sent_once_and_repeated_after_a_failure() {
     agent.guests.insert(big, guest);
     agent.site.root(Command::VmMemory { vm: big, mib: 128 });
     agent.catch_up();
-    assert_eq!(agent.execute_orders(), [Order::Memory { mib: 128 }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::Memory { mib: 128 }]);
     assert_eq!(agent.orders(), []);
     agent.guests.get_mut(&big).unwrap().memory_told = None;
-    assert_eq!(agent.orders(), [Order::Memory { mib: 128 }]);
+    assert_eq!(agent.orders(), [VmmCommand::Memory { mib: 128 }]);
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_link_is_set_until_the_vmm_reports_it() {
     agent.catch_up();
     let requests_after = |agent: &mut Agent, is_up: bool, elapsed_ms: u64| {
         agent.now = agent.now.plus_ms(elapsed_ms);
-        guest(agent, vm).see_links(&[("lan".to_owned(), is_up)].into());
+        guest(agent, vm).observe_links(&[("lan".to_owned(), is_up)].into());
         let is_request = |action: &&Action| matches!(action, Action::SetLink { is_up: false, .. });
         let (requests, now) = (agent.plan().iter().filter(is_request).count(), agent.now);
         (0..requests).for_each(|_| guest(agent, vm).note_link("lan", now));

@@ -12,11 +12,11 @@ use statemachine::ids::{Seq, VmId};
 use statemachine::state::{Desired, DeviceReport, Vm};
 use vmm_control::DeviceState;
 
-use super::guest::{Guest, Order, Phase};
-use super::{Action, News, View, media};
+use super::guest::{Guest, Phase, VmmCommand};
+use super::{Action, GuestReport, PlanInput, media};
 
 /// Plans for a live guest with a current permit.
-pub(super) fn follow(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
+pub(super) fn follow(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
     let state = &view.fold.state;
     // Devices must not change during a migration, and a stopping guest needs none.
     let stays = known.desired == Desired::Running && state.moving(vm).is_none();
@@ -28,7 +28,7 @@ pub(super) fn follow(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actio
     let is_automatic = known.permit.and_then(|it| state.memory_policy_on(it.host)).is_some_and(|it| it.ballooning);
     let target = state.memory_targets.get(&vm).copied().filter(|_| !is_automatic);
     if let Some(mib) = target.filter(|mib| guest.memory_told != Some(*mib)) {
-        actions.push(Action::Order { vm, epoch, order: Order::Memory { mib }, desired_at: known.desired_at });
+        actions.push(Action::Order { vm, epoch, order: VmmCommand::Memory { mib }, desired_at: known.desired_at });
     }
     let due = |id: &str| guest.device_tries.get(id).is_none_or(|tries| tries.is_due(Seq::ZERO, view.now));
     for nic in known.granted_spec.iter().flat_map(|spec| &spec.nics) {
@@ -41,7 +41,7 @@ pub(super) fn follow(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actio
     let (Some(plugs), Some(present)) = (state.plugs.get(&vm), &guest.devices) else { return };
     let mut report = |id: &str, status: DeviceReport| {
         if plugs.reported.get(id) != Some(&status) {
-            actions.push(Action::Report { vm, epoch, news: News::Device(id.to_owned(), status) });
+            actions.push(Action::Report { vm, epoch, news: GuestReport::Device(id.to_owned(), status) });
         }
     };
     let error = |id: &str| guest.device_words.get(id).cloned();

@@ -13,7 +13,7 @@ fn handed(agent: &mut Agent) -> Vec<(Epoch, String)> {
     let mut handed = Vec::new();
     for action in agent.plan() {
         if let Action::HandFiles { vm, epoch, disk } = action {
-            agent.guests.get_mut(&vm).unwrap().begin_handing(&disk, now);
+            agent.guests.get_mut(&vm).unwrap().begin_file_handover(&disk, now);
             handed.push((epoch, disk));
         }
     }

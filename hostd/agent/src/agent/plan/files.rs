@@ -7,10 +7,10 @@
 use statemachine::ids::{Epoch, Seq, VmId};
 
 use super::guest::Guest;
-use super::{Action, View};
+use super::{Action, PlanInput};
 
 /// `epoch` is that of the permit. `guest.epoch` of an incoming guest is its migration id until it runs.
-pub(super) fn hand_over(view: &View<'_>, vm: VmId, epoch: Epoch, guest: &Guest, actions: &mut Vec<Action>) {
+pub(super) fn hand_over(view: &PlanInput<'_>, vm: VmId, epoch: Epoch, guest: &Guest, actions: &mut Vec<Action>) {
     if view.allows(epoch).is_none() {
         return;
     }

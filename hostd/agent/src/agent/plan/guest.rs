@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use statemachine::ids::{Epoch, MigrationId, Seq};
 use statemachine::state::{
-    DeviceReport, DiskFault, GuestFacts, GuestStatus, MigrationProgress, Plugs, ReleaseClass, VmSpec,
+    DeviceReport, DiskFault, GuestFacts, GuestStatus, MigrationProgress, PendingHotplugs, ReleaseClass, VmSpec,
 };
 use vmm_control::DeviceState;
 
 use super::media::Drive;
 use crate::lease::clock::Boottime;
-pub use crate::lease::view::{Ended, Phase};
+pub use crate::lease::view::{GuestExit, Phase};
 
 /// The progress of stopping a guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stopping {
+pub struct StopProgress {
     /// The seq of the stop command. A new command restarts the sequence.
     pub desired_at: Seq,
     pub first_press: Option<Boottime>,
@@ -24,9 +24,9 @@ pub struct Stopping {
     pub killed: Option<Boottime>,
 }
 
-impl Stopping {
-    fn new(desired_at: Seq) -> Stopping {
-        Stopping { desired_at, first_press: None, presses: 0, power_off: None, killed: None }
+impl StopProgress {
+    fn new(desired_at: Seq) -> StopProgress {
+        StopProgress { desired_at, first_press: None, presses: 0, power_off: None, killed: None }
     }
 }
 
@@ -84,7 +84,7 @@ impl Retry {
 
 /// The state of an outgoing migration or a suspend.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outgoing {
+pub struct OutgoingTransfer {
     pub migration: MigrationId,
     pub progress: Option<MigrationProgress>,
     /// For a suspend: the size of the completed state file.
@@ -95,7 +95,7 @@ pub struct Outgoing {
 
 /// The transfer of a state file to the VMM that resumes the guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Feeding {
+pub enum RestoreTransfer {
     UnderWay,
     Failed(String),
 }
@@ -111,7 +111,7 @@ pub struct Guest {
     pub phase: Phase,
     /// The latest deadline sent to the VMM.
     pub confirmed: Option<Boottime>,
-    pub stopping: Option<Stopping>,
+    pub stopping: Option<StopProgress>,
     /// The latest reset sent to the VMM.
     pub reset: Option<Seq>,
     /// When a pause, resume or run order was last sent.
@@ -147,9 +147,9 @@ pub struct Guest {
     /// The incoming migration, until the guest runs here.
     pub incoming: Option<MigrationId>,
     /// For a resuming guest: the transfer of its state file, once started.
-    pub feeding: Option<Feeding>,
+    pub feeding: Option<RestoreTransfer>,
     /// The state of the outgoing transfer, as its task reports it.
-    pub outgoing: Option<Outgoing>,
+    pub outgoing: Option<OutgoingTransfer>,
     /// The migration whose transfer has finished or failed according to the VMM. The guest may still be paused for it.
     pub stands_for: Option<MigrationId>,
 }
@@ -216,7 +216,7 @@ impl Guest {
     }
 
     /// Records the link states of the VMM's status.
-    pub(crate) fn see_links(&mut self, seen: &BTreeMap<String, bool>) {
+    pub(crate) fn observe_links(&mut self, seen: &BTreeMap<String, bool>) {
         self.links.retain(|nic, (is_up, _)| seen.get(nic) == Some(is_up));
         seen.iter().for_each(|(nic, is_up)| _ = self.links.entry(nic.clone()).or_insert((*is_up, Retry::default())));
     }
@@ -258,9 +258,15 @@ impl Guest {
     }
 
     /// Records that the files of a disk are being opened for the VMM.
-    pub fn begin_handing(&mut self, disk: &str, now: Boottime) {
+    pub fn begin_file_handover(&mut self, disk: &str, now: Boottime) {
         self.file_tries.entry(disk.to_owned()).or_default().note(Seq::ZERO, now);
         self.handing.insert(disk.to_owned());
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `begin_file_handover`")]
+    pub fn begin_handing(&mut self, disk: &str, now: Boottime) {
+        self.begin_file_handover(disk, now)
     }
 
     /// Records that the incoming guest now runs under this permit, so its disks are open and no handover is in flight.
@@ -288,7 +294,7 @@ impl Guest {
     }
 
     /// Records the media that the definition currently specifies.
-    pub fn want_media(&mut self, spec: &VmSpec, plugs: Option<&Plugs>) {
+    pub fn want_media(&mut self, spec: &VmSpec, plugs: Option<&PendingHotplugs>) {
         for (id, image) in spec.drives() {
             if let Some(drive) = self.drives.get_mut(&id) {
                 let reported = plugs.and_then(|plugs| plugs.reported.get(&id));
@@ -298,42 +304,42 @@ impl Guest {
     }
 
     /// Records an order that was sent to the VMM, so that it is not planned again.
-    pub fn note(&mut self, order: Order, desired_at: Seq, now: Boottime) {
-        let stopping = || Stopping::new(desired_at);
+    pub fn note(&mut self, order: VmmCommand, desired_at: Seq, now: Boottime) {
+        let stopping = || StopProgress::new(desired_at);
         match order {
-            Order::Confirm { deadline } | Order::ArmLease { deadline } => self.confirmed = Some(deadline),
-            Order::Reset { id } => self.reset = Some(id),
-            Order::Run { deadline, .. } => {
+            VmmCommand::Confirm { deadline } | VmmCommand::ArmLease { deadline } => self.confirmed = Some(deadline),
+            VmmCommand::Reset { id } => self.reset = Some(id),
+            VmmCommand::Run { deadline, .. } => {
                 self.nudged = Some(now);
                 self.confirmed = Some(deadline);
             }
-            Order::Pause | Order::GoOn { .. } => self.nudged = Some(now),
-            Order::Memory { mib } => self.memory_told = Some(mib),
-            Order::Resume { wish } => {
+            VmmCommand::Pause | VmmCommand::GoOn { .. } => self.nudged = Some(now),
+            VmmCommand::Memory { mib } => self.memory_told = Some(mib),
+            VmmCommand::Resume { wish } => {
                 self.nudged = Some(now);
                 if matches!(self.phase, Phase::Alive { status: GuestStatus::PausedIo, .. }) {
                     self.retry.note(wish, now);
                 }
             }
-            Order::PowerButton => {
+            VmmCommand::PowerButton => {
                 let current = self.stopping.get_or_insert_with(stopping);
                 if current.desired_at != desired_at {
-                    *current = Stopping::new(desired_at);
+                    *current = StopProgress::new(desired_at);
                 }
                 current.first_press.get_or_insert(now);
                 current.presses += 1;
             }
-            Order::PowerOff => {
+            VmmCommand::PowerOff => {
                 self.stopping.get_or_insert_with(stopping).power_off.get_or_insert(now);
             }
-            Order::Kill => self.stopping.get_or_insert_with(stopping).killed = Some(now),
+            VmmCommand::Kill => self.stopping.get_or_insert_with(stopping).killed = Some(now),
         }
     }
 }
 
 /// An order to a guest's VMM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum VmmCommand {
     Confirm {
         deadline: Boottime,
     },

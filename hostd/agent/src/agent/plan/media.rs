@@ -11,7 +11,7 @@ use statemachine::ids::{Seq, VmId};
 use statemachine::state::{DeviceReport, Vm};
 
 use super::guest::{Guest, Retry};
-use super::{Action, News, View};
+use super::{Action, GuestReport, PlanInput};
 use crate::lease::clock::Boottime;
 
 const EJECTED: &str = "the guest has ejected it; run `quorate vm set` with the same --cdrom to reinsert it";
@@ -80,7 +80,7 @@ impl Drive {
 }
 
 /// Plans for a live guest with a current permit that is not migrating.
-pub(super) fn follow(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
+pub(super) fn follow(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
     let epoch = guest.epoch;
     let plugs = view.fold.state.plugs.get(&vm);
     for (id, image) in known.granted_spec.iter().flat_map(|spec| spec.drives()) {
@@ -100,7 +100,7 @@ pub(super) fn follow(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actio
             _ => None,
         };
         if let Some(status) = status.filter(|status| reported != Some(status)) {
-            actions.push(Action::Report { vm, epoch, news: News::Device(id, status) });
+            actions.push(Action::Report { vm, epoch, news: GuestReport::Device(id, status) });
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of CD-ROM medium changes in a running guest.
 
-use statemachine::command::{LaterChange, MachineChange, VmChange, VmSpecChange};
+use statemachine::command::{Level8Change, MachineChange, VmChange, VmSpecChange};
 use statemachine::state::DeviceReport;
 
 use super::*;
@@ -11,14 +11,14 @@ struct Scenario {
 }
 
 #[derive(Debug, PartialEq)]
-enum Step {
+enum MediaAction {
     /// Insert this image into a drive.
     Set(&'static str, String),
     Report(DeviceReport),
 }
 
-fn set(drive: &'static str, image: &str) -> Step {
-    Step::Set(drive, image.to_owned())
+fn set(drive: &'static str, image: &str) -> MediaAction {
+    MediaAction::Set(drive, image.to_owned())
 }
 
 impl Scenario {
@@ -45,7 +45,7 @@ impl Scenario {
 
     fn change(&mut self, images: [&str; 2]) {
         let cdroms = Some(images.map(str::to_owned).to_vec());
-        let machine = MachineChange::of(LaterChange { cdroms, ..LaterChange::default() });
+        let machine = MachineChange::of(Level8Change { cdroms, ..Level8Change::default() });
         let spec = VmSpecChange { machine, ..VmSpecChange::default() };
         self.agent.site.root(Command::VmChange { vm: self.vm, change: VmChange { spec, ..VmChange::default() } });
         self.agent.catch_up();
@@ -62,7 +62,7 @@ impl Scenario {
     }
 
     /// The planned steps. Changes are recorded as started, and reports are committed.
-    fn steps(&mut self) -> Vec<Step> {
+    fn steps(&mut self) -> Vec<MediaAction> {
         let spec = self.agent.fold.state.vms.get(&self.vm).unwrap().granted_spec.clone().unwrap();
         let plugs = self.agent.fold.state.plugs.get(&self.vm).cloned();
         self.guest().want_media(&spec, plugs.as_ref());
@@ -72,14 +72,14 @@ impl Scenario {
             match action {
                 Action::SetMedium { drive, image, .. } => {
                     self.guest().drives.get_mut(&drive).unwrap().begin(&image, now);
-                    steps.push(Step::Set(if drive == "CD1" { "CD1" } else { "CD2" }, image));
+                    steps.push(MediaAction::Set(if drive == "CD1" { "CD1" } else { "CD2" }, image));
                 }
-                Action::Report { vm, epoch, news: News::Device(device, status) } => {
+                Action::Report { vm, epoch, news: GuestReport::Device(device, status) } => {
                     let host = self.agent.host();
                     let report = self.agent.site.report_id(host, boot(2));
                     let command = Command::ReportVmDevice { report, vm, epoch, device, word: status.clone() };
                     self.agent.site.must(Actor::Host(host), command);
-                    steps.push(Step::Report(status));
+                    steps.push(MediaAction::Report(status));
                 }
                 _ => {}
             }
@@ -114,19 +114,19 @@ fn a_failed_medium_change_is_reported_until_it_succeeds() {
     scenario.change(["/b.iso", ""]);
     assert_eq!(scenario.steps(), [set("CD1", "/b.iso")]);
     scenario.respond("/b.iso", Some("no such file"));
-    assert_eq!(scenario.steps(), [Step::Report(DeviceReport::NotPlugged("no such file".to_owned()))]);
+    assert_eq!(scenario.steps(), [MediaAction::Report(DeviceReport::NotPlugged("no such file".to_owned()))]);
     assert_eq!(scenario.steps(), [], "once");
     scenario.later(60_000);
     assert_eq!(scenario.steps(), [set("CD1", "/b.iso")]);
     scenario.respond("/b.iso", None);
-    assert_eq!(scenario.steps(), [Step::Report(DeviceReport::Plugged)]);
+    assert_eq!(scenario.steps(), [MediaAction::Report(DeviceReport::Plugged)]);
 
     scenario.change(["", ""]);
     assert_eq!(scenario.steps(), [set("CD1", "")]);
     scenario.respond("", Some("the guest has locked it"));
-    assert_eq!(scenario.steps(), [Step::Report(DeviceReport::NotPlugged("the guest has locked it".to_owned()))]);
+    assert_eq!(scenario.steps(), [MediaAction::Report(DeviceReport::NotPlugged("the guest has locked it".to_owned()))]);
     scenario.respond("", None);
-    assert_eq!(scenario.steps(), [Step::Report(DeviceReport::Unplugged)]);
+    assert_eq!(scenario.steps(), [MediaAction::Report(DeviceReport::Unplugged)]);
     assert_eq!(scenario.steps(), []);
 }
 
@@ -147,7 +147,7 @@ fn a_different_image_is_tried_immediately() {
         scenario.respond("/typo.iso", Some("no such file, reported late"));
         assert_eq!(scenario.steps(), [], "that image is no longer wanted");
         scenario.change(["/a.iso", ""]);
-        assert_eq!(scenario.steps(), [Step::Report(DeviceReport::Plugged)], "the medium never changed");
+        assert_eq!(scenario.steps(), [MediaAction::Report(DeviceReport::Plugged)], "the medium never changed");
     }
 }
 
@@ -156,7 +156,7 @@ fn a_different_image_is_tried_immediately() {
 fn an_ejected_medium_stays_out_until_it_is_specified_again() {
     let mut scenario = Scenario::with(Some("/a.iso"));
     scenario.see_ejected(true);
-    let [Step::Report(DeviceReport::NotPlugged(message))] = &scenario.steps()[..] else {
+    let [MediaAction::Report(DeviceReport::NotPlugged(message))] = &scenario.steps()[..] else {
         panic!("the medium is ejected")
     };
     assert!(message.contains("ejected"), "{message}");
@@ -167,11 +167,11 @@ fn an_ejected_medium_stays_out_until_it_is_specified_again() {
     assert_eq!(scenario.steps(), [set("CD1", "/a.iso")]);
     assert_eq!(scenario.steps(), [], "the request was just sent");
     scenario.respond("/a.iso", Some("no such file"));
-    assert_eq!(scenario.steps(), [Step::Report(DeviceReport::NotPlugged("no such file".to_owned()))]);
+    assert_eq!(scenario.steps(), [MediaAction::Report(DeviceReport::NotPlugged("no such file".to_owned()))]);
     assert_eq!(scenario.steps(), [], "the log has it");
     scenario.change(["/a.iso", ""]);
     assert_eq!(scenario.steps(), [set("CD1", "/a.iso")], "immediately, because the file may exist by now");
     scenario.respond("/a.iso", None);
     scenario.see_ejected(true);
-    assert_eq!(scenario.steps(), [Step::Report(DeviceReport::Plugged)], "the ejected status may be stale");
+    assert_eq!(scenario.steps(), [MediaAction::Report(DeviceReport::Plugged)], "the ejected status may be stale");
 }

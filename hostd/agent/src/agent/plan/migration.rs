@@ -15,11 +15,11 @@ use statemachine::mutant::{self, Mutant};
 use statemachine::state::{Migration, MigrationPhase, Vm};
 use statemachine::storage::MirrorPhase;
 
-use super::guest::{Guest, Order, Outgoing, Phase};
-use super::{Action, News, View, files, suspension};
+use super::guest::{Guest, OutgoingTransfer, Phase, VmmCommand};
+use super::{Action, GuestReport, PlanInput, files, suspension};
 
 /// Plans a receiving VMM for each incoming migration that has none.
-pub(super) fn receive(view: &View<'_>, actions: &mut Vec<Action>) {
+pub(super) fn receive(view: &PlanInput<'_>, actions: &mut Vec<Action>) {
     let caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
     for (vm, moving) in view.fold.state.all_moving().filter(|(_, moving)| targets_this_host(view, moving)) {
         if caught_up && !view.guests.contains_key(&vm) && !awaits_disks(view, vm) {
@@ -28,17 +28,17 @@ pub(super) fn receive(view: &View<'_>, actions: &mut Vec<Action>) {
     }
 }
 
-fn awaits_disks(view: &View<'_>, vm: VmId) -> bool {
+fn awaits_disks(view: &PlanInput<'_>, vm: VmId) -> bool {
     view.fold.state.mirror_phase(vm) == Some(MirrorPhase::Copying)
 }
 
-fn targets_this_host(view: &View<'_>, migration: &Migration) -> bool {
+fn targets_this_host(view: &PlanInput<'_>, migration: &Migration) -> bool {
     migration.to == view.host && migration.to_boot == view.boot
 }
 
 /// Plans for a VMM that is receiving a guest. Returns true if no further planning is needed for it.
 pub(super) fn plan_incoming(
-    view: &View<'_>,
+    view: &PlanInput<'_>,
     vm: VmId,
     guest: &Guest,
     id: MigrationId,
@@ -51,24 +51,24 @@ pub(super) fn plan_incoming(
     let report = |news| Action::Report { vm, epoch: guest.epoch, news };
     match (&guest.phase, migration.phase) {
         (Phase::Gone(ended), MigrationPhase::Moving) => {
-            actions.push(report(News::MigrationFailed(id, ended.detail.clone())));
+            actions.push(report(GuestReport::MigrationFailed(id, ended.detail.clone())));
             true
         }
         // The permit remains: the leftovers are cleaned up, and the guest boots from its disks.
         (Phase::Gone(_), MigrationPhase::Committed { .. }) => false,
         (Phase::Incoming { loaded: true }, MigrationPhase::Moving) => {
             if mutant::is_on(Mutant::RunBeforeCommit) {
-                let order = Order::Run { epoch: guest.epoch, deadline: view.now.plus_ms(12_000) };
+                let order = VmmCommand::Run { epoch: guest.epoch, deadline: view.now.plus_ms(12_000) };
                 actions.push(Action::Order { vm, epoch: guest.epoch, order, desired_at: Seq::from(id) });
             }
             if view.fold.state.mirror_phase(vm).is_none_or(|phase| phase == MirrorPhase::Complete) {
-                actions.push(report(News::MigrationLoaded(id)));
+                actions.push(report(GuestReport::MigrationLoaded(id)));
             }
             true
         }
         (Phase::Incoming { loaded: true }, MigrationPhase::Committed { epoch }) => {
             if let Some(grant) = view.allows(epoch).filter(|_| guest.may_repeat_order(view.now)) {
-                let order = Order::Run { epoch, deadline: grant.deadline };
+                let order = VmmCommand::Run { epoch, deadline: grant.deadline };
                 actions.push(Action::Order { vm, epoch: guest.epoch, order, desired_at: Seq::from(epoch) });
             }
             files::hand_over(view, vm, epoch, guest, actions);
@@ -82,7 +82,7 @@ pub(super) fn plan_incoming(
 }
 
 /// Plans for a guest with a current permit: sends it if it is migrating, or resumes it after an aborted migration.
-pub(super) fn plan_outgoing(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
+pub(super) fn plan_outgoing(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
     if suspension::suspend(view, vm, guest, actions) {
         return;
     }
@@ -109,17 +109,17 @@ pub(super) fn plan_outgoing(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest
     match guest.outgoing.as_ref().filter(|outgoing| outgoing.migration == moving.id) {
         None if awaits_disks(view, vm) => {}
         None => actions.push(Action::Send { vm, epoch, migration: moving.id, to: moving.to }),
-        Some(Outgoing { failure: Some(error), .. }) => {
-            actions.push(report(News::MigrationFailed(moving.id, error.clone())));
+        Some(OutgoingTransfer { failure: Some(error), .. }) => {
+            actions.push(report(GuestReport::MigrationFailed(moving.id, error.clone())));
         }
-        Some(Outgoing { progress: Some(progress), .. }) if moving.progress != Some(*progress) => {
-            actions.push(report(News::MigrationProgress(moving.id, *progress)));
+        Some(OutgoingTransfer { progress: Some(progress), .. }) if moving.progress != Some(*progress) => {
+            actions.push(report(GuestReport::MigrationProgress(moving.id, *progress)));
         }
         Some(_) => {}
     }
 }
 
-fn resume_after_abort(view: &View<'_>, epoch: Epoch, guest: &Guest) -> Option<Order> {
+fn resume_after_abort(view: &PlanInput<'_>, epoch: Epoch, guest: &Guest) -> Option<VmmCommand> {
     let paused_for = guest.stands_for.filter(|migration| view.fold.head.seq >= Seq::from(*migration))?;
-    view.allows(epoch).filter(|_| guest.may_repeat_order(view.now)).map(|_| Order::GoOn { migration: paused_for })
+    view.allows(epoch).filter(|_| guest.may_repeat_order(view.now)).map(|_| VmmCommand::GoOn { migration: paused_for })
 }

@@ -58,7 +58,7 @@ fn a_loaded_guest_is_reported_and_runs_only_after_the_commit_and_a_grant() {
     agent.start_receiving(vm, id, true);
     agent.catch_up();
     agent.receive_grant();
-    let expected = Action::Report { vm, epoch: Epoch(id.0), news: News::MigrationLoaded(id) };
+    let expected = Action::Report { vm, epoch: Epoch(id.0), news: GuestReport::MigrationLoaded(id) };
     assert_eq!(agent.plan(), std::slice::from_ref(&expected), "nothing runs");
     let epoch = agent.commit(vm, id, agent.host());
     agent.receive_grant();
@@ -68,7 +68,7 @@ fn a_loaded_guest_is_reported_and_runs_only_after_the_commit_and_a_grant() {
     assert_eq!(agent.plan(), [], "R4: no grant names it");
     agent.receive_grant();
     let deadline = agent.grant.as_ref().unwrap().deadline;
-    assert_eq!(agent.execute_orders(), [Order::Run { epoch, deadline }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::Run { epoch, deadline }]);
     assert_eq!(agent.orders(), [], "waits for the VMM's status");
 }
 
@@ -80,25 +80,26 @@ fn the_target_drops_the_guest_of_a_canceled_migration() {
     agent.site.root(Command::VmCancelMigration { vm });
     agent.catch_up();
     agent.receive_grant();
-    assert_eq!(agent.execute_orders(), [Order::PowerOff]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::PowerOff]);
     // A later migration does not reuse this VMM.
     agent.site.root(Command::VmMigrate { vm, host: Some(agent.host()) });
     agent.catch_up();
     assert_eq!(agent.orders(), []);
     agent.now = agent.now.plus_ms(15_000);
-    assert_eq!(agent.orders(), [Order::Kill]);
+    assert_eq!(agent.orders(), [VmmCommand::Kill]);
 }
 
 #[test]
 fn a_target_vmm_exit_fails_the_migration_before_the_commit_and_boots_from_disk_after_it() {
-    let ended = || Phase::Gone(Ended { reason: ExitReason::StartFailed, detail: "the stream is damaged".to_owned() });
+    let ended =
+        || Phase::Gone(GuestExit { reason: ExitReason::StartFailed, detail: "the stream is damaged".to_owned() });
     let mut agent = Agent::new();
     let (vm, id) = agent.incoming();
     agent.start_receiving(vm, id, false);
     agent.guests.get_mut(&vm).unwrap().phase = ended();
     agent.catch_up();
     let error = "the stream is damaged".to_owned();
-    let news = News::MigrationFailed(id, error);
+    let news = GuestReport::MigrationFailed(id, error);
     assert_eq!(agent.plan(), [Action::Report { vm, epoch: Epoch(id.0), news }]);
 
     let mut agent = Agent::new();
@@ -122,15 +123,18 @@ fn a_guest_is_sent_once_and_progress_and_failure_are_reported() {
     assert_eq!(agent.plan(), [Action::Send { vm, epoch, migration: id, to }]);
     let outgoing = |agent: &mut Agent, progress, failure| {
         agent.guests.get_mut(&vm).unwrap().outgoing =
-            Some(Outgoing { migration: id, progress, saved_bytes: None, failure });
+            Some(OutgoingTransfer { migration: id, progress, saved_bytes: None, failure });
     };
     outgoing(&mut agent, None, None);
     assert_eq!(agent.plan(), []);
     let progress = MigrationProgress { round: 2, ..MigrationProgress::default() };
     outgoing(&mut agent, Some(progress), None);
-    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: News::MigrationProgress(id, progress) }]);
+    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: GuestReport::MigrationProgress(id, progress) }]);
     outgoing(&mut agent, Some(progress), Some("no route".to_owned()));
-    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: News::MigrationFailed(id, "no route".to_owned()) }]);
+    assert_eq!(
+        agent.plan(),
+        [Action::Report { vm, epoch, news: GuestReport::MigrationFailed(id, "no route".to_owned()) }]
+    );
 }
 
 #[test]
@@ -140,7 +144,7 @@ fn a_paused_source_resumes_only_when_the_abort_is_applied() {
     let before = agent.fold.clone();
     let pause = |agent: &mut Agent| {
         let guest = agent.guests.get_mut(&vm).unwrap();
-        guest.outgoing = Some(Outgoing { migration: id, progress: None, saved_bytes: None, failure: None });
+        guest.outgoing = Some(OutgoingTransfer { migration: id, progress: None, saved_bytes: None, failure: None });
         guest.stands_for = Some(id);
     };
     pause(&mut agent);
@@ -155,7 +159,7 @@ fn a_paused_source_resumes_only_when_the_abort_is_applied() {
     agent.grant = None;
     assert_eq!(agent.orders(), [], "R4: no grant names it");
     agent.receive_grant();
-    assert_eq!(agent.execute_orders(), [Order::GoOn { migration: id }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::GoOn { migration: id }]);
     assert_eq!(agent.orders(), []);
 }
 
@@ -167,5 +171,5 @@ fn the_source_is_powered_off_after_the_commit() {
     agent.commit(vm, id, agent.other_host());
     agent.catch_up();
     agent.receive_grant();
-    assert_eq!(agent.execute_orders(), [Order::PowerOff]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::PowerOff]);
 }

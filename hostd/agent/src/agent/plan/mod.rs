@@ -38,7 +38,7 @@ use statemachine::state::{
     StopMode, Vm,
 };
 
-pub use guest::{Ended, Feeding, Guest, Order, Outgoing, Phase, Retry, Stopping};
+pub use guest::{Guest, GuestExit, OutgoingTransfer, Phase, RestoreTransfer, Retry, StopProgress, VmmCommand};
 pub use statemachine::state::Device;
 
 use crate::lease::clock::Boottime;
@@ -63,8 +63,8 @@ impl Default for StopTimers {
 
 /// A change of a guest that is not in the log yet. Variants are in reporting order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum News {
-    Exited(Ended),
+pub enum GuestReport {
+    Exited(GuestExit),
     MigrationFailed(MigrationId, String),
     MigrationLoaded(MigrationId),
     SuspensionFailed(MigrationId, String),
@@ -79,9 +79,9 @@ pub enum News {
     ReleaseClass(ReleaseClass),
 }
 
-/// The kind of a [`News`]. At most one report per kind is in flight.
+/// The kind of a [`GuestReport`]. At most one report per kind is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum NewsKind {
+pub enum GuestReportKind {
     Exited,
     MigrationFailed,
     MigrationLoaded,
@@ -95,20 +95,20 @@ pub enum NewsKind {
     ReleaseClass,
 }
 
-impl News {
-    pub fn kind(&self) -> NewsKind {
+impl GuestReport {
+    pub fn kind(&self) -> GuestReportKind {
         match self {
-            News::Exited(_) => NewsKind::Exited,
-            News::MigrationFailed(..) => NewsKind::MigrationFailed,
-            News::MigrationLoaded(_) => NewsKind::MigrationLoaded,
-            News::SuspensionFailed(..) => NewsKind::SuspensionFailed,
-            News::Suspended(..) => NewsKind::Suspended,
-            News::MigrationProgress(..) => NewsKind::MigrationProgress,
-            News::Status(_) => NewsKind::Status,
-            News::DiskFault(_) => NewsKind::DiskFault,
-            News::Device(..) => NewsKind::Device,
-            News::Facts(_) => NewsKind::Facts,
-            News::ReleaseClass(_) => NewsKind::ReleaseClass,
+            GuestReport::Exited(_) => GuestReportKind::Exited,
+            GuestReport::MigrationFailed(..) => GuestReportKind::MigrationFailed,
+            GuestReport::MigrationLoaded(_) => GuestReportKind::MigrationLoaded,
+            GuestReport::SuspensionFailed(..) => GuestReportKind::SuspensionFailed,
+            GuestReport::Suspended(..) => GuestReportKind::Suspended,
+            GuestReport::MigrationProgress(..) => GuestReportKind::MigrationProgress,
+            GuestReport::Status(_) => GuestReportKind::Status,
+            GuestReport::DiskFault(_) => GuestReportKind::DiskFault,
+            GuestReport::Device(..) => GuestReportKind::Device,
+            GuestReport::Facts(_) => GuestReportKind::Facts,
+            GuestReport::ReleaseClass(_) => GuestReportKind::ReleaseClass,
         }
     }
 }
@@ -133,13 +133,13 @@ pub enum Action {
     Order {
         vm: VmId,
         epoch: Epoch,
-        order: Order,
+        order: VmmCommand,
         desired_at: Seq,
     },
     Report {
         vm: VmId,
         epoch: Epoch,
-        news: News,
+        news: GuestReport,
     },
     /// Start a VMM to receive an incoming migration.
     Receive {
@@ -215,7 +215,7 @@ pub enum Action {
 
 /// The complete input of a plan.
 #[derive(Debug, Clone, Copy)]
-pub struct View<'a> {
+pub struct PlanInput<'a> {
     pub host: HostId,
     pub boot: BootId,
     pub fold: &'a Fold,
@@ -234,7 +234,7 @@ pub struct View<'a> {
     pub stop: StopTimers,
 }
 
-impl View<'_> {
+impl PlanInput<'_> {
     /// The effective desired state of the guest on this host.
     fn desired(&self, vm: VmId, known: &Vm) -> Desired {
         match known.desired {
@@ -264,7 +264,7 @@ impl View<'_> {
 }
 
 /// The actions that are due.
-pub fn plan(view: &View<'_>) -> Vec<Action> {
+pub fn plan(view: &PlanInput<'_>) -> Vec<Action> {
     let mut actions = Vec::new();
     for (vm, guest) in view.guests {
         plan_guest(view, *vm, guest, &mut actions);
@@ -280,7 +280,7 @@ pub fn plan(view: &View<'_>) -> Vec<Action> {
 }
 
 /// Plans for a permit that has no guest.
-fn plan_permit(view: &View<'_>, vm: VmId, known: &Vm, permit: Permit) -> Option<Action> {
+fn plan_permit(view: &PlanInput<'_>, vm: VmId, known: &Vm, permit: Permit) -> Option<Action> {
     let caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
     if !caught_up && !mutant::is_on(Mutant::StartWithoutGrant) {
         return None;
@@ -304,7 +304,7 @@ fn plan_permit(view: &View<'_>, vm: VmId, known: &Vm, permit: Permit) -> Option<
     }
 }
 
-fn plan_guest(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action>) {
+fn plan_guest(view: &PlanInput<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action>) {
     let epoch = guest.epoch;
     if guest.incoming.is_some_and(|migration| migration::plan_incoming(view, vm, guest, migration, actions)) {
         return;
@@ -314,7 +314,7 @@ fn plan_guest(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action
         known.filter(|known| known.permit.is_some_and(|permit| permit.epoch == epoch && permit.host == view.host));
     match (&guest.phase, permitted) {
         (Phase::Gone(ended), Some(_)) => {
-            let news = News::Exited(standstill::with_cause(guest, ended));
+            let news = GuestReport::Exited(standstill::with_cause(guest, ended));
             actions.push(Action::Report { vm, epoch, news });
         }
         (Phase::Gone(_), None) if view.has_reached(epoch) => actions.push(Action::Forget { vm, epoch }),
@@ -325,7 +325,8 @@ fn plan_guest(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action
             let exit = known.and_then(|known| known.last_exit.as_ref());
             let is_fenced = exit.is_some_and(|exit| (exit.epoch, exit.reason) == (epoch, ExitReason::HostFenced));
             let is_killed = guest.stopping.is_some_and(|stopping| stopping.killed.is_some());
-            let end = if is_fenced && !is_killed { Some(Order::Kill) } else { end_at_once(view, guest.stopping) };
+            let end =
+                if is_fenced && !is_killed { Some(VmmCommand::Kill) } else { stop_immediately(view, guest.stopping) };
             actions.extend(end.map(order));
         }
         // The applied state is older than this guest's permit, so nothing can be concluded yet.
@@ -337,20 +338,20 @@ fn plan_guest(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action
 }
 
 /// Plans for a live guest with a current permit.
-fn plan_live_guest(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
+fn plan_live_guest(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
     let epoch = guest.epoch;
     let order = |order| Action::Order { vm, epoch, order, desired_at: known.desired_at };
     if guest.release == ReleaseClass::Lease {
-        actions.extend(view.new_deadline(guest).map(|deadline| order(Order::Confirm { deadline })));
+        actions.extend(view.new_deadline(guest).map(|deadline| order(VmmCommand::Confirm { deadline })));
     }
     actions.extend(release_class::next_step(view, vm, known, guest));
     match view.desired(vm, known) {
         Desired::Running => {
             let requested = known.reset_at.filter(|at| *at > Seq::from(epoch));
             let due = requested.filter(|at| guest.reset.is_none_or(|done| done < *at));
-            actions.extend(due.map(|id| order(Order::Reset { id })));
+            actions.extend(due.map(|id| order(VmmCommand::Reset { id })));
         }
-        Desired::Stopped(StopMode::PowerOff) => actions.extend(end_at_once(view, guest.stopping).map(order)),
+        Desired::Stopped(StopMode::PowerOff) => actions.extend(stop_immediately(view, guest.stopping).map(order)),
         Desired::Stopped(StopMode::Shutdown) => actions.extend(shut_down(view, known, guest).map(order)),
     }
     actions.extend(standstill::order(view, vm, known, guest).map(order));
@@ -365,7 +366,7 @@ fn plan_live_guest(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions
     let started_over = guest.phase == Phase::Launching && logged.is_some();
     let mut report = |news| actions.push(Action::Report { vm, epoch, news });
     if logged != Some(status) && !started_over {
-        report(News::Status(status));
+        report(GuestReport::Status(status));
     }
     let state = &view.fold.state;
     let level = state.site.as_ref().map_or(0, |site| site.feature_level);
@@ -373,34 +374,66 @@ fn plan_live_guest(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions
         return;
     }
     if state.disk_faults.get(&vm) != guest.fault.as_ref() && !started_over {
-        report(News::DiskFault(guest.fault.clone()));
+        report(GuestReport::DiskFault(guest.fault.clone()));
     }
     if let Some(facts) = guest.facts.as_ref().filter(|facts| state.guests.get(&vm) != Some(facts)) {
-        report(News::Facts(facts.clone()));
+        report(GuestReport::Facts(facts.clone()));
     }
 }
 
-fn shut_down(view: &View<'_>, known: &Vm, guest: &Guest) -> Option<Order> {
+fn shut_down(view: &PlanInput<'_>, known: &Vm, guest: &Guest) -> Option<VmmCommand> {
     let current = guest.stopping.filter(|stopping| stopping.desired_at == known.desired_at);
     let Some(first) = current.and_then(|stopping| stopping.first_press) else {
-        return guest.stopping.and_then(|older| older.power_off).map_or(Some(Order::PowerButton), |_| {
+        return guest.stopping.and_then(|older| older.power_off).map_or(Some(VmmCommand::PowerButton), |_| {
             // An earlier command is already powering it off.
-            end_at_once(view, guest.stopping)
+            stop_immediately(view, guest.stopping)
         });
     };
     let waited_ms = view.now.ms_since(first);
     if waited_ms >= view.stop.power_off_ms {
-        return end_at_once(view, current);
+        return stop_immediately(view, current);
     }
     let presses = current.map_or(0, |stopping| stopping.presses);
-    (presses < 2 && waited_ms >= view.stop.second_press_ms).then_some(Order::PowerButton)
+    (presses < 2 && waited_ms >= view.stop.second_press_ms).then_some(VmmCommand::PowerButton)
 }
 
-fn end_at_once(view: &View<'_>, stopping: Option<Stopping>) -> Option<Order> {
-    let Some(off) = stopping.and_then(|stopping| stopping.power_off) else { return Some(Order::PowerOff) };
+fn stop_immediately(view: &PlanInput<'_>, stopping: Option<StopProgress>) -> Option<VmmCommand> {
+    let Some(off) = stopping.and_then(|stopping| stopping.power_off) else { return Some(VmmCommand::PowerOff) };
     let last = stopping.and_then(|stopping| stopping.killed).unwrap_or(off);
-    (view.now.ms_since(last) >= view.stop.kill_ms).then_some(Order::Kill)
+    (view.now.ms_since(last) >= view.stop.kill_ms).then_some(VmmCommand::Kill)
 }
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+#[deprecated(note = "use `StopProgress`")]
+pub use self::StopProgress as Stopping;
+
+#[doc(hidden)]
+#[deprecated(note = "use `OutgoingTransfer`")]
+pub use self::OutgoingTransfer as Outgoing;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RestoreTransfer`")]
+pub use self::RestoreTransfer as Feeding;
+
+#[doc(hidden)]
+#[deprecated(note = "use `VmmCommand`")]
+pub use self::VmmCommand as Order;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestReport`")]
+pub use self::GuestReport as News;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestReportKind`")]
+pub use self::GuestReportKind as NewsKind;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PlanInput`")]
+pub use self::PlanInput as View;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestExit`")]
+pub use self::GuestExit as Ended;

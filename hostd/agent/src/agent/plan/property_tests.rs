@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[derive(Debug, Clone)]
-enum Step {
+enum ModelAction {
     StartHere,
     StartThere,
     Stop(bool),
@@ -25,20 +25,20 @@ enum Step {
     Reboot,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = ModelAction> {
     prop_oneof![
-        3 => Just(Step::StartHere),
-        2 => Just(Step::StartThere),
-        2 => any::<bool>().prop_map(Step::Stop),
-        5 => Just(Step::CatchUp),
-        5 => Just(Step::Grant),
-        2 => Just(Step::GrantLater),
-        2 => Just(Step::Arrive),
-        2 => (0..8_000u64).prop_map(Step::Pass),
-        8 => Just(Step::Act),
-        2 => Just(Step::End),
-        2 => Just(Step::Restart),
-        1 => Just(Step::Reboot),
+        3 => Just(ModelAction::StartHere),
+        2 => Just(ModelAction::StartThere),
+        2 => any::<bool>().prop_map(ModelAction::Stop),
+        5 => Just(ModelAction::CatchUp),
+        5 => Just(ModelAction::Grant),
+        2 => Just(ModelAction::GrantLater),
+        2 => Just(ModelAction::Arrive),
+        2 => (0..8_000u64).prop_map(ModelAction::Pass),
+        8 => Just(ModelAction::Act),
+        2 => Just(ModelAction::End),
+        2 => Just(ModelAction::Restart),
+        1 => Just(ModelAction::Reboot),
     ]
 }
 
@@ -71,7 +71,7 @@ impl World {
 
     fn act(&mut self) -> Result<(), TestCaseError> {
         let agent = &self.agent;
-        let view = View {
+        let view = PlanInput {
             host: agent.host(),
             boot: boot(self.incarnation),
             fold: &agent.fold,
@@ -115,7 +115,7 @@ impl World {
                 prop_assert!(grant.epochs.contains(&epoch) && now < grant.deadline, "the grant names the epoch (S2)");
                 prop_assert!(self.agent.fold.head.seq >= grant.applied, "the state is no older than the grant");
                 let guest = self.agent.guests.get_mut(&vm).expect("files go to guests");
-                guest.begin_handing(&disk, now);
+                guest.begin_file_handover(&disk, now);
                 guest.handing.remove(&disk);
             }
             Action::LookInto { vm, permit } => {
@@ -128,19 +128,19 @@ impl World {
                 self.agent.guests.insert(vm, gone(permit, ExitReason::PoweredOff));
             }
             Action::Order { vm, epoch, order, desired_at } => {
-                if let Order::Confirm { deadline } = order {
+                if let VmmCommand::Confirm { deadline } = order {
                     let grant = self.agent.grant.as_ref().expect("no confirmation without a grant");
                     prop_assert!(grant.epochs.contains(&epoch) && deadline == grant.deadline && now < deadline);
                     prop_assert!(self.agent.fold.head.seq >= grant.applied);
                 }
                 let guest = self.agent.guests.get_mut(&vm).expect("orders go to guests");
                 guest.note(order, desired_at, now);
-                if matches!(order, Order::PowerOff | Order::Kill) {
+                if matches!(order, VmmCommand::PowerOff | VmmCommand::Kill) {
                     self.processes.remove(&epoch);
-                    guest.phase = Phase::Gone(Ended { reason: ExitReason::PoweredOff, detail: String::new() });
+                    guest.phase = Phase::Gone(GuestExit { reason: ExitReason::PoweredOff, detail: String::new() });
                 }
             }
-            Action::Report { vm, epoch, news: News::Exited(ended) } => {
+            Action::Report { vm, epoch, news: GuestReport::Exited(ended) } => {
                 prop_assert!(!self.processes.contains(&epoch), "an exit is reported when nothing is left");
                 prop_assert!(self.agent.marked.contains(&(vm, epoch)), "the epoch is used up first");
                 self.exit_reported.insert(epoch);
@@ -186,12 +186,12 @@ impl World {
         }
     }
 
-    fn step(&mut self, step: Step) -> Result<(), TestCaseError> {
+    fn step(&mut self, step: ModelAction) -> Result<(), TestCaseError> {
         let there = self.agent.site.hosts[0];
         match step {
-            Step::StartHere => self.start(self.agent.host()),
-            Step::StartThere => self.start(there),
-            Step::Stop(off) => {
+            ModelAction::StartHere => self.start(self.agent.host()),
+            ModelAction::StartThere => self.start(there),
+            ModelAction::Stop(off) => {
                 let mode = if off { StopMode::PowerOff } else { StopMode::Shutdown };
                 let vm = self.vm;
                 let _ = self.agent.site.try_command(Actor::Root(there), Command::VmStop { vm, mode });
@@ -200,30 +200,30 @@ impl World {
                     self.agent.site.exited(vm, permit.epoch, there);
                 }
             }
-            Step::CatchUp => self.agent.catch_up(),
-            Step::Grant => self.grant(),
-            Step::GrantLater => {
+            ModelAction::CatchUp => self.agent.catch_up(),
+            ModelAction::Grant => self.grant(),
+            ModelAction::GrantLater => {
                 let kept = self.agent.grant.take();
                 self.grant();
                 self.in_flight = std::mem::replace(&mut self.agent.grant, kept);
             }
-            Step::Arrive => {
+            ModelAction::Arrive => {
                 if let Some(late) = self.in_flight.take().filter(|grant| self.agent.now < grant.deadline) {
                     self.agent.grant = Some(late);
                 }
             }
-            Step::Pass(ms) => self.agent.now = self.agent.now.plus_ms(ms),
-            Step::Act => return self.act(),
-            Step::End => {
+            ModelAction::Pass(ms) => self.agent.now = self.agent.now.plus_ms(ms),
+            ModelAction::Act => return self.act(),
+            ModelAction::End => {
                 if let Some(epoch) = self.processes.pop_first() {
-                    let ended = Ended { reason: ExitReason::GuestFault, detail: String::new() };
+                    let ended = GuestExit { reason: ExitReason::GuestFault, detail: String::new() };
                     let guest = self.agent.guests.get_mut(&self.vm).expect("every process is known");
                     prop_assert_eq!(guest.epoch, epoch);
                     guest.phase = Phase::Gone(ended);
                 }
             }
-            Step::Restart => self.restart(),
-            Step::Reboot => {
+            ModelAction::Restart => self.restart(),
+            ModelAction::Reboot => {
                 self.incarnation += 1;
                 self.processes.clear();
                 self.restart();
@@ -257,7 +257,7 @@ impl World {
 
 fn gone(permit: Permit, reason: ExitReason) -> Guest {
     let mut guest = Guest::launching(permit.epoch, permit.release);
-    guest.phase = Phase::Gone(Ended { reason, detail: String::new() });
+    guest.phase = Phase::Gone(GuestExit { reason, detail: String::new() });
     guest
 }
 

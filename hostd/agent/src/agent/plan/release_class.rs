@@ -6,10 +6,10 @@
 use statemachine::ids::VmId;
 use statemachine::state::{ReleaseClass, Vm};
 
-use super::guest::{Guest, Order, Phase};
-use super::{Action, News, View};
+use super::guest::{Guest, Phase, VmmCommand};
+use super::{Action, GuestReport, PlanInput};
 
-pub(super) fn next_step(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest) -> Option<Action> {
+pub(super) fn next_step(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest) -> Option<Action> {
     let (epoch, has_lease) = (guest.epoch, guest.release == ReleaseClass::Lease);
     // A lease cannot be disarmed, so it is reported even if the definition has changed again.
     let class = if has_lease { ReleaseClass::Lease } else { known.spec.release_class() };
@@ -18,8 +18,8 @@ pub(super) fn next_step(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest) ->
         return None;
     }
     if class == ReleaseClass::Lease && !has_lease {
-        let order = Order::ArmLease { deadline: view.new_deadline(guest)? };
+        let order = VmmCommand::ArmLease { deadline: view.new_deadline(guest)? };
         return Some(Action::Order { vm, epoch, order, desired_at: known.desired_at });
     }
-    Some(Action::Report { vm, epoch, news: News::ReleaseClass(class) })
+    Some(Action::Report { vm, epoch, news: GuestReport::ReleaseClass(class) })
 }

@@ -12,7 +12,7 @@ fn define_class(agent: &mut Agent, vm: VmId, release: ReleaseClass) {
 
 fn reported_class(agent: &Agent) -> Option<ReleaseClass> {
     agent.plan().into_iter().find_map(|action| match action {
-        Action::Report { news: News::ReleaseClass(class), .. } => Some(class),
+        Action::Report { news: GuestReport::ReleaseClass(class), .. } => Some(class),
         _ => None,
     })
 }
@@ -25,7 +25,7 @@ fn the_lease_is_armed_with_a_grant_and_reported_only_afterwards() {
     assert_eq!(agent.orders(), [], "there is no grant");
 
     agent.receive_grant();
-    assert_eq!(agent.execute_orders(), [Order::ArmLease { deadline: agent.now.plus_ms(12_000) }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::ArmLease { deadline: agent.now.plus_ms(12_000) }]);
     assert_eq!(agent.orders(), [], "one call per grant");
     assert_eq!(reported_class(&agent), None, "the VMM has not reported a deadline");
 
@@ -34,7 +34,7 @@ fn the_lease_is_armed_with_a_grant_and_reported_only_afterwards() {
     define_class(&mut agent, vm, ReleaseClass::Operator);
     agent.now = agent.now.plus_ms(1_000);
     agent.receive_grant();
-    assert_eq!(agent.orders(), [Order::Confirm { deadline: agent.now.plus_ms(12_000) }]);
+    assert_eq!(agent.orders(), [VmmCommand::Confirm { deadline: agent.now.plus_ms(12_000) }]);
     assert_eq!(reported_class(&agent), Some(ReleaseClass::Lease));
 
     let report = agent.site.report_id(agent.host(), boot(2));

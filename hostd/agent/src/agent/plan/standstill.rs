@@ -3,30 +3,30 @@
 use statemachine::ids::{Seq, VmId};
 use statemachine::state::{Desired, Disk, ExitReason, GuestStatus, OnError, Vm};
 
-use super::View;
-use super::guest::{Ended, Guest, Order, Phase};
+use super::PlanInput;
+use super::guest::{Guest, GuestExit, Phase, VmmCommand};
 
 /// How long a disk with the `kill` error policy may fail before the guest is killed. The value is oVirt's.
 const KILL_AFTER_MS: u64 = 80_000;
 
 /// Applies the user's last pause or resume command. A guest must be running to shut down.
-pub(super) fn order(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest) -> Option<Order> {
+pub(super) fn order(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest) -> Option<VmmCommand> {
     let Phase::Alive { status, .. } = guest.phase else { return None };
     let last_command = view.fold.state.pauses.get(&vm);
     let wish = last_command.map_or(Seq::ZERO, |pause| pause.at);
     let should_pause = last_command.is_some_and(|pause| pause.wanted) && view.desired(vm, known) == Desired::Running;
     let may_order = guest.may_repeat_order(view.now);
     match status {
-        GuestStatus::Up if should_pause && may_order => Some(Order::Pause),
-        GuestStatus::PausedUser if !should_pause && may_order => Some(Order::Resume { wish }),
+        GuestStatus::Up if should_pause && may_order => Some(VmmCommand::Pause),
+        GuestStatus::PausedUser if !should_pause && may_order => Some(VmmCommand::Resume { wish }),
         GuestStatus::PausedIo if !should_pause => on_disk_error(view, known, guest, wish),
         _ => None,
     }
 }
 
 /// Plans for a guest that is paused by a disk error.
-fn on_disk_error(view: &View<'_>, known: &Vm, guest: &Guest, wish: Seq) -> Option<Order> {
-    let resume = Some(Order::Resume { wish });
+fn on_disk_error(view: &PlanInput<'_>, known: &Vm, guest: &Guest, wish: Seq) -> Option<VmmCommand> {
+    let resume = Some(VmmCommand::Resume { wish });
     match policy(known, guest) {
         OnError::LeavePaused => {
             let paused = known.observed.filter(|it| it.epoch == guest.epoch && it.status == GuestStatus::PausedIo);
@@ -38,7 +38,7 @@ fn on_disk_error(view: &View<'_>, known: &Vm, guest: &Guest, wish: Seq) -> Optio
             if !view.fold.state.runs_from_backup(&known.spec) && guest.retry.elapsed_ms(view.now) >= KILL_AFTER_MS =>
         {
             let last = guest.stopping.and_then(|stopping| stopping.killed);
-            last.is_none_or(|last| view.now.ms_since(last) >= view.stop.kill_ms).then_some(Order::Kill)
+            last.is_none_or(|last| view.now.ms_since(last) >= view.stop.kill_ms).then_some(VmmCommand::Kill)
         }
         _ => resume.filter(|_| guest.retry.is_due(wish, view.now)),
     }
@@ -51,11 +51,11 @@ fn policy(known: &Vm, guest: &Guest) -> OnError {
 }
 
 /// Adds the cause to the exit of a guest that was killed because of a disk error, since it left no exit report.
-pub(super) fn with_cause(guest: &Guest, ended: &Ended) -> Ended {
+pub(super) fn with_cause(guest: &Guest, ended: &GuestExit) -> GuestExit {
     let was_killed = guest.stopping.is_some_and(|stopping| stopping.killed.is_some());
     match &guest.fault {
         Some(fault) if was_killed && ended.reason == ExitReason::Lost => {
-            Ended { detail: format!("disk {} failed for too long: {}", fault.disk, fault.what), ..ended.clone() }
+            GuestExit { detail: format!("disk {} failed for too long: {}", fault.disk, fault.what), ..ended.clone() }
         }
         _ => ended.clone(),
     }

@@ -9,7 +9,7 @@ fn set_status(agent: &mut Agent, vm: VmId, status: GuestStatus) {
 }
 
 /// The orders in each second of a minute, none of which has any effect.
-fn orders_of_a_minute(agent: &mut Agent) -> Vec<(u64, Order)> {
+fn orders_of_a_minute(agent: &mut Agent) -> Vec<(u64, VmmCommand)> {
     let start = agent.now;
     let mut log = Vec::new();
     for second in 0..60 {
@@ -25,14 +25,14 @@ fn a_guest_follows_the_last_pause_or_resume_command() {
     let (vm, _) = agent.running(ReleaseClass::Operator);
     agent.site.root(Command::VmPause { vm, paused: true });
     agent.catch_up();
-    assert_eq!(agent.execute_orders(), [Order::Pause]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::Pause]);
     assert_eq!(agent.orders(), [], "waits for the VMM's status");
     set_status(&mut agent, vm, GuestStatus::PausedUser);
     agent.now = agent.now.plus_ms(10_000);
     assert_eq!(agent.orders(), []);
     let wish = agent.site.root(Command::VmPause { vm, paused: false }).seq;
     agent.catch_up();
-    assert_eq!(agent.execute_orders(), [Order::Resume { wish }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::Resume { wish }]);
     set_status(&mut agent, vm, GuestStatus::Up);
     agent.now = agent.now.plus_ms(10_000);
     assert_eq!(agent.orders(), []);
@@ -46,7 +46,7 @@ fn a_paused_guest_is_resumed_to_shut_down() {
     set_status(&mut agent, vm, GuestStatus::PausedUser);
     agent.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
     agent.catch_up();
-    assert_eq!(agent.execute_orders(), [Order::PowerButton, Order::Resume { wish }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::PowerButton, VmmCommand::Resume { wish }]);
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_resume_command_bypasses_the_backoff() {
         assert_eq!(agent.orders(), []);
         let wish = agent.site.root(Command::VmPause { vm, paused: false }).seq;
         agent.catch_up();
-        assert_eq!(agent.execute_orders(), [Order::Resume { wish }]);
+        assert_eq!(agent.execute_orders(), [VmmCommand::Resume { wish }]);
     }
 }
 
@@ -94,7 +94,7 @@ fn a_disk_error_and_its_recovery_are_reported() {
     agent.guests.get_mut(&vm).unwrap().fault = Some(fault.clone());
     let news = |agent: &Agent| {
         let fault = |action| match action {
-            Action::Report { news: News::DiskFault(fault), .. } => Some(fault),
+            Action::Report { news: GuestReport::DiskFault(fault), .. } => Some(fault),
             _ => None,
         };
         agent.plan().into_iter().filter_map(fault).collect::<Vec<_>>()
@@ -134,7 +134,7 @@ fn leave_paused_retries_once_per_resume_command() {
     assert_eq!(orders_of_a_minute(&mut agent), []);
     let wish = agent.site.root(Command::VmPause { vm, paused: false }).seq;
     agent.catch_up();
-    assert_eq!(orders_of_a_minute(&mut agent), [(0, Order::Resume { wish })]);
+    assert_eq!(orders_of_a_minute(&mut agent), [(0, VmmCommand::Resume { wish })]);
 }
 
 #[test]
@@ -143,12 +143,12 @@ fn the_kill_policy_applies_after_eighty_seconds() {
     let tries: Vec<u64> = orders_of_a_minute(&mut agent).into_iter().map(|(second, _)| second).collect();
     assert_eq!(tries, [0, 2, 6, 14, 30]);
     agent.now = agent.now.plus_ms(21_000);
-    assert_eq!(agent.execute_orders(), [Order::Kill]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::Kill]);
     assert_eq!(agent.orders(), [], "the kill takes a moment");
-    let lost = Ended { reason: ExitReason::Lost, detail: "the VMM exited without a report".to_owned() };
+    let lost = GuestExit { reason: ExitReason::Lost, detail: "the VMM exited without a report".to_owned() };
     agent.guests.get_mut(&vm).unwrap().phase = Phase::Gone(lost);
     let detail = agent.plan().into_iter().find_map(|action| match action {
-        Action::Report { news: News::Exited(ended), .. } => Some(ended.detail),
+        Action::Report { news: GuestReport::Exited(ended), .. } => Some(ended.detail),
         _ => None,
     });
     assert_eq!(detail.as_deref(), Some("disk root failed for too long: I/O error"));

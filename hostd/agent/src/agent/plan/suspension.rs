@@ -10,11 +10,11 @@
 use statemachine::ids::{Epoch, MigrationId, Seq, VmId};
 use statemachine::state::{ExitReason, Permit, Suspension, SuspensionPhase};
 
-use super::guest::{Ended, Feeding, Guest, Order, Phase};
-use super::{Action, News, View, end_at_once, files};
+use super::guest::{Guest, GuestExit, Phase, RestoreTransfer, VmmCommand};
+use super::{Action, GuestReport, PlanInput, files, stop_immediately};
 
 /// Plans for a guest with a current permit. Returns true while it is being suspended and must not be resumed.
-pub(super) fn suspend(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action>) -> bool {
+pub(super) fn suspend(view: &PlanInput<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action>) -> bool {
     let epoch = guest.epoch;
     let saving = SuspensionPhase::Saving { epoch };
     let Some(suspension) = view.fold.state.suspensions.get(&vm).filter(|it| it.phase == saving) else { return false };
@@ -26,8 +26,8 @@ pub(super) fn suspend(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Ve
         }
         None => {}
         Some(outgoing) => match (&outgoing.failure, outgoing.saved_bytes) {
-            (Some(message), _) => actions.push(report(News::SuspensionFailed(id, message.clone()))),
-            (None, Some(bytes)) => actions.push(report(News::Suspended(id, bytes))),
+            (Some(message), _) => actions.push(report(GuestReport::SuspensionFailed(id, message.clone()))),
+            (None, Some(bytes)) => actions.push(report(GuestReport::Suspended(id, bytes))),
             (None, None) => {}
         },
     }
@@ -35,7 +35,7 @@ pub(super) fn suspend(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Ve
 }
 
 /// The suspension that this permit resumes from.
-pub(super) fn resuming(view: &View<'_>, vm: VmId, permit: Permit) -> Option<MigrationId> {
+pub(super) fn resuming(view: &PlanInput<'_>, vm: VmId, permit: Permit) -> Option<MigrationId> {
     let suspension = view.fold.state.suspensions.get(&vm)?;
     (resuming_epoch(suspension)? == permit.epoch).then_some(suspension.id)
 }
@@ -49,7 +49,7 @@ fn resuming_epoch(suspension: &Suspension) -> Option<Epoch> {
 
 /// Plans for a VMM that is loading a state file. Returns true if no further planning is needed for it.
 pub(super) fn plan_resume(
-    view: &View<'_>,
+    view: &PlanInput<'_>,
     vm: VmId,
     guest: &Guest,
     id: MigrationId,
@@ -64,31 +64,31 @@ pub(super) fn plan_resume(
     let order = |order| Action::Order { vm, epoch: guest.epoch, order, desired_at: Seq::from(epoch) };
     match (&guest.phase, &guest.feeding) {
         (Phase::Gone(ended), feeding) => {
-            let end = |reason, message: &str| Ended { reason, detail: message.to_owned() };
+            let end = |reason, message: &str| GuestExit { reason, detail: message.to_owned() };
             let ended = match (view.marked.contains(&(vm, epoch)), feeding) {
                 // The mark proves that the guest ran, whatever the exit reason, so the state file is stale.
                 (true, _) if ended.reason == ExitReason::StartFailed => end(ExitReason::Lost, &ended.detail),
                 (true, _) => ended.clone(),
-                (false, Some(Feeding::Failed(message))) => end(ExitReason::StartFailed, message),
+                (false, Some(RestoreTransfer::Failed(message))) => end(ExitReason::StartFailed, message),
                 (false, _) => end(ExitReason::StartFailed, &ended.detail),
             };
-            actions.push(Action::Report { vm, epoch, news: News::Exited(ended) });
+            actions.push(Action::Report { vm, epoch, news: GuestReport::Exited(ended) });
         }
         (Phase::Incoming { loaded: true }, _) => {
             if let Some(grant) = view.allows(epoch).filter(|_| guest.may_repeat_order(view.now)) {
-                actions.push(order(Order::Run { epoch, deadline: grant.deadline }));
+                actions.push(order(VmmCommand::Run { epoch, deadline: grant.deadline }));
             }
             files::hand_over(view, vm, epoch, guest, actions);
         }
         (Phase::Incoming { loaded: false }, None) => actions.push(Action::Feed { vm, suspension: id }),
-        (_, Some(Feeding::Failed(_))) => actions.extend(end_at_once(view, guest.stopping).map(order)),
+        (_, Some(RestoreTransfer::Failed(_))) => actions.extend(stop_immediately(view, guest.stopping).map(order)),
         (Phase::Incoming { loaded: false } | Phase::Launching | Phase::Alive { .. }, _) => {}
     }
     true
 }
 
 /// Discards the state files of guests that are no longer suspended here.
-pub(super) fn discard(view: &View<'_>, actions: &mut Vec<Action>) {
+pub(super) fn discard(view: &PlanInput<'_>, actions: &mut Vec<Action>) {
     let caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
     let known = |vm: &VmId, id: MigrationId| {
         let suspension = view.fold.state.suspensions.get(vm);

@@ -16,8 +16,8 @@ impl Agent {
         self.guests.get_mut(&vm).expect("a guest")
     }
 
-    fn outgoing(&mut self, vm: VmId, id: MigrationId) -> &mut Outgoing {
-        let outgoing = Outgoing { migration: id, progress: None, saved_bytes: None, failure: None };
+    fn outgoing(&mut self, vm: VmId, id: MigrationId) -> &mut OutgoingTransfer {
+        let outgoing = OutgoingTransfer { migration: id, progress: None, saved_bytes: None, failure: None };
         self.guest(vm).outgoing.insert(outgoing)
     }
 
@@ -55,15 +55,19 @@ fn a_saved_guest_stays_paused_until_the_outcome_is_applied() {
     assert_eq!(agent.plan(), [], "the save is in progress");
     agent.outgoing(vm, id).saved_bytes = Some(77);
     agent.guest(vm).stands_for = Some(id);
-    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: News::Suspended(id, 77) }], "the guest is not resumed");
+    assert_eq!(
+        agent.plan(),
+        [Action::Report { vm, epoch, news: GuestReport::Suspended(id, 77) }],
+        "the guest is not resumed"
+    );
     agent.saved(vm, id);
     assert_eq!(
         agent.plan(),
-        [Action::Report { vm, epoch, news: News::Suspended(id, 77) }],
+        [Action::Report { vm, epoch, news: GuestReport::Suspended(id, 77) }],
         "nor before the outcome is applied"
     );
     agent.catch_up();
-    assert_eq!(agent.orders(), [Order::PowerOff], "the state file now holds the guest");
+    assert_eq!(agent.orders(), [VmmCommand::PowerOff], "the state file now holds the guest");
 }
 
 #[test]
@@ -73,14 +77,14 @@ fn a_guest_resumes_once_its_failed_suspend_is_applied() {
     agent.outgoing(vm, id).failure = Some("no space".to_owned());
     agent.guest(vm).stands_for = Some(id);
     agent.receive_grant();
-    let expected = Action::Report { vm, epoch, news: News::SuspensionFailed(id, "no space".to_owned()) };
+    let expected = Action::Report { vm, epoch, news: GuestReport::SuspensionFailed(id, "no space".to_owned()) };
     assert_eq!(agent.plan(), [expected], "the failure must be in the log before the guest resumes");
     let report = agent.site.report_id(agent.host(), boot(2));
     let failed = Command::ReportSuspensionFailed { report, vm, suspension: id, detail: "no space".to_owned() };
     agent.site.must(Actor::Host(agent.host()), failed);
     agent.catch_up();
     agent.receive_grant();
-    assert_eq!(agent.orders(), [Order::GoOn { migration: id }]);
+    assert_eq!(agent.orders(), [VmmCommand::GoOn { migration: id }]);
 }
 
 #[test]
@@ -102,13 +106,13 @@ fn loading_and_running_a_suspended_guest_each_need_a_grant() {
     assert_eq!(agent.plan(), [Action::Resume { vm, suspension: id }]);
     agent.start_loading(vm, id, false);
     assert_eq!(agent.plan(), [Action::Feed { vm, suspension: id }]);
-    agent.guest(vm).feeding = Some(Feeding::UnderWay);
+    agent.guest(vm).feeding = Some(RestoreTransfer::UnderWay);
     assert_eq!(agent.plan(), []);
     agent.guest(vm).phase = Phase::Incoming { loaded: true };
     let granted = agent.grant.take();
     assert_eq!(agent.plan(), [], "R4: nothing runs by a permit alone");
     agent.grant = granted;
-    assert_eq!(agent.execute_orders(), [Order::Run { epoch, deadline }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::Run { epoch, deadline }]);
     assert_eq!(agent.plan(), [], "the file is kept until the log lists the guest as running");
     agent.marked.insert((vm, epoch));
     agent.guest(vm).runs_as(epoch);
@@ -121,10 +125,10 @@ fn loading_and_running_a_suspended_guest_each_need_a_grant() {
 
 #[test]
 fn a_resume_can_be_retried_only_if_the_guest_never_ran() {
-    let ended = |reason| Phase::Gone(Ended { reason, detail: "gone".to_owned() });
+    let ended = |reason| Phase::Gone(GuestExit { reason, detail: "gone".to_owned() });
     let exited = |vm, epoch, reason| {
         let detail = "gone".to_owned();
-        [Action::Report { vm, epoch, news: News::Exited(Ended { reason, detail }) }]
+        [Action::Report { vm, epoch, news: GuestReport::Exited(GuestExit { reason, detail }) }]
     };
     let mut agent = Agent::new();
     let (vm, epoch, id) = agent.resuming();
@@ -147,11 +151,11 @@ fn a_vmm_without_its_state_file_is_stopped_and_the_error_reported() {
     let mut agent = Agent::new();
     let (vm, epoch, id) = agent.resuming();
     agent.start_loading(vm, id, false);
-    agent.guest(vm).feeding = Some(Feeding::Failed("cannot read".to_owned()));
-    assert_eq!(agent.execute_orders(), [Order::PowerOff]);
-    agent.guest(vm).phase = Phase::Gone(Ended { reason: ExitReason::PoweredOff, detail: String::new() });
-    let ended = Ended { reason: ExitReason::StartFailed, detail: "cannot read".to_owned() };
-    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: News::Exited(ended) }]);
+    agent.guest(vm).feeding = Some(RestoreTransfer::Failed("cannot read".to_owned()));
+    assert_eq!(agent.execute_orders(), [VmmCommand::PowerOff]);
+    agent.guest(vm).phase = Phase::Gone(GuestExit { reason: ExitReason::PoweredOff, detail: String::new() });
+    let ended = GuestExit { reason: ExitReason::StartFailed, detail: "cannot read".to_owned() };
+    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: GuestReport::Exited(ended) }]);
 }
 
 #[test]

@@ -50,7 +50,7 @@ impl Agent {
     }
 
     fn plan(&self) -> Vec<Action> {
-        plan(&View {
+        plan(&PlanInput {
             host: self.host(),
             boot: boot(2),
             fold: &self.fold,
@@ -96,7 +96,7 @@ impl Agent {
         (vm, epoch)
     }
 
-    fn orders(&self) -> Vec<Order> {
+    fn orders(&self) -> Vec<VmmCommand> {
         let order = |action| match action {
             Action::Order { order, .. } => Some(order),
             _ => None,
@@ -104,7 +104,7 @@ impl Agent {
         self.plan().into_iter().filter_map(order).collect()
     }
 
-    fn execute_orders(&mut self) -> Vec<Order> {
+    fn execute_orders(&mut self) -> Vec<VmmCommand> {
         let mut done = Vec::new();
         for action in self.plan() {
             if let Action::Order { vm, order, desired_at, .. } = action {
@@ -181,7 +181,7 @@ fn a_permit_of_an_earlier_incarnation_is_left_alone() {
     agent.vm_started_here(ReleaseClass::Operator);
     agent.catch_up();
     agent.receive_grant();
-    let view = View {
+    let view = PlanInput {
         host: agent.host(),
         boot: boot(3),
         fold: &agent.fold,
@@ -219,11 +219,11 @@ fn only_lease_guests_are_confirmed_and_only_with_a_later_deadline() {
     agent.running(ReleaseClass::Lease);
     agent.receive_grant();
     let deadline = agent.grant.as_ref().unwrap().deadline;
-    assert_eq!(agent.execute_orders(), [Order::Confirm { deadline }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::Confirm { deadline }]);
     assert_eq!(agent.orders(), []);
     agent.now = agent.now.plus_ms(1_000);
     agent.receive_grant();
-    assert_eq!(agent.execute_orders(), [Order::Confirm { deadline: deadline.plus_ms(1_000) }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::Confirm { deadline: deadline.plus_ms(1_000) }]);
 }
 
 #[test]
@@ -235,9 +235,9 @@ fn a_paused_guest_whose_epoch_was_released_is_ended_not_confirmed() {
     agent.receive_grant();
     assert_eq!(agent.orders(), [], "this host has not applied the release yet");
     agent.catch_up();
-    assert_eq!(agent.execute_orders(), [Order::PowerOff]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::PowerOff]);
     agent.now = agent.now.plus_ms(15_000);
-    assert_eq!(agent.orders(), [Order::Kill]);
+    assert_eq!(agent.orders(), [VmmCommand::Kill]);
 }
 
 #[test]
@@ -254,10 +254,10 @@ fn a_guest_is_not_judged_by_a_state_from_before_its_permit() {
 fn a_gone_guest_is_reported_until_the_log_knows_and_then_forgotten() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
-    let ended = Ended { reason: ExitReason::GuestPoweredOff, detail: String::new() };
+    let ended = GuestExit { reason: ExitReason::GuestPoweredOff, detail: String::new() };
     agent.guests.get_mut(&vm).unwrap().phase = Phase::Gone(ended.clone());
     agent.receive_grant();
-    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: News::Exited(ended) }]);
+    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: GuestReport::Exited(ended) }]);
     agent.site.exited(vm, epoch, agent.host());
     agent.catch_up();
     assert_eq!(agent.plan(), [Action::Forget { vm, epoch }]);
@@ -282,11 +282,11 @@ fn a_shutdown_escalates_from_the_button_to_a_power_off_to_a_kill() {
         log.extend(agent.execute_orders().into_iter().map(|order| (second, order)));
     }
     let expected = [
-        (0, Order::PowerButton),
-        (10, Order::PowerButton),
-        (60, Order::PowerOff),
-        (75, Order::Kill),
-        (90, Order::Kill),
+        (0, VmmCommand::PowerButton),
+        (10, VmmCommand::PowerButton),
+        (60, VmmCommand::PowerOff),
+        (75, VmmCommand::Kill),
+        (90, VmmCommand::Kill),
     ];
     assert_eq!(log, expected);
 }
@@ -297,10 +297,10 @@ fn a_power_off_does_not_wait_for_a_shutdown_in_progress() {
     let (vm, _) = agent.running(ReleaseClass::Operator);
     agent.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
     agent.catch_up();
-    assert_eq!(agent.execute_orders(), [Order::PowerButton]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::PowerButton]);
     agent.site.root(Command::VmStop { vm, mode: StopMode::PowerOff });
     agent.catch_up();
-    assert_eq!(agent.execute_orders(), [Order::PowerOff]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::PowerOff]);
 }
 
 #[test]
@@ -309,7 +309,7 @@ fn a_reset_is_done_once() {
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
     let id = agent.site.root(Command::VmReset { vm }).seq;
     agent.catch_up();
-    assert_eq!(agent.execute_orders(), [Order::Reset { id }]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::Reset { id }]);
     assert_eq!(agent.orders(), []);
     // A later epoch does not inherit the reset.
     agent.site.exited(vm, epoch, agent.host());
@@ -323,7 +323,7 @@ fn a_reset_is_done_once() {
 fn a_changed_status_is_reported_but_an_adopted_guest_is_not_reported_as_starting() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
-    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: News::Status(GuestStatus::Up) }]);
+    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: GuestReport::Status(GuestStatus::Up) }]);
     let report = statemachine::command::ReportId { host: agent.host(), boot: boot(2), counter: 1_000 };
     let command = Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::Up };
     agent.site.must(Actor::Host(agent.host()), command);
@@ -345,7 +345,7 @@ fn guest_facts_are_reported_until_logged_if_the_feature_level_allows() {
         guest.facts = Some(facts.clone());
     }
     agent.catch_up();
-    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: News::Facts(facts.clone()) }]);
+    assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: GuestReport::Facts(facts.clone()) }]);
     let set_level = |agent: &Agent, level| {
         let mut fold = agent.site.fold.lock().unwrap();
         if let Some(site) = fold.state.site.as_mut() {
@@ -368,9 +368,9 @@ fn a_guest_that_goes_down_with_its_host_gets_its_power_button_first() {
     let (vm, _) = agent.running(ReleaseClass::Operator);
     assert_eq!(agent.orders(), []);
     agent.going_down.insert(vm);
-    assert_eq!(agent.execute_orders(), [Order::PowerButton]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::PowerButton]);
     agent.now = agent.now.plus_ms(StopTimers::default().power_off_ms);
-    assert_eq!(agent.execute_orders(), [Order::PowerOff], "the guest ignored the power button");
+    assert_eq!(agent.execute_orders(), [VmmCommand::PowerOff], "the guest ignored the power button");
 }
 
 #[test]
@@ -390,5 +390,5 @@ fn a_guest_that_survived_fencing_is_killed_immediately() {
     agent.site.duty(Command::HostLost { host: agent.host() });
     agent.site.root(Command::HostConfirmOff { host: agent.host() });
     agent.catch_up();
-    assert_eq!(agent.execute_orders(), [Order::Kill]);
+    assert_eq!(agent.execute_orders(), [VmmCommand::Kill]);
 }

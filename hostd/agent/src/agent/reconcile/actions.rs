@@ -5,13 +5,13 @@ use std::sync::Arc;
 use statemachine::fold::Fold;
 use statemachine::state::ReleaseClass;
 
-use super::Loop;
-use crate::agent::plan::{self, Action, News, View};
-use crate::agent::reports::Owed;
+use super::ReconcileLoop;
+use crate::agent::plan::{self, Action, GuestReport, PlanInput};
+use crate::agent::reports::PendingReport;
 use crate::lease::record::ConfirmedGrant;
 use crate::migration::source::{Transfer, limits};
 
-impl Loop {
+impl ReconcileLoop {
     pub(super) fn plan_and_execute(&mut self, fold: &Arc<Fold>, grant: Option<&ConfirmedGrant>) {
         self.abort_canceled_transfers(fold);
         for (vm, guest) in &mut self.guests {
@@ -26,7 +26,7 @@ impl Loop {
         let here = fold.state.suspensions.iter().filter(|(_, it)| it.host == host && !it.is_saving());
         self.suspended.extend(here.map(|(vm, suspension)| (*vm, suspension.id)));
         let logged_watchdog_timeout_ms = fold.state.hosts.get(&host).and_then(|host| host.facts.watchdog_timeout_ms);
-        let view = View {
+        let view = PlanInput {
             host,
             boot: facts.boot,
             fold,
@@ -65,9 +65,9 @@ impl Loop {
                 // Do not report on a guest while its files are being worked on.
                 Action::Report { vm, .. } if self.busy.contains(&vm) => {}
                 // Lease expiry proves nothing about a guest that the watchdog does not know.
-                Action::Report { vm, news: News::ReleaseClass(ReleaseClass::Lease), .. }
+                Action::Report { vm, news: GuestReport::ReleaseClass(ReleaseClass::Lease), .. }
                     if !self.monitors.get(&vm).is_some_and(|monitor| monitor.is_lease_watched) => {}
-                Action::Report { vm, epoch, news } => owed.push(Owed { vm, epoch, news }),
+                Action::Report { vm, epoch, news } => owed.push(PendingReport { vm, epoch, news }),
             }
         }
         if let Some((subject, request)) = self.reports.next(&facts, fold, &owed, now) {

@@ -4,11 +4,11 @@ use consensus::tasks;
 use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, VmId};
 
-use super::Loop;
+use super::ReconcileLoop;
 use crate::agent::guest::GuestEvent;
 use crate::agent::plan::Device;
 
-impl Loop {
+impl ReconcileLoop {
     pub(super) fn plug(&mut self, vm: VmId, epoch: Epoch, device: Device) {
         let now = self.now();
         let Some(guest) = self.guests.get_mut(&vm) else { return };
@@ -37,7 +37,7 @@ impl Loop {
         let now = self.now();
         let spec = fold.state.vms.get(&vm).and_then(|known| known.granted_spec.clone());
         let (Some(guest), Some(spec)) = (self.guests.get_mut(&vm), spec) else { return };
-        guest.begin_handing(&disk, now);
+        guest.begin_file_handover(&disk, now);
         let guest_epoch = guest.epoch;
         let (passing, events) = (self.context.processes.hand_files(vm, epoch, disk.clone(), spec), self.events.clone());
         tasks::spawn_job("vm-open-disk", async move {

@@ -1,18 +1,18 @@
-//! Starts, adopts and forgets guests. `Loop::busy` allows one such operation per VM at a time.
+//! Starts, adopts and forgets guests. `ReconcileLoop::busy` allows one such operation per VM at a time.
 
 use consensus::tasks;
 use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, MigrationId, VmId};
 use statemachine::state::{Permit, ReleaseClass};
 
-use super::Loop;
-use crate::agent::adopt::Found;
+use super::ReconcileLoop;
+use crate::agent::adopt::RunDirStatus;
 use crate::agent::guest_files::GuestIdentity;
-use crate::agent::plan::{Ended, Guest, Phase};
-use crate::agent::work::Worked;
+use crate::agent::plan::{Guest, GuestExit, Phase};
+use crate::agent::work::WorkResult;
 use crate::lease::clock::Boottime;
 
-impl Loop {
+impl ReconcileLoop {
     pub(super) fn start_guest(&mut self, fold: &Fold, vm: VmId, permit: Permit, deadline: Boottime) {
         let Some(known) = fold.state.vms.get(&vm) else { return };
         if !self.busy.insert(vm) {
@@ -31,7 +31,7 @@ impl Loop {
             release: permit.release,
             deadline,
             incoming: None,
-            goes_on: known.starts_again(),
+            goes_on: known.is_restarting(),
             has_run: fold.state.has_run(vm),
         };
         self.spawn_work(vm, self.context.processes.start(identity, spec));
@@ -81,7 +81,7 @@ impl Loop {
         }
     }
 
-    fn spawn_work(&self, vm: VmId, work: impl Future<Output = Worked> + Send + 'static) {
+    fn spawn_work(&self, vm: VmId, work: impl Future<Output = WorkResult> + Send + 'static) {
         let work_results = self.work_results.clone();
         tasks::spawn_job("vm-lifecycle", async move {
             // The send fails only if the loop has stopped.
@@ -89,34 +89,34 @@ impl Loop {
         });
     }
 
-    pub(super) fn handle_work_result(&mut self, vm: VmId, result: Worked) {
+    pub(super) fn handle_work_result(&mut self, vm: VmId, result: WorkResult) {
         self.busy.remove(&vm);
         match result {
-            Worked::Started { epoch } => self.start_monitor(vm, epoch),
-            Worked::NotStarted { epoch } => {
+            WorkResult::Started { epoch } => self.start_monitor(vm, epoch),
+            WorkResult::NotStarted { epoch } => {
                 self.guests.remove(&vm);
                 self.marked.remove(&(vm, epoch));
             }
-            Worked::Ended { epoch, release, ended } => self.set_gone(vm, epoch, release, ended),
-            Worked::Found { instead_of, found } => {
+            WorkResult::Ended { epoch, release, ended } => self.set_gone(vm, epoch, release, ended),
+            WorkResult::Found { instead_of, found } => {
                 if let Some(epoch) = instead_of {
                     self.guests.remove(&vm);
                     self.marked.remove(&(vm, epoch));
                 }
                 self.adopt(vm, found);
             }
-            Worked::Forgotten => {
+            WorkResult::Forgotten => {
                 self.guests.remove(&vm);
                 self.monitors.remove(&vm);
             }
-            Worked::Again => {}
+            WorkResult::Again => {}
         }
     }
 
     /// Adopts a VM that was found on the host.
-    pub(super) fn adopt(&mut self, vm: VmId, found: Found) {
+    pub(super) fn adopt(&mut self, vm: VmId, found: RunDirStatus) {
         match found {
-            Found::Alive { release, incoming: Some(migration), .. } => {
+            RunDirStatus::Alive { release, incoming: Some(migration), .. } => {
                 tracing::info!(%vm, %migration, "adopted an incoming guest");
                 let mut guest = Guest::coming(migration, release);
                 // Unknown until its VMM reports. A VMM that counts as not loaded is terminated if the migration is
@@ -126,19 +126,19 @@ impl Loop {
                 self.guests.insert(vm, guest);
                 self.start_monitor(vm, epoch);
             }
-            Found::Alive { epoch, release, incoming: None } => {
+            RunDirStatus::Alive { epoch, release, incoming: None } => {
                 tracing::info!(%vm, %epoch, "adopted a guest of an earlier hostd process");
                 self.marked.insert((vm, epoch));
                 self.guests.insert(vm, Guest::launching(epoch, release));
                 self.start_monitor(vm, epoch);
             }
-            Found::Gone { epoch, release, ended } => {
+            RunDirStatus::Gone { epoch, release, ended } => {
                 self.marked.insert((vm, epoch));
                 self.set_gone(vm, epoch, release, ended);
             }
             // Nothing ran: the epoch may still be started.
-            Found::NeverRan { .. } | Found::Nothing => {}
-            Found::Unclear(why) => {
+            RunDirStatus::NeverRan { .. } | RunDirStatus::Nothing => {}
+            RunDirStatus::Unclear(why) => {
                 tracing::warn!(%vm, "cannot determine the state of this VM yet: {why}");
                 if self.busy.insert(vm) {
                     self.spawn_work(vm, self.context.processes.look_again(vm));
@@ -147,7 +147,7 @@ impl Loop {
         }
     }
 
-    pub(super) fn set_gone(&mut self, vm: VmId, epoch: Epoch, release: ReleaseClass, ended: Ended) {
+    pub(super) fn set_gone(&mut self, vm: VmId, epoch: Epoch, release: ReleaseClass, ended: GuestExit) {
         let separator = if ended.detail.is_empty() { "" } else { ": " };
         tracing::info!(%vm, %epoch, reason = ?ended.reason, "the guest has exited{separator}{}", ended.detail);
         self.monitors.remove(&vm);

@@ -30,8 +30,8 @@ use super::GuestView;
 use super::guest::GuestEvent;
 use super::load::Load;
 use super::plan::{Guest, StopTimers};
-use super::reports::{ReportResult, Reports, Subject};
-use super::work::{Looked, Processes, Worked};
+use super::reports::{ReportResult, ReportSubject, Reports};
+use super::work::{Discovered, Processes, WorkResult};
 use crate::cluster::Cluster;
 use crate::lease::clock::Boottime;
 use crate::lease::record::ConfirmedGrant;
@@ -51,7 +51,7 @@ pub struct Reconciler {
     pub(super) shutdown: CancellationToken,
 }
 
-struct Loop {
+struct ReconcileLoop {
     context: Reconciler,
     guests: BTreeMap<VmId, Guest>,
     /// Epochs that were, or may have been, started on this host.
@@ -72,18 +72,18 @@ struct Loop {
     /// This host's entry of `host_networks` at that time.
     inventory_network: Option<HostNetworking>,
     events: mpsc::Sender<(VmId, Epoch, GuestEvent)>,
-    work_results: mpsc::Sender<(VmId, Worked)>,
-    report_results: mpsc::Sender<(Subject, ReportResult)>,
+    work_results: mpsc::Sender<(VmId, WorkResult)>,
+    report_results: mpsc::Sender<(ReportSubject, ReportResult)>,
 }
 
 impl Reconciler {
     /// Runs until shutdown. `discovered` is what existed on the host when the agent started.
-    pub async fn run(self, discovered: Looked) {
+    pub async fn run(self, discovered: Discovered) {
         let (events, mut event_rx) = mpsc::channel(QUEUE_CAPACITY);
         let (work_results, mut work_rx) = mpsc::channel(QUEUE_CAPACITY);
         let (report_results, mut report_rx) = mpsc::channel(4);
         let boot = self.facts.borrow().boot;
-        let mut state = Loop {
+        let mut state = ReconcileLoop {
             reports: Reports::new(self.cluster.host(), boot),
             load: Load::default(),
             inventory_at: None,
@@ -136,7 +136,7 @@ impl Reconciler {
     }
 }
 
-impl Loop {
+impl ReconcileLoop {
     fn now(&self) -> Boottime {
         Boottime::of(self.context.cluster.platform().clock.as_ref())
     }

@@ -5,9 +5,9 @@ use statemachine::ids::{Epoch, Seq, VmId};
 use statemachine::state::{DeviceReport, GuestStatus, ReleaseClass};
 use tokio::sync::mpsc;
 
-use super::Loop;
-use crate::agent::guest::{self, Attended, GuestEvent, Seen};
-use crate::agent::plan::{Feeding, Order, Phase};
+use super::ReconcileLoop;
+use crate::agent::guest::{self, GuestEvent, MonitoredGuest, ObservedStatus};
+use crate::agent::plan::{Phase, RestoreTransfer, VmmCommand};
 use crate::lease::clock::Boottime;
 use crate::text;
 
@@ -16,30 +16,30 @@ const PROGRESS_INTERVAL_MS: u64 = 5_000;
 
 /// The handle to a guest's monitor task.
 pub(super) struct Monitor {
-    orders: mpsc::Sender<Order>,
-    pub(super) seen: Option<Seen>,
+    orders: mpsc::Sender<VmmCommand>,
+    pub(super) seen: Option<ObservedStatus>,
     /// When migration progress was last reported.
     progress_reported_at: Option<Boottime>,
     /// Set by [`GuestEvent::LeaseWatched`].
     pub(super) is_lease_watched: bool,
 }
 
-impl Loop {
+impl ReconcileLoop {
     pub(super) fn start_monitor(&mut self, vm: VmId, epoch: Epoch) {
         let Some(guest) = self.guests.get(&vm) else { return };
-        let target = Attended { vm, epoch, release: guest.release, incoming: guest.incoming };
+        let target = MonitoredGuest { vm, epoch, release: guest.release, incoming: guest.incoming };
         let (sender, orders) = mpsc::channel(guest::ORDERS_MAX);
         self.monitors
             .insert(vm, Monitor { orders: sender, seen: None, progress_reported_at: None, is_lease_watched: false });
         tasks::spawn_job("vm-monitor", self.context.processes.attend(target, orders, self.events.clone()));
     }
 
-    pub(super) fn send_order(&mut self, vm: VmId, order: Order, desired_at: Seq, now: Boottime) {
+    pub(super) fn send_order(&mut self, vm: VmId, order: VmmCommand, desired_at: Seq, now: Boottime) {
         let (Some(monitor), Some(guest)) = (self.monitors.get(&vm), self.guests.get_mut(&vm)) else { return };
         // A full queue means that the VMM is not responding. The order is planned again.
         if monitor.orders.try_send(order).is_ok() {
             guest.note(order, desired_at, now);
-            if let Order::Run { epoch, .. } = order {
+            if let VmmCommand::Run { epoch, .. } = order {
                 self.marked.insert((vm, epoch));
             }
         }
@@ -80,7 +80,7 @@ impl Loop {
                     tracing::info!(%vm, %epoch, status = ?seen.status, quiesced = seen.quiesced, "guest status changed");
                 }
                 guest.see_devices(seen.devices.clone());
-                guest.see_links(&seen.links);
+                guest.observe_links(&seen.links);
                 guest.see_files_wanted(seen.files_wanted.clone());
                 // The media of an incoming guest are known only after it has arrived.
                 if seen.loaded.is_none() {
@@ -124,7 +124,7 @@ impl Loop {
             }
             GuestEvent::NotFed(error) => {
                 tracing::warn!(%vm, "cannot resume the guest: {error}");
-                guest.feeding = Some(Feeding::Failed(text::detail(&error)));
+                guest.feeding = Some(RestoreTransfer::Failed(text::detail(&error)));
             }
             GuestEvent::Device(device, error) => {
                 tracing::warn!(%vm, %epoch, device, "hot plug or unplug failed: {error}");

@@ -6,10 +6,10 @@ use consensus::tasks;
 use statemachine::command::Request;
 use statemachine::ids::VmId;
 
-use super::Loop;
+use super::ReconcileLoop;
 use crate::agent::GuestView;
 use crate::agent::plan::Guest;
-use crate::agent::reports::{self, ReportResult, Subject};
+use crate::agent::reports::{self, ReportResult, ReportSubject};
 use crate::lease::clock::Boottime;
 
 /// The inventory is refreshed because NICs and their addresses can change.
@@ -17,7 +17,7 @@ const INVENTORY_INTERVAL_MS: u64 = 3_600_000;
 /// For a site with roles of subnets or an API address, which depend on the addresses in the inventory.
 const INVENTORY_SHORT_INTERVAL_MS: u64 = 15_000;
 
-impl Loop {
+impl ReconcileLoop {
     pub(super) fn sample_load(&mut self) {
         let now = self.now();
         if let Some(times) = self.load.is_due(now).then(|| self.context.processes.cpu_times()).flatten() {
@@ -42,7 +42,7 @@ impl Loop {
         }
     }
 
-    pub(super) fn send_report(&self, subject: Subject, request: Request) {
+    pub(super) fn send_report(&self, subject: ReportSubject, request: Request) {
         let (cluster, report_results) = (self.context.cluster.clone(), self.report_results.clone());
         let marking = self.context.processes.burn_before(&request);
         tasks::spawn_job("vm-report", async move {
@@ -57,7 +57,7 @@ impl Loop {
         });
     }
 
-    pub(super) fn handle_report_result(&mut self, subject: Subject, result: &ReportResult) {
+    pub(super) fn handle_report_result(&mut self, subject: ReportSubject, result: &ReportResult) {
         if let ReportResult::Failed(why) = result {
             tracing::debug!(?subject, "report not accepted yet: {why}");
         }

@@ -4,17 +4,17 @@ use consensus::tasks;
 use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, MigrationId, VmId};
 
-use super::Loop;
+use super::ReconcileLoop;
 use crate::agent::guest::GuestEvent;
-use crate::agent::plan::{Feeding, Outgoing};
+use crate::agent::plan::{OutgoingTransfer, RestoreTransfer};
 use crate::migration::source::Transfer;
 
-impl Loop {
+impl ReconcileLoop {
     pub(super) fn migrate_guest(&mut self, vm: VmId, epoch: Epoch, transfer: Transfer) {
         let Some(guest) = self.guests.get_mut(&vm) else { return };
         let migration = transfer.migration;
         tracing::info!(%vm, %epoch, %migration, to = %transfer.to, "migrating the guest to another host");
-        guest.outgoing = Some(Outgoing { migration, progress: None, saved_bytes: None, failure: None });
+        guest.outgoing = Some(OutgoingTransfer { migration, progress: None, saved_bytes: None, failure: None });
         let (sending, events) = (self.context.processes.send(transfer), self.events.clone());
         let task = tasks::spawn_job("vm-migrate", async move {
             if let Err(error) = sending.await {
@@ -28,7 +28,8 @@ impl Loop {
     pub(super) fn suspend_guest(&mut self, vm: VmId, epoch: Epoch, suspension: MigrationId) {
         let Some(guest) = self.guests.get_mut(&vm) else { return };
         tracing::info!(%vm, %epoch, %suspension, "suspending the guest");
-        guest.outgoing = Some(Outgoing { migration: suspension, progress: None, saved_bytes: None, failure: None });
+        guest.outgoing =
+            Some(OutgoingTransfer { migration: suspension, progress: None, saved_bytes: None, failure: None });
         // From here on a file may exist, even if the task never reports back.
         self.suspended.insert((vm, suspension));
         let (saved, events) = (self.context.processes.save(vm, suspension), self.events.clone());
@@ -40,7 +41,7 @@ impl Loop {
 
     pub(super) fn load_state_file(&mut self, vm: VmId, suspension: MigrationId) {
         let Some(guest) = self.guests.get_mut(&vm) else { return };
-        guest.feeding = Some(Feeding::UnderWay);
+        guest.feeding = Some(RestoreTransfer::UnderWay);
         let guest_epoch = guest.epoch;
         let (loading, events) = (self.context.processes.feed(vm, suspension), self.events.clone());
         tasks::spawn_job("vm-resume", async move {

@@ -20,7 +20,7 @@ use vmm_control::Call;
 
 use crate::agent::AgentHandle;
 use crate::guest_agent::task::Health;
-use crate::storage::{POLL_INTERVAL, Storage, Subject};
+use crate::storage::{POLL_INTERVAL, Storage, StorageSubject};
 use crate::text;
 use crate::vmm_client::raw_stream;
 
@@ -43,7 +43,7 @@ pub(in crate::storage) fn start_due(storage: &Arc<Storage>, state: &State) {
     for (&vm, drill) in state.drills.iter().filter(|(_, drill)| drill.reporter(state) == Some(storage.log.host())) {
         if drill.guest.is_none_or(|guest| storage.agent.control_socket(guest).is_some()) {
             let drill = drill.clone();
-            storage.start(vec![Subject::Drill(drill.id)], move |storage| DrillStep { storage, vm, drill }.run());
+            storage.start(vec![StorageSubject::Drill(drill.id)], move |storage| DrillStep { storage, vm, drill }.run());
         }
     }
 }

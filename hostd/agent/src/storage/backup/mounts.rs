@@ -5,15 +5,15 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use statemachine::storage::{Allocation, BackupSource, DiskId, Job, Source, Step, disks_of};
+use statemachine::storage::{Allocation, BackupSource, DiskId, Job, JobStep, Source, disks_of};
 use statemachine::{Epoch, State, VmId};
 use storage::backup_mounts::has_stale_image;
 use storage::work::Work;
-use storage::{At, Error, Result};
+use storage::{Error, PathContext, Result};
 use vmm_control::{Call, Hello};
 
 use crate::storage::guest::{self, Guest};
-use crate::storage::{POLL_INTERVAL, Storage, Subject};
+use crate::storage::{POLL_INTERVAL, Storage, StorageSubject};
 
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
@@ -21,11 +21,11 @@ pub(in crate::storage) fn start_due(storage: &Arc<Storage>, state: &State) {
     if state.repositories.is_empty() {
         return;
     }
-    storage.start(vec![Subject::BackupCleanup], |storage| clean_up(storage));
+    storage.start(vec![StorageSubject::BackupCleanup], |storage| clean_up(storage));
     for guest in storage.agent.running().iter().filter(|guest| guest.is_alive() && !state.backup_volumes.is_empty()) {
         let (vm, epoch) = (guest.vm, guest.epoch);
         if guest::spec(state, vm, epoch).is_some_and(|spec| state.runs_from_backup(&spec)) {
-            storage.start(vec![Subject::MountsOf(vm)], move |storage| watch(storage, vm, epoch));
+            storage.start(vec![StorageSubject::MountsOf(vm)], move |storage| watch(storage, vm, epoch));
         }
     }
 }
@@ -41,10 +41,10 @@ pub(in crate::storage) fn mount_under(storage: &Storage, disks: &[DiskId]) -> Re
 
 /// Fails a live restore before its guest starts if the copies do not fit. The log has only their virtual size.
 pub(in crate::storage) fn check_copies_fit(storage: &Storage, work: &Work<'_>, job: &Job) -> Result {
-    let [Step::Make { .. }, later @ ..] = &job.steps[..] else { return Ok(()) };
+    let [JobStep::Make { .. }, later @ ..] = &job.steps[..] else { return Ok(()) };
     let mut needs = BTreeMap::<_, u64>::new();
     for step in later {
-        if let Step::Fetch { copy, .. } = step
+        if let JobStep::Fetch { copy, .. } = step
             && let (Source::Backup(source), Allocation::Thin | Allocation::Sparse) = (&copy.source, copy.allocation)
         {
             let image = mount(storage, source).and_then(|()| storage.volumes.backups.image(source))?;
@@ -83,7 +83,7 @@ fn reconnect(storage: &Arc<Storage>, guest: &Guest<'_>, vm: VmId) -> Result {
     if disks.is_empty() && status.switch.is_none() {
         return Ok(());
     }
-    let claim = storage.claim(vec![Subject::DisksOf(vm)], true).filter(|_| storage.log.is_current());
+    let claim = storage.claim(vec![StorageSubject::DisksOf(vm)], true).filter(|_| storage.log.is_current());
     if claim.is_none() || storage.log.fold().state.jobs.values().any(|job| job.vm == Some(vm) && !job.is_fetching()) {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use statemachine::state::{DiskFormat, VmSpec};
 use statemachine::storage::{Consistency, DiskId, Snapshot, VolumeId};
 use statemachine::{Seq, State, VmId};
 use storage::volumes::{Layer, Volumes};
-use storage::{At, Error, Result};
+use storage::{Error, PathContext, Result};
 
 pub(super) fn of(
     volumes: &Volumes,

@@ -18,7 +18,7 @@ use vmm_control::protocol::MAX_DIRTY_RANGES;
 use vmm_control::{Call, Hello, SaveState, Status};
 
 use super::link::Link;
-use crate::agent::plug::Line;
+use crate::agent::plug::ControlConnection;
 use crate::auth::Caller;
 use crate::migration::Stream;
 use crate::migration::source::limits;
@@ -99,14 +99,14 @@ fn failed(why: impl std::fmt::Display) -> Error {
 struct Vmm<'a> {
     guest: Guest<'a>,
     /// Opened on first use, so that the target learns why that fails.
-    connection: Option<Line>,
+    connection: Option<ControlConnection>,
     migration: MigrationId,
     session: u64,
     logged: Vec<String>,
 }
 
 impl Vmm<'_> {
-    fn connection(&mut self) -> Result<&mut Line> {
+    fn connection(&mut self) -> Result<&mut ControlConnection> {
         let connection = self.connection.take().map_or_else(|| self.guest.connection(), Ok)?;
         Ok(self.connection.insert(connection))
     }

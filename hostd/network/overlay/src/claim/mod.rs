@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use pnet_base::MacAddr;
 use rustix::net::{RecvFlags, SendFlags};
 
-use crate::error::{During, Error, Result};
+use crate::error::{Error, OperationContext, Result};
 use crate::links::Links;
 use crate::namespace::Namespace;
 use crate::packet;
@@ -23,7 +23,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval of announcements, and of probes while another machine has the address.
 const SLOW_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer than a lease: until that ends, a former host's frames can move the MAC address back in the switches.
-const ANNOUNCE_FOR: Duration = Duration::from_secs(15);
+const ANNOUNCE_DURATION: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lifetime {
@@ -51,7 +51,7 @@ impl Lifetime {
 
 /// Where an address belongs.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct AddressLocation {
     /// `None`: that of the calling thread.
     pub(crate) namespace: Option<Arc<Namespace>>,
     pub(crate) device: u32,
@@ -62,7 +62,7 @@ pub(crate) struct Place {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Holding {
+pub(crate) enum ClaimStatus {
     NotYet,
     /// This call has added the address.
     Added,
@@ -70,7 +70,7 @@ pub(crate) enum Holding {
 }
 
 pub(crate) struct Claim {
-    pub(crate) place: Place,
+    pub(crate) place: AddressLocation,
     /// Skips the next probe, because the former holder has handed the address over.
     pub(crate) is_handed_over: bool,
     /// Postpones the probes, which would reach no other machine.
@@ -89,20 +89,20 @@ struct Probe {
 }
 
 impl Claim {
-    pub(crate) fn new(place: Place) -> Claim {
+    pub(crate) fn new(place: AddressLocation) -> Claim {
         Claim { place, is_handed_over: false, is_cut_off: false, probe: None, lifetime: None, announcements: None }
     }
 
     /// Takes the next step, and never waits. Call it several times a second.
-    pub(crate) fn hold(&mut self, links: &mut Links, lifetime: Lifetime) -> Result<Holding> {
-        let Place { device, address, mac, .. } = self.place;
+    pub(crate) fn hold(&mut self, links: &mut Links, lifetime: Lifetime) -> Result<ClaimStatus> {
+        let AddressLocation { device, address, mac, .. } = self.place;
         let is_present = links.claimed()?.contains(&(device, address));
         if self.is_cut_off && !is_present {
             (self.is_handed_over, self.probe) = (false, None);
-            return Ok(Holding::NotYet);
+            return Ok(ClaimStatus::NotYet);
         }
         if lifetime.seconds() > 0 && !is_present && !std::mem::take(&mut self.is_handed_over) && !self.is_free()? {
-            return Ok(Holding::NotYet);
+            return Ok(ClaimStatus::NotYet);
         }
         if let seconds @ 1.. = lifetime.seconds()
             && (!is_present || self.lifetime.is_none_or(|known| known.differs_from(lifetime)))
@@ -112,17 +112,17 @@ impl Claim {
         }
         // This follows the request, because the process may have been stopped for any time before that.
         if lifetime.seconds() == 0 {
-            return self.release(links).map(|()| Holding::NotYet);
+            return self.release(links).map(|()| ClaimStatus::NotYet);
         }
         let now = Instant::now();
         if !is_present {
-            self.announcements = Some((now, now + ANNOUNCE_FOR));
+            self.announcements = Some((now, now + ANNOUNCE_DURATION));
         }
         if let Some((_, end)) = self.announcements.filter(|(next, _)| *next <= now) {
             self.announcements = (now < end).then_some((now + SLOW_INTERVAL, end));
             send(&self.open_socket()?, &frames::announcement(address.addr(), mac));
         }
-        Ok(if is_present { Holding::Kept } else { Holding::Added })
+        Ok(if is_present { ClaimStatus::Kept } else { ClaimStatus::Added })
     }
 
     pub(crate) fn release(&mut self, links: &mut Links) -> Result {
@@ -159,7 +159,7 @@ impl Claim {
     }
 
     fn open_socket(&self) -> Result<OwnedFd> {
-        let Place { device, address, .. } = self.place;
+        let AddressLocation { device, address, .. } = self.place;
         let open = || packet::open(device, frames::ether_type(address.addr())).during("open a packet socket");
         self.place.namespace.as_ref().map_or_else(open, |namespace| namespace.run(open))
     }

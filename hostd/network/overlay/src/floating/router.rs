@@ -12,7 +12,7 @@ use statemachine::network::{FloatingRange, floating_mac};
 
 use super::port_name;
 use super::rules::{INSIDE, OUTSIDE};
-use crate::claim::{Claim, Holding, Lifetime, Place};
+use crate::claim::{AddressLocation, Claim, ClaimStatus, Lifetime};
 use crate::error::Result;
 use crate::forwarding::{self, Forward};
 use crate::links::Links;
@@ -101,7 +101,8 @@ impl Router {
         if self.claim.as_ref().is_none_or(|claim| claim.place.device != device) {
             let (namespace, address) = (Some(self.namespace.clone()), Ipv4Net::new_assert(ip, subnet.prefix_len()));
             let probe_mac = MacAddr(mac.0, mac.1 + 1, mac.2, mac.3, mac.4, mac.5);
-            self.claim = Some(Claim::new(Place { namespace, device, address: address.into(), mac, probe_mac }));
+            self.claim =
+                Some(Claim::new(AddressLocation { namespace, device, address: address.into(), mac, probe_mac }));
         }
         self.has_route = false;
         Ok(is_new)
@@ -113,8 +114,8 @@ impl Router {
         let Some(lifetime) = lifetime else { return claim.release(&mut self.links) };
         let holding = claim.hold(&mut self.links, lifetime)?;
         // The kernel deletes the route with the address.
-        self.has_route &= holding == Holding::Kept;
-        if holding != Holding::NotYet && !self.has_route {
+        self.has_route &= holding == ClaimStatus::Kept;
+        if holding != ClaimStatus::NotYet && !self.has_route {
             self.identity.gateway.map_or(Ok(()), |gateway| self.links.set_default_route(gateway))?;
             self.has_route = true;
         }

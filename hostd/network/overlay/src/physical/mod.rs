@@ -27,7 +27,7 @@ use statemachine::state::Nic;
 
 use self::rules::Rules;
 use self::uplink::{BridgePorts, Uplink};
-use crate::error::{During, Error, Result};
+use crate::error::{Error, OperationContext, Result};
 use crate::floating::Side;
 use crate::links::Links;
 use crate::namespace::{Namespace, disable_bridge_netfilter, reset_sysctls};

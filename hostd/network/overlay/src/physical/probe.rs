@@ -13,7 +13,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
 use serde::{Deserialize, Serialize};
 use statemachine::HostId;
 
-use crate::error::{During, Result};
+use crate::error::{OperationContext, Result};
 use crate::host::interface_name;
 use crate::namespace::Namespace;
 use crate::packet::{self, address, set_option};

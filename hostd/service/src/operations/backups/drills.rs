@@ -5,11 +5,11 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use hostd_api::backup::{DrillCreate, DrillScreenshot, DrillStatus};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::BackupCommand;
 use statemachine::names;
-use storage::At;
+use storage::PathContext;
 
 use super::{restore, tasks, worker};
 use crate::auth::Right;
@@ -20,7 +20,7 @@ pub async fn show(reader: &Reader, vm: &str, query: &ReadQuery) -> Result<Item<D
     reader.item(query, |state| Ok(DrillStatus::of(state, find::vm(state, vm)?))).await
 }
 
-pub async fn create(writer: &Writer, vm: &str, body: DrillCreate) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, vm: &str, body: DrillCreate) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let (vm, mut repository, mut backup) = (writer.vm(vm).await?, body.repository.as_deref().map(names::normal), None);
     if let Some(prefix) = &body.backup {
@@ -38,12 +38,12 @@ pub async fn create(writer: &Writer, vm: &str, body: DrillCreate) -> Result<Writ
     writer.write(BackupCommand::DrillCreate { vm, repository, backup, check: body.check }.into()).await
 }
 
-pub async fn cancel(writer: &Writer, vm: &str) -> Result<WriteAnswer, Problem> {
+pub async fn cancel(writer: &Writer, vm: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     writer.write(BackupCommand::DrillCancel { vm: writer.vm(vm).await? }.into()).await
 }
 
-pub async fn dismiss(writer: &Writer, vm: &str) -> Result<WriteAnswer, Problem> {
+pub async fn dismiss(writer: &Writer, vm: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     writer.write(BackupCommand::DrillDismiss { vm: writer.vm(vm).await? }.into()).await
 }

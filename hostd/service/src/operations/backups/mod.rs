@@ -15,11 +15,11 @@ pub mod tasks;
 mod worker;
 
 use hostd_api::storage::find;
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::{Rejection, State, names};
 
 /// Returns the name as it is stored.
 fn find_repository(state: &State, text: &str) -> Result<String, Rejection> {
     let name = names::normal(text);
-    state.repositories.contains(&name).then_some(name).ok_or_else(|| find::missing(Noun::Repository, text))
+    state.repositories.contains(&name).then_some(name).ok_or_else(|| find::missing(EntityKind::Repository, text))
 }

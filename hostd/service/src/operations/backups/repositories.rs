@@ -5,12 +5,12 @@ use hostd_api::backup::{RecoveryKey, RepositoryAdd, RepositoryPatch, RepositoryV
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::find;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, SecretText};
 use hostd_node::repository_input::{location, new_key, recovery_key, secret_text};
 use statemachine::backup::{Repository, RepositoryLocation};
 use statemachine::command::{BackupCommand, RepositoryChange};
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::state::Sealed;
 use statemachine::{Rejection, State, names};
 
@@ -24,7 +24,7 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<RepositoryV
 }
 
 /// A new repository enters the log before it is created, so that none exists whose key was lost with a response.
-pub async fn add(writer: &Writer, body: RepositoryAdd) -> Result<WriteAnswer, Problem> {
+pub async fn add(writer: &Writer, body: RepositoryAdd) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let name = names::normal(&body.name);
     let credentials = body.s3.as_ref().map(|s3| secret_text(&s3.credentials.secret_access_key)).transpose()?;
@@ -84,7 +84,7 @@ async fn seal(writer: &Writer, kind: &str, name: &str, secret: String) -> Result
     secrets::seal_named(&writer.host.member, kind, name, secret).await
 }
 
-pub async fn change(writer: &Writer, repository: &str, body: RepositoryPatch) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, repository: &str, body: RepositoryPatch) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let (name, mut location) = writer.named(|state| location_of(state, repository)).await?;
     let mut change = RepositoryChange {
@@ -118,12 +118,12 @@ pub async fn change(writer: &Writer, repository: &str, body: RepositoryPatch) ->
 
 fn location_of(state: &State, text: &str) -> Result<(String, RepositoryLocation), Rejection> {
     let name = names::normal(text);
-    let missing = || find::missing(Noun::Repository, text);
+    let missing = || find::missing(EntityKind::Repository, text);
     let location = state.repositories.get(&name).ok_or_else(missing)?.location.clone();
     Ok((name, location))
 }
 
-pub async fn remove(writer: &Writer, repository: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, repository: &str) -> Result<WriteResponse, Problem> {
     writer.write(BackupCommand::RepositoryRemove { name: names::normal(repository) }.into()).await
 }
 

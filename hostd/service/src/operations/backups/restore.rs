@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backup_protocol::{Access, BackupInfo, Hold, Manifest, ManifestDisk, Operation, Response};
 use hostd_api::backup::{
-    BackupDetails, BackupDisk, BackupQuery, BackupRestore, BackupView, RestoreAnswer, RestoreMode,
+    BackupDetails, BackupDisk, BackupQuery, BackupRestore, BackupView, RestoreMode, RestoreResponse,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find, time};
 use statemachine::backup::BackupSchedule;
 use statemachine::command::{BackupCommand, RestoreOrder, RestoreTarget, SavedVm};
@@ -88,7 +88,7 @@ pub async fn show(reader: &Reader, repository: &str, backup: &str) -> Result<Ite
 }
 
 /// Finds the backup in the list, because the manifest of a damaged one may be unreadable.
-pub async fn remove(writer: &Writer, repository: &str, backup: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, repository: &str, backup: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let (repository, access) = worker::open(&writer.host, repository).await?;
     let Response::Backups(listed) = worker::call(&access, Operation::List).await? else {
@@ -137,7 +137,7 @@ pub async fn restore(
     repository: &str,
     backup: &str,
     body: BackupRestore,
-) -> Result<RestoreAnswer, Problem> {
+) -> Result<RestoreResponse, Problem> {
     writer.require_site_admin()?;
     check_options(&body)?;
     let (repository, access) = worker::open(&writer.host, repository).await?;
@@ -163,7 +163,7 @@ pub async fn restore(
         }
         warnings.extend(foreign);
         let on_domain = |domain| command(vm, RestoreTarget::LostDisks { vm: id, domain });
-        return Ok(RestoreAnswer {
+        return Ok(RestoreResponse {
             write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?,
             warnings,
         });
@@ -177,7 +177,7 @@ pub async fn restore(
         let mut warnings = present.map(|present| newer_disks(&present.spec, &vm.spec)).unwrap_or_default();
         warnings.extend(foreign);
         let target = RestoreTarget::Disks { vm: id, devices: body.disks };
-        return Ok(RestoreAnswer { write: writer.write(command(vm, target).into()).await?, warnings });
+        return Ok(RestoreResponse { write: writer.write(command(vm, target).into()).await?, warnings });
     }
     let is_copy = body.mode == RestoreMode::Copy;
     let mut warnings = remove_missing_disks(&fold.state, &mut vm.spec, is_copy);
@@ -195,10 +195,10 @@ pub async fn restore(
         warnings.push(reasons::RESTORE_UNSCHEDULED.to_owned());
     }
     let on_domain = |domain| command(vm, RestoreTarget::NewVm { name, is_copy, cluster, domain });
-    Ok(RestoreAnswer { write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?, warnings })
+    Ok(RestoreResponse { write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?, warnings })
 }
 
-pub async fn resume(writer: &Writer, vm: &str) -> Result<WriteAnswer, Problem> {
+pub async fn resume(writer: &Writer, vm: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     writer.write(BackupCommand::RestoreResume { vm: writer.vm(vm).await? }.into()).await
 }

@@ -6,7 +6,7 @@ use hostd_api::Problem;
 use hostd_api::backup::{BackupScheduleBody, BackupScheduleView, BackupStatus};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use jiff::tz::TimeZone;
 use statemachine::backup::BackupSchedule;
 use statemachine::command::BackupCommand;
@@ -22,7 +22,7 @@ pub async fn status(reader: &Reader, query: &ReadQuery) -> Result<Item<BackupSta
     reader.item(query, |state| Ok(BackupStatus::of(state, reader.host.member.now_ms()))).await
 }
 
-pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Result<WriteAnswer, Problem> {
+pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Result<WriteResponse, Problem> {
     let BackupScheduleBody { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes, drill } = body;
     let definition = BackupSchedule {
         repository: names::normal(&repository),
@@ -58,6 +58,6 @@ fn zone_name(typed: Option<String>) -> Result<String, Problem> {
     Ok(zone.iana_name().unwrap_or("UTC").to_owned())
 }
 
-pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
     writer.write(BackupCommand::ScheduleRemove { name: names::normal(name) }.into()).await
 }

@@ -7,7 +7,7 @@ use hostd_api::Problem;
 use hostd_api::backup::{FailoverPrediction, StandbyAdd, StandbyFailover, StandbySelection, StandbyState, StandbyView};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::backup::{ObservedClaims, StandbyChange};
 use statemachine::command::{Actor, Command, Request, StandbyCommand};
 use statemachine::fold::Decision;
@@ -16,7 +16,7 @@ use statemachine::{Fold, VmId, names};
 use super::{find_repository, tasks, worker};
 use crate::offsite::{RepositoryLink, claims};
 use crate::operations::{Reader, Writer};
-use crate::placing::{self, Silent};
+use crate::placing::{self, UnresponsiveHosts};
 
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<StandbyView>, Problem> {
     reader.list(query, |state| StandbyView::all(state, reader.host.member.now_ms())).await
@@ -78,7 +78,7 @@ async fn prepare(
     Ok((StandbyChange { repository, cluster, domain, networks, rpo_minutes }, ObservedClaims::of(&files)))
 }
 
-pub async fn enable(writer: &Writer, body: StandbyAdd) -> Result<WriteAnswer, Problem> {
+pub async fn enable(writer: &Writer, body: StandbyAdd) -> Result<WriteResponse, Problem> {
     let (change, mut claims) = prepare(writer, &body).await?;
     let fold = writer.host.member.read_linearizable().await?;
     let state = &fold.state;
@@ -90,7 +90,7 @@ pub async fn enable(writer: &Writer, body: StandbyAdd) -> Result<WriteAnswer, Pr
     writer.write(StandbyCommand::Enable { vms, change }.into()).await
 }
 
-pub async fn add(writer: &Writer, body: StandbyAdd) -> Result<WriteAnswer, Problem> {
+pub async fn add(writer: &Writer, body: StandbyAdd) -> Result<WriteResponse, Problem> {
     let (change, claims) = prepare(writer, &body).await?;
     let (repository, access) = worker::open(&writer.host, &change.repository).await?;
     let Response::Backups(backups) = worker::call(&access, Operation::List).await? else {
@@ -112,23 +112,23 @@ pub async fn add(writer: &Writer, body: StandbyAdd) -> Result<WriteAnswer, Probl
     writer.write_on_domain(body.storage.as_deref(), on_domain).await
 }
 
-pub async fn disable(writer: &Writer, selection: StandbySelection) -> Result<WriteAnswer, Problem> {
+pub async fn disable(writer: &Writer, selection: StandbySelection) -> Result<WriteResponse, Problem> {
     let vms = replicated(writer, &selection, |it| it.state == StandbyState::Primary).await?;
     writer.write(StandbyCommand::Disable { vms }.into()).await
 }
 
-pub async fn failover(writer: &Writer, body: StandbyFailover) -> Result<WriteAnswer, Problem> {
+pub async fn failover(writer: &Writer, body: StandbyFailover) -> Result<WriteResponse, Problem> {
     // One incomplete copy must not keep the others from failing over in a disaster.
     let is_in_all = |it: &StandbyView| it.is_following() && it.has_copy && !it.has_ended;
     let vms = replicated(writer, &body.selection, is_in_all).await?;
     writer.write(StandbyCommand::Failover { vms, source_is_off: body.source_is_off }.into()).await
 }
 
-pub async fn cancel(writer: &Writer, selection: StandbySelection) -> Result<WriteAnswer, Problem> {
+pub async fn cancel(writer: &Writer, selection: StandbySelection) -> Result<WriteResponse, Problem> {
     writer.write(StandbyCommand::Cancel { vms: replicated(writer, &selection, |_| true).await? }.into()).await
 }
 
-pub async fn unblock(writer: &Writer) -> Result<WriteAnswer, Problem> {
+pub async fn unblock(writer: &Writer) -> Result<WriteResponse, Problem> {
     writer.write(StandbyCommand::Unblock.into()).await
 }
 
@@ -147,7 +147,7 @@ pub async fn rehearse(reader: &Reader) -> Result<List<FailoverPrediction>, Probl
     let mut standbys = StandbyView::all(&fold.state, member.now_ms());
     standbys.retain(|it| it.is_following() && !it.has_ended);
     standbys.sort_by_key(|it| std::cmp::Reverse(fold.state.priority(it.id)));
-    let (mut list, mut silent) = (List { applied_seq: fold.head.seq, items: Vec::new() }, Silent::new());
+    let (mut list, mut silent) = (List { applied_seq: fold.head.seq, items: Vec::new() }, UnresponsiveHosts::new());
     for standby in standbys {
         let vm = standby.id;
         let failover = StandbyCommand::Failover { vms: [vm].into(), source_is_off: true };

@@ -7,10 +7,10 @@ use hostd_api::backup::{BackupCreate, BackupTaskView};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::find;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::backup::{Maintenance, VerifyScope};
 use statemachine::command::{Actor, BackupCommand, StorageCommand};
-use statemachine::rejection::Noun;
+use statemachine::rejection::EntityKind;
 use statemachine::{Rejection, Seq, VmId, names};
 
 use crate::operations::{Reader, Writer};
@@ -24,11 +24,13 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupTaskV
 pub async fn show(reader: &Reader, task: &str, query: &ReadQuery) -> Result<Item<BackupTaskView>, Problem> {
     let id = task_id(task)?;
     reader
-        .item(query, |state| Ok(BackupTaskView::of(state, id).ok_or_else(|| find::missing(Noun::BackupTask, task))?))
+        .item(query, |state| {
+            Ok(BackupTaskView::of(state, id).ok_or_else(|| find::missing(EntityKind::BackupTask, task))?)
+        })
         .await
 }
 
-pub async fn cancel(writer: &Writer, task: &str) -> Result<WriteAnswer, Problem> {
+pub async fn cancel(writer: &Writer, task: &str) -> Result<WriteResponse, Problem> {
     writer.write(BackupCommand::TaskCancel { task: task_id(task)? }.into()).await
 }
 
@@ -45,10 +47,10 @@ pub(in crate::operations) async fn cancel_optional_merge(writer: &Writer, vm: Vm
 }
 
 fn task_id(text: &str) -> Result<Seq, Rejection> {
-    text.parse().map(Seq).map_err(|_| find::missing(Noun::BackupTask, text))
+    text.parse().map(Seq).map_err(|_| find::missing(EntityKind::BackupTask, text))
 }
 
-pub async fn create(writer: &Writer, vm: &str, body: BackupCreate) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, vm: &str, body: BackupCreate) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let vm = writer.vm(vm).await?;
     let repository = match body.repository {
@@ -69,16 +71,16 @@ pub(super) async fn only_repository(writer: &Writer) -> Result<String, Problem> 
     }
 }
 
-pub async fn verify(writer: &Writer, repository: &str) -> Result<WriteAnswer, Problem> {
+pub async fn verify(writer: &Writer, repository: &str) -> Result<WriteResponse, Problem> {
     maintain(writer, repository, Maintenance { verify: Some(VerifyScope::All), expire: false, prune: false }).await
 }
 
-pub async fn prune(writer: &Writer, repository: &str) -> Result<WriteAnswer, Problem> {
+pub async fn prune(writer: &Writer, repository: &str) -> Result<WriteResponse, Problem> {
     maintain(writer, repository, Maintenance { verify: None, expire: true, prune: true }).await
 }
 
 /// Both operations replace index files, and no lock keeps the sites that share a repository apart.
-async fn maintain(writer: &Writer, repository: &str, maintenance: Maintenance) -> Result<WriteAnswer, Problem> {
+async fn maintain(writer: &Writer, repository: &str, maintenance: Maintenance) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let (name, fold) = (names::normal(repository), writer.host.member.read_linearizable().await?);
     if fold.state.repositories.get(&name).is_some_and(|it| !it.maintenance) {

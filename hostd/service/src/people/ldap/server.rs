@@ -53,7 +53,7 @@ impl Server {
         let connected = LdapConnAsync::from_url_with_settings(settings.set_config(Arc::new(tls.clone())), &url).await;
         let (connection, ldap) = connected.map_err(|error| match error {
             LdapError::LdapResult { .. } => format!("{url} rejects StartTLS, and passwords are sent only over TLS"),
-            error => format!("cannot reach {url}: {}", trust::unreached(error.to_string())),
+            error => format!("cannot reach {url}: {}", trust::explain_connection_error(error.to_string())),
         })?;
         let mut server = Server { ldap, root: None, _driver: AbortOnDropHandle::new(tokio::spawn(connection.drive())) };
         let first_requests = async {

@@ -22,7 +22,7 @@ const FIRST_BLOCK: u64 = 256;
 const LAST_BLOCK: u64 = (PROGRAM_AT_MIB << 20) / BLOCK_BYTES as u64;
 const SEGMENT_BYTES: usize = 64 << 10;
 /// Before the figures in what the program prints, so that they are found among a console's other lines.
-pub const ANSWER: &str = "beside-figures ";
+pub const RESULT_PREFIX: &str = "beside-figures ";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum InGuestTask {
@@ -46,7 +46,7 @@ pub enum InGuestTask {
 pub fn perform(task: &InGuestTask) -> Result<String> {
     match task {
         InGuestTask::Blocks { device, seconds } => {
-            Ok(format!("{ANSWER}{}", serde_json::to_string(&blocks(device, *seconds)?)?))
+            Ok(format!("{RESULT_PREFIX}{}", serde_json::to_string(&blocks(device, *seconds)?)?))
         }
         InGuestTask::Send { to, seconds } => {
             send(*to, *seconds)?;
@@ -106,7 +106,7 @@ fn send(to: SocketAddr, seconds: u64) -> Result<()> {
 
 /// Parses the figures from console output.
 pub fn figures_in(output: &str) -> Result<Figures> {
-    let line = output.lines().find_map(|line| line.split_once(ANSWER)).map(|(_, figures)| figures.trim());
+    let line = output.lines().find_map(|line| line.split_once(RESULT_PREFIX)).map(|(_, figures)| figures.trim());
     let figures: Figures = serde_json::from_str(line.with_context(|| format!("no figures in {output:?}"))?)?;
     ensure!(!figures.is_empty(), "no figures in {output:?}");
     Ok(figures)

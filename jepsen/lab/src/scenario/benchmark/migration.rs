@@ -27,7 +27,7 @@ pub struct MigrationTimes {
 }
 
 /// The directories identify the two ends. Times are taken when the programs' events arrive here.
-pub fn move_guest(peer: Peer, from: &Path, to: &Path) -> Result<MigrationTimes> {
+pub fn migrate_guest(peer: Peer, from: &Path, to: &Path) -> Result<MigrationTimes> {
     match peer {
         Peer::Vmm => vmm(from, to),
         Peer::Pc | Peer::Q35 | Peer::Microvm => qemu(from, to),

@@ -36,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const TRIES: u32 = 4;
 
 /// Failed turns per program.
-type Broken = BTreeMap<&'static str, u32>;
+type FailedTurns = BTreeMap<&'static str, u32>;
 
 pub async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
     let (mut turns, mut broken) = (Vec::new(), BTreeMap::new());
@@ -54,7 +54,7 @@ pub async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
 }
 
 /// Rotates the order each round, so that varying machine load favors no program.
-async fn take_turns(stage: &Stage, rounds: u32, turns: &mut Vec<Turn>, broken: &mut Broken) -> Result<()> {
+async fn take_turns(stage: &Stage, rounds: u32, turns: &mut Vec<Turn>, broken: &mut FailedTurns) -> Result<()> {
     for round in 0..rounds {
         for vcpus in VCPUS {
             let mut order = Peer::ALL;
@@ -76,7 +76,7 @@ async fn take_turns(stage: &Stage, rounds: u32, turns: &mut Vec<Turn>, broken: &
 
 /// Reboots the host for each turn, because earlier guests slow a start by a third. Failed turns are counted and
 /// retried. Returns `None` after [`TRIES`].
-async fn take_turn(stage: &Stage, peer: Peer, vcpus: u32, broken: &mut Broken) -> Result<Option<Figures>> {
+async fn take_turn(stage: &Stage, peer: Peer, vcpus: u32, broken: &mut FailedTurns) -> Result<Option<Figures>> {
     for _ in 0..TRIES {
         stage.power(HOST, PowerAction::Off).await?;
         stage.power(HOST, PowerAction::On).await?;

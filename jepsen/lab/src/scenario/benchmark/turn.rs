@@ -15,10 +15,10 @@ use super::console::{Keyboard, Log, finished};
 use super::devices::{Disk, Tap};
 use super::figures::{Figures, Measure};
 use super::guest::{self, PROGRAM_AT_MIB};
-use super::migration::move_guest;
+use super::migration::migrate_guest;
 use super::peer::{self, Order, Peer, RAM_MIB};
 use super::wire::Wire;
-use crate::scenario::memory::{BeyondRam, beyond_ram};
+use crate::scenario::memory::{MemoryOverhead, beyond_ram};
 
 /// In memory, as is all that a turn leaves behind.
 pub const DIRECTORY: &str = "/run/beside";
@@ -70,7 +70,7 @@ pub fn take(options: &TurnOptions) -> Result<String> {
     Ok(serde_json::to_string(&figures)?)
 }
 
-fn memory_of(pid: u32) -> Result<BeyondRam> {
+fn memory_of(pid: u32) -> Result<MemoryOverhead> {
     let path = format!("/proc/{pid}/smaps");
     let smaps = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
     beyond_ram(&smaps, RAM_MIB)
@@ -120,7 +120,7 @@ fn measured(options: &TurnOptions, directory: &Path) -> Result<Figures> {
     let tap = Tap::plug()?;
     let mut target = Running::start(peer, &order(&second, &tap, true)?)?;
     drop(tap);
-    let moved = move_guest(peer, &first, &second)?;
+    let moved = migrate_guest(peer, &first, &second)?;
     figures.insert(Measure::MigrationS, moved.total.as_secs_f64());
     figures.insert(Measure::DowntimeMs, moved.downtime.as_secs_f64() * 1000.0);
     // Counter output on the target confirms the migration.

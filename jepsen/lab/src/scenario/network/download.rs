@@ -26,11 +26,11 @@ pub struct Download {
     written_bytes: watch::Receiver<usize>,
     /// Dropping the sender ends the download.
     running: oneshot::Sender<()>,
-    task: JoinHandle<Result<(Sent, TcpStream)>>,
+    task: JoinHandle<Result<(SentData, TcpStream)>>,
 }
 
 /// The data of a finished download.
-pub struct Sent(Vec<u8>);
+pub struct SentData(Vec<u8>);
 
 impl Download {
     pub fn start(mut connection: TcpStream) -> Result<Download> {
@@ -46,7 +46,7 @@ impl Download {
                 progress.send_replace(data.len());
             }
             connection.shutdown().await.context("close the download's connection")?;
-            Ok((Sent(data), connection))
+            Ok((SentData(data), connection))
         });
         Ok(Download { written_bytes, running, task })
     }
@@ -62,13 +62,13 @@ impl Download {
     }
 
     /// Sends EOF. The connection can still receive.
-    pub async fn finish(self) -> Result<(Sent, TcpStream)> {
+    pub async fn finish(self) -> Result<(SentData, TcpStream)> {
         drop(self.running);
         tokio::time::timeout(TIMEOUT, self.task).await.context("the download stalled at its end")??
     }
 }
 
-impl Sent {
+impl SentData {
     /// Requires that the guest got all data, through the server's only connection. `received` is the output of
     /// `sha256sum` in the guest.
     pub fn verify(&self, received: &str, server: &Server, table: &mut Table) -> Result<()> {

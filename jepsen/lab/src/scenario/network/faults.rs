@@ -72,7 +72,7 @@ pub async fn kill_hostd(
         ensure!(stage.try_quorate_quietly(host, &["status"]).await?.code != 0, "hostd still runs on {host}");
     }
     try_join_all(hosts.map(|host| stage.sh(host, start))).await?;
-    try_join_all(hosts.map(|host| stage.hostd_answers(host))).await?;
+    try_join_all(hosts.map(|host| stage.wait_for_hostd(host))).await?;
     stage.hosts_are_up().await?;
     traffic_continues("after the restart of hostd").await?;
 

@@ -120,7 +120,7 @@ async fn lengthen_election_timeout(stage: &Stage) -> Result<()> {
     stage.log_step("lengthen the election timeout for emulated hosts");
     try_join_all(stage.hosts().map(async |host| {
         stage.sh(host, &format!("echo '{SLOW_TIMERS}' >>/etc/quorate/hostd.toml && systemctl restart hostd")).await?;
-        stage.hostd_answers(host).await
+        stage.wait_for_hostd(host).await
     }))
     .await?;
     stage.hosts_are_up().await

@@ -9,16 +9,16 @@ use crate::command::RestoreOrder;
 use crate::decide::context::wrong_state;
 use crate::decide::storage::RuleResult;
 use crate::decide::storage::draft::{Draft, state_error};
-use crate::decide::storage::job::Order;
+use crate::decide::storage::job::JobRequest;
 use crate::decide::{form, vm};
 use crate::event::{BackupVolumeDefined, VolumeDefined};
 use crate::ids::{DomainId, VmId};
 use crate::reasons;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::{State, Vm};
 use crate::storage::{
-    Allocation, BackupSource, DiskContent, DiskId, Job, JobKind, NewVolume, Source, Step, StoredVolume, Then, VolumeId,
-    disks_of, own_disks_of,
+    Allocation, BackupSource, DiskContent, DiskId, Job, JobKind, JobStep, NewVolume, Source, StepEffect, StoredVolume,
+    VolumeId, disks_of, own_disks_of,
 };
 
 pub(super) fn restore(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult {
@@ -38,17 +38,20 @@ fn check_dependable(state: &State, RestoreOrder { repository, backup, .. }: &Res
     } else {
         return Ok(());
     };
-    Err(state_error(Noun::Repository, repository, why))
+    Err(state_error(EntityKind::Repository, repository, why))
 }
 
 /// Returns the job that creates the overlays and starts the VM, and the backup volumes. UEFI variables cannot have an
 /// overlay, and are restored by this job.
-pub(super) fn start_on_overlays(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult<(Order, Vec<VolumeId>)> {
+pub(super) fn start_on_overlays(
+    draft: &mut Draft<'_>,
+    order: &RestoreOrder,
+) -> RuleResult<(JobRequest, Vec<VolumeId>)> {
     let (mut job, mut bases) = (restore::prepare(draft, order)?, Vec::new());
     job.0.vm.get_or_insert_with(|| vm::new_id(draft.base));
     for step in &mut job.0.steps {
-        let Step::Make { volumes, then } = step else { continue };
-        *then = Then::Start;
+        let JobStep::Make { volumes, then } = step else { continue };
+        *then = StepEffect::Start;
         for new in volumes {
             let NewVolume { disk, domain, allocation, bytes, source } = new.clone();
             let (Source::Backup(source), DiskContent::Data) = (source, draft.disk(disk)?.content) else { continue };
@@ -67,14 +70,14 @@ pub(super) fn start_on_overlays(draft: &mut Draft<'_>, order: &RestoreOrder) -> 
 }
 
 /// Submits the job with steps that copy these backup volumes, and then merge the overlays.
-fn fetch(draft: &mut Draft<'_>, mut job: Order, bases: &[VolumeId]) -> RuleResult {
+fn fetch(draft: &mut Draft<'_>, mut job: JobRequest, bases: &[VolumeId]) -> RuleResult {
     let mut disks = Vec::new();
     for (base, source) in bases.iter().filter_map(|id| Some((*id, draft.state.backup_volumes.get(id)?))) {
         repository::existing(draft, &source.repository)?;
         let StoredVolume { disk, domain, allocation, bytes, .. } = draft.volume(base)?;
         let allocation = restore::allocation_on(draft, domain, allocation)?;
         let copy = NewVolume { disk, domain, allocation, bytes, source: Source::Backup(Box::new(source.clone())) };
-        job = job.step(Step::Fetch { base, copy });
+        job = job.step(JobStep::Fetch { base, copy });
         disks.push(disk);
     }
     job.merge(disks).submit(draft)
@@ -83,7 +86,7 @@ fn fetch(draft: &mut Draft<'_>, mut job: Order, bases: &[VolumeId]) -> RuleResul
 /// Unlike other jobs, this one is accepted while the guest is paused on an error, and continues when it stops.
 pub(super) fn resume(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     let (known, state) = (draft.vm(vm)?, &draft.state);
-    let mut job = Order::new(JobKind::LiveRestore, &known.name);
+    let mut job = JobRequest::new(JobKind::LiveRestore, &known.name);
     (job.0.vm, job.0.locks) = (Some(vm), state.specs_of(&vm, &known).flat_map(own_disks_of).collect());
     let bases: Vec<_> = job.0.locks.iter().filter_map(|disk| Some(state.backup_under(*disk)?.0)).collect();
     if bases.is_empty() {
@@ -101,7 +104,7 @@ pub(super) fn resume(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
 pub(in crate::decide::storage) fn defers_merge(state: &State, job: &Job) -> bool {
     let is_unsettled = |id: VmId| state.vms.get(&id).is_some_and(|vm| vm.waits() || !state.is_up_or_down(id, vm));
     job.kind == JobKind::LiveRestore
-        && matches!(job.steps.first(), Some(Step::Merge { .. }))
+        && matches!(job.steps.first(), Some(JobStep::Merge { .. }))
         && job.vm.is_some_and(is_unsettled)
 }
 
@@ -132,7 +135,7 @@ fn check_disk(state: &State, disk: DiskId) -> RuleResult {
         Some((_, vm)) => reasons::live_restore_incomplete(&vm.name),
         None => reasons::LIVE_RESTORE_DISK_DETACHED.to_owned(),
     };
-    Err(state_error(Noun::Disk, &known.name, why))
+    Err(state_error(EntityKind::Disk, &known.name, why))
 }
 
 /// Checks that no disk and no drill reads this backup, or with `None` any backup of the repository.
@@ -146,7 +149,7 @@ pub(super) fn check_unread(state: &State, repository: &str, backup: Option<&str>
         return Ok(());
     };
     let what = if backup.is_some() { "this backup" } else { "it" };
-    Err(state_error(Noun::Repository, repository, reasons::backup_in_use(&reader, &what)))
+    Err(state_error(EntityKind::Repository, repository, reasons::backup_in_use(&reader, &what)))
 }
 
 /// The repository may be imported later.

@@ -7,21 +7,21 @@ use super::restore;
 use crate::command::RestoreOrder;
 use crate::decide::context::wrong_state;
 use crate::decide::storage::draft::{Draft, free_name};
-use crate::decide::storage::job::Order;
+use crate::decide::storage::job::JobRequest;
 use crate::decide::storage::{RuleResult, attach, disk, domain};
 use crate::event::{DiskDefined, SnapshotRemoved, VmSpecChanged};
 use crate::ids::{DomainId, VmId};
-use crate::storage::{DiskContent, DiskId, DiskOwner, JobKind, NewVolume, StoredDisk, Then};
+use crate::storage::{DiskContent, DiskId, DiskOwner, JobKind, NewVolume, StepEffect, StoredDisk};
 
 pub(super) fn prepare(
     draft: &mut Draft<'_>,
     order: &RestoreOrder,
     vm: VmId,
     domain: Option<DomainId>,
-) -> RuleResult<Order> {
+) -> RuleResult<JobRequest> {
     let known = draft.vm(vm)?;
     attach::check_down(&draft.state, vm, &known)?;
-    let job = Order::on_vm(draft, JobKind::Restore, vm)?;
+    let job = JobRequest::on_vm(draft, JobKind::Restore, vm)?;
     let lost: Vec<_> = draft.state.lost_disks(&known).filter(|disk| order.vm.disks.contains_key(disk)).collect();
     if lost.is_empty() {
         return Err(wrong_state(&known, "it has lost none of the disks in this backup; see `quorate backup status`"));
@@ -33,7 +33,7 @@ pub(super) fn prepare(
     if spec != *known.spec {
         draft.emit(VmSpecChanged { vm, spec: Arc::new(spec) });
     }
-    Ok(job.make(volumes, Then::RenewGeneration))
+    Ok(job.make(volumes, StepEffect::RenewGeneration))
 }
 
 /// Defines a disk under the id that it has in the backup, and removes the snapshots of its lost volumes.

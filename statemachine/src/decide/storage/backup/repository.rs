@@ -8,19 +8,19 @@ use crate::decide::storage::draft::{Draft, new_name, state_error};
 use crate::decide::storage::{RuleResult, domain};
 use crate::event::{BackupDeleted, RepositoryDefined, RepositoryRemoved};
 use crate::reasons;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 
 const URL_MAX: usize = 1024;
 const CA_MAX: usize = 32 << 10;
 
 pub(super) fn existing(draft: &Draft<'_>, name: &str) -> RuleResult<Repository> {
     form::text("repository name", name, form::NOTE_MAX)?;
-    found(draft.state.repositories.get(name).cloned(), Noun::Repository, name)
+    found(draft.state.repositories.get(name).cloned(), EntityKind::Repository, name)
 }
 
 pub(super) fn add(draft: &mut Draft<'_>, name: &str, definition: &Repository) -> RuleResult {
     let repositories = &draft.state.repositories;
-    let name = new_name(Noun::Repository, name, |name| repositories.get(name).is_some())?;
+    let name = new_name(EntityKind::Repository, name, |name| repositories.get(name).is_some())?;
     if repositories.len() >= Repository::MAX {
         return Err(form::invalid("repository", format!("a site can have at most {}", Repository::MAX)));
     }
@@ -94,7 +94,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
         draft.emit(RepositoryRemoved { name: name.to_owned() });
         return Ok(());
     };
-    Err(state_error(Noun::Repository, name, why))
+    Err(state_error(EntityKind::Repository, name, why))
 }
 
 pub(super) fn delete_backup(draft: &mut Draft<'_>, repository: &str, backup: &str) -> RuleResult {
@@ -104,7 +104,7 @@ pub(super) fn delete_backup(draft: &mut Draft<'_>, repository: &str, backup: &st
     if let Some((job, _)) = draft.state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.backup == backup))
     {
         let why = format!("job {job} restores this backup; run `quorate job wait {job}`");
-        return Err(state_error(Noun::Repository, repository, why));
+        return Err(state_error(EntityKind::Repository, repository, why));
     }
     draft.emit(BackupDeleted { repository: repository.to_owned(), backup: backup.to_owned() });
     Ok(())

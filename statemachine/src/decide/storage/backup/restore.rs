@@ -6,16 +6,16 @@ use super::repository;
 use crate::command::{RestoreOrder, RestoreTarget, SavedDisk, VmMetadataChange};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::draft::{Draft, state_error};
-use crate::decide::storage::job::Order;
+use crate::decide::storage::job::JobRequest;
 use crate::decide::storage::{RuleResult, attach, disk, domain, template};
 use crate::decide::{changed_metadata, check_scheduling, form, vm};
 use crate::event::{VmMetadataChanged, VmSchedulingChanged};
 use crate::ids::{ClusterId, DomainId, VmId};
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 use crate::state::{Created, RunStrategy, VmScheduling, VmSpec};
 use crate::storage::{
-    Allocation, BackupSource, DiskContent, DiskId, DiskOwner, JobKind, NewVolume, Product, Source, StoredDisk, Then,
-    own_disks_of, places_of,
+    Allocation, BackupSource, DiskContent, DiskId, DiskOwner, JobKind, JobProduct, NewVolume, Source, StepEffect,
+    StoredDisk, own_disks_of, places_of,
 };
 
 pub(super) fn check_order(draft: &Draft<'_>, order: &RestoreOrder) -> RuleResult {
@@ -32,7 +32,7 @@ pub(super) fn check_order(draft: &Draft<'_>, order: &RestoreOrder) -> RuleResult
 }
 
 /// Defines the VM, if it is new, and returns the job that fills its disks.
-pub(super) fn prepare(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult<Order> {
+pub(super) fn prepare(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult<JobRequest> {
     check_order(draft, order)?;
     let saved = &order.vm;
     match &order.target {
@@ -78,7 +78,7 @@ fn new_vm(
     name: &str,
     cluster: Option<ClusterId>,
     domain: Option<DomainId>,
-) -> RuleResult<Order> {
+) -> RuleResult<JobRequest> {
     let (name, domain) = (form::vm_name(draft.base, name)?, domain::choose(draft, domain)?);
     let devices: BTreeMap<_, _> = devices_of(&spec).into_iter().map(|(device, disk)| (disk, device)).collect();
     let mut volumes = Vec::new();
@@ -95,8 +95,8 @@ fn new_vm(
     draft.apply_rule(|context| vm::define(context, &name, cluster, &spec, strategy))?;
     let vm = vm::new_id(draft.base);
     draft.set_created(Created::Vm(vm));
-    let mut job = Order::new(JobKind::Restore, &name).make(volumes, Then::Nothing);
-    job.0.product = Some(Product::Vm(vm));
+    let mut job = JobRequest::new(JobKind::Restore, &name).make(volumes, StepEffect::Nothing);
+    job.0.product = Some(JobProduct::Vm(vm));
     Ok(job)
 }
 
@@ -117,7 +117,7 @@ fn restore_settings(draft: &mut Draft<'_>, order: &RestoreOrder, is_copy: bool) 
     Ok(())
 }
 
-fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: &[String]) -> RuleResult<Order> {
+fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: &[String]) -> RuleResult<JobRequest> {
     let known = draft.vm(vm)?;
     attach::check_down(&draft.state, vm, &known)?;
     let (saved, present) = (devices_of(&order.vm.spec), devices_of(&known.spec));
@@ -139,9 +139,9 @@ fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: 
         }
         if draft.state.split_disks().contains_key(&disk) {
             let why = "it has volumes on several storage domains; finish its move with `quorate disk move`";
-            return Err(state_error(Noun::Disk, &draft.disk(disk)?.name, why));
+            return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, why));
         }
         volumes.push(volume(draft, order, *from, disk)?);
     }
-    Ok(Order::on_vm(draft, JobKind::Restore, vm)?.make(volumes, Then::RenewGeneration))
+    Ok(JobRequest::on_vm(draft, JobKind::Restore, vm)?.make(volumes, StepEffect::RenewGeneration))
 }

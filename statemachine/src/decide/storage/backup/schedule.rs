@@ -8,13 +8,13 @@ use crate::decide::storage::draft::{Draft, new_name};
 use crate::decide::{form, metadata};
 use crate::event::{BackupScheduleDefined, BackupScheduleRemoved};
 use crate::reasons;
-use crate::rejection::Noun;
+use crate::rejection::EntityKind;
 
 const INTERVAL_MINUTES: std::ops::RangeInclusive<u32> = 5..=366 * 24 * 60;
 const NAMED_VMS_MAX: usize = 1000;
 
 pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule) -> RuleResult {
-    let name = new_name(Noun::BackupSchedule, name, |_| false)?;
+    let name = new_name(EntityKind::BackupSchedule, name, |_| false)?;
     let before = draft.state.backup_schedules.get(&name);
     if before.is_none() && draft.state.backup_schedules.len() >= BackupSchedule::MAX {
         return Err(form::invalid("schedule", format!("a site can have at most {}", BackupSchedule::MAX)));
@@ -72,7 +72,7 @@ fn check_times(schedule: &BackupSchedule) -> RuleResult {
 /// The schedule's backups stay in the repository until a user deletes them.
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     form::text("schedule name", name, form::NOTE_MAX)?;
-    found(draft.state.backup_schedules.get(name), Noun::BackupSchedule, name)?;
+    found(draft.state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
     draft.emit(BackupScheduleRemoved { name: name.to_owned() });
     Ok(())
 }

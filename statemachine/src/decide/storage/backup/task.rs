@@ -11,7 +11,7 @@ use crate::decide::storage::draft::{Draft, state_error};
 use crate::decide::storage::{RuleResult, snapshot};
 use crate::event::{BackupCompleted, BackupFailed, BackupTaskAdvanced, BackupTaskOrdered, RepositoryMaintained};
 use crate::ids::{HostId, Seq, VmId};
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::storage::{JobId, Progress};
 use crate::view::is_up;
 
@@ -22,7 +22,7 @@ pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: &str, schedule
     let known = draft.vm(vm)?;
     repository::existing(draft, repository)?;
     if let Some(name) = schedule {
-        found(draft.state.backup_schedules.get(name), Noun::BackupSchedule, name)?;
+        found(draft.state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
     }
     if let Some((task, _)) = draft.state.tasks_in(repository).find(|(_, task)| task.work.vm() == Some(vm)) {
         let why = format!("its backup to {repository} is in progress; run `quorate backup wait {task}`");
@@ -42,7 +42,7 @@ pub(super) fn maintain(draft: &mut Draft<'_>, repository: &str, maintenance: Mai
     repository::existing(draft, repository)?;
     if let Some((task, _)) = draft.state.tasks_in(repository).find(|(_, task)| task.work.vm().is_none()) {
         let why = format!("its maintenance is in progress; run `quorate backup wait {task}`");
-        return Err(state_error(Noun::Repository, repository, why));
+        return Err(state_error(EntityKind::Repository, repository, why));
     }
     let (id, _) =
         order(draft, repository, BackupWork::Maintain(maintenance), BackupPhase::Queued { interruptions: 0 })?;
@@ -148,7 +148,7 @@ fn fail(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, why: String) {
 /// A checkpoint that is still being created is removed later, like every unused one.
 pub(super) fn cancel(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
     if !draft.state.ended_backup_tasks.contains(&id) {
-        let task = found(draft.state.backup_tasks.get(&id).cloned(), Noun::BackupTask, id)?;
+        let task = found(draft.state.backup_tasks.get(&id).cloned(), EntityKind::BackupTask, id)?;
         fail(draft, id, &task, "it was canceled".to_owned());
     }
     Ok(())

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::Begin;
+use super::StreamStart;
 
 #[derive(Debug, Subcommand)]
 pub enum EventsCommand {
@@ -34,7 +34,7 @@ pub struct EventsArgs {
     pub after: Option<String>,
     /// Where to start [default: `oldest`, or `now` with --follow]
     #[arg(long, value_enum)]
-    pub from: Option<Begin>,
+    pub from: Option<StreamStart>,
     /// Stream new events until interrupted
     ///
     /// After a lost connection, the stream resumes without a gap.

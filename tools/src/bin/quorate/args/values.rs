@@ -186,7 +186,7 @@ impl From<Release> for ReleaseClass {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Begin {
+pub enum StreamStart {
     /// The oldest retained event
     Oldest,
     /// New events only
@@ -195,12 +195,12 @@ pub enum Begin {
     State,
 }
 
-impl From<Begin> for StartFrom {
-    fn from(begin: Begin) -> StartFrom {
+impl From<StreamStart> for StartFrom {
+    fn from(begin: StreamStart) -> StartFrom {
         match begin {
-            Begin::Oldest => StartFrom::Oldest,
-            Begin::Now => StartFrom::Now,
-            Begin::State => StartFrom::State,
+            StreamStart::Oldest => StartFrom::Oldest,
+            StreamStart::Now => StartFrom::Now,
+            StreamStart::State => StartFrom::State,
         }
     }
 }

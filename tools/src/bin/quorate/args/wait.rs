@@ -17,5 +17,5 @@ pub struct Wait {
 
 impl Wait {
     /// For commands that always wait.
-    pub const BRIEFLY: Wait = Wait { wait: true, timeout: std::time::Duration::from_secs(120) };
+    pub const SHORT: Wait = Wait { wait: true, timeout: std::time::Duration::from_secs(120) };
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hostd_api::storage::DiskAdopt;
 use hostd_api::vm::VmView;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::state::{ExitReason, VmSpec};
 use statemachine::storage::DISK_PREFIX;
 use tools::client::ClientError;
@@ -17,7 +17,7 @@ use crate::output;
 pub async fn run(context: &Context, vm: &str, storage: Option<String>, follow: Follow) -> Result<(), Failure> {
     let before = context.client.vm(vm, None).await?.item;
     let warning = missing_variables(&before, context.is_local);
-    let result = context.client.post::<WriteAnswer>(&["v1", "vms", vm, "adopt"], &DiskAdopt { storage }).await;
+    let result = context.client.post::<WriteResponse>(&["v1", "vms", vm, "adopt"], &DiskAdopt { storage }).await;
     // A dry run ends with `Tried`.
     if matches!(result, Ok(_) | Err(ClientError::Tried(_)))
         && let Some(warning) = warning

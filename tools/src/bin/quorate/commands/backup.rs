@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use hostd_api::backup::{
     BackupCreate, BackupDetails, BackupQuery, BackupRestore, BackupScheduleBody, BackupScheduleView, BackupStatus,
-    BackupTaskView, BackupView, RestoreAnswer, RestoreMode,
+    BackupTaskView, BackupView, RestoreMode, RestoreResponse,
 };
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::words::{moment, printable};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use statemachine::backup::BackupTiming;
 use tools::client::ClientError;
@@ -155,7 +155,7 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     let networks = unique_pairs("--network", network).map_err(Failure::Usage)?;
     let body = BackupRestore { mode, name: Some(name.clone()), cluster, storage, networks, disks: disk, live };
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
-    let RestoreAnswer { write, warnings } = context.client.post(&path, &body).await.map_err(with_restore_advice)?;
+    let RestoreResponse { write, warnings } = context.client.post(&path, &body).await.map_err(with_restore_advice)?;
     warnings.iter().for_each(|warning| output::warn(&format!("warning: {}", printable(warning))));
     let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
     if live {
@@ -194,7 +194,7 @@ async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(),
         rpo_minutes: rpo.map(minutes),
         drill: drills.into_schedule(),
     };
-    let response: WriteAnswer = context.client.put(&["v1", "backup-schedules", &name], &body).await?;
+    let response: WriteResponse = context.client.put(&["v1", "backup-schedules", &name], &body).await?;
     let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
     let schedules: List<BackupScheduleView> = context.client.get(&["v1", "backup-schedules"], &query).await?;
     let saved = schedules.items.iter().find(|it| it.name == statemachine::names::normal(&name));
@@ -204,7 +204,7 @@ async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(),
 }
 
 /// Completes a command that ordered a task.
-pub async fn finish(context: &Context, response: &WriteAnswer, options: FollowTask) -> Result<(), Failure> {
+pub async fn finish(context: &Context, response: &WriteResponse, options: FollowTask) -> Result<(), Failure> {
     if options.no_wait {
         let queued = format!("backup task {0} queued; follow it with `quorate backup wait {0}`", response.seq);
         return output::done(context.format, response, &queued);

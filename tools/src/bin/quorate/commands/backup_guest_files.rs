@@ -7,7 +7,7 @@ use futures::TryStreamExt;
 use hostd_api::backup::BackupFileQuery;
 use hostd_api::words::printable;
 use serde_json::json;
-use statemachine::storage::size_in_words;
+use statemachine::storage::format_size;
 
 use super::{Context, backup, job};
 use crate::args::BackupFileArgs;
@@ -59,6 +59,6 @@ pub async fn extract(context: &Context, args: BackupFileArgs, target: &Path) -> 
     partial.as_file().sync_all().map_err(failed)?;
     partial.persist_noclobber(target).map_err(|error| failed(error.error))?;
     let form = if is_archive { ", as a tar archive" } else { "" };
-    let done = format!("{} saved to {}{form} ({})", query.path, target.display(), size_in_words(bytes));
+    let done = format!("{} saved to {}{form} ({})", query.path, target.display(), format_size(bytes));
     output::done(context.format, &json!({ "bytes": bytes, "is_archive": is_archive }), &printable(&done))
 }

@@ -3,7 +3,7 @@
 use hostd_api::cluster::ClusterPatch;
 use hostd_api::inventory::{ClusterBody, ClusterChoice, QuotaView};
 use hostd_api::read::{Consistency, List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::quota::Quota;
 use statemachine::{ClusterId, names};
 
@@ -28,7 +28,12 @@ pub async fn resolve(context: &Context, typed: &str) -> Result<ClusterId, Failur
 }
 
 /// Moves an object of `collection`, which is `hosts` or `vms`.
-pub async fn assign(context: &Context, collection: &str, name: &str, cluster: String) -> Result<WriteAnswer, Failure> {
+pub async fn assign(
+    context: &Context,
+    collection: &str,
+    name: &str,
+    cluster: String,
+) -> Result<WriteResponse, Failure> {
     Ok(context.client.put(&["v1", collection, name, "cluster"], &ClusterChoice { cluster }).await?)
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hostd_api::spec::{DiskBody, VmSpecBody};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::state::{Disk, DiskBus, HostMachine, Nic, VmSpec};
 use statemachine::storage::DISK_PREFIX;
 use tools::client::ClientError;
@@ -17,8 +17,8 @@ use crate::output;
 pub async fn annotate(
     context: &Context,
     spec: &VmSpecBody,
-    mut result: Result<WriteAnswer, Failure>,
-) -> Result<WriteAnswer, Failure> {
+    mut result: Result<WriteResponse, Failure>,
+) -> Result<WriteResponse, Failure> {
     let disks = spec.disks.as_deref().unwrap_or_default();
     match &mut result {
         // A dry run ends with `Tried`.

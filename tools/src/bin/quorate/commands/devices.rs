@@ -3,7 +3,7 @@
 use hostd_api::network::NicLink;
 use hostd_api::spec::VmSpecBody;
 use hostd_api::vm::{PlugBody, VmPatch, VmView};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::state::VmSpec;
 use tools::client::ClientError;
 
@@ -66,7 +66,7 @@ pub async fn unplug(context: &Context, vm: &str, devices: Vec<String>, wait: Wai
 
 pub async fn link(context: &Context, vm: &str, nic: &str, state: &str) -> Result<(), Failure> {
     let path = ["v1", "vms", vm, "nics", nic, "link"];
-    let response: WriteAnswer = context.client.put(&path, &NicLink { up: state == "up" }).await?;
+    let response: WriteResponse = context.client.put(&path, &NicLink { up: state == "up" }).await?;
     output::done(context.format, &response, &format!("link of NIC {nic} of VM {vm} set {state} (seq {})", response.seq))
 }
 

@@ -7,10 +7,10 @@ use hostd_api::storage::{
     ContentQuery, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, DomainView,
 };
 use hostd_api::vm::{EmptyBody, PlugBody, VmPatch};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::names;
 use statemachine::state::{Disk, DiskBus};
-use statemachine::storage::{Allocation, DiskContent, ImageFormat, StoredDisk, size_in_words};
+use statemachine::storage::{Allocation, DiskContent, ImageFormat, StoredDisk, format_size};
 use tools::client::ClientError;
 
 use super::job::{confirm, finish};
@@ -52,7 +52,7 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
         DiskCommand::Download { disk, file, snapshot, since } => {
             let fetched_bytes = download::into(context, &disk, &ContentQuery { snapshot, since }, &file).await?;
             let sentence =
-                format!("{} now contains disk {disk}; {} downloaded", file.display(), size_in_words(fetched_bytes));
+                format!("{} now contains disk {disk}; {} downloaded", file.display(), format_size(fetched_bytes));
             output::done(context.format, &serde_json::json!({ "fetched_bytes": fetched_bytes }), &sentence)
         }
         DiskCommand::Move { disk, domain, follow } => {
@@ -65,7 +65,7 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
                 NewSize::By(bytes) => show(context, &disk).await?.item.bytes.saturating_add(bytes),
             };
             let response = client.post(&["v1", "disks", &disk, "resize"], &DiskResize { bytes: size }).await?;
-            finish(context, &response, follow, &format!("disk {disk} resized to {}", size_in_words(size))).await
+            finish(context, &response, follow, &format!("disk {disk} resized to {}", format_size(size))).await
         }
         DiskCommand::Attach { disk, vm, read_only, bus } => {
             attach(context, show(context, &disk).await?.item, &vm, read_only, bus).await
@@ -78,7 +78,7 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             &format!("disk {disk} updated"),
         ),
         DiskCommand::Paths { disk } => {
-            let timeout = tools::client::storage::STORAGE_ANSWERS_WITHIN;
+            let timeout = tools::client::storage::STORAGE_TIMEOUT;
             let found: DiskPaths = client.post_query(&["v1", "disks", &disk, "paths"], &EmptyBody {}, timeout).await?;
             output::done(context.format, &found, &found.paths.join("\n"))
         }
@@ -118,7 +118,7 @@ pub async fn find(context: &Context, disk: &str) -> Result<Option<DiskView>, Fai
     }
 }
 
-pub async fn create(context: &Context, body: &DiskCreate) -> Result<WriteAnswer, Failure> {
+pub async fn create(context: &Context, body: &DiskCreate) -> Result<WriteResponse, Failure> {
     let mut created = context.client.post(&["v1", "disks"], body).await;
     if let Err(ClientError::Problem(problem)) = &mut created
         && problem.status == 403
@@ -154,13 +154,13 @@ async fn attach(
         && !spec.has_device(&disk.name);
     let id = if is_fit { disk.name } else { disk.id.to_string()[..Disk::SHORT_SERIAL_BYTES].to_owned() };
     let disks = vec![DiskBody { id, path, read_only, bus: bus.unwrap_or_default(), ..DiskBody::default() }];
-    devices::plug(context, vm, PlugBody { disks, nics: Vec::new() }, Wait::BRIEFLY).await
+    devices::plug(context, vm, PlugBody { disks, nics: Vec::new() }, Wait::SHORT).await
 }
 
 async fn detach(context: &Context, disk: DiskView, vm: &str) -> Result<(), Failure> {
     let (spec, path) = (context.client.vm(vm, None).await?.item.spec, disk.id.path());
     match spec.disks.iter().find(|device| device.path == path) {
-        Some(device) => devices::unplug(context, vm, vec![device.id.clone()], Wait::BRIEFLY).await,
+        Some(device) => devices::unplug(context, vm, vec![device.id.clone()], Wait::SHORT).await,
         None if spec.cdroms.contains(&path) => {
             let cdroms =
                 spec.cdroms.iter().map(|image| if *image == path { String::new() } else { image.clone() }).collect();

@@ -10,7 +10,7 @@ use hostd_api::backup::{DrillCreate, DrillPhase, DrillScreenshot, DrillStatus, D
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::vm::EmptyBody;
 use hostd_api::words::printable;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use indicatif::ProgressBar;
 use statemachine::Seq;
 
@@ -38,7 +38,7 @@ pub async fn run(context: &Context, args: DrillArgs) -> Result<(), Failure> {
     if !args.last {
         let check = drill_check(args.console_text, args.boot_timeout);
         let body = DrillCreate { repository: args.repository, backup: args.backup, check };
-        let response: WriteAnswer = client.post(&["v1", "drills", vm], &body).await?;
+        let response: WriteResponse = client.post(&["v1", "drills", vm], &body).await?;
         if args.no_wait {
             return confirm(
                 context,

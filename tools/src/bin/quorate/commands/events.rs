@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use hostd_api::event::{EventsQuery, StartFrom};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use statemachine::batch::{Head, MAX_BATCH_LEN, SealedBatch};
 use statemachine::codec::{self, CodecError, RecordKind};
@@ -133,7 +133,7 @@ impl Chain {
 }
 
 /// Prints the result of `--dry-run`.
-pub async fn print_dry_run(context: &Context, response: &WriteAnswer) -> Result<(), Failure> {
+pub async fn print_dry_run(context: &Context, response: &WriteResponse) -> Result<(), Failure> {
     let events = response.events.as_deref().unwrap_or_default();
     if context.format != Format::Table {
         return output::done(context.format, response, "");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hostd_api::MAX_BODY_BYTES;
-use hostd_api::guest::{Exec, ExecAnswer, Freeze};
+use hostd_api::guest::{Exec, ExecResponse, Freeze};
 
 use super::Context;
 use crate::args::{ExecArgs, Format, GuestCommand};
@@ -73,7 +73,7 @@ async fn exec(context: &Context, args: ExecArgs) -> Result<(), Failure> {
 }
 
 /// Forwards the command's stdout and stderr. Control characters are removed before output reaches a terminal.
-fn forward_output(response: &ExecAnswer) -> Result<(), Failure> {
+fn forward_output(response: &ExecResponse) -> Result<(), Failure> {
     let decoded = |text: &str| {
         STANDARD.decode(text).map_err(|_| Failure::Local("the guest's output is not valid base64".to_owned()))
     };

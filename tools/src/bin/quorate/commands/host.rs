@@ -6,7 +6,7 @@ use hostd_api::host::{DrainView, DrainedGuest, HostFence, HostPatch, HostView};
 use hostd_api::read::List;
 use hostd_api::status::task_alarm_prefix;
 use hostd_api::support::LogLevel;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use statemachine::state::{Capacity, Host};
 use statemachine::view::HostStatus;
@@ -176,7 +176,7 @@ async fn drain(context: &Context) -> Result<(), Failure> {
 async fn finish_transition(
     context: &Context,
     host: &str,
-    response: WriteAnswer,
+    response: WriteResponse,
     status: HostStatus,
     wait: Wait,
     outcome: &str,

@@ -8,7 +8,7 @@ use hostd_api::cluster::ClusterView;
 use hostd_api::network::{HostNetworkBody, HostNetworkView, NetworkRoleBody, NetworkRoleView};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use statemachine::network::{ChangeOutcome, ChangeStep, HostInterface, HostNetworkConfig, PendingChange};
 use statemachine::view::HostStatus;
@@ -110,7 +110,7 @@ async fn change(
             output::advise(context.format, &format!("definition: {}", format_interface(name, interface)));
         }
     }
-    let response: WriteAnswer = response?;
+    let response: WriteResponse = response?;
     let started = format!(
         "host {host} tries the change for up to {}, also if you interrupt this; `quorate host network cancel {host}` ends it",
         wait::format_duration(timeout)
@@ -142,8 +142,8 @@ fn dropped(before: &HostNetworkConfig, after: &HostNetworkConfig, removed: &[Str
 }
 
 /// Confirms or cancels the pending change, and returns its order.
-async fn end(context: &Context, host: &str, verb: &str) -> Result<(WriteAnswer, Seq), Failure> {
-    let response: WriteAnswer = context.client.post(&["v1", "hosts", host, "network", verb], &EmptyBody {}).await?;
+async fn end(context: &Context, host: &str, verb: &str) -> Result<(WriteResponse, Seq), Failure> {
+    let response: WriteResponse = context.client.post(&["v1", "hosts", host, "network", verb], &EmptyBody {}).await?;
     let view = show(context, host, Some(response.seq)).await?.item;
     let order = view.pending.map(|pending| pending.order).or(view.last.map(|last| last.order));
     Ok((response.clone(), order.unwrap_or(response.seq)))
@@ -152,7 +152,7 @@ async fn end(context: &Context, host: &str, verb: &str) -> Result<(WriteAnswer, 
 async fn finish(
     context: &Context,
     host: &str,
-    response: &WriteAnswer,
+    response: &WriteResponse,
     order: Seq,
     limit: Duration,
 ) -> Result<(), Failure> {
@@ -204,7 +204,7 @@ pub async fn role(context: &Context, command: NetworkRoleCommand) -> Result<(), 
         }
     };
     let path = ["v1", "clusters", &cluster, "network-roles", role.as_str()];
-    let (response, outcome): (WriteAnswer, _) = match subnet {
+    let (response, outcome): (WriteResponse, _) = match subnet {
         Some(subnet) => (client.put(&path, &NetworkRoleBody { subnet }).await?, format!("is {subnet}")),
         None => (client.delete(&path).await?, "deleted".to_owned()),
     };

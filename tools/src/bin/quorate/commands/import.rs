@@ -5,7 +5,7 @@ use std::path::Path;
 
 use hostd_api::storage::DiskCreate;
 use hostd_api::words::printable;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use serde::Serialize;
 use tools::client::ClientError;
 use vmdef::{Image, Location, Selection};
@@ -206,7 +206,7 @@ async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -
     output::done(context.format, &Report::new(&response, imported), &sentence)
 }
 
-async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Result<WriteAnswer, Failure> {
+async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Result<WriteResponse, Failure> {
     let no_package = || {
         failure(
             &args.file,

@@ -8,7 +8,7 @@ use hostd_api::network::{
     FloatingRangeView, PortForwardCreate, PortForwardView,
 };
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::network::FloatingRange;
 use statemachine::{Seq, VmId};
 use tools::client::ClientError;
@@ -53,7 +53,8 @@ pub async fn floating(context: &Context, command: FloatingCommand) -> Result<(),
         FloatingCommand::Range(command) => range(context, command).await,
         FloatingCommand::Create { target, ip, network } => {
             let (vm, nic) = target.map_or((None, None), |target| (Some(target.vm), target.nic));
-            let response: WriteAnswer = client.post(&FLOATING_IPS, &FloatingIpCreate { network, ip, vm, nic }).await?;
+            let response: WriteResponse =
+                client.post(&FLOATING_IPS, &FloatingIpCreate { network, ip, vm, nic }).await?;
             let all = floating_ips(context, Some(response.seq)).await?.items;
             let created = all.into_iter().find(|it| it.created_seq == response.seq);
             let created = created.ok_or_else(|| Failure::OperationFailed("the new address was deleted".to_owned()))?;
@@ -108,14 +109,14 @@ pub async fn api_address(context: &Context, command: SiteAddressCommand) -> Resu
         SiteAddressCommand::Delete => done(context, &client.delete(&API_ADDRESS).await?, "the site has no API address"),
         SiteAddressCommand::Set { address: (ip, port) } => {
             let former = read(None).await?.item.filter(|it| it.ip != ip || port.unwrap_or(PORT) != it.port);
-            let response: WriteAnswer = client.put(&API_ADDRESS, &ApiAddressBody { ip, port }).await?;
+            let response: WriteResponse = client.put(&API_ADDRESS, &ApiAddressBody { ip, port }).await?;
             // A remote client may be connected through the former address, also by a DNS name.
             if let Some(former) = former.filter(|_| !context.is_local) {
                 let text = format!("{} ends, and a host serves {ip} within ten seconds", former.url);
                 return done(context, &response, &text);
             }
             let poll = || async { Ok(progress(read(Some(response.seq)).await?.item)) };
-            let api = wait::until(context.format, Wait::BRIEFLY, "the API address", poll).await?;
+            let api = wait::until(context.format, Wait::SHORT, "the API address", poll).await?;
             let host = api.host_name.unwrap_or_default();
             if api.eligible_hosts.len() == 1 {
                 output::warn(&format!("only host {host} is in the subnet of {ip}, so no other can take it over"));
@@ -153,6 +154,6 @@ async fn floating_ips(context: &Context, min_seq: Option<Seq>) -> Result<List<Fl
     context.client.get(&FLOATING_IPS, &ReadQuery { min_seq, ..ReadQuery::default() }).await
 }
 
-fn done(context: &Context, response: &WriteAnswer, text: &str) -> Result<(), Failure> {
+fn done(context: &Context, response: &WriteResponse, text: &str) -> Result<(), Failure> {
     output::done(context.format, response, &format!("{text} (seq {})", response.seq))
 }

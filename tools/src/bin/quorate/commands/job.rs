@@ -5,7 +5,7 @@ use std::cell::Cell;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{JobStatus, JobView};
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::de::DeserializeOwned;
 use statemachine::Seq;
@@ -34,7 +34,7 @@ pub async fn run(context: &Context, command: JobCommand) -> Result<(), Failure> 
     }
 }
 
-pub async fn cancel(context: &Context, job: u64) -> Result<WriteAnswer, Failure> {
+pub async fn cancel(context: &Context, job: u64) -> Result<WriteResponse, Failure> {
     Ok(context.client.post(&["v1", "jobs", &job.to_string(), "cancel"], &EmptyBody {}).await?)
 }
 
@@ -111,7 +111,7 @@ pub async fn wait(context: &Context, seq: Seq) -> Result<(), Failure> {
 }
 
 /// Completes a command that queued a job: waits unless `--no-wait` is given, then prints the result.
-pub async fn finish(context: &Context, response: &WriteAnswer, follow: Follow, done: &str) -> Result<(), Failure> {
+pub async fn finish(context: &Context, response: &WriteResponse, follow: Follow, done: &str) -> Result<(), Failure> {
     if follow.no_wait {
         return output::done(
             context.format,
@@ -124,6 +124,6 @@ pub async fn finish(context: &Context, response: &WriteAnswer, follow: Follow, d
 }
 
 /// Prints the confirmation of a completed write, with its seq.
-pub fn confirm(context: &Context, response: &WriteAnswer, done: &str) -> Result<(), Failure> {
+pub fn confirm(context: &Context, response: &WriteResponse, done: &str) -> Result<(), Failure> {
     output::done(context.format, response, &format!("{done} (seq {})", response.seq))
 }

@@ -133,7 +133,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
     let saved_context = login::apply_context(&mut cli, matches)?;
     let is_local = cli.connection.server.is_empty();
     let options = cli.connection.clone().options().map_err(Failure::Usage)?;
-    let client = Client::new(&options)?.looking_at(cli.at);
+    let client = Client::new(&options)?.reading_at(cli.at);
     if !cli.dry_run {
         if !cli.yes {
             confirmation::prompt(&cli.command, saved_context.as_deref())?;

@@ -7,7 +7,7 @@ use hostd_api::network::{NetworkCreate, NetworkDetails, NetworkPatch, NetworkVie
 use hostd_api::read::{Item, List};
 use hostd_api::site::Membership;
 use hostd_api::vm::VmCreate;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::names;
 use statemachine::network::Network;
 use statemachine::state::{FirstBoot, FirstUser, Nic, OsKind};
@@ -26,7 +26,7 @@ const DEFAULT_KEYS: [&str; 3] = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"]
 
 pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
-    let (name, response, outcome, needs_check): (_, WriteAnswer, _, _) = match command {
+    let (name, response, outcome, needs_check): (_, WriteResponse, _, _) = match command {
         NetworkCommand::List => return output::show(format, &list(context).await?),
         NetworkCommand::Show { name } => return output::show(format, &show(context, &name).await?),
         NetworkCommand::Create { name, settings } => {
@@ -109,7 +109,7 @@ pub async fn create_default(context: &Context, site: &Membership) {
             return Ok(None);
         }
         let body = NetworkCreate::new(Network::DEFAULT.to_owned(), NetworkPatch::default());
-        context.client.post::<WriteAnswer>(&PATH, &body).await?;
+        context.client.post::<WriteResponse>(&PATH, &body).await?;
         Ok::<_, ClientError>(show(context, Network::DEFAULT).await?.item.network.overlay().cloned())
     };
     match create.await {

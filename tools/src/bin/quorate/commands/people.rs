@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use hostd_api::people::{DirectoryBody, UserDetails, UserPatch, UserTokenCreate};
 use hostd_api::people::{DirectoryDetails, DirectoryUserReport};
 use hostd_api::read::List;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::state::{Account, Directory, DirectoryProtocol, LdapDirectory, LdapFilters, OidcProvider};
 
 use super::Context;
@@ -26,7 +26,7 @@ pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure
         UserCommand::List => output::show(*format, &client.get::<List<UserDetails>>(&["v1", "users"], &()).await?),
         UserCommand::Add(args) => {
             let (user, patch) = user_patch(args)?;
-            let result: WriteAnswer = client.post(&["v1", "users", user.as_str()], &patch).await?;
+            let result: WriteResponse = client.post(&["v1", "users", user.as_str()], &patch).await?;
             output::done(*format, &result, &format!("user {user} created (seq {})", result.seq))
         }
         UserCommand::Set(args) => {
@@ -96,7 +96,7 @@ pub async fn directory(context: &Context, command: DirectoryCommand) -> Result<(
         }
         DirectoryCommand::SetFilters { name, user_filter, group_filter, .. } => {
             let filters = LdapFilters { user_filter, group_filter };
-            let result: WriteAnswer =
+            let result: WriteResponse =
                 context.client.put(&["v1", "directories", name.as_str(), "filters"], &filters).await?;
             output::done(context.format, &result, &format!("filters of directory {name} updated (seq {})", result.seq))
         }

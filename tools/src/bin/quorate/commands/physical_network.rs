@@ -3,7 +3,7 @@
 use hostd_api::network::{BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheck, ProfileBody};
 use hostd_api::read::List;
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use tools::client::ClientError;
 
 use super::{Context, network};
@@ -52,7 +52,7 @@ pub async fn adopt(context: &Context, bridge: String, name: Option<String>) -> R
     let name = name.unwrap_or_else(|| bridge.to_lowercase().replace(['_', '.'], "-"));
     let body = BridgeAdopt { bridge };
     let before = network::show(context, &name).await.map_or(0, |shown| shown.item.nics.len());
-    let response: WriteAnswer = context.client.post(&["v1", "networks", &name, "adopt"], &body).await?;
+    let response: WriteResponse = context.client.post(&["v1", "networks", &name, "adopt"], &body).await?;
     let nics = network::show(context, &name).await?.item.nics;
     let moved = nics.len().saturating_sub(before);
     let (bridge, seq) = (body.bridge, response.seq);
@@ -69,7 +69,7 @@ pub async fn adopt(context: &Context, bridge: String, name: Option<String>) -> R
 }
 
 pub async fn profile(context: &Context, command: ProfileCommand) -> Result<(), Failure> {
-    let (network, name, response, outcome): (_, _, WriteAnswer, _) = match command {
+    let (network, name, response, outcome): (_, _, WriteResponse, _) = match command {
         ProfileCommand::Set { network, name, filter, trunk } => {
             let body = ProfileBody { filter, trunk: trunk.map(|trunk| trunk.0) };
             let response = context.client.put(&["v1", "networks", &network, "profiles", &name], &body).await?;
@@ -98,7 +98,7 @@ pub async fn mac_pool(context: &Context, command: MacPoolCommand) -> Result<(), 
     let pools = pools.map(|pools| pools.items).unwrap_or_default();
     let cluster = cluster.unwrap_or_else(|| pools.first().map_or("Default", |pool| &pool.cluster_name).to_owned());
     let body = MacPoolBody { ranges };
-    let response: WriteAnswer = context.client.put(&["v1", "mac-pools", &cluster], &body).await?;
+    let response: WriteResponse = context.client.put(&["v1", "mac-pools", &cluster], &body).await?;
     let before = pools.iter().filter(|pool| pool.cluster_name == cluster).flat_map(|pool| &pool.ranges);
     for old in before.filter(|old| !body.ranges.iter().any(|new| new.first <= old.first && old.last <= new.last)) {
         output::advise(context.format, &format!("{old} is no longer a range of the pool; NICs keep their addresses"));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hostd_api::host::{DeviceAnswer, FenceDeviceBody, PowerRequest};
+use hostd_api::host::{FenceDeviceBody, FenceDeviceTestResult, PowerRequest};
 use hostd_api::site::SitePatch;
 use statemachine::fencing::protection::WATCHDOG_ALARM_PREFIX;
 use statemachine::state::{PowerAction, PowerOutcome};
@@ -102,7 +102,7 @@ async fn add(context: &Context, args: FenceDeviceArgs) -> Result<(), Failure> {
 async fn test(context: &Context, host: &str) -> Result<(), Failure> {
     let results = context.client.fence_devices_test(host).await?;
     output::show(context.format, &results)?;
-    let failure = |response: &DeviceAnswer| {
+    let failure = |response: &FenceDeviceTestResult| {
         Some(format!("fence device {} of host {host} failed its test: {}", response.device, response.error.as_ref()?))
     };
     let failures: Vec<String> = results.iter().filter_map(failure).collect();

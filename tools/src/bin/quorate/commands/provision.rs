@@ -7,7 +7,7 @@ use hostd_api::inventory::{ChosenId, WithId};
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{DiskCreate, DiskView, OriginalBody, VmClone};
 use hostd_api::vm::{VmCreate, VmPatch};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::state::{RunStrategy, VmScheduling};
 use statemachine::storage::{Allocation, DISK_PREFIX, DiskContent, ImageFormat};
 use statemachine::{Seq, decide, names};
@@ -31,7 +31,7 @@ pub async fn create(
     origin: OriginArgs,
     is_cloud_image: bool,
     id: Option<ChosenId>,
-) -> Result<WriteAnswer, Failure> {
+) -> Result<WriteResponse, Failure> {
     let OriginArgs { image, checksum, size, bus, template, full, storage } = origin;
     if let Some(template) = template {
         // Hosts of earlier releases have only one cluster, and no route that names it. The cluster list is complete
@@ -42,7 +42,7 @@ pub async fn create(
         let cluster = cluster.map(|id| id.to_string());
         check_scheduling(context, &body).await?;
         let clone = VmClone { name: body.name, from: OriginalBody::Template(template), full, storage, spec: body.spec };
-        let response: WriteAnswer = context
+        let response: WriteResponse = context
             .client
             .post(&super::template::clones_path(cluster.as_deref()), &WithId { body: &clone, id })
             .await?;
@@ -141,7 +141,7 @@ pub async fn with_disks(
     disks: Vec<NewDisk>,
     variables: Option<NewDisk>,
     vm_id: Option<ChosenId>,
-) -> Result<WriteAnswer, Failure> {
+) -> Result<WriteResponse, Failure> {
     let name = names::vm(&body.name).map_err(|why| Failure::Local(format!("invalid VM name: {why}")))?;
     let disk_name =
         |device: &str| format!("{}-{device}", name.chars().take(names::VM_MAX - 1 - device.len()).collect::<String>());
@@ -174,7 +174,7 @@ pub async fn with_disks(
             body.spec.uefi_variables = Some(format!("{DISK_PREFIX}{id}"));
         }
         let defined =
-            vm.insert(context.client.post::<WriteAnswer>(&["v1", "vms"], &WithId { body: &body, id: vm_id }).await?);
+            vm.insert(context.client.post::<WriteResponse>(&["v1", "vms"], &WithId { body: &body, id: vm_id }).await?);
         // Wait for the job that creates the UEFI variables.
         job::wait(context, defined.seq).await?;
         for (response, new) in announced.iter().zip(&disks) {
@@ -194,7 +194,7 @@ pub async fn with_disks(
 }
 
 /// Disk names are unique in the site. If a disk that the user does not see has the name, a number is appended.
-async fn create_disk(context: &Context, body: DiskCreate, file: Option<&ImageFile>) -> Result<WriteAnswer, Failure> {
+async fn create_disk(context: &Context, body: DiskCreate, file: Option<&ImageFile>) -> Result<WriteResponse, Failure> {
     let stem: String = body.name.chars().take(names::VM_MAX - 3).collect();
     let (mut body, mut numbers) = (body, 2..100);
     loop {
@@ -224,7 +224,7 @@ async fn uploaded_before(context: &Context, name: &str, file: &ImageFile) -> Res
 }
 
 /// Best-effort rollback. Errors are ignored so that the original failure is reported.
-async fn roll_back(context: &Context, vm: Option<WriteAnswer>, disks: &[WriteAnswer]) {
+async fn roll_back(context: &Context, vm: Option<WriteResponse>, disks: &[WriteResponse]) {
     for disk in disks {
         let _ = job::cancel(context, disk.seq.0).await;
     }
@@ -232,6 +232,6 @@ async fn roll_back(context: &Context, vm: Option<WriteAnswer>, disks: &[WriteAns
     for (kind, id) in
         vm.chain(disks.iter().map(|disk| ("disks", disk))).filter_map(|(kind, it)| Some((kind, it.id.as_ref()?)))
     {
-        let _ = context.client.delete::<WriteAnswer>(&["v1", kind, id]).await;
+        let _ = context.client.delete::<WriteResponse>(&["v1", kind, id]).await;
     }
 }

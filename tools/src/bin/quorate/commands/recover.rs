@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use consensus::causes::in_full;
-use consensus::recover::{self, Prospect};
+use consensus::recover::{self, RecoveryPreview};
 use jiff::Timestamp;
 
 use super::Context;
 use crate::exit::Failure;
 use crate::output::{self, Show, Table};
 
-impl Show for Prospect {
+impl Show for RecoveryPreview {
     fn table(&self) -> String {
         let mut table = Table::bare();
         table.field("site", format!("{}, new generation {}", self.site, self.generation));
@@ -49,7 +49,7 @@ pub async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bo
         ));
     }
     if !all_other_hosts_are_off {
-        output::show(context.format, &recover::look(data_dir).await.map_err(failed)?)?;
+        output::show(context.format, &recover::preview(data_dir).await.map_err(failed)?)?;
         return Err(Failure::Local(
             "nothing was changed. Recovery loses acknowledged changes that this host never received, and restarts \
              the VMs of the other hosts here: a VM that still runs there would run twice and corrupt its disks. \
@@ -59,7 +59,7 @@ pub async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bo
         ));
     }
     let now_ms = Timestamp::now().as_millisecond().max(0) as u64;
-    output::show(context.format, &recover::carry_out(data_dir, now_ms).await.map_err(failed)?)?;
+    output::show(context.format, &recover::execute(data_dir, now_ms).await.map_err(failed)?)?;
     output::advise(
         context.format,
         "start hostd with `systemctl start hostd`; then wipe the other hosts and join them with new tokens",

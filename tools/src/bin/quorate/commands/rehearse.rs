@@ -1,6 +1,6 @@
 //! `quorate simulate ...`.
 
-use hostd_api::rehearsal::Suppose;
+use hostd_api::rehearsal::Scenario;
 
 use super::Context;
 use crate::args::RehearseCommand;
@@ -9,11 +9,11 @@ use crate::output;
 
 pub async fn run(context: &Context, command: RehearseCommand) -> Result<(), Failure> {
     let scenario = match command {
-        RehearseCommand::HostLoss { hosts } => Suppose::HostLoss(hosts),
-        RehearseCommand::Maintenance { host } => Suppose::Maintenance(host),
+        RehearseCommand::HostLoss { hosts } => Scenario::HostLoss(hosts),
+        RehearseCommand::Maintenance { host } => Scenario::Maintenance(host),
         RehearseCommand::SiteFailure => return super::standby::rehearse(context).await,
-        RehearseCommand::Start { vm } => Suppose::Start(vm),
+        RehearseCommand::Start { vm } => Scenario::Start(vm),
     };
     let view = context.client.rehearse(&scenario).await?;
-    output::show(context.format, &output::Simulation { view, is_start: matches!(scenario, Suppose::Start(_)) })
+    output::show(context.format, &output::Simulation { view, is_start: matches!(scenario, Scenario::Start(_)) })
 }

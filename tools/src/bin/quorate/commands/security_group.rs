@@ -5,7 +5,7 @@ use hostd_api::network::{
     ExplainQuery, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch, SecurityGroupView,
 };
 use hostd_api::read::{Item, List};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::network::{Rule, TrafficExplanation};
 use statemachine::view::HostStatus;
 
@@ -20,7 +20,7 @@ const PATH: [&str; 2] = ["v1", "security-groups"];
 pub async fn run(context: &Context, command: SecurityGroupCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
     let changes_rules = matches!(command, SecurityGroupCommand::Allow(_) | SecurityGroupCommand::Revoke(_));
-    let (response, outcome): (WriteAnswer, _) = match command {
+    let (response, outcome): (WriteResponse, _) = match command {
         SecurityGroupCommand::List => {
             return output::show(format, &client.get::<List<SecurityGroupView>>(&PATH, &()).await?);
         }
@@ -86,7 +86,7 @@ pub async fn change_nic(context: &Context, args: NicArgs) -> Result<(), Failure>
     }
     // If the VM cannot be read, the write reports why.
     let before = context.client.vm(&vm, None).await.ok().map(|shown| shown.item);
-    let response: WriteAnswer = context.client.patch(&["v1", "vms", &vm, "nics", &nic], &patch).await?;
+    let response: WriteResponse = context.client.patch(&["v1", "vms", &vm, "nics", &nic], &patch).await?;
     let old =
         before.iter().flat_map(|vm| &vm.spec.nics).filter(|old| old.id == nic).flat_map(|old| &old.security_groups);
     for group in old.filter(|group| patch.security_groups.as_ref().is_some_and(|new| !new.contains(*group))) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hostd_api::site::{InitRequest, JoinRequest, Membership, SitePatch, SiteUpgrade};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use hostd_api::{JoinToken, SecretText, token_text};
 use statemachine::state::UpgradeStep;
 use statemachine::view::HostStatus;
@@ -62,7 +62,7 @@ pub async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure>
 /// Upgrading and rebooting hundreds of hosts takes days.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 
-async fn upgraded(context: &Context, response: WriteAnswer) -> Result<(), Failure> {
+async fn upgraded(context: &Context, response: WriteResponse) -> Result<(), Failure> {
     let (client, total) = (&context.client, &Cell::new(0));
     let poll = || async move {
         let hosts = client.hosts().await?.items;

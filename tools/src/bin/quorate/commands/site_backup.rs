@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use hostd_api::backup::{
-    BackupRestore, BackupStatus, BackupView, RestoreAnswer, RestoreMode, SiteBackupStatus, VmBackupStatus,
+    BackupRestore, BackupStatus, BackupView, RestoreMode, RestoreResponse, SiteBackupStatus, VmBackupStatus,
 };
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::words::{moment, printable};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use tools::client::ClientError;
 
 use super::{Context, backup, backup_choice, events, job};
@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub async fn back_up(context: &Context) -> Result<(), Failure> {
     let path = ["v1", "site", "backup"];
-    let response: WriteAnswer = context.client.post(&path, &EmptyBody {}).await?;
+    let response: WriteResponse = context.client.post(&path, &EmptyBody {}).await?;
     let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
     loop {
         let status: Item<SiteBackupStatus> = context.client.get(&path, &query).await?;
@@ -97,7 +97,7 @@ async fn restore_one(
     let (mode, storage) = (RestoreMode::Lost, args.storage.clone());
     let body = BackupRestore { mode, name: Some(backup.vm_id.clone()), storage, ..BackupRestore::default() };
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
-    let RestoreAnswer { write, warnings } = context.client.post(&path, &body).await?;
+    let RestoreResponse { write, warnings } = context.client.post(&path, &body).await?;
     warnings.iter().for_each(|warning| output::warn(&printable(&format!("warning: VM {name}: {warning}"))));
     let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
     let done = format!("the disks of VM {name} are restored from backup {id} of {at}");

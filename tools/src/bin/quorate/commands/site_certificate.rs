@@ -6,7 +6,7 @@ use hostd_api::SecretText;
 use hostd_api::read::Item;
 use hostd_api::site_certificate::{SiteCertificateBody, SiteCertificateView};
 use hostd_api::words::moment;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::{Context, login};
 use crate::args::SiteCertificateCommand;
@@ -23,11 +23,11 @@ pub async fn run(context: &Context, command: SiteCertificateCommand) -> Result<(
         }
         SiteCertificateCommand::Set { cert, key } => {
             let body = SiteCertificateBody { certificate: read(&cert)?, key: key.as_deref().map(read).transpose()? };
-            let result: WriteAnswer = client.put(PATH, &body).await?;
+            let result: WriteResponse = client.put(PATH, &body).await?;
             output::done(*format, &result, &format!("site certificate set (seq {})", result.seq))
         }
         SiteCertificateCommand::Delete => {
-            let result: WriteAnswer = client.delete(PATH).await?;
+            let result: WriteResponse = client.delete(PATH).await?;
             output::done(*format, &result, &format!("site certificate deleted (seq {})", result.seq))
         }
     }

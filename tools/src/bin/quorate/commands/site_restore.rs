@@ -13,7 +13,7 @@ use hostd_api::read::At;
 use hostd_api::words::moment;
 use hostd_api::{Problem, time};
 use hostd_node::config::Config;
-use hostd_node::power::secrets::{REPOSITORY_CREDENTIALS, REPOSITORY_KEY, Seal};
+use hostd_node::power::secrets::{REPOSITORY_CREDENTIALS, REPOSITORY_KEY, SecretKeys};
 use hostd_node::{facts, repository_input};
 use rustix::fs::Mode;
 use statemachine::backup::Repository;
@@ -110,7 +110,7 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
     for (name, _) in before.backup_schedules.iter().filter(|_| keeps_all) {
         newest.backup_schedules.update(name, |schedule| schedule.keep.last = KEEP_ALL);
     }
-    let (seal, name) = (Seal::of_authority(&site.ca_key_file), replay.repository.clone());
+    let (seal, name) = (SecretKeys::of_authority(&site.ca_key_file), replay.repository.clone());
     let definition = Repository {
         location,
         key: seal.named(REPOSITORY_KEY, &name, &key),

@@ -2,7 +2,7 @@
 
 use hostd_api::read::Item;
 use hostd_api::storage::{SnapshotCreate, SnapshotRestore, VmSnapshots};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::storage::{Consistency, Snapshot, SnapshotSchedule};
 use tools::client::ClientError;
 
@@ -101,11 +101,11 @@ pub async fn list(context: &Context, vm: &str) -> Result<Item<VmSnapshots>, Fail
     Ok(context.client.get(&["v1", "vms", vm, "snapshots"], &()).await?)
 }
 
-pub async fn create(context: &Context, vm: &str, body: &SnapshotCreate) -> Result<WriteAnswer, Failure> {
+pub async fn create(context: &Context, vm: &str, body: &SnapshotCreate) -> Result<WriteResponse, Failure> {
     Ok(context.client.post(&["v1", "vms", vm, "snapshots"], body).await?)
 }
 
-pub async fn delete(context: &Context, vm: &str, snapshot: &str) -> Result<WriteAnswer, Failure> {
+pub async fn delete(context: &Context, vm: &str, snapshot: &str) -> Result<WriteResponse, Failure> {
     Ok(context.client.delete(&["v1", "vms", vm, "snapshots", snapshot]).await?)
 }
 

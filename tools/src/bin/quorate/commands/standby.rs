@@ -7,7 +7,7 @@ use hostd_api::backup::{FailoverPrediction, StandbyAdd, StandbyFailover, Standby
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::vm::EmptyBody;
 use hostd_api::words::{moment, printable};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::{Seq, names};
 
 use super::job::confirm;
@@ -38,12 +38,15 @@ pub async fn run(context: &Context, command: StandbyCommand) -> Result<(), Failu
         StandbyCommand::Enable { selection, place } => {
             let body = StandbyAdd { selection: selection.into(), repository: place.repository, ..Default::default() };
             let response = client.post(&["v1", "standbys", "enable"], &body).await?;
-            follow(context, &response, &body.selection, |it| Step::of(it, it.is_published || it.is_following())).await
+            follow(context, &response, &body.selection, |it| {
+                StandbyProgress::of(it, it.is_published || it.is_following())
+            })
+            .await
         }
         StandbyCommand::Cancel(selection) => {
             let selection = StandbySelection::from(selection);
             let response = client.post(&["v1", "standbys", "cancel"], &selection).await?;
-            follow(context, &response, &selection, |_| Step::Done).await
+            follow(context, &response, &selection, |_| StandbyProgress::Done).await
         }
     }
 }
@@ -68,7 +71,10 @@ async fn add(context: &Context, args: StandbyAddArgs) -> Result<(), Failure> {
     };
     let response = context.client.post(&["v1", "standbys"], &body).await?;
     let step = |it: &StandbyView| {
-        Step::of(it, no_wait || !it.is_following() || it.state != StandbyState::Copying && it.error.is_none())
+        StandbyProgress::of(
+            it,
+            no_wait || !it.is_following() || it.state != StandbyState::Copying && it.error.is_none(),
+        )
     };
     follow(context, &response, &body.selection, step).await?;
     warn_if_all_are_primary(context, &body.selection).await.map(drop)
@@ -104,9 +110,9 @@ async fn failover(context: &Context, body: StandbyFailover, no_wait: bool) -> Re
         output::advise(context.format, "the failover continues without this command; `quorate standby cancel` ends it");
     }
     let step = |it: &StandbyView| match it.state {
-        StandbyState::TakingOver => Step::of(it, no_wait),
-        _ if !it.is_following() || it.has_ended && body.selection.all => Step::Done,
-        _ => Step::Failed,
+        StandbyState::TakingOver => StandbyProgress::of(it, no_wait),
+        _ if !it.is_following() || it.has_ended && body.selection.all => StandbyProgress::Done,
+        _ => StandbyProgress::Failed,
     };
     follow(context, &response, &body.selection, step).await
 }
@@ -140,18 +146,18 @@ pub async fn rehearse(context: &Context) -> Result<(), Failure> {
 }
 
 #[derive(PartialEq)]
-enum Step {
+enum StandbyProgress {
     Done,
     Waiting,
     Failed,
 }
 
-impl Step {
-    fn of(vm: &StandbyView, is_done: bool) -> Step {
+impl StandbyProgress {
+    fn of(vm: &StandbyView, is_done: bool) -> StandbyProgress {
         match (is_done, &vm.error) {
-            (true, _) => Step::Done,
-            (false, None) => Step::Waiting,
-            (false, Some(_)) => Step::Failed,
+            (true, _) => StandbyProgress::Done,
+            (false, None) => StandbyProgress::Waiting,
+            (false, Some(_)) => StandbyProgress::Failed,
         }
     }
 }
@@ -159,16 +165,16 @@ impl Step {
 /// Reports the steps of the selected VMs until each is done or has failed, and then prints their rows.
 async fn follow(
     context: &Context,
-    response: &WriteAnswer,
+    response: &WriteResponse,
     selection: &StandbySelection,
-    step: impl Fn(&StandbyView) -> Step,
+    step: impl Fn(&StandbyView) -> StandbyProgress,
 ) -> Result<(), Failure> {
     let mut reported = BTreeMap::new();
     loop {
         let mut vms = list(context, Some(response.seq)).await?;
         vms.items.retain(|vm| is_selected(selection, vm));
-        let [failed, waiting] =
-            [Step::Failed, Step::Waiting].map(|it| Vec::from_iter(vms.items.iter().filter(|vm| step(vm) == it)));
+        let [failed, waiting] = [StandbyProgress::Failed, StandbyProgress::Waiting]
+            .map(|it| Vec::from_iter(vms.items.iter().filter(|vm| step(vm) == it)));
         if waiting.is_empty() {
             output::show(context.format, &vms)?;
             let Some(vm) = failed.first() else { return Ok(()) };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::future::{FutureExt, LocalBoxFuture};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use tools::client::ClientError;
 
 use super::{Context, events};
@@ -11,12 +11,12 @@ use crate::args::Format;
 use crate::exit::Failure;
 use crate::output;
 
-type Step<'a> = LocalBoxFuture<'a, Result<WriteAnswer, Failure>>;
+type PendingWrite<'a> = LocalBoxFuture<'a, Result<WriteResponse, Failure>>;
 
 /// The writes that change the parts of one object. They are not atomic, so an error lists the applied ones.
 pub struct Steps<'a> {
     context: &'a Context,
-    steps: Vec<(&'static str, Step<'a>)>,
+    steps: Vec<(&'static str, PendingWrite<'a>)>,
 }
 
 impl<'a> Steps<'a> {
@@ -24,12 +24,12 @@ impl<'a> Steps<'a> {
         Steps { context, steps: Vec::new() }
     }
 
-    pub fn push(&mut self, part: &'static str, write: impl Future<Output = Result<WriteAnswer, Failure>> + 'a) {
+    pub fn push(&mut self, part: &'static str, write: impl Future<Output = Result<WriteResponse, Failure>> + 'a) {
         self.steps.push((part, write.boxed_local()));
     }
 
     /// Returns the response to the last write, if there was any.
-    pub async fn run(self) -> Result<Option<WriteAnswer>, Failure> {
+    pub async fn run(self) -> Result<Option<WriteResponse>, Failure> {
         let parts: Vec<&str> = self.steps.iter().map(|(part, _)| *part).collect();
         if self.context.is_dry_run && parts.len() > 1 {
             let why = format!("--dry-run supports one change at a time; try {} separately", parts.join(" and "));

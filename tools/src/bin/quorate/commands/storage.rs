@@ -7,10 +7,10 @@ use hostd_api::storage::{
     DomainAdd, DomainExtend, DomainGrow, DomainImport, DomainPatch, DomainPortals, DomainView, IscsiDiscovery,
     IscsiTargets,
 };
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::storage::{DomainPhase, DomainPlace, DomainStatus, Iscsi};
 use tools::client::ClientError;
-use tools::client::storage::STORAGE_ANSWERS_WITHIN as WITHIN;
+use tools::client::storage::STORAGE_TIMEOUT as WITHIN;
 
 use super::Context;
 use super::job::confirm;
@@ -129,7 +129,7 @@ async fn import(context: &Context, import: DomainImport) -> Result<(), Failure> 
     spinner.finish_and_clear();
     let found = found?;
     output::show(context.format, &found)?;
-    let next = match (context.client.only_tries(), found.of_ovirt && !import.domain.place.is_block()) {
+    let next = match (context.client.is_dry_run(), found.of_ovirt && !import.domain.place.is_block()) {
         (true, _) => "dry run: nothing was changed".to_owned(),
         (false, false) => "storage domain imported; its VMs are stopped".to_owned(),
         (false, true) => format!(
@@ -144,13 +144,13 @@ async fn import(context: &Context, import: DomainImport) -> Result<(), Failure> 
 
 async fn enter(context: &Context, domain: &str, phase: DomainPhase, label: &str) -> Result<(), Failure> {
     let patch = DomainPatch { phase: Some(phase), ..DomainPatch::default() };
-    let response: WriteAnswer = context.client.patch(&["v1", "storage", domain], &patch).await?;
+    let response: WriteResponse = context.client.patch(&["v1", "storage", domain], &patch).await?;
     let poll = || async {
         Ok(match show(context, domain).await?.item.status {
             DomainStatus::Detaching => PollResult::Pending("its final metadata is not written yet".to_owned()),
             _ => PollResult::Done(()),
         })
     };
-    wait::until(context.format, Wait::BRIEFLY, &format!("storage domain {domain}"), poll).await?;
+    wait::until(context.format, Wait::SHORT, &format!("storage domain {domain}"), poll).await?;
     confirm(context, &response, &format!("storage domain {domain} is {label}"))
 }

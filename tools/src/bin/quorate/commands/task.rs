@@ -6,7 +6,7 @@ use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::task::{TaskId, TaskState, TaskView};
 use hostd_api::vm::EmptyBody;
 use hostd_api::words::printable;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use tools::client::ClientError;
 
@@ -28,7 +28,7 @@ pub async fn run(context: &Context, command: TaskCommand) -> Result<(), Failure>
         TaskCommand::Show { task } => output::show(context.format, &read(context, task, None).await?),
         TaskCommand::Wait { task, timeout } => wait_for(context, task, timeout).await,
         TaskCommand::Cancel { task } => {
-            let response: WriteAnswer =
+            let response: WriteResponse =
                 client.post(&["v1", "tasks", &task.to_string(), "cancel"], &EmptyBody {}).await?;
             confirm(context, &response, &format!("cancellation of task {task} accepted"))
         }

@@ -4,7 +4,7 @@ use hostd_api::read::List;
 use hostd_api::spec::VmSpecBody;
 use hostd_api::storage::{PoolBody, PoolView, TemplateCreate, TemplateView, VmClone};
 use hostd_api::vm::EmptyBody;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::Context;
 use super::job::{confirm, finish};
@@ -63,7 +63,7 @@ pub async fn pool(context: &Context, command: PoolCommand) -> Result<(), Failure
             confirm(context, &response, &format!("pool {pool} saved; follow its progress with `quorate pool list`"))
         }
         PoolCommand::Take { pool } => {
-            let response: WriteAnswer = client.post(&["v1", "pools", &pool, "take"], &EmptyBody {}).await?;
+            let response: WriteResponse = client.post(&["v1", "pools", &pool, "take"], &EmptyBody {}).await?;
             let vm = client.vm(response.id.as_deref().unwrap_or_default(), Some(response.seq)).await?;
             output::done(context.format, &response, &vm.item.name)
         }

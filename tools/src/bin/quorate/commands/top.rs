@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use std::ops::Add;
 use std::time::Duration;
 
-use hostd_api::sample::{SAMPLE_EVERY_MS, Sample, SamplesQuery};
+use hostd_api::sample::{SAMPLE_PERIOD_MS, Sample, SamplesQuery};
 use hostd_api::usage::Span;
 use jiff::Timestamp;
 use statemachine::VmId;
@@ -17,7 +17,7 @@ use crate::output::{self, HostLoad, Load, VmLoad};
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Long enough for two samples, even if a host is late.
-const SAMPLE_WINDOW_MS: u64 = 3 * SAMPLE_EVERY_MS;
+const SAMPLE_WINDOW_MS: u64 = 3 * SAMPLE_PERIOD_MS;
 
 pub async fn run(context: &Context, count: usize, once: bool) -> Result<(), Failure> {
     let once = once || context.format != Format::Table || !std::io::stdout().is_terminal();

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use hostd_api::SecretText;
 use hostd_api::credentials::{RecoveryCodes, TotpConfirmation, TotpEnableBody, TotpSecret, TotpStatus};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 
 use super::Context;
 use super::login::CREDENTIALS_TIMEOUT;
@@ -18,7 +18,7 @@ pub async fn run(context: &Context, command: TotpCommand) -> Result<(), Failure>
     match command {
         TotpCommand::Show => output::show(*format, &status(context).await?),
         TotpCommand::Reset { user } => {
-            let result: WriteAnswer = client.delete(&["v1", "users", user.as_str(), "totp"]).await?;
+            let result: WriteResponse = client.delete(&["v1", "users", user.as_str(), "totp"]).await?;
             output::done(*format, &result, &format!("two-factor authentication of {user} reset (seq {})", result.seq))
         }
         _ if context.is_dry_run => Err(Failure::Usage("this command does not support --dry-run".to_owned())),

@@ -6,12 +6,12 @@ use hostd_api::spec::VmSpecBody;
 use hostd_api::vm::{
     DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRunOnce, VmStart, VmStop, VmView,
 };
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::Seq;
 use statemachine::state::{FirstBoot, ReleaseClass, RunStrategy, StopMode};
-use statemachine::storage::{DISK_PREFIX, places_of, size_in_words};
+use statemachine::storage::{DISK_PREFIX, format_size, places_of};
 use statemachine::view::VmStatus;
 use tools::client::ClientError;
 
@@ -136,7 +136,7 @@ fn check_metadata(patch: &VmMetadataPatch) -> Result<(), Failure> {
     checked.map(drop).map_err(|rejection| Failure::Local(rejection.to_string()))
 }
 
-async fn set_metadata(context: &Context, vm: &str, patch: &VmMetadataPatch) -> Result<WriteAnswer, Failure> {
+async fn set_metadata(context: &Context, vm: &str, patch: &VmMetadataPatch) -> Result<WriteResponse, Failure> {
     Ok(context.client.patch(&["v1", "vms", vm, "metadata"], patch).await?)
 }
 
@@ -237,7 +237,7 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
 }
 
 /// Sends the patch and reports the devices and options that it drops, because its lists replace those of the VM.
-async fn send_change(context: &Context, vm: &str, patch: &VmPatch) -> Result<WriteAnswer, Failure> {
+async fn send_change(context: &Context, vm: &str, patch: &VmPatch) -> Result<WriteResponse, Failure> {
     let mut spec = patch.spec.clone().unwrap_or_default();
     if spec.disks.is_none() && spec.nics.is_none() && spec.cdroms.is_none() {
         let result = context.client.vm_change(vm, patch).await;
@@ -344,7 +344,7 @@ async fn start(
     wait: Wait,
     created: Option<String>,
 ) -> Result<(), Failure> {
-    let response = WriteAnswer { id: created, ..context.client.vm_start(vm, &VmStart { host }).await? };
+    let response = WriteResponse { id: created, ..context.client.vm_start(vm, &VmStart { host }).await? };
     report_start(context, vm, response, wait, runs).await
 }
 
@@ -360,7 +360,7 @@ async fn run_once(context: &Context, vm: &str, body: VmRunOnce, wait: Wait) -> R
 async fn report_start(
     context: &Context,
     vm: &str,
-    response: WriteAnswer,
+    response: WriteResponse,
     wait: Wait,
     check: fn(&VmView, Seq) -> PollResult<()>,
 ) -> Result<(), Failure> {
@@ -456,7 +456,7 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
         if let Some(id) = path.strip_prefix(DISK_PREFIX)
             && let Ok(Item { item, .. }) = disk::show(context, id).await
         {
-            *path = format!("{DISK_PREFIX}{} ({} on {})", item.name, size_in_words(item.bytes), item.storage);
+            *path = format!("{DISK_PREFIX}{} ({} on {})", item.name, format_size(item.bytes), item.storage);
         }
     }
     let (exit_host, exit_time) = match &shown.item.last_exit {
@@ -494,7 +494,7 @@ async fn suspend(context: &Context, vm: &str, wait: Wait) -> Result<(), Failure>
 pub(super) async fn wait_for(
     context: &Context,
     vm: &str,
-    response: &WriteAnswer,
+    response: &WriteResponse,
     wait: Wait,
     check: impl Fn(&VmView, Seq) -> PollResult<()>,
 ) -> Result<VmView, Failure> {

@@ -23,7 +23,7 @@ use hyper::upgrade::OnUpgrade;
 use serde::Serialize;
 use tokio::net::TcpListener;
 use tools::client::Options;
-use tools::client::forward::{Answered, Forwarded, Forwarder};
+use tools::client::forward::{ForwardedRequest, ForwardedResponse, Forwarder};
 
 use super::{Context, loopback, tunnel};
 use crate::exit::Failure;
@@ -135,7 +135,7 @@ async fn handle(
     if is_websocket(&parts.headers) {
         headers.extend(WEBSOCKET);
     }
-    let request = Forwarded {
+    let request = ForwardedRequest {
         path: parts.uri.path().to_owned(),
         query: parts.uri.query().map(str::to_owned),
         headers,
@@ -187,7 +187,7 @@ fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
     kept.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-fn forward_response(proxy: Arc<Proxy>, Answered { response, by }: Answered) -> Response {
+fn forward_response(proxy: Arc<Proxy>, ForwardedResponse { response, by }: ForwardedResponse) -> Response {
     let (status, headers) = (response.status(), forwarded_headers(response.headers()));
     let is_stream =
         headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(EVENT_STREAM.as_bytes()));
@@ -199,7 +199,11 @@ fn forward_response(proxy: Arc<Proxy>, Answered { response, by }: Answered) -> R
     (status, headers, body).into_response()
 }
 
-async fn upgrade_websocket(proxy: Arc<Proxy>, browser: OnUpgrade, Answered { response, by }: Answered) -> Response {
+async fn upgrade_websocket(
+    proxy: Arc<Proxy>,
+    browser: OnUpgrade,
+    ForwardedResponse { response, by }: ForwardedResponse,
+) -> Response {
     let mut headers = forwarded_headers(response.headers());
     headers.extend(WEBSOCKET);
     match response.upgrade().await {

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hostd_api::SecretText;
 use hostd_api::read::At;
 use hostd_api::webhook::{WebhookBody, WebhookResend};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use serde::Serialize;
 use statemachine::Seq;
 
@@ -20,7 +20,7 @@ use crate::output;
 #[derive(Serialize)]
 struct WithSecret {
     #[serde(flatten)]
-    response: WriteAnswer,
+    response: WriteResponse,
     secret: String,
 }
 

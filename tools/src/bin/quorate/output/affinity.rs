@@ -1,6 +1,6 @@
 //! Affinity groups.
 
-use hostd_api::affinity::{AffinityGroupView, BreachView};
+use hostd_api::affinity::{AffinityGroupView, AffinityViolationView};
 use hostd_api::read::List;
 use serde::Serialize;
 
@@ -34,7 +34,7 @@ pub struct AffinityStatus(pub Vec<BrokenRule>);
 pub struct BrokenRule {
     pub group: String,
     #[serde(flatten)]
-    pub breach: BreachView,
+    pub breach: AffinityViolationView,
 }
 
 impl AffinityStatus {
@@ -53,7 +53,7 @@ impl Show for AffinityStatus {
         }
         let mut table = Table::with_header(&["GROUP", "VM", "HOST", "RULE", "VIOLATION"]);
         for BrokenRule { group, breach } in &self.0 {
-            let BreachView { vm, host, rule, why } = breach;
+            let AffinityViolationView { vm, host, rule, why } = breach;
             table.row(vec![group.clone(), vm.clone(), host.clone(), name(rule), why.clone()]);
         }
         table.render()

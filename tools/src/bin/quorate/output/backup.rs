@@ -6,7 +6,7 @@ use hostd_api::backup::{
 };
 use hostd_api::read::{Item, List};
 use statemachine::backup::{BackupRetention, BackupTiming, BackupWork, RepositoryLocation};
-use statemachine::storage::{MIB, size_in_words};
+use statemachine::storage::{MIB, format_size};
 
 use super::fields::{interval, moment};
 use super::table::{Table, or_dash, pluralize, printable, yes_no};
@@ -34,7 +34,7 @@ impl Show for List<RepositoryView> {
                 it.location.to_string(),
                 yes_no(it.key_confirmed).to_owned(),
                 if it.maintenance { "daily" } else { "off" }.to_owned(),
-                or_dash(it.stored_bytes.map(size_in_words)),
+                or_dash(it.stored_bytes.map(format_size)),
                 or_dash(it.verified.map(moment)),
                 it.damaged_backups.to_string(),
                 or_dash(it.error.as_ref().or(it.problems.first())),
@@ -112,8 +112,8 @@ impl Show for List<BackupView> {
                 it.repository.clone(),
                 or_dash(it.schedule.as_ref()),
                 it.consistency.clone(),
-                size_in_words(it.size_bytes),
-                size_in_words(it.added_bytes),
+                format_size(it.size_bytes),
+                format_size(it.added_bytes),
                 if it.damaged { "DAMAGED" } else { "complete" }.to_owned(),
             ]);
         }
@@ -135,11 +135,11 @@ impl Show for Item<BackupDetails> {
         fields.field("Damaged", yes_no(backup.damaged));
         fields.field("Cluster", cluster);
         fields.field("vCPUs", vcpus);
-        fields.field("Memory", size_in_words(memory_mib.saturating_mul(MIB)));
+        fields.field("Memory", format_size(memory_mib.saturating_mul(MIB)));
         fields.field("Networks", joined(networks));
         let mut table = Table::with_header(&["DEVICE", "DISK", "SIZE", "PATH IN THE BACKUP"]);
         for disk in disks {
-            table.row(vec![disk.device.clone(), disk.name.clone(), size_in_words(disk.size_bytes), disk.path.clone()]);
+            table.row(vec![disk.device.clone(), disk.name.clone(), format_size(disk.size_bytes), disk.path.clone()]);
         }
         format!("{}\n{}", fields.render(), table.render())
     }
@@ -238,15 +238,15 @@ pub fn backup_result(task: &BackupTaskView) -> String {
         (BackupWork::Backup { vm_name, .. }, Some(it), _) => format!(
             "backup {} of VM {vm_name} is complete: {} read, {} added{}",
             short_backup_id(&it.id),
-            size_in_words(it.read_bytes),
-            size_in_words(it.added_bytes),
+            format_size(it.read_bytes),
+            format_size(it.added_bytes),
             it.full_read_reason.as_ref().map(|why| format!(" ({why})")).unwrap_or_default()
         ),
         (BackupWork::Maintain(work), _, Some(it)) => {
             let results = [
-                work.verify.map(|_| format!("{} verified, no damage", size_in_words(it.verified_bytes))),
+                work.verify.map(|_| format!("{} verified, no damage", format_size(it.verified_bytes))),
                 work.expire.then(|| format!("{} expired", pluralize(it.expired_backups.into(), "backup"))),
-                work.prune.then(|| format!("{} freed", size_in_words(it.freed_bytes))),
+                work.prune.then(|| format!("{} freed", format_size(it.freed_bytes))),
             ];
             format!("repository {}: {}", task.repository, results.into_iter().flatten().collect::<Vec<_>>().join(", "))
         }

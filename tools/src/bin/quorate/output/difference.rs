@@ -1,6 +1,6 @@
 //! Output of `quorate diff`.
 
-use hostd_api::difference::{DiffView, Difference, What};
+use hostd_api::difference::{DiffView, Difference, DifferenceKind};
 use serde_json::Value;
 
 use super::fields::moment;
@@ -21,9 +21,9 @@ impl Show for DiffView {
             let noun = entity.split('/').next().unwrap_or_default();
             let about = format!("{noun}/{name}");
             let label = match what {
-                What::New => "created",
-                What::Gone => "deleted",
-                What::Changed => "",
+                DifferenceKind::New => "created",
+                DifferenceKind::Gone => "deleted",
+                DifferenceKind::Changed => "",
             };
             if !label.is_empty() {
                 table.row(vec![about.clone(), label.to_owned(), "-".to_owned(), "-".to_owned()]);

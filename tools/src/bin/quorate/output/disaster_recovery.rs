@@ -8,7 +8,7 @@ use hostd_api::time;
 use jiff::Timestamp;
 use serde::Serialize;
 use statemachine::state::Desired;
-use statemachine::storage::{DomainPlace, size_in_words};
+use statemachine::storage::{DomainPlace, format_size};
 use statemachine::{Fold, Seq, SiteId};
 
 use super::fields::{interval, moment};
@@ -151,7 +151,7 @@ impl Show for BackupDirectory {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["NAME", "TYPE", "SIZE", "MODIFIED"]);
         for it in self.entries.iter().flatten() {
-            let size = or_dash((it.kind == "file").then(|| size_in_words(it.size_bytes)));
+            let size = or_dash((it.kind == "file").then(|| format_size(it.size_bytes)));
             table.row(vec![it.name.clone(), it.kind.clone(), size, moment(it.modified)]);
         }
         table.render()

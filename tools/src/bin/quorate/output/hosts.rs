@@ -1,6 +1,6 @@
 //! Tables of hosts and fence devices.
 
-use hostd_api::host::{DeviceAnswer, HostView};
+use hostd_api::host::{FenceDeviceTestResult, HostView};
 use hostd_api::numa::NumaNodeView;
 use hostd_api::read::{Item, List};
 use jiff::Timestamp;
@@ -39,7 +39,7 @@ impl Show for List<HostView> {
     }
 }
 
-impl Show for Vec<DeviceAnswer> {
+impl Show for Vec<FenceDeviceTestResult> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["DEVICE", "POWER", "ERROR"]);
         for result in self {

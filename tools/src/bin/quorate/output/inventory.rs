@@ -3,7 +3,7 @@
 use hostd_api::data_center::DataCenterView;
 use hostd_api::instance_type::InstanceTypeView;
 use hostd_api::read::List;
-use statemachine::storage::{MIB, size_in_words};
+use statemachine::storage::{MIB, format_size};
 
 use super::Show;
 use super::table::{Table, or_dash};
@@ -34,7 +34,7 @@ impl Show for List<InstanceTypeView> {
             table.row(vec![
                 name.clone(),
                 vcpus.to_string(),
-                size_in_words(memory_mib.saturating_mul(MIB)),
+                format_size(memory_mib.saturating_mul(MIB)),
                 or_dash(description),
             ]);
         }

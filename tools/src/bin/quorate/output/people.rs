@@ -36,7 +36,7 @@ impl Show for List<RoleBinding> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["WHO", "ROLE", "ON"]);
         for binding in &self.items {
-            let [who, what] = who_and_what(binding);
+            let [who, what] = principal_and_scope(binding);
             table.row(vec![who, or_dash(binding.role), what]);
         }
         table.render()
@@ -72,7 +72,7 @@ fn named(noun: &str, name: Option<&str>) -> Option<String> {
 }
 
 /// `user alice@corp`, `vm web1`.
-fn who_and_what(binding: &RoleBinding) -> [String; 2] {
+fn principal_and_scope(binding: &RoleBinding) -> [String; 2] {
     let who = named("user", binding.user.as_deref()).or_else(|| named("group", binding.group.as_deref()));
     let what = named("vm", binding.vm.as_deref()).or_else(|| named("cluster", binding.cluster.as_deref()));
     [who.unwrap_or_default(), what.unwrap_or_else(|| "the site".to_owned())]

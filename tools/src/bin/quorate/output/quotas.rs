@@ -2,7 +2,7 @@
 
 use hostd_api::inventory::QuotaView;
 use hostd_api::read::List;
-use statemachine::storage::{MIB, size_in_words};
+use statemachine::storage::{MIB, format_size};
 
 use super::{Show, Table};
 
@@ -13,8 +13,8 @@ impl Show for List<QuotaView> {
             table.row(vec![
                 cluster_name.clone(),
                 cell(usage.vcpus, limits.vcpus, |count| count.to_string()),
-                cell(usage.memory_mib, limits.memory_mib, |mib| size_in_words(mib.saturating_mul(MIB))),
-                cell(usage.storage_bytes, limits.storage_bytes, size_in_words),
+                cell(usage.memory_mib, limits.memory_mib, |mib| format_size(mib.saturating_mul(MIB))),
+                cell(usage.storage_bytes, limits.storage_bytes, format_size),
             ]);
         }
         table.render()

@@ -1,6 +1,6 @@
 //! Output of `quorate simulate`.
 
-use hostd_api::rehearsal::{Fate, RehearsalView};
+use hostd_api::rehearsal::{PredictedOutcomeKind, RehearsalView};
 use serde::Serialize;
 
 use super::table::or_dash;
@@ -28,8 +28,8 @@ impl Show for Simulation {
         let mut table = Table::with_header(&["VM", "NOW", "WOULD", "REASON"]);
         for vm in vms {
             let would = match (vm.fate, &vm.to) {
-                (Fate::Starts, Some(to)) => format!("start on {to}"),
-                (Fate::Moves, Some(to)) => format!("migrate to {to}"),
+                (PredictedOutcomeKind::Starts, Some(to)) => format!("start on {to}"),
+                (PredictedOutcomeKind::Moves, Some(to)) => format!("migrate to {to}"),
                 _ if self.is_start => "not start".to_owned(),
                 _ => "wait".to_owned(),
             };

@@ -4,7 +4,7 @@ use hostd_api::read::{Item, List};
 use hostd_api::storage::{
     DiskDetails, DiskView, DomainFound, DomainView, JobView, PoolView, TemplateView, VmSnapshots,
 };
-use statemachine::storage::{DomainPlace, SpaceLevel, size_in_words};
+use statemachine::storage::{DomainPlace, SpaceLevel, format_size};
 
 use super::fields::moment;
 use super::table::{memory, or_dash, yes_no};
@@ -24,13 +24,13 @@ fn rows<T>(header: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> Str
 fn free(domain: &DomainView) -> String {
     let level =
         domain.space_level.filter(|level| *level != SpaceLevel::Enough).map(|level| format!(" ({})", name(&level)));
-    or_dash(domain.space.map(|space| size_in_words(space.free_bytes) + &level.unwrap_or_default()))
+    or_dash(domain.space.map(|space| format_size(space.free_bytes) + &level.unwrap_or_default()))
 }
 
 impl Show for List<DomainView> {
     fn table(&self) -> String {
         rows(&["NAME", "TYPE", "STATUS", "SIZE", "FREE", "DISKS", "PLACE"], &self.items, |it| {
-            let size = or_dash(it.space.map(|space| size_in_words(space.total_bytes)));
+            let size = or_dash(it.space.map(|space| format_size(space.total_bytes)));
             vec![
                 it.name.clone(),
                 it.kind.clone(),
@@ -54,10 +54,10 @@ impl Show for Item<DomainView> {
         if let DomainPlace::Block { iscsi: Some(iscsi), .. } = &domain.place {
             table.field("portals", iscsi.portals().collect::<Vec<_>>().join(" "));
         }
-        table.field("size", or_dash(domain.space.map(|space| size_in_words(space.total_bytes))));
+        table.field("size", or_dash(domain.space.map(|space| format_size(space.total_bytes))));
         table.field("free", free(domain));
         table.field("warning below", format!("{} %", domain.warning_percent));
-        table.field("critical below", or_dash(domain.critical_bytes.map(size_in_words)));
+        table.field("critical below", or_dash(domain.critical_bytes.map(format_size)));
         table.field("disks", domain.disks);
         table.field("required", yes_no(domain.required));
         table.field("metadata owner", format!("{}, generation {}", or_dash(domain.keeper.as_ref()), domain.generation));
@@ -95,7 +95,7 @@ impl Show for List<DiskView> {
             vec![
                 it.name.clone(),
                 name(&it.content),
-                size_in_words(it.bytes),
+                format_size(it.bytes),
                 allocation,
                 it.storage.clone(),
                 name(&it.status),
@@ -112,7 +112,7 @@ impl Show for Item<DiskDetails> {
         table.field("id", disk.id);
         table.field("status", name(&disk.status) + &disk.job.map(|job| format!(", by job {job}")).unwrap_or_default());
         table.field("content", name(&disk.content));
-        table.field("size", size_in_words(disk.bytes));
+        table.field("size", format_size(disk.bytes));
         table.field("storage", &disk.storage);
         if !split_over.is_empty() {
             table.field("split over", split_over.join(", "));
@@ -126,7 +126,7 @@ impl Show for Item<DiskDetails> {
         }
         for layer in &disk.layers {
             let takes =
-                layer.allocated_bytes.map(|bytes| format!(", {} allocated", size_in_words(bytes))).unwrap_or_default();
+                layer.allocated_bytes.map(|bytes| format!(", {} allocated", format_size(bytes))).unwrap_or_default();
             table.field("layer", format!("{}, {}{takes}", layer.id, name(&layer.allocation)));
         }
         table.render()

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use hostd_api::read::{Item, List};
-use hostd_api::vm::{DesiredView, DeviceView, ExitView, SetbackView, VmView};
+use hostd_api::vm::{DesiredView, DeviceView, ExitView, RestartBackoffView, VmView};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use statemachine::state::{
@@ -436,7 +436,7 @@ fn drive_line(image: &str, reported: Option<&DeviceView>) -> String {
 }
 
 /// `in 1m 4s, after 8 failures in a row`.
-fn next_start(backoff: &SetbackView, now: Timestamp) -> String {
+fn next_start(backoff: &RestartBackoffView, now: Timestamp) -> String {
     let at = i64::try_from(backoff.next_start_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     let when = at.filter(|at| *at > now).map_or_else(|| "immediately".to_owned(), |at| relative_time(at, now));
     let failures = pluralize(u64::from(backoff.count), "failure");
@@ -485,7 +485,7 @@ mod tests {
     fn next_start_shows_delay_and_failure_count() {
         let now = Timestamp::from_second(1_000_000_000).unwrap();
         let after = |seconds: u64, count| {
-            next_start(&SetbackView { count, next_start_ms: (1_000_000_000 + seconds) * 1000 }, now)
+            next_start(&RestartBackoffView { count, next_start_ms: (1_000_000_000 + seconds) * 1000 }, now)
         };
         assert_eq!(after(64, 7), "in 1m 4s, after 7 failures in a row");
         assert_eq!(after(0, 1), "immediately, after 1 failure in a row");

@@ -1,14 +1,14 @@
 //! Output of `quorate why`: the scheduler's recorded filter results and scores.
 
 use hostd_api::read::Item;
-use hostd_api::vm::WhyView;
+use hostd_api::vm::PlacementExplanationView;
 use statemachine::scheduler::Explanation;
 use statemachine::view::VmStatus;
 
 use super::table::pluralize;
 use super::{Show, Table, name};
 
-impl Show for Item<WhyView> {
+impl Show for Item<PlacementExplanationView> {
     fn table(&self) -> String {
         let why = &self.item;
         let mut text = match &why.host_name {

@@ -133,14 +133,14 @@ impl World {
     }
 }
 
-type Step = (&'static str, fn(&mut World));
+type ModelAction = (&'static str, fn(&mut World));
 
 macro_rules! steps {
     ($($name:ident),* $(,)?) => { &[$((stringify!($name), World::$name)),*] };
 }
 
 /// Steps within one site. In a privileged test they also run with the guest up, and on full domains.
-const JOB_STEPS: &[Step] = steps![
+const JOB_STEPS: &[ModelAction] = steps![
     take_snapshot,
     take_snapshot,
     delete_snapshot,
@@ -157,11 +157,11 @@ const JOB_STEPS: &[Step] = steps![
     delete_something,
     retire_domain,
 ];
-const OFFLINE_STEPS: &[Step] =
+const OFFLINE_STEPS: &[ModelAction] =
     steps![back_up, back_up, use_repository, upload, adopt, lend_disk, change_site, lend_domain, recover, lose_log];
-const GUEST_STEPS: &[Step] = steps![resume_snapshot, use_pool];
+const GUEST_STEPS: &[ModelAction] = steps![resume_snapshot, use_pool];
 
-fn run_seed(seed: u64, privileged: bool, steps: &[Step]) {
+fn run_seed(seed: u64, privileged: bool, steps: &[ModelAction]) {
     let (mut world, mut steps) = (World::new(seed, privileged), steps.to_vec());
     steps.shuffle(&mut world.random);
     let began = Instant::now();
@@ -176,12 +176,12 @@ fn run_seed(seed: u64, privileged: bool, steps: &[Step]) {
 }
 
 /// Without `QUORATE_MODEL_SEEDS`, runs one seed with the `brief` steps.
-fn run_seeds(privileged: bool, brief: &[Step], all: &[Step]) {
+fn run_seeds(privileged: bool, brief: &[ModelAction], all: &[ModelAction]) {
     let Ok(seeds) = std::env::var("QUORATE_MODEL_SEEDS") else { return run_seed(0, privileged, brief) };
     let (first, end) = seeds.split_once("..").expect("QUORATE_MODEL_SEEDS=FIRST..END");
     let seeds = first.parse::<u64>().unwrap()..end.parse().unwrap();
     let only = std::env::var("QUORATE_MODEL_STEPS").ok();
-    let is_chosen = |(name, _): &Step| only.as_ref().is_none_or(|only| only.split(',').any(|it| it == *name));
+    let is_chosen = |(name, _): &ModelAction| only.as_ref().is_none_or(|only| only.split(',').any(|it| it == *name));
     let steps: Vec<_> = all.iter().copied().filter(is_chosen).collect();
     let steps = steps.repeat(if only.is_some() { 6 } else { 2 });
     let (minutes, began) = (std::env::var("QUORATE_MODEL_MINUTES").ok().filter(|it| !it.is_empty()), Instant::now());
@@ -193,13 +193,13 @@ fn run_seeds(privileged: bool, brief: &[Step], all: &[Step]) {
 
 #[test]
 fn every_object_reads_what_the_model_has() {
-    let brief: &[Step] =
+    let brief: &[ModelAction] =
         steps![take_snapshot, delete_snapshot, end_preview, clone_template, back_up, lend_domain, lose_log];
     run_seeds(false, brief, &[JOB_STEPS, OFFLINE_STEPS].concat());
 }
 
 #[test]
 fn with_kvm_with_tmpfs_every_object_reads_what_the_model_has_with_a_guest_and_full_domains() {
-    let brief: &[Step] = steps![take_snapshot, move_disk, resize, copy_disk, clone_vm];
+    let brief: &[ModelAction] = steps![take_snapshot, move_disk, resize, copy_disk, clone_vm];
     run_seeds(true, brief, &[JOB_STEPS, GUEST_STEPS, OFFLINE_STEPS].concat());
 }

@@ -5,7 +5,7 @@ use vmm_control::DiskFault;
 use super::Engine;
 use super::queues::RequestQueue;
 use crate::devices::block::fault::{Verdict, describe, verdict};
-use crate::devices::block::request::{Answer, Operation, Status};
+use crate::devices::block::request::{DriverResponse, Operation, Status};
 use crate::virtio::QueueError;
 use crate::virtio::chain::ChainError;
 
@@ -71,7 +71,7 @@ impl Engine {
     }
 
     /// Completes a request of the request queue `number`.
-    pub(super) fn response(&mut self, number: u16, response: &Answer) -> Result<(), QueueError> {
+    pub(super) fn response(&mut self, number: u16, response: &DriverResponse) -> Result<(), QueueError> {
         if let Some(controller) = &self.sata {
             self.metrics.errors.add(u64::from(response.status == Status::IoError));
             controller.complete(response.head, response.status);

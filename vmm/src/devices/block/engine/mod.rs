@@ -27,13 +27,13 @@ use vmm_control::{DiskFault, OnError};
 pub use self::drain::Drain;
 use self::drain::{DRAIN_FLUSH, Expiry};
 use self::queues::RequestQueues;
+pub use self::saved::QueueSnapshot;
 pub(super) use self::saved::QueueState;
-pub use self::saved::Standing;
 use super::backend::{Backend, Completion, Io, Token};
 use super::config::{BlockConfig, Geometry, MAX_REQUEST_BYTES, QUEUE_SIZE, ScsiIdentity};
 use super::limit::Limiter;
 use super::metrics::BlockMetrics;
-use super::pending::{Charge, Pending, Prepared, Step};
+use super::pending::{Charge, Pending, Prepared, RequestProgress};
 use super::profile::DiskProfile;
 use super::request::{Operation, Request, Status};
 use super::sata::Controller;
@@ -41,6 +41,10 @@ use super::state::{CapacityChange, VERSION_2_TRANSFER_BYTES};
 use crate::lease::quiesce::DiskGate;
 use crate::memory::GuestMemory;
 use crate::virtio::{DeviceQueue, QueueError};
+
+#[doc(hidden)]
+#[deprecated(note = "use `QueueSnapshot`")]
+pub use self::QueueSnapshot as Standing;
 
 /// The limit on the total size of the bounce buffers for unaligned requests.
 const BOUNCE_BYTES: u64 = MAX_REQUEST_BYTES;
@@ -108,7 +112,7 @@ pub struct Engine {
 
 /// The state in which [`Engine::serve`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Served {
+pub enum ServeOutcome {
     /// Nothing to do before the next doorbell or completion.
     Idle,
     /// Requests wait for the gate.
@@ -116,6 +120,10 @@ pub enum Served {
     /// Requests must wait this long for the rate limit.
     Throttled(Duration),
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ServeOutcome`")]
+pub use self::ServeOutcome as Served;
 
 impl Engine {
     pub fn new(config: &BlockConfig, disk: Geometry, gate: Arc<DiskGate>, metrics: Arc<BlockMetrics>) -> Self {
@@ -231,18 +239,18 @@ impl Engine {
 
     /// Submits parked requests and those in the rings, as far as the gate, the rate limit and memory allow. `now` is
     /// measured from any fixed origin.
-    pub fn serve(&mut self, now: Duration) -> Result<Served, QueueError> {
+    pub fn serve(&mut self, now: Duration) -> Result<ServeOutcome, QueueError> {
         self.now = now;
         self.cancel_for_sata();
         let has_work = self.queues.count() > 0 || self.sata.is_some() || !self.parked.is_empty();
         // After a storage error, submit nothing until a retry is requested.
         if !has_work || !self.held.is_empty() {
-            return Ok(Served::Idle);
+            return Ok(ServeOutcome::Idle);
         }
         let gate = Arc::clone(&self.gate);
         // Held for the whole batch, so that closing the gate waits until the batch is submitted.
         let Some(_pass) = gate.try_enter().filter(|_| self.open.is_some()) else {
-            return Ok(Served::Stalled);
+            return Ok(ServeOutcome::Stalled);
         };
         // The gate is open again, so any drain is over.
         self.draining = None;
@@ -267,11 +275,11 @@ impl Engine {
         self.publish();
         let notified = self.queues.notify();
         let outcome = outcome.and_then(|why| notified.map(|()| why));
-        outcome.map(|why| why.unwrap_or(Served::Idle))
+        outcome.map(|why| why.unwrap_or(ServeOutcome::Idle))
     }
 
     /// Assigns a slot to a request, and starts or parks it.
-    fn accept(&mut self, queue: u16, request: Request, memory: GuestMemory, now: Duration) -> Option<Served> {
+    fn accept(&mut self, queue: u16, request: Request, memory: GuestMemory, now: Duration) -> Option<ServeOutcome> {
         let slot = self.free.pop()?;
         if request.data.len() > VERSION_2_TRANSFER_BYTES {
             self.has_large_requests.store(true, Ordering::SeqCst);
@@ -287,7 +295,7 @@ impl Engine {
     }
 
     /// Charges a request's next part to the rate limit, once. Returns the delay if it must wait.
-    fn charge_rate_limit(&mut self, slot: usize, now: Duration) -> Option<Served> {
+    fn charge_rate_limit(&mut self, slot: usize, now: Duration) -> Option<ServeOutcome> {
         let limiter = self.limiter.as_mut()?;
         let pending = self.slots[slot].as_mut()?;
         let bytes = match (pending.charge, pending.request.operation) {
@@ -313,19 +321,19 @@ impl Engine {
                     self.metrics.throttled.add(1);
                     pending.charge = Charge::ThrottledSince(now);
                 }
-                Some(Served::Throttled(wait))
+                Some(ServeOutcome::Throttled(wait))
             }
         }
     }
 
     /// Queues a request for the kernel. Returns the reason if it must wait.
-    fn start(&mut self, slot: usize, now: Duration) -> Option<Served> {
+    fn start(&mut self, slot: usize, now: Duration) -> Option<ServeOutcome> {
         let waits = self.charge_rate_limit(slot, now);
         if waits.is_some() {
             return waits;
         }
         let Some(open) = self.open.as_mut() else {
-            return Some(Served::Stalled);
+            return Some(ServeOutcome::Stalled);
         };
         let pending = self.slots[slot].as_mut()?;
         let bounce_budget = BOUNCE_BYTES.saturating_sub(self.bounce_bytes);
@@ -336,7 +344,7 @@ impl Engine {
                     self.metrics.bounced.add(1);
                 }
             }
-            Prepared::BounceLimitReached => return Some(Served::Stalled),
+            Prepared::BounceLimitReached => return Some(ServeOutcome::Stalled),
             Prepared::Unusable => {
                 // The guest or the VMM caused this, not the storage, so the error policy does not apply.
                 let result = self.finish(slot, Status::IoError);
@@ -355,7 +363,7 @@ impl Engine {
                 self.dirty |= writes && (open.direct.is_none() || open.backend.caches_metadata());
                 self.written_since_flush |= writes;
             }
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Some(Served::Stalled),
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Some(ServeOutcome::Stalled),
             Err(error) => {
                 tracing::warn!(%error, "cannot queue a disk request for the kernel");
                 let result = self.failed(slot, libc::EIO);
@@ -431,16 +439,16 @@ impl Engine {
             return Ok(());
         }
         match pending.advance(completion.result) {
-            Step::Failed(errno) => self.failed(slot, errno),
-            Step::End(Status::Ok) if !is_mapped => self.finish(slot, Status::IoError),
-            Step::Park => {
+            RequestProgress::Failed(errno) => self.failed(slot, errno),
+            RequestProgress::End(Status::Ok) if !is_mapped => self.finish(slot, Status::IoError),
+            RequestProgress::Park => {
                 self.park(slot);
                 if let Some(drain) = self.draining.as_mut() {
                     drain.cancelled += 1;
                 }
                 Ok(())
             }
-            Step::Resubmit => {
+            RequestProgress::Resubmit => {
                 if pending.is_part_complete() {
                     if !pending.deliver() {
                         return self.finish(slot, Status::IoError);
@@ -451,7 +459,7 @@ impl Engine {
                 self.park(slot);
                 Ok(())
             }
-            Step::End(status) => {
+            RequestProgress::End(status) => {
                 if let Some(drain) = self.draining.as_mut() {
                     drain.completed += 1;
                 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use vmm_control::DiskBus;
 
-use super::{Engine, Served};
+use super::{Engine, ServeOutcome};
 use crate::devices::block::config::QUEUE_SIZE;
-use crate::devices::block::request::{self, Parsed};
+use crate::devices::block::request::{self, ParsedRequest};
 use crate::devices::block::state::VERSION_2_CHAIN_BUFFERS;
 use crate::devices::block::virtio_scsi;
 use crate::memory::GuestMemory;
@@ -100,7 +100,7 @@ struct Popped {
 impl Engine {
     /// Returns the reason for stopping, if any. Requests start in the order in which they are popped, so a waiting
     /// request blocks later ones of every queue.
-    pub(super) fn take_from_rings(&mut self, now: Duration) -> Result<Option<Served>, QueueError> {
+    pub(super) fn take_from_rings(&mut self, now: Duration) -> Result<Option<ServeOutcome>, QueueError> {
         self.queues.begin_batch();
         for taken in 0..=usize::from(self.queues.count()) * usize::from(QUEUE_SIZE) {
             if taken > 0 && taken % SUBMIT_BATCH == 0 {
@@ -125,8 +125,8 @@ impl Engine {
                 }
             };
             match parsed.map_err(|source| QueueError::Chain { index, source })? {
-                Parsed::Now(response) => self.response(number, &response)?,
-                Parsed::Disk(request) => {
+                ParsedRequest::Now(response) => self.response(number, &response)?,
+                ParsedRequest::Disk(request) => {
                     let waits = self.accept(number, request, memory, now);
                     if waits.is_some() {
                         return Ok(waits);
@@ -136,6 +136,6 @@ impl Engine {
         }
         // The driver keeps refilling a ring with requests that need no I/O. End the batch, so that the completions of
         // the other queues are processed and the gate is released.
-        Ok(Some(Served::Throttled(Duration::ZERO)))
+        Ok(Some(ServeOutcome::Throttled(Duration::ZERO)))
     }
 }

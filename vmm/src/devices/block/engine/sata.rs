@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Engine, Served};
+use super::{Engine, ServeOutcome};
 use crate::devices::block::sata::{Controller, SLOTS};
 
 impl Engine {
@@ -25,7 +25,7 @@ impl Engine {
     }
 
     /// Returns the reason for stopping, if any. A waiting request blocks later ones, as in a virtqueue.
-    pub(super) fn take_from_sata(&mut self, controller: &Controller, now: Duration) -> Option<Served> {
+    pub(super) fn take_from_sata(&mut self, controller: &Controller, now: Duration) -> Option<ServeOutcome> {
         for _ in 0..=SLOTS {
             if self.pending_buffers >= self.profile.max_pending_buffers || !self.held.is_empty() {
                 return None;
@@ -37,6 +37,6 @@ impl Engine {
             }
         }
         // Requests ended without reaching the backend, and the driver reused their slots. Release the gate in between.
-        Some(Served::Throttled(Duration::ZERO))
+        Some(ServeOutcome::Throttled(Duration::ZERO))
     }
 }

@@ -2,13 +2,13 @@
 
 use super::{Engine, Pending};
 use crate::devices::block::request::Request;
-use crate::devices::block::state::{CapacityChange, Unfinished};
+use crate::devices::block::state::{CapacityChange, UnfinishedWork};
 use crate::virtio::DeviceQueue;
 use crate::virtio::device::QueuePosition;
 
 /// The queue positions and pending requests of a disk with one request queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct QueueSnapshot {
     /// `None` without a driver.
     pub position: Option<QueuePosition>,
     /// The position of the control queue, if any.
@@ -21,7 +21,7 @@ pub struct Standing {
 pub(in crate::devices::block) struct QueueState {
     /// The virtqueues in use, each with its index.
     pub(in crate::devices::block) positions: Vec<(u16, QueuePosition)>,
-    pub(in crate::devices::block) unfinished: Unfinished,
+    pub(in crate::devices::block) unfinished: UnfinishedWork,
 }
 
 impl Engine {
@@ -36,19 +36,19 @@ impl Engine {
         let rings = self.queues.rings().chain(&self.control).chain(&self.events);
         Some(QueueState {
             positions: rings.map(|ring| (ring.index(), ring.position())).collect(),
-            unfinished: Unfinished { requests, capacity_change: self.capacity_change },
+            unfinished: UnfinishedWork { requests, capacity_change: self.capacity_change },
         })
     }
 
     /// Returns the state of a disk with one request queue, or `None` while requests are in flight.
-    pub fn standing(&self) -> Option<Standing> {
+    pub fn standing(&self) -> Option<QueueSnapshot> {
         let pending = self.queue_state()?.unfinished.requests.into_iter().map(|(_, request)| request).collect();
         let position = self.queues.rings().next().map(DeviceQueue::position);
-        Some(Standing { position, control: self.control.as_ref().map(DeviceQueue::position), pending })
+        Some(QueueSnapshot { position, control: self.control.as_ref().map(DeviceQueue::position), pending })
     }
 
     /// Restores the unfinished work of a saved guest after activation. The caller has validated it.
-    pub(in crate::devices::block) fn restore(&mut self, unfinished: Unfinished) {
+    pub(in crate::devices::block) fn restore(&mut self, unfinished: UnfinishedWork) {
         self.capacity_change = unfinished.capacity_change;
         for (number, request) in unfinished.requests {
             let Some(queue) = self.queues.get_mut(number) else {
@@ -69,6 +69,6 @@ impl Engine {
     /// Restores the requests of a disk with one request queue after activation. The caller has validated them.
     pub fn adopt(&mut self, requests: Vec<Request>) {
         let requests = requests.into_iter().map(|request| (0, request)).collect();
-        self.restore(Unfinished { requests, capacity_change: CapacityChange::default() });
+        self.restore(UnfinishedWork { requests, capacity_change: CapacityChange::default() });
     }
 }

@@ -36,7 +36,7 @@ const BASES: [Base; 7] =
     [Base::Compressed, Base::Raw, Base::Plain, Base::Raw, Base::Preallocated, Base::InternalSnapshot, Base::Version2];
 
 #[derive(Debug, Clone, Copy)]
-enum Step {
+enum ScenarioStep {
     Snapshot,
     Merge,
     SaveAndRestore,
@@ -121,7 +121,7 @@ impl Scenario {
     }
 
     pub(super) fn run(mut self) {
-        use Step::{Merge, Reopen, SaveAndRestore, Snapshot, Verify};
+        use ScenarioStep::{Merge, Reopen, SaveAndRestore, Snapshot, Verify};
         let mut steps = [Snapshot, Snapshot, Merge, Merge, Merge, SaveAndRestore, Reopen, Verify];
         steps.shuffle(&mut self.rng);
         self.run_batches();

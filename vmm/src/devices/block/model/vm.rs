@@ -209,7 +209,7 @@ impl Vm {
         self.driver.transport.wait("the submitters to leave the gate", |_| self.gate.submitters() == 0);
         self.handle.cancel_and_drain(Instant::now() + TIMEOUT).unwrap();
         self.handle.close();
-        assert!(!self.handle.files().are_here(), "the disk did not close");
+        assert!(!self.handle.files().are_available(), "the disk did not close");
     }
 
     /// Closes the disk, changes its chain and opens it again, with the calls of `DeviceManager::close_disks` and

@@ -14,7 +14,7 @@ use crate::devices::block::tests::{Faults, pattern};
 use crate::devices::block::{BlockHandle, DiskFiles};
 use crate::interrupt::fake::{FakeLine, FakeMsi};
 use crate::lease::quiesce::{DiskGate, Quiesce};
-use crate::machine::build::Beginning;
+use crate::machine::build::StartMode;
 use crate::machine::open_device::Host;
 use crate::pci::PciFunction;
 use crate::pci::intx::Lines;
@@ -329,7 +329,7 @@ fn the_disk_thread_serves_a_file_across_a_lease_expiry_and_a_resize() {
     let config = serde_json::from_value(json!({"id": "sda", "path": path, "bus": "sata"})).unwrap();
     let (gate, msi, line) = (DiskGate::new(), FakeMsi::new(), Arc::new(FakeLine::default()));
     let open = Host::disk_opener(gate.clone(), Arc::new(Faults::default()));
-    let (_, disk) = open(&config, DiskFiles::by_path(), Beginning::Boot).unwrap();
+    let (_, disk) = open(&config, DiskFiles::by_path(), StartMode::Boot).unwrap();
     let (memory, pin) = (memory(), Lines::new(|_| line.clone()).pin(3));
     let driver = Driver { sata: Sata::attach(&disk, true, memory.clone(), &*msi, Some(pin)).unwrap(), memory };
     let identify = || {

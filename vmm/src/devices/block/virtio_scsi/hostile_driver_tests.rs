@@ -5,7 +5,7 @@ use vm_memory::{Bytes, GuestAddress};
 use vmm_control::DiskBus;
 
 use super::super::config::{BlockConfig, Geometry};
-use super::super::request::{Operation, Parsed};
+use super::super::request::{Operation, ParsedRequest};
 use super::super::tests::{Guest, config};
 use super::request::parse;
 use super::response::RESPONSE_BYTES;
@@ -82,11 +82,11 @@ proptest! {
             writable: segments(&[(0x10_0000, 60), (0x10_003c, RESPONSE_BYTES as u32 - 60 + back)]),
         };
         match parse(chain, &memory, &disk).unwrap() {
-            Parsed::Now(response) => {
+            ParsedRequest::Now(response) => {
                 prop_assert_eq!((response.at.len(), response.words.len()), (RESPONSE_BYTES as u64, RESPONSE_BYTES));
                 prop_assert!(response.written <= back);
             }
-            Parsed::Disk(request) => {
+            ParsedRequest::Disk(request) => {
                 prop_assert!(request.fits(&disk, &memory), "{request:?}");
                 let buffer_len = if matches!(request.operation, Operation::Read { .. }) { back } else { out };
                 prop_assert!(request.data.len() <= u64::from(buffer_len));

@@ -15,7 +15,7 @@ use virtio_bindings::virtio_scsi::{
 use super::config::{
     Geometry, MAX_DISCARD_SECTORS, MAX_REQUEST_BYTES, MAX_SEGMENTS, MAX_ZERO_SECTORS, QUEUE_SIZE, SECTOR_BYTES,
 };
-use crate::devices::scsi::disk::{Disk, Most};
+use crate::devices::scsi::disk::{BlockLimits, Disk};
 
 pub mod control;
 pub(super) mod event;
@@ -81,7 +81,7 @@ fn scsi_disk(disk: &Geometry) -> Disk<'_> {
         block_bytes: disk.block_bytes,
         read_only: disk.read_only,
         unmap_granularity: disk.discard_bytes.map(|bytes| bytes / disk.block_bytes),
-        most: Most {
+        most: BlockLimits {
             transfer: (MAX_REQUEST_BYTES / u64::from(disk.block_bytes)) as u32,
             unmap: MAX_DISCARD_SECTORS / per_block,
             zero: MAX_ZERO_SECTORS / per_block,

@@ -11,7 +11,7 @@ use virtio_bindings::virtio_scsi::VIRTIO_SCSI_CDB_DEFAULT_SIZE;
 use super::response::{Outcome, RESPONSE_BYTES, Response};
 use super::{addresses_disk, scsi_disk};
 use crate::devices::block::config::{Geometry, ScsiIdentity};
-use crate::devices::block::request::{Answer, Operation, Parsed, Reply, Request, Status, discard};
+use crate::devices::block::request::{DriverResponse, Operation, ParsedRequest, Reply, Request, Status, discard};
 use crate::devices::scsi::disk::{Disk, Task, report_unit_attention};
 use crate::devices::scsi::identity::Vendor;
 use crate::devices::scsi::{self, Blocks, Command, Sense};
@@ -23,7 +23,7 @@ const COMMAND: usize = 19;
 const HEADER_BYTES: usize = COMMAND + VIRTIO_SCSI_CDB_DEFAULT_SIZE as usize;
 
 /// Parses one virtio-scsi chain.
-pub fn parse(chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<Parsed, ChainError> {
+pub fn parse(chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<ParsedRequest, ChainError> {
     parse_as(chain, memory, disk, &ScsiIdentity::default(), &mut false)
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn parse_as(
     disk: &Geometry,
     identity: &ScsiIdentity,
     capacity_changed: &mut bool,
-) -> Result<Parsed, ChainError> {
+) -> Result<ParsedRequest, ChainError> {
     let head = chain.head;
     let too_short = |what| ChainError::TooShort { head, what };
     let header_at = chain.readable.take_front(HEADER_BYTES as u64).ok_or(too_short("no request header"))?;
@@ -54,23 +54,29 @@ pub(crate) fn parse_as(
     let residual = buffers.unused_bytes();
     Ok(match outcome {
         Ok((operation, data)) => {
-            Parsed::Disk(Request { head, operation, data, reply: Reply::Response { at, residual } })
+            ParsedRequest::Disk(Request { head, operation, data, reply: Reply::Response { at, residual } })
         }
         Err(outcome) => {
             let status = if outcome == Outcome::Good { Status::Ok } else { Status::Unsupported };
             let written = (data_in_bytes - buffers.to_driver.len()) as u32;
-            Parsed::Now(Answer { head, status, at, words: Response { outcome, residual }.bytes(), written })
+            ParsedRequest::Now(DriverResponse {
+                head,
+                status,
+                at,
+                words: Response { outcome, residual }.bytes(),
+                written,
+            })
         }
     })
 }
 
 /// Builds the response for a chain that is returned unexecuted.
-pub fn send_back(mut chain: Chain) -> Result<Answer, ChainError> {
+pub fn send_back(mut chain: Chain) -> Result<DriverResponse, ChainError> {
     let head = chain.head;
     let at = chain.writable.take_front(RESPONSE_BYTES as u64);
     let at = at.ok_or(ChainError::TooShort { head, what: "no response" })?;
     let response = Response { outcome: Outcome::Reset, residual: 0 }.bytes();
-    Ok(Answer { head, status: Status::Unsupported, at, words: response, written: 0 })
+    Ok(DriverResponse { head, status: Status::Unsupported, at, words: response, written: 0 })
 }
 
 /// The data-out and data-in buffers. A command removes the part that it uses.
@@ -118,12 +124,12 @@ fn execute(
     let attention = capacity_changed.then(|| report_unit_attention(Sense::CAPACITY_CHANGED, command)).flatten();
     *capacity_changed &= attention.is_none();
     match attention.map_or_else(|| target.execute_as(vendor, command, &parameters), Task::Answer) {
-        Task::Answer(scsi::Answer::Data(data)) => {
+        Task::Answer(scsi::CommandResponse::Data(data)) => {
             let place = buffers.to_driver.take_front(data.len() as u64).ok_or(Outcome::Overrun)?;
             Err(if place.write(memory, &data) { Outcome::Good } else { Outcome::Failure })
         }
-        Task::Answer(scsi::Answer::Sense(sense)) => Err(Outcome::Check(sense)),
-        Task::Answer(scsi::Answer::Read(blocks)) => {
+        Task::Answer(scsi::CommandResponse::Sense(sense)) => Err(Outcome::Check(sense)),
+        Task::Answer(scsi::CommandResponse::Read(blocks)) => {
             let (offset, len) = place(blocks);
             let data = buffers.to_driver.take_front(len).ok_or(Outcome::Overrun)?;
             Ok((Operation::Read { offset }, data))

@@ -33,7 +33,7 @@ const DIVIDER_COUNTS: u8 = 0b010 << 4;
 const RATE: u8 = 0b1111;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Moment {
+pub struct RtcInstant {
     /// Crystal cycles since 1970, by the host's clock.
     pub beat: i64,
     /// Seconds since 1970, by the guest's clock.
@@ -42,7 +42,7 @@ pub struct Moment {
 
 /// The guest's event settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wishes {
+pub struct EventSettings {
     pub status_a: u8,
     /// The interrupts enabled in register B.
     pub interrupting: u8,
@@ -50,7 +50,7 @@ pub struct Wishes {
     pub alarm: [Option<u8>; 3],
 }
 
-impl Wishes {
+impl EventSettings {
     fn counts(&self) -> bool {
         self.status_a & DIVIDER == DIVIDER_COUNTS
     }
@@ -81,7 +81,7 @@ pub struct Events {
 
 impl Events {
     /// `happened` holds the unread events.
-    pub fn new(now: Moment, happened: u8) -> Self {
+    pub fn new(now: RtcInstant, happened: u8) -> Self {
         Self { happened: happened & EVENTS, ticked: now.beat, second: now.second }
     }
 
@@ -90,23 +90,23 @@ impl Events {
     }
 
     /// Whether the interrupt line is asserted.
-    pub fn interrupt(&self, settings: &Wishes) -> bool {
+    pub fn interrupt(&self, settings: &EventSettings) -> bool {
         self.happened & settings.interrupting & EVENTS != 0
     }
 
     /// The guest reads register C.
-    pub fn take(&mut self, settings: &Wishes) -> u8 {
+    pub fn take(&mut self, settings: &EventSettings) -> u8 {
         let interrupts = if self.interrupt(settings) { INTERRUPTS } else { 0 };
         std::mem::take(&mut self.happened) | interrupts
     }
 
     /// Restarts counting at `now`, because a new time or alarm setting does not apply to the past.
-    pub fn go_on_from(&mut self, now: Moment) {
+    pub fn resume_from(&mut self, now: RtcInstant) {
         (self.ticked, self.second) = (now.beat, now.second);
     }
 
     /// Records the events up to `now`.
-    pub fn advance(&mut self, now: Moment, settings: &Wishes) {
+    pub fn advance(&mut self, now: RtcInstant, settings: &EventSettings) {
         self.tick(now.beat, settings);
         let passed = now.second - self.second;
         self.second = now.second;
@@ -120,7 +120,7 @@ impl Events {
         }
     }
 
-    fn tick(&mut self, cycle: i64, settings: &Wishes) {
+    fn tick(&mut self, cycle: i64, settings: &EventSettings) {
         let Some(period) = settings.period() else {
             self.ticked = cycle;
             return;
@@ -137,7 +137,7 @@ impl Events {
     }
 
     /// The time until the next interrupt. `None` if there is none, or if the guest must read register C first.
-    pub fn next(&self, now: Moment, settings: &Wishes) -> Option<Duration> {
+    pub fn next(&self, now: RtcInstant, settings: &EventSettings) -> Option<Duration> {
         if self.interrupt(settings) || !settings.counts() {
             return None;
         }
@@ -162,17 +162,17 @@ mod tests {
 
     use super::*;
 
-    fn settings(rate: u8, interrupting: u8) -> Wishes {
-        Wishes { status_a: DIVIDER_COUNTS | rate, interrupting, alarm: [Some(7), Some(30), Some(0)] }
+    fn settings(rate: u8, interrupting: u8) -> EventSettings {
+        EventSettings { status_a: DIVIDER_COUNTS | rate, interrupting, alarm: [Some(7), Some(30), Some(0)] }
     }
 
-    fn at(cycle: i64) -> Moment {
-        Moment { beat: cycle, second: cycle.div_euclid(CRYSTAL_HZ) }
+    fn at(cycle: i64) -> RtcInstant {
+        RtcInstant { beat: cycle, second: cycle.div_euclid(CRYSTAL_HZ) }
     }
 
     /// Simulates a guest that reads register C on each interrupt, advancing the clock every `step` cycles. Returns the
     /// interrupt counts of ticks, alarms and seconds.
-    fn interrupts(settings: &Wishes, from: i64, cycles: i64, step: i64) -> [i64; 3] {
+    fn interrupts(settings: &EventSettings, from: i64, cycles: i64, step: i64) -> [i64; 3] {
         let mut events = Events::new(at(from), 0);
         let mut counts = [0; 3];
         for cycle in (from..=from + cycles).step_by(step as usize) {
@@ -202,11 +202,11 @@ mod tests {
         let day = SECONDS_A_DAY * CRYSTAL_HZ;
         let daily = settings(0, ALARM);
         assert_eq!(interrupts(&daily, 0, 3 * day, CRYSTAL_HZ), [0, 3, 0]);
-        let hourly = Wishes { alarm: [None, Some(30), Some(0)], ..daily };
+        let hourly = EventSettings { alarm: [None, Some(30), Some(0)], ..daily };
         assert_eq!(interrupts(&hourly, 0, day, CRYSTAL_HZ), [0, 24, 0]);
-        let always = Wishes { alarm: [None; 3], ..daily };
+        let always = EventSettings { alarm: [None; 3], ..daily };
         assert_eq!(interrupts(&always, 0, 60 * CRYSTAL_HZ, 128), [0, 60, 0]);
-        let never = Wishes { alarm: [Some(25), None, None], ..daily };
+        let never = EventSettings { alarm: [Some(25), None, None], ..daily };
         assert_eq!(interrupts(&never, 0, day, CRYSTAL_HZ), [0; 3]);
         // The clock was not advanced for a week.
         let mut events = Events::new(at(0), 0);
@@ -278,7 +278,7 @@ mod tests {
         /// until the alarm.
         #[test]
         fn every_wait_ends_with_an_interrupt(status_a: u8, interrupting: u8, cycle in 0i64..1 << 50, late in 0i64..1 << 20) {
-            let settings = Wishes { status_a, interrupting, alarm: [None; 3] };
+            let settings = EventSettings { status_a, interrupting, alarm: [None; 3] };
             let mut events = Events::new(at(cycle), 0);
             if let Some(wait) = events.next(at(cycle), &settings) {
                 prop_assert!(wait <= Duration::from_secs(1));

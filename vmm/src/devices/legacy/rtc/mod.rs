@@ -19,7 +19,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use self::calendar::{DateTime, SECONDS_A_DAY};
-use self::events::{CRYSTAL_HZ, EVENTS, Events, Moment, Wishes};
+use self::events::{CRYSTAL_HZ, EVENTS, EventSettings, Events, RtcInstant};
 use crate::bus::PioDevice;
 use crate::event_notifier::EventNotifier;
 use crate::interrupt::IrqLine;
@@ -91,7 +91,11 @@ fn is_zero(value: &u8) -> bool {
 /// A saved clock state that no guest could have produced.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid saved CMOS clock state: {0}")]
-pub struct NoClock(&'static str);
+pub struct InvalidRtcState(&'static str);
+
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidRtcState`")]
+pub use self::InvalidRtcState as NoClock;
 
 /// The source of the host's time, in nanoseconds since 1970.
 type HostTime = Box<dyn Fn() -> i64 + Send>;
@@ -170,15 +174,15 @@ impl RealTimeClock {
         SavedRealTimeClock { happened, ..self.state.clone() }
     }
 
-    pub fn restore(&mut self, saved: SavedRealTimeClock) -> Result<(), NoClock> {
+    pub fn restore(&mut self, saved: SavedRealTimeClock) -> Result<(), InvalidRtcState> {
         if saved.offset_seconds.unsigned_abs() > MAX_OFFSET_SECONDS {
-            return Err(NoClock("the offset from the host's time exceeds 10,000 years"));
+            return Err(InvalidRtcState("the offset from the host's time exceeds 10,000 years"));
         }
         if saved.held.is_some_and(|time| !time.is_in_calendar()) {
-            return Err(NoClock("the date is invalid"));
+            return Err(InvalidRtcState("the date is invalid"));
         }
         if saved.memory.len() != MEMORY_BYTES {
-            return Err(NoClock("the CMOS memory has the wrong size"));
+            return Err(InvalidRtcState("the CMOS memory has the wrong size"));
         }
         let happened = saved.happened & EVENTS;
         self.state = SavedRealTimeClock { index: saved.index & INDEX_MASK, happened, ..saved };
@@ -216,19 +220,19 @@ impl RealTimeClock {
         }
     }
 
-    fn moment(&self) -> Moment {
+    fn moment(&self) -> RtcInstant {
         let cycle = i128::from((self.host_time)()) * i128::from(CRYSTAL_HZ) / 1_000_000_000;
         let cycle = i64::try_from(cycle).unwrap_or(i64::MAX);
         let second = match self.state.held {
             Some(time) => time.to_unix(),
             None => cycle.div_euclid(CRYSTAL_HZ) + self.state.offset_seconds,
         };
-        Moment { beat: cycle, second }
+        RtcInstant { beat: cycle, second }
     }
 
-    fn settings(&self) -> Wishes {
+    fn settings(&self) -> EventSettings {
         let alarm = |index: u8| Some(self.state.memory[usize::from(index)]).filter(|value| *value < ANY_TIME);
-        Wishes {
+        EventSettings {
             status_a: self.state.status_a,
             interrupting: self.state.status_b & EVENTS,
             alarm: [
@@ -319,7 +323,7 @@ impl RealTimeClock {
         self.change_register(index, value);
         let now = self.moment();
         if let Some(interrupts) = &mut self.interrupts {
-            interrupts.events.go_on_from(now);
+            interrupts.events.resume_from(now);
         }
         self.rearm();
     }

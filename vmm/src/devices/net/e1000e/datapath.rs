@@ -6,12 +6,12 @@ use std::io;
 use std::sync::{Mutex, Weak};
 
 use super::function::Function;
-use super::receive::{self, MAX_LONG_BYTES, Received};
+use super::receive::{self, MAX_LONG_BYTES, ReceiveOutcome};
 use super::registers::{RCTL, RCTL_EN, TX_RINGS};
 use super::ring::DmaError;
-use super::transmit::{self, Taken};
+use super::transmit::{self, TransmitItem};
 use crate::devices::net::config::{MIN_FRAME_BYTES, Offloads};
-use crate::devices::net::engine::{EmulatedNic, Waits};
+use crate::devices::net::engine::{EmulatedNic, WaitConditions};
 use crate::devices::net::header::{FrameHeader, HEADER_BYTES};
 use crate::devices::net::tap::is_gone;
 use crate::devices::net::{NetMetrics, Tap};
@@ -37,8 +37,8 @@ pub struct Datapath {
 }
 
 impl EmulatedNic for Datapath {
-    fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Waits {
-        let mut waits = Waits::default();
+    fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> WaitConditions {
+        let mut waits = WaitConditions::default();
         let Some(function) = self.function.upgrade() else {
             return waits;
         };
@@ -67,18 +67,18 @@ impl Datapath {
         function: &Mutex<Function>,
         tap: Option<&dyn Tap>,
         metrics: &NetMetrics,
-        waits: &mut Waits,
+        waits: &mut WaitConditions,
     ) -> io::Result<()> {
         for _ in 0..FRAMES_PER_PASS {
-            let taken = self.unsent.take().map_or_else(|| self.take(function, metrics), Taken::Frame);
+            let taken = self.unsent.take().map_or_else(|| self.take(function, metrics), TransmitItem::Frame);
             let (header, tap) = match (taken, tap) {
-                (Taken::Nothing, _) => return Ok(()),
-                (Taken::Context, _) => continue,
-                (Taken::Invalid, _) | (_, None) => {
+                (TransmitItem::Nothing, _) => return Ok(()),
+                (TransmitItem::Context, _) => continue,
+                (TransmitItem::Invalid, _) | (_, None) => {
                     metrics.tx_dropped.add(1);
                     continue;
                 }
-                (Taken::Frame(header), Some(tap)) => (header, tap),
+                (TransmitItem::Frame(header), Some(tap)) => (header, tap),
             };
             // SAFETY: both buffers live until the call has returned.
             match unsafe { tap.write_frame(&[iovec(&mut header.encode()), iovec(&mut self.outgoing)]) } {
@@ -99,22 +99,22 @@ impl Datapath {
         Ok(())
     }
 
-    fn take(&mut self, function: &Mutex<Function>, metrics: &NetMetrics) -> Taken {
+    fn take(&mut self, function: &Mutex<Function>, metrics: &NetMetrics) -> TransmitItem {
         let mut function = locked(function);
         if !function.allows_dma() {
-            return Taken::Nothing;
+            return TransmitItem::Nothing;
         }
         for _ in TX_RINGS {
             let queue = self.next_queue;
             self.next_queue = (queue + 1) % TX_RINGS.len();
             match transmit::take(&mut function.controller, &self.memory, queue, &mut self.outgoing) {
-                Ok(Taken::Nothing) => {}
+                Ok(TransmitItem::Nothing) => {}
                 Ok(taken) => return taken,
                 // The queue stalls until the driver corrects its ring.
                 Err(DmaError) => metrics.driver_errors.add(1),
             }
         }
-        Taken::Nothing
+        TransmitItem::Nothing
     }
 
     /// Receives a bounded number of frames. An error means that the tap is gone.
@@ -123,7 +123,7 @@ impl Datapath {
         function: &Mutex<Function>,
         tap: &dyn Tap,
         metrics: &NetMetrics,
-        waits: &mut Waits,
+        waits: &mut WaitConditions,
     ) -> io::Result<()> {
         for _ in 0..FRAMES_PER_PASS {
             let bytes = match self.unstored.take().map_or_else(|| self.read(tap, metrics), |bytes| Ok(Some(bytes))) {
@@ -139,18 +139,18 @@ impl Datapath {
             let received = if function.allows_dma() {
                 receive::receive(&mut function.controller, &self.memory, &self.incoming[..bytes])
             } else if function.controller.registers.has(RCTL, RCTL_EN) {
-                Ok(Received::AwaitsBuffers)
+                Ok(ReceiveOutcome::AwaitsBuffers)
             } else {
-                Ok(Received::Unwanted)
+                Ok(ReceiveOutcome::Unwanted)
             };
             match received {
-                Ok(Received::Stored) => {
+                Ok(ReceiveOutcome::Stored) => {
                     metrics.rx_frames.add(1);
                     metrics.rx_bytes.add(bytes as u64);
                 }
-                Ok(Received::Unwanted) => {}
-                Ok(Received::TooLong) => metrics.rx_dropped.add(1),
-                Ok(Received::AwaitsBuffers) => {
+                Ok(ReceiveOutcome::Unwanted) => {}
+                Ok(ReceiveOutcome::TooLong) => metrics.rx_dropped.add(1),
+                Ok(ReceiveOutcome::AwaitsBuffers) => {
                     self.unstored = Some(bytes);
                     return Ok(());
                 }

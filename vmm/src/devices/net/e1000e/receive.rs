@@ -21,7 +21,7 @@ const STATUS_EOP: u8 = 1 << 1;
 const STATUS_VP: u8 = 1 << 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Received {
+pub enum ReceiveOutcome {
     Stored,
     /// The receiver is disabled, or its filters reject the frame.
     Unwanted,
@@ -72,29 +72,29 @@ impl Format {
 }
 
 /// Stores a frame from the network, which has no CRC.
-pub fn receive(controller: &mut Controller, memory: &GuestMemory, frame: &[u8]) -> Result<Received, DmaError> {
+pub fn receive(controller: &mut Controller, memory: &GuestMemory, frame: &[u8]) -> Result<ReceiveOutcome, DmaError> {
     let registers = &mut controller.registers;
     if !registers.has(RCTL, RCTL_EN) || !filter::accepts(registers, frame) {
-        return Ok(Received::Unwanted);
+        return Ok(ReceiveOutcome::Unwanted);
     }
     if frame.len() > if registers.has(RCTL, RCTL_LPE) { MAX_LONG_BYTES } else { MAX_STANDARD_BYTES } {
         statistics::count_oversize(registers);
-        return Ok(Received::TooLong);
+        return Ok(ReceiveOutcome::TooLong);
     }
     let (bytes, tag) = as_stored(registers, frame);
     let (format, mut ring) = (Format::of(registers), Ring::new(registers, RX_RING));
     let sizes = format.buffer_sizes(registers);
     let capacity: usize = sizes.iter().sum();
     if capacity == 0 || ring.available() == 0 {
-        return Ok(Received::AwaitsBuffers);
+        return Ok(ReceiveOutcome::AwaitsBuffers);
     }
     let entries = bytes.len().div_ceil(capacity) as u32 * format.entries();
     if entries >= ring.entries() {
         // Waiting would block all later frames, because the ring can never hold this one.
-        return Ok(Received::TooLong);
+        return Ok(ReceiveOutcome::TooLong);
     }
     if entries > ring.available() {
-        return Ok(Received::AwaitsBuffers);
+        return Ok(ReceiveOutcome::AwaitsBuffers);
     }
     let mut parts = bytes.chunks(capacity).peekable();
     while let Some(part) = parts.next() {
@@ -111,7 +111,7 @@ pub fn receive(controller: &mut Controller, memory: &GuestMemory, frame: &[u8]) 
     // RCTL.RDMTS selects a half, a quarter or an eighth of the ring.
     let is_low = ring.available() <= ring.entries() >> (1 + (registers.get(RCTL) >> 8 & 3));
     controller.interrupts.raise(RXT0 | RXQ0 | if is_low { RXDMT0 } else { 0 });
-    Ok(Received::Stored)
+    Ok(ReceiveOutcome::Stored)
 }
 
 /// The bytes for the driver's buffers, and the VLAN tag if it was stripped.

@@ -14,7 +14,7 @@ use vm_memory::{Bytes, GuestAddress};
 use super::datapath::Datapath;
 use super::device::E1000e;
 use crate::devices::net::config::Offloads;
-use crate::devices::net::engine::{EmulatedNic, Waits};
+use crate::devices::net::engine::{EmulatedNic, WaitConditions};
 use crate::devices::net::header::{FrameHeader, HEADER_BYTES};
 use crate::devices::net::{NetConfig, NetMetrics, Tap};
 use crate::interrupt::fake::{FakeLine, FakeMsi};
@@ -251,12 +251,12 @@ impl Bench {
         bench
     }
 
-    pub fn pass(&mut self) -> Waits {
+    pub fn pass(&mut self) -> WaitConditions {
         self.datapath.serve(self.link_up.then_some(&self.tap as &dyn Tap), &self.metrics)
     }
 
     /// Passes a frame from the network to the NIC.
-    pub fn arrive(&mut self, frame: &[u8]) -> Waits {
+    pub fn arrive(&mut self, frame: &[u8]) -> WaitConditions {
         self.tap.to_guest.get_mut().push_back(frame.to_vec());
         self.pass()
     }

@@ -31,7 +31,7 @@ const STATUS_DD: u8 = 1 << 0;
 const IVAR_EVERY_WRITE_BACK: u32 = 1 << 31;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Taken {
+pub enum TransmitItem {
     /// The ring holds no complete frame.
     Nothing,
     /// An offload context for later frames.
@@ -65,21 +65,21 @@ pub fn take(
     memory: &GuestMemory,
     queue: usize,
     frame: &mut Vec<u8>,
-) -> Result<Taken, DmaError> {
+) -> Result<TransmitItem, DmaError> {
     let Controller { registers, interrupts, contexts, .. } = controller;
     let mut ring = Ring::new(registers, TX_RINGS[queue]);
     let descriptors = if registers.has(TCTL, TCTL_EN) { next_descriptors(&ring, memory)? } else { Vec::new() };
     if descriptors.is_empty() {
-        return Ok(Taken::Nothing);
+        return Ok(TransmitItem::Nothing);
     }
     if let Some(context) = descriptors.iter().rfind(|descriptor| descriptor.is_context()) {
         contexts[queue] = Context::decode(&context.0);
     }
     let data: Vec<&Descriptor> = descriptors.iter().filter(|descriptor| !descriptor.is_context()).collect();
     let taken = if data.is_empty() {
-        Taken::Context
+        TransmitItem::Context
     } else {
-        assemble(registers, &contexts[queue], memory, &data, frame).map_or(Taken::Invalid, Taken::Frame)
+        assemble(registers, &contexts[queue], memory, &data, frame).map_or(TransmitItem::Invalid, TransmitItem::Frame)
     };
     for (nth, descriptor) in (0..).zip(&descriptors) {
         if descriptor.has(COMMAND_RS) || registers.has(IVAR, IVAR_EVERY_WRITE_BACK) {
@@ -91,7 +91,7 @@ pub fn take(
     if ring.available() == 0 {
         interrupts.raise(TXQE);
     }
-    if let Taken::Frame(header) = taken {
+    if let TransmitItem::Frame(header) = taken {
         count(registers, &header, frame);
     }
     Ok(taken)

@@ -1,7 +1,7 @@
 //! Tests the e1000e NIC and its thread on kernel taps, where the host kernel judges checksums and segments frames.
 
 use super::*;
-use crate::cpu::gate::Stop;
+use crate::cpu::gate::StopReason;
 use crate::devices::net::e1000e::Unconnected;
 use crate::devices::net::e1000e::testing::{Driver, config, context, data, guest_memory};
 use crate::interrupt::fake::FakeMsi;
@@ -123,7 +123,7 @@ fn a_paused_guest_sees_frames_and_link_changes_only_after_it_resumes() {
     let (mut driver, handle) = open(private_network(TAP_MODE), Arc::clone(&gate));
     let host = Host::up();
     let pause = || {
-        gate.shut(Stop::Requested);
+        gate.shut(StopReason::Requested);
         assert!(gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     };
     // A save waits for the thread, so after two of them it has had the chance to run a pass.
@@ -132,13 +132,13 @@ fn a_paused_guest_sees_frames_and_link_changes_only_after_it_resumes() {
     host_socket().send_to(&payload(100), (GUEST_IP, 9)).unwrap();
     settle(&driver);
     assert_eq!(driver.receive(), None);
-    gate.open(Stop::Requested);
+    gate.open(StopReason::Requested);
     assert_eq!(receive(&mut driver).1[42..], payload(100));
     pause();
     handle.set_link(false).unwrap();
     let [_, saved] = settle(&driver);
     assert_eq!((&saved["nic"]["link_up"], driver.read(0x08) & 2), (&false.into(), 2));
-    gate.open(Stop::Requested);
+    gate.open(StopReason::Requested);
     let wait_for_link = |bit| wait_for("the link", || (driver.read(0x08) & 2 == bit).then_some(()));
     wait_for_link(0);
     handle.set_link(true).unwrap();

@@ -119,7 +119,7 @@ impl Nic {
     }
 
     fn pause(&self) {
-        self.gate.shut(Stop::Requested);
+        self.gate.shut(StopReason::Requested);
         assert!(self.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     }
 }
@@ -206,7 +206,7 @@ fn a_disabled_pair_receives_nothing_while_its_detach_is_pending() {
     assert_eq!(nic.driver.try_used(2), None);
     nic.wait_attached(&[0, 1, 2, 3]);
 
-    nic.gate.open(Stop::Requested);
+    nic.gate.open(StopReason::Requested);
     nic.set_pairs(2);
     nic.transmit(1);
     nic.send_to_flow(1, b"current");
@@ -279,7 +279,7 @@ fn a_paused_guest_migrates_between_a_multiqueue_tap_and_a_single_descriptor() {
     nic.wait_attached(&[0]);
     assert_eq!(restore(&mut nic, threaded, saved.clone()), saved);
     nic.wait_attached(&[0, 1, 2, 3]);
-    nic.gate.open(Stop::Requested);
+    nic.gate.open(StopReason::Requested);
     nic.expect_at_host(3);
     (0..PAIRS).for_each(|pair| nic.assert_pair_works(pair));
 }

@@ -1,6 +1,6 @@
 //! Responses that describe the drive: mode pages, features and mechanism status.
 
-use super::super::{Answer, Command, mode};
+use super::super::{Command, CommandResponse, mode};
 use super::SECTOR_BYTES;
 use super::disc::is_dvd;
 
@@ -10,7 +10,7 @@ const SPEED: [u8; 2] = 8467u16.to_be_bytes();
 const ERROR_RECOVERY: u8 = 0x01;
 const CAPABILITIES: u8 = 0x2a;
 
-pub fn mode_sense(command: Command, has_medium: bool, is_locked: bool) -> Answer {
+pub fn mode_sense(command: Command, has_medium: bool, is_locked: bool) -> CommandResponse {
     // A 120 mm data disc, or no disc.
     let medium = if has_medium { 0x01 } else { 0x70 };
     mode::sense(command, [medium, 0], [error_recovery(), capabilities(is_locked)])
@@ -63,7 +63,7 @@ fn features(is_cd: bool, is_dvd: bool) -> [Feature; 7] {
 const CD_ROM: u16 = 0x0008;
 const DVD_ROM: u16 = 0x0010;
 
-pub fn configuration(command: Command, sectors: Option<u32>) -> Answer {
+pub fn configuration(command: Command, sectors: Option<u32>) -> CommandResponse {
     const CURRENT: u8 = 1;
     const ONE: u8 = 2;
     let is_dvd = sectors.is_some_and(is_dvd);
@@ -91,10 +91,10 @@ pub fn configuration(command: Command, sectors: Option<u32>) -> Answer {
     }
     let following = data.len() as u32 - 4;
     data[..4].copy_from_slice(&following.to_be_bytes());
-    Answer::data(data, command.u16(7).into())
+    CommandResponse::data(data, command.u16(7).into())
 }
 
 /// Idle, and no changer.
-pub fn mechanism_status(command: Command) -> Answer {
-    Answer::data(vec![0; 8], command.u16(8).into())
+pub fn mechanism_status(command: Command) -> CommandResponse {
+    CommandResponse::data(vec![0; 8], command.u16(8).into())
 }

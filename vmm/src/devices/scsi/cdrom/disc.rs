@@ -1,6 +1,6 @@
 //! Responses that describe the medium: one session with one data track, which holds the image's sectors.
 
-use super::super::{Answer, Command, Sense};
+use super::super::{Command, CommandResponse, Sense};
 use super::SECTOR_BYTES;
 
 /// A medium larger than an 80-minute CD is a DVD.
@@ -15,10 +15,10 @@ pub fn is_dvd(sectors: u32) -> bool {
     sectors > CD_SECTORS
 }
 
-pub fn capacity(sectors: u32) -> Answer {
+pub fn capacity(sectors: u32) -> CommandResponse {
     let mut data = (sectors - 1).to_be_bytes().to_vec();
     data.extend((SECTOR_BYTES as u32).to_be_bytes());
-    Answer::Data(data)
+    CommandResponse::Data(data)
 }
 
 /// Converts a sector to minutes, seconds and frames (MSF). The minutes saturate for a DVD.
@@ -27,7 +27,7 @@ fn time(sector: u32) -> [u8; 3] {
     [(frames / 75 / 60).min(0xff) as u8, (frames / 75 % 60) as u8, (frames % 75) as u8]
 }
 
-pub fn table_of_contents(command: Command, sectors: u32) -> Answer {
+pub fn table_of_contents(command: Command, sectors: u32) -> CommandResponse {
     let is_msf = command.u8(1) & 2 != 0;
     let address = |sector: u32| match is_msf {
         true => {
@@ -53,12 +53,12 @@ pub fn table_of_contents(command: Command, sectors: u32) -> Answer {
         // The first track of the last session.
         (1, _) => track(1, 0),
         (2, _) => raw_entries(sectors),
-        _ => return Answer::Sense(Sense::INVALID_FIELD),
+        _ => return CommandResponse::Sense(Sense::INVALID_FIELD),
     };
     // The first and the last track, or session.
     let mut data = vec![0, body.len() as u8 + 2, 1, 1];
     data.extend(body);
-    Answer::data(data, command.u16(7).into())
+    CommandResponse::data(data, command.u16(7).into())
 }
 
 /// The raw lead-in entries: first track, last track, start of the lead-out, and start of the track.
@@ -69,9 +69,9 @@ fn raw_entries(sectors: u32) -> Vec<u8> {
         .collect()
 }
 
-pub fn disc_information(command: Command) -> Answer {
+pub fn disc_information(command: Command) -> CommandResponse {
     if command.u8(1) & 7 != 0 {
-        return Answer::Sense(Sense::INVALID_FIELD);
+        return CommandResponse::Sense(Sense::INVALID_FIELD);
     }
     let mut data = vec![0; 34];
     data[1] = 32;
@@ -81,10 +81,10 @@ pub fn disc_information(command: Command) -> Answer {
     data[3..7].fill(1);
     // Unrestricted use.
     data[7] = 0x20;
-    Answer::data(data, command.u16(7).into())
+    CommandResponse::data(data, command.u16(7).into())
 }
 
-pub fn track_information(command: Command, sectors: u32) -> Answer {
+pub fn track_information(command: Command, sectors: u32) -> CommandResponse {
     const BY_SECTOR: u8 = 0;
     const BY_TRACK: u8 = 1;
     const BY_SESSION: u8 = 2;
@@ -95,7 +95,7 @@ pub fn track_information(command: Command, sectors: u32) -> Answer {
         _ => false,
     };
     if !exists {
-        return Answer::Sense(Sense::INVALID_FIELD);
+        return CommandResponse::Sense(Sense::INVALID_FIELD);
     }
     let mut data = vec![0; 36];
     data[1] = 34;
@@ -104,23 +104,23 @@ pub fn track_information(command: Command, sectors: u32) -> Answer {
     // Data, in sectors of mode 1.
     (data[5], data[6]) = (DATA_TRACK & 0xf, 1);
     data[24..28].copy_from_slice(&sectors.to_be_bytes());
-    Answer::data(data, command.u16(7).into())
+    CommandResponse::data(data, command.u16(7).into())
 }
 
-pub fn dvd_structure(command: Command, sectors: u32) -> Answer {
+pub fn dvd_structure(command: Command, sectors: u32) -> CommandResponse {
     const PHYSICAL: u8 = 0;
     const COPYRIGHT: u8 = 1;
     const MANUFACTURER: u8 = 4;
     /// The physical sector number at which a DVD's data starts.
     const FIRST_SECTOR: u32 = 0x3_0000;
     if !is_dvd(sectors) {
-        return Answer::Sense(Sense::WRONG_FORMAT);
+        return CommandResponse::Sense(Sense::WRONG_FORMAT);
     }
     let mut body = match command.u8(7) {
         PHYSICAL | MANUFACTURER => vec![0; 2048],
         // Neither protected nor bound to a region.
         COPYRIGHT => vec![0; 4],
-        _ => return Answer::Sense(Sense::INVALID_FIELD),
+        _ => return CommandResponse::Sense(Sense::INVALID_FIELD),
     };
     if command.u8(7) == PHYSICAL {
         // A 120 mm DVD-ROM, unspecified speed, one read-only layer.
@@ -131,5 +131,5 @@ pub fn dvd_structure(command: Command, sectors: u32) -> Answer {
     let mut data = (body.len() as u16 + 2).to_be_bytes().to_vec();
     data.extend([0; 2]);
     data.extend(body);
-    Answer::data(data, command.u16(8).into())
+    CommandResponse::data(data, command.u16(8).into())
 }

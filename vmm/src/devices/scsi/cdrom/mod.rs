@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::opcode;
 use super::identity::{Identity, report_one_lun};
-use super::{Answer, Blocks, Command, Sense};
+use super::{Blocks, Command, CommandResponse, Sense};
 use crate::state::Version;
 
 pub const SECTOR_BYTES: u64 = 2048;
@@ -178,13 +178,13 @@ impl Cdrom {
 
     // -- guest commands
 
-    pub fn execute(&mut self, command: Command) -> Answer {
+    pub fn execute(&mut self, command: Command) -> CommandResponse {
         let response = match self.unmet_condition(command.opcode()) {
-            Some(sense) => Answer::Sense(sense),
+            Some(sense) => CommandResponse::Sense(sense),
             None => self.dispatch(command),
         };
         self.state.sense = match &response {
-            Answer::Sense(sense) => *sense,
+            CommandResponse::Sense(sense) => *sense,
             _ => Sense::NONE,
         };
         response
@@ -204,12 +204,12 @@ impl Cdrom {
         Some(sense)
     }
 
-    fn dispatch(&mut self, command: Command) -> Answer {
+    fn dispatch(&mut self, command: Command) -> CommandResponse {
         // Commands that need a medium get here only if there is one.
         let sectors = self.state.sectors.unwrap_or_default();
         match command.opcode() {
-            opcode::TEST_UNIT_READY | opcode::SET_CD_SPEED => Answer::DONE,
-            opcode::REQUEST_SENSE => Answer::data(self.state.sense.bytes().to_vec(), command.u8(4).into()),
+            opcode::TEST_UNIT_READY | opcode::SET_CD_SPEED => CommandResponse::DONE,
+            opcode::REQUEST_SENSE => CommandResponse::data(self.state.sense.bytes().to_vec(), command.u8(4).into()),
             opcode::INQUIRY => self.identity.inquiry(command, &[]),
             opcode::REPORT_LUNS => report_one_lun(command),
             opcode::MODE_SENSE_6 | opcode::MODE_SENSE_10 => {
@@ -220,7 +220,7 @@ impl Cdrom {
             opcode::START_STOP_UNIT => self.start_or_stop(command),
             opcode::PREVENT_ALLOW_REMOVAL => {
                 self.state.is_locked = command.u8(4) & 1 != 0;
-                Answer::DONE
+                CommandResponse::DONE
             }
             opcode::GET_EVENT_STATUS => self.event_status(command),
             opcode::READ_CAPACITY => disc::capacity(sectors),
@@ -232,37 +232,37 @@ impl Cdrom {
             opcode::READ_10 => read(sectors, command.u32(2), command.u16(7).into()),
             opcode::READ_12 => read(sectors, command.u32(2), command.u32(6)),
             opcode::READ_CD => read_cd(command, sectors),
-            _ => Answer::Sense(Sense::UNKNOWN_COMMAND),
+            _ => CommandResponse::Sense(Sense::UNKNOWN_COMMAND),
         }
     }
 
-    fn start_or_stop(&mut self, command: Command) -> Answer {
+    fn start_or_stop(&mut self, command: Command) -> CommandResponse {
         const START: u8 = 1;
         const LOAD_OR_EJECT: u8 = 2;
         const POWER_CONDITION: u8 = 0xf0;
         // There is no spindle or power management, and an ejected medium cannot be loaded again.
         if command.u8(4) & (POWER_CONDITION | LOAD_OR_EJECT | START) != LOAD_OR_EJECT {
-            return Answer::DONE;
+            return CommandResponse::DONE;
         }
         if self.is_locked() {
-            return Answer::Sense(Sense::REMOVAL_PREVENTED);
+            return CommandResponse::Sense(Sense::REMOVAL_PREVENTED);
         }
         if self.has_medium() {
             self.remove_medium();
         }
-        Answer::DONE
+        CommandResponse::DONE
     }
 
-    fn event_status(&mut self, command: Command) -> Answer {
+    fn event_status(&mut self, command: Command) -> CommandResponse {
         const MEDIA: u8 = 4;
         const NO_EVENTS: u8 = 0x80;
         let is_polled = command.u8(1) & 1 != 0;
         if !is_polled {
-            return Answer::Sense(Sense::INVALID_FIELD);
+            return CommandResponse::Sense(Sense::INVALID_FIELD);
         }
         let allocation = command.u16(7).into();
         if command.u8(4) & 1 << MEDIA == 0 {
-            return Answer::data(vec![0, 2, NO_EVENTS, 1 << MEDIA], allocation);
+            return CommandResponse::data(vec![0, 2, NO_EVENTS, 1 << MEDIA], allocation);
         }
         let code = match self.state.event {
             Event::None => 0,
@@ -275,7 +275,7 @@ impl Cdrom {
             self.state.event = Event::None;
         }
         let media_present = u8::from(self.has_medium()) << 1;
-        Answer::data(vec![0, 6, MEDIA, 1 << MEDIA, code, media_present, 0, 0], allocation)
+        CommandResponse::data(vec![0, 6, MEDIA, 1 << MEDIA, code, media_present, 0, 0], allocation)
     }
 }
 
@@ -290,25 +290,25 @@ fn after_power_on(sectors: Option<u32>) -> SavedCdrom {
     }
 }
 
-fn read(sectors: u32, first: u32, count: u32) -> Answer {
+fn read(sectors: u32, first: u32, count: u32) -> CommandResponse {
     match first.checked_add(count) {
         Some(end) if end <= sectors && first < sectors => {}
-        _ => return Answer::Sense(Sense::OUT_OF_RANGE),
+        _ => return CommandResponse::Sense(Sense::OUT_OF_RANGE),
     }
     match count {
-        0 => Answer::DONE,
-        _ => Answer::Read(Blocks { first: first.into(), count }),
+        0 => CommandResponse::DONE,
+        _ => CommandResponse::Read(Blocks { first: first.into(), count }),
     }
 }
 
 /// READ CD can also request the raw sector fields around the user data, which an image does not have.
-fn read_cd(command: Command, sectors: u32) -> Answer {
+fn read_cd(command: Command, sectors: u32) -> CommandResponse {
     const PARTS: u8 = 0xf8;
     const USER_DATA: u8 = 0x10;
     let count = command.u24(6);
     match command.u8(9) & PARTS {
         0 => read(sectors, command.u32(2), 0),
         USER_DATA => read(sectors, command.u32(2), count),
-        _ => Answer::Sense(Sense::INVALID_FIELD),
+        _ => CommandResponse::Sense(Sense::INVALID_FIELD),
     }
 }

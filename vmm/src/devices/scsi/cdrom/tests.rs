@@ -15,19 +15,19 @@ fn drive_with(sectors: u32) -> Cdrom {
 }
 
 impl Cdrom {
-    fn run(&mut self, command: &[u8]) -> Answer {
+    fn run(&mut self, command: &[u8]) -> CommandResponse {
         self.execute(Command(command))
     }
 
     #[track_caller]
     fn data(&mut self, command: &[u8]) -> Vec<u8> {
         match self.run(command) {
-            Answer::Data(data) => data,
+            CommandResponse::Data(data) => data,
             other => panic!("{command:x?} gives {other:?}"),
         }
     }
 
-    fn test_unit_ready(&mut self) -> Answer {
+    fn test_unit_ready(&mut self) -> CommandResponse {
         self.run(&[0; 6])
     }
 
@@ -43,19 +43,19 @@ impl Cdrom {
 fn an_empty_drive_reports_no_medium() {
     let mut drive = Cdrom::new("cd0".to_owned());
     for command in NEED_MEDIUM {
-        assert_eq!(drive.run(&[command]), Answer::Sense(Sense::NO_MEDIUM), "{command:#x}");
+        assert_eq!(drive.run(&[command]), CommandResponse::Sense(Sense::NO_MEDIUM), "{command:#x}");
     }
     let sense = drive.data(&[3, 0, 0, 0, 18, 0]);
     assert_eq!((sense[0], sense[2], sense[7], sense[12]), (0x70, 2, 10, 0x3a));
     assert_eq!(drive.data(&[3, 0, 0, 0, 18, 0])[2], 0, "sense data is reported once");
     assert_eq!(drive.event(), (0, 0));
-    assert_eq!(drive.run(&[0x1b, 0, 0, 0, 2, 0]), Answer::DONE, "ejecting nothing is no error");
+    assert_eq!(drive.run(&[0x1b, 0, 0, 0, 2, 0]), CommandResponse::DONE, "ejecting nothing is no error");
 }
 
 #[test]
 fn a_medium_present_at_power_on_is_ready_immediately() {
     let mut drive = drive_with(CD);
-    assert_eq!(drive.test_unit_ready(), Answer::DONE);
+    assert_eq!(drive.test_unit_ready(), CommandResponse::DONE);
     assert_eq!(drive.event(), (0, 2));
     assert_eq!(drive.data(&[0x25, 0, 0, 0, 0, 0, 0, 0, 0, 0]), [0, 4, 0x93, 0xdf, 0, 0, 8, 0]);
 }
@@ -63,21 +63,21 @@ fn a_medium_present_at_power_on_is_ready_immediately() {
 #[test]
 fn every_read_names_sectors_that_the_medium_has() {
     let mut drive = drive_with(1000);
-    let read = |first, count| Answer::Read(Blocks { first, count });
+    let read = |first, count| CommandResponse::Read(Blocks { first, count });
     assert_eq!(drive.run(&[0x28, 0, 0, 0, 0, 16, 0, 0, 2, 0]), read(16, 2));
     assert_eq!(drive.run(&[0xa8, 0, 0, 0, 3, 0xe7, 0, 0, 0, 1, 0, 0]), read(999, 1));
     assert_eq!(drive.run(&[0xbe, 4, 0, 0, 0, 16, 0, 0, 3, 0x10, 0, 0]), read(16, 3));
-    assert_eq!(drive.run(&[0x28, 0, 0, 0, 0, 16, 0, 0, 0, 0]), Answer::DONE);
+    assert_eq!(drive.run(&[0x28, 0, 0, 0, 0, 16, 0, 0, 0, 0]), CommandResponse::DONE);
     for command in [
         [0x28, 0, 0, 0, 3, 0xe7, 0, 0, 2, 0, 0, 0],
         [0x28, 0, 0, 0, 3, 0xe8, 0, 0, 0, 0, 0, 0],
         [0xa8, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0, 0],
         [0x2b, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0],
     ] {
-        assert_eq!(drive.run(&command), Answer::Sense(Sense::OUT_OF_RANGE), "{command:x?}");
+        assert_eq!(drive.run(&command), CommandResponse::Sense(Sense::OUT_OF_RANGE), "{command:x?}");
     }
     let whole_sectors = [0xbe, 0, 0, 0, 0, 16, 0, 0, 3, 0xf8, 0, 0];
-    assert_eq!(drive.run(&whole_sectors), Answer::Sense(Sense::INVALID_FIELD));
+    assert_eq!(drive.run(&whole_sectors), CommandResponse::Sense(Sense::INVALID_FIELD));
 }
 
 #[test]
@@ -86,13 +86,13 @@ fn a_guest_with_a_locked_tray_gets_an_eject_request() {
     drive.data(&[0x1e, 0, 0, 0, 1, 0]);
     let eject = [0x1b, 0, 0, 0, 2, 0];
     assert!(drive.is_locked());
-    assert_eq!(drive.run(&eject), Answer::Sense(Sense::REMOVAL_PREVENTED));
+    assert_eq!(drive.run(&eject), CommandResponse::Sense(Sense::REMOVAL_PREVENTED));
     drive.request_eject();
     assert_eq!((drive.event(), drive.event()), ((1, 2), (0, 2)));
     drive.data(&[0x1e, 0, 0, 0, 0, 0]);
     drive.data(&eject);
     assert!(!drive.has_medium());
-    assert_eq!(drive.test_unit_ready(), Answer::Sense(Sense::NO_MEDIUM));
+    assert_eq!(drive.test_unit_ready(), CommandResponse::Sense(Sense::NO_MEDIUM));
     assert_eq!(drive.event(), (3, 0));
 }
 
@@ -101,9 +101,9 @@ fn a_medium_that_was_changed_is_gone_once_and_may_have_changed_once() {
     let mut drive = drive_with(CD);
     drive.remove_medium();
     drive.insert_medium(DVD);
-    let responses: Vec<Answer> = (0..4).map(|_| drive.test_unit_ready()).collect();
-    let changed = [Answer::Sense(Sense::NO_MEDIUM), Answer::Sense(Sense::MEDIUM_MAY_HAVE_CHANGED)];
-    assert_eq!(responses, [&changed[..], &[Answer::DONE, Answer::DONE]].concat());
+    let responses: Vec<CommandResponse> = (0..4).map(|_| drive.test_unit_ready()).collect();
+    let changed = [CommandResponse::Sense(Sense::NO_MEDIUM), CommandResponse::Sense(Sense::MEDIUM_MAY_HAVE_CHANGED)];
+    assert_eq!(responses, [&changed[..], &[CommandResponse::DONE, CommandResponse::DONE]].concat());
     assert_eq!(drive.event(), (2, 2));
 }
 
@@ -113,8 +113,8 @@ fn a_guest_that_saw_the_drive_empty_gets_only_the_change_notice() {
     drive.test_unit_ready();
     drive.insert_medium(CD);
     assert_eq!(drive.data(&[0x12, 0, 0, 0, 5, 0]).len(), 5, "INQUIRY always succeeds");
-    assert_eq!(drive.test_unit_ready(), Answer::Sense(Sense::MEDIUM_MAY_HAVE_CHANGED));
-    assert_eq!(drive.test_unit_ready(), Answer::DONE);
+    assert_eq!(drive.test_unit_ready(), CommandResponse::Sense(Sense::MEDIUM_MAY_HAVE_CHANGED));
+    assert_eq!(drive.test_unit_ready(), CommandResponse::DONE);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_medium_has_one_track_from_its_beginning_to_its_end() {
     // The last session, as Linux requests it.
     assert_eq!(drive.data(&[0x43, 0, 0, 0, 0, 0, 0, 0, 12, 0x40]), [0, 10, 1, 1, 0, 0x14, 1, 0, 0, 0, 0, 0]);
     assert_eq!(drive.data(&[0x43, 2, 2, 0, 0, 0, 0, 1, 0, 0]).len(), 4 + 4 * 11);
-    assert_eq!(drive.run(&[0x43, 0, 0, 0, 0, 0, 2, 0, 255, 0]), Answer::Sense(Sense::INVALID_FIELD));
+    assert_eq!(drive.run(&[0x43, 0, 0, 0, 0, 0, 2, 0, 255, 0]), CommandResponse::Sense(Sense::INVALID_FIELD));
     assert_eq!(drive.data(&[0x51, 0, 0, 0, 0, 0, 0, 0, 255, 0])[..8], [0, 32, 0x0e, 1, 1, 1, 1, 0x20]);
     assert_eq!(drive.data(&[0x52, 1, 0, 0, 0, 1, 0, 0, 255, 0])[24..28], CD.to_be_bytes());
 }
@@ -142,7 +142,7 @@ fn a_medium_larger_than_a_cd_is_a_dvd() {
     let mut none = Cdrom::new("cd0".to_owned());
     assert_eq!([profile(&mut cd), profile(&mut dvd), profile(&mut none)], [[0, 8], [0, 16], [0, 0]]);
     let structure = [0xad, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0, 0];
-    assert_eq!(cd.run(&structure), Answer::Sense(Sense::WRONG_FORMAT));
+    assert_eq!(cd.run(&structure), CommandResponse::Sense(Sense::WRONG_FORMAT));
     assert_eq!(dvd.data(&structure).len(), 2052);
 }
 
@@ -166,8 +166,8 @@ fn mode_pages_come_behind_the_header_of_their_command() {
     assert_eq!((usize::from(short[0]), short[3]), (short.len() - 1, 0));
     assert_eq!((usize::from(long[1]), &long[8..]), (long.len() - 2, &short[4..]));
     assert_eq!(drive.data(&[0x5a, 0, 0x3f, 0, 0, 0, 0, 0, 128, 0]).len(), 8 + 12 + 22);
-    assert_eq!(drive.run(&[0x5a, 0, 0xea, 0, 0, 0, 0, 0, 128, 0]), Answer::Sense(Sense::NOTHING_IS_SAVED));
-    assert_eq!(drive.run(&[0x5a, 0, 0x08, 0, 0, 0, 0, 0, 128, 0]), Answer::Sense(Sense::INVALID_FIELD));
+    assert_eq!(drive.run(&[0x5a, 0, 0xea, 0, 0, 0, 0, 0, 128, 0]), CommandResponse::Sense(Sense::NOTHING_IS_SAVED));
+    assert_eq!(drive.run(&[0x5a, 0, 0x08, 0, 0, 0, 0, 0, 128, 0]), CommandResponse::Sense(Sense::INVALID_FIELD));
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn a_migrated_guest_keeps_its_medium_state() {
     let mut target = drive_with(CD);
     target.restore(&saved);
     assert!(target.is_locked());
-    assert_eq!((target.test_unit_ready(), target.event()), (Answer::DONE, (1, 2)));
+    assert_eq!((target.test_unit_ready(), target.event()), (CommandResponse::DONE, (1, 2)));
 }
 
 proptest! {
@@ -197,11 +197,11 @@ proptest! {
                 *opcode = known[usize::from(choice) % known.len()];
             }
             match drive.run(&command) {
-                Answer::Data(data) => prop_assert!(data.len() <= 2052),
-                Answer::Read(Blocks { first, count }) => {
+                CommandResponse::Data(data) => prop_assert!(data.len() <= 2052),
+                CommandResponse::Read(Blocks { first, count }) => {
                     prop_assert!(count > 0 && drive.has_medium() && first + u64::from(count) <= u64::from(sectors));
                 }
-                Answer::Sense(sense) => prop_assert!(sense != Sense::NONE),
+                CommandResponse::Sense(sense) => prop_assert!(sense != Sense::NONE),
             }
             if !drive.has_medium() {
                 drive.insert_medium(sectors);

@@ -1,7 +1,7 @@
 //! Responses that describe the disk: capacity, block limits, thin provisioning and write cache.
 
 use super::super::identity::{Identity, Vendor};
-use super::super::{Answer, Command, mode};
+use super::super::{Command, CommandResponse, mode};
 use super::Disk;
 
 const DEVICE_TYPE: u8 = 0;
@@ -14,7 +14,7 @@ const PROVISIONING: u8 = 0xb2;
 const CACHING: u8 = 0x08;
 
 impl Disk<'_> {
-    pub(super) fn inquiry(&self, vendor: Vendor, command: Command) -> Answer {
+    pub(super) fn inquiry(&self, vendor: Vendor, command: Command) -> CommandResponse {
         let serial = String::from_utf8_lossy(self.serial).into_owned();
         let product = match vendor {
             Vendor::Quorate => "DISK",
@@ -59,26 +59,26 @@ impl Disk<'_> {
         }
     }
 
-    pub(super) fn capacity_10(&self) -> Answer {
+    pub(super) fn capacity_10(&self) -> CommandResponse {
         // All ones makes the driver use READ CAPACITY(16).
         let last = u32::try_from(self.last_block()).unwrap_or(u32::MAX);
-        Answer::Data([last.to_be_bytes(), self.block_bytes.to_be_bytes()].concat())
+        CommandResponse::Data([last.to_be_bytes(), self.block_bytes.to_be_bytes()].concat())
     }
 
-    pub(super) fn capacity_16(&self, command: Command) -> Answer {
+    pub(super) fn capacity_16(&self, command: Command) -> CommandResponse {
         const UNMAPS: u8 = 1 << 7;
         let mut data = vec![0; 32];
         data[..8].copy_from_slice(&self.last_block().to_be_bytes());
         data[8..12].copy_from_slice(&self.block_bytes.to_be_bytes());
         data[14] = if self.unmap_granularity.is_some() { UNMAPS } else { 0 };
-        Answer::data(data, command.u32(10) as usize)
+        CommandResponse::data(data, command.u32(10) as usize)
     }
 
     fn last_block(&self) -> u64 {
         self.blocks.saturating_sub(1)
     }
 
-    pub(super) fn mode_sense(&self, command: Command) -> Answer {
+    pub(super) fn mode_sense(&self, command: Command) -> CommandResponse {
         const WRITE_PROTECTED: u8 = 1 << 7;
         /// Writes can request force unit access (FUA).
         const FORCE_UNIT_ACCESS: u8 = 1 << 4;

@@ -17,7 +17,7 @@ mod tests;
 
 use super::command::{Range, opcode};
 use super::identity::{Vendor, report_one_lun};
-use super::{Answer, Blocks, Command, Sense};
+use super::{Blocks, Command, CommandResponse, Sense};
 
 /// The disk's guest-visible properties.
 #[derive(Debug, Clone, Copy)]
@@ -29,23 +29,27 @@ pub struct Disk<'a> {
     pub read_only: bool,
     /// The unmap granularity in blocks. `None` if unmap is not supported.
     pub unmap_granularity: Option<u32>,
-    pub most: Most,
+    pub most: BlockLimits,
 }
 
 /// The maximum number of blocks per command.
 #[derive(Debug, Clone, Copy)]
-pub struct Most {
+pub struct BlockLimits {
     /// For reads and writes.
     pub transfer: u32,
     pub unmap: u32,
     pub zero: u32,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `BlockLimits`")]
+pub use self::BlockLimits as Most;
+
 /// The action that a command requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Task {
     /// The command returns data or disk blocks, or fails.
-    Answer(Answer),
+    Answer(CommandResponse),
     /// The guest writes these blocks. If `durable`, they are on stable storage at completion.
     Write {
         blocks: Blocks,
@@ -62,7 +66,7 @@ pub enum Task {
 }
 
 impl Task {
-    const DONE: Self = Self::Answer(Answer::DONE);
+    const DONE: Self = Self::Answer(CommandResponse::DONE);
 }
 
 /// Bits of a command's second byte.
@@ -86,11 +90,11 @@ const UNMAP_BYTES: usize = 24;
 
 /// Returns the response that reports a pending unit attention in place of executing `command`, or `None` if the command
 /// is executed and the condition stays pending (SAM-5, 5.14).
-pub(crate) fn report_unit_attention(sense: Sense, command: Command) -> Option<Answer> {
+pub(crate) fn report_unit_attention(sense: Sense, command: Command) -> Option<CommandResponse> {
     match command.opcode() {
         opcode::INQUIRY | opcode::REPORT_LUNS => None,
-        opcode::REQUEST_SENSE => Some(Answer::data(sense.bytes().to_vec(), command.u8(4).into())),
-        _ => Some(Answer::Sense(sense)),
+        opcode::REQUEST_SENSE => Some(CommandResponse::data(sense.bytes().to_vec(), command.u8(4).into())),
+        _ => Some(CommandResponse::Sense(sense)),
     }
 }
 
@@ -111,21 +115,21 @@ impl Disk<'_> {
 
     /// Like [`Disk::execute`], with the INQUIRY data of `vendor`.
     pub(crate) fn execute_as(&self, vendor: Vendor, command: Command, parameters: &[u8]) -> Task {
-        self.dispatch(vendor, command, parameters).unwrap_or_else(|sense| Task::Answer(Answer::Sense(sense)))
+        self.dispatch(vendor, command, parameters).unwrap_or_else(|sense| Task::Answer(CommandResponse::Sense(sense)))
     }
 
     fn dispatch(&self, vendor: Vendor, command: Command, parameters: &[u8]) -> Result<Task, Sense> {
         let response = match command.opcode() {
             // There is no spindle or power management.
-            opcode::TEST_UNIT_READY | opcode::START_STOP_UNIT => Answer::DONE,
-            opcode::REQUEST_SENSE => Answer::data(Sense::NONE.bytes().to_vec(), command.u8(4).into()),
+            opcode::TEST_UNIT_READY | opcode::START_STOP_UNIT => CommandResponse::DONE,
+            opcode::REQUEST_SENSE => CommandResponse::data(Sense::NONE.bytes().to_vec(), command.u8(4).into()),
             opcode::INQUIRY => self.inquiry(vendor, command),
             opcode::REPORT_LUNS => report_one_lun(command),
             opcode::MODE_SENSE_6 | opcode::MODE_SENSE_10 => self.mode_sense(command),
             opcode::READ_CAPACITY => self.capacity_10(),
             opcode::SERVICE_ACTION_IN_16 if command.u8(1) & 0x1f == READ_CAPACITY_16 => self.capacity_16(command),
             opcode::READ_6 | opcode::READ_10 | opcode::READ_12 | opcode::READ_16 => {
-                self.transfer(command)?.map_or(Answer::DONE, Answer::Read)
+                self.transfer(command)?.map_or(CommandResponse::DONE, CommandResponse::Read)
             }
             opcode::VERIFY_10 | opcode::VERIFY_12 | opcode::VERIFY_16 => self.verify(command)?,
             opcode::WRITE_6 | opcode::WRITE_10 | opcode::WRITE_12 | opcode::WRITE_16 => return self.write(command),
@@ -169,11 +173,11 @@ impl Disk<'_> {
     }
 
     /// VERIFY only checks the range; an unreadable block is reported when it is read.
-    fn verify(&self, command: Command) -> Result<Answer, Sense> {
+    fn verify(&self, command: Command) -> Result<CommandResponse, Sense> {
         if command.u8(1) & (flag::PROTECTION | flag::BYTE_CHECK) != 0 {
             return Err(Sense::INVALID_FIELD);
         }
-        self.check_range(command.range()).map(|_| Answer::DONE)
+        self.check_range(command.range()).map(|_| CommandResponse::DONE)
     }
 
     /// Only a block of zeros is supported.

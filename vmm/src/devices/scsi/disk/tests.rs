@@ -7,7 +7,7 @@ use super::*;
 const BLOCKS: u64 = 10_000;
 
 fn disk() -> Disk<'static> {
-    let limits = Most { transfer: 1000, unmap: 4000, zero: 2000 };
+    let limits = BlockLimits { transfer: 1000, unmap: 4000, zero: 2000 };
     Disk {
         serial: b"root",
         blocks: BLOCKS,
@@ -26,14 +26,14 @@ impl Disk<'_> {
     #[track_caller]
     fn data(&self, command: &[u8]) -> Vec<u8> {
         match self.run(command) {
-            Task::Answer(Answer::Data(data)) => data,
+            Task::Answer(CommandResponse::Data(data)) => data,
             other => panic!("{command:x?} gives {other:?}"),
         }
     }
 }
 
 fn failed(sense: Sense) -> Task {
-    Task::Answer(Answer::Sense(sense))
+    Task::Answer(CommandResponse::Sense(sense))
 }
 
 fn blocks(first: u64, count: u32) -> Blocks {
@@ -70,7 +70,7 @@ fn a_disk_reports_its_capacity() {
 #[test]
 fn reads_and_writes_of_all_lengths_reach_their_blocks() {
     let disk = disk();
-    let read = |first, count| Task::Answer(Answer::Read(blocks(first, count)));
+    let read = |first, count| Task::Answer(CommandResponse::Read(blocks(first, count)));
     let write = |first, count, durable| Task::Write { blocks: blocks(first, count), durable };
     assert_eq!(disk.run(&[0x08, 0, 0, 7, 0, 0]), read(7, 256));
     assert_eq!(disk.run(&[0x28, 0, 0, 0, 0, 7, 0, 0, 9, 0]), read(7, 9));
@@ -207,15 +207,15 @@ proptest! {
         prop_assert!(wanted <= 512);
         parameters.resize(wanted, 0);
         let (touched, limit, writes) = match disk.execute(Command(&command), &parameters) {
-            Task::Answer(Answer::Read(blocks)) => (blocks, disk.most.transfer, false),
+            Task::Answer(CommandResponse::Read(blocks)) => (blocks, disk.most.transfer, false),
             Task::Write { blocks, .. } => (blocks, disk.most.transfer, true),
             Task::Unmap(blocks) => (blocks, disk.most.unmap, true),
             Task::Zero { blocks, .. } => (blocks, disk.most.zero, true),
-            Task::Answer(Answer::Data(data)) => {
+            Task::Answer(CommandResponse::Data(data)) => {
                 prop_assert!(data.len() <= 64);
                 return Ok(());
             }
-            Task::Answer(Answer::Sense(sense)) => {
+            Task::Answer(CommandResponse::Sense(sense)) => {
                 prop_assert!(sense != Sense::NONE);
                 return Ok(());
             }

@@ -9,18 +9,18 @@ use crate::command::{RestoreOrder, RestoreTarget, SavedVm, VmMetadataChange};
 use crate::decide::chosen_id::ChosenId;
 use crate::decide::storage::backup::{lost, restore};
 use crate::decide::storage::draft::{Draft, state_error};
-use crate::decide::storage::job::Order;
+use crate::decide::storage::job::JobRequest;
 use crate::decide::storage::{RuleResult, attach, domain};
 use crate::decide::{Context, changed_metadata, check_scheduling, form, vm};
 use crate::event::{
     SnapshotDefined, VmMetadataChanged, VmRenamed, VmRunStrategyChanged, VmSchedulingChanged, VmSpecChanged,
 };
 use crate::ids::VmId;
-use crate::rejection::{Noun, Rejection};
+use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Nic, RunStrategy, State, VmSpec};
 use crate::storage::{
     Allocation, BackupChanges, Consistency, DiskContent, DiskId, JobId, JobKind, NewVolume, Snapshot, SnapshotId,
-    SnapshotKind, Source, Then, own_disks_of,
+    SnapshotKind, Source, StepEffect, own_disks_of,
 };
 
 pub(super) fn order(draft: &mut Draft<'_>, id: VmId, name: &str, point: &RecoveryPoint, saved: &SavedVm) -> RuleResult {
@@ -44,7 +44,7 @@ pub(super) fn order(draft: &mut Draft<'_>, id: VmId, name: &str, point: &Recover
     let volumes = saved.disks.keys().map(|disk| volume(draft, &order, (id, &name), &replica, *disk));
     let volumes = volumes.collect::<RuleResult<_>>()?;
     let spec = apply_definition(draft, id, &name, &replica, saved)?;
-    Order::on_vm(draft, JobKind::Restore, id)?.make(volumes, Then::UpdateStandby).submit(draft)?;
+    JobRequest::on_vm(draft, JobKind::Restore, id)?.make(volumes, StepEffect::UpdateStandby).submit(draft)?;
     let update = PendingUpdate { job: JobId(draft.base.seq.0), point: point.clone(), spec };
     save(draft, id, Replica { update: Some(update), ..replica });
     Ok(())
@@ -80,7 +80,7 @@ fn volume(
     };
     if !own.contains(&disk) {
         let why = format!("it has the ID of a disk that VM {name} now has on the other site; delete it here");
-        return Err(state_error(Noun::Disk, &known.name, why));
+        return Err(state_error(EntityKind::Disk, &known.name, why));
     }
     let (whole, (over, top)) = (restore::volume(draft, order, disk, disk)?, draft.top(disk)?);
     Ok(match (&replica.applied, &whole.source) {

@@ -5,7 +5,7 @@
 
 use hostd_api::storage::{DiskCreate, DiskView};
 use hostd_api::vm::VmView;
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use statemachine::storage::ImageFormat;
 
@@ -20,7 +20,7 @@ pub(super) async fn run(
     context: &Context,
     vm: &VmView,
     disks: Vec<(String, &NewDisk)>,
-) -> Result<WriteAnswer, Failure> {
+) -> Result<WriteResponse, Failure> {
     let name = &vm.name;
     let exists = || Failure::Local(format!("a VM named {name} already exists; choose another name"));
     let (mut waiting, mut complete, mut missing) = (Vec::new(), Vec::new(), Vec::new());
@@ -31,7 +31,7 @@ pub(super) async fn run(
             (None, _) => missing.push(disk_name),
         }
     }
-    if waiting.is_empty() || context.client.only_tries() {
+    if waiting.is_empty() || context.client.is_dry_run() {
         return Err(exists());
     }
     let unfinished: Vec<&DiskView> = waiting.iter().map(|(disk, ..)| disk).collect();
@@ -71,7 +71,7 @@ pub(super) async fn run(
     }
     let kept: String = complete.iter().map(|(disk, _)| format!(", and disk {}", disk.name)).collect();
     output::warn(&format!("finished the upload of VM {name}; from the interrupted run it keeps its definition{kept}"));
-    Ok(WriteAnswer { id: Some(vm.id.to_string()), ..last.ok_or_else(exists)? })
+    Ok(WriteResponse { id: Some(vm.id.to_string()), ..last.ok_or_else(exists)? })
 }
 
 /// The end of an error message. `vm delete` is rejected while a disk of the VM has a job.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use hostd_api::storage::frames::{ALIGNMENT, Frame};
 use hostd_api::storage::{DiskCreate, UploadRange, UploadView};
-use hostd_api::write::WriteAnswer;
+use hostd_api::write::WriteResponse;
 use indicatif::ProgressBar;
 use reqwest::Body;
 use ring::digest;
@@ -45,17 +45,17 @@ struct Transfer<'a> {
 
 impl ImageFile {
     /// Creates the disk that waits for this file, unless it exists.
-    pub async fn announce(&self, context: &Context, new: DiskCreate) -> Result<WriteAnswer, Failure> {
+    pub async fn announce(&self, context: &Context, new: DiskCreate) -> Result<WriteResponse, Failure> {
         self.announce_with_advice(context, new, None).await
     }
 
     /// Uploads the file and waits until the disk is ready.
-    pub async fn send(&self, context: &Context, announced: &WriteAnswer) -> Result<(), Failure> {
+    pub async fn send(&self, context: &Context, announced: &WriteResponse) -> Result<(), Failure> {
         self.send_with_advice(context, announced, None).await
     }
 
     /// Finishes the upload of a new VM's disk. `start_over` is the advice for a file that has changed.
-    pub async fn resume(&self, context: &Context, new: DiskCreate, start_over: &str) -> Result<WriteAnswer, Failure> {
+    pub async fn resume(&self, context: &Context, new: DiskCreate, start_over: &str) -> Result<WriteResponse, Failure> {
         let announced = self.announce_with_advice(context, new, Some(start_over)).await?;
         self.send_with_advice(context, &announced, Some(start_over)).await?;
         Ok(announced)
@@ -66,9 +66,9 @@ impl ImageFile {
         context: &Context,
         new: DiskCreate,
         start_over: Option<&str>,
-    ) -> Result<WriteAnswer, Failure> {
+    ) -> Result<WriteResponse, Failure> {
         let begun = disk::find(context, &new.name).await?.and_then(|disk| Some((disk.id, disk.job?, disk.upload?)));
-        let begun = begun.filter(|_| !context.client.only_tries());
+        let begun = begun.filter(|_| !context.client.is_dry_run());
         // Only a checksum shows that a device was written during the upload.
         let needs_sha256 = self.version.is_none()
             || begun.as_ref().is_some_and(|(.., upload)| upload.image.sha256.is_some())
@@ -80,7 +80,7 @@ impl ImageFile {
         match begun {
             Some((disk, job, upload)) if upload.image == image => {
                 output::advise(context.format, &format!("resuming after {} bytes", upload.received_bytes));
-                Ok(WriteAnswer { seq: Seq(job.0), id: Some(disk.to_string()), events: None })
+                Ok(WriteResponse { seq: Seq(job.0), id: Some(disk.to_string()), events: None })
             }
             Some((_, job, _)) => Err(self.mismatch(&new.name, Seq(job.0), start_over)),
             None => disk::create(context, &DiskCreate { upload: Some(image), ..new }).await,
@@ -102,7 +102,7 @@ impl ImageFile {
     async fn send_with_advice(
         &self,
         context: &Context,
-        announced: &WriteAnswer,
+        announced: &WriteResponse,
         start_over: Option<&str>,
     ) -> Result<(), Failure> {
         let id = announced.id.as_deref().unwrap_or_default();

@@ -15,7 +15,7 @@ use super::super::tests::{Guest, guest_from_json, guest_on_with, pattern};
 use super::response::RESPONSE_BYTES;
 use super::{CONTROL_QUEUE, REQUEST_QUEUE};
 use crate::lease::quiesce::Quiesce;
-use crate::machine::build::Beginning;
+use crate::machine::build::StartMode;
 use crate::pci::PciFunction;
 use crate::virtio::testing::Buffer;
 
@@ -132,7 +132,7 @@ fn a_driver_finds_a_controller_with_one_disk() {
 #[test]
 fn a_disk_with_qemu_identity_reports_its_whole_serial_as_qemu_does() {
     const SERIAL: &str = "0c1f6d52-8f0e-4b7a-9d55-3a6e1b2c4d5e";
-    for beginning in [Beginning::Boot, Beginning::Incoming] {
+    for beginning in [StartMode::Boot, StartMode::Incoming] {
         let disk = serde_json::json!({"id": "sda", "bus": "scsi", "serial": SERIAL, "qemu_identity": true});
         let mut guest = guest_from_json(disk, beginning);
         guest.driver.start();
