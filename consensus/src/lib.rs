@@ -23,6 +23,7 @@
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
+pub mod backup;
 pub mod decider;
 pub mod feed;
 pub mod forwarded;
@@ -33,10 +34,15 @@ pub mod node;
 pub mod pki;
 pub mod platform;
 pub mod recover;
-pub mod site_backup;
 pub mod store;
 pub mod tasks;
 pub mod transport;
 pub mod types;
 
 pub use common::causes;
+
+#[doc(hidden)]
+#[deprecated(note = "use `backup`")]
+pub mod site_backup {
+    pub use super::backup::*;
+}

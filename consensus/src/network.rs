@@ -1,5 +1,5 @@
 //! Implements openraft's network traits on our [`Transport`]. This module is the client and [`serve`] the server.
-//! [`exchange`] drives a stream of appends, and [`reach`] logs unresponsive peers.
+//! [`exchange`] drives a stream of appends, and [`reachability`] logs unresponsive peers.
 //!
 //! Pre-vote and leader transfer are implemented because openraft's defaults would always grant the first and reject the
 //! second (docs/design/hazards.md, *raised term*). `soft_ttl` bounds each request. A stream has a timeout for each
@@ -7,7 +7,7 @@
 
 mod exchange;
 mod messages;
-mod reach;
+mod reachability;
 pub mod serve;
 
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 use self::exchange::Slot;
 pub use self::messages::SnapshotOffer;
-use self::reach::Reachability;
+use self::reachability::Reachability;
 use crate::store::snapshot::SnapshotHandle;
 use crate::transport::{Channel, Peer, Transport, TransportError};
 use crate::types::{NodeId, PeerAddress, Snapshot, TypeConfig, Vote};

@@ -13,8 +13,8 @@
 //!
 //! Start at [`ClusterCa::create`], then [`ClusterCa::sign_request`].
 
+pub mod encryption;
 pub mod identity;
-pub mod sealing;
 pub mod validity;
 mod verify;
 
@@ -327,6 +327,12 @@ fn serial_of(public_key: &[u8], host: HostId, now_ms: u64) -> [u8; 16] {
     // RFC 5280: positive, at most 20 octets. The first byte is 0x40..0x7f, so it is never zero either.
     serial[0] = serial[0] & 0x3f | 0x40;
     serial
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `encryption`")]
+pub mod sealing {
+    pub use super::encryption::*;
 }
 
 #[cfg(test)]

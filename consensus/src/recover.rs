@@ -3,9 +3,9 @@
 //! Raft cannot decide this, so the operator does, and confirms that every other host is powered off or wiped. The
 //! steps:
 //!
-//! 1. Create `identity.next/` with a new CA that keeps the old [`sealing`] keys, this host's certificate from it, and
+//! 1. Create `identity.next/` with a new CA that keeps the old [`encryption`] keys, this host's certificate from it, and
 //!    the new generation number.
-//! 2. Rewrite `raft/` so that this host is the only member ([`crate::store::alone`]).
+//! 2. Rewrite `raft/` so that this host is the only member ([`crate::store::single_member`]).
 //! 3. Replace `identity/` with `identity.next/`, and keep the old one as `identity.generation-N/`.
 //!
 //! A power loss leaves either the old site, or a directory that hostd rejects until the command is repeated.
@@ -22,9 +22,9 @@ use statemachine::{HostId, Seq};
 use thiserror::Error;
 
 use crate::pki::identity::{CA_KEY_FILE, CERTIFICATE_FILE, KEY_FILE, write_private};
-use crate::pki::{ClusterCa, HostKey, Identity, PkiError, sealing};
+use crate::pki::{ClusterCa, HostKey, Identity, PkiError, encryption};
 use crate::platform::Platform;
-use crate::store::alone::{LastEntry, RecoverableState};
+use crate::store::single_member::{LastEntry, RecoverableState};
 use crate::store::{Store, StoreError};
 
 /// Subdirectories of hostd's data directory.
@@ -161,7 +161,7 @@ fn create_identity(
         let path = path.to_owned();
         move |source| PkiError::File { operation, path, source }
     };
-    let inherited = read_ca_key(current, old)?.map(|old_key| sealing::inherited_from(&old_key)).unwrap_or_default();
+    let inherited = read_ca_key(current, old)?.map(|old_key| encryption::inherited_from(&old_key)).unwrap_or_default();
     std::fs::create_dir_all(next).map_err(file("create", next))?;
     let key_file = current.join(KEY_FILE);
     let key = HostKey::from_pem(&std::fs::read_to_string(&key_file).map_err(file("read", &key_file))?)?;
@@ -189,7 +189,7 @@ fn read_ca_key(identity_dir: &Path, identity: &Identity) -> Result<Option<String
                 return Err(PkiError::File { operation: "use", path, source: std::io::Error::other(why) });
             };
             // The sealing key depends on the exact text, and a file that was pasted may have other whitespace.
-            Ok(Some(key.to_pem() + &sealing::lines(sealing::former_keys(&text))))
+            Ok(Some(key.to_pem() + &encryption::lines(encryption::former_keys(&text))))
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(PkiError::File { operation: "read", path, source }),

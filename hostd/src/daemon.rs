@@ -29,13 +29,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::directories;
 use crate::api::{self, Process};
 use crate::bootstrap::{BootstrapError, init, join};
 use crate::config::Config;
 use crate::host::Host;
 use crate::member::Member;
 use crate::metrics::Metrics;
+use crate::reconcile::directories;
 use crate::{facts, listeners, notify, portal, power, serve, systemd_status};
 
 /// Upper bound for the shutdown. The guests' leases keep running, and hostd must be back before they expire.

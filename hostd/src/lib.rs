@@ -39,13 +39,13 @@ mod tests;
 #[path = "../node/src/test_site.rs"]
 pub mod test_site;
 
-pub use hostd_agent::{agent, bootable, drain, guest_agent, migration, network, samples, storage};
+pub use hostd_agent::{bootable, drain, guest_agent, migration, network, reconcile, samples, storage};
 pub use hostd_node::{
-    auth, background, certificates, cluster, config, duties, facts, grants, journal, lease, member, metrics, past,
-    peer, placing, power, renewal, text, upgrade, watchdog,
+    auth, background, certificates, cluster, config, facts, grants, journal, leader_tasks, lease, member, metrics,
+    past, peer, power, preflight, renewal, text, upgrade, watchdog,
 };
 pub use hostd_rest::{api, serve};
-pub use hostd_service::{alarms, host, operations, people, rows, scrape, sign_in, stream, trust, webhooks};
+pub use hostd_service::{alarms, host, operations, rows, scrape, sign_in, stream, trust, users, webhooks};
 
 #[doc(hidden)]
 #[deprecated(note = "use `host`")]
@@ -57,4 +57,29 @@ pub mod work {
 #[deprecated(note = "use `systemd_status`")]
 pub mod standing {
     pub use super::systemd_status::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `reconcile`")]
+pub mod agent {
+    pub use super::reconcile::event_loop as reconcile;
+    pub use super::reconcile::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `leader_tasks`")]
+pub mod duties {
+    pub use super::leader_tasks::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `preflight`")]
+pub mod placing {
+    pub use super::preflight::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `users`")]
+pub mod people {
+    pub use super::users::*;
 }

@@ -29,11 +29,11 @@ fn check_names_the_missing_key_and_exits_with_2() {
 #[test]
 fn check_rejects_a_misspelled_log_level_and_accepts_filters() {
     let with_level = |level: &str| check(&format!("name = 'h1'\naddress = '192.0.2.10'\n[log]\nlevel = '{level}'\n"));
-    for level in ["inof", "warning", "hostd::agent=debug,inof", "hostd=inof"] {
+    for level in ["inof", "warning", "hostd::reconcile=debug,inof", "hostd=inof"] {
         let (code, _, stderr) = with_level(level);
         assert!(code == Some(2) && stderr.starts_with("hostd: FILE: log.level is invalid: "), "{level}: {stderr}");
     }
-    for level in ["INFO", "off", "info,hostd::agent=debug", "warn,hostd::lease", "info,consensus,quinn=trace"] {
+    for level in ["INFO", "off", "info,hostd::reconcile=debug", "warn,hostd::lease", "info,consensus,quinn=trace"] {
         assert_eq!(with_level(level).0, Some(0), "{level}");
     }
 }

@@ -1,4 +1,4 @@
-// Users, roles and directories as hosts list them (`hostd/api/src/people.rs`).
+// Users, roles and directories as hosts list them (`hostd/api/src/users.rs`).
 
 import type { Schema } from "./schemas.ts";
 

@@ -56,13 +56,13 @@ test("a host's settings and log level are changed, and its log is shown", async 
   await admin.submitButton.click();
   await admin.expectError("Filter", /Invalid log level/);
   await admin.inspect("log level");
-  await admin.fill({ Filter: "info,hostd::agent=debug" });
+  await admin.fill({ Filter: "info,hostd::reconcile=debug" });
   await admin.submit();
   const line = admin
     .cli("host log n2")
     .split("\n")
     .find((it) => it.includes("log level was changed"));
-  assert.match(line ?? "", /info,hostd::agent=debug.*seconds=600\b/);
+  assert.match(line ?? "", /info,hostd::reconcile=debug.*seconds=600\b/);
 
   await admin.choose("n2", "Show log");
   await admin.fill({ Filter: "LOG LEVEL was changed" });

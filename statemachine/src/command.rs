@@ -10,11 +10,11 @@ mod host_network;
 mod inbound;
 mod inventory;
 mod network;
-mod people;
 mod request;
 mod standby;
 mod storage;
 mod traffic;
+mod users;
 mod vm_change;
 
 use std::collections::BTreeSet;
@@ -43,11 +43,11 @@ pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, VmMetadataChange};
 pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
-pub use people::{AuthProof, DirectoryStatus, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use standby::{SavedReplica, SiteBackupCommand, StandbyCommand};
 pub use storage::{CloneSource, DiskOrigin, DomainChange, NewDisk, StorageCommand, StorageReport};
 pub use traffic::{NicPolicyChange, TrafficCommand};
+pub use users::{AuthProof, DirectoryStatus, UserChange};
 pub use vm_change::{Level8Change, MachineChange, VmChange, VmSpecChange};
 
 /// Identifies a host's report by boot id and a counter that increases within that boot; `decide` drops older reports.

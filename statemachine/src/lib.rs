@@ -23,7 +23,7 @@
 //! - [`network`]: guest networks, addresses, and the entries that each host programs for them.
 //! - [`quota`]: the limits of clusters, and their usage.
 //! - [`planner`]: the commands that leader tasks must submit, as a function of the state.
-//! - [`rehearsal`]: simulates a host failure or maintenance with the same rules.
+//! - [`simulation`]: simulates a host failure or maintenance with the same rules.
 //! - [`invariants`]: R2, R3, S1, S2, N1, E2 as functions, shared by tests, fuzzing and the simulation.
 //! - [`view`]: user-visible statuses, derived from the state (`Unknown` is never an event).
 //! - [`codec`]: the binary encoding.
@@ -52,9 +52,9 @@ pub mod network;
 pub mod planner;
 pub mod quota;
 pub mod reasons;
-pub mod rehearsal;
 pub mod rejection;
 pub mod scheduler;
+pub mod simulation;
 pub mod stamp;
 pub mod state;
 pub mod storage;
@@ -69,3 +69,9 @@ pub use ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, S
 pub use rejection::Rejection;
 pub use stamp::Stamp;
 pub use state::State;
+
+#[doc(hidden)]
+#[deprecated(note = "use `simulation`")]
+pub mod rehearsal {
+    pub use super::simulation::*;
+}

@@ -45,7 +45,6 @@ pub mod process;
 pub mod program_pages;
 pub mod sandbox;
 pub mod saved;
-pub mod screen;
 pub mod smbios;
 pub mod start_once;
 pub mod state;
@@ -53,6 +52,7 @@ pub mod sync;
 pub mod sys;
 pub mod token_bucket;
 pub mod virtio;
+pub mod vnc;
 
 #[doc(hidden)]
 #[deprecated(note = "use `event_notifier`")]
@@ -60,4 +60,10 @@ pub mod bell {
     pub use crate::event_notifier::poll_timeout;
 
     pub type Bell = crate::event_notifier::EventNotifier;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `vnc`")]
+pub mod screen {
+    pub use super::vnc::*;
 }

@@ -1,11 +1,11 @@
 //! Lifecycle of a VMM process: load the configuration, take the lock, enter the sandbox, write the start marker, run
 //! one machine per guest boot until the guest stops, and write the exit report.
 //!
-//! For an incoming guest ([`arrival`]), the machine is built first and the marker is written last.
+//! For an incoming guest ([`incoming`]), the machine is built first and the marker is written last.
 //!
 //! The main thread owns the machine and sleeps until an ending is posted. The control thread serves hostd meanwhile.
 
-mod arrival;
+mod incoming;
 
 use std::fs;
 use std::os::fd::RawFd;
@@ -45,8 +45,8 @@ use crate::metrics::{self, ExitCounters};
 use crate::sandbox::{self, UserId};
 use crate::saved::incoming::Incoming;
 use crate::saved::session::SaveManager;
-use crate::screen::Screen;
 use crate::start_once::{StartError, VmLock, mark_started};
+use crate::vnc::Screen;
 
 /// How long VNC clients may take to receive the final frame.
 const FINAL_FRAME_TIMEOUT: Duration = Duration::from_millis(500);
@@ -437,7 +437,7 @@ fn run_locked(
 fn begin(prepared: &Prepared) -> Result<Option<Machine>, Outcome> {
     let config = &prepared.context.config;
     match &prepared.incoming {
-        Some(incoming) => arrival::receive(prepared, incoming).map(Some),
+        Some(incoming) => incoming::receive(prepared, incoming).map(Some),
         None => write_start_marker(&config.started_marker, config.epoch).map(|()| None),
     }
 }
@@ -525,7 +525,7 @@ fn run_machine(machine: &mut Machine, prepared: &Prepared, ran: &mut bool) -> Re
     *ran = true;
     machine.start().map_err(|e| chain(&e))?;
     prepared.control.machine_runs();
-    arrival::resume_incoming(prepared);
+    incoming::resume_incoming(prepared);
     endings.wait().map_err(|e| e.to_string())
 }
 

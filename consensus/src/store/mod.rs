@@ -14,12 +14,11 @@
 //! - [`wal`], [`meta`], [`log_view`], [`log_writer`], [`log_store`]: the Raft log.
 //! - [`segments`], [`index`], [`event_store`]: events. [`snapshot`], [`snapshot_service`], [`state_machine`]: the fold.
 //!   [`history`]: past states.
-//! - [`entry_codec`]: the encoding of log entries. [`health`]: metrics. [`check`]: offline verification. [`alone`]:
+//! - [`entry_codec`]: the encoding of log entries. [`health`]: metrics. [`check`]: offline verification. [`single_member`]:
 //!   recovery with one host.
 //!
 //! Start reading at [`Store::open`].
 
-pub mod alone;
 pub mod check;
 pub mod disk;
 pub mod entry_codec;
@@ -33,6 +32,7 @@ pub mod log_writer;
 pub mod memory_disk;
 pub mod meta;
 pub mod segments;
+pub mod single_member;
 pub mod snapshot;
 pub mod snapshot_service;
 pub mod state_machine;
@@ -305,4 +305,10 @@ fn open_index(platform: &Platform, dir: &Path) -> Arc<dyn EventIndex> {
             Arc::new(MemoryIndex::default())
         }
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `single_member`")]
+pub mod alone {
+    pub use super::single_member::*;
 }

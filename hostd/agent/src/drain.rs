@@ -21,10 +21,10 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::AgentHandle;
 use crate::cluster::Cluster;
 use crate::config::{GuestsAtShutdown, Shutdown};
-use crate::placing::{self, UnresponsiveHosts};
+use crate::preflight::{self, UnresponsiveHosts};
+use crate::reconcile::AgentHandle;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Having no leader for this long is taken to mean that the whole site is shutting down.
@@ -154,7 +154,7 @@ impl Drain {
 
     async fn migrate(&self, vm: VmId, silent: &mut UnresponsiveHosts) -> Result<(), ProposeError> {
         let command = Command::VmMigrate { vm, host: None };
-        let command = placing::considered(self.cluster.as_ref(), command, silent).await;
+        let command = preflight::considered(self.cluster.as_ref(), command, silent).await;
         self.propose(Actor::Duty(self.cluster.host()), command).await
     }
 

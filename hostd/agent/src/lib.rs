@@ -1,17 +1,17 @@
 //! The guests of one host: their processes, disks, NICs, migrations and usage samples.
 //!
 //! ```text
-//! applied state and a grant -> agent::plan (pure) -> vmm processes -> reports to the log
+//! applied state and a grant -> reconcile::plan (pure) -> vmm processes -> reports to the log
 //! ```
 //!
 //! - [`vmm_client`]: the control socket of a vmm. [`kernel`]: counters in `/proc` and `/sys`. [`network`]: taps and networks.
 //! - [`guest_agent`]: the client of qemu-guest-agent. [`migration`]: the transfer of a live migration.
-//! - [`agent`]: reconciles running guests with this host's permits.
+//! - [`reconcile`]: reconciles running guests with this host's permits.
 //! - [`storage`]: storage domains and jobs. [`samples`]: usage samples. [`drain`]: guests at host shutdown.
 //!   [`bootable`]: why a guest may not boot. [`host_network`]: changes of the host's own network.
 //!   [`memory`]: ballooning and KSM. [`pinning`]: dedicated CPUs and NUMA nodes.
 //!
-//! Start reading at [`agent::plan::plan`].
+//! Start reading at [`reconcile::plan::plan`].
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
@@ -20,7 +20,6 @@
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
 mod affinity;
-pub mod agent;
 pub mod bootable;
 pub mod drain;
 pub mod guest_agent;
@@ -30,6 +29,7 @@ pub mod memory;
 pub mod migration;
 pub mod network;
 pub mod pinning;
+pub mod reconcile;
 pub mod samples;
 pub mod storage;
 pub mod vmm_client;
@@ -42,4 +42,11 @@ pub mod test_site;
 // Modules of the lower crates, so that `crate::NAME` means the same in every hostd crate.
 #[cfg(test)]
 use hostd_node::grants;
-use hostd_node::{auth, background, cluster, config, lease, member, peer, placing, power, text};
+use hostd_node::{auth, background, cluster, config, lease, member, peer, power, preflight, text};
+
+#[doc(hidden)]
+#[deprecated(note = "use `reconcile`")]
+pub mod agent {
+    pub use super::reconcile::event_loop as reconcile;
+    pub use super::reconcile::*;
+}

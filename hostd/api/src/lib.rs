@@ -5,7 +5,7 @@
 //! - [`problem`]: error responses (RFC 9457) and their HTTP statuses.
 //! - [`write`](mod@write) and [`read`]: response envelopes. A write returns its seq, and a read the seq that it saw.
 //! - [`status`], [`site`], [`cluster`], [`host`], [`vm`] with [`spec`], [`token`], [`digest`]: bodies by resource.
-//!   Views are constructed from `State`, so that every client sees the same statuses. [`difference`]: the diff of two
+//!   Views are constructed from `State`, so that every client sees the same statuses. [`diff`]: the diff of two
 //!   states.
 //! - [`action`]: which actions a VM or host allows now, and why the others are unavailable.
 //! - [`storage`]: domains, disks, snapshots, templates, pools, jobs. [`network`]: networks and their addresses.
@@ -15,9 +15,9 @@
 //! - [`guest`]: guest agent requests.
 //! - [`support`]: host diagnostics.
 //! - [`sample`]: host measurements; [`usage`]: rates between two samples; [`chart`]: time series of those rates.
-//! - [`event`]: the event stream; [`cursor`]: a position in it; [`webhook`]: its receivers; [`words`]: event summaries.
+//! - [`event`]: the event stream; [`cursor`]: a position in it; [`webhook`]: its receivers; [`display`]: event summaries.
 //! - [`rows`]: live table rows for user interfaces.
-//! - [`session`]: browser sessions; [`people`]: users, roles and directories.
+//! - [`session`]: browser sessions; [`users`]: users, roles and directories.
 //! - [`token_text`] and [`secret`]: the text format of tokens, and wrappers that keep secrets out of logs.
 //! - [`snapshot`]: the full state, for clients that fold the event stream.
 //! - [`find`]: lookup of hosts and VMs by name or id; [`uuids`]: ids for systems that require UUIDs.
@@ -35,8 +35,9 @@ pub mod cluster;
 pub mod credentials;
 pub mod cursor;
 pub mod data_center;
-pub mod difference;
+pub mod diff;
 pub mod digest;
+pub mod display;
 pub mod event;
 mod event_schema;
 pub mod find;
@@ -46,18 +47,17 @@ pub mod instance_type;
 pub mod inventory;
 pub mod network;
 pub mod numa;
-pub mod people;
 pub mod problem;
 pub mod read;
 pub mod reason;
 mod redact;
-pub mod rehearsal;
 pub mod role;
 pub mod rows;
 pub mod sample;
 pub mod search;
 pub mod secret;
 pub mod session;
+pub mod simulation;
 pub mod site;
 pub mod site_certificate;
 pub mod snapshot;
@@ -72,11 +72,11 @@ pub mod token_text;
 pub mod top;
 pub mod transfer;
 pub mod usage;
+pub mod users;
 pub mod uuids;
 pub mod vm;
 pub mod vm_details;
 pub mod webhook;
-pub mod words;
 pub mod write;
 
 pub use cursor::Cursor;
@@ -107,3 +107,27 @@ pub const PICTURE_PROTOCOL: &str = "quorate-picture";
 pub const PORT_PROTOCOL: &str = "quorate-tcp";
 /// Media type of a [`Problem`].
 pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
+
+#[doc(hidden)]
+#[deprecated(note = "use `diff`")]
+pub mod difference {
+    pub use super::diff::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `users`")]
+pub mod people {
+    pub use super::users::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `simulation`")]
+pub mod rehearsal {
+    pub use super::simulation::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `display`")]
+pub mod words {
+    pub use super::display::*;
+}

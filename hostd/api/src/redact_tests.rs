@@ -13,7 +13,7 @@ use statemachine::command::Actor;
 use statemachine::state::StateEntry;
 use statemachine::{Batch, Event, Fold, HostId, Seq, SiteId, Stamp, State, codec};
 
-use crate::difference::DiffView;
+use crate::diff::DiffView;
 use crate::event::{EventView, StateItem};
 use crate::rows::{RowInputs, Rows};
 use crate::snapshot::Entries;

@@ -21,8 +21,8 @@ pub struct SupportView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LogLevel {
-    /// `error`, `warn`, `info`, `debug`, `trace`, or filters such as `info,hostd::agent=debug`.
-    #[schema(example = "info,hostd::agent=debug")]
+    /// `error`, `warn`, `info`, `debug`, `trace`, or filters such as `info,hostd::reconcile=debug`.
+    #[schema(example = "info,hostd::reconcile=debug")]
     pub level: String,
     /// After this time, the configured level applies again.
     pub seconds: u64,

@@ -380,7 +380,7 @@ impl Default for Upgrade {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Log {
-    /// `error`, `warn`, `info`, `debug`, `trace`, or filters such as `info,hostd::agent=debug`.
+    /// `error`, `warn`, `info`, `debug`, `trace`, or filters such as `info,hostd::reconcile=debug`.
     pub level: String,
     pub format: LogFormat,
 }

@@ -228,9 +228,9 @@ mod tests {
         let enabled = tracing::subscriber::with_default(subscriber, || {
             enabled! {
                 "lease": "hostd_node::lease",
-                "authority": "hostd_node::authority",
-                "reconcile": "hostd_agent::agent::reconcile",
-                "write_ahead": "hostd_agent::agent::write_ahead",
+                "ca": "hostd_node::ca",
+                "reconcile": "hostd_agent::reconcile::event_loop",
+                "write_ahead": "hostd_agent::reconcile::write_ahead",
                 "webhooks": "hostd_service::webhooks",
                 "api": "hostd_rest::api::vms",
                 "daemon": "hostd::daemon",
@@ -242,14 +242,16 @@ mod tests {
 
     #[test]
     fn filters_with_public_module_paths_select_the_modules_of_all_hostd_crates() {
-        let cases: [(&str, &[&str]); 10] = [
+        let cases: [(&str, &[&str]); 12] = [
             ("info", &[]),
             ("info,hostd::agent::reconcile=debug", &["reconcile"]),
+            ("info,hostd::reconcile=debug", &["reconcile", "write_ahead"]),
+            ("hostd_agent::agent=debug,hostd_agent::agent::reconcile=off", &["write_ahead"]),
             ("info,hostd::agent=debug", &["reconcile", "write_ahead"]),
-            ("hostd=debug", &["lease", "authority", "reconcile", "write_ahead", "webhooks", "api", "daemon"]),
-            ("hostd=debug,hostd::agent=warn,hostd::api=off", &["lease", "authority", "webhooks", "daemon"]),
+            ("hostd=debug", &["lease", "ca", "reconcile", "write_ahead", "webhooks", "api", "daemon"]),
+            ("hostd=debug,hostd::agent=warn,hostd::api=off", &["lease", "ca", "webhooks", "daemon"]),
             ("hostd::lease,hostd::webhooks=trace,hostd::daemon=debug", &["lease", "webhooks", "daemon"]),
-            ("hostd::bootstrap=debug,hostd::storage=debug", &["authority", "write_ahead"]),
+            ("hostd::bootstrap=debug,hostd::storage=debug", &["ca", "write_ahead"]),
             ("hostd::bootstrap::authority=off,hostd::bootstrap=debug", &[]),
             ("hostd_rest::api=debug", &["api"]),
             ("hostd::api=debug,hostd_rest::api=off", &[]),

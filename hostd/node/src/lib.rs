@@ -4,13 +4,13 @@
 //!
 //! - [`config`]: `hostd.toml`. [`facts`]: what this host reports about itself. [`journal`]: log output. [`metrics`]: series.
 //! - [`cluster`]: the interface to consensus. [`peer`]: requests between hosts. [`past`]: the state at an earlier seq.
-//! - [`member`]: proposals and reads. [`auth`]: authentication of callers. [`placing`]: preflight checks before a placement.
-//! - [`authority`]: the CA key. [`admit`]: the leader's side of a join. [`known_peers`]: the hosts to connect to first.
+//! - [`member`]: proposals and reads. [`auth`]: authentication of callers. [`preflight`]: preflight checks before a placement.
+//! - [`ca`]: the CA key. [`admit`]: the leader's side of a join. [`known_peers`]: the hosts to connect to first.
 //! - [`background`]: the driver of background tasks. [`task_report`]: the alarm for those that keep failing.
 //! - [`address_report`]: hosts that run under another address than the log has.
 //! - [`certificates`], [`renewal`]: this host's certificates and their renewal.
 //! - [`lease`]: this host's heartbeats. [`grants`]: the leader's side of leases. [`watchdog`]: the watchdog's status.
-//! - [`power`]: fence devices and encrypted secrets. [`duties`]: the leader's tasks. [`upgrade`]: rolling upgrades.
+//! - [`power`]: fence devices and encrypted secrets. [`leader_tasks`]: the leader's tasks. [`upgrade`]: rolling upgrades.
 //!
 //! Start reading at [`member::Member`].
 //!
@@ -23,24 +23,24 @@
 pub mod address_report;
 pub mod admit;
 pub mod auth;
-pub mod authority;
 pub mod background;
+pub mod ca;
 pub mod certificates;
 pub mod cluster;
 pub mod config;
-pub mod duties;
 pub mod facts;
 pub mod grants;
 pub mod journal;
 pub mod known_peers;
+pub mod leader_tasks;
 pub mod lease;
 mod log_targets;
 pub mod member;
 pub mod metrics;
 pub mod past;
 pub mod peer;
-pub mod placing;
 pub mod power;
+pub mod preflight;
 pub mod renewal;
 pub mod repository_input;
 pub mod task_report;
@@ -49,3 +49,21 @@ pub mod test_site;
 pub mod text;
 pub mod upgrade;
 pub mod watchdog;
+
+#[doc(hidden)]
+#[deprecated(note = "use `ca`")]
+pub mod authority {
+    pub use super::ca::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `leader_tasks`")]
+pub mod duties {
+    pub use super::leader_tasks::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `preflight`")]
+pub mod placing {
+    pub use super::preflight::*;
+}

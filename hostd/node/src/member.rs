@@ -27,8 +27,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::{AuthError, Caller, Right};
-use crate::authority::CaKeyStore;
 use crate::background::{NO_PERIOD, Pass, PassResult, Task, TaskDriver};
+use crate::ca::CaKeyStore;
 use crate::certificates::Certificates;
 use crate::config::Config;
 use crate::journal;
@@ -36,7 +36,7 @@ use crate::known_peers::{self, PeerReports};
 use crate::metrics::Metrics;
 use crate::past;
 use crate::peer::{PeerClients, Router};
-use crate::placing::{self, UnresponsiveHosts};
+use crate::preflight::{self, UnresponsiveHosts};
 
 /// A write waits this long for a leader, failover included.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -218,7 +218,7 @@ impl Member {
     /// Adds the results of the hosts' preflight checks to a command that places a VM. The future is boxed, because it
     /// would otherwise be copied as part of every request handler.
     async fn considered(&self, command: Command) -> Command {
-        Box::pin(placing::considered(&self.node, command, &mut UnresponsiveHosts::new())).await
+        Box::pin(preflight::considered(&self.node, command, &mut UnresponsiveHosts::new())).await
     }
 
     /// Dry run of several commands, each on the state that the previous ones would produce.

@@ -29,7 +29,7 @@ use uuid::Uuid;
 use crate::cluster::{Cluster, ClusterRequestError, MembershipStep};
 use crate::grants::Grants;
 use crate::peer;
-use crate::placing::PreflightRequest;
+use crate::preflight::PreflightRequest;
 
 pub fn boot(n: u128) -> BootId {
     BootId(Uuid::from_u128(n))

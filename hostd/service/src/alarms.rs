@@ -54,7 +54,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(protection::alarms(&fold.state, &voters));
     alarms.extend(host.checks.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(host.storage.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
-    alarms.extend(crate::offsite::report::alarms(&fold.state, member.now_ms()).into_iter().take(GUESTS_SHOWN));
+    alarms.extend(crate::backup::report::alarms(&fold.state, member.now_ms()).into_iter().take(GUESTS_SHOWN));
     alarms.extend(backup_report::alarms(&fold.state, member.now_ms()).into_iter().take(GUESTS_SHOWN));
     alarms.extend(network_alarms::of(&fold.state, host.networks.warnings()));
     alarms.extend(network_alarms::of_hosts(&fold.state, host.networks.lost_seq()));

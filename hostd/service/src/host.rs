@@ -24,27 +24,25 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use crate::admit::JoinHandler;
-use crate::agent::preflight::{Preflight, PreflightHandler};
-use crate::agent::{self, AgentConfig, AgentError, AgentHandle};
-use crate::authority::KeyHandler;
+use crate::ca::KeyHandler;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::drain::Drain;
-use crate::duties::{self, DutiesHandle};
 use crate::facts::{self, FactsError};
 use crate::grants::wire::HEARTBEAT;
 use crate::grants::{self, Grants};
+use crate::leader_tasks::{self, DutiesHandle};
 use crate::lease::{self, LeaseConfig, LeaseHandle};
 use crate::member::Member;
 use crate::migration::https::HttpsDialer;
 use crate::migration::target::IncomingMigrations;
 use crate::peer::{Router, kind};
-use crate::people::totp::TotpHandler;
-use crate::people::{DirectoryHandler, recheck};
 use crate::power;
 use crate::power::agents::Agents;
 use crate::power::checks::{self, Checks};
 use crate::power::secrets::SecretsHandler;
+use crate::reconcile::preflight::{Preflight, PreflightHandler};
+use crate::reconcile::{self, AgentConfig, AgentError, AgentHandle};
 use crate::renewal;
 use crate::renewal::issue::RenewalHandler;
 use crate::rows::RowSubscription;
@@ -57,6 +55,8 @@ use crate::storage::{Log, Storage};
 use crate::stream::log::LogSource;
 use crate::stream::rendered::RenderedLog;
 use crate::upgrade::Upgrades;
+use crate::users::totp::TotpHandler;
+use crate::users::{DirectoryHandler, recheck};
 use crate::watchdog;
 use crate::webhooks::Webhooks;
 
@@ -134,7 +134,7 @@ impl Host {
         let watchdog = watchdog::follow(::watchdog::socket(&config.run_dir), member.cancel().clone()).await;
         let facts =
             facts::collect(config, watchdog::timeout_ms(&watchdog.borrow())).inspect_err(|_| grants.shutdown())?;
-        let (publish, guests) = agent::guest_channel();
+        let (publish, guests) = reconcile::guest_channel();
         let (facts_sender, facts) = watch::channel(facts);
         driver.spawn(watchdog::facts_task(watchdog.clone(), facts_sender.clone()));
         let lease = lease::spawn(LeaseConfig::new(config, facts.clone()), cluster.clone(), guests);
@@ -148,7 +148,8 @@ impl Host {
         driver.spawn(HostNetwork::new(config, member.clone(), networks.clone()).task());
         let (channels, compression) = (config.migration.connections, config.migration.compression);
         let dialer = Arc::new(HttpsDialer { member: member.clone(), channels, compression });
-        let agent = agent::start(&driver, agent_config, dialer, cluster.clone(), facts, lease.grant(), publish).await;
+        let agent =
+            reconcile::start(&driver, agent_config, dialer, cluster.clone(), facts, lease.grant(), publish).await;
         let agent = Arc::new(agent.inspect_err(|_| {
             // The caller stops the node next, which these tasks must not outlive.
             grants.shutdown();
@@ -160,7 +161,7 @@ impl Host {
         let storage = Storage::new(config, log, volumes, stored, agent.clone());
         storage.connect_through(member.clone());
         storage.start_tasks(&driver);
-        crate::offsite::start(member.clone(), storage.clone()).await;
+        crate::backup::start(member.clone(), storage.clone()).await;
         let sampler = Sampler {
             cluster: cluster.clone(),
             agent: agent.clone(),
@@ -195,7 +196,7 @@ impl Host {
             drain: Drain::new(cluster.clone(), agent.clone(), config.shutdown),
             agent,
             lease,
-            duties: duties::start(&driver, cluster, grants.clone(), config.events.retention()),
+            duties: leader_tasks::start(&driver, cluster, grants.clone(), config.events.retention()),
             grants,
             incoming: Arc::default(),
             sign_ins,

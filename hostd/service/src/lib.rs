@@ -1,7 +1,7 @@
 //! A running host and the operations on it, independent of any HTTP API.
 //!
 //! - [`stream`]: the event log for subscribers. [`webhooks`]: event delivery. [`rows`]: the live view of the site.
-//! - [`people`]: sign-in by password, LDAP or OpenID Connect. [`sign_in`]: pending sign-ins. [`trust`]: outgoing TLS.
+//! - [`users`]: sign-in by password, LDAP or OpenID Connect. [`sign_in`]: pending sign-ins. [`trust`]: outgoing TLS.
 //! - [`site_certificate`]: the certificate for the site's own DNS names.
 //! - [`host`]: starts and owns the tasks of all lower layers.
 //! - [`alarms`], [`scrape`]: the alarms and metrics of that host. [`operations`]: what an API may do with it.
@@ -16,14 +16,13 @@
 
 pub mod alarms;
 mod audit;
+mod backup;
 mod backup_report;
 mod fence_results;
 pub mod host;
 mod memory_report;
 mod network_alarms;
-mod offsite;
 pub mod operations;
-pub mod people;
 mod protection;
 mod restore_report;
 mod row_feed;
@@ -33,6 +32,7 @@ pub mod sign_in;
 pub mod site_certificate;
 pub mod stream;
 pub mod trust;
+pub mod users;
 pub mod webhooks;
 
 // Compiled into each crate's tests from one source: a feature would make cargo build hostd-node twice.
@@ -41,8 +41,14 @@ pub mod webhooks;
 pub mod test_site;
 
 // Modules of the lower crates, so that `crate::NAME` means the same in every hostd crate.
-use hostd_agent::{agent, bootable, drain, guest_agent, migration, samples, storage};
+use hostd_agent::{bootable, drain, guest_agent, migration, reconcile, samples, storage};
 use hostd_node::{
-    admit, auth, authority, background, cluster, config, duties, facts, grants, journal, lease, member, metrics, past,
-    peer, placing, power, renewal, text, upgrade, watchdog,
+    admit, auth, background, ca, cluster, config, facts, grants, journal, leader_tasks, lease, member, metrics, past,
+    peer, power, preflight, renewal, text, upgrade, watchdog,
 };
+
+#[doc(hidden)]
+#[deprecated(note = "use `users`")]
+pub mod people {
+    pub use super::users::*;
+}

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::alarms;
 use crate::background::{Pass, PassResult, Task};
 use crate::host::Host;
-use crate::rows::{LatestRows, RowSubscription, passed, waits};
+use crate::rows::{LatestRows, RowSubscription, batch_times, waits};
 
 /// Changes within this interval are sent together. The first change after an idle period is sent immediately.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,7 +37,7 @@ impl RowSubscription {
         let is_first = host.rows.following().is_none();
         if is_first {
             let fold = host.member.fold();
-            let found = passed::look_up(host.member.node().events().clone(), times.missing(&fold.state));
+            let found = batch_times::look_up(host.member.node().events().clone(), times.missing(&fold.state));
             times.learn(&fold.state, &tokio::time::timeout(TIMES_TIMEOUT, found).await.unwrap_or_default());
         }
         Self::subscribe_from(host, times)
@@ -127,7 +127,7 @@ impl RowFeed {
         let first = latest.borrow().scene.clone();
         let (known, times) = (first.fold, first.beside.times.clone());
         let (past_times_tx, past_times) = watch::channel(BTreeMap::new());
-        let lookup = passed::look_up(node.events().clone(), times.missing(&known.state));
+        let lookup = batch_times::look_up(node.events().clone(), times.missing(&known.state));
         tokio::spawn(stop.clone().run_until_cancelled_owned(lookup.map(move |found| past_times_tx.send(found))));
         let feed = RowFeed {
             host: Arc::downgrade(host),

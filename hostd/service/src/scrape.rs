@@ -11,9 +11,9 @@ use statemachine::network::{ApiPhase, HostNetworking, NetworkRole};
 use statemachine::view::{host_status, vm_status};
 use statemachine::{HostId, State};
 
-use crate::agent::plan::Phase;
 use crate::host::Host;
 use crate::metrics::Metrics;
+use crate::reconcile::plan::Phase;
 use crate::{alarms, backup_report, memory_report, watchdog};
 
 /// The text of `/metrics`.
@@ -34,7 +34,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_inbound(metrics, member.own(), &fold.state);
     set_quotas(metrics, &fold.state);
     set_tasks(metrics, &fold.state);
-    crate::offsite::report::set_metrics(metrics, &fold.state, member.now_ms());
+    crate::backup::report::set_metrics(metrics, &fold.state, member.now_ms());
     backup_report::set_metrics(metrics, &fold.state, member.now_ms());
     memory_report::set_metrics(metrics, &fold.state, member.own(), &host.memory.borrow());
     set_pinning(metrics, host, &fold.state);

@@ -9,7 +9,7 @@ use statemachine::command::{Actor, Command, HostCandidate, Request};
 use statemachine::fold::Decision;
 use statemachine::{Fold, HostId, SiteId, codec};
 
-use super::{BootstrapError, authority};
+use super::{BootstrapError, ca};
 use crate::config::Config;
 use crate::facts;
 
@@ -45,7 +45,7 @@ pub fn prepare(config: &Config, name: &str, now_ms: u64) -> Result<NewSite, Boot
         return Err(Problem::from(&rejection).into());
     }
     let directory = config.identity_dir();
-    authority::save_key(&directory, ca.key_pem())?;
+    ca::save_key(&directory, ca.key_pem())?;
     write_private(&genesis_path(&directory), &codec::encode(&genesis))?;
     identity.save(&directory)?;
     Ok(NewSite { identity, genesis })

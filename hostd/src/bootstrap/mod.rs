@@ -4,7 +4,7 @@
 //! - [`pin`], [`join`]: the joining side. The token pins the CA's key; nothing else is trusted.
 //! - [`admit`]: the leader's side, which consumes the token and certifies the key.
 //! - [`known_peers`]: the peers that a host connects to first.
-//! - [`authority`]: the CA's key, a file on voters only.
+//! - [`ca`]: the CA's key, a file on voters only.
 //!
 //! Both paths store a [`consensus::pki::Identity`] on disk, which makes the machine a host at its next start. A machine
 //! that loses power during a join retries with the same key pair and gets the same response.
@@ -21,7 +21,7 @@ use consensus::pki::{PkiError, WrongTime};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::token_text::TokenTextError;
-pub use hostd_node::{admit, authority, known_peers};
+pub use hostd_node::{admit, ca, known_peers};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 
@@ -116,4 +116,10 @@ impl From<BootstrapError> for Problem {
         };
         Problem::new(code, in_full(&error))
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `ca`")]
+pub mod authority {
+    pub use super::ca::*;
 }

@@ -2,7 +2,6 @@
 
 mod api;
 mod layers;
-mod people;
 mod renewal;
 mod serve;
 mod sessions;
@@ -10,3 +9,4 @@ mod small_body;
 mod storage_roles;
 mod tenants;
 mod transfer;
+mod users;

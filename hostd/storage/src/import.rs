@@ -6,7 +6,7 @@ use statemachine::storage::{BlockLayout, Description, DomainId, Lun};
 use crate::error::reject;
 use crate::medium::Medium;
 use crate::store::{self, Store};
-use crate::{Result, lvm, ovirt, records, volume_group};
+use crate::{Result, lvm, metadata, ovirt, volume_group};
 
 pub struct DiscoveredDomain {
     /// Its LUNs are in the order of the description's layout.
@@ -42,7 +42,7 @@ fn quorate_domains(medium: &Medium) -> Result<Vec<Store>> {
     };
     candidates
         .into_iter()
-        .filter_map(|store| records::newest_head(&store).map(|head| head.map(|_| store)).transpose())
+        .filter_map(|store| metadata::newest_head(&store).map(|head| head.map(|_| store)).transpose())
         .collect()
 }
 
@@ -60,7 +60,7 @@ pub fn discover(medium: &Medium, state: &State) -> Result<DiscoveredDomain> {
             return reject("this directory contains several storage domains; move each to a separate directory");
         }
     };
-    let Some((head, description)) = records::read(&store)? else {
+    let Some((head, description)) = metadata::read(&store)? else {
         return reject("all metadata records of this domain are corrupt");
     };
     if let Medium::Devices(devices) = &mut store.medium {

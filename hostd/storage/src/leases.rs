@@ -1,4 +1,4 @@
-//! Guest leases on a shared domain: the epochs of all permits, stored in the domain's [metadata](crate::records) and
+//! Guest leases on a shared domain: the epochs of all permits, stored in the domain's [metadata](crate::metadata) and
 //! protected by its fencing token. They reach a host that is partitioned from the other hosts but still has the
 //! storage. They can stop a guest, but never prove that one has stopped.
 

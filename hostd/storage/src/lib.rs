@@ -9,7 +9,7 @@
 //!   for downloads and backups.
 //! - [`backup_worker`]: runs `quorate-backup`. [`disk_io`]: how that program reads and writes volumes.
 //! - [`merge`]: merges an overlay into its parent, which a guest may be reading.
-//! - [`records`]: the domain metadata and its fencing token. [`leases`]: the guests that may run. [`recorded`]: which
+//! - [`metadata`]: the domain metadata and its fencing token. [`leases`]: the guests that may run. [`recorded`]: which
 //!   writes the metadata allows.
 //! - [`staged`]: the volume that receives an upload. [`plain_qcow2`]: whether an uploaded qcow2 needs no conversion.
 //! - [`reserve`]: the space that jobs leave to running guests. [`rollback`]: detects a log that is older than a domain.
@@ -35,6 +35,7 @@ pub mod lvm;
 mod mapper;
 pub mod medium;
 pub mod merge;
+pub mod metadata;
 pub mod mirror;
 mod nfs;
 pub mod ovirt;
@@ -42,7 +43,6 @@ mod plain_qcow2;
 mod program;
 mod qemu_img;
 pub mod recorded;
-pub mod records;
 mod repository;
 pub mod reserve;
 pub mod rollback;
@@ -64,4 +64,10 @@ pub use self::PathContext as At;
 
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `metadata`")]
+pub mod records {
+    pub use super::metadata::*;
 }

@@ -1,11 +1,11 @@
-//! The volumes of a domain as an import would see them now. The [metadata](crate::records) lags the log, so a writer
+//! The volumes of a domain as an import would see them now. The [metadata](crate::metadata) lags the log, so a writer
 //! checks here that it has caught up far enough.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use statemachine::storage::{Description, DiskId, DomainRecord, StoredVolume, VolumeId};
 
-use crate::records::Head;
+use crate::metadata::Head;
 
 #[derive(Debug)]
 pub struct RecordedMetadata {

@@ -8,8 +8,8 @@ use statemachine::storage::{StoredVolume, VolumeId, extents};
 
 use crate::Result;
 use crate::leases::Position;
+use crate::metadata;
 use crate::recorded::RecordedMetadata;
-use crate::records;
 use crate::store::Store;
 
 /// The newest complete metadata on a domain.
@@ -21,8 +21,8 @@ pub struct Metadata<'a> {
 
 impl Metadata<'_> {
     pub fn read(store: &Store) -> Result<Option<Metadata<'_>>> {
-        let as_of = records::newest_position(store)?;
-        let record = records::newest_complete(store, u64::MAX)?
+        let as_of = metadata::newest_position(store)?;
+        let record = metadata::newest_complete(store, u64::MAX)?
             .map(|(head, description)| RecordedMetadata::of(head, description));
         Ok(record.map(|record| Metadata { store, record, as_of }))
     }
@@ -41,6 +41,6 @@ impl Metadata<'_> {
     }
 
     pub fn is_replaced(&self) -> Result<bool> {
-        Ok(records::newest_complete(self.store, u64::MAX)?.is_none_or(|(head, _)| head != self.record.head))
+        Ok(metadata::newest_complete(self.store, u64::MAX)?.is_none_or(|(head, _)| head != self.record.head))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! files:  <directory>/quorate/<domain id>/vol/<volume id>           an image names its parent by the bare id
-//!                                        /rec/<generation>/<number>  see `records`
+//!                                        /rec/<generation>/<number>  see `metadata`
 //! LUNs:   a volume group; the logical volume qmeta holds the metadata, which maps extents to volumes
 //! ```
 
@@ -17,7 +17,7 @@ use statemachine::storage::{BlockLayout, DomainId, Space, VolumeId};
 
 use crate::error::{ignore_kind, reject};
 use crate::medium::Medium;
-use crate::{Error, PathContext, Result, direct, lvm, nfs, records, volume_group};
+use crate::{Error, PathContext, Result, direct, lvm, metadata, nfs, volume_group};
 
 pub(crate) const TOP: &str = "quorate";
 
@@ -108,7 +108,7 @@ impl Store {
                 }
             }
         }
-        let head = records::newest_head(self)?.ok_or_else(|| {
+        let head = metadata::newest_head(self)?.ok_or_else(|| {
             Error::Refused("the domain's metadata was not found; check that its file system is mounted".to_owned())
         })?;
         if head.site != site {

@@ -17,7 +17,7 @@ use crate::error::ignore_kind;
 use crate::mapper::Mapper;
 use crate::recorded::RecordedMetadata;
 use crate::store::{self, Store};
-use crate::{Error, PathContext, Result, records};
+use crate::{Error, PathContext, Result, metadata};
 
 /// The offset of the big-endian virtual size in a qcow2 header.
 const QCOW2_SIZE_OFFSET: u64 = 24;
@@ -87,11 +87,11 @@ impl Volumes {
     /// The domain's current metadata. Reads the head on every call, and the body only when it has changed.
     pub fn recorded(&self, domain: DomainId) -> Result<Arc<RecordedMetadata>> {
         let store = self.store(domain)?;
-        let newest = records::newest_head(&store)?;
+        let newest = metadata::newest_head(&store)?;
         if let Some(known) = locked(&self.records).get(&domain).filter(|known| Some(known.head) == newest) {
             return Ok(known.clone());
         }
-        let (head, description) = records::newest_complete(&store, u64::MAX)?.ok_or(Error::Interrupted)?;
+        let (head, description) = metadata::newest_complete(&store, u64::MAX)?.ok_or(Error::Interrupted)?;
         let read = Arc::new(RecordedMetadata::of(head, description));
         locked(&self.records).insert(domain, read.clone());
         Ok(read)

@@ -25,7 +25,7 @@ use statemachine::state::{Created, TokenPurpose};
 use statemachine::{HostId, VmId};
 
 use super::process::resident_mib;
-use super::words::{self, FIRST, Node};
+use super::synthetic::{self, FIRST, Node};
 
 const VOTERS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -67,8 +67,8 @@ impl Site {
     async fn begin(dir: &Path) -> anyhow::Result<Site> {
         let switchboard = MemoryNetwork::new();
         let first = start(&switchboard, FIRST, 1, Some(dir)).await?;
-        first.initialise(by_root(words::site_init())).await?;
-        let defined = first.propose(by_root(words::vm_define(0))).await?;
+        first.initialise(by_root(synthetic::site_init())).await?;
+        let defined = first.propose(by_root(synthetic::vm_define(0))).await?;
         let Some(Created::Vm(vm)) = defined.created else { bail!("a definition creates a VM") };
         let mut site =
             Site { switchboard, voters: vec![first], followers: Vec::new(), hosts: 1, vm, numbers: AtomicU64::new(1) };
@@ -101,7 +101,7 @@ impl Site {
             Command::TokenCreate { purpose: TokenPurpose::Join, secret_hash, ttl_ms: 3_600_000, note: String::new() };
         let leader = self.leader()?;
         leader.propose(by_root(token)).await?;
-        let join = Command::HostJoin { secret_hash, candidate: words::candidate(number) };
+        let join = Command::HostJoin { secret_hash, candidate: synthetic::candidate(number) };
         match leader.propose(request(Actor::Joiner, join)).await?.created {
             Some(Created::Host(host)) => Ok((host, number)),
             other => bail!("a join creates a host, not {other:?}"),
@@ -143,7 +143,7 @@ impl Site {
             let (node, vm) = (leader.clone(), self.vm);
             let number = self.numbers.fetch_add(1, Ordering::Relaxed);
             commits.spawn(async move {
-                let result = node.propose(by_root(words::vm_change(vm, number, bytes))).await;
+                let result = node.propose(by_root(synthetic::vm_change(vm, number, bytes))).await;
                 result.map(|_| sent_at.elapsed())
             });
         }
@@ -165,8 +165,8 @@ impl Site {
 async fn start(switchboard: &MemoryNetwork, host: HostId, number: usize, dir: Option<&Path>) -> anyhow::Result<Node> {
     let any = std::net::SocketAddr::from(([0, 0, 0, 0], 0));
     let data_dir = dir.map_or("/data".into(), |dir| dir.join(format!("host{number}")));
-    let mut config = NodeConfig::new(data_dir, any, words::address(number));
-    config.peers = vec![Peer { host: FIRST, address: words::address(1) }];
+    let mut config = NodeConfig::new(data_dir, any, synthetic::address(number));
+    config.peers = vec![Peer { host: FIRST, address: synthetic::address(1) }];
     let mut platform = Platform::real();
     if dir.is_none() {
         platform.disk = Arc::new(MemoryDisk::new());

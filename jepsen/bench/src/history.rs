@@ -22,7 +22,7 @@ use statemachine::state::{Capacity, GuestStatus, TokenPurpose};
 use statemachine::{Fold, HostId, SiteId, VmId};
 use uuid::Uuid;
 
-use super::words::{FIRST, candidate, site_init, vm_define};
+use super::synthetic::{FIRST, candidate, site_init, vm_define};
 
 #[derive(Debug, Args)]
 pub struct HistoryArgs {

@@ -8,7 +8,7 @@
 //! - [`growth`]: a site at its maximum size. [`newcomer`]: a fourth host on a slow link. [`carry`]: migration
 //!   throughput. [`network`]: traffic shaping.
 //! - [`history`]: the data warehouse of a large site.
-//! - [`place`]: the scheduler on a full site. [`followers`]: hundreds of hosts in one process. [`words`]: synthetic
+//! - [`place`]: the scheduler on a full site. [`followers`]: hundreds of hosts in one process. [`synthetic`]: synthetic
 //!   commands.
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
@@ -31,8 +31,8 @@ pub mod readers;
 pub mod replay;
 pub mod site;
 pub mod syncs;
+pub mod synthetic;
 pub mod watch;
-pub mod words;
 
 use std::path::PathBuf;
 
@@ -119,4 +119,10 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<bool> {
         }
     })?;
     Ok(true)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `synthetic`")]
+pub mod words {
+    pub use super::synthetic::*;
 }

@@ -21,7 +21,7 @@ use statemachine::{Fold, Seq};
 
 use super::process::resident_mib;
 use super::site::SUBJECTS;
-use super::words::{self, FIRST};
+use super::synthetic::{self, FIRST};
 
 type C = TypeConfig<TokioRuntime>;
 
@@ -91,9 +91,9 @@ impl Writer {
 
     fn begin(bytes: usize) -> anyhow::Result<(Writer, Vec<SealedBatch>)> {
         let mut writer = Writer { fold: Fold::default(), vms: Vec::new(), bytes, n: 0 };
-        let mut sealed = vec![writer.decide(words::site_init(), Actor::Root(FIRST))?];
+        let mut sealed = vec![writer.decide(synthetic::site_init(), Actor::Root(FIRST))?];
         for number in 0..SUBJECTS {
-            sealed.push(writer.decide(words::vm_define(number), Actor::Root(FIRST))?);
+            sealed.push(writer.decide(synthetic::vm_define(number), Actor::Root(FIRST))?);
         }
         writer.vms = writer.fold.state.vms.iter().map(|(vm, _)| *vm).collect();
         Ok((writer, sealed))
@@ -101,7 +101,7 @@ impl Writer {
 
     fn next(&mut self) -> anyhow::Result<SealedBatch> {
         let vm = *self.vms.get(self.n as usize % SUBJECTS).context("a VM")?;
-        self.decide(words::vm_change(vm, self.n, self.bytes), Actor::Root(FIRST))
+        self.decide(synthetic::vm_change(vm, self.n, self.bytes), Actor::Root(FIRST))
     }
 }
 

@@ -43,8 +43,8 @@ use vmm::machine::graphics::SavedGraphics;
 use vmm::machine::layout::VM_GENERATION_ID;
 use vmm::machine::smm::SavedSmm;
 use vmm::memory::GuestMemory;
+use vmm::saved::cpu_model;
 use vmm::saved::payload::PayloadKind;
-use vmm::saved::processor;
 use vmm::saved::vcpu::SavedVcpu;
 use vmm::saved::vm::{SavedClock, SavedIrqchip, SavedPit};
 use vmm::virtio::VirtioDevice;
@@ -94,7 +94,7 @@ pub fn payload(kind: PayloadKind, state: &Value) -> bool {
             let cpuid = vcpu.cpuid(0);
             let leaves = serde_json::from_value(state["cpuid"].clone()).expect("they were read before");
             // Both reject too many leaves.
-            processor::check(&leaves, &here().cpuid).is_ok() && cpuid.is_ok()
+            cpu_model::check(&leaves, &here().cpuid).is_ok() && cpuid.is_ok()
         }),
         PayloadKind::Irqchip => decoded::<SavedIrqchip>(state).is_some(),
         PayloadKind::Pit => decoded::<SavedPit>(state).is_some(),

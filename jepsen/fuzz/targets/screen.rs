@@ -12,7 +12,7 @@ use vmm::devices::ps2::Ps2;
 use vmm::devices::vga::{FRAMEBUFFER_BYTES, FramebufferSlot, LEGACY_WINDOW, REGISTER_BYTES, Vga};
 use vmm::interrupt::fake::FakeLine;
 use vmm::pci::PciFunction;
-use vmm::screen::{ConnectionOrigin, Damage, DisplayHandles, Pages, Screen, Viewer};
+use vmm::vnc::{ConnectionOrigin, Damage, DisplayHandles, Pages, Screen, Viewer};
 
 /// What the viewer sends.
 const VIEWER: u8 = 0;

@@ -12,7 +12,7 @@ use vmm::interrupt::fake::FakeMsi;
 use vmm::machine::layout::Layout;
 use vmm::memory::{self, GuestMemory};
 use vmm::pci::PciFunction;
-use vmm::screen::input::{Buttons, PointerEvent};
+use vmm::vnc::input::{Buttons, PointerEvent};
 
 /// A register of the controller: place, value.
 const REGISTER: u8 = 0;

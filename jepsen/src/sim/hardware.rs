@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use consensus::platform::Clock;
 use consensus::store::memory_disk::MemoryDisk;
-use hostd_agent::agent::plan::GuestExit;
+use hostd_agent::reconcile::plan::GuestExit;
 use hostd_node::lease::clock::Boottime;
 use statemachine::BootId;
 use statemachine::ids::{Epoch, MigrationId, VmId};

@@ -13,14 +13,14 @@ use consensus::store::StoreConfig;
 use consensus::transport::{Peer, PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use hostd_agent::agent::plan::StopTimers;
-use hostd_agent::agent::{self, AgentHandle};
+use hostd_agent::reconcile::plan::StopTimers;
+use hostd_agent::reconcile::{self, AgentHandle};
 use hostd_node::background::TaskDriver;
 use hostd_node::cluster::Cluster;
-use hostd_node::duties::retention::Retention;
-use hostd_node::duties::{self, DutiesHandle};
 use hostd_node::grants::wire::HEARTBEAT as HEARTBEATS;
 use hostd_node::grants::{self, Grants};
+use hostd_node::leader_tasks::retention::Retention;
+use hostd_node::leader_tasks::{self, DutiesHandle};
 use hostd_node::lease::{self, LeaseConfig, LeaseHandle};
 use hostd_node::power;
 use statemachine::command::{HostFacts, Request};
@@ -342,20 +342,20 @@ async fn start_hostd(node: SimNode, processes: SimulatedProcesses, devices: Fenc
     tokio::spawn(super::power::verify_devices(cluster.clone(), checked_devices));
     let facts = facts(processes.hardware.boot);
     let facts = processes.hardware.equipment.adjust(facts);
-    let (publish, guests) = agent::guest_channel();
+    let (publish, guests) = reconcile::guest_channel();
     let (facts_sender, facts) = watch::channel(facts);
     let config = LeaseConfig { facts: facts.clone(), heartbeat: HEARTBEAT, lease: LEASE };
     let lease = lease::spawn(config, cluster.clone(), guests);
     let processes = Arc::new(processes);
     let stop = StopTimers::default();
-    let agent = agent::spawn_on(processes, "/run".into(), stop, cluster.clone(), facts, lease.grant(), publish)
+    let agent = reconcile::spawn_on(processes, "/run".into(), stop, cluster.clone(), facts, lease.grant(), publish)
         .await
         .map_err(|error| in_full(&error))?;
     hostd_agent::storage::start_planners(&driver, &cluster);
     Ok(Hostd {
         node,
         lease: Arc::new(lease),
-        _duties: Arc::new(duties::start(&driver, cluster, grants.clone(), RETENTION)),
+        _duties: Arc::new(leader_tasks::start(&driver, cluster, grants.clone(), RETENTION)),
         grants,
         _agent: Arc::new(agent),
         _facts: Arc::new(facts_sender),

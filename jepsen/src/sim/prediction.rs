@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use statemachine::fencing::protection::{Protection, ProtectionGap, keeps_quorum};
-use statemachine::rehearsal::{PredictedOutcome, Rehearsal};
+use statemachine::simulation::{PredictedOutcome, Rehearsal};
 use statemachine::state::ReleaseClass;
 use statemachine::{Fold, HostId, VmId};
 
@@ -66,7 +66,7 @@ pub(crate) fn predict(fold: &Fold, voters: &[HostId], victim: HostId) -> Result<
     Ok(predictions)
 }
 
-/// As `hostd_service::operations::rehearsal`, except that no simulated host objects to a placement.
+/// As `hostd_service::operations::simulation`, except that no simulated host objects to a placement.
 fn rehearse(fold: &Fold, voters: &[HostId], victim: HostId) -> BTreeMap<VmId, PredictedOutcome> {
     let rehearsal = Rehearsal::host_loss(fold, fold.stamp.wall_ms, &[victim]);
     let Some(mut rehearsal) = rehearsal.filter(|_| keeps_quorum(&fold.state, voters, &[victim])) else {

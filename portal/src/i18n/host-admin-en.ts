@@ -48,7 +48,7 @@ export const hostAdminInEnglish = {
   setLogLevel: "Set log level",
   level: "Level",
   perModule: "Per module",
-  perModuleHelp: "For example, info,hostd::agent=debug.",
+  perModuleHelp: "For example, info,hostd::reconcile=debug.",
   duration: "Duration",
   levelHelp: "The level changes without a restart. The configured level applies again afterward.",
 };

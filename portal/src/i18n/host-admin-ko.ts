@@ -53,7 +53,7 @@ export const hostAdminInKorean: typeof hostAdminInEnglish = {
   setLogLevel: "로그 수준 설정",
   level: "수준",
   perModule: "모듈별",
-  perModuleHelp: "예: info,hostd::agent=debug",
+  perModuleHelp: "예: info,hostd::reconcile=debug",
   duration: "기간",
   levelHelp: "다시 시작하지 않고 수준을 변경합니다. 기간이 지나면 구성된 수준으로 돌아갑니다.",
 };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Context, Decided, form};
+use super::{Context, Decided, validate};
 use crate::command::{AffinityGroupChange, VmSchedulingChange};
 use crate::event::{AffinityGroupDefined, AffinityGroupRemoved, HostLabelsChanged, VmSchedulingChanged};
 use crate::ids::{AffinityGroupId, ClusterId, HostId, VmId};
@@ -18,7 +18,7 @@ pub(super) fn create(
 ) -> Result<Decided, Rejection> {
     let groups = &context.state.affinity_groups;
     if groups.len() >= AffinityGroup::MAX {
-        return Err(form::invalid(
+        return Err(validate::invalid(
             "affinity group",
             format!("a site can have at most {} affinity groups", AffinityGroup::MAX),
         ));
@@ -36,7 +36,7 @@ pub(super) fn create(
     let named = AffinityGroupChange { name: Some(name.to_owned()), ..change.clone() };
     let definition = changed(context, group, &empty, &named)?;
     if definition.among_vms == Affinity::None && definition.with_hosts == Affinity::None {
-        return Err(form::invalid("affinity group", reasons::AFFINITY_GROUP_WITHOUT_RULE));
+        return Err(validate::invalid("affinity group", reasons::AFFINITY_GROUP_WITHOUT_RULE));
     }
     Ok(Decided::one(AffinityGroupDefined { group, definition }).creating(Created::AffinityGroup(group)))
 }
@@ -79,10 +79,10 @@ fn changed(
         vms: merged(&known.vms, &change.add_vms, &change.remove_vms),
         hosts: merged(&known.hosts, &change.add_hosts, &change.remove_hosts),
     };
-    form::name("affinity group", &group.name)?;
+    validate::name("affinity group", &group.name)?;
     priority(group.priority)?;
     if group.vms.len() > AffinityGroup::MAX_VMS {
-        return Err(form::invalid(
+        return Err(validate::invalid(
             "affinity group",
             format!("a group can have at most {} VMs", AffinityGroup::MAX_VMS),
         ));
@@ -103,13 +103,13 @@ fn changed(
     if let Some(vm) = change.add_vms.iter().find(|vm| of_vm(vm) >= AffinityGroup::MAX_OF_VM) {
         let why =
             format!("{} is already in {} groups, which is the limit", context.vm(*vm)?.name, AffinityGroup::MAX_OF_VM);
-        return Err(form::invalid("affinity group", why));
+        return Err(validate::invalid("affinity group", why));
     }
     let all: Vec<&AffinityGroup> = others().chain([&group]).filter(|it| it.cluster == group.cluster).collect();
     // If the other groups already conflict, for example after a host was removed, this group is not the cause.
     let before = || find_conflict(context.state, &all[..all.len() - 1]);
     match find_conflict(context.state, &all).filter(|_| before().is_none()) {
-        Some(why) => Err(form::invalid("affinity group", why)),
+        Some(why) => Err(validate::invalid("affinity group", why)),
         None => Ok(group),
     }
 }
@@ -123,7 +123,9 @@ fn in_cluster(context: &Context<'_>, name: &str, of: ClusterId, wanted: ClusterI
     let cluster = context.cluster(wanted)?;
     match of == wanted {
         true => Ok(()),
-        false => Err(form::invalid("affinity group", format!("{name} is not in the group's cluster {}", cluster.name))),
+        false => {
+            Err(validate::invalid("affinity group", format!("{name} is not in the group's cluster {}", cluster.name)))
+        }
     }
 }
 
@@ -188,7 +190,7 @@ fn find_root(parents: &BTreeMap<VmId, VmId>, vm: VmId) -> VmId {
 fn priority(priority: u8) -> Result<(), Rejection> {
     match (1..=100).contains(&priority) {
         true => Ok(()),
-        false => Err(form::invalid("priority", "must be 1 to 100")),
+        false => Err(validate::invalid("priority", "must be 1 to 100")),
     }
 }
 
@@ -212,10 +214,10 @@ pub(super) fn schedule(
 /// The limits of these settings, which do not depend on the state.
 pub fn check_scheduling(scheduling: &VmScheduling) -> Result<(), Rejection> {
     if scheduling.probes.len() > Probe::MAX {
-        return Err(form::invalid("probes", format!("a VM can have at most {} probes", Probe::MAX)));
+        return Err(validate::invalid("probes", format!("a VM can have at most {} probes", Probe::MAX)));
     }
     if let Some(fault) = scheduling.probes.iter().find_map(Probe::fault) {
-        return Err(form::invalid("probe", fault));
+        return Err(validate::invalid("probe", fault));
     }
     priority(scheduling.priority)?;
     labels(&scheduling.labels)
@@ -237,7 +239,7 @@ pub(super) fn host_labels(
 
 fn labels(labels: &BTreeSet<String>) -> Result<(), Rejection> {
     if labels.len() > VmScheduling::MAX_LABELS {
-        return Err(form::invalid("labels", format!("at most {} are allowed", VmScheduling::MAX_LABELS)));
+        return Err(validate::invalid("labels", format!("at most {} are allowed", VmScheduling::MAX_LABELS)));
     }
-    labels.iter().try_for_each(|label| form::name("label", label))
+    labels.iter().try_for_each(|label| validate::name("label", label))
 }

@@ -1,6 +1,6 @@
 //! Sets and removes annotations.
 
-use super::{Context, Decided, form};
+use super::{Context, Decided, validate};
 use crate::event::AnnotationsChanged;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{AnnotatedObject, Annotations};
@@ -23,18 +23,21 @@ pub(super) fn set(context: &Context<'_>, object: AnnotatedObject, values: &Annot
     let mut all = context.state.annotations.get(&object).cloned().unwrap_or_default();
     let mut changed = Annotations::new();
     for (key, value) in values {
-        form::text("annotation key", key, KEY_MAX)?;
+        validate::text("annotation key", key, KEY_MAX)?;
         if key.is_empty() {
-            return Err(form::invalid("annotation key", "must not be empty"));
+            return Err(validate::invalid("annotation key", "must not be empty"));
         }
-        form::text(&format!("annotation {key}"), &value.replace(['\n', '\t'], " "), VALUE_MAX)?;
+        validate::text(&format!("annotation {key}"), &value.replace(['\n', '\t'], " "), VALUE_MAX)?;
         let before = if value.is_empty() { all.remove(key) } else { all.insert(key.clone(), value.clone()) };
         if before.unwrap_or_default() != *value {
             changed.insert(key.clone(), value.clone());
         }
     }
     if all.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > limit {
-        return Err(form::invalid("annotations", format!("those of this object may total {limit} bytes; remove some")));
+        return Err(validate::invalid(
+            "annotations",
+            format!("those of this object may total {limit} bytes; remove some"),
+        ));
     }
     Ok(if changed.is_empty() {
         Decided::nothing()

@@ -1,6 +1,6 @@
 //! Audit records of failed requests. They change no state; the host that reports them limits their rate.
 
-use super::{Decided, form};
+use super::{Decided, validate};
 use crate::command::AuditRecord;
 use crate::event::{AuditRecordsDropped, Event};
 use crate::ids::HostId;
@@ -8,7 +8,7 @@ use crate::rejection::Rejection;
 
 pub(super) fn report(host: HostId, records: &[AuditRecord], dropped: u64) -> Result<Decided, Rejection> {
     if records.len() > AuditRecord::MAX {
-        return Err(form::invalid("audit records", format!("a report has at most {}", AuditRecord::MAX)));
+        return Err(validate::invalid("audit records", format!("a report has at most {}", AuditRecord::MAX)));
     }
     let mut events = records.iter().map(event_of).collect::<Result<Vec<Event>, Rejection>>()?;
     if dropped > 0 {
@@ -19,7 +19,7 @@ pub(super) fn report(host: HostId, records: &[AuditRecord], dropped: u64) -> Res
 
 fn event_of(record: &AuditRecord) -> Result<Event, Rejection> {
     let check =
-        |texts: &[&str]| texts.iter().try_for_each(|text| form::text("audit record", text, AuditRecord::MAX_TEXT));
+        |texts: &[&str]| texts.iter().try_for_each(|text| validate::text("audit record", text, AuditRecord::MAX_TEXT));
     match record {
         AuditRecord::Request(e) => {
             check(&[e.caller.as_str(), e.address.as_deref().unwrap_or(""), e.operation.as_str(), e.reason.as_str()])?;

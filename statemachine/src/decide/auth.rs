@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::table::command_table;
-use super::{Context, Decided, form, people};
+use super::{Context, Decided, users, validate};
 use crate::command::{AccountAction, AuthCommand, AuthProof, CodeCheck, UserChange};
 use crate::event::{
     Event, RecoveryCodeUsed, RecoveryCodesReplaced, SiteCertificateChanged, SiteCertificateRemoved, TotpCodeAccepted,
@@ -30,10 +30,10 @@ command_table! {
 }
 
 fn totp_reset(context: &Context<'_>, user: &Account) -> Result<Decided, Rejection> {
-    people::known(context, user)?;
-    if people::calling_user(context).is_ok_and(|caller| caller == user) {
+    users::known(context, user)?;
+    if users::calling_user(context).is_ok_and(|caller| caller == user) {
         let why = "a reset needs no code, so it is for other users; run `quorate user totp disable`";
-        return Err(people::denied(user, why));
+        return Err(users::denied(user, why));
     }
     disable(context, user)
 }
@@ -53,7 +53,7 @@ fn certificate_set(context: &Context<'_>, certificate: &SiteCertificate) -> Resu
     if certificate.chain.len() > SiteCertificate::MAX_CHAIN_BYTES {
         let limit_kib = SiteCertificate::MAX_CHAIN_BYTES >> 10;
         let why = format!("the chain exceeds {limit_kib} KiB; include only the certificate and its issuers");
-        return Err(form::invalid("certificate", why));
+        return Err(validate::invalid("certificate", why));
     }
     Ok(Decided::one(SiteCertificateChanged { site: site_id(context)?, certificate: certificate.clone() }))
 }
@@ -61,7 +61,7 @@ fn certificate_set(context: &Context<'_>, certificate: &SiteCertificate) -> Resu
 /// Rejects the commands that carry only a password.
 pub(super) fn require_no_totp(context: &Context<'_>, name: &Account) -> Result<(), Rejection> {
     match context.state.totp.contains(name) {
-        true => Err(people::denied(name, "two-factor authentication is enabled; enter a code too")),
+        true => Err(users::denied(name, "two-factor authentication is enabled; enter a code too")),
         false => Ok(()),
     }
 }
@@ -72,16 +72,13 @@ fn with_credentials(
     code: Option<&CodeCheck>,
     action: &AccountAction,
 ) -> Result<Decided, Rejection> {
-    let name = people::calling_user(context)?;
+    let name = users::calling_user(context)?;
     // Decided before the code, so that a rejection of the action does not depend on whether the code was correct.
     let mut decided = decide_action(context, name, proof, action)?;
     let (Some(totp), Some(code)) = (context.state.totp.get(name), code) else {
         // The second factor was reset after the host compared the code, and the host reports that code as wrong.
         if matches!(code, Some(CodeCheck::Wrong)) {
-            return Err(people::denied(
-                name,
-                "two-factor authentication has just been reset; try again without a code",
-            ));
+            return Err(users::denied(name, "two-factor authentication has just been reset; try again without a code"));
         }
         return require_no_totp(context, name).map(|()| decided);
     };
@@ -99,14 +96,14 @@ fn consume(context: &Context<'_>, name: &Account, totp: &Totp, code: &CodeCheck)
         // Recovery codes are too long to guess. They work during a delay, so a stolen password locks no user out.
         (CodeCheck::Recovery { hash }, _) => match totp.recovery_codes.iter().position(|known| known == hash) {
             Some(index) => Ok(Some(RecoveryCodeUsed { user, index: index as u32 }.into())),
-            None => Err(people::denied(name, "the recovery code is wrong or was already used")),
+            None => Err(users::denied(name, "the recovery code is wrong or was already used")),
         },
-        (_, Some(seconds)) => Err(people::denied(name, format!("too many wrong codes; wait {seconds} seconds"))),
+        (_, Some(seconds)) => Err(users::denied(name, format!("too many wrong codes; wait {seconds} seconds"))),
         (CodeCheck::Wrong, None) => Ok(None),
         (CodeCheck::Totp { secret, step }, None) if *secret == totp.secret && *step > totp.last_step => {
             Ok(Some(TotpCodeAccepted { user, step: *step }.into()))
         }
-        (CodeCheck::Totp { .. }, None) => Err(people::denied(name, "the code was already used; wait for the next one")),
+        (CodeCheck::Totp { .. }, None) => Err(users::denied(name, "the code was already used; wait for the next one")),
     }
 }
 
@@ -118,20 +115,23 @@ fn decide_action(
 ) -> Result<Decided, Rejection> {
     let user = name.clone();
     match action {
-        AccountAction::SignIn { secret_hash } => people::sign_in_by(context, SignedInBy::User, secret_hash, proof),
-        AccountAction::Login { secret_hash } => people::sign_in_by(context, SignedInBy::Login, secret_hash, proof),
+        AccountAction::SignIn { secret_hash } => users::sign_in_by(context, SignedInBy::User, secret_hash, proof),
+        AccountAction::Login { secret_hash } => users::sign_in_by(context, SignedInBy::Login, secret_hash, proof),
         AccountAction::PasswordChange { new } => {
             check_local_password(context, name, proof)?;
-            people::user_set(context, name, &UserChange { password: Some(new.clone()), ..UserChange::default() })
+            users::user_set(context, name, &UserChange { password: Some(new.clone()), ..UserChange::default() })
         }
         AccountAction::TotpEnable { secret, step, recovery_codes } => {
             check_local_password(context, name, proof)?;
             if context.state.totp.contains(name) {
-                return Err(form::invalid("user", "two-factor authentication is already enabled; disable it first"));
+                return Err(validate::invalid(
+                    "user",
+                    "two-factor authentication is already enabled; disable it first",
+                ));
             }
             let enabled =
                 TotpEnabled { user, secret: secret.clone(), step: *step, recovery_codes: checked(recovery_codes)? };
-            Ok(people::revoking(Some(enabled.into()), other_sessions(context, name)))
+            Ok(users::revoking(Some(enabled.into()), other_sessions(context, name)))
         }
         AccountAction::TotpDisable => {
             check_local_password(context, name, proof)?;
@@ -147,32 +147,32 @@ fn decide_action(
 
 fn check_local_password(context: &Context<'_>, name: &Account, proof: &AuthProof) -> Result<(), Rejection> {
     match proof {
-        AuthProof::Password(hash) => people::check_password(people::known(context, name)?, name, hash),
-        AuthProof::Directory { .. } => Err(people::denied(name, "the user's directory manages their credentials")),
+        AuthProof::Password(hash) => users::check_password(users::known(context, name)?, name, hash),
+        AuthProof::Directory { .. } => Err(users::denied(name, "the user's directory manages their credentials")),
     }
 }
 
 fn checked(recovery_codes: &[Sealed]) -> Result<Vec<Sealed>, Rejection> {
     match recovery_codes.len() == Totp::RECOVERY_CODES {
         true => Ok(recovery_codes.to_vec()),
-        false => Err(form::invalid("recovery codes", format!("there must be {}", Totp::RECOVERY_CODES))),
+        false => Err(validate::invalid("recovery codes", format!("there must be {}", Totp::RECOVERY_CODES))),
     }
 }
 
 fn require_totp(context: &Context<'_>, name: &Account) -> Result<(), Rejection> {
     match context.state.totp.contains(name) {
         true => Ok(()),
-        false => Err(form::invalid("user", format!("two-factor authentication is not enabled for {name}"))),
+        false => Err(validate::invalid("user", format!("two-factor authentication is not enabled for {name}"))),
     }
 }
 
 /// Also ends the user's other sessions, because a lost device may have one.
 fn disable(context: &Context<'_>, name: &Account) -> Result<Decided, Rejection> {
     require_totp(context, name)?;
-    Ok(people::revoking(Some(TotpDisabled { user: name.clone() }.into()), other_sessions(context, name)))
+    Ok(users::revoking(Some(TotpDisabled { user: name.clone() }.into()), other_sessions(context, name)))
 }
 
 fn other_sessions(context: &Context<'_>, name: &Account) -> BTreeSet<TokenId> {
-    let sessions = people::tokens_of(context, name).filter(|token| context.state.sessions.contains(token));
+    let sessions = users::tokens_of(context, name).filter(|token| context.state.sessions.contains(token));
     sessions.filter(|token| context.request.actor.token() != Some(*token)).collect()
 }

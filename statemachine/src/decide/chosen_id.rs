@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use super::{Context, Decided, form, storage, vm};
+use super::{Context, Decided, storage, validate, vm};
 use crate::command::{NewObject, StorageCommand, VmSubject};
 use crate::event::VmGenerationChanged;
 use crate::ids::{DiskId, VmId};
@@ -17,7 +17,7 @@ pub(super) enum ChosenId {
 
 pub(super) fn create(context: &Context<'_>, id: Uuid, object: &NewObject) -> Result<Decided, Rejection> {
     if id.is_nil() || id.is_max() {
-        return Err(form::invalid("id", "must not be all zeros or all ones, which mean that there is no UUID"));
+        return Err(validate::invalid("id", "must not be all zeros or all ones, which mean that there is no UUID"));
     }
     match object {
         NewObject::Vm { name, cluster, spec, run_strategy, scheduling } => create_vm(context, VmId(id), |context| {
@@ -72,5 +72,5 @@ fn check_disk_id(context: &Context<'_>, id: DiskId) -> Result<(), Rejection> {
 }
 
 fn in_use(id: Uuid, holder: &str) -> Rejection {
-    form::invalid("id", format!("{id} is in use by {holder}; choose another id, or omit it"))
+    validate::invalid("id", format!("{id} is in use by {holder}; choose another id, or omit it"))
 }

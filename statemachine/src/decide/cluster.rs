@@ -2,7 +2,7 @@
 
 use super::context::wrong_state;
 use super::storage::attach;
-use super::{Context, Decided, HOSTS_MAX, data_center, form, metadata};
+use super::{Context, Decided, HOSTS_MAX, data_center, metadata, validate};
 use crate::command::ClusterSchedulingChange;
 use crate::event::{
     ClusterChanged, ClusterCreated, ClusterMemoryPolicyChanged, ClusterRemoved, ClusterSchedulingChanged,
@@ -21,7 +21,7 @@ pub(super) fn create(
     data_center: Option<DataCenterId>,
 ) -> Result<Decided, Rejection> {
     if context.state.clusters.len() >= HOSTS_MAX {
-        return Err(form::invalid("cluster", reasons::too_many_clusters(&HOSTS_MAX)));
+        return Err(validate::invalid("cluster", reasons::too_many_clusters(&HOSTS_MAX)));
     }
     let cluster = ClusterId(context.seq.0);
     let name = checked_name(context, cluster, name)?;
@@ -73,9 +73,9 @@ pub(super) fn unique_name<'a>(
     mut others: impl Iterator<Item = &'a String>,
 ) -> Result<String, Rejection> {
     let field = format!("{noun} name");
-    let name = names::vm(typed).map_err(|why| form::invalid(&field, why))?;
+    let name = names::vm(typed).map_err(|why| validate::invalid(&field, why))?;
     if name.parse::<u64>().is_ok() {
-        return Err(form::invalid(&field, reasons::NAME_LIKE_ID));
+        return Err(validate::invalid(&field, reasons::NAME_LIKE_ID));
     }
     match others.find(|other| other.to_lowercase() == name.to_lowercase()) {
         Some(other) => Err(Rejection::NameTaken { noun, name: other.clone() }),
@@ -85,9 +85,9 @@ pub(super) fn unique_name<'a>(
 
 fn check_settings(settings: &ClusterSettings) -> Result<(), Rejection> {
     if settings.cpu_model == CpuModel::HostNested {
-        return Err(form::invalid("CPU model", reasons::CLUSTER_CPU_NESTED));
+        return Err(validate::invalid("CPU model", reasons::CLUSTER_CPU_NESTED));
     }
-    form::text("description", &settings.description, metadata::DESCRIPTION_MAX)
+    validate::text("description", &settings.description, metadata::DESCRIPTION_MAX)
 }
 
 /// A host that has not reported its CPU yet is accepted, and the scheduler checks it later.
@@ -180,7 +180,7 @@ pub(super) fn schedule(
     };
     let percent = |field, value, max| match (100..=max).contains(&value) {
         true => Ok(()),
-        false => Err(form::invalid(field, reasons::percent_out_of_range(&max))),
+        false => Err(validate::invalid(field, reasons::percent_out_of_range(&max))),
     };
     percent("memory overcommit", scheduling.memory_overcommit_percent, SchedulingPolicy::MAX_MEMORY_PERCENT)?;
     percent("CPU overcommit", scheduling.cpu_overcommit_percent, SchedulingPolicy::MAX_CPU_PERCENT)?;

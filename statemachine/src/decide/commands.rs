@@ -4,8 +4,8 @@
 use super::table::command_table;
 use super::{
     Context, Decided, affinity, annotations, audit, auth, chosen_id, cluster, custom_role, data_center, devices,
-    directory_sync, fencing, form, host, instance_type, metadata, migration, network, people, pinning, power, quota,
-    reboot, recover, run_once, session, site, spm, storage, suspension, upgrade, vm, webhook,
+    directory_sync, fencing, host, instance_type, metadata, migration, network, pinning, power, quota, reboot, recover,
+    run_once, session, site, spm, storage, suspension, upgrade, users, validate, vm, webhook,
 };
 use crate::command::{Command, InventoryCommand, NewObject, PlacementCommand, PreflightFailure, VmSubject};
 use crate::rejection::Rejection;
@@ -35,25 +35,25 @@ command_table! {
 
     // -- tokens, users and roles
     TokenCreate { purpose: TokenPurpose::User, .. }: level 10, role Admin
-        => Err(form::invalid("purpose", "create a user token with `quorate user token NAME`"));
+        => Err(validate::invalid("purpose", "create a user token with `quorate user token NAME`"));
     TokenCreate { purpose, secret_hash, ttl_ms, note }: level 1 max(purpose.feature_level()), role Admin
         => site::token_create(context, *purpose, secret_hash, *ttl_ms, note);
     TokenRevoke { token }: level 1, role Admin => site::token_revoke(context, *token);
     SignIn { secret_hash }: level 9, role Authenticated => session::sign_in(context, secret_hash);
     SignOut: level 9, role Authenticated => session::sign_out(context);
-    UserSignIn { secret_hash, proof }: level 10, role SignedOutUser => people::sign_in(context, secret_hash, proof);
-    PasswordChange { old, new }: level 10, role SignedInUser => people::password_change(context, old, new);
-    UserAdd { user, change }: level 12, role Admin => people::user_add(context, user, change);
-    UserSet { user, change }: level 10, role Admin => people::user_set(context, user, change);
-    UserRemove { user }: level 10, role Admin => people::user_remove(context, user);
+    UserSignIn { secret_hash, proof }: level 10, role SignedOutUser => users::sign_in(context, secret_hash, proof);
+    PasswordChange { old, new }: level 10, role SignedInUser => users::password_change(context, old, new);
+    UserAdd { user, change }: level 12, role Admin => users::user_add(context, user, change);
+    UserSet { user, change }: level 10, role Admin => users::user_set(context, user, change);
+    UserRemove { user }: level 10, role Admin => users::user_remove(context, user);
     UserTokenCreate { user, secret_hash, ttl_ms, note }: level 10, role Admin
-        => people::token_create(context, user, secret_hash, *ttl_ms, note);
+        => users::token_create(context, user, secret_hash, *ttl_ms, note);
     RoleSet { principal, scope, role }: level 10 max(scope.feature_level()), role Admin
-        => people::role_set(context, principal, *scope, *role);
-    DirectorySet { name, directory }: level 10, role Admin => people::directory_set(context, name, directory);
-    DirectoryRemove { name }: level 10, role Admin => people::directory_remove(context, name);
+        => users::role_set(context, principal, *scope, *role);
+    DirectorySet { name, directory }: level 10, role Admin => users::directory_set(context, name, directory);
+    DirectoryRemove { name }: level 10, role Admin => users::directory_remove(context, name);
     DirectoryFiltersSet { name, filters }: level 12, role Admin
-        => people::directory_filters_set(context, name, filters);
+        => users::directory_filters_set(context, name, filters);
     DirectoryUserSync { user, subject, status }: level 12, role Leader
         => directory_sync::sync(context, user, subject.as_deref(), status);
     ReportAudit { host, records, dropped }: level 12, role Host(*host) => audit::report(*host, records, *dropped);
@@ -283,8 +283,8 @@ fn after_preflight<'a>(context: &Context<'a>, objections: &'a [PreflightFailure]
 
 fn with_objections<'a>(context: &Context<'a>, objections: &'a [PreflightFailure]) -> Result<Context<'a>, Rejection> {
     if objections.len() > PreflightFailure::MAX {
-        return Err(form::invalid("objections", format!("at most {} are allowed", PreflightFailure::MAX)));
+        return Err(validate::invalid("objections", format!("at most {} are allowed", PreflightFailure::MAX)));
     }
-    objections.iter().try_for_each(|it| form::text("objection", &it.why, PreflightFailure::MAX_WORDS))?;
+    objections.iter().try_for_each(|it| validate::text("objection", &it.why, PreflightFailure::MAX_WORDS))?;
     Ok(Context { objections, ..*context })
 }

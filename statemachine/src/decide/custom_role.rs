@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::context::found;
-use super::{Context, Decided, form, metadata, people};
+use super::{Context, Decided, metadata, users, validate};
 use crate::event::{CustomRoleDefined, CustomRoleGranted, CustomRoleRemoved, CustomRoleRevoked};
 use crate::names;
 use crate::rejection::{EntityKind, Rejection};
@@ -22,7 +22,7 @@ pub(super) fn set(
     let before = match roles.get(&name) {
         Some(_) if is_new => return Err(Rejection::NameTaken { noun: EntityKind::CustomRole, name }),
         None if is_new && roles.len() >= CUSTOM_ROLES_MAX => {
-            return Err(form::invalid("role", format!("a site can have at most {CUSTOM_ROLES_MAX} custom roles")));
+            return Err(validate::invalid("role", format!("a site can have at most {CUSTOM_ROLES_MAX} custom roles")));
         }
         None if is_new => CustomRole::default(),
         known => found(known, EntityKind::CustomRole, &name)?.clone(),
@@ -31,9 +31,9 @@ pub(super) fn set(
         description: description.unwrap_or(&before.description).to_owned(),
         permissions: permissions.unwrap_or(&before.permissions).clone(),
     };
-    form::text("description", &definition.description, metadata::DESCRIPTION_MAX)?;
+    validate::text("description", &definition.description, metadata::DESCRIPTION_MAX)?;
     if definition.permissions.is_empty() {
-        return Err(form::invalid("permissions", "a role needs at least one; for read access alone, grant viewer"));
+        return Err(validate::invalid("permissions", "a role needs at least one; for read access alone, grant viewer"));
     }
     Ok(if definition == before { Decided::nothing() } else { Decided::one(CustomRoleDefined { name, definition }) })
 }
@@ -43,7 +43,7 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
     match context.state.custom_grants.iter().find(|((_, _, role), _)| *role == name) {
         Some(((principal, ..), _)) => {
             let why = format!("{} still has the role {name}; revoke it first", principal.account());
-            Err(form::invalid("role", why))
+            Err(validate::invalid("role", why))
         }
         None => Ok(Decided::one(CustomRoleRemoved { name })),
     }
@@ -58,20 +58,20 @@ pub(super) fn grant(
     is_granted: bool,
 ) -> Result<Decided, Rejection> {
     let role = known_name(context, role)?;
-    people::check_assignment(context, principal, scope)?;
+    users::check_assignment(context, principal, scope)?;
     if !matches!(scope, Scope::Site | Scope::DataCenter(_) | Scope::Cluster(_) | Scope::Vm(_)) {
-        return Err(form::invalid("role", "a custom role applies to the site, a data center, a cluster or a VM"));
+        return Err(validate::invalid("role", "a custom role applies to the site, a data center, a cluster or a VM"));
     }
     let principal = principal.clone();
     match (context.state.custom_grants.contains(&(principal.clone(), scope, role.clone())), is_granted) {
         (true, true) => Ok(Decided::nothing()),
         (true, false) => Ok(Decided::one(CustomRoleRevoked { principal, scope, role })),
         (false, true) => {
-            people::new_assignment(context, &principal.clone(), CustomRoleGranted { principal, scope, role }.into())
+            users::new_assignment(context, &principal.clone(), CustomRoleGranted { principal, scope, role }.into())
         }
         (false, false) => {
             let why = format!("{} does not have the role {role} on {}", principal.account(), scope.display_name());
-            Err(form::invalid("role", why))
+            Err(validate::invalid("role", why))
         }
     }
 }
@@ -82,11 +82,12 @@ fn known_name(context: &Context<'_>, typed: &str) -> Result<String, Rejection> {
 }
 
 fn stored_name(typed: &str) -> Result<String, Rejection> {
-    let name = names::vm(&typed.to_lowercase()).map_err(|why| form::invalid("role name", why))?;
+    let name = names::vm(&typed.to_lowercase()).map_err(|why| validate::invalid("role name", why))?;
     match [UserRole::Viewer, UserRole::Operator, UserRole::Admin].iter().any(|role| role.to_string() == name) {
-        true => {
-            Err(form::invalid("role name", format!("{name} is built in, and cannot be changed; choose another name")))
-        }
+        true => Err(validate::invalid(
+            "role name",
+            format!("{name} is built in, and cannot be changed; choose another name"),
+        )),
         false => Ok(name),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::context::found;
-use super::{Context, Decided, HOSTS_MAX, cluster, form};
+use super::{Context, Decided, HOSTS_MAX, cluster, validate};
 use crate::command::{Actor, Command, StorageCommand};
 use crate::event::{DataCenterChanged, DataCenterCreated, DataCenterRemoved, DomainDefined, Event};
 use crate::evolve::{At, evolve};
@@ -14,7 +14,7 @@ use crate::storage::{Domain, DomainPhase, disks_of};
 
 pub(super) fn create(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
     if context.state.data_centers.len() >= HOSTS_MAX {
-        return Err(form::invalid("data center", format!("a site can have at most {HOSTS_MAX} data centers")));
+        return Err(validate::invalid("data center", format!("a site can have at most {HOSTS_MAX} data centers")));
     }
     let data_center = DataCenterId(context.seq.0);
     let name = checked_name(context, data_center, name)?;

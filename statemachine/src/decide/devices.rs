@@ -5,7 +5,7 @@
 //! keeps its PCI addresses when it migrates.
 
 use super::context::{migration_in_progress, running, wrong_state};
-use super::{Context, Decided, form, suspension, vm};
+use super::{Context, Decided, suspension, validate, vm};
 use crate::command::ReportId;
 use crate::event::{Event, VmDesiredDevices, VmDesiredMemory, VmObservedDevice};
 use crate::ids::{Epoch, VmId};
@@ -67,7 +67,7 @@ pub(super) fn hotplug_event(
 
 /// Existing devices keep their slots. New devices get slots that neither they nor devices being unplugged occupy.
 fn assign_slots(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> {
-    let full = || form::invalid("disks", "the guest has no free PCI slot; unplug a device first");
+    let full = || validate::invalid("disks", "the guest has no free PCI slot; unplug a device first");
     let seen = granted.clone().with_slots().ok_or_else(full)?;
     wanted.take_slots_of(&seen);
     let leaving = seen.devices_of(|id| !wanted.has_device(id));
@@ -84,13 +84,13 @@ fn assign_slots(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> 
             "the guest still runs as {}, which has no room for the device; stop the VM and start it first",
             machine.as_str()
         );
-        return Err(form::invalid("disks", why));
+        return Err(validate::invalid("disks", why));
     }
     let all = all.ok_or_else(full)?;
-    form::slots(&all)?;
+    validate::slots(&all)?;
     wanted.take_slots_of(&all);
     // The definition must stay valid for its own machine type too.
-    form::slots(wanted)
+    validate::slots(wanted)
 }
 
 /// Whether a drive of the running guest is empty although the definition specifies a medium for it.
@@ -111,7 +111,7 @@ pub(super) fn report(
 ) -> Result<Decided, Rejection> {
     let known = context.reported_vm(report, vm, epoch)?;
     if let DeviceReport::NotPlugged(detail) | DeviceReport::Kept(detail) = status {
-        form::text("device status", detail, DeviceReport::MAX_WORDS)?;
+        validate::text("device status", detail, DeviceReport::MAX_WORDS)?;
     }
     let plugs = context.state.plugs.get(&vm);
     let reported = plugs.and_then(|plugs| plugs.reported.get(device));
@@ -139,10 +139,13 @@ pub(super) fn memory(context: &Context<'_>, vm: VmId, mib: u64) -> Result<Decide
     let max = granted.memory_mib;
     let min = VmSpec::MIN_MEMORY_TARGET_MIB.min(max);
     if granted.pages != MemoryPages::Any && mib != max {
-        return Err(form::invalid("memory", "the VM uses huge pages reserved on its host, which cannot be reclaimed"));
+        return Err(validate::invalid(
+            "memory",
+            "the VM uses huge pages reserved on its host, which cannot be reclaimed",
+        ));
     }
     if !(min..=max).contains(&mib) {
-        return Err(form::invalid("memory", format!("{mib} MiB is out of range; use {min} to {max}")));
+        return Err(validate::invalid("memory", format!("{mib} MiB is out of range; use {min} to {max}")));
     }
     match context.state.memory_targets.get(&vm).copied().unwrap_or(max) == mib {
         true => Ok(Decided::nothing()),

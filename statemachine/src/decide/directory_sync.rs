@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Context, Decided, form, people};
+use super::{Context, Decided, users, validate};
 use crate::command::DirectoryStatus;
 use crate::event::{DirectoryEntryChanged, Event, UserAccessRevoked};
 use crate::rejection::Rejection;
@@ -34,30 +34,30 @@ fn update(
     entry: &DirectoryEntry,
     groups: Option<&BTreeSet<Account>>,
 ) -> Result<Decided, Rejection> {
-    form::text("name in the directory", &entry.name, User::MAX_TEXT)?;
-    form::text("id in the directory", entry.id_filter.as_deref().unwrap_or(""), User::MAX_TEXT)?;
+    validate::text("name in the directory", &entry.name, User::MAX_TEXT)?;
+    validate::text("id in the directory", entry.id_filter.as_deref().unwrap_or(""), User::MAX_TEXT)?;
     let mut events: Vec<Event> = Vec::new();
     if context.state.directory_entries.get(name) != Some(entry) {
         events.push(DirectoryEntryChanged { user: name.clone(), entry: entry.clone() }.into());
     }
     if let Some(groups) = groups {
         if let Some(group) = groups.iter().find(|group| group.directory() != name.directory()) {
-            return Err(form::invalid("groups", format!("{group} is not in the directory of {name}")));
+            return Err(validate::invalid("groups", format!("{group} is not in the directory of {name}")));
         }
         let mut user = user.clone();
         user.groups.retain(Account::is_local);
         user.groups.extend(groups.iter().cloned());
-        events.extend(people::defined(context, name, user)?);
+        events.extend(users::defined(context, name, user)?);
     }
     Ok(Decided::many(events))
 }
 
 /// The user is not disabled here, so they can sign in again once the directory accepts them.
 fn revoke(context: &Context<'_>, name: &Account, reason: &str) -> Decided {
-    let mut tokens = people::tokens_created_by(context, |creator| creator == name);
-    tokens.extend(people::tokens_of(context, name));
+    let mut tokens = users::tokens_created_by(context, |creator| creator == name);
+    tokens.extend(users::tokens_of(context, name));
     if tokens.is_empty() {
         return Decided::nothing();
     }
-    people::revoking(Some(UserAccessRevoked { user: name.clone(), reason: reason.to_owned() }.into()), tokens)
+    users::revoking(Some(UserAccessRevoked { user: name.clone(), reason: reason.to_owned() }.into()), tokens)
 }

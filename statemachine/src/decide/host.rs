@@ -1,6 +1,6 @@
 //! Host commands: join, certificates, maintenance, removal, reports, and the liveness changes that the leader detects.
 
-use super::{Context, Decided, form, migration, network, session};
+use super::{Context, Decided, migration, network, session, validate};
 use crate::command::{HostCandidate, HostChange, HostFacts, ReportId};
 use crate::event::{
     CertificateIssued, Event, HostActivated, HostAddressChanged, HostFailureDomainChanged, HostGuestsCalledBack,
@@ -24,13 +24,13 @@ pub const HOSTS_MAX: usize = 500;
 
 pub(super) fn check_candidate(candidate: &HostCandidate) -> Result<(), Rejection> {
     check_identity(candidate)?;
-    form::capacity(&candidate.facts.capacity)
+    validate::capacity(&candidate.facts.capacity)
 }
 
 fn check_identity(candidate: &HostCandidate) -> Result<(), Rejection> {
-    form::name("host name", &candidate.name)?;
-    form::address(&candidate.address)?;
-    form::text("version", &candidate.facts.version, 64)
+    validate::name("host name", &candidate.name)?;
+    validate::address(&candidate.address)?;
+    validate::text("version", &candidate.facts.version, 64)
 }
 
 /// With one witness at most, every majority of the voters includes a host that has the CA key.
@@ -41,7 +41,7 @@ fn check_witness(context: &Context<'_>, candidate: &HostCandidate) -> Result<(),
         return Err(Rejection::FeatureLevel { needed: Host::WITNESS_LEVEL, level });
     }
     match context.state.hosts.values().find(|host| host.is_witness()) {
-        Some(Host { name, .. }) => Err(form::invalid(
+        Some(Host { name, .. }) => Err(validate::invalid(
             "witness",
             format!(
                 "the site already has the witness {name}; to replace it, run `quorate host maintenance {name}` and \
@@ -79,7 +79,7 @@ pub(super) fn join(
     }
     check_address_is_free(context, &candidate.address)?;
     if context.state.hosts.values().any(|host| host.public_key == candidate.public_key) {
-        return Err(form::invalid("key", "another host has this key pair; was its state directory copied?"));
+        return Err(validate::invalid("key", "another host has this key pair; was its state directory copied?"));
     }
     if context.state.hosts.len() >= HOSTS_MAX {
         let why = format!("this release supports at most {HOSTS_MAX} hosts in a site");
@@ -88,7 +88,7 @@ pub(super) fn join(
     let level = context.level();
     if candidate.facts.feature_level < level {
         let why = format!("this site is at feature level {level}; install a newer quorate on the host");
-        return Err(form::invalid("feature level", why));
+        return Err(validate::invalid("feature level", why));
     }
     let Some(cluster) = context.state.clusters.iter().next().map(|(id, _)| *id) else {
         return Err(Rejection::NotInitialised);
@@ -110,7 +110,7 @@ fn join_again(context: &Context<'_>, host: HostId, candidate: &HostCandidate) ->
             if known.is_witness() != (candidate.facts.capacity == Capacity::WITNESS) {
                 let flag = if known.is_witness() { "with" } else { "without" };
                 let why = format!("this machine started its join {flag} --witness; retry with the same options");
-                return Err(form::invalid("witness", why));
+                return Err(validate::invalid("witness", why));
             }
             Ok(Decided::nothing().creating(Created::Host(host)))
         }
@@ -126,7 +126,7 @@ pub(super) fn certificate_issue(
     not_after_ms: u64,
 ) -> Result<Decided, Rejection> {
     context.host(host)?;
-    form::text("serial", serial, 64)?;
+    validate::text("serial", serial, 64)?;
     Ok(Decided::one(CertificateIssued { host, serial: serial.to_owned(), fingerprint, not_after_ms }))
 }
 
@@ -197,7 +197,7 @@ pub(super) fn rename(context: &Context<'_>, host: HostId, name: &str) -> Result<
     if context.host(host)?.name == name {
         return Ok(Decided::nothing());
     }
-    form::name("host name", name)?;
+    validate::name("host name", name)?;
     // A host may change the case of its own name.
     if context.state.host_by_name(name).is_some_and(|(id, _)| id != host) {
         return Err(Rejection::NameTaken { noun: EntityKind::Host, name: name.to_owned() });
@@ -209,14 +209,14 @@ pub(super) fn readdress(context: &Context<'_>, host: HostId, address: &str) -> R
     if context.host(host)?.address == address {
         return Ok(Decided::nothing());
     }
-    form::address(address)?;
+    validate::address(address)?;
     check_address_is_free(context, address)?;
     Ok(Decided::one(HostAddressChanged { host, address: address.to_owned() }))
 }
 
 fn check_address_is_free(context: &Context<'_>, address: &str) -> Result<(), Rejection> {
     match context.state.hosts.values().find(|host| host.address == address) {
-        Some(other) => Err(form::invalid("address", format!("{address} is the address of host {}", other.name))),
+        Some(other) => Err(validate::invalid("address", format!("{address} is the address of host {}", other.name))),
         None => Ok(()),
     }
 }
@@ -264,7 +264,7 @@ pub(super) fn change(context: &Context<'_>, host: HostId, change: &HostChange) -
         && priority != known.spm_priority
     {
         if !(-1..=10).contains(&priority) {
-            return Err(form::invalid("SPM priority", "must be -1 (never) or 0 to 10"));
+            return Err(validate::invalid("SPM priority", "must be -1 (never) or 0 to 10"));
         }
         events.push(HostSpmPriorityChanged { host, priority }.into());
     }
@@ -272,7 +272,7 @@ pub(super) fn change(context: &Context<'_>, host: HostId, change: &HostChange) -
         && *domain != known.failure_domain
     {
         if !domain.is_empty() {
-            form::name("failure domain", domain)?;
+            validate::name("failure domain", domain)?;
         }
         events.push(HostFailureDomainChanged { host, domain: domain.clone() }.into());
     }
@@ -295,10 +295,10 @@ pub(super) fn report_cpu(
     context.reporter(report)?;
     let HostProcessor { vendor, model_name, models, fingerprint, .. } = processor;
     for (field, text) in [("vendor", vendor), ("model name", model_name), ("fingerprint", fingerprint)] {
-        form::text(field, text, HostProcessor::MAX_WORDS)?;
+        validate::text(field, text, HostProcessor::MAX_WORDS)?;
     }
     if !models.iter().all(|model| model.is_reported()) || models.len() > CpuModel::ALL.len() {
-        return Err(form::invalid(
+        return Err(validate::invalid(
             "models",
             "a host must report each CPU model at most once, and none that every host supports",
         ));
@@ -319,10 +319,10 @@ pub(super) fn report_machine(
     let HostMachine { manufacturer, product, product_version, serial, os, kernel, nics, .. } = machine;
     let names = nics.iter().flat_map(|nic| [Some(&nic.name), nic.master.as_ref()]).flatten();
     for text in [manufacturer, product, product_version, serial, os, kernel].into_iter().chain(names) {
-        form::text("machine", text, HostMachine::MAX_WORDS)?;
+        validate::text("machine", text, HostMachine::MAX_WORDS)?;
     }
     if nics.len() > HostMachine::MAX_NICS || nics.iter().any(|nic| nic.addresses.len() > HostMachine::MAX_ADDRESSES) {
-        return Err(form::invalid("machine", "the report has too many NICs, or too many addresses on one NIC"));
+        return Err(validate::invalid("machine", "the report has too many NICs, or too many addresses on one NIC"));
     }
     if context.state.machines.get(&report.host) == Some(machine) {
         return Ok(Decided::nothing());
@@ -337,13 +337,13 @@ pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts
     match (host.is_witness(), facts.capacity == Capacity::WITNESS) {
         (true, true) => {}
         (true, false) if context.state.hosts.len() > 1 => {
-            return Err(form::invalid("capacity", "a witness cannot become a host; delete it and join it again"));
+            return Err(validate::invalid("capacity", "a witness cannot become a host; delete it and join it again"));
         }
-        _ => form::capacity(&facts.capacity)?,
+        _ => validate::capacity(&facts.capacity)?,
     }
-    form::text("version", &facts.version, 64)?;
+    validate::text("version", &facts.version, 64)?;
     if facts.boot != report.boot {
-        return Err(form::invalid("boot id", "the report and its facts have different boot ids"));
+        return Err(validate::invalid("boot id", "the report and its facts have different boot ids"));
     }
     let reported = HostReported { host: report.host, counter: report.counter, facts: facts.clone() };
     if report.boot == host.facts.boot {

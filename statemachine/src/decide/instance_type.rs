@@ -1,7 +1,7 @@
 //! The instance types that a site defines beside the built-in ones.
 
 use super::context::found;
-use super::{Context, Decided, form, metadata};
+use super::{Context, Decided, metadata, validate};
 use crate::event::{InstanceTypeDefined, InstanceTypeRemoved};
 use crate::names;
 use crate::rejection::{EntityKind, Rejection};
@@ -21,7 +21,10 @@ pub(super) fn set(
     let before = match types.get(&name) {
         Some(_) if is_new => return Err(Rejection::NameTaken { noun: EntityKind::InstanceType, name }),
         None if is_new && types.len() >= TYPES_MAX => {
-            return Err(form::invalid("instance type", format!("a site can have at most {TYPES_MAX} instance types")));
+            return Err(validate::invalid(
+                "instance type",
+                format!("a site can have at most {TYPES_MAX} instance types"),
+            ));
         }
         None if is_new => InstanceType { description: String::new(), vcpus: 0, memory_mib: 0 },
         known => found(known, EntityKind::InstanceType, &name)?.clone(),
@@ -31,13 +34,13 @@ pub(super) fn set(
         vcpus: vcpus.unwrap_or(before.vcpus),
         memory_mib: memory_mib.unwrap_or(before.memory_mib),
     };
-    form::text("description", &definition.description, metadata::DESCRIPTION_MAX)?;
+    validate::text("description", &definition.description, metadata::DESCRIPTION_MAX)?;
     if !(1..=VmSpec::MAX_VCPUS).contains(&definition.vcpus) {
-        return Err(form::invalid("vCPU count", format!("must be 1 to {}", VmSpec::MAX_VCPUS)));
+        return Err(validate::invalid("vCPU count", format!("must be 1 to {}", VmSpec::MAX_VCPUS)));
     }
     let (min, max) = (VmSpec::MIN_MEMORY_MIB, VmSpec::MAX_MEMORY_MIB);
     if !(min..=max).contains(&definition.memory_mib) {
-        return Err(form::invalid("memory", format!("must be {min} to {max} MiB")));
+        return Err(validate::invalid("memory", format!("must be {min} to {max} MiB")));
     }
     Ok(if definition == before { Decided::nothing() } else { Decided::one(InstanceTypeDefined { name, definition }) })
 }
@@ -50,9 +53,9 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
 
 /// Clients of earlier releases know the built-in types without asking, so those cannot change.
 fn stored_name(typed: &str) -> Result<String, Rejection> {
-    let name = names::vm(&typed.to_lowercase()).map_err(|why| form::invalid("instance type name", why))?;
+    let name = names::vm(&typed.to_lowercase()).map_err(|why| validate::invalid("instance type name", why))?;
     match InstanceType::built_in().any(|(built_in, _)| built_in == name) {
-        true => Err(form::invalid(
+        true => Err(validate::invalid(
             "instance type name",
             format!("{name} is built in, and cannot be changed; choose another name"),
         )),

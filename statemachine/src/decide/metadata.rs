@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Context, Decided, form};
+use super::{Context, Decided, validate};
 use crate::command::VmMetadataChange;
 use crate::event::VmMetadataChanged;
 use crate::ids::VmId;
@@ -25,9 +25,9 @@ pub(super) fn set(context: &Context<'_>, vm: VmId, change: &VmMetadataChange) ->
 /// Applies and validates a change. The CLI calls it before it creates a VM, whose metadata is a second request.
 pub fn changed_metadata(before: &VmMetadata, change: &VmMetadataChange) -> Result<VmMetadata, Rejection> {
     let description = change.description.as_ref().unwrap_or(&before.description).clone();
-    form::text("description", &description, DESCRIPTION_MAX)?;
+    validate::text("description", &description, DESCRIPTION_MAX)?;
     let comment = change.comment.as_ref().unwrap_or(&before.comment).replace("\r\n", "\n");
-    form::text("comment", &comment.replace(['\n', '\t'], " "), COMMENT_MAX)?;
+    validate::text("comment", &comment.replace(['\n', '\t'], " "), COMMENT_MAX)?;
     let mut tags = normalized(change.tags.as_ref().unwrap_or(&before.tags))?;
     tags.extend(normalized(&change.add_tags)?);
     let tags = &tags - &normalized(&change.remove_tags)?;
@@ -39,12 +39,12 @@ pub fn changed_metadata(before: &VmMetadata, change: &VmMetadataChange) -> Resul
 /// Tags are in lower case, so that `Prod` and `prod` do not become two groups of VMs.
 pub(super) fn normalized(tags: &BTreeSet<String>) -> Result<BTreeSet<String>, Rejection> {
     check_count(tags)?;
-    tags.iter().map(|tag| names::vm(&tag.trim().to_lowercase()).map_err(|why| form::invalid("tag", why))).collect()
+    tags.iter().map(|tag| names::vm(&tag.trim().to_lowercase()).map_err(|why| validate::invalid("tag", why))).collect()
 }
 
 fn check_count(tags: &BTreeSet<String>) -> Result<(), Rejection> {
     match tags.len() <= TAGS_MAX {
         true => Ok(()),
-        false => Err(form::invalid("tags", reasons::too_many_tags(&TAGS_MAX))),
+        false => Err(validate::invalid("tags", reasons::too_many_tags(&TAGS_MAX))),
     }
 }

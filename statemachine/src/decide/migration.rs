@@ -14,7 +14,7 @@
 
 use super::context::wrong_state;
 use super::storage::mirror;
-use super::{Context, Decided, form, pinning, suspension};
+use super::{Context, Decided, pinning, suspension, validate};
 use crate::command::{Actor, ReportId};
 use crate::event::{
     ClusterMigrationPolicyChanged, Event, MigrationAborted, MigrationCommitted, MigrationProgressed, MigrationStarted,
@@ -161,7 +161,7 @@ pub(super) fn abort_into(state: &State, host: HostId, reason: AbortReason) -> im
 
 pub(super) fn policy(context: &Context<'_>, cluster: ClusterId, policy: MigrationPolicy) -> Result<Decided, Rejection> {
     context.cluster(cluster)?;
-    form::migration_policy(&policy)?;
+    validate::migration_policy(&policy)?;
     if context.state.migration_policies.get(&cluster).copied().unwrap_or_default() == policy {
         return Ok(Decided::nothing());
     }
@@ -213,7 +213,7 @@ pub(super) fn failed(
     if ![moving.from, moving.to].contains(&report.host) {
         return Err(Rejection::StaleReport);
     }
-    form::text("detail", detail, form::DETAIL_MAX)?;
+    validate::text("detail", detail, validate::DETAIL_MAX)?;
     let (from, to, reason, detail) = (moving.from, moving.to, AbortReason::Failed, detail.to_owned());
     Ok(Decided::one(MigrationAborted { vm, migration, from, to, reason, detail }))
 }
@@ -231,7 +231,7 @@ pub(super) fn progressed(
         return Err(Rejection::StaleReport);
     }
     if progress.throttle_percent > 100 {
-        return Err(form::invalid("throttle", "must be 0 to 100 percent"));
+        return Err(validate::invalid("throttle", "must be 0 to 100 percent"));
     }
     if moving.progress == Some(progress) {
         return Ok(Decided::nothing());

@@ -2,7 +2,7 @@
 //!
 //! The rules are pure functions that only the leader runs. The log stores the events, so replay never runs them again.
 //! Each command family has a module: [`site`], [`host`], [`vm`], [`migration`], [`suspension`], ... [`permission`] does
-//! authorization, and [`form`] validates names, paths and sizes. Start at `commands.rs`, which has a row for each
+//! authorization, and [`validate`] validates names, paths and sizes. Start at `commands.rs`, which has a row for each
 //! command.
 
 mod affinity;
@@ -18,13 +18,11 @@ mod data_center;
 mod devices;
 mod directory_sync;
 mod fencing;
-mod form;
 mod host;
 mod instance_type;
 mod metadata;
 mod migration;
 mod network;
-mod people;
 mod permission;
 mod pinning;
 mod power;
@@ -42,6 +40,8 @@ mod storage;
 mod suspension;
 mod table;
 mod upgrade;
+mod users;
+mod validate;
 mod vm;
 mod webhook;
 
@@ -119,7 +119,10 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
 fn check_idempotency_key(request: &Request) -> Result<(), Rejection> {
     let Some(idempotency) = &request.idempotency else { return Ok(()) };
     if idempotency.key.is_empty() || idempotency.key.len() > IdempotencyKey::MAX_LEN {
-        return Err(form::invalid("idempotency key", format!("must be 1 to {} bytes long", IdempotencyKey::MAX_LEN)));
+        return Err(validate::invalid(
+            "idempotency key",
+            format!("must be 1 to {} bytes long", IdempotencyKey::MAX_LEN),
+        ));
     }
     Ok(())
 }

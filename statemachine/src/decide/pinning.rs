@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::context::wrong_state;
-use super::{Context, Decided, form};
+use super::{Context, Decided, validate};
 use crate::event::{Event, HostTopologyReported, VmPinned};
 use crate::ids::{BootId, HostId, VmId};
 use crate::rejection::Rejection;
@@ -24,7 +24,7 @@ pub(super) fn report_topology(
         && are_distinct_below(cores().flatten().copied(), HostTopology::MAX_CPUS)
         && !cores().any(Vec::is_empty);
     if !is_valid {
-        return Err(form::invalid("topology", "a node or CPU is repeated or out of range, or a core has no CPU"));
+        return Err(validate::invalid("topology", "a node or CPU is repeated or out of range, or a core has no CPU"));
     }
     if context.state.topologies.get(&host) == Some(topology) {
         return Ok(Decided::nothing());

@@ -1,6 +1,6 @@
 //! Fence devices: their definitions, power orders, and the results of those orders.
 
-use super::{Context, Decided, form};
+use super::{Context, Decided, validate};
 use crate::event::{
     FenceDeviceChecked, FenceDeviceHealthChanged, FenceDevicesChanged, HostPowerAnswered, HostPowerOrdered,
 };
@@ -26,7 +26,7 @@ pub(super) fn set_device(context: &Context<'_>, host: HostId, device: &FenceDevi
     let known = context.state.fence_devices.get(&host).cloned().unwrap_or_default();
     let mut devices: Vec<FenceDevice> = known.into_iter().filter(|it| it.name != device.name).collect();
     if devices.len() >= FenceDevice::MAX {
-        return Err(form::invalid("fence device", reasons::too_many_fence_devices(&FenceDevice::MAX)));
+        return Err(validate::invalid("fence device", reasons::too_many_fence_devices(&FenceDevice::MAX)));
     }
     devices.push(device.clone());
     devices.sort_by(|a, b| (a.order, &a.name).cmp(&(b.order, &b.name)));
@@ -41,25 +41,25 @@ fn check_kdump(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Res
     }
     if let Some(other) = kdump::device(context.state, host).filter(|other| other.name != device.name) {
         let why = reasons::kdump_device_exists(&other.name);
-        return Err(form::invalid("fence device", why));
+        return Err(validate::invalid("fence device", why));
     }
     if !device.secrets.is_empty() {
-        return Err(form::invalid("secrets", reasons::KDUMP_WITH_SECRETS));
+        return Err(validate::invalid("secrets", reasons::KDUMP_WITH_SECRETS));
     }
     if device.options.get("ipport").is_some_and(|port| port.parse::<std::num::NonZeroU16>().is_err()) {
-        return Err(form::invalid("options", "ipport must be 1 to 65535"));
+        return Err(validate::invalid("options", "ipport must be 1 to 65535"));
     }
     if device.options.get("family").is_some_and(|family| !["auto", "ipv4", "ipv6"].contains(&family.as_str())) {
-        return Err(form::invalid("options", "family must be auto, ipv4 or ipv6"));
+        return Err(validate::invalid("options", "family must be auto, ipv4 or ipv6"));
     }
-    kdump::Timeouts::of(device).map(drop).map_err(|why| form::invalid("options", why))
+    kdump::Timeouts::of(device).map(drop).map_err(|why| validate::invalid("options", why))
 }
 
 /// Such a device passes verification, because the other host is on.
 fn reject_name_of_another_host(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<(), Rejection> {
     let Some((value, other)) = fencing::Target::of(device).other_host(context.state, host) else { return Ok(()) };
     let why = reasons::fence_device_of_other_host(&value, &context.host(other)?.name, &context.host(host)?.name);
-    Err(form::invalid("fence device", why))
+    Err(validate::invalid("fence device", why))
 }
 
 /// A copied definition passes verification, because the other host is on, and then powers that host off.
@@ -69,7 +69,7 @@ fn reject_device_of_another_host(context: &Context<'_>, host: HostId, device: &F
     for (owner, devices) in context.state.fence_devices.iter().filter(|(owner, _)| **owner != host) {
         if let Some(other) = devices.iter().find(is_same) {
             let why = reasons::fence_device_duplicate(&other.name, &context.host(*owner)?.name);
-            return Err(form::invalid("fence device", why));
+            return Err(validate::invalid("fence device", why));
         }
     }
     Ok(())
@@ -90,7 +90,7 @@ fn reject_plug_of_disqualified_device(
         if is_disqualified && !stays_disqualified && known_target.overlaps(&target) {
             let (name, host) = (&known.name, &context.host(host)?.name);
             let why = reasons::fence_device_shares_plug(&name, &host);
-            return Err(form::invalid("fence device", why));
+            return Err(validate::invalid("fence device", why));
         }
     }
     Ok(())
@@ -103,7 +103,9 @@ pub(super) fn remove_device(context: &Context<'_>, host: HostId, name: &str) -> 
     devices.retain(|device| device.name != name);
     match devices.len() < count {
         true => Ok(Decided::one(FenceDevicesChanged { host, devices })),
-        false => Err(form::invalid("fence device", format!("host {} has no fence device named {name}", known.name))),
+        false => {
+            Err(validate::invalid("fence device", format!("host {} has no fence device named {name}", known.name)))
+        }
     }
 }
 
@@ -144,43 +146,48 @@ pub(super) fn record_health(
 
 fn check(device: &FenceDevice) -> Result<(), Rejection> {
     let FenceDevice { name, agent, options, secrets, .. } = device;
-    form::name("fence device", name)?;
+    validate::name("fence device", name)?;
     let is_identifier = |text: &str| {
         text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-".contains(&byte))
     };
     // The agent is the name of a binary that runs as root.
     if !agent.starts_with("fence_") || !is_identifier(agent) || agent.len() > 64 {
-        return Err(form::invalid("agent", reasons::FENCE_AGENT_INVALID));
+        return Err(validate::invalid("agent", reasons::FENCE_AGENT_INVALID));
     }
     if NON_POWER_AGENTS.contains(&agent.as_str()) {
         let why = reasons::fence_agent_without_power(&agent);
-        return Err(form::invalid("agent", why));
+        return Err(validate::invalid("agent", why));
     }
     if options.len() + secrets.len() > FenceDevice::MAX_OPTIONS {
-        return Err(form::invalid("options", format!("at most {} are allowed", FenceDevice::MAX_OPTIONS)));
+        return Err(validate::invalid("options", format!("at most {} are allowed", FenceDevice::MAX_OPTIONS)));
     }
     for key in options.keys().chain(secrets.keys()) {
         if key.is_empty() || key.len() > 64 || !is_identifier(key) {
-            return Err(form::invalid("options", format!("{key:?} is not a fence agent option; see `man {agent}`")));
+            return Err(validate::invalid(
+                "options",
+                format!("{key:?} is not a fence agent option; see `man {agent}`"),
+            ));
         }
         if let Some(why) = forbidden(key, options.get(key).map(String::as_str)) {
-            return Err(form::invalid("options", format!("{key} is not allowed: {why}")));
+            return Err(validate::invalid("options", format!("{key} is not allowed: {why}")));
         }
     }
     if let Some((first, second)) = fencing::Target::conflicting_options(device) {
         let why = format!("{first} and {second} are the same option, with different values; specify only one of them");
-        return Err(form::invalid("options", why));
+        return Err(validate::invalid("options", why));
     }
     if let Some(key) = options.keys().find(|key| key.contains("passw")) {
-        return Err(form::invalid(
+        return Err(validate::invalid(
             "options",
             format!("{key} would be readable by all users; pass it as a secret (`--password-file`)"),
         ));
     }
-    options.values().try_for_each(|value| form::text("options", value, FenceDevice::MAX_VALUE))?;
+    options.values().try_for_each(|value| validate::text("options", value, FenceDevice::MAX_VALUE))?;
     match secrets.values().all(|secret| secret.0.len() <= 2 * FenceDevice::MAX_VALUE) {
         true => Ok(()),
-        false => Err(form::invalid("secrets", format!("a secret can have at most {} bytes", FenceDevice::MAX_VALUE))),
+        false => {
+            Err(validate::invalid("secrets", format!("a secret can have at most {} bytes", FenceDevice::MAX_VALUE)))
+        }
     }
 }
 
@@ -257,7 +264,7 @@ pub(super) fn record_result(
         return Err(Rejection::StaleReport);
     }
     if let PowerOutcome::Failed(why) = outcome {
-        form::text("failure", why, form::DETAIL_MAX)?;
+        validate::text("failure", why, validate::DETAIL_MAX)?;
     }
     Ok(Decided::one(HostPowerAnswered { host, order, outcome: outcome.clone() }))
 }

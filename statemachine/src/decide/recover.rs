@@ -1,7 +1,7 @@
 //! Recovers a site on one host after the permanent loss of a majority of its voters (`quorate recover`).
 
 use super::site::FEATURE_LEVEL;
-use super::{Context, Decided, form, migration};
+use super::{Context, Decided, migration, validate};
 use crate::event::{
     DomainDefined, Event, FeatureLevelActivated, HostRemoved, ReleaseEvidence, SiteRecovered, SpmReleased,
     VmObservedExit,
@@ -31,7 +31,7 @@ pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> R
         }
         _ => {
             let why = format!("the site is at generation {}, which does not precede {generation}", site.generation);
-            return Err(form::invalid("generation", why));
+            return Err(validate::invalid("generation", why));
         }
     };
     // This log may lack entries that the domains have seen. An operator decides which is correct

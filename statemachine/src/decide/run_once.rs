@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::context::wrong_state;
 use super::storage::attach;
-use super::{Context, Decided, form, vm};
+use super::{Context, Decided, validate, vm};
 use crate::event::{Event, VmRunOnceChanged, VmRunOnceInitialized};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
@@ -24,7 +24,10 @@ pub(super) fn start(
     }
     let is_empty = settings.is_empty() && initialization.is_empty();
     if is_empty || [&settings.boot_order, &settings.cdroms].into_iter().flatten().any(Vec::is_empty) {
-        return Err(form::invalid("run once", "specify a boot order, a CD-ROM image or both; neither may be empty"));
+        return Err(validate::invalid(
+            "run once",
+            "specify a boot order, a CD-ROM image or both; neither may be empty",
+        ));
     }
     if state.held_spec(&id, known).is_some() || known.desired == Desired::Running {
         let why =
@@ -34,7 +37,7 @@ pub(super) fn start(
     attach::check_media(state, settings.cdroms.iter().flatten())?;
     let mut once = state.vm_for_run_once(known, settings);
     initialization.apply_to(Arc::make_mut(&mut once.spec));
-    let normalized = form::vm_spec(context, &known.name, &once.spec, Some(&known.spec))?;
+    let normalized = validate::vm_spec(context, &known.name, &once.spec, Some(&known.spec))?;
     if let Some(order) = settings.boot_order.as_deref().filter(|_| known.spec.machine.has_variables()) {
         check_uefi_order(known, order)?;
     }
@@ -78,7 +81,7 @@ fn check_uefi_order(known: &Vm, order: &[String]) -> Result<(), Rejection> {
             order.join(","),
             missing.join(",")
         );
-        return Err(form::invalid("boot order", why));
+        return Err(validate::invalid("boot order", why));
     }
     // The next start applies the order of the definition, if there is one. Otherwise the stored order remains, which is
     // harmless only if everything before the disks is a drive that will be empty.
@@ -93,7 +96,7 @@ fn check_uefi_order(known: &Vm, order: &[String]) -> Result<(), Rejection> {
             known.name,
             disks.join(",")
         );
-        return Err(form::invalid("boot order", why));
+        return Err(validate::invalid("boot order", why));
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Browser sessions: sign-in and sign-out.
 
-use super::{Context, Decided, form, people, site};
+use super::{Context, Decided, site, users, validate};
 use crate::command::Actor;
 use crate::event::{Event, SignedIn, TokenAssigned, TokenRevoked};
 use crate::ids::TokenId;
@@ -43,7 +43,7 @@ pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32]) -> Result<D
             }
         }
         // A session that could create sessions would renew itself forever.
-        _ => return Err(form::invalid("sign-in", "an API token or a link from `quorate web` is required")),
+        _ => return Err(validate::invalid("sign-in", "an API token or a link from `quorate web` is required")),
     };
     admit(context, admission, secret_hash)
 }
@@ -67,7 +67,7 @@ fn admit(context: &Context<'_>, admission: Admission<'_>, secret_hash: &[u8; 32]
     let Admission { by, purpose, user, credential_expires_ms, note } = admission;
     site::check_new_token(context, purpose, secret_hash)?;
     let live: Vec<TokenId> = match user {
-        Some(user) => people::tokens_of(context, user).filter(|it| context.state.sessions.contains(it)).collect(),
+        Some(user) => users::tokens_of(context, user).filter(|it| context.state.sessions.contains(it)).collect(),
         None => live_sessions(context.state, by, context.clock_ms()).collect(),
     };
     // Sessions are often abandoned. Evict the oldest, so that users are not locked out by their own sessions.
@@ -83,7 +83,9 @@ fn admit(context: &Context<'_>, admission: Admission<'_>, secret_hash: &[u8; 32]
 pub(super) fn sign_out(context: &Context<'_>) -> Result<Decided, Rejection> {
     match context.request.actor.token() {
         Some(id) if context.state.sessions.contains(&id) => site::token_revoke(context, id),
-        _ => Err(form::invalid("sign-out", "the caller has no browser session; only a session can sign itself out")),
+        _ => {
+            Err(validate::invalid("sign-out", "the caller has no browser session; only a session can sign itself out"))
+        }
     }
 }
 

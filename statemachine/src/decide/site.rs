@@ -1,7 +1,7 @@
 //! The site and its tokens.
 
 use super::context::found;
-use super::{Context, Decided, form, host, people, session};
+use super::{Context, Decided, host, session, users, validate};
 use crate::command::HostCandidate;
 use crate::event::{
     ClusterCreated, DataCenterCreated, EventsTrimmed, FeatureLevelActivated, HostJoined, LeaderChanged,
@@ -51,7 +51,7 @@ pub(super) fn init(
     ca: Fingerprint,
     first_host: &HostCandidate,
 ) -> Result<Decided, Rejection> {
-    form::name("site name", name)?;
+    validate::name("site name", name)?;
     host::check_candidate(first_host)?;
     let data_center = DataCenterId(context.seq.0);
     let cluster = ClusterId(context.seq.0);
@@ -79,7 +79,7 @@ pub(super) fn feature_level_activate(context: &Context<'_>, level: u32) -> Resul
         return Ok(Decided::nothing());
     }
     if level > FEATURE_LEVEL {
-        return Err(form::invalid("feature level", format!("the leader supports levels up to {FEATURE_LEVEL}")));
+        return Err(validate::invalid("feature level", format!("the leader supports levels up to {FEATURE_LEVEL}")));
     }
     let lacks = |host: &&crate::state::Host| host.liveness != Liveness::Unreachable && host.facts.feature_level < level;
     match context.state.hosts.values().find(lacks) {
@@ -93,7 +93,7 @@ pub(super) fn feature_level_activate(context: &Context<'_>, level: u32) -> Resul
 
 pub(super) fn voter_count(context: &Context<'_>, voters: u8) -> Result<Decided, Rejection> {
     if ![Site::VOTERS, Site::VOTERS_MAX].contains(&voters) {
-        return Err(form::invalid("voters", "must be 3 or 5"));
+        return Err(validate::invalid("voters", "must be 3 or 5"));
     }
     match context.state.site.as_ref().is_some_and(|site| site.voters != voters) {
         true => Ok(Decided::one(VoterCountChanged { voters })),
@@ -105,7 +105,7 @@ pub(super) fn voter_count(context: &Context<'_>, voters: u8) -> Result<Decided, 
 pub(super) fn events_trim(context: &Context<'_>, upto: Seq) -> Result<Decided, Rejection> {
     if upto.next() >= context.seq {
         let why = format!("events up to {upto} cannot be trimmed by batch {}", context.seq);
-        return Err(form::invalid("upto", &why));
+        return Err(validate::invalid("upto", &why));
     }
     match context.state.site.as_ref().is_some_and(|site| upto > site.trimmed_upto) {
         true => Ok(Decided::one(EventsTrimmed { upto })),
@@ -120,9 +120,9 @@ pub(super) fn token_create(
     ttl_ms: u64,
     note: &str,
 ) -> Result<Decided, Rejection> {
-    form::text("note", note, form::NOTE_MAX)?;
+    validate::text("note", note, validate::NOTE_MAX)?;
     if ttl_ms == 0 || ttl_ms > TTL_MAX_MS {
-        return Err(form::invalid("ttl", "must be between 1 millisecond and 10 years"));
+        return Err(validate::invalid("ttl", "must be between 1 millisecond and 10 years"));
     }
     check_new_token(context, purpose, secret_hash)?;
     let token = TokenId(context.seq.0);
@@ -133,7 +133,7 @@ pub(super) fn token_create(
         expires_ms: context.clock_ms().saturating_add(ttl_ms),
         note: note.to_owned(),
     };
-    Ok(people::with_creator(context, token, Decided::one(created)).creating(Created::Token(token)))
+    Ok(users::with_creator(context, token, Decided::one(created)).creating(Created::Token(token)))
 }
 
 pub(super) fn token<'a>(context: &Context<'a>, id: TokenId) -> Result<&'a Token, Rejection> {
@@ -147,14 +147,14 @@ pub(super) fn check_new_token(
     secret_hash: &[u8; 32],
 ) -> Result<(), Rejection> {
     if context.state.token_by_hash(secret_hash).is_some() {
-        return Err(form::invalid("secret", "this secret is already in use; try again"));
+        return Err(validate::invalid("secret", "this secret is already in use; try again"));
     }
     let live = context.state.tokens.values().filter(|token| token.fault(context.clock_ms()).is_none());
     let is_of_user = purpose == TokenPurpose::User;
     let limit = if is_of_user { USER_TOKENS_MAX } else { TOKENS_MAX };
     if live.filter(|token| (token.purpose == TokenPurpose::User) == is_of_user).count() >= limit {
         let why = format!("the limit of {limit} valid tokens is reached; revoke some with `quorate token revoke`");
-        return Err(form::invalid("token", why));
+        return Err(validate::invalid("token", why));
     }
     Ok(())
 }

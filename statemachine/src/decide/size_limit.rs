@@ -1,7 +1,7 @@
 //! Limits the size of the state, which every host keeps in memory. The limit is far above the needs of 20,000 VMs, and
 //! produces an error before a host runs out of memory.
 
-use super::form;
+use super::validate;
 use crate::event::Event;
 use crate::rejection::Rejection;
 use crate::state::State;
@@ -35,7 +35,7 @@ fn check_below(state: &State, events: &[Event], limit: u64) -> Result<(), Reject
         "the definitions of this site use {} MiB, which is the limit; delete unused VMs with `quorate vm delete NAME`",
         state.bytes() >> 20
     );
-    Err(form::invalid("site", why))
+    Err(validate::invalid("site", why))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@
 //! run only: once the guest may have run from it, the file no longer matches the disks.
 
 use super::context::{migration_in_progress, running, wrong_state};
-use super::{Context, Decided, form};
+use super::{Context, Decided, validate};
 use crate::command::ReportId;
 use crate::event::{
     Event, ReleaseEvidence, SuspensionAborted, SuspensionCompleted, SuspensionDiscarded, SuspensionStarted,
@@ -130,7 +130,7 @@ pub(super) fn failed(
     if find_saving(context, vm, suspension)?.host != report.host {
         return Err(Rejection::StaleReport);
     }
-    form::text("detail", detail, form::DETAIL_MAX)?;
+    validate::text("detail", detail, validate::DETAIL_MAX)?;
     let (host, reason, detail) = (report.host, AbortReason::Failed, detail.to_owned());
     Ok(Decided::one(SuspensionAborted { vm, suspension, host, reason, detail }))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Context, Decided, form, network};
+use super::{Context, Decided, network, validate};
 use crate::event::{HostUpgradeBegan, HostUpgradeEnded, SiteUpgradeOrdered};
 use crate::ids::{HostId, Seq};
 use crate::reasons;
@@ -35,7 +35,7 @@ pub(super) fn order(context: &Context<'_>, hosts: &BTreeSet<HostId>, reboot: boo
     let all = state.hosts.iter().map(|(id, _)| *id).filter(is_up);
     let hosts = if hosts.is_empty() { all.collect() } else { hosts.clone() };
     match upgrade::shortage(state) {
-        Some(why) => Err(form::invalid("site upgrade", why)),
+        Some(why) => Err(validate::invalid("site upgrade", why)),
         None => Ok(Decided::one(SiteUpgradeOrdered { hosts, reboot })),
     }
 }
@@ -71,6 +71,6 @@ pub(super) fn ended(
         Some(UpgradeStep::UnderWay { order: known, .. }) if *known == order => {}
         _ => return Err(Rejection::StaleReport),
     }
-    failure.map_or(Ok(()), |why| form::text("failure", why, form::DETAIL_MAX))?;
+    failure.map_or(Ok(()), |why| validate::text("failure", why, validate::DETAIL_MAX))?;
     Ok(Decided::one(HostUpgradeEnded { host, order, failure: failure.map(str::to_owned) }))
 }

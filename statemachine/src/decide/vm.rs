@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::chosen_id::ChosenId;
 use super::context::{migration_in_progress, running, wrong_state};
 use super::storage::attach;
-use super::{Context, Decided, affinity, devices, form, migration, network, pinning, run_once, suspension};
+use super::{Context, Decided, affinity, devices, migration, network, pinning, run_once, suspension, validate};
 use crate::command::{ReportId, VmChange, VmSchedulingChange, VmSubject};
 use crate::event::{
     Event, ReleaseEvidence, VmDefined, VmDeleted, VmDesiredChanged, VmDesiredPause, VmDesiredReset,
@@ -43,10 +43,10 @@ pub(super) fn define(
     spec: &VmSpec,
     run_strategy: RunStrategy,
 ) -> Result<Decided, Rejection> {
-    let name = &*form::vm_name(context, name)?;
+    let name = &*validate::vm_name(context, name)?;
     let (vm, mut spec) = (new_id(context), spec.clone());
     let mut events = attach::resolve_disks(context, vm, name, &mut spec)?;
-    let mut spec = form::vm_spec(context, name, &spec, None)?;
+    let mut spec = validate::vm_spec(context, name, &spec, None)?;
     if context.state.vm_by_name(name).is_some() {
         return Err(Rejection::NameTaken { noun: EntityKind::Vm, name: name.to_owned() });
     }
@@ -62,7 +62,7 @@ pub(super) fn define(
 /// Checks that the site can hold another VM and that its MAC addresses and its SMBIOS UUID are unused.
 pub(super) fn check_can_define(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
     if context.state.vms.len() >= VMS_MAX {
-        return Err(form::invalid("VM", format!("a site can have at most {VMS_MAX} VMs")));
+        return Err(validate::invalid("VM", format!("a site can have at most {VMS_MAX} VMs")));
     }
     check_smbios_uuid(context, vm, spec)?;
     check_macs(context, vm, spec)
@@ -72,7 +72,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     let known = context.vm(vm)?;
     let mut events: Vec<Event> = Vec::new();
     if let Some(name) = change.name.as_ref().filter(|name| **name != known.name) {
-        let name = &form::vm_name(context, name)?;
+        let name = &validate::vm_name(context, name)?;
         if context.state.vm_by_name(name).is_some_and(|(id, _)| id != vm) {
             return Err(Rejection::NameTaken { noun: EntityKind::Vm, name: name.clone() });
         }
@@ -80,11 +80,11 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     }
     if let Some(id) = change.spec.unplug.iter().find(|id| !known.spec.has_device(id)) {
         let why = format!("VM {0} has no disk or NIC {id}; see `quorate vm show {0}`", known.name);
-        return Err(form::invalid("device ID", why));
+        return Err(validate::invalid("device ID", why));
     }
     let mut spec = change.spec.over(&known.spec);
     if !change.spec.names_variables() && spec.uefi_variables.is_none() {
-        spec.uefi_variables = form::retained_variables(context, &known.spec).map(str::to_owned);
+        spec.uefi_variables = validate::retained_variables(context, &known.spec).map(str::to_owned);
     }
     events.extend(attach::resolve_disks(context, vm, &known.name, &mut spec)?);
     events.extend(network::macs::assign(context, vm, known.cluster, &known.spec.nics, &mut spec)?);
@@ -99,7 +99,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     }
     if spec != *known.spec {
         attach::check_not_restoring(context.state, vm, known)?;
-        spec = form::vm_spec(context, change.name.as_ref().unwrap_or(&known.name), &spec, Some(&known.spec))?;
+        spec = validate::vm_spec(context, change.name.as_ref().unwrap_or(&known.name), &spec, Some(&known.spec))?;
         check_macs(context, vm, &spec)?;
         check_smbios_uuid(context, vm, &spec)?;
         let desired = devices::hotplug_event(context, vm, known, &mut spec)?;
@@ -171,7 +171,7 @@ pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Resu
         let mac = nic.mac_of(vm);
         let same = |other: &&Nic, of: VmId| other.mac_of(of) == mac;
         if spec.nics[..index].iter().any(|other| same(&other, vm)) {
-            return Err(form::invalid("MAC address", format!("{mac} is listed twice")));
+            return Err(validate::invalid("MAC address", format!("{mac} is listed twice")));
         }
         for (id, other) in context.state.vms.iter().filter(|(id, _)| **id != vm) {
             // A running or suspended guest keeps its old address until it stops.
@@ -196,7 +196,7 @@ pub(super) fn check_smbios_uuid(context: &Context<'_>, vm: VmId, spec: &VmSpec) 
     let Some(other) = other_vm_with_uuid(state, vm, uuid) else { return Ok(()) };
     let why =
         format!("{uuid} is in use by VM {}; specify another UUID, or change that VM first", context.shown_name(other));
-    Err(form::invalid("SMBIOS uuid", why))
+    Err(validate::invalid("SMBIOS uuid", why))
 }
 
 /// A VM other than `vm` that has this SMBIOS UUID. A running or suspended guest keeps its old UUID until it stops.
@@ -361,7 +361,7 @@ pub(super) fn event(context: &Context<'_>, vm: VmId, epoch: Epoch, detail: &str)
     if !is_up || known.desired != Desired::Running {
         return Err(Rejection::StaleReport);
     }
-    form::text("detail", detail, form::DETAIL_MAX)?;
+    validate::text("detail", detail, validate::DETAIL_MAX)?;
     let mut decided = reset(context, vm)?;
     let event = VmObservedUnwell { vm, epoch, host: permit.host, detail: detail.to_owned() };
     decided.events.insert(0, event.into());
@@ -422,8 +422,8 @@ pub(super) fn report_disk_fault(
 ) -> Result<Decided, Rejection> {
     context.reported_vm(report, vm, epoch)?;
     if let Some(fault) = fault {
-        form::text("disk id", &fault.disk, form::DISK_ID_MAX)?;
-        form::text("disk fault", &fault.what, DiskFault::MAX_WORDS)?;
+        validate::text("disk id", &fault.disk, validate::DISK_ID_MAX)?;
+        validate::text("disk fault", &fault.what, DiskFault::MAX_WORDS)?;
     }
     if context.state.disk_faults.get(&vm) == fault {
         return Ok(Decided::nothing());
@@ -467,9 +467,12 @@ pub(super) fn report_exited(
 ) -> Result<Decided, Rejection> {
     context.reported_vm(report, vm, epoch)?;
     if reason == ExitReason::HostRebooted {
-        return Err(form::invalid("exit reason", "a host reboot is reported by a new boot id, not by a guest exit"));
+        return Err(validate::invalid(
+            "exit reason",
+            "a host reboot is reported by a new boot id, not by a guest exit",
+        ));
     }
-    form::text("detail", detail, form::DETAIL_MAX)?;
+    validate::text("detail", detail, validate::DETAIL_MAX)?;
     let (host, counter, detail) = (report.host, report.counter, detail.to_owned());
     let end = VmObservedExit { vm, epoch, host, counter, reason, detail };
     Ok(Decided::many(context.release_permit(end, ReleaseEvidence::Host)))

@@ -1,23 +1,23 @@
 //! Webhooks: the endpoints to which the site delivers events, and the delivery cursor of each.
 
-use super::{Context, Decided, form};
+use super::{Context, Decided, validate};
 use crate::event::{Event, WebhookDefined, WebhookDelivered, WebhookRemoved};
 use crate::ids::Seq;
 use crate::rejection::Rejection;
 use crate::state::Webhook;
 
 pub(super) fn set(context: &Context<'_>, name: &str, webhook: &Webhook) -> Result<Decided, Rejection> {
-    form::name("webhook", name)?;
-    form::text("url", &webhook.shown_url, Webhook::MAX_URL)?;
+    validate::name("webhook", name)?;
+    validate::text("url", &webhook.shown_url, Webhook::MAX_URL)?;
     if let Some(unknown) = webhook.kinds.iter().find(|kind| !Event::KINDS.iter().any(|(_, name)| name == kind)) {
-        return Err(form::invalid(
+        return Err(validate::invalid(
             "kinds",
             format!("unknown event kind {unknown}; `quorate events` shows the kinds of recorded events"),
         ));
     }
     let known = context.state.webhooks.get(&name.to_owned());
     if known.is_none() && context.state.webhooks.len() >= Webhook::MAX {
-        return Err(form::invalid("webhook", format!("a site can have at most {} webhooks", Webhook::MAX)));
+        return Err(validate::invalid("webhook", format!("a site can have at most {} webhooks", Webhook::MAX)));
     }
     Ok(match known == Some(webhook) {
         true => Decided::nothing(),
@@ -41,7 +41,7 @@ pub(super) fn advance(context: &Context<'_>, name: &str, from: Seq, upto: Seq) -
 
 pub(super) fn resend(context: &Context<'_>, name: &str, after: Seq) -> Result<Decided, Rejection> {
     if after >= context.seq {
-        return Err(form::invalid("after", "must be a seq that is already in the log"));
+        return Err(validate::invalid("after", "must be a seq that is already in the log"));
     }
     set_cursor(context, name, after)
 }
@@ -55,5 +55,7 @@ fn set_cursor(context: &Context<'_>, name: &str, upto: Seq) -> Result<Decided, R
 
 fn cursor(context: &Context<'_>, name: &str) -> Result<Seq, Rejection> {
     let known = context.state.webhook_cursors.get(&name.to_owned()).copied();
-    known.ok_or_else(|| form::invalid("webhook", format!("webhook {name} does not exist; see `quorate webhook list`")))
+    known.ok_or_else(|| {
+        validate::invalid("webhook", format!("webhook {name} does not exist; see `quorate webhook list`"))
+    })
 }

@@ -13,12 +13,12 @@ mod inbound;
 mod inventory;
 mod migration;
 mod network;
-mod people;
 mod site;
 mod storage;
 mod suspension;
 mod totp;
 mod usage;
+mod users;
 mod vm;
 
 use crate::event::Event;
@@ -61,7 +61,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::SpmReleased(e) => state.data_centers.update(&e.data_center, |data_center| data_center.spm = None),
 
         Event::UserDefined(e) => state.users.insert(e.user.clone(), e.definition.clone()),
-        Event::UserRemoved(e) => people::user_removed(state, e),
+        Event::UserRemoved(e) => users::user_removed(state, e),
         Event::TotpEnabled(e) => totp::enabled(state, e),
         Event::TotpDisabled(e) => drop(state.totp.remove(&e.user)),
         Event::TotpCodeAccepted(e) => totp::code_accepted(state, e),
@@ -80,10 +80,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::TokenAssigned(e) => state.token_users.insert(e.token, e.user.clone()),
         Event::RoleGranted(e) => state.roles.insert((e.principal.clone(), e.scope), e.role),
         Event::RoleRevoked(e) => drop(state.roles.remove(&(e.principal.clone(), e.scope))),
-        Event::DirectoryFiltersChanged(e) => people::directory_filters_changed(state, e),
+        Event::DirectoryFiltersChanged(e) => users::directory_filters_changed(state, e),
         Event::GroupMadeCaseSensitive(e) => state.exact_groups.insert(e.group.clone(), ()),
         Event::DirectoryDefined(e) => state.directories.insert(e.name.clone(), e.directory.clone()),
-        Event::DirectoryRemoved(e) => people::directory_removed(state, e),
+        Event::DirectoryRemoved(e) => users::directory_removed(state, e),
 
         Event::HostJoined(e) => host::joined(state, e),
         Event::CertificateIssued(e) => host::certificate_issued(state, e),
@@ -263,7 +263,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::PoolDefined(e) => state.pools.insert(e.name.clone(), e.pool),
         Event::PoolRemoved(e) => {
             state.pools.remove(&e.name);
-            people::pool_removed(state, e);
+            users::pool_removed(state, e);
             state.remove_owned_by(EntryOwner::Pool(&e.name));
         }
         Event::PoolMemberChanged(e) => state.pool_members.insert(e.vm, e.member.clone()),

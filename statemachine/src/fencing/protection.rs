@@ -1,7 +1,7 @@
 //! Whether a VM restarts on another host when its own host is lost, and why not.
 //!
 //! Warnings, alarms, metrics and the simulation of a host loss all use [`Protection`], so they cannot disagree. Free
-//! capacity is not part of it: that depends on the other guests of the host, and [`crate::rehearsal`] computes it.
+//! capacity is not part of it: that depends on the other guests of the host, and [`crate::simulation`] computes it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -16,7 +16,7 @@ use statemachine::{Event, scheduler};
 use uuid::Uuid;
 
 use crate::world;
-use crate::world::people::{account, directory};
+use crate::world::users::{account, directory};
 
 fn explanation() -> scheduler::Explanation {
     scheduler::Explanation {

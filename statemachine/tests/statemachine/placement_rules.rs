@@ -9,9 +9,9 @@ use statemachine::command::{
     VmSpecChange, VmSubject,
 };
 use statemachine::ids::{ClusterId, HostId, VmId};
-use statemachine::rehearsal::{PredictedOutcome, Rehearsal};
 use statemachine::rejection::Rejection;
 use statemachine::scheduler::{self, FilterName, breaches};
+use statemachine::simulation::{PredictedOutcome, Rehearsal};
 use statemachine::state::{
     Affinity, Capacity, Created, Eviction, ExitReason, GuestStatus, Host, MigrationPolicy, PolicyName, RunStrategy,
 };

@@ -133,7 +133,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
     let storage = [world::storage::events(), world::backup::events(Default::default())].concat();
     let storage: Vec<_> = storage.iter().map(statemachine::Event::kind).collect();
     let all = statemachine::Event::KINDS.iter().filter(|(kind, _)| !storage.contains(kind)).map(|(_, name)| *name);
-    // `people_rules.rs` and hostd's tests cover these: they need a signed-in administrator, a directory or an API.
+    // `user_rules.rs` and hostd's tests cover these: they need a signed-in administrator, a directory or an API.
     let of_sign_in = [
         "TokenCreatorRecorded",
         "DirectoryEntryChanged",

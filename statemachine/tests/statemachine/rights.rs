@@ -18,7 +18,7 @@ use statemachine::state::*;
 use crate::cluster::Cluster;
 use crate::inbound_rules::{range, tcp};
 use crate::world;
-use crate::world::people::{account, directory};
+use crate::world::users::{account, directory};
 
 /// One sample of each command. Commands about a host are about `host`, which is also the SPM.
 fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
@@ -247,7 +247,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         InventoryCommand::CustomRoleRemove { name: text() }.into(),
         InventoryCommand::CustomRoleGrant {
             role: text(),
-            principal: Principal::User(world::people::account("ann")),
+            principal: Principal::User(world::users::account("ann")),
             scope: Scope::Site,
             is_granted: true,
         }

@@ -5,7 +5,7 @@ use statemachine::ids::{HostId, TokenId};
 use statemachine::state::{Fingerprint, Sealed};
 
 use crate::cluster::Cluster;
-use crate::world::people::account;
+use crate::world::users::account;
 
 const ENROLLED_STEP: u64 = 100;
 

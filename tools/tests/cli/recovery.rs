@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 
-use consensus::pki::sealing;
+use consensus::pki::encryption;
 use serde_json::Value;
 
 use crate::site::{Host, TestDir, until};
@@ -138,8 +138,8 @@ fn recover_rejects_a_key_file_of_another_site_and_accepts_a_pasted_one() {
     dir.sh("(cat own.key; echo) >n1/data/identity/ca.key");
     host.ok(recover);
     let read = |path| std::fs::read_to_string(dir.path(path)).unwrap();
-    let inherited: Vec<_> = sealing::former_keys(&read("n1/data/identity/ca.key")).collect();
-    assert_eq!(inherited, [sealing::current_key(&read("own.key"))]);
+    let inherited: Vec<_> = encryption::former_keys(&read("n1/data/identity/ca.key")).collect();
+    assert_eq!(inherited, [encryption::current_key(&read("own.key"))]);
 }
 
 #[test]

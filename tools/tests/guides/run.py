@@ -159,7 +159,7 @@ def until(what: str, condition: Callable[[], object]) -> None:
 
 
 def domain_metadata(share: Path) -> bytes:
-    """The bodies of a share's metadata records, each a DEFLATE stream after a 4 KiB label (hostd/storage/src/records.rs)."""
+    """The bodies of a share's metadata records, each a DEFLATE stream after a 4 KiB label (hostd/storage/src/metadata.rs)."""
     try:
         return b"".join(zlib.decompress(path.read_bytes()[4096:], wbits=-15) for path in share.glob("*/*/rec/*/*"))
     except (OSError, zlib.error):

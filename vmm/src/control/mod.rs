@@ -45,8 +45,8 @@ use crate::saved::channel::Outgoing;
 use crate::saved::incoming::{Incoming, IncomingRejection, RunOrder};
 use crate::saved::parts::Parts;
 use crate::saved::session::{SaveManager, Session};
-use crate::screen::{ConnectionOrigin, Screen};
 use crate::sync::locked;
+use crate::vnc::{ConnectionOrigin, Screen};
 
 pub use server::ControlServer;
 

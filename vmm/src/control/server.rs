@@ -27,8 +27,8 @@ use crate::sandbox::Role;
 use crate::saved::incoming::{Incoming, Source};
 use crate::saved::parts::Parts;
 use crate::saved::session::Session;
-use crate::screen::{self, Screen, Viewer};
 use crate::sync::locked;
+use crate::vnc::{self, Screen, Viewer};
 
 /// Timeout for sending the last line-protocol bytes before a connection becomes a stream.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -402,7 +402,7 @@ impl GuestEnd {
                 agent_channel::serve_client(&agent, socket, received).map(|end| format!("{end:?}"))
             }
             GuestEnd::Screen(viewer) => {
-                let served = screen::serve_viewer(*viewer, socket, &received);
+                let served = vnc::serve_viewer(*viewer, socket, &received);
                 served.map(|()| "client disconnected".to_owned()).map_err(io::Error::other)
             }
             GuestEnd::Picture(screen) => (&socket).write_all(&screen.picture()).map(|()| "screenshot sent".to_owned()),

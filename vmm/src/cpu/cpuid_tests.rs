@@ -103,6 +103,6 @@ fn the_host_model_has_the_brand_string_of_the_hardware() {
         0x8000_0002 => [*b"AMD ", *b"EPYC", *b" 912", *b"4\0\0\0"].map(u32::from_le_bytes),
         _ => [0; 4],
     });
-    assert_eq!(crate::saved::processor::Model::of(&leaves).brand, "AMD EPYC 9124");
+    assert_eq!(crate::saved::cpu_model::Model::of(&leaves).brand, "AMD EPYC 9124");
     assert!(leaves.get(0x8000_0005, 0).is_none(), "the hardware lacks this leaf");
 }

@@ -10,7 +10,7 @@ use super::leaves::Register::{self, Eax, Ebx, Ecx, Edx};
 use super::leaves::{Leaf, Leaves};
 use super::model::leaves;
 use super::model_tests::host;
-use crate::saved::processor::{self, Model};
+use crate::saved::cpu_model::{self, Model};
 
 const INTEL: &str = "GenuineIntel";
 const AMD: &str = "AuthenticAMD";
@@ -79,7 +79,7 @@ fn each_generation_offers_only_the_versions_that_it_can_run() {
         assert_eq!(offered, expected, "{name}");
         for model in offered.into_iter().chain([base]) {
             let guest = leaves(model, &supported, 39).unwrap();
-            assert_eq!(processor::check(&guest, &supported), Ok(()), "{model} on {name}");
+            assert_eq!(cpu_model::check(&guest, &supported), Ok(()), "{model} on {name}");
         }
     };
     check("Nehalem", INTEL, X86_64V2, &[], &[]);
@@ -108,8 +108,8 @@ fn each_generation_offers_only_the_versions_that_it_can_run() {
 fn versions_5_to_7_add_exactly_these_features() {
     let check = |vendor: &str, model: CpuModel, base: CpuModel, lists: &[&'static str]| {
         let (guest, expected) = (leaves(model, &host(vendor), 39).unwrap(), generation(vendor, base, lists));
-        assert_eq!(processor::check(&guest, &expected), Ok(()), "{model} on {vendor} has too many features");
-        assert_eq!(processor::check(&expected, &guest), Ok(()), "{model} on {vendor} has too few features");
+        assert_eq!(cpu_model::check(&guest, &expected), Ok(()), "{model} on {vendor} has too many features");
+        assert_eq!(cpu_model::check(&expected, &guest), Ok(()), "{model} on {vendor} has too few features");
     };
     check(INTEL, X86_64V3R5, X86_64V3R3, &[HASWELL]);
     check(INTEL, X86_64V3R6, X86_64V3R4, &[HASWELL, BROADWELL, "pdpe1gb"]);

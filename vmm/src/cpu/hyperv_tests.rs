@@ -11,7 +11,7 @@ use super::leaves::{HYPERV, Leaf, Leaves, Register};
 use super::model_tests::host;
 use super::{cpuid, model, msr};
 use crate::machine::layout::Window;
-use crate::saved::processor::{self, ProcessorError};
+use crate::saved::cpu_model::{self, ProcessorError};
 
 /// The leaves as `kvm_vcpu_ioctl_get_hv_cpuid` of Linux 5.10 returns them, keyed by the low byte of the function.
 const KVM_LEAVES: [(u32, [u32; 4]); 6] = [
@@ -95,25 +95,25 @@ fn nothing_is_advertised_without_host_support() {
 fn guest_migrates_only_to_hosts_with_its_enlightenments() {
     let (guest_cpuid, here) = (windows(), supported());
     assert_eq!(without(&guest_cpuid), plain());
-    processor::check(&guest_cpuid, &here).unwrap();
+    cpu_model::check(&guest_cpuid, &here).unwrap();
     // A guest can migrate to a host with more enlightenments.
     let mut less = here.clone();
     less.entry(HYPERV | 4, 0).eax &= !(1 << 10);
-    processor::check(&expose(plain(), &less), &here).unwrap();
+    cpu_model::check(&expose(plain(), &less), &here).unwrap();
     assert_eq!(missing(&guest_cpuid, &less), ["hv_cluster_ipi"]);
-    let error = processor::check(&guest_cpuid, &less).unwrap_err();
+    let error = cpu_model::check(&guest_cpuid, &less).unwrap_err();
     assert_eq!(error, ProcessorError::HyperV { missing: vec!["hv_cluster_ipi"] });
     assert!(error.to_string().contains("CONFIG_KVM_HYPERV"), "{error}");
-    assert!(matches!(processor::check(&guest_cpuid, &host("GenuineIntel")), Err(ProcessorError::HyperV { .. })));
+    assert!(matches!(cpu_model::check(&guest_cpuid, &host("GenuineIntel")), Err(ProcessorError::HyperV { .. })));
     // KVM's features are compared as for other guests.
     let mut other = here.clone();
     other.entry(0x4000_0001, 0).eax = 0;
     assert!(matches!(
-        processor::check(&guest_cpuid, &other),
+        cpu_model::check(&guest_cpuid, &other),
         Err(ProcessorError::Features { function: 0x4000_0001, .. })
     ));
     // Hyper-V support does not affect the host's CPU fingerprint.
-    assert_eq!(processor::fingerprint(&here), processor::fingerprint(&host("GenuineIntel")));
+    assert_eq!(cpu_model::fingerprint(&here), cpu_model::fingerprint(&host("GenuineIntel")));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use super::amx;
 use super::features::{EXTENDED_STATE, Feature, KVM_FEATURES, SIZES, features, offers, set_feature};
 use super::leaves::Register::{self, Eax, Ecx, Edx};
 use super::leaves::{ARCH_CAPABILITIES, EMULATED_FEATURES, Leaf, Leaves};
-use crate::saved::processor::Model;
+use crate::saved::cpu_model::Model;
 
 /// Minimum physical address width exposed to a guest. Every 64-bit server and desktop CPU of these levels supports it.
 pub const MIN_ADDRESS_BITS: u32 = 39;

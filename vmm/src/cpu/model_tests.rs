@@ -9,7 +9,7 @@ use super::cpuid;
 use super::features::{features, offers, set_feature};
 use super::leaves::{Leaf, Leaves, Register};
 use super::model::*;
-use crate::saved::processor::{self, Model};
+use crate::saved::cpu_model::{self, Model};
 
 const V2: CpuModel = CpuModel::X86_64V2;
 const V3: CpuModel = CpuModel::X86_64V3;
@@ -143,8 +143,8 @@ fn nested_virtualization_is_opt_in() {
         *without.entry(0x8000_000a, 0) = Leaf::zero(0x8000_000a, 0);
         assert_eq!(leaves(CpuModel::Host, &supported, 39).unwrap(), without);
         // A host with nested virtualization accepts guests both with and without it.
-        assert_eq!(processor::check(&supported, &supported), Ok(()));
-        assert_eq!(processor::check(&without, &supported), Ok(()));
+        assert_eq!(cpu_model::check(&supported, &supported), Ok(()));
+        assert_eq!(cpu_model::check(&without, &supported), Ok(()));
     }
     let message = leaves(CpuModel::HostNested, &plain, 39).unwrap_err().to_string();
     assert!(message.contains("host-nested") && message.contains("nested=1"), "{message}");
@@ -255,8 +255,8 @@ proptest! {
         };
         let cpu = CpuConfig { model, sockets: 1, cores: 3, threads: 2 };
         let vcpu_leaves = cpuid::for_vcpu(&guest_cpuid, cpu, vcpu);
-        prop_assert_eq!(processor::check(&vcpu_leaves, &first), Ok(()));
-        prop_assert_eq!(processor::check(&vcpu_leaves, &second), Ok(()));
+        prop_assert_eq!(cpu_model::check(&vcpu_leaves, &first), Ok(()));
+        prop_assert_eq!(cpu_model::check(&vcpu_leaves, &second), Ok(()));
     }
 
     /// A model's CPUID is identical on any two hosts, and a host that lacks features names them.

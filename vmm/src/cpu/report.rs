@@ -8,7 +8,7 @@ use super::leaves::Leaves;
 use super::model::{self, MIN_ADDRESS_BITS};
 use crate::machine::kvm::{self, KvmError, ioctl_failed};
 use crate::memory::huge_pages;
-use crate::saved::processor::{Model, fingerprint};
+use crate::saved::cpu_model::{Model, fingerprint};
 use crate::saved::vcpu::scales_tsc;
 
 /// Queries KVM and the kernel without running a guest.

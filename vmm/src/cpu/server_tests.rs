@@ -9,7 +9,7 @@ use vmm_control::{CpuConfig, CpuModel};
 use super::leaves::Register::{self, Eax, Ebx, Ecx, Edx};
 use super::leaves::{EMULATED_FEATURES, Leaf, Leaves};
 use super::{cpuid, model, msr};
-use crate::saved::processor;
+use crate::saved::cpu_model;
 
 const ARCH_CAPABILITIES: u32 = 1 << 29;
 const TILECFG: u32 = 1 << 17;
@@ -175,7 +175,7 @@ fn features_match_xsave_components_in_every_model() {
         for model in models() {
             let guest = boot(model, &supported);
             assert_eq!(xsave_violations(&guest), [""; 0], "{model} on {server}");
-            assert_eq!(processor::check(&guest, &supported), Ok(()), "{model} on {server}");
+            assert_eq!(cpu_model::check(&guest, &supported), Ok(()), "{model} on {server}");
         }
     }
 }
@@ -188,7 +188,7 @@ fn amx_is_exposed_whole_or_not_at_all() {
         let guest = boot(CpuModel::Host, &sapphire_rapids(amx));
         assert_eq!((guest.value(0x7, 0, Edx), guest.value(0xd, 0, Eax)), (0xac81_4410, 0x2e7));
         // A guest with AMX cannot migrate to a process without the permission.
-        assert!(processor::check(&boot(CpuModel::Host, &permitted), &sapphire_rapids(amx)).is_err());
+        assert!(cpu_model::check(&boot(CpuModel::Host, &permitted), &sapphire_rapids(amx)).is_err());
     }
 }
 
@@ -219,9 +219,9 @@ fn guests_of_earlier_releases_are_still_accepted() {
         [(genoa(), genoa()), (sapphire_rapids(0), permitted.clone()), (sapphire_rapids(TILECFG), permitted)]
     {
         let saved = cpuid::for_vcpu(&saved, CpuConfig::of(CpuModel::Host, 1), 0);
-        assert_eq!(processor::check(&saved, &here), Ok(()));
+        assert_eq!(cpu_model::check(&saved, &here), Ok(()));
     }
     let mut earlier = genoa();
     earlier.0.retain(|leaf| leaf.function != EMULATED_FEATURES);
-    assert_eq!(processor::fingerprint(&earlier), processor::fingerprint(&genoa()));
+    assert_eq!(cpu_model::fingerprint(&earlier), cpu_model::fingerprint(&genoa()));
 }

@@ -71,15 +71,15 @@ use crate::pci::intx::Lines;
 use crate::pci::profile::Profile;
 use crate::pci::topology::MAX_SLOTS;
 use crate::pci::{PciBus, PciError, PciMap, Topology};
+use crate::saved::cpu_model::Leaves;
 use crate::saved::header::{Shape, chosen_cpu};
 use crate::saved::parts::{GuestCpu, LegacyParts, Parts};
-use crate::saved::processor::Leaves;
 use crate::saved::session::SaveManager;
 use crate::saved::vcpu::VcpuCapabilities;
-use crate::screen::Screen;
 use crate::smbios::{self, Board, SmbiosError};
 use crate::sync::locked;
 use crate::virtio::pci::TransportError;
+use crate::vnc::Screen;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MachineError {

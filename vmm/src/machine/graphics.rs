@@ -12,7 +12,7 @@ use super::build::MachineError;
 use super::input::GuestInput;
 use super::kvm::KvmVm;
 use super::layout::{GSI_KEYBOARD, GSI_MOUSE};
-use super::picture::{CompressedPieces, PIECE_BYTES, SavedPicture};
+use super::saved_framebuffer::{CompressedPieces, PIECE_BYTES, SavedPicture};
 use crate::bus::{MmioBus, PioBus, PioDevice};
 use crate::devices::legacy::PowerControl;
 use crate::devices::ps2::{self, Ps2, SavedPs2};
@@ -20,9 +20,9 @@ use crate::devices::vga::{self, FRAMEBUFFER_BYTES, FramebufferSlot, Vga};
 use crate::devices::xhci::Xhci;
 use crate::pci::Topology;
 use crate::pci::topology::GRAPHICS_DEVICE;
-use crate::screen::{Damage, DisplayHandles, Pages};
 use crate::state::Version;
 use crate::sync::locked;
+use crate::vnc::{Damage, DisplayHandles, Pages};
 
 #[derive(Debug, thiserror::Error)]
 pub enum GraphicsError {

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, Weak};
 
 use crate::devices::xhci::Xhci;
-use crate::screen::input::{Buttons, Input, Key, Leds, PointerEvent};
 use crate::sync::locked;
+use crate::vnc::input::{Buttons, Input, Key, Leds, PointerEvent};
 
 /// A machine's keyboard and pointer. Pointer events go to the tablet while the guest drives it, and otherwise to the
 /// PS/2 mouse, as for firmware, boot loaders and old systems.

@@ -17,7 +17,7 @@ pub mod kvm;
 pub mod layout;
 pub mod msi;
 pub mod open_device;
-mod picture;
+mod saved_framebuffer;
 pub mod smm;
 
 #[cfg(test)]
@@ -45,8 +45,8 @@ use crate::sandbox::Role;
 use crate::saved::parts::{Parts, PartsError};
 use crate::saved::payload::Payloads;
 use crate::saved::session::SaveManager;
-use crate::screen::Screen;
 use crate::sync::locked;
+use crate::vnc::Screen;
 
 pub use build::{Context, MachineError, StartMode, build};
 pub use fixed::FixedHandles;

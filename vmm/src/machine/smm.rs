@@ -11,7 +11,7 @@ use vmm_control::VmmConfig;
 use super::build::MachineError;
 use super::kvm::{KvmError, KvmVm};
 use super::layout::{PORT_PM_BASE, Window};
-use super::picture::{CompressedPieces, PIECE_BYTES, SavedPicture};
+use super::saved_framebuffer::{CompressedPieces, PIECE_BYTES, SavedPicture};
 use crate::bus::{MmioBus, PioBus};
 use crate::cpu::vcpu::{VcpuEvent, VcpuEvents};
 use crate::devices::legacy::rtc::RealTimeClock;

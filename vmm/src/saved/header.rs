@@ -10,8 +10,8 @@ use uuid::Uuid;
 use vmm_control::host::tsc_fits;
 use vmm_control::{CpuConfig, CpuModel, DiskBus, MachineType};
 
+use super::cpu_model::{self, Leaves, Model, ProcessorError};
 use super::payload::PayloadKind;
-use super::processor::{self, Leaves, Model, ProcessorError};
 
 /// The guest-visible part of a configuration, including properties known only after the devices are open. Guests of
 /// equal shape have the same memory map, PCI addresses and tables.
@@ -162,7 +162,7 @@ impl Header {
     /// Checks that the guest can run on this host.
     pub fn check(&self, here: &Destination) -> Result<(), HeaderError> {
         self.shape.check(&here.shape)?;
-        processor::check(&self.cpuid, &here.cpuid)?;
+        cpu_model::check(&self.cpuid, &here.cpuid)?;
         if !tsc_fits(self.tsc_khz, here.tsc_khz, here.scales_tsc) {
             return Err(HeaderError::Tsc { saved: self.tsc_khz, here: here.tsc_khz });
         }
@@ -238,7 +238,7 @@ impl Shape {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::super::processor::tests::processor;
+    use super::super::cpu_model::tests::processor;
     use super::*;
 
     fn disk(bytes: u64, serial: &str, read_only: bool) -> DeviceShape {

@@ -18,11 +18,12 @@
 //! - Emulated devices use structs with named fields, defined next to the device.
 //! - Kernel structs are stored as bytes (see [`Blob`](crate::state::Blob) for why) inside the structs of [`vcpu`] and
 //!   [`vm`].
-//! - CPUID is stored leaf by leaf ([`processor`]), because hosts are compared by it.
+//! - CPUID is stored leaf by leaf ([`cpu_model`]), because hosts are compared by it.
 //!
 //! The design is in docs/design/machine.md, *A guest as bytes*.
 
 pub mod channel;
+pub mod cpu_model;
 pub mod dirty;
 pub mod frame;
 pub mod header;
@@ -34,7 +35,6 @@ pub(crate) mod pagemap;
 pub mod parts;
 pub mod payload;
 pub mod precopy;
-pub mod processor;
 pub mod round;
 pub mod session;
 pub mod stream;
@@ -51,4 +51,10 @@ mod dirty_tests;
 #[deprecated(note = "use `state::Blob`")]
 pub mod blob {
     pub use crate::state::Blob;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `cpu_model`")]
+pub mod processor {
+    pub use super::cpu_model::*;
 }

@@ -14,10 +14,10 @@ use kvm_bindings::CpuId;
 use kvm_ioctls::VcpuFd;
 use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
 
+use super::cpu_model::{Leaves, Model};
 use super::frame::PAGE_BYTES;
 use super::header::{Destination, Header, HostFacts, Shape};
 use super::payload::{Payload, PayloadError, PayloadKind, Payloads};
-use super::processor::{Leaves, Model};
 use super::vcpu::{self, SavedVcpu, VcpuCapabilities, VcpuStateError};
 use super::vm::{SavedClock, SavedIrqchip, SavedPit};
 use crate::cpu::vcpu::{Shared, Vcpu};

@@ -14,7 +14,7 @@ use kvm_ioctls::{Cap, Kvm, VcpuFd, VmFd};
 use serde::{Deserialize, Serialize};
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::processor::{self, Leaves, ProcessorError};
+use super::cpu_model::{self, Leaves, ProcessorError};
 use crate::cpu::msr::{self, MsrError};
 use crate::cpu::sregs::{self, Pdptrs};
 use crate::cpu::{hyperv, shadow_stack};
@@ -220,7 +220,7 @@ fn read_xsave(vcpu: &VcpuFd, bytes: usize) -> Result<Vec<u8>, KvmError> {
     Ok(all)
 }
 
-/// Resizes an XSAVE area to this host's size. The guest's components have the same offsets (`processor::check`); any
+/// Resizes an XSAVE area to this host's size. The guest's components have the same offsets (`cpu_model::check`); any
 /// excess belongs to components that it lacks and must be zero. Returns `None` otherwise.
 fn fit_xsave(saved: &[u8], bytes: usize) -> Option<Vec<u8>> {
     let is_state = (XSAVE_BYTES..=MAX_XSAVE_BYTES).contains(&saved.len());
@@ -287,7 +287,7 @@ impl SavedVcpu {
         capabilities: &VcpuCapabilities,
     ) -> Result<(), VcpuStateError> {
         let kvm = |source| VcpuStateError::Kvm { index, source };
-        processor::check(&self.guest_cpuid(), supported)
+        cpu_model::check(&self.guest_cpuid(), supported)
             .map_err(|source| VcpuStateError::Processor { index, source })?;
         let misfit = VcpuStateError::ExtendedState { index, found: self.xsave.len(), here: capabilities.xsave_bytes };
         let xsave = fit_xsave(&self.xsave, capabilities.xsave_bytes).ok_or(misfit)?;

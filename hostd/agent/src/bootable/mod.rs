@@ -17,7 +17,7 @@ use statemachine::state::{DiskFormat, MachineType, VmSpec};
 use vmm_control::DiskConfig;
 use vmm_control::open::shell_word;
 
-use crate::agent::guest_files;
+use crate::reconcile::guest_files;
 
 /// Enough for a partition table and the first volume descriptor of an ISO image.
 const HEAD_BYTES: usize = 64 << 10;

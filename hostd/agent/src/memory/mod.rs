@@ -30,13 +30,13 @@ pub use self::balloons::HostMemory;
 use self::balloons::{Guest, PLENTIFUL_PERCENT};
 use self::ksm::Ksm;
 use self::usage::{BalloonReading, BalloonStatistics, UsageEstimator};
-use crate::agent::plan::Phase;
-use crate::agent::{AgentHandle, GuestView};
 use crate::background::{Pass, PassResult, Task, TaskDriver};
 use crate::cluster::Cluster;
 use crate::kernel;
 use crate::lease::clock::Boottime;
 use crate::network::blocking;
+use crate::reconcile::plan::Phase;
+use crate::reconcile::{AgentHandle, GuestView};
 use crate::vmm_client::VmmClient;
 
 const BALLOON_INTERVAL: Duration = Duration::from_secs(2);

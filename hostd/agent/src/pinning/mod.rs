@@ -23,10 +23,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::affinity;
-use crate::agent::{AgentHandle, GuestView};
 use crate::background::{self, Pass, PassResult, Task, TaskDriver};
 use crate::cluster::Cluster;
 use crate::network::blocking;
+use crate::reconcile::{AgentHandle, GuestView};
 
 /// CPUs can go offline and huge pages can be reserved while the host runs.
 const TOPOLOGY_INTERVAL: Duration = Duration::from_secs(10);

@@ -13,8 +13,8 @@ use vmm_control::balloon::BalloonCounters;
 
 use super::kernel;
 use super::sizes::Sizes;
-use crate::agent::plan::Phase;
-use crate::agent::{AgentHandle, GuestView};
+use crate::reconcile::plan::Phase;
+use crate::reconcile::{AgentHandle, GuestView};
 use crate::vmm_client::VmmClient;
 
 /// Timeout for the VMM's counters. The sample still contains the other values.

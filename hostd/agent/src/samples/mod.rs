@@ -27,12 +27,12 @@ use tokio::sync::watch;
 
 use self::ring::{Ring, SampleRetention};
 use self::sizes::Sizes;
-use crate::agent::AgentHandle;
 use crate::background::{Pass, PassResult, Task};
 use crate::cluster::Cluster;
 pub use crate::kernel;
 use crate::lease::clock::Boottime;
 use crate::network::blocking;
+use crate::reconcile::AgentHandle;
 
 /// Maximum number of VMMs queried in parallel.
 const PARALLEL_QUERIES_MAX: usize = 32;

@@ -11,7 +11,7 @@ use hostd_api::sample::StorageSample;
 use rustix::fs::SeekFrom;
 use statemachine::storage::DiskId;
 
-use crate::agent::resolve::Resolver;
+use crate::reconcile::resolve::Resolver;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_AGE: Duration = Duration::from_secs(300);

@@ -120,7 +120,7 @@ fn grow(storage: &Storage, guest: &Guest<'_>, watched: &mut BTreeMap<VolumeId, W
     grown
 }
 
-impl crate::agent::resolve::Headroom for Storage {
+impl crate::reconcile::resolve::Headroom for Storage {
     fn extend(&self, disks: &[DiskId]) -> bool {
         self.add_headroom(disks)
     }

@@ -16,9 +16,9 @@ use vmm_control::open::{Access, open_files};
 use vmm_control::{Call, Status, SwitchState};
 
 use super::Storage;
-use crate::agent::plug::ControlConnection;
-use crate::agent::run_dir::RunDir;
 use crate::migration::source::wait_for_save_result;
+use crate::reconcile::hotplug::ControlConnection;
+use crate::reconcile::run_dir::RunDir;
 
 /// The first VMM protocol version that can close disks.
 const MIN_PROTOCOL: u32 = 7;

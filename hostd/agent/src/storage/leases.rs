@@ -10,11 +10,11 @@ use statemachine::{Fold, Seq, State};
 use storage::leases::Position;
 use storage::medium::{self, Access};
 use storage::store::Store;
-use storage::{Error, Result, records};
+use storage::{Error, Result, metadata};
 
 use super::Storage;
-use crate::agent::GuestView;
-use crate::agent::lease_grace::{LEASE_POLL_INTERVAL, SLOW_LEASE_POLL_INTERVAL, domains_of};
+use crate::reconcile::GuestView;
+use crate::reconcile::lease_grace::{LEASE_POLL_INTERVAL, SLOW_LEASE_POLL_INTERVAL, domains_of};
 
 /// The domain leases that this host's guests hold, according to its applied state.
 pub(super) fn held(storage: &Storage, state: &State) -> Vec<(DomainId, GuestView)> {
@@ -55,7 +55,7 @@ fn enforce(storage: &Storage, fold: &Fold, id: DomainId, guests: &[GuestView]) -
         _ => medium::connect(&domain.place, &|| Err(Error::Interrupted), &storage.mounts(), Access::Use)?,
     };
     let store = Store { id, medium, layout: domain.layout.clone() };
-    let Some((site, leases)) = records::leases_after(&store, known)? else { return Ok(()) };
+    let Some((site, leases)) = metadata::leases_after(&store, known)? else { return Ok(()) };
     let is_foreign = fold.state.site.as_ref().is_some_and(|own| own.id != site);
     let why = if is_foreign { "another site has imported it" } else { "this guest's permit has ended" };
     for guest in guests.iter().filter(|guest| is_foreign || leases.revoke(guest.epoch, known)) {

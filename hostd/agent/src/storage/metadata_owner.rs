@@ -8,7 +8,7 @@ use statemachine::digest::Digest;
 use statemachine::storage::{Description, DomainId, DomainPhase, StoredVolume, VolumeId};
 use statemachine::{Epoch, Seq, State};
 use storage::leases::Leases;
-use storage::records::{self, Head};
+use storage::metadata::{self, Head};
 use storage::{Error, Result};
 
 use super::{Storage, write_ahead};
@@ -138,7 +138,7 @@ impl MetadataOwner {
             (term.written, term.digests) = (None, None);
             let head = Head { detached, ..term.head };
             let published =
-                records::publish(&*storage.volumes.store(domain)?, head, &now.description, &Leases::of(&fold));
+                metadata::publish(&*storage.volumes.store(domain)?, head, &now.description, &Leases::of(&fold));
             // After a failure, reuse the same slot, because the other holds the last complete record.
             term.head.number += if published.is_ok() { 1 } else { 2 };
             if let Err(why) = published {

@@ -45,13 +45,13 @@ pub use self::background_tasks::start_planners;
 pub use self::log::Log;
 use self::monitor::DomainHealth;
 use self::resolve::Resolver;
-use crate::agent::AgentHandle;
-pub use crate::agent::lease_grace::READ_BY_ALL;
-pub use crate::agent::resolve;
-use crate::agent::{lease_grace, write_ahead};
 use crate::background::{Pass, PassResult, Task, TaskDriver};
 use crate::config::Config;
 use crate::member::Member;
+use crate::reconcile::AgentHandle;
+pub use crate::reconcile::lease_grace::READ_BY_ALL;
+pub use crate::reconcile::resolve;
+use crate::reconcile::{lease_grace, write_ahead};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a request waits for a newly started hostd to connect its domains.

@@ -16,8 +16,8 @@ use storage::{Error, PathContext, Result};
 
 use super::guest::Guest;
 use super::{Storage, backup, locked, mirror, write_ahead};
-use crate::agent::guest_files;
-use crate::agent::suspended::SuspendedGuests;
+use crate::reconcile::guest_files;
+use crate::reconcile::suspension::SuspendedGuests;
 use crate::text;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);

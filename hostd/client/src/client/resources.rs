@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hostd_api::affinity::{AffinityGroupCreate, AffinityGroupPatch, AffinityGroupView};
 use hostd_api::cluster::{ClusterPatch, ClusterView};
-use hostd_api::difference::{DiffQuery, DiffView};
+use hostd_api::diff::{DiffQuery, DiffView};
 use hostd_api::digest::{DigestQuery, StateDigest};
 use hostd_api::guest::{
     AgentView, DEFAULT_EXEC_WAIT_S, EmptyResponse, Exec, ExecResponse, Freeze, Frozen, MAX_EXEC_WAIT_S,
@@ -12,16 +12,16 @@ use hostd_api::guest::{
 use hostd_api::host::{
     DrainView, FenceDeviceBody, FenceDeviceTestResult, HostFence, HostPatch, HostView, PowerRequest, SpmView,
 };
-use hostd_api::people::{DirectoryBody, DirectoryView, RoleBinding, RolesQuery, UserPatch, UserTokenCreate, UserView};
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::rehearsal::{RehearsalView, Scenario};
 use hostd_api::rows::Message;
 use hostd_api::sample::{SamplePage, SamplesQuery};
 use hostd_api::session::{SessionView, SignInLink};
+use hostd_api::simulation::{RehearsalView, Scenario};
 use hostd_api::site::{InitRequest, JoinRequest, LeaveRequest, Membership, SitePatch, SiteUpgrade};
 use hostd_api::status::Status;
 use hostd_api::support::{LogLevel, SupportView};
 use hostd_api::token::{TokenCreate, TokenCreated, TokenView};
+use hostd_api::users::{DirectoryBody, DirectoryView, RoleBinding, RolesQuery, UserPatch, UserTokenCreate, UserView};
 use hostd_api::vm::{
     EmptyBody, PlacementExplanationView, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView,
 };

@@ -1,5 +1,5 @@
 //! Secrets of fence devices, iSCSI domains, webhooks, directories, TOTP, backup repositories and the site certificate. The log stores them
-//! encrypted with the [`sealing`] keys, which only voters have.
+//! encrypted with the [`encryption`] keys, which only voters have.
 //!
 //! The host that receives a password from a user has the leader encrypt it. A host with a power order has a voter
 //! decrypt it.
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
-use consensus::pki::sealing;
+use consensus::pki::encryption;
 use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -52,8 +52,8 @@ impl SecretKeys {
             Err(_) => unreachable!("a derived key has the cipher's key length"),
         };
         SecretKeys {
-            current: cipher(sealing::current_key(key_pem)),
-            former: sealing::former_keys(key_pem).map(cipher).collect(),
+            current: cipher(encryption::current_key(key_pem)),
+            former: encryption::former_keys(key_pem).map(cipher).collect(),
         }
     }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use hostd_api::people::UserView;
 use hostd_api::role::RoleAssignment;
+use hostd_api::users::UserView;
 use serde_json::{Value, json};
 use statemachine::state::Account;
 

@@ -9,6 +9,7 @@ mod affinity;
 mod annotations;
 mod audit;
 mod backup_files;
+mod backup_recovery;
 mod backups;
 mod boot;
 mod client_release;
@@ -17,9 +18,8 @@ mod console;
 mod content;
 mod csrf;
 mod data_centers;
-mod difference;
+mod diff;
 mod digest;
-mod disaster_recovery;
 mod disks;
 mod dispatch;
 mod domains;
@@ -35,17 +35,15 @@ mod instance_types;
 mod jobs;
 mod list;
 mod migrations;
+mod monitoring;
 mod networks;
-mod observe;
 mod older_clients;
 pub mod openapi;
 mod overwrites;
-mod people;
 mod portal;
 mod ports;
 mod power;
 mod reason;
-mod rehearsals;
 mod repositories;
 mod roles;
 mod route;
@@ -53,6 +51,7 @@ mod route_docs;
 mod rows;
 mod samples;
 mod sessions;
+mod simulation;
 mod site;
 mod site_certificate;
 mod small_body;
@@ -67,6 +66,7 @@ mod tokens;
 mod totp;
 mod traffic;
 mod transfer;
+mod users;
 mod vms;
 mod webhooks;
 mod websocket;
@@ -152,12 +152,12 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         sessions::ROUTES,
         totp::ROUTES,
         site_certificate::ROUTES,
-        people::ROUTES,
+        users::ROUTES,
         hosts::ROUTES,
         power::ROUTES,
         samples::ROUTES,
         support::ROUTES,
-        rehearsals::ROUTES,
+        simulation::ROUTES,
         reason::ROUTES,
         clusters::ROUTES,
         data_centers::ROUTES,
@@ -166,7 +166,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         drills::ROUTES,
         repositories::ROUTES,
         backup_files::ROUTES,
-        disaster_recovery::ROUTES,
+        backup_recovery::ROUTES,
         affinity::ROUTES,
         vms::ROUTES,
         boot::ROUTES,
@@ -194,9 +194,9 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         webhooks::ROUTES,
         digest::ROUTES,
         state::ROUTES,
-        difference::ROUTES,
+        diff::ROUTES,
         openapi::ROUTES,
-        observe::ROUTES,
+        monitoring::ROUTES,
         migrations::ROUTES,
     ];
     tables.into_iter().flatten()

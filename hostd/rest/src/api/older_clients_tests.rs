@@ -9,8 +9,8 @@ use std::{fmt, fs, iter};
 
 use hostd_api::read::{Item, List};
 use hostd_api::{
-    action, affinity, backup, cluster, credentials, difference, guest, host, inventory, network, people, rehearsal,
-    role, session, status, storage, token, transfer, vm,
+    action, affinity, backup, cluster, credentials, diff, guest, host, inventory, network, role, session, simulation,
+    status, storage, token, transfer, users, vm,
 };
 use serde::de::value::{MapAccessDeserializer, MapDeserializer, SeqDeserializer};
 use serde::de::{self, DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
@@ -30,9 +30,9 @@ const RESPONSES: &[(&str, ShapeAt)] = &[
     ("/v1/backup-tasks/{task}", shape::<Item<backup::BackupTaskView>>),
     ("/v1/clusters", shape::<List<cluster::ClusterView>>),
     ("/v1/custom-roles", shape::<List<role::CustomRoleView>>),
-    ("/v1/diff", shape::<difference::DiffView>),
-    ("/v1/directories", shape::<List<people::DirectoryView>>),
-    ("/v1/directories/{name}/users/{user}", shape::<people::DirectoryUserReport>),
+    ("/v1/diff", shape::<diff::DiffView>),
+    ("/v1/directories", shape::<List<users::DirectoryView>>),
+    ("/v1/directories/{name}/users/{user}", shape::<users::DirectoryUserReport>),
     ("/v1/disks", shape::<List<storage::DiskView>>),
     ("/v1/disks/{disk}", shape::<Item<storage::DiskView>>),
     ("/v1/disks/{disk}/content", shape::<storage::UploadView>),
@@ -50,14 +50,14 @@ const RESPONSES: &[(&str, ShapeAt)] = &[
     ("/v1/network-explanation", shape::<Item<statemachine::network::TrafficExplanation>>),
     ("/v1/network-roles", shape::<List<network::NetworkRoleView>>),
     ("/v1/permissions", shape::<List<role::PermissionView>>),
-    ("/v1/pools/{pool}/roles", shape::<List<people::PoolRoleView>>),
+    ("/v1/pools/{pool}/roles", shape::<List<users::PoolRoleView>>),
     ("/v1/port-forwards", shape::<List<network::PortForwardView>>),
     ("/v1/quotas", shape::<List<inventory::QuotaView>>),
-    ("/v1/rehearsals", shape::<rehearsal::RehearsalView>),
+    ("/v1/rehearsals", shape::<simulation::RehearsalView>),
     ("/v1/repositories", shape::<List<backup::RepositoryView>>),
     ("/v1/repositories/{repository}/key", shape::<backup::RecoveryKey>),
     ("/v1/role-assignments", shape::<List<role::RoleAssignment>>),
-    ("/v1/roles", shape::<List<people::RoleBinding>>),
+    ("/v1/roles", shape::<List<users::RoleBinding>>),
     ("/v1/security-groups", shape::<List<network::SecurityGroupView>>),
     ("/v1/session", shape::<session::SessionView>),
     ("/v1/session/login", shape::<credentials::LoginResponse>),

@@ -1,9 +1,9 @@
 //! `/v1/storage-roles`, `/v1/storage/{domain}/roles`, `/v1/templates/{template}/roles`.
 
 use axum::Json;
-use hostd_api::people::RoleBody;
 use hostd_api::read::ReadQuery;
 use hostd_api::storage::StorageRoleView;
+use hostd_api::users::RoleBody;
 use hostd_api::write::WriteResponse;
 
 use super::route::routes;

@@ -3,9 +3,9 @@
 
 use std::net::IpAddr;
 
+use hostd_api::display::printable;
 use hostd_api::problem::Code;
 use hostd_api::session::PasswordSignIn;
-use hostd_api::words::printable;
 use hostd_api::{Problem, find};
 use statemachine::command::{Actor, AuditRecord};
 use statemachine::event::{RequestFailed, SignInFailed};

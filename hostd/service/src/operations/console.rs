@@ -16,9 +16,9 @@ use vmm_control::protocol::Call;
 
 use super::Requester;
 use super::viewer::Viewer;
-use crate::agent::vmm_client::raw_stream;
 use crate::auth::{Caller, Right};
 use crate::host::Host;
+use crate::reconcile::vmm_client::raw_stream;
 
 /// How long to wait for a migrated guest to become reachable on its new host.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);

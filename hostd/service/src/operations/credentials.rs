@@ -18,7 +18,7 @@ use super::sessions::{NewSession, admitted};
 use super::tokens::new_secret;
 use super::{FilteredReader, Writer};
 use crate::host::Host;
-use crate::people::{self, Credentials, password, totp};
+use crate::users::{self, Credentials, password, totp};
 
 /// Signs a browser in as a local or LDAP user.
 pub async fn sign_in(host: &Host, address: IpAddr, body: SignInBody) -> Result<NewSession, Problem> {
@@ -51,7 +51,7 @@ async fn identify(host: &Host, address: IpAddr, body: &SignInBody) -> Result<(Ac
     let (mut shown, ending) = (body.without_code(), format!("@{}", body.directory));
     shown.user = shown.user.trim().trim_end_matches(&ending).to_owned();
     if shown.directory != Account::LOCAL {
-        let identified = people::identify(&host.member, Credentials::Password(shown)).await;
+        let identified = users::identify(&host.member, Credentials::Password(shown)).await;
         // During an outage of the directory, retries from behind one proxy must not lock local users out.
         if identified.as_ref().is_err_and(|problem| problem.status >= 500) {
             host.sign_ins.refund(address);
@@ -187,5 +187,5 @@ impl FilteredReader {
 }
 
 pub async fn reset_totp(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
-    writer.write(AuthCommand::TotpReset { user: super::people::user(name)? }.into()).await
+    writer.write(AuthCommand::TotpReset { user: super::users::user(name)? }.into()).await
 }

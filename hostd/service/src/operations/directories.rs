@@ -1,8 +1,8 @@
 //! Operations that search an LDAP directory: its filters, the group of a grant, and the test of a user.
 
 use hostd_api::Problem;
-use hostd_api::people::DirectoryUserReport;
 use hostd_api::problem::Code;
+use hostd_api::users::DirectoryUserReport;
 use hostd_api::write::WriteResponse;
 use statemachine::command::Command;
 use statemachine::state::{Account, LdapFilters, Principal};
@@ -10,7 +10,7 @@ use statemachine::{Rejection, State};
 
 use super::{Requester, Writer};
 use crate::auth::Right;
-use crate::people::{self, GroupLookup};
+use crate::users::{self, GroupLookup};
 
 /// Replaces both filters. Removing them needs no server, so that it works during an outage.
 pub async fn set_filters(writer: &Writer, name: String, filters: LdapFilters) -> Result<WriteResponse, Problem> {
@@ -19,7 +19,7 @@ pub async fn set_filters(writer: &Writer, name: String, filters: LdapFilters) ->
     if filters != LdapFilters::default() {
         // The dry run checks the permission and the size before any server is contacted.
         member.rehearse(writer.actor(), command.clone()).await?;
-        people::try_filters(member, &name, filters).await?;
+        users::try_filters(member, &name, filters).await?;
     }
     writer.write(command).await
 }
@@ -27,7 +27,7 @@ pub async fn set_filters(writer: &Writer, name: String, filters: LdapFilters) ->
 /// For site admins only, because it reads the directory with the rights of the search account.
 pub async fn test_user(requester: &Requester, name: &str, user: &str) -> Result<DirectoryUserReport, Problem> {
     requester.caller.require(Right::Administer)?;
-    people::test_user(&requester.host.member, name, user.trim()).await
+    users::test_user(&requester.host.member, name, user.trim()).await
 }
 
 /// A group of the same directory that has a role, and whose name `is_same` accepts.
@@ -65,7 +65,7 @@ pub(super) async fn unknown_user_warning(writer: &Writer, user: &Account) -> Opt
     if !fold.state.is_ldap(user.directory()) || fold.state.users.get(user).is_some() {
         return None;
     }
-    let problem = people::test_user(member, user.directory(), user.name()).await.err()?;
+    let problem = users::test_user(member, user.directory(), user.name()).await.err()?;
     (problem.status == 404).then(|| format!("{}; if the name is mistyped, revoke this role", problem.detail))
 }
 
@@ -96,10 +96,10 @@ pub(super) async fn role_group(
     }
     if !is_grant {
         // A grant stores the server's spelling of a DN, which may differ from the typed one in spaces and escapes.
-        return Ok((other_spelling(&fold.state, &group, people::is_same_dn).cloned().unwrap_or(group), None));
+        return Ok((other_spelling(&fold.state, &group, users::is_same_dn).cloned().unwrap_or(group), None));
     }
     let name = typed.trim().rsplit_once('@').map_or(typed, |(name, _)| name);
-    match people::find_group(member, &directory, name).await {
+    match users::find_group(member, &directory, name).await {
         Ok(GroupLookup::Found(found)) => {
             let found = fold.state.resolve_group(&format!("{found}@{directory}")).map_err(invalid)?;
             let warning = (found != group && fold.state.group_has_role(&group)).then(|| {
@@ -115,7 +115,7 @@ pub(super) async fn role_group(
         }
         Err(problem) => {
             // Members are matched by the text of the DN, which servers send without spaces after commas.
-            let name = people::compact_dn(name);
+            let name = users::compact_dn(name);
             let group = fold.state.resolve_group(&format!("{name}@{directory}")).map_err(invalid)?;
             tracing::warn!(%group, why = problem.detail, "cannot look up an LDAP group; its role is granted unchecked");
             let warning = format!(

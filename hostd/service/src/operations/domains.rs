@@ -21,7 +21,7 @@ use statemachine::storage::{Description, DomainId, DomainPhase, DomainPlace};
 use statemachine::{State, codec};
 use storage::import::DiscoveredDomain;
 use storage::medium::{self, Access, Medium};
-use storage::records::{self, Head};
+use storage::metadata::{self, Head};
 use storage::store::Store;
 use storage::volume_group;
 
@@ -129,10 +129,10 @@ async fn establish(
     let (connect, volumes) = (writer.connection(&body, Access::Use), writer.host.storage.volumes.clone());
     let made = move || {
         let (store, mut description) = make(connect()?)?;
-        records::claim(&store, head, &description)?;
+        metadata::claim(&store, head, &description)?;
         if !notice.is_zero() {
             std::thread::sleep(notice);
-            description = records::settle(&store, head, description)?;
+            description = metadata::settle(&store, head, description)?;
         }
         volumes.admit(store);
         Ok(description)

@@ -10,7 +10,7 @@ use statemachine::state::Disk;
 use vmm_control::image::{self, ImageError};
 
 use super::Writer;
-use crate::agent::guest_files;
+use crate::reconcile::guest_files;
 
 /// Unresponsive storage must not block the definition of a VM.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);

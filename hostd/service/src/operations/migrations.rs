@@ -5,10 +5,10 @@ use hostd_api::problem::Code;
 use statemachine::ids::{MigrationId, VmId};
 
 use super::Requester;
-use crate::agent::vmm_client::VmmClient;
 use crate::migration::channels::MAX_CHANNELS;
 use crate::migration::target::may_send;
 use crate::migration::{Channel, direct};
+use crate::reconcile::vmm_client::VmmClient;
 
 /// Accepts one connection of an incoming live migration. Only the source host that the log names may open it.
 pub async fn accept_channel(

@@ -41,15 +41,14 @@ pub mod jobs;
 pub mod migrations;
 pub mod monitoring;
 pub mod networks;
-pub mod people;
 pub mod physical_networks;
 pub mod ports;
 pub mod power;
-pub mod rehearsal;
 pub mod roles;
 pub mod samples;
 pub mod security_groups;
 pub mod sessions;
+pub mod simulation;
 pub mod site;
 pub mod site_certificate;
 pub mod snapshots;
@@ -61,6 +60,7 @@ pub mod tasks;
 pub mod templates;
 pub mod tokens;
 pub mod transfer;
+pub mod users;
 mod viewer;
 pub mod vms;
 pub mod webhooks;
@@ -205,4 +205,16 @@ impl Writer {
         let member = &self.host.member;
         self.caller.actor_in(&member.fold().state, member.own(), self.address)
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `users`")]
+pub mod people {
+    pub use super::users::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `simulation`")]
+pub mod rehearsal {
+    pub use super::simulation::*;
 }

@@ -1,9 +1,9 @@
 //! Custom roles, and the assignments of all roles on all objects.
 
-use hostd_api::people::RoleResponse;
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::role::{CustomRoleBody, CustomRoleView, PermissionView, RoleAssignment, ScopeKind};
+use hostd_api::users::RoleResponse;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, InventoryCommand};
@@ -11,8 +11,8 @@ use statemachine::rejection::EntityKind;
 use statemachine::state::{NetworkKey, PoolKey, Scope, UserRole};
 use statemachine::{Rejection, State};
 
-use super::people::{find_pool, principal};
 use super::storage_roles::RoleObject;
+use super::users::{find_pool, principal};
 use super::{Reader, Writer};
 
 pub async fn assignments(reader: &Reader, query: &ReadQuery) -> Result<List<RoleAssignment>, Problem> {

@@ -22,8 +22,8 @@ use super::tokens::new_secret;
 use super::{FilteredReader, Writer, credentials};
 use crate::auth::{self, AuthError, Caller};
 use crate::host::Host;
-use crate::people::{self, Credentials, oidc};
 use crate::sign_in::LINK_LIFETIME;
+use crate::users::{self, Credentials, oidc};
 
 /// A newly created browser session.
 pub struct NewSession {
@@ -92,7 +92,7 @@ pub fn start_oidc(host: &Host, start: &OidcStart) -> Result<OidcStarted, Problem
 
 /// Signs a browser in after its redirect from an OpenID Connect provider.
 pub async fn by_code(host: &Host, address: IpAddr, shown: OidcSignIn) -> Result<NewSession, Problem> {
-    admit_user(host, address, people::identify(&host.member, Credentials::Code(shown)).await?).await
+    admit_user(host, address, users::identify(&host.member, Credentials::Code(shown)).await?).await
 }
 
 /// Changes the password of a caller who has no second factor, and ends their other sessions.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future;
 use hostd_api::Problem;
-use hostd_api::difference::{DiffQuery, DiffView};
+use hostd_api::diff::{DiffQuery, DiffView};
 use hostd_api::digest::{DigestAt, DigestQuery, HostDigest, StateDigest};
 use hostd_api::read::ReadQuery;
 use hostd_api::snapshot::StateSnapshot;

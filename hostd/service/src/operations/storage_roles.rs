@@ -1,15 +1,15 @@
 //! Grants and lists the roles on storage domains and templates.
 
 use hostd_api::Problem;
-use hostd_api::people::{RoleBody, RoleResponse};
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::{StorageRoleView, find};
+use hostd_api::users::{RoleBody, RoleResponse};
 use statemachine::command::Command;
 use statemachine::rejection::EntityKind;
 use statemachine::state::{Scope, TemplateKey};
 use statemachine::{Rejection, State, names};
 
-use super::people::principal;
+use super::users::principal;
 use super::{Reader, Writer};
 
 /// The object of a role, as the request names it.

@@ -39,7 +39,7 @@ pub async fn set_log_level(requester: &Requester, name: &str, body: LogLevel) ->
     journal::set(level, Duration::from_secs(*seconds)).map_err(|why| {
         Problem::new(Code::BadRequest, format!("invalid log level {level:?}: {why}"))
             .about("log level")
-            .action("use error, warn, info, debug or trace, or filters such as info,hostd::agent=debug")
+            .action("use error, warn, info, debug or trace, or filters such as info,hostd::reconcile=debug")
     })?;
     tracing::info!(level, seconds, caller = ?requester.caller, "the log level was changed temporarily");
     Ok(EmptyResponse {})

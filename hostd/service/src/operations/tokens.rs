@@ -1,9 +1,9 @@
 //! Tokens. A secret is generated here and returned once. The log stores only its hash.
 
-use hostd_api::people::UserTokenCreate;
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::token::{TokenCreate, TokenCreated, TokenDetails};
+use hostd_api::users::UserTokenCreate;
 use hostd_api::write::WriteResponse;
 use hostd_api::{ApiToken, JoinToken, Problem, Secret, SecretText, time};
 use rand::Rng;

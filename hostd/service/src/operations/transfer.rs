@@ -6,6 +6,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hostd_api::Problem;
+use hostd_api::display::printable;
 use hostd_api::network::NetworkView;
 use hostd_api::problem::Code;
 use hostd_api::storage::{DiskView, find};
@@ -13,7 +14,6 @@ use hostd_api::transfer::{
     DEFINITION_MAX_BYTES, ImportImage, ImportPreview, ImportPreviewBody, OvfDisk, OvfPackage, OvfVariables,
 };
 use hostd_api::vm::VmView;
-use hostd_api::words::printable;
 use statemachine::State;
 use statemachine::rejection::EntityKind;
 use statemachine::state::{MachineType, Scope};

@@ -18,7 +18,7 @@ use statemachine::{Fold, HostId, Seq, State, VmId};
 
 use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::cluster::Cluster;
-use crate::placing;
+use crate::preflight;
 
 pub async fn create(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
     writer.hiding_disks(paths_of(&body.spec).collect(), define(writer, body, id)).await
@@ -146,7 +146,7 @@ pub async fn why(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<
     let fold = reader.host.member.read(query).await?;
     let (id, vm) = reader.caller.vm(&fold.state, name)?;
     let node: &dyn Cluster = reader.host.member.node();
-    let obstacle = placing::obstacle(query.at.is_none().then_some(node), &fold, id, vm).await;
+    let obstacle = preflight::obstacle(query.at.is_none().then_some(node), &fold, id, vm).await;
     Ok(Item { applied_seq: fold.head.seq, item: PlacementExplanationView::of(&fold.state, id, vm, obstacle) })
 }
 

@@ -5,11 +5,11 @@
 //! ```
 //!
 //! [`RowSubscription`] is the shared subscription, which `crate::row_feed` updates. [`latest`] is the state that subscribers
-//! share, and [`stream`] serves one of them. [`waits`] determines why VMs wait, and [`passed`] when they entered their
+//! share, and [`stream`] serves one of them. [`waits`] determines why VMs wait, and [`batch_times`] when they entered their
 //! status. [`hostd_api::rows`] defines the content of a row.
 
+pub(crate) mod batch_times;
 mod latest;
-pub(crate) mod passed;
 pub mod stream;
 pub(crate) mod waits;
 

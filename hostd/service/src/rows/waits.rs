@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::background::{Pass, PassResult, Task};
 use crate::cluster::Cluster;
-use crate::placing::{self, UnresponsiveHosts};
+use crate::preflight::{self, UnresponsiveHosts};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of VMs that get a reason in their row. For the others, it is on the VM's page.
@@ -34,7 +34,7 @@ async fn find_reasons(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Mess
     let waiting = state.vms.iter().filter(|(id, vm)| vm.waits() && !state.suspensions.contains(id));
     let (mut found, mut silent) = (BTreeMap::new(), UnresponsiveHosts::new());
     for (id, vm) in waiting.take(VMS_MAX) {
-        let objections = placing::objections(cluster, fold, (*id, vm), None, &mut silent).await;
+        let objections = preflight::objections(cluster, fold, (*id, vm), None, &mut silent).await;
         let objections = [state.claim_objections(*id), objections].concat();
         if let Err(explanation) = scheduler::place_among(state, vm, None, &objections, fold.head.seq) {
             let (why, message) = (explanation.summary(), explanation.message());

@@ -1,7 +1,7 @@
 //! Rejects a certificate that clients would reject, before it replaces one that works.
 
+use hostd_api::display::printable;
 use hostd_api::site_certificate::SiteCertificateBody;
-use hostd_api::words::printable;
 use hostd_api::{Problem, time};
 use rustls::pki_types::CertificateDer;
 use rustls::server::ParsedCertificate;

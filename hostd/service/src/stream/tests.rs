@@ -440,7 +440,7 @@ async fn the_times_of_batches_are_found_without_reading_the_gaps() {
     let source = List { oldest: Seq(5), ..List::of((1..=1000).map(stamped).collect()) };
     let retained: Vec<u64> = (5..200).step_by(2).chain([600, 1000]).collect();
     let wanted = retained.iter().chain(&[0, 4, 1001]).copied().map(Seq).collect();
-    let found = crate::rows::passed::times_in(&source, &wanted).await;
+    let found = crate::rows::batch_times::times_in(&source, &wanted).await;
     assert_eq!(found, retained.iter().map(|seq| (Seq(*seq), 1000 + seq)).collect());
     assert!(source.read.load(Ordering::Relaxed) <= 200);
 }

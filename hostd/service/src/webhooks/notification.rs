@@ -1,7 +1,7 @@
 //! A notification for a receiver: an event, and its human-readable summary for email and SNMP.
 
+use hostd_api::display::{printable, summary};
 use hostd_api::event::EventView;
-use hostd_api::words::{printable, summary};
 use statemachine::{HostId, SiteId, State, VmId};
 
 pub struct Notification<'a> {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use hostd_api::words::printable;
+use hostd_api::display::printable;
 use statemachine::state::{BackingImage, Disk, DiskFormat, VmSpec};
 use vmdef::{Image, Location};
 

@@ -1,8 +1,8 @@
 //! The main loop of a run: faults, network, hosts, clients and checker. After the faults end, the site must converge
 //! (L1).
 
+mod bootstrap;
 mod failover;
-mod form;
 mod inject;
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use statemachine::HostId;
 use statemachine::command::Command;
 
-use self::form::secret_hash;
+use self::bootstrap::secret_hash;
 use self::inject::End;
 use crate::sim::checker::Checker;
 use crate::sim::clients::Clients;

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 
 use super::{inbound, macs, profiles, state_error};
 use crate::command::{Actor, Command, StorageCommand};
-use crate::decide::{Context, form};
+use crate::decide::{Context, validate};
 use crate::event::{AddressAssigned, AddressReleased, Event};
 use crate::evolve::{At, evolve};
 use crate::ids::VmId;
@@ -141,7 +141,7 @@ fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
     };
     if !network.pool().contains(&ip.to_bits()) {
         let [first, last] = [first, last].map(Ipv4Addr::from_bits);
-        return Err(form::invalid(
+        return Err(validate::invalid(
             "IP address",
             format!("{ip} is not available on network {name}; use {first} to {last}"),
         ));

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::command::ApiReport;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::{ApiAddressActivated, ApiAddressAssigned, ApiAddressChanged, ApiAddressFailed, ApiAddressReleased};
 use crate::ids::{HostId, Seq};
 use crate::network::{ApiPhase, HostPort, Infrastructure, IpProtocol};
@@ -16,7 +16,10 @@ pub(super) fn set(context: &Context<'_>, address: Option<SocketAddr>) -> Result<
     if state.api_address().map(|api| api.address) == address {
         return Ok(Decided::nothing());
     }
-    address.iter().try_for_each(|address| check(state, *address)).map_err(|why| form::invalid("API address", why))?;
+    address
+        .iter()
+        .try_for_each(|address| check(state, *address))
+        .map_err(|why| validate::invalid("API address", why))?;
     Ok(Decided::one(ApiAddressChanged { site, address }))
 }
 
@@ -44,7 +47,7 @@ pub(super) fn report(
         (ApiReport::Active, _) => Ok(Decided::one(ApiAddressActivated { host })),
         (ApiReport::Failed(why), ApiPhase::Failed(known)) if why == known => Ok(Decided::nothing()),
         (ApiReport::Failed(why), _) => {
-            form::text("cause", why, form::DETAIL_MAX)?;
+            validate::text("cause", why, validate::DETAIL_MAX)?;
             Ok(Decided::one(ApiAddressFailed { host, why: why.clone() }))
         }
     }

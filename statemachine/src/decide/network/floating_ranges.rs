@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use super::{SPECIAL_RANGES, state_error};
 use crate::decide::context::found;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::FloatingRangeChanged;
 use crate::network::{FloatingRange, Infrastructure, overlaps};
 use crate::reasons;
@@ -17,7 +17,7 @@ pub(super) fn set(context: &Context<'_>, network: &str, range: Option<FloatingRa
     if state.floating_ranges.get(network) == range.as_ref() {
         return Ok(Decided::nothing());
     }
-    range.iter().try_for_each(|range| check(state, network, range)).map_err(|why| form::invalid("range", why))?;
+    range.iter().try_for_each(|range| check(state, network, range)).map_err(|why| validate::invalid("range", why))?;
     if let Some(ip) = state.floating_ips_in(network).find(|ip| range.is_none_or(|it| !it.addresses().contains(ip))) {
         let why = reasons::floating_ip_outside_range(&ip);
         return Err(state_error(network, why));
@@ -32,7 +32,7 @@ pub(super) fn allocate(
     ip: Option<Ipv4Addr>,
 ) -> Result<(String, Ipv4Addr), Rejection> {
     network.iter().try_for_each(|name| check_physical(state, name))?;
-    let reject = |why: String| Err(form::invalid("floating address", why));
+    let reject = |why: String| Err(validate::invalid("floating address", why));
     let mut ranges: Vec<_> =
         state.floating_ranges.iter().filter(|it| network.is_none_or(|name| it.0 == name)).collect();
     if ranges.is_empty() {
@@ -60,7 +60,7 @@ pub(super) fn allocate(
 }
 
 fn check_physical(state: &State, name: &str) -> Result<(), Rejection> {
-    form::text("network name", name, form::NOTE_MAX)?;
+    validate::text("network name", name, validate::NOTE_MAX)?;
     if state.networks.get(name).is_some() {
         return Err(state_error(name, "it is an overlay; floating addresses come from a physical network".to_owned()));
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::users;
 use crate::decide::context::found;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::{SecurityGroupDefined, SecurityGroupRemoved};
 use crate::names;
 use crate::network::{Rule, SecurityGroup};
@@ -17,7 +17,7 @@ pub(super) fn create(context: &Context<'_>, name: &str, rules: &[Rule]) -> Resul
         return Err(Rejection::NameTaken { noun: EntityKind::SecurityGroup, name: name.to_owned() });
     }
     if context.state.security_groups.len() >= SecurityGroup::MAX {
-        return Err(form::invalid("security group", format!("a site can have at most {}", SecurityGroup::MAX)));
+        return Err(validate::invalid("security group", format!("a site can have at most {}", SecurityGroup::MAX)));
     }
     define(context, name, BTreeSet::new(), rules)
 }
@@ -52,11 +52,11 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
 pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
     let checked =
         if name == "none" { Err("none is reserved; choose another".to_owned()) } else { names::network(name) };
-    checked.map_err(|why| form::invalid("security group name", why))
+    checked.map_err(|why| validate::invalid("security group name", why))
 }
 
 fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a SecurityGroup, Rejection> {
-    form::text("security group name", name, form::NOTE_MAX)?;
+    validate::text("security group name", name, validate::NOTE_MAX)?;
     found(context.state.security_groups.get(name), EntityKind::SecurityGroup, name)
 }
 
@@ -94,7 +94,7 @@ fn check_rule(context: &Context<'_>, name: &str, rule: &Rule) -> Result<(), Reje
         }
         _ => return Ok(()),
     };
-    Err(form::invalid("rule", format!("`{rule}`: {why}")))
+    Err(validate::invalid("rule", format!("`{rule}`: {why}")))
 }
 
 pub(super) fn state_error(name: &str, why: String) -> Rejection {

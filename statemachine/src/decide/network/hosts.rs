@@ -6,7 +6,7 @@ use ipnet::IpNet;
 
 use crate::command::HostNetworkCommand;
 use crate::decide::table::command_table;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::{
     Event, HostNetworkChangeAdvanced, HostNetworkChangeEnded, HostNetworkChangeRequested, HostNetworkReported,
     MigrationNetworkBypassed, NetworkRoleChanged,
@@ -63,7 +63,7 @@ fn report_checked(context: &Context<'_>, host: HostId, order: Seq) -> Result<Dec
 }
 
 fn report_bypass(context: &Context<'_>, host: HostId, vm: VmId, why: &str) -> Result<Decided, Rejection> {
-    form::text("cause", why, form::DETAIL_MAX)?;
+    validate::text("cause", why, validate::DETAIL_MAX)?;
     let migration = context.state.migrations.get(&vm).filter(|it| it.from == host);
     let target = migration.ok_or(Rejection::StaleReport)?.to;
     Ok(Decided::one(MigrationNetworkBypassed { vm, host: target, why: why.to_owned() }))
@@ -95,9 +95,9 @@ fn request(
     check_config(&change.config)?;
     if !HostNetworkChange::TIMEOUTS_S.contains(&change.timeout_s) {
         let (min, max) = HostNetworkChange::TIMEOUTS_S.into_inner();
-        return Err(form::invalid("timeout", format!("use {min} to {max} seconds")));
+        return Err(validate::invalid("timeout", format!("use {min} to {max} seconds")));
     }
-    check_conflicts(state, host, &change.config).map_err(|why| form::invalid(FIELD, why))?;
+    check_conflicts(state, host, &change.config).map_err(|why| validate::invalid(FIELD, why))?;
     check_no_change(state, None).and(check_no_change(state, Some(host)))?;
     let current = state.host_networks.get(&host).map(|it| it.status.config.clone()).unwrap_or_default();
     let why = if expected.is_some_and(|expected| *expected != current) {
@@ -122,9 +122,9 @@ fn request(
 }
 
 fn check_config(config: &HostNetworkConfig) -> Result<(), Rejection> {
-    config.check_size().map_err(|why| form::invalid(FIELD, why))?;
-    config.names().into_iter().try_for_each(|name| form::interface("interface name", name))?;
-    config.check().map_err(|why| form::invalid(FIELD, why))
+    config.check_size().map_err(|why| validate::invalid(FIELD, why))?;
+    config.names().into_iter().try_for_each(|name| validate::interface("interface name", name))?;
+    config.check().map_err(|why| validate::invalid(FIELD, why))
 }
 
 /// Compares a configuration with the other hosts and the guests' networks.
@@ -173,9 +173,9 @@ fn report(
     context.host(host)?;
     check_config(&status.config)?;
     if status.edited.len() > HostNetworkStatus::MAX_EDITED {
-        return Err(form::invalid(FIELD, "the report lists too many files"));
+        return Err(validate::invalid(FIELD, "the report lists too many files"));
     }
-    status.edited.iter().try_for_each(|path| form::text("path", path, HostNetworkStatus::MAX_PATH_BYTES))?;
+    status.edited.iter().try_for_each(|path| validate::text("path", path, HostNetworkStatus::MAX_PATH_BYTES))?;
     let known = context.state.host_networks.get(&host).cloned().unwrap_or_default();
     let mut events: Vec<Event> = Vec::new();
     if known.status != *status {
@@ -185,7 +185,7 @@ fn report(
         if known.pending.is_none_or(|pending| pending.order != *order) {
             return Err(Rejection::StaleReport);
         }
-        failure.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
+        failure.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
         events.push(HostNetworkChangeEnded { host, order: *order, failure: failure.clone() }.into());
     }
     Ok(Decided::many(events))
@@ -204,12 +204,12 @@ fn set_role(
     }
     if let Some(subnet) = subnet {
         if subnet.trunc() != subnet {
-            return Err(form::invalid("subnet", format!("{subnet} has host bits set; write {}", subnet.trunc())));
+            return Err(validate::invalid("subnet", format!("{subnet} has host bits set; write {}", subnet.trunc())));
         }
         let mut members = state.hosts.iter().filter(|(_, host)| host.cluster == cluster && !host.is_witness());
         if !members.any(|(id, _)| state.address_in(*id, subnet).is_some()) {
             let why = format!("no host has reported an address in {subnet}; see `quorate host network show HOST`");
-            return Err(form::invalid("subnet", why));
+            return Err(validate::invalid("subnet", why));
         }
     }
     Ok(Decided::one(NetworkRoleChanged { cluster, role, subnet }))

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use super::{api_address, floating_ranges, state_error};
 use crate::command::{InboundCommand, NicChoice};
 use crate::decide::table::command_table;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::{
     Event, FloatingIpAttached, FloatingIpCreated, FloatingIpDetached, FloatingIpRemoved, PortForwardCreated,
     PortForwardRemoved,
@@ -41,7 +41,7 @@ command_table! {
 fn remove_forward(context: &Context<'_>, port: HostPort) -> Result<Decided, Rejection> {
     let udp = HostPort { protocol: IpProtocol::Udp, ..port };
     let vm = context.state.forwarded_to(port).ok_or_else(|| match context.state.forwarded_to(udp) {
-        Some(_) => form::invalid("port forward", format!("only {udp} is forwarded; specify that")),
+        Some(_) => validate::invalid("port forward", format!("only {udp} is forwarded; specify that")),
         None => not_found(EntityKind::PortForward, port),
     })?;
     Ok(Decided::one(forward_removed(vm, port)))
@@ -54,7 +54,7 @@ fn create_floating(
     to: Option<&NicChoice>,
 ) -> Result<Decided, Rejection> {
     if context.state.floating_ips.len() >= MAX_FLOATING_IPS {
-        return Err(form::invalid("floating address", format!("a site can have at most {MAX_FLOATING_IPS}")));
+        return Err(validate::invalid("floating address", format!("a site can have at most {MAX_FLOATING_IPS}")));
     }
     let (network, ip) = floating_ranges::allocate(context.state, network, ip)?;
     let attached = to.map(|to| attachment(context, ip, to)).transpose()?.map(Event::from);
@@ -105,7 +105,7 @@ fn create_forward(
     target_port: u16,
 ) -> Result<Decided, Rejection> {
     let (state, vm) = (context.state, to.vm);
-    let reject = |why: String| Err(form::invalid("port forward", why));
+    let reject = |why: String| Err(validate::invalid("port forward", why));
     if !port.protocol.has_ports() || port.port == 0 || target_port == 0 {
         return reject("specify tcp or udp, and ports from 1 to 65535".to_owned());
     }
@@ -150,7 +150,7 @@ fn host_service(state: &State, port: HostPort) -> Option<&'static str> {
 
 fn attachment(context: &Context<'_>, ip: Ipv4Addr, to: &NicChoice) -> Result<FloatingIpAttached, Rejection> {
     let (state, vm, nic) = (context.state, to.vm, overlay_nic(context, to)?);
-    let reject = |why: String| Err(form::invalid("floating address", why));
+    let reject = |why: String| Err(validate::invalid("floating address", why));
     if let Some(other) = state.floating_ip_of(vm, &nic).filter(|other| *other != ip) {
         return reject(format!("NIC {nic} already has {other}; first run `quorate network floating detach {other}`"));
     }
@@ -180,7 +180,7 @@ fn check_releasable(state: &State, ip: Ipv4Addr, floating: &FloatingIp) -> Resul
 
 /// The id of the chosen NIC in the VM's definition.
 fn overlay_nic(context: &Context<'_>, choice: &NicChoice) -> Result<String, Rejection> {
-    choice.nic.iter().try_for_each(|id| form::text("NIC", id, form::NOTE_MAX))?;
+    choice.nic.iter().try_for_each(|id| validate::text("NIC", id, validate::NOTE_MAX))?;
     let vm = context.vm(choice.vm)?;
     let chosen = vm.spec.nics.iter().filter(|nic| choice.nic.as_ref().is_none_or(|id| *id == nic.id));
     let nics: Vec<_> = chosen.filter_map(|nic| Some((nic, context.state.networks.get(&nic.network)?))).collect();
@@ -200,7 +200,7 @@ fn overlay_nic(context: &Context<'_>, choice: &NicChoice) -> Result<String, Reje
             format!("VM {0} has several NICs on overlay networks; specify one of {ids}, as in {0}/NIC", vm.name)
         }
     };
-    Err(form::invalid("NIC", why))
+    Err(validate::invalid("NIC", why))
 }
 
 fn forward_removed(vm: VmId, HostPort { protocol, port }: HostPort) -> PortForwardRemoved {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::decide::context::wrong_state;
 use crate::decide::storage::attach;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::{Event, VmLinkChanged, VmSpecChanged};
 use crate::ids::VmId;
 use crate::network::NicFilter;
@@ -36,10 +36,12 @@ pub(in crate::decide) fn set(context: &Context<'_>, vm: VmId, id: &str, is_up: b
 
 /// Checks that the definition or the guest has this NIC.
 pub(super) fn check_nic_exists(context: &Context<'_>, vm: VmId, known: &Vm, id: &str) -> Result<(), Rejection> {
-    form::text("NIC id", id, form::NOTE_MAX)?;
+    validate::text("NIC id", id, validate::NOTE_MAX)?;
     match context.state.specs_of(&vm, known).flat_map(|spec| &spec.nics).any(|nic| nic.id == id) {
         true => Ok(()),
-        false => Err(form::invalid("NIC id", format!("VM {0} has no NIC {id}; see `quorate vm show {0}`", known.name))),
+        false => {
+            Err(validate::invalid("NIC id", format!("VM {0} has no NIC {id}; see `quorate vm show {0}`", known.name)))
+        }
     }
 }
 

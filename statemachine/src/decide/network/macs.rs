@@ -1,6 +1,6 @@
 //! MAC pools, and the MAC addresses of new NICs.
 
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::{Event, MacAssigned, MacPoolChanged};
 use crate::ids::{ClusterId, VmId};
 use crate::network::{MacPool, MacRange, RESERVED_MACS, is_forbidden_mac, substitute_mac};
@@ -13,7 +13,7 @@ pub(in crate::decide) fn set_pool(
     ranges: &[MacRange],
 ) -> Result<Decided, Rejection> {
     context.cluster(cluster)?;
-    let reject = |why: String| Err(form::invalid("MAC range", why));
+    let reject = |why: String| Err(validate::invalid("MAC range", why));
     if ranges.len() > MacPool::MAX_RANGES {
         return reject(format!("a pool can have at most {} ranges", MacPool::MAX_RANGES));
     }
@@ -57,7 +57,7 @@ pub(super) fn check_allowed(state: &State, vm: VmId, nic: &Nic) -> Result<(), Re
          with mac={alternative}",
         nic.id, known.name
     );
-    Err(form::invalid("MAC address", why))
+    Err(validate::invalid("MAC address", why))
 }
 
 /// Gives the NICs of `spec` that specify no MAC address one from the cluster's pool, or, without a pool, a substitute
@@ -97,7 +97,7 @@ pub(in crate::decide) fn assign(
             "it has no mac=, and all {} addresses of the MAC pool are in use; add a range with `quorate mac-pool set`",
             pool.size()
         );
-        form::invalid("NIC", why)
+        validate::invalid("NIC", why)
     };
     let assign = |nic: &mut Nic| {
         let mac = *nic.mac.insert(free.next().ok_or_else(exhausted)?);

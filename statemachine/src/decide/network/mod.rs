@@ -19,7 +19,7 @@ use std::ops::RangeInclusive;
 use ipnet::{Ipv4Net, Ipv6Net};
 
 use super::context::found;
-use super::{Context, Decided, HOSTS_MAX, form};
+use super::{Context, Decided, HOSTS_MAX, validate};
 use crate::command::NetworkSettings;
 use crate::event::{HostFirewallRestored, HostOverlayChanged, NetworkDefined, NetworkRemoved};
 use crate::ids::{BootId, HostId};
@@ -44,7 +44,7 @@ pub(super) fn create(context: &Context<'_>, name: &str, settings: &NetworkSettin
     let state = context.state;
     let vni = admit(state, name)?;
     let (Some(subnet), Some(mtu)) = (settings.subnet, settings.mtu) else {
-        return Err(form::invalid("network", "specify its subnet and its MTU"));
+        return Err(validate::invalid("network", "specify its subnet and its MTU"));
     };
     check_subnet(state, name, subnet)?;
     let data_center = context.cluster(context.cluster_or_default(None)?)?.data_center;
@@ -109,16 +109,16 @@ pub(super) fn report_overlay(
     let peers = status.unreachable_encrypted.len().max(status.unreachable_plain.len());
     let errors = status.errors.len().max(status.inbound_errors.len());
     if errors > OverlayStatus::MAX_ERRORS || status.no_link.len() > Network::MAX || peers > HOSTS_MAX {
-        return Err(form::invalid("overlay report", "it lists too many errors or hosts"));
+        return Err(validate::invalid("overlay report", "it lists too many errors or hosts"));
     }
     let errors = status.errors.iter().chain(&status.inbound_errors);
     for text in errors.flat_map(|(subject, error)| [subject, error]).chain(&status.no_link) {
-        form::text("overlay error", text, OverlayStatus::MAX_ERROR_BYTES)?;
+        validate::text("overlay error", text, OverlayStatus::MAX_ERROR_BYTES)?;
     }
     let overlays = &context.state.host_overlays;
     let has_key = |key| overlays.iter().any(|(other, it)| *other != host && it.status.public_key == Some(key));
     if status.public_key.is_some_and(has_key) {
-        return Err(form::invalid("overlay report", "another host has the same WireGuard key"));
+        return Err(validate::invalid("overlay report", "another host has the same WireGuard key"));
     }
     let index = match overlays.get(&host) {
         Some(known) if known.status == *status => return Ok(Decided::nothing()),
@@ -136,7 +136,7 @@ pub(super) fn report_firewall_restored(context: &Context<'_>, host: HostId) -> R
 }
 
 fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a Network, Rejection> {
-    form::text("network name", name, form::NOTE_MAX)?;
+    validate::text("network name", name, validate::NOTE_MAX)?;
     if context.state.physical_networks.get(name).is_some() {
         let why = "it is a physical network, which has no subnet, NAT, IPv6, encryption or allowed destinations";
         return Err(state_error(name, why.to_owned()));
@@ -146,12 +146,12 @@ fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a Network, Rejection
 
 /// Checks the name of a new network of either kind, and returns its VNI or number.
 fn admit(state: &State, name: &str) -> Result<u32, Rejection> {
-    names::network(name).map_err(|why| form::invalid("network name", why))?;
+    names::network(name).map_err(|why| validate::invalid("network name", why))?;
     if state.has_network(name) {
         return Err(Rejection::NameTaken { noun: EntityKind::Network, name: name.to_owned() });
     }
     let vni = next_vni(state).filter(|_| state.networks.len() + state.physical_networks.len() < Network::MAX);
-    vni.ok_or_else(|| form::invalid("network", format!("a site can have at most {} networks", Network::MAX)))
+    vni.ok_or_else(|| validate::invalid("network", format!("a site can have at most {} networks", Network::MAX)))
 }
 
 fn check_no_guests(state: &State, name: &str, settings: &str) -> Result<(), Rejection> {
@@ -174,7 +174,7 @@ fn users(state: &State, step: &str, is_user: impl Fn(&Nic) -> bool) -> Option<St
 
 fn check_mtu(mtu: u16, range: RangeInclusive<u16>) -> Result<(), Rejection> {
     let why = || format!("{mtu} is out of range; use {} to {}", range.start(), range.end());
-    if range.contains(&mtu) { Ok(()) } else { Err(form::invalid("MTU", why())) }
+    if range.contains(&mtu) { Ok(()) } else { Err(validate::invalid("MTU", why())) }
 }
 
 fn state_error(name: &str, why: String) -> Rejection {
@@ -221,15 +221,15 @@ fn with_settings(state: &State, base: &Network, settings: &NetworkSettings) -> R
     };
     check_mtu(network.mtu, Network::MTUS)?;
     if network.ipv6_subnet.is_some() && network.mtu < IPV6_MIN_MTU {
-        return Err(form::invalid("MTU", format!("IPv6 needs at least {IPV6_MIN_MTU}, not {}", network.mtu)));
+        return Err(validate::invalid("MTU", format!("IPv6 needs at least {IPV6_MIN_MTU}, not {}", network.mtu)));
     }
     if network.allow.len() > Network::MAX_ALLOWED {
-        return Err(form::invalid("allowed destinations", format!("at most {} are allowed", Network::MAX_ALLOWED)));
+        return Err(validate::invalid("allowed destinations", format!("at most {} are allowed", Network::MAX_ALLOWED)));
     }
     if let Some(range) = network.allow.iter().find(|range| range.trunc() != **range) {
         let (address, whole) = (range.addr(), range.trunc());
         let why = format!("{range} has host bits set; write {address}/32 for one address, or {whole} for the subnet");
-        return Err(form::invalid("allowed destination", why));
+        return Err(validate::invalid("allowed destination", why));
     }
     network.allow.sort();
     network.allow.dedup();
@@ -237,7 +237,7 @@ fn with_settings(state: &State, base: &Network, settings: &NetworkSettings) -> R
 }
 
 fn check_subnet(state: &State, name: &str, subnet: Ipv4Net) -> Result<(), Rejection> {
-    let reject = |why: String| Err(form::invalid("subnet", why));
+    let reject = |why: String| Err(validate::invalid("subnet", why));
     if !Network::PREFIX_LENGTHS.contains(&subnet.prefix_len()) {
         let (min, max) = Network::PREFIX_LENGTHS.into_inner();
         return reject(format!("{subnet} is too large or too small; use a prefix length from {min} to {max}"));

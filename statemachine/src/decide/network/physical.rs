@@ -6,7 +6,7 @@ use super::{admit, check_mtu, check_no_guests, state_error};
 use crate::command::PhysicalSettings;
 use crate::decide::context::found;
 use crate::decide::storage::attach;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::{Event, PhysicalNetworkDefined, VmSpecChanged};
 use crate::network::{NicFilter, NicProfile, PhysicalNetwork};
 use crate::reasons;
@@ -47,7 +47,7 @@ pub(in crate::decide) fn adopt(
     name: &str,
     mtu: u16,
 ) -> Result<Decided, Rejection> {
-    form::interface("bridge", bridge)?;
+    validate::interface("bridge", bridge)?;
     let state = context.state;
     let unfiltered = NicProfile { filter: NicFilter::None, trunk: Vec::new() };
     let mut network = if state.has_network(name) {
@@ -86,7 +86,7 @@ pub(in crate::decide) fn adopt(
 
 /// `lacks` is what the command needs, and an overlay network does not have.
 pub(super) fn known<'a>(context: &Context<'a>, name: &str, lacks: &str) -> Result<&'a PhysicalNetwork, Rejection> {
-    form::text("network name", name, form::NOTE_MAX)?;
+    validate::text("network name", name, validate::NOTE_MAX)?;
     if context.state.networks.get(name).is_some() {
         return Err(state_error(name, format!("it is an overlay network, which has no {lacks}")));
     }
@@ -104,7 +104,7 @@ pub(super) fn redefinition(context: &Context<'_>, name: &str, definition: Physic
 pub(super) fn check_vlan(vlan: u16) -> Result<(), Rejection> {
     let (min, max) = PhysicalNetwork::VLANS.into_inner();
     let why = || format!("{vlan} is out of range; use {min} to {max}");
-    if PhysicalNetwork::VLANS.contains(&vlan) { Ok(()) } else { Err(form::invalid("VLAN", why())) }
+    if PhysicalNetwork::VLANS.contains(&vlan) { Ok(()) } else { Err(validate::invalid("VLAN", why())) }
 }
 
 fn new(context: &Context<'_>, name: &str, settings: &PhysicalSettings) -> Result<PhysicalNetwork, Rejection> {
@@ -129,7 +129,7 @@ fn with_settings(
 ) -> Result<PhysicalNetwork, Rejection> {
     let uplink = |name: &str| match name {
         "" => Ok(None),
-        name => form::interface("uplink", name).map(|()| Some(name.to_owned())),
+        name => validate::interface("uplink", name).map(|()| Some(name.to_owned())),
     };
     if let Some(name) = &settings.uplink {
         network.uplink = uplink(name)?;

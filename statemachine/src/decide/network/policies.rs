@@ -8,7 +8,7 @@ use crate::command::{NicPolicyChange, TrafficCommand};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::attach;
 use crate::decide::table::command_table;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::{Event, NicCaptureStarted, NicPolicyChanged, VmSpecChanged};
 use crate::ids::VmId;
 use crate::reasons;
@@ -90,7 +90,7 @@ fn capture(context: &Context<'_>, vm: VmId, id: &str) -> Result<Decided, Rejecti
 
 /// The checks that need no state.
 pub(in crate::decide) fn check_form(nic: &Nic) -> Result<(), Rejection> {
-    let reject = |why: String| Err(form::invalid("NIC", format!("{} {why}", nic.id)));
+    let reject = |why: String| Err(validate::invalid("NIC", format!("{} {why}", nic.id)));
     let policy = nic.policy();
     if !policy.is_default() && !nic.is_on_network() {
         return reject(

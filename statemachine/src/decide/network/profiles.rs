@@ -3,7 +3,7 @@
 use super::physical::{check_vlan, known, redefinition};
 use super::{state_error, users};
 use crate::command::ProfileSettings;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::names;
 use crate::network::{PhysicalNetwork, VlanRange};
 use crate::reasons;
@@ -17,7 +17,7 @@ pub(in crate::decide) fn set(
     settings: Option<&ProfileSettings>,
 ) -> Result<Decided, Rejection> {
     let mut definition = known(context, network, "profiles")?.clone();
-    names::network(name).map_err(|why| form::invalid("profile name", why))?;
+    names::network(name).map_err(|why| validate::invalid("profile name", why))?;
     let reject = |why: String| Err(state_error(network, why));
     let Some(settings) = settings else {
         if name == Nic::DEFAULT_PROFILE {
@@ -79,7 +79,10 @@ fn merged(ranges: &[VlanRange]) -> Result<Vec<VlanRange>, Rejection> {
     for range in sorted {
         check_vlan(range.first).and_then(|()| check_vlan(range.last))?;
         if range.first > range.last {
-            return Err(form::invalid("trunk", format!("{range} is reversed; write {}-{}", range.last, range.first)));
+            return Err(validate::invalid(
+                "trunk",
+                format!("{range} is reversed; write {}-{}", range.last, range.first),
+            ));
         }
         match merged.last_mut().filter(|previous| range.first <= previous.last + 1) {
             Some(previous) => previous.last = previous.last.max(range.last),
@@ -89,7 +92,7 @@ fn merged(ranges: &[VlanRange]) -> Result<Vec<VlanRange>, Rejection> {
     match merged.len() <= PhysicalNetwork::MAX_TRUNK_RANGES {
         true => Ok(merged),
         false => {
-            Err(form::invalid("trunk", format!("it can have at most {} ranges", PhysicalNetwork::MAX_TRUNK_RANGES)))
+            Err(validate::invalid("trunk", format!("it can have at most {} ranges", PhysicalNetwork::MAX_TRUNK_RANGES)))
         }
     }
 }

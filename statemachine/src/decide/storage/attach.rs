@@ -4,7 +4,7 @@ use super::draft::{Draft, state_error};
 use super::job::{self, JobRequest};
 use super::{RuleResult, disk};
 use crate::decide::context::{found, wrong_state};
-use crate::decide::{Context, form};
+use crate::decide::{Context, validate};
 use crate::event::{DiskDefined, DiskRemoved, Event, SnapshotRemoved};
 use crate::ids::{ClusterId, VmId};
 use crate::reasons;
@@ -35,7 +35,7 @@ pub(in crate::decide) fn resolve_disks(
         if state.find_disk(typed).is_none() && known.is_some_and(|vm| vm.spec.volumes().any(|it| it.path == *path)) {
             continue;
         }
-        form::text("disk", typed, form::NOTE_MAX)?;
+        validate::text("disk", typed, validate::NOTE_MAX)?;
         let id = found(state.find_disk(typed), EntityKind::Disk, typed)?;
         let retyped = uploaded.as_ref().filter(|it| it.disk == id).map(|it| &it.definition);
         check_content(found(retyped.or(state.disks.get(&id)), EntityKind::Disk, typed)?, content)?;
@@ -77,7 +77,7 @@ pub(in crate::decide) fn resolve_disks(
 /// Checks that the stored disks among these CD-ROM media exist and are ISO images.
 pub(in crate::decide) fn check_media<'a>(state: &State, paths: impl Iterator<Item = &'a String>) -> RuleResult {
     for typed in paths.filter_map(|path| path.strip_prefix(DISK_PREFIX)) {
-        form::text("disk", typed, form::NOTE_MAX)?;
+        validate::text("disk", typed, validate::NOTE_MAX)?;
         let disk = state.find_disk(typed).and_then(|id| state.disks.get(&id));
         check_content(found(disk, EntityKind::Disk, typed)?, DiskContent::Iso)?;
     }

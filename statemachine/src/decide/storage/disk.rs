@@ -6,7 +6,7 @@ use super::{RuleResult, attach, domain};
 use crate::command::{DiskOrigin, NewDisk};
 use crate::decide::chosen_id::ChosenId;
 use crate::decide::context::wrong_state;
-use crate::decide::form;
+use crate::decide::validate;
 use crate::event::{DiskClusterAssigned, DiskDefined, DiskRemoved, VolumeDefined};
 use crate::ids::VmId;
 use crate::reasons;
@@ -28,7 +28,7 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
     let domain = domain::choose(draft, new.domain.or(beside))?;
     let allocation = match (new.allocation, new.shareable || content != DiskContent::Data) {
         (Some(Allocation::Thin), true) => {
-            return Err(form::invalid(
+            return Err(validate::invalid(
                 "allocation",
                 "ISO images and shareable disks must be raw: use sparse or preallocated",
             ));
@@ -52,7 +52,7 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
     let volume = NewVolume { disk, domain, allocation, bytes, source: Source::Zeros };
     let mut order = match from {
         DiskOrigin::Blank | DiskOrigin::BlankIso if bytes == 0 => {
-            return Err(form::invalid("size", "an empty disk requires a size, such as `--size 20GiB`"));
+            return Err(validate::invalid("size", "an empty disk requires a size, such as `--size 20GiB`"));
         }
         DiskOrigin::Blank | DiskOrigin::BlankIso => {
             JobRequest::new(JobKind::Create, &name).make(vec![volume], StepEffect::Nothing)
@@ -71,7 +71,7 @@ pub(super) fn without_volume(name: &str, content: DiskContent, domain: DomainId,
 
 pub(super) fn check_limit(draft: &Draft<'_>) -> RuleResult {
     if draft.state.disks.len() >= StoredDisk::MAX {
-        return Err(form::invalid("disk", format!("a site can have at most {} disks", StoredDisk::MAX)));
+        return Err(validate::invalid("disk", format!("a site can have at most {} disks", StoredDisk::MAX)));
     }
     Ok(())
 }
@@ -94,14 +94,14 @@ fn size(bytes: u64) -> RuleResult<u64> {
         true => Ok(bytes.next_multiple_of(MIB)),
         false => {
             let (requested, max) = (format_size(bytes), format_size(StoredDisk::MAX_BYTES));
-            Err(form::invalid("size", format!("{requested} is out of range; use 1 MiB to {max}")))
+            Err(validate::invalid("size", format!("{requested} is out of range; use 1 MiB to {max}")))
         }
     }
 }
 
 fn upload(name: &str, volume: NewVolume, image: &Image) -> RuleResult<JobRequest> {
     if !(1..=StoredDisk::MAX_BYTES).contains(&image.bytes) {
-        return Err(form::invalid(
+        return Err(validate::invalid(
             "image",
             format!("the image is empty, or larger than {}", format_size(StoredDisk::MAX_BYTES)),
         ));
@@ -111,7 +111,7 @@ fn upload(name: &str, volume: NewVolume, image: &Image) -> RuleResult<JobRequest
         .as_ref()
         .is_some_and(|checksum| checksum.len() != 64 || !checksum.bytes().all(|digit| digit.is_ascii_hexdigit()))
     {
-        return Err(form::invalid("sha256", "must be 64 hexadecimal digits, as `sha256sum` prints them"));
+        return Err(validate::invalid("sha256", "must be 64 hexadecimal digits, as `sha256sum` prints them"));
     }
     let file = NewVolume { allocation: Allocation::Sparse, bytes: image.bytes, source: Source::Unwritten, ..volume };
     let received = JobRequest::new(JobKind::Upload, name)
@@ -124,7 +124,7 @@ fn copy(draft: &Draft<'_>, volume: NewVolume, original: DiskId) -> RuleResult<Jo
     let order = JobRequest::on_disk(draft, JobKind::Copy, original)?;
     let ((top, known), disk) = (draft.top(original)?, draft.disk(original)?);
     if volume.bytes != 0 && volume.bytes < known.bytes {
-        return Err(form::invalid(
+        return Err(validate::invalid(
             "size",
             format!("{} has a size of {}, and a copy cannot be smaller", disk.name, format_size(known.bytes)),
         ));

@@ -9,7 +9,7 @@ use super::RuleResult;
 use super::draft::{Draft, new_name, state_error};
 use super::job::{self, JobRequest};
 use crate::command::DomainChange;
-use crate::decide::form;
+use crate::decide::validate;
 use crate::event::{
     DomainDefined, DomainKeeperChanged, DomainObserved, DomainRemoved, DomainSpaceReported, StaleWriteRefused,
 };
@@ -44,7 +44,7 @@ pub(super) fn add(
     }
     let name = new_name(EntityKind::Domain, name, |name| draft.state.domain_by_name(name).is_some())?;
     if draft.state.domains.len() >= DOMAINS_MAX {
-        return Err(form::invalid("storage", format!("a site can have at most {DOMAINS_MAX} domains")));
+        return Err(validate::invalid("storage", format!("a site can have at most {DOMAINS_MAX} domains")));
     }
     check_location(draft, domain, place)?;
     let (context, host) = (draft.context(), draft.base.request.origin);
@@ -68,31 +68,31 @@ pub(super) fn add(
 /// Validates a domain's location. These values reach the command lines of mount, iscsiadm and LVM.
 fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleResult {
     if draft.state.is_witness(draft.base.request.origin) {
-        return Err(form::invalid("host", "a witness uses no storage; run the command on another host"));
+        return Err(validate::invalid("host", "a witness uses no storage; run the command on another host"));
     }
     match place {
         DomainPlace::Local { host, .. } if *host != draft.base.request.origin => {
-            return Err(form::invalid("host", "a local domain must be created on the host that has the directory"));
+            return Err(validate::invalid("host", "a local domain must be created on the host that has the directory"));
         }
-        DomainPlace::Local { path, .. } | DomainPlace::Shared { path } => form::path("directory", path)?,
+        DomainPlace::Local { path, .. } | DomainPlace::Shared { path } => validate::path("directory", path)?,
         DomainPlace::Nfs { export, version } => check_nfs(export, version.as_deref())?,
         DomainPlace::Block { luns, iscsi } => {
             if !(1..=LUNS_MAX).contains(&luns.len()) {
-                return Err(form::invalid("lun", format!("a domain must have 1 to {LUNS_MAX} LUNs")));
+                return Err(validate::invalid("lun", format!("a domain must have 1 to {LUNS_MAX} LUNs")));
             }
             for (at, lun) in luns.iter().enumerate() {
                 match LunName::parse(lun) {
                     LunName::Wwid(_) => {}
                     LunName::Number(_) if iscsi.is_some() => {}
-                    _ if lun.starts_with('/') => form::path("lun", lun)?,
+                    _ if lun.starts_with('/') => validate::path("lun", lun)?,
                     _ => {
                         let why = "must be an absolute path, a WWID as `multipath -ll` prints it, or a LUN number of an \
                              iSCSI target";
-                        return Err(form::invalid("lun", why));
+                        return Err(validate::invalid("lun", why));
                     }
                 }
                 if luns[..at].contains(lun) || lun.contains(',') {
-                    return Err(form::invalid("lun", format!("{lun} is listed twice, or contains a comma")));
+                    return Err(validate::invalid("lun", format!("{lun} is listed twice, or contains a comma")));
                 }
             }
             if let Some(iscsi) = iscsi {
@@ -111,13 +111,13 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
 fn check_portals(iscsi: &Iscsi) -> RuleResult {
     let portals: Vec<_> = iscsi.portals().collect();
     if iscsi.portal.is_empty() || portals.len() > PORTALS_MAX {
-        return Err(form::invalid("portal", format!("a domain must have 1 to {PORTALS_MAX} portals")));
+        return Err(validate::invalid("portal", format!("a domain must have 1 to {PORTALS_MAX} portals")));
     }
     let address = |portal: &str| portal.parse::<std::net::SocketAddr>().ok();
     for (at, portal) in portals.iter().enumerate() {
-        form::address(portal)?;
+        validate::address(portal)?;
         if portals[..at].iter().any(|earlier| address(earlier) == address(portal)) {
-            return Err(form::invalid("portal", format!("{portal} is listed twice")));
+            return Err(validate::invalid("portal", format!("{portal} is listed twice")));
         }
     }
     Ok(())
@@ -193,7 +193,7 @@ pub(super) fn change(draft: &mut Draft<'_>, domain: DomainId, change: &DomainCha
         definition.name = new_name(EntityKind::Domain, name, is_taken)?;
     }
     if change.warning_percent.is_some_and(|percent| percent > 100) {
-        return Err(form::invalid("warning", "must be 0 to 100 percent"));
+        return Err(validate::invalid("warning", "must be 0 to 100 percent"));
     }
     definition.required = change.required.unwrap_or(before.required);
     definition.warning_percent = change.warning_percent.unwrap_or(before.warning_percent);
@@ -219,7 +219,7 @@ fn next_phase(draft: &Draft<'_>, id: DomainId, domain: &Domain, wanted: DomainPh
             );
             Err(state_error(EntityKind::Domain, &domain.name, why))
         }
-        (_, Uninitialized) => Err(form::invalid("phase", "must be active, maintenance or detached")),
+        (_, Uninitialized) => Err(validate::invalid("phase", "must be active, maintenance or detached")),
         (_, Active) => Ok(Active),
         (_, Maintenance) => check_unused(draft, id, domain).map(|()| Maintenance),
         (_, Detaching | Detached) => {
@@ -308,7 +308,7 @@ pub(super) fn choose(draft: &Draft<'_>, named: Option<DomainId>) -> RuleResult<D
     let rank = |(id, domain): &(&DomainId, &Domain)| {
         (domain.place.only_host().is_none(), state.domain_space(**id).map(|space| space.free_bytes))
     };
-    let none = || form::invalid("storage", "no domain is active; see `quorate storage list`");
+    let none = || validate::invalid("storage", "no domain is active; see `quorate storage list`");
     named.or_else(|| usable.max_by_key(rank).map(|(id, _)| *id)).ok_or_else(none)
 }
 
@@ -318,7 +318,7 @@ pub(super) fn report_reachability(
     domain: DomainId,
     error: Option<String>,
 ) -> RuleResult {
-    error.iter().try_for_each(|why| form::text("error message", why, form::DETAIL_MAX))?;
+    error.iter().try_for_each(|why| validate::text("error message", why, validate::DETAIL_MAX))?;
     let known = draft.domain(domain)?;
     let applies = known.is_attached() && !draft.state.is_outside(host, known.data_center);
     if applies && draft.state.domain_troubles.get(&(host, domain)) != error.as_ref() {
@@ -362,13 +362,13 @@ pub(super) fn record_stale_write(draft: &mut Draft<'_>, host: HostId, domain: Do
 
 pub(super) fn check_nfs(export: &str, version: Option<&str>) -> RuleResult {
     let at = export.find(":/").filter(|_| !export.starts_with("nfs://"));
-    let at = at.ok_or_else(|| form::invalid("nfs", reasons::NFS_PATH_INVALID))?;
+    let at = at.ok_or_else(|| validate::invalid("nfs", reasons::NFS_PATH_INVALID))?;
     check_argument("NFS server", &export[..at])?;
     if &export[at..] != ":/" {
-        form::path("NFS path", &export[at + 1..])?;
+        validate::path("NFS path", &export[at + 1..])?;
     }
     if version.is_some_and(|version| !["3", "4", "4.0", "4.1", "4.2"].contains(&version)) {
-        return Err(form::invalid("NFS version", "must be 3, 4, 4.0, 4.1 or 4.2"));
+        return Err(validate::invalid("NFS version", "must be 3, 4, 4.0, 4.1 or 4.2"));
     }
     Ok(())
 }
@@ -377,6 +377,8 @@ fn check_argument(field: &str, text: &str) -> RuleResult {
     let is_plain = text.chars().all(|character| character.is_ascii_alphanumeric() || ".-_:[]@".contains(character));
     match is_plain && (1..=255).contains(&text.len()) && !text.starts_with('-') {
         true => Ok(()),
-        false => Err(form::invalid(field, "must be 1 to 255 letters, digits and . - _ : @, and must not start with -")),
+        false => {
+            Err(validate::invalid(field, "must be 1 to 255 letters, digits and . - _ : @, and must not start with -"))
+        }
     }
 }

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use super::RuleResult;
 use crate::decide::context::found;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::Event;
 use crate::evolve::{At, evolve};
 use crate::ids::{self, VmId};
@@ -84,7 +84,7 @@ impl<'a> Draft<'a> {
     /// Returns the volume if its whole backing chain exists.
     pub(super) fn volume(&self, id: VolumeId) -> RuleResult<StoredVolume> {
         let missing = || {
-            form::invalid(
+            validate::invalid(
                 "disk",
                 "part of it is on a storage domain that is not in this site; run `quorate storage import`",
             )
@@ -108,8 +108,8 @@ pub(super) fn state_error(noun: EntityKind, name: &str, why: impl Into<String>) 
 /// Validates and normalizes a name. The rules for VM names apply, and the name must not parse as an id.
 pub(super) fn new_name(noun: EntityKind, typed: &str, is_taken: impl Fn(&str) -> bool) -> RuleResult<String> {
     let field = format!("{} name", noun.label());
-    match names::vm(typed).map_err(|why| form::invalid(&field, why))? {
-        name if name.parse::<Uuid>().is_ok() => Err(form::invalid(&field, reasons::NAME_LIKE_ID)),
+    match names::vm(typed).map_err(|why| validate::invalid(&field, why))? {
+        name if name.parse::<Uuid>().is_ok() => Err(validate::invalid(&field, reasons::NAME_LIKE_ID)),
         name if is_taken(&name) => Err(Rejection::NameTaken { noun, name }),
         name => Ok(name),
     }

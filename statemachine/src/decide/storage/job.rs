@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::RuleResult;
 use super::draft::{Draft, state_error};
 use crate::decide::context::{found, migration_in_progress, wrong_state};
-use crate::decide::{Context, form, suspension};
+use crate::decide::{Context, suspension, validate};
 use crate::event::{AttemptEnded, AttemptFenced, DiskRemoved, Event, JobEnded, JobOrdered, TemplateRemoved, VmDeleted};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
@@ -91,7 +91,7 @@ impl JobRequest {
     pub(super) fn submit(self, draft: &mut Draft<'_>) -> RuleResult {
         let JobRequest(mut job) = self;
         if draft.state.jobs.len() >= Job::MAX {
-            return Err(form::invalid(
+            return Err(validate::invalid(
                 "job",
                 format!(
                     "the limit of {} active jobs is reached; wait for some to finish (`quorate job list`)",

@@ -2,7 +2,7 @@
 //!
 //! Most user requests ([`domain`], [`disk`], [`snapshot`], [`template`], [`pool`]) create a [`job`]. [`attempt`] turns
 //! the job's next step into tasks for a host, and [`outcome`] turns that host's report into events. [`attach`] has the
-//! storage checks for VM commands, and [`stock`] imports the contents of a domain. All of them emit their events into a
+//! storage checks for VM commands, and [`import`] imports the contents of a domain. All of them emit their events into a
 //! [`draft::Draft`].
 
 pub(super) mod attach;
@@ -12,14 +12,14 @@ mod disk;
 mod domain;
 mod draft;
 mod generation;
+mod import;
+mod import_snapshots;
 mod job;
 pub(super) mod mirror;
 mod outcome;
 mod overwrite;
 mod pool;
 mod snapshot;
-mod stock;
-mod stock_snapshots;
 mod template;
 
 use self::draft::Draft;
@@ -47,7 +47,7 @@ command_table! {
     DomainLayOut { domain, luns, layout }: level 11, role Admin => domain::lay_out(draft, *domain, luns, layout);
     DomainStock { domain, items }:
         level 11 max(items.iter().map(DomainRecord::feature_level).fold(0, u32::max)), role Admin
-        => stock::import_items(draft, *domain, items);
+        => import::import_items(draft, *domain, items);
     DomainChange { domain, change }: level 11, role Admin, storage_roles change_domain(*domain, change)
         => domain::change(draft, *domain, change);
     DomainRemove { domain, force }: level 11, role Admin => domain::remove(draft, *domain, *force);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::draft::Draft;
 use super::{RuleResult, attempt, generation, job, pool};
-use crate::decide::form;
+use crate::decide::validate;
 use crate::event::{
     AttemptEnded, DiskDefined, JobAdvanced, JobProgressed, PoolMemberChanged, SnapshotDefined, SnapshotRemoved,
     SnapshotRestored, StaleWriteRefused, VmSpecChanged, VolumeDefined, VolumeRemoved,
@@ -28,7 +28,7 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
     // A duplicate report.
     let Some(attempt) = state.attempts.get(&token).filter(|attempt| attempt.host == host) else { return Ok(()) };
     let failure = if let Outcome::Failed(why) = outcome { Some(why.clone()) } else { None };
-    failure.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
+    failure.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
     draft.emit(AttemptEnded { job: attempt.job, token, host, failure: failure.clone() });
     let counts = |job: &&Job| job.attempt == Some(token) || mutant::is_on(Mutant::TokenNotCompared);
     let Some(job) = state.jobs.get(&attempt.job).filter(counts) else {

@@ -5,7 +5,7 @@ use super::job::{self, JobRequest};
 use super::{RuleResult, snapshot, template};
 use crate::command::{Actor, CloneSource, VmSpecChange};
 use crate::decide::context::found;
-use crate::decide::{form, vm};
+use crate::decide::{validate, vm};
 use crate::event::{PoolDefined, PoolMemberChanged, PoolRemoved, RoleGranted, RoleRevoked};
 use crate::ids::VmId;
 use crate::names;
@@ -24,14 +24,14 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
     let cluster = draft.state.default_cluster().ok_or(crate::rejection::Rejection::NotInitialised)?;
     crate::decide::data_center::check_disks(&draft.state, cluster, None, &draft.template(pool.template)?.spec)?;
     if pool.size > VmPool::MAX_SIZE || pool.prestarted > pool.size {
-        return Err(form::invalid("size", reasons::pool_size_invalid(&VmPool::MAX_SIZE)));
+        return Err(validate::invalid("size", reasons::pool_size_invalid(&VmPool::MAX_SIZE)));
     }
     if name.chars().count() > names::VM_MAX - 6 {
-        return Err(form::invalid("pool name", "too long to append the numbers of its VMs"));
+        return Err(validate::invalid("pool name", "too long to append the numbers of its VMs"));
     }
     match draft.state.pools.get(&name) {
         None if draft.state.pools.len() >= POOLS_MAX => {
-            Err(form::invalid("pool", format!("a site can have at most {POOLS_MAX} pools")))
+            Err(validate::invalid("pool", format!("a site can have at most {POOLS_MAX} pools")))
         }
         Some(known) if pool.stateless && !known.stateless => {
             Err(state_error(EntityKind::Pool, &name, reasons::POOL_HAS_STATE))
@@ -45,7 +45,7 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
 }
 
 fn known(draft: &Draft<'_>, name: &str) -> RuleResult<VmPool> {
-    form::text("pool name", name, form::NOTE_MAX)?;
+    validate::text("pool name", name, validate::NOTE_MAX)?;
     found(draft.state.pools.get(name).copied(), EntityKind::Pool, name)
 }
 

@@ -5,7 +5,7 @@ use super::job::{self, JobRequest};
 use super::{RuleResult, attach};
 use crate::command::Actor;
 use crate::decide::context::wrong_state;
-use crate::decide::{form, vm};
+use crate::decide::{validate, vm};
 use crate::event::{SnapshotRemoved, SnapshotScheduleChanged};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
@@ -45,7 +45,7 @@ fn take(
         Some(name) => new_name(EntityKind::Snapshot, name, is_taken)?,
         None => free_name(&format!("{stem}-{}", draft.base.seq), is_taken),
     };
-    form::text("note", note, form::NOTE_MAX)?;
+    validate::text("note", note, validate::NOTE_MAX)?;
     let is_deep = |disk: &DiskId| draft.state.chain_of_disk(*disk).is_some_and(|chain| chain.len() >= CHAIN_MAX);
     if others.len() >= Snapshot::MAX || disks.iter().any(is_deep) {
         let why = format!(
@@ -172,7 +172,7 @@ pub(super) fn schedule(draft: &mut Draft<'_>, vm: VmId, schedule: Option<Snapsho
     if let Some(SnapshotSchedule { every_minutes, keep }) = schedule {
         stored_disks(&known)?;
         if every_minutes == 0 || !(1..=KEPT_MAX).contains(&keep) {
-            return Err(form::invalid(
+            return Err(validate::invalid(
                 "schedule",
                 format!("the interval must be at least 1 minute, and 1 to {KEPT_MAX} snapshots can be kept"),
             ));

@@ -7,7 +7,7 @@ use super::draft::{Draft, new_name, state_error};
 use super::job::{self, JobRequest};
 use super::{RuleResult, attach, disk, snapshot};
 use crate::command::{Actor, CloneSource, VmSpecChange};
-use crate::decide::{form, vm};
+use crate::decide::{validate, vm};
 use crate::event::{DiskRemoved, RoleGranted, TemplateDefined, TemplateRemoved};
 use crate::ids::{ClusterId, VmId};
 use crate::rejection::EntityKind;
@@ -28,9 +28,9 @@ pub(super) fn create(
     seal: bool,
 ) -> RuleResult {
     let name = new_name(EntityKind::Template, name, |_| false)?;
-    form::text("note", note, form::NOTE_MAX)?;
+    validate::text("note", note, validate::NOTE_MAX)?;
     if draft.state.templates.len() >= TEMPLATES_MAX {
-        return Err(form::invalid("template", format!("a site can have at most {TEMPLATES_MAX} templates")));
+        return Err(validate::invalid("template", format!("a site can have at most {TEMPLATES_MAX} templates")));
     }
     let version = draft.state.versions_of(&name).last().map_or(1, |(_, last)| last.version.saturating_add(1));
     let template = TemplateId(draft.new_id());
@@ -77,7 +77,7 @@ pub(super) fn clone(
     let spec = change.over(&copy.spec);
     if spec.machine != copy.spec.machine || !own_disks_of(&copy.spec).all(|own| own_disks_of(&spec).any(|it| it == own))
     {
-        return Err(form::invalid(
+        return Err(validate::invalid(
             "clone",
             "a clone must keep the firmware, the machine type and the disks of its source; change them afterwards",
         ));

@@ -14,7 +14,7 @@ use super::site::{
     DEFAULT, OTHER, blank_disk, change, clone_vm, define, define_diskless, new_disk, plug, set_ha, set_phase, snapshot,
     take, unplug,
 };
-use crate::world::people::account;
+use crate::world::users::account;
 
 pub struct Generator {
     random: blake3::OutputReader,

@@ -15,7 +15,7 @@ use statemachine::{Rejection, State, planner};
 use uuid::Uuid;
 
 use crate::cluster::Cluster;
-use crate::world::people::account;
+use crate::world::users::account;
 
 pub const DEFAULT: ClusterId = ClusterId(1);
 pub const OTHER: ClusterId = ClusterId(9);

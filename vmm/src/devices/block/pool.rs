@@ -19,13 +19,13 @@ pub(super) struct ThreadPool {
 
 struct Shared {
     threads: usize,
-    state: Mutex<State>,
+    state: Mutex<JobQueue>,
     wake: Condvar,
     completions: EventFd,
 }
 
 #[derive(Default)]
-struct State {
+struct JobQueue {
     jobs: VecDeque<(Token, Job)>,
     ended: Vec<Completion>,
     closing: bool,
@@ -92,7 +92,7 @@ impl Drop for ThreadPool {
 
 impl Shared {
     fn next(&self) -> Option<(Token, Job)> {
-        let is_idle = |state: &mut State| !state.closing && state.jobs.is_empty();
+        let is_idle = |state: &mut JobQueue| !state.closing && state.jobs.is_empty();
         let mut state = self.wake.wait_while(locked(&self.state), is_idle).unwrap_or_else(PoisonError::into_inner);
         if state.closing { None } else { state.jobs.pop_front() }
     }

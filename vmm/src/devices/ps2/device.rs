@@ -10,9 +10,9 @@ use super::keysym;
 use crate::bus::PioDevice;
 use crate::devices::legacy::{PowerControl, PowerRequest};
 use crate::interrupt::IrqLine;
-use crate::screen::input::{Input, Key, Leds, PointerEvent};
 use crate::state::Version;
 use crate::sync::locked;
+use crate::vnc::input::{Input, Key, Leds, PointerEvent};
 
 /// Keyboard and mouse of a guest.
 pub struct Ps2 {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::scancode::{LONGEST_RELEASE, Set, pause, sent};
 use super::{InvalidPs2State, reply};
-use crate::screen::input::{Leds, Scancode};
+use crate::vnc::input::{Leds, Scancode};
 
 /// The scan code buffer size. A user types only a few keys before a busy guest reads them, but automated input sends
 /// more.

@@ -1,7 +1,7 @@
 //! Maps keysyms to the keys of a US keyboard, with Shift as needed, for viewers that do not send scan codes.
 
 use super::keyboard::{Keyboard, SHIFTS};
-use crate::screen::input::Scancode;
+use crate::vnc::input::Scancode;
 
 /// Rows of printable keys: the first key's scan code, then the characters without and with Shift.
 const PRINTABLE_KEYS: [(u8, &[u8], &[u8]); 5] = [

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::{InvalidPs2State, reply};
-use crate::screen::input::{Buttons, PointerEvent};
+use crate::vnc::input::{Buttons, PointerEvent};
 
 /// Maximum queued motions, one per button change.
 const MOTIONS: usize = 32;

@@ -1,6 +1,6 @@
 //! Scan codes. A keyboard sends set 2, and the controller translates it to set 1, which the original PC keyboard used.
 
-use crate::screen::input::Scancode;
+use crate::vnc::input::Scancode;
 
 /// The prefix for keys that the original PC did not have.
 pub const EXTENDED: u8 = 0xe0;

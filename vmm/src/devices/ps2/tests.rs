@@ -11,7 +11,7 @@ use crate::bus::PioDevice;
 use crate::devices::legacy::PowerRequest;
 use crate::devices::legacy::testing::RecordedRequests;
 use crate::interrupt::fake::FakeLine;
-use crate::screen::input::{Buttons, Input, Key, Leds, PointerEvent, Scancode};
+use crate::vnc::input::{Buttons, Input, Key, Leds, PointerEvent, Scancode};
 
 const FULL: u8 = 0x01;
 const TESTED: u8 = 0x04;

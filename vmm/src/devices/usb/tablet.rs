@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::control::{Setup, Stall, hid_request, receiver, request};
 use super::descriptors::{MAX_COORDINATE, REPORT_BYTES, descriptor};
-use crate::screen::input::{Buttons, PointerEvent};
+use crate::vnc::input::{Buttons, PointerEvent};
 
 /// Maximum queued reports. Movements are coalesced; clicks and wheel turns are not.
 const REPORTS: usize = 64;

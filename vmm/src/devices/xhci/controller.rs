@@ -13,7 +13,7 @@ use super::trb::{Completion, Fault, Trb, kind};
 use super::{SLOTS, XhciError};
 use crate::devices::usb::Tablet;
 use crate::memory::GuestMemory;
-use crate::screen::input::PointerEvent;
+use crate::vnc::input::PointerEvent;
 
 /// Bits of the command register.
 mod command {

@@ -18,10 +18,10 @@ use crate::pci::config_space::{ConfigSpace, Identity, SavedConfigSpace, command,
 use crate::pci::intx::{PIN_A, Pin};
 use crate::pci::msi::{Msi, MsiError};
 use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction};
-use crate::screen::input::PointerEvent;
 use crate::state::Version;
 use crate::virtio::VirtioInterrupt;
 use crate::virtio::worker::{PassOutcome, Work, WorkError, Worker};
+use crate::vnc::input::PointerEvent;
 
 const NAME: &str = "usb";
 /// QEMU's IDs, for which no driver has a quirk.

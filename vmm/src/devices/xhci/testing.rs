@@ -10,8 +10,8 @@ use crate::cpu::gate::RunGate;
 use crate::interrupt::fake::{FakeMsi, FakeVectors};
 use crate::memory::GuestMemory;
 use crate::pci::PciFunction;
-use crate::screen::input::{Buttons, PointerEvent};
 use crate::virtio::testing::guest_memory;
+use crate::vnc::input::{Buttons, PointerEvent};
 
 pub const USBCMD: u64 = 0x40;
 pub const USBSTS: u64 = 0x44;

@@ -12,9 +12,9 @@ use crate::machine::input::GuestInput;
 use crate::pci::intx::Lines;
 use crate::pci::topology::USB_DEVICE;
 use crate::pci::{PciAddress, PciFunction, PciMap, Topology};
-use crate::screen::input::{Input, Key, Leds, PointerEvent};
 use crate::sync::locked;
 use crate::virtio::testing::{TEST_TIMEOUT, guest_memory};
+use crate::vnc::input::{Input, Key, Leds, PointerEvent};
 
 const GET_DEVICE: [u8; 8] = [0x80, 6, 0, 1, 0, 0, 64, 0];
 

@@ -4,9 +4,9 @@ pub mod channels;
 pub mod esp;
 pub mod guest;
 pub mod migration;
-pub mod picture;
 pub mod plug_guest;
 pub mod recorder;
+pub mod screenshot;
 pub mod tap;
 
 use std::io::{BufRead, BufReader, Write};

@@ -12,7 +12,7 @@ use vmm::saved::stream::{GuestReader, Item};
 use vmm_control::{Call, LiveLimits};
 
 use crate::support::migration::{assert_rejected, load, run, save, save_while};
-use crate::support::picture::Screenshot;
+use crate::support::screenshot::Screenshot;
 use crate::support::{TestVm, wait_for};
 
 pub(super) const BIOS: &str = "/usr/share/seabios/bios-256k.bin";

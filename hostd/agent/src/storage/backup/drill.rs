@@ -18,8 +18,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{sleep, timeout};
 use vmm_control::Call;
 
-use crate::agent::AgentHandle;
 use crate::guest_agent::task::Health;
+use crate::reconcile::AgentHandle;
 use crate::storage::{POLL_INTERVAL, Storage, StorageSubject};
 use crate::text;
 use crate::vmm_client::raw_stream;

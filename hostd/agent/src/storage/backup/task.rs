@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use backup_protocol::{Access, Operation, Request, Response, Retention, Slice};
-use consensus::site_backup::Catalog;
+use consensus::backup::Catalog;
 use statemachine::backup::{
     BackupOutcome, BackupRetention, BackupTask, BackupWork, Maintenance, MaintenanceResult, Repository,
     RepositoryHealth, StoredBackup, VerifyScope,

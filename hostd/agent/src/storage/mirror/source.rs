@@ -18,10 +18,10 @@ use vmm_control::protocol::MAX_DIRTY_RANGES;
 use vmm_control::{Call, Hello, SaveState, Status};
 
 use super::link::Link;
-use crate::agent::plug::ControlConnection;
 use crate::auth::Caller;
 use crate::migration::Stream;
 use crate::migration::source::limits;
+use crate::reconcile::hotplug::ControlConnection;
 use crate::storage::guest::Guest;
 use crate::storage::{Storage, apart};
 

@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 
 use super::worker;
 use crate::auth::Right;
-use crate::offsite;
+use crate::backup;
 use crate::operations::Requester;
 
 const EXTRACTED_MAX_BYTES: u64 = 16 << 30;
@@ -65,7 +65,7 @@ pub async fn extract(
     let failed = |error: std::io::Error| {
         Problem::new(Code::StorageFailed, format!("cannot use a temporary file in {}: {error}", directory.display()))
     };
-    let staging = offsite::staging(directory).map_err(|why| Problem::new(Code::StorageFailed, why))?;
+    let staging = backup::staging(directory).map_err(|why| Problem::new(Code::StorageFailed, why))?;
     let target = staging.path().join("content");
     let file = std::fs::File::create_new(&target).map_err(failed)?;
     let space = rustix::fs::fstatvfs(&file).map_err(|error| failed(error.into()))?;

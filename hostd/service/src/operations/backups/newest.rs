@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backup_protocol::{HISTORY_KEY, Operation, Response};
-use consensus::site_backup::Catalog;
+use consensus::backup::Catalog;
 use hostd_api::backup::{BackupQuery, BackupView, NewestBackupQuery};
 use hostd_api::problem::Code;
 use hostd_api::read::List;
@@ -14,7 +14,7 @@ use statemachine::backup::{ClaimFile, ObservedClaims};
 use statemachine::{State, VmId};
 
 use super::{restore, worker};
-use crate::offsite::{RepositoryLink, claims};
+use crate::backup::{RepositoryLink, claims};
 use crate::operations::Reader;
 
 /// Each manifest takes a worker process.

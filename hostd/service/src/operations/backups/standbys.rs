@@ -14,9 +14,9 @@ use statemachine::fold::Decision;
 use statemachine::{Fold, VmId, names};
 
 use super::{find_repository, tasks, worker};
-use crate::offsite::{RepositoryLink, claims};
+use crate::backup::{RepositoryLink, claims};
 use crate::operations::{Reader, Writer};
-use crate::placing::{self, UnresponsiveHosts};
+use crate::preflight::{self, UnresponsiveHosts};
 
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<StandbyView>, Problem> {
     reader.list(query, |state| StandbyView::all(state, reader.host.member.now_ms())).await
@@ -155,7 +155,7 @@ pub async fn rehearse(reader: &Reader) -> Result<List<FailoverPrediction>, Probl
         if error.is_none() {
             // A merge only delays the start.
             fold.state.jobs.retain(|_, job| job.vm != Some(vm));
-            let place = placing::considered_on(member.node(), &fold, Command::VmPlace { vm }, &mut silent).await;
+            let place = preflight::considered_on(member.node(), &fold, Command::VmPlace { vm }, &mut silent).await;
             error = apply(&mut fold, Actor::Duty(origin), place);
         }
         let host = fold.state.vms.get(&vm).and_then(|it| fold.state.hosts.get(&it.permit?.host));

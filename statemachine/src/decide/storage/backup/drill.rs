@@ -6,7 +6,7 @@ use crate::command::{DrillReport, RestoreOrder, RestoreTarget, SavedVm};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::draft::{Draft, free_name};
 use crate::decide::storage::{RuleResult, job};
-use crate::decide::{Context, form, vm};
+use crate::decide::{Context, validate, vm};
 use crate::event::{DrillDismissed, DrillFailed, DrillOrdered, DrillPassed, DrillStarted, Event};
 use crate::ids::{HostId, Seq, VmId};
 use crate::reasons;
@@ -19,10 +19,10 @@ const DRILLS_MAX: usize = 16;
 fn check_condition(check: &DrillCheck) -> RuleResult {
     match &check.console_text {
         _ if !(1..=2 * 3600).contains(&check.timeout_s) => {
-            Err(form::invalid("drill timeout", "must be between 1 second and 2 hours"))
+            Err(validate::invalid("drill timeout", "must be between 1 second and 2 hours"))
         }
-        Some(text) if text.trim().is_empty() => Err(form::invalid("console text", "must not be empty")),
-        Some(text) => form::text("console text", text, form::NOTE_MAX),
+        Some(text) if text.trim().is_empty() => Err(validate::invalid("console text", "must not be empty")),
+        Some(text) => validate::text("console text", text, validate::NOTE_MAX),
         None => Ok(()),
     }
 }
@@ -30,7 +30,7 @@ fn check_condition(check: &DrillCheck) -> RuleResult {
 pub(super) fn check_schedule(schedule: &DrillSchedule) -> RuleResult {
     match (60..=366 * 24 * 60).contains(&schedule.interval_minutes) {
         true => check_condition(&schedule.check),
-        false => Err(form::invalid("drill interval", "must be between an hour and a year")),
+        false => Err(validate::invalid("drill interval", "must be between an hour and a year")),
     }
 }
 
@@ -50,10 +50,13 @@ pub(super) fn create(
         return Err(wrong_state(&known, why));
     }
     if state.drills.len() >= DRILLS_MAX {
-        return Err(form::invalid("drill", format!("at most {DRILLS_MAX} run at once; see `quorate backup status`")));
+        return Err(validate::invalid(
+            "drill",
+            format!("at most {DRILLS_MAX} run at once; see `quorate backup status`"),
+        ));
     }
     let (repository, backup) = match backup {
-        Some(backup) => (repository.ok_or_else(|| form::invalid("backup id", "needs a repository"))?, backup),
+        Some(backup) => (repository.ok_or_else(|| validate::invalid("backup id", "needs a repository"))?, backup),
         // The backup that a standby VM would fail over with.
         None if let Some(replica) = state.replicas.get(&vm)
             && let Some(applied) = &replica.applied =>
@@ -90,7 +93,7 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, vm: VmId, id: Seq, rep
     match (drill.ok_or(Rejection::StaleReport)?, report) {
         (drill, DrillReport::Definition(saved)) if drill.guest.is_none() => start(draft, vm, drill, saved),
         (drill, DrillReport::Ended { failure, has_screenshot }) if drill.guest.is_some() || failure.is_some() => {
-            failure.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
+            failure.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
             end(draft, vm, drill, failure.clone(), has_screenshot.then_some(host))
         }
         _ => Err(Rejection::StaleReport),

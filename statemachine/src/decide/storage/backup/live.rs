@@ -10,7 +10,7 @@ use crate::decide::context::wrong_state;
 use crate::decide::storage::RuleResult;
 use crate::decide::storage::draft::{Draft, state_error};
 use crate::decide::storage::job::JobRequest;
-use crate::decide::{form, vm};
+use crate::decide::{validate, vm};
 use crate::event::{BackupVolumeDefined, VolumeDefined};
 use crate::ids::{DomainId, VmId};
 use crate::reasons;
@@ -159,11 +159,14 @@ pub(in crate::decide::storage) fn import(
     volume: VolumeId,
     source: BackupSource,
 ) -> RuleResult {
-    form::text("repository name", &source.repository, form::NOTE_MAX)?;
+    validate::text("repository name", &source.repository, validate::NOTE_MAX)?;
     super::check_backup_id(&source.backup)?;
     let known = draft.volume(volume)?;
     if known.domain != domain || known.parent.is_some() || known.allocation == Allocation::Thin {
-        return Err(form::invalid("volume", format!("{volume} refers to a backup, but is no raw base of this domain")));
+        return Err(validate::invalid(
+            "volume",
+            format!("{volume} refers to a backup, but is no raw base of this domain"),
+        ));
     }
     draft.emit(BackupVolumeDefined { volume, source });
     Ok(())

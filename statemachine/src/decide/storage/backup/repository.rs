@@ -3,9 +3,9 @@
 use crate::backup::{Repository, RepositoryLocation};
 use crate::command::RepositoryChange;
 use crate::decide::context::found;
-use crate::decide::form;
 use crate::decide::storage::draft::{Draft, new_name, state_error};
 use crate::decide::storage::{RuleResult, domain};
+use crate::decide::validate;
 use crate::event::{BackupDeleted, RepositoryDefined, RepositoryRemoved};
 use crate::reasons;
 use crate::rejection::EntityKind;
@@ -14,7 +14,7 @@ const URL_MAX: usize = 1024;
 const CA_MAX: usize = 32 << 10;
 
 pub(super) fn existing(draft: &Draft<'_>, name: &str) -> RuleResult<Repository> {
-    form::text("repository name", name, form::NOTE_MAX)?;
+    validate::text("repository name", name, validate::NOTE_MAX)?;
     found(draft.state.repositories.get(name).cloned(), EntityKind::Repository, name)
 }
 
@@ -22,12 +22,12 @@ pub(super) fn add(draft: &mut Draft<'_>, name: &str, definition: &Repository) ->
     let repositories = &draft.state.repositories;
     let name = new_name(EntityKind::Repository, name, |name| repositories.get(name).is_some())?;
     if repositories.len() >= Repository::MAX {
-        return Err(form::invalid("repository", format!("a site can have at most {}", Repository::MAX)));
+        return Err(validate::invalid("repository", format!("a site can have at most {}", Repository::MAX)));
     }
     check(definition)?;
     let location = definition.location.to_string();
     if let Some((other, _)) = repositories.iter().find(|(_, it)| it.location.to_string() == location) {
-        return Err(form::invalid("location", format!("{location} is already the repository {other}")));
+        return Err(validate::invalid("location", format!("{location} is already the repository {other}")));
     }
     draft.emit(RepositoryDefined { name, definition: definition.clone() });
     Ok(())
@@ -38,17 +38,18 @@ fn check(definition: &Repository) -> RuleResult {
         RepositoryLocation::Directory { .. } | RepositoryLocation::Nfs { .. }
             if definition.secret_access_key.is_some() =>
         {
-            Err(form::invalid("credentials", "only an S3 repository has an access key"))
+            Err(validate::invalid("credentials", "only an S3 repository has an access key"))
         }
-        RepositoryLocation::Directory { path } => form::path("directory", path),
+        RepositoryLocation::Directory { path } => validate::path("directory", path),
         RepositoryLocation::Nfs { export, version } => domain::check_nfs(export, version.as_deref()),
         RepositoryLocation::S3 { url, region, access_key_id, ca } => {
-            form::text("S3 URL", url, URL_MAX)?;
-            form::text("region", region, form::NOTE_MAX)?;
-            form::text("access key id", access_key_id, form::NOTE_MAX)?;
-            ca.iter().try_for_each(|ca| form::text("CA certificate", &ca.replace(['\r', '\n', '\t'], " "), CA_MAX))?;
+            validate::text("S3 URL", url, URL_MAX)?;
+            validate::text("region", region, validate::NOTE_MAX)?;
+            validate::text("access key id", access_key_id, validate::NOTE_MAX)?;
+            ca.iter()
+                .try_for_each(|ca| validate::text("CA certificate", &ca.replace(['\r', '\n', '\t'], " "), CA_MAX))?;
             match access_key_id.is_empty() || definition.secret_access_key.is_none() {
-                true => Err(form::invalid("credentials", "S3 needs an access key id and a secret access key")),
+                true => Err(validate::invalid("credentials", "S3 needs an access key id and a secret access key")),
                 false => Ok(()),
             }
         }

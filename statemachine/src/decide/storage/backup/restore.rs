@@ -8,7 +8,7 @@ use crate::decide::context::wrong_state;
 use crate::decide::storage::draft::{Draft, state_error};
 use crate::decide::storage::job::JobRequest;
 use crate::decide::storage::{RuleResult, attach, disk, domain, template};
-use crate::decide::{changed_metadata, check_scheduling, form, vm};
+use crate::decide::{changed_metadata, check_scheduling, validate, vm};
 use crate::event::{VmMetadataChanged, VmSchedulingChanged};
 use crate::ids::{ClusterId, DomainId, VmId};
 use crate::rejection::EntityKind;
@@ -26,7 +26,7 @@ pub(super) fn check_order(draft: &Draft<'_>, order: &RestoreOrder) -> RuleResult
     let mut own: Vec<_> = own_disks_of(&saved.spec).collect();
     own.sort_unstable();
     if own.is_empty() || !sizes_are_valid || !own.iter().eq(saved.disks.keys()) {
-        return Err(form::invalid("backup", "its disks do not match its definition"));
+        return Err(validate::invalid("backup", "its disks do not match its definition"));
     }
     Ok(())
 }
@@ -79,7 +79,7 @@ fn new_vm(
     cluster: Option<ClusterId>,
     domain: Option<DomainId>,
 ) -> RuleResult<JobRequest> {
-    let (name, domain) = (form::vm_name(draft.base, name)?, domain::choose(draft, domain)?);
+    let (name, domain) = (validate::vm_name(draft.base, name)?, domain::choose(draft, domain)?);
     let devices: BTreeMap<_, _> = devices_of(&spec).into_iter().map(|(device, disk)| (disk, device)).collect();
     let mut volumes = Vec::new();
     for (path, content) in places_of(&mut spec) {
@@ -122,9 +122,9 @@ fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: 
     attach::check_down(&draft.state, vm, &known)?;
     let (saved, present) = (devices_of(&order.vm.spec), devices_of(&known.spec));
     if let Some(unknown) = wanted.iter().find(|device| !saved.contains_key(*device)) {
-        form::text("disk", unknown, form::NOTE_MAX)?;
+        validate::text("disk", unknown, validate::NOTE_MAX)?;
         let all = saved.keys().cloned().collect::<Vec<_>>().join(", ");
-        return Err(form::invalid("disk", format!("the backup has no disk {unknown}; it has {all}")));
+        return Err(validate::invalid("disk", format!("the backup has no disk {unknown}; it has {all}")));
     }
     let mut volumes = Vec::new();
     for (device, from) in saved.iter().filter(|(device, _)| wanted.is_empty() || wanted.contains(device)) {

@@ -5,7 +5,7 @@ use crate::backup::{BackupRetention, BackupSchedule, BackupTiming};
 use crate::decide::context::found;
 use crate::decide::storage::RuleResult;
 use crate::decide::storage::draft::{Draft, new_name};
-use crate::decide::{form, metadata};
+use crate::decide::{metadata, validate};
 use crate::event::{BackupScheduleDefined, BackupScheduleRemoved};
 use crate::reasons;
 use crate::rejection::EntityKind;
@@ -17,7 +17,7 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule
     let name = new_name(EntityKind::BackupSchedule, name, |_| false)?;
     let before = draft.state.backup_schedules.get(&name);
     if before.is_none() && draft.state.backup_schedules.len() >= BackupSchedule::MAX {
-        return Err(form::invalid("schedule", format!("a site can have at most {}", BackupSchedule::MAX)));
+        return Err(validate::invalid("schedule", format!("a site can have at most {}", BackupSchedule::MAX)));
     }
     repository::existing(draft, &definition.repository)?;
     check_selection(draft, definition)?;
@@ -38,32 +38,32 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule
 fn check_selection(draft: &Draft<'_>, schedule: &BackupSchedule) -> RuleResult {
     let BackupSchedule { all, vms, tags, excluded, .. } = schedule;
     if vms.len() + excluded.len() > NAMED_VMS_MAX {
-        return Err(form::invalid("VMs", format!("a schedule can name at most {NAMED_VMS_MAX}; use a tag")));
+        return Err(validate::invalid("VMs", format!("a schedule can name at most {NAMED_VMS_MAX}; use a tag")));
     }
     vms.iter().chain(excluded).try_for_each(|vm| draft.context().vm(*vm).map(drop))?;
     if let Some(vm) = vms.intersection(excluded).next() {
-        return Err(form::invalid("VMs", reasons::vm_selected_and_excluded(&draft.vm(*vm)?.name)));
+        return Err(validate::invalid("VMs", reasons::vm_selected_and_excluded(&draft.vm(*vm)?.name)));
     }
     match *all == (vms.is_empty() && tags.is_empty()) {
         true => Ok(()),
-        false => Err(form::invalid("VMs", "select either all VMs, or VMs by name and by tag")),
+        false => Err(validate::invalid("VMs", "select either all VMs, or VMs by name and by tag")),
     }
 }
 
 fn check_times(schedule: &BackupSchedule) -> RuleResult {
-    form::text("time zone", &schedule.zone, form::NOTE_MAX)?;
+    validate::text("time zone", &schedule.zone, validate::NOTE_MAX)?;
     match schedule.timing {
         BackupTiming::Every { minutes } if !INTERVAL_MINUTES.contains(&minutes) => {
-            Err(form::invalid("interval", reasons::INTERVAL_OUT_OF_RANGE))
+            Err(validate::invalid("interval", reasons::INTERVAL_OUT_OF_RANGE))
         }
         BackupTiming::Daily { hour, minute } if hour > 23 || minute > 59 => {
-            Err(form::invalid("time", "must be between 00:00 and 23:59"))
+            Err(validate::invalid("time", "must be between 00:00 and 23:59"))
         }
         timing if schedule.rpo_minutes <= timing.interval_minutes() => {
-            Err(form::invalid("RPO", reasons::RPO_TOO_SHORT))
+            Err(validate::invalid("RPO", reasons::RPO_TOO_SHORT))
         }
         _ if schedule.keep == BackupRetention::default() => {
-            Err(form::invalid("retention", "it keeps no backup; give at least one count, such as `--keep 14d`"))
+            Err(validate::invalid("retention", "it keeps no backup; give at least one count, such as `--keep 14d`"))
         }
         _ => Ok(()),
     }
@@ -71,7 +71,7 @@ fn check_times(schedule: &BackupSchedule) -> RuleResult {
 
 /// The schedule's backups stay in the repository until a user deletes them.
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
-    form::text("schedule name", name, form::NOTE_MAX)?;
+    validate::text("schedule name", name, validate::NOTE_MAX)?;
     found(draft.state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
     draft.emit(BackupScheduleRemoved { name: name.to_owned() });
     Ok(())

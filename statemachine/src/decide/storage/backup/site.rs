@@ -6,7 +6,7 @@ use crate::command::SiteBackupCommand;
 use crate::decide::storage::draft::Draft;
 use crate::decide::storage::{RuleResult, domain};
 use crate::decide::table::command_table;
-use crate::decide::{Context, Decided, form};
+use crate::decide::{Context, Decided, validate};
 use crate::event::{SiteBackupChanged, SiteResumed};
 use crate::ids::Seq;
 use crate::state::State;
@@ -22,11 +22,11 @@ command_table! {
 fn request(draft: &mut Draft<'_>) -> RuleResult {
     let state = draft.base.state;
     if state.is_on_hold() {
-        return Err(form::invalid("site backup", "the restored site is on hold; run `quorate site resume`"));
+        return Err(validate::invalid("site backup", "the restored site is on hold; run `quorate site resume`"));
     }
     if state.site_backup_repositories().next().is_none() {
         let why = "no repository gets it; create one, or run `quorate repository set NAME --site-backup true`";
-        return Err(form::invalid("site backup", why));
+        return Err(validate::invalid("site backup", why));
     }
     for name in state.site_backup_repositories() {
         let status = SiteBackup { requested: Some(draft.base.seq), ..status_of(state, name) };
@@ -39,7 +39,7 @@ fn report(draft: &mut Draft<'_>, repository: &str, head: Seq, error: Option<Stri
     if !repository::existing(draft, repository)?.site_backup {
         return Ok(());
     }
-    error.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
+    error.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
     let mut status = SiteBackup { error, ..status_of(draft.base.state, repository) };
     status.requested = status.requested.filter(|requested| *requested > head);
     if status.error.is_none() {

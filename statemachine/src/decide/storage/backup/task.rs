@@ -6,9 +6,9 @@ use crate::backup::{
 };
 use crate::command::BackupReport;
 use crate::decide::context::{found, wrong_state};
-use crate::decide::form;
 use crate::decide::storage::draft::{Draft, state_error};
 use crate::decide::storage::{RuleResult, snapshot};
+use crate::decide::validate;
 use crate::event::{BackupCompleted, BackupFailed, BackupTaskAdvanced, BackupTaskOrdered, RepositoryMaintained};
 use crate::ids::{HostId, Seq, VmId};
 use crate::rejection::{EntityKind, Rejection};
@@ -57,7 +57,7 @@ fn order(
 ) -> RuleResult<(Seq, BackupTask)> {
     if draft.state.backup_tasks.len() >= BackupTask::MAX {
         let why = format!("the limit of {} active tasks is reached; see `quorate backup tasks`", BackupTask::MAX);
-        return Err(form::invalid("backup task", why));
+        return Err(validate::invalid("backup task", why));
     }
     let definition = BackupTask { repository: repository.to_owned(), work, ordered_ms: draft.base.clock_ms(), phase };
     draft.emit(BackupTaskOrdered { task: draft.base.seq, definition: definition.clone() });
@@ -167,28 +167,31 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, id: Seq, token: Seq, r
             draft.state.valid_backup_attempt(id, token).ok_or(Rejection::StaleReport)?;
         }
         (BackupReport::Interrupted(why), _) => {
-            form::text("failure", why, form::DETAIL_MAX)?;
+            validate::text("failure", why, validate::DETAIL_MAX)?;
             interrupt(draft, id, &task, attempt, why);
         }
         (BackupReport::Ended(BackupOutcome::Failed(why)), _) => {
-            form::text("failure", why, form::DETAIL_MAX)?;
+            validate::text("failure", why, validate::DETAIL_MAX)?;
             fail(draft, id, &task, why.clone());
         }
         (BackupReport::Ended(BackupOutcome::Stored(backup)), Some(vm)) => {
             super::check_backup_id(&backup.id)?;
-            backup.full_read_reason.iter().try_for_each(|why| form::text("reason", why, form::DETAIL_MAX))?;
+            backup.full_read_reason.iter().try_for_each(|why| validate::text("reason", why, validate::DETAIL_MAX))?;
             draft.emit(BackupCompleted { task: id, repository, vm, backup: backup.clone() });
         }
         (BackupReport::Ended(BackupOutcome::Maintained(result)), None) => {
             let (problems, damaged) = (&result.problems, &result.damaged_backups);
             if problems.len() > RepositoryHealth::PROBLEMS_MAX || damaged.len() > RepositoryHealth::DAMAGED_MAX {
-                return Err(form::invalid("result", "it lists too many problems"));
+                return Err(validate::invalid("result", "it lists too many problems"));
             }
-            problems.iter().chain(&result.error).try_for_each(|text| form::text("problem", text, form::DETAIL_MAX))?;
+            problems
+                .iter()
+                .chain(&result.error)
+                .try_for_each(|text| validate::text("problem", text, validate::DETAIL_MAX))?;
             damaged.iter().try_for_each(|backup| super::check_backup_id(backup))?;
             draft.emit(RepositoryMaintained { task: id, repository, result: result.clone() });
         }
-        (BackupReport::Ended(_), _) => return Err(form::invalid("result", "it belongs to another kind of task")),
+        (BackupReport::Ended(_), _) => return Err(validate::invalid("result", "it belongs to another kind of task")),
     }
     Ok(())
 }

@@ -440,7 +440,7 @@ object! {
 object! {
     /// A temporary log level for a host.
     LogLevel new(level: String, seconds: u64);
-    /// `error`, `warn`, `info`, `debug`, `trace`, or filters such as `info,hostd::agent=debug`.
+    /// `error`, `warn`, `info`, `debug`, `trace`, or filters such as `info,hostd::reconcile=debug`.
     level: required String,
     /// After this time, the configured level applies again.
     seconds: required u64,

@@ -56,7 +56,7 @@ pub enum HostCommand {
     #[command(after_help = "Example:\n  quorate host log n2")]
     Log { host: String },
     /// Change a host's log level temporarily
-    #[command(after_help = "Example:\n  quorate host log-level n2 info,hostd::agent=debug --for 10m")]
+    #[command(after_help = "Example:\n  quorate host log-level n2 info,hostd::reconcile=debug --for 10m")]
     LogLevel {
         host: String,
         /// error, warn, info, debug, trace, or filters

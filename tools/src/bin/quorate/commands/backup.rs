@@ -6,9 +6,9 @@ use hostd_api::backup::{
     BackupCreate, BackupDetails, BackupQuery, BackupRestore, BackupScheduleBody, BackupScheduleView, BackupStatus,
     BackupTaskView, BackupView, RestoreMode, RestoreResponse,
 };
+use hostd_api::display::{moment, printable};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::{EmptyBody, VmView};
-use hostd_api::words::{moment, printable};
 use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use statemachine::backup::BackupTiming;
@@ -60,7 +60,7 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             let response = client.delete(&["v1", "backup-schedules", &schedule]).await?;
             confirm(context, &response, &format!("backup schedule {schedule} deleted; its backups stay"))
         }
-        BackupCommand::RestoreLost(args) => super::site_backup::restore_lost(context, args).await,
+        BackupCommand::RestoreLost(args) => super::backup_site::restore_lost(context, args).await,
         BackupCommand::Files(args) => super::backup_guest_files::list(context, args).await,
         BackupCommand::Extract { source, file } => super::backup_guest_files::extract(context, source, &file).await,
         BackupCommand::Tasks { all } => {

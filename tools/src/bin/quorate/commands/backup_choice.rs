@@ -2,7 +2,7 @@
 //! to several VMs: earlier ones, and those of other sites.
 
 use hostd_api::backup::{BackupView, NewestBackupQuery};
-use hostd_api::words::{moment, printable};
+use hostd_api::display::{moment, printable};
 use statemachine::names;
 
 use super::Context;

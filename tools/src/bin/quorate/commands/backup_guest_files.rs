@@ -5,7 +5,7 @@ use std::path::Path;
 
 use futures::TryStreamExt;
 use hostd_api::backup::BackupFileQuery;
-use hostd_api::words::printable;
+use hostd_api::display::printable;
 use serde_json::json;
 use statemachine::storage::format_size;
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use hostd_api::words::printable;
+use hostd_api::display::printable;
 
 use crate::args::{BackupCommand, Command, DiskCommand, RestoreArgs, SnapshotCommand, TemplateCommand, VmCommand};
 use crate::exit::Failure;

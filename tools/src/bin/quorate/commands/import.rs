@@ -3,8 +3,8 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use hostd_api::display::printable;
 use hostd_api::storage::DiskCreate;
-use hostd_api::words::printable;
 use hostd_api::write::WriteResponse;
 use serde::Serialize;
 use tools::client::ClientError;

@@ -97,8 +97,8 @@ pub async fn login(format: Format, connection: Connection, args: &LoginArgs) -> 
     let session = Client::new(&connection.options().map_err(Failure::Usage)?)?.session().await?;
     contexts.save(name, draft)?;
     contexts.select(name)?;
-    let until = session.expires.map(|at| format!(" until {}", hostd_api::words::moment(at))).unwrap_or_default();
-    let user = hostd_api::words::printable(&session.name);
+    let until = session.expires.map(|at| format!(" until {}", hostd_api::display::moment(at))).unwrap_or_default();
+    let user = hostd_api::display::printable(&session.name);
     output::done(format, &session, &format!("logged in as {user}{until}; the current context is {name}"))
 }
 

@@ -6,6 +6,7 @@ mod backup;
 mod backup_choice;
 mod backup_file;
 mod backup_guest_files;
+mod backup_site;
 mod capture;
 mod checksum;
 mod cluster;
@@ -40,18 +41,15 @@ mod machine_type;
 mod migration_abort;
 mod network;
 mod ovf_package;
-mod people;
 mod physical_network;
 mod power;
 mod provision;
 mod recover;
-mod rehearse;
 mod repository;
 mod role;
-mod screen;
 mod security_group;
+mod simulation;
 mod site;
-mod site_backup;
 mod site_certificate;
 mod site_restore;
 mod snapshot;
@@ -70,13 +68,15 @@ mod totp;
 mod tunnel;
 mod unpack;
 mod upload;
+mod users;
 mod vm;
 mod vm_reboot;
+mod vnc;
 mod web;
 mod webhook;
 
 use clap::CommandFactory;
-use hostd_api::difference::DiffQuery;
+use hostd_api::diff::DiffQuery;
 use hostd_api::search::SearchQuery;
 use tools::client::{Client, ClientError};
 
@@ -222,16 +222,16 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Leave => site::leave(context).await,
         Command::Status => site::status(context).await,
         Command::Token(command) => token::run(context, command).await,
-        Command::User(command) => people::user(context, command).await,
+        Command::User(command) => users::user(context, command).await,
         Command::Role(command) => role::run(context, command).await,
         Command::CustomRole(command) => role::custom(context, command).await,
         Command::DataCenter(command) => data_center::run(context, command).await,
         Command::InstanceType(command) => instance_type::run(context, command).await,
-        Command::Directory(command) => people::directory(context, command).await,
+        Command::Directory(command) => users::directory(context, command).await,
         Command::Site(command) => site::run(context, command).await,
         Command::Fencing(command) => power::run(context, command).await,
         Command::FenceDevice(command) => power::run(context, command.into()).await,
-        Command::Rehearse(command) => rehearse::run(context, command).await,
+        Command::Rehearse(command) => simulation::run(context, command).await,
         Command::Cluster(command) => cluster::run(context, command).await,
         Command::Quota(command) => cluster::quota(context, command).await,
         Command::Affinity(command) => affinity::run(context, command).await,

@@ -1,9 +1,9 @@
 //! `quorate role ...` and `quorate custom-role ...`.
 
-use hostd_api::people::{PoolRoleView, RoleBinding, RoleResponse, RolesQuery};
 use hostd_api::read::List;
 use hostd_api::role::{CustomRoleBody, CustomRoleView, PermissionView, RoleAssignment, ScopeKind};
 use hostd_api::storage::StorageRoleView;
+use hostd_api::users::{PoolRoleView, RoleBinding, RoleResponse, RolesQuery};
 use statemachine::names;
 use statemachine::state::UserRole;
 

@@ -24,8 +24,8 @@ pub async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure>
     let client = &context.client;
     match command {
         SiteCommand::Certificate(command) => super::site_certificate::run(context, command).await,
-        SiteCommand::Backup => super::site_backup::back_up(context).await,
-        SiteCommand::Resume => super::site_backup::resume(context).await,
+        SiteCommand::Backup => super::backup_site::back_up(context).await,
+        SiteCommand::Resume => super::backup_site::resume(context).await,
         SiteCommand::Restore(_) => {
             Err(Failure::Usage("`site restore` restores onto the machine that it runs on; omit --server".to_owned()))
         }

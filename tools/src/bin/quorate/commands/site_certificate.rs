@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use hostd_api::SecretText;
+use hostd_api::display::moment;
 use hostd_api::read::Item;
 use hostd_api::site_certificate::{SiteCertificateBody, SiteCertificateView};
-use hostd_api::words::moment;
 use hostd_api::write::WriteResponse;
 
 use super::{Context, login};

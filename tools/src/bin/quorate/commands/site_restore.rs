@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use backup_protocol::{Access, Operation, Request, Response, Secret};
+use consensus::backup::{Catalog, History, NewSite, Replay, RestorePoint};
 use consensus::causes::in_full;
 use consensus::recover::IDENTITY_NEXT;
-use consensus::site_backup::{Catalog, History, NewSite, Replay, RestorePoint};
 use hostd_api::backup::RepositoryAdd;
+use hostd_api::display::moment;
 use hostd_api::read::At;
-use hostd_api::words::moment;
 use hostd_api::{Problem, time};
 use hostd_node::config::Config;
 use hostd_node::power::secrets::{REPOSITORY_CREDENTIALS, REPOSITORY_KEY, SecretKeys};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hostd_api::backup::{FailoverPrediction, StandbyAdd, StandbyFailover, StandbySelection, StandbyState, StandbyView};
+use hostd_api::display::{moment, printable};
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::vm::EmptyBody;
-use hostd_api::words::{moment, printable};
 use hostd_api::write::WriteResponse;
 use statemachine::{Seq, names};
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use hostd_api::display::printable;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::task::{TaskId, TaskState, TaskView};
 use hostd_api::vm::EmptyBody;
-use hostd_api::words::printable;
 use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use tools::client::ClientError;

@@ -20,7 +20,7 @@ use super::job::confirm;
 use super::steps::{Steps, for_each_vm};
 use super::{
     Context, cluster, console, device_changes, device_notes, devices, disk, export, lookup, machine_type,
-    migration_abort, network, provision, screen, ssh, start_blockers, template,
+    migration_abort, network, provision, ssh, start_blockers, template, vnc,
 };
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
@@ -73,7 +73,7 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         VmCommand::Nic(args) => super::security_group::change_nic(context, args).await,
         VmCommand::Capture(args) => super::capture::run(context, args).await,
         VmCommand::Memory { vm, memory } => devices::memory(context, &vm, memory).await,
-        VmCommand::Screen { vm, picture } => screen::run(context, &vm, picture.as_deref()).await,
+        VmCommand::Screen { vm, picture } => vnc::run(context, &vm, picture.as_deref()).await,
         VmCommand::Console { vm, for_duration } => console::run(context, &vm, for_duration).await,
         VmCommand::Connect { vm, port } => ssh::connect(context, &vm, port).await,
         // `commands::run` starts ssh, because that needs the connection options.

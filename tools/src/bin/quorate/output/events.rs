@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use hostd_api::display::{moment, printable, summary};
 use hostd_api::event::{EventView, StateItem};
-use hostd_api::words::{moment, printable, summary};
 use serde::Serialize;
 use serde_json::Value;
 use statemachine::names;

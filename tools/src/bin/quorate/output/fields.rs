@@ -1,6 +1,6 @@
 //! Formatting helpers shared by several tables.
 
-pub use hostd_api::words::moment;
+pub use hostd_api::display::moment;
 use jiff::{SignedDuration, Timestamp};
 
 /// Formats a relative time with at most two units: `in 2h 59m`, `5m ago`.

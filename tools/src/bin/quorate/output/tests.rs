@@ -45,7 +45,7 @@ fn a_cell_cannot_break_its_row_or_move_the_cursor() {
 
 #[test]
 fn diff_has_one_line_per_field() {
-    let view: hostd_api::difference::DiffView = serde_json::from_value(json!({
+    let view: hostd_api::diff::DiffView = serde_json::from_value(json!({
         "from": {"seq": 8, "time": "2026-12-01T08:30:00Z"},
         "to": {"seq": 12, "time": "2026-12-01T08:31:00Z"},
         "items": [

@@ -5,11 +5,11 @@
 //! ends with exactly one response to the driver, or with none after a reset. The engine has no thread and no clock:
 //! [`thread`](super::thread) drives it.
 //!
-//! [`queues`] takes requests from the driver, [`answer`] completes them, [`drain`] quiesces the disk, [`saved`] migrates
+//! [`queues`] takes requests from the driver, [`completion`] completes them, [`drain`] quiesces the disk, [`saved`] migrates
 //! pending requests, [`control`] handles virtio-scsi task management, [`resize`] reports a new capacity, and [`sata`]
 //! serves a SATA controller in place of the virtqueues.
 
-mod answer;
+mod completion;
 mod control;
 mod drain;
 mod queues;

@@ -13,7 +13,7 @@ use crate::decide::context::wrong_state;
 use crate::decide::storage::draft::Draft;
 use crate::decide::storage::{RuleResult, attach, domain};
 use crate::decide::table::command_table;
-use crate::decide::{Context, form, vm};
+use crate::decide::{Context, validate, vm};
 use crate::event::{ClaimsChecked, Event, ReplicaChanged, ReplicaRemoved};
 use crate::ids::{BootId, VmId};
 use crate::rejection::Rejection;
@@ -55,7 +55,7 @@ fn record_check(
     error: &Option<String>,
 ) -> RuleResult {
     repository::existing(draft, repository)?;
-    error.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
+    error.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
     let current = draft.state.boots();
     change_check(draft, repository, |check| {
         check.boots.extend(boots.iter().flatten());
@@ -66,7 +66,7 @@ fn record_check(
 }
 
 fn record_update_failure(draft: &mut Draft<'_>, vm: VmId, why: &str) -> RuleResult {
-    form::text("failure", why, form::DETAIL_MAX)?;
+    validate::text("failure", why, validate::DETAIL_MAX)?;
     let replica = existing(draft, vm)?;
     if replica.is_following() {
         save(draft, vm, Replica { error: Some(why.to_owned()), ..replica });
@@ -117,15 +117,15 @@ fn change_settings(draft: &mut Draft<'_>, vm: VmId, change: &StandbyChange) -> R
     change.cluster.iter().try_for_each(|id| draft.context().cluster(*id).map(drop))?;
     change.domain.iter().try_for_each(|id| draft.domain(*id).map(drop))?;
     if settings.rpo_minutes < 5 {
-        return Err(form::invalid("RPO", "must be at least 5 minutes"));
+        return Err(validate::invalid("RPO", "must be at least 5 minutes"));
     }
     if settings.networks.len() > NETWORKS_MAX {
-        return Err(form::invalid("networks", format!("at most {NETWORKS_MAX} can be mapped")));
+        return Err(validate::invalid("networks", format!("at most {NETWORKS_MAX} can be mapped")));
     }
     for (old, new) in change.networks.iter().filter(|(old, new)| old != new) {
-        [old, new].into_iter().try_for_each(|name| form::text("network", name, form::NOTE_MAX))?;
+        [old, new].into_iter().try_for_each(|name| validate::text("network", name, validate::NOTE_MAX))?;
         if !draft.state.networks.contains(new) && !draft.state.physical_networks.contains(new) {
-            return Err(form::invalid(
+            return Err(validate::invalid(
                 "network",
                 format!("this site has no network {new}; see `quorate network list`"),
             ));
@@ -142,7 +142,7 @@ fn change_settings(draft: &mut Draft<'_>, vm: VmId, change: &StandbyChange) -> R
             Ok(true)
         }
         None if draft.state.replicas.len() >= Replica::MAX => {
-            Err(form::invalid("VMs", format!("a site can replicate at most {}", Replica::MAX)))
+            Err(validate::invalid("VMs", format!("a site can replicate at most {}", Replica::MAX)))
         }
         None => Ok(false),
     }
@@ -187,7 +187,7 @@ fn enable(draft: &mut Draft<'_>, vm: VmId, claims: &ObservedClaims, change: &Sta
 }
 
 fn add(draft: &mut Draft<'_>, id: VmId, name: &str, claim: &Claim, change: &StandbyChange) -> RuleResult {
-    let name = form::vm_name(draft.base, name)?;
+    let name = validate::vm_name(draft.base, name)?;
     if change_settings(draft, id, change)? {
         return Ok(());
     }

@@ -11,7 +11,7 @@ use crate::decide::storage::backup::{lost, restore};
 use crate::decide::storage::draft::{Draft, state_error};
 use crate::decide::storage::job::JobRequest;
 use crate::decide::storage::{RuleResult, attach, domain};
-use crate::decide::{Context, changed_metadata, check_scheduling, form, vm};
+use crate::decide::{Context, changed_metadata, check_scheduling, validate, vm};
 use crate::event::{
     SnapshotDefined, VmMetadataChanged, VmRenamed, VmRunStrategyChanged, VmSchedulingChanged, VmSpecChanged,
 };
@@ -36,11 +36,11 @@ pub(super) fn order(draft: &mut Draft<'_>, id: VmId, name: &str, point: &Recover
     };
     restore::check_order(draft, &order)?;
     if let Some(disk) = saved.spec.disks.iter().find(|disk| disk.is_excluded_from_backups()) {
-        form::text("disk id", &disk.id, form::DISK_ID_MAX)?;
+        validate::text("disk id", &disk.id, validate::DISK_ID_MAX)?;
         let why = format!("it lacks the shareable or read-only disk {}; detach that on the other site", disk.id);
-        return Err(form::invalid("backup", why));
+        return Err(validate::invalid("backup", why));
     }
-    let name = form::vm_name(draft.base, name)?;
+    let name = validate::vm_name(draft.base, name)?;
     let volumes = saved.disks.keys().map(|disk| volume(draft, &order, (id, &name), &replica, *disk));
     let volumes = volumes.collect::<RuleResult<_>>()?;
     let spec = apply_definition(draft, id, &name, &replica, saved)?;
@@ -117,7 +117,7 @@ fn apply_definition(
             .apply_rule(|context| vm::define(&Context { chosen_id, ..*context }, name, cluster, &spec, run_strategy))?;
     }
     let known = draft.vm(id)?;
-    let spec = form::vm_spec(&draft.context(), name, &spec, Some(&known.spec))?;
+    let spec = validate::vm_spec(&draft.context(), name, &spec, Some(&known.spec))?;
     vm::check_macs(&draft.context(), id, &spec)?;
     vm::check_smbios_uuid(&draft.context(), id, &spec)?;
     if spec.nics != known.spec.nics {

@@ -1,0 +1,146 @@
+//! Decides from a repository's file names alone what it lacks, so that any leader continues any other's backup.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use statemachine::batch::Head;
+use statemachine::{Fold, Seq, codec};
+
+use super::catalog::{Catalog, DAY_MS, FileKind, FileName, short_hash};
+use super::content::{self, Header};
+use super::history::StartMarker;
+use super::{Result, at, invalid};
+use crate::pki::encryption;
+use crate::store::event_store::EventStore;
+
+/// The newest log file is replaced by a longer one until it has this size, which keeps the number of files small.
+const LOG_FILE_BYTES: usize = 512 << 10;
+/// Limits the staged data of one upload. A longer backlog is skipped with a new state.
+const BACKLOG_FILES: usize = 256;
+/// Limits what a restore has to replay, also while the log time does not advance.
+const LOG_FILES_PER_STATE: usize = 1024;
+
+pub struct Export<'a> {
+    pub events: &'a EventStore,
+    pub fold: Arc<Fold>,
+    pub ca_key_file: &'a str,
+    pub repository: &'a str,
+    /// Receives the files, which are not encrypted.
+    pub directory: PathBuf,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Upload {
+    /// To be stored in this order.
+    pub names: Vec<String>,
+    /// To be deleted afterwards.
+    pub obsolete: Vec<String>,
+}
+
+impl Export<'_> {
+    /// Writes the files that bring `catalog` up to the fold. They include a state unless [`Catalog::newest_files`] are
+    /// intact.
+    pub async fn stage(&self, catalog: &Catalog, is_intact: bool) -> Result<Upload> {
+        let (mut upload, own) = (Upload::default(), self.name(self.fold.head, self.fold.stamp.at_ms, Seq::ZERO));
+        if own.generation > 0 && catalog.start_ms(own.history).is_none() {
+            upload.names.extend(self.stage_start_marker().await?);
+        }
+        let mut current = catalog.states(own.site).find(|state| state.history == own.history);
+        if let Some(state) = current {
+            let is_continued = self.stage_log(catalog, catalog.end_of(state), &mut upload).await?;
+            let is_old = own.at_ms.saturating_sub(state.at_ms) >= DAY_MS
+                || catalog.logs_after(state).count() >= LOG_FILES_PER_STATE;
+            current = current.filter(|_| is_intact && is_continued && !is_old);
+        }
+        match current {
+            Some(state) => upload.obsolete.extend(catalog.expired(state).map(|file| file.to_string())),
+            None => upload.names.extend(self.stage_state().await?),
+        }
+        Ok(upload)
+    }
+
+    /// Writes nothing if the log does not have the first batch of the history.
+    async fn stage_start_marker(&self) -> Result<Option<String>> {
+        let first = self.fold.state.site.as_ref().map_or(Seq::ZERO, |site| site.recovered_at);
+        if !(self.events.oldest()..=self.events.head()).contains(&first) {
+            return Ok(None);
+        }
+        let Some(batch) = self.events.read(Seq(first.0.saturating_sub(1)), 1, 1).await?.pop() else { return Ok(None) };
+        let at_ms = batch.sealed.open().map_err(invalid)?.stamp.at_ms;
+        let name = StartMarker { history: self.fold.state.history_id(), at_ms }.to_string();
+        let path = self.directory.join(&name);
+        tokio::fs::write(&path, "").await.map_err(at(&path))?;
+        Ok(Some(name))
+    }
+
+    /// Writes a state, with which a restore depends on no earlier file. Returns the names of its files.
+    async fn stage_state(&self) -> Result<Vec<String>> {
+        let (fold, directory) = (self.fold.clone(), self.directory.clone());
+        let header = Header::of(&fold, encryption::inherited_from(self.ca_key_file), self.repository.to_owned());
+        let name = self.name(fold.head, fold.stamp.at_ms, Seq::ZERO);
+        let written = tokio::task::spawn_blocking(move || content::write_state(&directory, name, &header, &fold.state));
+        Ok(written.await.map_err(invalid)??.parts().map(|part| part.to_string()).collect())
+    }
+
+    fn name(&self, head: Head, at_ms: u64, first: Seq) -> FileName {
+        let (site, history) = (self.fold.state.site_id(), self.fold.state.history_id());
+        let generation = self.fold.state.site.as_ref().map_or(0, |site| site.generation);
+        FileName {
+            generation,
+            at_ms,
+            last: head.seq,
+            hash: short_hash(head),
+            site,
+            history,
+            kind: FileKind::Log { first },
+        }
+    }
+
+    /// Returns false if the log does not continue `end` up to the fold: after trimming, or after it was rolled back.
+    async fn stage_log(&self, catalog: &Catalog, end: FileName, upload: &mut Upload) -> Result<bool> {
+        let head = self.fold.head;
+        if end.last >= head.seq || end.last.next() < self.events.oldest() {
+            return Ok((end.last, end.hash) == (head.seq, short_hash(head)));
+        }
+        // The fold is published a moment before its batches.
+        self.events.watch_head().wait_for(|readable| *readable >= head.seq).await.map(drop).map_err(invalid)?;
+        let next = self.events.read(end.last, 1, 1).await?;
+        if next.first().and_then(|batch| batch.sealed.previous().ok()).map(short_hash) != Some(end.hash) {
+            return Ok(false);
+        }
+        let mut first = end.first().filter(|first| *first >= self.events.oldest()).unwrap_or(end.last.next());
+        while first <= head.seq && upload.names.len() < BACKLOG_FILES {
+            let file = self.write_log_file(first).await?;
+            if file != end {
+                upload.names.push(file.to_string());
+                upload.obsolete.extend((file.kind == end.kind && catalog.is_replaceable(end)).then(|| end.to_string()));
+            }
+            first = file.last.next();
+        }
+        Ok(first > head.seq)
+    }
+
+    /// Where a file ends depends only on the batches, so a full file gets the same name on every host.
+    async fn write_log_file(&self, first: Seq) -> Result<FileName> {
+        let (mut batches, mut bytes, mut last) = (Vec::new(), 0, Seq(first.0 - 1));
+        while bytes < LOG_FILE_BYTES && last < self.fold.head.seq {
+            let count = (self.fold.head.seq.0 - last.0) as usize;
+            let read = self.events.read(last, count, LOG_FILE_BYTES).await?;
+            if read.is_empty() {
+                return Err(invalid(format!("this host cannot read the batch after seq {last}")));
+            }
+            for batch in read {
+                if bytes < LOG_FILE_BYTES {
+                    (bytes, last) = (bytes + batch.sealed.as_bytes().len(), batch.seq);
+                    batches.push(batch.sealed);
+                }
+            }
+        }
+        let newest = batches.last().ok_or_else(|| invalid("a log file is empty"))?;
+        let name =
+            self.name(Head { seq: last, hash: newest.hash() }, newest.open().map_err(invalid)?.stamp.at_ms, first);
+        let path = self.directory.join(name.to_string());
+        tokio::fs::write(&path, codec::encode(&batches)).await.map_err(at(&path))?;
+        Ok(name)
+    }
+}

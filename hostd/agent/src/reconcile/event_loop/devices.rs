@@ -1,0 +1,72 @@
+//! Changes to a running guest's devices: hot plug, disk files, CD-ROM media and link state.
+
+use consensus::tasks;
+use statemachine::fold::Fold;
+use statemachine::ids::{Epoch, VmId};
+
+use super::ReconcileLoop;
+use crate::reconcile::guest::GuestEvent;
+use crate::reconcile::plan::Device;
+
+impl ReconcileLoop {
+    pub(super) fn plug(&mut self, vm: VmId, epoch: Epoch, device: Device) {
+        let now = self.now();
+        let Some(guest) = self.guests.get_mut(&vm) else { return };
+        let id = device.id().to_owned();
+        guest.begin_plug(&id, now);
+        let (plugged, events) = (self.context.processes.plug(vm, epoch, device), self.events.clone());
+        tasks::spawn_job("vm-plug", async move {
+            let refusal = plugged.await.err();
+            let _ = events.send((vm, epoch, GuestEvent::PlugAnswered(id, refusal))).await;
+        });
+    }
+
+    pub(super) fn unplug(&mut self, vm: VmId, epoch: Epoch, device: String) {
+        let now = self.now();
+        let Some(guest) = self.guests.get_mut(&vm) else { return };
+        guest.note_device(&device, now);
+        let (unplugging, events) = (self.context.processes.unplug(vm, epoch, device.clone()), self.events.clone());
+        tasks::spawn_job("vm-unplug", async move {
+            if let Err(error) = unplugging.await {
+                let _ = events.send((vm, epoch, GuestEvent::Device(device, error))).await;
+            }
+        });
+    }
+
+    pub(super) fn pass_disk_files(&mut self, fold: &Fold, vm: VmId, epoch: Epoch, disk: String) {
+        let now = self.now();
+        let spec = fold.state.vms.get(&vm).and_then(|known| known.granted_spec.clone());
+        let (Some(guest), Some(spec)) = (self.guests.get_mut(&vm), spec) else { return };
+        guest.begin_file_handover(&disk, now);
+        let guest_epoch = guest.epoch;
+        let (passing, events) = (self.context.processes.hand_files(vm, epoch, disk.clone(), spec), self.events.clone());
+        tasks::spawn_job("vm-open-disk", async move {
+            let failure = passing.await.err();
+            let _ = events.send((vm, guest_epoch, GuestEvent::FilesHanded(disk, failure))).await;
+        });
+    }
+
+    pub(super) fn set_medium(&mut self, vm: VmId, epoch: Epoch, drive: String, image: String) {
+        let now = self.now();
+        let Some(guest) = self.guests.get_mut(&vm) else { return };
+        guest.drives.entry(drive.clone()).or_default().begin(&image, now);
+        let (changed, events) =
+            (self.context.processes.set_medium(vm, epoch, drive.clone(), image.clone()), self.events.clone());
+        tasks::spawn_job("vm-change-medium", async move {
+            let refusal = changed.await.err();
+            let _ = events.send((vm, epoch, GuestEvent::MediumAnswered { drive, image, refusal })).await;
+        });
+    }
+
+    pub(super) fn set_link(&mut self, vm: VmId, epoch: Epoch, nic: String, is_up: bool) {
+        let now = self.now();
+        let Some(guest) = self.guests.get_mut(&vm) else { return };
+        guest.note_link(&nic, now);
+        let setting = self.context.processes.set_link(vm, epoch, nic.clone(), is_up);
+        tasks::spawn_job("vm-set-link", async move {
+            if let Err(error) = setting.await {
+                tracing::warn!(%vm, %epoch, nic, "cannot set the link of the NIC; retrying: {error}");
+            }
+        });
+    }
+}

@@ -1,0 +1,159 @@
+//! Starts, adopts and forgets guests. `ReconcileLoop::busy` allows one such operation per VM at a time.
+
+use consensus::tasks;
+use statemachine::fold::Fold;
+use statemachine::ids::{Epoch, MigrationId, VmId};
+use statemachine::state::{Permit, ReleaseClass};
+
+use super::ReconcileLoop;
+use crate::lease::clock::Boottime;
+use crate::reconcile::adopt::RunDirStatus;
+use crate::reconcile::guest_files::GuestIdentity;
+use crate::reconcile::plan::{Guest, GuestExit, Phase};
+use crate::reconcile::work::WorkResult;
+
+impl ReconcileLoop {
+    pub(super) fn start_guest(&mut self, fold: &Fold, vm: VmId, permit: Permit, deadline: Boottime) {
+        let Some(known) = fold.state.vms.get(&vm) else { return };
+        if !self.busy.insert(vm) {
+            return;
+        }
+        tracing::info!(%vm, epoch = %permit.epoch, name = known.name, "starting the guest");
+        self.marked.insert((vm, permit.epoch));
+        let mut guest = Guest::launching(permit.epoch, permit.release);
+        guest.confirmed = Some(deadline);
+        self.guests.insert(vm, guest);
+        let spec = known.granted_spec.clone().unwrap_or_else(|| known.spec.clone());
+        let identity = GuestIdentity {
+            vm,
+            name: known.name.clone(),
+            epoch: permit.epoch,
+            release: permit.release,
+            deadline,
+            incoming: None,
+            goes_on: known.is_restarting(),
+            has_run: fold.state.has_run(vm),
+        };
+        self.spawn_work(vm, self.context.processes.start(identity, spec));
+    }
+
+    pub(super) fn receive_guest(&mut self, fold: &Fold, vm: VmId, migration: MigrationId) {
+        let Some((known, permit)) = fold.state.vms.get(&vm).and_then(|known| Some((known, known.permit?))) else {
+            return;
+        };
+        if !self.busy.insert(vm) {
+            return;
+        }
+        // Either a migration or a resume from a local state file.
+        tracing::info!(%vm, %migration, name = known.name, from = %permit.host, "receiving a guest");
+        let guest = Guest::coming(migration, permit.release);
+        let spec = known.granted_spec.clone().unwrap_or_else(|| known.spec.clone());
+        let identity = GuestIdentity {
+            vm,
+            name: known.name.clone(),
+            epoch: guest.epoch,
+            release: permit.release,
+            deadline: self.now(),
+            incoming: Some(migration),
+            goes_on: true,
+            has_run: true,
+        };
+        self.guests.insert(vm, guest);
+        self.spawn_work(vm, self.context.processes.receive(identity, spec));
+    }
+
+    pub(super) fn inspect(&mut self, vm: VmId, permit: Permit) {
+        if self.busy.insert(vm) {
+            self.spawn_work(vm, self.context.processes.look_into(vm, permit));
+        }
+    }
+
+    pub(super) fn renounce_permit(&mut self, vm: VmId, permit: Permit) {
+        if self.busy.insert(vm) {
+            self.marked.insert((vm, permit.epoch));
+            self.spawn_work(vm, self.context.processes.renounce(vm, permit));
+        }
+    }
+
+    pub(super) fn forget_guest(&mut self, vm: VmId, vm_exists: bool) {
+        if self.busy.insert(vm) {
+            self.spawn_work(vm, self.context.processes.forget(vm, vm_exists));
+        }
+    }
+
+    fn spawn_work(&self, vm: VmId, work: impl Future<Output = WorkResult> + Send + 'static) {
+        let work_results = self.work_results.clone();
+        tasks::spawn_job("vm-lifecycle", async move {
+            // The send fails only if the loop has stopped.
+            let _ = work_results.send((vm, work.await)).await;
+        });
+    }
+
+    pub(super) fn handle_work_result(&mut self, vm: VmId, result: WorkResult) {
+        self.busy.remove(&vm);
+        match result {
+            WorkResult::Started { epoch } => self.start_monitor(vm, epoch),
+            WorkResult::NotStarted { epoch } => {
+                self.guests.remove(&vm);
+                self.marked.remove(&(vm, epoch));
+            }
+            WorkResult::Ended { epoch, release, ended } => self.set_gone(vm, epoch, release, ended),
+            WorkResult::Found { instead_of, found } => {
+                if let Some(epoch) = instead_of {
+                    self.guests.remove(&vm);
+                    self.marked.remove(&(vm, epoch));
+                }
+                self.adopt(vm, found);
+            }
+            WorkResult::Forgotten => {
+                self.guests.remove(&vm);
+                self.monitors.remove(&vm);
+            }
+            WorkResult::Again => {}
+        }
+    }
+
+    /// Adopts a VM that was found on the host.
+    pub(super) fn adopt(&mut self, vm: VmId, found: RunDirStatus) {
+        match found {
+            RunDirStatus::Alive { release, incoming: Some(migration), .. } => {
+                tracing::info!(%vm, %migration, "adopted an incoming guest");
+                let mut guest = Guest::coming(migration, release);
+                // Unknown until its VMM reports. A VMM that counts as not loaded is terminated if the migration is
+                // committed.
+                guest.phase = Phase::Launching;
+                let epoch = guest.epoch;
+                self.guests.insert(vm, guest);
+                self.start_monitor(vm, epoch);
+            }
+            RunDirStatus::Alive { epoch, release, incoming: None } => {
+                tracing::info!(%vm, %epoch, "adopted a guest of an earlier hostd process");
+                self.marked.insert((vm, epoch));
+                self.guests.insert(vm, Guest::launching(epoch, release));
+                self.start_monitor(vm, epoch);
+            }
+            RunDirStatus::Gone { epoch, release, ended } => {
+                self.marked.insert((vm, epoch));
+                self.set_gone(vm, epoch, release, ended);
+            }
+            // Nothing ran: the epoch may still be started.
+            RunDirStatus::NeverRan { .. } | RunDirStatus::Nothing => {}
+            RunDirStatus::Unclear(why) => {
+                tracing::warn!(%vm, "cannot determine the state of this VM yet: {why}");
+                if self.busy.insert(vm) {
+                    self.spawn_work(vm, self.context.processes.look_again(vm));
+                }
+            }
+        }
+    }
+
+    pub(super) fn set_gone(&mut self, vm: VmId, epoch: Epoch, release: ReleaseClass, ended: GuestExit) {
+        let separator = if ended.detail.is_empty() { "" } else { ": " };
+        tracing::info!(%vm, %epoch, reason = ?ended.reason, "the guest has exited{separator}{}", ended.detail);
+        self.monitors.remove(&vm);
+        let mut guest = self.guests.remove(&vm).unwrap_or_else(|| Guest::launching(epoch, release));
+        guest.epoch = epoch;
+        guest.phase = Phase::Gone(ended);
+        self.guests.insert(vm, guest);
+    }
+}

@@ -1,0 +1,180 @@
+//! Orders to the monitor task of each guest, and the events that the guest's tasks send back.
+
+use consensus::tasks;
+use statemachine::ids::{Epoch, Seq, VmId};
+use statemachine::state::{DeviceReport, GuestStatus, ReleaseClass};
+use tokio::sync::mpsc;
+
+use super::ReconcileLoop;
+use crate::lease::clock::Boottime;
+use crate::reconcile::guest::{self, GuestEvent, MonitoredGuest, ObservedStatus};
+use crate::reconcile::plan::{Phase, RestoreTransfer, VmmCommand};
+use crate::text;
+
+/// Minimum interval between progress events of a migration.
+const PROGRESS_INTERVAL_MS: u64 = 5_000;
+
+/// The handle to a guest's monitor task.
+pub(super) struct Monitor {
+    orders: mpsc::Sender<VmmCommand>,
+    pub(super) seen: Option<ObservedStatus>,
+    /// When migration progress was last reported.
+    progress_reported_at: Option<Boottime>,
+    /// Set by [`GuestEvent::LeaseWatched`].
+    pub(super) is_lease_watched: bool,
+}
+
+impl ReconcileLoop {
+    pub(super) fn start_monitor(&mut self, vm: VmId, epoch: Epoch) {
+        let Some(guest) = self.guests.get(&vm) else { return };
+        let target = MonitoredGuest { vm, epoch, release: guest.release, incoming: guest.incoming };
+        let (sender, orders) = mpsc::channel(guest::ORDERS_MAX);
+        self.monitors
+            .insert(vm, Monitor { orders: sender, seen: None, progress_reported_at: None, is_lease_watched: false });
+        tasks::spawn_job("vm-monitor", self.context.processes.attend(target, orders, self.events.clone()));
+    }
+
+    pub(super) fn send_order(&mut self, vm: VmId, order: VmmCommand, desired_at: Seq, now: Boottime) {
+        let (Some(monitor), Some(guest)) = (self.monitors.get(&vm), self.guests.get_mut(&vm)) else { return };
+        // A full queue means that the VMM is not responding. The order is planned again.
+        if monitor.orders.try_send(order).is_ok() {
+            guest.note(order, desired_at, now);
+            if let VmmCommand::Run { epoch, .. } = order {
+                self.marked.insert((vm, epoch));
+            }
+        }
+    }
+
+    /// Makes failed confirmations and resets due again. Stops are retried by separate timers.
+    pub(super) fn retry_failed_orders(&mut self) {
+        for vm in std::mem::take(&mut self.failed_orders) {
+            if let Some(guest) = self.guests.get_mut(&vm) {
+                guest.confirmed = None;
+                guest.reset = None;
+                guest.memory_told = None;
+            }
+        }
+    }
+
+    pub(super) fn handle_event(&mut self, vm: VmId, epoch: Epoch, event: GuestEvent) {
+        let now = self.now();
+        let Some(guest) = self.guests.get_mut(&vm).filter(|guest| guest.epoch == epoch) else { return };
+        match event {
+            GuestEvent::Seen(seen) => {
+                let phase = match seen.loaded {
+                    Some(loaded) => Phase::Incoming { loaded },
+                    None => Phase::Alive { status: seen.status, quiesced: seen.quiesced },
+                };
+                let before = std::mem::replace(&mut guest.phase, phase);
+                guest.stands_for = seen.stands_for;
+                if seen.status == GuestStatus::Up {
+                    guest.retry.forget(now);
+                }
+                if guest.fault != seen.fault {
+                    if let Some(fault) = &seen.fault {
+                        tracing::warn!(%vm, %epoch, disk = fault.disk, "the guest is paused by a disk error: {}", fault.what);
+                    }
+                    guest.fault.clone_from(&seen.fault);
+                }
+                if before != guest.phase && seen.loaded.is_none() {
+                    tracing::info!(%vm, %epoch, status = ?seen.status, quiesced = seen.quiesced, "guest status changed");
+                }
+                guest.see_devices(seen.devices.clone());
+                guest.observe_links(&seen.links);
+                guest.see_files_wanted(seen.files_wanted.clone());
+                // The media of an incoming guest are known only after it has arrived.
+                if seen.loaded.is_none() {
+                    guest.see_media(seen.media.clone(), &seen.ejected);
+                }
+                let Some(monitor) = self.monitors.get_mut(&vm) else { return };
+                let progress = seen.progress.filter(|_| {
+                    monitor.progress_reported_at.is_none_or(|last| now.ms_since(last) >= PROGRESS_INTERVAL_MS)
+                });
+                if let (Some(outgoing), Some(progress)) = (guest.outgoing.as_mut(), progress)
+                    && outgoing.progress != Some(progress)
+                {
+                    monitor.progress_reported_at = Some(now);
+                    outgoing.progress = Some(progress);
+                }
+                monitor.seen = Some(seen);
+            }
+            GuestEvent::RunsAs(permitted) => {
+                tracing::info!(%vm, epoch = %permitted, migration = %epoch, "the incoming guest now runs on this host");
+                self.marked.insert((vm, permitted));
+                guest.runs_as(permitted);
+            }
+            GuestEvent::NotCarried(migration, error) => {
+                if let Some(outgoing) = guest.outgoing.as_mut().filter(|outgoing| outgoing.migration == migration) {
+                    outgoing.failure = Some(text::detail(&error));
+                }
+            }
+            GuestEvent::Saved(suspension, saved) => {
+                if let Some(outgoing) = guest.outgoing.as_mut().filter(|outgoing| outgoing.migration == suspension) {
+                    match saved {
+                        Ok(bytes) => {
+                            tracing::info!(%vm, %epoch, %suspension, bytes, "saved the guest state");
+                            outgoing.saved_bytes = Some(bytes);
+                        }
+                        Err(error) => {
+                            tracing::warn!(%vm, %epoch, %suspension, "cannot save the guest state: {error}");
+                            outgoing.failure = Some(text::detail(&error));
+                        }
+                    }
+                }
+            }
+            GuestEvent::NotFed(error) => {
+                tracing::warn!(%vm, "cannot resume the guest: {error}");
+                guest.feeding = Some(RestoreTransfer::Failed(text::detail(&error)));
+            }
+            GuestEvent::Device(device, error) => {
+                tracing::warn!(%vm, %epoch, device, "hot plug or unplug failed: {error}");
+                guest.device_words.insert(device, text::one_line(&error, DeviceReport::MAX_WORDS));
+            }
+            GuestEvent::PlugAnswered(device, refusal) => {
+                if let Some(error) = &refusal {
+                    tracing::warn!(%vm, %epoch, device, "hot plug failed: {error}");
+                }
+                guest.plug_answered(&device, refusal.map(|error| text::one_line(&error, DeviceReport::MAX_WORDS)));
+            }
+            GuestEvent::FilesHanded(disk, failure) => {
+                guest.handing.remove(&disk);
+                if let Some(error) = failure {
+                    tracing::warn!(%vm, %epoch, disk, "cannot pass the files of a disk to the VMM: {error}");
+                }
+            }
+            GuestEvent::MediumAnswered { drive, image, refusal } => {
+                match &refusal {
+                    None => tracing::info!(%vm, %epoch, drive, image, "changed the medium of a CD-ROM drive"),
+                    Some(error) => {
+                        tracing::warn!(%vm, %epoch, drive, image, "cannot change the medium of a CD-ROM drive: {error}")
+                    }
+                }
+                let refusal = refusal.map(|error| text::one_line(&error, DeviceReport::MAX_WORDS));
+                guest.drives.entry(drive).or_default().answered(image, refusal);
+            }
+            GuestEvent::LeaseArmed => {
+                tracing::info!(%vm, %epoch, "the running guest has a lease now");
+                guest.release = ReleaseClass::Lease;
+            }
+            GuestEvent::LeaseWatched => {
+                if let Some(monitor) = self.monitors.get_mut(&vm) {
+                    monitor.is_lease_watched = true;
+                }
+            }
+            GuestEvent::Facts(facts) => guest.facts = Some(facts),
+            GuestEvent::Undone(_) => {
+                self.failed_orders.insert(vm);
+            }
+            GuestEvent::Gone { ended, marked } => {
+                let release = guest.release;
+                if guest.incoming.is_some() {
+                    // The VMM may not have executed this hostd's `Run`, or may have executed an earlier hostd's. Only
+                    // the marks show which.
+                    self.marked.retain(|(other, _)| *other != vm);
+                    self.marked.extend(marked.into_iter().map(|epoch| (vm, epoch)));
+                }
+                self.set_gone(vm, epoch, release, ended);
+            }
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! The agent: reconciles the guests of this host with the permits that it may act on (docs/design/permits.md).
+//!
+//! Data flow: applied state and a confirmed grant -> [`plan`] (pure) -> [`event_loop`] (the loop) -> [`work`] and
+//! [`guest`] (threads and tasks that touch files, processes and control sockets) -> [`reports`] back into the log.
+//!
+//! - [`plan`]: computes the due actions from a view. It holds the rules for R1 and R4.
+//! - [`launcher`], [`run_dir`], [`marks`], [`cgroup`]: one VMM per VM, started at most once per epoch, that outlives
+//!   hostd.
+//! - [`adopt`]: discovers the guests of an earlier hostd process.
+//! - [`guest_files`]: VM definition -> VMM configuration, within the allowed paths.
+//! - [`resolve`]: stored disks -> files; it waits in [`lease_grace`] and [`write_ahead`] before a start.
+//! - [`suspension`]: the state files of suspended guests.
+//! - [`probes`]: liveness probes, which reset unresponsive guests.
+//! - [`able`]: the preflight checks that this host runs before a placement.
+//!
+//! Start reading at [`plan::plan`]. The entry point is [`start`].
+
+pub mod adopt;
+pub mod cgroup;
+mod cpu_model;
+pub mod directories;
+pub mod event_loop;
+#[cfg(test)]
+mod fake_vmm;
+mod first_boot;
+pub mod guest;
+pub mod guest_files;
+mod host_inventory;
+pub(crate) mod hotplug;
+pub mod launcher;
+pub(crate) mod lease_grace;
+mod lease_watch;
+pub mod load;
+pub mod marks;
+pub mod plan;
+pub mod preflight;
+pub mod probes;
+pub mod reports;
+pub mod resolve;
+pub mod run_dir;
+pub(crate) mod suspension;
+mod user;
+pub mod work;
+pub(crate) mod write_ahead;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use consensus::tasks;
+use statemachine::command::HostFacts;
+use statemachine::ids::{MigrationId, VmId};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use self::cgroup::Groups;
+use self::event_loop::Reconciler;
+use self::launcher::Launcher;
+use self::marks::EpochMarks;
+use self::plan::StopTimers;
+use self::resolve::Resolver;
+use self::run_dir::RunDir;
+use self::suspension::SuspendedGuests;
+pub use self::work::AgentError;
+use self::work::Processes;
+use crate::background::TaskDriver;
+use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::guest_agent::agents::{Agent, Agents};
+use crate::lease::record::ConfirmedGrant;
+pub use crate::lease::view::GuestView;
+use crate::migration::Dialer;
+use crate::network::Networks;
+pub use crate::vmm_client;
+
+#[derive(Debug, Clone)]
+pub struct AgentConfig {
+    /// `<run_dir>/vm`.
+    pub vms_dir: PathBuf,
+    pub marks_dir: PathBuf,
+    pub suspended_dir: PathBuf,
+    pub vmm: PathBuf,
+    pub allowed_paths: Vec<PathBuf>,
+    pub stored: Resolver,
+    pub networks: Networks,
+    pub stop: StopTimers,
+}
+
+impl From<&Config> for AgentConfig {
+    fn from(config: &Config) -> Self {
+        AgentConfig {
+            vms_dir: config.vms_run_dir(),
+            marks_dir: config.marks_dir(),
+            suspended_dir: config.suspended_dir(),
+            vmm: config.vmm.clone(),
+            allowed_paths: config.allowed_paths.clone(),
+            stored: Resolver::default(),
+            networks: Networks::default(),
+            stop: StopTimers { power_off_ms: config.timers.shutdown_ms, ..StopTimers::default() },
+        }
+    }
+}
+
+/// The running agent.
+#[derive(Debug)]
+pub struct AgentHandle {
+    vms_dir: PathBuf,
+    guests: watch::Receiver<Arc<Vec<GuestView>>>,
+    agents: Agents,
+    /// For the sizes of stored disks in usage samples.
+    pub(crate) stored: Resolver,
+    going_down: watch::Sender<Arc<BTreeSet<VmId>>>,
+    shutdown: CancellationToken,
+    task: tokio::sync::Mutex<Option<JoinHandle<()>>>,
+}
+
+/// Reads the marks, discovers the guests of an earlier hostd, and starts the loop. The caller creates the `publish`
+/// channel ([`guest_channel`]) because of a cycle: heartbeats list the running epochs, and the agent acts on their
+/// grants.
+pub async fn start(
+    driver: &TaskDriver,
+    config: AgentConfig,
+    dialer: Arc<dyn Dialer>,
+    cluster: Arc<dyn Cluster>,
+    facts: watch::Receiver<HostFacts>,
+    grant: watch::Receiver<Option<ConfirmedGrant>>,
+    publish: watch::Sender<Arc<Vec<GuestView>>>,
+) -> Result<AgentHandle, AgentError> {
+    let launcher = Launcher {
+        vms_dir: config.vms_dir.clone(),
+        marks: EpochMarks::at(config.marks_dir),
+        suspended: SuspendedGuests::at(config.suspended_dir),
+        vmm: config.vmm,
+        allowed_paths: config.allowed_paths,
+        stored: config.stored,
+        networks: config.networks.clone(),
+        groups: Groups::detect(),
+        agents: Agents::default(),
+        dialer,
+        cluster: cluster.clone(),
+    };
+    let (agents, stored) = (launcher.agents.clone(), launcher.stored.clone());
+    let probes = probes::task(cluster.clone(), agents.clone(), config.networks);
+    let handle = spawn_on(Arc::new(launcher), config.vms_dir, config.stop, cluster, facts, grant, publish).await?;
+    driver.until(&handle.shutdown).spawn(probes);
+    Ok(AgentHandle { agents, stored, ..handle })
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `start`")]
+pub async fn spawn(
+    config: AgentConfig,
+    dialer: Arc<dyn Dialer>,
+    cluster: Arc<dyn Cluster>,
+    facts: watch::Receiver<HostFacts>,
+    grant: watch::Receiver<Option<ConfirmedGrant>>,
+    publish: watch::Sender<Arc<Vec<GuestView>>>,
+) -> Result<AgentHandle, AgentError> {
+    start(&TaskDriver::default(), config, dialer, cluster, facts, grant, publish).await
+}
+
+/// Like [`start`], with a custom [`Processes`] implementation.
+pub async fn spawn_on(
+    processes: Arc<dyn Processes>,
+    vms_dir: PathBuf,
+    stop_timers: StopTimers,
+    cluster: Arc<dyn Cluster>,
+    facts: watch::Receiver<HostFacts>,
+    grant: watch::Receiver<Option<ConfirmedGrant>>,
+    publish: watch::Sender<Arc<Vec<GuestView>>>,
+) -> Result<AgentHandle, AgentError> {
+    let discovered = processes.look().await?;
+    let shutdown = CancellationToken::new();
+    let guests = publish.subscribe();
+    let (going_down, going_down_rx) = watch::channel(Arc::default());
+    let reconciler = Reconciler {
+        cluster,
+        facts,
+        processes,
+        stop_timers,
+        grant,
+        publish,
+        going_down: going_down_rx,
+        shutdown: shutdown.clone(),
+    };
+    let task = tokio::sync::Mutex::new(Some(tasks::spawn_graceful("agent", &shutdown, reconciler.run(discovered))));
+    Ok(AgentHandle {
+        vms_dir,
+        guests,
+        agents: Agents::default(),
+        stored: Default::default(),
+        going_down,
+        shutdown,
+        task,
+    })
+}
+
+/// A snapshot of this host's guests.
+pub type Guests = Arc<Vec<GuestView>>;
+
+/// The channel on which the agent publishes its guests.
+pub fn guest_channel() -> (watch::Sender<Guests>, watch::Receiver<Guests>) {
+    watch::channel(Arc::new(Vec::new()))
+}
+
+impl AgentHandle {
+    /// The control socket of a guest that has a VMM on this host.
+    pub fn control_socket(&self, vm: VmId) -> Option<PathBuf> {
+        let is_alive = self.guests.borrow().iter().any(|guest| guest.vm == vm && guest.is_alive());
+        is_alive.then(|| RunDir::of(&self.vms_dir, vm).control_socket())
+    }
+
+    /// The control socket of the VMM that receives this migration.
+    pub fn incoming_socket(&self, vm: VmId, migration: MigrationId) -> Option<PathBuf> {
+        let waits = |guest: &GuestView| guest.vm == vm && guest.incoming == Some(migration) && guest.is_alive();
+        self.guests.borrow().iter().any(waits).then(|| RunDir::of(&self.vms_dir, vm).control_socket())
+    }
+
+    /// The guest agent of a guest on this host.
+    pub fn guest_agent(&self, vm: VmId) -> Option<Agent> {
+        self.agents.of(vm)
+    }
+
+    pub fn running(&self) -> Arc<Vec<GuestView>> {
+        self.guests.borrow().clone()
+    }
+
+    pub fn watch(&self) -> watch::Receiver<Arc<Vec<GuestView>>> {
+        self.guests.clone()
+    }
+
+    /// Shuts down exactly these guests with their power button, because the host is shutting down.
+    pub fn shut_down(&self, guests: BTreeSet<VmId>) {
+        self.going_down.send_replace(Arc::new(guests));
+    }
+
+    /// The guests last passed to [`AgentHandle::shut_down`].
+    pub fn going_down(&self) -> Arc<BTreeSet<VmId>> {
+        self.going_down.borrow().clone()
+    }
+
+    /// Stops the agent. Guests keep running.
+    pub async fn shutdown(&self) {
+        self.shutdown.cancel();
+        if let Some(task) = self.task.lock().await.take() {
+            let _ = task.await;
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "agent_tests.rs"]
+mod tests;
+
+#[doc(hidden)]
+#[deprecated(note = "use `hostd::cluster`")]
+pub mod cluster {
+    pub use hostd_node::cluster::{Cluster, ClusterRequestError, MembershipStep};
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `ClusterRequestError`")]
+    pub use self::ClusterRequestError as Unanswered;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `preflight`")]
+pub mod able {
+    pub use super::preflight::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `directories`")]
+pub mod folders {
+    pub use super::directories::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `cgroup`")]
+pub mod group {
+    pub use super::cgroup::*;
+}

@@ -1,0 +1,439 @@
+//! Computes the actions that reconcile this host's guests with the permits that it may act on (docs/design/permits.md).
+//! Pure and level-triggered: the same view gives the same actions, and a lost action is planned again.
+//!
+//! These rules are enforced here and nowhere else:
+//!
+//! - **Start** needs a permit for this host and boot in the applied state, a grant that allows its epoch
+//!   ([`ConfirmedGrant::allows`]: R4; docs/design/hazards.md, *old permit*), no guest of that VM in any phase, and an
+//!   unmarked epoch.
+//! - **Confirm** (extend or resume) needs the same grant, and applies only to `lease` guests.
+//! - **Enabling HA** for a running guest arms its lease first, and changes its permit afterwards ([`release_class`]).
+//! - **A superseded guest is terminated**: its epoch is not that of the permit, and the applied state has reached its
+//!   epoch.
+//! - **An exit is reported** only when the guest's lock is free and its cgroup is empty. The caller marks the epoch
+//!   first, so no epoch is ever started after its exit was reported.
+//! - Separate modules cover **migration** ([`moving`]), **suspend and resume** ([`suspending`]), **pauses**
+//!   ([`pause`]), **hot plug** ([`devices`]) and **CD-ROM media** ([`media`]).
+//! - **A marked epoch without a guest** is inspected, never guessed. That, and the release of an unneeded permit, waits
+//!   until the applied state has caught up with a grant, because hostd starts from its last snapshot.
+
+mod devices;
+mod files;
+mod guest;
+mod media;
+mod migration;
+mod pause;
+mod release_class;
+mod suspension;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use statemachine::evacuation;
+use statemachine::fold::Fold;
+use statemachine::ids::{BootId, Epoch, HostId, MigrationId, Seq, VmId};
+use statemachine::mutant::{self, Mutant};
+use statemachine::state::{
+    Desired, DeviceReport, DiskFault, ExitReason, GuestFacts, GuestStatus, MigrationProgress, Permit, ReleaseClass,
+    StopMode, Vm,
+};
+
+pub use guest::{Guest, GuestExit, OutgoingTransfer, Phase, RestoreTransfer, Retry, StopProgress, VmmCommand};
+pub use statemachine::state::Device;
+
+use crate::lease::clock::Boottime;
+use crate::lease::record::ConfirmedGrant;
+
+/// The timeouts of each stage of stopping a guest.
+#[derive(Debug, Clone, Copy)]
+pub struct StopTimers {
+    /// The power button is pressed once more after this.
+    pub second_press_ms: u64,
+    /// A shutdown becomes a power-off after this.
+    pub power_off_ms: u64,
+    /// A power-off that had no effect becomes a kill of the process after this.
+    pub kill_ms: u64,
+}
+
+impl Default for StopTimers {
+    fn default() -> Self {
+        StopTimers { second_press_ms: 10_000, power_off_ms: 60_000, kill_ms: 15_000 }
+    }
+}
+
+/// A change of a guest that is not in the log yet. Variants are in reporting order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GuestReport {
+    Exited(GuestExit),
+    MigrationFailed(MigrationId, String),
+    MigrationLoaded(MigrationId),
+    SuspensionFailed(MigrationId, String),
+    /// With the size of the state file in bytes.
+    Suspended(MigrationId, u64),
+    Status(GuestStatus),
+    DiskFault(Option<DiskFault>),
+    Device(String, DeviceReport),
+    MigrationProgress(MigrationId, MigrationProgress),
+    Facts(Arc<GuestFacts>),
+    /// The guest qualifies for this class, which its permit does not have yet.
+    ReleaseClass(ReleaseClass),
+}
+
+/// The kind of a [`GuestReport`]. At most one report per kind is in flight.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GuestReportKind {
+    Exited,
+    MigrationFailed,
+    MigrationLoaded,
+    SuspensionFailed,
+    Suspended,
+    Status,
+    DiskFault,
+    Device,
+    MigrationProgress,
+    Facts,
+    ReleaseClass,
+}
+
+impl GuestReport {
+    pub fn kind(&self) -> GuestReportKind {
+        match self {
+            GuestReport::Exited(_) => GuestReportKind::Exited,
+            GuestReport::MigrationFailed(..) => GuestReportKind::MigrationFailed,
+            GuestReport::MigrationLoaded(_) => GuestReportKind::MigrationLoaded,
+            GuestReport::SuspensionFailed(..) => GuestReportKind::SuspensionFailed,
+            GuestReport::Suspended(..) => GuestReportKind::Suspended,
+            GuestReport::MigrationProgress(..) => GuestReportKind::MigrationProgress,
+            GuestReport::Status(_) => GuestReportKind::Status,
+            GuestReport::DiskFault(_) => GuestReportKind::DiskFault,
+            GuestReport::Device(..) => GuestReportKind::Device,
+            GuestReport::Facts(_) => GuestReportKind::Facts,
+            GuestReport::ReleaseClass(_) => GuestReportKind::ReleaseClass,
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    Start {
+        vm: VmId,
+        permit: Permit,
+        deadline: Boottime,
+    },
+    /// The epoch was used but no guest is known: determine its state.
+    LookInto {
+        vm: VmId,
+        permit: Permit,
+    },
+    /// The VM was stopped before it started: mark the epoch as used and report the exit.
+    Renounce {
+        vm: VmId,
+        permit: Permit,
+    },
+    Order {
+        vm: VmId,
+        epoch: Epoch,
+        order: VmmCommand,
+        desired_at: Seq,
+    },
+    Report {
+        vm: VmId,
+        epoch: Epoch,
+        news: GuestReport,
+    },
+    /// Start a VMM to receive an incoming migration.
+    Receive {
+        vm: VmId,
+        migration: MigrationId,
+    },
+    /// Send the guest to its migration target.
+    Send {
+        vm: VmId,
+        epoch: Epoch,
+        migration: MigrationId,
+        to: HostId,
+    },
+    /// Save the guest to a state file.
+    Suspend {
+        vm: VmId,
+        epoch: Epoch,
+        suspension: MigrationId,
+    },
+    /// A guest that is suspended here has a new permit: start a VMM to load it.
+    Resume {
+        vm: VmId,
+        suspension: MigrationId,
+    },
+    /// Send the state file to the VMM that waits for it.
+    Feed {
+        vm: VmId,
+        suspension: MigrationId,
+    },
+    /// Delete a state file that is no longer needed.
+    Discard {
+        vm: VmId,
+        suspension: MigrationId,
+    },
+    /// Hot-plug a device.
+    Plug {
+        vm: VmId,
+        epoch: Epoch,
+        device: Device,
+    },
+    /// Insert this image into a CD-ROM drive, or empty the drive.
+    SetMedium {
+        vm: VmId,
+        epoch: Epoch,
+        drive: String,
+        image: String,
+    },
+    /// Pass the files of a disk to the VMM.
+    HandFiles {
+        vm: VmId,
+        epoch: Epoch,
+        disk: String,
+    },
+    /// Request that the guest release a device.
+    Unplug {
+        vm: VmId,
+        epoch: Epoch,
+        device: String,
+    },
+    /// The log has this epoch's exit and no process is left: clean up its run directory.
+    Forget {
+        vm: VmId,
+        epoch: Epoch,
+    },
+    /// Set the link of a NIC up or down.
+    SetLink {
+        vm: VmId,
+        epoch: Epoch,
+        nic: String,
+        is_up: bool,
+    },
+}
+
+/// The complete input of a plan.
+#[derive(Debug, Clone, Copy)]
+pub struct PlanInput<'a> {
+    pub host: HostId,
+    pub boot: BootId,
+    pub fold: &'a Fold,
+    pub grant: Option<&'a ConfirmedGrant>,
+    pub guests: &'a BTreeMap<VmId, Guest>,
+    /// Epochs that were, or may have been, started on this host.
+    pub marked: &'a BTreeSet<(VmId, Epoch)>,
+    /// The state files of suspended guests on this host.
+    pub suspended: &'a BTreeSet<(VmId, MigrationId)>,
+    /// Guests that are shut down because this host is. Their desired state remains running, so they are restarted.
+    pub going_down: &'a BTreeSet<VmId>,
+    /// This host has the watchdog that the log lists for it. If it has lost it, nothing starts or resumes here until
+    /// the log records that.
+    pub is_watched: bool,
+    pub now: Boottime,
+    pub stop: StopTimers,
+}
+
+impl PlanInput<'_> {
+    /// The effective desired state of the guest on this host.
+    fn desired(&self, vm: VmId, known: &Vm) -> Desired {
+        match known.desired {
+            Desired::Running
+                if self.going_down.contains(&vm) || evacuation::is_evicted(&self.fold.state, vm, known) =>
+            {
+                Desired::Stopped(StopMode::Shutdown)
+            }
+            desired => desired,
+        }
+    }
+
+    fn allows(&self, epoch: Epoch) -> Option<&ConfirmedGrant> {
+        self.grant.filter(|grant| self.is_watched && grant.allows(epoch, self.fold.head.seq, self.now))
+    }
+
+    /// The deadline of the current grant, if it allows this guest and was not sent to its process yet.
+    fn new_deadline(&self, guest: &Guest) -> Option<Boottime> {
+        let deadline = self.allows(guest.epoch)?.deadline;
+        guest.confirmed.is_none_or(|confirmed| confirmed < deadline).then_some(deadline)
+    }
+
+    /// Whether the applied state has reached this epoch, so that a missing permit means that it was released.
+    fn has_reached(&self, epoch: Epoch) -> bool {
+        self.fold.head.seq >= Seq::from(epoch)
+    }
+}
+
+/// The actions that are due.
+pub fn plan(view: &PlanInput<'_>) -> Vec<Action> {
+    let mut actions = Vec::new();
+    for (vm, guest) in view.guests {
+        plan_guest(view, *vm, guest, &mut actions);
+    }
+    migration::receive(view, &mut actions);
+    suspension::discard(view, &mut actions);
+    for (vm, known, permit) in view.fold.state.permits_on(view.host) {
+        if permit.boot == view.boot && !view.guests.contains_key(&vm) {
+            actions.extend(plan_permit(view, vm, known, permit));
+        }
+    }
+    actions
+}
+
+/// Plans for a permit that has no guest.
+fn plan_permit(view: &PlanInput<'_>, vm: VmId, known: &Vm, permit: Permit) -> Option<Action> {
+    let caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
+    if !caught_up && !mutant::is_on(Mutant::StartWithoutGrant) {
+        return None;
+    }
+    if view.marked.contains(&(vm, permit.epoch)) && !mutant::is_on(Mutant::EpochStartedTwice) {
+        return Some(Action::LookInto { vm, permit });
+    }
+    match view.desired(vm, known) {
+        Desired::Stopped(_) => Some(Action::Renounce { vm, permit }),
+        Desired::Running => {
+            let grant = match mutant::is_on(Mutant::StartWithoutGrant) {
+                true => view.grant?,
+                false => view.allows(permit.epoch)?,
+            };
+            let deadline = grant.deadline;
+            Some(match suspension::resuming(view, vm, permit) {
+                Some(suspension) => Action::Resume { vm, suspension },
+                None => Action::Start { vm, permit, deadline },
+            })
+        }
+    }
+}
+
+fn plan_guest(view: &PlanInput<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action>) {
+    let epoch = guest.epoch;
+    if guest.incoming.is_some_and(|migration| migration::plan_incoming(view, vm, guest, migration, actions)) {
+        return;
+    }
+    let known = view.fold.state.vms.get(&vm);
+    let permitted =
+        known.filter(|known| known.permit.is_some_and(|permit| permit.epoch == epoch && permit.host == view.host));
+    match (&guest.phase, permitted) {
+        (Phase::Gone(ended), Some(_)) => {
+            let news = GuestReport::Exited(pause::with_cause(guest, ended));
+            actions.push(Action::Report { vm, epoch, news });
+        }
+        (Phase::Gone(_), None) if view.has_reached(epoch) => actions.push(Action::Forget { vm, epoch }),
+        (_, None) if view.has_reached(epoch) => {
+            // Superseded. Skip the clean shutdown, because its disks may belong to another guest by now.
+            let order = |order| Action::Order { vm, epoch, order, desired_at: view.fold.head.seq };
+            // A guest that survived fencing must not even flush its image metadata.
+            let exit = known.and_then(|known| known.last_exit.as_ref());
+            let is_fenced = exit.is_some_and(|exit| (exit.epoch, exit.reason) == (epoch, ExitReason::HostFenced));
+            let is_killed = guest.stopping.is_some_and(|stopping| stopping.killed.is_some());
+            let end =
+                if is_fenced && !is_killed { Some(VmmCommand::Kill) } else { stop_immediately(view, guest.stopping) };
+            actions.extend(end.map(order));
+        }
+        // The applied state is older than this guest's permit, so nothing can be concluded yet.
+        (_, None) => {}
+        (Phase::Launching | Phase::Incoming { .. } | Phase::Alive { .. }, Some(known)) => {
+            plan_live_guest(view, vm, known, guest, actions);
+        }
+    }
+}
+
+/// Plans for a live guest with a current permit.
+fn plan_live_guest(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
+    let epoch = guest.epoch;
+    let order = |order| Action::Order { vm, epoch, order, desired_at: known.desired_at };
+    if guest.release == ReleaseClass::Lease {
+        actions.extend(view.new_deadline(guest).map(|deadline| order(VmmCommand::Confirm { deadline })));
+    }
+    actions.extend(release_class::next_step(view, vm, known, guest));
+    match view.desired(vm, known) {
+        Desired::Running => {
+            let requested = known.reset_at.filter(|at| *at > Seq::from(epoch));
+            let due = requested.filter(|at| guest.reset.is_none_or(|done| done < *at));
+            actions.extend(due.map(|id| order(VmmCommand::Reset { id })));
+        }
+        Desired::Stopped(StopMode::PowerOff) => actions.extend(stop_immediately(view, guest.stopping).map(order)),
+        Desired::Stopped(StopMode::Shutdown) => actions.extend(shut_down(view, known, guest).map(order)),
+    }
+    actions.extend(pause::order(view, vm, known, guest).map(order));
+    devices::follow(view, vm, known, guest, actions);
+    files::hand_over(view, vm, epoch, guest, actions);
+    migration::plan_outgoing(view, vm, known, guest, actions);
+    let status = match guest.phase {
+        Phase::Alive { status, .. } => status,
+        Phase::Launching | Phase::Incoming { .. } | Phase::Gone(_) => GuestStatus::PoweringUp,
+    };
+    let logged = known.observed.filter(|observed| observed.epoch == epoch).map(|observed| observed.status);
+    let started_over = guest.phase == Phase::Launching && logged.is_some();
+    let mut report = |news| actions.push(Action::Report { vm, epoch, news });
+    if logged != Some(status) && !started_over {
+        report(GuestReport::Status(status));
+    }
+    let state = &view.fold.state;
+    let level = state.site.as_ref().map_or(0, |site| site.feature_level);
+    if level < GuestFacts::FEATURE_LEVEL {
+        return;
+    }
+    if state.disk_faults.get(&vm) != guest.fault.as_ref() && !started_over {
+        report(GuestReport::DiskFault(guest.fault.clone()));
+    }
+    if let Some(facts) = guest.facts.as_ref().filter(|facts| state.guests.get(&vm) != Some(facts)) {
+        report(GuestReport::Facts(facts.clone()));
+    }
+}
+
+fn shut_down(view: &PlanInput<'_>, known: &Vm, guest: &Guest) -> Option<VmmCommand> {
+    let current = guest.stopping.filter(|stopping| stopping.desired_at == known.desired_at);
+    let Some(first) = current.and_then(|stopping| stopping.first_press) else {
+        return guest.stopping.and_then(|older| older.power_off).map_or(Some(VmmCommand::PowerButton), |_| {
+            // An earlier command is already powering it off.
+            stop_immediately(view, guest.stopping)
+        });
+    };
+    let waited_ms = view.now.ms_since(first);
+    if waited_ms >= view.stop.power_off_ms {
+        return stop_immediately(view, current);
+    }
+    let presses = current.map_or(0, |stopping| stopping.presses);
+    (presses < 2 && waited_ms >= view.stop.second_press_ms).then_some(VmmCommand::PowerButton)
+}
+
+fn stop_immediately(view: &PlanInput<'_>, stopping: Option<StopProgress>) -> Option<VmmCommand> {
+    let Some(off) = stopping.and_then(|stopping| stopping.power_off) else { return Some(VmmCommand::PowerOff) };
+    let last = stopping.and_then(|stopping| stopping.killed).unwrap_or(off);
+    (view.now.ms_since(last) >= view.stop.kill_ms).then_some(VmmCommand::Kill)
+}
+
+#[cfg(test)]
+mod tests;
+
+#[doc(hidden)]
+#[deprecated(note = "use `StopProgress`")]
+pub use self::StopProgress as Stopping;
+
+#[doc(hidden)]
+#[deprecated(note = "use `OutgoingTransfer`")]
+pub use self::OutgoingTransfer as Outgoing;
+
+#[doc(hidden)]
+#[deprecated(note = "use `RestoreTransfer`")]
+pub use self::RestoreTransfer as Feeding;
+
+#[doc(hidden)]
+#[deprecated(note = "use `VmmCommand`")]
+pub use self::VmmCommand as Order;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestReport`")]
+pub use self::GuestReport as News;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestReportKind`")]
+pub use self::GuestReportKind as NewsKind;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PlanInput`")]
+pub use self::PlanInput as View;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestExit`")]
+pub use self::GuestExit as Ended;

@@ -1,0 +1,220 @@
+//! Preflight checks: whether this host can run a VM. They run on every request and use the code that starts guests, so
+//! the two cannot disagree.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus::node::PeerHandler;
+use consensus::transport::{PeerKind, RequestRejection};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use statemachine::codec;
+use statemachine::ids::{Epoch, HostId, MigrationId};
+use statemachine::state::{MemoryPages, VmSpec};
+
+use super::AgentConfig;
+use super::guest_files::{self, GuestIdentity, GuestPaths};
+use super::resolve::{ResolvedSpec, Resolver};
+use crate::lease::clock::Boottime;
+use crate::network::tap;
+use crate::preflight::PreflightRequest;
+
+/// The host configuration that preflight checks depend on.
+#[derive(Debug, Clone)]
+pub struct Preflight {
+    kvm: PathBuf,
+    vmm: PathBuf,
+    vms_dir: PathBuf,
+    allowed_paths: Vec<PathBuf>,
+    stored: Resolver,
+}
+
+impl From<&AgentConfig> for Preflight {
+    fn from(config: &AgentConfig) -> Preflight {
+        Preflight {
+            kvm: "/dev/kvm".into(),
+            vmm: config.vmm.clone(),
+            vms_dir: config.vms_dir.clone(),
+            allowed_paths: config.allowed_paths.clone(),
+            stored: config.stored.clone(),
+        }
+    }
+}
+
+impl Preflight {
+    /// Why this host cannot run any guest.
+    pub fn host_preflight_failure(&self) -> Option<String> {
+        if let Err(error) = fs::OpenOptions::new().read(true).write(true).open(&self.kvm) {
+            return Some(format!(
+                "cannot open {}: {error}; enable virtualization in the firmware, and load kvm_intel or kvm_amd",
+                self.kvm.display()
+            ));
+        }
+        let vmm = self.vmm.display();
+        fs::metadata(&self.vmm).err().map(|error| format!("cannot find {vmm}: {error}; check `vmm` in hostd.toml"))
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `host_preflight_failure`")]
+    pub fn impediment(&self) -> Option<String> {
+        self.host_preflight_failure()
+    }
+
+    /// The first failed preflight check, or `None` if the guest could start here now. Blocks on the storage of its
+    /// files.
+    pub fn objection(&self, request: &PreflightRequest) -> Option<String> {
+        self.host_preflight_failure()
+            .or_else(|| self.check_files(request).err().map(|error| error.to_string()))
+            .or_else(|| {
+                // Hosts report the problems of networks to the log, for the scheduler's filter `Network`.
+                let mut bridged = request.spec.nics.iter().filter(|nic| !nic.is_on_network());
+                bridged.find_map(|nic| tap::find(&nic.bridge).err()).map(|error| error.to_string())
+            })
+            .or_else(|| huge_page_shortage(Path::new("/sys/kernel/mm/hugepages"), &request.spec))
+    }
+
+    /// The paths under which guest files are allowed.
+    pub fn allowed_paths(&self) -> &[PathBuf] {
+        &self.allowed_paths
+    }
+
+    /// Resolves stored disks to this host's files. Blocks on their storage.
+    pub fn resolve(&self, spec: &VmSpec) -> Result<ResolvedSpec, guest_files::GuestFilesError> {
+        self.stored.resolve(spec, &self.allowed_paths)
+    }
+
+    fn check_files(&self, request: &PreflightRequest) -> Result<(), guest_files::GuestFilesError> {
+        let identity = GuestIdentity {
+            vm: request.vm,
+            name: request.name.clone(),
+            epoch: Epoch(1),
+            release: request.spec.release_class(),
+            deadline: Boottime::from_ms(1),
+            incoming: request.incoming.then_some(MigrationId(1)),
+            // The requester already omits the media that the guest can do without.
+            goes_on: false,
+            // Existing UEFI variables are checked by the start itself.
+            has_run: false,
+        };
+        let places = GuestPaths { run_dir: self.vms_dir.clone(), mark: self.vms_dir.join("mark") };
+        let mut here = self.stored.look(&request.spec, &self.allowed_paths)?;
+        // The request omits UEFI variables that the migration will copy. Any file can stand in for them here.
+        if request.incoming && here.spec.machine.has_variables() && here.spec.uefi_variables.is_none() {
+            here.spec.uefi_variables = Some(self.vmm.display().to_string());
+            here.allowed.push(self.vmm.clone());
+        }
+        guest_files::vmm_config(&identity, &here.spec, &here.allowed, places)
+            .map(drop)
+            .map_err(|error| error.with_configured_paths(&self.allowed_paths))
+    }
+}
+
+/// Handles preflight requests for this host.
+pub struct PreflightHandler(pub Arc<Preflight>);
+
+impl PeerHandler for PreflightHandler {
+    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
+        let host = self.0.clone();
+        async move {
+            let request =
+                codec::decode::<PreflightRequest>(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
+            let result = tokio::task::spawn_blocking(move || host.objection(&request)).await;
+            let failure = result.map_err(|_| RequestRejection::new("hostd is stopping"))?;
+            Ok(Bytes::from(codec::encode(&failure)))
+        }
+        .boxed()
+    }
+}
+
+/// An error message if the kernel's counters below `root` show too few free huge pages.
+fn huge_page_shortage(root: &Path, spec: &VmSpec) -> Option<String> {
+    let (kib, page_size) = match spec.pages {
+        MemoryPages::Any => return None,
+        MemoryPages::Mib2 => (2 << 10, "2 MiB"),
+        MemoryPages::Gib1 => (1 << 20, "1 GiB"),
+    };
+    let free = root.join(format!("hugepages-{kib}kB")).join("free_hugepages");
+    let free: u64 = fs::read_to_string(free).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
+    let wanted = (spec.memory_mib << 10).div_ceil(kib);
+    (free < wanted).then(|| {
+        format!("{wanted} huge pages of {page_size} needed, {free} free; reserve more with vm.nr_hugepages or hugepages= at \
+             boot")
+    })
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `Preflight`")]
+pub use self::Preflight as Able;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PreflightHandler`")]
+pub use self::PreflightHandler as AbleHandler;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_site::spec;
+    use statemachine::ids::VmId;
+    use statemachine::state::{Nic, ReleaseClass};
+
+    fn host(dir: &Path) -> Preflight {
+        fs::write(dir.join("kernel"), "k").unwrap();
+        fs::write(dir.join("kvm"), "").unwrap();
+        let [kvm, vmm] = ["kvm", "kernel"].map(|file| dir.join(file));
+        Preflight {
+            kvm,
+            vmm,
+            vms_dir: dir.to_owned(),
+            allowed_paths: vec![dir.to_owned()],
+            stored: Resolver::default(),
+        }
+    }
+
+    fn request(dir: &Path) -> PreflightRequest {
+        let kernel = dir.join("kernel").display().to_string();
+        let spec = VmSpec { kernel, initrd: None, disks: Vec::new(), ..spec(ReleaseClass::Operator) };
+        PreflightRequest { vm: VmId::default(), name: "web".to_owned(), spec: spec.into(), incoming: false }
+    }
+
+    fn with(request: PreflightRequest, change: impl FnOnce(&mut VmSpec)) -> PreflightRequest {
+        let mut spec = VmSpec::clone(&request.spec);
+        change(&mut spec);
+        PreflightRequest { spec: spec.into(), ..request }
+    }
+
+    #[test]
+    fn a_preflight_check_fails_only_while_something_is_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, host) = (dir.path(), host(dir.path()));
+        assert_eq!(host.objection(&request(path)), None);
+        let missing = with(request(path), |spec| spec.kernel = path.join("none").display().to_string());
+        assert!(host.objection(&missing).unwrap().contains("none"), "starts and migrations have the same checks");
+        assert!(host.objection(&PreflightRequest { incoming: true, ..missing.clone() }).is_some());
+        fs::write(path.join("none"), "k").unwrap();
+        assert_eq!(host.objection(&missing), None);
+
+        let bridge = Nic::new("lan", "qnobridge");
+        let unplugged = with(request(path), |spec| spec.nics = vec![bridge]);
+        assert!(host.objection(&unplugged).unwrap().contains("qnobridge"));
+
+        fs::remove_file(path.join("kvm")).unwrap();
+        assert!(host.objection(&request(path)).unwrap().contains("kvm_amd"));
+    }
+
+    #[test]
+    fn huge_pages_are_counted_by_their_size() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("hugepages-2048kB")).unwrap();
+        let set = |free: &str| fs::write(dir.path().join("hugepages-2048kB/free_hugepages"), free).unwrap();
+        let spec = |pages| VmSpec { pages, memory_mib: 512, ..VmSpec::default() };
+        set("256\n");
+        assert_eq!(huge_page_shortage(dir.path(), &spec(MemoryPages::Mib2)), None);
+        assert_eq!(huge_page_shortage(dir.path(), &spec(MemoryPages::Any)), None);
+        set("255\n");
+        let message = huge_page_shortage(dir.path(), &spec(MemoryPages::Mib2)).unwrap();
+        assert!(message.contains("256") && message.contains("255"), "{message}");
+        assert!(huge_page_shortage(dir.path(), &spec(MemoryPages::Gib1)).is_some());
+    }
+}

@@ -1,0 +1,325 @@
+//! Preflight checks before a VM is placed. Only a host itself knows whether it lacks a file, a bridge, huge pages or
+//! KVM.
+//!
+//! The proposer of a start, placement or migration queries the hosts in the scheduler's order of preference until one
+//! passes ([`considered`]). The failures are sent with the command, so `decide` excludes those hosts and includes the
+//! causes in the placement's explanation. Nothing is cached, so a fix takes effect at the next attempt.
+//! `hostd_agent::reconcile::preflight` runs the checks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use statemachine::command::{Command, PlacementCommand, PreflightFailure};
+use statemachine::fold::Fold;
+use statemachine::ids::{HostId, VmId};
+use statemachine::scheduler::Explanation;
+use statemachine::state::{Vm, VmSpec};
+use statemachine::{codec, scheduler};
+
+use crate::cluster::Cluster;
+use crate::peer::kind;
+use crate::text::one_line;
+
+/// Enough for a live host to check a few files. A check that has not finished by then counts as passed.
+const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of hosts queried in parallel. The first host is queried alone.
+const PARALLEL_CHECKS_MAX: usize = 64;
+
+/// A preflight request.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PreflightRequest {
+    pub vm: VmId,
+    pub name: String,
+    pub spec: Arc<VmSpec>,
+    /// The guest would arrive by live migration.
+    pub incoming: bool,
+}
+
+/// Hosts that recently failed to respond, with the error. They are not queried again.
+pub type UnresponsiveHosts = BTreeMap<HostId, String>;
+
+/// Adds the hosts' preflight failures to a command that places a VM. Other commands are returned unchanged.
+pub async fn considered(cluster: &dyn Cluster, command: Command, silent: &mut UnresponsiveHosts) -> Command {
+    considered_on(cluster, &cluster.fold(), command, silent).await
+}
+
+/// Like [`considered`], on the given state.
+pub async fn considered_on(
+    cluster: &dyn Cluster,
+    fold: &Fold,
+    mut command: Command,
+    silent: &mut UnresponsiveHosts,
+) -> Command {
+    if let Command::VmRunOnce { vm, host, ref settings, objections: ref mut found }
+    | Command::VmRunOnceInitialize { vm, host, ref settings, objections: ref mut found, .. } = command
+    {
+        *found = match fold.state.vms.get(&vm) {
+            Some(known) if is_due(fold, PlacementCommand::Start { vm, host }, known) => {
+                objections(cluster, fold, (vm, &fold.state.vm_for_run_once(known, settings)), host, silent).await
+            }
+            _ => Vec::new(),
+        };
+        return command;
+    }
+    let Some(placing) = PlacementCommand::of(&command) else { return command };
+    let objections = match fold.state.vms.get(&placing.vm()) {
+        Some(vm) if is_due(fold, placing, vm) => {
+            objections(cluster, fold, (placing.vm(), vm), placing.pinned(), silent).await
+        }
+        _ => Vec::new(),
+    };
+    match objections.is_empty() {
+        true => command,
+        false => Command::Considered { placing, objections },
+    }
+}
+
+/// Explains why no host can run a VM that waits for placement. `cluster` is `None` for a past state, where hosts cannot
+/// be queried.
+pub async fn obstacle(cluster: Option<&dyn Cluster>, fold: &Fold, id: VmId, vm: &Vm) -> Option<Explanation> {
+    if !vm.waits() || fold.state.waits_for_storage(id, vm) || fold.state.suspensions.contains(&id) {
+        return None;
+    }
+    let objections = match cluster {
+        Some(cluster) => objections(cluster, fold, (id, vm), None, &mut UnresponsiveHosts::new()).await,
+        None => Vec::new(),
+    };
+    let objections = [fold.state.claim_objections(id), objections].concat();
+    scheduler::place_among(&fold.state, vm, None, &objections, fold.head.seq).err()
+}
+
+/// Whether preflight checks apply. They do not for a suspended guest, which can resume only on its current host.
+fn is_due(fold: &Fold, placing: PlacementCommand, vm: &Vm) -> bool {
+    let is_migration = matches!(placing, PlacementCommand::Migrate { .. });
+    !fold.state.waits_for_storage(placing.vm(), vm)
+        && fold.state.feature_level() >= 4
+        && is_migration == vm.permit.is_some()
+        && !fold.state.suspensions.contains(&placing.vm())
+}
+
+/// Returns the preflight failures of the hosts that rank above the first one that passes. A VM that is restarted
+/// automatically may start without its CD-ROM images if no host has them.
+pub async fn objections(
+    cluster: &dyn Cluster,
+    fold: &Fold,
+    (id, vm): (VmId, &Vm),
+    pinned: Option<HostId>,
+    silent: &mut UnresponsiveHosts,
+) -> Vec<PreflightFailure> {
+    // A migration copies local disks, so hosts need not have those, but must have a domain for them.
+    let mirrored = fold.state.placement_with_mirror(id, vm);
+    let (vm, known) = mirrored.as_ref().map_or((vm, &[][..]), |(vm, lacking)| (vm, &lacking[..]));
+    let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec).clone();
+    let question = PreflightRequest { vm: id, name: vm.name.clone(), spec, incoming: vm.permit.is_some() };
+    let against = objections_to(&question, cluster, fold, (vm, known), pinned, silent).await;
+    // A running guest may have locked its drives, so it is not migrated away from its images.
+    let media_optional = vm.permit.is_none() && vm.is_restarting();
+    let no_host_passes = || scheduler::rank_among(&fold.state, vm, pinned, &against, fold.head.seq).1.is_empty();
+    if !media_optional || question.spec.media().next().is_none() || !no_host_passes() {
+        return against;
+    }
+    let cdroms = vec![String::new(); question.spec.cdroms.len()];
+    let spec = Arc::new(VmSpec { cdroms, ..VmSpec::clone(&question.spec) });
+    objections_to(&PreflightRequest { spec, ..question }, cluster, fold, (vm, known), pinned, silent).await
+}
+
+async fn objections_to(
+    question: &PreflightRequest,
+    cluster: &dyn Cluster,
+    fold: &Fold,
+    (vm, known): (&Vm, &[PreflightFailure]),
+    pinned: Option<HostId>,
+    silent: &mut UnresponsiveHosts,
+) -> Vec<PreflightFailure> {
+    let body = Bytes::from(codec::encode(question));
+    let mut against = Vec::new();
+    let mut parallel = 1;
+    loop {
+        let (_, ranked) = scheduler::rank_among(&fold.state, vm, pinned, &[known, &against].concat(), fold.head.seq);
+        let checks = ranked.iter().take(parallel).map(|ranked| preflight(cluster, ranked.host, body.clone(), silent));
+        let results = join_all(checks).await;
+        let all_failed = results.iter().all(|(_, result)| *result != PreflightResult::Passed);
+        for (host, result) in results {
+            let why = match result {
+                PreflightResult::Passed => continue,
+                PreflightResult::Failed(why) => why,
+                PreflightResult::Silent(why) => {
+                    silent.insert(host, why.clone());
+                    why
+                }
+            };
+            against.push(PreflightFailure { host, why });
+        }
+        if !all_failed || ranked.is_empty() || against.len() >= PreflightFailure::MAX {
+            against.truncate(PreflightFailure::MAX);
+            return against;
+        }
+        parallel = (parallel * 4).min(PARALLEL_CHECKS_MAX);
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum PreflightResult {
+    Passed,
+    Failed(String),
+    Silent(String),
+}
+
+async fn preflight(
+    cluster: &dyn Cluster,
+    host: HostId,
+    question: Bytes,
+    silent: &UnresponsiveHosts,
+) -> (HostId, PreflightResult) {
+    if let Some(why) = silent.get(&host) {
+        return (host, PreflightResult::Silent(why.clone()));
+    }
+    let result = match cluster.peer_call(host, kind::MAY_RUN, question, PREFLIGHT_TIMEOUT).await {
+        Ok(result) => match codec::decode::<Option<String>>(&result) {
+            Ok(None) => PreflightResult::Passed,
+            Ok(Some(why)) => PreflightResult::Failed(one_line(&why, PreflightFailure::MAX_WORDS)),
+            Err(error) => PreflightResult::Failed(one_line(&error.to_string(), PreflightFailure::MAX_WORDS)),
+        },
+        Err(error) => {
+            let why = format!("does not respond at its address: {error}");
+            PreflightResult::Silent(one_line(&why, PreflightFailure::MAX_WORDS))
+        }
+    };
+    (host, result)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `PreflightRequest`")]
+pub use self::PreflightRequest as Question;
+
+#[doc(hidden)]
+#[deprecated(note = "use `UnresponsiveHosts`")]
+pub use self::UnresponsiveHosts as Silent;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_site::{Site, TestCluster, spec};
+    use statemachine::command::VmChange;
+    use statemachine::state::{ExitReason, GuestStatus, ReleaseClass, RunOnce, RunStrategy};
+
+    async fn preflight(hosts: usize, cannot: &[usize], command: impl Fn(VmId) -> Command) -> (Arc<Site>, Command) {
+        let site = Arc::new(Site::with_hosts(hosts));
+        let cluster = TestCluster::of(&site, site.hosts[0]);
+        for host in cannot {
+            cluster.objections.lock().unwrap().insert(site.hosts[*host], "no bridge br0".to_owned());
+        }
+        let vm = site.define("web", spec(ReleaseClass::Operator));
+        let command = considered(cluster.as_ref(), command(vm), &mut UnresponsiveHosts::new()).await;
+        (site, command)
+    }
+
+    #[tokio::test]
+    async fn a_vm_goes_to_the_host_that_can_run_it() {
+        let start = |vm| Command::VmStart { vm, host: None };
+        let (site, command) = preflight(5, &[0, 1, 2, 4], start).await;
+        let Command::Considered { objections, .. } = &command else {
+            panic!("four hosts fail the preflight check: {command:?}")
+        };
+        assert!(objections.len() >= 3 && objections.iter().all(|it| it.host != site.hosts[3]), "{objections:?}");
+        site.root(command);
+        let state = site.now().state;
+        let permit = state.vm_by_name("web").unwrap().1.permit.unwrap();
+        assert_eq!(permit.host, site.hosts[3]);
+    }
+
+    #[tokio::test]
+    async fn without_preflight_failures_the_command_is_unchanged() {
+        let start = |vm| Command::VmStart { vm, host: None };
+        assert!(matches!(preflight(2, &[], start).await.1, Command::VmStart { .. }));
+        let delete = |vm| Command::VmDelete { vm };
+        assert!(matches!(preflight(2, &[0, 1], delete).await.1, Command::VmDelete { .. }));
+        // The VM is not running, so there is nothing to migrate and no host to query.
+        let migrate = |vm| Command::VmMigrate { vm, host: None };
+        assert!(matches!(preflight(2, &[0, 1], migrate).await.1, Command::VmMigrate { .. }));
+    }
+
+    #[tokio::test]
+    async fn a_restart_prefers_hosts_with_the_cdrom_image_but_does_not_require_it() {
+        let site = Arc::new(Site::with_hosts(3));
+        let cluster = TestCluster::of(&site, site.hosts[0]);
+        let lacks = |hosts: &[usize]| {
+            *cluster.without_images.lock().unwrap() = hosts.iter().map(|host| site.hosts[*host]).collect();
+        };
+        let cdroms = vec!["/a.iso".to_owned()];
+        let vm = site.define("web", VmSpec { cdroms, ..spec(ReleaseClass::Operator) });
+        let against =
+            async |command: Command| match considered(cluster.as_ref(), command, &mut UnresponsiveHosts::new()).await {
+                Command::Considered { objections, .. } => {
+                    objections.into_iter().map(|objection| objection.host).collect()
+                }
+                _ => Vec::new(),
+            };
+        lacks(&[0, 1, 2]);
+        assert_eq!(against(Command::VmStart { vm, host: None }).await.len(), 3, "the VM needs the image to boot");
+
+        let epoch = site.start(vm, site.hosts[0]);
+        site.status(vm, site.hosts[0], GuestStatus::Up);
+        let migrate = || Command::VmMigrate { vm, host: None };
+        assert_eq!(against(migrate()).await.len(), 2, "the guest may be using the image");
+        let mut left_out = Vec::new();
+        for host in [1, 2] {
+            lacks(&[host]);
+            left_out.extend(against(migrate()).await);
+        }
+        assert_eq!(left_out.len(), 1, "only the preferred host is excluded, when it lacks the image");
+        lacks(&[0, 1, 2]);
+        let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
+        site.root(Command::VmChange { vm, change });
+        site.exited(vm, epoch, site.hosts[0]);
+        assert_eq!(against(Command::VmPlace { vm }).await, [], "the VM restarts without the image");
+        let mut known = site.now().state.vms.get(&vm).unwrap().clone();
+        known.last_exit.as_mut().unwrap().reason = ExitReason::StartFailed;
+        assert!(known.is_restarting(), "one failed start does not stop the restarts");
+    }
+
+    #[tokio::test]
+    async fn run_once_goes_to_the_host_that_has_its_image() {
+        for with_image in 0..3 {
+            let site = Arc::new(Site::with_hosts(3));
+            let cluster = TestCluster::of(&site, site.hosts[0]);
+            let wanted = site.hosts[with_image];
+            *cluster.without_images.lock().unwrap() = site.hosts.iter().copied().filter(|it| *it != wanted).collect();
+            let vm = site.define("web", spec(ReleaseClass::Operator));
+            let settings = RunOnce { boot_order: None, cdroms: Some(vec!["/rescue.iso".to_owned()]) };
+            let command = Command::VmRunOnce { vm, host: None, settings, objections: Vec::new() };
+            site.root(considered(cluster.as_ref(), command, &mut UnresponsiveHosts::new()).await);
+            assert_eq!(site.now().state.vms.get(&vm).unwrap().permit.unwrap().host, wanted);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_vm_that_waits_is_shown_with_what_its_hosts_lack() {
+        let site = Arc::new(Site::with_hosts(1));
+        let cluster = TestCluster::of(&site, site.hosts[0]);
+        cluster.objections.lock().unwrap().insert(site.hosts[0], "no bridge br0".to_owned());
+        let vm = site.define("web", spec(ReleaseClass::Operator));
+        let why = async || {
+            let fold = site.now();
+            let known = fold.state.vms.get(&vm).unwrap();
+            obstacle(Some(cluster.as_ref()), &fold, vm, known).await.map(|it| it.summary())
+        };
+        assert_eq!(why().await, None, "the VM is not supposed to run");
+        let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
+        site.root(Command::VmChange { vm, change });
+        assert!(why().await.unwrap().contains("h1: no bridge br0"));
+        cluster.objections.lock().unwrap().clear();
+        assert_eq!(why().await, None);
+    }
+
+    #[tokio::test]
+    async fn the_rejection_lists_the_preflight_failures() {
+        let (site, command) = preflight(2, &[0, 1], |vm| Command::VmStart { vm, host: None }).await;
+        let refusal = site.try_command(statemachine::command::Actor::Root(site.hosts[0]), command).unwrap_err();
+        assert!(refusal.to_string().contains("h1: no bridge br0"), "{refusal}");
+    }
+}

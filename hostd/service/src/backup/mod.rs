@@ -1,0 +1,145 @@
+//! The leader's continuous work on each backup repository. Each kind has one task per repository, so that a stalled
+//! repository delays no other.
+//!
+//! - [`site`]: uploads the log.
+//! - [`claims`]: reads and writes the failover claims. [`updates`]: orders the updates of standby VMs.
+//! - [`holds`]: keeps other sites from removing the backups of live restores.
+
+pub(crate) mod claims;
+mod holds;
+pub(crate) mod report;
+mod site;
+mod updates;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup_protocol::{Access, Operation, Request, Response};
+use futures::FutureExt;
+use statemachine::command::{self, Actor, Command};
+use statemachine::fold::Decision;
+use tempfile::TempDir;
+use tokio_util::sync::DropGuard;
+
+use crate::background::{Pass, PassResult, Task};
+use crate::member::Member;
+use crate::power::secrets;
+use crate::storage::Storage;
+use crate::storage::backup::run_worker;
+
+/// The triggers of a repository visit all its replicas, so they are rate-limited.
+const MIN_PASS_GAP: Duration = Duration::from_millis(200);
+/// How often a repository is read for changes of other sites, and gets those of this site.
+const SYNC_INTERVAL: Duration = Duration::from_secs(20);
+const WORKER_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// In the data directory, for files on their way to and from a repository.
+const STAGING: &str = "backup-staging";
+const UNEXPECTED_RESPONSE: &str = "the backup worker's response does not fit the request; restart hostd";
+
+type Result<T> = std::result::Result<T, String>;
+
+pub(crate) async fn start(member: Arc<Member>, storage: Arc<Storage>) {
+    // What a killed hostd has left.
+    let _ = tokio::fs::remove_dir_all(member.data_dir().join(STAGING)).await;
+    let tasks = RepositoryTasks { member: member.clone(), storage, running: BTreeMap::new() };
+    let task = Task::with_reset("offsite", SYNC_INTERVAL, tasks, |it| it.pass().boxed(), |it| it.running.clear())
+        .leader_only(member.node().leadership())
+        .on_change(member.node().leadership())
+        .on_change(member.node().watch_fold());
+    member.tasks().spawn(task.min_gap(MIN_PASS_GAP));
+}
+
+struct RepositoryTasks {
+    member: Arc<Member>,
+    storage: Arc<Storage>,
+    running: BTreeMap<String, DropGuard>,
+}
+
+impl RepositoryTasks {
+    async fn pass(&mut self) -> PassResult {
+        let (member, fold) = (&self.member, self.member.fold());
+        let may_run = !fold.state.is_witness(member.own());
+        self.running.retain(|name, _| may_run && fold.state.repositories.contains(name));
+        for (name, _) in fold.state.repositories.iter().filter(|_| may_run) {
+            self.running.entry(name.clone()).or_insert_with(|| {
+                let stop = member.cancel().child_token();
+                let link = RepositoryLink { member: member.clone(), storage: self.storage.clone(), name: name.clone() };
+                for task in [site::task(&link), claims::task(&link), holds::task(&link), updates::task(&link)] {
+                    // A pass starts worker processes, so only the tests that need it shorten the interval.
+                    member.tasks().until(&stop).spawn(task.subject(name).min_gap(MIN_PASS_GAP).real_time());
+                }
+                stop.drop_guard()
+            });
+        }
+        Ok(Pass::Done)
+    }
+}
+
+fn sync_interval() -> Duration {
+    let of_test = std::env::var("QUORATE_TEST_SYNC_MS").ok().filter(|_| cfg!(debug_assertions));
+    of_test.and_then(|ms| ms.parse().ok()).map_or(SYNC_INTERVAL, Duration::from_millis)
+}
+
+pub(crate) fn staging(data_dir: &std::path::Path) -> Result<TempDir> {
+    let parent = data_dir.join(STAGING);
+    let created = std::fs::create_dir_all(&parent).and_then(|()| tempfile::tempdir_in(&parent));
+    created.map_err(|error| format!("cannot create a directory in {}: {error}", parent.display()))
+}
+
+/// This host's access to the log and to one repository.
+#[derive(Clone)]
+pub(crate) struct RepositoryLink {
+    pub member: Arc<Member>,
+    pub storage: Arc<Storage>,
+    pub name: String,
+}
+
+impl RepositoryLink {
+    async fn access(&self) -> Result<Access> {
+        let (key, credentials) = secrets::of_repository(self.member.node(), &self.name).await?;
+        let fold = self.member.fold();
+        let repository = fold.state.repositories.get(&self.name).ok_or("the repository was removed")?;
+        Ok(self.storage.repository_access(&repository.location, key, credentials))
+    }
+
+    async fn call(&self, operation: Operation) -> Result<Response> {
+        let request = Request { access: self.access().await?, operation };
+        run_worker(request, WORKER_IDLE_TIMEOUT, ()).await.map_err(|error| error.to_string())
+    }
+
+    async fn site_files(&self, operation: Operation) -> Result<Vec<String>> {
+        match self.call(operation).await? {
+            Response::SiteFiles(names) => Ok(names),
+            _ => Err(UNEXPECTED_RESPONSE.to_owned()),
+        }
+    }
+
+    /// For files whose name is their whole content. Returns the new listing.
+    async fn write_empty_files(&self, names: Vec<String>, delete: Vec<String>) -> Result<Vec<String>> {
+        let staging = self.staging()?;
+        let staged = names.iter().try_for_each(|name| std::fs::write(staging.path().join(name), ""));
+        staged.map_err(|error| format!("cannot write to {}: {error}", staging.path().display()))?;
+        self.site_files(Operation::SiteWrite { directory: staging.path().to_owned(), names, delete }).await
+    }
+
+    fn staging(&self) -> Result<TempDir> {
+        staging(self.member.data_dir())
+    }
+
+    /// Returns whether the command has changed anything.
+    async fn propose(&self, command: impl Into<Command>) -> Result<bool> {
+        let origin = self.member.own();
+        let request =
+            command::Request { actor: Actor::Duty(origin), origin, idempotency: None, command: command.into() };
+        if let Decision::Settled(_) = self.member.fold().decide(&request, self.member.now_ms()) {
+            return Ok(false);
+        }
+        self.member.propose(request.actor, None, request.command).await.map(|_| true).map_err(|it| it.sentence())
+    }
+
+    /// An error as the log records it.
+    fn detail(&self, why: &str) -> String {
+        crate::text::detail(&format!("on {}: {why}", self.member.configured().0))
+    }
+}

@@ -1,0 +1,131 @@
+//! Uploads the log to a repository, and checks once an hour that it can be restored from there.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use backup_protocol::Operation;
+use consensus::backup::{Catalog, Export};
+use consensus::causes::in_full;
+use futures::FutureExt;
+use statemachine::backup::SiteBackup;
+use statemachine::command::SiteBackupCommand;
+use statemachine::{Fold, State};
+
+use super::{RepositoryLink, Result};
+use crate::background::{Pass, PassResult, Task};
+
+const VERIFY_INTERVAL: Duration = Duration::from_secs(3600);
+/// An idle site lists the repository once in this many syncs, to detect a restored copy of itself.
+const SYNCS_PER_LISTING: u64 = 3;
+
+pub(super) fn task(link: &RepositoryLink) -> Task {
+    let name = link.name.clone();
+    let key = move |fold: &Arc<Fold>| {
+        (fold.state.site_backups.get(&name).is_some_and(|it| it.requested.is_some()), fold.state.is_on_hold())
+    };
+    let uploader = LogUploader { link: link.clone(), syncs: 0, catalog: None, is_intact: None, verified_at: None };
+    Task::new("site-backup", super::sync_interval(), uploader, |uploader| uploader.pass().boxed())
+        .on_transition(link.member.node().watch_fold(), key, |&(_, was_on_hold), &(is_requested, is_on_hold)| {
+            is_requested || (was_on_hold && !is_on_hold)
+        })
+        // A new repository is created only after it has entered the log.
+        .wait_first()
+}
+
+struct LogUploader {
+    link: RepositoryLink,
+    syncs: u64,
+    catalog: Option<Catalog>,
+    is_intact: Option<bool>,
+    verified_at: Option<Instant>,
+}
+
+impl LogUploader {
+    async fn pass(&mut self) -> PassResult {
+        let (link, fold) = (&self.link, self.link.member.fold());
+        if fold.state.is_on_hold() || fold.state.site_backup_repositories().all(|name| *name != link.name) {
+            self.verified_at = None;
+            return Ok(Pass::Done);
+        }
+        let SiteBackup { requested, error: known_error, .. } =
+            fold.state.site_backups.get(&link.name).cloned().unwrap_or_default();
+        let verifies = requested.is_some() || self.verified_at.is_none_or(|at| at.elapsed() >= VERIFY_INTERVAL);
+        if verifies {
+            (self.catalog, self.is_intact) = (None, None);
+        }
+        let known = self.catalog.take().filter(|_| !self.syncs.is_multiple_of(SYNCS_PER_LISTING));
+        self.syncs += 1;
+        let result = upload(link, fold.clone(), known, &mut self.is_intact).await;
+        let error = match &result {
+            Ok(catalog) => conflict(catalog, &fold.state),
+            Err(why) => Some(link.detail(why)),
+        };
+        // The report of each new conflict is a batch, whose upload shows a restore that this site was still running.
+        let has_changed = if result.is_ok() { error != known_error } else { known_error.is_none() };
+        if verifies || has_changed {
+            let report = SiteBackupCommand::Report { repository: link.name.clone(), head: fold.head.seq, error };
+            self.verified_at = None;
+            link.propose(report).await?;
+            self.verified_at = Some(Instant::now());
+        }
+        self.catalog = Some(result?);
+        Ok(Pass::Done)
+    }
+}
+
+fn conflict(catalog: &Catalog, state: &State) -> Option<String> {
+    let other = catalog.conflicts_with(state).pop()?;
+    let (id, generation) = (other.id, other.generation);
+    Some(format!(
+        "its log is stored, but conflicts with history {id} (generation {generation}) of another copy of this site, so \
+         retention is suspended; if this is the real site, power that copy off and move site/*.{generation}.{id}.* out \
+         of the repository"
+    ))
+}
+
+/// Reads what a restore would read.
+async fn verify(link: &RepositoryLink, catalog: &Catalog, state: &State) -> Result<bool> {
+    let (names, staging) = (catalog.newest_files(state.site_id(), state.history_id()), link.staging()?);
+    if names.is_empty() {
+        return Ok(false);
+    }
+    let damaged = link.site_files(Operation::SiteRead { directory: staging.path().to_owned(), names }).await?;
+    for name in &damaged {
+        tracing::warn!(repository = link.name, "site/{name} is damaged; storing the whole state again");
+    }
+    Ok(damaged.is_empty())
+}
+
+/// Lists the repository unless its files are `known`, and verifies them unless `is_intact` has a result.
+async fn upload(
+    link: &RepositoryLink,
+    fold: Arc<Fold>,
+    known: Option<Catalog>,
+    is_intact: &mut Option<bool>,
+) -> Result<Catalog> {
+    let catalog = match known {
+        Some(catalog) => catalog,
+        None => Catalog::of(&link.site_files(Operation::SiteList).await?),
+    };
+    if is_intact.is_none() {
+        *is_intact = Some(verify(link, &catalog, &fold.state).await?);
+    }
+    let ca = link.member.authority().load().map_err(|error| in_full(&error))?;
+    let (ca, staging) = (ca.ok_or("this host does not have the CA key yet")?, link.staging()?);
+    let directory = staging.path().to_owned();
+    let export = Export {
+        events: link.member.node().events(),
+        fold,
+        ca_key_file: ca.key_pem(),
+        repository: &link.name,
+        directory,
+    };
+    let upload = export.stage(&catalog, *is_intact == Some(true)).await.map_err(|error| in_full(&error))?;
+    if upload.names.is_empty() {
+        return Ok(catalog);
+    }
+    let write = Operation::SiteWrite { directory: export.directory, names: upload.names, delete: upload.obsolete };
+    let names = link.site_files(write).await?;
+    *is_intact = Some(true);
+    Ok(Catalog::of(&names))
+}

@@ -1,0 +1,94 @@
+//! Simulates a host failure, maintenance or VM start on a copy of the state. Hosts run their preflight checks, as for a
+//! real placement.
+
+use std::collections::BTreeMap;
+
+use hostd_api::problem::Code;
+use hostd_api::simulation::{PredictedOutcomeKind as FateName, PredictedOutcomeView, RehearsalView, Scenario};
+use hostd_api::{Problem, find};
+use statemachine::command::{Actor, Command, Request};
+use statemachine::fencing::protection;
+use statemachine::fold::{Decision, Fold};
+use statemachine::simulation::{PredictedOutcome, Rehearsal};
+use statemachine::{Event, HostId, VmId};
+
+use super::Reader;
+use crate::member::Member;
+use crate::preflight::{self, UnresponsiveHosts};
+
+/// [`rehearse`] for an authorized caller.
+pub async fn simulate(reader: &Reader, suppose: Scenario) -> Result<RehearsalView, Problem> {
+    rehearse(&reader.host.member, suppose).await
+}
+
+pub async fn rehearse(member: &Member, suppose: Scenario) -> Result<RehearsalView, Problem> {
+    let fold = member.fold();
+    let problem = |rejection| Problem::from(&rejection);
+    let host = |name: &String| find::host(&fold.state, name).map_err(problem);
+    let mut remarks = Vec::new();
+    let rehearsal = match suppose {
+        Scenario::HostLoss(names) => {
+            let lost = names.iter().map(host).collect::<Result<Vec<HostId>, Problem>>()?;
+            let voters = member.raft().voters;
+            if !protection::keeps_quorum(&fold.state, &voters, &lost) {
+                let left = protection::remaining_voters(&fold.state, &voters, &lost);
+                let message = format!(
+                    "{left} of {} voters would be left, which is not a majority: no VM can start until quorum is \
+                     restored",
+                    voters.len()
+                );
+                remarks.push(message);
+                return Ok(RehearsalView { applied_seq: fold.head.seq, remarks, vms: Vec::new() });
+            }
+            let none = || Problem::new(Code::BadRequest, "no host would be left");
+            Rehearsal::host_loss(&fold, member.now_ms(), &lost).ok_or_else(none)?
+        }
+        Scenario::Maintenance(name) => Rehearsal::maintenance(&fold, member.now_ms(), host(&name)?).map_err(problem)?,
+        Scenario::Start(name) => return start(member, &fold, find::vm(&fold.state, &name).map_err(problem)?).await,
+    };
+    let fates = run_simulation(member, rehearsal).await;
+    let vms = fates.into_iter().map(|(vm, fate)| view(&fold, vm, fate)).collect();
+    Ok(RehearsalView { applied_seq: fold.head.seq, remarks, vms })
+}
+
+async fn run_simulation(member: &Member, mut rehearsal: Rehearsal) -> BTreeMap<VmId, PredictedOutcome> {
+    let mut silent = UnresponsiveHosts::new();
+    while let Some(command) = rehearsal.upcoming() {
+        let command = preflight::considered_on(member.node(), rehearsal.fold(), command, &mut silent).await;
+        rehearsal.give(command);
+    }
+    rehearsal.fates()
+}
+
+async fn start(member: &Member, fold: &Fold, id: VmId) -> Result<RehearsalView, Problem> {
+    let vm = fold.state.vms.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the VM no longer exists"))?;
+    // Decide the real command, because the scheduler alone knows nothing of disks in use or suspended guests.
+    let command = Command::VmStart { vm: id, host: None };
+    let command = preflight::considered_on(member.node(), fold, command, &mut UnresponsiveHosts::new()).await;
+    let request = Request { actor: Actor::Root(member.own()), origin: member.own(), idempotency: None, command };
+    let granted = |event: &Event| match event {
+        Event::VmPermitGranted(granted) => Some(PredictedOutcome::Starts(granted.host)),
+        _ => None,
+    };
+    let waits_for_job =
+        || PredictedOutcome::Waits("it waits for a storage job, and starts when the job ends".to_owned());
+    let fate = match fold.decide(&request, member.now_ms()) {
+        Decision::Rejected(rejection) => PredictedOutcome::Waits(format!("the start would be rejected: {rejection}")),
+        _ if vm.permit.is_some() => PredictedOutcome::Waits("it is already running".to_owned()),
+        Decision::Batch { batch, .. } => batch.events.iter().find_map(granted).unwrap_or_else(waits_for_job),
+        Decision::Settled(_) => waits_for_job(),
+    };
+    Ok(RehearsalView { applied_seq: fold.head.seq, remarks: Vec::new(), vms: vec![view(fold, id, fate)] })
+}
+
+fn view(fold: &Fold, vm: VmId, fate: PredictedOutcome) -> PredictedOutcomeView {
+    let known = fold.state.vms.get(&vm);
+    let host = |id: HostId| fold.state.hosts.get(&id).map_or_else(|| id.to_string(), |host| host.name.clone());
+    let (name, from) = known.map_or((String::new(), None), |vm| (vm.name.clone(), vm.permit.map(|it| host(it.host))));
+    let (fate, to, why) = match fate {
+        PredictedOutcome::Starts(to) => (FateName::Starts, Some(host(to)), None),
+        PredictedOutcome::Moves(to) => (FateName::Moves, Some(host(to)), None),
+        PredictedOutcome::Waits(why) => (FateName::Waits, None, Some(why)),
+    };
+    PredictedOutcomeView { vm, name, from, fate, to, why }
+}

@@ -1,0 +1,102 @@
+//! The groups of an LDAP directory: which entries count, what they are called, and which ones a user is in.
+
+use ldap3::{Scope, SearchEntry};
+use serde::{Deserialize, Serialize};
+use statemachine::state::{Account, LdapDirectory, LdapFilters};
+
+use super::server::{Server, equals, first_value};
+use super::{active_directory, dn, standard};
+use crate::users::account::is_dn;
+
+/// The result of looking up the group of a grant.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum GroupLookup {
+    /// The name or DN under which the role is stored.
+    Found(String),
+    /// Why a role of this group would never apply.
+    Rejected(String),
+}
+
+pub(super) fn base(directory: &LdapDirectory) -> &str {
+    directory.group_base_dn.as_deref().unwrap_or(&directory.base_dn)
+}
+
+/// The filter for the entries that count as groups.
+pub(super) fn filter(server: &Server, filters: &LdapFilters) -> String {
+    let any =
+        if active_directory::is_served_by(server) { active_directory::any_group() } else { standard::any_group() };
+    format!("(&{any}{})", filters.group_filter.as_deref().unwrap_or_default())
+}
+
+/// The names and the DNs of the user's groups. `names` are the user's own.
+pub(super) async fn of_user(
+    server: &mut Server,
+    directory: &LdapDirectory,
+    filters: &LdapFilters,
+    user: &SearchEntry,
+    names: &[&str],
+) -> Result<Vec<String>, String> {
+    let is_group = filter(server, filters);
+    let found = if active_directory::is_served_by(server) {
+        let wanted = format!("(&{is_group}{})", active_directory::has_member(&user.dn));
+        server.search(base(directory), Scope::Subtree, &wanted, &[active_directory::ACCOUNT_NAME]).await?
+    } else {
+        standard::groups(server, base(directory), &is_group, user, names).await?
+    };
+    let mut groups = Vec::new();
+    for group in found {
+        groups.extend(name(server, &group));
+        groups.push(group.dn);
+    }
+    Ok(groups)
+}
+
+/// A name that reads as a DN is ignored, because it would get the roles of the group that has this DN.
+fn name(server: &Server, group: &SearchEntry) -> Option<String> {
+    let value = |attribute: &str| first_value(group, attribute).map(str::to_owned);
+    let name = match active_directory::is_served_by(server) {
+        true => value(active_directory::ACCOUNT_NAME),
+        false => dn::naming_value(&group.dn, standard::GROUP_NAME).or_else(|| value(standard::GROUP_NAME)),
+    };
+    name.filter(|name| !is_dn(name))
+}
+
+/// `typed` is a name or a DN. An error means that it is unknown whether the group exists.
+pub(super) async fn find(
+    server: &mut Server,
+    directory: &LdapDirectory,
+    filters: &LdapFilters,
+    typed: &str,
+) -> Result<GroupLookup, String> {
+    let (base, is_group) = (base(directory), filter(server, filters));
+    let is_active_directory = active_directory::is_served_by(server);
+    let attribute = if is_active_directory { active_directory::ACCOUNT_NAME } else { standard::GROUP_NAME };
+    let is_named = match is_dn(typed) {
+        true => dn::naming_value(typed, "cn").map(|cn| equals("cn", &cn)).unwrap_or_default(),
+        false => equals(attribute, typed),
+    };
+    let wanted = [attribute, "objectClass", active_directory::GROUP_RID];
+    let found = server.search(base, Scope::Subtree, &format!("(&{is_group}{is_named})"), &wanted).await?;
+    let folded = |name: &str| Account::group(&format!("{name}@ldap")).ok();
+    let is_match = |group: &SearchEntry| match is_dn(typed) {
+        true => dn::is_same(&group.dn, typed),
+        false => name(server, group).is_some_and(|name| folded(&name) == folded(typed)),
+    };
+    let group = found.into_iter().find(|group| !standard::is_user(group) && is_match(group));
+    match group {
+        Some(group) if active_directory::is_domain_users(&group) => Ok(GroupLookup::Rejected(
+            "it is a primary group, whose members the directory does not list; use a group with explicit members"
+                .to_owned(),
+        )),
+        Some(group) => Ok(GroupLookup::Found(if is_dn(typed) { group.dn } else { typed.to_owned() })),
+        None => {
+            // A sign-in reads the groups as the user, who may see what an anonymous search does not.
+            if directory.bind_dn.is_none() && !server.has_match(base, &is_group).await? {
+                return Err(format!("an anonymous search shows no group below {base}"));
+            }
+            let kind = if is_active_directory { "security group" } else { "group" };
+            let matching = filters.group_filter.as_ref().map(|it| format!(" that matches {it}")).unwrap_or_default();
+            Ok(GroupLookup::Rejected(format!("the directory has no such {kind} below {base}{matching}")))
+        }
+    }
+}

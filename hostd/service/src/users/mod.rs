@@ -1,0 +1,282 @@
+//! User authentication: by a [`password`] that the site stores, or through a directory with [`ldap`] or [`oidc`] (ADR
+//! 0029).
+//!
+//! ```text
+//! browser -> any host -> the leader, which can decrypt the directory's secret -> directory
+//!               `-> Command::UserSignIn, with the directory's response
+//! ```
+//!
+//! `statemachine::decide` determines whether the user may sign in, and with which permissions.
+
+mod account;
+mod ldap;
+pub mod oidc;
+pub mod password;
+pub(crate) mod recheck;
+mod report;
+pub(crate) mod totp;
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::node::PeerHandler;
+use consensus::transport::{PeerKind, RequestRejection};
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use hostd_api::problem::Code;
+use hostd_api::session::{OidcSignIn, PasswordSignIn};
+use hostd_api::users::{DirectoryBody, DirectoryUserReport};
+use hostd_api::{Problem, SecretText, find};
+use rustls::ClientConfig;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use statemachine::command::{AuthProof, DirectoryStatus};
+use statemachine::state::{Account, DirectoryProtocol, LdapDirectory, LdapFilters};
+use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::account::{DirectoryUser, directory_entry, shortened};
+pub(crate) use self::ldap::{GroupLookup, compact_dn, is_same_dn};
+use crate::member::Member;
+use crate::peer::kind;
+use crate::power::secrets;
+use crate::trust;
+
+/// Timeout for all directory requests of one sign-in.
+const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Additional time for the round trip to the leader.
+const FORWARD_MARGIN: Duration = Duration::from_secs(2);
+/// Limits concurrent requests, because anonymous clients trigger them and heartbeats share their connection.
+static REQUEST_SLOTS: Semaphore = Semaphore::const_new(16);
+
+/// The credentials that a user presents to a directory.
+#[derive(Serialize, Deserialize)]
+pub enum Credentials {
+    Password(PasswordSignIn),
+    Code(OidcSignIn),
+}
+
+/// Why a directory did not authenticate a user.
+#[derive(Debug, PartialEq, Eq)]
+enum Denial {
+    WrongPassword,
+    /// The password is right, but the account cannot sign in.
+    Account(&'static str),
+    /// The directory is unreachable, or its response is unusable.
+    Failed(String),
+}
+
+impl From<String> for Denial {
+    fn from(why: String) -> Denial {
+        Denial::Failed(why)
+    }
+}
+
+/// A directory request from a host to the leader.
+#[derive(Serialize, Deserialize)]
+enum DirectoryRequest {
+    Try { name: String, directory: DirectoryBody },
+    Identify(Credentials),
+    TryFilters { name: String, filters: LdapFilters },
+    FindGroup { name: String, group: String },
+    TestUser { name: String, user: String },
+}
+
+/// Tests a directory's configuration. Returns it, completed with the directory's own metadata.
+pub async fn test_configuration(
+    member: &Member,
+    name: &str,
+    directory: DirectoryBody,
+) -> Result<DirectoryProtocol, Problem> {
+    request(member, &DirectoryRequest::Try { name: name.to_owned(), directory }).await
+}
+
+pub async fn identify(member: &Member, credentials: Credentials) -> Result<(Account, AuthProof), Problem> {
+    request(member, &DirectoryRequest::Identify(credentials)).await
+}
+
+/// Checks the syntax of the filters, and that each matches an entry of the LDAP directory.
+pub(crate) async fn try_filters(member: &Member, name: &str, filters: LdapFilters) -> Result<(), Problem> {
+    request(member, &DirectoryRequest::TryFilters { name: name.to_owned(), filters }).await
+}
+
+/// Looks up a group of the LDAP directory by its name or DN.
+pub(crate) async fn find_group(member: &Member, name: &str, group: &str) -> Result<GroupLookup, Problem> {
+    request(member, &DirectoryRequest::FindGroup { name: name.to_owned(), group: group.to_owned() }).await
+}
+
+/// Looks up a user of the LDAP directory without their password.
+pub(crate) async fn test_user(member: &Member, name: &str, user: &str) -> Result<DirectoryUserReport, Problem> {
+    request(member, &DirectoryRequest::TestUser { name: name.to_owned(), user: user.to_owned() }).await
+}
+
+async fn request<T: DeserializeOwned>(member: &Member, request: &DirectoryRequest) -> Result<T, Problem> {
+    let busy =
+        |_| Problem::new(Code::Busy, "too many concurrent sign-ins on this host").action("try again in a moment");
+    let _slot = REQUEST_SLOTS.try_acquire().map_err(busy)?;
+    let leader = member.raft().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
+    let broken = |error: serde_json::Error| Problem::new(Code::Internal, error.to_string());
+    let body = Bytes::from(serde_json::to_vec(request).map_err(broken)?);
+    let called = member.node().peer_call(leader, kind::DIRECTORY, body, DIRECTORY_TIMEOUT + FORWARD_MARGIN).await;
+    let response = called.map_err(|error| {
+        Problem::new(Code::Retry, format!("cannot query the directory through the leader: {error}"))
+    })?;
+    serde_json::from_slice(&response).map_err(broken)?
+}
+
+/// Serves directory requests on the leader, including the leader's own.
+pub struct DirectoryHandler(pub Weak<Member>);
+
+impl PeerHandler for DirectoryHandler {
+    fn call(
+        &self,
+        _: statemachine::HostId,
+        _: PeerKind,
+        body: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
+        let member = self.0.clone();
+        async move {
+            let member = member.upgrade().ok_or_else(|| RequestRejection::new("this host is stopping"))?;
+            let json = match serde_json::from_slice(&body)
+                .map_err(|_| RequestRejection::new("malformed directory request"))?
+            {
+                DirectoryRequest::Try { name, directory } => {
+                    serde_json::to_vec(&bounded(&name, serve_try(directory)).await)
+                }
+                DirectoryRequest::Identify(credentials) => {
+                    serde_json::to_vec(&serve_identify(&member, credentials).await)
+                }
+                DirectoryRequest::TryFilters { name, filters } => {
+                    serde_json::to_vec(&serve_try_filters(&member, &name, filters).await)
+                }
+                DirectoryRequest::FindGroup { name, group } => {
+                    serde_json::to_vec(&serve_find_group(&member, &name, group).await)
+                }
+                DirectoryRequest::TestUser { name, user } => {
+                    serde_json::to_vec(&serve_test_user(&member, &name, user).await)
+                }
+            };
+            json.map(Bytes::from).map_err(|error| RequestRejection::new(error.to_string()))
+        }
+        .boxed()
+    }
+}
+
+async fn serve_try(DirectoryBody { mut protocol, ca, secret }: DirectoryBody) -> Result<DirectoryProtocol, Denial> {
+    let tls = trust::tls(&ca)?;
+    match &mut protocol {
+        DirectoryProtocol::Ldap(directory) => ldap::test_configuration(directory, tls, secret).await?,
+        DirectoryProtocol::Oidc(provider) => oidc::discover(provider, tls).await?,
+    }
+    Ok(protocol)
+}
+
+async fn serve_identify(member: &Member, credentials: Credentials) -> Result<(Account, AuthProof), Problem> {
+    let (Credentials::Password(PasswordSignIn { directory: name, .. })
+    | Credentials::Code(OidcSignIn { directory: name, .. })) = &credentials;
+    let name = name.clone();
+    let directory = find::directory(&member.fold().state, &name).map_err(|rejection| Problem::from(&rejection))?;
+    let secret = directory.secret.as_ref().map(|sealed| secrets::open_named(member, secrets::DIRECTORY, &name, sealed));
+    let filters = member.fold().state.directory_filters.get(name.as_str()).cloned().unwrap_or_default();
+    let person = bounded(&name, async move {
+        let (tls, secret) = (trust::tls(&directory.ca)?, secret.transpose()?.map(SecretText::new));
+        Ok(match (&directory.protocol, &credentials) {
+            (DirectoryProtocol::Ldap(it), Credentials::Password(shown)) => {
+                ldap::identify(it, &filters, tls, secret, shown).await?
+            }
+            (DirectoryProtocol::Oidc(it), Credentials::Code(shown)) => oidc::identify(it, tls, secret, shown).await?,
+            _ => return Err("it uses a different sign-in method; reload the page".to_owned().into()),
+        })
+    })
+    .await?;
+    tracing::info!(directory = name, user = ?person.name, groups = ?person.groups, "a directory authenticated a user");
+    let entry = directory_entry(&person.name, person.id_filter.clone());
+    let (user, proof) = person.resolve(&member.fold().state, &name).map_err(|why| failure(&name, &why))?;
+    if let AuthProof::Directory { subject, .. } = &proof {
+        let status = DirectoryStatus::Active { entry, groups: None };
+        recheck::record(member, user.clone(), Some(subject.clone()), status).await;
+    }
+    Ok((user, proof))
+}
+
+/// What the leader needs to search a stored LDAP directory.
+struct LdapSettings {
+    directory: LdapDirectory,
+    filters: LdapFilters,
+    tls: ClientConfig,
+    secret: Option<SecretText>,
+}
+
+impl LdapSettings {
+    fn of(member: &Member, name: &str) -> Result<LdapSettings, Problem> {
+        let fold = member.fold();
+        let stored = find::directory(&fold.state, name).map_err(|rejection| Problem::from(&rejection))?;
+        let DirectoryProtocol::Ldap(directory) = stored.protocol.clone() else {
+            let why =
+                format!("cannot search directory {name}: an OpenID Connect provider reports users only at sign-in");
+            let next_step = "let the user sign in; `journalctl -u hostd` on the leader then shows the groups received";
+            return Err(Problem::new(Code::BadRequest, why).action(next_step));
+        };
+        let secret = stored.secret.as_ref().map(|sealed| secrets::open_named(member, secrets::DIRECTORY, name, sealed));
+        Ok(LdapSettings {
+            directory,
+            filters: fold.state.directory_filters.get(name).cloned().unwrap_or_default(),
+            tls: trust::tls(&stored.ca).map_err(|why| failure(name, &why))?,
+            secret: secret.transpose().map_err(|why| failure(name, &why))?.map(SecretText::new),
+        })
+    }
+}
+
+async fn serve_try_filters(member: &Member, name: &str, filters: LdapFilters) -> Result<(), Problem> {
+    let LdapSettings { directory, tls, secret, .. } = LdapSettings::of(member, name)?;
+    let search = async move { ldap::try_filters(&directory, &filters, &tls, secret.as_ref()).await };
+    bounded(name, search.map_err(Denial::Failed)).await
+}
+
+async fn serve_find_group(member: &Member, name: &str, group: String) -> Result<GroupLookup, Problem> {
+    let LdapSettings { directory, filters, tls, secret } = LdapSettings::of(member, name)?;
+    let search = async move { ldap::find_group(&directory, &filters, &tls, secret.as_ref(), &group).await };
+    bounded(name, search.map_err(Denial::Failed)).await
+}
+
+async fn serve_test_user(member: &Member, name: &str, user: String) -> Result<DirectoryUserReport, Problem> {
+    let LdapSettings { directory, filters, tls, secret } = LdapSettings::of(member, name)?;
+    let missing = format!("directory {name} shows no user {user} below {}", directory.base_dn);
+    let now_ms = member.now_ms();
+    let search = async move { ldap::find_user(&directory, &filters, &tls, secret.as_ref(), &user, now_ms).await };
+    let Some(lookup) = bounded(name, search.map_err(Denial::Failed)).await? else {
+        let next_step = "check the name, and the directory's --base-dn, --user-attribute and --bind-dn";
+        return Err(Problem::new(Code::NotFound, shortened(&missing, 1024)).action(next_step));
+    };
+    report::of_user(&member.fold().state, name, lookup).map_err(|why| failure(name, &why))
+}
+
+/// Runs a directory request with a timeout, in a separate task because the LDAP library panics at some malformed
+/// responses.
+async fn bounded<T: Send + 'static>(
+    directory: &str,
+    request: impl Future<Output = Result<T, Denial>> + Send + 'static,
+) -> Result<T, Problem> {
+    let why = match tokio::time::timeout(DIRECTORY_TIMEOUT, AbortOnDropHandle::new(tokio::spawn(request))).await {
+        Ok(Ok(Ok(response))) => return Ok(response),
+        Ok(Ok(Err(Denial::WrongPassword))) => return Err(password::wrong()),
+        Ok(Ok(Err(Denial::Account(why)))) => {
+            return Err(Problem { status: 403, ..failure(directory, why) });
+        }
+        Ok(Ok(Err(Denial::Failed(why)))) => why,
+        Ok(Err(_)) => "its response is malformed".to_owned(),
+        Err(_) => format!("it did not respond within {} s", DIRECTORY_TIMEOUT.as_secs()),
+    };
+    Err(failure(directory, &why))
+}
+
+fn failure(directory: &str, why: &str) -> Problem {
+    let problem = Problem::new(Code::DirectoryFailed, shortened(&format!("directory {directory}: {why}"), 1024));
+    // The errors of the TLS library arrive as text.
+    if why.contains("certificate") { problem.about("CA certificate") } else { problem.with_reason_code() }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `test_configuration`")]
+pub use self::test_configuration as try_out;

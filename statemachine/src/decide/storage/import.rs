@@ -1,0 +1,142 @@
+//! Imports the contents of a domain. Other systems wrote that storage, so it is validated like user input. Ids are
+//! kept, a name that is in use gets a numeric suffix, and existing objects are unchanged, so an interrupted import can
+//! be repeated.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::draft::{Draft, free_name, state_error};
+use super::job::JobRequest;
+use super::{RuleResult, attach, generation, import_snapshots};
+use crate::decide::validate;
+use crate::decide::vm::{check_can_define, check_macs, other_vm_with_uuid};
+use crate::event::{DiskDefined, DomainDefined, TemplateDefined, VmDefined, VolumeDefined};
+use crate::ids::{self, VmId};
+use crate::network::substitute_mac;
+use crate::rejection::EntityKind;
+use crate::state::{Nic, RunStrategy, VmSpec};
+use crate::storage::{
+    DiskOwner, Domain, DomainId, DomainPhase, DomainRecord, JobKind, Snapshot, StepEffect, StoredDisk, Template,
+    disks_of, extents,
+};
+
+/// Imports `items`. An empty list completes the import and activates the domain.
+pub(super) fn import_items(draft: &mut Draft<'_>, domain: DomainId, items: &[DomainRecord]) -> RuleResult {
+    let known = draft.domain(domain)?;
+    if known.phase != DomainPhase::Uninitialized {
+        return Err(state_error(EntityKind::Domain, &known.name, "it is already imported"));
+    }
+    import_snapshots::mark_unconfirmed(draft, domain, items);
+    items.iter().try_for_each(|item| import_item(draft, domain, item.clone()))?;
+    if !extents::is_sound(&draft.state, domain, &known.layout) {
+        return Err(state_error(EntityKind::Domain, &known.name, "its volumes overlap, or lie outside its LUNs"));
+    }
+    if !items.is_empty() {
+        return Ok(());
+    }
+    import_snapshots::remove_unconfirmed(draft, domain);
+    import_snapshots::make_names_unique(draft);
+    // Another site may have added a disk to a VM whose definition this site keeps.
+    let state = draft.base.state;
+    let attached: BTreeSet<_> = state.vms.values().flat_map(|vm| disks_of(&vm.spec)).collect();
+    let unattached = state.disks.iter().filter(|(id, disk)| disk.domain == domain && !attached.contains(*id));
+    attach::disown(state, unattached.map(|(id, _)| *id)).into_iter().for_each(|event| draft.emit(event));
+    let order = JobRequest::new(JobKind::Create, &known.name);
+    draft.emit(DomainDefined { domain, definition: Domain { phase: DomainPhase::Active, ..known } });
+    // The UEFI variables of oVirt's VMs, which were not on the domain.
+    let unmade = draft.state.disks.iter().filter(|(_, disk)| disk.domain == domain && disk.top.is_none());
+    let volumes: Vec<_> = unmade.map(|(disk, _)| attach::empty_variables(*disk, domain)).collect();
+    if volumes.is_empty() { Ok(()) } else { order.make(volumes, StepEffect::Nothing).submit(draft) }
+}
+
+fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> RuleResult {
+    let state = draft.state.clone();
+    match item {
+        DomainRecord::Volume(volume, definition) => {
+            if definition.domain != domain
+                || definition.bytes > StoredDisk::MAX_BYTES
+                || state.volumes.contains(&volume)
+            {
+                return Err(validate::invalid("volume", format!("{volume} is on another domain too, or is too large")));
+            }
+            draft.emit(VolumeDefined { volume, definition });
+        }
+        // The domain that has a disk's top is authoritative for that disk.
+        DomainRecord::Disk(disk, found)
+            if state.disks.get(&disk).is_none_or(|known| known.domain == domain && found.top.is_some()) =>
+        {
+            if found.top.and_then(|top| state.volumes.get(&top)).is_some_and(|top| top.disk != disk) {
+                return Err(validate::invalid("disk", format!("{disk} would write to a volume of another disk")));
+            }
+            let name = free_name(&found.name, |name| state.disk_names.get(name).is_some_and(|other| *other != disk));
+            draft.emit(DiskDefined { disk, definition: StoredDisk { name, ..found } });
+        }
+        // Two domains both claim the top, so one is stale. Only a template's disk is identical on both.
+        DomainRecord::Disk(disk, found)
+            if found.domain == domain && found.top.is_some() && !matches!(found.owner, DiskOwner::Template(_)) =>
+        {
+            let why =
+                "it also exists on this domain, because it was being moved; delete it in this site to import that copy";
+            return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, why));
+        }
+        DomainRecord::Template(template, found) if !state.templates.contains(&template) => {
+            let is_taken = |name: &str| state.versions_of(name).iter().any(|(_, it)| it.version == found.version);
+            let name = free_name(&found.name, is_taken);
+            validate::text("note", &found.note, validate::NOTE_MAX)?;
+            let spec = checked(draft, &name, &found.spec)?;
+            draft.emit(TemplateDefined { template, definition: Template { name, spec, ..found } });
+        }
+        DomainRecord::Vm { id: vm, name, spec } if !state.vms.contains(&vm) => {
+            let name = free_name(&name, |name| state.vm_by_name(name).is_some());
+            let spec = checked(draft, &name, &without_used_identifiers(draft, vm, &spec))?;
+            let data_center = draft.domain(domain)?.data_center;
+            let first = state.clusters.iter().find(|(_, it)| it.data_center == data_center);
+            let cluster = draft.context().cluster_or_default(first.map(|(id, _)| *id))?;
+            check_can_define(&draft.context(), vm, &spec)?;
+            draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });
+            generation::renew(draft, vm);
+        }
+        // The domain may be a replica or a restored copy.
+        DomainRecord::Vm { id: vm, .. } => generation::renew(draft, vm),
+        DomainRecord::Snapshot(vm, snapshot, found) => {
+            let spec = checked(draft, &draft.vm(vm)?.name, &found.spec)?;
+            validate::text("note", &found.note, validate::NOTE_MAX)?;
+            import_snapshots::import(draft, domain, vm, snapshot, Snapshot { spec, ..found })?;
+        }
+        DomainRecord::VmMetadata(vm, found) if state.vms.contains(&vm) && !state.vm_metadata.contains(&vm) => {
+            let metadata = crate::decide::changed_metadata(&found, &Default::default())?;
+            draft.emit(crate::event::VmMetadataChanged { vm, metadata });
+        }
+        DomainRecord::BackupVolume(volume, source) => super::backup::live::import(draft, domain, volume, source)?,
+        DomainRecord::Disk(..) | DomainRecord::Template(..) | DomainRecord::VmMetadata(..) => {}
+    }
+    Ok(())
+}
+
+/// A MAC address or an SMBIOS UUID that is in use is replaced by the default, so that one VM does not block the import of
+/// its domain. If the default is in use too, as after the import of an OVA file of the same VM, a new value is derived.
+fn without_used_identifiers(draft: &Draft<'_>, vm: VmId, spec: &VmSpec) -> VmSpec {
+    let substitute = ids::substitute_vm_id(draft.state.history_id(), vm);
+    let mut accepted = VmSpec { nics: Vec::new(), ..spec.clone() };
+    for replacement in [None, Some(substitute.0)] {
+        if other_vm_with_uuid(&draft.state, vm, accepted.smbios.uuid_of(vm)).is_some() {
+            accepted.smbios.uuid = replacement;
+        }
+    }
+    for (index, nic) in spec.nics.iter().enumerate() {
+        accepted.nics.push(nic.clone());
+        let derived = Nic { mac: substitute_mac(substitute, &nic.id), ..nic.clone() }.mac_of(substitute);
+        for replacement in [substitute_mac(vm, &nic.id), Some(derived)] {
+            if index >= VmSpec::MAX_NICS || check_macs(&draft.context(), vm, &accepted).is_ok() {
+                break;
+            }
+            accepted.nics[index].mac = replacement;
+        }
+    }
+    accepted
+}
+
+fn checked(draft: &Draft<'_>, name: &str, spec: &VmSpec) -> RuleResult<Arc<VmSpec>> {
+    let formed = validate::vm_spec(&draft.context(), name, spec, Some(spec));
+    formed.map(Arc::new).map_err(|why| validate::invalid(&format!("definition of {name}"), why.to_string()))
+}

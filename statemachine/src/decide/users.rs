@@ -1,0 +1,385 @@
+//! Users, their roles and their directories.
+
+use std::collections::BTreeSet;
+
+use super::context::found;
+use super::{Context, Decided, auth, session, site, validate};
+use crate::codec;
+use crate::command::{Actor, AuthProof, UserChange};
+use crate::event::{
+    DirectoryDefined, DirectoryFiltersChanged, DirectoryRemoved, Event, GroupMadeCaseSensitive, RoleGranted,
+    RoleRevoked, TokenAssigned, TokenCreatorRecorded, TokenRevoked, UserDefined, UserRemoved,
+};
+use crate::ids::TokenId;
+use crate::names;
+use crate::reasons;
+use crate::rejection::{EntityKind, Rejection};
+use crate::state::{
+    Account, Directory, DirectoryProtocol, LdapFilters, Principal, Roles, Scope, Sealed, SignedInBy, TokenPurpose,
+    TokenStatus, User, UserRole,
+};
+
+/// Five role assignments for each VM of a full site.
+const ROLES_MAX: usize = 100_000;
+/// The feature level of [`TokenCreatorRecorded`].
+const CREATOR_LEVEL: u32 = 12;
+
+/// Creates or updates a user. A directory user may be configured before their first sign-in.
+pub(super) fn user_set(context: &Context<'_>, name: &Account, change: &UserChange) -> Result<Decided, Rejection> {
+    let UserChange { full_name, groups, disabled, password } = change.clone();
+    let mut user = context.state.users.get(name).cloned().unwrap_or_default();
+    if let Some(groups) = groups {
+        if let Some(group) = groups.iter().find(|group| !group.is_local()) {
+            return Err(validate::invalid(
+                "groups",
+                format!("the members of {group} are managed by its directory; specify a local group"),
+            ));
+        }
+        user.groups.retain(|group| !group.is_local());
+        user.groups.extend(groups);
+    }
+    if password.is_some() && !name.is_local() {
+        return Err(validate::invalid(
+            "password",
+            format!("the password of {name} is managed by its directory; change it there"),
+        ));
+    }
+    user.full_name = full_name.unwrap_or(user.full_name);
+    user.disabled = disabled.unwrap_or(user.disabled);
+    // A password change ends all browser sessions except the one that made the change.
+    let is_other_browser =
+        |token| context.state.sessions.contains(&token) && context.request.actor.token() != Some(token);
+    let ends = |token: &TokenId| user.disabled || password.is_some() && is_other_browser(*token);
+    let mut ended: BTreeSet<TokenId> = tokens_of(context, name).filter(ends).collect();
+    if user.disabled {
+        ended.extend(tokens_created_by(context, |creator| creator == name));
+    }
+    user.password = password.or(user.password);
+    Ok(revoking(defined(context, name, user)?, ended))
+}
+
+/// Unlike [`user_set`], this never changes an existing user.
+pub(super) fn user_add(context: &Context<'_>, name: &Account, change: &UserChange) -> Result<Decided, Rejection> {
+    if context.state.users.contains(name) {
+        return Err(Rejection::NameTaken { noun: EntityKind::User, name: name.to_string() });
+    }
+    user_set(context, name, change)
+}
+
+pub(super) fn user_remove(context: &Context<'_>, name: &Account) -> Result<Decided, Rejection> {
+    known(context, name)?;
+    let created = tokens_created_by(context, |creator| creator == name);
+    Ok(revoking(Some(UserRemoved { user: name.clone() }.into()), created))
+}
+
+/// Changes the password of the caller, who has presented the old one.
+pub(super) fn password_change(context: &Context<'_>, old: &Sealed, new: &Sealed) -> Result<Decided, Rejection> {
+    let name = calling_user(context)?;
+    check_password(known(context, name)?, name, old)?;
+    auth::require_no_totp(context, name)?;
+    user_set(context, name, &UserChange { password: Some(new.clone()), ..UserChange::default() })
+}
+
+/// Signs a user in who has no second factor.
+pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &AuthProof) -> Result<Decided, Rejection> {
+    auth::require_no_totp(context, calling_user(context)?)?;
+    sign_in_by(context, SignedInBy::User, secret_hash, proof)
+}
+
+/// A directory may have thousands of unrelated users, so a user who is new to the site can sign in only with a role.
+pub(super) fn sign_in_by(
+    context: &Context<'_>,
+    by: SignedInBy,
+    secret_hash: &[u8; 32],
+    proof: &AuthProof,
+) -> Result<Decided, Rejection> {
+    let name = calling_user(context)?;
+    let before = context.state.users.get(name);
+    let mut user = before.cloned().unwrap_or_default();
+    check_enabled(&user, name)?;
+    match proof {
+        AuthProof::Password(hash) => check_password(&user, name, hash)?,
+        AuthProof::Directory { subject, full_name, groups } => {
+            if name.is_local() || groups.iter().any(|group| group.directory() != name.directory()) {
+                return Err(denied(name, "a directory can authenticate only its own users and groups"));
+            }
+            if user.subject.get_or_insert_with(|| subject.clone()) != subject {
+                let quoted = name.shell_quoted();
+                let why = format!(
+                    "this name belonged to a different directory account; delete that user with `quorate user \
+                         delete {quoted}`"
+                );
+                return Err(denied(name, why));
+            }
+            user.full_name.clone_from(full_name);
+            user.groups.retain(Account::is_local);
+            user.groups.extend(groups.iter().cloned());
+        }
+    }
+    if before.is_none() && Roles::of(context.state, name, &user).is_empty() {
+        let quoted = name.shell_quoted();
+        let why = reasons::user_without_role(&quoted);
+        return Err(denied(name, why));
+    }
+    let mut decided = session::sign_in_user(context, name, by, secret_hash)?;
+    decided.events.extend(defined(context, name, user)?);
+    Ok(decided)
+}
+
+/// Creates an API token for scripts and the CLI. The token always has the current roles of its user.
+pub(super) fn token_create(
+    context: &Context<'_>,
+    name: &Account,
+    secret_hash: &[u8; 32],
+    ttl_ms: u64,
+    note: &str,
+) -> Result<Decided, Rejection> {
+    check_enabled(known(context, name)?, name)?;
+    let mut decided = site::token_create(context, TokenPurpose::User, secret_hash, ttl_ms, note)?;
+    decided.events.push(TokenAssigned { token: TokenId(context.seq.0), user: name.clone() }.into());
+    Ok(decided)
+}
+
+/// Grants, replaces or revokes a role. A principal has at most one role on each scope.
+pub(super) fn role_set(
+    context: &Context<'_>,
+    principal: &Principal,
+    scope: Scope,
+    role: Option<UserRole>,
+) -> Result<Decided, Rejection> {
+    check_assignment(context, principal, scope)?;
+    let principal = principal.clone();
+    match (context.state.roles.get(&(principal.clone(), scope)).copied(), role) {
+        (None, None) => {
+            let why = format!(
+                "{} has no role on that scope; `quorate role list` shows the roles on the site, clusters and VMs, \
+                 and with --storage, --template or --pool those on that object",
+                principal.account()
+            );
+            Err(validate::invalid("role", why))
+        }
+        (had, _) if had == role => Ok(Decided::nothing()),
+        (None, Some(role)) => {
+            new_assignment(context, &principal.clone(), RoleGranted { principal, scope, role }.into())
+        }
+        (_, Some(role)) => Ok(Decided::one(RoleGranted { principal, scope, role })),
+        (Some(role), None) => Ok(Decided::one(RoleRevoked { principal, scope, role })),
+    }
+}
+
+/// Checks that both sides of a role assignment exist.
+pub(super) fn check_assignment(context: &Context<'_>, principal: &Principal, scope: Scope) -> Result<(), Rejection> {
+    check_principal(context, principal)?;
+    match scope {
+        Scope::Site => {}
+        Scope::Pool(key) => {
+            super::context::found(context.state.pool_name(key), crate::rejection::EntityKind::Pool, key.0).map(drop)?
+        }
+        Scope::Cluster(cluster) => context.cluster(cluster).map(drop)?,
+        Scope::DataCenter(id) => context.data_center(id).map(drop)?,
+        Scope::Network(key) => found(context.state.network_name(key), EntityKind::Network, key.0).map(drop)?,
+        Scope::Vm(vm) => context.vm(vm).map(drop)?,
+        Scope::Domain(domain) => found(context.state.domains.get(&domain), EntityKind::Domain, domain).map(drop)?,
+        Scope::Template(key) => found(context.state.has_template(key).then_some(()), EntityKind::Template, key.0)?,
+    }
+    // A misspelled name would grant the role to any user who is later created with that name.
+    if let Principal::User(name) = principal
+        && name.is_local()
+    {
+        known(context, name)?;
+    }
+    Ok(())
+}
+
+/// The events for `granted`, which adds a built-in or custom role assignment.
+pub(super) fn new_assignment(
+    context: &Context<'_>,
+    principal: &Principal,
+    granted: Event,
+) -> Result<Decided, Rejection> {
+    if context.state.roles.len() + context.state.custom_grants.len() >= ROLES_MAX {
+        let why =
+            format!("the limit of {ROLES_MAX} role assignments is reached; grant roles to groups, or on clusters");
+        return Err(validate::invalid("role", why));
+    }
+    let marked = becomes_case_sensitive(context, principal)
+        .then(|| GroupMadeCaseSensitive { group: principal.account().clone() }.into());
+    Ok(Decided::many(marked.into_iter().chain([granted]).collect()))
+}
+
+/// Whether this is the first role of an OpenID Connect group. The marker distinguishes it from the grants of earlier
+/// releases, which ignore case.
+fn becomes_case_sensitive(context: &Context<'_>, principal: &Principal) -> bool {
+    let Principal::Group(group) = principal else { return false };
+    let state = context.state;
+    context.level() >= Account::EXTENDED_LEVEL
+        && state.is_oidc(group.directory())
+        && !state.exact_groups.contains(group)
+        && !state.group_has_role(group)
+}
+
+/// The leader has checked the syntax. Filters outlast [`directory_set`], so that a client without them cannot drop them.
+pub(super) fn directory_filters_set(
+    context: &Context<'_>,
+    name: &str,
+    filters: &LdapFilters,
+) -> Result<Decided, Rejection> {
+    found(context.state.directories.get(name), EntityKind::Directory, name)?;
+    if !context.state.is_ldap(name) {
+        let why =
+            format!("{name} is an OpenID Connect provider, and filters are for LDAP; restrict users at the provider");
+        return Err(validate::invalid("directory", why));
+    }
+    for (field, filter) in [("user filter", &filters.user_filter), ("group filter", &filters.group_filter)] {
+        validate::text(field, filter.as_deref().unwrap_or_default(), LdapFilters::MAX_BYTES)?;
+    }
+    if context.state.directory_filters.get(name).cloned().unwrap_or_default() == *filters {
+        return Ok(Decided::nothing());
+    }
+    Ok(Decided::one(DirectoryFiltersChanged { name: name.to_owned(), filters: filters.clone() }))
+}
+
+pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Directory) -> Result<Decided, Rejection> {
+    names::device(name).map_err(|why| validate::invalid("directory name", why))?;
+    if name == Account::LOCAL {
+        return Err(validate::invalid("directory name", "the name is reserved for local users; choose another"));
+    }
+    if codec::encode(directory).len() > Directory::MAX_BYTES {
+        let why = reasons::directory_too_large(&(Directory::MAX_BYTES >> 10));
+        return Err(validate::invalid("directory", why));
+    }
+    if matches!(directory.protocol, DirectoryProtocol::Oidc(_)) && context.state.directory_filters.get(name).is_some() {
+        let why =
+            format!("{name} has LDAP filters; first remove them with `quorate directory set-filters {name} --none`");
+        return Err(validate::invalid("directory", why));
+    }
+    match context.state.directories.get(name) {
+        Some(known) if **known == *directory => Ok(Decided::nothing()),
+        None if context.state.directories.len() >= Directory::MAX => {
+            Err(validate::invalid("directory", format!("a site can have at most {} directories", Directory::MAX)))
+        }
+        _ => Ok(Decided::one(DirectoryDefined { name: name.to_owned(), directory: directory.clone().into() })),
+    }
+}
+
+pub(super) fn directory_remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
+    found(context.state.directories.get(name), EntityKind::Directory, name)?;
+    let created = tokens_created_by(context, |creator| creator.directory() == name);
+    Ok(revoking(Some(DirectoryRemoved { name: name.to_owned() }.into()), created))
+}
+
+/// The user's unrevoked sessions and API tokens, oldest first. Includes expired ones, because the next leader's clock
+/// may be behind.
+pub(super) fn tokens_of(context: &Context<'_>, name: &Account) -> impl Iterator<Item = TokenId> {
+    let theirs = context.state.token_users.iter().filter(move |(_, user)| *user == name).map(|(token, _)| *token);
+    theirs.filter(|token| context.state.tokens.get(token).is_some_and(|it| it.status == TokenStatus::Valid))
+}
+
+/// Records the user behind the request as the creator of a new token. A token passes its creator on to the tokens that
+/// are created with it; otherwise one more `token create` would escape the revocation.
+pub(super) fn with_creator(context: &Context<'_>, token: TokenId, mut decided: Decided) -> Decided {
+    let state = context.state;
+    let creator = match &context.request.actor {
+        Actor::User { name, .. } => Some(name),
+        actor => actor.token().and_then(|used| match state.sessions.get(&used).map(|session| session.by) {
+            Some(SignedInBy::Token(parent)) => state.token_creators.get(&parent),
+            _ => state.token_creators.get(&used),
+        }),
+    };
+    if let Some(user) = creator.filter(|_| context.level() >= CREATOR_LEVEL) {
+        decided.events.push(TokenCreatorRecorded { token, user: user.clone() }.into());
+    }
+    decided
+}
+
+/// The unrevoked tokens that these users created, and the sessions that signed in with those tokens.
+pub(super) fn tokens_created_by(context: &Context<'_>, is_creator: impl Fn(&Account) -> bool) -> BTreeSet<TokenId> {
+    let state = context.state;
+    let is_theirs = |token: &TokenId| state.token_creators.get(token).is_some_and(&is_creator);
+    let is_affected = |token: &TokenId| match state.sessions.get(token).map(|session| session.by) {
+        Some(SignedInBy::Token(parent)) => is_theirs(&parent),
+        _ => is_theirs(token),
+    };
+    let valid = state.tokens.iter().filter(|(_, token)| token.status == TokenStatus::Valid);
+    valid.map(|(id, _)| *id).filter(is_affected).collect()
+}
+
+/// `cause`, followed by the revocation of `tokens`.
+pub(super) fn revoking(cause: Option<Event>, tokens: BTreeSet<TokenId>) -> Decided {
+    let revoked = tokens.into_iter().map(|token| Event::from(TokenRevoked { token }));
+    Decided::many(cause.into_iter().chain(revoked).collect())
+}
+
+/// The event that stores `user`, or `None` if the user is unchanged.
+pub(super) fn defined(context: &Context<'_>, name: &Account, user: User) -> Result<Option<Event>, Rejection> {
+    check_principal(context, &Principal::User(name.clone()))?;
+    validate::text("full name", &user.full_name, User::MAX_TEXT)?;
+    validate::text("subject", user.subject.as_deref().unwrap_or_default(), User::MAX_TEXT)?;
+    if user.groups.len() > User::MAX_GROUPS {
+        return Err(validate::invalid("groups", format!("a user can be in at most {} groups", User::MAX_GROUPS)));
+    }
+    user.groups.iter().try_for_each(|group| check_principal(context, &Principal::Group(group.clone())))?;
+    match context.state.users.get(name) {
+        Some(before) if *before == user => Ok(None),
+        None if context.state.users.len() >= User::MAX => Err(validate::invalid(
+            "user",
+            format!("a site can have at most {} users; delete one with `quorate user delete NAME`", User::MAX),
+        )),
+        _ => Ok(Some(UserDefined { user: name.clone(), definition: user }.into())),
+    }
+}
+
+/// Checks that the name is normalized and that its directory exists.
+fn check_principal(context: &Context<'_>, principal: &Principal) -> Result<(), Rejection> {
+    let name = principal.account();
+    let (field, normal) = match principal {
+        Principal::User(_) => ("user name", Account::user(name.as_str())),
+        Principal::Group(_) if name.is_local() => ("group name", Account::group(name.as_str())),
+        Principal::Group(_) => ("group name", Account::exact_group(name.as_str())),
+    };
+    let normal = normal.map_err(|why| validate::invalid(field, why))?;
+    if normal != *name {
+        return Err(validate::invalid(field, format!("must be written as {normal}")));
+    }
+    if context.level() < Account::EXTENDED_LEVEL && !name.is_basic(matches!(principal, Principal::Group(_))) {
+        return Err(Rejection::FeatureLevel { needed: Account::EXTENDED_LEVEL, level: context.level() });
+    }
+    if name.is_local() || context.state.directories.get(name.directory()).is_some() {
+        return Ok(());
+    }
+    let why = format!(
+        "directory {} does not exist (see `quorate directory list`); a local name ends in @local",
+        name.directory()
+    );
+    Err(validate::invalid(field, why))
+}
+
+fn check_enabled(user: &User, name: &Account) -> Result<(), Rejection> {
+    match user.disabled {
+        true => Err(denied(name, reasons::user_disabled(&name.shell_quoted()))),
+        false => Ok(()),
+    }
+}
+
+/// The host that verified the password may have been behind the log, so compare the hash that it used.
+pub(super) fn check_password(user: &User, name: &Account, compared: &Sealed) -> Result<(), Rejection> {
+    match user.password.as_ref() == Some(compared) {
+        true => Ok(()),
+        false => Err(denied(name, "the password has just been changed")),
+    }
+}
+
+pub(super) fn known<'a>(context: &Context<'a>, name: &Account) -> Result<&'a User, Rejection> {
+    found(context.state.users.get(name), EntityKind::User, name)
+}
+
+pub(super) fn calling_user<'a>(context: &Context<'a>) -> Result<&'a Account, Rejection> {
+    match &context.request.actor {
+        Actor::User { name, .. } => Ok(name),
+        _ => Err(validate::invalid("user", "the caller is not signed in as a user")),
+    }
+}
+
+pub(super) fn denied(name: &Account, why: impl Into<String>) -> Rejection {
+    Rejection::Forbidden { who: format!("user {name}"), why: why.into() }
+}

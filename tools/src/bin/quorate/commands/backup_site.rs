@@ -1,0 +1,105 @@
+//! `quorate site backup`, `quorate site resume` and `quorate backup restore-lost`.
+
+use std::time::Duration;
+
+use hostd_api::backup::{
+    BackupRestore, BackupStatus, BackupView, RestoreMode, RestoreResponse, SiteBackupStatus, VmBackupStatus,
+};
+use hostd_api::display::{moment, printable};
+use hostd_api::read::{Item, ReadQuery};
+use hostd_api::vm::{EmptyBody, VmView};
+use hostd_api::write::WriteResponse;
+use tools::client::ClientError;
+
+use super::{Context, backup, backup_choice, events, job};
+use crate::args::{Follow, RestoreLostArgs};
+use crate::exit::Failure;
+use crate::output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub async fn back_up(context: &Context) -> Result<(), Failure> {
+    let path = ["v1", "site", "backup"];
+    let response: WriteResponse = context.client.post(&path, &EmptyBody {}).await?;
+    let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
+    loop {
+        let status: Item<SiteBackupStatus> = context.client.get(&path, &query).await?;
+        if status.item.repositories.iter().all(|it| !it.is_pending) {
+            output::done(context.format, &status, output::site_backup_table(&status.item).trim_end())?;
+            let Some(failed) = status.item.repositories.iter().find(|it| it.error.is_some()) else { return Ok(()) };
+            let why = format!("the site backup in {} has an error; see its status above", failed.repository);
+            return Err(Failure::OperationFailed(why));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+pub async fn resume(context: &Context) -> Result<(), Failure> {
+    let response = context.client.post(&["v1", "site", "resume"], &EmptyBody {}).await?;
+    let status: Item<BackupStatus> = context.client.get(&["v1", "backup-status"], &()).await?;
+    if let count @ 1.. = status.item.vms.iter().filter(|vm| vm.has_lost_disks).count() {
+        let vms = output::pluralize(count as u64, "VM");
+        output::warn(&format!("warning: the disks of {vms} are still missing; see `quorate backup status`"));
+    }
+    job::confirm(context, &response, "schedules, pools, webhooks and backups are running")
+}
+
+/// A VM that fails does not keep the others from being restored.
+pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<(), Failure> {
+    let mut named = Vec::new();
+    for vm in &args.selection.vms {
+        let Item::<VmView> { item, .. } = context.client.get(&["v1", "vms", vm], &()).await?;
+        named.push((item.id.to_string(), item.name));
+    }
+    if args.selection.all {
+        let status: Item<BackupStatus> = context.client.get(&["v1", "backup-status"], &()).await?;
+        let lost = status.item.vms.into_iter().filter(|vm| vm.has_lost_disks);
+        named.extend(lost.map(|VmBackupStatus { id, name, .. }| (id.to_string(), name)));
+    }
+    if named.is_empty() {
+        output::advise(context.format, "no VM has lost disks");
+    }
+    let (backups, failure) = backup::list(context, None, args.repository.clone()).await?;
+    failure.map_or(Ok(()), Err)?;
+    let mut failed = Vec::new();
+    for (id, name) in named {
+        let of_vm = backups.items.iter().filter(|it| it.vm_id == id).cloned().collect();
+        match restore_one(context, &name, of_vm, &args).await {
+            Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(context, &response).await?,
+            Err(failure) => {
+                output::warn(&printable(&format!("cannot restore VM {name}: {failure}")));
+                failed.push(name);
+            }
+            Ok(()) => {}
+        }
+    }
+    match failed.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::OperationFailed(format!("not restored: {}", printable(&failed.join(", "))))),
+    }
+}
+
+async fn restore_one(
+    context: &Context,
+    name: &str,
+    backups: Vec<BackupView>,
+    args: &RestoreLostArgs,
+) -> Result<(), Failure> {
+    let backup = match &args.backup {
+        Some(prefix) => backup_choice::by_prefix(backups, name, prefix)?,
+        None => {
+            let until = args.before.map(|time| format!(" up to {}", moment(time))).unwrap_or_default();
+            let last = backups.iter().rfind(|it| args.before.is_none_or(|time| it.at <= time));
+            let last = last.ok_or_else(|| Failure::NotFound(format!("it has no backup{until}")))?;
+            backup_choice::newest(context, &backups, last, args.repository.clone()).await?
+        }
+    };
+    let (mode, storage) = (RestoreMode::Lost, args.storage.clone());
+    let body = BackupRestore { mode, name: Some(backup.vm_id.clone()), storage, ..BackupRestore::default() };
+    let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
+    let RestoreResponse { write, warnings } = context.client.post(&path, &body).await?;
+    warnings.iter().for_each(|warning| output::warn(&printable(&format!("warning: VM {name}: {warning}"))));
+    let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
+    let done = format!("the disks of VM {name} are restored from backup {id} of {at}");
+    job::finish(context, &write, Follow { no_wait: false }, &printable(&done)).await
+}

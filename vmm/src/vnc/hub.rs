@@ -1,0 +1,322 @@
+//! Connects one guest's display and input devices to its VNC viewers.
+//!
+//! It outlives machines, so viewers stay connected across a reset. All viewers share the console, and none waits for
+//! another: each has a separate thread, session and set of dirty pages.
+
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::ConnectionOrigin;
+use super::input::{Buttons, Input, Key, PointerEvent};
+use super::protocol::RfbError;
+use super::scene::Scene;
+use super::screenshot;
+use super::session::{Event, Session};
+use super::tiles::Pages;
+use crate::devices::vga::Display;
+use crate::sync::locked;
+
+/// Maximum of concurrent viewers.
+pub const MAX_VIEWERS: usize = 8;
+/// Interval between dirty page scans: 25 frames per second. After each scan, the guest's next write to each page causes
+/// a VM exit.
+pub const SCAN_INTERVAL: Duration = Duration::from_millis(40);
+
+#[doc(hidden)]
+#[deprecated(note = "use `SCAN_INTERVAL`")]
+pub use self::SCAN_INTERVAL as LOOK_EVERY;
+/// Maximum of keys that one viewer may hold down.
+const HELD_KEYS: usize = 32;
+
+/// Tracks the framebuffer pages that the guest writes. Called under a lock that only viewers take.
+pub trait Damage: Send + Sync {
+    /// Enables tracking while a viewer is connected. Writes made while it is disabled need not be recorded.
+    fn watch(&self, is_watched: bool);
+
+    /// Adds the pages written since the last call, or all pages if that is unknown because the framebuffer was just
+    /// remapped.
+    fn take(&self, pages: &mut Pages);
+}
+
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+#[error("the graphical console already has the maximum of {MAX_VIEWERS} viewers; close one")]
+pub struct TooManyViewers;
+
+/// A machine's display, input and dirty tracking handles.
+#[derive(Clone)]
+pub struct DisplayHandles {
+    pub display: Display,
+    pub input: Arc<dyn Input>,
+    pub damage: Arc<dyn Damage>,
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `DisplayHandles`")]
+pub use self::DisplayHandles as Shown;
+
+/// One guest's graphical console.
+pub struct Screen {
+    name: Arc<str>,
+    state: Mutex<ScreenState>,
+    /// Signaled when a viewer has received a complete update.
+    sent: Condvar,
+}
+
+/// Per-viewer state kept by the screen.
+struct ViewerState {
+    number: u64,
+    /// Dirty pages that the viewer has not scanned yet.
+    unseen: Pages,
+    is_sending: bool,
+}
+
+#[derive(Default)]
+struct ScreenState {
+    machine: Option<DisplayHandles>,
+    /// Machine generation counter.
+    machines: u64,
+    viewers: Vec<ViewerState>,
+    /// Set when no further update may start.
+    is_over: bool,
+    next_viewer: u64,
+    last_scan: Option<Instant>,
+}
+
+impl ScreenState {
+    fn watch(&self, is_watched: bool) {
+        if let Some(machine) = &self.machine {
+            machine.damage.watch(is_watched);
+        }
+    }
+}
+
+impl Screen {
+    /// `name` is the desktop name, which viewers show as their window title.
+    pub fn new(name: &str) -> Arc<Self> {
+        Arc::new(Self { name: name.into(), state: Mutex::default(), sent: Condvar::new() })
+    }
+
+    /// Switches to this machine, or to a blank display. Releases the previous machine and its memory.
+    pub fn show(&self, machine: Option<DisplayHandles>) {
+        let mut state = locked(&self.state);
+        let is_watched = !state.viewers.is_empty();
+        if is_watched {
+            state.watch(false);
+        }
+        state.machine = machine;
+        state.machines += 1;
+        if is_watched {
+            state.watch(true);
+        }
+    }
+
+    /// Prevents new updates, because the guest is stopping on this host.
+    pub fn end(&self) {
+        locked(&self.state).is_over = true;
+    }
+
+    /// Waits for updates in progress to complete, so that a migration destination can continue each connection.
+    pub fn finish(&self, at_most: Duration) {
+        let state = locked(&self.state);
+        let is_sending = |state: &mut ScreenState| state.viewers.iter().any(|viewer| viewer.is_sending);
+        drop(self.sent.wait_timeout_while(state, at_most, is_sending).unwrap_or_else(PoisonError::into_inner));
+    }
+
+    /// A screenshot as PNG.
+    pub fn picture(&self) -> Vec<u8> {
+        screenshot::png(&self.scene())
+    }
+
+    /// Attaches a viewer. A new one starts with the RFB handshake; a continued one has done that with another VMM.
+    pub fn attach(self: &Arc<Self>, since: ConnectionOrigin) -> Result<Viewer, TooManyViewers> {
+        let mut state = locked(&self.state);
+        if state.viewers.len() >= MAX_VIEWERS {
+            return Err(TooManyViewers);
+        }
+        let number = state.next_viewer;
+        state.next_viewer += 1;
+        state.viewers.push(ViewerState { number, unseen: Pages::NONE, is_sending: false });
+        if state.viewers.len() == 1 {
+            state.watch(true);
+        }
+        let session = Session::new(since);
+        Ok(Viewer {
+            screen: Arc::clone(self),
+            number,
+            since,
+            session,
+            is_sending: false,
+            held: Vec::new(),
+            pressed: None,
+            next_scan: None,
+        })
+    }
+
+    fn scene(&self) -> Scene {
+        let (machine, machines) = {
+            let state = locked(&self.state);
+            (state.machine.clone(), state.machines)
+        };
+        Scene::new(Arc::clone(&self.name), machines, machine.map(|machine| (machine.display, machine.input.leds())))
+    }
+
+    /// The pages written since this viewer's last scan. The first viewer in each interval queries KVM for all.
+    fn written(&self, viewer: u64, now: Instant) -> Pages {
+        let mut state = locked(&self.state);
+        if state.last_scan.is_none_or(|last| now.saturating_duration_since(last) >= SCAN_INTERVAL) {
+            state.last_scan = Some(now);
+            let mut pages = Pages::NONE;
+            if let Some(machine) = &state.machine {
+                machine.damage.take(&mut pages);
+            }
+            state.viewers.iter_mut().for_each(|viewer| viewer.unseen.add(&pages));
+        }
+        let watcher = state.viewers.iter_mut().find(|watcher| watcher.number == viewer);
+        watcher.map_or(Pages::NONE, |watcher| std::mem::replace(&mut watcher.unseen, Pages::NONE))
+    }
+
+    /// Whether an update may start for this viewer; if so, marks it as sending. A continued viewer waits until the
+    /// migrated guest runs.
+    fn may_begin(&self, viewer: u64, since: ConnectionOrigin) -> bool {
+        let mut state = locked(&self.state);
+        if state.is_over || since == ConnectionOrigin::Before && state.machine.is_none() {
+            return false;
+        }
+        state.viewers.iter_mut().filter(|watcher| watcher.number == viewer).for_each(|it| it.is_sending = true);
+        true
+    }
+
+    fn is_sending(&self, viewer: u64, is_sending: bool) {
+        let mut state = locked(&self.state);
+        state.viewers.iter_mut().filter(|watcher| watcher.number == viewer).for_each(|it| it.is_sending = is_sending);
+        self.sent.notify_all();
+    }
+
+    fn input(&self) -> Option<Arc<dyn Input>> {
+        locked(&self.state).machine.as_ref().map(|machine| Arc::clone(&machine.input))
+    }
+}
+
+/// One viewer. Dropping it detaches it and releases its pressed keys and buttons.
+pub struct Viewer {
+    screen: Arc<Screen>,
+    number: u64,
+    since: ConnectionOrigin,
+    session: Session,
+    /// The sending state last reported to the screen.
+    is_sending: bool,
+    held: Vec<Key>,
+    /// The last pointer event, while a button is pressed.
+    pressed: Option<PointerEvent>,
+    next_scan: Option<Instant>,
+}
+
+impl Viewer {
+    /// Processes bytes received from the viewer.
+    pub fn receive(&mut self, mut bytes: &[u8]) -> Result<(), RfbError> {
+        while let Some(event) = self.session.receive(&mut bytes)? {
+            match event {
+                Event::Key(key, down) => self.key(key, down),
+                Event::Pointer(event) => self.pointer(event),
+            }
+        }
+        Ok(())
+    }
+
+    fn key(&mut self, key: Key, down: bool) {
+        let held = self.held.iter().position(|held| *held == key);
+        match (held, down) {
+            (Some(at), false) => _ = self.held.swap_remove(at),
+            (None, true) if self.held.len() < HELD_KEYS => self.held.push(key),
+            (None, true) => return,
+            _ => {}
+        }
+        if let Some(input) = self.screen.input() {
+            input.key(key, down);
+        }
+    }
+
+    fn pointer(&mut self, event: PointerEvent) {
+        self.pressed = (event.buttons != Buttons::default()).then_some(event);
+        if let Some(input) = self.screen.input() {
+            input.pointer(event);
+        }
+    }
+
+    /// Produces the next output. Returns how long the caller may sleep without viewer input, or `None` if no update
+    /// request is pending.
+    pub fn advance(&mut self, now: Instant) -> Option<Duration> {
+        let wants_news = self.session.wants_update();
+        if wants_news && self.next_scan.is_none_or(|next| now >= next) && self.screen.may_begin(self.number, self.since)
+        {
+            self.is_sending = true;
+            self.next_scan = Some(now + SCAN_INTERVAL);
+            // Collect the dirty pages before reading pixels, so that a later write appears in the next scan.
+            let written = self.screen.written(self.number, now);
+            self.session.look(&self.screen.scene(), &written);
+        }
+        self.session.advance(&self.screen.scene());
+        self.report_sending();
+        // If no update may start now, poll again after the interval.
+        self.session.wants_update().then(|| match self.next_scan {
+            Some(next) if next > now => next - now,
+            _ => SCAN_INTERVAL,
+        })
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `advance`")]
+    pub fn go_on(&mut self, now: Instant) -> Option<Duration> {
+        self.advance(now)
+    }
+
+    /// Delays the next scan by twice the encoding time, because the guest's vCPUs may be waiting for this CPU.
+    pub fn record_encoding_time(&mut self, time: Duration) {
+        self.next_scan = self.next_scan.map(|next| next + 2 * time);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `record_encoding_time`")]
+    pub fn worked(&mut self, time: Duration) {
+        self.record_encoding_time(time)
+    }
+
+    /// The bytes to send to the viewer.
+    pub fn output(&self) -> &[u8] {
+        self.session.output()
+    }
+
+    /// Consumes `bytes` of the output.
+    pub fn taken(&mut self, bytes: usize) {
+        self.session.taken(bytes);
+        self.report_sending();
+    }
+
+    fn report_sending(&mut self) {
+        if std::mem::replace(&mut self.is_sending, self.session.is_sending()) != self.is_sending {
+            self.screen.is_sending(self.number, self.is_sending);
+        }
+    }
+
+    #[cfg(test)]
+    pub fn session(&self) -> &Session {
+        &self.session
+    }
+}
+
+impl Drop for Viewer {
+    fn drop(&mut self) {
+        if let Some(input) = self.screen.input() {
+            self.held.iter().for_each(|key| input.key(*key, false));
+            if let Some(last) = self.pressed {
+                input.pointer(PointerEvent { buttons: Buttons::default(), ..last });
+            }
+        }
+        let mut state = locked(&self.screen.state);
+        state.viewers.retain(|watcher| watcher.number != self.number);
+        self.screen.sent.notify_all();
+        if state.viewers.is_empty() {
+            state.watch(false);
+        }
+    }
+}
