@@ -119,7 +119,7 @@ impl Options {
 /// | `QueryResult<T>` | the query or its error, to be reported after the operation's permission check |
 /// | `Body<T>` | the JSON body; a write without one accepts only an empty body |
 /// | `BodyWithId<T>` | the body and its optional field `id`, as a pair |
-/// | `SecretBody<T>(name)` | a body with a password, about the object `name` |
+/// | `SecretBody<T>(name)` | the body of a write to the object `name`; required if `T` contains a `SecretText` |
 /// | `Api`, `Address`, `Headers` | the process, the client's address, the request headers |
 /// | `Request`, `Upload`, `UnreadBody<T>` | the request, documented with no, a binary or a JSON body; must be last |
 ///

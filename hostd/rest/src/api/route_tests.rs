@@ -1,5 +1,6 @@
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 
 use super::*;
 use crate::api::all_routes;
@@ -49,5 +50,59 @@ fn path_inputs_are_the_parameters_of_the_path() {
         let inputs: Vec<_> = inputs.collect();
         let parses_its_own_path = matches!(route.output, Output::Internal) && inputs.is_empty();
         assert!(parses_its_own_path || in_path.eq(inputs), "{} {}", route.method, route.path);
+    }
+}
+
+/// The Rust code in a directory tree, without comment lines.
+fn source_lines(path: &Path) -> Vec<String> {
+    if path.is_dir() {
+        return fs::read_dir(path).unwrap().flat_map(|entry| source_lines(&entry.unwrap().path())).collect();
+    }
+    if path.extension().is_none_or(|extension| extension != "rs") {
+        return Vec::new();
+    }
+    let source = fs::read_to_string(path).unwrap();
+    source.lines().filter(|line| !line.trim_start().starts_with("//")).map(str::to_owned).collect()
+}
+
+fn identifiers(code: &str) -> impl Iterator<Item = &str> {
+    code.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
+}
+
+/// The types that contain a secret at any depth. This reads the source, because a schema shows a secret as a string.
+fn types_with_secrets(lines: &[String]) -> BTreeSet<&str> {
+    let (mut uses, mut current) = (Vec::new(), None);
+    for line in lines {
+        if line.starts_with(|c: char| c != ' ') {
+            current = identifiers(line).skip_while(|word| !["struct", "enum", "type"].contains(word)).nth(1);
+        }
+        if let Some(outer) = current {
+            uses.extend(identifiers(line).map(|inner| (outer, inner)));
+        }
+    }
+    let mut found = BTreeSet::from(["Secret", "SecretText"]);
+    while let Some(&(outer, _)) = uses.iter().find(|(outer, inner)| found.contains(inner) && !found.contains(outer)) {
+        found.insert(outer);
+    }
+    found
+}
+
+/// The hash of any other body is stored with the idempotency key, where it allows offline guessing of the secret.
+#[test]
+fn every_write_with_a_secret_takes_a_secret_body() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let api_source = source_lines(&root.join("../api/src"));
+    let secret_types = types_with_secrets(&api_source);
+    assert!(secret_types.contains("S3Body"), "the scan misses nested secrets: {secret_types:?}");
+    let rows = source_lines(&root.join("src/api")).join("\n");
+    for route in all_routes() {
+        if !matches!(route.access, Access::Operate(_) | Access::Administer(_) | Access::Create(_) | Access::Take(_)) {
+            continue;
+        }
+        let name = format!("{} {:?}", route.method, route.path);
+        let (_, row) = rows.split_once(&name).expect(&name);
+        let (inputs, _) = row.split_once("->").expect(&name);
+        let has_secret = identifiers(inputs).any(|word| secret_types.contains(word));
+        assert_eq!(inputs.contains("SecretBody<"), has_secret, "{name} needs `SecretBody` exactly if it has a secret");
     }
 }
