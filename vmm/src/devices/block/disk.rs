@@ -16,6 +16,7 @@ use super::backend::{Backend, DISCARD_MODE};
 use super::config::{BlockConfig, SECTOR_BYTES};
 use super::dirty::{DirtyLog, DirtyLoggingBackend};
 use super::files::DiskFiles;
+use super::qcow2::ImageError;
 use super::qcow2::chain::{Checked, Layer};
 use super::qcow2::driver::{self, IoEngine};
 use super::qcow2::header::{self, HEADER_REGION_BYTES};
@@ -260,7 +261,9 @@ pub fn look(config: &BlockConfig, files: &DiskFiles) -> Result<FileFacts, BlockE
 /// Reopens a closed disk. Fails if a different disk has replaced it.
 pub fn reopen(config: &BlockConfig, files: &DiskFiles, expected: FileFacts) -> Result<OpenDisk, ReopenError> {
     let disk = OpenDisk::open(config, files).map_err(|error| match error {
-        BlockError::Open { source, .. } => ReopenError::Open(source),
+        BlockError::Open { source, .. } | BlockError::Image { source: ImageError::Open { source, .. }, .. } => {
+            ReopenError::Open(source)
+        }
         BlockError::Image { source, .. } => ReopenError::Changed(source.to_string()),
         other => ReopenError::Changed(other.to_string()),
     })?;

@@ -3,12 +3,18 @@
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
+use vmm_control::{DiskConfig, DiskFormat};
+
 use super::super::IoEngine;
 use super::super::kernel::THREADS;
+use crate::devices::block::disk::{FileFacts, OpenDisk, ReopenError, reopen};
 use crate::devices::block::pool::ThreadPool;
 use crate::devices::block::qcow2::Image;
 use crate::devices::block::qcow2::exercise::check_bytes;
 use crate::devices::block::qcow2::hostile_tests::image;
+use crate::devices::block::qcow2::interop_tests::Images;
+use crate::devices::block::{BlockConfig, DiskFiles};
 use crate::sandbox::{Role, filter_this_thread};
 
 #[test]
@@ -47,4 +53,39 @@ fn the_seccomp_filters_allow_every_operation() {
         };
         assert_eq!(role.spawn("", requests).unwrap().join().unwrap(), [7; 512]);
     }
+}
+
+/// Runs `body` on a new thread, on which these system calls fail with EPERM.
+fn with_denied_calls(calls: &[i64], body: impl FnOnce(&BlockConfig) + Send) {
+    let images = Images::new();
+    let path = images.path("disk.qcow2");
+    images.qemu_img(&["create", "-f", "qcow2", "disk.qcow2", "1M"]);
+    let config = BlockConfig::from(&DiskConfig { path, format: DiskFormat::Qcow2, ..DiskConfig::default() });
+    let rules = calls.iter().map(|call| (*call, Vec::new())).collect();
+    let denied = SeccompAction::Errno(libc::EPERM as u32);
+    let filter = SeccompFilter::new(rules, SeccompAction::Allow, denied, TargetArch::x86_64);
+    let program = filter.and_then(BpfProgram::try_from).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            seccompiler::apply_filter(&program).unwrap();
+            body(&config);
+        });
+    });
+}
+
+#[test]
+fn a_disk_falls_back_to_worker_threads_if_io_uring_is_disabled() {
+    with_denied_calls(&[libc::SYS_io_uring_setup], |config| {
+        let disk = OpenDisk::open(config, &DiskFiles::by_path()).unwrap();
+        assert_eq!(disk.into_backend("data").unwrap().name(), "qcow2 on worker threads");
+    });
+}
+
+#[test]
+fn a_failure_to_start_worker_threads_is_not_reported_as_a_changed_disk() {
+    with_denied_calls(&[libc::SYS_io_uring_setup, libc::SYS_clone, libc::SYS_clone3], |config| {
+        let facts = FileFacts { bytes: 1 << 20, is_device: false, block_bytes: 512, can_discard: true };
+        let error = reopen(config, &DiskFiles::by_path(), facts).err();
+        assert!(matches!(error, Some(ReopenError::Open(_))), "{error:?}");
+    });
 }
