@@ -226,3 +226,15 @@ fn a_partial_write_keeps_a_concurrent_write_of_its_whole_sector() {
     write_concurrently([0..512, 0..PAGE]);
     write_concurrently([0..PAGE, 0..512]);
 }
+
+#[test]
+fn zeroing_part_of_a_new_cluster_keeps_a_concurrent_write_to_the_rest() {
+    let mut guest = guest();
+    for (cluster, unmap) in [(0, false), (1, true)] {
+        guest.start(Request::Write, page_of(cluster));
+        guest.start(Request::Zero { unmap }, cluster * CLUSTER..cluster * CLUSTER + PAGE);
+        guest.run();
+    }
+    assert!(guest.results.values().all(|result| *result >= 0));
+    guest.close();
+}

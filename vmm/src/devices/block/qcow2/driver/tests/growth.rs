@@ -82,3 +82,16 @@ fn growth_is_repeated_after_an_error_at_any_step() {
         guest.close();
     }
 }
+
+#[test]
+fn a_volume_without_space_for_the_new_table_drains_and_accepts_writes_once_extended() {
+    let mut guest = growing(2);
+    guest.disk.storage().capacity = Some(FIRST_TABLE_SPAN + 512);
+    guest.close();
+    assert!(guest.results.values().any(|result| *result == -i64::from(libc::ENOSPC)));
+    assert_eq!(refcount_table_clusters(&guest.disk.storage().files[0]), 1);
+    guest.disk.storage().capacity = None;
+    assert_eq!(guest.execute(Request::Write, 0..256 << 10), 256 << 10);
+    guest.close();
+    assert_eq!(refcount_table_clusters(&guest.disk.storage().files[0]), 2);
+}
