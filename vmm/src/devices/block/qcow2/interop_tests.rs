@@ -349,3 +349,18 @@ fn zeros_hide_a_backing_image_that_is_not_open() {
     images.assert_consistent("top.qcow2", &model);
     assert_eq!(image.file().bytes().unwrap(), (5 + 17) << 16, "clusters of metadata and of data");
 }
+
+#[test]
+fn zeros_hide_a_backing_image_that_is_attached_later() {
+    let (images, mut model) = (Images::new(), noise(2 * MIB, 1));
+    images.raw("base.raw", &model);
+    images.qemu_img(&["create", "-f", "qcow2", "top.qcow2", "2M"]);
+    let path = images.path("top.qcow2");
+    let file = File::options().read(true).write(true).open(&path).unwrap();
+    let image = chain::open_without_backing(Layer::new(path, DiskFormat::Qcow2, file, None)).unwrap();
+    image.write_zeros(MIB, MIB).unwrap();
+    image.settle().unwrap();
+    images.qemu_img(&["rebase", "-u", "-f", "qcow2", "-b", "base.raw", "-F", "raw", "top.qcow2"]);
+    model[1 << 20..].fill(0);
+    images.assert_consistent("top.qcow2", &model);
+}

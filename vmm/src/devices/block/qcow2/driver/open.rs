@@ -76,7 +76,8 @@ pub(super) fn open_on<K: Kernel>(chain: Checked, kernel: K, limits: Limits) -> R
     let (top_layout, l1_offset) = (layout(header), header.l1_offset);
     let refcounts = Refcounts::new(top_layout, header.refcount_order, header.reftable_offset, blocks);
     let allocator = Allocator::new(top_layout, refcounts, metadata, &chain, limits);
-    let has_closed_backing = chain.is_top_only && header.backing_name.is_some();
+    // Also without a backing file in the header, which `qemu-img rebase -u` can add later.
+    let has_closed_backing = chain.is_top_only;
     let (is_read_only, is_direct) = (chain.is_read_only, top.file.is_direct());
     let alignments = chain.layers.iter().map(|layer| layer.file.alignment().unwrap_or(1) as u64).collect();
     let runtime = Runtime::new(kernel, Sectors::new(alignments, limits.buffer_bytes));
