@@ -3,8 +3,8 @@
 //! Raft cannot decide this, so the operator does, and confirms that every other host is powered off or wiped. The
 //! steps:
 //!
-//! 1. Create `identity.next/` with a new CA that keeps the old [`encryption`] keys, this host's certificate from it, and
-//!    the new generation number.
+//! 1. Create `identity.next/` with a new CA that keeps the old [`encryption`] keys, this host's certificate from it,
+//!    and the new generation number.
 //! 2. Rewrite `raft/` so that this host is the only member ([`crate::store::single_member`]).
 //! 3. Replace `identity/` with `identity.next/`, and keep the old one as `identity.generation-N/`.
 //!

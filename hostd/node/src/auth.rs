@@ -1,10 +1,10 @@
 //! Authentication and authorization of API callers.
 //!
 //! The connection itself can authenticate a [`Peer`]: root by the Unix socket's credentials, a host by its certificate.
-//! A request may also carry a bearer token or a session cookie ([`PresentedCredentials`]). [`identify`] derives a [`Caller`] from
-//! both. The result depends only on the state, so a revocation or expiry takes effect with the batch that records it.
-//! Permissions are defined in `statemachine::decide` and checked twice: here by [`Role`], and for each command by
-//! [`Actor`].
+//! A request may also carry a bearer token or a session cookie ([`PresentedCredentials`]). [`identify`] derives a
+//! [`Caller`] from both. The result depends only on the state, so a revocation or expiry takes effect with the batch
+//! that records it. Permissions are defined in `statemachine::decide` and checked twice: here by [`Role`], and for each
+//! command by [`Actor`].
 //!
 //! A user starts with their site-wide role, which may be none. Their role on a VM applies only to requests for that VM
 //! ([`Caller::on_vm`]), so a new operation reveals nothing to users with per-VM roles unless it opts in.

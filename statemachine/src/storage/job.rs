@@ -1,6 +1,6 @@
-//! Long-running storage operations. A [`Job`] is a list of [`JobStep`]s. A host claims the next step, and the log records
-//! an [`Attempt`]: the [`Task`]s to run, on volumes that are allocated for this attempt alone. The seq of that batch is
-//! its fencing token.
+//! Long-running storage operations. A [`Job`] is a list of [`JobStep`]s. A host claims the next step, and the log
+//! records an [`Attempt`]: the [`Task`]s to run, on volumes that are allocated for this attempt alone. The seq of that
+//! batch is its fencing token.
 //!
 //! Only the report of a job's current attempt has any effect. An attempt whose host was fenced stays in the state until
 //! that host reports its end, so that the volumes it might still write are not reused (S1).

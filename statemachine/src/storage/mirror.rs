@@ -1,7 +1,7 @@
 //! The disks of a guest that is live migrated away from local storage (ADR 33).
 //!
-//! A job with one [`JobStep::Mirror`] is ordered in the batch that starts the migration, so both have the same number. It
-//! ends with the migration: at the commit its copies replace the originals, and after an abort they are unused.
+//! A job with one [`JobStep::Mirror`] is ordered in the batch that starts the migration, so both have the same number.
+//! It ends with the migration: at the commit its copies replace the originals, and after an abort they are unused.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Keeps a [`Hold`] in the repository for each unfinished live restore, because other sites do not have this site's log.
+//! Keeps a [`Hold`] in the repository for each unfinished live restore, because other sites do not have this site's
+//! log.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

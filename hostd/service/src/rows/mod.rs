@@ -4,9 +4,9 @@
 //! fold, leader, alarms --> Scene --Rows::between--> frame, rendered once --> each subscriber's stream
 //! ```
 //!
-//! [`RowSubscription`] is the shared subscription, which `crate::row_feed` updates. [`latest`] is the state that subscribers
-//! share, and [`stream`] serves one of them. [`waits`] determines why VMs wait, and [`batch_times`] when they entered their
-//! status. [`hostd_api::rows`] defines the content of a row.
+//! [`RowSubscription`] is the shared subscription, which `crate::row_feed` updates. [`latest`] is the state that
+//! subscribers share, and [`stream`] serves one of them. [`waits`] determines why VMs wait, and [`batch_times`] when
+//! they entered their status. [`hostd_api::rows`] defines the content of a row.
 
 pub(crate) mod batch_times;
 mod latest;

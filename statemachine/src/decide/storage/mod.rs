@@ -2,8 +2,8 @@
 //!
 //! Most user requests ([`domain`], [`disk`], [`snapshot`], [`template`], [`pool`]) create a [`job`]. [`attempt`] turns
 //! the job's next step into tasks for a host, and [`outcome`] turns that host's report into events. [`attach`] has the
-//! storage checks for VM commands, and [`import`] imports the contents of a domain. All of them emit their events into a
-//! [`draft::Draft`].
+//! storage checks for VM commands, and [`import`] imports the contents of a domain. All of them emit their events into
+//! a [`draft::Draft`].
 
 pub(super) mod attach;
 mod attempt;

@@ -142,8 +142,8 @@ pub struct MachineArgs {
     /// The size is a multiple of 2 MiB, and 512 MiB by default.
     #[arg(long, value_name = "SIZE", value_parser = parse_memory_mib)]
     pub memory: Option<u64>,
-    /// Memory that automatic ballooning leaves to the guest; `auto` is its memory divided by the overcommit ratio of the
-    /// cluster [default: auto]
+    /// Memory that automatic ballooning leaves to the guest; `auto` is its memory divided by the overcommit ratio of
+    /// the cluster [default: auto]
     ///
     /// The range is from 64 MiB to --memory.
     #[arg(long, value_name = "SIZE", value_parser = parse_guaranteed_mib)]

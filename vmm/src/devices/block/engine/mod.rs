@@ -5,9 +5,9 @@
 //! ends with exactly one response to the driver, or with none after a reset. The engine has no thread and no clock:
 //! [`thread`](super::thread) drives it.
 //!
-//! [`queues`] takes requests from the driver, [`completion`] completes them, [`drain`] quiesces the disk, [`saved`] migrates
-//! pending requests, [`control`] handles virtio-scsi task management, [`resize`] reports a new capacity, and [`sata`]
-//! serves a SATA controller in place of the virtqueues.
+//! [`queues`] takes requests from the driver, [`completion`] completes them, [`drain`] quiesces the disk, [`saved`]
+//! migrates pending requests, [`control`] handles virtio-scsi task management, [`resize`] reports a new capacity, and
+//! [`sata`] serves a SATA controller in place of the virtqueues.
 
 mod completion;
 mod control;

@@ -81,8 +81,8 @@ pub(super) struct Task {
 }
 
 impl Task {
-    /// Executes the operations in any order, and leaves none in flight even if one fails. Transfers are complete: a read
-    /// beyond the end of its file returns zeros.
+    /// Executes the operations in any order, and leaves none in flight even if one fails. Transfers are complete: a
+    /// read beyond the end of its file returns zeros.
     pub async fn run<'a>(&self, operations: impl IntoIterator<Item = Operation<'a>>) -> Result<()> {
         self.sectors.run(self, operations.into_iter().collect()).await
     }
@@ -337,5 +337,5 @@ impl<K: Kernel> Runtime<K> {
     }
 }
 
-// There is no `Drop`: an unfinished task and the scheduler own each other, so they leak with the buffers that the kernel
-// may still use.
+// There is no `Drop`: an unfinished task and the scheduler own each other, so they leak with the buffers that the
+// kernel may still use.
