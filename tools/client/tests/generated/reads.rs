@@ -46,6 +46,7 @@
     ("/v1/status", round_trip::<Status>),
     ("/v1/state/digest", round_trip::<StateDigest>),
     ("/v1/storage", round_trip::<List<DomainView>>),
+    ("/v1/tasks", round_trip::<List<TaskView>>),
     ("/v1/pools", round_trip::<List<PoolView>>),
     ("/v1/templates", round_trip::<List<TemplateView>>),
     ("/v1/tokens", round_trip::<List<TokenView>>),

@@ -139,6 +139,11 @@ operation! {
     at: &str,
 }
 operation! {
+    /// The code and parameters of a reason from a resource or an event, for translation.
+    ReasonShowOperation: GET "/v1/reason";
+    reason_show(query why: &str) -> ReasonView;
+}
+operation! {
     /// Simulates a scenario: where each guest would start or migrate, or why it would wait. Nothing is changed.
     SimulateOperation: POST "/v1/rehearsals";
     simulate(json body: &Scenario) -> SimulationView;

@@ -1909,7 +1909,7 @@ enumeration! {
     Start = "start",
     /// The pending update of a standby VM takes effect. Level 12.
     UpdateStandby = "update_standby",
-    /// The volume does not become a top, but takes the writes of `Step::Overwrite`. Level 12.
+    /// The volume does not become a top, but takes the writes of `JobStep::Overwrite`. Level 12.
     Stage = "stage",
 }
 object! {

@@ -26,6 +26,8 @@ mod state;
 pub use state::*;
 mod storage;
 pub use storage::*;
+mod tasks;
+pub use tasks::*;
 mod templates;
 pub use templates::*;
 mod tokens;

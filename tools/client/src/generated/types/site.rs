@@ -331,6 +331,11 @@ object! {
     limits: required Quota,
     usage: required QuotaUsage,
 }
+object! {
+    ReasonView;
+    /// As in a problem: the text in `why`, its code in `why.code` if it has one, and each parameter in `why.NAME`.
+    params: required BTreeMap<String, String>,
+}
 enumeration! {
     Role: External;
     Leader = "leader",
