@@ -13,6 +13,7 @@ use statemachine::{HostId, State};
 
 use crate::host::Host;
 use crate::metrics::Metrics;
+use crate::operations::tasks::without_internal_jobs;
 use crate::reconcile::plan::Phase;
 use crate::{alarms, backup_report, memory_report, watchdog};
 
@@ -68,7 +69,7 @@ fn set_raft(metrics: &Metrics, raft: &NodeMetrics, status: &NodeStatus) {
 /// Counts only the tasks in the state, so that a scrape never reads the log.
 fn set_tasks(metrics: &Metrics, state: &State) {
     let mut counts: BTreeMap<[&str; 2], i64> = BTreeMap::new();
-    for task in TaskView::all(state, &TaskLog::default()) {
+    for task in without_internal_jobs(TaskView::all(state, &TaskLog::default())) {
         *counts.entry([task.kind.name(), task.state.name()]).or_default() += 1;
     }
     metrics.tasks.reset();

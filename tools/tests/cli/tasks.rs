@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::access::{token_options, user_options};
 use crate::backup::add_repository;
-use crate::site::{Host, TestDir};
+use crate::site::{Host, TestDir, until};
 
 const CURL: &str = "curl -sSf --unix-socket n1/run/hostd.sock";
 
@@ -80,6 +80,21 @@ fn a_task_has_the_permissions_of_its_own_routes() {
         assert_eq!(exit_code(&host, &format!("{caller} task cancel {upload}")), 1);
         assert!(listed(&host, &format!("{caller} task list")).contains(&upload));
     }
+}
+
+#[test]
+fn the_metric_omits_the_same_jobs_as_the_list() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("vm create web --size 1MiB --firmware bios --memory 64MiB --no-nics");
+    add_repository(&dir, &host);
+    host.ok("backup create web");
+    until("the metric counts only the listed jobs", || {
+        let jobs = listed(&host, "task list --all").iter().filter(|id| id.starts_with("job-")).count();
+        let all_jobs = host.json("job list --all")["items"].as_array().unwrap().len();
+        let expected = format!(r#"quorate_tasks{{kind="job",state="completed"}} {jobs}"#);
+        jobs < all_jobs && dir.sh(&format!("{CURL} http://host/metrics")).lines().any(|line| line == expected)
+    });
 }
 
 #[test]

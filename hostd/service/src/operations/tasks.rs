@@ -36,15 +36,21 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Tas
 }
 
 /// Omits routine jobs, steps of other tasks and the oldest results. The active tasks must come first.
-fn listed(mut items: Vec<TaskView>) -> Vec<TaskView> {
+fn listed(items: Vec<TaskView>) -> Vec<TaskView> {
+    let mut items = without_internal_jobs(items);
+    let active = items.partition_point(|task| task.state.is_active());
+    items.truncate(active + MAX_FINISHED_TASKS);
+    items
+}
+
+/// Shared by the list and the metric, so that both omit the same jobs.
+pub(crate) fn without_internal_jobs(mut items: Vec<TaskView>) -> Vec<TaskView> {
     let ids: BTreeSet<TaskId> = items.iter().map(|task| task.id).collect();
     items.retain(|task| {
         // Hosts start a cleanup after most deletions.
         let is_routine = task.job_kind == Some(JobKind::Cleanup) && task.state != TaskState::Failed;
         !is_routine && task.parent().is_none_or(|parent| !ids.contains(&parent))
     });
-    let active = items.partition_point(|task| task.state.is_active());
-    items.truncate(active + MAX_FINISHED_TASKS);
     items
 }
 
