@@ -34,6 +34,7 @@ fn wait_succeeds_only_for_a_completed_task() {
 
     let upload = start_upload(&dir);
     assert_eq!(listed(&host, "task list"), [upload.as_str()]);
+    until("the upload is running", || host.json(&format!("task show {upload}"))["item"]["state"] == "running");
     assert_eq!(exit_code(&host, &format!("task wait {upload} --timeout 1s")), 5);
     host.ok(&format!("--dry-run task cancel {upload}"));
     assert!(host.ok("task list").contains("upload image"));

@@ -2,7 +2,7 @@
 
 use statemachine::backup::{BackupWork, DrillResult};
 use statemachine::state::{Migration, PowerOutcome, UpgradeStep};
-use statemachine::storage::{JobId, Progress};
+use statemachine::storage::{Job, JobId, Progress};
 use statemachine::{Seq, State, VmId, upgrade};
 
 use super::{TaskKind, TaskState, TaskView, percent, percent_of};
@@ -14,10 +14,13 @@ use crate::time;
 pub(super) fn tasks(state: &State, site_upgrade: Option<Seq>) -> Vec<TaskView> {
     let mut tasks = Vec::new();
     for job in JobView::all(state) {
-        let is_cancelable = state.jobs.get(&job.id).is_some_and(|job| !job.must_finish());
+        let active = state.jobs.get(&job.id);
+        let is_cancelable = active.is_some_and(|job| !job.must_finish());
+        // An upload or an overwrite accepts data even while no host runs an attempt.
+        let status = if active.is_some_and(Job::waits_for_client) { JobStatus::Running } else { job.status };
         let task = TaskView::job(job.id.0, job.kind, &job.subject, job.vm);
         let task = TaskView { started: Some(job.ordered), is_cancelable, ..task };
-        tasks.push(with_status(task, job.status, job.progress, job.detail));
+        tasks.push(with_status(task, status, job.progress, job.detail));
     }
     for view in BackupTaskView::all(state) {
         let task = backup(view.id, &view.repository, &view.work);
