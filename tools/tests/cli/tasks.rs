@@ -99,6 +99,20 @@ fn the_metric_omits_the_same_jobs_as_the_list() {
 }
 
 #[test]
+fn a_completed_restore_names_the_vm_that_it_created() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("vm create web --size 1MiB --firmware bios --memory 64MiB --no-nics");
+    add_repository(&dir, &host);
+    host.ok("backup create web");
+    host.ok("backup restore web --as copy");
+    let tasks = host.json("task list --all")["items"].take();
+    let restore = tasks.as_array().unwrap().iter().find(|task| task["job_kind"] == "restore").unwrap();
+    assert_eq!(restore["state"], "completed");
+    assert_eq!(restore["vm"], host.json("vm show copy")["item"]["id"].as_str().unwrap());
+}
+
+#[test]
 fn a_canceled_backup_is_not_reported_as_failed() {
     let dir = TestDir::new();
     let host = dir.site("n1");

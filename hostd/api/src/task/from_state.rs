@@ -2,7 +2,7 @@
 
 use statemachine::backup::{BackupWork, DrillResult};
 use statemachine::state::{Migration, PowerOutcome, UpgradeStep};
-use statemachine::storage::{Job, JobId, Progress};
+use statemachine::storage::{Job, JobId, JobProduct, Progress};
 use statemachine::{Seq, State, VmId, upgrade};
 
 use super::{TaskKind, TaskState, TaskView, percent, percent_of};
@@ -18,7 +18,7 @@ pub(super) fn tasks(state: &State, site_upgrade: Option<Seq>) -> Vec<TaskView> {
         let is_cancelable = active.is_some_and(|job| !job.must_finish());
         // An upload or an overwrite accepts data even while no host runs an attempt.
         let status = if active.is_some_and(Job::waits_for_client) { JobStatus::Running } else { job.status };
-        let task = TaskView::job(job.id.0, job.kind, &job.subject, job.vm);
+        let task = TaskView::job(job.id.0, job.kind, &job.subject, active.map_or(job.vm, job_vm));
         let task = TaskView { started: Some(job.ordered), is_cancelable, ..task };
         tasks.push(with_status(task, status, job.progress, job.detail));
     }
@@ -63,6 +63,14 @@ pub(super) fn tasks(state: &State, site_upgrade: Option<Seq>) -> Vec<TaskView> {
         });
     }
     tasks
+}
+
+/// The VM that the job locks, or else the one that it creates.
+pub(super) fn job_vm(job: &Job) -> Option<VmId> {
+    match (job.vm, &job.product) {
+        (None, Some(JobProduct::Vm(vm))) => Some(*vm),
+        (vm, _) => vm,
+    }
 }
 
 fn with_status(task: TaskView, status: JobStatus, progress: Progress, detail: Option<String>) -> TaskView {

@@ -7,7 +7,7 @@ use statemachine::reasons;
 use statemachine::state::{AbortReason, GuestStatus, PowerAction};
 use statemachine::{Batch, Event, HostId, Seq, VmId};
 
-use super::from_state::{backup, ended_drill, maintenance, power_failure};
+use super::from_state::{backup, ended_drill, job_vm, maintenance, power_failure};
 use super::{TaskId, TaskKind, TaskState, TaskView, update};
 use crate::backup::BackupTaskView;
 use crate::event::actor_name;
@@ -167,7 +167,7 @@ fn changed_task(seq: Seq, event: &Event) -> Option<TaskView> {
     use TaskKind::{Backup, Drill, HostNetwork, HostUpgrade, Power, Suspend};
     let (on_vm, on_host) = (TaskView::on_vm, TaskView::on_host);
     Some(match event {
-        Event::JobOrdered(e) => TaskView::job(e.job.0, e.definition.kind, &e.definition.subject, e.definition.vm),
+        Event::JobOrdered(e) => TaskView::job(e.job.0, e.definition.kind, &e.definition.subject, job_vm(&e.definition)),
         Event::JobEnded(e) => TaskView::job(e.job.0, e.kind, &e.subject, e.vm).with_result(e.failure.as_deref()),
         Event::BackupTaskOrdered(e) => backup(e.task.0, &e.definition.repository, &e.definition.work),
         Event::BackupCompleted(e) => on_vm(Backup, e.task.0, e.vm).with_result(None),

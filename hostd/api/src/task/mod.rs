@@ -250,6 +250,7 @@ fn update(tasks: &mut BTreeMap<TaskId, TaskView>, mut task: TaskView) {
     if let Some(earlier) = tasks.remove(&task.id) {
         task.power_action = task.power_action.or(earlier.power_action);
         task.subject = task.subject.or(earlier.subject);
+        task.vm = task.vm.or(earlier.vm);
         task.started = task.started.or(earlier.started);
         task.ended = if task.state.is_active() { None } else { task.ended.or(earlier.ended) };
         task.actor = earlier.actor;
