@@ -40,6 +40,12 @@ fn wait_succeeds_only_for_a_completed_task() {
     assert!(host.ok("task list").contains("upload image"));
     host.ok(&format!("task cancel {upload}"));
     host.rejects(&format!("task wait {upload}"), "was canceled");
+    let at = format!("--at {}", upload.trim_start_matches("job-"));
+    assert_eq!(listed(&host, &format!("{at} task list")), [upload.as_str()]);
+    assert_eq!(host.json(&format!("{at} task show {upload}"))["item"]["is_cancelable"], true);
+    for verb in ["wait", "cancel"] {
+        assert_eq!(exit_code(&host, &format!("{at} task {verb} {upload}")), 2);
+    }
     assert_eq!(listed(&host, "task list --all"), [upload, created]);
     let metrics = dir.sh(&format!("{CURL} http://host/metrics"));
     assert!(metrics.contains(r#"quorate_tasks{kind="job",state="canceled"} 1"#), "{metrics}");

@@ -82,8 +82,8 @@ use tools::client::{Client, ClientError};
 
 use crate::args::{
     AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, FloatingCommand, Format, ForwardCommand, HostCommand,
-    HostNetworkCommand, NetworkCommand, QuotaCommand, RoleCommand, SecurityGroupCommand, StateCommand, UserCommand,
-    VmCommand,
+    HostNetworkCommand, NetworkCommand, QuotaCommand, RoleCommand, SecurityGroupCommand, StateCommand, TaskCommand,
+    UserCommand, VmCommand,
 };
 use crate::exit::Failure;
 use crate::output;
@@ -117,7 +117,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
     }
     if cli.at.is_some() && !supports_at(&cli.command) {
         let why = "--at works only with `why`, `spm`, and commands that list or show hosts, VMs, clusters, affinity \
-             groups, networks, security groups, users and roles";
+             groups, networks, security groups, quotas, tasks, users and roles";
         return Err(Failure::Usage(why.to_owned()));
     }
     if matches!(cli.command, Command::Host(HostCommand::Check(_))) && !cli.connection.server.is_empty() {
@@ -209,6 +209,7 @@ fn supports_at(command: &Command) -> bool {
         Command::SecurityGroup(command) => {
             matches!(command, SecurityGroupCommand::List | SecurityGroupCommand::Show { .. })
         }
+        Command::Task(command) => matches!(command, TaskCommand::List { .. } | TaskCommand::Show { .. }),
         Command::Why { .. } | Command::Spm | Command::Quota(QuotaCommand::List) => true,
         Command::User(UserCommand::List) | Command::Role(RoleCommand::List { .. }) => true,
         _ => false,
