@@ -12,7 +12,9 @@ const SOURCES = [
   "hostd/api/src/affinity.rs",
 ];
 
-const TABLES = ["host", "placement", "storage"].map((name) => readFileSync(`../statemachine/src/reasons/${name}.rs`, "utf8")).join("");
+const TABLES = ["host", "network", "placement", "request", "storage", "vm"]
+  .map((name) => readFileSync(`../statemachine/src/reasons/${name}.rs`, "utf8"))
+  .join("");
 
 /** The row that defines a reason. */
 const rowOf = (name: string) => new RegExp(String.raw`^ {4}${name}\b[^]*?";$`, "m").exec(TABLES)?.[0] ?? "";

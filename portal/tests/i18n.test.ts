@@ -37,3 +37,27 @@ test("the rules of VM states and the scheduler define no reason outside the tabl
   assert.deepEqual(findInRust("../statemachine/src/decide", /wrong_state\(\w+, "([^"]+)"\)/g), []);
   assert.deepEqual(findInRust("../statemachine/src/scheduler", /Some\("([^"]+)"\.to_owned\(\)\)/g), []);
 });
+
+/** Field names, actors, parameters of reasons and snapshot descriptions. */
+const PHRASES_WITHOUT_CODE = [
+  "Makes the next backup incremental",
+  "The data that this site had when another one took the VM over",
+  "VMs {first} and {} more",
+  "a machine that is not a host",
+  "bytes of user data",
+  "given a memory target",
+  "id in the directory",
+  "name in the directory",
+  "quorate disk detach {name} {vm_name}",
+  "quorate vm set {vm_name} --cdrom none",
+  "read-only or shareable disk",
+  "root on host {host}",
+  "the leader task on host {host}",
+];
+
+test("a rule takes every text of four or more words from the reason tables", () => {
+  // Only the last alternative captures. The others skip unit tests, comments, characters, panic messages and lint reasons.
+  const literal = /#\[cfg\(test\)\][^]*|\/\/.*|'(?:\\.|[^'\\])'|(?:expect\(|reason = )"[^"]*"|"((?:[^"\\]|\\[^])*)"/g;
+  const phrases = findInRust("../statemachine/src/decide", literal).filter((text) => text.split(" ").length >= 4);
+  assert.deepEqual(phrases.sort(), PHRASES_WITHOUT_CODE);
+});

@@ -1,6 +1,7 @@
 //! How guests leave a host that enters maintenance, and what blocks those that stay.
 
 use crate::ids::VmId;
+use crate::reasons;
 use crate::state::{AdministrativeState, CpuModel, Desired, Eviction, GuestStatus, Host, State, Vm};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,20 +20,17 @@ pub fn departure(state: &State, id: VmId, vm: &Vm) -> EvacuationAction {
     let obstacle = match vm.observed.map(|seen| seen.status) {
         _ if state.moving(id).is_some() => None,
         _ if vm.granted_spec.as_ref().is_some_and(|spec| spec.cpu.model == CpuModel::HostNested) => {
-            Some(format!("it uses nested virtualization and cannot be migrated; run `quorate vm stop {}`", vm.name))
+            Some(reasons::evacuation_nested(&vm.name))
         }
         _ if has_local_disk(state, vm) => {
-            return EvacuationAction::Stays(format!(
-                "it has a disk on a local storage domain, which `quorate vm migrate {}` copies to the new host",
-                vm.name
-            ));
+            return EvacuationAction::Stays(reasons::evacuation_local_disk(&vm.name));
         }
-        None | Some(GuestStatus::PoweringUp) => return EvacuationAction::Stays("it is still starting".to_owned()),
+        None | Some(GuestStatus::PoweringUp) => return EvacuationAction::Stays(reasons::VM_STARTING.to_owned()),
         Some(GuestStatus::Up | GuestStatus::PausedUser) => None,
-        Some(_) => Some(format!("it is paused on an error and cannot be migrated; see `quorate vm show {}`", vm.name)),
+        Some(_) => Some(reasons::evacuation_paused_on_error(&vm.name)),
     };
     let is_automatic = state.migration_policy(vm).automatic == Some(true);
-    let manual_only = || Some(format!("automatic migration is disabled for it; run `quorate vm migrate {}`", vm.name));
+    let manual_only = || Some(reasons::automatic_migration_disabled(&vm.name));
     match (eviction, obstacle.or_else(|| if is_automatic { None } else { manual_only() })) {
         (Eviction::Restart, _) | (Eviction::MigrateOrRestart, Some(_)) => EvacuationAction::Restarts,
         (Eviction::Migrate | Eviction::MigrateOrRestart, None) => EvacuationAction::Moves,

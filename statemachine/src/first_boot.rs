@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use crate::ids::VmId;
 use crate::names;
+use crate::reasons;
 use crate::state::{FirstBoot, FirstUser, Interface, Nic, VmSpec};
 
 const _: () = assert!(FirstBoot::MAX_KEYS == Seed::MAX_SSH_KEYS && FirstBoot::MAX_KEY_BYTES == Seed::MAX_SSH_KEY);
@@ -18,17 +19,17 @@ const _: () = assert!(FirstBoot::MAX_KEYS == Seed::MAX_SSH_KEYS && FirstBoot::MA
 /// Why a seed cannot be built from the settings.
 #[derive(Debug, Error)]
 pub enum FirstBootError {
-    #[error("invalid {what} {text:?}: expected {example}")]
+    #[error("{}", reasons::cloud_init_value_invalid(&format!("{what} {text:?}"), .example))]
     Malformed { what: &'static str, text: String, example: &'static str },
-    #[error("the VM has no NIC {0}")]
+    #[error("{}", reasons::cloud_init_nic_missing(.0))]
     NoCard(String),
-    #[error("NIC {0} is configured for DHCP twice")]
+    #[error("{}", reasons::cloud_init_dhcp_twice(.0))]
     SameCard(String),
-    #[error("NIC {card} has two gateways of one address family, {one} and {other}; specify only one")]
+    #[error("{}", reasons::cloud_init_two_gateways(.card, .one, .other))]
     Gateways { card: String, one: IpAddr, other: IpAddr },
-    #[error("name servers require a configured NIC; specify one, such as `NIC=dhcp`")]
+    #[error("{}", reasons::CLOUD_INIT_DNS_NEEDS_NIC)]
     DnsWithoutCard,
-    #[error("the VM name is not a valid hostname; specify one of letters a-z, digits and - with --hostname")]
+    #[error("{}", reasons::CLOUD_INIT_HOSTNAME_INVALID)]
     HostName,
     #[error("{why}")]
     Seed { why: String },
@@ -65,7 +66,7 @@ pub fn tidied(first_boot: &FirstBoot, vm: &str, nics: &[Nic]) -> Result<FirstBoo
 
 /// Builds and validates the seed.
 pub fn seed(first_boot: &FirstBoot, vm: VmId, nics: &[Nic]) -> Result<Seed, FirstBootError> {
-    let dns = parsed("name server", &first_boot.dns, "an IP address, such as 192.0.2.53")?;
+    let dns = parsed("name server", &first_boot.dns, reasons::EXPECTED_NAME_SERVER)?;
     let mut entries: Vec<(&str, seed::Interface)> = Vec::with_capacity(first_boot.interfaces.len());
     for interface in &first_boot.interfaces {
         let entry = seed_interface(interface, vm, nics, &dns)?;
@@ -138,13 +139,9 @@ fn seed_interface(
     // An unplugged NIC is still listed on the guest's seed disk.
     let gone = || Nic::new(&interface.nic, "");
     let nic = nics.iter().find(|nic| nic.id == interface.nic).cloned().unwrap_or_else(gone);
-    let addresses: Vec<IpNet> =
-        parsed("address", &interface.addresses, "an address with a prefix length, such as 192.0.2.5/24, or dhcp")?;
-    let gateway = interface
-        .gateway
-        .as_ref()
-        .map(|text| parse("gateway", text, "an IP address, such as 192.0.2.1"))
-        .transpose()?;
+    let addresses: Vec<IpNet> = parsed("address", &interface.addresses, reasons::EXPECTED_INTERFACE_ADDRESS)?;
+    let gateway =
+        interface.gateway.as_ref().map(|text| parse("gateway", text, reasons::EXPECTED_GATEWAY)).transpose()?;
     let (gateway4, gateway6) = match gateway {
         Some(IpAddr::V4(gateway)) => (Some(gateway), None),
         Some(IpAddr::V6(gateway)) => (None, Some(gateway)),

@@ -33,9 +33,7 @@ pub fn network(name: &str) -> Result<(), String> {
     let edge = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
     match is_of(name, edge) && !name.contains('.') {
         true => Ok(()),
-        false => Err(format!(
-            "must be 1 to {MAX} lowercase letters a-z, digits and -, and start and end with a letter or digit"
-        )),
+        false => Err(reasons::network_name_invalid(&MAX)),
     }
 }
 
@@ -51,7 +49,7 @@ fn with_proposal(name: &str, edge: impl Fn(char) -> bool, map: impl Fn(char) -> 
     let why = reasons::name_invalid(&MAX, &letters);
     match proposal.is_empty() {
         true => why,
-        false => format!("{why}; try `{proposal}`"),
+        false => format!("{why}; {}", reasons::name_suggestion(&proposal)),
     }
 }
 

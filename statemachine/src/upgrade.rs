@@ -2,6 +2,7 @@
 //! `planner`.
 
 use crate::ids::HostId;
+use crate::reasons;
 use crate::state::{Site, State, UpgradeStep};
 use crate::view::is_up;
 
@@ -26,7 +27,7 @@ pub fn next(state: &State, leader: HostId) -> Option<HostId> {
 fn obstacle(state: &State) -> Option<String> {
     let mut hosts = state.hosts.iter();
     let down = hosts.find(|(id, _)| state.upgrades.contains(id) && !is_up(state, **id));
-    down.map(|(_, host)| format!("host {} must be back online first", host.name)).or_else(|| shortage(state))
+    down.map(|(_, host)| reasons::upgrade_host_offline(&host.name)).or_else(|| shortage(state))
 }
 
 /// Why the site cannot spare another host while some are already down. Any of them may be a voter.
@@ -38,9 +39,6 @@ pub fn shortage(state: &State) -> Option<String> {
     let left = voters.saturating_sub(down.len() + 1);
     (!down.is_empty() && 2 * left <= voters).then(|| {
         let names = down.join(", ");
-        format!(
-            "without {names} and one more host the site could lose quorum; bring it back online, or remove it from \
-             the site"
-        )
+        reasons::upgrade_risks_quorum(&names)
     })
 }

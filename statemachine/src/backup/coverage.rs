@@ -73,10 +73,7 @@ impl State {
         let mut own = known.spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
         match own.find(|volume| DiskId::of_path(volume.path).is_none()) {
             Some(file) => Some(reasons::disk_unmanaged(&file.path, &known.name)),
-            None if self.lost_disks(known).next().is_some() => Some(format!(
-                "it has lost disks; run `quorate storage import`, or `quorate backup restore-lost {}`",
-                known.name
-            )),
+            None if self.lost_disks(known).next().is_some() => Some(reasons::vm_lost_disks(&known.name)),
             None => own_disks_of(&known.spec).next().is_none().then(|| reasons::NO_DISK_TO_BACK_UP.to_owned()),
         }
     }

@@ -94,7 +94,7 @@ impl Drill {
     /// Why the drill of `vm` can no longer pass.
     pub(crate) fn failure(&self, state: &State, vm: VmId, now_ms: u64) -> Option<String> {
         if !state.vms.contains(&vm) {
-            return Some("the VM was deleted".to_owned());
+            return Some(reasons::DRILL_VM_DELETED.to_owned());
         }
         if now_ms.abs_diff(self.ordered_ms) > u64::from(self.check.timeout_s) * 1000 + SETUP_TIMEOUT_MS {
             return Some(reasons::DRILL_RESULT_TIMEOUT.to_owned());
@@ -102,12 +102,12 @@ impl Drill {
         let id = self.guest?;
         let Some(guest) = state.vms.get(&id) else {
             let error = state.ended_jobs.values().find(|job| job.vm == Some(id)).and_then(|job| job.failure.clone());
-            return error.or_else(|| Some("the temporary VM was deleted".to_owned()));
+            return error.or_else(|| Some(reasons::DRILL_TEMPORARY_VM_DELETED.to_owned()));
         };
         let is_stopped = guest.desired != Desired::Running && state.job_of_vm(id, guest).is_none();
         match &guest.last_exit {
-            Some(exit) if !exit.detail.is_empty() => Some(format!("the guest stopped: {}", exit.detail)),
-            exit => (exit.is_some() || is_stopped).then(|| "the guest stopped".to_owned()),
+            Some(exit) if !exit.detail.is_empty() => Some(reasons::guest_stopped_with_cause(&exit.detail)),
+            exit => (exit.is_some() || is_stopped).then(|| reasons::GUEST_STOPPED.to_owned()),
         }
     }
 

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 use super::{Claim, ClaimFile, Handover, MINUTE_MS, ObservedClaims};
 use crate::command::PreflightFailure;
 use crate::ids::{BootId, ClusterId, DomainId, HostId, Seq, SiteId, VmId};
+use crate::reasons;
 use crate::state::{State, VmSpec};
 use crate::storage::{JobId, own_disks_of};
 
@@ -174,11 +175,9 @@ impl State {
     /// Why the backups of a VM would not let another site run it.
     pub fn replication_obstacle(&self, vm: VmId) -> Option<String> {
         match self.vms.get(&vm)?.spec.disks.iter().find(|disk| disk.is_excluded_from_backups()) {
-            Some(disk) => {
-                Some(format!("its disk {} is shareable or read-only, and so in no backup; detach it", disk.id))
-            }
-            None if self.pool_members.contains(&vm) => Some("the VMs of a pool cannot be replicated".to_owned()),
-            None if self.is_drill_guest(vm) => Some("it belongs to a restore drill".to_owned()),
+            Some(disk) => Some(reasons::standby_disk_excluded(&disk.id)),
+            None if self.pool_members.contains(&vm) => Some(reasons::STANDBY_POOL_VM.to_owned()),
+            None if self.is_drill_guest(vm) => Some(reasons::OWNED_BY_DRILL.to_owned()),
             None => self.backup_obstacle(vm),
         }
     }
@@ -224,13 +223,7 @@ impl State {
     pub fn claim_objections(&self, vm: VmId) -> Vec<PreflightFailure> {
         let Some(repository) = self.replicas.get(&vm).map(|it| &it.settings.repository) else { return Vec::new() };
         let is_checked = |boot| self.claim_checks.get(repository).is_some_and(|check| check.boots.contains(&boot));
-        let objection = |host: HostId| PreflightFailure {
-            host,
-            why: format!(
-                "the failover claims in repository {repository} were not read since it booted; see `quorate standby \
-                 status`"
-            ),
-        };
+        let objection = |host: HostId| PreflightFailure { host, why: reasons::host_claims_unread(&repository) };
         self.hosts.iter().filter(|(_, host)| !is_checked(host.facts.boot)).map(|(id, _)| objection(*id)).collect()
     }
 

@@ -18,10 +18,7 @@ pub(super) fn create(
 ) -> Result<Decided, Rejection> {
     let groups = &context.state.affinity_groups;
     if groups.len() >= AffinityGroup::MAX {
-        return Err(validate::invalid(
-            "affinity group",
-            format!("a site can have at most {} affinity groups", AffinityGroup::MAX),
-        ));
+        return Err(validate::invalid("affinity group", reasons::too_many_affinity_groups(&AffinityGroup::MAX)));
     }
     let empty = AffinityGroup {
         name: String::new(),
@@ -82,10 +79,7 @@ fn changed(
     validate::name("affinity group", &group.name)?;
     priority(group.priority)?;
     if group.vms.len() > AffinityGroup::MAX_VMS {
-        return Err(validate::invalid(
-            "affinity group",
-            format!("a group can have at most {} VMs", AffinityGroup::MAX_VMS),
-        ));
+        return Err(validate::invalid("affinity group", reasons::affinity_group_full(&AffinityGroup::MAX_VMS)));
     }
     for vm in &change.add_vms {
         let vm = context.vm(*vm)?;
@@ -101,8 +95,7 @@ fn changed(
     }
     let of_vm = |vm: &VmId| others().filter(|other| other.has_vm(*vm)).count();
     if let Some(vm) = change.add_vms.iter().find(|vm| of_vm(vm) >= AffinityGroup::MAX_OF_VM) {
-        let why =
-            format!("{} is already in {} groups, which is the limit", context.vm(*vm)?.name, AffinityGroup::MAX_OF_VM);
+        let why = reasons::vm_affinity_group_limit(&context.vm(*vm)?.name, &AffinityGroup::MAX_OF_VM);
         return Err(validate::invalid("affinity group", why));
     }
     let all: Vec<&AffinityGroup> = others().chain([&group]).filter(|it| it.cluster == group.cluster).collect();
@@ -124,7 +117,7 @@ fn in_cluster(context: &Context<'_>, name: &str, of: ClusterId, wanted: ClusterI
     match of == wanted {
         true => Ok(()),
         false => {
-            Err(validate::invalid("affinity group", format!("{name} is not in the group's cluster {}", cluster.name)))
+            Err(validate::invalid("affinity group", reasons::affinity_member_outside_cluster(&name, &cluster.name)))
         }
     }
 }
@@ -149,10 +142,7 @@ fn find_conflict(state: &State, groups: &[&AffinityGroup]) -> Option<String> {
                 let with = groups.iter().find(|it| it.among_vms == Affinity::Together && it.has_vm(*vm));
                 let with = with.map_or("", |it| &it.name);
                 let (a, b) = (name(other), name(*vm));
-                return Some(format!(
-                    "{a} and {b} cannot have both anti-affinity (group {}) and affinity (group {with})",
-                    group.name
-                ));
+                return Some(reasons::affinity_conflict(&a, &b, &group.name, &with));
             }
         }
     }
@@ -173,7 +163,7 @@ fn find_conflict(state: &State, groups: &[&AffinityGroup]) -> Option<String> {
         let mut hosts = state.hosts.iter().filter(|(_, host)| by.iter().all(|group| group.cluster == host.cluster));
         if !hosts.any(|(id, _)| is_allowed(*id)) {
             let by: Vec<&str> = by.iter().map(|group| &*group.name).collect();
-            return Some(format!("no host for {} would satisfy the rules of {}", name(vm), by.join(" and ")));
+            return Some(reasons::affinity_unsatisfiable(&name(vm), &by.join(" and ")));
         }
     }
     None
@@ -190,7 +180,7 @@ fn find_root(parents: &BTreeMap<VmId, VmId>, vm: VmId) -> VmId {
 fn priority(priority: u8) -> Result<(), Rejection> {
     match (1..=100).contains(&priority) {
         true => Ok(()),
-        false => Err(validate::invalid("priority", "must be 1 to 100")),
+        false => Err(validate::invalid("priority", reasons::PRIORITY_OUT_OF_RANGE)),
     }
 }
 
@@ -214,7 +204,7 @@ pub(super) fn schedule(
 /// The limits of these settings, which do not depend on the state.
 pub fn check_scheduling(scheduling: &VmScheduling) -> Result<(), Rejection> {
     if scheduling.probes.len() > Probe::MAX {
-        return Err(validate::invalid("probes", format!("a VM can have at most {} probes", Probe::MAX)));
+        return Err(validate::invalid("probes", reasons::too_many_probes(&Probe::MAX)));
     }
     if let Some(fault) = scheduling.probes.iter().find_map(Probe::fault) {
         return Err(validate::invalid("probe", fault));
@@ -239,7 +229,7 @@ pub(super) fn host_labels(
 
 fn labels(labels: &BTreeSet<String>) -> Result<(), Rejection> {
     if labels.len() > VmScheduling::MAX_LABELS {
-        return Err(validate::invalid("labels", format!("at most {} are allowed", VmScheduling::MAX_LABELS)));
+        return Err(validate::invalid("labels", reasons::too_many_items(&VmScheduling::MAX_LABELS)));
     }
     labels.iter().try_for_each(|label| validate::name("label", label))
 }

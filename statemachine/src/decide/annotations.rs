@@ -2,6 +2,7 @@
 
 use super::{Context, Decided, validate};
 use crate::event::AnnotationsChanged;
+use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{AnnotatedObject, Annotations};
 
@@ -25,7 +26,7 @@ pub(super) fn set(context: &Context<'_>, object: AnnotatedObject, values: &Annot
     for (key, value) in values {
         validate::text("annotation key", key, KEY_MAX)?;
         if key.is_empty() {
-            return Err(validate::invalid("annotation key", "must not be empty"));
+            return Err(validate::invalid("annotation key", reasons::VALUE_EMPTY));
         }
         validate::text(&format!("annotation {key}"), &value.replace(['\n', '\t'], " "), VALUE_MAX)?;
         let before = if value.is_empty() { all.remove(key) } else { all.insert(key.clone(), value.clone()) };
@@ -34,10 +35,7 @@ pub(super) fn set(context: &Context<'_>, object: AnnotatedObject, values: &Annot
         }
     }
     if all.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > limit {
-        return Err(validate::invalid(
-            "annotations",
-            format!("those of this object may total {limit} bytes; remove some"),
-        ));
+        return Err(validate::invalid("annotations", reasons::annotations_too_large(&limit)));
     }
     Ok(if changed.is_empty() {
         Decided::nothing()

@@ -4,11 +4,12 @@ use super::{Decided, validate};
 use crate::command::AuditRecord;
 use crate::event::{AuditRecordsDropped, Event};
 use crate::ids::HostId;
+use crate::reasons;
 use crate::rejection::Rejection;
 
 pub(super) fn report(host: HostId, records: &[AuditRecord], dropped: u64) -> Result<Decided, Rejection> {
     if records.len() > AuditRecord::MAX {
-        return Err(validate::invalid("audit records", format!("a report has at most {}", AuditRecord::MAX)));
+        return Err(validate::invalid("audit records", reasons::too_many_audit_records(&AuditRecord::MAX)));
     }
     let mut events = records.iter().map(event_of).collect::<Result<Vec<Event>, Rejection>>()?;
     if dropped > 0 {

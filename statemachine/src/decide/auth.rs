@@ -13,6 +13,7 @@ use crate::event::{
     TotpCodeRejected, TotpDisabled, TotpEnabled,
 };
 use crate::ids::{SiteId, TokenId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Account, Sealed, SignedInBy, SiteCertificate, Totp};
 
@@ -32,7 +33,7 @@ command_table! {
 fn totp_reset(context: &Context<'_>, user: &Account) -> Result<Decided, Rejection> {
     users::known(context, user)?;
     if users::calling_user(context).is_ok_and(|caller| caller == user) {
-        let why = "a reset needs no code, so it is for other users; run `quorate user totp disable`";
+        let why = reasons::TOTP_RESET_SELF;
         return Err(users::denied(user, why));
     }
     disable(context, user)
@@ -52,7 +53,7 @@ fn site_id(context: &Context<'_>) -> Result<SiteId, Rejection> {
 fn certificate_set(context: &Context<'_>, certificate: &SiteCertificate) -> Result<Decided, Rejection> {
     if certificate.chain.len() > SiteCertificate::MAX_CHAIN_BYTES {
         let limit_kib = SiteCertificate::MAX_CHAIN_BYTES >> 10;
-        let why = format!("the chain exceeds {limit_kib} KiB; include only the certificate and its issuers");
+        let why = reasons::certificate_chain_too_large(&limit_kib);
         return Err(validate::invalid("certificate", why));
     }
     Ok(Decided::one(SiteCertificateChanged { site: site_id(context)?, certificate: certificate.clone() }))
@@ -61,7 +62,7 @@ fn certificate_set(context: &Context<'_>, certificate: &SiteCertificate) -> Resu
 /// Rejects the commands that carry only a password.
 pub(super) fn require_no_totp(context: &Context<'_>, name: &Account) -> Result<(), Rejection> {
     match context.state.totp.contains(name) {
-        true => Err(users::denied(name, "two-factor authentication is enabled; enter a code too")),
+        true => Err(users::denied(name, reasons::TOTP_CODE_REQUIRED)),
         false => Ok(()),
     }
 }
@@ -78,7 +79,7 @@ fn with_credentials(
     let (Some(totp), Some(code)) = (context.state.totp.get(name), code) else {
         // The second factor was reset after the host compared the code, and the host reports that code as wrong.
         if matches!(code, Some(CodeCheck::Wrong)) {
-            return Err(users::denied(name, "two-factor authentication has just been reset; try again without a code"));
+            return Err(users::denied(name, reasons::TOTP_JUST_RESET));
         }
         return require_no_totp(context, name).map(|()| decided);
     };
@@ -96,14 +97,14 @@ fn consume(context: &Context<'_>, name: &Account, totp: &Totp, code: &CodeCheck)
         // Recovery codes are too long to guess. They work during a delay, so a stolen password locks no user out.
         (CodeCheck::Recovery { hash }, _) => match totp.recovery_codes.iter().position(|known| known == hash) {
             Some(index) => Ok(Some(RecoveryCodeUsed { user, index: index as u32 }.into())),
-            None => Err(users::denied(name, "the recovery code is wrong or was already used")),
+            None => Err(users::denied(name, reasons::RECOVERY_CODE_INVALID)),
         },
-        (_, Some(seconds)) => Err(users::denied(name, format!("too many wrong codes; wait {seconds} seconds"))),
+        (_, Some(seconds)) => Err(users::denied(name, reasons::totp_throttled(&seconds))),
         (CodeCheck::Wrong, None) => Ok(None),
         (CodeCheck::Totp { secret, step }, None) if *secret == totp.secret && *step > totp.last_step => {
             Ok(Some(TotpCodeAccepted { user, step: *step }.into()))
         }
-        (CodeCheck::Totp { .. }, None) => Err(users::denied(name, "the code was already used; wait for the next one")),
+        (CodeCheck::Totp { .. }, None) => Err(users::denied(name, reasons::TOTP_CODE_REUSED)),
     }
 }
 
@@ -124,10 +125,7 @@ fn decide_action(
         AccountAction::TotpEnable { secret, step, recovery_codes } => {
             check_local_password(context, name, proof)?;
             if context.state.totp.contains(name) {
-                return Err(validate::invalid(
-                    "user",
-                    "two-factor authentication is already enabled; disable it first",
-                ));
+                return Err(validate::invalid("user", reasons::TOTP_ALREADY_ENABLED));
             }
             let enabled =
                 TotpEnabled { user, secret: secret.clone(), step: *step, recovery_codes: checked(recovery_codes)? };
@@ -148,21 +146,21 @@ fn decide_action(
 fn check_local_password(context: &Context<'_>, name: &Account, proof: &AuthProof) -> Result<(), Rejection> {
     match proof {
         AuthProof::Password(hash) => users::check_password(users::known(context, name)?, name, hash),
-        AuthProof::Directory { .. } => Err(users::denied(name, "the user's directory manages their credentials")),
+        AuthProof::Directory { .. } => Err(users::denied(name, reasons::CREDENTIALS_IN_DIRECTORY)),
     }
 }
 
 fn checked(recovery_codes: &[Sealed]) -> Result<Vec<Sealed>, Rejection> {
     match recovery_codes.len() == Totp::RECOVERY_CODES {
         true => Ok(recovery_codes.to_vec()),
-        false => Err(validate::invalid("recovery codes", format!("there must be {}", Totp::RECOVERY_CODES))),
+        false => Err(validate::invalid("recovery codes", reasons::recovery_code_count(&Totp::RECOVERY_CODES))),
     }
 }
 
 fn require_totp(context: &Context<'_>, name: &Account) -> Result<(), Rejection> {
     match context.state.totp.contains(name) {
         true => Ok(()),
-        false => Err(validate::invalid("user", format!("two-factor authentication is not enabled for {name}"))),
+        false => Err(validate::invalid("user", reasons::totp_not_enabled(&name))),
     }
 }
 

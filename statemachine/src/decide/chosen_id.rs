@@ -6,6 +6,7 @@ use super::{Context, Decided, storage, validate, vm};
 use crate::command::{NewObject, StorageCommand, VmSubject};
 use crate::event::VmGenerationChanged;
 use crate::ids::{DiskId, VmId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::storage::disks_of;
 
@@ -17,7 +18,7 @@ pub(super) enum ChosenId {
 
 pub(super) fn create(context: &Context<'_>, id: Uuid, object: &NewObject) -> Result<Decided, Rejection> {
     if id.is_nil() || id.is_max() {
-        return Err(validate::invalid("id", "must not be all zeros or all ones, which mean that there is no UUID"));
+        return Err(validate::invalid("id", reasons::ID_RESERVED));
     }
     match object {
         NewObject::Vm { name, cluster, spec, run_strategy, scheduling } => create_vm(context, VmId(id), |context| {
@@ -60,11 +61,11 @@ fn check_disk_id(context: &Context<'_>, id: DiskId) -> Result<(), Rejection> {
     let holder = if let Some(disk) = state.disks.get(&id) {
         format!("disk {}", disk.name)
     } else if let Some((_, vm)) = state.vms_with(id).next() {
-        format!("a missing disk of VM {}", vm.name)
+        reasons::missing_disk_of_vm(&vm.name)
     } else if specs.any(|spec| disks_of(spec).any(|disk| disk == id)) {
-        "a missing disk of a snapshot or template".to_owned()
+        reasons::MISSING_DISK_OF_SNAPSHOT.to_owned()
     } else if state.volumes.values().any(|volume| volume.disk == id) {
-        "a deleted disk whose volumes still exist".to_owned()
+        reasons::DELETED_DISK_WITH_VOLUMES.to_owned()
     } else {
         return Ok(());
     };
@@ -72,5 +73,5 @@ fn check_disk_id(context: &Context<'_>, id: DiskId) -> Result<(), Rejection> {
 }
 
 fn in_use(id: Uuid, holder: &str) -> Rejection {
-    validate::invalid("id", format!("{id} is in use by {holder}; choose another id, or omit it"))
+    validate::invalid("id", reasons::id_in_use(&id, &holder))
 }

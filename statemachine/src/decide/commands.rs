@@ -8,6 +8,7 @@ use super::{
     run_once, session, site, spm, storage, suspension, upgrade, users, validate, vm, webhook,
 };
 use crate::command::{Command, InventoryCommand, NewObject, PlacementCommand, PreflightFailure, VmSubject};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{AnnotatedObject, TokenPurpose};
 
@@ -35,7 +36,7 @@ command_table! {
 
     // -- tokens, users and roles
     TokenCreate { purpose: TokenPurpose::User, .. }: level 10, role Admin
-        => Err(validate::invalid("purpose", "create a user token with `quorate user token NAME`"));
+        => Err(validate::invalid("purpose", reasons::USER_TOKEN_PURPOSE));
     TokenCreate { purpose, secret_hash, ttl_ms, note }: level 1 max(purpose.feature_level()), role Admin
         => site::token_create(context, *purpose, secret_hash, *ttl_ms, note);
     TokenRevoke { token }: level 1, role Admin => site::token_revoke(context, *token);
@@ -283,7 +284,7 @@ fn after_preflight<'a>(context: &Context<'a>, objections: &'a [PreflightFailure]
 
 fn with_objections<'a>(context: &Context<'a>, objections: &'a [PreflightFailure]) -> Result<Context<'a>, Rejection> {
     if objections.len() > PreflightFailure::MAX {
-        return Err(validate::invalid("objections", format!("at most {} are allowed", PreflightFailure::MAX)));
+        return Err(validate::invalid("objections", reasons::too_many_items(&PreflightFailure::MAX)));
     }
     objections.iter().try_for_each(|it| validate::text("objection", &it.why, PreflightFailure::MAX_WORDS))?;
     Ok(Context { objections, ..*context })

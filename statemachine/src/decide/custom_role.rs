@@ -6,6 +6,7 @@ use super::context::found;
 use super::{Context, Decided, metadata, users, validate};
 use crate::event::{CustomRoleDefined, CustomRoleGranted, CustomRoleRemoved, CustomRoleRevoked};
 use crate::names;
+use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{CustomRole, Permission, Principal, Scope, UserRole};
 
@@ -22,7 +23,7 @@ pub(super) fn set(
     let before = match roles.get(&name) {
         Some(_) if is_new => return Err(Rejection::NameTaken { noun: EntityKind::CustomRole, name }),
         None if is_new && roles.len() >= CUSTOM_ROLES_MAX => {
-            return Err(validate::invalid("role", format!("a site can have at most {CUSTOM_ROLES_MAX} custom roles")));
+            return Err(validate::invalid("role", reasons::too_many_custom_roles(&CUSTOM_ROLES_MAX)));
         }
         None if is_new => CustomRole::default(),
         known => found(known, EntityKind::CustomRole, &name)?.clone(),
@@ -33,7 +34,7 @@ pub(super) fn set(
     };
     validate::text("description", &definition.description, metadata::DESCRIPTION_MAX)?;
     if definition.permissions.is_empty() {
-        return Err(validate::invalid("permissions", "a role needs at least one; for read access alone, grant viewer"));
+        return Err(validate::invalid("permissions", reasons::ROLE_WITHOUT_PERMISSIONS));
     }
     Ok(if definition == before { Decided::nothing() } else { Decided::one(CustomRoleDefined { name, definition }) })
 }
@@ -42,7 +43,7 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
     let name = known_name(context, name)?;
     match context.state.custom_grants.iter().find(|((_, _, role), _)| *role == name) {
         Some(((principal, ..), _)) => {
-            let why = format!("{} still has the role {name}; revoke it first", principal.account());
+            let why = reasons::role_in_use(&principal.account(), &name);
             Err(validate::invalid("role", why))
         }
         None => Ok(Decided::one(CustomRoleRemoved { name })),
@@ -60,7 +61,7 @@ pub(super) fn grant(
     let role = known_name(context, role)?;
     users::check_assignment(context, principal, scope)?;
     if !matches!(scope, Scope::Site | Scope::DataCenter(_) | Scope::Cluster(_) | Scope::Vm(_)) {
-        return Err(validate::invalid("role", "a custom role applies to the site, a data center, a cluster or a VM"));
+        return Err(validate::invalid("role", reasons::CUSTOM_ROLE_SCOPE));
     }
     let principal = principal.clone();
     match (context.state.custom_grants.contains(&(principal.clone(), scope, role.clone())), is_granted) {
@@ -70,7 +71,7 @@ pub(super) fn grant(
             users::new_assignment(context, &principal.clone(), CustomRoleGranted { principal, scope, role }.into())
         }
         (false, false) => {
-            let why = format!("{} does not have the role {role} on {}", principal.account(), scope.display_name());
+            let why = reasons::role_not_assigned(&principal.account(), &role, &scope.display_name());
             Err(validate::invalid("role", why))
         }
     }
@@ -84,10 +85,7 @@ fn known_name(context: &Context<'_>, typed: &str) -> Result<String, Rejection> {
 fn stored_name(typed: &str) -> Result<String, Rejection> {
     let name = names::vm(&typed.to_lowercase()).map_err(|why| validate::invalid("role name", why))?;
     match [UserRole::Viewer, UserRole::Operator, UserRole::Admin].iter().any(|role| role.to_string() == name) {
-        true => Err(validate::invalid(
-            "role name",
-            format!("{name} is built in, and cannot be changed; choose another name"),
-        )),
+        true => Err(validate::invalid("role name", reasons::name_built_in(&name))),
         false => Ok(name),
     }
 }

@@ -8,13 +8,14 @@ use crate::command::{Actor, Command, StorageCommand};
 use crate::event::{DataCenterChanged, DataCenterCreated, DataCenterRemoved, DomainDefined, Event};
 use crate::evolve::{At, evolve};
 use crate::ids::{ClusterId, DataCenterId, DomainId, HostId};
+use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{State, VmSpec};
 use crate::storage::{Domain, DomainPhase, disks_of};
 
 pub(super) fn create(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
     if context.state.data_centers.len() >= HOSTS_MAX {
-        return Err(validate::invalid("data center", format!("a site can have at most {HOSTS_MAX} data centers")));
+        return Err(validate::invalid("data center", reasons::too_many_data_centers(&HOSTS_MAX)));
     }
     let data_center = DataCenterId(context.seq.0);
     let name = checked_name(context, data_center, name)?;
@@ -39,9 +40,9 @@ fn checked_name(context: &Context<'_>, data_center: DataCenterId, typed: &str) -
 pub(super) fn remove(context: &Context<'_>, data_center: DataCenterId) -> Result<Decided, Rejection> {
     let (state, name) = (context.state, context.data_center(data_center)?.name.clone());
     let why = if let Some(cluster) = state.clusters.values().find(|it| it.data_center == data_center) {
-        format!("it still has cluster {0}; run `quorate cluster delete {0}`", cluster.name)
+        reasons::data_center_has_cluster(&cluster.name)
     } else if let Some(domain) = state.domains.values().find(|it| it.data_center == data_center) {
-        format!("it still has storage domain {}; move or delete that domain", domain.name)
+        reasons::data_center_has_domain(&domain.name)
     } else {
         return Ok(Decided::one(DataCenterRemoved { data_center, name }));
     };
@@ -55,11 +56,11 @@ pub(super) fn move_domain(context: &Context<'_>, domain: DomainId, to: DataCente
     let why = if known.data_center == to {
         return Ok(Decided::nothing());
     } else if known.place.only_host().is_some() {
-        "a local domain is always in the data center of its host".to_owned()
+        reasons::DATA_CENTER_CHANGE_LOCAL_DOMAIN.to_owned()
     } else if let Some(pool) = pool_on(context.state, domain) {
-        format!("it has the template of pool {pool}, whose VMs are in the first data center; delete the pool first")
+        reasons::data_center_change_pool_template(&pool)
     } else if known.phase != DomainPhase::Detached {
-        format!("it must be detached to change its data center; run `quorate storage detach {}`", known.name)
+        reasons::data_center_change_domain_attached(&known.name)
     } else {
         return Ok(Decided::one(DomainDefined { domain, definition: Domain { data_center: to, ..known.clone() } }));
     };
@@ -96,19 +97,13 @@ pub(super) fn move_host(context: &Context<'_>, host: HostId, to: DataCenterId) -
     let why = if !state.is_outside(host, to) {
         return Ok(Vec::new());
     } else if state.data_centers.values().any(|it| it.spm.is_some_and(|spm| spm.host == host)) {
-        format!("it cannot change its data center while it is the SPM; run `quorate host maintenance {name} --wait`")
+        reasons::data_center_change_spm(&name)
     } else if state.attempts.values().any(|attempt| attempt.host == host) {
-        "it cannot change its data center while it runs a storage job; see `quorate job list`".to_owned()
+        reasons::DATA_CENTER_CHANGE_JOB_RUNNING.to_owned()
     } else if let Some(domain) = stranded_domain(state, host) {
-        format!(
-            "it is the last host of its data center, which has storage domain {}; detach that domain first",
-            domain.name
-        )
+        reasons::data_center_last_host(&domain.name)
     } else if let Some((_, domain)) = local().find(|(id, _)| is_used(id)) {
-        format!(
-            "it cannot change its data center while its local domain {} has disks; move or delete them",
-            domain.name
-        )
+        reasons::data_center_change_local_disks(&domain.name)
     } else {
         let moved = |(id, domain): (&DomainId, &Domain)| {
             DomainDefined { domain: *id, definition: Domain { data_center: to, ..domain.clone() } }.into()
@@ -158,11 +153,7 @@ pub(super) fn check_disks(
         added.filter_map(|id| state.disks.get(&id)).filter_map(|disk| Some((disk, state.domains.get(&disk.domain)?)));
     match placed.find(|(_, domain)| Some(domain.data_center) != state.data_center_of(cluster)) {
         Some((disk, domain)) => {
-            let why = format!(
-                "it is on storage domain {}, in another data center than the VM's cluster; choose a storage domain and \
-                 a cluster of one data center",
-                domain.name
-            );
+            let why = reasons::disk_in_other_data_center(&domain.name);
             Err(Rejection::StorageState { noun: EntityKind::Disk, name: disk.name.clone(), why })
         }
         None => Ok(()),
@@ -173,10 +164,6 @@ fn check_job(state: &State, domains: &BTreeSet<DomainId>) -> Result<(), Rejectio
     let mut domains = domains.iter().filter_map(|id| state.domains.get(id));
     let Some(first) = domains.next() else { return Ok(()) };
     let Some(other) = domains.find(|other| other.data_center != first.data_center) else { return Ok(()) };
-    let why = format!(
-        "it is in another data center than {}, so no host can copy between them; download and upload the disk, or move \
-         a whole domain",
-        first.name
-    );
+    let why = reasons::copy_between_data_centers(&first.name);
     Err(Rejection::StorageState { noun: EntityKind::Domain, name: other.name.clone(), why })
 }

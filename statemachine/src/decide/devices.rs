@@ -25,10 +25,7 @@ pub(super) fn hotplug_event(
     let nothing = PendingHotplugs::default();
     let leaving = &context.state.plugs.get(&vm).unwrap_or(&nothing).leaving;
     if let Some(id) = wanted.device_ids().find(|id| leaving.contains(*id)) {
-        return Err(wrong_state(
-            known,
-            format!("its device {id} is being unplugged; add it after the unplug completes"),
-        ));
+        return Err(wrong_state(known, reasons::device_unplugging(&id)));
     }
     let unplug: Vec<String> = granted.device_ids().filter(|id| !wanted.has_device(id)).map(str::to_owned).collect();
     let is_new = |id: &str| !granted.has_device(id);
@@ -46,7 +43,7 @@ pub(super) fn hotplug_event(
     let plug = wanted.devices_of(is_new);
     let errors = context.state.host_overlays.get(&permit.host).map(|overlay| &overlay.status.errors);
     if let Some((network, why)) = plug.nics.iter().find_map(|nic| errors?.get_key_value(&nic.network)) {
-        return Err(wrong_state(known, format!("network {network} has failed on its host: {why}")));
+        return Err(wrong_state(known, reasons::network_failed_on_vm_host(&network, &why)));
     }
     vm::check_volumes(context, vm, &known.name, plug.disks.iter().flat_map(|disk| disk.volumes()))?;
     let clashes = plug.disks.iter().flat_map(|disk| disk.volumes()).find(|volume| {
@@ -54,8 +51,7 @@ pub(super) fn hotplug_event(
         held.flat_map(|disk| disk.volumes()).any(|held| held.clashes(volume))
     });
     if let Some(volume) = clashes {
-        let why =
-            format!("a disk that is being unplugged has {} open; add it again after the unplug completes", volume.path);
+        let why = reasons::unplugging_disk_holds_file(&volume.path);
         return Err(wrong_state(known, why));
     }
     let unplug = unplug.into_iter().filter(|id| !leaving.contains(id)).collect::<Vec<_>>();
@@ -67,7 +63,7 @@ pub(super) fn hotplug_event(
 
 /// Existing devices keep their slots. New devices get slots that neither they nor devices being unplugged occupy.
 fn assign_slots(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> {
-    let full = || validate::invalid("disks", "the guest has no free PCI slot; unplug a device first");
+    let full = || validate::invalid("disks", reasons::NO_FREE_PCI_SLOT);
     let seen = granted.clone().with_slots().ok_or_else(full)?;
     wanted.take_slots_of(&seen);
     let leaving = seen.devices_of(|id| !wanted.has_device(id));
@@ -80,10 +76,7 @@ fn assign_slots(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> 
         || all.is_none()
         || wanted.named_slots().any(|slot| slot > machine.slots());
     if is_too_large && wanted.machine.slots() > machine.slots() {
-        let why = format!(
-            "the guest still runs as {}, which has no room for the device; stop the VM and start it first",
-            machine.as_str()
-        );
+        let why = reasons::running_machine_type_full(&machine.as_str());
         return Err(validate::invalid("disks", why));
     }
     let all = all.ok_or_else(full)?;
@@ -139,13 +132,10 @@ pub(super) fn memory(context: &Context<'_>, vm: VmId, mib: u64) -> Result<Decide
     let max = granted.memory_mib;
     let min = VmSpec::MIN_MEMORY_TARGET_MIB.min(max);
     if granted.pages != MemoryPages::Any && mib != max {
-        return Err(validate::invalid(
-            "memory",
-            "the VM uses huge pages reserved on its host, which cannot be reclaimed",
-        ));
+        return Err(validate::invalid("memory", reasons::HUGE_PAGES_NOT_RECLAIMABLE));
     }
     if !(min..=max).contains(&mib) {
-        return Err(validate::invalid("memory", format!("{mib} MiB is out of range; use {min} to {max}")));
+        return Err(validate::invalid("memory", reasons::mib_out_of_range(&mib, &min, &max)));
     }
     match context.state.memory_targets.get(&vm).copied().unwrap_or(max) == mib {
         true => Ok(Decided::nothing()),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Context, Decided, users, validate};
 use crate::command::DirectoryStatus;
 use crate::event::{DirectoryEntryChanged, Event, UserAccessRevoked};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Account, DirectoryEntry, User};
 
@@ -22,8 +23,8 @@ pub(super) fn sync(
         // Only a sign-in ties a name to a person. Until then an entry of that name gives no groups.
         DirectoryStatus::Active { .. } if subject.is_none() => Ok(Decided::nothing()),
         DirectoryStatus::Active { entry, groups } => update(context, name, user, entry, groups.as_ref()),
-        DirectoryStatus::Disabled => Ok(revoke(context, name, "the account is disabled or expired in the directory")),
-        DirectoryStatus::Missing => Ok(revoke(context, name, "the account was not found in the directory")),
+        DirectoryStatus::Disabled => Ok(revoke(context, name, reasons::DIRECTORY_ACCOUNT_DISABLED)),
+        DirectoryStatus::Missing => Ok(revoke(context, name, reasons::DIRECTORY_ACCOUNT_MISSING)),
     }
 }
 
@@ -42,7 +43,7 @@ fn update(
     }
     if let Some(groups) = groups {
         if let Some(group) = groups.iter().find(|group| group.directory() != name.directory()) {
-            return Err(validate::invalid("groups", format!("{group} is not in the directory of {name}")));
+            return Err(validate::invalid("groups", reasons::group_in_other_directory(&group, &name)));
         }
         let mut user = user.clone();
         user.groups.retain(Account::is_local);

@@ -29,10 +29,10 @@ pub(super) fn fence(
         let obstacle = match evidence {
             ReleaseEvidence::Lease => fencing::lease_obstacle(context.state, host),
             ReleaseEvidence::Power if !fencing::is_switched_off(context.state, host) => {
-                Some("its fence devices have not powered it off".to_owned())
+                Some(reasons::HOST_NOT_POWERED_OFF.to_owned())
             }
             ReleaseEvidence::Power => fencing::disarmed(context.state),
-            _ => Some("the leader cannot establish this kind of fencing evidence".to_owned()),
+            _ => Some(reasons::FENCING_EVIDENCE_UNSUPPORTED.to_owned()),
         };
         if let Some(why) = obstacle {
             return Err(Rejection::HostState { name, why });

@@ -41,13 +41,7 @@ fn check_witness(context: &Context<'_>, candidate: &HostCandidate) -> Result<(),
         return Err(Rejection::FeatureLevel { needed: Host::WITNESS_LEVEL, level });
     }
     match context.state.hosts.values().find(|host| host.is_witness()) {
-        Some(Host { name, .. }) => Err(validate::invalid(
-            "witness",
-            format!(
-                "the site already has the witness {name}; to replace it, run `quorate host maintenance {name}` and \
-                 `quorate host delete {name}` first"
-            ),
-        )),
+        Some(Host { name, .. }) => Err(validate::invalid("witness", reasons::witness_exists(&name))),
         None => Ok(()),
     }
 }
@@ -79,15 +73,15 @@ pub(super) fn join(
     }
     check_address_is_free(context, &candidate.address)?;
     if context.state.hosts.values().any(|host| host.public_key == candidate.public_key) {
-        return Err(validate::invalid("key", "another host has this key pair; was its state directory copied?"));
+        return Err(validate::invalid("key", reasons::HOST_KEY_DUPLICATE));
     }
     if context.state.hosts.len() >= HOSTS_MAX {
-        let why = format!("this release supports at most {HOSTS_MAX} hosts in a site");
+        let why = reasons::too_many_hosts(&HOSTS_MAX);
         return Err(Rejection::HostState { name: candidate.name.clone(), why });
     }
     let level = context.level();
     if candidate.facts.feature_level < level {
-        let why = format!("this site is at feature level {level}; install a newer quorate on the host");
+        let why = reasons::joining_host_outdated(&level);
         return Err(validate::invalid("feature level", why));
     }
     let Some(cluster) = context.state.clusters.iter().next().map(|(id, _)| *id) else {
@@ -109,7 +103,7 @@ fn join_again(context: &Context<'_>, host: HostId, candidate: &HostCandidate) ->
         Some(known) if known.public_key == candidate.public_key => {
             if known.is_witness() != (candidate.facts.capacity == Capacity::WITNESS) {
                 let flag = if known.is_witness() { "with" } else { "without" };
-                let why = format!("this machine started its join {flag} --witness; retry with the same options");
+                let why = reasons::join_options_changed(&flag);
                 return Err(validate::invalid("witness", why));
             }
             Ok(Decided::nothing().creating(Created::Host(host)))
@@ -216,7 +210,7 @@ pub(super) fn readdress(context: &Context<'_>, host: HostId, address: &str) -> R
 
 fn check_address_is_free(context: &Context<'_>, address: &str) -> Result<(), Rejection> {
     match context.state.hosts.values().find(|host| host.address == address) {
-        Some(other) => Err(validate::invalid("address", format!("{address} is the address of host {}", other.name))),
+        Some(other) => Err(validate::invalid("address", reasons::host_address_in_use(&address, &other.name))),
         None => Ok(()),
     }
 }
@@ -228,30 +222,23 @@ pub(super) fn remove(context: &Context<'_>, host: HostId) -> Result<Decided, Rej
         return reject(reasons::HOST_IS_LAST.to_owned());
     }
     if context.state.hosts.iter().all(|(id, other)| *id == host || other.is_witness()) {
-        return reject("only a witness would remain, which cannot run the site; join another host first".to_owned());
+        return reject(reasons::ONLY_WITNESS_REMAINS.to_owned());
     }
     if known.administrative != AdministrativeState::Maintenance {
         return reject(reasons::host_needs_maintenance(&known.name));
     }
     if known.usage.vms > 0 {
-        return reject(format!("{} VMs still hold a permit on it; stop them first", known.usage.vms));
+        return reject(reasons::host_has_permits(&known.usage.vms));
     }
     let suspended = context.state.suspensions.iter().find(|(_, it)| it.host == host);
     if let Some(name) = suspended.and_then(|(vm, _)| Some(&context.state.vms.get(vm)?.name)) {
-        return reject(format!(
-            "VM {name} is suspended on it; resume it with `quorate vm start {name}`, or discard its saved memory \
-             with `quorate vm stop {name} --power-off`"
-        ));
+        return reject(reasons::host_has_suspended_vm(&name));
     }
     if context.state.data_centers.values().any(|dc| dc.spm.is_some_and(|spm| spm.host == host)) {
-        return reject(
-            "it is the SPM, and releases that role within seconds of entering maintenance; try again".to_owned(),
-        );
+        return reject(reasons::HOST_STILL_SPM.to_owned());
     }
     if let Some(Domain { name, .. }) = context.state.domains.values().find(|it| it.place.only_host() == Some(host)) {
-        return reject(format!(
-            "storage domain {name} is local to it; move its disks, then run `quorate storage delete {name} --force`"
-        ));
+        return reject(reasons::host_has_local_domain(&name));
     }
     let removed = super::storage::forget_host(context, host)?.into_iter().chain([HostRemoved { host }.into()]);
     Ok(Decided::many(removed.chain(session::revoke_sessions_of(context, SignedInBy::Root(host))).collect()))
@@ -264,7 +251,7 @@ pub(super) fn change(context: &Context<'_>, host: HostId, change: &HostChange) -
         && priority != known.spm_priority
     {
         if !(-1..=10).contains(&priority) {
-            return Err(validate::invalid("SPM priority", "must be -1 (never) or 0 to 10"));
+            return Err(validate::invalid("SPM priority", reasons::SPM_PRIORITY_OUT_OF_RANGE));
         }
         events.push(HostSpmPriorityChanged { host, priority }.into());
     }
@@ -298,10 +285,7 @@ pub(super) fn report_cpu(
         validate::text(field, text, HostProcessor::MAX_WORDS)?;
     }
     if !models.iter().all(|model| model.is_reported()) || models.len() > CpuModel::ALL.len() {
-        return Err(validate::invalid(
-            "models",
-            "a host must report each CPU model at most once, and none that every host supports",
-        ));
+        return Err(validate::invalid("models", reasons::CPU_MODEL_REPORT_INVALID));
     }
     if context.state.processors.get(&report.host) == Some(processor) {
         return Ok(Decided::nothing());
@@ -322,7 +306,7 @@ pub(super) fn report_machine(
         validate::text("machine", text, HostMachine::MAX_WORDS)?;
     }
     if nics.len() > HostMachine::MAX_NICS || nics.iter().any(|nic| nic.addresses.len() > HostMachine::MAX_ADDRESSES) {
-        return Err(validate::invalid("machine", "the report has too many NICs, or too many addresses on one NIC"));
+        return Err(validate::invalid("machine", reasons::NIC_REPORT_TOO_LARGE));
     }
     if context.state.machines.get(&report.host) == Some(machine) {
         return Ok(Decided::nothing());
@@ -337,13 +321,13 @@ pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts
     match (host.is_witness(), facts.capacity == Capacity::WITNESS) {
         (true, true) => {}
         (true, false) if context.state.hosts.len() > 1 => {
-            return Err(validate::invalid("capacity", "a witness cannot become a host; delete it and join it again"));
+            return Err(validate::invalid("capacity", reasons::WITNESS_CANNOT_BECOME_HOST));
         }
         _ => validate::capacity(&facts.capacity)?,
     }
     validate::text("version", &facts.version, 64)?;
     if facts.boot != report.boot {
-        return Err(validate::invalid("boot id", "the report and its facts have different boot ids"));
+        return Err(validate::invalid("boot id", reasons::BOOT_ID_MISMATCH));
     }
     let reported = HostReported { host: report.host, counter: report.counter, facts: facts.clone() };
     if report.boot == host.facts.boot {

@@ -4,6 +4,7 @@ use super::context::found;
 use super::{Context, Decided, metadata, validate};
 use crate::event::{InstanceTypeDefined, InstanceTypeRemoved};
 use crate::names;
+use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{InstanceType, VmSpec};
 
@@ -21,10 +22,7 @@ pub(super) fn set(
     let before = match types.get(&name) {
         Some(_) if is_new => return Err(Rejection::NameTaken { noun: EntityKind::InstanceType, name }),
         None if is_new && types.len() >= TYPES_MAX => {
-            return Err(validate::invalid(
-                "instance type",
-                format!("a site can have at most {TYPES_MAX} instance types"),
-            ));
+            return Err(validate::invalid("instance type", reasons::too_many_instance_types(&TYPES_MAX)));
         }
         None if is_new => InstanceType { description: String::new(), vcpus: 0, memory_mib: 0 },
         known => found(known, EntityKind::InstanceType, &name)?.clone(),
@@ -36,11 +34,11 @@ pub(super) fn set(
     };
     validate::text("description", &definition.description, metadata::DESCRIPTION_MAX)?;
     if !(1..=VmSpec::MAX_VCPUS).contains(&definition.vcpus) {
-        return Err(validate::invalid("vCPU count", format!("must be 1 to {}", VmSpec::MAX_VCPUS)));
+        return Err(validate::invalid("vCPU count", reasons::count_out_of_range(&VmSpec::MAX_VCPUS)));
     }
     let (min, max) = (VmSpec::MIN_MEMORY_MIB, VmSpec::MAX_MEMORY_MIB);
     if !(min..=max).contains(&definition.memory_mib) {
-        return Err(validate::invalid("memory", format!("must be {min} to {max} MiB")));
+        return Err(validate::invalid("memory", reasons::memory_out_of_range(&min, &max)));
     }
     Ok(if definition == before { Decided::nothing() } else { Decided::one(InstanceTypeDefined { name, definition }) })
 }
@@ -55,10 +53,7 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
 fn stored_name(typed: &str) -> Result<String, Rejection> {
     let name = names::vm(&typed.to_lowercase()).map_err(|why| validate::invalid("instance type name", why))?;
     match InstanceType::built_in().any(|(built_in, _)| built_in == name) {
-        true => Err(validate::invalid(
-            "instance type name",
-            format!("{name} is built in, and cannot be changed; choose another name"),
-        )),
+        true => Err(validate::invalid("instance type name", reasons::name_built_in(&name))),
         false => Ok(name),
     }
 }

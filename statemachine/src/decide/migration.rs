@@ -38,11 +38,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
         return Err(wrong_state(known, why));
     };
     if known.granted_spec.as_ref().is_some_and(|spec| spec.cpu.model == CpuModel::HostNested) {
-        return Err(wrong_state(
-            known,
-            "it uses nested virtualization (CPU model host-nested), which cannot be migrated; shut it down and start \
-             it on another host",
-        ));
+        return Err(wrong_state(known, reasons::MIGRATION_NESTED));
     }
     match context.state.migrations.get(&vm) {
         // A repeated request for a migration that is already in progress.
@@ -106,17 +102,14 @@ fn check_reason(state: &State, id: VmId, vm: &Vm, from: HostId, to: HostId) -> R
         || scheduler::is_misplaced(state, id, vm)
     {
         true => Ok(()),
-        false => Err(wrong_state(vm, format!("there is no reason to migrate it automatically from {}", host.name))),
+        false => Err(wrong_state(vm, reasons::automatic_migration_unneeded(&host.name))),
     }
 }
 
 fn check_automatic_allowed(state: &State, vm: &Vm) -> Result<(), Rejection> {
     match state.migration_policy(vm).automatic {
         Some(true) => Ok(()),
-        _ => Err(wrong_state(
-            vm,
-            format!("automatic migration is disabled for it; run `quorate vm migrate {}`", vm.name),
-        )),
+        _ => Err(wrong_state(vm, reasons::automatic_migration_disabled(&vm.name))),
     }
 }
 
@@ -186,10 +179,10 @@ pub(super) fn loaded(
     let moving = find_migration(context, vm, migration)?;
     let reject = |why: &str| Err(Rejection::HostState { name: target.name.clone(), why: why.to_owned() });
     if report.host != moving.to || report.boot != moving.to_boot {
-        return reject("it is not the target of this migration");
+        return reject(reasons::NOT_MIGRATION_TARGET);
     }
     if target.liveness != Liveness::Alive {
-        return reject("it is suspected to have failed, so a migration to it cannot be committed");
+        return reject(reasons::MIGRATION_TARGET_SUSPECTED);
     }
     let Some(permit) = known.permit.filter(|permit| permit.epoch == moving.epoch) else {
         return Err(Rejection::StaleMigration { name: known.name.clone(), migration });
@@ -231,7 +224,7 @@ pub(super) fn progressed(
         return Err(Rejection::StaleReport);
     }
     if progress.throttle_percent > 100 {
-        return Err(validate::invalid("throttle", "must be 0 to 100 percent"));
+        return Err(validate::invalid("throttle", reasons::PERCENT_INVALID));
     }
     if moving.progress == Some(progress) {
         return Ok(Decided::nothing());

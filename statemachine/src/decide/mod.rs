@@ -57,6 +57,7 @@ use self::context::Context;
 use crate::command::{Command, IdempotencyKey, Request};
 use crate::event::Event;
 use crate::ids::Seq;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::stamp::Stamp;
 use crate::state::{Created, State};
@@ -119,10 +120,7 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
 fn check_idempotency_key(request: &Request) -> Result<(), Rejection> {
     let Some(idempotency) = &request.idempotency else { return Ok(()) };
     if idempotency.key.is_empty() || idempotency.key.len() > IdempotencyKey::MAX_LEN {
-        return Err(validate::invalid(
-            "idempotency key",
-            format!("must be 1 to {} bytes long", IdempotencyKey::MAX_LEN),
-        ));
+        return Err(validate::invalid("idempotency key", reasons::byte_length_out_of_range(&IdempotencyKey::MAX_LEN)));
     }
     Ok(())
 }

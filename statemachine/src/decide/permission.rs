@@ -149,12 +149,12 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
         // The first command of a log creates its first host.
         Ok(_) => {}
         Err(_) if context.state.site.is_none() => {}
-        Err(Rejection::NotFound { .. }) => return Err(forbidden(actor, "its host does not belong to this site")),
+        Err(Rejection::NotFound { .. }) => return Err(forbidden(actor, reasons::ACTOR_HOST_UNKNOWN)),
         Err(removed) => return Err(removed),
     }
     let role = match *actor {
         _ if !may_act_through(actor, *origin) => {
-            return Err(forbidden(actor, "the request came from a different host"));
+            return Err(forbidden(actor, reasons::ACTOR_HOST_MISMATCH));
         }
         Actor::User { ref name, token, .. } => return check_user(context, name, token),
         Actor::Root(_) => Role::Administrator,
@@ -165,9 +165,9 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
     };
     match role {
         role if role.satisfies(command.required_role(), context.state) => Ok(()),
-        Role::Viewer => Err(forbidden(actor, "the token is read-only")),
-        Role::Operator => Err(forbidden(actor, "the token can only start, stop and migrate VMs")),
-        _ => Err(forbidden(actor, "this actor does not have the required permission")),
+        Role::Viewer => Err(forbidden(actor, reasons::TOKEN_READ_ONLY)),
+        Role::Operator => Err(forbidden(actor, reasons::TOKEN_OPERATOR_ONLY)),
+        _ => Err(forbidden(actor, reasons::PERMISSION_MISSING)),
     }
 }
 
@@ -175,10 +175,10 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
 fn purpose(context: &Context<'_>, id: TokenId, user: Option<&Account>) -> Result<TokenPurpose, Rejection> {
     let deny = |why| Err(forbidden(&context.request.actor, why));
     match context.state.tokens.get(&id) {
-        None => deny("the token is unknown; create one with `quorate token create --purpose admin`"),
-        Some(token) if token.fault(context.clock_ms()).is_some() => deny("the token is revoked or has expired"),
-        Some(token) if token.purpose == TokenPurpose::Join => deny("the token can only join a host"),
-        Some(_) if context.state.token_users.get(&id) != user => deny("the token belongs to another user"),
+        None => deny(reasons::TOKEN_UNKNOWN),
+        Some(token) if token.fault(context.clock_ms()).is_some() => deny(reasons::TOKEN_EXPIRED),
+        Some(token) if token.purpose == TokenPurpose::Join => deny(reasons::TOKEN_JOIN_ONLY),
+        Some(_) if context.state.token_users.get(&id) != user => deny(reasons::TOKEN_OF_OTHER_USER),
         Some(token) => Ok(token.purpose),
     }
 }
@@ -189,7 +189,7 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     let token = match (token, required) {
         (Some(token), _) => token,
         (None, RequiredRole::SignedOutUser | RequiredRole::AnyUser) => return Ok(()),
-        (None, _) => return Err(forbidden(actor, "the user is not signed in")),
+        (None, _) => return Err(forbidden(actor, reasons::USER_NOT_SIGNED_IN)),
     };
     purpose(context, token, Some(name))?;
     if matches!(required, RequiredRole::Authenticated | RequiredRole::SignedInUser | RequiredRole::AnyUser) {
@@ -197,7 +197,7 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     }
     let needed =
         [UserRole::Operator, UserRole::Admin].into_iter().find(|role| Role::from(*role).satisfies(required, state));
-    let needed = needed.ok_or_else(|| forbidden(actor, "this actor does not have the required permission"))?;
+    let needed = needed.ok_or_else(|| forbidden(actor, reasons::PERMISSION_MISSING))?;
     let roles = context.roles_of(token);
     if roles.on(state, Scope::Site) >= Some(needed) {
         return Ok(());

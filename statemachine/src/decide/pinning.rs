@@ -6,6 +6,7 @@ use super::context::wrong_state;
 use super::{Context, Decided, validate};
 use crate::event::{Event, HostTopologyReported, VmPinned};
 use crate::ids::{BootId, HostId, VmId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::scheduler::FreeTopology;
 use crate::state::{HostTopology, Vm};
@@ -24,7 +25,7 @@ pub(super) fn report_topology(
         && are_distinct_below(cores().flatten().copied(), HostTopology::MAX_CPUS)
         && !cores().any(Vec::is_empty);
     if !is_valid {
-        return Err(validate::invalid("topology", "a node or CPU is repeated or out of range, or a core has no CPU"));
+        return Err(validate::invalid("topology", reasons::HOST_TOPOLOGY_INVALID));
     }
     if context.state.topologies.get(&host) == Some(topology) {
         return Ok(Decided::nothing());

@@ -47,10 +47,10 @@ fn check_kdump(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Res
         return Err(validate::invalid("secrets", reasons::KDUMP_WITH_SECRETS));
     }
     if device.options.get("ipport").is_some_and(|port| port.parse::<std::num::NonZeroU16>().is_err()) {
-        return Err(validate::invalid("options", "ipport must be 1 to 65535"));
+        return Err(validate::invalid("options", reasons::FENCE_PORT_INVALID));
     }
     if device.options.get("family").is_some_and(|family| !["auto", "ipv4", "ipv6"].contains(&family.as_str())) {
-        return Err(validate::invalid("options", "family must be auto, ipv4 or ipv6"));
+        return Err(validate::invalid("options", reasons::FENCE_FAMILY_INVALID));
     }
     kdump::Timeouts::of(device).map(drop).map_err(|why| validate::invalid("options", why))
 }
@@ -103,9 +103,7 @@ pub(super) fn remove_device(context: &Context<'_>, host: HostId, name: &str) -> 
     devices.retain(|device| device.name != name);
     match devices.len() < count {
         true => Ok(Decided::one(FenceDevicesChanged { host, devices })),
-        false => {
-            Err(validate::invalid("fence device", format!("host {} has no fence device named {name}", known.name)))
-        }
+        false => Err(validate::invalid("fence device", reasons::fence_device_not_found(&known.name, &name))),
     }
 }
 
@@ -159,35 +157,27 @@ fn check(device: &FenceDevice) -> Result<(), Rejection> {
         return Err(validate::invalid("agent", why));
     }
     if options.len() + secrets.len() > FenceDevice::MAX_OPTIONS {
-        return Err(validate::invalid("options", format!("at most {} are allowed", FenceDevice::MAX_OPTIONS)));
+        return Err(validate::invalid("options", reasons::too_many_items(&FenceDevice::MAX_OPTIONS)));
     }
     for key in options.keys().chain(secrets.keys()) {
         if key.is_empty() || key.len() > 64 || !is_identifier(key) {
-            return Err(validate::invalid(
-                "options",
-                format!("{key:?} is not a fence agent option; see `man {agent}`"),
-            ));
+            return Err(validate::invalid("options", reasons::fence_option_invalid(&format!("{key:?}"), &agent)));
         }
         if let Some(why) = forbidden(key, options.get(key).map(String::as_str)) {
-            return Err(validate::invalid("options", format!("{key} is not allowed: {why}")));
+            return Err(validate::invalid("options", reasons::fence_option_forbidden(&key, &why)));
         }
     }
     if let Some((first, second)) = fencing::Target::conflicting_options(device) {
-        let why = format!("{first} and {second} are the same option, with different values; specify only one of them");
+        let why = reasons::fence_options_conflict(&first, &second);
         return Err(validate::invalid("options", why));
     }
     if let Some(key) = options.keys().find(|key| key.contains("passw")) {
-        return Err(validate::invalid(
-            "options",
-            format!("{key} would be readable by all users; pass it as a secret (`--password-file`)"),
-        ));
+        return Err(validate::invalid("options", reasons::fence_option_is_secret(&key)));
     }
     options.values().try_for_each(|value| validate::text("options", value, FenceDevice::MAX_VALUE))?;
     match secrets.values().all(|secret| secret.0.len() <= 2 * FenceDevice::MAX_VALUE) {
         true => Ok(()),
-        false => {
-            Err(validate::invalid("secrets", format!("a secret can have at most {} bytes", FenceDevice::MAX_VALUE)))
-        }
+        false => Err(validate::invalid("secrets", reasons::secret_too_long(&FenceDevice::MAX_VALUE))),
     }
 }
 
@@ -211,16 +201,14 @@ fn forbidden(key: &str, value: Option<&str>) -> Option<&'static str> {
         // `api_path` is part of a URL, and `onoff` is what Quorate does in any case.
         "api_path" => None,
         "method" if value == Some("onoff") => None,
-        "action" | "method" => Some("Quorate chooses the action and the method"),
-        "missing_as_off" => Some("a wrong plug would be reported as a powered-off host"),
-        "ssh_options" | "exec" | "runonfail" | "runonwarn" => Some(RUNS_COMMANDS),
-        _ if key.ends_with("_path") || key.ends_with("_script") => Some(RUNS_COMMANDS),
-        _ if key.starts_with("verbose") || key.starts_with("debug") => Some("it writes passwords into logs"),
+        "action" | "method" => Some(reasons::FENCE_OPTION_SETS_ACTION),
+        "missing_as_off" => Some(reasons::FENCE_OPTION_HIDES_WRONG_PLUG),
+        "ssh_options" | "exec" | "runonfail" | "runonwarn" => Some(reasons::FENCE_OPTION_RUNS_COMMANDS),
+        _ if key.ends_with("_path") || key.ends_with("_script") => Some(reasons::FENCE_OPTION_RUNS_COMMANDS),
+        _ if key.starts_with("verbose") || key.starts_with("debug") => Some(reasons::FENCE_OPTION_LOGS_PASSWORDS),
         _ => None,
     }
 }
-
-const RUNS_COMMANDS: &str = "it specifies commands that would run as root on other hosts";
 
 /// Orders a power action. Submitted by an operator, or by the leader to fence an unreachable host and to power it on
 /// again.

@@ -6,6 +6,7 @@ use crate::event::{
     DomainDefined, Event, FeatureLevelActivated, HostRemoved, ReleaseEvidence, SiteRecovered, SpmReleased,
     VmObservedExit,
 };
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{AbortReason, ExitReason, Fingerprint, Permit};
 use crate::storage::{Domain, DomainPhase};
@@ -30,7 +31,7 @@ pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> R
             context.seq
         }
         _ => {
-            let why = format!("the site is at generation {}, which does not precede {generation}", site.generation);
+            let why = reasons::generation_stale(&site.generation, &generation);
             return Err(validate::invalid("generation", why));
         }
     };

@@ -24,14 +24,10 @@ pub(super) fn start(
     }
     let is_empty = settings.is_empty() && initialization.is_empty();
     if is_empty || [&settings.boot_order, &settings.cdroms].into_iter().flatten().any(Vec::is_empty) {
-        return Err(validate::invalid(
-            "run once",
-            "specify a boot order, a CD-ROM image or both; neither may be empty",
-        ));
+        return Err(validate::invalid("run once", reasons::RUN_ONCE_EMPTY));
     }
     if state.held_spec(&id, known).is_some() || known.desired == Desired::Running {
-        let why =
-            format!("run once requires a VM that is stopped, and not suspended; run `quorate vm stop {}`", known.name);
+        let why = reasons::run_once_vm_not_stopped(&known.name);
         return Err(wrong_state(known, why));
     }
     attach::check_media(state, settings.cdroms.iter().flatten())?;
@@ -76,11 +72,7 @@ fn check_uefi_order(known: &Vm, order: &[String]) -> Result<(), Rejection> {
     let order: Vec<&str> = order.iter().map(String::as_str).collect();
     let missing: Vec<&str> = disks.iter().copied().filter(|disk| !order.contains(disk)).collect();
     if !missing.is_empty() {
-        let why = format!(
-            "UEFI permanently deletes the boot entries of unlisted disks; use `--boot-order {},{}`",
-            order.join(","),
-            missing.join(",")
-        );
+        let why = reasons::run_once_disks_unlisted(&order.join(","), &missing.join(","));
         return Err(validate::invalid("boot order", why));
     }
     // The next start applies the order of the definition, if there is one. Otherwise the stored order remains, which is
@@ -90,12 +82,7 @@ fn check_uefi_order(known: &Vm, order: &[String]) -> Result<(), Rejection> {
     };
     let remaining: Vec<&str> = order.into_iter().filter(stays_bootable).collect();
     if defined.is_empty() && !remaining.starts_with(&disks) {
-        let why = format!(
-            "UEFI would keep this order after the run, because the VM has no boot order that replaces it; set one \
-             first, such as `quorate vm set {} --boot-order {}`",
-            known.name,
-            disks.join(",")
-        );
+        let why = reasons::run_once_order_persists(&known.name, &disks.join(","));
         return Err(validate::invalid("boot order", why));
     }
     Ok(())

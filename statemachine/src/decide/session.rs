@@ -4,6 +4,7 @@ use super::{Context, Decided, site, users, validate};
 use crate::command::Actor;
 use crate::event::{Event, SignedIn, TokenAssigned, TokenRevoked};
 use crate::ids::TokenId;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Account, Created, Session, SignedInBy, State, TokenPurpose};
 
@@ -43,7 +44,7 @@ pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32]) -> Result<D
             }
         }
         // A session that could create sessions would renew itself forever.
-        _ => return Err(validate::invalid("sign-in", "an API token or a link from `quorate web` is required")),
+        _ => return Err(validate::invalid("sign-in", reasons::SIGN_IN_NEEDS_TOKEN)),
     };
     admit(context, admission, secret_hash)
 }
@@ -83,9 +84,7 @@ fn admit(context: &Context<'_>, admission: Admission<'_>, secret_hash: &[u8; 32]
 pub(super) fn sign_out(context: &Context<'_>) -> Result<Decided, Rejection> {
     match context.request.actor.token() {
         Some(id) if context.state.sessions.contains(&id) => site::token_revoke(context, id),
-        _ => {
-            Err(validate::invalid("sign-out", "the caller has no browser session; only a session can sign itself out"))
-        }
+        _ => Err(validate::invalid("sign-out", reasons::SIGN_OUT_NEEDS_SESSION)),
     }
 }
 

@@ -8,6 +8,7 @@ use crate::event::{
     SiteInitialised, TokenCreated, TokenRevoked, VoterCountChanged,
 };
 use crate::ids::{ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId};
+use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{
     Created, Fingerprint, Liveness, SchedulingPolicy, SignedInBy, Site, Token, TokenPurpose, TokenStatus,
@@ -79,12 +80,12 @@ pub(super) fn feature_level_activate(context: &Context<'_>, level: u32) -> Resul
         return Ok(Decided::nothing());
     }
     if level > FEATURE_LEVEL {
-        return Err(validate::invalid("feature level", format!("the leader supports levels up to {FEATURE_LEVEL}")));
+        return Err(validate::invalid("feature level", reasons::leader_feature_level(&FEATURE_LEVEL)));
     }
     let lacks = |host: &&crate::state::Host| host.liveness != Liveness::Unreachable && host.facts.feature_level < level;
     match context.state.hosts.values().find(lacks) {
         Some(host) => {
-            let why = format!("it supports feature level {}; install a newer quorate on it", host.facts.feature_level);
+            let why = reasons::host_feature_level(&host.facts.feature_level);
             Err(Rejection::HostState { name: host.name.clone(), why })
         }
         None => Ok(Decided::one(FeatureLevelActivated { level })),
@@ -93,7 +94,7 @@ pub(super) fn feature_level_activate(context: &Context<'_>, level: u32) -> Resul
 
 pub(super) fn voter_count(context: &Context<'_>, voters: u8) -> Result<Decided, Rejection> {
     if ![Site::VOTERS, Site::VOTERS_MAX].contains(&voters) {
-        return Err(validate::invalid("voters", "must be 3 or 5"));
+        return Err(validate::invalid("voters", reasons::VOTER_COUNT_INVALID));
     }
     match context.state.site.as_ref().is_some_and(|site| site.voters != voters) {
         true => Ok(Decided::one(VoterCountChanged { voters })),
@@ -104,7 +105,7 @@ pub(super) fn voter_count(context: &Context<'_>, voters: u8) -> Result<Decided, 
 /// The trim point only advances, and stays before the preceding batch, so that a cursor at the head remains valid.
 pub(super) fn events_trim(context: &Context<'_>, upto: Seq) -> Result<Decided, Rejection> {
     if upto.next() >= context.seq {
-        let why = format!("events up to {upto} cannot be trimmed by batch {}", context.seq);
+        let why = reasons::trim_beyond_log(&upto, &context.seq);
         return Err(validate::invalid("upto", &why));
     }
     match context.state.site.as_ref().is_some_and(|site| upto > site.trimmed_upto) {
@@ -122,7 +123,7 @@ pub(super) fn token_create(
 ) -> Result<Decided, Rejection> {
     validate::text("note", note, validate::NOTE_MAX)?;
     if ttl_ms == 0 || ttl_ms > TTL_MAX_MS {
-        return Err(validate::invalid("ttl", "must be between 1 millisecond and 10 years"));
+        return Err(validate::invalid("ttl", reasons::TTL_OUT_OF_RANGE));
     }
     check_new_token(context, purpose, secret_hash)?;
     let token = TokenId(context.seq.0);
@@ -147,13 +148,13 @@ pub(super) fn check_new_token(
     secret_hash: &[u8; 32],
 ) -> Result<(), Rejection> {
     if context.state.token_by_hash(secret_hash).is_some() {
-        return Err(validate::invalid("secret", "this secret is already in use; try again"));
+        return Err(validate::invalid("secret", reasons::SECRET_IN_USE));
     }
     let live = context.state.tokens.values().filter(|token| token.fault(context.clock_ms()).is_none());
     let is_of_user = purpose == TokenPurpose::User;
     let limit = if is_of_user { USER_TOKENS_MAX } else { TOKENS_MAX };
     if live.filter(|token| (token.purpose == TokenPurpose::User) == is_of_user).count() >= limit {
-        let why = format!("the limit of {limit} valid tokens is reached; revoke some with `quorate token revoke`");
+        let why = reasons::too_many_tokens(&limit);
         return Err(validate::invalid("token", why));
     }
     Ok(())

@@ -3,6 +3,7 @@
 
 use super::validate;
 use crate::event::Event;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::State;
 
@@ -31,10 +32,7 @@ fn check_below(state: &State, events: &[Event], limit: u64) -> Result<(), Reject
     if state.bytes() < limit || !events.iter().any(adds) {
         return Ok(());
     }
-    let why = format!(
-        "the definitions of this site use {} MiB, which is the limit; delete unused VMs with `quorate vm delete NAME`",
-        state.bytes() >> 20
-    );
+    let why = reasons::site_definitions_too_large(&(state.bytes() >> 20));
     Err(validate::invalid("site", why))
 }
 

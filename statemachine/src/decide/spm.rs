@@ -20,7 +20,7 @@ pub(super) fn grant(context: &Context<'_>, data_center: DataCenterId, host: Host
         return Err(Rejection::SpmHeld { name: known.name.clone(), holder });
     }
     if context.state.is_outside(host, data_center) {
-        let why = "the SPM must be a host of its data center".to_owned();
+        let why = reasons::SPM_OUTSIDE_DATA_CENTER.to_owned();
         return Err(Rejection::HostState { name: candidate.name.clone(), why });
     }
     if !view::may_be_spm(candidate) {

@@ -53,9 +53,7 @@ pub(super) fn begin(context: &Context<'_>, host: HostId) -> Result<Decided, Reje
     let known = context.host(host)?;
     match upgrade::next(context.state, context.request.origin) == Some(host) {
         true => Ok(Decided::one(HostUpgradeBegan { host, boot: known.facts.boot })),
-        false => {
-            Err(Rejection::HostState { name: known.name.clone(), why: "it is not the next host to upgrade".to_owned() })
-        }
+        false => Err(Rejection::HostState { name: known.name.clone(), why: reasons::UPGRADE_HOST_NOT_NEXT.to_owned() }),
     }
 }
 

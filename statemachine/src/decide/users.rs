@@ -30,19 +30,13 @@ pub(super) fn user_set(context: &Context<'_>, name: &Account, change: &UserChang
     let mut user = context.state.users.get(name).cloned().unwrap_or_default();
     if let Some(groups) = groups {
         if let Some(group) = groups.iter().find(|group| !group.is_local()) {
-            return Err(validate::invalid(
-                "groups",
-                format!("the members of {group} are managed by its directory; specify a local group"),
-            ));
+            return Err(validate::invalid("groups", reasons::group_managed_by_directory(&group)));
         }
         user.groups.retain(|group| !group.is_local());
         user.groups.extend(groups);
     }
     if password.is_some() && !name.is_local() {
-        return Err(validate::invalid(
-            "password",
-            format!("the password of {name} is managed by its directory; change it there"),
-        ));
+        return Err(validate::invalid("password", reasons::password_managed_by_directory(&name)));
     }
     user.full_name = full_name.unwrap_or(user.full_name);
     user.disabled = disabled.unwrap_or(user.disabled);
@@ -101,14 +95,11 @@ pub(super) fn sign_in_by(
         AuthProof::Password(hash) => check_password(&user, name, hash)?,
         AuthProof::Directory { subject, full_name, groups } => {
             if name.is_local() || groups.iter().any(|group| group.directory() != name.directory()) {
-                return Err(denied(name, "a directory can authenticate only its own users and groups"));
+                return Err(denied(name, reasons::DIRECTORY_MISMATCH));
             }
             if user.subject.get_or_insert_with(|| subject.clone()) != subject {
                 let quoted = name.shell_quoted();
-                let why = format!(
-                    "this name belonged to a different directory account; delete that user with `quorate user \
-                         delete {quoted}`"
-                );
+                let why = reasons::directory_account_replaced(&quoted);
                 return Err(denied(name, why));
             }
             user.full_name.clone_from(full_name);
@@ -151,11 +142,7 @@ pub(super) fn role_set(
     let principal = principal.clone();
     match (context.state.roles.get(&(principal.clone(), scope)).copied(), role) {
         (None, None) => {
-            let why = format!(
-                "{} has no role on that scope; `quorate role list` shows the roles on the site, clusters and VMs, \
-                 and with --storage, --template or --pool those on that object",
-                principal.account()
-            );
+            let why = reasons::no_role_on_scope(&principal.account());
             Err(validate::invalid("role", why))
         }
         (had, _) if had == role => Ok(Decided::nothing()),
@@ -198,8 +185,7 @@ pub(super) fn new_assignment(
     granted: Event,
 ) -> Result<Decided, Rejection> {
     if context.state.roles.len() + context.state.custom_grants.len() >= ROLES_MAX {
-        let why =
-            format!("the limit of {ROLES_MAX} role assignments is reached; grant roles to groups, or on clusters");
+        let why = reasons::too_many_role_assignments(&ROLES_MAX);
         return Err(validate::invalid("role", why));
     }
     let marked = becomes_case_sensitive(context, principal)
@@ -226,8 +212,7 @@ pub(super) fn directory_filters_set(
 ) -> Result<Decided, Rejection> {
     found(context.state.directories.get(name), EntityKind::Directory, name)?;
     if !context.state.is_ldap(name) {
-        let why =
-            format!("{name} is an OpenID Connect provider, and filters are for LDAP; restrict users at the provider");
+        let why = reasons::filters_need_ldap(&name);
         return Err(validate::invalid("directory", why));
     }
     for (field, filter) in [("user filter", &filters.user_filter), ("group filter", &filters.group_filter)] {
@@ -242,21 +227,20 @@ pub(super) fn directory_filters_set(
 pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Directory) -> Result<Decided, Rejection> {
     names::device(name).map_err(|why| validate::invalid("directory name", why))?;
     if name == Account::LOCAL {
-        return Err(validate::invalid("directory name", "the name is reserved for local users; choose another"));
+        return Err(validate::invalid("directory name", reasons::DIRECTORY_NAME_RESERVED));
     }
     if codec::encode(directory).len() > Directory::MAX_BYTES {
         let why = reasons::directory_too_large(&(Directory::MAX_BYTES >> 10));
         return Err(validate::invalid("directory", why));
     }
     if matches!(directory.protocol, DirectoryProtocol::Oidc(_)) && context.state.directory_filters.get(name).is_some() {
-        let why =
-            format!("{name} has LDAP filters; first remove them with `quorate directory set-filters {name} --none`");
+        let why = reasons::directory_has_filters(&name);
         return Err(validate::invalid("directory", why));
     }
     match context.state.directories.get(name) {
         Some(known) if **known == *directory => Ok(Decided::nothing()),
         None if context.state.directories.len() >= Directory::MAX => {
-            Err(validate::invalid("directory", format!("a site can have at most {} directories", Directory::MAX)))
+            Err(validate::invalid("directory", reasons::too_many_directories(&Directory::MAX)))
         }
         _ => Ok(Decided::one(DirectoryDefined { name: name.to_owned(), directory: directory.clone().into() })),
     }
@@ -316,15 +300,14 @@ pub(super) fn defined(context: &Context<'_>, name: &Account, user: User) -> Resu
     validate::text("full name", &user.full_name, User::MAX_TEXT)?;
     validate::text("subject", user.subject.as_deref().unwrap_or_default(), User::MAX_TEXT)?;
     if user.groups.len() > User::MAX_GROUPS {
-        return Err(validate::invalid("groups", format!("a user can be in at most {} groups", User::MAX_GROUPS)));
+        return Err(validate::invalid("groups", reasons::user_too_many_groups(&User::MAX_GROUPS)));
     }
     user.groups.iter().try_for_each(|group| check_principal(context, &Principal::Group(group.clone())))?;
     match context.state.users.get(name) {
         Some(before) if *before == user => Ok(None),
-        None if context.state.users.len() >= User::MAX => Err(validate::invalid(
-            "user",
-            format!("a site can have at most {} users; delete one with `quorate user delete NAME`", User::MAX),
-        )),
+        None if context.state.users.len() >= User::MAX => {
+            Err(validate::invalid("user", reasons::too_many_users(&User::MAX)))
+        }
         _ => Ok(Some(UserDefined { user: name.clone(), definition: user }.into())),
     }
 }
@@ -339,7 +322,7 @@ fn check_principal(context: &Context<'_>, principal: &Principal) -> Result<(), R
     };
     let normal = normal.map_err(|why| validate::invalid(field, why))?;
     if normal != *name {
-        return Err(validate::invalid(field, format!("must be written as {normal}")));
+        return Err(validate::invalid(field, reasons::account_not_normalized(&normal)));
     }
     if context.level() < Account::EXTENDED_LEVEL && !name.is_basic(matches!(principal, Principal::Group(_))) {
         return Err(Rejection::FeatureLevel { needed: Account::EXTENDED_LEVEL, level: context.level() });
@@ -347,10 +330,7 @@ fn check_principal(context: &Context<'_>, principal: &Principal) -> Result<(), R
     if name.is_local() || context.state.directories.get(name.directory()).is_some() {
         return Ok(());
     }
-    let why = format!(
-        "directory {} does not exist (see `quorate directory list`); a local name ends in @local",
-        name.directory()
-    );
+    let why = reasons::directory_not_found(&name.directory());
     Err(validate::invalid(field, why))
 }
 
@@ -365,7 +345,7 @@ fn check_enabled(user: &User, name: &Account) -> Result<(), Rejection> {
 pub(super) fn check_password(user: &User, name: &Account, compared: &Sealed) -> Result<(), Rejection> {
     match user.password.as_ref() == Some(compared) {
         true => Ok(()),
-        false => Err(denied(name, "the password has just been changed")),
+        false => Err(denied(name, reasons::PASSWORD_JUST_CHANGED)),
     }
 }
 
@@ -376,7 +356,7 @@ pub(super) fn known<'a>(context: &Context<'a>, name: &Account) -> Result<&'a Use
 pub(super) fn calling_user<'a>(context: &Context<'a>) -> Result<&'a Account, Rejection> {
     match &context.request.actor {
         Actor::User { name, .. } => Ok(name),
-        _ => Err(validate::invalid("user", "the caller is not signed in as a user")),
+        _ => Err(validate::invalid("user", reasons::CALLER_NOT_USER)),
     }
 }
 

@@ -62,7 +62,7 @@ pub(super) fn define(
 /// Checks that the site can hold another VM and that its MAC addresses and its SMBIOS UUID are unused.
 pub(super) fn check_can_define(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
     if context.state.vms.len() >= VMS_MAX {
-        return Err(validate::invalid("VM", format!("a site can have at most {VMS_MAX} VMs")));
+        return Err(validate::invalid("VM", reasons::too_many_vms(&VMS_MAX)));
     }
     check_smbios_uuid(context, vm, spec)?;
     check_macs(context, vm, spec)
@@ -79,7 +79,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         events.push(VmRenamed { vm, name: name.clone() }.into());
     }
     if let Some(id) = change.spec.unplug.iter().find(|id| !known.spec.has_device(id)) {
-        let why = format!("VM {0} has no disk or NIC {id}; see `quorate vm show {0}`", known.name);
+        let why = reasons::device_not_found(&known.name, &id);
         return Err(validate::invalid("device ID", why));
     }
     let mut spec = change.spec.over(&known.spec);
@@ -171,7 +171,7 @@ pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Resu
         let mac = nic.mac_of(vm);
         let same = |other: &&Nic, of: VmId| other.mac_of(of) == mac;
         if spec.nics[..index].iter().any(|other| same(&other, vm)) {
-            return Err(validate::invalid("MAC address", format!("{mac} is listed twice")));
+            return Err(validate::invalid("MAC address", reasons::listed_twice(&mac)));
         }
         for (id, other) in context.state.vms.iter().filter(|(id, _)| **id != vm) {
             // A running or suspended guest keeps its old address until it stops.
@@ -194,8 +194,7 @@ pub(super) fn check_smbios_uuid(context: &Context<'_>, vm: VmId, spec: &VmSpec) 
         return Ok(());
     }
     let Some(other) = other_vm_with_uuid(state, vm, uuid) else { return Ok(()) };
-    let why =
-        format!("{uuid} is in use by VM {}; specify another UUID, or change that VM first", context.shown_name(other));
+    let why = reasons::smbios_uuid_in_use(&uuid, &context.shown_name(other));
     Err(validate::invalid("SMBIOS uuid", why))
 }
 
@@ -467,10 +466,7 @@ pub(super) fn report_exited(
 ) -> Result<Decided, Rejection> {
     context.reported_vm(report, vm, epoch)?;
     if reason == ExitReason::HostRebooted {
-        return Err(validate::invalid(
-            "exit reason",
-            "a host reboot is reported by a new boot id, not by a guest exit",
-        ));
+        return Err(validate::invalid("exit reason", reasons::EXIT_REASON_INVALID));
     }
     validate::text("detail", detail, validate::DETAIL_MAX)?;
     let (host, counter, detail) = (report.host, report.counter, detail.to_owned());

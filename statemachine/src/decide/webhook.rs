@@ -3,6 +3,7 @@
 use super::{Context, Decided, validate};
 use crate::event::{Event, WebhookDefined, WebhookDelivered, WebhookRemoved};
 use crate::ids::Seq;
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::Webhook;
 
@@ -10,14 +11,11 @@ pub(super) fn set(context: &Context<'_>, name: &str, webhook: &Webhook) -> Resul
     validate::name("webhook", name)?;
     validate::text("url", &webhook.shown_url, Webhook::MAX_URL)?;
     if let Some(unknown) = webhook.kinds.iter().find(|kind| !Event::KINDS.iter().any(|(_, name)| name == kind)) {
-        return Err(validate::invalid(
-            "kinds",
-            format!("unknown event kind {unknown}; `quorate events` shows the kinds of recorded events"),
-        ));
+        return Err(validate::invalid("kinds", reasons::event_kind_unknown(&unknown)));
     }
     let known = context.state.webhooks.get(&name.to_owned());
     if known.is_none() && context.state.webhooks.len() >= Webhook::MAX {
-        return Err(validate::invalid("webhook", format!("a site can have at most {} webhooks", Webhook::MAX)));
+        return Err(validate::invalid("webhook", reasons::too_many_webhooks(&Webhook::MAX)));
     }
     Ok(match known == Some(webhook) {
         true => Decided::nothing(),
@@ -41,7 +39,7 @@ pub(super) fn advance(context: &Context<'_>, name: &str, from: Seq, upto: Seq) -
 
 pub(super) fn resend(context: &Context<'_>, name: &str, after: Seq) -> Result<Decided, Rejection> {
     if after >= context.seq {
-        return Err(validate::invalid("after", "must be a seq that is already in the log"));
+        return Err(validate::invalid("after", reasons::SEQ_NOT_IN_LOG));
     }
     set_cursor(context, name, after)
 }
@@ -55,7 +53,5 @@ fn set_cursor(context: &Context<'_>, name: &str, upto: Seq) -> Result<Decided, R
 
 fn cursor(context: &Context<'_>, name: &str) -> Result<Seq, Rejection> {
     let known = context.state.webhook_cursors.get(&name.to_owned()).copied();
-    known.ok_or_else(|| {
-        validate::invalid("webhook", format!("webhook {name} does not exist; see `quorate webhook list`"))
-    })
+    known.ok_or_else(|| validate::invalid("webhook", reasons::webhook_not_found(&name)))
 }

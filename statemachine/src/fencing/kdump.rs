@@ -30,7 +30,7 @@ impl Timeouts {
         let seconds = |option: &str, default: u64| {
             let value = device.options.get(option).map_or(Some(default), |value| value.parse::<u64>().ok());
             value.filter(|seconds| TIMEOUT_RANGE_S.contains(seconds)).ok_or_else(|| {
-                format!("{option} must be {} to {} seconds", TIMEOUT_RANGE_S.start(), TIMEOUT_RANGE_S.end())
+                reasons::kdump_timeout_out_of_range(&option, &TIMEOUT_RANGE_S.start(), &TIMEOUT_RANGE_S.end())
             })
         };
         Ok(Timeouts {

@@ -213,13 +213,13 @@ impl<'a> Protection<'a> {
         gaps.extend(disarmed(state).map(|_| ProtectionGap::Disarmed));
         let no_lease = match has_lease {
             true => hardware_obstacle(host).or_else(|| super::suspected_partition(state, id)),
-            false => Some("release class `power` requires a fence device".to_owned()),
+            false => Some(reasons::POWER_RELEASE_NEEDS_DEVICE.to_owned()),
         };
         let has_device = !working_devices(state, id).is_empty() && proxies(state, id).next().is_some();
         if let Some(why) = no_lease.filter(|_| !has_device) {
             let devices = match state.fence_devices.contains(&id) {
                 true => failing_devices(state, id).unwrap_or_else(|| no_verified_device(state, id)),
-                false => "add a fence device with `quorate fence-device create`".to_owned(),
+                false => reasons::ADD_FENCE_DEVICE.to_owned(),
             };
             gaps.push(ProtectionGap::NoFencing { host: host.name.clone(), why: format!("{why}; {devices}") });
         } else if !has_device && state.disarmed.is_empty() && state.suspended_watchdogs.contains(&id) {

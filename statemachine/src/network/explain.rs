@@ -89,12 +89,12 @@ impl State {
         port: Option<u16>,
     ) -> Result<TrafficExplanation, Rejection> {
         if protocol == IpProtocol::Any || protocol.has_ports() != port.is_some_and(|port| port != 0) {
-            let why = "specify tcp or udp with a port from 1 to 65535, or icmp without a port";
+            let why = reasons::TRAFFIC_PORT_INVALID;
             return Err(invalid("protocol", why.to_owned()));
         }
         let families: BTreeSet<bool> = [from.ip, to.ip].iter().flatten().map(IpAddr::is_ipv6).collect();
         if families.len() > 1 {
-            return Err(invalid("addresses", "one is IPv4 and the other IPv6; use one version".to_owned()));
+            return Err(invalid("addresses", reasons::TRAFFIC_FAMILIES_DIFFER.to_owned()));
         }
         let (from, port) = (self.with_owner(from), port.unwrap_or(0));
         let forwarded = self.forward_at(to, HostPort { protocol, port }).filter(|_| from.vm.is_none());
@@ -102,10 +102,10 @@ impl State {
         let connection = Connection { protocol, port, is_ipv6: families.contains(&true) };
         let (source, target) = (self.end(&from, &to, &connection)?, self.end(&to, &from, &connection)?);
         if source.guest.is_none() && target.guest.is_none() {
-            return Err(invalid("endpoints", "neither address belongs to a VM; specify a VM by its name".to_owned()));
+            return Err(invalid("endpoints", reasons::TRAFFIC_WITHOUT_VM.to_owned()));
         }
         if from.vm == to.vm && source.guest.map(|(_, nic)| &nic.id) == target.guest.map(|(_, nic)| &nic.id) {
-            return Err(invalid("endpoints", "both are the same NIC, whose guest handles that traffic".to_owned()));
+            return Err(invalid("endpoints", reasons::TRAFFIC_SAME_NIC.to_owned()));
         }
         let mut steps: Vec<TrafficStep> = source.guest.iter().map(|_| nic_step(&source)).collect();
         steps.extend(self.filter_step(&source, TrafficDirection::Out, &target, &connection));
@@ -184,11 +184,11 @@ impl State {
         let shared = nics.iter().filter(|nic| others.iter().any(|it| it.attachment() == nic.attachment()));
         let nic = *shared.min_by_key(|nic| nic.attachment()).or(nics.first()).ok_or_else(|| {
             let which = own.nic.as_ref().map(|id| format!(" {id}")).unwrap_or_default();
-            invalid("NIC", format!("VM {0} has no NIC{which}; see `quorate vm show {0}`", vm.name))
+            invalid("NIC", reasons::vm_without_nic(&vm.name, &which))
         })?;
         let known = self.known_addresses(id, vm, nic);
         if let Some((given, assigned)) = own.ip.zip(self.address_of(id, nic)).filter(|(ip, _)| !known.contains(ip)) {
-            let why = format!("NIC {} of VM {} can use only {}, not {given}", nic.id, vm.name, assigned.ip);
+            let why = reasons::traffic_address_not_assigned(&nic.id, &vm.name, &assigned.ip, &given);
             return Err(invalid("address", why));
         }
         let ip = own.ip.or_else(|| known.into_iter().find(|ip| ip.is_ipv6() == connection.is_ipv6));

@@ -79,7 +79,7 @@ impl State {
             let name = status.and_then(|status| status.errors.keys().chain(&status.no_link).find(is_required));
             name.map(|name| reasons::required_network_missing(&name)).or_else(|| {
                 let subnet = self.missing_role(host, NetworkRole::Storage)?;
-                Some(format!("it has no address in the storage network {subnet}"))
+                Some(reasons::no_storage_network_address(&subnet))
             })
         };
         let why = first_lacking(host)?;

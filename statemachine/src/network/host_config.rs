@@ -159,11 +159,7 @@ impl HostNetworkConfig {
         let longest = self.interfaces.values().flat_map(sizes).max().unwrap_or(0);
         match self.interfaces.len() <= Self::MAX_INTERFACES && longest <= Self::MAX_ENTRIES {
             true => Ok(()),
-            false => Err(format!(
-                "a host can have {} interfaces, each with up to {} members, addresses, routes and name servers",
-                Self::MAX_INTERFACES,
-                Self::MAX_ENTRIES
-            )),
+            false => Err(reasons::host_network_too_large(&Self::MAX_INTERFACES, &Self::MAX_ENTRIES)),
         }
     }
 
@@ -171,7 +167,7 @@ impl HostNetworkConfig {
         // `mtu` recurses, so all layers are checked first.
         for check in [Self::check_layers, Self::check_mtu, Self::check_addresses, Self::check_routes] {
             for (name, interface) in &self.interfaces {
-                check(self, name, interface).map_err(|why| format!("interface {name}: {why}"))?;
+                check(self, name, interface).map_err(|why| reasons::on_interface(&name, &why))?;
             }
         }
         Ok(())
@@ -181,32 +177,30 @@ impl HostNetworkConfig {
         use InterfaceKind::{Bond, Bridge, Vlan};
         let other_user = |lower: &str, is_conflict: &dyn Fn(&InterfaceKind) -> bool| {
             let other = self.upper(lower).find(|(other, kind)| *other != name && is_conflict(kind));
-            other.map_or(Ok(()), |(other, _)| Err(format!("{other} already uses {lower}")))
+            other.map_or(Ok(()), |(other, _)| Err(reasons::interface_in_use(&other, &lower)))
         };
         match &interface.kind {
             InterfaceKind::Nic => Ok(()),
-            Bond { members, .. } if members.is_empty() => Err("a bond needs a member".to_owned()),
+            Bond { members, .. } if members.is_empty() => Err(reasons::BOND_EMPTY.to_owned()),
             Bond { members, .. } if members.iter().collect::<BTreeSet<_>>().len() < members.len() => {
-                Err("it lists a member twice".to_owned())
+                Err(reasons::BOND_MEMBER_TWICE.to_owned())
             }
             Bond { members, .. } => members.iter().try_for_each(|member| match self.interfaces.contains_key(member) {
-                true => Err(format!("its member {member} must be a NIC without a definition; remove that of {member}")),
+                true => Err(reasons::bond_member_defined(&member)),
                 false => other_user(member, &|_| true),
             }),
             Bridge { port } => {
                 let base = if let Vlan { parent, .. } = self.kind(port) { parent } else { port };
                 if matches!(self.kind(base), Bridge { .. }) {
-                    return Err(format!("a bridge cannot be on top of the bridge {base}"));
+                    return Err(reasons::bridge_on_bridge(&base));
                 }
                 if self.interfaces.get(port).is_some_and(HostInterface::has_addresses) {
-                    return Err(format!("its port {port} cannot have addresses; move them to {name}"));
+                    return Err(reasons::bridge_port_has_addresses(&port, &name));
                 }
                 other_user(port, &|kind| !matches!(kind, Vlan { .. }))
             }
             Vlan { id, .. } if !PhysicalNetwork::VLANS.contains(id) => Err(reasons::vlan_out_of_range(&id)),
-            Vlan { parent, .. } if matches!(self.kind(parent), Vlan { .. }) => {
-                Err(format!("its parent {parent} is a VLAN too; use a NIC, a bond or a bridge"))
-            }
+            Vlan { parent, .. } if matches!(self.kind(parent), Vlan { .. }) => Err(reasons::vlan_on_vlan(&parent)),
             Vlan { parent, id } => {
                 // The kernel gives a VLAN's frames to a VLAN interface on the port, so the bridge would get none.
                 let is_same = |(other, kind): (&String, &InterfaceKind)| {
@@ -214,7 +208,7 @@ impl HostNetworkConfig {
                 };
                 let port = if let Bridge { port } = self.kind(parent) { Some(port) } else { None };
                 match port.into_iter().chain([parent]).find(|lower| self.upper(lower).any(is_same)) {
-                    Some(lower) => Err(format!("{lower} has another interface for VLAN {id}")),
+                    Some(lower) => Err(reasons::vlan_interface_duplicate(&lower, &id)),
                     None => Ok(()),
                 }
             }
@@ -224,10 +218,10 @@ impl HostNetworkConfig {
     fn check_mtu(&self, name: &str, _: &HostInterface) -> Result<(), String> {
         let mtu = self.mtu(name);
         if !Self::MTUS.contains(&mtu) {
-            return Err(format!("MTU {mtu} is out of range; use {} to {}", Self::MTUS.start(), Self::MTUS.end()));
+            return Err(reasons::mtu_out_of_range(&mtu, &Self::MTUS.start(), &Self::MTUS.end()));
         }
         match self.upper(name).find(|(upper, _)| self.mtu(upper) > mtu) {
-            Some((upper, _)) => Err(format!("its MTU {mtu} is below the {} of {upper}", self.mtu(upper))),
+            Some((upper, _)) => Err(reasons::mtu_below_upper_interface(&mtu, &self.mtu(upper), &upper)),
             None => Ok(()),
         }
     }
@@ -237,18 +231,18 @@ impl HostNetworkConfig {
             let ip = address.addr();
             let is_edge = address.prefix_len() < 31 && (ip == address.network() || ip == address.broadcast());
             if !is_unicast(ip) || is_link_local(ip) || address.prefix_len() == 0 || ip.is_ipv4() && is_edge {
-                return Err(format!("{address} is not an address for a host; write one like 192.0.2.11/24"));
+                return Err(reasons::interface_address_invalid(&address));
             }
             if self.addresses().filter(|other| other.addr() == ip).count() > 1 {
-                return Err(format!("{ip} is listed twice"));
+                return Err(reasons::listed_twice(&ip));
             }
             let shares = |it: &HostInterface| it.addresses.iter().any(|other| other.trunc() == address.trunc());
             if let Some((other, _)) = self.interfaces.iter().find(|(other, it)| *other != name && shares(it)) {
-                return Err(format!("{other} is in {} too; a subnet belongs on one interface", address.trunc()));
+                return Err(reasons::subnet_on_two_interfaces(&other, &address.trunc()));
             }
         }
         match interface.dns.iter().find(|server| !is_unicast(**server) && !server.is_loopback()) {
-            Some(server) => Err(format!("{server} is not the address of a name server")),
+            Some(server) => Err(reasons::name_server_invalid(&server)),
             None => Ok(()),
         }
     }
@@ -263,17 +257,17 @@ impl HostNetworkConfig {
                     interface.autoconf || is_link_local(hop) && own().count() > 0
                 };
             if !is_on_link || !is_unicast(hop) || own().any(|own| own.addr() == hop) {
-                return Err(format!("the gateway {hop} must be another machine in one of its subnets"));
+                return Err(reasons::gateway_invalid(&hop));
             }
         }
         let all = || self.interfaces.values().flat_map(|other| &other.gateways);
         if interface.gateways.iter().any(|own| all().filter(|other| other.is_ipv4() == own.is_ipv4()).count() > 1) {
-            return Err("a host has one default gateway for each address family; use routes for others".to_owned());
+            return Err(reasons::TOO_MANY_GATEWAYS.to_owned());
         }
         interface.routes.iter().try_for_each(|StaticRoute { to, via }| match to {
-            _ if to.addr().is_ipv4() != via.is_ipv4() => Err(format!("{to} and {via} are of different families")),
-            _ if to.prefix_len() == 0 => Err(format!("{to} is the default route; specify {via} as the gateway")),
-            _ if to.trunc() != *to => Err(format!("the route to {to} has host bits set; write {}", to.trunc())),
+            _ if to.addr().is_ipv4() != via.is_ipv4() => Err(reasons::route_families_differ(&to, &via)),
+            _ if to.prefix_len() == 0 => Err(reasons::route_is_default(&to, &via)),
+            _ if to.trunc() != *to => Err(reasons::route_has_host_bits(&to, &to.trunc())),
             _ => Ok(()),
         })
     }

@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::reasons;
 use crate::state::{Nic, State, VmSpec};
 
 /// NICs and rules refer to it by name, so it cannot be renamed. Rules only allow, so their order has no effect.
@@ -98,7 +99,7 @@ impl Rule {
         let direction = match words.next() {
             Some("in" | "ingress" | "inbound") => TrafficDirection::In,
             Some("out" | "egress" | "outbound") => TrafficDirection::Out,
-            _ => return Err("a rule starts with `in` or `out`".to_owned()),
+            _ => return Err(reasons::RULE_DIRECTION_INVALID.to_owned()),
         };
         let protocol = words.next().unwrap_or_default().parse::<IpProtocol>()?;
         words.next_if_eq(&"port");
@@ -115,10 +116,10 @@ impl Rule {
             [word, list] if word == keyword => {
                 list.split(',').map(|peer| Ok((parse_cidr(peer)?, None))).collect::<Result<_, String>>()?
             }
-            _ => return Err(format!("it can end only with `{keyword} ADDRESS[/PREFIX]` or `{keyword} group NAME`")),
+            _ => return Err(reasons::rule_peer_invalid(&keyword)),
         };
         if ports.len() * peers.len() > SecurityGroup::MAX_RULES {
-            return Err(format!("a security group can have at most {} rules", SecurityGroup::MAX_RULES));
+            return Err(reasons::security_group_full(&SecurityGroup::MAX_RULES));
         }
         let with_ports =
             |ports| peers.iter().cloned().map(move |(cidr, group)| Rule { direction, protocol, ports, cidr, group });
@@ -129,7 +130,7 @@ impl Rule {
 fn parse_ports(text: &str) -> Result<PortRange, String> {
     let (first, last) = text.split_once(['-', ':']).unwrap_or((text, text));
     let range = first.parse().ok().zip(last.parse().ok()).map(|(first, last)| PortRange { first, last });
-    range.ok_or_else(|| format!("{text:?} is not a port or a range of ports, such as 443 or 8000-8099"))
+    range.ok_or_else(|| reasons::rule_ports_invalid(&format!("{text:?}")))
 }
 
 fn parse_cidr(text: &str) -> Result<Option<IpNet>, String> {
@@ -137,9 +138,7 @@ fn parse_cidr(text: &str) -> Result<Option<IpNet>, String> {
         return Ok(None);
     }
     let cidr = text.parse::<std::net::IpAddr>().map(IpNet::from).or_else(|_| text.parse());
-    cidr.map(Some).map_err(|_| {
-        format!("{text:?} is not an address or a range in CIDR notation; for a security group, write `group NAME`")
-    })
+    cidr.map(Some).map_err(|_| reasons::rule_range_invalid(&format!("{text:?}")))
 }
 
 impl TrafficDirection {
@@ -163,7 +162,7 @@ impl std::str::FromStr for IpProtocol {
             "tcp" => Ok(IpProtocol::Tcp),
             "udp" => Ok(IpProtocol::Udp),
             "icmp" => Ok(IpProtocol::Icmp),
-            _ => Err(format!("{text:?} is not a supported protocol; use tcp, udp, icmp, or any for all others")),
+            _ => Err(reasons::rule_protocol_invalid(&format!("{text:?}"))),
         }
     }
 }

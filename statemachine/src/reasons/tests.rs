@@ -13,7 +13,7 @@ fn assert_round_trips(user_text: &str) {
         let mut expected = BTreeMap::from([("why.code".to_owned(), definition.code())]);
         for (name, kind) in definition.parameters {
             let value = match kind {
-                ParameterKind::Word => format!("{name}-1"),
+                ParameterKind::Word => format!("{name}1"),
                 ParameterKind::Text => format!("{user_text:?}"),
                 ParameterKind::Reason | ParameterKind::Cause => {
                     expected.insert(format!("why.{name}.code"), "no-watchdog".to_owned());
@@ -83,4 +83,13 @@ fn reasons_that_are_joined_by_commas_are_recovered() {
 #[test]
 fn nesting_is_bounded() {
     assert_eq!(params(&format!("{}{NO_WATCHDOG}", "a: ".repeat(200))).len(), 1);
+}
+
+#[test]
+fn unquoted_parameters_may_contain_spaces() {
+    assert_eq!(codes(&job_in_progress(&72, &"live restore b")), ["job-in-progress"]);
+    assert_eq!(codes(&disk_cannot_shrink(&"2 GiB")), ["disk-cannot-shrink"]);
+    assert_eq!(codes("on n1: No space left on device"), ["failed-on-host"]);
+    let kvm = kvm_unavailable(&"/dev/kvm", &"No such file or directory (os error 2)");
+    assert_eq!(codes(&with_subject(&"n1", &kvm)), ["with-subject", "kvm-unavailable"]);
 }

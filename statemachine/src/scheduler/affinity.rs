@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{AffinityGroupId, HostId, VmId};
+use crate::reasons;
 use crate::scheduler::reservation::Resources;
 use crate::state::{AdministrativeState, Affinity, AffinityGroup, Host, Liveness, State};
 
@@ -99,14 +100,10 @@ impl<'a> Rules<'a> {
         let mate = broken.hosts.get(&host).or_else(|| broken.hosts.values().next()).map(|mates| mates.first);
         let mate = mate.and_then(|vm| state.vms.get(&vm)).map_or("another VM", |vm| &vm.name);
         Some(match (about, broken.affinity.is_together()) {
-            (RuleKind::OtherVms, true) => {
-                format!("{mate} is on another host, and group {group} requires affinity with it")
-            }
-            (RuleKind::OtherVms, false) => {
-                format!("{mate} runs there, and group {group} requires anti-affinity with it")
-            }
-            (RuleKind::Hosts, true) => format!("group {group} requires other hosts"),
-            (RuleKind::Hosts, false) => format!("group {group} excludes this host"),
+            (RuleKind::OtherVms, true) => reasons::affinity_requires_same_host(&mate, &group),
+            (RuleKind::OtherVms, false) => reasons::affinity_requires_other_host(&mate, &group),
+            (RuleKind::Hosts, true) => reasons::affinity_requires_listed_hosts(&group),
+            (RuleKind::Hosts, false) => reasons::affinity_excludes_host(&group),
         })
     }
 

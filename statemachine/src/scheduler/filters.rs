@@ -108,7 +108,7 @@ pub(super) fn first_failure(query: &PlacementQuery<'_>, candidate: &Candidate<'_
 
 fn pin_to_host(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let pinned = query.pinned?;
-    (pinned != candidate.id).then(|| "another host was requested".to_owned())
+    (pinned != candidate.id).then(|| reasons::OTHER_HOST_REQUESTED.to_owned())
 }
 
 fn migration(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
@@ -117,7 +117,7 @@ fn migration(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFai
         return Some(reasons::HOST_IS_SOURCE.to_owned());
     }
     let into = query.state.all_moving().filter(|(_, other)| other.to == candidate.id).count();
-    (into >= Migration::MAX_INTO_HOST).then(|| format!("{into} guests are already migrating to it"))
+    (into >= Migration::MAX_INTO_HOST).then(|| reasons::host_incoming_migrations(&into))
 }
 
 /// Excludes hosts with overloaded CPUs, unless no other host remains. Returns the excluded hosts.
@@ -237,8 +237,7 @@ fn cpu(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
         return Some(reasons::host_lacks_threads(&wanted, &threads));
     }
     let shared = shared_threads_on(query.state, candidate.id, candidate.host);
-    (wanted > shared)
-        .then(|| format!("{wanted} vCPUs requested, but only {shared} of its CPU threads are not dedicated"))
+    (wanted > shared).then(|| reasons::host_lacks_shared_threads(&wanted, &shared))
 }
 
 fn cpu_overload(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
@@ -264,7 +263,7 @@ fn guaranteed_memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> F
     (wanted > free && !mutant::is_on(Mutant::CapacityIgnoresPending)).then(|| {
         let (wanted, free) = (policy.unscaled_mib(wanted), policy.unscaled_mib(free));
         let capacity = candidate.host.facts.capacity.memory_mib;
-        format!("guaranteed memory: {wanted} MiB needed, {free} of {capacity} MiB free")
+        reasons::host_lacks_guaranteed_memory(&wanted, &free, &capacity)
     })
 }
 
@@ -279,7 +278,7 @@ fn cpu_pinning(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterF
         Err(why) => return Some(why.to_string()),
     };
     (!Resources::left(state, candidate.id, candidate.host, policy).has(wanted))
-        .then(|| "too few CPUs would remain for its shared guests".to_owned())
+        .then(|| reasons::HOST_LACKS_SHARED_CPUS.to_owned())
 }
 
 /// The vCPUs that may be allocated on a host (invariant R3).

@@ -26,6 +26,7 @@ pub(crate) use pinning::FreeTopology;
 
 use crate::command::PreflightFailure;
 use crate::ids::{HostId, Seq, VmId};
+use crate::reasons;
 use crate::state::{Cluster, CpuModel, Host, State, Vm, VmSpec};
 
 /// The inputs of every filter and weight unit.
@@ -116,18 +117,18 @@ pub fn rank_among(
         }
     }
     for candidate in filters::leave_out_failed(&query, &mut passed) {
-        filtered.count(FilterName::StartFailed, &candidate.host.name, "the VM failed to start there".to_owned());
+        filtered.count(FilterName::StartFailed, &candidate.host.name, reasons::START_FAILED_ON_HOST.to_owned());
     }
     for candidate in filters::leave_out_isolated(&query, &mut passed) {
         let why = filters::isolation(&query, candidate.id).unwrap_or_default();
         filtered.count(FilterName::Network, &candidate.host.name, why);
     }
     for candidate in filters::leave_out_busy(&query, &mut passed) {
-        filtered.count(FilterName::Busy, &candidate.host.name, "its CPUs have been overloaded for minutes".to_owned());
+        filtered.count(FilterName::Busy, &candidate.host.name, reasons::HOST_OVERLOADED.to_owned());
     }
     let mut ranked = weights::rank(&query, &passed);
     for host in reservation::leave_out_reserved(&query, &mut ranked) {
-        let why = "its capacity is reserved for HA failover";
+        let why = reasons::HOST_RESERVED_FOR_HA;
         filtered.count(FilterName::HaReservation, &host.name, why.to_owned());
     }
     let explanation = Explanation {

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use thiserror::Error;
 
 use crate::ids::HostId;
+use crate::reasons;
 use crate::state::{CpuPolicy, Host, HostNode, MemoryPages, Pinning, SchedulingPolicy, State, VmSpec};
 
 const PAGE_SIZES: [MemoryPages; 3] = [MemoryPages::Any, MemoryPages::Mib2, MemoryPages::Gib1];
@@ -15,13 +16,13 @@ const PAGE_SIZES: [MemoryPages; 3] = [MemoryPages::Any, MemoryPages::Mib2, Memor
 /// Why a guest cannot be pinned on a host. The messages are stored in placement explanations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(crate) enum PinningError {
-    #[error("it has not reported its NUMA topology")]
+    #[error("{}", reasons::NUMA_TOPOLOGY_NOT_REPORTED)]
     NoTopology,
-    #[error("{wanted} dedicated vCPUs requested, but its free cores hold {free}")]
+    #[error("{}", reasons::host_lacks_dedicated_cpus(.wanted, .free))]
     Cores { wanted: usize, free: usize },
-    #[error("no NUMA node has {vcpus} {kind} vCPUs and {mib} MiB of {memory} free for guest node {node}")]
+    #[error("{}", reasons::no_numa_node_fits(.vcpus, .kind, .mib, .memory, .node))]
     Node { node: u32, vcpus: usize, kind: &'static str, mib: u64, memory: &'static str },
-    #[error("too few CPUs would remain for its shared guests, one of which has {vcpus} vCPUs")]
+    #[error("{}", reasons::shared_guest_lacks_cpus(.vcpus))]
     SharedGuest { vcpus: usize },
 }
 

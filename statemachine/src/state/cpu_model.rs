@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::CpuModel;
+use crate::reasons;
 
 /// The CPU capabilities that a host can provide to guests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -36,11 +37,11 @@ impl HostProcessor {
         let difference = u64::from(self.tsc_khz.abs_diff(first.tsc_khz)) * 1_000_000;
         match model {
             CpuModel::Cluster | CpuModel::Host | CpuModel::HostNested if self.fingerprint != first.fingerprint => {
-                Err("the guest uses host CPU passthrough, and this host has a different CPU")
+                Err(reasons::PASSTHROUGH_CPU_DIFFERS)
             }
-            _ if self.vendor != first.vendor => Err("its CPU is from a different vendor"),
+            _ if self.vendor != first.vendor => Err(reasons::CPU_VENDOR_DIFFERS),
             _ if !self.scales_tsc && difference > u64::from(self.tsc_khz) * Self::TSC_TOLERANCE_PPM => {
-                Err("its TSC has a different frequency, and cannot be scaled")
+                Err(reasons::TSC_FREQUENCY_DIFFERS)
             }
             _ => Ok(()),
         }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Account, Principal, Scope, Sealed, State};
+use crate::reasons;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Directory {
@@ -106,7 +107,7 @@ impl State {
         if self.feature_level() < Account::EXTENDED_LEVEL {
             return match folded.is_basic(true) {
                 true => Ok(folded),
-                false => Err(format!("it needs feature level {}; upgrade every host", Account::EXTENDED_LEVEL)),
+                false => Err(reasons::account_needs_feature_level(&Account::EXTENDED_LEVEL)),
             };
         }
         let exact = Account::exact_group(typed)?;

@@ -95,11 +95,11 @@ impl GuestFacts {
         for interface in &self.interfaces {
             text("guest interface", &interface.name, Self::MAX_INTERFACE_NAME_BYTES)?;
             if !names.insert(&interface.name) {
-                return Err(invalid("guest interface", format!("{} is listed twice", interface.name)));
+                return Err(invalid("guest interface", reasons::listed_twice(&interface.name)));
             }
             count("guest addresses", interface.addresses.len(), Self::MAX_ADDRESSES)?;
             if let Some(address) = interface.addresses.iter().find(|address| !names_an_interface(address)) {
-                return Err(invalid("guest addresses", format!("{address} is not the address of an interface")));
+                return Err(invalid("guest addresses", reasons::guest_address_invalid(&address)));
             }
         }
         count("guest file systems", self.filesystems.len(), Self::MAX_FILESYSTEMS)?;
@@ -123,7 +123,7 @@ fn invalid(field: &str, why: String) -> Rejection {
 
 fn text(field: &str, text: &str, max: usize) -> Result<(), Rejection> {
     if text.is_empty() || text.len() > max {
-        return Err(invalid(field, format!("it is {} bytes long; 1 to {max} are allowed", text.len())));
+        return Err(invalid(field, reasons::guest_text_length(&text.len(), &max)));
     }
     match text.chars().all(GuestFacts::is_plain) {
         true => Ok(()),
@@ -134,7 +134,7 @@ fn text(field: &str, text: &str, max: usize) -> Result<(), Rejection> {
 fn count(field: &str, count: usize, max: usize) -> Result<(), Rejection> {
     match count <= max {
         true => Ok(()),
-        false => Err(invalid(field, format!("{count} are listed; at most {max} are allowed"))),
+        false => Err(invalid(field, reasons::too_many_listed(&count, &max))),
     }
 }
 

@@ -7,6 +7,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::reasons;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Probe {
@@ -38,13 +40,13 @@ impl Probe {
             Probe::Tcp { address } | Probe::Http { address, .. } => address,
         };
         if address.port() == 0 || !is_guest_address(address.ip()) {
-            return Some(format!("{address} cannot be a guest's address"));
+            return Some(reasons::probe_address_invalid(&address));
         }
         match self {
             Probe::Http { path, .. } => {
                 let is_one = path.starts_with('/') && path.len() <= Probe::MAX_PATH;
                 let is_plain = path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#');
-                (!is_one || !is_plain).then(|| format!("{path:?} is not a valid HTTP path"))
+                (!is_one || !is_plain).then(|| reasons::probe_path_invalid(&format!("{path:?}")))
             }
             _ => None,
         }
@@ -75,8 +77,7 @@ impl FromStr for Probe {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Probe, String> {
-        let wrong =
-            || format!("{text:?} is not a valid probe; use agent, tcp://192.0.2.5:22 or http://192.0.2.5:8080/healthz");
+        let wrong = || reasons::probe_invalid(&format!("{text:?}"));
         let socket = |text: &str, port: Option<u16>| {
             let bare = text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().ok();
             text.parse().ok().or_else(|| Some(SocketAddr::new(bare?, port?))).ok_or_else(wrong)

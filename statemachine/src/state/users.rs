@@ -42,7 +42,7 @@ impl Account {
     pub fn user(typed: &str) -> Result<Account, String> {
         let user = Account::of(&names::normal(&typed.to_lowercase()), Account::USER_PUNCTUATION)?;
         match user.name().ends_with(' ') {
-            true => Err("it ends with a space".to_owned()),
+            true => Err(reasons::TRAILING_SPACE.to_owned()),
             false => Ok(user),
         }
     }
@@ -62,7 +62,7 @@ impl Account {
         let (name, directory) = typed.rsplit_once('@').unwrap_or((typed, Account::LOCAL));
         let directory = directory.to_lowercase();
         Account::check_name(name, punctuation, directory != Account::LOCAL)?;
-        names::device(&directory).map_err(|why| format!("the directory name after the last @ {why}"))?;
+        names::device(&directory).map_err(|why| reasons::account_directory_invalid(&why))?;
         Ok(Account(format!("{name}@{directory}")))
     }
 
@@ -72,11 +72,11 @@ impl Account {
             names::is_letter(character) || punctuation.contains(character) || extra.contains(character)
         };
         if let Some(character) = name.chars().find(|character| !is_allowed(*character)) {
-            return Err(format!("contains {character:?}; only letters, digits and {punctuation}{extra} are allowed"));
+            return Err(reasons::account_name_character(&format!("{character:?}"), &format!("{punctuation}{extra}")));
         }
         let max_bytes = if is_extended { Account::MAX_DIRECTORY_BYTES } else { 0 };
         if name.is_empty() || (name.chars().count() > Account::MAX && name.len() > max_bytes) {
-            return Err(format!("must be 1 to {} characters long", Account::MAX.max(max_bytes)));
+            return Err(reasons::account_name_length(&Account::MAX.max(max_bytes)));
         }
         Ok(())
     }

@@ -248,7 +248,7 @@ impl State {
             return Some(reasons::domain_on_other_host(&name));
         }
         if self.is_outside(host, *data_center) {
-            return Some(format!("storage domain {name} is in another data center"));
+            return Some(reasons::domain_in_other_data_center(&name));
         }
         self.domain_troubles.get(&(host, id)).map(|why| reasons::domain_unreachable(&name, &why))
     }

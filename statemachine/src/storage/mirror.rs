@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 use super::{DiskId, DomainId, DomainStatus, Job, JobId, JobStep, VolumeId, own_disks_of};
 use crate::command::PreflightFailure;
 use crate::ids::{HostId, VmId};
+use crate::reasons;
 use crate::state::{State, Vm, VmSpec};
 
 /// Mirror steps and queued moves need this feature level.
@@ -99,8 +100,7 @@ impl State {
         spec.uefi_variables.take_if(|path| !stays(path));
         let lacking =
             self.hosts.iter().filter(|(host, it)| it.cluster == vm.cluster && self.mirror_target(**host).is_none());
-        let why = "it has no active local storage domain for the VM's disks; on that host, run `quorate storage create \
-             NAME --path DIRECTORY`";
+        let why = reasons::NO_LOCAL_DOMAIN;
         let objections = lacking.map(|(host, _)| PreflightFailure { host: *host, why: why.to_owned() }).collect();
         Some((Vm { granted_spec: Some(Arc::new(spec)), ..vm.clone() }, objections))
     }

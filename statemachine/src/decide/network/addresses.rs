@@ -141,17 +141,14 @@ fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
     };
     if !network.pool().contains(&ip.to_bits()) {
         let [first, last] = [first, last].map(Ipv4Addr::from_bits);
-        return Err(validate::invalid(
-            "IP address",
-            format!("{ip} is not available on network {name}; use {first} to {last}"),
-        ));
+        return Err(validate::invalid("IP address", reasons::address_unavailable(&ip, &name, &first, &last)));
     }
     let Some(other) = holder(ip) else { return Ok(ip) };
     let own = state.vms.get(&vm).map(|vm| vm.cluster);
     let is_hidden =
         |cluster| own.is_some_and(|own| own != cluster && (state.is_isolated(own) || state.is_isolated(cluster)));
     let user = match state.vms.get(other).filter(|_| *other != vm) {
-        Some(other) if is_hidden(other.cluster) => "a VM of another cluster".to_owned(),
+        Some(other) if is_hidden(other.cluster) => reasons::VM_OF_OTHER_CLUSTER.to_owned(),
         Some(other) => format!("VM {}", other.name),
         None => reasons::OTHER_NIC_OF_VM.to_owned(),
     };

@@ -7,6 +7,7 @@ use crate::decide::{Context, Decided, validate};
 use crate::event::{ApiAddressActivated, ApiAddressAssigned, ApiAddressChanged, ApiAddressFailed, ApiAddressReleased};
 use crate::ids::{HostId, Seq};
 use crate::network::{ApiPhase, HostPort, Infrastructure, IpProtocol};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::State;
 
@@ -56,31 +57,31 @@ pub(super) fn report(
 fn check(state: &State, address: SocketAddr) -> Result<(), String> {
     let (ip, port) = (address.ip(), HostPort { protocol: IpProtocol::Tcp, port: address.port() });
     if port.port == 0 || port == super::inbound::SSH {
-        return Err("use a port from 1 to 65535, except SSH's 22".to_owned());
+        return Err(reasons::API_PORT_INVALID.to_owned());
     }
     if state.forwarded_to(port).is_some() {
-        return Err(format!("{port} is forwarded to a guest; see `quorate network forward list`"));
+        return Err(reasons::api_port_forwarded(&port));
     }
     let has_it = |id: HostId, cluster_address: &str| {
         cluster_address.parse::<SocketAddr>().is_ok_and(|own| own.ip() == ip)
             || state.host_addresses(id).any(|it| it == ip)
     };
     if let Some((_, host)) = state.hosts.iter().find(|(id, host)| has_it(**id, &host.address)) {
-        return Err(format!("{ip} belongs to host {}; choose an unused address of the hosts' subnet", host.name));
+        return Err(reasons::api_address_of_host(&ip, &host.name));
     }
     let mut members = state.hosts.iter().filter(|(_, host)| !host.is_witness());
     let Some(subnet) = members.find_map(|(id, _)| state.subnet_around(*id, ip)) else {
-        return Err(format!("no host is in a subnet that contains {ip}; see `quorate host network show HOST`"));
+        return Err(reasons::api_address_outside_subnets(&ip));
     };
     if ip == subnet.network() || ip == subnet.broadcast() {
-        return Err(format!("{ip} is not a host address of {}", subnet.trunc()));
+        return Err(reasons::not_host_address(&ip, &subnet.trunc()));
     }
     let IpAddr::V4(ip) = ip else { return Ok(()) };
     if Infrastructure::servers(state).addresses.contains(&ip) {
-        return Err(format!("{ip} belongs to a storage server or a fence device; choose an unused address"));
+        return Err(reasons::address_of_infrastructure(&ip));
     }
     match state.floating_ranges.iter().find(|(_, range)| range.addresses().contains(&ip)) {
-        Some((name, _)) => Err(format!("{ip} is in the floating range of network {name}; choose another")),
+        Some((name, _)) => Err(reasons::address_in_floating_range(&ip, &name)),
         None => Ok(()),
     }
 }

@@ -37,21 +37,21 @@ pub(super) fn allocate(
         state.floating_ranges.iter().filter(|it| network.is_none_or(|name| it.0 == name)).collect();
     if ranges.is_empty() {
         let name = network.unwrap_or("NETWORK");
-        return reject(format!("there is no range for it; first run `quorate network floating range set {name}`"));
+        return reject(reasons::floating_range_missing(&name));
     }
-    let first = ranges.first().map(|(name, it)| format!("{}-{} of network {name}", it.first, it.last));
+    let first = ranges.first().map(|(name, it)| reasons::range_of_network(&it.first, &it.last, &name));
     ranges.retain(|(_, range)| ip.is_none_or(|ip| range.addresses().contains(&ip)));
     let (name, range) = match ranges[..] {
         [only] => only,
-        [] => return reject(format!("it is outside the range {}; choose another", first.unwrap_or_default())),
-        _ => return reject("several networks have a range; specify the network or the address".to_owned()),
+        [] => return reject(reasons::address_outside_range(&first.unwrap_or_default())),
+        _ => return reject(reasons::FLOATING_RANGE_AMBIGUOUS.to_owned()),
     };
     // A host or a server can have got an address of the range since that was set.
     let infrastructure = Infrastructure::of(state).addresses;
     let is_free = |ip: &Ipv4Addr| !state.floating_ips.contains(ip) && !infrastructure.contains(ip);
     match (ip, ip.map_or(range.addresses(), |ip| ip..=ip).find(is_free)) {
         (_, Some(free)) => Ok((name.clone(), free)),
-        (Some(ip), None) => Err(state_error(name, format!("{ip} is in use; see `quorate network floating list`"))),
+        (Some(ip), None) => Err(state_error(name, reasons::floating_range_in_use(&ip))),
         (None, None) => {
             let why = reasons::floating_range_full(&range.size());
             Err(state_error(name, why))
@@ -62,7 +62,7 @@ pub(super) fn allocate(
 fn check_physical(state: &State, name: &str) -> Result<(), Rejection> {
     validate::text("network name", name, validate::NOTE_MAX)?;
     if state.networks.get(name).is_some() {
-        return Err(state_error(name, "it is an overlay; floating addresses come from a physical network".to_owned()));
+        return Err(state_error(name, reasons::FLOATING_RANGE_ON_OVERLAY.to_owned()));
     }
     found(state.physical_networks.get(name), EntityKind::Network, name).map(drop)
 }
@@ -70,33 +70,30 @@ fn check_physical(state: &State, name: &str) -> Result<(), Rejection> {
 fn check(state: &State, network: &str, range: &FloatingRange) -> Result<(), String> {
     let FloatingRange { subnet, gateway, first, last } = *range;
     if subnet.trunc() != subnet {
-        return Err(format!("{subnet} has host bits set; write {}", subnet.trunc()));
+        return Err(reasons::subnet_has_host_bits(&subnet, &subnet.trunc()));
     }
     if let Some(special) = SPECIAL_RANGES.iter().find(|special| overlaps(**special, subnet)) {
-        return Err(format!("{subnet} overlaps the reserved range {special}; specify the subnet of the LAN"));
+        return Err(reasons::lan_subnet_reserved(&subnet, &special));
     }
     let is_usable = |ip: &Ipv4Addr| subnet.network() < *ip && *ip < subnet.broadcast();
     if let Some(ip) = [first, last].into_iter().chain(gateway).find(|ip| !is_usable(ip)) {
-        return Err(format!("{ip} is not a host address of {subnet}"));
+        return Err(reasons::not_host_address(&ip, &subnet));
     }
     if first > last {
-        return Err(format!("{first} is above {last}; write the lower address first"));
+        return Err(reasons::address_range_reversed(&first, &last));
     }
     if let Some(gateway) = gateway.filter(|ip| range.addresses().contains(ip)) {
-        return Err(format!("it contains the gateway {gateway}; choose addresses that are unused"));
+        return Err(reasons::range_contains_gateway(&gateway));
     }
     if let Some(ip) = Infrastructure::of(state).addresses.range(range.addresses()).next() {
-        return Err(format!(
-            "it contains {ip}, which belongs to a host, the API, a storage server or a fence device; choose addresses \
-             that are unused"
-        ));
+        return Err(reasons::range_contains_infrastructure(&ip));
     }
     if let Some((name, overlay)) = state.networks.iter().find(|(_, overlay)| overlaps(overlay.subnet, subnet)) {
-        return Err(format!("{subnet} overlaps {} of network {name}", overlay.subnet));
+        return Err(reasons::overlaps_network(&subnet, &overlay.subnet, &name));
     }
     let mut others = state.floating_ranges.iter().filter(|(name, _)| *name != network);
     match others.find(|(_, other)| other.first <= last && first <= other.last) {
-        Some((name, other)) => Err(format!("it overlaps {}-{} of network {name}", other.first, other.last)),
+        Some((name, other)) => Err(reasons::floating_ranges_overlap(&other.first, &other.last, &name)),
         None => Ok(()),
     }
 }

@@ -17,7 +17,7 @@ pub(super) fn create(context: &Context<'_>, name: &str, rules: &[Rule]) -> Resul
         return Err(Rejection::NameTaken { noun: EntityKind::SecurityGroup, name: name.to_owned() });
     }
     if context.state.security_groups.len() >= SecurityGroup::MAX {
-        return Err(validate::invalid("security group", format!("a site can have at most {}", SecurityGroup::MAX)));
+        return Err(validate::invalid("security group", reasons::site_limit(&SecurityGroup::MAX)));
     }
     define(context, name, BTreeSet::new(), rules)
 }
@@ -50,8 +50,7 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
 
 /// `none` stands for the empty list in the CLI.
 pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
-    let checked =
-        if name == "none" { Err("none is reserved; choose another".to_owned()) } else { names::network(name) };
+    let checked = if name == "none" { Err(reasons::NAME_NONE_RESERVED.to_owned()) } else { names::network(name) };
     checked.map_err(|why| validate::invalid("security group name", why))
 }
 
@@ -81,17 +80,11 @@ fn check_rule(context: &Context<'_>, name: &str, rule: &Rule) -> Result<(), Reje
         known(context, group)?;
     }
     let why = match (rule.ports, rule.cidr) {
-        (Some(_), _) if !rule.protocol.has_ports() => "only tcp and udp have ports".to_owned(),
-        (Some(ports), _) if ports.first == 0 => "ports are from 1 to 65535".to_owned(),
-        (Some(ports), _) if ports.first > ports.last => format!("write the ports as {}-{}", ports.last, ports.first),
-        (_, Some(_)) if rule.group.is_some() => "its peer can be a range or a group, but not both".to_owned(),
-        (_, Some(cidr)) if cidr.trunc() != cidr => {
-            format!(
-                "the range has host bits set; write {} for one address, or {} for the subnet",
-                cidr.addr(),
-                cidr.trunc()
-            )
-        }
+        (Some(_), _) if !rule.protocol.has_ports() => reasons::PROTOCOL_WITHOUT_PORTS.to_owned(),
+        (Some(ports), _) if ports.first == 0 => reasons::PORT_OUT_OF_RANGE.to_owned(),
+        (Some(ports), _) if ports.first > ports.last => reasons::ports_reversed(&ports.last, &ports.first),
+        (_, Some(_)) if rule.group.is_some() => reasons::RULE_PEER_AMBIGUOUS.to_owned(),
+        (_, Some(cidr)) if cidr.trunc() != cidr => reasons::rule_range_has_host_bits(&cidr.addr(), &cidr.trunc()),
         _ => return Ok(()),
     };
     Err(validate::invalid("rule", format!("`{rule}`: {why}")))

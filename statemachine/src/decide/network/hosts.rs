@@ -16,6 +16,7 @@ use crate::network::{
     ChangeOutcome, ChangeStep, HostNetworkChange, HostNetworkConfig, HostNetworkStatus, InterfaceKind, NetworkRole,
     PendingChange, overlaps,
 };
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{AdministrativeState, State};
 use crate::{fencing, upgrade, view};
@@ -41,7 +42,7 @@ fn confirm(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
         }
         ChangeStep::Confirmed => Ok(Decided::nothing()),
         ChangeStep::Trial | ChangeStep::Cancelled => {
-            Err(host_error(context.state, host, "its network change does not await a confirmation".to_owned()))
+            Err(host_error(context.state, host, reasons::NETWORK_CHANGE_NOT_CONFIRMABLE.to_owned()))
         }
     }
 }
@@ -79,8 +80,7 @@ pub(in crate::decide) fn check_no_change(state: &State, subject: Option<HostId>)
     };
     state.host_networks.iter().map(|(host, _)| *host).find(blocks).map_or(Ok(()), |host| {
         let name = name(state, host);
-        let why =
-            format!("its network is being changed; wait for the result, or see `quorate host network show {name}`");
+        let why = reasons::network_change_in_progress(&name);
         Err(Rejection::HostState { name, why })
     })
 }
@@ -95,26 +95,23 @@ fn request(
     check_config(&change.config)?;
     if !HostNetworkChange::TIMEOUTS_S.contains(&change.timeout_s) {
         let (min, max) = HostNetworkChange::TIMEOUTS_S.into_inner();
-        return Err(validate::invalid("timeout", format!("use {min} to {max} seconds")));
+        return Err(validate::invalid("timeout", reasons::timeout_out_of_range(&min, &max)));
     }
     check_conflicts(state, host, &change.config).map_err(|why| validate::invalid(FIELD, why))?;
     check_no_change(state, None).and(check_no_change(state, Some(host)))?;
     let current = state.host_networks.get(&host).map(|it| it.status.config.clone()).unwrap_or_default();
     let why = if expected.is_some_and(|expected| *expected != current) {
-        "its network was changed in the meantime; read it again".to_owned()
+        reasons::NETWORK_CHANGE_CONFLICT.to_owned()
     } else if current.interfaces.is_empty() && change.config.interfaces.is_empty() {
-        "Quorate manages none of its interfaces, so there is nothing to release".to_owned()
+        reasons::HOST_NETWORK_UNMANAGED.to_owned()
     } else if !view::is_up(state, host) {
-        "it does not respond; repair its network at its console, where `hostd network release` restores the \
-         configuration from before Quorate"
-            .to_owned()
+        reasons::NETWORK_CHANGE_HOST_DOWN.to_owned()
     } else if known.administrative != AdministrativeState::Maintenance || known.usage.vms > 0 {
-        format!("a change interrupts its network; first run `quorate host maintenance {} --wait`", known.name)
+        reasons::network_change_needs_maintenance(&known.name)
     } else if fencing::manages_storage(state, host) {
-        "it is still the SPM or runs a storage job; try again when `quorate spm` and `quorate job list` no longer name it"
-            .to_owned()
+        reasons::NETWORK_CHANGE_STORAGE_BUSY.to_owned()
     } else if upgrade::is_under_way(state) {
-        "the site is being upgraded; wait for the upgrade to finish".to_owned()
+        reasons::SITE_UPGRADING.to_owned()
     } else {
         return Ok(Decided::one(HostNetworkChangeRequested { host, change: change.clone() }));
     };
@@ -138,17 +135,17 @@ fn check_conflicts(state: &State, host: HostId, config: &HostNetworkConfig) -> R
                 || configured.map(|it| it.addr()).chain(state.host_addresses(**id)).any(|other| other == ip)
         });
         if let Some((_, holder)) = holder {
-            return Err(format!("{ip} is an address of host {}", holder.name));
+            return Err(reasons::address_of_other_host(&ip, &holder.name));
         }
         if state.api_address().is_some_and(|api| api.address.ip() == ip) {
-            return Err(format!("{ip} is the site's API address"));
+            return Err(reasons::address_of_api(&ip));
         }
         let IpNet::V4(address) = address else { continue };
         if state.floating_ips.contains(&address.addr()) {
-            return Err(format!("{ip} is a floating address"));
+            return Err(reasons::address_is_floating(&ip));
         }
         if let Some((name, network)) = state.networks.iter().find(|(_, it)| overlaps(it.subnet, address)) {
-            return Err(format!("{address} overlaps {} of network {name}", network.subnet));
+            return Err(reasons::overlaps_network(&address, &network.subnet, &name));
         }
     }
     for (name, network) in state.physical_networks.iter() {
@@ -156,9 +153,7 @@ fn check_conflicts(state: &State, host: HostId, config: &HostNetworkConfig) -> R
         let is_same = |kind: &InterfaceKind| matches!(kind, InterfaceKind::Vlan { id, .. } if *id == vlan);
         let is_bridge = matches!(config.kind(uplink), InterfaceKind::Bridge { .. });
         if let Some((interface, _)) = config.upper(uplink).find(|(_, kind)| !is_bridge && is_same(kind)) {
-            return Err(format!(
-                "interface {interface}: network {name} uses VLAN {vlan} of {uplink}; to share it, put both on a bridge"
-            ));
+            return Err(reasons::vlan_used_by_network(&interface, &name, &vlan, &uplink));
         }
     }
     Ok(())
@@ -173,7 +168,7 @@ fn report(
     context.host(host)?;
     check_config(&status.config)?;
     if status.edited.len() > HostNetworkStatus::MAX_EDITED {
-        return Err(validate::invalid(FIELD, "the report lists too many files"));
+        return Err(validate::invalid(FIELD, reasons::REPORT_TOO_MANY_FILES));
     }
     status.edited.iter().try_for_each(|path| validate::text("path", path, HostNetworkStatus::MAX_PATH_BYTES))?;
     let known = context.state.host_networks.get(&host).cloned().unwrap_or_default();
@@ -204,11 +199,11 @@ fn set_role(
     }
     if let Some(subnet) = subnet {
         if subnet.trunc() != subnet {
-            return Err(validate::invalid("subnet", format!("{subnet} has host bits set; write {}", subnet.trunc())));
+            return Err(validate::invalid("subnet", reasons::subnet_has_host_bits(&subnet, &subnet.trunc())));
         }
         let mut members = state.hosts.iter().filter(|(_, host)| host.cluster == cluster && !host.is_witness());
         if !members.any(|(id, _)| state.address_in(*id, subnet).is_some()) {
-            let why = format!("no host has reported an address in {subnet}; see `quorate host network show HOST`");
+            let why = reasons::subnet_not_reported(&subnet);
             return Err(validate::invalid("subnet", why));
         }
     }
@@ -218,7 +213,7 @@ fn set_role(
 fn pending<'a>(context: &Context<'a>, host: HostId) -> Result<&'a PendingChange, Rejection> {
     let name = &context.host(host)?.name;
     context.state.network_change(host).ok_or_else(|| {
-        let why = format!("no network change is pending; `quorate host network show {name}` has the last result");
+        let why = reasons::no_network_change(&name);
         host_error(context.state, host, why)
     })
 }

@@ -41,7 +41,7 @@ command_table! {
 fn remove_forward(context: &Context<'_>, port: HostPort) -> Result<Decided, Rejection> {
     let udp = HostPort { protocol: IpProtocol::Udp, ..port };
     let vm = context.state.forwarded_to(port).ok_or_else(|| match context.state.forwarded_to(udp) {
-        Some(_) => validate::invalid("port forward", format!("only {udp} is forwarded; specify that")),
+        Some(_) => validate::invalid("port forward", reasons::only_udp_forwarded(&udp)),
         None => not_found(EntityKind::PortForward, port),
     })?;
     Ok(Decided::one(forward_removed(vm, port)))
@@ -54,7 +54,7 @@ fn create_floating(
     to: Option<&NicChoice>,
 ) -> Result<Decided, Rejection> {
     if context.state.floating_ips.len() >= MAX_FLOATING_IPS {
-        return Err(validate::invalid("floating address", format!("a site can have at most {MAX_FLOATING_IPS}")));
+        return Err(validate::invalid("floating address", reasons::site_limit(&MAX_FLOATING_IPS)));
     }
     let (network, ip) = floating_ranges::allocate(context.state, network, ip)?;
     let attached = to.map(|to| attachment(context, ip, to)).transpose()?.map(Event::from);
@@ -74,7 +74,7 @@ fn attach_floating(context: &Context<'_>, ip: Ipv4Addr, to: Option<&NicChoice>) 
 fn remove_floating(context: &Context<'_>, ip: Ipv4Addr) -> Result<Decided, Rejection> {
     let known = known(context, ip)?;
     if let Some(vm) = known.vm.and_then(|vm| context.state.vms.get(&vm)) {
-        let why = format!("{ip} is in use by VM {}; first run `quorate network floating detach {ip}`", vm.name);
+        let why = reasons::floating_ip_attached(&ip, &vm.name);
         return Err(state_error(&known.network, why));
     }
     Ok(Decided::one(FloatingIpRemoved { ip, network: known.network.clone() }))
@@ -107,29 +107,26 @@ fn create_forward(
     let (state, vm) = (context.state, to.vm);
     let reject = |why: String| Err(validate::invalid("port forward", why));
     if !port.protocol.has_ports() || port.port == 0 || target_port == 0 {
-        return reject("specify tcp or udp, and ports from 1 to 65535".to_owned());
+        return reject(reasons::FORWARD_PORT_INVALID.to_owned());
     }
     if port.protocol == IpProtocol::Udp && [port.port, target_port].iter().any(|it| DHCP_PORTS.contains(it)) {
-        return reject("the UDP ports 67 and 68 are reserved for DHCP".to_owned());
+        return reject(reasons::DHCP_PORTS_RESERVED.to_owned());
     }
     if let Some(user) = host_service(state, port) {
-        return reject(format!("the hosts use {port} for {user}; choose another port of the hosts"));
+        return reject(reasons::forward_port_reserved(&port, &user));
     }
     let nic = overlay_nic(context, to)?;
     if state.port_forwards.get(&(vm, port)) == Some(&ForwardTarget { nic: nic.clone(), port: target_port }) {
         return Ok(Decided::nothing());
     }
     if let Some(other) = state.forwarded_to(port).and_then(|vm| state.vms.get(&vm)) {
-        return reject(format!(
-            "{port} already leads to VM {}; delete that forward, or choose another port",
-            other.name
-        ));
+        return reject(reasons::forward_exists(&port, &other.name));
     }
     if let Some(ip) = state.floating_ip_of(vm, &nic) {
-        return reject(format!("NIC {nic} has the floating address {ip}, which reaches all its ports; use that"));
+        return reject(reasons::forward_nic_has_floating_ip(&nic, &ip));
     }
     if state.port_forwards.len() >= MAX_FORWARDS {
-        return reject(format!("a site can have at most {MAX_FORWARDS}"));
+        return reject(reasons::site_limit(&MAX_FORWARDS));
     }
     Ok(Decided::one(PortForwardCreated { vm, protocol: port.protocol, port: port.port, nic, target_port }))
 }
@@ -142,9 +139,9 @@ fn host_service(state: &State, port: HostPort) -> Option<&'static str> {
     if port == SSH {
         Some("SSH")
     } else if is_tcp && state.api_address().is_some_and(|api| api.address.port() == port.port) {
-        Some("the API address")
+        Some(reasons::PURPOSE_API_ADDRESS)
     } else {
-        own.into_iter().any(|own| own == port.port || !is_tcp && is_tunnel(own)).then_some("the cluster")
+        own.into_iter().any(|own| own == port.port || !is_tcp && is_tunnel(own)).then_some(reasons::SCOPE_CLUSTER)
     }
 }
 
@@ -152,14 +149,11 @@ fn attachment(context: &Context<'_>, ip: Ipv4Addr, to: &NicChoice) -> Result<Flo
     let (state, vm, nic) = (context.state, to.vm, overlay_nic(context, to)?);
     let reject = |why: String| Err(validate::invalid("floating address", why));
     if let Some(other) = state.floating_ip_of(vm, &nic).filter(|other| *other != ip) {
-        return reject(format!("NIC {nic} already has {other}; first run `quorate network floating detach {other}`"));
+        return reject(reasons::nic_has_floating_ip(&nic, &other));
     }
     let forwards = state.forwards_of(vm).filter(|(_, target)| target.nic == nic);
     if let ports @ [_, ..] = &forwards.map(|(port, _)| port.to_string()).take(10).collect::<Vec<_>>()[..] {
-        return reject(format!(
-            "a NIC has either port forwards or a floating address; first delete {} with `quorate network forward delete`",
-            ports.join(", ")
-        ));
+        return reject(reasons::nic_has_forwards(&ports.join(", ")));
     }
     Ok(FloatingIpAttached { ip, vm, nic })
 }
@@ -170,10 +164,7 @@ fn check_releasable(state: &State, ip: Ipv4Addr, floating: &FloatingIp) -> Resul
     let permit = floating.vm.and_then(|vm| state.vms.get(&vm)?.permit).filter(|it| it.release != ReleaseClass::Lease);
     let host = permit.and_then(|permit| state.hosts.get(&permit.host)).filter(|host| host.liveness != Liveness::Alive);
     host.map_or(Ok(()), |Host { name, .. }| {
-        let why = format!(
-            "it does not respond, and may still serve {ip}; repair it, or power it off and run `quorate host \
-             fence {name} --confirm-off`"
-        );
+        let why = reasons::floating_ip_host_down(&ip, &name);
         Err(Rejection::HostState { name: name.clone(), why })
     })
 }
@@ -193,11 +184,11 @@ fn overlay_nic(context: &Context<'_>, choice: &NicChoice) -> Result<String, Reje
         }
         [] => {
             let which = choice.nic.as_ref().map(|id| format!(" {id}")).unwrap_or_default();
-            format!("VM {0} has no NIC{which} on an overlay network; see `quorate vm show {0}`", vm.name)
+            reasons::no_overlay_nic(&vm.name, &which)
         }
         _ => {
             let ids = nics.iter().map(|(nic, _)| nic.id.as_str()).collect::<Vec<_>>().join(", ");
-            format!("VM {0} has several NICs on overlay networks; specify one of {ids}, as in {0}/NIC", vm.name)
+            reasons::overlay_nic_ambiguous(&vm.name, &ids)
         }
     };
     Err(validate::invalid("NIC", why))

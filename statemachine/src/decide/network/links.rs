@@ -39,9 +39,7 @@ pub(super) fn check_nic_exists(context: &Context<'_>, vm: VmId, known: &Vm, id: 
     validate::text("NIC id", id, validate::NOTE_MAX)?;
     match context.state.specs_of(&vm, known).flat_map(|spec| &spec.nics).any(|nic| nic.id == id) {
         true => Ok(()),
-        false => {
-            Err(validate::invalid("NIC id", format!("VM {0} has no NIC {id}; see `quorate vm show {0}`", known.name)))
-        }
+        false => Err(validate::invalid("NIC id", reasons::nic_not_found(&known.name, &id))),
     }
 }
 

@@ -4,6 +4,7 @@ use crate::decide::{Context, Decided, validate};
 use crate::event::{Event, MacAssigned, MacPoolChanged};
 use crate::ids::{ClusterId, VmId};
 use crate::network::{MacPool, MacRange, RESERVED_MACS, is_forbidden_mac, substitute_mac};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Nic, State, VmSpec};
 
@@ -15,30 +16,28 @@ pub(in crate::decide) fn set_pool(
     context.cluster(cluster)?;
     let reject = |why: String| Err(validate::invalid("MAC range", why));
     if ranges.len() > MacPool::MAX_RANGES {
-        return reject(format!("a pool can have at most {} ranges", MacPool::MAX_RANGES));
+        return reject(reasons::too_many_mac_ranges(&MacPool::MAX_RANGES));
     }
     let mut ranges = ranges.to_vec();
     ranges.sort();
     for range @ MacRange { first, last } in &ranges {
         if first > last {
-            return reject(format!("{range} is reversed; write {last}-{first}"));
+            return reject(reasons::range_reversed(&range, &last, &first));
         }
         // The lowest bit of the first byte marks multicast, so a range across first bytes contains such addresses.
         if first.0 != last.0 || !first.is_unicast() {
-            return reject(format!(
-                "{range} contains addresses that no NIC can have; start both ends with the same even byte, such as 56"
-            ));
+            return reject(reasons::mac_range_not_unicast(&range));
         }
         if first.is_zero() {
-            return reject(format!("{range} has the zero address; choose another"));
+            return reject(reasons::mac_range_has_zero(&range));
         }
         if let Some(found) = RESERVED_MACS.iter().find(|it| *first <= it.range.last && it.range.first <= *last) {
             let (reserved, purpose) = (found.range, found.purpose);
-            return reject(format!("{range} overlaps {reserved}, which is reserved for {purpose}; choose another"));
+            return reject(reasons::mac_range_reserved(&range, &reserved, &purpose));
         }
     }
     if let Some(pair) = ranges.windows(2).find(|pair| pair[1].first <= pair[0].last) {
-        return reject(format!("{} overlaps {}; combine them", pair[0], pair[1]));
+        return reject(reasons::mac_ranges_overlap(&pair[0], &pair[1]));
     }
     Ok(match context.state.mac_pools.get(&cluster).map_or(&[][..], |pool| &pool.ranges) == ranges {
         true => Decided::nothing(),
@@ -51,12 +50,8 @@ pub(super) fn check_allowed(state: &State, vm: VmId, nic: &Nic) -> Result<(), Re
     let mac = nic.mac_of(vm);
     let Some(known) = state.vms.get(&vm).filter(|_| is_forbidden_mac(mac)) else { return Ok(()) };
     let is_from_pool = state.mac_pools.get(&known.cluster).is_some_and(|pool| pool.contains(mac));
-    let alternative = if is_from_pool { ", or replace its range with `quorate mac-pool set`" } else { "" };
-    let why = format!(
-        "{mac} of NIC {} of VM {} is reserved for the gateways and floating addresses of networks; specify another \
-         with mac={alternative}",
-        nic.id, known.name
-    );
+    let alternative = if is_from_pool { reasons::REPLACE_MAC_RANGE } else { "" };
+    let why = reasons::mac_reserved(&mac, &nic.id, &known.name, &alternative);
     Err(validate::invalid("MAC address", why))
 }
 
@@ -93,10 +88,7 @@ pub(in crate::decide) fn assign(
     let used = pool.used(context.state);
     let mut free = pool.candidates().filter(|mac| !used.contains(mac) && !specified.contains(mac));
     let exhausted = || {
-        let why = format!(
-            "it has no mac=, and all {} addresses of the MAC pool are in use; add a range with `quorate mac-pool set`",
-            pool.size()
-        );
+        let why = reasons::mac_pool_exhausted(&pool.size());
         validate::invalid("NIC", why)
     };
     let assign = |nic: &mut Nic| {

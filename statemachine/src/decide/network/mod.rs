@@ -44,7 +44,7 @@ pub(super) fn create(context: &Context<'_>, name: &str, settings: &NetworkSettin
     let state = context.state;
     let vni = admit(state, name)?;
     let (Some(subnet), Some(mtu)) = (settings.subnet, settings.mtu) else {
-        return Err(validate::invalid("network", "specify its subnet and its MTU"));
+        return Err(validate::invalid("network", reasons::NETWORK_INCOMPLETE));
     };
     check_subnet(state, name, subnet)?;
     let data_center = context.cluster(context.cluster_or_default(None)?)?.data_center;
@@ -109,7 +109,7 @@ pub(super) fn report_overlay(
     let peers = status.unreachable_encrypted.len().max(status.unreachable_plain.len());
     let errors = status.errors.len().max(status.inbound_errors.len());
     if errors > OverlayStatus::MAX_ERRORS || status.no_link.len() > Network::MAX || peers > HOSTS_MAX {
-        return Err(validate::invalid("overlay report", "it lists too many errors or hosts"));
+        return Err(validate::invalid("overlay report", reasons::OVERLAY_REPORT_TOO_LARGE));
     }
     let errors = status.errors.iter().chain(&status.inbound_errors);
     for text in errors.flat_map(|(subject, error)| [subject, error]).chain(&status.no_link) {
@@ -118,7 +118,7 @@ pub(super) fn report_overlay(
     let overlays = &context.state.host_overlays;
     let has_key = |key| overlays.iter().any(|(other, it)| *other != host && it.status.public_key == Some(key));
     if status.public_key.is_some_and(has_key) {
-        return Err(validate::invalid("overlay report", "another host has the same WireGuard key"));
+        return Err(validate::invalid("overlay report", reasons::WIREGUARD_KEY_DUPLICATE));
     }
     let index = match overlays.get(&host) {
         Some(known) if known.status == *status => return Ok(Decided::nothing()),
@@ -138,7 +138,7 @@ pub(super) fn report_firewall_restored(context: &Context<'_>, host: HostId) -> R
 fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a Network, Rejection> {
     validate::text("network name", name, validate::NOTE_MAX)?;
     if context.state.physical_networks.get(name).is_some() {
-        let why = "it is a physical network, which has no subnet, NAT, IPv6, encryption or allowed destinations";
+        let why = reasons::SETTING_NEEDS_OVERLAY;
         return Err(state_error(name, why.to_owned()));
     }
     found(context.state.networks.get(name), EntityKind::Network, name)
@@ -151,7 +151,7 @@ fn admit(state: &State, name: &str) -> Result<u32, Rejection> {
         return Err(Rejection::NameTaken { noun: EntityKind::Network, name: name.to_owned() });
     }
     let vni = next_vni(state).filter(|_| state.networks.len() + state.physical_networks.len() < Network::MAX);
-    vni.ok_or_else(|| validate::invalid("network", format!("a site can have at most {} networks", Network::MAX)))
+    vni.ok_or_else(|| validate::invalid("network", reasons::too_many_networks(&Network::MAX)))
 }
 
 fn check_no_guests(state: &State, name: &str, settings: &str) -> Result<(), Rejection> {
@@ -173,7 +173,7 @@ fn users(state: &State, step: &str, is_user: impl Fn(&Nic) -> bool) -> Option<St
 }
 
 fn check_mtu(mtu: u16, range: RangeInclusive<u16>) -> Result<(), Rejection> {
-    let why = || format!("{mtu} is out of range; use {} to {}", range.start(), range.end());
+    let why = || reasons::value_out_of_range(&mtu, &range.start(), &range.end());
     if range.contains(&mtu) { Ok(()) } else { Err(validate::invalid("MTU", why())) }
 }
 
@@ -221,14 +221,14 @@ fn with_settings(state: &State, base: &Network, settings: &NetworkSettings) -> R
     };
     check_mtu(network.mtu, Network::MTUS)?;
     if network.ipv6_subnet.is_some() && network.mtu < IPV6_MIN_MTU {
-        return Err(validate::invalid("MTU", format!("IPv6 needs at least {IPV6_MIN_MTU}, not {}", network.mtu)));
+        return Err(validate::invalid("MTU", reasons::ipv6_mtu_too_small(&IPV6_MIN_MTU, &network.mtu)));
     }
     if network.allow.len() > Network::MAX_ALLOWED {
-        return Err(validate::invalid("allowed destinations", format!("at most {} are allowed", Network::MAX_ALLOWED)));
+        return Err(validate::invalid("allowed destinations", reasons::too_many_items(&Network::MAX_ALLOWED)));
     }
     if let Some(range) = network.allow.iter().find(|range| range.trunc() != **range) {
         let (address, whole) = (range.addr(), range.trunc());
-        let why = format!("{range} has host bits set; write {address}/32 for one address, or {whole} for the subnet");
+        let why = reasons::destination_has_host_bits(&range, &address, &whole);
         return Err(validate::invalid("allowed destination", why));
     }
     network.allow.sort();
@@ -240,23 +240,23 @@ fn check_subnet(state: &State, name: &str, subnet: Ipv4Net) -> Result<(), Reject
     let reject = |why: String| Err(validate::invalid("subnet", why));
     if !Network::PREFIX_LENGTHS.contains(&subnet.prefix_len()) {
         let (min, max) = Network::PREFIX_LENGTHS.into_inner();
-        return reject(format!("{subnet} is too large or too small; use a prefix length from {min} to {max}"));
+        return reject(reasons::prefix_out_of_range(&subnet, &min, &max));
     }
     if subnet.trunc() != subnet {
-        return reject(format!("{subnet} has host bits set; write {}", subnet.trunc()));
+        return reject(reasons::subnet_has_host_bits(&subnet, &subnet.trunc()));
     }
     if let Some(range) = SPECIAL_RANGES.iter().find(|range| overlaps(**range, subnet)) {
-        return reject(format!("{subnet} is in the reserved range {range}; choose a private range"));
+        return reject(reasons::subnet_reserved(&subnet, &range));
     }
     let mut others = state.networks.iter().filter(|(other, _)| *other != name);
     if let Some((other, network)) = others.find(|(_, network)| overlaps(network.subnet, subnet)) {
-        return reject(format!("{subnet} overlaps {} of network {other}; choose another", network.subnet));
+        return reject(reasons::subnet_overlaps_network(&subnet, &network.subnet, &other));
     }
     if let Some((other, range)) = state.floating_ranges.iter().find(|(_, range)| overlaps(range.subnet, subnet)) {
-        return reject(format!("{subnet} overlaps {} of network {other}; choose another", range.subnet));
+        return reject(reasons::subnet_overlaps_network(&subnet, &range.subnet, &other));
     }
     match state.host_subnets().find(|(_, used)| overlaps(*used, subnet)) {
-        Some((host, used)) => reject(format!("{subnet} overlaps {used} of host {host}; choose another")),
+        Some((host, used)) => reject(reasons::subnet_overlaps_host(&subnet, &used, &host)),
         None => Ok(()),
     }
 }

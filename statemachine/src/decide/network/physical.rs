@@ -32,7 +32,7 @@ pub(in crate::decide) fn change(
     name: &str,
     settings: &PhysicalSettings,
 ) -> Result<Decided, Rejection> {
-    let known = known(context, name, "uplink, VLAN or required setting")?;
+    let known = known(context, name, reasons::SETTING_UPLINK)?;
     let definition = with_settings(context, name, known.clone(), settings)?;
     if definition.mtu != known.mtu {
         check_no_guests(context.state, name, reasons::SETTING_MTU)?;
@@ -51,7 +51,7 @@ pub(in crate::decide) fn adopt(
     let state = context.state;
     let unfiltered = NicProfile { filter: NicFilter::None, trunk: Vec::new() };
     let mut network = if state.has_network(name) {
-        known(context, name, "bridge to adopt")?.clone()
+        known(context, name, reasons::SETTING_ADOPTED_BRIDGE)?.clone()
     } else {
         let settings = PhysicalSettings { uplink: Some(bridge.to_owned()), mtu: Some(mtu), ..Default::default() };
         let profiles = [(Nic::DEFAULT_PROFILE.to_owned(), unfiltered.clone())].into();
@@ -69,7 +69,7 @@ pub(in crate::decide) fn adopt(
         && (network.profiles.entry(profile.to_owned()).or_insert(unfiltered).filter != NicFilter::None
             || network.profiles.len() > PhysicalNetwork::MAX_PROFILES)
     {
-        let why = format!("the NICs need a profile without a filter; set one named {profile} with `--filter none`");
+        let why = reasons::unfiltered_profile_needed(&profile);
         return Err(state_error(name, why));
     }
     let mut events = redefinition(context, name, network);
@@ -88,7 +88,7 @@ pub(in crate::decide) fn adopt(
 pub(super) fn known<'a>(context: &Context<'a>, name: &str, lacks: &str) -> Result<&'a PhysicalNetwork, Rejection> {
     validate::text("network name", name, validate::NOTE_MAX)?;
     if context.state.networks.get(name).is_some() {
-        return Err(state_error(name, format!("it is an overlay network, which has no {lacks}")));
+        return Err(state_error(name, reasons::setting_needs_physical_network(&lacks)));
     }
     found(context.state.physical_networks.get(name), EntityKind::Network, name)
 }
@@ -103,7 +103,7 @@ pub(super) fn redefinition(context: &Context<'_>, name: &str, definition: Physic
 
 pub(super) fn check_vlan(vlan: u16) -> Result<(), Rejection> {
     let (min, max) = PhysicalNetwork::VLANS.into_inner();
-    let why = || format!("{vlan} is out of range; use {min} to {max}");
+    let why = || reasons::value_out_of_range(&vlan, &min, &max);
     if PhysicalNetwork::VLANS.contains(&vlan) { Ok(()) } else { Err(validate::invalid("VLAN", why())) }
 }
 

@@ -90,26 +90,22 @@ fn capture(context: &Context<'_>, vm: VmId, id: &str) -> Result<Decided, Rejecti
 
 /// The checks that need no state.
 pub(in crate::decide) fn check_form(nic: &Nic) -> Result<(), Rejection> {
-    let reject = |why: String| Err(validate::invalid("NIC", format!("{} {why}", nic.id)));
+    let reject = |why: String| Err(validate::invalid("NIC", why));
     let policy = nic.policy();
     if !policy.is_default() && !nic.is_on_network() {
-        return reject(
-            "is on a bridge, which has no security groups, rate limits or mirroring; `quorate network adopt` turns the \
-             bridge into a network"
-                .to_owned(),
-        );
+        return reject(reasons::bridge_nic_policy(&nic.id));
     }
     if policy.security_groups.len() > NicPolicy::MAX_GROUPS {
-        return reject(format!("can have at most {} security groups", NicPolicy::MAX_GROUPS));
+        return reject(reasons::nic_too_many_groups(&nic.id, &NicPolicy::MAX_GROUPS));
     }
     if policy.mirror && !policy.security_groups.is_empty() {
-        return reject("cannot have both mirroring and security groups, because a mirror port only listens".to_owned());
+        return reject(reasons::mirror_nic_with_groups(&nic.id));
     }
     let mut rates = [policy.rate_in_kbps, policy.rate_out_kbps].into_iter();
     if let Some(rate) = rates.find(|rate| *rate != 0 && !NicPolicy::RATES_KBPS.contains(rate)) {
         let [rate, min, max] =
             [rate, *NicPolicy::RATES_KBPS.start(), *NicPolicy::RATES_KBPS.end()].map(NicPolicy::rate_text);
-        return reject(format!("cannot be limited to {rate}; use {min} to {max}"));
+        return reject(reasons::nic_rate_out_of_range(&nic.id, &rate, &min, &max));
     }
     policy.security_groups.iter().try_for_each(|name| groups::check_name(name))
 }

@@ -21,7 +21,7 @@ pub(in crate::decide) fn set(
     let reject = |why: String| Err(state_error(network, why));
     let Some(settings) = settings else {
         if name == Nic::DEFAULT_PROFILE {
-            return reject("its profile default cannot be deleted".to_owned());
+            return reject(reasons::DEFAULT_PROFILE_REQUIRED.to_owned());
         }
         if let Some(why) =
             users(context.state, reasons::MOVE_NICS_TO_PROFILE, |nic| nic.network == network && nic.profile == name)
@@ -39,10 +39,10 @@ pub(in crate::decide) fn set(
         profile.trunk = merged(trunk)?;
     }
     if let Some(vlan) = definition.vlan.filter(|_| !profile.trunk.is_empty()) {
-        return reject(format!("it is VLAN {vlan}, and cannot carry a trunk; use an untagged network on its uplink"));
+        return reject(reasons::trunk_on_vlan(&vlan));
     }
     if definition.profiles.len() > PhysicalNetwork::MAX_PROFILES {
-        return reject(format!("it can have at most {} profiles", PhysicalNetwork::MAX_PROFILES));
+        return reject(reasons::too_many_profiles(&PhysicalNetwork::MAX_PROFILES));
     }
     Ok(Decided::many(redefinition(context, network, definition)))
 }
@@ -52,16 +52,12 @@ pub(super) fn check_nic(state: &State, nic: &Nic) -> Result<(), Rejection> {
     super::policies::check_groups_exist(state, nic)?;
     let reject = |why: String| Err(state_error(&nic.network, why));
     match state.physical_networks.get(&nic.network) {
-        Some(_) if nic.ip.is_some() => reject(format!(
-            "it is a physical network, and assigns no addresses; remove ip= from NIC {}, and set the address in the \
-             guest or with cloud-init",
-            nic.id
-        )),
+        Some(_) if nic.ip.is_some() => reject(reasons::physical_network_nic_address(&nic.id)),
         Some(network) if !network.profiles.contains_key(nic.profile_name()) => {
             Err(no_profile(&nic.network, &nic.profile))
         }
         None if state.networks.contains(&nic.network) && !nic.profile.is_empty() => {
-            reject(format!("it is an overlay network, which has no profiles; remove profile= from NIC {}", nic.id))
+            reject(reasons::overlay_nic_profile(&nic.id))
         }
         _ => Ok(()),
     }
@@ -79,10 +75,7 @@ fn merged(ranges: &[VlanRange]) -> Result<Vec<VlanRange>, Rejection> {
     for range in sorted {
         check_vlan(range.first).and_then(|()| check_vlan(range.last))?;
         if range.first > range.last {
-            return Err(validate::invalid(
-                "trunk",
-                format!("{range} is reversed; write {}-{}", range.last, range.first),
-            ));
+            return Err(validate::invalid("trunk", reasons::range_reversed(&range, &range.last, &range.first)));
         }
         match merged.last_mut().filter(|previous| range.first <= previous.last + 1) {
             Some(previous) => previous.last = previous.last.max(range.last),
@@ -91,8 +84,6 @@ fn merged(ranges: &[VlanRange]) -> Result<Vec<VlanRange>, Rejection> {
     }
     match merged.len() <= PhysicalNetwork::MAX_TRUNK_RANGES {
         true => Ok(merged),
-        false => {
-            Err(validate::invalid("trunk", format!("it can have at most {} ranges", PhysicalNetwork::MAX_TRUNK_RANGES)))
-        }
+        false => Err(validate::invalid("trunk", reasons::too_many_trunk_ranges(&PhysicalNetwork::MAX_TRUNK_RANGES))),
     }
 }

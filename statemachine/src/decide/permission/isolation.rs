@@ -96,10 +96,7 @@ impl Isolation<'_> {
     fn probes(&self, cluster: Option<ClusterId>, before: &[Probe], change: &VmSchedulingChange) -> Checked {
         let is_new = |probe: &Probe| *probe != Probe::Agent && !before.contains(probe);
         match cluster.is_some_and(|it| self.state.is_isolated(it)) && change.probes.iter().flatten().any(is_new) {
-            true => {
-                Err("the cluster is isolated, so only a site admin can set a TCP or HTTP probe; use the probe `agent`"
-                    .to_owned())
-            }
+            true => Err(reasons::ISOLATION_PROBE.to_owned()),
             false => Ok(()),
         }
     }
@@ -168,11 +165,11 @@ impl Isolation<'_> {
             };
             let disk = self.state.find_disk(name).and_then(|id| self.state.disks.get(&id));
             if let Some(iso) = disk.filter(|disk| disk.content == DiskContent::Iso) {
-                self.require(UserRole::Viewer, Scope::Domain(iso.domain), "the storage domain of the ISO image")?;
+                self.require(UserRole::Viewer, Scope::Domain(iso.domain), reasons::SCOPE_ISO_DOMAIN)?;
             }
         }
         if names_file {
-            return Err("the cluster is isolated, so only a site admin can use files of its hosts; use a stored disk or ISO image".to_owned());
+            return Err(reasons::ISOLATION_HOST_FILE.to_owned());
         }
         after.nics.iter().try_for_each(|nic| self.nic(before.nics.iter().find(|old| old.id == nic.id), nic))
     }
@@ -191,11 +188,8 @@ impl Isolation<'_> {
             (false, Some(_)) => return Ok(()),
         };
         match nic.is_on_network() {
-            true => self.require(needed, Scope::Network(NetworkKey::of(&nic.network)), "the network of the NIC"),
-            false => {
-                Err("the cluster is isolated, so only a site admin can use bridges of its hosts; use a network"
-                    .to_owned())
-            }
+            true => self.require(needed, Scope::Network(NetworkKey::of(&nic.network)), reasons::SCOPE_NIC_NETWORK),
+            false => Err(reasons::ISOLATION_HOST_BRIDGE.to_owned()),
         }
     }
 

@@ -103,8 +103,7 @@ fn uploaded_variables(state: &State, spec: &VmSpec) -> RuleResult<Option<DiskDef
             Ok(Some(DiskDefined { disk, definition: StoredDisk { content: DiskContent::Variables, ..known.clone() } }))
         }
         _ => {
-            let why = "it is a hard disk, and UEFI variables are a raw disk of 2 MiB; upload saved variables with \
-                       `quorate disk upload FILE --size 2MiB --preallocated`";
+            let why = reasons::DISK_NOT_VARIABLES;
             Err(state_error(EntityKind::Disk, &known.name, why))
         }
     }
@@ -136,13 +135,11 @@ pub(super) fn empty_variables(disk: DiskId, domain: DomainId) -> NewVolume {
 
 fn check_content(disk: &StoredDisk, wanted: DiskContent) -> RuleResult {
     let why = match (disk.owner, disk.content) {
-        (DiskOwner::Template(_), _) => {
-            "it belongs to a template and cannot be attached; copy it with `quorate disk copy`"
-        }
+        (DiskOwner::Template(_), _) => reasons::TEMPLATE_DISK_NOT_ATTACHABLE,
         (_, content) if content == wanted => return Ok(()),
-        (_, DiskContent::Data) => "it is a hard disk; attach it with --disk",
-        (_, DiskContent::Iso) => "it is an ISO image; attach it with --cdrom",
-        (_, DiskContent::Variables) => "it contains UEFI variables; attach it with --uefi-variables",
+        (_, DiskContent::Data) => reasons::DISK_IS_HARD_DISK,
+        (_, DiskContent::Iso) => reasons::DISK_IS_ISO,
+        (_, DiskContent::Variables) => reasons::DISK_IS_VARIABLES,
     };
     Err(state_error(EntityKind::Disk, &disk.name, why))
 }
@@ -165,10 +162,7 @@ pub(super) fn check_exclusive(state: &State, vm: VmId, spec: &VmSpec) -> RuleRes
             *of != vm && (it.volumes.contains_key(&id) || own_disks_of(&it.spec).any(|own| own == id))
         });
         if let Some(other) = kept.and_then(|((of, _), _)| state.vms.get(of)) {
-            let why = format!(
-                "snapshots of VM {} include it; delete them, or run `quorate disk copy {} NAME`",
-                other.name, disk.name
-            );
+            let why = reasons::disk_in_other_vm_snapshots(&other.name, &disk.name);
             return Err(state_error(EntityKind::Disk, &disk.name, why));
         }
     }
@@ -191,35 +185,23 @@ pub(in crate::decide) fn check_usable(state: &State, vm: &Vm, disks: &[DiskId]) 
             job::check_free(state, *id)?;
         }
         let Some((disk, chain)) = state.disks.get(id).zip(state.chain_of_disk(*id)) else {
-            let why = format!(
-                "its disk {id} is not in this site; import the disk's domain (`quorate storage import`), \
-                 restore the disk (`quorate backup restore-lost`), or detach it"
-            );
+            let why = reasons::vm_disk_missing(&id);
             return Err(wrong_state(vm, why));
         };
         if state.has_unsettled_header(*id) {
-            let why = "a host failed while changing its top layer, so it needs a new layer first; see `quorate job list \
-                 --all`";
+            let why = reasons::DISK_NEEDS_NEW_LAYER;
             return Err(state_error(EntityKind::Disk, &disk.name, why));
         }
         // An imported definition may refer to a template's disk.
         check_content(disk, disk.content)?;
         // Two guests would corrupt the metadata of a shared qcow2 image.
         if disk.shareable && chain[0].1.allocation == Allocation::Thin || chain.len() > Disk::MAX_BACKING + 1 {
-            return Err(state_error(
-                EntityKind::Disk,
-                &disk.name,
-                "its layers must be merged first; see `quorate job list --all`",
-            ));
+            return Err(state_error(EntityKind::Disk, &disk.name, reasons::DISK_NEEDS_MERGE));
         }
     }
     let mut domains = state.domains_under(disks.iter().copied()).into_iter().filter_map(|id| state.domains.get(&id));
     match domains.find(|domain| domain.phase != DomainPhase::Active) {
-        Some(domain) => Err(state_error(
-            EntityKind::Domain,
-            &domain.name,
-            format!("it is not active; run `quorate storage activate {}`", domain.name),
-        )),
+        Some(domain) => Err(state_error(EntityKind::Domain, &domain.name, reasons::domain_inactive(&domain.name))),
         None => Ok(()),
     }
 }

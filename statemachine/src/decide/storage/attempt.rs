@@ -7,6 +7,7 @@ use super::{RuleResult, job};
 use crate::event::{AttemptBegan, JobProgressed, VolumeDefined};
 use crate::ids::{HostId, Seq};
 use crate::mutant::{self, Mutant};
+use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Disk, Liveness, State};
 use crate::storage::usage::Usage;
@@ -32,7 +33,7 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult
     if job.live && permit.is_none() && !must_finish || super::backup::live::defers_merge(&draft.state, &job) {
         // The VM may be waiting for this job before it restarts.
         let is_done = job.steps.iter().all(|step| matches!(step, JobStep::Merge { .. }));
-        job::end(draft, id, (!is_done).then(|| "the guest stopped during the job".to_owned()));
+        job::end(draft, id, (!is_done).then(|| reasons::JOB_GUEST_STOPPED.to_owned()));
         return Ok(());
     }
     match tasks(draft, &job) {
@@ -91,11 +92,7 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &StepEffe
             _ => None,
         };
         if parent.and_then(|under| draft.state.chain(under)).is_some_and(|chain| chain.len() > Disk::MAX_BACKING) {
-            return Err(state_error(
-                EntityKind::Disk,
-                &known.name,
-                "it has too many layers; delete some of its snapshots",
-            ));
+            return Err(state_error(EntityKind::Disk, &known.name, reasons::TOO_MANY_LAYERS));
         }
         let definition =
             StoredVolume { domain, disk, parent, allocation, bytes, extents: Vec::new(), wipe: known.wipe };
@@ -159,12 +156,7 @@ fn check_reserve(draft: &Draft<'_>, id: DomainId) -> RuleResult {
     let domain = draft.domain(id)?;
     match draft.state.domain_space(id).filter(|_| domain.place.is_block()) {
         Some(space) if space.free_bytes < domain.critical(space) => {
-            let why = format!(
-                "the job would use the last {1}, which are reserved for running guests; delete disks, or run \
-                 `quorate storage extend {0} --lun DEVICE` or `quorate storage set {0} --critical SIZE`",
-                domain.name,
-                format_size(domain.critical(space))
-            );
+            let why = reasons::job_needs_reserved_space(&format_size(domain.critical(space)), &domain.name);
             Err(state_error(EntityKind::Domain, &domain.name, why))
         }
         _ => Ok(()),
@@ -173,10 +165,7 @@ fn check_reserve(draft: &Draft<'_>, id: DomainId) -> RuleResult {
 
 fn full(draft: &Draft<'_>, domain: DomainId, wanted: u64) -> RuleResult<Rejection> {
     let name = draft.domain(domain)?.name;
-    let why = format!(
-        "it has no space for {}; delete disks or snapshots, or run `quorate storage extend {name} --lun DEVICE`",
-        format_size(wanted)
-    );
+    let why = reasons::domain_full(&format_size(wanted), &name);
     Ok(state_error(EntityKind::Domain, &name, why))
 }
 

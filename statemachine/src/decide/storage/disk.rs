@@ -28,10 +28,7 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
     let domain = domain::choose(draft, new.domain.or(beside))?;
     let allocation = match (new.allocation, new.shareable || content != DiskContent::Data) {
         (Some(Allocation::Thin), true) => {
-            return Err(validate::invalid(
-                "allocation",
-                "ISO images and shareable disks must be raw: use sparse or preallocated",
-            ));
+            return Err(validate::invalid("allocation", reasons::DISK_MUST_BE_RAW));
         }
         (None, true) => Allocation::Sparse,
         (specified, _) => specified.unwrap_or_default(),
@@ -52,7 +49,7 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
     let volume = NewVolume { disk, domain, allocation, bytes, source: Source::Zeros };
     let mut order = match from {
         DiskOrigin::Blank | DiskOrigin::BlankIso if bytes == 0 => {
-            return Err(validate::invalid("size", "an empty disk requires a size, such as `--size 20GiB`"));
+            return Err(validate::invalid("size", reasons::DISK_SIZE_REQUIRED));
         }
         DiskOrigin::Blank | DiskOrigin::BlankIso => {
             JobRequest::new(JobKind::Create, &name).make(vec![volume], StepEffect::Nothing)
@@ -71,7 +68,7 @@ pub(super) fn without_volume(name: &str, content: DiskContent, domain: DomainId,
 
 pub(super) fn check_limit(draft: &Draft<'_>) -> RuleResult {
     if draft.state.disks.len() >= StoredDisk::MAX {
-        return Err(validate::invalid("disk", format!("a site can have at most {} disks", StoredDisk::MAX)));
+        return Err(validate::invalid("disk", reasons::too_many_disks(&StoredDisk::MAX)));
     }
     Ok(())
 }
@@ -94,24 +91,21 @@ fn size(bytes: u64) -> RuleResult<u64> {
         true => Ok(bytes.next_multiple_of(MIB)),
         false => {
             let (requested, max) = (format_size(bytes), format_size(StoredDisk::MAX_BYTES));
-            Err(validate::invalid("size", format!("{requested} is out of range; use 1 MiB to {max}")))
+            Err(validate::invalid("size", reasons::disk_size_out_of_range(&requested, &max)))
         }
     }
 }
 
 fn upload(name: &str, volume: NewVolume, image: &Image) -> RuleResult<JobRequest> {
     if !(1..=StoredDisk::MAX_BYTES).contains(&image.bytes) {
-        return Err(validate::invalid(
-            "image",
-            format!("the image is empty, or larger than {}", format_size(StoredDisk::MAX_BYTES)),
-        ));
+        return Err(validate::invalid("image", reasons::image_size_invalid(&format_size(StoredDisk::MAX_BYTES))));
     }
     if image
         .sha256
         .as_ref()
         .is_some_and(|checksum| checksum.len() != 64 || !checksum.bytes().all(|digit| digit.is_ascii_hexdigit()))
     {
-        return Err(validate::invalid("sha256", "must be 64 hexadecimal digits, as `sha256sum` prints them"));
+        return Err(validate::invalid("sha256", reasons::SHA256_INVALID));
     }
     let file = NewVolume { allocation: Allocation::Sparse, bytes: image.bytes, source: Source::Unwritten, ..volume };
     let received = JobRequest::new(JobKind::Upload, name)
@@ -124,10 +118,7 @@ fn copy(draft: &Draft<'_>, volume: NewVolume, original: DiskId) -> RuleResult<Jo
     let order = JobRequest::on_disk(draft, JobKind::Copy, original)?;
     let ((top, known), disk) = (draft.top(original)?, draft.disk(original)?);
     if volume.bytes != 0 && volume.bytes < known.bytes {
-        return Err(validate::invalid(
-            "size",
-            format!("{} has a size of {}, and a copy cannot be smaller", disk.name, format_size(known.bytes)),
-        ));
+        return Err(validate::invalid("size", reasons::copy_too_small(&disk.name, &format_size(known.bytes))));
     }
     let copy = vec![NewVolume { bytes: volume.bytes.max(known.bytes), source: Source::Copy(top), ..volume }];
     if !order.0.live || disk.content != DiskContent::Data {
@@ -159,13 +150,13 @@ pub(super) fn resize(draft: &mut Draft<'_>, disk: DiskId, bytes: u64) -> RuleRes
     let (layer, bytes) = (job::layer_on(draft, disk)?, size(bytes)?);
     let reject = |why: String| Err(state_error(EntityKind::Disk, &known.name, why));
     if !known.is_resizable() {
-        return reject("ISO images, UEFI variables and template disks cannot be resized".to_owned());
+        return reject(reasons::DISK_NOT_RESIZABLE.to_owned());
     }
     if bytes < layer.bytes {
-        return reject(format!("its size is {}, and a disk cannot shrink", format_size(layer.bytes)));
+        return reject(reasons::disk_cannot_shrink(&format_size(layer.bytes)));
     }
     if order.0.vm.is_some_and(|vm| draft.state.suspensions.contains(&vm)) {
-        return reject("its VM is suspended, and can resume only with unchanged disks".to_owned());
+        return reject(reasons::DISK_VM_SUSPENDED.to_owned());
     }
     match bytes == layer.bytes {
         true => Ok(()),
@@ -191,18 +182,11 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
     let ahead = draft.base.state.jobs.values().filter(|job| job.vm.is_some() && job.vm == order.0.vm);
     order.0.domains.extend(ahead.flat_map(|job| job.domains.iter().copied()).collect::<Vec<_>>());
     if order.0.live && known.content != DiskContent::Data {
-        return Err(state_error(
-            EntityKind::Disk,
-            &known.name,
-            "UEFI variables can be moved only while their VM is stopped",
-        ));
+        return Err(state_error(EntityKind::Disk, &known.name, reasons::VARIABLES_MOVE_NEEDS_STOP));
     }
     let is_its = |task: &Task| matches!(task, Task::Rebase { volume, .. } if draft.state.volumes.get(volume).is_some_and(|it| it.disk == disk));
     if let Some(stale) = draft.state.attempts.values().find(|attempt| attempt.tasks.iter().any(is_its)) {
-        let why = format!(
-            "host {0} failed while changing its layers; bring the host back online, or run `quorate host delete {0}`",
-            draft.context().host(stale.host)?.name
-        );
+        let why = reasons::layer_change_host_failed(&draft.context().host(stale.host)?.name);
         return Err(state_error(EntityKind::Disk, &known.name, why));
     }
     if order.0.live {
@@ -241,7 +225,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     job::check_free(state, disk)?;
     let attached = state.vms_with(disk).next().map(|(id, vm)| {
         match state.has_run_once_media(id) && disks_of(&vm.spec).all(|it| it != disk) {
-            true => format!("VM {0} runs once with it; run `quorate vm stop {0}`", vm.name),
+            true => reasons::disk_used_by_run_once(&vm.name),
             false => reasons::disk_attached(&vm.name, &name),
         }
     });
@@ -249,15 +233,11 @@ pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
         let mut all = state.snapshots.iter().filter(|_| content != DiskContent::Iso);
         let ((vm, _), snapshot) =
             all.find(|(_, it)| it.volumes.contains_key(&disk) || disks_of(&it.spec).any(|id| id == disk))?;
-        Some(format!(
-            "a snapshot includes it; run `quorate snapshot delete {} {}`",
-            state.vms.get(vm)?.name,
-            snapshot.name
-        ))
+        Some(reasons::disk_in_snapshot(&state.vms.get(vm)?.name, &snapshot.name))
     };
     let in_template = || {
         let template = if let DiskOwner::Template(id) = owner { state.templates.get(&id)? } else { return None };
-        Some(format!("it belongs to a template; run `quorate template delete {}@{}`", template.name, template.version))
+        Some(reasons::disk_in_template(&template.name, &template.version))
     };
     if let Some(why) = attached.or_else(in_snapshot).or_else(in_template) {
         return Err(state_error(EntityKind::Disk, &name, why));
@@ -285,10 +265,7 @@ pub(super) fn adopt(draft: &mut Draft<'_>, id: VmId, domain: Option<DomainId>) -
         if let Some((_, other)) =
             state.vms.iter().find(|(other, it)| **other != id && state.specs_of(other, it).any(names_it))
         {
-            return Err(wrong_state(
-                &vm,
-                format!("VM {} also uses {}; detach it from one of the VMs", other.name, file.path),
-            ));
+            return Err(wrong_state(&vm, reasons::file_used_by_other_vm(&other.name, &file.path)));
         }
         let disk = define(draft, without_volume(&format!("{}-{}", vm.name, file.id), content, domain, DiskOwner::Vm))?;
         let allocation = if file.format == DiskFormat::Qcow2 { Allocation::Thin } else { Allocation::Sparse };

@@ -39,12 +39,12 @@ pub(super) fn add(
     generation: u64,
 ) -> RuleResult {
     if let Some(known) = draft.state.domains.get(&domain) {
-        let why = format!("it already exists in this site; see `quorate storage show {}`", known.name);
+        let why = reasons::domain_exists(&known.name);
         return Err(state_error(EntityKind::Domain, &known.name, why));
     }
     let name = new_name(EntityKind::Domain, name, |name| draft.state.domain_by_name(name).is_some())?;
     if draft.state.domains.len() >= DOMAINS_MAX {
-        return Err(validate::invalid("storage", format!("a site can have at most {DOMAINS_MAX} domains")));
+        return Err(validate::invalid("storage", reasons::too_many_domains(&DOMAINS_MAX)));
     }
     check_location(draft, domain, place)?;
     let (context, host) = (draft.context(), draft.base.request.origin);
@@ -68,17 +68,17 @@ pub(super) fn add(
 /// Validates a domain's location. These values reach the command lines of mount, iscsiadm and LVM.
 fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleResult {
     if draft.state.is_witness(draft.base.request.origin) {
-        return Err(validate::invalid("host", "a witness uses no storage; run the command on another host"));
+        return Err(validate::invalid("host", reasons::DOMAIN_ON_WITNESS));
     }
     match place {
         DomainPlace::Local { host, .. } if *host != draft.base.request.origin => {
-            return Err(validate::invalid("host", "a local domain must be created on the host that has the directory"));
+            return Err(validate::invalid("host", reasons::LOCAL_DOMAIN_WRONG_HOST));
         }
         DomainPlace::Local { path, .. } | DomainPlace::Shared { path } => validate::path("directory", path)?,
         DomainPlace::Nfs { export, version } => check_nfs(export, version.as_deref())?,
         DomainPlace::Block { luns, iscsi } => {
             if !(1..=LUNS_MAX).contains(&luns.len()) {
-                return Err(validate::invalid("lun", format!("a domain must have 1 to {LUNS_MAX} LUNs")));
+                return Err(validate::invalid("lun", reasons::lun_count_out_of_range(&LUNS_MAX)));
             }
             for (at, lun) in luns.iter().enumerate() {
                 match LunName::parse(lun) {
@@ -86,13 +86,12 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
                     LunName::Number(_) if iscsi.is_some() => {}
                     _ if lun.starts_with('/') => validate::path("lun", lun)?,
                     _ => {
-                        let why = "must be an absolute path, a WWID as `multipath -ll` prints it, or a LUN number of an \
-                             iSCSI target";
+                        let why = reasons::LUN_INVALID;
                         return Err(validate::invalid("lun", why));
                     }
                 }
                 if luns[..at].contains(lun) || lun.contains(',') {
-                    return Err(validate::invalid("lun", format!("{lun} is listed twice, or contains a comma")));
+                    return Err(validate::invalid("lun", reasons::lun_listed_twice(&lun)));
                 }
             }
             if let Some(iscsi) = iscsi {
@@ -111,13 +110,13 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
 fn check_portals(iscsi: &Iscsi) -> RuleResult {
     let portals: Vec<_> = iscsi.portals().collect();
     if iscsi.portal.is_empty() || portals.len() > PORTALS_MAX {
-        return Err(validate::invalid("portal", format!("a domain must have 1 to {PORTALS_MAX} portals")));
+        return Err(validate::invalid("portal", reasons::portal_count_out_of_range(&PORTALS_MAX)));
     }
     let address = |portal: &str| portal.parse::<std::net::SocketAddr>().ok();
     for (at, portal) in portals.iter().enumerate() {
         validate::address(portal)?;
         if portals[..at].iter().any(|earlier| address(earlier) == address(portal)) {
-            return Err(validate::invalid("portal", format!("{portal} is listed twice")));
+            return Err(validate::invalid("portal", reasons::listed_twice(&portal)));
         }
     }
     Ok(())
@@ -135,7 +134,7 @@ pub(super) fn set_portals(draft: &mut Draft<'_>, domain: DomainId, portals: &[St
     let before = draft.domain(domain)?;
     let mut definition = before.clone();
     let DomainPlace::Block { iscsi: Some(iscsi), .. } = &mut definition.place else {
-        return Err(state_error(EntityKind::Domain, &before.name, "it is not an iSCSI domain, so it has no portals"));
+        return Err(state_error(EntityKind::Domain, &before.name, reasons::DOMAIN_NOT_ISCSI));
     };
     iscsi.portal = portals.join(",");
     check_location(draft, domain, &definition.place)?;
@@ -150,11 +149,11 @@ pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> 
     require_multipath_level(draft)?;
     let before = draft.domain(domain)?;
     if !before.place.is_block() {
-        return Err(state_error(EntityKind::Domain, &before.name, "it is a file domain; grow its file system instead"));
+        return Err(state_error(EntityKind::Domain, &before.name, reasons::FILE_DOMAIN_NOT_EXTENDABLE));
     }
     let known = &before.layout.luns;
     if known.len() != extents.len() || known.iter().zip(extents).any(|(lun, extents)| *extents < lun.extents) {
-        return Err(state_error(EntityKind::Domain, &before.name, "its LUNs do not match the recorded layout"));
+        return Err(state_error(EntityKind::Domain, &before.name, reasons::LUN_LAYOUT_MISMATCH));
     }
     let mut definition = before.clone();
     definition.layout.luns.iter_mut().zip(extents).for_each(|(lun, extents)| lun.extents = *extents);
@@ -168,18 +167,14 @@ pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> 
 pub(super) fn lay_out(draft: &mut Draft<'_>, domain: DomainId, names: &[String], layout: &BlockLayout) -> RuleResult {
     let mut definition = draft.domain(domain)?;
     let DomainPlace::Block { luns, .. } = &mut definition.place else {
-        return Err(state_error(
-            EntityKind::Domain,
-            &definition.name,
-            "it is a file domain; grow its file system instead",
-        ));
+        return Err(state_error(EntityKind::Domain, &definition.name, reasons::FILE_DOMAIN_NOT_EXTENDABLE));
     };
     *luns = names.to_vec();
     check_location(draft, domain, &definition.place)?;
     let only_adds =
         layout.luns.starts_with(&definition.layout.luns) && layout.reserved.starts_with(&definition.layout.reserved);
     if !only_adds || names.len() != layout.luns.len() || !extents::is_sound(&draft.state, domain, layout) {
-        return Err(state_error(EntityKind::Domain, &definition.name, "its LUNs do not match the recorded layout"));
+        return Err(state_error(EntityKind::Domain, &definition.name, reasons::LUN_LAYOUT_MISMATCH));
     }
     draft.emit(DomainDefined { domain, definition: Domain { layout: layout.clone(), ..definition } });
     Ok(())
@@ -193,7 +188,7 @@ pub(super) fn change(draft: &mut Draft<'_>, domain: DomainId, change: &DomainCha
         definition.name = new_name(EntityKind::Domain, name, is_taken)?;
     }
     if change.warning_percent.is_some_and(|percent| percent > 100) {
-        return Err(validate::invalid("warning", "must be 0 to 100 percent"));
+        return Err(validate::invalid("warning", reasons::PERCENT_INVALID));
     }
     definition.required = change.required.unwrap_or(before.required);
     definition.warning_percent = change.warning_percent.unwrap_or(before.warning_percent);
@@ -212,14 +207,10 @@ fn next_phase(draft: &Draft<'_>, id: DomainId, domain: &Domain, wanted: DomainPh
     use DomainPhase::{Active, Detached, Detaching, Maintenance, Uninitialized};
     match (domain.phase, wanted) {
         (Uninitialized, _) => {
-            let why = format!(
-                "its creation or import did not finish; run `quorate storage delete {}`, then create or import it \
-                 again",
-                domain.name
-            );
+            let why = reasons::domain_uninitialized(&domain.name);
             Err(state_error(EntityKind::Domain, &domain.name, why))
         }
-        (_, Uninitialized) => Err(validate::invalid("phase", "must be active, maintenance or detached")),
+        (_, Uninitialized) => Err(validate::invalid("phase", reasons::DOMAIN_PHASE_INVALID)),
         (_, Active) => Ok(Active),
         (_, Maintenance) => check_unused(draft, id, domain).map(|()| Maintenance),
         (_, Detaching | Detached) => {
@@ -236,10 +227,7 @@ fn check_no_split_disk(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> Rule
     let mut split = split.filter_map(|(disk, domains)| Some((disk, domains.into_iter().find(|other| *other != id)?)));
     let Some((disk, other)) = split.next() else { return Ok(()) };
     let (disk, other) = (draft.disk(disk)?.name, draft.domain(other)?.name);
-    let why = format!(
-        "disk {disk} has layers on it and on {other}, because a move did not finish; with both domains active, run \
-         `quorate disk move {disk} {other}`"
-    );
+    let why = reasons::domain_has_split_disk(&disk, &other);
     Err(state_error(EntityKind::Domain, &domain.name, why))
 }
 
@@ -257,11 +245,7 @@ fn check_no_guest(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResul
         state.held_spec(vm, known).is_some_and(|spec| state.domains_under(disks_of(spec)).contains(&id))
     });
     match user {
-        Some((_, vm)) => Err(state_error(
-            EntityKind::Domain,
-            &domain.name,
-            format!("VM {0} is using it; run `quorate vm stop {0}`", vm.name),
-        )),
+        Some((_, vm)) => Err(state_error(EntityKind::Domain, &domain.name, reasons::domain_used_by_vm(&vm.name))),
         None => Ok(()),
     }
 }
@@ -278,7 +262,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, domain: DomainId, force: bool) -> Ru
     }
     check_no_guest(draft, domain, &known)?;
     for (id, _) in draft.base.state.jobs.iter().filter(|(_, job)| job.domains.contains(&domain)) {
-        job::end(draft, *id, Some(format!("storage domain {} was removed", known.name)));
+        job::end(draft, *id, Some(reasons::domain_removed(&known.name)));
     }
     draft.emit(DomainRemoved { domain, name: known.name });
     Ok(())
@@ -308,7 +292,7 @@ pub(super) fn choose(draft: &Draft<'_>, named: Option<DomainId>) -> RuleResult<D
     let rank = |(id, domain): &(&DomainId, &Domain)| {
         (domain.place.only_host().is_none(), state.domain_space(**id).map(|space| space.free_bytes))
     };
-    let none = || validate::invalid("storage", "no domain is active; see `quorate storage list`");
+    let none = || validate::invalid("storage", reasons::NO_ACTIVE_DOMAIN);
     named.or_else(|| usable.max_by_key(rank).map(|(id, _)| *id)).ok_or_else(none)
 }
 
@@ -368,7 +352,7 @@ pub(super) fn check_nfs(export: &str, version: Option<&str>) -> RuleResult {
         validate::path("NFS path", &export[at + 1..])?;
     }
     if version.is_some_and(|version| !["3", "4", "4.0", "4.1", "4.2"].contains(&version)) {
-        return Err(validate::invalid("NFS version", "must be 3, 4, 4.0, 4.1 or 4.2"));
+        return Err(validate::invalid("NFS version", reasons::NFS_VERSION_INVALID));
     }
     Ok(())
 }
@@ -377,8 +361,6 @@ fn check_argument(field: &str, text: &str) -> RuleResult {
     let is_plain = text.chars().all(|character| character.is_ascii_alphanumeric() || ".-_:[]@".contains(character));
     match is_plain && (1..=255).contains(&text.len()) && !text.starts_with('-') {
         true => Ok(()),
-        false => {
-            Err(validate::invalid(field, "must be 1 to 255 letters, digits and . - _ : @, and must not start with -"))
-        }
+        false => Err(validate::invalid(field, reasons::STORAGE_ARGUMENT_INVALID)),
     }
 }

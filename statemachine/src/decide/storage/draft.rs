@@ -83,20 +83,13 @@ impl<'a> Draft<'a> {
 
     /// Returns the volume if its whole backing chain exists.
     pub(super) fn volume(&self, id: VolumeId) -> RuleResult<StoredVolume> {
-        let missing = || {
-            validate::invalid(
-                "disk",
-                "part of it is on a storage domain that is not in this site; run `quorate storage import`",
-            )
-        };
+        let missing = || validate::invalid("disk", reasons::DISK_PARTLY_MISSING);
         self.state.chain(id).map(|chain| chain[0].1.clone()).ok_or_else(missing)
     }
 
     pub(super) fn top(&self, id: DiskId) -> RuleResult<(VolumeId, StoredVolume)> {
         let disk = self.disk(id)?;
-        let top = disk.top.ok_or_else(|| {
-            state_error(EntityKind::Disk, &disk.name, "it is still being created; see `quorate job list`")
-        })?;
+        let top = disk.top.ok_or_else(|| state_error(EntityKind::Disk, &disk.name, reasons::DISK_BEING_CREATED))?;
         Ok((top, self.volume(top)?))
     }
 }

@@ -13,6 +13,7 @@ use crate::decide::vm::{check_can_define, check_macs, other_vm_with_uuid};
 use crate::event::{DiskDefined, DomainDefined, TemplateDefined, VmDefined, VolumeDefined};
 use crate::ids::{self, VmId};
 use crate::network::substitute_mac;
+use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::{Nic, RunStrategy, VmSpec};
 use crate::storage::{
@@ -24,12 +25,12 @@ use crate::storage::{
 pub(super) fn import_items(draft: &mut Draft<'_>, domain: DomainId, items: &[DomainRecord]) -> RuleResult {
     let known = draft.domain(domain)?;
     if known.phase != DomainPhase::Uninitialized {
-        return Err(state_error(EntityKind::Domain, &known.name, "it is already imported"));
+        return Err(state_error(EntityKind::Domain, &known.name, reasons::DOMAIN_ALREADY_IMPORTED));
     }
     import_snapshots::mark_unconfirmed(draft, domain, items);
     items.iter().try_for_each(|item| import_item(draft, domain, item.clone()))?;
     if !extents::is_sound(&draft.state, domain, &known.layout) {
-        return Err(state_error(EntityKind::Domain, &known.name, "its volumes overlap, or lie outside its LUNs"));
+        return Err(state_error(EntityKind::Domain, &known.name, reasons::VOLUME_EXTENTS_INVALID));
     }
     if !items.is_empty() {
         return Ok(());
@@ -57,7 +58,7 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
                 || definition.bytes > StoredDisk::MAX_BYTES
                 || state.volumes.contains(&volume)
             {
-                return Err(validate::invalid("volume", format!("{volume} is on another domain too, or is too large")));
+                return Err(validate::invalid("volume", reasons::imported_volume_invalid(&volume)));
             }
             draft.emit(VolumeDefined { volume, definition });
         }
@@ -66,7 +67,7 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
             if state.disks.get(&disk).is_none_or(|known| known.domain == domain && found.top.is_some()) =>
         {
             if found.top.and_then(|top| state.volumes.get(&top)).is_some_and(|top| top.disk != disk) {
-                return Err(validate::invalid("disk", format!("{disk} would write to a volume of another disk")));
+                return Err(validate::invalid("disk", reasons::imported_disk_shares_volume(&disk)));
             }
             let name = free_name(&found.name, |name| state.disk_names.get(name).is_some_and(|other| *other != disk));
             draft.emit(DiskDefined { disk, definition: StoredDisk { name, ..found } });
@@ -75,8 +76,7 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
         DomainRecord::Disk(disk, found)
             if found.domain == domain && found.top.is_some() && !matches!(found.owner, DiskOwner::Template(_)) =>
         {
-            let why =
-                "it also exists on this domain, because it was being moved; delete it in this site to import that copy";
+            let why = reasons::IMPORTED_DISK_DUPLICATE;
             return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, why));
         }
         DomainRecord::Template(template, found) if !state.templates.contains(&template) => {

@@ -19,6 +19,7 @@ use super::draft::{Draft, free_name, state_error};
 use crate::decide::validate;
 use crate::event::{SnapshotDefined, SnapshotRemoved};
 use crate::ids::VmId;
+use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::State;
 use crate::storage::{DiskId, DomainId, DomainPhase, DomainRecord, DomainStatus, Snapshot, SnapshotId, VolumeId};
@@ -67,7 +68,7 @@ pub(super) fn import(
 ) -> RuleResult {
     let state = &draft.state;
     if found.volumes.iter().any(|(disk, volume)| state.volumes.get(volume).is_some_and(|it| it.disk != *disk)) {
-        return Err(validate::invalid("snapshot", format!("{snapshot} names a volume of another disk")));
+        return Err(validate::invalid("snapshot", reasons::snapshot_volume_mismatch(&snapshot)));
     }
     let disks = found.volumes.keys().filter_map(|disk| state.disks.get(disk));
     let definition = match state.snapshots.get(&(vm, snapshot)) {
@@ -106,11 +107,7 @@ fn check_log_is_current(draft: &Draft<'_>, id: DomainId, snapshot: &str) -> Rule
     if draft.state.domain_status(id, &domain) == DomainStatus::Active {
         return Ok(());
     }
-    let why = format!(
-        "it is not active, and has a disk of snapshot {snapshot:?}, which this site does not know; activate it, or \
-         run `quorate storage delete {} --force` and then import both domains",
-        domain.name
-    );
+    let why = reasons::snapshot_domain_inactive(&format!("{snapshot:?}"), &domain.name);
     Err(state_error(EntityKind::Domain, &domain.name, why))
 }
 

@@ -63,8 +63,7 @@ impl JobRequest {
             if state.specs_of(&vm, known).flat_map(own_disks_of).any(|own| own == id) {
                 order = JobRequest(Job { subject: disk.name.clone(), ..JobRequest::on_vm(draft, kind, vm)?.0 });
             } else if state.held_spec(&vm, known).is_some() {
-                let why =
-                    format!("VM {0} is using it as a shared or read-only disk; run `quorate vm stop {0}`", known.name);
+                let why = reasons::disk_shared_with_running_vm(&known.name);
                 return Err(state_error(EntityKind::Disk, &disk.name, why));
             }
         }
@@ -91,13 +90,7 @@ impl JobRequest {
     pub(super) fn submit(self, draft: &mut Draft<'_>) -> RuleResult {
         let JobRequest(mut job) = self;
         if draft.state.jobs.len() >= Job::MAX {
-            return Err(validate::invalid(
-                "job",
-                format!(
-                    "the limit of {} active jobs is reached; wait for some to finish (`quorate job list`)",
-                    Job::MAX
-                ),
-            ));
+            return Err(validate::invalid("job", reasons::too_many_jobs(&Job::MAX)));
         }
         job.locks.iter().try_for_each(|disk| check_free(&draft.state, *disk))?;
         super::backup::live::check_job(&draft.state, &job)?;
@@ -164,20 +157,19 @@ fn check_domain(draft: &Draft<'_>, id: DomainId, worker: Option<HostId>, needed:
     let reject = |why: String| Err(state_error(EntityKind::Domain, &domain.name, why));
     let status = state.domain_status(id, &domain);
     if status != DomainStatus::Active {
-        return reject(format!("it is {status:?}; see `quorate storage show {}`", domain.name));
+        return reject(reasons::domain_unavailable(&format!("{status:?}"), &domain.name));
     }
     if let Some((host, why)) =
         worker.and_then(|host| Some((state.hosts.get(&host)?, state.domain_access_error(id, host)?)))
     {
-        return reject(format!("the job must run on host {}, and {why}", host.name));
+        return reject(reasons::job_host_unusable(&host.name, &why));
     }
     match needed.and_then(|needed| Some((needed, state.domain_space(id)?))) {
-        Some((needed, space)) if space.free_bytes.saturating_sub(needed) <= domain.critical(space) => reject(format!(
-            "{}it has {} free and reserves the last {} for running guests; delete disks or snapshots, or add space",
-            if needed == 0 { String::new() } else { format!("this needs {}, but ", format_size(needed)) },
-            format_size(space.free_bytes),
-            format_size(domain.critical(space)),
-        )),
+        Some((needed, space)) if space.free_bytes.saturating_sub(needed) <= domain.critical(space) => {
+            let why =
+                reasons::domain_space_critical(&format_size(space.free_bytes), &format_size(domain.critical(space)));
+            reject(if needed == 0 { why } else { reasons::space_needed(&format_size(needed), &why) })
+        }
         _ => Ok(()),
     }
 }
@@ -202,11 +194,7 @@ pub(super) fn check_free(state: &State, disk: DiskId) -> RuleResult {
 }
 
 pub(super) fn busy_message((id, job): (JobId, &Job)) -> String {
-    format!(
-        "job {id} ({} {}) is in progress; run `quorate job wait {id}` or `quorate job cancel {id}`",
-        job.kind.name(),
-        job.subject
-    )
+    reasons::job_in_progress(&id, &format!("{} {}", job.kind.name(), job.subject))
 }
 
 /// Ends the job immediately. A running attempt becomes stale, and its host stops it.
@@ -215,11 +203,7 @@ pub(super) fn cancel(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
         return Ok(());
     }
     if found(draft.state.jobs.get(&id), EntityKind::Job, id)?.must_finish() {
-        return Err(state_error(
-            EntityKind::Job,
-            &id.to_string(),
-            "it is switching volumes, which cannot be undone; try again in a moment",
-        ));
+        return Err(state_error(EntityKind::Job, &id.to_string(), reasons::JOB_SWITCHING_VOLUMES));
     }
     end(draft, id, Some(reasons::JOB_CANCELED.to_owned()));
     Ok(())
@@ -264,7 +248,7 @@ pub(in crate::decide) fn forget_host(context: &Context<'_>, host: HostId) -> Rul
             draft.emit(AttemptEnded { job: attempt.job, token: *token, host, failure: None });
         }
         for (id, _) in context.state.jobs.iter().filter(|(_, job)| job.host == Some(host)) {
-            end(draft, *id, Some("its host was removed".to_owned()));
+            end(draft, *id, Some(reasons::JOB_HOST_REMOVED.to_owned()));
         }
         Ok(())
     });

@@ -10,6 +10,7 @@ use crate::decide::context::wrong_state;
 use crate::decide::{Context, migration};
 use crate::event::{Event, JobAdvanced, JobEnded, MigrationAborted};
 use crate::ids::{HostId, Seq, VmId};
+use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{AbortReason, State, Vm};
 use crate::storage::{DiskContent, JobId, JobKind, JobStep, MirrorPhase, StoredVolume, VolumeCopy, disks_of};
@@ -26,8 +27,7 @@ pub(in crate::decide) fn check_only_own_disks(state: &State, id: VmId, vm: &Vm) 
         DiskContent::Iso => ("ISO image", format!("quorate vm set {vm_name} --cdrom none")),
         _ => ("read-only or shareable disk", format!("quorate disk detach {name} {vm_name}")),
     };
-    let why =
-        format!("it cannot migrate with the {what} {name}, which stays on its local storage domain; run `{remove}`");
+    let why = reasons::migration_local_disk_stays(&format!("{what} {name}"), &remove);
     Err(wrong_state(vm, why))
 }
 
@@ -46,10 +46,7 @@ pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) 
                     None if parent.is_none() => continue,
                     host if host == source => {}
                     _ => {
-                        let why = format!(
-                            "it has layers on a storage domain that cannot be copied with its VM; first run `quorate disk \
-                             move {name} DOMAIN`"
-                        );
+                        let why = reasons::migration_layers_not_copyable(&name);
                         return Err(state_error(EntityKind::Disk, &name, why));
                     }
                 }
@@ -80,7 +77,7 @@ pub(super) fn synchronized(draft: &mut Draft<'_>, host: HostId, token: Seq) -> R
 pub(in crate::decide) fn switch(context: &Context<'_>, vm: VmId) -> RuleResult<Vec<Event>> {
     let Some((id, job)) = context.state.mirror_job(vm) else { return Ok(Vec::new()) };
     let Some((copies, MirrorPhase::Complete)) = job.mirror() else {
-        return Err(wrong_state(context.vm(vm)?, "the target does not have the last writes to its local disks yet"));
+        return Err(wrong_state(context.vm(vm)?, reasons::MIRROR_NOT_SYNCHRONIZED));
     };
     let decided = Draft::decide(context, |draft| {
         for disk in &job.locks {
@@ -108,8 +105,7 @@ pub(in crate::decide) fn end_together(context: &Context<'_>, events: &mut Vec<Ev
         });
         match (aborted, ended) {
             (true, None) => {
-                let failure =
-                    Some(format!("the migration was aborted; see `quorate events --entity vm/{}`", job.subject));
+                let failure = Some(reasons::job_migration_aborted(&job.subject));
                 events.push(
                     JobEnded { job: id, kind: job.kind, subject: job.subject.clone(), vm: job.vm, failure }.into(),
                 );

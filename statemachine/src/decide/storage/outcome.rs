@@ -12,6 +12,7 @@ use crate::event::{
 };
 use crate::ids::{HostId, Seq, VmId};
 use crate::mutant::{self, Mutant};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Desired, DiskFormat, VmSpec};
 use crate::storage::{
@@ -53,7 +54,7 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
             return Ok(());
         }
         (_, JobStep::Mirror { .. }) => {
-            job::end(draft, attempt.job, Some("the target host interrupted the copy of the disks".to_owned()));
+            job::end(draft, attempt.job, Some(reasons::MIRROR_INTERRUPTED.to_owned()));
             return Ok(());
         }
         _ => return Ok(()),

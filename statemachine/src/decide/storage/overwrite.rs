@@ -8,6 +8,7 @@ use super::job::{self, JobRequest};
 use super::{RuleResult, attach};
 use crate::decide::context::found;
 use crate::event::JobAdvanced;
+use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::State;
 use crate::storage::{
@@ -17,11 +18,7 @@ use crate::storage::{
 pub(super) fn begin(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     let known = draft.disk(disk)?;
     if known.content == DiskContent::Variables || matches!(known.owner, DiskOwner::Template(_)) {
-        return Err(state_error(
-            EntityKind::Disk,
-            &known.name,
-            "UEFI variables and template disks cannot be overwritten",
-        ));
+        return Err(state_error(EntityKind::Disk, &known.name, reasons::DISK_NOT_OVERWRITABLE));
     }
     draft.state.vms_with(disk).try_for_each(|(id, vm)| attach::check_down(&draft.state, id, vm))?;
     // Restore tools fill all disks of a VM in parallel, so each job locks only its own.
@@ -56,7 +53,7 @@ pub(super) fn commit(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
             return Ok(());
         }
         _ => {
-            let why = "it is not an overwrite that waits for data, or a write is in progress; see `quorate job list`";
+            let why = reasons::OVERWRITE_NOT_WAITING;
             return Err(state_error(EntityKind::Job, &id.to_string(), why));
         }
     };

@@ -27,11 +27,11 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
         return Err(validate::invalid("size", reasons::pool_size_invalid(&VmPool::MAX_SIZE)));
     }
     if name.chars().count() > names::VM_MAX - 6 {
-        return Err(validate::invalid("pool name", "too long to append the numbers of its VMs"));
+        return Err(validate::invalid("pool name", reasons::POOL_NAME_TOO_LONG));
     }
     match draft.state.pools.get(&name) {
         None if draft.state.pools.len() >= POOLS_MAX => {
-            Err(validate::invalid("pool", format!("a site can have at most {POOLS_MAX} pools")))
+            Err(validate::invalid("pool", reasons::too_many_pools(&POOLS_MAX)))
         }
         Some(known) if pool.stateless && !known.stateless => {
             Err(state_error(EntityKind::Pool, &name, reasons::POOL_HAS_STATE))

@@ -48,12 +48,7 @@ fn take(
     validate::text("note", note, validate::NOTE_MAX)?;
     let is_deep = |disk: &DiskId| draft.state.chain_of_disk(*disk).is_some_and(|chain| chain.len() >= CHAIN_MAX);
     if others.len() >= Snapshot::MAX || disks.iter().any(is_deep) {
-        let why = format!(
-            "a VM can have at most {} snapshots, and a disk {CHAIN_MAX} layers; delete a snapshot (`quorate snapshot \
-             list {}`)",
-            Snapshot::MAX,
-            vm.name
-        );
+        let why = reasons::too_many_snapshots(&Snapshot::MAX, &CHAIN_MAX, &vm.name);
         return Err(wrong_state(&vm, why));
     }
     let mut volumes =
@@ -61,16 +56,11 @@ fn take(
     if memory {
         // A restore makes the running configuration the definition.
         if draft.state.run_once.contains(&id) {
-            let why = "restoring a memory snapshot would make its run-once settings permanent; take the snapshot \
-                       without memory";
+            let why = reasons::MEMORY_SNAPSHOT_IN_RUN_ONCE;
             return Err(wrong_state(&vm, why));
         }
         let spec = vm.granted_spec.as_ref().filter(|spec| own_disks_of(spec).eq(disks.iter().copied()));
-        let why = format!(
-            "a memory snapshot requires a guest that is running with the disks of its definition; run `quorate vm \
-             start {}`",
-            vm.name
-        );
+        let why = reasons::memory_snapshot_vm_not_running(&vm.name);
         let mib = spec.ok_or_else(|| wrong_state(&vm, why))?.memory_mib;
         // Includes the framing of the memory pages, the framebuffer and the device state.
         let bytes = (mib + mib / 32 + 96) * MIB;
@@ -130,10 +120,7 @@ pub(super) fn restore(
     attach::check_down(&draft.state, id, &vm)?;
     let mut order = JobRequest::on_vm(draft, JobKind::Restore, id)?;
     if preview && draft.state.snapshots_of(id).iter().any(|(_, it)| it.kind == SnapshotKind::BeforePreview) {
-        let why = format!(
-            "a snapshot preview is active; run `quorate snapshot commit {0}` or `quorate snapshot undo {0}`",
-            vm.name
-        );
+        let why = reasons::snapshot_preview_active(&vm.name);
         return Err(wrong_state(&vm, why));
     }
     attach::check_exclusive(&draft.state, id, &known.spec)?;
@@ -172,10 +159,7 @@ pub(super) fn schedule(draft: &mut Draft<'_>, vm: VmId, schedule: Option<Snapsho
     if let Some(SnapshotSchedule { every_minutes, keep }) = schedule {
         stored_disks(&known)?;
         if every_minutes == 0 || !(1..=KEPT_MAX).contains(&keep) {
-            return Err(validate::invalid(
-                "schedule",
-                format!("the interval must be at least 1 minute, and 1 to {KEPT_MAX} snapshots can be kept"),
-            ));
+            return Err(validate::invalid("schedule", reasons::snapshot_schedule_invalid(&KEPT_MAX)));
         }
     }
     if draft.state.snapshot_schedules.get(&vm) != schedule.as_ref() {

@@ -10,6 +10,7 @@ use crate::command::{Actor, CloneSource, VmSpecChange};
 use crate::decide::{validate, vm};
 use crate::event::{DiskRemoved, RoleGranted, TemplateDefined, TemplateRemoved};
 use crate::ids::{ClusterId, VmId};
+use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::{Created, Principal, RunStrategy, Scope, UserRole, VmSpec};
 use crate::storage::{
@@ -30,7 +31,7 @@ pub(super) fn create(
     let name = new_name(EntityKind::Template, name, |_| false)?;
     validate::text("note", note, validate::NOTE_MAX)?;
     if draft.state.templates.len() >= TEMPLATES_MAX {
-        return Err(validate::invalid("template", format!("a site can have at most {TEMPLATES_MAX} templates")));
+        return Err(validate::invalid("template", reasons::too_many_templates(&TEMPLATES_MAX)));
     }
     let version = draft.state.versions_of(&name).last().map_or(1, |(_, last)| last.version.saturating_add(1));
     let template = TemplateId(draft.new_id());
@@ -46,11 +47,7 @@ pub(super) fn create(
 pub(super) fn remove(draft: &mut Draft<'_>, template: TemplateId) -> RuleResult {
     let known = draft.template(template)?;
     if let Some((pool, _)) = draft.state.pools.iter().find(|(_, pool)| pool.template == template) {
-        return Err(state_error(
-            EntityKind::Template,
-            &known.name,
-            format!("a pool uses it; run `quorate pool delete {pool}`"),
-        ));
+        return Err(state_error(EntityKind::Template, &known.name, reasons::template_used_by_pool(&pool)));
     }
     for disk in own_disks_of(&known.spec) {
         job::check_free(&draft.state, disk)?;
@@ -77,10 +74,7 @@ pub(super) fn clone(
     let spec = change.over(&copy.spec);
     if spec.machine != copy.spec.machine || !own_disks_of(&copy.spec).all(|own| own_disks_of(&spec).any(|it| it == own))
     {
-        return Err(validate::invalid(
-            "clone",
-            "a clone must keep the firmware, the machine type and the disks of its source; change them afterwards",
-        ));
+        return Err(validate::invalid("clone", reasons::CLONE_DIFFERS_FROM_SOURCE));
     }
     let cluster = match from {
         CloneSource::Vm(vm) | CloneSource::Snapshot(vm, _) => cluster.or(Some(draft.vm(vm)?.cluster)),
@@ -126,11 +120,7 @@ impl ClonePlan {
             CloneSource::Snapshot(vm, id) => {
                 let (snapshot, mut order) = (draft.snapshot(vm, id)?, JobRequest::on_vm(draft, kind, vm)?);
                 if !own_disks_of(&snapshot.spec).all(|disk| snapshot.volumes.contains_key(&disk)) {
-                    return Err(state_error(
-                        EntityKind::Snapshot,
-                        &snapshot.name,
-                        "it does not include all disks of its VM",
-                    ));
+                    return Err(state_error(EntityKind::Snapshot, &snapshot.name, reasons::SNAPSHOT_INCOMPLETE));
                 }
                 order.0.locks.extend(snapshot.volumes.keys());
                 (snapshot.spec, snapshot.volumes, order)

@@ -1,12 +1,13 @@
 //! Validation of the values by which a guest identifies its machine and its disks.
 
 use super::{invalid, text};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Disk, Smbios};
 
 pub(super) fn smbios(smbios: &Smbios) -> Result<(), Rejection> {
     if let Some(uuid) = smbios.uuid.filter(|uuid| uuid.is_nil() || uuid.is_max()) {
-        return Err(invalid("SMBIOS uuid", format!("{uuid} means \"no UUID\" in SMBIOS; specify another UUID")));
+        return Err(invalid("SMBIOS uuid", reasons::smbios_uuid_reserved(&uuid)));
     }
     let check = |(name, value): (&str, &str)| text(&format!("SMBIOS {name}"), value, Smbios::MAX_STRING_BYTES);
     smbios.strings().into_iter().try_for_each(check)
@@ -20,9 +21,6 @@ pub(super) fn disk_serial(disk: &Disk) -> Result<(), Rejection> {
     let is_printable = serial.bytes().all(|byte| (b' '..=b'~').contains(&byte));
     match is_printable && (1..=max).contains(&serial.len()) {
         true => Ok(()),
-        false => Err(invalid(
-            "disk serial",
-            format!("{}: use 1 to {max} printable ASCII characters, or omit the serial to use the disk's id", disk.id),
-        )),
+        false => Err(invalid("disk serial", reasons::disk_serial_invalid(&disk.id, &max))),
     }
 }

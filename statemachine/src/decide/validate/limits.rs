@@ -11,7 +11,7 @@ use crate::state::{Cpu, FirstBoot, MachineType, Topology, VmSpec};
 /// The end of an error message that names the machine type with a higher limit. Empty if an upgrade would not help.
 fn upgrade_advice<T: Display>(machine: MachineType, is_exceeded: bool, limit: impl Fn(MachineType) -> T) -> String {
     match machine.version_2().filter(|newer| is_exceeded && *newer != machine) {
-        Some(newer) => format!("; for up to {}, upgrade with `--machine {}`", limit(newer), newer.as_str()),
+        Some(newer) => format!("; {}", reasons::upgrade_machine_type(&limit(newer), &newer.as_str())),
         None => String::new(),
     }
 }
@@ -35,19 +35,11 @@ pub(super) fn cpu(spec: &VmSpec) -> Result<(), Rejection> {
         && topology.vcpus() != Some(spec.vcpus)
     {
         let Topology { sockets, cores, threads } = topology;
-        let why = format!(
-            "{sockets} sockets x {cores} cores x {threads} threads is not {} vCPUs; specify a matching topology, or \
-             `--topology none`",
-            spec.vcpus
-        );
+        let why = reasons::cpu_topology_mismatch(&sockets, &cores, &threads, &spec.vcpus);
         return Err(invalid("CPU topology", why));
     }
     if let Some(id) = topology.map(Topology::highest_apic_id).filter(|id| *id > Topology::MAX_APIC_ID) {
-        let why = format!(
-            "the last vCPU would have APIC ID {id}, above {}; use powers of two for cores and threads, or \
-             `--topology none`",
-            Topology::MAX_APIC_ID
-        );
+        let why = reasons::apic_id_too_large(&id, &Topology::MAX_APIC_ID);
         return Err(invalid("CPU topology", why));
     }
     if let Some(weight) = weight.filter(|weight| !(1..=Cpu::MAX_WEIGHT).contains(weight)) {
@@ -58,7 +50,7 @@ pub(super) fn cpu(spec: &VmSpec) -> Result<(), Rejection> {
         Some(cap) => {
             let (min, max) = (bounds.start(), bounds.end());
             let advice = upgrade_advice(spec.machine, cap > *max, |machine| machine.max_vcpus() * 100);
-            Err(invalid("CPU cap", format!("{cap} % is out of range; use {min} to {max} % of a CPU thread{advice}")))
+            Err(invalid("CPU cap", format!("{}{advice}", reasons::cpu_cap_out_of_range(&cap, &min, &max))))
         }
         None => Ok(()),
     }
@@ -68,7 +60,7 @@ pub(super) fn disk_count(machine: MachineType, count: usize) -> Result<(), Rejec
     let max = machine.max_disks();
     if count > max {
         let advice = upgrade_advice(machine, true, MachineType::max_disks);
-        return Err(invalid("disks", format!("{count} were specified; at most {max} are allowed{advice}")));
+        return Err(invalid("disks", format!("{}{advice}", reasons::too_many_specified(&count, &max))));
     }
     Ok(())
 }
@@ -77,21 +69,21 @@ pub(super) fn disk_count(machine: MachineType, count: usize) -> Result<(), Rejec
 pub(in crate::decide) fn slots(spec: &VmSpec) -> Result<(), Rejection> {
     let mut ids = BTreeSet::new();
     if let Some(twice) = spec.device_ids().find(|id| !ids.insert(*id)) {
-        return Err(invalid("devices", format!("a disk and a NIC are both named {twice}")));
+        return Err(invalid("devices", reasons::device_name_duplicate(&twice)));
     }
     let last = spec.machine.slots();
     let mut taken: BTreeSet<u8> = spec.first_boot.iter().map(|_| FirstBoot::SLOT).collect();
     for slot in spec.named_slots() {
         if !(1..=last).contains(&slot) || !taken.insert(slot) {
             let advice = upgrade_advice(spec.machine, slot > last, MachineType::slots);
-            return Err(invalid("slot", format!("{slot} is already in use, or not in the range 1 to {last}{advice}")));
+            return Err(invalid("slot", format!("{}{advice}", reasons::slot_unavailable(&slot, &last))));
         }
     }
     let usable = |machine: MachineType| usize::from(machine.slots()) - usize::from(spec.first_boot.is_some());
     let (count, max) = (ids.len(), usable(spec.machine));
     if count > max {
         let advice = upgrade_advice(spec.machine, true, usable);
-        let why = format!("{count} disks and NICs were specified; at most {max} are allowed in total{advice}");
+        let why = format!("{}{advice}", reasons::too_many_devices(&count, &max));
         return Err(invalid("disks", why));
     }
     Ok(())

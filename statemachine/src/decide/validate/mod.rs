@@ -43,7 +43,7 @@ fn device(field: &str, name: &str) -> Result<(), Rejection> {
 pub(in crate::decide) fn vm_name(context: &Context<'_>, name: &str) -> Result<String, Rejection> {
     let name = names::vm(name).map_err(|why| invalid("VM name", why))?;
     match name.parse::<VmId>() {
-        Ok(id) if context.state.vms.contains(&id) => Err(invalid("VM name", "it is the id of another VM")),
+        Ok(id) if context.state.vms.contains(&id) => Err(invalid("VM name", reasons::NAME_IS_VM_ID)),
         // Future VM ids are predictable, so requests for such a VM would reach this one.
         Ok(_) if matches!(context.request.actor, Actor::User { .. }) => Err(invalid("VM name", reasons::NAME_LIKE_ID)),
         _ => Ok(name),
@@ -63,18 +63,16 @@ pub(in crate::decide) fn text(field: &str, text: &str, max: usize) -> Result<(),
 pub(in crate::decide) fn address(address: &str) -> Result<(), Rejection> {
     match address.parse::<std::net::SocketAddr>() {
         Ok(socket) if !socket.ip().is_unspecified() && socket.port() != 0 => Ok(()),
-        _ => {
-            Err(invalid("address", format!("{address:?} is not an IP address with a port that other hosts can reach")))
-        }
+        _ => Err(invalid("address", reasons::host_address_invalid(&format!("{address:?}")))),
     }
 }
 
 pub(in crate::decide) fn capacity(capacity: &Capacity) -> Result<(), Rejection> {
     if capacity.cpu_threads == 0 || capacity.cpu_threads > 4096 {
-        return Err(invalid("capacity", "a host has 1 to 4096 CPU threads"));
+        return Err(invalid("capacity", reasons::HOST_THREADS_OUT_OF_RANGE));
     }
     if capacity.memory_mib > 64 << 20 {
-        return Err(invalid("capacity", "a host has at most 64 TiB of memory"));
+        return Err(invalid("capacity", reasons::HOST_MEMORY_TOO_LARGE));
     }
     Ok(())
 }

@@ -24,10 +24,7 @@ pub(in crate::decide) fn vm_spec(
 ) -> Result<VmSpec, Rejection> {
     let mut spec = spec.clone();
     if known.is_none() && spec.machine.has_firmware() && spec.disks.is_empty() && spec.cdroms.is_empty() {
-        return Err(invalid(
-            "disks",
-            "the VM has nothing to boot from; specify a disk, a CD-ROM, or a kernel on the hosts",
-        ));
+        return Err(invalid("disks", reasons::NO_BOOT_DEVICE));
     }
     if let Some(known) = known {
         follow_disk(known, &mut spec);
@@ -54,11 +51,7 @@ fn static_addresses(context: &Context<'_>, spec: &VmSpec) -> Result<(), Rejectio
         let mut addresses = interface.addresses.iter().filter_map(|text| text.parse::<ipnet::IpNet>().ok());
         if let Some(address) = addresses.find(|address| nic.ip.is_none_or(|ip| ip != address.addr())) {
             let (id, network) = (&nic.id, &nic.network);
-            let why = format!(
-                "NIC {id} cannot send from {}, because network {network} assigns its address; use `--address \
-                 {id}=dhcp`, and choose an IPv4 address with `--nic id={id},network={network},ip=ADDRESS`",
-                address.addr()
-            );
+            let why = reasons::static_address_on_overlay(&id, &address.addr(), &network);
             return Err(invalid("cloud-init settings", why));
         }
     }
@@ -118,7 +111,7 @@ fn variables(spec: &mut VmSpec, retained: Option<&str>) -> Result<(), Rejection>
     place("UEFI variables", path)?;
     let own = Volume { path, read_only: false, shareable: false };
     match spec.disks.iter().flat_map(Disk::volumes).any(|volume| volume.clashes(&own)) {
-        true => Err(invalid("UEFI variables", format!("{path} is a disk of the VM; specify another file"))),
+        true => Err(invalid("UEFI variables", reasons::variables_file_is_disk(&path))),
         false => Ok(()),
     }
 }
@@ -137,20 +130,14 @@ fn check(spec: &VmSpec) -> Result<(), Rejection> {
     spec.check_numa().map_err(|why| invalid("NUMA nodes", why))?;
     migration_policy(&spec.migration)?;
     if spec.highly_available && spec.release == Some(ReleaseClass::Operator) {
-        return Err(invalid(
-            "release",
-            "a highly available VM restarts automatically, so it cannot have the release class operator",
-        ));
+        return Err(invalid("release", reasons::HA_WITH_OPERATOR_RELEASE));
     }
     Ok(())
 }
 
 fn system(spec: &VmSpec) -> Result<(), Rejection> {
     if spec.os == OsKind::Windows && !spec.machine.has_firmware() {
-        return Err(invalid(
-            "os",
-            "Windows requires `--firmware uefi` or `--firmware bios`; use `--os other` for direct kernel boot",
-        ));
+        return Err(invalid("os", reasons::WINDOWS_NEEDS_FIRMWARE));
     }
     for (field, is_enabled, what) in [("tpm", spec.tpm, "a TPM"), ("secure boot", spec.secure_boot, "Secure Boot")] {
         if is_enabled && !spec.machine.has_variables() {
@@ -163,7 +150,7 @@ fn system(spec: &VmSpec) -> Result<(), Rejection> {
         true => Ok(()),
         false => {
             let (requested, hours) = (spec.clock_offset_minutes, max / 60);
-            Err(invalid("clock offset", format!("{requested} minutes is out of range; use -{hours}:00 to +{hours}:00")))
+            Err(invalid("clock offset", reasons::clock_offset_out_of_range(&requested, &hours)))
         }
     }
 }
@@ -187,10 +174,7 @@ fn kernel(spec: &VmSpec) -> Result<(), Rejection> {
     }
     match spec.kernel.is_empty() && spec.initrd.is_none() && spec.cmdline.is_empty() {
         true => Ok(()),
-        false => Err(invalid(
-            "kernel",
-            "firmware boots from the disks; for direct kernel boot, use `--firmware none --kernel PATH`",
-        )),
+        false => Err(invalid("kernel", reasons::KERNEL_WITH_FIRMWARE)),
     }
 }
 
@@ -203,10 +187,10 @@ fn boot_order(spec: &VmSpec) -> Result<(), Rejection> {
     for (index, id) in spec.boot_order.iter().enumerate() {
         text("boot order", id, super::NOTE_MAX)?;
         if !devices.contains(id) {
-            return reject(format!("the VM has no device {id:?}; its devices are: {}", devices.join(", ")));
+            return reject(reasons::boot_device_not_found(&format!("{id:?}"), &devices.join(", ")));
         }
         if spec.boot_order[..index].contains(id) {
-            return reject(format!("{id} is listed twice"));
+            return reject(reasons::listed_twice(&id));
         }
     }
     Ok(())
@@ -216,10 +200,7 @@ fn boot_order(spec: &VmSpec) -> Result<(), Rejection> {
 fn cmdline(cmdline: &str) -> Result<(), Rejection> {
     text("cmdline", cmdline, VmSpec::MAX_CMDLINE)?;
     match cmdline.chars().find(|character| matches!(character, '“' | '”' | '„' | '‘' | '’' | '\u{a0}')) {
-        Some(character) => Err(invalid(
-            "cmdline",
-            format!("{character:?} is a typographic character that kernels do not recognize; retype it as ASCII"),
-        )),
+        Some(character) => Err(invalid("cmdline", reasons::cmdline_typographic_character(&format!("{character:?}")))),
         None => Ok(()),
     }
 }
@@ -227,17 +208,17 @@ fn cmdline(cmdline: &str) -> Result<(), Rejection> {
 fn memory(spec: &VmSpec) -> Result<(), Rejection> {
     let (min, max, page) = (VmSpec::MIN_MEMORY_MIB, VmSpec::MAX_MEMORY_MIB, spec.pages.mib());
     if !(min..=max).contains(&spec.memory_mib) {
-        return Err(invalid("memory", format!("{} MiB is out of range; use {min} to {max}", spec.memory_mib)));
+        return Err(invalid("memory", reasons::mib_out_of_range(&spec.memory_mib, &min, &max)));
     }
     let (guaranteed, all) = (spec.guaranteed_memory_mib, spec.memory_mib);
     let lowest = VmSpec::MIN_MEMORY_TARGET_MIB.min(all);
     if guaranteed != 0 && !(lowest..=all).contains(&guaranteed) {
-        let why = format!("{guaranteed} MiB is out of range; use {lowest} MiB to the VM's memory of {all} MiB");
+        let why = reasons::guaranteed_memory_out_of_range(&guaranteed, &lowest, &all);
         return Err(invalid("guaranteed memory", why));
     }
     match spec.memory_mib.is_multiple_of(page) {
         true => Ok(()),
-        false => Err(invalid("memory", format!("{} MiB is not a multiple of {page} MiB", spec.memory_mib))),
+        false => Err(invalid("memory", reasons::memory_not_page_multiple(&spec.memory_mib, &page))),
     }
 }
 
@@ -273,10 +254,7 @@ fn first_boot(context: &Context<'_>, name: &str, spec: &mut VmSpec, known: Optio
         ("bytes of user data", first_boot.user_data.as_ref().map_or(0, String::len), FirstBoot::MAX_USER_DATA_BYTES),
     ];
     if let Some((what, count, max)) = bounds.into_iter().find(|(_, count, max)| count > max) {
-        return Err(invalid(
-            "cloud-init settings",
-            format!("{count} {what} were specified; at most {max} are allowed"),
-        ));
+        return Err(invalid("cloud-init settings", reasons::cloud_init_limit(&count, &what, &max)));
     }
     // Any VM id works here, because it only determines the MAC addresses.
     first_boot::seed(&first_boot, VmId::default(), &spec.nics).map_err(reject)?;
@@ -291,8 +269,7 @@ fn unattend(spec: &mut VmSpec, known: Option<&VmSpec>) -> Result<(), Rejection> 
         return Ok(());
     }
     if !spec.machine.has_firmware() {
-        let why =
-            "Windows requires `--firmware uefi` or `--firmware bios`; for direct kernel boot, use `--no-unattend`";
+        let why = reasons::UNATTEND_NEEDS_FIRMWARE;
         return Err(invalid("unattend file", why));
     }
     if known.is_none_or(|known| known.unattend != spec.unattend) {
@@ -305,7 +282,7 @@ fn unattend(spec: &mut VmSpec, known: Option<&VmSpec>) -> Result<(), Rejection> 
 fn disks(disks: &[Disk]) -> Result<(), Rejection> {
     for (index, disk) in disks.iter().enumerate() {
         if disk.id.len() > DISK_ID_MAX {
-            return Err(invalid("disk id", format!("{} is longer than {DISK_ID_MAX} bytes", disk.id)));
+            return Err(invalid("disk id", reasons::disk_id_too_long(&disk.id, &DISK_ID_MAX)));
         }
         device("disk id", &disk.id)?;
         place("disk path", &disk.path)?;
@@ -316,10 +293,7 @@ fn disks(disks: &[Disk]) -> Result<(), Rejection> {
         let clashes = |other: &Disk| disk.volumes().any(|volume| other.volumes().any(|held| held.clashes(&volume)));
         let before = &disks[..index];
         if before.iter().any(|other| other.id == disk.id || other.path == disk.path || clashes(other)) {
-            return Err(invalid(
-                "disks",
-                format!("{} is listed twice, or writes an image that another disk reads", disk.id),
-            ));
+            return Err(invalid("disks", reasons::disk_listed_twice(&disk.id)));
         }
     }
     Ok(())
@@ -327,18 +301,13 @@ fn disks(disks: &[Disk]) -> Result<(), Rejection> {
 
 fn cdroms(spec: &VmSpec) -> Result<(), Rejection> {
     if spec.cdroms.len() > VmSpec::MAX_CDROMS {
-        return Err(invalid(
-            "cdroms",
-            format!("{} were specified; at most {} are allowed", spec.cdroms.len(), VmSpec::MAX_CDROMS),
-        ));
+        return Err(invalid("cdroms", reasons::too_many_specified(&spec.cdroms.len(), &VmSpec::MAX_CDROMS)));
     }
     let written: Vec<_> = spec.volumes().filter(|volume| !volume.read_only).collect();
     spec.media().try_for_each(|medium| {
         place("cdrom", medium.path)?;
         match written.iter().any(|volume| volume.path == medium.path) {
-            true => {
-                Err(invalid("cdrom", format!("{} is a writable disk of the VM; specify an ISO image", medium.path)))
-            }
+            true => Err(invalid("cdrom", reasons::cdrom_is_writable_disk(&medium.path))),
             false => Ok(()),
         }
     })
@@ -348,31 +317,28 @@ fn bus(disk: &Disk) -> Result<(), Rejection> {
     if disk.bus.supports(disk.read_only, disk.block_size) {
         return Ok(());
     }
-    let why = format!("{}: a SATA disk must be writable and have a block size of 512; use bus virtio or scsi", disk.id);
+    let why = reasons::sata_disk_invalid(&disk.id);
     Err(invalid("disk bus", why))
 }
 
 /// Validates the format and the backing chain of a disk.
 fn image(disk: &Disk) -> Result<(), Rejection> {
     if disk.format == DiskFormat::Qcow2 && disk.shareable && !disk.read_only {
-        return Err(invalid("disk format", format!("{}: two VMs cannot write one qcow2 image; use raw", disk.id)));
+        return Err(invalid("disk format", reasons::qcow2_not_shareable(&disk.id)));
     }
     if disk.backing.len() > Disk::MAX_BACKING {
         let (count, max) = (disk.backing.len(), Disk::MAX_BACKING);
-        return Err(invalid("disk backing", format!("{}: {count} backing images; at most {max} are allowed", disk.id)));
+        return Err(invalid("disk backing", reasons::too_many_backing_images(&disk.id, &count, &max)));
     }
     let mut above = disk.format;
     for (index, backing) in disk.backing.iter().enumerate() {
         path("disk backing", &backing.path)?;
         if above == DiskFormat::Raw {
-            return Err(invalid("disk backing", format!("{}: a raw image cannot have a backing image", disk.id)));
+            return Err(invalid("disk backing", reasons::raw_with_backing_image(&disk.id)));
         }
         above = backing.format;
         if backing.path == disk.path || disk.backing[..index].iter().any(|other| other.path == backing.path) {
-            return Err(invalid(
-                "disk backing",
-                format!("{} occurs twice in the backing chain of {}", backing.path, disk.id),
-            ));
+            return Err(invalid("disk backing", reasons::backing_chain_loop(&backing.path, &disk.id)));
         }
     }
     Ok(())
@@ -389,17 +355,17 @@ fn rate(name: &str, rate: Option<u64>, bounds: RangeInclusive<u64>, burst: Optio
     let reject = |why: String| Err(invalid("disk rate_limit", why));
     let Some(rate) = rate else {
         return match burst {
-            Some(_) => reject(format!("a burst requires {name}")),
+            Some(_) => reject(reasons::burst_needs_rate(&name)),
             None => Ok(()),
         };
     };
     if !bounds.contains(&rate) {
-        return reject(format!("{name} {rate} is out of range; use {} to {}", bounds.start(), bounds.end()));
+        return reject(reasons::setting_out_of_range(&name, &rate, &bounds.start(), &bounds.end()));
     }
     let min = (rate / RateLimit::MIN_BURST_OF_RATE).max(1);
     match burst {
         Some(burst) if !(min..=*bounds.end()).contains(&burst) => {
-            reject(format!("a burst of {burst} is out of range for {name} {rate}; use {min} to {}", bounds.end()))
+            reject(reasons::burst_out_of_range(&burst, &name, &rate, &min, &bounds.end()))
         }
         _ => Ok(()),
     }
@@ -407,10 +373,7 @@ fn rate(name: &str, rate: Option<u64>, bounds: RangeInclusive<u64>, burst: Optio
 
 fn nics(nics: &[Nic]) -> Result<(), Rejection> {
     if nics.len() > VmSpec::MAX_NICS {
-        return Err(invalid(
-            "NICs",
-            format!("{} were specified; at most {} are allowed", nics.len(), VmSpec::MAX_NICS),
-        ));
+        return Err(invalid("NICs", reasons::too_many_specified(&nics.len(), &VmSpec::MAX_NICS)));
     }
     for (index, nic) in nics.iter().enumerate() {
         device("NIC id", &nic.id)?;
@@ -418,7 +381,7 @@ fn nics(nics: &[Nic]) -> Result<(), Rejection> {
         if let Some(mac) = nic.mac
             && (mac.is_zero() || !mac.is_unicast())
         {
-            return Err(invalid("MAC address", format!("{mac} is not a non-zero unicast address")));
+            return Err(invalid("MAC address", reasons::mac_not_unicast(&mac)));
         }
         let before = &nics[..index];
         if before.iter().any(|other| other.id == nic.id || nic.mac.is_some() && other.mac == nic.mac) {
@@ -429,21 +392,17 @@ fn nics(nics: &[Nic]) -> Result<(), Rejection> {
 }
 
 fn attachment(nic: &Nic) -> Result<(), Rejection> {
-    let reject = |why: &str| Err(invalid("NIC", format!("{} {why}", nic.id)));
+    let reject = |why: String| Err(invalid("NIC", why));
     if !nic.profile.is_empty() {
         crate::names::network(&nic.profile).map_err(|why| invalid("profile name", why))?;
     }
     crate::decide::network::policies::check_form(nic)?;
     match (nic.is_on_network(), nic.bridge.is_empty()) {
         (true, true) => crate::names::network(&nic.network).map_err(|why| invalid("network name", why)),
-        (true, false) => reject("has both a network and a bridge; specify only one"),
-        (false, true) => reject("has neither a network nor a bridge; specify one"),
-        (false, false) if nic.ip.is_some() => {
-            reject("is on a bridge, where no addresses are assigned; set its address in the guest or with cloud-init")
-        }
-        (false, false) if !nic.profile.is_empty() => {
-            reject("is on a bridge, which has no profiles; `quorate network adopt` turns the bridge into a network")
-        }
+        (true, false) => reject(reasons::nic_network_and_bridge(&nic.id)),
+        (false, true) => reject(reasons::nic_unconnected(&nic.id)),
+        (false, false) if nic.ip.is_some() => reject(reasons::bridge_nic_address(&nic.id)),
+        (false, false) if !nic.profile.is_empty() => reject(reasons::bridge_nic_profile(&nic.id)),
         (false, false) => interface("NIC bridge", &nic.bridge),
     }
 }
@@ -458,10 +417,10 @@ pub(in crate::decide) fn interface(field: &str, name: &str) -> Result<(), Reject
         true => Ok(()),
         false => Err(invalid(
             field,
-            format!(
-                "{name:?} is not a valid {} name; use 1 to {} letters, digits, -, _ and .",
-                if field.ends_with("bridge") { "bridge" } else { "interface" },
-                Nic::MAX_BRIDGE_NAME
+            reasons::interface_name_invalid(
+                &format!("{name:?}"),
+                &if field.ends_with("bridge") { "bridge" } else { "interface" },
+                &Nic::MAX_BRIDGE_NAME,
             ),
         )),
     }

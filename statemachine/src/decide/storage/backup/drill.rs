@@ -19,9 +19,9 @@ const DRILLS_MAX: usize = 16;
 fn check_condition(check: &DrillCheck) -> RuleResult {
     match &check.console_text {
         _ if !(1..=2 * 3600).contains(&check.timeout_s) => {
-            Err(validate::invalid("drill timeout", "must be between 1 second and 2 hours"))
+            Err(validate::invalid("drill timeout", reasons::DRILL_TIMEOUT_OUT_OF_RANGE))
         }
-        Some(text) if text.trim().is_empty() => Err(validate::invalid("console text", "must not be empty")),
+        Some(text) if text.trim().is_empty() => Err(validate::invalid("console text", reasons::VALUE_EMPTY)),
         Some(text) => validate::text("console text", text, validate::NOTE_MAX),
         None => Ok(()),
     }
@@ -30,7 +30,7 @@ fn check_condition(check: &DrillCheck) -> RuleResult {
 pub(super) fn check_schedule(schedule: &DrillSchedule) -> RuleResult {
     match (60..=366 * 24 * 60).contains(&schedule.interval_minutes) {
         true => check_condition(&schedule.check),
-        false => Err(validate::invalid("drill interval", "must be between an hour and a year")),
+        false => Err(validate::invalid("drill interval", reasons::DRILL_INTERVAL_OUT_OF_RANGE)),
     }
 }
 
@@ -45,18 +45,16 @@ pub(super) fn create(
     check_condition(check)?;
     repository.map(|name| repository::existing(draft, name)).transpose()?;
     if state.drills.contains(&vm) {
-        let why =
-            format!("its restore drill is in progress; wait, or run `quorate backup drill {} --cancel`", known.name);
+        let why = reasons::drill_in_progress(&known.name);
         return Err(wrong_state(&known, why));
     }
     if state.drills.len() >= DRILLS_MAX {
-        return Err(validate::invalid(
-            "drill",
-            format!("at most {DRILLS_MAX} run at once; see `quorate backup status`"),
-        ));
+        return Err(validate::invalid("drill", reasons::too_many_drills(&DRILLS_MAX)));
     }
     let (repository, backup) = match backup {
-        Some(backup) => (repository.ok_or_else(|| validate::invalid("backup id", "needs a repository"))?, backup),
+        Some(backup) => {
+            (repository.ok_or_else(|| validate::invalid("backup id", reasons::REPOSITORY_REQUIRED))?, backup)
+        }
         // The backup that a standby VM would fail over with.
         None if let Some(replica) = state.replicas.get(&vm)
             && let Some(applied) = &replica.applied =>
@@ -66,7 +64,7 @@ pub(super) fn create(
         None => {
             let chosen = state.protections_of(vm).filter(|(name, _)| repository.is_none_or(|it| it == *name));
             let last = chosen.filter_map(|(name, it)| Some((name, it.last.as_ref()?))).max_by_key(|(_, it)| it.at_ms);
-            let why = format!("it has no current backup; run `quorate backup create {}`, or use --backup", known.name);
+            let why = reasons::no_current_backup(&known.name);
             last.map(|(name, it)| (name, &it.id)).ok_or_else(|| wrong_state(&known, why))?
         }
     };
@@ -78,7 +76,7 @@ pub(super) fn create(
         backup: backup.clone(),
         check: check.clone(),
         ordered_ms: draft.base.clock_ms(),
-        reader: reader.ok_or_else(|| wrong_state(&known, "no host is up to run its drill; see `quorate host list`"))?,
+        reader: reader.ok_or_else(|| wrong_state(&known, reasons::NO_DRILL_HOST))?,
         guest: None,
         has_ended: false,
     };
@@ -186,8 +184,8 @@ pub(super) fn advance(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
 pub(super) fn cancel(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     match draft.base.state.drills.get(&vm) {
         Some(drill) if drill.has_ended => Ok(()),
-        Some(drill) => end(draft, vm, drill, Some("it was canceled".to_owned()), None),
-        None => Err(wrong_state(&draft.vm(vm)?, "it has no restore drill in progress")),
+        Some(drill) => end(draft, vm, drill, Some(reasons::TASK_CANCELED.to_owned()), None),
+        None => Err(wrong_state(&draft.vm(vm)?, reasons::NO_DRILL_IN_PROGRESS)),
     }
 }
 

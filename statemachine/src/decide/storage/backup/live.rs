@@ -34,7 +34,7 @@ fn check_dependable(state: &State, RestoreOrder { repository, backup, .. }: &Res
     let why = if let Some((task, _)) = state.tasks_in(repository).find(|(_, task)| expires(&task.work)) {
         reasons::repository_in_maintenance(&task)
     } else if state.repository_health.get(repository).is_some_and(|it| it.damaged_backups.contains(backup)) {
-        "this backup is damaged, so its live restore could never complete; choose another one".to_owned()
+        reasons::LIVE_RESTORE_BACKUP_DAMAGED.to_owned()
     } else {
         return Ok(());
     };
@@ -90,7 +90,7 @@ pub(super) fn resume(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     (job.0.vm, job.0.locks) = (Some(vm), state.specs_of(&vm, &known).flat_map(own_disks_of).collect());
     let bases: Vec<_> = job.0.locks.iter().filter_map(|disk| Some(state.backup_under(*disk)?.0)).collect();
     if bases.is_empty() {
-        return Err(wrong_state(&known, "it has no unfinished live restore"));
+        return Err(wrong_state(&known, reasons::NO_LIVE_RESTORE));
     }
     let is_plugging = state.plugs.get(&vm).is_some_and(|it| !it.coming.is_empty() || !it.leaving.is_empty());
     if is_plugging {
@@ -131,7 +131,7 @@ pub(in crate::decide::storage) fn check_detachable(state: &State, domain: Domain
 fn check_disk(state: &State, disk: DiskId) -> RuleResult {
     let Some(known) = state.backup_under(disk).and(state.disks.get(&disk)) else { return Ok(()) };
     let why = match state.vms_with(disk).next() {
-        Some((vm, _)) if state.is_drill_guest(vm) => "it belongs to a restore drill".to_owned(),
+        Some((vm, _)) if state.is_drill_guest(vm) => reasons::OWNED_BY_DRILL.to_owned(),
         Some((_, vm)) => reasons::live_restore_incomplete(&vm.name),
         None => reasons::LIVE_RESTORE_DISK_DETACHED.to_owned(),
     };
@@ -163,10 +163,7 @@ pub(in crate::decide::storage) fn import(
     super::check_backup_id(&source.backup)?;
     let known = draft.volume(volume)?;
     if known.domain != domain || known.parent.is_some() || known.allocation == Allocation::Thin {
-        return Err(validate::invalid(
-            "volume",
-            format!("{volume} refers to a backup, but is no raw base of this domain"),
-        ));
+        return Err(validate::invalid("volume", reasons::backup_volume_invalid(&volume)));
     }
     draft.emit(BackupVolumeDefined { volume, source });
     Ok(())

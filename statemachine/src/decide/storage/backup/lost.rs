@@ -11,6 +11,7 @@ use crate::decide::storage::job::JobRequest;
 use crate::decide::storage::{RuleResult, attach, disk, domain};
 use crate::event::{DiskDefined, SnapshotRemoved, VmSpecChanged};
 use crate::ids::{DomainId, VmId};
+use crate::reasons;
 use crate::storage::{DiskContent, DiskId, DiskOwner, JobKind, NewVolume, StepEffect, StoredDisk};
 
 pub(super) fn prepare(
@@ -24,7 +25,7 @@ pub(super) fn prepare(
     let job = JobRequest::on_vm(draft, JobKind::Restore, vm)?;
     let lost: Vec<_> = draft.state.lost_disks(&known).filter(|disk| order.vm.disks.contains_key(disk)).collect();
     if lost.is_empty() {
-        return Err(wrong_state(&known, "it has lost none of the disks in this backup; see `quorate backup status`"));
+        return Err(wrong_state(&known, reasons::NO_LOST_DISK_IN_BACKUP));
     }
     let domain = domain::choose(draft, domain)?;
     let volumes = lost.iter().map(|disk| define_disk(draft, order, (vm, &known.name), *disk, domain));

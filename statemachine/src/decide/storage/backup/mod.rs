@@ -15,6 +15,7 @@ use super::draft::Draft;
 use crate::command::BackupCommand;
 use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, validate};
+use crate::reasons;
 
 pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &BackupCommand) -> RuleResult<Decided> {
     Draft::decide(context, |draft| run_rule(draft, command))
@@ -59,6 +60,6 @@ command_table! {
 fn check_backup_id(id: &str) -> RuleResult {
     match id.len() == 64 && id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         true => Ok(()),
-        false => Err(validate::invalid("backup id", "must be 64 hexadecimal digits")),
+        false => Err(validate::invalid("backup id", reasons::BACKUP_ID_INVALID)),
     }
 }

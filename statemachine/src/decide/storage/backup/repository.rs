@@ -22,12 +22,12 @@ pub(super) fn add(draft: &mut Draft<'_>, name: &str, definition: &Repository) ->
     let repositories = &draft.state.repositories;
     let name = new_name(EntityKind::Repository, name, |name| repositories.get(name).is_some())?;
     if repositories.len() >= Repository::MAX {
-        return Err(validate::invalid("repository", format!("a site can have at most {}", Repository::MAX)));
+        return Err(validate::invalid("repository", reasons::site_limit(&Repository::MAX)));
     }
     check(definition)?;
     let location = definition.location.to_string();
     if let Some((other, _)) = repositories.iter().find(|(_, it)| it.location.to_string() == location) {
-        return Err(validate::invalid("location", format!("{location} is already the repository {other}")));
+        return Err(validate::invalid("location", reasons::repository_location_in_use(&location, &other)));
     }
     draft.emit(RepositoryDefined { name, definition: definition.clone() });
     Ok(())
@@ -38,7 +38,7 @@ fn check(definition: &Repository) -> RuleResult {
         RepositoryLocation::Directory { .. } | RepositoryLocation::Nfs { .. }
             if definition.secret_access_key.is_some() =>
         {
-            Err(validate::invalid("credentials", "only an S3 repository has an access key"))
+            Err(validate::invalid("credentials", reasons::ACCESS_KEY_NEEDS_S3))
         }
         RepositoryLocation::Directory { path } => validate::path("directory", path),
         RepositoryLocation::Nfs { export, version } => domain::check_nfs(export, version.as_deref()),
@@ -49,7 +49,7 @@ fn check(definition: &Repository) -> RuleResult {
             ca.iter()
                 .try_for_each(|ca| validate::text("CA certificate", &ca.replace(['\r', '\n', '\t'], " "), CA_MAX))?;
             match access_key_id.is_empty() || definition.secret_access_key.is_none() {
-                true => Err(validate::invalid("credentials", "S3 needs an access key id and a secret access key")),
+                true => Err(validate::invalid("credentials", reasons::S3_CREDENTIALS_REQUIRED)),
                 false => Ok(()),
             }
         }
@@ -82,13 +82,13 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     let why = if let Some((schedule, _)) = state.backup_schedules.iter().find(|(_, it)| it.repository == name) {
         reasons::repository_used_by_schedule(&schedule)
     } else if state.replicas_in(name).next().is_some() {
-        "VMs are replicated through it; see `quorate standby status`".to_owned()
+        reasons::REPOSITORY_USED_BY_STANDBY.to_owned()
     } else if let Some((task, _)) = state.tasks_in(name).next() {
         reasons::repository_used_by_task(&task)
     } else if let Some((job, _)) =
         state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.repository == name))
     {
-        format!("job {job} restores from it; run `quorate job wait {job}`")
+        reasons::repository_used_by_job(&job)
     } else if !known.key_confirmed && state.protections.iter().any(|((_, of), it)| of == name && it.last.is_some()) {
         reasons::recovery_key_unconfirmed(&name)
     } else {
@@ -104,7 +104,7 @@ pub(super) fn delete_backup(draft: &mut Draft<'_>, repository: &str, backup: &st
     super::live::check_unread(&draft.state, repository, Some(backup))?;
     if let Some((job, _)) = draft.state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.backup == backup))
     {
-        let why = format!("job {job} restores this backup; run `quorate job wait {job}`");
+        let why = reasons::backup_used_by_job(&job);
         return Err(state_error(EntityKind::Repository, repository, why));
     }
     draft.emit(BackupDeleted { repository: repository.to_owned(), backup: backup.to_owned() });

@@ -11,6 +11,7 @@ use crate::decide::storage::{RuleResult, attach, disk, domain, template};
 use crate::decide::{changed_metadata, check_scheduling, validate, vm};
 use crate::event::{VmMetadataChanged, VmSchedulingChanged};
 use crate::ids::{ClusterId, DomainId, VmId};
+use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::{Created, RunStrategy, VmScheduling, VmSpec};
 use crate::storage::{
@@ -26,7 +27,7 @@ pub(super) fn check_order(draft: &Draft<'_>, order: &RestoreOrder) -> RuleResult
     let mut own: Vec<_> = own_disks_of(&saved.spec).collect();
     own.sort_unstable();
     if own.is_empty() || !sizes_are_valid || !own.iter().eq(saved.disks.keys()) {
-        return Err(validate::invalid("backup", "its disks do not match its definition"));
+        return Err(validate::invalid("backup", reasons::BACKUP_DISKS_MISMATCH));
     }
     Ok(())
 }
@@ -124,21 +125,18 @@ fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: 
     if let Some(unknown) = wanted.iter().find(|device| !saved.contains_key(*device)) {
         validate::text("disk", unknown, validate::NOTE_MAX)?;
         let all = saved.keys().cloned().collect::<Vec<_>>().join(", ");
-        return Err(validate::invalid("disk", format!("the backup has no disk {unknown}; it has {all}")));
+        return Err(validate::invalid("disk", reasons::backup_disk_not_found(&unknown, &all)));
     }
     let mut volumes = Vec::new();
     for (device, from) in saved.iter().filter(|(device, _)| wanted.is_empty() || wanted.contains(device)) {
-        let why = format!(
-            "the backup has the disk {device}, and the VM does not; choose disks with --disk, or restore a copy with \
-             --as NAME"
-        );
+        let why = reasons::restore_disk_not_in_vm(&device);
         let disk = *present.get(device).ok_or_else(|| wrong_state(&known, why))?;
         if !draft.state.disks.contains(&disk) {
-            let why = format!("it has lost its disk {device}; run `quorate backup restore-lost {}`", known.name);
+            let why = reasons::restore_disk_lost(&device, &known.name);
             return Err(wrong_state(&known, why));
         }
         if draft.state.split_disks().contains_key(&disk) {
-            let why = "it has volumes on several storage domains; finish its move with `quorate disk move`";
+            let why = reasons::RESTORE_DISK_SPLIT;
             return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, why));
         }
         volumes.push(volume(draft, order, *from, disk)?);

@@ -17,7 +17,7 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule
     let name = new_name(EntityKind::BackupSchedule, name, |_| false)?;
     let before = draft.state.backup_schedules.get(&name);
     if before.is_none() && draft.state.backup_schedules.len() >= BackupSchedule::MAX {
-        return Err(validate::invalid("schedule", format!("a site can have at most {}", BackupSchedule::MAX)));
+        return Err(validate::invalid("schedule", reasons::site_limit(&BackupSchedule::MAX)));
     }
     repository::existing(draft, &definition.repository)?;
     check_selection(draft, definition)?;
@@ -38,7 +38,7 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule
 fn check_selection(draft: &Draft<'_>, schedule: &BackupSchedule) -> RuleResult {
     let BackupSchedule { all, vms, tags, excluded, .. } = schedule;
     if vms.len() + excluded.len() > NAMED_VMS_MAX {
-        return Err(validate::invalid("VMs", format!("a schedule can name at most {NAMED_VMS_MAX}; use a tag")));
+        return Err(validate::invalid("VMs", reasons::schedule_too_many_vms(&NAMED_VMS_MAX)));
     }
     vms.iter().chain(excluded).try_for_each(|vm| draft.context().vm(*vm).map(drop))?;
     if let Some(vm) = vms.intersection(excluded).next() {
@@ -46,7 +46,7 @@ fn check_selection(draft: &Draft<'_>, schedule: &BackupSchedule) -> RuleResult {
     }
     match *all == (vms.is_empty() && tags.is_empty()) {
         true => Ok(()),
-        false => Err(validate::invalid("VMs", "select either all VMs, or VMs by name and by tag")),
+        false => Err(validate::invalid("VMs", reasons::SCHEDULE_SELECTION_INVALID)),
     }
 }
 
@@ -57,13 +57,13 @@ fn check_times(schedule: &BackupSchedule) -> RuleResult {
             Err(validate::invalid("interval", reasons::INTERVAL_OUT_OF_RANGE))
         }
         BackupTiming::Daily { hour, minute } if hour > 23 || minute > 59 => {
-            Err(validate::invalid("time", "must be between 00:00 and 23:59"))
+            Err(validate::invalid("time", reasons::TIME_OF_DAY_INVALID))
         }
         timing if schedule.rpo_minutes <= timing.interval_minutes() => {
             Err(validate::invalid("RPO", reasons::RPO_TOO_SHORT))
         }
         _ if schedule.keep == BackupRetention::default() => {
-            Err(validate::invalid("retention", "it keeps no backup; give at least one count, such as `--keep 14d`"))
+            Err(validate::invalid("retention", reasons::RETENTION_EMPTY))
         }
         _ => Ok(()),
     }

@@ -9,6 +9,7 @@ use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, validate};
 use crate::event::{SiteBackupChanged, SiteResumed};
 use crate::ids::Seq;
+use crate::reasons;
 use crate::state::State;
 
 command_table! {
@@ -22,10 +23,10 @@ command_table! {
 fn request(draft: &mut Draft<'_>) -> RuleResult {
     let state = draft.base.state;
     if state.is_on_hold() {
-        return Err(validate::invalid("site backup", "the restored site is on hold; run `quorate site resume`"));
+        return Err(validate::invalid("site backup", reasons::SITE_ON_HOLD));
     }
     if state.site_backup_repositories().next().is_none() {
-        let why = "no repository gets it; create one, or run `quorate repository set NAME --site-backup true`";
+        let why = reasons::NO_SITE_BACKUP_REPOSITORY;
         return Err(validate::invalid("site backup", why));
     }
     for name in state.site_backup_repositories() {

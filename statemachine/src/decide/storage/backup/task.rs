@@ -11,6 +11,7 @@ use crate::decide::storage::{RuleResult, snapshot};
 use crate::decide::validate;
 use crate::event::{BackupCompleted, BackupFailed, BackupTaskAdvanced, BackupTaskOrdered, RepositoryMaintained};
 use crate::ids::{HostId, Seq, VmId};
+use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::storage::{JobId, Progress};
 use crate::view::is_up;
@@ -25,7 +26,7 @@ pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: &str, schedule
         found(draft.state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
     }
     if let Some((task, _)) = draft.state.tasks_in(repository).find(|(_, task)| task.work.vm() == Some(vm)) {
-        let why = format!("its backup to {repository} is in progress; run `quorate backup wait {task}`");
+        let why = reasons::backup_in_progress(&repository, &task);
         return Err(wrong_state(&known, why));
     }
     let work = BackupWork::Backup { vm, vm_name: known.name.clone(), schedule: schedule.cloned() };
@@ -41,7 +42,7 @@ pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: &str, schedule
 pub(super) fn maintain(draft: &mut Draft<'_>, repository: &str, maintenance: Maintenance) -> RuleResult {
     repository::existing(draft, repository)?;
     if let Some((task, _)) = draft.state.tasks_in(repository).find(|(_, task)| task.work.vm().is_none()) {
-        let why = format!("its maintenance is in progress; run `quorate backup wait {task}`");
+        let why = reasons::repository_maintenance_running(&task);
         return Err(state_error(EntityKind::Repository, repository, why));
     }
     let (id, _) =
@@ -56,7 +57,7 @@ fn order(
     phase: BackupPhase,
 ) -> RuleResult<(Seq, BackupTask)> {
     if draft.state.backup_tasks.len() >= BackupTask::MAX {
-        let why = format!("the limit of {} active tasks is reached; see `quorate backup tasks`", BackupTask::MAX);
+        let why = reasons::too_many_backup_tasks(&BackupTask::MAX);
         return Err(validate::invalid("backup task", why));
     }
     let definition = BackupTask { repository: repository.to_owned(), work, ordered_ms: draft.base.clock_ms(), phase };
@@ -78,7 +79,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
     let Some(task) = draft.state.backup_tasks.get(&id).cloned() else { return Ok(()) };
     match (&task.phase, task.work.vm()) {
         (BackupPhase::Waiting, _) if task.has_waited_too_long(draft.base.clock_ms()) => {
-            fail(draft, id, &task, "the VM has been busy with other operations for 6 hours".to_owned());
+            fail(draft, id, &task, reasons::BACKUP_VM_BUSY.to_owned());
         }
         (BackupPhase::Waiting, Some(vm)) => {
             if let Err(why) = take_checkpoint(draft, id, vm) {
@@ -88,17 +89,17 @@ pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
         (BackupPhase::Checkpoint { job }, Some(vm)) if !draft.state.jobs.contains(job) => {
             match draft.state.ended_jobs.get(job).and_then(|job| job.failure.clone()) {
                 Some(why) if draft.state.checkpoint_of(id, vm).is_none() => {
-                    fail(draft, id, &task, format!("cannot create the checkpoint: {why}"));
+                    fail(draft, id, &task, reasons::checkpoint_failed(&why));
                 }
                 _ => assign(draft, id, &task, 0),
             }
         }
         (BackupPhase::Queued { interruptions }, _) => assign(draft, id, &task, *interruptions),
         (BackupPhase::Running(attempt), _) if !is_up(&draft.state, attempt.host) => {
-            interrupt(draft, id, &task, attempt, "its host stopped responding");
+            interrupt(draft, id, &task, attempt, reasons::TASK_HOST_LOST);
         }
         (BackupPhase::Running(attempt), _) if draft.state.valid_backup_attempt(id, attempt.token).is_none() => {
-            interrupt(draft, id, &task, attempt, "its disks were changed by a storage job");
+            interrupt(draft, id, &task, attempt, reasons::TASK_DISKS_CHANGED);
         }
         _ => {}
     }
@@ -109,11 +110,11 @@ pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
 fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) {
     let state = &draft.state;
     let Some(volumes) = state.volumes_of_task(id, task) else {
-        return fail(draft, id, task, "its checkpoint was deleted, or a storage domain is not active".to_owned());
+        return fail(draft, id, task, reasons::CHECKPOINT_UNAVAILABLE.to_owned());
     };
     let hosts = state.hosts_that_read(&volumes);
     if hosts.is_empty() {
-        return fail(draft, id, task, "no host that is up reaches its disks; see `quorate storage list`".to_owned());
+        return fail(draft, id, task, reasons::NO_HOST_REACHES_DISKS.to_owned());
     }
     let load = |host: HostId| {
         state.tasks_in(&task.repository).filter(|(_, it)| it.attempt().is_some_and(|it| it.host == host)).count()
@@ -136,7 +137,7 @@ fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) 
 
 fn interrupt(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, attempt: &BackupAttempt, why: &str) {
     match attempt.interruptions + 1 {
-        INTERRUPTIONS_MAX.. => fail(draft, id, task, format!("it was interrupted {INTERRUPTIONS_MAX} times: {why}")),
+        INTERRUPTIONS_MAX.. => fail(draft, id, task, reasons::task_interrupted_repeatedly(&INTERRUPTIONS_MAX, &why)),
         interruptions => draft.emit(BackupTaskAdvanced { task: id, phase: BackupPhase::Queued { interruptions } }),
     }
 }
@@ -182,7 +183,7 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, id: Seq, token: Seq, r
         (BackupReport::Ended(BackupOutcome::Maintained(result)), None) => {
             let (problems, damaged) = (&result.problems, &result.damaged_backups);
             if problems.len() > RepositoryHealth::PROBLEMS_MAX || damaged.len() > RepositoryHealth::DAMAGED_MAX {
-                return Err(validate::invalid("result", "it lists too many problems"));
+                return Err(validate::invalid("result", reasons::TASK_RESULT_TOO_LARGE));
             }
             problems
                 .iter()
@@ -191,7 +192,7 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, id: Seq, token: Seq, r
             damaged.iter().try_for_each(|backup| super::check_backup_id(backup))?;
             draft.emit(RepositoryMaintained { task: id, repository, result: result.clone() });
         }
-        (BackupReport::Ended(_), _) => return Err(validate::invalid("result", "it belongs to another kind of task")),
+        (BackupReport::Ended(_), _) => return Err(validate::invalid("result", reasons::TASK_RESULT_MISMATCH)),
     }
     Ok(())
 }

@@ -11,30 +11,22 @@ use crate::decide::storage::{RuleResult, generation, job};
 use crate::decide::vm;
 use crate::event::{VmDesiredChanged, VmFailedOver, VmRebootRequested, VmRunStrategyChanged};
 use crate::ids::{Seq, SiteId, VmId};
+use crate::reasons;
 use crate::state::{Desired, RunStrategy, StopMode};
 
-const NO_COPY: &str = "this site has no complete copy of it yet; see `quorate standby status`";
-
-const DECLINED: &str = "the other site did not hand it over; see `quorate standby status` there";
+const DECLINED: &str = reasons::HANDOVER_DECLINED;
 
 pub(super) fn request(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     let (replica, own) = (existing(draft, vm)?, draft.state.site_id());
     let why = match replica.role {
         ReplicaRole::Primary => return Ok(()),
-        ReplicaRole::HandingOver { .. } => {
-            Some("this site is handing it over; to keep it, run `quorate standby cancel`")
-        }
-        _ if draft.state.is_on_hold() => Some("the restored site is on hold; run `quorate site resume`"),
+        ReplicaRole::HandingOver { .. } => Some(reasons::HANDOVER_IN_PROGRESS),
+        _ if draft.state.is_on_hold() => Some(reasons::SITE_ON_HOLD),
         ReplicaRole::TakingOver => None,
         _ if replica.has_unused_handover(own) => None,
-        _ if replica.claim.site == own || replica.has_ended => {
-            Some("no site would hand it over; if it runs nowhere, make an unplanned failover")
-        }
-        _ if !draft.state.has_copy_of(vm) => Some(NO_COPY),
-        _ => replica.error.as_ref().filter(|why| *why != DECLINED).and(Some(
-            "its last update has failed, so it would stop there and not start here; fix what `quorate standby status` \
-             shows, and retry the update with `quorate standby add`",
-        )),
+        _ if replica.claim.site == own || replica.has_ended => Some(reasons::NO_HANDOVER_SITE),
+        _ if !draft.state.has_copy_of(vm) => Some(reasons::STANDBY_COPY_INCOMPLETE),
+        _ => replica.error.as_ref().filter(|why| *why != DECLINED).and(Some(reasons::FAILOVER_AFTER_FAILED_UPDATE)),
     };
     why.map_or(Ok(()), |why| Err(reject(&draft.state, vm, why)))?;
     save(draft, vm, Replica { role: ReplicaRole::TakingOver, error: None, ..replica });
@@ -52,10 +44,10 @@ pub(super) fn force(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
         return Ok(());
     }
     if let Some(update) = replica.update.take() {
-        job::end(draft, update.job, Some("an unplanned failover has canceled it".to_owned()));
+        job::end(draft, update.job, Some(reasons::CANCELED_BY_FAILOVER.to_owned()));
     }
     if !draft.state.has_copy_of(vm) {
-        return Err(reject(&draft.state, vm, NO_COPY));
+        return Err(reject(&draft.state, vm, reasons::STANDBY_COPY_INCOMPLETE));
     }
     // The time makes the latest decision win over claims that this site could not read.
     let number = replica.claim.number.saturating_add(2).max(draft.base.clock_ms());
@@ -80,7 +72,7 @@ pub(super) fn cancel(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
 /// Keeps the VM under a new claim, which ends all requests for the old one.
 fn decline(draft: &mut Draft<'_>, vm: VmId, replica: Replica, starts: bool, why: Option<String>) -> RuleResult {
     let claim = Claim { number: replica.claim.number.saturating_add(1), site: draft.state.site_id(), handover: None };
-    let error = why.map(|why| format!("its handover to another site failed: {why}"));
+    let error = why.map(|why| reasons::handover_failed(&why));
     become_primary(draft, vm, Replica { claim, is_published: false, error, ..replica }, starts)
 }
 
@@ -168,7 +160,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     match (replica.role, replica.update.take()) {
         (_, Some(failed)) => {
             let why = draft.state.ended_jobs.get(&failed.job).and_then(|job| job.failure.clone());
-            replica.error = Some(format!("its update failed: {}", why.as_deref().unwrap_or("the job has ended")));
+            replica.error = Some(reasons::standby_update_failed(&why.as_deref().unwrap_or(reasons::JOB_ENDED)));
         }
         (ReplicaRole::HandingOver { to, was_running, task: None }, _) => {
             let create = |nested: &mut Draft<'_>| task::create(nested, vm, &replica.settings.repository, None);
@@ -201,7 +193,7 @@ fn hand_over(
     let backup = match draft.state.ended_backup_tasks.get(&task).map(|it| it.outcome.clone()) {
         Some(BackupOutcome::Stored(stored)) => stored.id,
         Some(BackupOutcome::Failed(why)) => return decline(draft, vm, replica, was_running, Some(why)),
-        _ => return decline(draft, vm, replica, was_running, Some("its last backup has no result".to_owned())),
+        _ => return decline(draft, vm, replica, was_running, Some(reasons::LAST_BACKUP_WITHOUT_RESULT.to_owned())),
     };
     let (number, at_ms) = (replica.claim.number, draft.base.clock_ms());
     let replica = Replica {

@@ -16,6 +16,7 @@ use crate::decide::table::command_table;
 use crate::decide::{Context, validate, vm};
 use crate::event::{ClaimsChecked, Event, ReplicaChanged, ReplicaRemoved};
 use crate::ids::{BootId, VmId};
+use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Desired, State, StopMode};
 use crate::storage::{Job, JobKind};
@@ -80,7 +81,7 @@ fn reject(state: &State, vm: VmId, why: impl Into<String>) -> Rejection {
 }
 
 fn existing(draft: &Draft<'_>, vm: VmId) -> RuleResult<Replica> {
-    let missing = || reject(&draft.state, vm, "it is not replicated; see `quorate standby status`");
+    let missing = || reject(&draft.state, vm, reasons::VM_NOT_REPLICATED);
     draft.state.replicas.get(&vm).cloned().ok_or_else(missing)
 }
 
@@ -117,24 +118,20 @@ fn change_settings(draft: &mut Draft<'_>, vm: VmId, change: &StandbyChange) -> R
     change.cluster.iter().try_for_each(|id| draft.context().cluster(*id).map(drop))?;
     change.domain.iter().try_for_each(|id| draft.domain(*id).map(drop))?;
     if settings.rpo_minutes < 5 {
-        return Err(validate::invalid("RPO", "must be at least 5 minutes"));
+        return Err(validate::invalid("RPO", reasons::RPO_BELOW_MINIMUM));
     }
     if settings.networks.len() > NETWORKS_MAX {
-        return Err(validate::invalid("networks", format!("at most {NETWORKS_MAX} can be mapped")));
+        return Err(validate::invalid("networks", reasons::too_many_network_mappings(&NETWORKS_MAX)));
     }
     for (old, new) in change.networks.iter().filter(|(old, new)| old != new) {
         [old, new].into_iter().try_for_each(|name| validate::text("network", name, validate::NOTE_MAX))?;
         if !draft.state.networks.contains(new) && !draft.state.physical_networks.contains(new) {
-            return Err(validate::invalid(
-                "network",
-                format!("this site has no network {new}; see `quorate network list`"),
-            ));
+            return Err(validate::invalid("network", reasons::mapped_network_missing(&new)));
         }
     }
     match draft.state.replicas.get(&vm).cloned() {
         Some(known) if known.settings.repository != settings.repository => {
-            let why =
-                format!("it is replicated through repository {}, and can use only one", known.settings.repository);
+            let why = reasons::standby_other_repository(&known.settings.repository);
             Err(reject(&draft.state, vm, why))
         }
         Some(known) => {
@@ -142,7 +139,7 @@ fn change_settings(draft: &mut Draft<'_>, vm: VmId, change: &StandbyChange) -> R
             Ok(true)
         }
         None if draft.state.replicas.len() >= Replica::MAX => {
-            Err(validate::invalid("VMs", format!("a site can replicate at most {}", Replica::MAX)))
+            Err(validate::invalid("VMs", reasons::too_many_replicas(&Replica::MAX)))
         }
         None => Ok(false),
     }
@@ -173,7 +170,7 @@ fn enable(draft: &mut Draft<'_>, vm: VmId, claims: &ObservedClaims, change: &Sta
     let why = match (draft.state.replication_obstacle(vm), highest) {
         (Some(why), _) => why,
         (_, Some(claim)) if claim.site != site && !claims.has_ended => {
-            format!("site {} has the claim to run it; stop it and run `quorate standby add {}`", claim.site, known.name)
+            reasons::claimed_by_other_site(&claim.site, &known.name)
         }
         _ => {
             // A new number, so that no request from before a `standby disable` applies.
@@ -193,7 +190,7 @@ fn add(draft: &mut Draft<'_>, id: VmId, name: &str, claim: &Claim, change: &Stan
     }
     let failed = |why: &str| Err(Rejection::VmState { name: name.clone(), why: why.to_owned() });
     if claim.site == draft.state.site_id() {
-        return failed("it belongs to this site; run `quorate standby add` on the second site");
+        return failed(reasons::STANDBY_ON_OWN_SITE);
     }
     match draft.vm(id) {
         Ok(known) => {
@@ -201,7 +198,7 @@ fn add(draft: &mut Draft<'_>, id: VmId, name: &str, claim: &Claim, change: &Stan
             draft.apply_rule(|context| vm::stop(context, id, StopMode::PowerOff))?;
         }
         Err(_) if draft.state.vm_by_name(&name).is_some() => {
-            return failed("this site has another VM of that name; rename one of them");
+            return failed(reasons::STANDBY_NAME_TAKEN);
         }
         Err(_) => {}
     }
@@ -214,7 +211,7 @@ fn add(draft: &mut Draft<'_>, id: VmId, name: &str, claim: &Claim, change: &Stan
 fn disable(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     let replica = existing(draft, vm)?;
     if replica.role == ReplicaRole::Standby && draft.state.vms.contains(&vm) {
-        let why = "it is a standby VM, which could then run on two sites; remove it with `quorate vm delete`";
+        let why = reasons::STANDBY_NEEDS_DELETE;
         return Err(reject(&draft.state, vm, why));
     }
     check_no_failover(&draft.state, vm)?;
@@ -225,7 +222,7 @@ fn disable(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
 fn check_no_failover(state: &State, vm: VmId) -> RuleResult {
     match state.replicas.get(&vm).map(|it| it.role) {
         Some(ReplicaRole::HandingOver { .. } | ReplicaRole::TakingOver) => {
-            Err(reject(state, vm, "its planned failover has not ended; wait, or run `quorate standby cancel`"))
+            Err(reject(state, vm, reasons::FAILOVER_IN_PROGRESS))
         }
         _ => Ok(()),
     }
@@ -233,7 +230,7 @@ fn check_no_failover(state: &State, vm: VmId) -> RuleResult {
 
 pub(in crate::decide) fn check_primary(state: &State, vm: VmId) -> RuleResult {
     check_no_failover(state, vm)?;
-    let why = "it is a standby copy of another site's VM; change it there, or run `quorate standby failover`";
+    let why = reasons::VM_IS_STANDBY;
     if state.may_run_here(vm) { Ok(()) } else { Err(reject(state, vm, why)) }
 }
 

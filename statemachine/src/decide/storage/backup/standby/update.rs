@@ -16,6 +16,7 @@ use crate::event::{
     SnapshotDefined, VmMetadataChanged, VmRenamed, VmRunStrategyChanged, VmSchedulingChanged, VmSpecChanged,
 };
 use crate::ids::VmId;
+use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Nic, RunStrategy, State, VmSpec};
 use crate::storage::{
@@ -37,7 +38,7 @@ pub(super) fn order(draft: &mut Draft<'_>, id: VmId, name: &str, point: &Recover
     restore::check_order(draft, &order)?;
     if let Some(disk) = saved.spec.disks.iter().find(|disk| disk.is_excluded_from_backups()) {
         validate::text("disk id", &disk.id, validate::DISK_ID_MAX)?;
-        let why = format!("it lacks the shareable or read-only disk {}; detach that on the other site", disk.id);
+        let why = reasons::standby_lacks_disk(&disk.id);
         return Err(validate::invalid("backup", why));
     }
     let name = validate::vm_name(draft.base, name)?;
@@ -79,7 +80,7 @@ fn volume(
         return lost::define_disk(draft, order, (id, name), disk, domain);
     };
     if !own.contains(&disk) {
-        let why = format!("it has the ID of a disk that VM {name} now has on the other site; delete it here");
+        let why = reasons::standby_disk_id_conflict(&name);
         return Err(state_error(EntityKind::Disk, &known.name, why));
     }
     let (whole, (over, top)) = (restore::volume(draft, order, disk, disk)?, draft.top(disk)?);
