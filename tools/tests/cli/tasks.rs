@@ -119,20 +119,6 @@ fn a_completed_restore_names_the_vm_that_it_created() {
 }
 
 #[test]
-fn backup_commands_print_the_task_id() {
-    let dir = TestDir::new();
-    let host = dir.site("n1");
-    host.ok("vm create web --size 1MiB --firmware bios --memory 64MiB --no-nics");
-    add_repository(&dir, &host);
-    for (command, prefix) in [("backup create web", "backup-"), ("repository verify vault", "maintenance-")] {
-        let output = host.ok(&format!("{command} --no-wait"));
-        let id = output.split_whitespace().find(|word| word.starts_with(prefix)).expect(&output);
-        host.ok(&format!("task wait {id}"));
-        assert!(host.ok(&format!("backup cancel {}", id.trim_start_matches(prefix))).contains(id));
-    }
-}
-
-#[test]
 fn a_canceled_backup_is_not_reported_as_failed() {
     let dir = TestDir::new();
     let host = dir.site("n1");

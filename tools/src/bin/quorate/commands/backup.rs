@@ -8,11 +8,10 @@ use hostd_api::backup::{
 };
 use hostd_api::display::{moment, printable};
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::task::{TaskId, TaskKind};
 use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::write::WriteResponse;
 use statemachine::Seq;
-use statemachine::backup::{BackupTiming, BackupWork};
+use statemachine::backup::BackupTiming;
 use tools::client::ClientError;
 
 use super::job::{self, JobSummary, confirm};
@@ -33,7 +32,7 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             let response =
                 client.post(&["v1", "vms", &vm, "backups"], &BackupCreate { repository: place.repository }).await?;
             warn_of_excluded_disks(context, &vm).await?;
-            finish(context, TaskKind::Backup, &response, follow).await
+            finish(context, &response, follow).await
         }
         BackupCommand::List { vm, repository } => {
             let (backups, failure) = list(context, vm, repository).await?;
@@ -74,7 +73,7 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             let before: Item<BackupTaskView> = client.get(&["v1", "backup-tasks", &task.to_string()], &()).await?;
             let result = if before.item.is_over() { "had already ended" } else { "is canceled" };
             let response = client.post(&["v1", "backup-tasks", &task.to_string(), "cancel"], &EmptyBody {}).await?;
-            confirm(context, &response, &format!("task {} {result}", task_id(&before.item)))
+            confirm(context, &response, &format!("backup task {task} {result}"))
         }
     }
 }
@@ -205,33 +204,18 @@ async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(),
 }
 
 /// Completes a command that ordered a task.
-pub async fn finish(
-    context: &Context,
-    kind: TaskKind,
-    response: &WriteResponse,
-    options: FollowTask,
-) -> Result<(), Failure> {
+pub async fn finish(context: &Context, response: &WriteResponse, options: FollowTask) -> Result<(), Failure> {
     if options.no_wait {
-        let id = TaskId { seq: response.seq, kind };
-        let queued = format!("task {id} queued; follow it with `quorate backup wait {}`", id.seq);
+        let queued = format!("backup task {0} queued; follow it with `quorate backup wait {0}`", response.seq);
         return output::done(context.format, response, &queued);
     }
     follow(context, response.seq.0, Some(response.seq)).await
 }
 
-/// The ID that `quorate task` accepts.
-fn task_id(task: &BackupTaskView) -> TaskId {
-    let kind = match task.work {
-        BackupWork::Backup { .. } => TaskKind::Backup,
-        BackupWork::Maintain(_) => TaskKind::Maintenance,
-    };
-    TaskId { seq: Seq(task.id), kind }
-}
-
 /// Polls the task until it ends, and prints its result.
 async fn follow(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<(), Failure> {
     let summarize = |task: &BackupTaskView| JobSummary {
-        title: format!("task {} ({})", task_id(task), output::backup_work(task)),
+        title: format!("backup task {} ({})", task.id, output::backup_work(task)),
         status: task.status,
         progress: task.progress,
         detail: task.detail.clone(),

@@ -7,7 +7,6 @@ use std::path::Path;
 use hostd_api::SecretText;
 use hostd_api::backup::{NfsBody, RecoveryKey, RepositoryAdd, RepositoryPatch, RepositoryView, S3Body, S3Credentials};
 use hostd_api::read::List;
-use hostd_api::task::TaskKind;
 use hostd_api::vm::EmptyBody;
 
 use super::job::confirm;
@@ -49,14 +48,14 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
         }
         RepositoryCommand::Verify { repository, follow } => {
             let response = client.post(&["v1", "repositories", &repository, "verify"], &EmptyBody {}).await?;
-            backup::finish(context, TaskKind::Maintenance, &response, follow).await
+            backup::finish(context, &response, follow).await
         }
         RepositoryCommand::Prune { repository, follow } => {
             let response = client.post(&["v1", "repositories", &repository, "prune"], &EmptyBody {}).await?;
             let advice =
                 "unused data is freed by a prune one to three days later, because a running backup may need it";
             output::advise(context.format, advice);
-            backup::finish(context, TaskKind::Maintenance, &response, follow).await
+            backup::finish(context, &response, follow).await
         }
         RepositoryCommand::Delete { repository } => {
             let response = client.delete(&["v1", "repositories", &repository]).await?;
