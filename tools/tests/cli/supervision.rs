@@ -104,6 +104,7 @@ fn a_task_that_keeps_failing_is_shown_by_every_host_until_it_recovers() {
     let dir = TestDir::new();
     let (n1, n2) = (dir.site("n1"), dir.host("n2"));
     n2.join(&n1);
+    let healthy_seq = n1.json("host list")["applied_seq"].clone();
     dir.sh("echo unreadable >n2/memory/meminfo");
     n1.ok("cluster set Default --ballooning true");
 
@@ -116,6 +117,7 @@ fn a_task_that_keeps_failing_is_shown_by_every_host_until_it_recovers() {
     };
     until("both hosts show the task", || shows_alarm(&n1) && shows_alarm(&n2));
     assert!(!n2.ok("host show n1").contains(alarm));
+    assert!(!n1.ok(&format!("--at {healthy_seq} host show n2")).contains(alarm));
     assert_eq!(gauge().as_deref(), Some("1"));
 
     dir.sh("cp n1/memory/meminfo n2/memory/meminfo");

@@ -21,7 +21,8 @@ use crate::wait::{self, PollResult};
 async fn show(context: &Context, name: &str) -> Result<(), Failure> {
     let host = context.client.host(name, None).await?;
     output::show(context.format, &host)?;
-    if context.format != Format::Table {
+    // Alarms have no history.
+    if context.format != Format::Table || context.reads_history {
         return Ok(());
     }
     let mut alarms = context.client.status().await?.member.map(|member| member.alarms).unwrap_or_default();

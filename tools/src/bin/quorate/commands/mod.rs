@@ -95,6 +95,8 @@ pub struct Context {
     /// Whether the client uses the Unix socket, so that paths on its host can be checked directly.
     pub is_local: bool,
     pub is_dry_run: bool,
+    /// True with --at.
+    pub reads_history: bool,
     /// False with --yes.
     pub prompts: bool,
 }
@@ -133,12 +135,14 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
     let saved_context = login::apply_context(&mut cli, matches)?;
     let is_local = cli.connection.server.is_empty();
     let options = cli.connection.clone().options().map_err(Failure::Usage)?;
+    let reads_history = cli.at.is_some();
     let client = Client::new(&options)?.reading_at(cli.at);
     if !cli.dry_run {
         if !cli.yes {
             confirmation::prompt(&cli.command, saved_context.as_deref())?;
         }
-        let context = Context { client, format: cli.output, is_local, is_dry_run: false, prompts: !cli.yes };
+        let context =
+            Context { client, format: cli.output, is_local, is_dry_run: false, reads_history, prompts: !cli.yes };
         return match cli.command {
             Command::Web { port } => web::run(&context, &options, port).await,
             Command::Logout => login::logout(&context, saved_context.as_deref()).await,
@@ -150,7 +154,14 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
         let why = "this command does not support --dry-run, so it was not run; see its --help for what it does";
         return Err(Failure::Usage(why.to_owned()));
     }
-    let context = Context { client: client.trying(), format: cli.output, is_local, is_dry_run: true, prompts: false };
+    let context = Context {
+        client: client.trying(),
+        format: cli.output,
+        is_local,
+        is_dry_run: true,
+        reads_history,
+        prompts: false,
+    };
     match dispatch(&context, cli.command).await {
         Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(&context, &response).await,
         other => other,
