@@ -47,10 +47,7 @@ impl Preflight {
     /// Why this host cannot run any guest.
     pub fn host_preflight_failure(&self) -> Option<String> {
         if let Err(error) = fs::OpenOptions::new().read(true).write(true).open(&self.kvm) {
-            return Some(format!(
-                "cannot open {}: {error}; enable virtualization in the firmware, and load kvm_intel or kvm_amd",
-                self.kvm.display()
-            ));
+            return Some(statemachine::reasons::kvm_unavailable(&self.kvm.display(), &error));
         }
         let vmm = self.vmm.display();
         fs::metadata(&self.vmm).err().map(|error| format!("cannot find {vmm}: {error}; check `vmm` in hostd.toml"))

@@ -67,8 +67,8 @@ pub(super) fn work(storage: &Storage, id: JobId, is_fetching: bool) {
                 tracing::warn!(job = %id, %token, subject = job.subject, "storage work failed: {why}");
                 // Name the host, because the user may be connected to another one.
                 let host = fold.state.hosts.get(&log.host()).filter(|_| !matches!(why, Error::Refused(_)));
-                let prefix = host.map(|host| format!("on {}: ", host.name)).unwrap_or_default();
-                Outcome::Failed(text::detail(&format!("{prefix}{why}")))
+                let on_host = host.map(|host| statemachine::reasons::failed_on_host(&host.name, &why));
+                Outcome::Failed(text::detail(&on_host.unwrap_or_else(|| why.to_string())))
             }
         };
         log.end(token, &outcome);

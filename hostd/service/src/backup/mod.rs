@@ -140,6 +140,6 @@ impl RepositoryLink {
 
     /// An error as the log records it.
     fn detail(&self, why: &str) -> String {
-        crate::text::detail(&format!("on {}: {why}", self.member.configured().0))
+        crate::text::detail(&statemachine::reasons::failed_on_host(&self.member.configured().0, &why))
     }
 }

@@ -39,7 +39,7 @@ pub(in crate::storage) fn run(storage: &Storage, id: Seq) {
     let Some(token) = task.attempt().map(|attempt| attempt.token) else { return };
     let attempt = Attempt { storage, id, token, began: Instant::now(), reported_at: Cell::new(Instant::now()) };
     let host = fold.state.hosts.get(&storage.log.host()).map_or("", |host| &host.name);
-    let detail = |error: &WorkerError| text::detail(&format!("on {host}: {error}"));
+    let detail = |error: &WorkerError| text::detail(&statemachine::reasons::failed_on_host(&host, error));
     let report = match attempt.execute(&fold.state, task) {
         Ok(outcome) => BackupReport::Ended(outcome),
         Err(error @ (WorkerError::Died(_) | WorkerError::Stopped(Error::Interrupted))) => {
