@@ -118,7 +118,7 @@ test("each storage job is one line, which stays with its result, and a running o
       ["Create disk", "data"],
     ]),
   );
-  assert.match((await cells(3))[0]?.[2] ?? "", /^Queued .*Waiting for the rest of the file/);
+  assert.match((await cells(3))[0]?.[2] ?? "", /^Running .*Waiting for the rest of the file/);
   assert.equal(await page.locator("tbody time").first().getAttribute("datetime"), new Date(waiting.ordered).toISOString());
   assert.equal((await cells(6))[1]?.[5], "root on n1");
   await review("/tasks", "tbody tr");
