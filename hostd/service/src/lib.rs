@@ -31,6 +31,7 @@ pub mod scrape;
 pub mod sign_in;
 pub mod site_certificate;
 pub mod stream;
+mod task_filter;
 pub mod trust;
 pub mod users;
 pub mod webhooks;

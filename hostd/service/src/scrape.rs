@@ -13,8 +13,8 @@ use statemachine::{HostId, State};
 
 use crate::host::Host;
 use crate::metrics::Metrics;
-use crate::operations::tasks::without_internal_jobs;
 use crate::reconcile::plan::Phase;
+use crate::task_filter::without_internal_jobs;
 use crate::{alarms, backup_report, memory_report, watchdog};
 
 /// The text of `/metrics`.

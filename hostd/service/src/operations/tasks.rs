@@ -1,6 +1,5 @@
 //! Tasks: all long operations in one list. Each kind keeps the permissions of its own routes.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use hostd_api::task::{TaskId, TaskKind, TaskLog, TaskState, TaskView};
 use hostd_api::write::WriteResponse;
 use statemachine::command::{BackupCommand, Command, HostNetworkCommand, StorageCommand};
 use statemachine::state::{Permission, Scope};
-use statemachine::storage::{JobId, JobKind};
+use statemachine::storage::JobId;
 use statemachine::{Fold, HostId, Seq, State};
 
 use super::{FilteredReader, Writer, jobs};
@@ -22,6 +21,7 @@ use crate::auth::{Caller, Right};
 use crate::host::Host;
 use crate::stream::log::LogSource;
 use crate::stream::source::{Source, SourceError};
+use crate::task_filter::without_internal_jobs;
 
 const MAX_FINISHED_TASKS: usize = 1000;
 const BATCHES_PER_READ: u64 = 256;
@@ -40,17 +40,6 @@ fn listed(items: Vec<TaskView>) -> Vec<TaskView> {
     let mut items = without_internal_jobs(items);
     let active = items.partition_point(|task| task.state.is_active());
     items.truncate(active + MAX_FINISHED_TASKS);
-    items
-}
-
-/// Shared by the list and the metric, so that both omit the same jobs.
-pub(crate) fn without_internal_jobs(mut items: Vec<TaskView>) -> Vec<TaskView> {
-    let ids: BTreeSet<TaskId> = items.iter().map(|task| task.id).collect();
-    items.retain(|task| {
-        // Hosts start a cleanup after most deletions.
-        let is_routine = task.job_kind == Some(JobKind::Cleanup) && task.state != TaskState::Failed;
-        !is_routine && task.parent().is_none_or(|parent| !ids.contains(&parent))
-    });
     items
 }
 
@@ -188,6 +177,7 @@ async fn advance(host: &Host, log: &mut TaskLog, head: Seq) -> Result<(), Proble
 mod tests {
     use serde_json::json;
     use statemachine::VmId;
+    use statemachine::storage::JobKind;
 
     use super::*;
 
