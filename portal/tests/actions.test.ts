@@ -12,7 +12,6 @@ import { Site, until } from "./site.ts";
 import { bootFromFile, nameField } from "./vm-form.ts";
 
 const skip = noKvm();
-const LONG_TIMEOUT_MS = 30_000;
 
 let site: Site;
 let browser: Browser;
@@ -65,7 +64,7 @@ test("powering off a VM needs confirmation", { skip }, async () => {
   assert.deepEqual(await axeViolations(page), []);
   await sheet.take(page, "power off");
   await page.getByRole("dialog").getByRole("button", { name: "Power off" }).click();
-  await page.getByText("Down since").waitFor({ timeout: LONG_TIMEOUT_MS });
+  await page.getByText("Down since").waitFor();
   await context.close();
 });
 

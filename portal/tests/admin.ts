@@ -29,7 +29,6 @@ export class Admin {
       styles.replaceSync("*, ::before, ::after { transition: none !important }");
       document.adoptedStyleSheets = [styles];
     });
-    page.setDefaultTimeout(30_000);
     return new Admin(site, browser, page);
   }
 

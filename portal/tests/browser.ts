@@ -4,7 +4,7 @@ import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
-import type { Host } from "./site.ts";
+import { type Host, WAIT_SECONDS } from "./site.ts";
 
 const FLAGS = [
   "--disable-gpu",
@@ -50,6 +50,7 @@ export async function visit(
     locale: language,
     reducedMotion: "reduce",
   });
+  context.setDefaultTimeout(WAIT_SECONDS * 1000);
   await context.addCookies(as);
   const page = await context.newPage();
   const messages: string[] = [];

@@ -187,12 +187,12 @@ test("the page shows its last update time while its host is down, and reconnects
   await page.goto(`${site.first.url}/vms`);
   await page.getByRole("button", { name: /^Live/ }).waitFor();
   await site.first.stop();
-  await page.getByText(/Last updated at \d\d:\d\d:\d\d/).waitFor({ timeout: 15_000 });
+  await page.getByText(/Last updated at \d\d:\d\d:\d\d/).waitFor();
   await sheet.take(page, "stale");
   assert.deepEqual(await axeViolations(page), []);
   assert.equal(await page.getByRole("link", { name: "n2", exact: true }).getAttribute("href"), `${site.hosts[1]?.url ?? ""}/vms`);
   await page.getByRole("link", { name: "web1" }).waitFor();
   await site.first.start();
-  await page.getByRole("button", { name: /^Live/ }).waitFor({ timeout: 30_000 });
+  await page.getByRole("button", { name: /^Live/ }).waitFor();
   await context.close();
 });

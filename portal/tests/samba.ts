@@ -61,7 +61,7 @@ export class Samba {
     const provision = `domain provision --realm CORP.EXAMPLE.COM --domain CORP --dns-backend NONE --host-ip ${SAMBA_ADDRESS}`;
     execFileSync("samba-tool", [...provision.split(" "), "--adminpass", AD_PASSWORD, "-s", config], { stdio: "pipe" });
     const process = spawn("/usr/sbin/samba", ["--foreground", "--no-process-group", "--model=single", "-s", config], { stdio: "ignore" });
-    await until(`Samba listens; its log is ${home}/log`, () => once(connect(636, SAMBA_ADDRESS).end(), "connect"), 120);
+    await until(`Samba listens; its log is ${home}/log`, () => once(connect(636, SAMBA_ADDRESS).end(), "connect"));
     return new Samba(process, dir);
   }
 

@@ -62,8 +62,8 @@ function mockSearch() {
     stop?.();
     stop = search.follow(query);
   };
-  const nextRequest = () => until("a request is sent", () => requests.shift() ?? assert.fail(), 5);
-  const shown = (...expected: unknown[]) => until("the states are published", () => assert.deepEqual(states, expected), 5);
+  const nextRequest = () => until("a request is sent", () => requests.shift() ?? assert.fail());
+  const shown = (...expected: unknown[]) => until("the states are published", () => assert.deepEqual(states, expected));
   return { host, search, requests, type, nextRequest, shown };
 }
 

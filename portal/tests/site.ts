@@ -176,14 +176,17 @@ export class Site {
   }
 }
 
+/** The deadline of every wait. It only ends a test that hangs, so it is far above what a loaded machine needs. */
+export const WAIT_SECONDS = 120;
+
 /** Polls until `check` does not throw. */
-export async function until<T>(what: string, check: () => T | Promise<T>, seconds = 30): Promise<T> {
-  const deadline = Date.now() + seconds * 1000;
+export async function until<T>(what: string, check: () => T | Promise<T>): Promise<T> {
+  const deadline = Date.now() + WAIT_SECONDS * 1000;
   for (;;) {
     try {
       return await check();
     } catch (error) {
-      if (Date.now() > deadline) throw new Error(`timed out after ${seconds} s waiting until: ${what}`, { cause: error });
+      if (Date.now() > deadline) throw new Error(`timed out after ${WAIT_SECONDS} s waiting until: ${what}`, { cause: error });
     }
     await new Promise((done) => setTimeout(done, 100));
   }

@@ -18,7 +18,6 @@ test("an upload is resumed, snapshotted, restored, and becomes a template, a VM 
   });
   const { first } = site;
   const { page } = await visit(browser, { as: await rootOn(browser, first) });
-  page.setDefaultTimeout(10_000);
   const dialog = page.getByRole("dialog");
   const submit = dialog.locator("[type=submit]");
   const choose = async (row: string, name: string) => {
@@ -29,10 +28,8 @@ test("an upload is resumed, snapshotted, restored, and becomes a template, a VM 
     if (name) await dialog.getByRole("textbox", { name: "Name" }).fill(name);
     await submit.click();
     await dialog.waitFor({ state: "detached" });
-    await until(
-      "no job is in progress",
-      async () => assert.doesNotMatch(await page.evaluate(async () => (await fetch("/v1/jobs")).text()), /"(waiting|running|failed)"/),
-      10,
+    await until("no job is in progress", async () =>
+      assert.doesNotMatch(await page.evaluate(async () => (await fetch("/v1/jobs")).text()), /"(waiting|running|failed)"/),
     );
   };
   const [file, bytes] = [site.image("os.raw"), randomBytes(17 << 20)];
@@ -169,7 +166,6 @@ test("an iSCSI domain is added with several portals, which can be changed", asyn
     await site.close();
   });
   const { page } = await visit(browser, { as: await rootOn(browser, site.first) });
-  page.setDefaultTimeout(20_000);
   const dialog = page.getByRole("dialog");
   const writes: { method: string; path: string; body: { place?: object } }[] = [];
   await page.route("**/v1/storage{,/**,?*}", (route) => {

@@ -270,6 +270,6 @@ test("the Resource usage page shows the values of `quorate top`", { skip: noKvm(
       [...hosts, ...vms].map(({ name, cpu_percent, memory_percent }) => [name, percent(cpu_percent), percent(memory_percent)]).sort(),
     );
   };
-  await until("the page and the CLI have the same samples", compare, 90);
+  await until("the page and the CLI have the same samples", compare);
   await review("/top", "tbody tr");
 });

@@ -107,7 +107,6 @@ before(async () => {
   quorate(`disk upload ${site.image("os.raw")} --storage fast`);
   quorate(`disk upload ${site.image("debian.iso")} --storage fast`);
   ({ page } = await visit(browser, { as: await rootOn(browser, site.first) }));
-  page.setDefaultTimeout(15_000);
   dialog = page.getByRole("dialog");
 });
 

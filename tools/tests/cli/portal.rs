@@ -11,6 +11,11 @@ fn portal_browser_tests_pass() {
     }
     let test = Path::new(env!("CARGO_MANIFEST_DIR")).join("../portal/test");
     let tested = Command::new(test).arg(binaries).output().expect("portal/test starts");
-    println!("{}{}", String::from_utf8_lossy(&tested.stdout), String::from_utf8_lossy(&tested.stderr));
+    let report = String::from_utf8_lossy(&tested.stdout);
+    // Hundreds of passed and skipped tests would push a failure out of a truncated log.
+    for line in report.lines().filter(|line| tested.status.success() || !line.starts_with(['✔', '﹣'])) {
+        println!("{line}");
+    }
+    println!("{}", String::from_utf8_lossy(&tested.stderr));
     assert!(tested.status.success(), "the portal tests failed; see the screenshots in target/portal-sheet.png");
 }
