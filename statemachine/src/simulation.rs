@@ -44,7 +44,8 @@ impl Rehearsal {
     /// `None` if no host would remain.
     pub fn host_loss(fold: &Fold, wall_ms: u64, lost: &[HostId]) -> Option<Rehearsal> {
         let is_left = |(id, host): &(&HostId, &Host)| !lost.contains(id) && host.liveness == Liveness::Alive;
-        let leader = *fold.state.hosts.iter().find(is_left)?.0;
+        // A witness runs no leader tasks.
+        let leader = *fold.state.hosts.iter().filter(is_left).min_by_key(|(_, host)| host.is_witness())?.0;
         let mut rehearsal = Rehearsal::of(fold, wall_ms, leader);
         let guests = |host: &HostId| fold.state.permits_on(*host).map(|(vm, ..)| vm).collect::<Vec<_>>();
         let guests: Vec<VmId> = lost.iter().flat_map(guests).collect();

@@ -187,7 +187,8 @@ impl Clients {
                 self.read(hosts, dice);
             }
         }
-        let up: Vec<&Host> = hosts.values().filter(|host| host.runs() && host.hostd().is_some()).collect();
+        let mut up: Vec<&Host> = hosts.values().filter(|host| host.runs() && host.hostd().is_some()).collect();
+        up.retain(|host| !host.hardware.equipment.is_witness);
         for (id, pending) in &mut self.open {
             if pending.in_flight && now_ms > pending.sent_ms + TIMEOUT_MS {
                 // The host may be gone. A late response is still valid.

@@ -622,6 +622,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "witness-exists":
     "이미 {host} 감시 호스트가 있습니다. 교체하려면 먼저 `quorate host maintenance {host}`, `quorate host delete {host}` 명령을 실행하십시오",
   "witness-is-learner": "감시 호스트이지만 지금은 투표하지 않습니다",
+  "witness-only-votes": "감시 호스트는 투표만 할 수 있습니다. 사이트의 다른 호스트를 사용하십시오",
   "witness-votes": "감시 호스트입니다. 투표만 하고 게스트는 실행하지 않습니다",
   // Clusters, affinity and scheduling.
   "affinity-conflict": "{first}, {second}에 반선호도({apart} 그룹)와 선호도({together} 그룹)를 함께 적용할 수 없습니다",

@@ -8,6 +8,7 @@ mod disks;
 mod isolation;
 mod scope;
 mod storage;
+mod witness;
 
 pub(super) use self::isolation::Isolation;
 pub(super) use self::scope::ScopeRules;
@@ -152,6 +153,9 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
         Err(Rejection::NotFound { .. }) => return Err(forbidden(actor, reasons::ACTOR_HOST_UNKNOWN)),
         Err(removed) => return Err(removed),
     }
+    if context.state.is_vote_only(*origin) && !witness::may_submit(context.request) {
+        return Err(forbidden(actor, reasons::WITNESS_ONLY_VOTES));
+    }
     let role = match *actor {
         _ if !may_act_through(actor, *origin) => {
             return Err(forbidden(actor, reasons::ACTOR_HOST_MISMATCH));
@@ -177,6 +181,7 @@ fn purpose(context: &Context<'_>, id: TokenId, user: Option<&Account>) -> Result
     match context.state.tokens.get(&id) {
         None => deny(reasons::TOKEN_UNKNOWN),
         Some(token) if token.fault(context.clock_ms()).is_some() => deny(reasons::TOKEN_EXPIRED),
+        Some(_) if context.state.is_witness_session(id) => deny(reasons::TOKEN_EXPIRED),
         Some(token) if token.purpose == TokenPurpose::Join => deny(reasons::TOKEN_JOIN_ONLY),
         Some(_) if context.state.token_users.get(&id) != user => deny(reasons::TOKEN_OF_OTHER_USER),
         Some(token) => Ok(token.purpose),

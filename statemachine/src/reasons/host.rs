@@ -161,5 +161,6 @@ reasons! {
         "the site already has the witness {host}; to replace it, run `quorate host maintenance {host}` and `quorate \
          host delete {host}` first";
     WITNESS_IS_LEARNER = "it is a witness, but only a learner now: it does not vote, and runs no guests";
+    WITNESS_ONLY_VOTES = "a witness can only vote; use another host of the site";
     WITNESS_VOTES = "it is a witness: it votes, and runs no guests";
 }

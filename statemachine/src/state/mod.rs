@@ -151,6 +151,18 @@ impl State {
         self.hosts.get(&host).is_some_and(Host::is_witness)
     }
 
+    /// Whether the restrictions of a witness apply (docs/adr/0062-a-witness-can-only-vote.md). They end when
+    /// `quorate recover` has made it the only host.
+    pub fn is_vote_only(&self, host: HostId) -> bool {
+        self.is_witness(host) && self.hosts.len() > 1
+    }
+
+    /// Whether root on a witness created this browser session, which release 0.3 allowed.
+    pub fn is_witness_session(&self, token: TokenId) -> bool {
+        let by = self.sessions.get(&token).map(|session| session.by);
+        matches!(by, Some(SignedInBy::Root(host)) if self.is_vote_only(host))
+    }
+
     pub fn priority(&self, vm: VmId) -> u8 {
         self.vm_scheduling.get(&vm).map_or(VmScheduling::MEDIUM, |scheduling| scheduling.priority)
     }

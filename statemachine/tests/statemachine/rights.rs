@@ -386,3 +386,42 @@ fn permissions_match_the_golden_table() {
     let golden = std::fs::read_to_string(&path).unwrap_or_default();
     assert_eq!(table, golden, "permissions changed; if that is intended, see the top of this file");
 }
+
+#[test]
+fn a_witness_only_reports_on_itself_leaves_and_recovers() {
+    let (mut cluster, witness) = crate::witness_rules::site_with_witness(2);
+    let other = cluster.host(1);
+    cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("a VM");
+    let secret_hash = cluster.token(TokenPurpose::Admin, 60_000);
+    let token = cluster.fold.state.token_by_hash(&secret_hash).expect("just made").0;
+    let claimed = [
+        Actor::Token(token),
+        Actor::TokenFrom(token, std::net::Ipv4Addr::LOCALHOST.into()),
+        user(&mut cluster, "ann", UserRole::Admin, Scope::Site),
+        Actor::User { name: account("ann"), token: None, address: None },
+        Actor::Joiner,
+        Actor::Root(other),
+        Actor::Host(other),
+        Actor::Duty(other),
+    ];
+    let (about_itself, about_other) = (samples(&mut cluster, witness), samples(&mut cluster, other));
+    let allowed = |actor: &Actor, commands: &[Command]| {
+        let commands = commands.iter().filter(|command| may(&cluster, actor, witness, command));
+        // `may` decides `SiteInit` without a site, and therefore without a witness.
+        let names: BTreeSet<String> = commands.map(variant).filter(|name| name != "SiteInit").collect();
+        names.into_iter().collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(allowed(&Actor::Root(witness), &about_itself), "HostMaintenance HostRemove");
+    assert_eq!(allowed(&Actor::Duty(witness), &about_itself), "SiteRecover");
+    assert_eq!(
+        allowed(&Actor::Host(witness), &about_itself),
+        "HostNetwork HostShutDown ReportAudit ReportHost ReportLoad ReportMachine ReportProcessor ReportService \
+         ReportUpgrade ReportWatchdog"
+    );
+    for actor in &claimed {
+        assert_eq!(allowed(actor, &about_itself), "", "{actor:?}");
+    }
+    for actor in claimed.into_iter().chain([Actor::Root(witness), Actor::Host(witness)]) {
+        assert_eq!(allowed(&actor, &about_other), "", "{actor:?}");
+    }
+}

@@ -4,7 +4,7 @@ use statemachine::command::{Actor, Command};
 use statemachine::fencing;
 use statemachine::ids::{DataCenterId, HostId};
 use statemachine::rejection::Rejection;
-use statemachine::state::{Capacity, Fingerprint, RunStrategy, TokenPurpose};
+use statemachine::state::{Capacity, Fingerprint, RunStrategy, Session, SignedInBy, TokenPurpose};
 
 use crate::cluster::Cluster;
 
@@ -22,7 +22,7 @@ fn report(cluster: &mut Cluster, host: HostId, capacity: Capacity) -> Result<(),
     cluster.submit(Actor::Host(host), host, Command::ReportHost { report, facts }).map(drop)
 }
 
-fn site_with_witness(hosts: u16) -> (Cluster, HostId) {
+pub(crate) fn site_with_witness(hosts: u16) -> (Cluster, HostId) {
     let mut cluster = Cluster::of(hosts);
     let token = cluster.token(TokenPurpose::Join, 60_000);
     let witness = join(&mut cluster, token, 9, Capacity::WITNESS).expect("a fresh token");
@@ -84,4 +84,17 @@ fn only_a_recovery_changes_the_role_of_a_member() {
     cluster.submit(Actor::Duty(witness), witness, recover).expect("the others are off");
     report(&mut cluster, witness, SOME_CAPACITY).expect("it is the only host");
     assert!(cluster.fold.state.takes_guests(witness));
+}
+
+#[test]
+fn an_earlier_session_of_root_on_a_witness_submits_no_command() {
+    let (mut cluster, witness) = site_with_witness(2);
+    let (host, secret_hash) = (cluster.host(0), [7; 32]);
+    cluster.root(Command::SignIn { secret_hash }).expect("root on a host");
+    let session = cluster.fold.state.token_by_hash(&secret_hash).expect("it signed in").0;
+    let define = |name: &str| Cluster::define(name, 1, 64, RunStrategy::Manual);
+    cluster.submit(Actor::Token(session), host, define("web")).expect("the session of an admin");
+    cluster.fold.state.sessions.insert(session, Session { by: SignedInBy::Root(witness) });
+    let result = cluster.submit(Actor::Token(session), host, define("db"));
+    assert!(matches!(result, Err(Rejection::Forbidden { .. })), "{result:?}");
 }

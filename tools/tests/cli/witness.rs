@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 
 use crate::site::{Host, TestDir, until};
 
+const ONLY_VOTES: &str = "a witness can only vote";
+
 fn member(host: &Host) -> Value {
     host.json("status")["member"].take()
 }
@@ -47,8 +49,9 @@ fn a_witness_gets_no_key_and_no_storage_and_can_recover_the_site() {
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
     let mut witness = join_witness(&dir, &n1);
     n1.ok("storage add one --shared ~/one");
-    witness.rejects("storage add two --shared ~/two", "a witness uses no storage");
-    witness.ok("vm create web --kernel /boot/vmlinuz");
+    witness.rejects("storage add two --shared ~/two", ONLY_VOTES);
+    n1.ok("vm create web --kernel /boot/vmlinuz");
+    until("the witness has the VM in its log", || witness.names("vm") == ["web"]);
     until("n2 has the CA key", || has_ca_key(&dir, "n2"));
     assert!(!has_ca_key(&dir, "w"));
     assert!(!witness.ok("status").contains("CA key"));
@@ -64,6 +67,32 @@ fn a_witness_gets_no_key_and_no_storage_and_can_recover_the_site() {
     witness.recover();
     assert_eq!((witness.names("host"), witness.names("vm")), (vec!["w".to_owned()], vec!["web".to_owned()]));
     until("it is an ordinary host", || witness.json("host show w")["item"]["capacity"]["cpu_threads"] != 0);
+}
+
+#[test]
+fn root_on_a_witness_reads_the_status_and_leaves_but_administers_nothing() {
+    let dir = TestDir::new();
+    let (n1, n2) = (dir.site("n1"), dir.host("n2"));
+    n2.ok(&format!("join --wait {}", n1.ok("token create")));
+    n1.ok("vm create web --kernel /boot/vmlinuz");
+    let witness = join_witness(&dir, &n1);
+    for line in [
+        "token create",
+        "web",
+        "guest exec web -- /bin/true",
+        "vm create db --kernel /boot/vmlinuz",
+        "host maintenance n2",
+        "host log n1",
+        "fencing disarm",
+    ] {
+        witness.rejects(line, ONLY_VOTES);
+    }
+    assert_eq!(member(&witness)["counts"]["hosts"], 3);
+    witness.ok("host log w");
+    n1.ok("host log w");
+    witness.ok("host maintenance w");
+    witness.ok("leave");
+    until("the witness has left", || n1.names("host") == ["n1", "n2"]);
 }
 
 #[test]
