@@ -140,7 +140,10 @@ fn hand_over(state: &State, current: &CurrentMembership, hosts: &Availability) -
         in_maintenance || state.shutdowns.contains(id)
     };
     if state.is_witness(current.leader) {
-        let to = current.voters.iter().copied().filter(is_ready).min_by_key(is_leaving)?;
+        // A witness records no liveness changes, so it cannot wait for the log to list a host as alive.
+        let follows = |id: &HostId| *id != current.leader && current.caught_up.contains(id) && hosts.responds(*id);
+        let successors = current.voters.iter().copied().filter(|id| follows(id) && state.hosts.contains(id));
+        let to = successors.min_by_key(|id| (!is_ready(id), is_leaving(id)))?;
         return Some(MembershipStep::TransferLeader { to });
     }
     if mutant::is_on(Mutant::VoteKeptInMaintenance) {
@@ -522,6 +525,15 @@ mod tests {
         assert_eq!(plan(&site, &elected(ids(&[2, 3]))), Some(MembershipStep::TransferLeader { to: HostId(2) }));
         let step = plan(&in_maintenance(site, 1), &elected(ids(&[1, 2, 3])));
         assert_eq!(step, Some(MembershipStep::TransferLeader { to: HostId(2) }), "host 1 may be about to leave");
+    }
+
+    #[test]
+    fn a_witness_hands_over_to_a_responding_host_that_the_log_lists_as_unreachable() {
+        let mut site = with_witness(alive(&[1, 2, 3]), 3);
+        site.hosts.update(&HostId(2), |host| host.liveness = Liveness::Unreachable);
+        let elected = CurrentMembership { leader: HostId(3), caught_up: ids(&[1, 2, 3]), ..members(&[1, 2, 3], &[]) };
+        let step = plan_with(&site, &elected, &Availability::new(&site, ids(&[2, 3])));
+        assert_eq!(step, Some(MembershipStep::TransferLeader { to: HostId(2) }));
     }
 
     #[test]

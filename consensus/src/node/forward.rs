@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use openraft::AsyncRuntime;
-use statemachine::command::Request;
+use statemachine::command::{Command, Request};
 use statemachine::fold::Answer;
 use statemachine::{HostId, Rejection, codec};
 use tokio::sync::oneshot;
@@ -103,6 +103,10 @@ impl<R: AsyncRuntime> Inner<R> {
         let Some(peer) = self.peer(leader) else {
             return Err(ProposeError::NoLeader);
         };
+        // A witness must not decide commands. One of release 0.3 hands over only to a host that has reported its boot.
+        if self.is_vote_only(leader) && !matches!(request.command, Command::ReportHost { .. }) {
+            return Err(ProposeError::NoLeader);
+        }
         // A leader of an older release could not decode the message, which may also carry other callers' commands.
         let (needed, level) = (request.command.feature_level(), self.fold.borrow().state.feature_level());
         if needed > level {
@@ -178,7 +182,7 @@ impl<R: AsyncRuntime> Inner<R> {
 
 #[cfg(test)]
 mod tests {
-    use statemachine::command::{Actor, Command};
+    use statemachine::command::Actor;
     use statemachine::state::TokenPurpose;
 
     use super::*;

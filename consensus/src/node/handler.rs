@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::AsyncRuntime;
-use statemachine::{HostId, codec};
+use statemachine::{HostId, codec, reasons};
 
 use super::restored::LogTrust;
 use super::{Inner, NodeOn};
@@ -15,6 +15,16 @@ use crate::transport::{Channel, Handler, PeerKind, PeerStream, RequestRejection}
 /// Handles hostd's own peer requests. `from` is authenticated by its certificate.
 pub trait PeerHandler: Send + Sync + 'static {
     fn call(&self, from: HostId, kind: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>>;
+
+    /// Whether this host serves such a request from a witness.
+    fn accepts_from_witness(&self, _kind: PeerKind) -> bool {
+        false
+    }
+
+    /// Whether this host may send such a request to a witness, which reads it and chooses the response.
+    fn may_send_to_witness(&self, _kind: PeerKind) -> bool {
+        false
+    }
 }
 
 impl<R: AsyncRuntime> NodeOn<R> {
@@ -81,6 +91,14 @@ impl<R: AsyncRuntime> Inner<R> {
         !self.fold.borrow().state.removed_hosts.contains(&host)
     }
 
+    pub(super) fn is_vote_only(&self, host: HostId) -> bool {
+        self.fold.borrow().state.is_vote_only(host)
+    }
+
+    pub(super) fn current_peer_handler(&self) -> Option<Arc<dyn PeerHandler>> {
+        self.peer_handler.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     async fn serve(&self, from: HostId, channel: Channel, body: Bytes) -> Result<Bytes, RequestRejection> {
         match channel {
             Channel::Vote | Channel::PreVote if !self.may_vote_for(&body) => self.deny_vote().await,
@@ -110,8 +128,10 @@ impl<R: AsyncRuntime> Inner<R> {
         kind: PeerKind,
         body: Bytes,
     ) -> Result<Bytes, RequestRejection> {
-        let handler = self.peer_handler.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let handler = handler.ok_or_else(|| RequestRejection::new("this host is starting"))?;
+        let handler = self.current_peer_handler().ok_or_else(|| RequestRejection::new("this host is starting"))?;
+        if from != self.host && self.is_vote_only(from) && !handler.accepts_from_witness(kind) {
+            return Err(RequestRejection::new(reasons::WITNESS_ONLY_VOTES));
+        }
         handler.call(from, kind, body).await
     }
 }

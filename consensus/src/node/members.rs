@@ -46,8 +46,9 @@ impl<R: AsyncRuntime> NodeOn<R> {
             !is_alone || current.joint.is_some() || inner.may_vote_alone.load(Ordering::Relaxed)
         };
         let mut step = membership::plan(&self.fold().state, &current).filter(may_take);
-        // A probe writes to the log, so it runs only when a step depends on it.
-        if matches!(step, Some(MembershipStep::SetVoters(_) | MembershipStep::TransferLeader { .. })) {
+        // A probe writes to the log, so it runs only when a step depends on it. The handover of a witness does.
+        let is_witness = inner.is_vote_only(inner.host);
+        if is_witness || matches!(step, Some(MembershipStep::SetVoters(_) | MembershipStep::TransferLeader { .. })) {
             let (current, hosts) = inner.probe_followers(None).await?;
             step = membership::plan_with(&self.fold().state, &current, &hosts).filter(may_take);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::AsyncRuntime;
 use statemachine::HostId;
-use statemachine::command::Request;
+use statemachine::command::{Command, Request};
 use statemachine::fold::{Answer, Decision};
 use tokio::sync::MutexGuard;
 
@@ -51,6 +51,10 @@ impl<R: AsyncRuntime> NodeOn<R> {
                 Err(_) => Err(TransportError::timeout(to, timeout)),
             };
         }
+        if inner.is_vote_only(to) && !inner.current_peer_handler().is_some_and(|it| it.may_send_to_witness(kind)) {
+            let why = "it is a witness, so this request is not sent to it".to_owned();
+            return Err(TransportError::Unreachable { host: to, why });
+        }
         let peer = inner
             .peer(to)
             .ok_or_else(|| TransportError::Unreachable { host: to, why: "its address is not known here".to_owned() })?;
@@ -69,6 +73,10 @@ impl<R: AsyncRuntime> Inner<R> {
 
     /// On the leader. Every command passes through here, so this is where one that would end the quorum is rejected.
     async fn decide(&self, request: Request) -> Result<Answer, ProposeError> {
+        // A witness leads only to hand over, so the caller retries with its successor.
+        if self.is_vote_only(self.host) && !matches!(request.command, Command::SiteRecover { .. }) {
+            return Err(ProposeError::NoLeader);
+        }
         let Some((host, outage)) = Outage::of(&request.command) else {
             return self.decider.propose(request).await;
         };

@@ -212,7 +212,8 @@ impl<R: AsyncRuntime> Inner<R> {
         let configured_address =
             |host| self.config.peers.iter().find(|peer| peer.host == host).map(|peer| peer.address.clone());
         let address = |host| self.addresses.address(host).or_else(|| configured_address(host));
-        let others = hosts.into_iter().filter(|host| *host != self.host);
+        // A witness could return forged batches.
+        let others = hosts.into_iter().filter(|host| *host != self.host && !fold.state.is_vote_only(*host));
         let known: Vec<Peer> = others.filter_map(|host| Some(Peer { host, address: address(host)? })).collect();
         known.get(turn % known.len().max(1)).cloned()
     }

@@ -16,7 +16,7 @@ use hostd_api::{JoinToken, Problem, time};
 use statemachine::command::{Actor, Command, Request};
 use statemachine::fold::Decision;
 use statemachine::rejection::{Rejection, TokenFault};
-use statemachine::state::Created;
+use statemachine::state::{Capacity, Created};
 use statemachine::{Fold, HostId};
 
 use crate::member::Member;
@@ -81,8 +81,12 @@ async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoi
     let Some(Created::Host(host)) = response.created else {
         return Err(Problem::new(Code::Internal, "the join was committed but returned no host id"));
     };
-    let address = request.candidate.address.parse::<std::net::SocketAddr>().ok().map(|address| address.ip());
-    let addresses: Vec<_> = address.into_iter().chain(fold.state.api_address().map(|api| api.address.ip())).collect();
+    // A repeated join gets the recorded address, or a used token would yield a certificate for any address.
+    let address = fold.state.hosts.get(&host).map_or(&request.candidate.address, |known| &known.address);
+    let address = address.parse::<std::net::SocketAddr>().ok().map(|address| address.ip());
+    // A witness must not be able to impersonate the API address.
+    let api = fold.state.api_address().filter(|_| request.candidate.facts.capacity != Capacity::WITNESS);
+    let addresses: Vec<_> = address.into_iter().chain(api.map(|api| api.address.ip())).collect();
     let issued = ca
         .sign_request(&request.csr, host, &addresses, member.now_ms())
         .map_err(|error| Problem::new(Code::BadRequest, in_full(&error)))?;

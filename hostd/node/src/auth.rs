@@ -144,6 +144,14 @@ pub fn identify(
     }
 }
 
+/// Denies a request that comes from `host`, or that `host` would serve, if it is a witness.
+pub fn deny_witness(state: &State, host: HostId) -> Result<(), Problem> {
+    match state.is_vote_only(host) {
+        true => Err(Problem::new(Code::Forbidden, statemachine::reasons::WITNESS_ONLY_VOTES)),
+        false => Ok(()),
+    }
+}
+
 /// The client's address. Each proxy appends its own peer to `X-Forwarded-For`, and the client can forge everything
 /// before that, so the list is read from the right and only as long as the sender is trusted.
 pub fn client_address(peer: IpAddr, forwarded_for: &str, trusted_proxies: &[IpAddr]) -> IpAddr {
@@ -168,6 +176,7 @@ fn check_session(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, 
     let session = state.token_by_hash(hash).filter(|(id, _)| state.sessions.contains(id));
     let Some((id, token)) = session else { return Err(AuthError::SignedOut { why: "it is unknown to this site" }) };
     match token.fault(now_ms) {
+        None if state.is_witness_session(id) => Err(AuthError::SignedOut { why: "it was created on a witness" }),
         None => Ok(Caller::of_token(state, id, token.purpose)),
         Some(TokenFault::Expired) => Err(AuthError::SignedOut {
             why: "it is older than 12 hours, or the credential used to sign in has expired",
@@ -265,6 +274,8 @@ impl Caller {
                 Err(AuthError::Token { why: "it was revoked or has expired" })
             }
             Caller::User { scope, .. } => Ok(self.on(state, scope)),
+            // This host may have applied the join of the witness only after the request began.
+            Caller::Host(host) if state.is_vote_only(host) => Err(AuthError::HostMayNot),
             Caller::Host(host) => {
                 state.removed_hosts.get(&host).map_or(Ok(self), |at| Err(AuthError::Removed { host, at: *at }))
             }

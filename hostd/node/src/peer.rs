@@ -28,6 +28,8 @@ use statemachine::network::NetworkRole;
 use statemachine::{Fold, HostId};
 use tokio_rustls::rustls::ClientConfig;
 
+use crate::grants::wire::HEARTBEAT;
+
 /// The request kinds between hosts. Append-only. Heartbeats use 0x0101, defined in `grants::wire`.
 pub mod kind {
     use consensus::transport::PeerKind;
@@ -64,6 +66,9 @@ pub mod kind {
     pub const FAILING_TASKS: PeerKind = PeerKind(0x02ad);
 }
 
+/// The requests that a witness and a host exchange in both directions. None carries a secret or reaches a guest.
+const WITNESS_REQUESTS: [PeerKind; 4] = [HEARTBEAT, kind::ADDRESS, kind::FAILING_TASKS, kind::HOST_NETWORK];
+
 /// Dispatches requests to one handler per kind. This is the only handler that the node knows.
 #[derive(Default)]
 pub struct Router {
@@ -90,6 +95,14 @@ impl PeerHandler for Router {
                 async move { Err(RequestRejection::new(why)) }.boxed()
             }
         }
+    }
+
+    fn accepts_from_witness(&self, request: PeerKind) -> bool {
+        request == kind::RENEWAL || WITNESS_REQUESTS.contains(&request)
+    }
+
+    fn may_send_to_witness(&self, request: PeerKind) -> bool {
+        WITNESS_REQUESTS.contains(&request)
     }
 }
 
@@ -237,6 +250,8 @@ impl PeerClients {
             .use_preconfigured_tls(tls)
             .http1_only()
             .no_proxy()
+            // A witness could redirect a request to another host, which would trust this host's certificate.
+            .redirect(reqwest::redirect::Policy::none())
             .resolve(&name, address)
             .connect_timeout(CONNECT_TIMEOUT)
             .build()

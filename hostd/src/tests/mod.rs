@@ -10,3 +10,4 @@ mod storage_roles;
 mod tenants;
 mod transfer;
 mod users;
+mod witness;

@@ -119,6 +119,9 @@ impl PeerHandler for HostNetworkHandler {
             let member = member.ok_or_else(|| RequestRejection::new("this host is stopping"))?;
             let fold = member.fold();
             Ok(Bytes::from(match codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))? {
+                Request::Plan(_) if fold.state.is_vote_only(from) => {
+                    codec::encode(&Err::<(), _>(statemachine::reasons::WITNESS_ONLY_VOTES))
+                }
                 Request::Plan(change) => {
                     // In a site of two hosts, the vote moves only with the maintenance.
                     let is_active = fold

@@ -166,6 +166,7 @@ pub async fn seal(
     if secrets.is_empty() {
         return Ok(BTreeMap::new());
     }
+    crate::auth::deny_witness(&member.fold().state, member.own())?;
     let leader = member.raft().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
     let request = SecretsRequest::Seal { host, device: device.to_owned(), secrets };
     let body = serde_json::to_vec(&request).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
@@ -264,11 +265,9 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
             };
             serde_json::to_vec(&secrets.iter().map(encrypt).collect::<BTreeMap<_, _>>())
         }
-        SecretsRequest::Domain(_) | SecretsRequest::Repository(_) if member.fold().state.is_witness(from) => {
-            return Err(format!("host {from} is a witness, which uses no storage"));
-        }
-        SecretsRequest::SiteCertificate { .. } if member.fold().state.is_witness(from) => {
-            return Err(format!("host {from} is a witness, which does not present the site certificate"));
+        // The node rejects a witness, but only after this host has applied its join.
+        _ if member.fold().state.hosts.get(&from).is_none_or(|host| host.is_witness()) => {
+            return Err(format!("host {from} is a witness or unknown"));
         }
         SecretsRequest::SiteCertificate { fingerprint } => {
             serde_json::to_vec(&open_site_certificate(member, &fingerprint)?)

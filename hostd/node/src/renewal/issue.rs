@@ -98,9 +98,11 @@ pub(super) fn own_clock_is_off(grants: &Grants) -> bool {
 }
 
 /// The IP addresses that the host's certificate must name: its own in the log, and the site's API address.
+/// A witness never holds that address, and must not be able to impersonate it.
 pub(super) fn addresses(fold: &Fold, host: HostId) -> Vec<IpAddr> {
     let own = fold.state.hosts.get(&host).and_then(|host| host.address.parse::<SocketAddr>().ok());
-    own.into_iter().chain(fold.state.api_address().map(|api| api.address)).map(|address| address.ip()).collect()
+    let api = fold.state.api_address().filter(|_| !fold.state.is_witness(host));
+    own.into_iter().chain(api.map(|api| api.address)).map(|address| address.ip()).collect()
 }
 
 /// Whether the certificate needs renewal: it is in the last third of its lifetime, is not currently valid, or lacks one

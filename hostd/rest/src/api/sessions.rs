@@ -91,7 +91,11 @@ routes! {
     /// A link that signs one browser in as root, once, within 5 minutes. For root of this host.
     POST "/v1/session/link" [LocalRoot]
     link(api) -> SignInLink
-        => sessions::link(&*api.host()?);
+        => {
+            let host = api.host()?;
+            crate::operations::access::deny_on_witness(&host)?;
+            sessions::link(&host)
+        };
 }
 
 /// A sign-in attempt from an address that is within its rate limit.

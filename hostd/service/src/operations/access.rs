@@ -75,6 +75,11 @@ pub fn require_local_root(peer: Peer, own_uid: u32) -> Result<(), Problem> {
     }
 }
 
+/// Denies an operation that a witness does not offer. This only gives a clear error: the other hosts enforce the rule.
+pub fn deny_on_witness(host: &Host) -> Result<(), Problem> {
+    auth::deny_witness(&host.member.fold().state, host.member.own())
+}
+
 impl Requester {
     pub fn authenticate(
         host: Arc<Host>,
@@ -84,6 +89,9 @@ impl Requester {
         scope: RequestScope<'_>,
     ) -> Result<Requester, Problem> {
         let fold = host.member.fold();
+        if let Peer::Remote { host: Some(certified), .. } = peer {
+            auth::deny_witness(&fold.state, certified)?;
+        }
         let mut caller = auth::identify(peer, credentials, &fold.state, host.member.now_ms(), own_uid)?;
         if let Caller::User { .. } = caller {
             caller = caller.for_permissions(&fold.state, scope.permissions);
@@ -125,8 +133,16 @@ impl Requester {
     }
 
     /// Requires `right`, except of a forwarding host, which has authorized its own caller. Returns the right that was checked.
-    pub(super) fn require_unless_forwarded(&self, right: Right) -> Result<Right, AuthError> {
-        let right = if self.is_forwarded() { Right::Look } else { right };
+    pub(super) fn require_unless_forwarded(&self, right: Right) -> Result<Right, Problem> {
+        let right = self.require_for_diagnostics(right)?;
+        deny_on_witness(&self.host).map(|()| right)
+    }
+
+    /// [`Requester::require_unless_forwarded`] for the host's own log and configuration, which a witness also serves.
+    pub(super) fn require_for_diagnostics(&self, right: Right) -> Result<Right, AuthError> {
+        // A host whose join is not applied here yet may be a witness.
+        let is_trusted = matches!(self.caller, Caller::Host(id) if self.host.member.fold().state.hosts.contains(&id));
+        let right = if is_trusted { Right::Look } else { right };
         self.caller.require(right).map(|()| right)
     }
 }

@@ -48,6 +48,7 @@ async fn create_session(
 }
 
 async fn identify(host: &Host, address: IpAddr, body: &SignInBody) -> Result<(Account, AuthProof), Problem> {
+    super::access::deny_on_witness(host)?;
     let (mut shown, ending) = (body.without_code(), format!("@{}", body.directory));
     shown.user = shown.user.trim().trim_end_matches(&ending).to_owned();
     if shown.directory != Account::LOCAL {

@@ -57,7 +57,7 @@ pub async fn raw_log(requester: &Requester, after: u64) -> Result<Vec<u8>, Probl
 
 /// Authorizes the request, and returns the host to forward it to, or `None` for this host.
 fn elsewhere(requester: &Requester, name: &str) -> Result<Option<HostId>, Problem> {
-    requester.require_unless_forwarded(Right::Administer)?;
+    requester.require_for_diagnostics(Right::Administer)?;
     let member = &requester.host.member;
     let host = find::host(&member.fold().state, name).map_err(|rejection| Problem::from(&rejection))?;
     Ok((host != member.own()).then_some(host))

@@ -67,9 +67,9 @@ fn text_of(fold: &Fold, own: HostId, purpose: TokenPurpose, secret: Secret) -> R
     })
 }
 
-/// The addresses for a join token: this host first, then hosts that are up.
+/// The addresses for a join token: this host first, then hosts that are up. A witness must not see the token.
 fn addresses(fold: &Fold, own: HostId) -> Vec<String> {
-    let mut hosts: Vec<_> = fold.state.hosts.iter().collect();
+    let mut hosts: Vec<_> = fold.state.hosts.iter().filter(|(id, _)| !fold.state.is_vote_only(**id)).collect();
     hosts.sort_by_key(|(id, host)| (**id != own, host_status(host) != HostStatus::Up));
     hosts.into_iter().take(JoinToken::ADDRESSES_MAX).map(|(_, host)| host.address.clone()).collect()
 }

@@ -1,0 +1,127 @@
+//! What the other hosts accept from a witness, and what they send to it.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::http::{Method, StatusCode};
+use consensus::decider::{Leadership, ProposeError};
+use consensus::transport::PeerKind;
+use hostd_api::JoinToken;
+use hostd_node::grants::wire::HEARTBEAT;
+use hostd_node::peer::kind;
+use statemachine::HostId;
+use statemachine::command::{Actor, Command, Request};
+use statemachine::reasons::WITNESS_ONLY_VOTES;
+use tokio::time::Instant;
+
+use crate::auth::Peer;
+use crate::member::Member;
+use crate::test_host::{DEADLINE, TestHost, sentence};
+
+/// One line for each route: its path, method and access rule.
+const ROUTES: &str = include_str!("../../rest/tests/permissions.txt");
+
+async fn join(first: &TestHost, name: &str, path: &str) -> TestHost {
+    let (host, token) = (TestHost::bare(name), first.token("join", 600_000).await);
+    let (status, body) = host.post(path, &format!(r#"{{"token":"{token}"}}"#)).await;
+    assert_eq!(status, StatusCode::OK, "{body}");
+    host
+}
+
+/// The kinds of peer request that do not fail with `denial`, including numbers that are not assigned yet.
+async fn passing_requests(from: &Member, to: HostId, denial: &str) -> Vec<PeerKind> {
+    let mut passing = Vec::new();
+    for request in (0x0100..0x0300).map(PeerKind) {
+        let result = from.node().peer_call(to, request, Bytes::new(), DEADLINE).await;
+        if !result.is_err_and(|error| error.to_string().contains(denial)) {
+            passing.push(request);
+        }
+    }
+    passing
+}
+
+async fn next_poll(deadline: Instant, what: &str) {
+    assert!(Instant::now() < deadline, "timed out waiting until {what}");
+    tokio::time::sleep(Duration::from_millis(100)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_certificate_of_a_witness_opens_no_route_and_only_listed_peer_requests() {
+    let first = TestHost::first("n1").await;
+    let joined = join(&first, "w", "/v1/join-witness").await;
+    let (host, witness) = (first.daemon.member().unwrap(), joined.daemon.member().unwrap());
+
+    let peer = Peer::Remote { address: joined.address().parse().unwrap(), host: Some(witness.own()) };
+    for line in ROUTES.lines() {
+        let fields: Vec<&str> = line.split(' ').collect();
+        // These rules ignore a client certificate.
+        if matches!(fields[2], "Public" | "SignIn" | "LocalRoot") {
+            continue;
+        }
+        let path: Vec<&str> = fields[0].split('/').map(|part| if part.starts_with('{') { "1" } else { part }).collect();
+        let response = first.request(peer, fields[1].parse::<Method>().unwrap(), &path.join("/"), &[], "").await;
+        assert_eq!(response.0, StatusCode::FORBIDDEN, "{line}: {}", response.1);
+        assert!(sentence(&response).contains(WITNESS_ONLY_VOTES), "{line}: {}", response.1);
+    }
+
+    let accepted = passing_requests(&witness, host.own(), WITNESS_ONLY_VOTES).await;
+    assert_eq!(accepted, [HEARTBEAT, kind::RENEWAL, kind::HOST_NETWORK, kind::ADDRESS, kind::FAILING_TASKS]);
+    let sent = passing_requests(&host, witness.own(), "is not sent").await;
+    assert_eq!(sent, [HEARTBEAT, kind::HOST_NETWORK, kind::ADDRESS, kind::FAILING_TASKS]);
+
+    // The leader takes the origin from the connection, whatever the request claims.
+    first.token("admin", 600_000).await;
+    let admin = host.fold().state.tokens.iter().map(|(id, _)| *id).max().unwrap();
+    let command = Command::FencingSwitch { armed: false };
+    let request = Request { actor: Actor::Token(admin), origin: host.own(), idempotency: None, command };
+    let deadline = Instant::now() + DEADLINE;
+    let error = loop {
+        match witness.node().propose(request.clone()).await.unwrap_err() {
+            ProposeError::Rejected(rejection) => break rejection.to_string(),
+            _ => next_poll(deadline, "the witness reaches the leader").await,
+        }
+    };
+    assert!(error.contains(WITNESS_ONLY_VOTES), "{error}");
+
+    let token = JoinToken::from_text(&first.token("join", 600_000).await).unwrap();
+    assert_eq!(token.addresses, [first.address()]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_that_leads_decides_nothing_gets_no_secret_and_hands_over() {
+    let first = TestHost::first("n1").await;
+    let second = join(&first, "n2", "/v1/join").await;
+    let third = join(&first, "w", "/v1/join-witness").await;
+    let [n1, n2, witness] = [&first, &second, &third].map(|host| host.daemon.member().unwrap());
+    // Without its membership task, the witness stays the leader.
+    third.daemon.host().unwrap().duties.shutdown();
+    let (leadership, of_witness) = (n1.node().leadership(), witness.node().leadership());
+    let witness_leads = || {
+        *leadership.borrow() == (Leadership::Following { leader: Some(witness.own()) })
+            && of_witness.borrow().ready_session().is_some()
+    };
+    let deadline = Instant::now() + 2 * DEADLINE;
+    while !witness_leads() {
+        for host in [&n1, &n2] {
+            // Fails on a follower, and until the witness is a voter.
+            let _ = host.node().transfer_leader(witness.own()).await;
+        }
+        next_poll(deadline, "the witness leads").await;
+    }
+
+    let command = Command::HostMaintenance { host: witness.own() };
+    for member in [&n1, &witness] {
+        let origin = member.own();
+        let request = Request { actor: Actor::Root(origin), origin, idempotency: None, command: command.clone() };
+        assert_eq!(member.node().propose(request).await, Err(ProposeError::NoLeader));
+    }
+    let encrypted = hostd_node::power::secrets::seal_named(&n1, "webhook", "hook", "secret".to_owned()).await;
+    let error = encrypted.map(drop).unwrap_err().sentence();
+    assert!(error.contains("is not sent"), "{error}");
+
+    while n1.raft().leader.is_none_or(|leader| leader == witness.own()) {
+        let _ = witness.node().reconcile_membership().await;
+        next_poll(deadline, "a host leads").await;
+    }
+    n1.propose(Actor::Root(n1.own()), None, command).await.unwrap();
+}
