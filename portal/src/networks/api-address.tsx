@@ -12,6 +12,7 @@ import { Field } from "../components/field.tsx";
 import { Facts, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { StatusIcon } from "../components/status.tsx";
+import { acceptsSignIn } from "../hosts/sign-in-hosts.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
@@ -107,7 +108,7 @@ function DisconnectWarning({ address }: { address: ApiAddress }) {
   const texts = useCatalog().inbound;
   const hosts = useSignal(site, (it) => it.hosts);
   if (location.hostname !== new URL(address.url).hostname) return null;
-  const hostsUp = [...hosts.values()].filter(({ status }) => status === "Up");
+  const hostsUp = [...hosts.values()].filter(acceptsSignIn);
   return (
     <p className="banner" role="alert">
       <StatusIcon tone="bad" />

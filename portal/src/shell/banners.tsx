@@ -7,6 +7,7 @@ import { lastCompletedAction } from "../actions/run-action.ts";
 import { useFormat } from "../format.ts";
 import { localizeMessage } from "../components/message.tsx";
 import { StatusIcon } from "../components/status.tsx";
+import { acceptsSignIn } from "../hosts/sign-in-hosts.ts";
 import { useSignal } from "../signal.ts";
 import { streamState, site } from "../stream.ts";
 import { HistoryBanner } from "./time-picker.tsx";
@@ -55,7 +56,7 @@ function StaleBanner() {
   const { heard, host, error } = useSignal(streamState);
   const hosts = useSignal(site, (it) => it.hosts);
   // On a workstation, `quorate web` fails over to another host automatically.
-  const others = location.protocol === "http:" ? [] : [...hosts.values()].filter((other) => other.name !== host && other.status === "Up");
+  const others = location.protocol === "http:" ? [] : [...hosts.values()].filter((other) => other.name !== host && acceptsSignIn(other));
   return (
     <p className="banner">
       <StatusIcon tone="bad" />

@@ -1,0 +1,4 @@
+/** Whether the portal may link to this host. A witness, which has no vCPUs, must not receive a user's credentials. */
+export function acceptsSignIn(host: { status: string; vcpus: number }): boolean {
+  return host.status === "Up" && host.vcpus > 0;
+}
