@@ -1,14 +1,14 @@
 //! Recovers a site on one host after the permanent loss of a majority of its voters (`quorate recover`).
 
 use super::site::FEATURE_LEVEL;
-use super::{Context, Decided, migration, validate};
+use super::{Context, Decided, migration, session, validate};
 use crate::event::{
     DomainDefined, Event, FeatureLevelActivated, HostRemoved, ReleaseEvidence, SiteRecovered, SpmReleased,
     VmObservedExit,
 };
 use crate::reasons;
 use crate::rejection::Rejection;
-use crate::state::{AbortReason, ExitReason, Fingerprint, Permit};
+use crate::state::{AbortReason, ExitReason, Fingerprint, Permit, SignedInBy};
 use crate::storage::{Domain, DomainPhase};
 
 /// The most events in one batch. At 79 bytes for the largest event, this stays below the batch limit of 1 MiB.
@@ -65,6 +65,7 @@ pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> R
             migration::abort_into(context.state, gone, AbortReason::TargetLost).filter(|event| !held(event)).collect();
         events.extend(stranded);
         events.push(HostRemoved { host: gone }.into());
+        events.extend(session::revoke_sessions_of(context, SignedInBy::Root(gone)));
     }
     Ok(Decided::many(events))
 }

@@ -198,7 +198,7 @@ maps! {
     /// UEFI VMs that have run, so that their variables must exist, with the seq of the first observation. Level 8.
     Begun: begun as "begun", VmId => Seq [cascade Vm];
     /// The tokens that are browser sessions. Level 9.
-    // The sessions of root on a host are revoked by `host remove`, but not by a recovery.
+    // The sessions of root on a host stay, revoked, after its removal.
     Session: sessions as "session", TokenId => Session [cascade Token, outlives Host];
     /// Level 10.
     User: users as "user", Account => User [cascade Directory(|name, _| name.directory())];

@@ -3,7 +3,7 @@
 use statemachine::command::{Actor, Command};
 use statemachine::ids::{HostId, TokenId};
 use statemachine::rejection::Rejection;
-use statemachine::state::{Created, Session, SignedInBy, Token, TokenPurpose};
+use statemachine::state::{Created, Fingerprint, Session, SignedInBy, Token, TokenPurpose};
 
 use crate::cluster::Cluster;
 
@@ -114,4 +114,17 @@ fn sign_ins_that_ended_are_forgotten_by_the_clock_that_ended_them() {
     cluster.clock_ms -= Session::LASTS_MS / 2;
     sign_in(&mut cluster, &root).unwrap();
     assert!([young, new].iter().all(|token| cluster.fold.state.sessions.contains(token)));
+}
+
+#[test]
+fn a_recovery_ends_the_root_sessions_of_the_hosts_that_it_removes() {
+    let mut cluster = Cluster::of(1);
+    let (survivor, lost) = (HostId(1), cluster.join(7));
+    let kept = sign_in(&mut cluster, &Actor::Root(survivor)).unwrap();
+    let secret_hash = [7; 32];
+    cluster.submit(Actor::Root(lost), lost, Command::SignIn { secret_hash }).unwrap();
+    let ended = cluster.fold.state.token_by_hash(&secret_hash).unwrap().0;
+    let recover = Command::SiteRecover { generation: 1, ca: Fingerprint([8; 32]) };
+    cluster.submit(Actor::Duty(survivor), survivor, recover).unwrap();
+    assert_eq!([kept, ended].map(|session| is_valid(&cluster, session)), [true, false]);
 }
