@@ -1,22 +1,23 @@
 //! The batches that turn a log from a repository into a site with one new host (`quorate site restore`, ADR 49). They
 //! are decided before hostd starts, so that no task ever acts on the old state.
 
+mod credentials;
+mod guest_access;
+
 use super::storage::backup::site::remove_all_storage;
 use super::{Context, Decided, FEATURE_LEVEL, host, network, recover, vm};
 use crate::backup::{BackupRetention, BackupSchedule, Replica, ReplicaRole, Repository};
 use crate::batch::{Batch, SealedBatch};
 use crate::command::{Actor, Command, HostCandidate, Request};
 use crate::event::{
-    BackupScheduleDefined, BackupScheduleRemoved, CustomRoleDefined, CustomRoleRevoked, DirectoryDefined,
-    DirectoryFiltersChanged, DirectoryRemoved, Event, FeatureLevelActivated, HostJoined, ReplicaChanged,
-    ReplicaRemoved, RepositoryDefined, RepositoryRemoved, RoleGranted, RoleRevoked, SiteRecovered, SiteRestored,
-    TokenRevoked, TotpDisabled, TotpEnabled, UserDefined, UserRemoved, WebhookDefined, WebhookRemoved,
+    BackupScheduleDefined, BackupScheduleRemoved, Event, FeatureLevelActivated, HostJoined, ReplicaChanged,
+    ReplicaRemoved, RepositoryDefined, SiteRecovered, SiteRestored,
 };
 use crate::evolve::{At, evolve};
 use crate::fold::Fold;
 use crate::ids::HostId;
 use crate::rejection::Rejection;
-use crate::state::{Fingerprint, State, StopMode, TokenPurpose, TokenStatus, User};
+use crate::state::{Fingerprint, State, StopMode};
 
 /// Keeps a batch of users with many groups below the size limit.
 const BATCH_EVENTS: usize = 256;
@@ -33,6 +34,25 @@ pub struct SiteRestore<'a> {
 
 type Rule<'a> = &'a dyn Fn(&Context<'_>) -> Result<Decided, Rejection>;
 
+/// Takes the restored and the newest state, and returns the events that repeat the revocations in between.
+type Revocation = fn(&State, &State) -> Vec<Event>;
+
+const REVOCATIONS: &[Revocation] = &[
+    credentials::revoked_tokens,
+    credentials::revoked_roles,
+    credentials::revoked_users,
+    credentials::external_services,
+    credentials::directory_identities,
+    credentials::site_certificate,
+    guest_access::isolated_clusters,
+    guest_access::inbound,
+    guest_access::security_groups,
+    guest_access::overlay_networks,
+    guest_access::nic_profiles,
+    guest_access::definitions,
+    replicas,
+];
+
 impl SiteRestore<'_> {
     /// Appends the batches to `fold`, and returns them with the id of the new host.
     pub fn apply(&self, fold: &mut Fold) -> Result<(HostId, Vec<SealedBatch>), Rejection> {
@@ -46,7 +66,11 @@ impl SiteRestore<'_> {
             fold.append(&batch, &sealed);
             sealed
         };
-        Ok((origin, events.chunks(BATCH_EVENTS).map(append).collect()))
+        let is_large = |event: &Event| {
+            matches!(event, Event::VmSpecChanged(_) | Event::SecurityGroupDefined(_) | Event::PhysicalNetworkDefined(_))
+        };
+        let batches = events.chunks(BATCH_EVENTS).flat_map(|chunk| chunk.split_inclusive(is_large));
+        Ok((origin, batches.map(append).collect()))
     }
 
     fn events(&self, fold: &Fold, origin: HostId) -> Result<Vec<Event>, Rejection> {
@@ -84,9 +108,10 @@ impl SiteRestore<'_> {
                 context.vm(*id).map_or(Ok(Decided::nothing()), |_| vm::stop(context, *id, StopMode::PowerOff))
             })?;
         }
-        for revocations in [revoked_tokens, revoked_roles, revoked_users, external_services, replicas] {
+        for revocations in REVOCATIONS {
             run(&|context| Ok(Decided::many(revocations(context.state, self.newest))))?;
         }
+        run(&|context| Ok(Decided::many(guest_access::moved_vms(context, self.newest))))?;
         let (name, definition) = &self.repository;
         run(&|_| Ok(Decided::one(RepositoryDefined { name: name.clone(), definition: definition.clone() })))?;
         run(&|context| Ok(Decided::many(backup_schedules(context.state, self.newest))))?;
@@ -94,101 +119,33 @@ impl SiteRestore<'_> {
     }
 }
 
-/// Tokens are compared by their hashes, because a recovery in between may have reused their ids.
-fn revoked_tokens(state: &State, newest: &State) -> Vec<Event> {
-    let revoked = state.tokens.iter().filter(|(id, token)| {
-        let later = newest.tokens.get(*id).filter(|it| it.secret_hash == token.secret_hash);
-        let survives = later.is_some_and(|it| it.status == TokenStatus::Valid);
-        token.status == TokenStatus::Valid
-            && (!survives || token.purpose == TokenPurpose::Join || state.sessions.contains(*id))
-    });
-    revoked.map(|(token, _)| TokenRevoked { token: *token }.into()).collect()
-}
-
-fn revoked_roles(state: &State, newest: &State) -> Vec<Event> {
-    let mut events: Vec<Event> = Vec::new();
-    for (key, role) in state.roles.iter() {
-        let (principal, scope) = key.clone();
-        match newest.roles.get(key) {
-            None => events.push(RoleRevoked { principal, scope, role: *role }.into()),
-            Some(lower) if lower < role => events.push(RoleGranted { principal, scope, role: *lower }.into()),
-            Some(_) => {}
-        }
-    }
-    for (key, ()) in state.custom_grants.iter().filter(|(key, _)| !newest.custom_grants.contains(*key)) {
-        let (principal, scope, role) = key.clone();
-        events.push(CustomRoleRevoked { principal, scope, role }.into());
-    }
-    for (name, role) in state.custom_roles.iter() {
-        if let Some(later) = newest.custom_roles.get(name).filter(|it| !role.permissions.is_subset(&it.permissions)) {
-            let mut definition = role.clone();
-            definition.permissions.retain(|permission| later.permissions.contains(permission));
-            events.push(CustomRoleDefined { name: name.clone(), definition }.into());
-        }
-    }
-    events
-}
-
-/// A password or a second factor that was replaced counts as revoked, so users keep their newest ones.
-fn revoked_users(state: &State, newest: &State) -> Vec<Event> {
-    let mut events: Vec<Event> = Vec::new();
-    for (name, known) in state.users.iter() {
-        let user = name.clone();
-        let Some(later) = newest.users.get(name) else {
-            events.push(UserRemoved { user }.into());
-            continue;
-        };
-        let definition = User {
-            groups: &known.groups & &later.groups,
-            disabled: known.disabled || later.disabled,
-            password: later.password.clone(),
-            ..known.clone()
-        };
-        if definition != *known {
-            events.push(UserDefined { user: name.clone(), definition }.into());
-        }
-        match newest.totp.get(name).cloned() {
-            same if same.as_ref() == state.totp.get(name) => {}
-            Some(it) => {
-                let (secret, step, recovery_codes) = (it.secret, it.last_step, it.recovery_codes);
-                events.push(TotpEnabled { user, secret, step, recovery_codes }.into());
-            }
-            None => events.push(TotpDisabled { user }.into()),
-        }
-    }
-    events
-}
-
-/// Directories, webhooks and repositories get their newest definitions, because a former one may not be trusted.
-fn external_services(state: &State, newest: &State) -> Vec<Event> {
-    let mut events: Vec<Event> = Vec::new();
-    for name in
-        state.directory_filters.changed(&newest.directory_filters).filter(|name| state.directories.contains(name))
-    {
-        let filters = newest.directory_filters.get(name).cloned().unwrap_or_default();
-        events.push(DirectoryFiltersChanged { name: name.clone(), filters }.into());
-    }
-    for name in state.directories.changed(&newest.directories).filter(|name| state.directories.contains(name)).cloned()
-    {
-        events.push(match newest.directories.get(&name).cloned() {
-            Some(directory) => DirectoryDefined { name, directory }.into(),
-            None => DirectoryRemoved { name }.into(),
-        });
-    }
-    for name in state.webhooks.changed(&newest.webhooks).filter(|name| state.webhooks.contains(name)).cloned() {
-        events.push(match newest.webhooks.get(&name).cloned() {
-            Some(webhook) => WebhookDefined { name, webhook }.into(),
-            None => WebhookRemoved { name }.into(),
-        });
-    }
-    for name in state.repositories.changed(&newest.repositories).cloned() {
-        events.push(match newest.repositories.get(&name).cloned() {
-            Some(definition) => RepositoryDefined { name, definition }.into(),
-            None => RepositoryRemoved { name }.into(),
-        });
-    }
-    events
-}
+/// A new map does not compile until its author has decided whether an older entry could undo a revocation.
+#[rustfmt::skip]
+const _: fn(&State) = |state| {
+    let State {
+        // Limited by the newest state.
+        tokens: _, sessions: _, token_users: _, token_creators: _, roles: _, custom_roles: _, custom_grants: _,
+        exact_groups: _, users: _, totp: _, directory_entries: _, directories: _, directory_filters: _, webhooks: _,
+        repositories: _, site_certificates: _, cluster_settings: _, vms: _, networks: _, physical_networks: _,
+        security_groups: _, port_forwards: _, floating_attachments: _, replicas: _, backup_schedules: _,
+        // Their credentials and permissions end with the old CA, hosts, guests and storage.
+        site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
+        suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _,
+        // No credential, trust or access.
+        data_centers: _, clusters: _, removed_hosts: _, vm_names: _, remembered: _, guests: _, migrations: _, pauses: _,
+        disk_faults: _, plugs: _, memory_targets: _, processors: _, migration_policies: _, shutdowns: _, setbacks: _,
+        losses: _, disarmed: _, affinity_groups: _, vm_scheduling: _, host_labels: _, cluster_options: _, busy_hosts: _,
+        evacuees: _, upgrades: _, fencings: _, machines: _, leaders: _, webhook_cursors: _, begun: _, domain_facts: _,
+        domain_troubles: _, disks: _, disk_names: _, volumes: _, snapshots: _, snapshot_schedules: _, templates: _,
+        pools: _, pool_members: _, attempts: _, ended_jobs: _, fence_device_checks: _, histories: _, vm_generations: _,
+        failing_fence_devices: _, stopped_services: _, suspended_watchdogs: _, last_vnis: _, addresses: _,
+        vm_addresses: _, address_cursors: _, former_gateways: _, mac_pools: _, network_roles: _, floating_ranges: _,
+        floating_ips: _, api_addresses: _, quotas: _, vm_metadata: _, vm_times: _, reboots: _, memory_policies: _,
+        explicit_guarantees: _, instance_types: _, topologies: _, pinnings: _, repository_health: _, backup_tasks: _,
+        ended_backup_tasks: _, protections: _, backup_volumes: _, drills: _, last_drills: _, site_backups: _,
+        restored_sites: _, claim_checks: _, annotations: _, remembered_order: _, open_volumes: _, permit_index: _,
+    } = state;
+};
 
 /// The repositories do not go back in time, so a former schedule would expire backups that the newest one keeps. A former
 /// count that is higher stays, because the restore may be meant to undo its reduction.

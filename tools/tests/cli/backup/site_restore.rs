@@ -139,6 +139,45 @@ fn an_earlier_point_has_the_digest_of_its_seq_and_keeps_later_revocations() {
 }
 
 #[test]
+fn an_earlier_point_brings_back_no_replaced_certificate_or_removed_access() {
+    let dir = TestDir::new();
+    let old = dir.site("n1");
+    add_repository(&dir, &old);
+    dir.sh("for name in leaked renewed; do
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -keyout $name.key -out $name.crt \
+            -subj /CN=virt -addext subjectAltName=DNS:$name.test -addext basicConstraints=critical,CA:FALSE; done");
+    old.ok("site backup");
+    old.ok("site certificate set --cert leaked.crt --key leaked.key");
+    old.ok("cluster create lab");
+    old.ok("security-group create web");
+    old.ok("security-group allow web in tcp 22,443");
+    old.ok("vm create web --kernel /boot/vmlinuz --nic id=lan,bridge=br0 --nic id=admin,bridge=br1");
+    let (seq, _) = position(&old);
+    old.ok("site certificate set --cert renewed.crt --key renewed.key");
+    old.ok("cluster set lab --isolated true");
+    old.ok("security-group revoke web in tcp 22");
+    old.ok("vm link web admin down");
+    old.ok("vm set web --cluster lab");
+    old.ok("site backup");
+    let access = |host: &Host| {
+        [
+            ("site certificate show", "/item/fingerprint"),
+            ("cluster list", "/items/1/settings/isolated"),
+            ("security-group show web", "/item/rules"),
+            ("vm show web", "/item/spec/nics"),
+            ("vm show web", "/item/cluster"),
+        ]
+        .map(|(line, field)| host.json(line).pointer(field).expect(field).clone())
+    };
+    let newest = access(&old);
+    drop(old);
+
+    let (new, warnings) = restored_host_with_warnings(&dir, "n2", &format!(" --at {seq}"));
+    assert_eq!(access(&new), newest);
+    assert!(warnings.contains("security group web") && warnings.contains("of VM web"), "{warnings}");
+}
+
+#[test]
 fn damage_is_never_restored_silently_and_the_site_repairs_it() {
     let dir = TestDir::new();
     let mut host = dir.fast_syncing_site("n1");

@@ -128,6 +128,7 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
     let restore = SiteRestore { newest: &newest, host, ca: site.ca(), repository: (name, definition), now_ms };
     let (host, added) = restore.apply(&mut replay.fold).map_err(failed)?;
     warn_of_changed_schedules(&before, &replay.fold.state, &newest, keeps_all);
+    warn_of_revoked_access(&before, &replay.fold.state, &newest);
     site.install((replay, added), (host, config.address), staging.path(), &config.data_dir).await.map_err(caused_by)?;
     output::show(format, &summary)?;
     output::advise(
@@ -163,6 +164,45 @@ fn warn_of_changed_schedules(before: &State, restored: &State, newest: &State, k
             true => "has its latest settings, so that its former retention removes no newer backup",
         };
         output::warn(&format!("warning: backup schedule {name} {change}; see `quorate backup schedule list`"));
+    }
+}
+
+fn warn_of_revoked_access(before: &State, restored: &State, newest: &State) {
+    let warn = |object: String| {
+        output::warn(&format!("warning: access that was removed after the restore point stays removed; check {object}"))
+    };
+    for name in before.security_groups.changed(&restored.security_groups) {
+        warn(format!("the rules of security group {name}"));
+    }
+    for name in before.networks.changed(&restored.networks) {
+        warn(format!("the settings of network {name}"));
+    }
+    for (name, network) in restored.physical_networks.iter() {
+        if before.physical_networks.get(name).is_some_and(|old| old.profiles != network.profiles) {
+            warn(format!("the NIC profiles of network {name}"));
+        }
+    }
+    for (_, port) in before.port_forwards.changed(&restored.port_forwards) {
+        warn(format!("the forward of port {}", port.port));
+    }
+    for (_, ip) in before.floating_attachments.changed(&restored.floating_attachments) {
+        warn(format!("the floating IP address {ip}"));
+    }
+    for (id, vm) in restored.vms.iter() {
+        if before
+            .vms
+            .get(id)
+            .is_some_and(|old| old.spec.nics != vm.spec.nics || old.spec.first_boot != vm.spec.first_boot)
+        {
+            warn(format!("the NICs, links and SSH keys of VM {}", vm.name));
+        }
+        if newest.vms.get(id).is_some_and(|later| later.cluster != vm.cluster) {
+            output::warn(&format!(
+                "warning: VM {} is back in its former cluster, whose users regain access; move it with `quorate vm set \
+                 --cluster` before you restore its disks",
+                vm.name
+            ));
+        }
     }
 }
 

@@ -1,0 +1,156 @@
+//! Limits the access to and from guests to what both the restored and the newest state allow. A deleted object allows
+//! nothing, but a deleted VM keeps its definition, because the restore may be meant to bring it back.
+
+use std::sync::Arc;
+
+use crate::decide::{Context, cluster};
+use crate::event::{
+    ClusterChanged, Event, FloatingIpDetached, NetworkDefined, PhysicalNetworkDefined, PortForwardRemoved,
+    SecurityGroupDefined, VmSpecChanged,
+};
+use crate::ids::{ClusterId, VmId};
+use crate::network::{NicFilter, NicProfile, VlanRange};
+use crate::state::{FirstBoot, Nic, State, VmSpec};
+
+pub(super) fn isolated_clusters(state: &State, newest: &State) -> Vec<Event> {
+    let mut events: Vec<Event> = Vec::new();
+    for (&cluster, known) in state.clusters.iter() {
+        if newest.is_isolated(cluster) && !state.is_isolated(cluster) {
+            let mut settings = state.cluster_settings.get(&cluster).cloned().unwrap_or_default();
+            settings.isolated = true;
+            events.push(ClusterChanged { cluster, name: known.name.clone(), settings }.into());
+        }
+    }
+    events
+}
+
+/// A move to another cluster ends the access of the former cluster's users. The CLI warns of a move that cannot be
+/// repeated, such as to a cluster that is newer than the restore point.
+pub(super) fn moved_vms(context: &Context<'_>, newest: &State) -> Vec<Event> {
+    let data_center = |id: ClusterId| context.state.clusters.get(&id).map(|it| it.data_center);
+    let moves = context.state.vms.iter().filter_map(|(vm, known)| {
+        let later = newest.vms.get(vm).filter(|later| data_center(later.cluster) == data_center(known.cluster))?;
+        cluster::move_vm(context, *vm, later.cluster).ok()
+    });
+    moves.flat_map(|decided| decided.events).collect()
+}
+
+/// Port forwards and floating IP addresses stay only if they still lead to the same NIC on the same network.
+pub(super) fn inbound(state: &State, newest: &State) -> Vec<Event> {
+    let has_moved = |vm: VmId, nic: &str| network_of(state, vm, nic) != network_of(newest, vm, nic);
+    let mut events: Vec<Event> = Vec::new();
+    for (&(vm, port), target) in state.port_forwards.iter() {
+        if newest.port_forwards.get(&(vm, port)) != Some(target) || has_moved(vm, &target.nic) {
+            events.push(PortForwardRemoved { vm, protocol: port.protocol, port: port.port }.into());
+        }
+    }
+    for (&(vm, ip), nic) in state.floating_attachments.iter() {
+        if newest.floating_attachments.get(&(vm, ip)) != Some(nic) || has_moved(vm, nic) {
+            events.push(FloatingIpDetached { ip, vm }.into());
+        }
+    }
+    events
+}
+
+fn network_of<'a>(state: &'a State, vm: VmId, nic: &str) -> Option<&'a str> {
+    state.vms.get(&vm)?.spec.nics.iter().find(|it| it.id == nic).map(|it| it.network.as_str())
+}
+
+pub(super) fn security_groups(state: &State, newest: &State) -> Vec<Event> {
+    let mut events: Vec<Event> = Vec::new();
+    for (name, known) in state.security_groups.iter() {
+        let (mut definition, later) = (known.clone(), newest.security_groups.get(name));
+        definition.rules.retain(|rule| later.is_some_and(|it| it.rules.contains(rule)));
+        if definition != *known {
+            events.push(SecurityGroupDefined { name: name.clone(), definition }.into());
+        }
+    }
+    events
+}
+
+pub(super) fn overlay_networks(state: &State, newest: &State) -> Vec<Event> {
+    let mut events: Vec<Event> = Vec::new();
+    for (name, known) in state.networks.iter() {
+        let (mut definition, later) = (known.clone(), newest.networks.get(name));
+        definition.allow.retain(|range| later.is_some_and(|it| it.allow.iter().any(|wider| wider.contains(range))));
+        definition.nat &= later.is_some_and(|it| it.nat);
+        if let Some(later) = later.filter(|it| it.encrypted && !known.encrypted) {
+            // WireGuard's header may not fit with the former MTU.
+            (definition.encrypted, definition.mtu) = (true, known.mtu.min(later.mtu));
+        }
+        if definition != *known {
+            events.push(NetworkDefined { name: name.clone(), definition }.into());
+        }
+    }
+    events
+}
+
+pub(super) fn nic_profiles(state: &State, newest: &State) -> Vec<Event> {
+    let mut events: Vec<Event> = Vec::new();
+    let strictest = NicProfile { filter: NicFilter::Mac, trunk: Vec::new() };
+    for (name, known) in state.physical_networks.iter() {
+        let (mut definition, later) = (known.clone(), newest.physical_networks.get(name));
+        for (profile_name, profile) in &mut definition.profiles {
+            limit_profile(profile, later.and_then(|it| it.profiles.get(profile_name)).unwrap_or(&strictest));
+        }
+        if definition != *known {
+            events.push(PhysicalNetworkDefined { name: name.clone(), definition }.into());
+        }
+    }
+    events
+}
+
+fn limit_profile(profile: &mut NicProfile, later: &NicProfile) {
+    if profile.filter == NicFilter::None || later.filter == NicFilter::Mac {
+        profile.filter = later.filter;
+    }
+    let overlaps = profile.trunk.iter().flat_map(|old| {
+        later.trunk.iter().map(move |new| VlanRange { first: old.first.max(new.first), last: old.last.min(new.last) })
+    });
+    profile.trunk = overlaps.filter(|range| range.first <= range.last).collect();
+}
+
+/// The NICs and the cloud-init SSH keys of VMs.
+pub(super) fn definitions(state: &State, newest: &State) -> Vec<Event> {
+    let mut events: Vec<Event> = Vec::new();
+    for (&vm, known) in state.vms.iter() {
+        let Some(later) = newest.vms.get(&vm) else { continue };
+        let mut spec = VmSpec::clone(&known.spec);
+        for nic in &mut spec.nics {
+            limit_nic(nic, &later.spec.nics);
+        }
+        if let Some(first_boot) = &mut spec.first_boot {
+            limit_ssh_keys(first_boot, later.spec.first_boot.as_ref());
+        }
+        if spec != *known.spec {
+            events.push(VmSpecChanged { vm, spec: Arc::new(spec) }.into());
+        }
+    }
+    events
+}
+
+/// Sets the link down where no setting expresses what both states allow. The newest network, profile or group may not
+/// exist in the restored state.
+fn limit_nic(nic: &mut Nic, newest: &[Nic]) {
+    let same_port = newest.iter().find(|it| it.id == nic.id && it.bridge == nic.bridge && it.network == nic.network);
+    let Some(later) = same_port else {
+        (nic.link_down, nic.mirror) = (true, false);
+        return;
+    };
+    nic.mirror &= later.mirror;
+    nic.link_down |= later.link_down || nic.profile_name() != later.profile_name();
+    if nic.security_groups != later.security_groups {
+        nic.security_groups.retain(|group| later.security_groups.contains(group));
+        // A NIC without groups is not filtered.
+        nic.link_down |= nic.security_groups.is_empty();
+    }
+}
+
+fn limit_ssh_keys(first_boot: &mut FirstBoot, later: Option<&FirstBoot>) {
+    let Some(user) = first_boot.user.as_mut().filter(|user| !user.ssh_keys.is_empty()) else { return };
+    let later_user = later.and_then(|it| it.user.as_ref());
+    user.ssh_keys.retain(|key| later_user.is_some_and(|it| it.ssh_keys.contains(key)));
+    if user.ssh_keys.is_empty() {
+        first_boot.user = later_user.cloned();
+    }
+}
