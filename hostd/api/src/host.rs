@@ -154,7 +154,7 @@ pub struct HostFence {
 }
 
 /// `POST /v1/hosts/{host}/fence-devices`: creates a device, or replaces the one with the same name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FenceDeviceBody {
     pub name: String,
@@ -172,6 +172,24 @@ pub struct FenceDeviceBody {
     /// supplies.
     #[serde(default = "first")]
     pub order: u8,
+}
+
+/// Hides the credentials among the options too, because the log has a hash of this output.
+impl std::fmt::Debug for FenceDeviceBody {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let FenceDeviceBody { name, agent, options, secrets, order } = self;
+        let options: BTreeMap<_, _> = options
+            .iter()
+            .map(|(option, value)| (option, if FenceDevice::is_credential(option) { "hidden" } else { value.as_str() }))
+            .collect();
+        f.debug_struct("FenceDeviceBody")
+            .field("name", name)
+            .field("agent", agent)
+            .field("options", &options)
+            .field("secrets", secrets)
+            .field("order", order)
+            .finish()
+    }
 }
 
 /// Earlier releases stored credentials such as an SNMP community among the options. They are shown as secrets.

@@ -28,6 +28,7 @@ mod ovirt;
 mod portal;
 mod recovery;
 mod releases;
+mod request_hashes;
 mod rust_client;
 mod site;
 mod site_certificate;

@@ -106,3 +106,25 @@ fn every_write_with_a_secret_takes_a_secret_body() {
         assert_eq!(inputs.contains("SecretBody<"), has_secret, "{name} needs `SecretBody` exactly if it has a secret");
     }
 }
+
+/// [`types_with_secrets`] would miss such a field.
+#[test]
+fn no_field_that_is_named_like_a_secret_is_a_plain_string() {
+    for line in source_lines(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../api/src")) {
+        let field = line.trim().strip_prefix("pub ").and_then(|field| field.split_once(": "));
+        let Some((name, "String," | "Option<String>,")) = field else { continue };
+        let is_secret = ["password", "passphrase", "secret", "key", "token"].iter().any(|word| name.ends_with(*word));
+        assert!(!is_secret, "use `SecretText` for {line}");
+    }
+}
+
+#[test]
+fn the_hashed_form_of_a_fence_device_omits_credentials_among_its_options() {
+    let hashed = |ip: &str, password: &str| {
+        let options = serde_json::json!({"ip": ip, "password": password, "community": password});
+        let body = serde_json::json!({"name": "bmc", "agent": "fence_ipmilan", "options": options});
+        format!("{:?}", serde_json::from_value::<hostd_api::host::FenceDeviceBody>(body).unwrap())
+    };
+    assert_eq!(hashed("192.0.2.1", "one"), hashed("192.0.2.1", "two"));
+    assert_ne!(hashed("192.0.2.1", "one"), hashed("192.0.2.2", "one"));
+}

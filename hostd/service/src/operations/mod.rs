@@ -136,6 +136,11 @@ impl Writer {
         find(&fold.state).map_err(|rejection| Problem::from(&rejection))
     }
 
+    /// Adds the public part of a secret field to the request hash, so that another value does not pass for a retry.
+    fn distinguished_by(&self, public_part: &str) -> Writer {
+        Writer { body_hash: *blake3::keyed_hash(&self.body_hash, public_part.as_bytes()).as_bytes(), ..self.clone() }
+    }
+
     /// Proposes a command on behalf of this caller.
     pub async fn write(&self, command: Command) -> Result<WriteResponse, Problem> {
         if self.dry_run {

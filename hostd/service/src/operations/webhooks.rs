@@ -28,6 +28,7 @@ pub async fn set(writer: &Writer, name: String, body: WebhookBody) -> Result<Wri
     }
     let plaintext = format!("{url}\n{}", secret.expose());
     let shown_url = shown(&url);
+    let writer = writer.distinguished_by(&shown_url);
     let secret = secrets::seal_named(&writer.host.member, secrets::WEBHOOK, &name, plaintext).await?;
     let webhook = Box::new(Webhook { shown_url, kinds, cloud_events, secret });
     writer.write(Command::WebhookSet { name, webhook }).await
