@@ -12,6 +12,42 @@ use crate::vm::VmCreate;
 /// Real definitions are a few kilobytes.
 pub const DEFINITION_MAX_BYTES: usize = 4 << 20;
 
+/// Settings that reach beyond a VM. An import drops them unless the field `keep` of its request names their class.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum SettingClass {
+    /// Links to the networks and bridges that the file chose.
+    Links,
+    /// Mirroring, profiles, security groups and fixed addresses.
+    NicSettings,
+    /// TCP and HTTP probes.
+    Probes,
+    /// Claims on the hosts and the scheduler.
+    Resources,
+    All,
+}
+
+impl SettingClass {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            SettingClass::Links => "links",
+            SettingClass::NicSettings => "nic-settings",
+            SettingClass::Probes => "probes",
+            SettingClass::Resources => "resources",
+            SettingClass::All => "all",
+        }
+    }
+}
+
+impl std::str::FromStr for SettingClass {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<SettingClass, String> {
+        serde_json::from_value(text.into()).map_err(|_| "use links, nic-settings, probes, resources or all".to_owned())
+    }
+}
+
 /// A definition of libvirt, Proxmox VE, OVF, VMware or KubeVirt, with the options of `quorate import`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]

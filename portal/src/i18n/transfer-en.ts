@@ -47,6 +47,18 @@ export const transferInEnglish = {
     macConflict: "To import a copy, select “New MAC addresses and UUID”.",
     bios: "Boot with BIOS",
     biosHelp: "Replaces the firmware or the direct kernel boot of the definition.",
+    keep: {
+      links: "Keep links up",
+      "nic-settings": "Keep NIC settings",
+      probes: "Keep probes",
+      resources: "Keep resource settings",
+    },
+    keepHelp: {
+      links: "Connects the NICs that you have not mapped to wherever the source specifies. Only for a source that you trust.",
+      "nic-settings": "Mirroring, profiles, security groups and fixed addresses, which can expose other guests.",
+      probes: "Hosts send TCP and HTTP probes to the addresses that the source specifies.",
+      resources: "Priority, host labels, high availability, migration policy, nested virtualization, and CPU and memory reservations.",
+    },
     virtio: "Use virtio disks and NICs",
     virtioHelp: "Faster than SATA and e1000e. The guest needs virtio drivers.",
     nics: "NICs",

@@ -17,7 +17,16 @@ import { sanitizeJson } from "../sanitize.ts";
 import { DomainChoice } from "../storage/domains.tsx";
 import { TransferDialog, TransferErrorText } from "./dialog.tsx";
 import { FileField, Notices } from "./fields.tsx";
-import { EMPTY_DRAFT, type ImageEntry, type ImportDraft, planOf, type Preview, useImages, usePreview } from "./import-draft.ts";
+import {
+  EMPTY_DRAFT,
+  type ImageEntry,
+  type ImportDraft,
+  planOf,
+  type Preview,
+  SETTING_CLASSES,
+  useImages,
+  usePreview,
+} from "./import-draft.ts";
 import { ImageField, NetworkField } from "./import-fields.tsx";
 import { type Definition, diskDryRun, importVm, vmRequest } from "./import-vm.ts";
 import type { Monitor } from "./progress.ts";
@@ -106,6 +115,15 @@ function ImportVmDialog({ close }: { close: () => void }) {
           <Checkbox label={texts.unique} means={texts.uniqueHelp} value={draft.unique} change={(unique) => change({ unique })} />
           <Checkbox label={texts.bios} means={texts.biosHelp} value={draft.bios} change={(bios) => change({ bios })} />
           <Checkbox label={texts.virtio} means={texts.virtioHelp} value={draft.virtio} change={(virtio) => change({ virtio })} />
+          {SETTING_CLASSES.map((name) => (
+            <Checkbox
+              key={name}
+              label={texts.keep[name]}
+              means={texts.keepHelp[name]}
+              value={draft.keep.includes(name)}
+              change={(isKept) => change({ keep: isKept ? [...draft.keep, name] : draft.keep.filter((it) => it !== name) })}
+            />
+          ))}
           {preview.value && <Summary definition={preview.value.definition} notices={notices} />}
         </>
       )}

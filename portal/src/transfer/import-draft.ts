@@ -13,6 +13,9 @@ const DEBOUNCE_MS = 250;
 
 export type Preview = Schema<"ImportPreview">;
 
+/** The settings that reach beyond the VM, which the site drops unless the user keeps them. */
+export const SETTING_CLASSES = ["links", "nic-settings", "probes", "resources"] as const;
+
 export interface ImportDraft {
   /** `null` for the name in the definition. */
   name: string | null;
@@ -26,6 +29,7 @@ export interface ImportDraft {
   unique: boolean;
   bios: boolean;
   virtio: boolean;
+  keep: readonly (typeof SETTING_CLASSES)[number][];
   /** The files that the user has selected for single images, by `ImageEntry.key`. */
   files: ReadonlyMap<string, File | undefined>;
 }
@@ -40,6 +44,7 @@ export const EMPTY_DRAFT: ImportDraft = {
   unique: false,
   bios: false,
   virtio: false,
+  keep: [],
   files: new Map(),
 };
 
@@ -52,7 +57,7 @@ export interface ImageEntry {
 }
 
 /** The response is not sanitized, because its definition is sent back, and its names must match the files. */
-export function usePreview(source: Source | null, { name, vm, configuration, networks, unique, bios, virtio }: ImportDraft) {
+export function usePreview(source: Source | null, { name, vm, configuration, networks, unique, bios, virtio, keep }: ImportDraft) {
   const request = useCallback(
     async (signal: AbortSignal) => {
       const body = {
@@ -65,11 +70,12 @@ export function usePreview(source: Source | null, { name, vm, configuration, net
         unique,
         bios,
         virtio,
+        ...(keep.length > 0 && { keep }),
         utc_offset_minutes: -new Date().getTimezoneOffset(),
       };
       return { source, preview: (await (await post("/v1/imports/preview", body, signal)).json()) as Preview };
     },
-    [source, name, vm, configuration, networks, unique, bios, virtio],
+    [source, name, vm, configuration, networks, unique, bios, virtio, keep],
   );
   const { value, ...state } = useAsync(source && request, DEBOUNCE_MS);
   return { ...state, value: value?.source === source ? value.preview : null };

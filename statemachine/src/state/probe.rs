@@ -33,6 +33,14 @@ impl Probe {
     pub const MAX: usize = 4;
     const MAX_PATH: usize = 256;
 
+    /// Whether the host sends the probe from its own network, where it reaches more than the guest does.
+    pub fn uses_host_network(&self) -> bool {
+        match self {
+            Probe::Agent => false,
+            Probe::Tcp { .. } | Probe::Http { .. } => true,
+        }
+    }
+
     /// Why the probe is invalid, if it is.
     pub fn fault(&self) -> Option<String> {
         let address = match self {

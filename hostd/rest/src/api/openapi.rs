@@ -76,6 +76,12 @@ pub fn document() -> Value {
             "description": "The id of the new object, which only a site admin may choose. Default: a new one.",
         });
     }
+    schemas["ImportPreviewBody"]["properties"]["keep"] = json!({
+        "type": "array",
+        "items": {"type": "string"},
+        "description": "The settings that reach beyond the VM and are kept: `links`, `nic-settings`, `probes`, \
+            `resources` or `all`. The others are dropped, and listed in `notices`.",
+    });
     describe_headers(&mut document);
     document
 }

@@ -2,7 +2,8 @@
 
 use axum::body::{Body, to_bytes};
 use hostd_api::problem::Code;
-use hostd_api::transfer::{DEFINITION_MAX_BYTES, ImportPreview, ImportPreviewBody, OvfPackage};
+use hostd_api::transfer::{DEFINITION_MAX_BYTES, ImportPreview, ImportPreviewBody, OvfPackage, SettingClass};
+use serde::Deserialize;
 
 use super::extract::decode;
 use super::failure::Failure;
@@ -27,10 +28,21 @@ routes! {
         => transfer::package(&requester, &vm).await?;
 }
 
+/// A new field of [`ImportPreviewBody`] would break the programs that construct one.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PreviewRequest {
+    #[serde(flatten)]
+    body: ImportPreviewBody,
+    #[serde(default)]
+    keep: Vec<SettingClass>,
+}
+
 async fn preview_import(requester: Requester, body: Body) -> Result<ImportPreview, Failure> {
     let importer = Importer::authorize(requester)?;
     let json = to_bytes(body, PREVIEW_MAX_BYTES).await.map_err(|_| {
         Failure::new(Code::BodyTooLarge, format!("the body is incomplete, or has more than {PREVIEW_MAX_BYTES} bytes"))
     })?;
-    Ok(importer.preview(decode(&json)?).await?)
+    let PreviewRequest { body, keep } = decode(&json)?;
+    Ok(importer.preview_keeping(body, keep).await?)
 }

@@ -12,6 +12,7 @@ use hostd_api::problem::Code;
 use hostd_api::storage::{DiskView, find};
 use hostd_api::transfer::{
     DEFINITION_MAX_BYTES, ImportImage, ImportPreview, ImportPreviewBody, OvfDisk, OvfPackage, OvfVariables,
+    SettingClass,
 };
 use hostd_api::vm::VmView;
 use statemachine::State;
@@ -40,19 +41,28 @@ impl Importer {
 
     /// Converts a definition without changing anything.
     pub async fn preview(&self, body: ImportPreviewBody) -> Result<ImportPreview, Problem> {
+        self.preview_keeping(body, Vec::new()).await
+    }
+
+    /// Like [`Importer::preview`], but trusts the file with the settings in `keep`.
+    pub async fn preview_keeping(
+        &self,
+        body: ImportPreviewBody,
+        keep: Vec<SettingClass>,
+    ) -> Result<ImportPreview, Problem> {
         let fold = self.0.host.member.read_linearizable().await?;
         let permit = CONVERSIONS.acquire().await;
         let conversion = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let file = body.file_name.clone();
-            convert(&fold.state, body)
+            convert(&fold.state, body, &keep)
                 .map_err(|why| Problem::new(Code::BadRequest, printable(&format!("cannot import {file}: {why}"))))
         });
         conversion.await.map_err(|error| Problem::new(Code::Internal, format!("the conversion failed: {error}")))?
     }
 }
 
-fn convert(state: &State, body: ImportPreviewBody) -> Result<ImportPreview, String> {
+fn convert(state: &State, body: ImportPreviewBody, keep: &[SettingClass]) -> Result<ImportPreview, String> {
     let bytes = BASE64_STANDARD.decode(&body.content_base64).map_err(|_| "content_base64 is not valid base64")?;
     if bytes.len() > DEFINITION_MAX_BYTES {
         return Err(format!("it has more than {DEFINITION_MAX_BYTES} bytes, too many for a VM's definition"));
@@ -69,8 +79,13 @@ fn convert(state: &State, body: ImportPreviewBody) -> Result<ImportPreview, Stri
     };
     let options = ImportOptions { name: body.name, upload: true, conversion, ..ImportOptions::default() };
     let stem = Path::new(&body.file_name).file_stem().unwrap_or_default().to_string_lossy();
-    let mut imported =
-        import::read(bytes, &stem, &Selection { vm: body.vm, configuration: body.configuration }, &options)?;
+    let mut imported = import::read_keeping(
+        bytes,
+        &stem,
+        &Selection { vm: body.vm, configuration: body.configuration },
+        &options,
+        keep,
+    )?;
     if body.unique {
         site::make_unique(&mut imported);
     }

@@ -2,15 +2,18 @@
 //!
 //! Start at [`read`]. `from_source` names the VM, and `placement` decides where its disks go and which commands copy
 //! them. `native` reads the packages of `vm export` instead. [`site`] adapts the result to the site that receives it.
+//! Every result passes through `untrusted`, which drops the settings that reach beyond the VM.
 
 pub(crate) mod native;
 mod placement;
 pub mod site;
 pub mod text;
+mod untrusted;
 
 use std::collections::BTreeSet;
 
 use hostd_api::spec::VmSpecBody;
+use hostd_api::transfer::SettingClass;
 use hostd_api::vm::VmCreate;
 use statemachine::names;
 use statemachine::state::{RunStrategy, VmSpec};
@@ -63,6 +66,28 @@ pub struct Imported {
 
 /// Converts the content of a definition file. `file_stem` names a VM whose definition has no name.
 pub fn read(
+    bytes: Vec<u8>,
+    file_stem: &str,
+    selection: &Selection,
+    options: &ImportOptions,
+) -> Result<Imported, String> {
+    read_keeping(bytes, file_stem, selection, options, &[])
+}
+
+/// Like [`read`], but trusts the file with the settings in `keep`.
+pub fn read_keeping(
+    bytes: Vec<u8>,
+    file_stem: &str,
+    selection: &Selection,
+    options: &ImportOptions,
+    keep: &[SettingClass],
+) -> Result<Imported, String> {
+    let mut imported = convert(bytes, file_stem, selection, options)?;
+    untrusted::restrict(&mut imported, options, keep);
+    Ok(imported)
+}
+
+fn convert(
     bytes: Vec<u8>,
     file_stem: &str,
     selection: &Selection,

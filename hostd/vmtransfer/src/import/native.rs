@@ -63,10 +63,18 @@ pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Import
     if let Some(key) = unused_bridge.or(unused_nic) {
         return Err(format!("it has no bridge or NIC {key:?}; correct or remove that option"));
     }
+    let mut not_imported = Vec::new();
     for nic in spec.nics.iter_mut().flatten() {
         if let Some(target) = attached.get(&nic.id).or(bridges.get(nic.attachment())) {
             let (bridge, network) =
                 target.strip_prefix(vmdef::NETWORK_PREFIX).map_or((&**target, ""), |name| ("", name));
+            not_imported.extend(nic.ip.map(|ip| format!("the fixed address {ip} of the mapped NIC {}", nic.id)));
+            if !nic.profile.is_empty() {
+                not_imported.push(format!(
+                    "the profile {:?} of the mapped NIC {}, which may now be less filtered",
+                    nic.profile, nic.id
+                ));
+            }
             (nic.bridge, nic.network, nic.ip, nic.profile) =
                 (bridge.to_owned(), network.to_owned(), None, String::new());
         }
@@ -100,7 +108,8 @@ pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Import
         placement.copy("its UEFI variables", image, "raw", &path);
         spec.uefi_variables = Some(path);
     }
-    let (copy_commands, copy_targets, mut not_imported) = (placement.commands, placement.targets, placement.notices);
+    let (copy_commands, copy_targets) = (placement.commands, placement.targets);
+    not_imported.extend(placement.notices);
     if spec.first_boot.as_ref().is_some_and(|settings| *settings != FirstBoot::default()) {
         not_imported.push(
             "its cloud-init instance ID, which is the VM's ID: cloud-init applies its settings and user data again, \

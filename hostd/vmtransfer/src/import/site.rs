@@ -54,6 +54,10 @@ pub fn remove_identity(imported: &mut Imported) {
             removed.push(format!("SATA for disk {}, which becomes virtio-blk and needs that driver", disk.id));
         }
     }
+    if let Some(nics) = &mut spec.nics {
+        let disconnected = nics.extract_if(.., |nic| nic.link_down);
+        removed.extend(disconnected.map(|nic| format!("all of NIC {}, because its link is down", nic.id)));
+    }
     for nic in spec.nics.iter_mut().flatten() {
         if std::mem::take(&mut nic.model) == NicModel::E1000e {
             removed.push(format!("e1000e for NIC {}, which becomes virtio and needs that driver", nic.id));

@@ -94,7 +94,7 @@ impl Isolation<'_> {
 
     /// The host sends a TCP or HTTP probe from its own network, where it reaches other tenants and BMCs.
     fn probes(&self, cluster: Option<ClusterId>, before: &[Probe], change: &VmSchedulingChange) -> Checked {
-        let is_new = |probe: &Probe| *probe != Probe::Agent && !before.contains(probe);
+        let is_new = |probe: &Probe| probe.uses_host_network() && !before.contains(probe);
         match cluster.is_some_and(|it| self.state.is_isolated(it)) && change.probes.iter().flatten().any(is_new) {
             true => Err(reasons::ISOLATION_PROBE.to_owned()),
             false => Ok(()),

@@ -42,7 +42,7 @@ fn an_exported_vm_is_restored_on_another_site_and_on_its_own() {
     host.when_idle("vm delete win");
 
     for site in [&other, &host] {
-        site.ok("import win.ova --upload");
+        site.ok("import win.ova --upload --keep all");
         assert_eq!(definition(site, "win"), expected);
         assert!(site.content("win-root") == root && site.content("win-efivars") == variables);
         assert!(site.content("win-data") == fs::read(dir.path("data")).unwrap());

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use hostd_api::transfer::SettingClass;
 
 use super::values::parse_pair;
 
@@ -37,6 +38,12 @@ pub struct ImportArgs {
     /// Attach a NIC to a host bridge, or to network:NAME, even if it was filtered, disconnected or on a VLAN; repeatable
     #[arg(long, value_name = "NIC=BRIDGE", value_parser = parse_pair)]
     pub attach: Vec<(String, String)>,
+    /// Keep settings that reach beyond the VM: links, nic-settings, probes, resources or all; comma-separated
+    ///
+    /// By default they are dropped and listed, and a NIC whose network you have not mapped has its link down. Keep them
+    /// only for a file that you trust.
+    #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
+    pub keep: Vec<SettingClass>,
     /// Give the VM new MAC addresses, SMBIOS UUID and serial number, so that it can exist next to the original
     #[arg(long)]
     pub unique: bool,

@@ -300,7 +300,7 @@ Examples:
     },
     /// Export a VM's definition, own disks, UEFI variables and TPM state to a local OVA file, even while it runs
     ///
-    /// `quorate import FILE --upload` restores it.
+    /// `quorate import FILE --upload --keep all` restores it.
     #[command(after_help = "Example:\n  quorate vm export web1 web1.ova")]
     Export { vm: String, file: PathBuf },
     /// Delete a stopped VM with its snapshots and the disks created with it; other disks and paths are kept

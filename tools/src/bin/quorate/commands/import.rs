@@ -165,7 +165,7 @@ fn check_outside_files(args: &ImportArgs, imported: &mut Imported) -> Result<(),
 fn read(context: &Context, args: &ImportArgs, options: &ImportOptions) -> Result<Imported, String> {
     let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();
     let selection = Selection { vm: args.vm.clone(), configuration: args.configuration.clone() };
-    let imported = import::read(ovf_package::definition(&args.file)?, &stem, &selection, options);
+    let imported = import::read_keeping(ovf_package::definition(&args.file)?, &stem, &selection, options, &args.keep);
     if args.upload && imported.as_ref().is_ok_and(|imported| imported.is_native) {
         ovf_package::verify_envelope(context, &args.file)?;
     }

@@ -1,0 +1,192 @@
+//! Drops and lists the settings of an imported definition that reach beyond its VM, unless the caller keeps them.
+//!
+//! The structs are destructured without `..`, so a new field does not compile until it is classified here. A field
+//! that is bound to `_` affects only the VM itself, unless a comment names where it is handled.
+
+use std::mem::take;
+
+use hostd_api::spec::{DiskBody, VmSpecBody};
+use hostd_api::transfer::SettingClass;
+use hostd_api::vm::{VmCreate, VmSchedulingBody};
+use statemachine::state::{Cpu, CpuModel, Nic, VmScheduling};
+
+use super::{ImportOptions, Imported, quoted};
+
+/// The default of cgroup v2's `cpu.weight`.
+const DEFAULT_CPU_WEIGHT: u32 = 100;
+
+pub(super) fn restrict(imported: &mut Imported, options: &ImportOptions, keep: &[SettingClass]) {
+    // Both readers ignore the file's cluster and run strategy.
+    let VmCreate { name, cluster: _, run_strategy: _, spec, scheduling } = &mut imported.definition;
+    let mut filter = SettingFilter { vm: name.as_str(), options, keep, notices: &mut imported.not_imported };
+    filter.spec(spec);
+    if let Some(scheduling) = scheduling {
+        filter.scheduling(scheduling);
+    }
+}
+
+struct SettingFilter<'a> {
+    vm: &'a str,
+    options: &'a ImportOptions,
+    keep: &'a [SettingClass],
+    notices: &'a mut Vec<String>,
+}
+
+impl SettingFilter<'_> {
+    /// Returns whether the setting must be dropped, and lists it if so.
+    fn drops(&mut self, class: SettingClass, setting: &str) -> bool {
+        let is_kept = self.keep.contains(&class) || self.keep.contains(&SettingClass::All);
+        if !is_kept {
+            self.notices.push(format!("{setting} (kept only with --keep {})", class.as_str()));
+        }
+        !is_kept
+    }
+
+    /// Drops a claim on the hosts, unless it has its default value.
+    fn resource<T: Default + PartialEq>(&mut self, value: &mut Option<T>, describe: impl FnOnce(&T) -> String) {
+        value.take_if(|it| *it != T::default() && self.drops(SettingClass::Resources, &describe(it)));
+    }
+
+    fn spec(&mut self, spec: &mut VmSpecBody) {
+        let VmSpecBody {
+            disks,
+            nics,
+            cpu,
+            cpu_policy,
+            guaranteed_memory_mib,
+            pages,
+            highly_available,
+            release,
+            migration,
+            machine: _,
+            os: _,
+            clock_offset_minutes: _,
+            tpm: _,
+            secure_boot: _,
+            virtio_transitional: _,
+            cmdline: _,
+            first_boot: _,
+            unattend: _,
+            on_watchdog: _,
+            on_panic: _,
+            boot_order: _,
+            // The VM's size and shape, which quotas and the scheduler limit.
+            vcpus: _,
+            memory_mib: _,
+            numa_nodes: _,
+            // The readers replace, empty or reject these paths.
+            uefi_variables: _,
+            cdroms: _,
+            kernel: _,
+            initrd: _,
+            // `site` replaces the UUID of another VM.
+            smbios: _,
+        } = spec;
+        disks.iter_mut().flatten().for_each(|disk| self.disk(disk));
+        nics.iter_mut().flatten().for_each(|nic| self.nic(nic));
+        if let Some(cpu) = cpu {
+            self.cpu(cpu);
+        }
+        self.resource(cpu_policy, |_| "its dedicated CPUs: it shares cores with other guests".to_owned());
+        self.resource(guaranteed_memory_mib, |mib| format!("its guaranteed memory of {mib} MiB"));
+        self.resource(pages, |_| "its reserved huge pages".to_owned());
+        self.resource(highly_available, |_| "its high availability: it is not restarted after a failure".to_owned());
+        self.resource(migration, |_| "its migration policy: the cluster's applies, and may migrate it".to_owned());
+        // A guest with a lease can make the watchdog reset its host.
+        release.take_if(|_| self.drops(SettingClass::Resources, "its release class"));
+    }
+
+    fn cpu(&mut self, cpu: &mut Cpu) {
+        let Cpu { model, weight, topology: _, cap_percent: _ } = cpu;
+        if *model == CpuModel::HostNested && self.drops(SettingClass::Resources, "its nested virtualization") {
+            *model = CpuModel::Host;
+        }
+        if *weight > Some(DEFAULT_CPU_WEIGHT) {
+            self.resource(weight, |weight| format!("its CPU weight of {weight}"));
+        }
+    }
+
+    fn disk(&self, disk: &mut DiskBody) {
+        let DiskBody {
+            backing,
+            id: _,
+            read_only: _,
+            shareable: _,
+            format: _,
+            format_is_said: _,
+            on_error: _,
+            rate_limit: _,
+            slot: _,
+            discard: _,
+            block_size: _,
+            bus: _,
+            serial: _,
+            // An upload replaces the path. Otherwise `site::check_paths` and the hosts' `allowed_paths` limit it.
+            path: _,
+        } = disk;
+        if self.options.upload {
+            backing.clear();
+        }
+    }
+
+    fn nic(&mut self, nic: &mut Nic) {
+        let has_profile = nic.profile_name() != Nic::DEFAULT_PROFILE;
+        let Nic {
+            id,
+            bridge,
+            network,
+            ip,
+            profile,
+            link_down,
+            security_groups,
+            mirror,
+            slot: _,
+            model: _,
+            rate_in_kbps: _,
+            rate_out_kbps: _,
+            // The guest's configuration depends on the address, and a site rejects one that is in use.
+            mac: _,
+        } = nic;
+        let mut drops = |setting: &str| self.drops(SettingClass::NicSettings, &format!("{setting} of NIC {id}"));
+        ip.take_if(|ip| drops(&format!("the fixed address {ip}")));
+        // Each of these three can also restrict the NIC.
+        let mut loses_filter = false;
+        if *mirror && drops("the port mirroring") {
+            loses_filter = take(mirror);
+        }
+        if has_profile && drops(&format!("the profile {profile:?}")) {
+            profile.clear();
+            loses_filter = true;
+        }
+        let group_count = security_groups.len();
+        security_groups.retain(|group| !drops(&format!("the security group {group:?}")));
+        loses_filter |= security_groups.len() < group_count;
+
+        let target = if network.is_empty() { bridge.clone() } else { format!("{}{network}", vmdef::NETWORK_PREFIX) };
+        let conversion = &self.options.conversion;
+        let is_mapped = conversion.bridges.values().chain(conversion.nics.values()).any(|it| *it == target);
+        let command = format!("quorate vm link {} {} up", quoted(self.vm), quoted(id));
+        let notice = |cause: &str| {
+            format!("the link of NIC {id} to {target:?}: it is down, because {cause}; check that, then run `{command}`")
+        };
+        if loses_filter {
+            *link_down = true;
+            self.notices.push(notice("the NIC may be less filtered without its dropped settings"));
+        } else if !is_mapped && !*link_down {
+            *link_down = self.drops(SettingClass::Links, &notice("the file chose the network"));
+        }
+    }
+
+    fn scheduling(&mut self, scheduling: &mut VmSchedulingBody) {
+        let VmSchedulingBody { priority, labels, probes, eviction: _ } = scheduling;
+        if *priority > Some(VmScheduling::MEDIUM) {
+            self.resource(priority, |priority| format!("its priority of {priority}"));
+        }
+        self.resource(labels, |labels| format!("its host labels {labels:?}: it may run on any host of its cluster"));
+        if let Some(probes) = probes {
+            probes.retain(|probe| {
+                !(probe.uses_host_network() && self.drops(SettingClass::Probes, &format!("its probe {probe}")))
+            });
+        }
+    }
+}
