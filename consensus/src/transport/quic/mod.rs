@@ -6,6 +6,7 @@
 //! keys without which a restarted host stays unreachable for half a minute.
 
 mod dial;
+mod handshakes;
 pub mod keys;
 mod serve;
 
@@ -36,6 +37,9 @@ const IDLE_TIMEOUT_MS: u32 = 1500;
 const INITIAL_RTT: Duration = Duration::from_millis(5);
 /// Requests that one peer may have open with us.
 const MAX_STREAMS: u32 = 256;
+/// Connection attempts that wait to be accepted, and their further packets. quinn's defaults are 65,536 and 100 MiB.
+const MAX_INCOMING: usize = 4096;
+const INCOMING_BUFFER_BYTES: u64 = 16 << 20;
 /// The requested size. The kernel caps it at `rmem_max`.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// The stream priority of elections and heartbeats.
@@ -72,6 +76,7 @@ impl QuicTransport {
         let tls = identity.server_config(Clients::Required, &[ALPN])?;
         let mut server = quinn::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
         server.transport_config(transport.clone());
+        server.max_incoming(MAX_INCOMING).incoming_buffer_size_total(INCOMING_BUFFER_BYTES);
         let tls = identity.client_config(&[ALPN])?;
         let mut client = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
         client.transport_config(transport);

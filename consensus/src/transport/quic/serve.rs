@@ -7,8 +7,10 @@ use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream, VarInt};
 use rustls_pki_types::CertificateDer;
 use statemachine::codec::RecordKind;
 use statemachine::{HostId, SiteId};
+use tokio::sync::oneshot;
 
 use super::frame::{self, RequestFrame};
+use super::handshakes::Handshakes;
 use super::{Handler, PeerStream, QuicSink, QuicSource, TransportError, URGENT};
 use crate::pki::PeerName;
 use crate::transport::RequestRejection;
@@ -26,18 +28,24 @@ const NOT_READY: VarInt = VarInt::from_u32(3);
 type SharedHandler = Arc<OnceLock<Arc<dyn Handler>>>;
 
 pub(super) async fn accept(endpoint: Endpoint, site: SiteId, handler: SharedHandler) {
+    let mut handshakes = Handshakes::default();
     while let Some(incoming) = endpoint.accept().await {
         if endpoint.open_connections() > BUSY_CONNECTIONS && !incoming.remote_address_validated() {
             let _ = incoming.retry();
             continue;
         }
-        tokio::spawn(connection(incoming, site, handler.clone()));
+        let displaced = handshakes.begin(incoming.remote_address_validated().then(|| incoming.remote_address().ip()));
+        tokio::spawn(connection(incoming, displaced, site, handler.clone()));
     }
 }
 
-async fn connection(incoming: Incoming, site: SiteId, handler: SharedHandler) {
+async fn connection(incoming: Incoming, displaced: oneshot::Receiver<()>, site: SiteId, handler: SharedHandler) {
     let address = incoming.remote_address();
-    let connection = match tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming).await {
+    let handshake = tokio::select! {
+        handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming) => handshake,
+        _ = displaced => return tracing::debug!(%address, "a handshake was displaced by newer ones"),
+    };
+    let connection = match handshake {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => return tracing::debug!(%address, "a handshake failed: {error}"),
         Err(_) => return tracing::debug!(%address, "a handshake did not finish in time"),
