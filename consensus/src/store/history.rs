@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use statemachine::fold::{Applied, ApplyError};
 use statemachine::{Fold, Seq};
 use thiserror::Error;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::event_store::{EventStore, EventStoreError};
 use super::snapshot::{SnapshotError, Snapshots};
@@ -37,17 +37,21 @@ pub enum HistoryError {
     ShuttingDown,
 }
 
+/// Moves into each blocking step and back. A step keeps running when its request is dropped, so clients that disconnect
+/// could otherwise occupy every thread of the blocking pool.
+type FoldLock = OwnedMutexGuard<Vec<Weak<Fold>>>;
+
 pub struct History {
     platform: Platform,
     snapshots: Arc<Snapshots>,
     events: Arc<EventStore>,
     /// The states that are still in use. The lock is held while folding, so requests run one at a time.
-    open: Mutex<Vec<Weak<Fold>>>,
+    open: Arc<Mutex<Vec<Weak<Fold>>>>,
 }
 
 impl History {
     pub fn new(platform: Platform, snapshots: Arc<Snapshots>, events: Arc<EventStore>) -> History {
-        History { platform, snapshots, events, open: Mutex::default() }
+        History { platform, snapshots, events, open: Arc::default() }
     }
 
     /// The state after the batch of this seq.
@@ -64,22 +68,28 @@ impl History {
         if first < self.snapshots.first_state() {
             return Err(HistoryError::TooOld { first: self.snapshots.first_state() });
         }
-        let mut open = self.open.lock().await;
+        let mut open = self.open.clone().lock_owned().await;
         open.retain(|fold| fold.strong_count() > 0);
         if open.len() >= FOLDS_MAX {
             return Err(HistoryError::Busy);
         }
         let snapshots = self.snapshots.clone();
-        let begin = self.platform.on_disk(move || snapshots.state_before(first)).await;
-        let begin = begin.ok_or(HistoryError::ShuttingDown)??.unwrap_or_default();
-        let before = self.fold_up_to(begin, first).await?;
-        let after = Arc::new(self.fold_up_to(before.clone(), second).await?);
-        let before = Arc::new(before);
+        let loaded = self.platform.on_disk(move || (snapshots.state_before(first), open)).await;
+        let (begin, open) = loaded.ok_or(HistoryError::ShuttingDown)?;
+        let begin = begin?.unwrap_or_default();
+        let (before, open) = self.fold_up_to(begin, first, open).await?;
+        let (after, mut open) = self.fold_up_to(before.clone(), second, open).await?;
+        let (before, after) = (Arc::new(before), Arc::new(after));
         open.extend([Arc::downgrade(&before), Arc::downgrade(&after)]);
         Ok((before, after))
     }
 
-    async fn fold_up_to(&self, mut fold: Fold, upto: Seq) -> Result<Fold, HistoryError> {
+    async fn fold_up_to(
+        &self,
+        mut fold: Fold,
+        upto: Seq,
+        mut lock: FoldLock,
+    ) -> Result<(Fold, FoldLock), HistoryError> {
         while fold.head.seq < upto {
             let after = fold.head.seq;
             let count = CHUNK_BATCHES.min((upto.0 - after.0) as usize);
@@ -93,10 +103,10 @@ impl History {
                         return Err(HistoryError::Misfit { after: fold.head.seq });
                     }
                 }
-                Ok(fold)
+                Ok((fold, lock))
             });
-            fold = folded.await.ok_or(HistoryError::ShuttingDown)??;
+            (fold, lock) = folded.await.ok_or(HistoryError::ShuttingDown)??;
         }
-        Ok(fold)
+        Ok((fold, lock))
     }
 }

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use consensus::platform::Blocking;
 use consensus::store::Store;
 use consensus::store::history::{History, HistoryError};
+use futures::FutureExt;
 use openraft::storage::RaftStateMachine;
 use statemachine::{Fold, Seq};
 
@@ -98,4 +100,39 @@ async fn four_former_states_are_open_at_a_time() {
     assert!(matches!(history.at(Seq(5)).await, Err(HistoryError::Busy)));
     open.pop();
     history.at(Seq(5)).await.expect("one state was released");
+}
+
+async fn store_with_three_batches(world: &World) -> Store {
+    let (mut store, mut chain) = (world.open().await.expect("opens"), Chain::default());
+    let mut entries = vec![entry(1, 1, vec![chain.site_init()])];
+    for index in 2..4 {
+        let event = statemachine::event::EventsTrimmed { upto: Seq::ZERO };
+        entries.push(entry(1, index, vec![chain.seal(vec![event.into()])]));
+    }
+    append(&mut store, entries.clone()).await.expect("durable");
+    apply(&mut store, entries).await.expect("applied");
+    store
+}
+
+#[tokio::test]
+async fn abandoned_reads_queue_only_one_job_on_the_blocking_pool() {
+    let world = World::new();
+    let store = store_with_three_batches(&world).await;
+    let mut platform = world.platform.clone();
+    platform.blocking = Blocking::Threads;
+    let history = History::new(platform, store.snapshots.clone(), store.events.clone());
+    // The only thread is occupied, so each job stays queued with its reference to the snapshots.
+    let pool = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().expect("a runtime");
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    drop(pool.spawn_blocking(move || released.recv()));
+    let references = Arc::strong_count(&store.snapshots);
+    for _ in 0..20 {
+        let _context = pool.enter();
+        assert!(tokio::task::coop::unconstrained(history.at(Seq(3))).now_or_never().is_none());
+    }
+    let queued = Arc::strong_count(&store.snapshots) - references;
+    drop(release);
+    let next = history.at(Seq(3)).await;
+    pool.shutdown_background();
+    assert_eq!((queued, next.expect("the lock is free again").head.seq), (1, Seq(3)));
 }
