@@ -1,11 +1,13 @@
 //! hostd's log output: one line per event on standard error, as text or JSON. VM and host ids are accompanied by their
 //! names. The timestamp is omitted under journald, which adds one.
 
+mod limits;
+
 use std::collections::VecDeque;
 use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use statemachine::{Fold, HostId, VmId};
@@ -13,9 +15,11 @@ use tokio::sync::watch;
 use tracing::field::Field;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::{LevelFilter, ParseError};
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::{self, Writer};
 use tracing_subscriber::{EnvFilter, reload};
 
+use self::limits::RateLimiter;
 use crate::config::{Log, LogFormat};
 use crate::log_targets;
 
@@ -54,7 +58,8 @@ pub fn check_level(level: &str) -> Result<(), String> {
 
 pub fn start(log: &Log) -> Result<(), ParseError> {
     let filter = filter(log)?;
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Journal).with_target(true);
+    let lines =
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(Journal { call_site: None }).with_target(true);
     match log.format {
         LogFormat::Json => {
             let lines = lines.json().flatten_event(true).with_filter_reloading();
@@ -144,22 +149,45 @@ const RECENT_LINES_MAX: usize = 4000;
 const LINE_BYTES_MAX: usize = 1000;
 
 static RECENT: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+static RATE_LIMITER: Mutex<RateLimiter> = Mutex::new(RateLimiter::new());
 
 /// Writes to standard error and to the buffer of recent lines.
-struct Journal;
+struct Journal {
+    /// The logging statement whose rate limit applies.
+    call_site: Option<&'static str>,
+}
+
+impl<'a> MakeWriter<'a> for Journal {
+    type Writer = Journal;
+
+    fn make_writer(&'a self) -> Journal {
+        Journal { call_site: None }
+    }
+
+    /// An admin who enables debug lines needs all of them.
+    fn make_writer_for(&'a self, event: &tracing::Metadata<'_>) -> Journal {
+        Journal { call_site: (*event.level() <= tracing::Level::INFO).then_some(event.name()) }
+    }
+}
 
 impl io::Write for Journal {
     /// Each call passes one line.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut text = String::from_utf8_lossy(line).trim_end().to_owned();
-        text.truncate(text.floor_char_boundary(LINE_BYTES_MAX));
+        let mut text = limits::shortened(String::from_utf8_lossy(line).trim_end());
+        if let Some(call_site) = self.call_site {
+            let mut limiter = RATE_LIMITER.lock().unwrap_or_else(PoisonError::into_inner);
+            let Some(admitted) = limiter.admit(call_site, text, Instant::now()) else { return Ok(line.len()) };
+            text = admitted;
+        }
         let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
         if recent.len() == RECENT_LINES_MAX {
             recent.pop_front();
         }
-        recent.push_back(text);
+        // A copy, because a truncated string keeps its capacity.
+        recent.push_back(text[..text.floor_char_boundary(LINE_BYTES_MAX)].to_owned());
         drop(recent);
-        io::stderr().write_all(line)?;
+        text.push('\n');
+        io::stderr().write_all(text.as_bytes())?;
         Ok(line.len())
     }
 

@@ -2,6 +2,7 @@
 
 mod access;
 mod backup;
+mod bounds;
 mod compat;
 mod data_centers;
 mod device_changes;
