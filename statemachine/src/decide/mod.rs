@@ -102,7 +102,7 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
     storage::mirror::end_together(&context, &mut decided.events);
     network::addresses::reconcile(&context, &mut decided.events)?;
     storage::backup::standby::check_events(&context, &decided.events)?;
-    size_limit::check(state, &decided.events)?;
+    size_limit::check(state, &request.command, &decided.events)?;
     quota::check(&context, &decided.events)?;
     data_center::check(&context, &decided.events)?;
     storage::record_job_owner(&context, &mut decided.events);

@@ -2,6 +2,7 @@
 //! produces an error before a host runs out of memory.
 
 use super::validate;
+use crate::command::{Command, StorageCommand};
 use crate::event::Event;
 use crate::reasons;
 use crate::rejection::Rejection;
@@ -11,25 +12,29 @@ use crate::state::State;
 const STATE_BYTES_MAX: u64 = 4 << 30;
 
 /// Rejects additions by users when the state is full. Events that free space, stop a guest or report on one are always
-/// accepted.
-pub(super) fn check(state: &State, events: &[Event]) -> Result<(), Rejection> {
-    check_below(state, events, STATE_BYTES_MAX)
+/// accepted. So are sign-ins, whose number is limited: an admin needs one to free space.
+pub(super) fn check(state: &State, command: &Command, events: &[Event]) -> Result<(), Rejection> {
+    check_below(state, command, events, STATE_BYTES_MAX)
 }
 
-fn check_below(state: &State, events: &[Event], limit: u64) -> Result<(), Rejection> {
-    let adds = |event: &Event| {
-        matches!(
-            event,
-            Event::VmDefined(_)
-                | Event::VmSpecChanged(_)
-                | Event::VmMetadataChanged(_)
-                | Event::TokenCreated(_)
-                | Event::SignedIn(_)
-                | Event::HostJoined(_)
-                | Event::TemplateDefined(_)
-        )
-    };
-    if state.bytes() < limit || !events.iter().any(adds) {
+fn adds(event: &Event) -> bool {
+    match event {
+        Event::VmDefined(_)
+        | Event::VmSpecChanged(_)
+        | Event::VmMetadataChanged(_)
+        | Event::VmRunOnceInitialized(_)
+        | Event::TokenCreated(_)
+        | Event::HostJoined(_)
+        | Event::TemplateDefined(_) => true,
+        Event::AnnotationsChanged(changed) => changed.values.values().any(|value| !value.is_empty()),
+        _ => false,
+    }
+}
+
+fn check_below(state: &State, command: &Command, events: &[Event], limit: u64) -> Result<(), Rejection> {
+    // A snapshot copies the VM's definition when its job ends, which is too late for a rejection.
+    let is_snapshot = matches!(command, Command::Storage(it) if matches!(**it, StorageCommand::SnapshotCreate { .. }));
+    if state.bytes() < limit || !(is_snapshot || events.iter().any(adds)) {
         return Ok(());
     }
     let why = reasons::site_definitions_too_large(&(state.bytes() >> 20));
@@ -39,10 +44,34 @@ fn check_below(state: &State, events: &[Event], limit: u64) -> Result<(), Reject
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::{TokenCreated, TokenRevoked};
+    use crate::event::{AnnotationsChanged, SignedIn, TokenCreated, TokenRevoked};
     use crate::evolve;
-    use crate::ids::{Seq, TokenId};
-    use crate::state::TokenPurpose;
+    use crate::ids::{Seq, TokenId, VmId};
+    use crate::state::{AnnotatedObject, SignedInBy, TokenPurpose};
+
+    /// Stands for the commands that are judged by their events.
+    const OTHER: Command = Command::SignOut;
+
+    #[test]
+    fn a_full_state_rejects_snapshots_and_annotations_but_not_sign_ins() {
+        let (state, vm) = (State::default(), VmId::default());
+        let snapshot = StorageCommand::SnapshotCreate { vm, name: None, note: String::new(), memory: false };
+        assert!(check_below(&state, &snapshot.into(), &[], 0).is_err());
+        for (value, is_accepted) in [("added", false), ("", true)] {
+            let values = [("key".to_owned(), value.to_owned())].into();
+            let changed = AnnotationsChanged { object: AnnotatedObject::Vm(vm), values };
+            assert_eq!(check_below(&state, &OTHER, &[changed.into()], 0).is_ok(), is_accepted, "{value:?}");
+        }
+        let signed_in = SignedIn {
+            token: TokenId(1),
+            by: SignedInBy::User,
+            purpose: TokenPurpose::User,
+            secret_hash: [1; 32],
+            expires_ms: 9,
+            note: String::new(),
+        };
+        assert_eq!(check_below(&state, &OTHER, &[signed_in.into()], 0), Ok(()));
+    }
 
     #[test]
     fn a_full_state_rejects_additions_and_accepts_removals() {
@@ -58,9 +87,9 @@ mod tests {
         evolve::evolve(&mut state, &created.clone().into(), evolve::At { seq: Seq(1), at_ms: 1 });
         let bytes = state.bytes();
         assert!(bytes > 32, "a token has a hash, {bytes}");
-        assert_eq!(check_below(&state, &[created.clone().into()], bytes + 1), Ok(()));
-        let error = check_below(&state, &[created.into()], bytes).expect_err("the state is full").to_string();
+        assert_eq!(check_below(&state, &OTHER, &[created.clone().into()], bytes + 1), Ok(()));
+        let error = check_below(&state, &OTHER, &[created.into()], bytes).expect_err("the state is full").to_string();
         assert!(error.contains("quorate vm delete"), "{error}");
-        assert_eq!(check_below(&state, &[TokenRevoked { token }.into()], bytes), Ok(()));
+        assert_eq!(check_below(&state, &OTHER, &[TokenRevoked { token }.into()], bytes), Ok(()));
     }
 }
