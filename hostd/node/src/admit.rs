@@ -21,13 +21,17 @@ use statemachine::{Fold, HostId};
 
 use crate::member::Member;
 use crate::peer::kind;
+use crate::work_limit::WorkLimit;
 use consensus::causes::in_full;
 
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Anonymous clients start joins, and each forwarded one takes a stream of the connection that carries heartbeats.
+static JOINS: WorkLimit = WorkLimit::new("joins", 16, Duration::from_secs(5));
 
 /// Handles a join request on this host if it is the leader, and otherwise forwards it to the leader.
 pub async fn handle_join(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinResponse, Problem> {
     check(member, &request)?;
+    let _slot = JOINS.acquire().await?;
     match member.raft().leader {
         Some(leader) if leader == member.own() => admit(member, request).await,
         Some(leader) => forward(member, leader, &request).await,

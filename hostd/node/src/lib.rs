@@ -7,6 +7,7 @@
 //! - [`member`]: proposals and reads. [`auth`]: authentication of callers. [`preflight`]: preflight checks before a placement.
 //! - [`ca`]: the CA key. [`admit`]: the leader's side of a join. [`known_peers`]: the hosts to connect to first.
 //! - [`background`]: the driver of background tasks. [`task_report`]: the alarm for those that keep failing.
+//! - [`work_limit`]: limits on expensive work that requests start.
 //! - [`address_report`]: hosts that run under another address than the log has.
 //! - [`certificates`], [`renewal`]: this host's certificates and their renewal.
 //! - [`lease`]: this host's heartbeats. [`grants`]: the leader's side of leases. [`watchdog`]: the watchdog's status.
@@ -49,6 +50,7 @@ pub mod test_site;
 pub mod text;
 pub mod upgrade;
 pub mod watchdog;
+pub mod work_limit;
 
 #[doc(hidden)]
 #[deprecated(note = "use `ca`")]

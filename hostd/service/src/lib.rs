@@ -45,7 +45,7 @@ pub mod test_site;
 use hostd_agent::{bootable, drain, guest_agent, migration, reconcile, samples, storage};
 use hostd_node::{
     admit, auth, background, ca, cluster, config, facts, grants, journal, leader_tasks, lease, member, metrics, past,
-    peer, power, preflight, renewal, text, upgrade, watchdog,
+    peer, power, preflight, renewal, text, upgrade, watchdog, work_limit,
 };
 
 #[doc(hidden)]

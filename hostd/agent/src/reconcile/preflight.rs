@@ -4,12 +4,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
 use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use hostd_node::work_limit::WorkLimit;
 use statemachine::codec;
 use statemachine::ids::{Epoch, HostId, MigrationId};
 use statemachine::state::{MemoryPages, VmSpec};
@@ -111,14 +113,21 @@ impl Preflight {
 /// Handles preflight requests for this host.
 pub struct PreflightHandler(pub Arc<Preflight>);
 
+/// Limits the threads that unresponsive storage can block. The wait for a slot ends before the caller's timeout.
+static CHECKS: WorkLimit = WorkLimit::new("preflight checks", 64, Duration::from_secs(1));
+
 impl PeerHandler for PreflightHandler {
     fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let host = self.0.clone();
         async move {
             let request =
                 codec::decode::<PreflightRequest>(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
-            let result = tokio::task::spawn_blocking(move || host.objection(&request)).await;
-            let failure = result.map_err(|_| RequestRejection::new("hostd is stopping"))?;
+            let failure = match CHECKS.run_blocking(move || host.objection(&request)).await {
+                Ok(failure) => failure,
+                // One hung domain must not keep all other VMs off this host. The start checks again.
+                Err(problem) if problem.is_transient() => None,
+                Err(_) => return Err(RequestRejection::new("hostd is stopping")),
+            };
             Ok(Bytes::from(codec::encode(&failure)))
         }
         .boxed()

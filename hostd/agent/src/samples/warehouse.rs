@@ -15,11 +15,11 @@ use futures::{FutureExt, StreamExt};
 use hostd_api::Problem;
 use hostd_api::chart::{Chart, HistoryQuery};
 use hostd_api::problem::Code;
+use hostd_node::work_limit::WorkLimit;
 use statemachine::HostId;
 use statemachine::state::Liveness;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
-use tokio::sync::Semaphore;
 
 use crate::member::Member;
 use crate::peer::kind;
@@ -28,7 +28,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_MAX_BYTES: u64 = 1 << 20;
 const PARALLEL_HOSTS_MAX: usize = 16;
 /// Limits concurrent queries, because `dwhd` handles them sequentially and they share the transport with heartbeats.
-static QUERY_SLOTS: Semaphore = Semaphore::const_new(8);
+static QUERY_SLOTS: WorkLimit = WorkLimit::new("queries to the data warehouse", 8, Duration::ZERO);
 
 /// The id of the host that responded last.
 #[derive(Default)]
@@ -36,11 +36,7 @@ pub struct Warehouse(AtomicU64);
 
 impl Warehouse {
     pub async fn chart(&self, member: &Member, query: HistoryQuery) -> Result<Chart, Problem> {
-        let busy = |_| {
-            Problem::new(Code::Busy, "too many concurrent queries to the data warehouse")
-                .action("try again in a moment")
-        };
-        let _slot = QUERY_SLOTS.try_acquire().map_err(busy)?;
+        let _slot = QUERY_SLOTS.acquire().await?;
         let query = Bytes::from(serde_json::json!(query).to_string());
         let last = HostId(self.0.load(Ordering::Relaxed));
         let fold = member.fold();

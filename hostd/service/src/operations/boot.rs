@@ -8,15 +8,15 @@ use hostd_api::read::{List, ReadQuery};
 use hostd_api::rows::Message;
 use statemachine::state::{ReleaseClass, Vm};
 use statemachine::storage::disks_of;
-use tokio::sync::Semaphore;
 
 use super::Reader;
 use crate::auth::Caller;
+use crate::work_limit::WorkLimit;
 use crate::{bootable, network_alarms, protection};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Limits the threads that unresponsive storage can block.
-static CHECK_SLOTS: Semaphore = Semaphore::const_new(4);
+/// Limits the threads that unresponsive storage can block. [`CHECK_TIMEOUT`] ends the wait for a slot.
+static CHECK_SLOTS: WorkLimit = WorkLimit::new("boot checks", 4, Duration::MAX);
 
 /// Reasons why a VM will not boot, or will not restart on another host.
 pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<List<Message>, Problem> {
@@ -49,12 +49,10 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
                 .get_json(&fold, remote_host, &format!("/v1/vms/{id}/boot?min_seq={applied_seq}"))
                 .await;
         }
-        let slot = CHECK_SLOTS.acquire().await;
         let find_warnings = move || {
             able.resolve(&spec).map(|here| bootable::warnings_with_names(&name, &here.spec, &here.allowed, &named_spec))
         };
-        let task = tokio::task::spawn_blocking(move || (find_warnings().unwrap_or_default(), slot).0);
-        let found = task.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+        let found = CHECK_SLOTS.run_blocking(move || find_warnings().unwrap_or_default()).await?;
         Ok(List { applied_seq, items: [found, ha_warnings].concat() })
     };
     let late =

@@ -11,9 +11,12 @@ use vmm_control::image::{self, ImageError};
 
 use super::Writer;
 use crate::reconcile::guest_files;
+use crate::work_limit::WorkLimit;
 
 /// Unresponsive storage must not block the definition of a VM.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limits the threads that unresponsive storage can block.
+static CHECKS: WorkLimit = WorkLimit::new("image checks", 16, CHECK_TIMEOUT);
 
 /// Rejects disk definitions that can never work.
 pub async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a DiskBody>) -> Result<(), Problem> {
@@ -41,7 +44,7 @@ pub async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a DiskBody
             is_wrong.then(|| format!("disk {}: {error}", disk.id))
         })
     };
-    match tokio::time::timeout(CHECK_TIMEOUT, tokio::task::spawn_blocking(find_error)).await {
+    match tokio::time::timeout(CHECK_TIMEOUT, CHECKS.run_blocking(find_error)).await {
         Ok(Ok(Some(why))) => Err(Problem::new(Code::BadRequest, why).about("disks")),
         _ => Ok(()),
     }

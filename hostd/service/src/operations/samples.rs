@@ -16,6 +16,7 @@ use super::Reader;
 use crate::auth::Caller;
 use crate::host::Host;
 use crate::samples::{chart, ring};
+use crate::work_limit::WorkLimit;
 
 const PAGE: u32 = 1000;
 /// The maximum size of the samples in one response.
@@ -24,6 +25,9 @@ const PAGE_BYTES: usize = 1 << 20;
 const TOP_WINDOW_MS: u64 = 3 * SAMPLE_PERIOD_MS;
 const TOP_HOST_TIMEOUT: Duration = Duration::from_secs(3);
 const TOP_CONCURRENT_HOSTS: usize = 32;
+/// A chart decompresses up to a day of samples. Pages have separate slots, so that charts do not delay the warehouse.
+static CHART_READS: WorkLimit = WorkLimit::new("reads of usage charts", 4, Duration::from_secs(20));
+static PAGE_READS: WorkLimit = WorkLimit::new("reads of samples", 8, Duration::from_secs(20));
 
 pub async fn list(reader: &Reader, name: &str, query: SamplesQuery) -> Result<SamplePage, Problem> {
     let host = find::host(&reader.host.member.fold().state, name)?;
@@ -79,7 +83,8 @@ async fn own(host: Arc<Host>, query: SamplesQuery) -> Result<SamplePage, Problem
     if newest.is_some_and(|newest| newest.id <= after) {
         return Ok(SamplePage::default());
     }
-    let samples = read_samples(&host, move |directory| ring::read(directory, after, limit, PAGE_BYTES)).await?;
+    let samples =
+        read_samples(&host, &PAGE_READS, move |directory| ring::read(directory, after, limit, PAGE_BYTES)).await?;
     Ok(SamplePage { samples })
 }
 
@@ -106,17 +111,17 @@ async fn usage(reader: &Reader, of: ChartSubject, at: Option<HostId>, query: Cha
         return member.peers().get_json(&member.fold(), at, &path).await;
     }
     let after = member.now_ms().saturating_sub(u64::from(minutes) * 60_000);
-    read_samples(host, move |directory| Ok(chart::draw(ring::since(directory, after)?, vm, minutes))).await
+    read_samples(host, &CHART_READS, move |directory| Ok(chart::draw(ring::since(directory, after)?, vm, minutes)))
+        .await
 }
 
 /// Runs `read` on the sample directory of this host.
 async fn read_samples<T: Send + 'static>(
     host: &Host,
+    limit: &'static WorkLimit,
     read: impl FnOnce(&path::Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T, Problem> {
     let directory = host.samples_directory.clone();
-    let read = tokio::task::spawn_blocking(move || read(&directory)).await;
-    read.map_err(io::Error::other)
-        .flatten()
-        .map_err(|error| Problem::new(Code::Internal, format!("the samples of this host cannot be read: {error}")))
+    let result = limit.run_blocking(move || read(&directory)).await?;
+    result.map_err(|error| Problem::new(Code::Internal, format!("the samples of this host cannot be read: {error}")))
 }

@@ -2,6 +2,7 @@
 //! real placement.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use hostd_api::problem::Code;
 use hostd_api::simulation::{PredictedOutcomeKind as FateName, PredictedOutcomeView, RehearsalView, Scenario};
@@ -15,9 +16,14 @@ use statemachine::{Event, HostId, VmId};
 use super::Reader;
 use crate::member::Member;
 use crate::preflight::{self, UnresponsiveHosts};
+use crate::work_limit::WorkLimit;
+
+/// Each simulation has its own copy of the state, and its preflight checks share the connections that carry heartbeats.
+pub(super) static SIMULATIONS: WorkLimit = WorkLimit::new("simulations", 8, Duration::from_secs(20));
 
 /// [`rehearse`] for an authorized caller.
 pub async fn simulate(reader: &Reader, suppose: Scenario) -> Result<RehearsalView, Problem> {
+    let _slot = SIMULATIONS.acquire().await?;
     rehearse(&reader.host.member, suppose).await
 }
 

@@ -33,7 +33,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use statemachine::command::{AuthProof, DirectoryStatus};
 use statemachine::state::{Account, DirectoryProtocol, LdapDirectory, LdapFilters};
-use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::account::{DirectoryUser, directory_entry, shortened};
@@ -42,13 +41,14 @@ use crate::member::Member;
 use crate::peer::kind;
 use crate::power::secrets;
 use crate::trust;
+use crate::work_limit::WorkLimit;
 
 /// Timeout for all directory requests of one sign-in.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Additional time for the round trip to the leader.
 const FORWARD_MARGIN: Duration = Duration::from_secs(2);
 /// Limits concurrent requests, because anonymous clients trigger them and heartbeats share their connection.
-static REQUEST_SLOTS: Semaphore = Semaphore::const_new(16);
+static REQUEST_SLOTS: WorkLimit = WorkLimit::new("sign-ins", 16, Duration::ZERO);
 
 /// The credentials that a user presents to a directory.
 #[derive(Serialize, Deserialize)]
@@ -112,9 +112,7 @@ pub(crate) async fn test_user(member: &Member, name: &str, user: &str) -> Result
 }
 
 async fn request<T: DeserializeOwned>(member: &Member, request: &DirectoryRequest) -> Result<T, Problem> {
-    let busy =
-        |_| Problem::new(Code::Busy, "too many concurrent sign-ins on this host").action("try again in a moment");
-    let _slot = REQUEST_SLOTS.try_acquire().map_err(busy)?;
+    let _slot = REQUEST_SLOTS.acquire().await?;
     let leader = member.raft().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
     let broken = |error: serde_json::Error| Problem::new(Code::Internal, error.to_string());
     let body = Bytes::from(serde_json::to_vec(request).map_err(broken)?);

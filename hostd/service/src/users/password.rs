@@ -8,14 +8,14 @@ use hostd_api::{Problem, SecretText};
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use statemachine::names;
 use statemachine::state::Sealed;
-use tokio::sync::Semaphore;
+
+use crate::work_limit::WorkLimit;
 
 const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
 const SALT_BYTES: usize = 16;
 const LENGTH_CHARS: std::ops::RangeInclusive<usize> = 12..=256;
 /// Limits hashing, because anonymous clients can trigger it and the CPUs are needed by guests.
-static HASH_SLOTS: Semaphore = Semaphore::const_new(1);
-const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
+static HASHES: WorkLimit = WorkLimit::new("sign-ins", 1, Duration::from_secs(5));
 
 /// The error for a wrong password, and also for an unknown user.
 pub fn wrong() -> Problem {
@@ -31,7 +31,7 @@ pub async fn hash(password: &SecretText) -> Result<Sealed, Problem> {
             .action("a passphrase of several words works well")
             .about("password"));
     }
-    run_limited(move || derive(&password)).await
+    HASHES.run_blocking(move || derive(&password)).await
 }
 
 /// Returns the hash if it matches the password. A missing hash takes as long, so that timing does not reveal which
@@ -44,7 +44,7 @@ pub async fn check(password: &SecretText, hash: Option<Sealed>) -> Result<Sealed
         }
         hash.filter(|hash| verify(&password, hash).is_some())
     };
-    run_limited(compare).await?.ok_or_else(wrong)
+    HASHES.run_blocking(compare).await?.ok_or_else(wrong)
 }
 
 fn derive(password: &str) -> Sealed {
@@ -58,17 +58,6 @@ fn verify(password: &str, stored: &Sealed) -> Option<()> {
     let (salt, hash) = rest.split_at_checked(SALT_BYTES)?;
     pbkdf2::verify(PBKDF2_HMAC_SHA256, NonZeroU32::new(u32::from_be_bytes(*rounds))?, salt, password.as_bytes(), hash)
         .ok()
-}
-
-async fn run_limited<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
-    let Ok(slot) = tokio::time::timeout(SLOT_TIMEOUT, HASH_SLOTS.acquire()).await else {
-        return Err(
-            Problem::new(Code::Busy, "too many concurrent sign-ins on this host").action("try again in a moment")
-        );
-    };
-    // The task owns the permit, because it keeps running if the caller disconnects.
-    let done = tokio::task::spawn_blocking(move || (work(), slot).0).await;
-    done.map_err(|error| Problem::new(Code::Internal, error.to_string()))
 }
 
 #[cfg(test)]

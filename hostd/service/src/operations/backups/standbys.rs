@@ -15,6 +15,7 @@ use statemachine::{Fold, VmId, names};
 
 use super::{find_repository, tasks, worker};
 use crate::backup::{RepositoryLink, claims};
+use crate::operations::simulation::SIMULATIONS;
 use crate::operations::{Reader, Writer};
 use crate::preflight::{self, UnresponsiveHosts};
 
@@ -134,6 +135,7 @@ pub async fn unblock(writer: &Writer) -> Result<WriteResponse, Problem> {
 
 /// Fails all standby VMs over in a copy of the state, with the real rules and the preflight checks of the hosts.
 pub async fn rehearse(reader: &Reader) -> Result<List<FailoverPrediction>, Problem> {
+    let _slot = SIMULATIONS.acquire().await?;
     let member = &reader.host.member;
     let (mut fold, origin) = (Fold::clone(&*member.read_linearizable().await?), member.own());
     let apply = |fold: &mut Fold, actor, command| {

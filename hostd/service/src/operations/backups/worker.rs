@@ -6,21 +6,20 @@ use backup_protocol::{Access, FailureKind, Operation, Request, Response};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use storage::backup_worker::WorkerError;
-use tokio::sync::Semaphore;
 
 use super::find_repository;
 use crate::host::Host;
 use crate::power::secrets;
 use crate::storage::backup::run_worker;
+use crate::work_limit::WorkLimit;
 
 /// The time without progress. It is shorter than a client's timeout, so that the client gets the cause.
 const TIMEOUT: Duration = Duration::from_secs(25);
 /// Each worker derives a key, which takes a CPU and over 100 MiB for a moment.
-static WORKERS: Semaphore = Semaphore::const_new(4);
+static WORKERS: WorkLimit = WorkLimit::new("requests to backup repositories", 4, Duration::from_secs(5));
 
 pub(super) async fn call(access: &Access, operation: Operation) -> Result<Response, Problem> {
-    let busy = || Problem::new(Code::Busy, "this host is busy with other requests to backup repositories");
-    let permit = tokio::time::timeout(TIMEOUT / 5, WORKERS.acquire()).await.map_err(|_| busy())?.map_err(|_| busy())?;
+    let permit = WORKERS.acquire().await?;
     let request = Request { access: access.clone(), operation };
     run_worker(request, TIMEOUT, permit).await.map_err(|error| {
         let code = match &error {
