@@ -21,6 +21,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_api::problem::Code;
 use hostd_api::{Problem, SecretText};
+use hostd_node::admission::{Admission, Listener};
 use hostd_node::background::TaskDriver;
 use statemachine::Seq;
 use statemachine::command::{Actor, Command, Request};
@@ -48,6 +49,7 @@ const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Daemon {
     config: Arc<Config>,
     platform: Platform,
+    admission: Arc<Admission>,
     host: watch::Sender<Option<Arc<Host>>>,
     /// Serializes phase changes.
     changing: Mutex<()>,
@@ -69,8 +71,8 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot wait for SIGINT")?;
 
     // Serve the socket while the node starts, so that `status` always responds.
-    let router = daemon.router();
-    tasks::spawn_graceful("unix-listener", &cancel, serve::unix(socket, router, cancel.clone()));
+    let (socket, router) = (Listener::new(socket, &daemon.admission), daemon.router());
+    tasks::spawn_graceful("unix-listener", &cancel, serve::local(socket, router, cancel.clone()));
     let started = tokio::select! {
         resumed = daemon.resume() => resumed,
         _ = terminate.recv() => return Ok(()),
@@ -113,7 +115,8 @@ impl Daemon {
         let own_uid = rustix::process::geteuid().as_raw();
         let host = watch::Sender::new(None);
         let (changing, barred) = (Mutex::new(()), OnceLock::new());
-        Arc::new(Daemon { config: Arc::new(config), platform, host, changing, barred, cancel, own_uid })
+        let admission = Admission::new(config.limits, &config.trusted_proxies, cancel.clone());
+        Arc::new(Daemon { config: Arc::new(config), platform, admission, host, changing, barred, cancel, own_uid })
     }
 
     pub fn config(&self) -> &Arc<Config> {
@@ -324,11 +327,23 @@ impl Daemon {
         let tls = Arc::new(tls);
         crate::operations::built_in_domain::serve(&host);
         self.host.send_replace(Some(host.clone()));
-        member.tasks().spawn(listeners::roles_task(config.clone(), member.clone(), tls.clone(), self.router()));
+        let admission = &self.admission;
+        let folds = member.node().watch_fold();
+        admission.attach(&member.metrics, move |peer| {
+            let fold = folds.borrow();
+            !fold.state.is_vote_only(peer) && fold.state.removed_hosts.get(&peer).is_none()
+        });
+        member.tasks().spawn(listeners::roles_task(
+            config.clone(),
+            admission.clone(),
+            member.clone(),
+            tls.clone(),
+            self.router(),
+        ));
         tasks::spawn(
             "api-address",
             &cancel,
-            listeners::serve_api_address(config.clone(), &host, tls.clone(), self.router()),
+            listeners::serve_api_address(config.clone(), admission.clone(), &host, tls.clone(), self.router()),
         );
         if let Some(settings) = config.ovirt.clone() {
             tasks::spawn(
@@ -337,13 +352,15 @@ impl Daemon {
                 crate::ovirt_api::serve(
                     settings,
                     config.trusted_proxies.clone(),
+                    admission.clone(),
                     host.clone(),
                     tls.clone(),
                     self.router(),
                 ),
             );
         }
-        let server = serve::tls(listener, tls, member.site(), self.router(), cancel.clone());
+        let server =
+            serve::https(Listener::new(listener, admission), tls, member.site(), self.router(), cancel.clone());
         tasks::spawn_graceful("tls-listener", &cancel, server);
         if is_new_site {
             // The first host issued its own certificate before there was a log to record it.

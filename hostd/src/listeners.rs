@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use hostd_node::admission::{Admission, Listener};
 use hostd_node::background::{Pass, PassResult, Task};
 use statemachine::network::NetworkRole;
 use tokio::net::{TcpListener, TcpSocket};
@@ -23,16 +24,18 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// For the other hosts.
 pub(crate) fn roles_task(
     config: Arc<Config>,
+    admission: Arc<Admission>,
     member: Arc<Member>,
     tls: Arc<rustls::ServerConfig>,
     router: axum::Router,
 ) -> Task {
-    let listeners = RoleListeners { config, member, tls, router, listeners: BTreeMap::new() };
+    let listeners = RoleListeners { config, admission, member, tls, router, listeners: BTreeMap::new() };
     Task::new("role-listeners", INTERVAL, listeners, |listeners| listeners.pass().boxed()).real_time()
 }
 
 struct RoleListeners {
     config: Arc<Config>,
+    admission: Arc<Admission>,
     member: Arc<Member>,
     tls: Arc<rustls::ServerConfig>,
     router: axum::Router,
@@ -41,7 +44,7 @@ struct RoleListeners {
 
 impl RoleListeners {
     async fn pass(&mut self) -> PassResult {
-        let RoleListeners { config, member, tls, router, listeners } = self;
+        let RoleListeners { config, admission, member, tls, router, listeners } = self;
         let mut outcome = Ok(Pass::Done);
         let own = [NetworkRole::Migration, NetworkRole::Display]
             .map(|role| member.fold().state.role_address(member.own(), role));
@@ -56,7 +59,8 @@ impl RoleListeners {
                 Ok(listener) => {
                     let (stop, until_shutdown) = (member.cancel().child_token(), member.cancel().clone());
                     // Only the listener ends with the role. Its connections may carry a migration.
-                    let server = serve::tls(listener, tls.clone(), member.site(), router.clone(), until_shutdown);
+                    let listener = Listener::new(listener, admission);
+                    let server = serve::https(listener, tls.clone(), member.site(), router.clone(), until_shutdown);
                     tokio::spawn(stop.clone().run_until_cancelled_owned(server));
                     listeners.insert(address, stop.drop_guard());
                 }
@@ -71,6 +75,7 @@ impl RoleListeners {
 /// Never returns.
 pub(crate) fn serve_api_address(
     config: Arc<Config>,
+    admission: Arc<Admission>,
     host: &Host,
     tls: Arc<rustls::ServerConfig>,
     router: axum::Router,
@@ -81,7 +86,8 @@ pub(crate) fn serve_api_address(
         let stop = cancel.child_token();
         if !covers(config.listen(), address) {
             let listener = bind_early(address).map_err(|error| format!("cannot listen on {address}: {error}"))?;
-            tokio::spawn(serve::tls(listener, tls.clone(), site, router.clone(), stop.clone()));
+            let listener = Listener::new(listener, &admission);
+            tokio::spawn(serve::https(listener, tls.clone(), site, router.clone(), stop.clone()));
         }
         Ok(stop.drop_guard())
     })

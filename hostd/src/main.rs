@@ -13,6 +13,12 @@ use hostd::journal;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// Without its background thread, jemalloc keeps the free pages of threads that have become idle after a burst.
+// SAFETY: jemalloc declares this symbol as a weak `const char *`, and a reference to a byte has that layout.
+#[cfg(feature = "jemalloc")]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static ALLOCATOR_OPTIONS: &u8 = &c"background_thread:true,max_background_threads:1".to_bytes_with_nul()[0];
+
 const HOW_TO: &str = "\
 A first site:
   1. write /etc/quorate/hostd.toml on each host: `name` and `address` are enough

@@ -3,6 +3,8 @@
 //! Every key has a default except `name` and `address`. Unknown keys are rejected, and each error names the file, the
 //! key and the valid values. Start at [`Config::load`].
 
+mod limits;
+
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,6 +15,8 @@ use statemachine::{VmId, names};
 use textfile::{Cause, TextError};
 use thiserror::Error;
 use vmm_control::channel::Compression;
+
+pub use self::limits::Limits;
 
 /// The default path of the configuration file.
 pub const DEFAULT_PATH: &str = "/etc/quorate/hostd.toml";
@@ -97,6 +101,8 @@ pub struct Config {
     /// Without it, the host does not serve oVirt's REST API.
     #[serde(default)]
     pub ovirt: Option<Ovirt>,
+    #[serde(default)]
+    pub limits: Limits,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -520,6 +526,7 @@ impl Config {
         if !(1..=86_400).contains(&self.ldap_recheck_s) {
             return Err(("ldap_recheck_s", "write 1 to 86400".to_owned()));
         }
+        self.limits.check()?;
         self.raft.check()?;
         self.events.check()?;
         self.samples.check()?;
@@ -677,6 +684,7 @@ mod tests {
             (format!("{MINIMAL}[timers]\nelection_min_ms = 150\n"), "timers.election_min_ms"),
             (format!("{MINIMAL}[timers]\nlost_ms = 4000\n"), "timers.lost_ms"),
             (format!("{MINIMAL}[raft]\nsnapshot_every_entries = 1\n"), "raft.snapshot_every_entries"),
+            (format!("{MINIMAL}[limits]\nstreams = 0\n"), "limits.streams"),
             (format!("{MINIMAL}[migration]\nconnections = 0\n"), "migration.connections"),
             (format!("{MINIMAL}[migration]\ncompression = \"gzip\"\n"), "zstd"),
             (format!("{MINIMAL}data_dir = \"state\"\n"), "data_dir"),

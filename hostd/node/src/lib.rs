@@ -6,6 +6,7 @@
 //! - [`cluster`]: the interface to consensus. [`peer`]: requests between hosts. [`past`]: the state at an earlier seq.
 //! - [`member`]: proposals and reads. [`auth`]: authentication of callers. [`preflight`]: preflight checks before a placement.
 //! - [`ca`]: the CA key. [`admit`]: the leader's side of a join. [`known_peers`]: the hosts to connect to first.
+//! - [`admission`]: the quotas, deadlines and access rechecks of all listeners.
 //! - [`background`]: the driver of background tasks. [`task_report`]: the alarm for those that keep failing.
 //! - [`work_limit`]: limits on expensive work that requests start.
 //! - [`address_report`]: hosts that run under another address than the log has.
@@ -22,6 +23,7 @@
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
 pub mod address_report;
+pub mod admission;
 pub mod admit;
 pub mod auth;
 pub mod background;

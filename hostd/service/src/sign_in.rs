@@ -4,9 +4,11 @@
 //! are in the log.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+pub(crate) use hostd_node::admission::network;
 
 use crate::audit::AuditQueue;
 
@@ -21,7 +23,8 @@ const ATTEMPTS_MAX: u32 = 10;
 /// behind one address.
 const REFUNDS_MAX: u32 = 300;
 const RATE_WINDOW: Duration = Duration::from_secs(60);
-/// At this many addresses all counts are reset, so that anonymous clients cannot exhaust memory or lock others out.
+/// At this many addresses the counts are reset, so that anonymous clients cannot exhaust memory or lock others out.
+/// Blocked addresses stay blocked, unless they are the majority.
 const ADDRESSES_MAX: usize = 10_000;
 
 #[derive(Debug, Default)]
@@ -77,7 +80,10 @@ impl SignIns {
     pub fn try_once(&self, address: IpAddr, now: Instant) -> Result<(), Duration> {
         let tries = &mut self.known().tries;
         if tries.len() >= ADDRESSES_MAX {
-            tries.clear();
+            tries.retain(|_, window| window.wait(now).is_some());
+            if tries.len() > ADDRESSES_MAX / 2 {
+                tries.clear();
+            }
         }
         let tries = tries.entry(network(address)).or_insert(AttemptWindow { since: now, count: 0, refunds: 0 });
         if now.duration_since(tries.since) >= RATE_WINDOW {
@@ -101,14 +107,6 @@ impl SignIns {
             tries.count = tries.count.saturating_sub(1);
             tries.refunds += 1;
         }
-    }
-}
-
-/// The rate-limit key of an address: a machine has one IPv4 address, but a /64 of IPv6.
-pub(crate) fn network(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into(),
-        address @ IpAddr::V4(_) => address,
     }
 }
 
@@ -160,6 +158,16 @@ mod tests {
             "an IPv6 /64 counts as one address"
         );
         assert_eq!(tries("192.0.2.1", now + RATE_WINDOW), 10);
+    }
+
+    #[test]
+    fn a_full_table_forgives_no_blocked_address() {
+        let (sign_ins, now, guesser) = (SignIns::default(), Instant::now(), IpAddr::from([192, 0, 2, 1]));
+        assert_eq!((0..20).filter(|_| sign_ins.try_once(guesser, now).is_ok()).count(), 10);
+        for number in 0..=ADDRESSES_MAX as u32 {
+            sign_ins.try_once(IpAddr::from(number.to_be_bytes()), now).unwrap();
+        }
+        assert!(sign_ins.is_blocked(guesser, now) && sign_ins.known().tries.len() < ADDRESSES_MAX);
     }
 
     #[test]

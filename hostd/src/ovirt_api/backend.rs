@@ -11,14 +11,19 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use futures::future::BoxFuture;
-use hostd_api::{IDEMPOTENCY_KEY_HEADER, SecretText};
+use hostd_api::{IDEMPOTENCY_KEY_HEADER, Problem, SecretText};
+use hostd_node::admission::AdmittedRequest;
+use hostd_node::work_limit::WorkLimit;
 use ovirt::{Backend, Environment, Fault, Site};
 use serde_json::Value;
 use tower::ServiceExt;
 use uuid::Uuid;
 
+use super::audit::AuditContext;
 use super::{Server, images, text, vnc};
-use crate::auth::{Peer, client_address};
+use crate::auth::{Peer, PresentedCredentials, client_address};
+use crate::operations::access::RequestScope;
+use crate::operations::{Requester, console};
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 /// As in oVirt.
@@ -28,6 +33,10 @@ const READ_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 /// A write fails without a leader, so it waits longer.
 const WRITE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 const CATCH_UP_RETRY_DELAY: Duration = Duration::from_millis(100);
+const RESPONSE_MAX_BYTES: usize = 256 << 20;
+
+/// Each collects a large part of the event log in memory.
+static EVENT_READS: WorkLimit = WorkLimit::new("reads of the event log", 4, Duration::from_secs(20));
 
 #[derive(Clone)]
 pub(super) struct Client {
@@ -40,9 +49,23 @@ pub(super) struct Client {
     pub(super) token: SecretText,
     /// Set by [`Client::catch_up`].
     pub(super) is_current: bool,
+    /// Shared with the `/v1` requests, which charge it to the caller.
+    pub(super) admitted: Arc<AdmittedRequest>,
+    pub(super) audit: Arc<AuditContext>,
     catch_up_timeout: Duration,
     peer: Peer,
     forwarded_for: Vec<HeaderValue>,
+}
+
+/// The holder of `token`, as `/v1` would authenticate them.
+pub(super) fn token_requester(
+    server: &Server,
+    peer: Peer,
+    token: &SecretText,
+    scope: RequestScope<'_>,
+) -> Result<Requester, Problem> {
+    let header = format!("Bearer {}", token.expose());
+    Requester::authenticate(server.host.clone(), peer, PresentedCredentials::Authorization(&header), 0, scope)
 }
 
 impl Client {
@@ -50,6 +73,7 @@ impl Client {
         let Some(&peer @ Peer::Remote { host: None, address }) = parts.extensions.get() else {
             return Err(Fault::new(500, "the connection has no anonymous peer"));
         };
+        let admitted = parts.extensions.get::<Arc<AdmittedRequest>>().cloned();
         let in_query =
             ovirt::parse_form(parts.uri.query().unwrap_or_default()).find(|(name, _)| name == "correlation_id");
         let id = in_query.map_or(text(parts, "correlation-id").to_owned(), |(_, id)| id);
@@ -71,6 +95,8 @@ impl Client {
             correlation_id: (!id.is_empty()).then_some(id),
             token: SecretText::new(String::new()),
             is_current: false,
+            admitted: admitted.ok_or_else(|| Fault::new(500, "the request has bypassed the admission layer"))?,
+            audit: Arc::default(),
             catch_up_timeout: if parts.method.is_safe() { READ_CATCH_UP_TIMEOUT } else { WRITE_CATCH_UP_TIMEOUT },
             peer,
             forwarded_for,
@@ -79,6 +105,10 @@ impl Client {
 
     pub(super) fn with_token(&self, token: &str) -> Client {
         Client { token: SecretText::new(token.to_owned()), ..self.clone() }
+    }
+
+    pub(super) fn requester(&self, scope: RequestScope<'_>) -> Result<Requester, Problem> {
+        token_requester(&self.server, self.peer, &self.token, scope)
     }
 
     /// Makes the reads of this request linearizable, if there is a leader.
@@ -93,6 +123,7 @@ impl Client {
 
     pub(super) fn request(&self, method: &str, path: &str) -> Builder {
         let request = Builder::new().method(method).uri(format!("/v1/{path}")).extension(self.peer);
+        let request = request.extension(self.admitted.clone());
         let request = self.forwarded_for.iter().fold(request, |request, line| request.header(FORWARDED_FOR, line));
         request.header(header::AUTHORIZATION, format!("Bearer {}", self.token.expose()))
     }
@@ -102,7 +133,9 @@ impl Client {
             request.body(body).map_err(|error| Fault::new(400, format!("the request is invalid: {error}")))?;
         // Most requests complete without waiting, and a long list makes thousands of them.
         tokio::task::coop::consume_budget().await;
+        let is_sign_in = request.uri().path() == "/v1/session/login";
         let Ok(response) = self.server.v1.clone().oneshot(request).await;
+        self.audit.note_response(&self.token, is_sign_in, &response);
         Ok(response)
     }
 
@@ -127,6 +160,7 @@ impl Backend for Client {
         body: Option<Value>,
     ) -> BoxFuture<'a, Result<(u16, Vec<u8>), Fault>> {
         Box::pin(async move {
+            let _slot = if path.starts_with("events?") { Some(EVENT_READS.acquire().await?) } else { None };
             let mut request = self.request(method, path);
             // Events record the key, from which the crate `ovirt` reads the id back.
             if let Some(id) = &self.correlation_id {
@@ -134,7 +168,7 @@ impl Backend for Client {
             }
             let response = self.execute(request, body.map_or_else(Body::empty, |json| json.to_string().into())).await?;
             let status = response.status().as_u16();
-            let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
+            let body = axum::body::to_bytes(response.into_body(), RESPONSE_MAX_BYTES).await;
             Ok((status, body.map_err(|error| Fault::new(502, format!("a response is incomplete: {error}")))?.into()))
         })
     }
@@ -153,7 +187,8 @@ impl Backend for Client {
     }
 
     fn console_ticket(&self, vm: &str, lasts: Duration) -> Result<String, Fault> {
-        crate::operations::console::authorize(&vnc::requester(&self.server.host, self.peer, &self.token, vm)?)?;
+        let authorized = self.requester(vnc::scope(vm)).and_then(|requester| console::authorize(&requester));
+        authorized.inspect_err(|problem| self.audit.note_problem(problem))?;
         self.server.tickets.for_console(&self.token, vm, lasts)
     }
 }

@@ -36,7 +36,11 @@ async fn transfer(client: Client, parts: &Parts, mut body: Body) -> Result<Respo
             .contains_key(header::CONTENT_RANGE)
             .then(|| text(parts, "content-range").to_owned()),
         content_length: text(parts, "content-length").parse().ok(),
-        body: if parts.method == Method::PATCH { read_body(std::mem::take(&mut body)).await? } else { Vec::new() },
+        body: if parts.method == Method::PATCH {
+            read_body(&client, std::mem::take(&mut body)).await?
+        } else {
+            Vec::new()
+        },
     };
     let response = match imageio::translate(client.clone().into_site(), request).await? {
         TransferAction::Respond(json) if json.is_null() => return Ok(StatusCode::OK.into_response()),
@@ -53,7 +57,7 @@ async fn transfer(client: Client, parts: &Parts, mut body: Body) -> Result<Respo
         StatusCode::NO_CONTENT => Ok(StatusCode::OK.into_response()),
         status if status.is_success() => Ok(response),
         status => {
-            let problem = serde_json::from_slice::<Problem>(&read_body(response.into_body()).await?);
+            let problem = serde_json::from_slice::<Problem>(&read_body(&client, response.into_body()).await?);
             Err(problem.map_or_else(|error| Fault::new(status.as_u16(), error.to_string()), Fault::from))
         }
     }

@@ -1,6 +1,7 @@
 //! The listener for oVirt's REST API (ADR 53). The crate `ovirt` translates each request, and [`backend`] passes the
 //! resulting ones to the `/v1` router within this process. Start at [`serve`].
 
+mod audit;
 mod backend;
 mod images;
 mod sign_in;
@@ -18,6 +19,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, TryStreamExt};
+use hostd_node::admission::{Admission, Listener};
 use ovirt::{Fault, Format, ROOT};
 use tokio::net::TcpListener;
 
@@ -28,8 +30,9 @@ use crate::host::Host;
 
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// imageio clients do not reconnect, and leave connections idle while they inspect an image.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT_FACTOR: u32 = 12;
+/// VNC viewers prompt for the password during the handshake. Both factors apply to `limits.header_timeout_s`.
+const VNC_TIMEOUT_FACTOR: u32 = 6;
 
 struct Server {
     host: Arc<Host>,
@@ -46,6 +49,7 @@ struct Server {
 pub(crate) async fn serve(
     settings: Ovirt,
     trusted_proxies: Vec<IpAddr>,
+    admission: Arc<Admission>,
     host: Arc<Host>,
     own_tls: Arc<rustls::ServerConfig>,
     v1: Router,
@@ -58,21 +62,18 @@ pub(crate) async fn serve(
     let builder = rustls::ServerConfig::builder_with_provider(own_tls.crypto_provider().clone());
     let builder = builder.with_safe_default_protocol_versions().expect("the provider supports the default versions");
     let tls = Arc::new(builder.with_no_client_auth().with_cert_resolver(own_tls.cert_resolver.clone()));
+    let admit = |socket: TcpListener, factor: u32| {
+        Listener::new(socket, &admission).with_idle_timeout(factor * admission.limits().header_timeout())
+    };
     let https = async {
-        let (listener, router) = (bind(listen).await, Router::new().fallback(respond).with_state(server.clone()));
-        crate::serve::tls_with_idle_timeout(
-            listener,
-            tls,
-            member.site(),
-            router,
-            member.cancel().clone(),
-            IDLE_TIMEOUT,
-        )
-        .await;
+        let listener = admit(bind(listen).await, IDLE_TIMEOUT_FACTOR);
+        let router = Router::new().fallback(respond).with_state(server.clone());
+        crate::serve::https(listener, tls, member.site(), router, member.cancel().clone()).await;
     };
     let consoles = async {
         if let Some(port) = vnc_port {
-            vnc::serve(bind(SocketAddr::new(listen.ip(), port.get())).await, &server).await;
+            let socket = bind(SocketAddr::new(listen.ip(), port.get())).await;
+            vnc::serve(admit(socket, VNC_TIMEOUT_FACTOR), &server).await;
         }
     };
     tokio::join!(https, consoles, std::future::pending::<()>());
@@ -105,12 +106,10 @@ fn status_code(status: u16) -> StatusCode {
     StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-async fn read_body(body: Body) -> Result<Vec<u8>, Fault> {
-    match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, ovirt::BODY_BYTES_MAX)).await {
-        Ok(Ok(bytes)) => Ok(bytes.into()),
-        Ok(Err(_)) => Err(Fault::new(413, format!("the request body has more than {} bytes", ovirt::BODY_BYTES_MAX))),
-        Err(_) => Err(Fault::new(408, "the request body is incomplete")),
-    }
+async fn read_body(client: &Client, body: Body) -> Result<Vec<u8>, Fault> {
+    let too_large = || Fault::new(413, format!("the request body has more than {} bytes", ovirt::BODY_BYTES_MAX));
+    let bytes = axum::body::to_bytes(body, ovirt::BODY_BYTES_MAX).await;
+    bytes.map(Vec::from).map_err(|_| client.admitted.body_failure().map_or_else(too_large, Fault::from))
 }
 
 /// The part of a metric's label after [`ROOT`].
@@ -146,9 +145,16 @@ async fn route(server: &Arc<Server>, parts: &Parts, body: Body) -> Result<Respon
             Ok(sign_in::logout(client, parts, body).await)
         }
         "/ca.crt" | "/ovirt-engine/services/pki-resource" => ca_certificate(&client, parts),
-        _ if path.starts_with(images::PREFIX) => Ok(images::respond(client, parts, body).await),
+        _ if path.starts_with(images::PREFIX) => {
+            let response = images::respond(client.clone(), parts, body).await;
+            audit::record_failure(&client, parts, response.status().as_u16());
+            Ok(response)
+        }
         _ if path.strip_prefix(ROOT).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', ';'])) => {
-            api(client, parts, body).await
+            let result = api(client.clone(), parts, body).await;
+            let status = result.as_ref().map_or_else(|fault| fault.status, |response| response.status().as_u16());
+            audit::record_failure(&client, parts, status);
+            result
         }
         _ => Err(Fault::new(404, format!("this port serves only {ROOT}"))),
     }
@@ -176,7 +182,7 @@ fn ca_certificate(client: &Client, parts: &Parts) -> Result<Response, Fault> {
 async fn api(client: Client, parts: &Parts, body: Body) -> Result<Response, Fault> {
     let client = sign_in::authenticate(client, parts).await?;
     // After a 401, libgovirt repeats a GET with the length of a body that it never sends.
-    let body = if parts.method.is_safe() { Vec::new() } else { read_body(body).await? };
+    let body = if parts.method.is_safe() { Vec::new() } else { read_body(&client, body).await? };
     if !["", "4"].contains(&text(parts, "version")) {
         return Err(Fault::new(400, "Quorate supports only version 4 of the API"));
     }

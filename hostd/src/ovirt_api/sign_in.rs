@@ -18,6 +18,8 @@ use serde_json::{Value, json};
 
 use super::backend::Client;
 use super::{read_body, status_code, text};
+use crate::operations::access::RequestScope;
+use crate::operations::admission;
 
 const COOKIE: &str = "JSESSIONID";
 /// How long a checked password is accepted without a new check, which takes a slow hash and a log entry.
@@ -104,10 +106,15 @@ async fn basic(client: &Client, encoded: &str) -> Result<Client, Fault> {
         credentials.ok_or_else(|| Fault::new(401, "the Basic credentials are not USER:PASSWORD in Base64"))?;
     let (cache, key) = (&client.server.passwords, client.server.tickets.hash(name, password));
     let mut known = cache.get(client, key);
-    match &known {
-        Some((known_client, _)) if session(known_client).await.is_err() => known = None,
-        Some((known, true)) => return Ok(known.clone()),
-        _ => {}
+    if let Some((known_client, is_checked)) = &known {
+        let outcome = session(known_client).await;
+        match outcome {
+            Ok(_) if *is_checked => return Ok(known_client.clone()),
+            Ok(_) => {}
+            Err(fault) if fault.status == 401 => known = None,
+            // The caller is at a quota, which another session would not change.
+            Err(fault) => return Err(fault),
+        }
     }
     let new = login(client, name, password).await.inspect_err(|fault| {
         if fault.status == 401 {
@@ -138,16 +145,22 @@ pub(super) async fn authenticate(mut client: Client, parts: &Parts) -> Result<Cl
         "basic" => basic(&client, value.trim()).await?,
         _ => return Err(Fault::new(401, "Quorate supports only Basic and Bearer authentication")),
     };
-    session(&client).await.map(|_| client).map_err(|it| Fault { detail: format!("{EXPIRED} {}", it.detail), ..it })
+    session(&client).await.map(|_| client).map_err(|fault| match fault.status {
+        401 => Fault::new(401, format!("{EXPIRED} {}", fault.detail)),
+        _ => fault,
+    })
 }
 
 pub(super) fn cookie(client: &Client) -> String {
     format!("{COOKIE}={}; Path={}; Secure; HttpOnly; SameSite=Strict", client.token.expose(), ovirt::ROOT)
 }
 
-async fn form(parts: &Parts, body: Body) -> Result<impl Fn(&str) -> String, Fault> {
-    let both =
-        format!("{}&{}", parts.uri.query().unwrap_or_default(), String::from_utf8_lossy(&read_body(body).await?));
+async fn form(client: &Client, parts: &Parts, body: Body) -> Result<impl Fn(&str) -> String + use<>, Fault> {
+    let both = format!(
+        "{}&{}",
+        parts.uri.query().unwrap_or_default(),
+        String::from_utf8_lossy(&read_body(client, body).await?)
+    );
     let fields: HashMap<_, _> = ovirt::parse_form(&both).collect();
     Ok(move |name: &str| fields.get(name).cloned().unwrap_or_default())
 }
@@ -162,12 +175,16 @@ fn sso_response(result: Result<Value, Fault>) -> Response {
 
 pub(super) async fn token(mut client: Client, parts: &Parts, body: Body) -> Response {
     let granted = async {
-        let field = form(parts, body).await?;
+        let field = form(&client, parts, body).await?;
         if field("grant_type") != "password" {
             return Err(Fault::new(400, "Quorate supports only `grant_type=password`"));
         }
         client.catch_up().await;
         let client = login(&client, &field("username"), &field("password")).await?;
+        // A token as the password has not passed the sign-in limit of `/v1`.
+        if client.token.expose() == field("password").trim() {
+            admission::sign_in_with(&client.server.host, client.address, || client.requester(RequestScope::default()))?;
+        }
         let expires = session(&client).await?["expires"].as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
         let expires = expires.map(|at| at.as_millisecond().to_string());
         let token = client.token.expose();
@@ -179,7 +196,7 @@ pub(super) async fn token(mut client: Client, parts: &Parts, body: Body) -> Resp
 /// Succeeds also for a token that is not a session, which stays valid, and for none at all.
 pub(super) async fn logout(mut client: Client, parts: &Parts, body: Body) -> Response {
     let ended = async {
-        let token = form(parts, body).await?("token");
+        let token = form(&client, parts, body).await?("token");
         client.catch_up().await;
         let client = client.with_token(&token);
         if session(&client).await.is_ok_and(|session| session["can_sign_out"] == true) {

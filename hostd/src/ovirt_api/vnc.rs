@@ -3,62 +3,50 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use des::Des;
 use des::cipher::{BlockEncrypt, KeyInit};
-use hostd_api::{Problem, SecretText};
+use hostd_api::Problem;
+use hostd_api::problem::Code;
+use hostd_node::admission::{AdmittedRequest, AdmittedSocket, Listener, RequestKind, Revocation};
 use statemachine::state::Permission;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 
 use super::Server;
-use crate::auth::{Peer, PresentedCredentials};
-use crate::host::Host;
-use crate::operations::Requester;
+use super::backend::token_requester;
+use crate::auth::Peer;
 use crate::operations::access::RequestScope;
+use crate::operations::admission;
+use crate::operations::audit::{FailedRequest, request_failed};
 use crate::operations::console::{self, Connection};
 
 const VERSION: &[u8; 12] = b"RFB 003.008\n";
 const NO_AUTHENTICATION: u8 = 1;
 const VNC_AUTHENTICATION: u8 = 2;
-/// Viewers prompt for the password during the handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
-/// With [`FAILURE_DELAY`] this also bounds the rate of guesses.
-const HANDSHAKES_MAX: usize = 128;
-const FAILURE_DELAY: Duration = Duration::from_secs(1);
 
-/// The caller, as `/v1/vms/{vm}/screen` would authenticate them.
-pub(super) fn requester(host: &Arc<Host>, peer: Peer, token: &SecretText, vm: &str) -> Result<Requester, Problem> {
-    let scope = RequestScope { vm: Some(vm), is_historical: false, permissions: &[Permission::VmConsole] };
-    Requester::authenticate(
-        host.clone(),
-        peer,
-        PresentedCredentials::Authorization(&format!("Bearer {}", token.expose())),
-        0,
-        scope,
-    )
+type Viewer = AdmittedSocket<TcpStream>;
+
+/// The scope of `/v1/vms/{vm}/screen`.
+pub(super) fn scope(vm: &str) -> RequestScope<'_> {
+    RequestScope { vm: Some(vm), is_historical: false, permissions: &[Permission::VmConsole] }
 }
 
 /// Never returns.
-pub(super) async fn serve(listener: TcpListener, server: &Arc<Server>) {
-    let slots = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+pub(super) async fn serve(listener: Listener<TcpListener>, server: &Arc<Server>) {
+    let timeout = listener.idle_timeout();
     loop {
-        let Ok((mut viewer, address)) = listener.accept().await else {
-            tokio::time::sleep(FAILURE_DELAY).await;
-            continue;
-        };
-        let (Ok(slot), server) = (slots.clone().try_acquire_owned(), server.clone()) else { continue };
-        tokio::spawn(async move {
-            let session = async {
-                let guest =
-                    tokio::time::timeout(HANDSHAKE_TIMEOUT, authenticate(&server, &mut viewer, address)).await??;
-                drop(slot);
-                relay(viewer, guest).await
-            };
-            if let Err(error) = session.await {
-                tracing::debug!(%address, %error, "a VNC connection has ended");
+        let (mut viewer, address) = listener.admit().await;
+        let (connection, server) = (viewer.connection(), server.clone());
+        connection.spawn(async move {
+            let handshake = tokio::time::timeout(timeout, authenticate(&server, &mut viewer, address)).await;
+            match handshake {
+                Ok(Ok((guest, revocation))) => {
+                    let ending = revocation.guard(Box::pin(relay(viewer, guest))).await;
+                    tracing::debug!(%address, ?ending, "a VNC connection has ended");
+                }
+                Ok(Err(error)) => tracing::debug!(%address, %error, "a VNC handshake failed"),
+                Err(_) => viewer.connection().count_header_timeout(),
             }
         });
     }
@@ -72,8 +60,11 @@ fn encrypt(password: &str, mut challenge: [u8; 16]) -> [u8; 16] {
     challenge
 }
 
-async fn authenticate(server: &Server, viewer: &mut TcpStream, address: SocketAddr) -> io::Result<Connection> {
-    viewer.set_nodelay(true)?;
+async fn authenticate(
+    server: &Server,
+    viewer: &mut Viewer,
+    address: SocketAddr,
+) -> io::Result<(Connection, Revocation)> {
     viewer.write_all(VERSION).await?;
     let (mut version, mut response, challenge) = ([0; 12], [0; 16], rand::random::<[u8; 16]>());
     viewer.read_exact(&mut version).await?;
@@ -87,18 +78,13 @@ async fn authenticate(server: &Server, viewer: &mut TcpStream, address: SocketAd
     }
     viewer.write_all(&challenge).await?;
     viewer.read_exact(&mut response).await?;
-    let why = match server.tickets.take_console(|password| encrypt(password, challenge) == response) {
-        Some(ticket) => {
-            let requester =
-                requester(&server.host, Peer::Remote { address, host: None }, &ticket.token, &ticket.object);
-            match async { console::connect(requester?, ticket.object, console::SCREEN, false).await }.await {
-                Ok(guest) => return viewer.write_u32(0).await.map(|()| guest),
-                Err(problem) => problem.sentence(),
-            }
-        }
-        None => "the ticket is wrong, used or expired".to_owned(),
+    let request = viewer.connection().begin_request(false, None);
+    viewer.connection().upgrade(request.clone());
+    let opened = Box::pin(open_console(server, &request, address, challenge, response)).await;
+    let why = match opened {
+        Ok(guest) => return viewer.write_u32(0).await.map(|()| (guest, request.revocation().clone())),
+        Err(problem) => problem.sentence(),
     };
-    tokio::time::sleep(FAILURE_DELAY).await;
     viewer.write_u32(1).await?;
     if version == *VERSION {
         viewer.write_all(&[&(why.len() as u32).to_be_bytes(), why.as_bytes()].concat()).await?;
@@ -106,8 +92,40 @@ async fn authenticate(server: &Server, viewer: &mut TcpStream, address: SocketAd
     Err(io::Error::other(why))
 }
 
+/// A wrong or revoked ticket is a failed sign-in, and a missing role is a denied request, as on `/v1`.
+async fn open_console(
+    server: &Server,
+    request: &AdmittedRequest,
+    address: SocketAddr,
+    challenge: [u8; 16],
+    response: [u8; 16],
+) -> Result<Connection, Problem> {
+    let (peer, ip) = (Peer::Remote { address, host: None }, address.ip().to_canonical());
+    let (holder, ticket) = admission::sign_in_with(&server.host, ip, || {
+        let ticket = server.tickets.take_console(|password| encrypt(password, challenge) == response);
+        let ticket =
+            ticket.ok_or_else(|| Problem::new(Code::Unauthenticated, "the ticket is wrong, used or expired"))?;
+        token_requester(server, peer, &ticket.token, RequestScope::default()).map(|holder| (holder, ticket))
+    })?;
+    let vm = ticket.object.as_str();
+    let requester = token_requester(server, peer, &ticket.token, scope(vm))
+        .and_then(|requester| console::authorize(&requester).map(|()| requester))
+        .inspect_err(|problem| {
+            let failed = FailedRequest {
+                requester: Some(holder),
+                address: Some(ip),
+                operation: "GET /v1/vms/{vm}/screen".to_owned(),
+                with_arguments: format!("GET /v1/vms/{vm}/screen"),
+                vm: Some(vm),
+            };
+            request_failed(&server.host, failed, problem);
+        })?;
+    admission::admit(&requester, request, RequestKind::Tunnel, Some(vm))?;
+    console::connect(requester, vm.to_owned(), console::SCREEN, false).await
+}
+
 /// Completes the VMM's handshake, which has no password, in the viewer's place.
-async fn relay(mut viewer: TcpStream, guest: Connection) -> io::Result<()> {
+async fn relay(mut viewer: Viewer, guest: Connection) -> io::Result<()> {
     let (mut vmm, other_end) = tokio::io::duplex(64 << 10);
     let copy = async move {
         vmm.read_exact(&mut [0; VERSION.len()]).await?;

@@ -119,6 +119,30 @@ fn no_hostd_crate_has_an_import_cycle() {
     assert!(found.is_empty(), "move the shared item into the lower module: {found:#?}");
 }
 
+/// `serve` takes only admitted listeners, so a way around the admission layer needs one of these calls.
+#[test]
+fn only_the_admission_layer_accepts_and_serves_connections() {
+    let calls: [(&str, &[&str]); 8] = [
+        (".accept()", &["node/src/admission/socket.rs"]),
+        ("poll_accept(", &[]),
+        ("listener.incoming()", &[]),
+        ("ListenerStream", &[]),
+        ("axum::serve", &[]),
+        ("serve_connection(", &["rest/src/serve/http.rs"]),
+        ("Admission::new(", &["src/daemon.rs", "rest/src/serve.rs"]),
+        ("Requester::authenticate(", &["src/ovirt_api/backend.rs", "rest/src/api/extract.rs"]),
+    ];
+    let top = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let directories = ["src", "node/src", "agent/src", "service/src", "rest/src", "ovirt/src"];
+    for file in directories.iter().flat_map(|directory| product_files(&top.join(directory))) {
+        let code = product_code(&fs::read_to_string(&file).unwrap());
+        let name = file.strip_prefix(top).unwrap().to_str().unwrap();
+        for (call, owners) in calls {
+            assert_eq!(code.contains(call), owners.contains(&name), "{name}: `{call}` belongs in {owners:?} (ADR 61)");
+        }
+    }
+}
+
 #[test]
 fn cycles_are_found_in_every_form_of_import_but_not_in_tests_or_comments() {
     let cases = [

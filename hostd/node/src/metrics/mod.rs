@@ -167,6 +167,8 @@ metrics! {
     fence_watchdog_suspended: IntGauge = "quorate_fence_watchdog_suspended", "Whether `fencing disarm` has suspended this host's watchdog (1) or not (0).";
 
     // -- the API
+    admission_open: IntGaugeVec["kind"] = "quorate_admission_open", "Connections, requests and streams that count against this host's limits.";
+    admission_rejections: IntCounterVec["reason"] = "quorate_admission_rejections_total", "Connections and requests that a limit, a deadline or a revocation has rejected or ended.";
     http_requests: IntCounterVec["method", "route", "status"] = "quorate_http_requests_total", "API requests handled.";
     http_seconds: CounterVec["method", "route"] = "quorate_http_request_seconds_total", "Time spent handling API requests.";
 }

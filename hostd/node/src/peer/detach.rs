@@ -19,6 +19,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{TlsConnector, client, server};
 
 use super::{CONNECT_TIMEOUT, PeerClients, RESPONSE_MAX_BYTES, no_details, unreachable_because};
+use crate::admission::AdmittedSocket;
 
 /// Timeout from the TLS handshake to the end of the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -70,15 +71,15 @@ impl PeerClients {
 /// be flushed, and the peer must not have sent anything beyond what was read, because the buffers are discarded.
 pub fn into_socket(upgraded: Upgraded) -> io::Result<std::net::TcpStream> {
     let (socket, unread) = match upgraded.downcast::<TokioIo<client::TlsStream<TcpStream>>>() {
-        Ok(parts) => (parts.io.into_inner().into_inner().0, parts.read_buf),
+        Ok(parts) => (parts.io.into_inner().into_inner().0.into_std(), parts.read_buf),
         Err(upgraded) => {
-            let parts = upgraded.downcast::<TokioIo<server::TlsStream<TcpStream>>>();
+            let parts = upgraded.downcast::<TokioIo<server::TlsStream<AdmittedSocket<TcpStream>>>>();
             let parts = parts.map_err(|_| io::Error::other("the connection is not HTTP/1.1 over TLS"))?;
-            (parts.io.into_inner().into_inner().0, parts.read_buf)
+            (parts.io.into_inner().into_inner().0.into_std(), parts.read_buf)
         }
     };
     if !unread.is_empty() {
         return Err(io::Error::other("the peer sent unexpected data before the connection was handed over"));
     }
-    socket.into_std()
+    socket
 }

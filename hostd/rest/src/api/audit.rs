@@ -1,5 +1,6 @@
-//! Middleware that reports failed write requests to [`crate::operations::audit`].
+//! Middleware that reports failed writes and denied streams to [`crate::operations::audit`].
 
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 
 use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request};
@@ -7,9 +8,11 @@ use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
 use hostd_api::Problem;
+use hostd_node::admission::RequestKind;
 
 use super::Api;
 use super::extract::{DryRun, client_address, site_requester};
+use crate::operations::Requester;
 use crate::operations::audit::{FailedRequest, request_failed};
 
 pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Response {
@@ -22,7 +25,15 @@ pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Re
     let dry_run = DryRun::default();
     parts.extensions.insert(dry_run.clone());
     let mut response = next.run(Request::from_parts(parts.clone(), body)).await;
-    let problem = response.extensions_mut().remove::<Problem>().filter(|_| !dry_run.0.load(Ordering::Relaxed));
+    let status = response.extensions().get::<Problem>().map(|problem| problem.status);
+    let is_recorded = match status {
+        _ if !parts.method.is_safe() => !dry_run.0.load(Ordering::Relaxed),
+        // A VM on which a user has no role is "not found".
+        Some(404) => Requester::from_request_parts(&mut parts, &api).await.is_err(),
+        _ => matches!(status, Some(401 | 403)),
+    };
+    // oVirt's API records a problem that stays in the response, if it fails a write there.
+    let problem = if is_recorded { response.extensions_mut().remove::<Problem>() } else { None };
     let (Some(problem), Some(host)) = (problem, api.process.host()) else { return response };
 
     let address = client_address(&parts, &api).ok().flatten();
@@ -40,9 +51,19 @@ pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Re
     response
 }
 
+/// The paths whose GET opens a guest or its data.
+static AUDITED_READS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let streams =
+        super::all_routes().filter(|route| matches!(route.kind(), RequestKind::Tunnel | RequestKind::Transfer));
+    streams.map(|route| route.path).collect()
+});
+
 /// Sign-ins have separate audit records, and a simulation or a preview only reads.
 fn is_audited(method: &Method, route: &str) -> bool {
+    if method.is_safe() {
+        return AUDITED_READS.contains(&route);
+    }
     let is_sign_in =
         *method == Method::POST && route.starts_with("/v1/session") && !route.starts_with("/v1/session/totp");
-    !method.is_safe() && !is_sign_in && !["/v1/rehearsals", "/v1/imports/preview"].contains(&route)
+    !is_sign_in && !["/v1/rehearsals", "/v1/imports/preview"].contains(&route)
 }

@@ -13,11 +13,12 @@ use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
+use super::extract::revocation;
 use super::failure::Failure;
 use super::route::routes;
 use super::websocket;
 use crate::operations::Requester;
-use crate::operations::console::{self, CONSOLE, ConsoleKind, PICTURE, SCREEN};
+use crate::operations::console::{self, CONSOLE, ConsoleKind, Ending, PICTURE, SCREEN};
 
 const WEBSOCKET: &str = "websocket";
 
@@ -73,14 +74,20 @@ async fn open_connection(
     line: ConsoleKind,
     goes_on: bool,
 ) -> Result<Response, Failure> {
+    let revocation = revocation(request.extensions());
     let wanted = request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if wanted.eq_ignore_ascii_case(WEBSOCKET) && line.survives_migration() {
         let upgrade = websocket::accepted(request).await?;
         return Ok(match console::connect(requester, name, line, goes_on).await {
-            Ok(connection) => {
-                upgrade.on_upgrade(move |socket| websocket::carry(socket, move |client| connection.serve(client)))
+            Ok(connection) => upgrade.on_upgrade(move |socket| {
+                websocket::carry(socket, move |client| async move {
+                    revocation.guard(connection.serve(client)).await.unwrap_or_else(Ending::Refused)
+                })
+            }),
+            Err(problem) => {
+                let for_audit = axum::Extension(problem.clone());
+                (for_audit, upgrade.on_upgrade(|socket| websocket::refuse(socket, problem))).into_response()
             }
-            Err(problem) => upgrade.on_upgrade(|socket| websocket::refuse(socket, problem)),
         });
     }
     console::authorize(&requester)?;
@@ -95,7 +102,7 @@ async fn open_connection(
     let connection = console::connect(requester, name, line, goes_on).await?;
     tokio::spawn(async move {
         match upgrade.await {
-            Ok(upgraded) => drop(connection.serve(TokioIo::new(upgraded)).await),
+            Ok(upgraded) => drop(revocation.guard(connection.serve(TokioIo::new(upgraded))).await),
             Err(error) => tracing::debug!(%error, "the client did not complete the console upgrade"),
         }
     });

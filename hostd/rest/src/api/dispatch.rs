@@ -9,10 +9,11 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path, Request, State};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
-use axum::response::{ErrorResponse, Response};
+use axum::response::{ErrorResponse, IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use hostd_api::inventory::ChosenId;
 use hostd_api::vm::EmptyBody;
+use hostd_node::admission::Revocation;
 use serde::de::DeserializeOwned;
 
 use super::Api;
@@ -30,13 +31,23 @@ pub(super) fn router(routes: impl Iterator<Item = &'static Route>) -> Router<Api
     })
 }
 
-async fn serve(route: &'static Route, api: Api, request: Request) -> Result<Response, ErrorResponse> {
+async fn serve(route: &'static Route, api: Api, request: Request) -> Response {
     let (mut parts, body) = request.into_parts();
     // axum also routes HEAD to a GET row, which needs a built-in role.
     if parts.method == route.method && !route.permissions.is_empty() {
         parts.extensions.insert(NamedPermissions(route.permissions));
     }
+    parts.extensions.insert(route.kind());
+    let admitted = extract::admitted(&parts.extensions).cloned();
     let arguments = Arguments { route, api, parts, body, path: BTreeMap::new(), json: Bytes::new() };
+    let response = execute(arguments).await.into_response();
+    match admitted.and_then(|request| request.body_failure()) {
+        Some(problem) => Failure::from(problem).into_response(),
+        None => response,
+    }
+}
+
+async fn execute(arguments: Arguments) -> Result<Response, ErrorResponse> {
     let operation = authorize_and_parse(arguments).await?;
     Ok(operation.await?)
 }
@@ -159,6 +170,10 @@ impl Arguments {
 
     pub(super) fn headers(&self) -> HeaderMap {
         self.parts.headers.clone()
+    }
+
+    pub(super) fn revocation(&self) -> Revocation {
+        extract::revocation(&self.parts.extensions)
     }
 
     pub(super) fn into_request(self) -> Request {

@@ -6,6 +6,7 @@ use axum::response::Response;
 use hostd_api::Problem;
 use hostd_api::event::{EventFilter, EventsQuery};
 use hostd_api::problem::Code;
+use tokio_util::sync::CancellationToken;
 
 use super::extract::Params;
 use super::failure::Failure;
@@ -20,8 +21,9 @@ routes! {
 
     /// The event log as Server-Sent Events, after a cursor or from a given position.
     GET "/v1/events" [Read]
-    stream(reader, api: Api, query: Query<EventsQuery>, headers: Headers) -> Content("text/event-stream")
-        => stream(State(api), reader, Params(query), headers).await?;
+    stream(reader, api: Api, query: Query<EventsQuery>, headers: Headers, revocation: Revocation)
+        -> Content("text/event-stream")
+        => subscribe(reader, query, headers, revocation.or_shutdown(&api.process.cancel())).await?;
 }
 
 /// The event log as Server-Sent Events, after a cursor or from a given position.
@@ -31,13 +33,22 @@ pub async fn stream(
     Params(query): Params<EventsQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
+    subscribe(reader, query, headers, api.process.cancel()).await
+}
+
+async fn subscribe(
+    reader: Reader,
+    query: EventsQuery,
+    headers: HeaderMap,
+    cancel: CancellationToken,
+) -> Result<Response, Failure> {
     let filter = EventFilter::of(&query).map_err(|error| Problem::new(Code::BadRequest, error.to_string()))?;
     let last_event_id = match headers.get(LAST_EVENT_ID).map(|value| value.to_str()) {
         None => None,
         Some(Ok(text)) => Some(text),
         Some(Err(_)) => return Err(Failure::new(Code::BadRequest, "the header Last-Event-ID is not a cursor")),
     };
-    Ok(sse::answer(subscriptions::events(reader, &query, filter, last_event_id, api.process.cancel()).await?))
+    Ok(sse::answer(subscriptions::events(reader, &query, filter, last_event_id, cancel).await?))
 }
 
 #[doc(hidden)]

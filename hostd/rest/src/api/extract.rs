@@ -10,10 +10,11 @@ use axum::body::{Body, Bytes};
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Query, RawPathParams, Request};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Uri, header};
+use axum::http::{Extensions, HeaderMap, Uri, header};
 use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
 use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, MAX_BODY_BYTES};
+use hostd_node::admission::{AdmittedRequest, RequestKind, Revocation};
 use serde::de::DeserializeOwned;
 use statemachine::state::Permission;
 
@@ -23,7 +24,7 @@ use super::failure::Failure;
 use super::{Api, older_clients};
 use crate::auth::{self, Peer, PresentedCredentials};
 use crate::operations::access::{self, RequestScope, WriteAccess};
-use crate::operations::{FilteredReader, Reader, Requester, Writer};
+use crate::operations::{FilteredReader, Reader, Requester, Writer, admission};
 
 /// A request extension with the permissions that open its route to a custom role.
 #[derive(Clone, Copy)]
@@ -41,8 +42,22 @@ impl FromRequestParts<Api> for Requester {
             is_historical: query.is_ok_and(|query| query.contains_key("at")),
             permissions: parts.extensions.get::<NamedPermissions>().map_or(&[], |named| named.0),
         };
-        Ok(Requester::authenticate(host, peer(parts)?, credentials(parts)?, api.process.own_uid(), scope)?)
+        let requester = Requester::authenticate(host, peer(parts)?, credentials(parts)?, api.process.own_uid(), scope)?;
+        if let Some(request) = admitted(&parts.extensions) {
+            let kind = parts.extensions.get::<RequestKind>().copied().unwrap_or_default();
+            admission::admit(&requester, request, kind, scope.vm)?;
+        }
+        Ok(requester)
     }
+}
+
+/// `None` only for a request that no listener has received, as in tests of the router.
+pub(super) fn admitted(extensions: &Extensions) -> Option<&Arc<AdmittedRequest>> {
+    extensions.get()
+}
+
+pub(super) fn revocation(extensions: &Extensions) -> Revocation {
+    admitted(extensions).map(|request| request.revocation().clone()).unwrap_or_default()
 }
 
 /// The caller, whatever the request is about.

@@ -21,8 +21,11 @@ routes! {
     /// This document.
     GET "/v1/openapi.json" [Public] { amend_responses: Some(describe_document) }
     show(_) -> File("application/json")
-        => show().await;
+        => ([(axum::http::header::CONTENT_TYPE, "application/json")], DOCUMENT_TEXT.as_str());
 }
+
+/// Shared by all responses, because anonymous clients can request many and read none.
+static DOCUMENT_TEXT: LazyLock<String> = LazyLock::new(|| document().to_string());
 
 #[derive(OpenApi)]
 #[openapi(

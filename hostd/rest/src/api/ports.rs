@@ -7,6 +7,7 @@ use hostd_api::problem::Code;
 use hostd_api::{PORT_PROTOCOL, Problem};
 use hyper_util::rt::TokioIo;
 
+use super::extract::revocation;
 use super::failure::Failure;
 use super::route::routes;
 use crate::operations::{Requester, console, ports};
@@ -36,11 +37,12 @@ async fn connect(requester: Requester, name: String, port: String, mut request: 
     }
     let port = port.parse().ok().filter(|port| *port != 0);
     let port = port.ok_or_else(|| Failure::new(Code::BadRequest, "the port must be a number from 1 to 65535"))?;
+    let revocation = revocation(request.extensions());
     let upgrade = hyper::upgrade::on(&mut request);
     let connection = ports::connect(requester, &name, port).await?;
     tokio::spawn(async move {
         match upgrade.await {
-            Ok(upgraded) => connection.serve(TokioIo::new(upgraded)).await,
+            Ok(upgraded) => drop(revocation.guard(connection.serve(TokioIo::new(upgraded))).await),
             Err(error) => tracing::debug!(%error, "the client did not complete the upgrade for a guest's port"),
         }
     });

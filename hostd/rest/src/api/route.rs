@@ -4,6 +4,7 @@
 use axum::http::Method;
 use axum::response::Response;
 use futures::future::BoxFuture;
+use hostd_node::admission::RequestKind;
 use serde_json::Value;
 use statemachine::state::Permission;
 
@@ -26,6 +27,24 @@ pub(super) struct Route {
     pub inputs: &'static [Input],
     pub output: Output,
     pub options: Options,
+}
+
+impl Route {
+    /// Follows from the inputs and the output, so that a new stream has quotas and an access recheck without opting in.
+    /// An unknown media type counts as a transfer.
+    pub(super) fn kind(&self) -> RequestKind {
+        match self.output {
+            _ if self.inputs.iter().any(|input| matches!(input, Input::Upload)) => RequestKind::Transfer,
+            Output::Json(_) | Output::NoContent(_) | Output::Internal => RequestKind::Plain,
+            Output::Upgrade(_) => RequestKind::Tunnel,
+            Output::Content(media_type) | Output::File(media_type) => match media_type {
+                "text/plain" | "application/json" => RequestKind::Plain,
+                "text/event-stream" => RequestKind::Subscription,
+                "application/x-pcapng" => RequestKind::Capture,
+                _ => RequestKind::Transfer,
+            },
+        }
+    }
 }
 
 /// Parses the arguments of an operation. `P` is the proof that the permission check has passed.
@@ -121,6 +140,7 @@ impl Options {
 /// | `BodyWithId<T>` | the body and its optional field `id`, as a pair |
 /// | `SecretBody<T>` | the body of a write, hashed without its secrets; required if `T` contains a `SecretText` |
 /// | `Api`, `Address`, `Headers` | the process, the client's address, the request headers |
+/// | `Revocation` | the notice that the caller has lost access, for a stream that ends with a message |
 /// | `Request`, `Upload`, `UnreadBody<T>` | the request, documented with no, a binary or a JSON body; must be last |
 ///
 /// | output | the expression yields |
@@ -182,6 +202,7 @@ macro_rules! parse_argument {
     ($from:ident, $name:tt: Api) => { $from.api() };
     ($from:ident, $name:tt: Address) => { $from.address()? };
     ($from:ident, $name:tt: Headers) => { $from.headers() };
+    ($from:ident, $name:tt: Revocation) => { $from.revocation() };
     ($from:ident, $name:tt: Request) => { $from.into_request() };
     ($from:ident, $name:tt: Upload) => { $from.into_request() };
     ($from:ident, $name:tt: UnreadBody<$type:ty>) => { $from.into_request() };

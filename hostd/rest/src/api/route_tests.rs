@@ -39,6 +39,18 @@ fn every_route_has_the_permission_of_the_golden_table() {
     assert!(added.is_empty(), "add these lines to {file}, or set QUORATE_WRITE_GOLDEN=1: {added:#?}");
 }
 
+/// The quotas and the access recheck of a stream begin when its caller is identified.
+#[test]
+fn every_stream_identifies_its_caller() {
+    let streams: Vec<_> = all_routes().filter(|route| route.kind() != RequestKind::Plain).collect();
+    assert!(streams.len() >= 14, "consoles, transfers, captures and subscriptions are streams");
+    for route in streams {
+        let has_caller =
+            matches!(route.access, Access::Read(_) | Access::FilteredRead(_) | Access::CheckedByOperation(_));
+        assert!(has_caller, "{}", permission_line(route));
+    }
+}
+
 #[test]
 fn path_inputs_are_the_parameters_of_the_path() {
     for route in all_routes() {

@@ -15,8 +15,8 @@ routes! {
     ///
     /// All rows come first, then each change. A user without a role on the site gets the VMs that they have a role on.
     GET "/v1/rows" [FilteredRead]
-    stream(reader, query: Query<RowsQuery>, headers: Headers) -> Content("text/event-stream")
-        => sse::compressed(&headers, subscriptions::rows(reader, query.at).await?);
+    stream(reader, query: Query<RowsQuery>, headers: Headers, revocation: Revocation) -> Content("text/event-stream")
+        => sse::compressed(&headers, subscriptions::rows_until(reader, query.at, revocation).await?);
 }
 
 #[derive(Debug, Clone, Copy, Default, Deserialize, IntoParams)]

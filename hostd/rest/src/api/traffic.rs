@@ -50,10 +50,17 @@ routes! {
         tag: "vms",
         response_note: "A pcapng file, as it is captured",
     }
-    capture(requester, address: Address, vm: Path, nic: Path("The NIC's id"), limits: Body<CaptureBody>)
-        -> File("application/x-pcapng")
+    capture(
+        requester,
+        address: Address,
+        vm: Path,
+        nic: Path("The NIC's id"),
+        limits: Body<CaptureBody>,
+        revocation: Revocation,
+    ) -> File("application/x-pcapng")
         => {
             let file = captures::start(requester, address, (&vm, nic), limits).await?;
+            let file = revocation.guard_stream(file);
             ([(header::CONTENT_TYPE, CaptureBody::MEDIA_TYPE)], axum::body::Body::from_stream(file))
         };
 

@@ -13,7 +13,6 @@ use hostd_api::network::CaptureBody;
 use hostd_api::problem::Code;
 use overlay::Capture;
 use statemachine::command::TrafficCommand;
-use statemachine::state::Scope;
 use statemachine::{HostId, VmId};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
@@ -21,7 +20,6 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::Requester;
 use super::access::WriteAccess;
-use super::console::ACCESS_CHECK_INTERVAL;
 use crate::auth::Right;
 
 /// Each capture holds a socket buffer of several MiB.
@@ -41,11 +39,10 @@ pub async fn start(
     (name, nic): (&str, String),
     limits: CaptureBody,
 ) -> Result<CaptureFile, Problem> {
-    let right = requester.require_unless_forwarded(Right::Administer)?;
+    requester.require_unless_forwarded(Right::Administer)?;
     limits.check()?;
     let member = &requester.host.member;
-    let (vm, cluster) = requester.caller.vm(&member.fold().state, name).map(|(id, vm)| (id, vm.cluster))?;
-    let caller = requester.caller.on(&member.fold().state, Scope::Cluster(cluster));
+    let vm = requester.caller.vm(&member.fold().state, name)?.0;
     if !requester.is_forwarded() {
         let permit = requester.clone().into_write_permit(WriteAccess::Administer)?;
         let command = TrafficCommand::Capture { vm, nic: nic.clone() };
@@ -65,13 +62,7 @@ pub async fn start(
             remote.take_while(|bytes| std::future::ready(bytes.is_ok())).boxed()
         }
     };
-    let ended = async move {
-        let member = &requester.host.member;
-        while member.still(caller, right).is_ok() && !member.cancel().is_cancelled() {
-            let _ = tokio::time::timeout(ACCESS_CHECK_INTERVAL, member.cancel().cancelled()).await;
-        }
-    };
-    Ok(body.take_until(ended).boxed())
+    Ok(body.take_until(member.cancel().clone().cancelled_owned()).boxed())
 }
 
 /// The guest's host, and the VM's name.

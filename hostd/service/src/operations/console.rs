@@ -16,7 +16,7 @@ use vmm_control::protocol::Call;
 
 use super::Requester;
 use super::viewer::Viewer;
-use crate::auth::{Caller, Right};
+use crate::auth::Right;
 use crate::host::Host;
 use crate::reconcile::vmm_client::raw_stream;
 
@@ -25,8 +25,6 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const RECONNECT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const BUFFER_BYTES: usize = 16 << 10;
-/// How often an open console is checked for revoked tokens and removed hosts. Even a busy host closes it within 5 s.
-pub(super) const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The kind of connection to a guest.
 #[derive(Clone, Copy)]
@@ -80,7 +78,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Relays bytes between `client` and the guest until either ends or the caller loses access.
+    /// Relays bytes between `client` and the guest until either ends.
     pub async fn serve(self, client: impl AsyncRead + AsyncWrite + Unpin) -> Ending {
         self.session.serve(client, self.at, self.end).await
     }
@@ -94,7 +92,8 @@ pub async fn connect(
     line: ConsoleKind,
     is_resumed: bool,
 ) -> Result<Connection, Problem> {
-    let (right, is_host) = (requester.require_unless_forwarded(Right::Operate)?, requester.is_forwarded());
+    authorize(&requester)?;
+    let is_host = requester.is_forwarded();
     let Requester { host, caller } = requester;
     let member = host.member.clone();
     let fold = member.fold();
@@ -111,7 +110,7 @@ pub async fn connect(
     let guest = Guest { host, vm, line };
     let end = guest.reach(permit.host, call, is_resumed).await?;
     tracing::info!(vm = known.name, who = member.who(caller), "a {} was opened", line.name);
-    let session = Session { guest, caller, right, follows: line.survives_migration() && !is_host };
+    let session = Session { guest, follows: line.survives_migration() && !is_host };
     Ok(Connection { session, at: permit.host, end })
 }
 
@@ -177,11 +176,9 @@ fn unreachable_problem(why: String) -> Problem {
     problem.action("the VM may be starting or stopping; try again in a second")
 }
 
-/// A console and the caller who opened it.
+/// An open console.
 struct Session {
     guest: Guest,
-    caller: Caller,
-    right: Right,
     /// Reconnect after a migration. For a forwarded request, the forwarding host does that.
     follows: bool,
 }
@@ -199,17 +196,9 @@ pub enum Ending {
 }
 
 impl Session {
-    /// Relays bytes until the client disconnects or loses access, or the guest ends.
+    /// Relays bytes until the client disconnects or the guest ends.
     async fn serve(self, mut client: impl AsyncRead + AsyncWrite + Unpin, at: HostId, end: End) -> Ending {
         let member = Arc::clone(&self.guest.host.member);
-        let allowed = async {
-            loop {
-                tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
-                if let Err(problem) = member.still(self.caller, self.right) {
-                    return problem;
-                }
-            }
-        };
         tokio::select! {
             relayed = self.relay(&mut client, at, end) => {
                 let ending = relayed.unwrap_or_else(|error| {
@@ -219,10 +208,6 @@ impl Session {
                 // Flush the last output of the guest.
                 let _ = client.shutdown().await;
                 ending
-            }
-            problem = allowed => {
-                tracing::info!(why = problem.detail, "a console was closed");
-                Ending::Refused(problem)
             }
             () = member.cancel().cancelled() => Ending::HostStops,
         }

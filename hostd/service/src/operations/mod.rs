@@ -15,6 +15,7 @@
 
 pub mod access;
 pub mod actions;
+pub mod admission;
 pub mod affinity;
 pub mod annotations;
 pub mod audit;

@@ -11,6 +11,7 @@ use hostd_api::event::{EventFilter, EventsQuery};
 use hostd_api::problem::Code;
 use hostd_api::read::At;
 use hostd_api::rows::{LocalRowInputs, RowInputs, notice};
+use hostd_node::admission::Revocation;
 use prometheus::IntGauge;
 use statemachine::state::Roles;
 use tokio::sync::mpsc;
@@ -72,9 +73,15 @@ pub async fn events(
 }
 
 /// The rows that the caller may see, followed by their changes; with `at`, only the rows of that moment.
-pub async fn rows(
+pub async fn rows(reader: FilteredReader, at: Option<At>) -> Result<BoxStream<'static, Bytes>, Problem> {
+    rows_until(reader, at, Revocation::default()).await
+}
+
+/// Like [`rows`], and sends its last frame as soon as the request is revoked.
+pub async fn rows_until(
     FilteredReader { host, caller }: FilteredReader,
     at: Option<At>,
+    revocation: Revocation,
 ) -> Result<BoxStream<'static, Bytes>, Problem> {
     let member = host.member.clone();
     let roles = caller.narrow_roles(&member.fold().state);
@@ -93,7 +100,7 @@ pub async fn rows(
         latest: RowSubscription::subscribe_with_times(&host).await,
         host: member.configured().0.clone(),
         patience: StreamTimeouts::default(),
-        cancel: member.cancel().clone(),
+        cancel: revocation.or_shutdown(member.cancel()),
         metrics: member.metrics.clone(),
         now_ms: Box::new(move || clock.now_ms()),
         allowed: Box::new(while_roles_unchanged(member, caller, roles.clone())),

@@ -74,7 +74,11 @@ impl Stream {
             Ok(never) => match never {},
             Err(ending) => ending,
         };
-        if let Some(problem) = ending {
+        if let Some(mut problem) = ending {
+            // A revocation also cancels the stream.
+            if self.cancel.is_cancelled() {
+                problem = (self.allowed)().err().unwrap_or(problem);
+            }
             sender.end(frame_of(SSE_CLOSED, &problem));
         }
     }

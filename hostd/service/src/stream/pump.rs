@@ -37,7 +37,7 @@ pub struct Pump<S> {
     pub patience: StreamTimeouts,
     pub cancel: CancellationToken,
     pub metrics: Arc<Metrics>,
-    /// Checked at each bookmark, so that a revoked token ends its streams.
+    /// Checked at each bookmark, and for the reason of a cancellation.
     pub allowed: Box<dyn Fn() -> Result<(), Problem> + Send + Sync>,
 }
 
@@ -65,6 +65,10 @@ impl<S: Source> Pump<S> {
             Ending::Gone => {}
             Ending::Reached => sender.end(frame::mark(SSE_END, self.reader.cursor())),
             Ending::Closed(mut problem) => {
+                // A revocation also cancels the stream.
+                if self.cancel.is_cancelled() {
+                    problem = (self.allowed)().err().unwrap_or(problem);
+                }
                 // A trim error keeps its own cursor, because the reader cannot resume at its current position.
                 if problem.cursor.is_none() {
                     problem.cursor = delivered;

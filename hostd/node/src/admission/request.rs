@@ -1,0 +1,196 @@
+//! An admitted request, from its headers to the last byte of its response or of its upgraded connection.
+
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use hostd_api::Problem;
+use hostd_api::problem::Code;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::ledger::EntryId;
+use super::quota::Quota;
+use super::{Admission, Connection, RequestKind, Revocation, locked};
+use crate::config::Limits;
+
+/// Time for a revoked stream to send the reason to its client. It is aborted by the second sweep after the revocation.
+const REVOCATION_GRACE: Duration = Duration::from_millis(1500);
+/// The largest anonymous body is that of a joining host.
+const ANONYMOUS_BODY_MAX_BYTES: usize = 64 << 10;
+
+/// Fails once the caller has lost the access with which the request began.
+pub type AccessCheck = Box<dyn Fn() -> Result<(), Problem> + Send>;
+
+pub struct AdmittedRequest {
+    admission: Arc<Admission>,
+    connection: EntryId,
+    id: EntryId,
+    is_local: bool,
+    body_failure: OnceLock<Problem>,
+    state: Arc<RequestState>,
+}
+
+/// The part of a request that the sweep sees.
+pub(super) struct RequestState {
+    is_write: bool,
+    abort: CancellationToken,
+    revocation: Revocation,
+    /// Locked before the [`Admission`]'s tables, if both are needed.
+    progress: Mutex<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    kind: RequestKind,
+    /// `None` while the request is anonymous.
+    check: Option<AccessCheck>,
+    revoked_at: Option<Instant>,
+    /// Since when the response waits for the client.
+    unread_since: Option<Instant>,
+}
+
+/// The setting that limits a wait for the client, and its value.
+fn client_timeout(limits: &Limits, may_pause: bool) -> (&'static str, Duration) {
+    if may_pause { ("stall_timeout_s", limits.stall_timeout()) } else { ("body_timeout_s", limits.body_timeout()) }
+}
+
+impl RequestState {
+    /// Returns the reason if it begins to end the request.
+    pub(super) fn enforce(&self, limits: &Limits, now: Instant) -> Option<&'static str> {
+        if self.abort.is_cancelled() {
+            return None;
+        }
+        let mut progress = locked(&self.progress);
+        let is_stream = progress.kind != RequestKind::Plain;
+        let (setting, timeout) = client_timeout(limits, is_stream);
+        if progress.unread_since.is_some_and(|since| now.duration_since(since) >= timeout) {
+            self.abort.cancel();
+            return Some(setting);
+        }
+        // A write that has its body runs to its end: it may be the sign-out itself.
+        let must_end = is_stream || !self.is_write;
+        if let Some(revoked_at) = progress.revoked_at {
+            if must_end && now.duration_since(revoked_at) >= REVOCATION_GRACE {
+                self.abort.cancel();
+            }
+            return None;
+        }
+        let check = progress.check.as_ref()?;
+        self.revocation.revoke(check().err()?);
+        progress.revoked_at = Some(now);
+        must_end.then_some("revoked")
+    }
+}
+
+impl AdmittedRequest {
+    pub(super) fn begin(connection: &Connection, is_write: bool, abort: CancellationToken) -> Arc<AdmittedRequest> {
+        let state =
+            Arc::new(RequestState { is_write, abort, revocation: Revocation::default(), progress: Mutex::default() });
+        let mut tables = connection.admission.tables();
+        let (id, evicted) = tables.ledger.begin_request(connection.id);
+        if let Some(evicted) = evicted.and_then(|id| tables.requests.get(&id).cloned()) {
+            evicted.abort.cancel();
+            tables.count_rejection("anonymous_requests");
+        }
+        if let Some(connection) = tables.connections.get_mut(&connection.id) {
+            connection.requests += 1;
+            connection.has_had_request = true;
+        }
+        tables.requests.insert(id, state.clone());
+        tables.update_peak_load();
+        Arc::new(AdmittedRequest {
+            admission: connection.admission.clone(),
+            connection: connection.id,
+            id,
+            is_local: connection.is_local,
+            body_failure: OnceLock::new(),
+            state,
+        })
+    }
+
+    /// Charges the request to `caller`. A request to oVirt's API is authenticated again by each `/v1` request that it
+    /// causes, which has an effect only if that turns it into a stream.
+    pub fn authenticate(&self, caller: &str, kind: RequestKind, check: AccessCheck) -> Result<(), Problem> {
+        let mut progress = locked(&self.state.progress);
+        if progress.check.is_some() && (kind == RequestKind::Plain || progress.kind != RequestKind::Plain) {
+            return Ok(());
+        }
+        let (mut tables, limits) = (self.admission.tables(), &self.admission.limits);
+        if let Err(full) = tables.ledger.authenticate_request(self.connection, self.id, caller, kind) {
+            tables.count_rejection(full.limit(limits).0);
+            return Err(busy(&full, limits));
+        }
+        // The end of a paused stream waits in the connection's buffers after its request has ended.
+        if kind != RequestKind::Plain
+            && let Some(connection) = tables.connections.get_mut(&self.connection)
+        {
+            connection.abort_timeout = connection.abort_timeout.max(limits.stall_timeout());
+        }
+        progress.kind = kind;
+        progress.check = Some(check);
+        Ok(())
+    }
+
+    pub fn kind(&self) -> RequestKind {
+        locked(&self.state.progress).kind
+    }
+
+    pub fn revocation(&self) -> &Revocation {
+        &self.state.revocation
+    }
+
+    /// Whether the request may read more of its body, of which it has `received_bytes`.
+    pub fn check_body(&self, received_bytes: usize) -> Result<(), Problem> {
+        if received_bytes > ANONYMOUS_BODY_MAX_BYTES && !self.is_local && locked(&self.state.progress).check.is_none() {
+            let why = format!("the body has more than {ANONYMOUS_BODY_MAX_BYTES} bytes");
+            return Err(Problem::new(Code::BodyTooLarge, why));
+        }
+        self.revocation().problem().map_or(Ok(()), Err)
+    }
+
+    /// Completes when the request must stop waiting for its body: for all of it, or for the next part of a transfer.
+    pub async fn body_deadline(self: Arc<Self>) -> Problem {
+        let (setting, timeout) = client_timeout(&self.admission.limits, self.kind() == RequestKind::Transfer);
+        if let Ok(problem) = tokio::time::timeout(timeout, self.revocation().revoked()).await {
+            return problem;
+        }
+        self.admission.tables().count_rejection(setting);
+        let why = format!("the request body is incomplete after {} s (`limits.{setting}`)", timeout.as_secs());
+        Problem { status: 408, ..Problem::new(Code::BadRequest, why).action("send the request again") }
+    }
+
+    /// Records why the body was cut short, because its reader may take that for the end.
+    pub fn fail_body(&self, problem: Problem) {
+        let _ = self.body_failure.set(problem);
+    }
+
+    pub fn body_failure(&self) -> Option<Problem> {
+        self.body_failure.get().cloned()
+    }
+
+    /// Starts or stops the time in which the client must take the next part of the response.
+    pub fn set_waiting_for_client(&self, is_waiting: bool) {
+        locked(&self.state.progress).unread_since = is_waiting.then(Instant::now);
+    }
+}
+
+impl Drop for AdmittedRequest {
+    fn drop(&mut self) {
+        // A sweep that is under way must not abort the connection's next request.
+        *locked(&self.state.progress) = Progress::default();
+        let mut tables = self.admission.tables();
+        tables.ledger.close(self.id);
+        tables.requests.remove(&self.id);
+        if let Some(connection) = tables.connections.get_mut(&self.connection) {
+            connection.requests -= 1;
+            connection.idle_since = Instant::now();
+        }
+    }
+}
+
+fn busy(full: &Quota, limits: &Limits) -> Problem {
+    let (reason, size) = full.limit(limits);
+    let setting = if matches!(full, Quota::CallerConnections(_)) { "requests_per_caller" } else { reason };
+    let why = format!("this host's limit of {size} {} is reached (`limits.{setting}`)", reason.replace('_', " "));
+    Problem::new(Code::Busy, why).action("close some, use another host, or raise the limit in hostd.toml")
+}

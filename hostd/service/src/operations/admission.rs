@@ -1,0 +1,68 @@
+//! The parts of the admission layer (ADR 61) that need the site's state: the caller whom a request is charged to, the
+//! access that it must keep, and the sign-in limit for secrets that are not passwords.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use hostd_api::Problem;
+use hostd_node::admission::{AdmittedRequest, RequestKind};
+use statemachine::state::Scope;
+
+use super::{Requester, audit, sessions};
+use crate::auth::{Caller, Right};
+use crate::host::Host;
+
+/// Charges `request` to its caller, and has it ended when they lose access. This authorizes nothing. `vm` is the VM in
+/// the request's path.
+pub fn admit(
+    requester: &Requester,
+    request: &AdmittedRequest,
+    kind: RequestKind,
+    vm: Option<&str>,
+) -> Result<(), Problem> {
+    let (member, mut caller) = (&requester.host.member, requester.caller);
+    if caller == Caller::Anonymous {
+        return Ok(());
+    }
+    // A capture shows the frames of other guests too, so a role on the VM is not enough.
+    if let (RequestKind::Capture, Some(name)) = (kind, vm) {
+        let fold = member.fold();
+        if let Ok((_, known)) = caller.vm(&fold.state, name) {
+            caller = caller.on(&fold.state, Scope::Cluster(known.cluster));
+        }
+    }
+    let right = match kind {
+        RequestKind::Plain | RequestKind::Subscription => Right::Look,
+        RequestKind::Tunnel => Right::Operate,
+        RequestKind::Capture | RequestKind::Transfer => Right::Administer,
+    };
+    let has_right = caller.require(right).is_ok();
+    // A stream that its operation will deny must not take the capacity of those who may open one.
+    let kind = if has_right || right == Right::Look || requester.is_forwarded() { kind } else { RequestKind::Plain };
+    let weak = Arc::downgrade(member);
+    let check = move || -> Result<(), Problem> {
+        let member = weak.upgrade().ok_or_else(crate::stream::outlet::stopping)?;
+        let current = caller.again(&member.fold().state, member.now_ms())?;
+        if has_right {
+            current.require(right)?;
+        }
+        Ok(())
+    };
+    request.authenticate(&member.who(caller), kind, Box::new(check))
+}
+
+/// Applies the sign-in limit and its audit to a token or a ticket. `verify` is fast and writes nothing to the log, so
+/// only a failure counts.
+pub fn sign_in_with<T>(
+    host: &Host,
+    address: IpAddr,
+    verify: impl FnOnce() -> Result<T, Problem>,
+) -> Result<T, Problem> {
+    let count = || sessions::count_attempt(host, address).map_err(|(problem, _)| problem);
+    let result = match host.sign_ins.is_blocked(address, Instant::now()) {
+        true => count().and_then(|()| verify()),
+        false => verify().map_err(|problem| count().err().unwrap_or(problem)),
+    };
+    result.inspect_err(|problem| audit::sign_in_failed(host, address, None, problem))
+}
