@@ -331,7 +331,7 @@ impl Daemon {
         let folds = member.node().watch_fold();
         admission.attach(&member.metrics, move |peer| {
             let fold = folds.borrow();
-            !fold.state.is_vote_only(peer) && fold.state.removed_hosts.get(&peer).is_none()
+            !fold.state.is_vote_only(peer) && !fold.state.removed_hosts.contains(&peer)
         });
         member.tasks().spawn(listeners::roles_task(
             config.clone(),

@@ -139,6 +139,11 @@ impl AdmittedRequest {
         &self.state.revocation
     }
 
+    /// Resets the HTTP/2 stream or the connection, and so discards what the client has not received yet.
+    pub fn abort(&self) {
+        self.state.abort.cancel();
+    }
+
     /// Whether the request may read more of its body, of which it has `received_bytes`.
     pub fn check_body(&self, received_bytes: usize) -> Result<(), Problem> {
         if received_bytes > ANONYMOUS_BODY_MAX_BYTES && !self.is_local && locked(&self.state.progress).check.is_none() {

@@ -97,10 +97,11 @@ impl ResponseBody {
 
     fn poll_piece(&mut self, context: &mut Context<'_>) -> NextFrame {
         if self.kind == RequestKind::Transfer {
-            return match self.request.revocation().problem() {
-                Some(problem) => Poll::Ready(Some(Err(axum::Error::new(problem.sentence())))),
-                None => Pin::new(&mut self.body).poll_frame(context),
+            let Some(problem) = self.request.revocation().problem() else {
+                return Pin::new(&mut self.body).poll_frame(context);
             };
+            self.request.abort();
+            return Poll::Ready(Some(Err(axum::Error::new(problem.sentence()))));
         }
         if self.rest.is_empty() {
             match ready!(Pin::new(&mut self.body).poll_frame(context)) {
