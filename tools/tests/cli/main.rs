@@ -1,6 +1,7 @@
 //! End-to-end tests of the built binaries: real hostd processes on loopback, driven by `quorate`.
 
 mod access;
+mod admission;
 mod backup;
 mod bounds;
 mod compat;

@@ -1,0 +1,70 @@
+"""Every kind of revocation ends every kind of open stream, and leaves the streams of other users open."""
+
+import time
+from collections.abc import Callable
+
+from clients import (
+    WEBSOCKET,
+    Case,
+    Client,
+    User,
+    new_transfer,
+    new_upload,
+    shared_transfer,
+)
+from harness import N2, print_table
+from streams import Stream, run_streams
+
+# Streams end within 5 s. The rest is for a loaded machine, and the table has the measured times.
+END_TIMEOUT_S = 20
+DOWNLOAD = "GET /v1/disks/source/content"
+UNAFFECTED = "another user"
+REVOCATIONS: dict[str, Callable[[User], None]] = {
+    "revoked token": User.revoke_token,
+    "disabled user": User.disable,
+    "logout": User.log_out,
+    "lost role": lambda user: user.set_role(None),
+}
+
+
+def open_streams(user: User) -> dict[str, Stream]:
+    user.wait_for_replication()
+    return {
+        "download": Stream(Client().request(DOWNLOAD, user.bearer)),
+        "download, never read": Stream(Client().request(DOWNLOAD, user.bearer), is_read=False),
+        "download, portal": Stream(Client().request(DOWNLOAD, user.browser)),
+        "download, through n2": Stream(Client(N2).request(DOWNLOAD, user.bearer)),
+        "download, imageio": Stream(Client().request(f"GET {user.image_ticket(shared_transfer('download'))}", {})),
+        "upload": Stream(Client().upload(new_upload(), user.bearer)),
+        "upload, through n2": Stream(Client(N2).upload(new_upload(), user.bearer)),
+        "upload, imageio": Stream(Client().upload(user.image_ticket(new_transfer("upload")), {})),
+        "events": Stream(Client().request("GET /v1/events", user.bearer)),
+        "console, portal": Stream(Client().request("GET /v1/vms/web/console", user.browser | WEBSOCKET)),
+        "console, VNC": Stream(Client().vnc(user.console_ticket())),
+        "tunnel": Stream(Client().tunnel(user.bearer)),
+        "tunnel, through n2": Stream(Client(N2).tunnel(user.bearer)),
+    }
+
+
+class Revocation(Case):
+    def test_a_revocation_ends_every_open_stream(self) -> None:
+        users = {cause: User(has_password=cause == "logout") for cause in [*REVOCATIONS, UNAFFECTED]}
+        streams = {(kind, cause): it for cause, user in users.items() for kind, it in open_streams(user).items()}
+        self.assertEqual([key for key, it in streams.items() if it.has_ended()], [], "ended before the revocation")
+
+        revoked_at = {UNAFFECTED: time.monotonic()}
+        for cause, revoke in REVOCATIONS.items():
+            revoke(users[cause])
+            revoked_at[cause] = time.monotonic()
+
+        def unexpected() -> list[str]:
+            return [": ".join(key) for key, it in streams.items() if bool(it.ended_at) == (key[1] == UNAFFECTED)]
+
+        def duration(kind: str, cause: str) -> str:
+            ended_at = streams[kind, cause].ended_at
+            return f"{ended_at - revoked_at[cause]:.1f} s" if ended_at else "open"
+
+        run_streams(streams.values(), lambda: not unexpected(), END_TIMEOUT_S)
+        kinds = [kind for kind, cause in streams if cause == UNAFFECTED]
+        print_table([["stream", *users], *([kind, *(duration(kind, cause) for cause in users)] for kind in kinds)])
+        self.assertFalse(unexpected(), "exactly the streams of the other user must stay open")
