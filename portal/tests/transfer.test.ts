@@ -22,7 +22,8 @@ const namesOf = (noun: string) => (JSON.parse(quorate(`${noun} list -o json`)) a
 const inventory = () => [...namesOf("vm"), ...namesOf("disk")].sort();
 
 interface Spec {
-  nics: { bridge?: string }[];
+  nics: { bridge?: string; link_down?: boolean }[];
+  cpu?: { weight?: number | null };
   first_boot?: { user_data: string };
 }
 const vmOf = (name: string) => (JSON.parse(quorate(`vm show ${name} -o json`)) as { item: { status: string; spec: Spec } }).item;
@@ -45,7 +46,7 @@ before(async () => {
   writeFileSync(site.image("root.raw"), ROOT);
   writeFileSync(site.image("user-data"), USER_DATA);
   const devices = `--nic id=net0,bridge=br0 --cdrom ${site.image("tools.iso")} --user-data ${site.image("user-data")}`;
-  quorate(`vm create web1 --firmware uefi --image ${site.image("root.raw")} ${devices}`);
+  quorate(`vm create web1 --firmware uefi --cpu-weight 900 --probe tcp://127.0.0.1:1 --image ${site.image("root.raw")} ${devices}`);
 });
 
 after(async () => {
@@ -185,19 +186,19 @@ test("an OVA of the CLI is imported, and a damaged one creates nothing", async (
   writeFileSync(site.image("short.ova"), ova.subarray(0, disk + 100_000));
   writeFileSync(site.image("corrupt.ova"), Buffer.from(ova).fill("x", disk + 100_000, disk + 100_010));
   const [{ page, dialog, submit, select, name }, existing] = [await openImport(t), inventory()];
-  const importAsCopy = async (file: string) => {
+  const selectAsCopy = async (file: string) => {
     await select(file);
     await dialog.getByText("Disk root: disk1.vmdk (vmdk").waitFor();
     await name.fill("copy");
     await dialog.getByText("To import a copy").waitFor();
     await dialog.getByLabel("New MAC addresses and UUID").check();
     await dialog.getByRole("listitem").getByText("MAC address").waitFor();
-    await submit.click();
   };
   await select("short.ova");
   await dialog.getByRole("alert").getByText("the archive is truncated").waitFor();
   assert.ok(await submit.isDisabled());
-  await importAsCopy("corrupt.ova");
+  await selectAsCopy("corrupt.ova");
+  await submit.click();
   await dialog.getByRole("alert").getByText("disk1.vmdk: its SHA256 checksum differs from the manifest").waitFor();
   await dialog.getByText("The imported VM is not started").scrollIntoViewIfNeeded();
   await checkAppearance(page, "import of a corrupt OVA");
@@ -217,12 +218,25 @@ test("an OVA of the CLI is imported, and a damaged one creates nothing", async (
       throw new TypeError("Failed to fetch");
     };
   });
-  await importAsCopy("cli.ova");
+  await selectAsCopy("cli.ova");
+  const dropped = (setting: string) => dialog.getByRole("listitem").filter({ hasText: `--keep ${setting}` });
+  for (const [setting, label] of Object.entries({ links: "Keep links up", probes: "Keep probes", resources: "Keep resource settings" })) {
+    await dropped(setting).waitFor();
+    await dialog.getByLabel(label).check();
+    await dropped(setting).waitFor({ state: "detached" });
+  }
+  await dialog.getByLabel("Keep NIC settings").check();
+  await dialog.getByLabel("Keep resource settings").uncheck();
+  await dropped("resources").scrollIntoViewIfNeeded();
+  await sheet.take(page, "kept and dropped settings");
+  await submit.click();
   await page.getByRole("heading", { name: "copy", level: 1 }).waitFor();
   assert.ok(contentOf("copy-root").equals(ROOT));
   assert.ok(contentOf("copy-efivars").equals(contentOf("web1-efivars")));
   const { status, spec } = vmOf("copy");
   assert.deepEqual([status, spec.first_boot?.user_data], ["Down", USER_DATA]);
+  assert.deepEqual([spec.nics.map((nic) => nic.link_down ?? false), spec.cpu?.weight ?? null], [[false], null]);
+  assert.match(quorate("vm show copy -o json"), /127\.0\.0\.1:1\b/);
 });
 
 test("a libvirt definition is imported with its images, and a failure or a cancellation is rolled back", async (t) => {

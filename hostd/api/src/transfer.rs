@@ -17,13 +17,13 @@ pub const DEFINITION_MAX_BYTES: usize = 4 << 20;
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum SettingClass {
-    /// Links to the networks and bridges that the file chose.
+    /// Links to the networks and bridges that the file chose. Only an import that uploads the disks drops them.
     Links,
     /// Mirroring, profiles, security groups and fixed addresses.
     NicSettings,
     /// TCP and HTTP probes.
     Probes,
-    /// Claims on the hosts and the scheduler.
+    /// Claims on the hosts and the scheduler. Only an import that uploads the disks drops them.
     Resources,
     All,
 }

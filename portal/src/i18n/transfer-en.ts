@@ -57,7 +57,7 @@ export const transferInEnglish = {
       links: "Connects the NICs that you have not mapped to wherever the source specifies. Only for a source that you trust.",
       "nic-settings": "Mirroring, profiles, security groups and fixed addresses, which can expose other guests.",
       probes: "Hosts send TCP and HTTP probes to the addresses that the source specifies.",
-      resources: "Priority, host labels, high availability, migration policy, nested virtualization, and CPU and memory reservations.",
+      resources: "Raised priority or CPU weight, host labels, dedicated CPUs, nested virtualization and huge pages.",
     },
     virtio: "Use virtio disks and NICs",
     virtioHelp: "Faster than SATA and e1000e. The guest needs virtio drivers.",

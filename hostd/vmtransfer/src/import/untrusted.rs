@@ -35,7 +35,9 @@ struct SettingFilter<'a> {
 impl SettingFilter<'_> {
     /// Returns whether the setting must be dropped, and lists it if so.
     fn drops(&mut self, class: SettingClass, setting: &str) -> bool {
-        let is_kept = self.keep.contains(&class) || self.keep.contains(&SettingClass::All);
+        // An import without an upload already trusts the file with paths on the hosts.
+        let is_trusted = !self.options.upload && matches!(class, SettingClass::Links | SettingClass::Resources);
+        let is_kept = is_trusted || self.keep.contains(&class) || self.keep.contains(&SettingClass::All);
         if !is_kept {
             self.notices.push(format!("{setting} (kept only with --keep {})", class.as_str()));
         }
@@ -53,11 +55,7 @@ impl SettingFilter<'_> {
             nics,
             cpu,
             cpu_policy,
-            guaranteed_memory_mib,
             pages,
-            highly_available,
-            release,
-            migration,
             machine: _,
             os: _,
             clock_offset_minutes: _,
@@ -74,6 +72,11 @@ impl SettingFilter<'_> {
             vcpus: _,
             memory_mib: _,
             numa_nodes: _,
+            // Losing these would harm the VM, and its size bounds their cost.
+            guaranteed_memory_mib: _,
+            highly_available: _,
+            release: _,
+            migration: _,
             // The readers replace, empty or reject these paths.
             uefi_variables: _,
             cdroms: _,
@@ -88,12 +91,7 @@ impl SettingFilter<'_> {
             self.cpu(cpu);
         }
         self.resource(cpu_policy, |_| "its dedicated CPUs: it shares cores with other guests".to_owned());
-        self.resource(guaranteed_memory_mib, |mib| format!("its guaranteed memory of {mib} MiB"));
         self.resource(pages, |_| "its reserved huge pages".to_owned());
-        self.resource(highly_available, |_| "its high availability: it is not restarted after a failure".to_owned());
-        self.resource(migration, |_| "its migration policy: the cluster's applies, and may migrate it".to_owned());
-        // A guest with a lease can make the watchdog reset its host.
-        release.take_if(|_| self.drops(SettingClass::Resources, "its release class"));
     }
 
     fn cpu(&mut self, cpu: &mut Cpu) {

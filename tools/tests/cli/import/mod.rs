@@ -26,14 +26,8 @@ fn run(name: &str, content: impl AsRef<[u8]>, options: &[&str]) -> Output {
 /// The output of `--show -o json`.
 struct Shown(Value);
 
-/// The whole conversion, as for a trusted file.
 #[track_caller]
 fn show(name: &str, content: impl AsRef<[u8]>, options: &[&str]) -> Shown {
-    show_untrusted(name, content, &[options, &["--keep", "all"]].concat())
-}
-
-#[track_caller]
-fn show_untrusted(name: &str, content: impl AsRef<[u8]>, options: &[&str]) -> Shown {
     let output = run(name, content, &[options, &["-o", "json"]].concat());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Shown(serde_norway::from_slice(&output.stdout).unwrap())

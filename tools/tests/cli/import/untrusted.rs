@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{Shown, rejects, show_untrusted};
+use super::{Shown, rejects, show};
 use crate::site::TestDir;
 
 #[test]
@@ -27,14 +27,14 @@ fn a_package_gets_no_mirror_port_group_or_probe_unless_they_are_kept() {
     let nics = r#""nics":[{"id":"tap","network":"lan","mirror":true},{"id":"trunk","network":"lan","profile":"open"},
         {"id":"member","network":"lan","security_groups":["db"]},{"id":"fixed","network":"lan","ip":"10.9.0.5"},"#;
     fs::write(dir.path("a.ovf"), dir.sh("tar -xOf web.ova vm.ovf").replace("&quot;nics&quot;:[", nics)).unwrap();
-    let by_cli = |keep: &str| Shown(host.json(&format!("import a.ovf --show --keep {keep}")));
+    let by_cli = |options: &str| Shown(host.json(&format!("import a.ovf --show{options}")));
     let by_api = |keep: &str| {
         let body = json!({"content_base64": dir.sh("base64 -w0 a.ovf"), "keep": [keep]});
         let curl = format!("curl -sSf --unix-socket n1/run/hostd.sock --json '{body}' http://host/v1/imports/preview");
         let preview: Value = serde_json::from_str(&dir.sh(&curl)).unwrap();
         Shown(json!({"spec": preview["definition"]["spec"], "not_imported": preview["notices"]}))
     };
-    for shown in [by_cli("links"), by_api("links")] {
+    for shown in [by_cli(""), by_api("links")] {
         shown.has(json!({"nics": [
             {"mirror": null, "link_down": true}, {"profile": null, "link_down": true},
             {"security_groups": null, "link_down": true}, {"ip": null, "link_down": null}, {"link_down": null},
@@ -42,7 +42,7 @@ fn a_package_gets_no_mirror_port_group_or_probe_unless_they_are_kept() {
         shown.reports(&["mirroring", "tap"]).reports(&["profile", "open"]).reports(&["security group", "db"]);
         shown.reports(&["10.9.0.5"]).reports(&["NIC member", "less filtered"]).reports(&["--keep probes"]);
     }
-    for shown in [by_cli("all"), by_api("all")] {
+    for shown in [by_cli(" --keep all"), by_api("all")] {
         shown.omits("--keep").has(json!({"nics": [
             {"mirror": true, "link_down": null}, {"profile": "open"}, {"security_groups": ["db"]}, {"ip": "10.9.0.5"}, {},
         ]}));
@@ -50,13 +50,19 @@ fn a_package_gets_no_mirror_port_group_or_probe_unless_they_are_kept() {
 }
 
 #[test]
-fn a_definition_of_another_product_chooses_no_bridge_and_reserves_nothing() {
+fn only_an_upload_drops_links_and_resources() {
     let config = "name: a\nmemory: 512\nballoon: 0\nhugepages: 2\nvirtio0: a:b\n\
                   net0: virtio=02:00:00:00:00:01,bridge=vmbr0\nnet1: virtio=02:00:00:00:00:02,bridge=mgmt\n";
-    show_untrusted("101.conf", config, &["--bridge", "vmbr0=br0"])
-        .has(json!({"pages": null, "guaranteed_memory_mib": null, "nics": [{"link_down": null}, {"link_down": true}]}))
+    show("101.conf", config, &["--upload", "--bridge", "vmbr0=br0"])
+        .has(json!({"pages": null, "nics": [{"link_down": null}, {"link_down": true}]}))
         .reports(&["huge pages", "--keep resources"])
         .reports(&["net1", "mgmt", "--keep links"]);
-    show_untrusted("101.conf", config, &["--keep", "links,resources"]).omits("--keep").has(json!({"pages": "2MiB"}));
+    for options in [&["--upload", "--keep", "links,resources"][..], &[]] {
+        show("101.conf", config, options)
+            .omits("--keep")
+            .has(json!({"pages": "2MiB", "nics": [{}, {"link_down": null}]}));
+    }
+    show("101.conf", "name: a\nmemory: 512\nballoon: 256\nvirtio0: a:b\n", &["--upload"])
+        .has(json!({"guaranteed_memory_mib": 256}));
     rejects("101.conf", config, &["--keep", "mirror"], "nic-settings");
 }

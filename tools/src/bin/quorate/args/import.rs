@@ -40,8 +40,8 @@ pub struct ImportArgs {
     pub attach: Vec<(String, String)>,
     /// Keep settings that reach beyond the VM: links, nic-settings, probes, resources or all; comma-separated
     ///
-    /// By default they are dropped and listed, and a NIC whose network you have not mapped has its link down. Keep them
-    /// only for a file that you trust.
+    /// By default, nic-settings and probes are dropped and listed. --upload also drops resources, and sets the link of
+    /// a NIC down unless you map its network. Keep them only for a file that you trust.
     #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
     pub keep: Vec<SettingClass>,
     /// Give the VM new MAC addresses, SMBIOS UUID and serial number, so that it can exist next to the original
