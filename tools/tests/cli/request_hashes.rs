@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::site::TestDir;
 
 #[test]
-fn a_request_hash_covers_everything_but_secrets() {
+fn a_request_hash_covers_the_body_without_its_secrets() {
     let dir = TestDir::new();
     let host = dir.site("n1");
     // The path is the key.
@@ -17,8 +17,9 @@ fn a_request_hash_covers_everything_but_secrets() {
     };
     let (first, second) = ("the first long secret", "the second long secret");
 
-    let user = |method, password: &str| status(method, "users/ann", json!({"password": password}));
-    assert_eq!([user("POST", first), user("POST", second), user("PATCH", first)], ["200", "200", "409"]);
+    let user =
+        |name: &str, password: &str| status("POST", "users/ann", json!({"full_name": name, "password": password}));
+    assert_eq!([user("Ann", first), user("Ann", second), user("Anne", first)], ["200", "200", "409"]);
 
     let webhook = |port: u16, secret: &str| {
         let url = format!("http://127.0.0.1:{port}/");

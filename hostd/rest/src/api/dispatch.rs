@@ -152,14 +152,6 @@ impl Arguments {
         Ok((extract::decode(&json)?, id))
     }
 
-    /// The request hash is stored in the log, where it would allow offline guessing, so this hashes the body's `Debug`
-    /// output, which omits secrets.
-    pub(super) fn rehash_without_secrets(&self, mut writer: Writer, body: &dyn std::fmt::Debug) -> Writer {
-        let request = format!("{} {} {:?} {body:?}", self.route.method, self.route.path, self.path);
-        writer.body_hash = *blake3::hash(request.as_bytes()).as_bytes();
-        writer
-    }
-
     pub(super) fn api(&self) -> Api {
         self.api.clone()
     }

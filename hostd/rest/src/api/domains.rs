@@ -20,12 +20,12 @@ routes! {
 
     /// Creates an empty storage domain through the receiving host. Storage that is not empty is rejected.
     POST "/v1/storage" [Administer]
-    add(writer, body: SecretBody<DomainAdd>) -> WriteResponse
+    add(writer, body: SecretBody<DomainAdd>("")) -> WriteResponse
         => domains::add(writer, body).await?;
 
     /// Imports a domain of another site or of oVirt, with all its contents. This may take minutes.
     POST "/v1/storage-imports" [Administer]
-    import(writer, body: SecretBody<DomainImport>) -> DomainFound
+    import(writer, body: SecretBody<DomainImport>("")) -> DomainFound
         => domains::import(writer, body).await?;
 
     /// One domain.
@@ -35,7 +35,7 @@ routes! {
 
     /// Activates a domain, puts it into maintenance, detaches it, or changes its settings.
     PATCH "/v1/storage/{domain}" [Create]
-    change(writer, domain: Path, body: SecretBody<DomainPatch>) -> WriteResponse
+    change(writer, domain: Path, body: SecretBody<DomainPatch>(&domain)) -> WriteResponse
         => domains::change(&writer, &domain, body).await?;
 
     /// Deletes a domain and its disks from the site. The data on the storage is not touched.

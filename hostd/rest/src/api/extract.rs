@@ -183,6 +183,14 @@ pub(super) async fn writer_and_body(
     Ok((permit.into_writer(address, key, body_hash, dry_run), json))
 }
 
+/// For a body with a password, about the object `name`. The request hash is stored in the log, where it would allow
+/// offline guessing, so this hashes the body's `Debug` output, which omits secrets. The format is that of 0.3, so that a
+/// retry matches on any host during a rolling upgrade.
+pub(super) fn rehash_without_secrets(mut writer: Writer, name: &str, body: &dyn std::fmt::Debug) -> Writer {
+    writer.body_hash = *blake3::hash(format!("{name:?} {body:?}").as_bytes()).as_bytes();
+    writer
+}
+
 pub(super) async fn read_json(body: Body) -> Result<Bytes, Failure> {
     let mut request = Request::new(body);
     DefaultBodyLimit::max(MAX_BODY_BYTES).apply(&mut request);

@@ -12,7 +12,7 @@ routes! {
 
     /// Creates a fence device, or replaces the one with the same name.
     POST "/v1/hosts/{host}/fence-devices" [Administer]
-    set_device(writer, host: Path, body: SecretBody<FenceDeviceBody>) -> WriteResponse
+    set_device(writer, host: Path, body: SecretBody<FenceDeviceBody>(&host)) -> WriteResponse
         => power::set_device(&writer, &host, body).await?;
 
     /// Deletes a fence device.

@@ -20,12 +20,12 @@ routes! {
 
     /// Creates a repository, or adds an existing one with its recovery key.
     POST "/v1/repositories" [Administer]
-    add(writer, body: SecretBody<RepositoryAdd>) -> WriteResponse
+    add(writer, body: SecretBody<RepositoryAdd>("")) -> WriteResponse
         => repositories::add(&writer, body).await?;
 
     /// Confirms the recovery key, replaces the S3 credentials, or turns daily maintenance on or off.
     PATCH "/v1/repositories/{repository}" [Administer]
-    change(writer, repository: Path("The name"), body: SecretBody<RepositoryPatch>) -> WriteResponse
+    change(writer, repository: Path("The name"), body: SecretBody<RepositoryPatch>(&repository)) -> WriteResponse
         => repositories::change(&writer, &repository, body).await?;
 
     /// Removes a repository from the site. Its data stays.

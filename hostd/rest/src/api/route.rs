@@ -138,7 +138,7 @@ impl Options {
 /// | `QueryResult<T>` | the query or its error, to be reported after the operation's permission check |
 /// | `Body<T>` | the JSON body; a write without one accepts only an empty body |
 /// | `BodyWithId<T>` | the body and its optional field `id`, as a pair |
-/// | `SecretBody<T>` | the body of a write, hashed without its secrets; required if `T` contains a `SecretText` |
+/// | `SecretBody<T>(name)` | the body of a write to the object `name`; required if `T` contains a `SecretText` |
 /// | `Api`, `Address`, `Headers` | the process, the client's address, the request headers |
 /// | `Revocation` | the notice that the caller has lost access, for a stream that ends with a message |
 /// | `Request`, `Upload`, `UnreadBody<T>` | the request, documented with no, a binary or a JSON body; must be last |
@@ -182,9 +182,9 @@ macro_rules! routes {
 }
 
 macro_rules! bind_argument {
-    ($from:ident, $writer:tt, $body:tt: SecretBody<$type:ty>) => {
+    ($from:ident, $writer:tt, $body:tt: SecretBody<$type:ty>($name:expr)) => {
         let $body = $from.body::<$type>()?;
-        let $writer = $from.rehash_without_secrets($writer, &$body);
+        let $writer = super::extract::rehash_without_secrets($writer, $name, &$body);
     };
     ($from:ident, $proof:tt, $argument:tt: $($input:tt)+) => {
         let $argument = route::parse_argument!($from, $argument: $($input)+);
@@ -223,7 +223,7 @@ macro_rules! describe_input {
     ($name:tt: QueryResult<$type:ty>) => { route::describe_input!($name: Query<$type>) };
     ($name:tt: Body<$type:ty>) => { route::Input::Body(route::body_schema!(Plain<$type>)) };
     ($name:tt: BodyWithId<$type:ty>) => { route::describe_input!($name: Body<$type>) };
-    ($name:tt: SecretBody<$type:ty>) => { route::describe_input!($name: Body<$type>) };
+    ($name:tt: SecretBody<$type:ty>($object:expr)) => { route::describe_input!($name: Body<$type>) };
     ($name:tt: UnreadBody<$type:ty>) => { route::Input::UnreadBody(route::body_schema!(Plain<$type>)) };
     ($name:tt: Upload) => { route::Input::Upload };
     ($name:tt: $other:ident) => { route::Input::Undocumented };

@@ -17,7 +17,7 @@ routes! {
 
     /// Sets or replaces the site certificate. Hosts present it for its DNS names, without a restart.
     PUT "/v1/site/certificate" [Administer]
-    set(writer, body: SecretBody<SiteCertificateBody>) -> WriteResponse
+    set(writer, body: SecretBody<SiteCertificateBody>("site certificate")) -> WriteResponse
         => site_certificate::set(&writer, body).await?;
 
     /// Deletes the site certificate. Hosts then present only their own certificates.

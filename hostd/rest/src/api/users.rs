@@ -27,12 +27,12 @@ routes! {
 
     /// Creates a user. Fails with 409 if the user exists.
     POST "/v1/users/{user}" [Administer]
-    add(writer, user: Path("`alice`, or `alice@DIRECTORY`"), body: SecretBody<UserPatch>) -> WriteResponse
+    add(writer, user: Path("`alice`, or `alice@DIRECTORY`"), body: SecretBody<UserPatch>(&user)) -> WriteResponse
         => users::add_user(&writer, &user, body).await?;
 
     /// Creates a user, or changes the given fields.
     PATCH "/v1/users/{user}" [Administer]
-    set(writer, user: Path("`alice`, or `alice@DIRECTORY`"), body: SecretBody<UserPatch>) -> WriteResponse
+    set(writer, user: Path("`alice`, or `alice@DIRECTORY`"), body: SecretBody<UserPatch>(&user)) -> WriteResponse
         => users::set_user(&writer, &user, body).await?;
 
     /// Deletes a user, with their roles and tokens.
@@ -75,7 +75,7 @@ routes! {
 
     /// Creates or replaces a directory. It is tested first, and rejected if the test fails.
     PUT "/v1/directories/{name}" [Administer]
-    set(writer, name: Path(""), body: SecretBody<DirectoryBody>) -> WriteResponse
+    set(writer, name: Path(""), body: SecretBody<DirectoryBody>(&name)) -> WriteResponse
         => users::set_directory(&writer, name, body).await?;
 
     /// Deletes a directory, its users, and the roles of its users and groups.

@@ -16,7 +16,7 @@ routes! {
 
     /// Creates or replaces a webhook, which receives events from now on.
     PUT "/v1/webhooks/{name}" [Administer]
-    set(writer, name: Path("Its name"), body: SecretBody<WebhookBody>) -> WriteResponse
+    set(writer, name: Path("Its name"), body: SecretBody<WebhookBody>(&name)) -> WriteResponse
         => webhooks::set(&writer, name, body).await?;
 
     DELETE "/v1/webhooks/{name}" [Administer]

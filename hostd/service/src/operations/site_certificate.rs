@@ -18,7 +18,8 @@ pub async fn set(writer: &Writer, body: SiteCertificateBody) -> Result<WriteResp
     let member = &writer.host.member;
     let (mut certificate, key) = validate(&body, member.now_ms())?;
     certificate.key = secrets::seal_named(member, secrets::CERTIFICATE, &certificate.fingerprint, key).await?;
-    let writer = writer.distinguished_by(&certificate.chain);
+    // The hash of the request omits secrets, which are all of its fields, so another certificate would pass for a retry.
+    let writer = Writer { body_hash: *blake3::hash(certificate.chain.as_bytes()).as_bytes(), ..writer.clone() };
     writer.write(AuthCommand::CertificateSet { certificate }.into()).await
 }
 
