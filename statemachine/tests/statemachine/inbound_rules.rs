@@ -25,7 +25,7 @@ fn lan(last: u8) -> Ipv4Addr {
 
 impl Cluster {
     /// The VMs `a` and `b` on the overlay `lan`, and the physical network `office` with [`range`].
-    fn with_range() -> Cluster {
+    pub fn with_range() -> Cluster {
         let mut cluster = Cluster::with_network(2);
         ["a", "b"].into_iter().for_each(|name| cluster.create_vm(name, vec![nic("lan", None)]).unwrap());
         cluster.create_physical("office", 20).unwrap();
@@ -49,7 +49,7 @@ impl Cluster {
         self.inbound(InboundCommand::RangeSet { network: network.to_owned(), range })
     }
 
-    fn create_floating(&mut self, ip: Option<Ipv4Addr>, vm: Option<&str>) -> Result<(), Rejection> {
+    pub fn create_floating(&mut self, ip: Option<Ipv4Addr>, vm: Option<&str>) -> Result<(), Rejection> {
         self.inbound(InboundCommand::FloatingCreate { network: None, ip, to: vm.map(|vm| self.only_nic(vm)) })
     }
 

@@ -43,6 +43,7 @@ mod run_once_rules;
 mod security_group_rules;
 mod session_rules;
 mod simulation_rules;
+mod site_restore_rules;
 mod storage_simulation;
 mod suspension_rules;
 mod tenant_rules;

@@ -31,7 +31,7 @@ use crate::state::{Nic, State, Vm, VmSpec};
 
 /// The highest VNI is for probes between hosts.
 const VNI_MAX: u32 = 0xff_fffe;
-const IPV6_MIN_MTU: u16 = 1280;
+pub(super) const IPV6_MIN_MTU: u16 = 1280;
 /// "This network", loopback, link-local, and multicast with the reserved range above it.
 const SPECIAL_RANGES: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(0, 0, 0, 0), 8),

@@ -1,8 +1,10 @@
-//! Limits the access to and from guests to what both the restored and the newest state allow. A deleted object allows
-//! nothing, but a deleted VM keeps its definition, because the restore may be meant to bring it back.
+//! Limits the access to and from guests to what both the restored and the newest state allow. A deleted VM, network,
+//! profile or security group keeps its definition, because the restore may be meant to bring it back. The other VMs
+//! gain nothing from that: their NICs that used it have their links down.
 
 use std::sync::Arc;
 
+use crate::decide::network::IPV6_MIN_MTU;
 use crate::decide::{Context, cluster};
 use crate::event::{
     ClusterChanged, Event, FloatingIpDetached, NetworkDefined, PhysicalNetworkDefined, PortForwardRemoved,
@@ -59,8 +61,9 @@ fn network_of<'a>(state: &'a State, vm: VmId, nic: &str) -> Option<&'a str> {
 pub(super) fn security_groups(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for (name, known) in state.security_groups.iter() {
-        let (mut definition, later) = (known.clone(), newest.security_groups.get(name));
-        definition.rules.retain(|rule| later.is_some_and(|it| it.rules.contains(rule)));
+        let Some(later) = newest.security_groups.get(name) else { continue };
+        let mut definition = known.clone();
+        definition.rules.retain(|rule| later.rules.contains(rule));
         if definition != *known {
             events.push(SecurityGroupDefined { name: name.clone(), definition }.into());
         }
@@ -71,12 +74,14 @@ pub(super) fn security_groups(state: &State, newest: &State) -> Vec<Event> {
 pub(super) fn overlay_networks(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for (name, known) in state.networks.iter() {
-        let (mut definition, later) = (known.clone(), newest.networks.get(name));
-        definition.allow.retain(|range| later.is_some_and(|it| it.allow.iter().any(|wider| wider.contains(range))));
-        definition.nat &= later.is_some_and(|it| it.nat);
-        if let Some(later) = later.filter(|it| it.encrypted && !known.encrypted) {
+        let Some(later) = newest.networks.get(name) else { continue };
+        let mut definition = known.clone();
+        definition.allow.retain(|range| later.allow.iter().any(|wider| wider.contains(range)));
+        definition.nat &= later.nat;
+        if later.encrypted && !known.encrypted {
             // WireGuard's header may not fit with the former MTU.
             (definition.encrypted, definition.mtu) = (true, known.mtu.min(later.mtu));
+            definition.ipv6_subnet = known.ipv6_subnet.filter(|_| later.mtu >= IPV6_MIN_MTU);
         }
         if definition != *known {
             events.push(NetworkDefined { name: name.clone(), definition }.into());
@@ -87,11 +92,13 @@ pub(super) fn overlay_networks(state: &State, newest: &State) -> Vec<Event> {
 
 pub(super) fn nic_profiles(state: &State, newest: &State) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
-    let strictest = NicProfile { filter: NicFilter::Mac, trunk: Vec::new() };
     for (name, known) in state.physical_networks.iter() {
-        let (mut definition, later) = (known.clone(), newest.physical_networks.get(name));
+        let Some(later) = newest.physical_networks.get(name) else { continue };
+        let mut definition = known.clone();
         for (profile_name, profile) in &mut definition.profiles {
-            limit_profile(profile, later.and_then(|it| it.profiles.get(profile_name)).unwrap_or(&strictest));
+            if let Some(limit) = later.profiles.get(profile_name).filter(|it| it.filter != NicFilter::None) {
+                limit_profile(profile, limit);
+            }
         }
         if definition != *known {
             events.push(PhysicalNetworkDefined { name: name.clone(), definition }.into());
@@ -139,11 +146,11 @@ fn limit_nic(nic: &mut Nic, newest: &[Nic]) {
     };
     nic.mirror &= later.mirror;
     nic.link_down |= later.link_down || nic.profile_name() != later.profile_name();
-    if nic.security_groups != later.security_groups {
-        nic.security_groups.retain(|group| later.security_groups.contains(group));
-        // A NIC without groups is not filtered.
-        nic.link_down |= nic.security_groups.is_empty();
-    }
+    // The groups stay: a NIC without any is not filtered, and a change would validate a standby VM's NIC again, which
+    // could fail the restore.
+    let has_left_group = nic.security_groups.iter().any(|group| !later.security_groups.contains(group));
+    let has_gained_filter = nic.security_groups.is_empty() && !later.security_groups.is_empty();
+    nic.link_down |= has_left_group || has_gained_filter;
 }
 
 fn limit_ssh_keys(first_boot: &mut FirstBoot, later: Option<&FirstBoot>) {

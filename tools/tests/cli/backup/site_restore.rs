@@ -151,11 +151,15 @@ fn an_earlier_point_brings_back_no_replaced_certificate_or_removed_access() {
     old.ok("cluster create lab");
     old.ok("security-group create web");
     old.ok("security-group allow web in tcp 22,443");
+    old.ok("security-group create db");
+    old.ok("security-group allow db in tcp 5432");
+    let deleted_rules = old.json("security-group show db")["item"]["rules"].take();
     old.ok("vm create web --kernel /boot/vmlinuz --nic id=lan,bridge=br0 --nic id=admin,bridge=br1");
     let (seq, _) = position(&old);
     old.ok("site certificate set --cert renewed.crt --key renewed.key");
     old.ok("cluster set lab --isolated true");
     old.ok("security-group revoke web in tcp 22");
+    old.ok("security-group delete db");
     old.ok("vm link web admin down");
     old.ok("vm set web --cluster lab");
     old.ok("site backup");
@@ -174,6 +178,7 @@ fn an_earlier_point_brings_back_no_replaced_certificate_or_removed_access() {
 
     let (new, warnings) = restored_host_with_warnings(&dir, "n2", &format!(" --at {seq}"));
     assert_eq!(access(&new), newest);
+    assert_eq!(new.json("security-group show db")["item"]["rules"], deleted_rules);
     assert!(warnings.contains("security group web") && warnings.contains("of VM web"), "{warnings}");
 }
 
