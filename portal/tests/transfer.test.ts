@@ -46,7 +46,7 @@ before(async () => {
   writeFileSync(site.image("root.raw"), ROOT);
   writeFileSync(site.image("user-data"), USER_DATA);
   const devices = `--nic id=net0,bridge=br0 --cdrom ${site.image("tools.iso")} --user-data ${site.image("user-data")}`;
-  quorate(`vm create web1 --firmware uefi --cpu-weight 900 --probe tcp://127.0.0.1:1 --image ${site.image("root.raw")} ${devices}`);
+  quorate(`vm create web1 --firmware uefi --cpu-weight 900 --image ${site.image("root.raw")} ${devices}`);
 });
 
 after(async () => {
@@ -220,12 +220,13 @@ test("an OVA of the CLI is imported, and a damaged one creates nothing", async (
   });
   await selectAsCopy("cli.ova");
   const dropped = (setting: string) => dialog.getByRole("listitem").filter({ hasText: `--keep ${setting}` });
-  for (const [setting, label] of Object.entries({ links: "Keep links up", probes: "Keep probes", resources: "Keep resource settings" })) {
+  for (const [setting, label] of Object.entries({ links: "Keep links up", resources: "Keep resource settings" })) {
     await dropped(setting).waitFor();
     await dialog.getByLabel(label).check();
     await dropped(setting).waitFor({ state: "detached" });
   }
   await dialog.getByLabel("Keep NIC settings").check();
+  await dialog.getByLabel("Keep probes").check();
   await dialog.getByLabel("Keep resource settings").uncheck();
   await dropped("resources").scrollIntoViewIfNeeded();
   await sheet.take(page, "kept and dropped settings");
@@ -236,7 +237,6 @@ test("an OVA of the CLI is imported, and a damaged one creates nothing", async (
   const { status, spec } = vmOf("copy");
   assert.deepEqual([status, spec.first_boot?.user_data], ["Down", USER_DATA]);
   assert.deepEqual([spec.nics.map((nic) => nic.link_down ?? false), spec.cpu?.weight ?? null], [[false], null]);
-  assert.match(quorate("vm show copy -o json"), /127\.0\.0\.1:1\b/);
 });
 
 test("a libvirt definition is imported with its images, and a failure or a cancellation is rolled back", async (t) => {

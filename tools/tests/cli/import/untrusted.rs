@@ -7,6 +7,14 @@ use serde_json::{Value, json};
 use super::{Shown, rejects, show};
 use crate::site::TestDir;
 
+/// The API converts a file as `--upload` does.
+fn preview(dir: &TestDir, file: &str, mut body: Value) -> Shown {
+    body["content_base64"] = json!(dir.sh(&format!("base64 -w0 {file}")));
+    let curl = format!("curl -sSf --unix-socket n1/run/hostd.sock --json '{body}' http://host/v1/imports/preview");
+    let preview: Value = serde_json::from_str(&dir.sh(&curl)).unwrap();
+    Shown(json!({"spec": preview["definition"]["spec"], "not_imported": preview["notices"]}))
+}
+
 #[test]
 fn a_package_gets_no_mirror_port_group_or_probe_unless_they_are_kept() {
     let dir = TestDir::new();
@@ -28,12 +36,7 @@ fn a_package_gets_no_mirror_port_group_or_probe_unless_they_are_kept() {
         {"id":"member","network":"lan","security_groups":["db"]},{"id":"fixed","network":"lan","ip":"10.9.0.5"},"#;
     fs::write(dir.path("a.ovf"), dir.sh("tar -xOf web.ova vm.ovf").replace("&quot;nics&quot;:[", nics)).unwrap();
     let by_cli = |options: &str| Shown(host.json(&format!("import a.ovf --show{options}")));
-    let by_api = |keep: &str| {
-        let body = json!({"content_base64": dir.sh("base64 -w0 a.ovf"), "keep": [keep]});
-        let curl = format!("curl -sSf --unix-socket n1/run/hostd.sock --json '{body}' http://host/v1/imports/preview");
-        let preview: Value = serde_json::from_str(&dir.sh(&curl)).unwrap();
-        Shown(json!({"spec": preview["definition"]["spec"], "not_imported": preview["notices"]}))
-    };
+    let by_api = |keep: &str| preview(&dir, "a.ovf", json!({"keep": [keep]}));
     for shown in [by_cli(""), by_api("links")] {
         shown.has(json!({"nics": [
             {"mirror": null, "link_down": true}, {"profile": null, "link_down": true},
@@ -53,16 +56,17 @@ fn a_package_gets_no_mirror_port_group_or_probe_unless_they_are_kept() {
 fn only_an_upload_drops_links_and_resources() {
     let config = "name: a\nmemory: 512\nballoon: 0\nhugepages: 2\nvirtio0: a:b\n\
                   net0: virtio=02:00:00:00:00:01,bridge=vmbr0\nnet1: virtio=02:00:00:00:00:02,bridge=mgmt\n";
-    show("101.conf", config, &["--upload", "--bridge", "vmbr0=br0"])
+    let dir = TestDir::new();
+    let _host = dir.site("n1");
+    fs::write(dir.path("101.conf"), config).unwrap();
+    preview(&dir, "101.conf", json!({"networks": {"vmbr0": "br0"}}))
         .has(json!({"pages": null, "nics": [{"link_down": null}, {"link_down": true}]}))
         .reports(&["huge pages", "--keep resources"])
         .reports(&["net1", "mgmt", "--keep links"]);
-    for options in [&["--upload", "--keep", "links,resources"][..], &[]] {
-        show("101.conf", config, options)
-            .omits("--keep")
-            .has(json!({"pages": "2MiB", "nics": [{}, {"link_down": null}]}));
+    for shown in [show("101.conf", config, &[]), preview(&dir, "101.conf", json!({"keep": ["links", "resources"]}))] {
+        shown.omits("--keep").has(json!({"pages": "2MiB", "nics": [{}, {"link_down": null}]}));
     }
-    show("101.conf", "name: a\nmemory: 512\nballoon: 256\nvirtio0: a:b\n", &["--upload"])
-        .has(json!({"guaranteed_memory_mib": 256}));
+    fs::write(dir.path("102.conf"), "name: a\nmemory: 512\nballoon: 256\nvirtio0: a:b\n").unwrap();
+    preview(&dir, "102.conf", json!({})).has(json!({"guaranteed_memory_mib": 256}));
     rejects("101.conf", config, &["--keep", "mirror"], "nic-settings");
 }
