@@ -59,7 +59,7 @@ export const transferInKorean: typeof transferInEnglish = {
       links: "매핑하지 않은 NIC를 원본이 지정한 네트워크에 연결합니다. 신뢰하는 원본에만 사용하십시오.",
       "nic-settings": "미러링, 프로필, 보안 그룹, 고정 주소입니다. 다른 게스트가 노출될 수 있습니다.",
       probes: "호스트가 원본이 지정한 주소로 TCP 및 HTTP 프로브를 보냅니다.",
-      resources: "높은 우선순위와 CPU 가중치, 호스트 레이블, 전용 CPU, 중첩 가상화, 대용량 페이지입니다.",
+      resources: "높은 우선순위와 CPU 가중치, 호스트 레이블, 전용 CPU, 중첩 가상화, 대형 페이지입니다.",
     },
     virtio: "virtio 디스크와 NIC 사용",
     virtioHelp: "SATA와 e1000e보다 빠릅니다. 게스트에 virtio 드라이버가 필요합니다.",
