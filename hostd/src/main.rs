@@ -84,8 +84,8 @@ fn main() -> ExitCode {
     if let Some(Command::Network(command)) = arguments.command {
         return network(command);
     }
-    let mut config = match Config::load(&arguments.config) {
-        Ok(config) => config,
+    let (mut config, limits) = match Config::load_with_limits(&arguments.config) {
+        Ok(loaded) => loaded,
         Err(error) => {
             eprintln!("hostd: {error}");
             return ExitCode::from(2);
@@ -113,7 +113,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let ended = runtime.block_on(hostd::daemon::run(config));
+    let ended = runtime.block_on(hostd::daemon::run_with_limits(config, limits));
     // Blocking work that hangs on a disk must not delay the exit.
     runtime.shutdown_background();
     match ended {

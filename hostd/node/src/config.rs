@@ -101,8 +101,6 @@ pub struct Config {
     /// Without it, the host does not serve oVirt's REST API.
     #[serde(default)]
     pub ovirt: Option<Ovirt>,
-    #[serde(default)]
-    pub limits: Limits,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -441,7 +439,12 @@ fn default_reserved_memory_mib() -> u64 {
 
 impl Config {
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
-        Config::load_with(path, Config::parse)
+        Config::load_with_limits(path).map(|(config, _)| config)
+    }
+
+    /// Also returns `[limits]`. It is not a field, because programs build a `Config` with a struct literal.
+    pub fn load_with_limits(path: &Path) -> Result<(Config, Limits), ConfigError> {
+        Config::load_with(path, Config::parse_with_limits)
     }
 
     /// Loads the settings of a host that is not set up yet: `name` and `address` may be missing, and no value is
@@ -450,7 +453,7 @@ impl Config {
         Config::load_with(path, Config::parse_unchecked)
     }
 
-    fn load_with(path: &Path, parse: fn(&Path, &str) -> Result<Config, ConfigError>) -> Result<Config, ConfigError> {
+    fn load_with<T>(path: &Path, parse: fn(&Path, &str) -> Result<T, ConfigError>) -> Result<T, ConfigError> {
         let bytes = std::fs::read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         let failed = |source| ConfigError::Text { path: path.to_owned(), source };
         let text = textfile::decode(&bytes).map_err(failed)?;
@@ -465,15 +468,32 @@ impl Config {
 
     /// Parses a configuration as [`Config::load_unchecked`] does. `path` is used only in errors.
     pub fn parse_unchecked(path: &Path, text: &str) -> Result<Config, ConfigError> {
-        toml::from_str(text).map_err(|source| match textfile::cause(text) {
-            Some(cause) => ConfigError::Written { path: path.to_owned(), cause },
-            None => ConfigError::Parse { path: path.to_owned(), source: Box::new(source) },
+        Config::parse_tables(path, text).map(|(config, _)| config)
+    }
+
+    fn parse_tables(path: &Path, text: &str) -> Result<(Config, Limits), ConfigError> {
+        // Unlike `toml::Table`, this keeps the positions that errors show.
+        let parsed = toml::de::DeTable::parse(text).and_then(|mut root| {
+            let limits = root.get_mut().remove("limits").map(toml::de::ValueDeserializer::from);
+            let config = Config::deserialize(toml::de::Deserializer::from(root))?;
+            Ok((config, limits.map(Limits::deserialize).transpose()?.unwrap_or_default()))
+        });
+        parsed.map_err(|mut source| {
+            source.set_input(Some(text));
+            match textfile::cause(text) {
+                Some(cause) => ConfigError::Written { path: path.to_owned(), cause },
+                None => ConfigError::Parse { path: path.to_owned(), source: Box::new(source) },
+            }
         })
     }
 
     /// Parses a configuration. `path` is used only in errors.
     pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
-        let config = Config::parse_unchecked(path, text)?;
+        Config::parse_with_limits(path, text).map(|(config, _)| config)
+    }
+
+    fn parse_with_limits(path: &Path, text: &str) -> Result<(Config, Limits), ConfigError> {
+        let (config, limits) = Config::parse_tables(path, text)?;
         let unset = [
             (config.name.is_empty(), "  name = \"h1\"                    # this host's name in the site\n"),
             (config.address == nowhere(), "  address = \"192.0.2.10:7443\"   # where the other hosts reach it\n"),
@@ -482,8 +502,9 @@ impl Config {
         if !lines.is_empty() {
             return Err(ConfigError::Unset { path: path.to_owned(), lines });
         }
-        config.check().map_err(|(key, why)| ConfigError::Value { path: path.to_owned(), key, why })?;
-        Ok(config)
+        let checked = config.check().and_then(|()| limits.check());
+        checked.map_err(|(key, why)| ConfigError::Value { path: path.to_owned(), key, why })?;
+        Ok((config, limits))
     }
 
     /// Checks the name as `quorate init` or a join would. This is separate from parsing so that a host of an older site
@@ -526,7 +547,6 @@ impl Config {
         if !(1..=86_400).contains(&self.ldap_recheck_s) {
             return Err(("ldap_recheck_s", "write 1 to 86400".to_owned()));
         }
-        self.limits.check()?;
         self.raft.check()?;
         self.events.check()?;
         self.samples.check()?;
@@ -673,6 +693,17 @@ mod tests {
         assert!(!error.contains("name = ") && error.contains("address = "), "{error}");
         let config = parse(&named.replace("#address =", "address =")).unwrap();
         assert_eq!(config.name, "h1");
+    }
+
+    #[test]
+    fn limits_are_parsed_beside_the_config() {
+        let (path, text) = (Path::new("hostd.toml"), format!("{MINIMAL}[limits]\nstreams = 7\n"));
+        assert_eq!(Config::parse_with_limits(path, &text).unwrap().1, Limits { streams: 7, ..Limits::default() });
+        assert!(load(text.as_bytes()).is_ok() && Config::parse_unchecked(path, &text).is_ok());
+        for (rest, position) in [("unknown = 1\n", "line 5"), ("[raft]\nunknown = 1\n", "line 6")] {
+            let error = parse(&format!("{text}{rest}")).unwrap_err().to_string();
+            assert!(error.contains(position), "{error}");
+        }
     }
 
     #[test]
