@@ -13,6 +13,7 @@ use hostd_api::network::CaptureBody;
 use hostd_api::problem::Code;
 use overlay::Capture;
 use statemachine::command::TrafficCommand;
+use statemachine::state::Scope;
 use statemachine::{HostId, VmId};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
@@ -20,6 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::Requester;
 use super::access::WriteAccess;
+use super::admission::access_lost;
 use crate::auth::Right;
 
 /// Each capture holds a socket buffer of several MiB.
@@ -39,10 +41,11 @@ pub async fn start(
     (name, nic): (&str, String),
     limits: CaptureBody,
 ) -> Result<CaptureFile, Problem> {
-    requester.require_unless_forwarded(Right::Administer)?;
+    let right = requester.require_unless_forwarded(Right::Administer)?;
     limits.check()?;
     let member = &requester.host.member;
-    let vm = requester.caller.vm(&member.fold().state, name)?.0;
+    let (vm, cluster) = requester.caller.vm(&member.fold().state, name).map(|(id, vm)| (id, vm.cluster))?;
+    let caller = requester.caller.on(&member.fold().state, Scope::Cluster(cluster));
     if !requester.is_forwarded() {
         let permit = requester.clone().into_write_permit(WriteAccess::Administer)?;
         let command = TrafficCommand::Capture { vm, nic: nic.clone() };
@@ -62,7 +65,11 @@ pub async fn start(
             remote.take_while(|bytes| std::future::ready(bytes.is_ok())).boxed()
         }
     };
-    Ok(body.take_until(member.cancel().clone().cancelled_owned()).boxed())
+    let ended = async move {
+        let member = &requester.host.member;
+        member.cancel().run_until_cancelled(access_lost(member, caller, right)).await;
+    };
+    Ok(body.take_until(ended).boxed())
 }
 
 /// The guest's host, and the VM's name.

@@ -15,8 +15,9 @@ use tokio::time::timeout;
 use vmm_control::protocol::Call;
 
 use super::Requester;
+use super::admission::access_lost;
 use super::viewer::Viewer;
-use crate::auth::Right;
+use crate::auth::{Caller, Right};
 use crate::host::Host;
 use crate::reconcile::vmm_client::raw_stream;
 
@@ -78,7 +79,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Relays bytes between `client` and the guest until either ends.
+    /// Relays bytes between `client` and the guest until either ends or the caller loses access.
     pub async fn serve(self, client: impl AsyncRead + AsyncWrite + Unpin) -> Ending {
         self.session.serve(client, self.at, self.end).await
     }
@@ -92,8 +93,7 @@ pub async fn connect(
     line: ConsoleKind,
     is_resumed: bool,
 ) -> Result<Connection, Problem> {
-    authorize(&requester)?;
-    let is_host = requester.is_forwarded();
+    let (right, is_host) = (requester.require_unless_forwarded(Right::Operate)?, requester.is_forwarded());
     let Requester { host, caller } = requester;
     let member = host.member.clone();
     let fold = member.fold();
@@ -110,7 +110,7 @@ pub async fn connect(
     let guest = Guest { host, vm, line };
     let end = guest.reach(permit.host, call, is_resumed).await?;
     tracing::info!(vm = known.name, who = member.who(caller), "a {} was opened", line.name);
-    let session = Session { guest, follows: line.survives_migration() && !is_host };
+    let session = Session { guest, caller, right, follows: line.survives_migration() && !is_host };
     Ok(Connection { session, at: permit.host, end })
 }
 
@@ -176,9 +176,11 @@ fn unreachable_problem(why: String) -> Problem {
     problem.action("the VM may be starting or stopping; try again in a second")
 }
 
-/// An open console.
+/// A console and the caller who opened it.
 struct Session {
     guest: Guest,
+    caller: Caller,
+    right: Right,
     /// Reconnect after a migration. For a forwarded request, the forwarding host does that.
     follows: bool,
 }
@@ -196,7 +198,7 @@ pub enum Ending {
 }
 
 impl Session {
-    /// Relays bytes until the client disconnects or the guest ends.
+    /// Relays bytes until the client disconnects or loses access, or the guest ends.
     async fn serve(self, mut client: impl AsyncRead + AsyncWrite + Unpin, at: HostId, end: End) -> Ending {
         let member = Arc::clone(&self.guest.host.member);
         tokio::select! {
@@ -208,6 +210,10 @@ impl Session {
                 // Flush the last output of the guest.
                 let _ = client.shutdown().await;
                 ending
+            }
+            problem = access_lost(&member, self.caller, self.right) => {
+                tracing::info!(why = problem.detail, "a console was closed");
+                Ending::Refused(problem)
             }
             () = member.cancel().cancelled() => Ending::HostStops,
         }

@@ -8,6 +8,7 @@ use hostd_api::{PORT_PROTOCOL, Problem};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 
 use super::Requester;
+use super::admission::access_lost;
 use super::console::Stream;
 use crate::auth::Right;
 
@@ -16,12 +17,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// An open connection to a port of a guest.
 pub struct Connection {
     requester: Requester,
+    right: Right,
     guest: Box<dyn Stream>,
 }
 
 /// Connects to the first address of the VM `name`. It needs the same permission as the VM's console.
 pub async fn connect(requester: Requester, name: &str, port: u16) -> Result<Connection, Problem> {
-    requester.require_unless_forwarded(Right::Operate)?;
+    let right = requester.require_unless_forwarded(Right::Operate)?;
     let (member, networks) = (&requester.host.member, &requester.host.networks);
     let fold = member.fold();
     let (vm, known) = requester.caller.vm(&fold.state, name)?;
@@ -59,15 +61,18 @@ pub async fn connect(requester: Requester, name: &str, port: u16) -> Result<Conn
         )
     };
     tracing::info!(vm = name, who = member.who(requester.caller), port, "a connection to a guest was opened");
-    Ok(Connection { requester: requester.clone(), guest })
+    Ok(Connection { requester: requester.clone(), right, guest })
 }
 
 impl Connection {
-    /// Relays bytes until both directions are closed.
+    /// Relays bytes until both directions are closed, or the caller loses access.
     pub async fn serve(mut self, mut client: impl AsyncRead + AsyncWrite + Unpin) {
-        let member = &self.requester.host.member;
+        let (member, caller, right) = (&self.requester.host.member, self.requester.caller, self.right);
         tokio::select! {
             relayed = copy_bidirectional(&mut client, &mut self.guest) => tracing::debug!(?relayed, "a connection to a guest ended"),
+            _ = access_lost(member, caller, right) => {
+                tracing::info!("a connection to a guest was closed, because its user has lost access");
+            }
             () = member.cancel().cancelled() => {}
         }
     }
