@@ -90,12 +90,14 @@ pub struct AdmittedSocket<S: AsFd> {
     connection: Arc<Connection>,
     stream: S,
     aborted: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// Another descriptor shares the socket and its options.
+    is_detached: bool,
 }
 
 impl<S: AsFd + Unpin> AdmittedSocket<S> {
     pub(super) fn new(stream: S, connection: Arc<Connection>) -> AdmittedSocket<S> {
         let aborted = Box::pin(connection.abort.clone().cancelled_owned());
-        AdmittedSocket { connection, stream, aborted }
+        AdmittedSocket { connection, stream, aborted, is_detached: false }
     }
 
     pub fn connection(&self) -> Arc<Connection> {
@@ -118,7 +120,11 @@ impl<S: AsFd + Unpin> AdmittedSocket<S> {
 
 impl AdmittedSocket<TcpStream> {
     /// For a socket that is passed to another process, and so no longer uses this one's capacity.
-    pub(crate) fn into_std(self) -> io::Result<std::net::TcpStream> {
+    pub(crate) fn into_std(mut self) -> io::Result<std::net::TcpStream> {
+        if self.connection.abort.is_cancelled() {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
+        self.is_detached = true;
         self.stream.as_fd().try_clone_to_owned().map(std::net::TcpStream::from)
     }
 }
@@ -126,7 +132,7 @@ impl AdmittedSocket<TcpStream> {
 impl<S: AsFd> Drop for AdmittedSocket<S> {
     fn drop(&mut self) {
         // A reset discards the send buffer, which the kernel would otherwise keep and deliver.
-        if self.connection.abort.is_cancelled() {
+        if self.connection.abort.is_cancelled() && !self.is_detached {
             let _ = rustix::net::sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO));
         }
     }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use hostd_api::Problem;
 use hostd_api::problem::Code;
-use tokio::io::AsyncReadExt;
-use tokio::net::UnixStream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{AccessCheck, Admission, AdmittedSocket, Connection, RequestKind, sweep};
+use super::{AccessCheck, Admission, AdmittedSocket, Connection, Listener, RequestKind, sweep};
 use crate::config::Limits;
 
 fn admission() -> Arc<Admission> {
@@ -101,4 +101,37 @@ async fn an_anonymous_client_is_bounded_in_size_and_time() {
     assert!(!connection.abort.is_cancelled());
     sweep_after(&admission, 50);
     assert!(connection.abort.is_cancelled());
+}
+
+#[tokio::test]
+async fn a_socket_that_is_passed_to_the_vmm_survives_every_later_sweep() {
+    let (admission, bound) = (admission(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let address = bound.local_addr().unwrap();
+    let listener = Listener::new(bound, &admission);
+    let mut source = TcpStream::connect(address).await.unwrap();
+    let (socket, _) = listener.admit().await;
+    // The task that served the upgrade may still hold the connection.
+    let connection = socket.connection();
+    let request = connection.begin_request(false, None);
+    request.authenticate("h2", RequestKind::Plain, revoked()).unwrap();
+    connection.upgrade(request);
+    let mut vmm = TcpStream::from_std(socket.into_std().unwrap()).unwrap();
+    sweep_after(&admission, 1);
+    sweep_after(&admission, 100_000);
+    assert!(connection.abort.is_cancelled());
+    drop(connection);
+    assert!(admission.tables().ledger.is_empty());
+
+    source.write_u8(1).await.unwrap();
+    assert_eq!(vmm.read_u8().await.unwrap(), 1);
+    vmm.write_u8(2).await.unwrap();
+    drop(vmm);
+    let mut received = Vec::new();
+    source.read_to_end(&mut received).await.expect("the socket is closed without a reset");
+    assert_eq!(received, [2]);
+
+    let _source = TcpStream::connect(address).await.unwrap();
+    let (aborted, _) = listener.admit().await;
+    sweep_after(&admission, 100_000);
+    assert_eq!(aborted.into_std().unwrap_err().kind(), ErrorKind::ConnectionAborted);
 }

@@ -72,11 +72,15 @@ impl PeerClients {
 pub fn into_socket(upgraded: Upgraded) -> io::Result<std::net::TcpStream> {
     let (socket, unread) = match upgraded.downcast::<TokioIo<client::TlsStream<TcpStream>>>() {
         Ok(parts) => (parts.io.into_inner().into_inner().0.into_std(), parts.read_buf),
-        Err(upgraded) => {
-            let parts = upgraded.downcast::<TokioIo<server::TlsStream<AdmittedSocket<TcpStream>>>>();
-            let parts = parts.map_err(|_| io::Error::other("the connection is not HTTP/1.1 over TLS"))?;
-            (parts.io.into_inner().into_inner().0.into_std(), parts.read_buf)
-        }
+        Err(upgraded) => match upgraded.downcast::<TokioIo<server::TlsStream<AdmittedSocket<TcpStream>>>>() {
+            Ok(parts) => (parts.io.into_inner().into_inner().0.into_std(), parts.read_buf),
+            // From a program that has its own listener.
+            Err(upgraded) => {
+                let parts = upgraded.downcast::<TokioIo<server::TlsStream<TcpStream>>>();
+                let parts = parts.map_err(|_| io::Error::other("the connection is not HTTP/1.1 over TLS"))?;
+                (parts.io.into_inner().into_inner().0.into_std(), parts.read_buf)
+            }
+        },
     };
     if !unread.is_empty() {
         return Err(io::Error::other("the peer sent unexpected data before the connection was handed over"));
