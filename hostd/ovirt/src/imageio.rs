@@ -44,7 +44,9 @@ enum Operation {
 
 pub fn translate(site: Arc<Site>, request: Request) -> BoxFuture<'static, Result<TransferAction>> {
     Box::pin(async move {
-        let transfer = Transfer::load(&site, &request.transfer).await.map_err(|it| Fault::new(403, it.detail))?;
+        // A busy host has not denied the ticket.
+        let failed = |fault: Fault| if fault.status < 500 { Fault::new(403, fault.detail) } else { fault };
+        let transfer = Transfer::load(&site, &request.transfer).await.map_err(failed)?;
         match transfer.phase(&site).await? {
             "transferring" => step(&site, &transfer, &request).await,
             phase => Err(Fault::new(403, format!("the transfer is in the phase {phase}"))),
