@@ -136,6 +136,11 @@ async fn respond(State(server): State<Arc<Server>>, request: Request) -> Respons
 async fn route(server: &Arc<Server>, parts: &Parts, body: Body) -> Result<Response, Fault> {
     // A browser would add its cookie or a remembered password to the request of any page.
     if parts.headers.contains_key(header::ORIGIN) || !["", "none"].contains(&text(parts, "sec-fetch-site")) {
+        if [ROOT, images::PREFIX].into_iter().any(|prefix| parts.uri.path().starts_with(prefix))
+            && let Ok(client) = Client::anonymous(server, parts)
+        {
+            audit::record_failure(&client, parts, 403);
+        }
         return Err(Fault::new(403, "this API does not accept requests from web pages; use the portal"));
     }
     let (client, path) = (Client::anonymous(server, parts)?, parts.uri.path());
