@@ -329,7 +329,7 @@ fn is_alive(host: &Host) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use statemachine::BootId;
     use statemachine::command::HostFacts;
     use statemachine::decide::FEATURE_LEVEL;
@@ -373,7 +373,7 @@ mod tests {
         state
     }
 
-    fn alive(hosts: &[u64]) -> State {
+    pub(crate) fn alive(hosts: &[u64]) -> State {
         state(&hosts.iter().map(|host| (*host, Liveness::Alive)).collect::<Vec<_>>())
     }
 
@@ -506,7 +506,7 @@ mod tests {
         state
     }
 
-    fn with_witness(mut state: State, host: u64) -> State {
+    pub(crate) fn with_witness(mut state: State, host: u64) -> State {
         state.hosts.update(&HostId(host), |host| host.facts.capacity = Capacity::WITNESS);
         state
     }

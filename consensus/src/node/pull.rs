@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::WatchReceiver;
-use statemachine::{HostId, Seq, codec};
+use statemachine::{HostId, Seq, State, codec};
 use tokio::time::Instant;
 
 use super::Inner;
@@ -212,8 +212,7 @@ impl<R: AsyncRuntime> Inner<R> {
         let configured_address =
             |host| self.config.peers.iter().find(|peer| peer.host == host).map(|peer| peer.address.clone());
         let address = |host| self.addresses.address(host).or_else(|| configured_address(host));
-        // A witness could return forged batches.
-        let others = hosts.into_iter().filter(|host| *host != self.host && !fold.state.is_vote_only(*host));
+        let others = trusted_sources(&fold.state, self.host, hosts).into_iter();
         let known: Vec<Peer> = others.filter_map(|host| Some(Peer { host, address: address(host)? })).collect();
         known.get(turn % known.len().max(1)).cloned()
     }
@@ -263,6 +262,26 @@ impl<R: AsyncRuntime> Inner<R> {
     }
 }
 
+/// Omits a witness, which could return forged batches.
+fn trusted_sources(state: &State, own: HostId, mut hosts: Vec<HostId>) -> Vec<HostId> {
+    hosts.retain(|host| *host != own && !state.is_vote_only(*host));
+    hosts
+}
+
 fn error_message(error: impl std::fmt::Display) -> String {
     error.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::tests::{alive, with_witness};
+
+    #[test]
+    fn a_host_pulls_from_every_other_host_but_the_witness() {
+        let state = with_witness(alive(&[1, 2, 3]), 3);
+        // Host 4 joined while this host was down.
+        let sources = trusted_sources(&state, HostId(1), [4, 3, 2, 1].map(HostId).to_vec());
+        assert_eq!(sources, [HostId(4), HostId(2)]);
+    }
 }
