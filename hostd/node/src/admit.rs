@@ -1,5 +1,6 @@
 //! The site's side of a join: the leader consumes the join token and signs the new host's certificate.
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use hostd_api::{JoinToken, Problem, time};
 use statemachine::command::{Actor, Command, Request};
 use statemachine::fold::Decision;
 use statemachine::rejection::{Rejection, TokenFault};
-use statemachine::state::{Capacity, Created};
+use statemachine::state::Created;
 use statemachine::{Fold, HostId};
 
 use crate::member::Member;
@@ -72,6 +73,12 @@ fn check(member: &Member, request: &HostJoinRequest) -> Result<JoinToken, Proble
 
 async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinResponse, Problem> {
     let token = check(member, &request)?;
+    // A recovered witness is the only voter. If a host joined before it has reported its capacity, it could neither
+    // decide commands nor hand over.
+    if member.fold().state.is_witness(member.own()) {
+        let problem = Problem::new(Code::Retry, "cannot join the site: its leader is a witness");
+        return Err(problem.action("try again in a few seconds"));
+    }
     let command = Command::HostJoin { secret_hash: token.secret.hash(), candidate: request.candidate.clone() };
     // The caller is not authenticated yet and must not put load on the log, so invalid joins are rejected before the
     // proposal.
@@ -85,12 +92,9 @@ async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoi
     let Some(Created::Host(host)) = response.created else {
         return Err(Problem::new(Code::Internal, "the join was committed but returned no host id"));
     };
-    // A repeated join gets the recorded address, or a used token would yield a certificate for any address.
-    let address = fold.state.hosts.get(&host).map_or(&request.candidate.address, |known| &known.address);
-    let address = address.parse::<std::net::SocketAddr>().ok().map(|address| address.ip());
-    // A witness must not be able to impersonate the API address.
-    let api = fold.state.api_address().filter(|_| request.candidate.facts.capacity != Capacity::WITNESS);
-    let addresses: Vec<_> = address.into_iter().chain(api.map(|api| api.address.ip())).collect();
+    // The addresses come from the log, or a repeated or concurrent join would get a certificate for any address.
+    let joined = member.read_linearizable().await?;
+    let addresses = certificate_addresses(&joined, host);
     let issued = ca
         .sign_request(&request.csr, host, &addresses, member.now_ms())
         .map_err(|error| Problem::new(Code::BadRequest, in_full(&error)))?;
@@ -111,6 +115,14 @@ async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoi
         ca_certificate: ca.certificate_pem().to_owned(),
         peers: peers(&fold, host),
     })
+}
+
+/// The IP addresses that the host's certificate must name: its own in the log, and the site's API address.
+/// A witness never holds that address, and must not be able to impersonate it.
+pub(crate) fn certificate_addresses(fold: &Fold, host: HostId) -> Vec<IpAddr> {
+    let own = fold.state.hosts.get(&host).and_then(|host| host.address.parse::<SocketAddr>().ok());
+    let api = fold.state.api_address().filter(|_| !fold.state.is_witness(host));
+    own.into_iter().chain(api.map(|api| api.address)).map(|address| address.ip()).collect()
 }
 
 /// A wrong clock makes a token expire early, so the error for an expired token includes both times.
@@ -141,8 +153,9 @@ pub(crate) async fn authority(member: &Member) -> Result<ClusterCa, Problem> {
     })
 }
 
+/// Omits a witness, because the new host pulls the log from these peers before it knows their roles.
 fn peers(fold: &Fold, joined: HostId) -> Vec<Peer> {
-    let others = fold.state.hosts.iter().filter(|(id, _)| **id != joined);
+    let others = fold.state.hosts.iter().filter(|(id, host)| **id != joined && !host.is_witness());
     others.map(|(id, host)| Peer { host: *id, name: host.name.clone(), address: host.address.clone() }).collect()
 }
 
@@ -166,5 +179,40 @@ impl PeerHandler for JoinHandler {
             serde_json::to_vec(&response).map(Bytes::from).map_err(RequestRejection::new)
         }
         .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use statemachine::network::{ApiAddress, ApiPhase};
+    use statemachine::state::Capacity;
+    use statemachine::{Seq, SiteId};
+
+    use super::*;
+    use crate::test_site::Site;
+
+    /// The second of the three hosts is the witness.
+    fn site_with_witness() -> (Fold, [HostId; 3]) {
+        let site = Site::with_hosts(3);
+        let mut fold = site.now();
+        fold.state.hosts.update(&site.hosts[1], |host| host.facts.capacity = Capacity::WITNESS);
+        (fold, [0, 1, 2].map(|index: usize| site.hosts[index]))
+    }
+
+    #[test]
+    fn the_certificate_of_a_witness_omits_the_api_address() {
+        let (mut fold, [host, witness, _]) = site_with_witness();
+        let ip = |last: u8| IpAddr::from([10, 0, 0, last]);
+        let address = SocketAddr::new(ip(99), 7443);
+        let api = ApiAddress { address, holder: None, since: Seq(1), phase: ApiPhase::Active, failed: [].into() };
+        fold.state.api_addresses.insert(SiteId::default(), api);
+        assert_eq!(certificate_addresses(&fold, host), [ip(1), ip(99)]);
+        assert_eq!(certificate_addresses(&fold, witness), [ip(2)]);
+    }
+
+    #[test]
+    fn the_first_peers_of_a_new_host_omit_the_witness() {
+        let (fold, [host, _, joined]) = site_with_witness();
+        assert_eq!(peers(&fold, joined).iter().map(|peer| peer.host).collect::<Vec<_>>(), [host]);
     }
 }

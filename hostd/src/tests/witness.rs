@@ -1,22 +1,27 @@
 //! What the other hosts accept from a witness, and what they send to it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::http::{Method, StatusCode};
 use consensus::decider::{Leadership, ProposeError};
+use consensus::pki::{Clients, HostKey};
 use consensus::transport::PeerKind;
 use hostd_api::JoinToken;
 use hostd_node::grants::wire::HEARTBEAT;
 use hostd_node::peer::kind;
+use serde_json::{Value, json};
 use statemachine::HostId;
 use statemachine::command::{Actor, Command, Request};
 use statemachine::reasons::WITNESS_ONLY_VOTES;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::time::Instant;
+use x509_parser::extensions::GeneralName;
 
 use crate::auth::Peer;
 use crate::member::Member;
-use crate::test_host::{DEADLINE, TestHost, sentence};
+use crate::test_host::{DEADLINE, TestHost, sentence, stranger};
 
 /// One line for each route: its path, method and access rule.
 const ROUTES: &str = include_str!("../../rest/tests/permissions.txt");
@@ -26,6 +31,14 @@ async fn join(first: &TestHost, name: &str, path: &str) -> TestHost {
     let (status, body) = host.post(path, &format!(r#"{{"token":"{token}"}}"#)).await;
     assert_eq!(status, StatusCode::OK, "{body}");
     host
+}
+
+/// Sends a join request as a new machine does, but starts no host.
+async fn request_join(host: &TestHost, token: &str, key: &HostKey, address: &str) -> (StatusCode, Value) {
+    let facts = crate::facts::collect(host.daemon.config(), None).unwrap();
+    let candidate = json!({"name": "new", "address": address, "public_key": key.fingerprint(), "facts": facts});
+    let body = json!({"token": token, "csr": key.signing_request().unwrap(), "candidate": candidate}).to_string();
+    host.request(stranger(), Method::POST, "/v1/hosts/join", &[], &body).await
 }
 
 /// The kinds of peer request that do not fail with `denial`, including numbers that are not assigned yet.
@@ -93,6 +106,7 @@ async fn a_witness_that_leads_decides_nothing_gets_no_secret_and_hands_over() {
     let second = join(&first, "n2", "/v1/join").await;
     let third = join(&first, "w", "/v1/join-witness").await;
     let [n1, n2, witness] = [&first, &second, &third].map(|host| host.daemon.member().unwrap());
+    let token = first.token("join", 600_000).await;
     // Without its membership task, the witness stays the leader.
     third.daemon.host().unwrap().duties.shutdown();
     let (leadership, of_witness) = (n1.node().leadership(), witness.node().leadership());
@@ -118,10 +132,53 @@ async fn a_witness_that_leads_decides_nothing_gets_no_secret_and_hands_over() {
     let encrypted = hostd_node::power::secrets::seal_named(&n1, "webhook", "hook", "secret".to_owned()).await;
     let error = encrypted.map(drop).unwrap_err().sentence();
     assert!(error.contains("is not sent"), "{error}");
+    let rejected = request_join(&third, &token, &HostKey::generate().unwrap(), "127.0.0.2:1").await;
+    assert!(sentence(&rejected).contains("its leader is a witness"), "{rejected:?}");
 
     while n1.raft().leader.is_none_or(|leader| leader == witness.own()) {
         let _ = witness.node().reconcile_membership().await;
         next_poll(deadline, "a host leads").await;
     }
     n1.propose(Actor::Root(n1.own()), None, command).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_join_gets_a_certificate_only_for_the_recorded_address() {
+    let first = TestHost::first("n1").await;
+    let (token, key) = (first.token("join", 600_000).await, HostKey::generate().unwrap());
+    // The leader replicates to the recorded address.
+    let socket = std::net::UdpSocket::bind("127.0.0.2:0").unwrap();
+    for address in [socket.local_addr().unwrap().to_string(), "127.0.0.3:1".to_owned()] {
+        let (status, body) = request_join(&first, &token, &key, &address).await;
+        assert_eq!(status, StatusCode::OK, "{body}");
+        let (_, pem) = x509_parser::pem::parse_x509_pem(body["certificate"].as_str().unwrap().as_bytes()).unwrap();
+        let certificate = pem.parse_x509().unwrap();
+        let names = certificate.subject_alternative_name().unwrap().unwrap().value;
+        assert!(names.general_names.contains(&GeneralName::IPAddress(&[127, 0, 0, 2])), "{names:?}");
+        assert!(!names.general_names.contains(&GeneralName::IPAddress(&[127, 0, 0, 3])), "{names:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_follows_no_redirect_of_another_host() {
+    let first = TestHost::first("n1").await;
+    let member = first.daemon.member().unwrap();
+    let tls = member.identity().server_config(Clients::Required, &[b"http/1.1"]).unwrap();
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut fold = statemachine::Fold::clone(&member.fold());
+    fold.state.hosts.update(&member.own(), |host| host.address = listener.local_addr().unwrap().to_string());
+    tokio::spawn(async move {
+        for status in ["307 Temporary Redirect\r\nlocation: /target", "200 OK"] {
+            let mut stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+            let mut headers = BufReader::new(&mut stream).lines();
+            while headers.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+            let response = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 1\r\n\r\n7");
+            stream.write_all(response.as_bytes()).await.unwrap();
+            stream.flush().await.unwrap();
+        }
+    });
+    let peers = member.peers();
+    peers.get_json::<u8>(&fold, member.own(), "/source").await.unwrap_err();
+    assert_eq!(peers.get_json::<u8>(&fold, member.own(), "/target").await.unwrap(), 7);
 }

@@ -1,6 +1,6 @@
 //! The leader's side of renewal: it returns its time and the CA certificate, and signs new host certificates.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -12,8 +12,8 @@ use futures::future::BoxFuture;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use serde::{Deserialize, Serialize};
+use statemachine::HostId;
 use statemachine::command::{Actor, Command};
-use statemachine::{Fold, HostId};
 use x509_parser::extensions::GeneralName;
 
 use super::{DAY_MS, internal};
@@ -74,7 +74,7 @@ async fn certify(
         let message = format!("the certificate signing request does not match the key that {} joined with", known.name);
         return Err(Problem::new(Code::Forbidden, message));
     }
-    let (now_ms, addresses) = (member.now_ms(), addresses(&fold, host));
+    let (now_ms, addresses) = (member.now_ms(), admit::certificate_addresses(&fold, host));
     let has_newest =
         known.certificate.as_ref().is_some_and(|newest| fingerprint(current_pem) == Some(newest.fingerprint));
     // A host whose certificate is older than the one in the log missed the previous response, so it gets another.
@@ -95,14 +95,6 @@ async fn certify(
 /// Whether the leader's clock is the wrong one. This needs at least three hosts to compare.
 pub(super) fn own_clock_is_off(grants: &Grants) -> bool {
     grants.clock_error_ms().is_some_and(|error_ms| error_ms.unsigned_abs() > DAY_MS)
-}
-
-/// The IP addresses that the host's certificate must name: its own in the log, and the site's API address.
-/// A witness never holds that address, and must not be able to impersonate it.
-pub(super) fn addresses(fold: &Fold, host: HostId) -> Vec<IpAddr> {
-    let own = fold.state.hosts.get(&host).and_then(|host| host.address.parse::<SocketAddr>().ok());
-    let api = fold.state.api_address().filter(|_| !fold.state.is_witness(host));
-    own.into_iter().chain(api.map(|api| api.address)).map(|address| address.ip()).collect()
 }
 
 /// Whether the certificate needs renewal: it is in the last third of its lifetime, is not currently valid, or lacks one

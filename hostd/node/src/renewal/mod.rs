@@ -78,7 +78,7 @@ async fn check_and_renew(member: &Arc<Member>, grants: &Grants) -> Result<(), Pr
     let agree = compare_clocks(member, leader, response.now_ms);
     certificates.take_authority(&response.ca_certificate).map_err(internal)?;
 
-    let addresses = issue::addresses(&member.fold(), member.own());
+    let addresses = crate::admit::certificate_addresses(&member.fold(), member.own());
     if !issue::is_due(identity.certificate_pem(), &addresses, response.now_ms).map_err(internal)? {
         return Ok(());
     }
