@@ -94,11 +94,6 @@ impl EventStore {
         self.segments.oldest()
     }
 
-    /// The last seq and the size in bytes of each sealed segment, oldest first.
-    pub fn segment_sizes(&self) -> Vec<(Seq, u64)> {
-        self.segments.ids_up_to(self.head()).iter().map(|id| (id.last, id.bytes)).collect()
-    }
-
     /// Changes whenever more batches can be read.
     pub fn watch_head(&self) -> watch::Receiver<Seq> {
         self.head.clone()

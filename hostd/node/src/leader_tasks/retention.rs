@@ -13,10 +13,6 @@ pub use crate::config::Retention;
 /// Maximum time span that one check trims. A leader whose clock is wrong by weeks then loses an hour of history before
 /// that is noticed, and not all of it (docs/design/hazards.md, *wrong clock*).
 const MAX_TRIM_SPAN_MS: u64 = 3_600_000;
-/// The size limit is this much for each of `keep_batches`. The count alone does not protect the disk: a user who edits a
-/// VM can write batches of over 100 KiB.
-const BYTES_PER_BATCH: u64 = 1 << 10;
-const MIN_SIZE_LIMIT_BYTES: u64 = 1 << 30;
 
 impl Retention {
     /// The last batch from `oldest` on that may be trimmed, if any. `stamp_ms` returns a batch's timestamp. Timestamps
@@ -44,23 +40,9 @@ impl Retention {
         Ok((upto >= oldest.0).then_some(Seq(upto)))
     }
 
-    /// The end of the newest segment that exceeds the size limit together with all later ones.
-    fn oversize_upto(&self, segment_sizes: &[(Seq, u64)]) -> Option<Seq> {
-        let limit_bytes = self.keep_batches.saturating_mul(BYTES_PER_BATCH).max(MIN_SIZE_LIMIT_BYTES);
-        let mut total_bytes = 0;
-        for &(last, bytes) in segment_sizes.iter().rev() {
-            total_bytes += bytes;
-            if total_bytes > limit_bytes {
-                return Some(last);
-            }
-        }
-        None
-    }
-
     /// The seq up to which this host's event stream may be trimmed now.
     pub async fn look(&self, events: &EventStore, now_ms: u64) -> Result<Option<Seq>, EventStoreError> {
-        let expired = self.trim_upto(events.oldest(), events.head(), now_ms, |seq| events.stamp_ms(seq)).await?;
-        Ok(expired.max(self.oversize_upto(&events.segment_sizes())))
+        self.trim_upto(events.oldest(), events.head(), now_ms, |seq| events.stamp_ms(seq)).await
     }
 }
 
@@ -78,15 +60,6 @@ mod tests {
             Ok::<u64, ()>(seq.0 * 1000)
         };
         retention.trim_upto(Seq(oldest), Seq(head), now_s * 1000, stamp).await.unwrap().map(|upto| upto.0)
-    }
-
-    #[test]
-    fn large_batches_are_trimmed_by_size() {
-        let segments: Vec<(Seq, u64)> = (1..=3000).map(|number| (Seq(40 * number), 4 << 20)).collect();
-        let upto = |keep_batches| Retention { keep_batches, ..Retention::default() }.oversize_upto(&segments);
-        assert_eq!(upto(8 << 20), Some(Seq(40 * (3000 - 2048))), "8 GiB are kept");
-        assert_eq!(upto(1000), Some(Seq(40 * (3000 - 256))), "at least 1 GiB is kept");
-        assert_eq!(upto(u64::MAX), None);
     }
 
     #[tokio::test]
