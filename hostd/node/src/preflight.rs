@@ -24,7 +24,7 @@ use crate::cluster::Cluster;
 use crate::peer::kind;
 use crate::text::one_line;
 
-/// Enough for a live host to check a few files. A check that has not finished by then counts as passed.
+/// Enough for a live host to check a few files. A check that has not finished by then counts as failed.
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of hosts queried in parallel. The first host is queried alone.
 const PARALLEL_CHECKS_MAX: usize = 64;

@@ -34,6 +34,7 @@ pub mod load;
 pub mod marks;
 pub mod plan;
 pub mod preflight;
+mod preflight_slots;
 pub mod probes;
 pub mod reports;
 pub mod resolve;

@@ -4,20 +4,19 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
 use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use hostd_node::work_limit::WorkLimit;
 use statemachine::codec;
 use statemachine::ids::{Epoch, HostId, MigrationId};
 use statemachine::state::{MemoryPages, VmSpec};
 
 use super::AgentConfig;
 use super::guest_files::{self, GuestIdentity, GuestPaths};
+use super::preflight_slots::{self, StorageSet};
 use super::resolve::{ResolvedSpec, Resolver};
 use crate::lease::clock::Boottime;
 use crate::network::tap;
@@ -84,6 +83,14 @@ impl Preflight {
         self.stored.resolve(spec, &self.allowed_paths)
     }
 
+    fn storage_of(&self, spec: &VmSpec) -> StorageSet {
+        let holds_a_file = |root: &&PathBuf| {
+            Path::new(&spec.kernel).starts_with(root) || spec.volumes().any(|it| Path::new(it.path).starts_with(root))
+        };
+        let roots = self.allowed_paths.iter().filter(holds_a_file).map(|root| root.display().to_string());
+        roots.chain(self.stored.domain_ids(spec)).collect()
+    }
+
     fn check_files(&self, request: &PreflightRequest) -> Result<(), guest_files::GuestFilesError> {
         let identity = GuestIdentity {
             vm: request.vm,
@@ -113,19 +120,17 @@ impl Preflight {
 /// Handles preflight requests for this host.
 pub struct PreflightHandler(pub Arc<Preflight>);
 
-/// Limits the threads that unresponsive storage can block. The wait for a slot ends before the caller's timeout.
-static CHECKS: WorkLimit = WorkLimit::new("preflight checks", 64, Duration::from_secs(1));
-
 impl PeerHandler for PreflightHandler {
     fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
         let host = self.0.clone();
         async move {
             let request =
                 codec::decode::<PreflightRequest>(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
-            let failure = match CHECKS.run_blocking(move || host.objection(&request)).await {
+            let storage = host.storage_of(&request.spec);
+            let failure = match preflight_slots::run(storage, move || host.objection(&request)).await {
                 Ok(failure) => failure,
-                // One hung domain must not keep all other VMs off this host. The start checks again.
-                Err(problem) if problem.is_transient() => None,
+                // A rejected request would make the caller skip this host for other VMs too.
+                Err(problem) if problem.is_transient() => Some(problem.sentence()),
                 Err(_) => return Err(RequestRejection::new("hostd is stopping")),
             };
             Ok(Bytes::from(codec::encode(&failure)))

@@ -109,6 +109,14 @@ impl Resolver {
         fold.borrow().state.vm_generations.get(&vm).copied()
     }
 
+    /// The domain of each volume of a definition's stored disks. Does not touch storage.
+    pub(super) fn domain_ids(&self, spec: &VmSpec) -> Vec<String> {
+        let Some((_, fold)) = &self.site else { return Vec::new() };
+        let fold = fold.borrow().clone();
+        let volumes = disks_of(spec).filter_map(|disk| fold.state.chain_of_disk(disk)).flatten();
+        volumes.map(|(_, volume)| volume.domain.to_string()).collect()
+    }
+
     /// Whether the cluster of the VM allows KSM.
     pub(super) fn allows_ksm(&self, vm: VmId) -> bool {
         let Some((_, fold)) = &self.site else { return false };
