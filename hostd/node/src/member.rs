@@ -188,7 +188,7 @@ impl Member {
         command: Command,
     ) -> Result<Answer, Problem> {
         self.reject_if_removed()?;
-        let command = self.considered(command).await;
+        let command = self.considered(command).await?;
         let idempotency = idempotency.or_else(|| Some(random_idempotency_key()));
         let request = Request { actor, origin: self.own(), idempotency, command };
         let deadline = Instant::now() + WRITE_TIMEOUT;
@@ -211,14 +211,15 @@ impl Member {
 
     /// Dry run: decides a command on this host without proposing it, and returns the resulting events or the rejection.
     pub async fn rehearse(&self, actor: Actor, command: Command) -> Result<WriteResponse, Problem> {
-        let command = self.considered(command).await;
+        let command = self.considered(command).await?;
         self.rehearse_all(actor, vec![command]).await
     }
 
     /// Adds the results of the hosts' preflight checks to a command that places a VM. The future is boxed, because it
     /// would otherwise be copied as part of every request handler.
-    async fn considered(&self, command: Command) -> Command {
-        Box::pin(preflight::considered(&self.node, command, &mut UnresponsiveHosts::new())).await
+    async fn considered(&self, command: Command) -> Result<Command, Problem> {
+        let _slot = if preflight::places_vm(&command) { Some(preflight::PLACEMENTS.acquire().await?) } else { None };
+        Ok(Box::pin(preflight::considered(&self.node, command, &mut UnresponsiveHosts::new())).await)
     }
 
     /// Dry run of several commands, each on the state that the previous ones would produce.

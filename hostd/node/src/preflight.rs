@@ -23,11 +23,21 @@ use statemachine::{codec, scheduler};
 use crate::cluster::Cluster;
 use crate::peer::kind;
 use crate::text::one_line;
+use crate::work_limit::WorkLimit;
 
 /// Enough for a live host to check a few files. A check that has not finished by then counts as failed.
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of hosts queried in parallel. The first host is queried alone.
 const PARALLEL_CHECKS_MAX: usize = 64;
+
+/// Each placement has one request open to a host, on the connection whose 256 streams also carry heartbeats. The
+/// leader's tasks take no slot, so that clients cannot make a failover wait for one.
+pub(crate) static PLACEMENTS: WorkLimit = WorkLimit::new("starts and migrations", 64, Duration::from_secs(20));
+
+pub(crate) fn places_vm(command: &Command) -> bool {
+    matches!(command, Command::VmRunOnce { .. } | Command::VmRunOnceInitialize { .. })
+        || PlacementCommand::of(command).is_some()
+}
 
 /// A preflight request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! VMs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hostd_api::action::VmActions;
 use hostd_api::inventory::{ChosenId, VmMetadataPatch};
@@ -19,6 +20,10 @@ use statemachine::{Fold, HostId, Seq, State, VmId};
 use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::cluster::Cluster;
 use crate::preflight;
+use crate::work_limit::WorkLimit;
+
+/// Each sends preflight requests, which share their connections with heartbeats.
+static WAITING_VM_READS: WorkLimit = WorkLimit::new("reads of VMs that wait for a host", 16, Duration::from_secs(20));
 
 pub async fn create(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
     writer.hiding_disks(paths_of(&body.spec).collect(), define(writer, body, id)).await
@@ -146,6 +151,7 @@ pub async fn why(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<
     let fold = reader.host.member.read(query).await?;
     let (id, vm) = reader.caller.vm(&fold.state, name)?;
     let node: &dyn Cluster = reader.host.member.node();
+    let _slot = if vm.waits() { Some(WAITING_VM_READS.acquire().await?) } else { None };
     let obstacle = preflight::obstacle(query.at.is_none().then_some(node), &fold, id, vm).await;
     Ok(Item { applied_seq: fold.head.seq, item: PlacementExplanationView::of(&fold.state, id, vm, obstacle) })
 }

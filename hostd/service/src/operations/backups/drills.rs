@@ -1,5 +1,7 @@
 //! Restore drills and their screenshots.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hostd_api::backup::{DrillCreate, DrillScreenshot, DrillStatus};
@@ -15,6 +17,10 @@ use super::{restore, tasks, worker};
 use crate::auth::Right;
 use crate::operations::{Reader, Requester, Writer};
 use crate::storage::apart;
+use crate::work_limit::WorkLimit;
+
+/// A screenshot has up to 16 MiB.
+static SCREENSHOT_READS: WorkLimit = WorkLimit::new("reads of screenshots", 8, Duration::from_secs(5));
 
 pub async fn show(reader: &Reader, vm: &str, query: &ReadQuery) -> Result<Item<DrillStatus>, Problem> {
     reader.item(query, |state| Ok(DrillStatus::of(state, find::vm(state, vm)?))).await
@@ -58,11 +64,12 @@ pub async fn screenshot(requester: &Requester, vm: &str) -> Result<Item<DrillScr
         return Err(Problem::new(Code::NotFound, "the VM has no screenshot of a restore drill")
             .action("only a guest that started and has a display leaves one; see `quorate backup status`"));
     };
+    let slot = SCREENSHOT_READS.acquire().await?;
     if host != member.own() && !requester.is_forwarded() {
         return member.peers().get_json(&fold, host, &format!("/v1/drills/{vm}/screenshot")).await;
     }
     let path = requester.host.storage.drill_screenshot(drill);
-    let png = apart(move || std::fs::read(&path).at("read", &path)).await;
+    let png = apart(move || (std::fs::read(&path).at("read", &path), slot).0).await;
     let png = png.map_err(|why| Problem::new(Code::StorageFailed, why.to_string()).action("run the drill again"))?;
     Ok(Item { applied_seq: fold.head.seq, item: DrillScreenshot { png_base64: BASE64.encode(png) } })
 }
