@@ -41,6 +41,7 @@ pub mod resolve;
 pub mod run_dir;
 pub(crate) mod suspension;
 mod user;
+mod vmm_log;
 pub mod work;
 pub(crate) mod write_ahead;
 
@@ -145,6 +146,7 @@ pub async fn start(
     let probes = probes::task(cluster.clone(), agents.clone(), config.networks);
     let handle = spawn_on(Arc::new(launcher), config.vms_dir, config.stop, cluster, facts, grant, publish).await?;
     driver.until(&handle.shutdown).spawn(probes);
+    driver.until(&handle.shutdown).spawn(vmm_log::task(handle.vms_dir.clone()));
     Ok(AgentHandle { agents, stored, ..handle })
 }
 
