@@ -7,6 +7,7 @@
 //! Each step takes capacity from the pure `ledger`, and dropping its value returns it. `sweep` enforces deadlines and
 //! revocations from outside of a request, so it also ends those that no task polls. Start at [`Listener`].
 
+mod budgets;
 mod connection;
 mod eviction;
 mod ledger;
@@ -27,6 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use statemachine::HostId;
 use tokio_util::sync::CancellationToken;
 
+use self::budgets::{ResponseMemory, WriteRates};
 pub use self::connection::Connection;
 use self::connection::ConnectionState;
 use self::ledger::{EntryId, Ledger};
@@ -48,6 +50,8 @@ pub struct Admission {
 
 struct Tables {
     ledger: Ledger,
+    write_rates: WriteRates,
+    response_memory: ResponseMemory,
     connections: BTreeMap<EntryId, ConnectionState>,
     requests: BTreeMap<EntryId, Arc<RequestState>>,
     /// Since the last sweep, by reason.
@@ -76,6 +80,8 @@ impl Admission {
     pub fn new(limits: Limits, trusted_proxies: &[IpAddr], shutdown: CancellationToken) -> Arc<Admission> {
         let tables = Mutex::new(Tables {
             ledger: Ledger::new(limits),
+            write_rates: WriteRates::default(),
+            response_memory: ResponseMemory::default(),
             connections: BTreeMap::new(),
             requests: BTreeMap::new(),
             rejections: BTreeMap::new(),

@@ -17,6 +17,8 @@ use crate::config::Limits;
 const REVOCATION_GRACE: Duration = Duration::from_millis(1500);
 /// The largest anonymous body is that of a joining host.
 const ANONYMOUS_BODY_MAX_BYTES: usize = 64 << 10;
+/// The quota of requests is enough of a bound for smaller responses.
+const LARGE_RESPONSE_BYTES: u64 = 64 << 10;
 
 /// Fails once the caller has lost the access with which the request began.
 pub type AccessCheck = Box<dyn Fn() -> Result<(), Problem> + Send>;
@@ -26,6 +28,7 @@ pub struct AdmittedRequest {
     connection: EntryId,
     id: EntryId,
     is_local: bool,
+    caller: OnceLock<String>,
     body_failure: OnceLock<Problem>,
     state: Arc<RequestState>,
 }
@@ -103,6 +106,7 @@ impl AdmittedRequest {
             connection: connection.id,
             id,
             is_local: connection.is_local,
+            caller: OnceLock::new(),
             body_failure: OnceLock::new(),
             state,
         })
@@ -126,9 +130,38 @@ impl AdmittedRequest {
         {
             connection.abort_timeout = connection.abort_timeout.max(limits.stall_timeout());
         }
+        self.caller.get_or_init(|| caller.to_owned());
         progress.kind = kind;
         progress.check = Some(check);
         Ok(())
+    }
+
+    pub fn has_caller(&self) -> bool {
+        self.caller.get().is_some()
+    }
+
+    /// Counts one write against the rate of `caller`.
+    pub fn charge_write(&self, caller: &str) -> Result<(), Problem> {
+        let (mut tables, rate) = (self.admission.tables(), self.admission.limits.writes_per_second);
+        if tables.write_rates.admit(caller, rate, Instant::now()) {
+            return Ok(());
+        }
+        tables.count_rejection("writes_per_second");
+        let why = format!("this host's limit of {rate} writes a second is reached (`limits.writes_per_second`)");
+        Err(Problem::new(Code::Busy, why).action("try again in a moment, or raise the limit in hostd.toml"))
+    }
+
+    /// Charges a response in memory to the caller until the request ends. After an error, it must be dropped.
+    pub fn charge_response(&self, bytes: u64) -> Result<(), Problem> {
+        let is_charged = bytes > LARGE_RESPONSE_BYTES && !self.is_local;
+        let Some(caller) = self.caller.get().filter(|_| is_charged) else { return Ok(()) };
+        let mut tables = self.admission.tables();
+        if tables.response_memory.hold(self.id, caller, bytes) {
+            return Ok(());
+        }
+        tables.count_rejection("response_memory");
+        let problem = Problem::new(Code::Busy, "too many large responses on this host have not been read yet");
+        Err(problem.action("send fewer requests at a time"))
     }
 
     pub fn kind(&self) -> RequestKind {
@@ -185,6 +218,7 @@ impl Drop for AdmittedRequest {
         *locked(&self.state.progress) = Progress::default();
         let mut tables = self.admission.tables();
         tables.ledger.close(self.id);
+        tables.response_memory.release(self.id);
         tables.requests.remove(&self.id);
         if let Some(connection) = tables.connections.get_mut(&self.connection) {
             connection.requests -= 1;

@@ -19,6 +19,7 @@ pub struct Limits {
     pub(crate) streams: u32,
     pub(crate) streams_per_caller: u32,
     pub(crate) transfers: u32,
+    pub(crate) writes_per_second: u32,
     pub(crate) header_timeout_s: u32,
     pub(crate) body_timeout_s: u32,
     pub(crate) stall_timeout_s: u32,
@@ -37,6 +38,8 @@ impl Default for Limits {
             streams_per_caller: 1024,
             // Each occupies one of tokio's 512 blocking threads.
             transfers: 256,
+            // With its burst, one caller's audit lines stay below journald's default of 10,000 in 30 s.
+            writes_per_second: 100,
             header_timeout_s: 10,
             body_timeout_s: 30,
             // A download into a pager or onto a tape pauses for hours.
@@ -69,6 +72,7 @@ impl Limits {
             ("limits.streams", self.streams),
             ("limits.streams_per_caller", self.streams_per_caller),
             ("limits.transfers", self.transfers),
+            ("limits.writes_per_second", self.writes_per_second),
             ("limits.header_timeout_s", self.header_timeout_s),
             ("limits.body_timeout_s", self.body_timeout_s),
             ("limits.stall_timeout_s", self.stall_timeout_s),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use axum::Router;
-use axum::body::{Body, Bytes};
+use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path, Request, State};
 use axum::http::HeaderMap;
@@ -41,6 +41,13 @@ async fn serve(route: &'static Route, api: Api, request: Request) -> Response {
     let admitted = extract::admitted(&parts.extensions).cloned();
     let arguments = Arguments { route, api, parts, body, path: BTreeMap::new(), json: Bytes::new() };
     let response = execute(arguments).await.into_response();
+    // A write has taken effect by now, so its response is always sent.
+    if route.method.is_safe()
+        && let Some(request) = &admitted
+        && let Err(problem) = request.charge_response(response.body().size_hint().lower())
+    {
+        return Failure::from(problem).into_response();
+    }
     match admitted.and_then(|request| request.body_failure()) {
         Some(problem) => Failure::from(problem).into_response(),
         None => response,

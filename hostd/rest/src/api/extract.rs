@@ -46,6 +46,9 @@ impl FromRequestParts<Api> for Requester {
         if let Some(request) = admitted(&parts.extensions) {
             let kind = parts.extensions.get::<RequestKind>().copied().unwrap_or_default();
             admission::admit(&requester, request, kind, scope.vm)?;
+            if kind == RequestKind::Plain && !parts.method.is_safe() {
+                admission::charge_write(&requester, request)?;
+            }
         }
         Ok(requester)
     }

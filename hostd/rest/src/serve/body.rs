@@ -110,7 +110,12 @@ impl ResponseBody {
             }
         }
         let length = self.rest.len().min(PIECE_BYTES);
-        Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(length)))))
+        let mut piece = self.rest.split_to(length);
+        // An unread slice would keep the whole response allocated after its request has ended.
+        if self.kind == RequestKind::Plain && self.request.has_caller() {
+            piece = Bytes::copy_from_slice(&piece);
+        }
+        Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 }
 

@@ -43,6 +43,10 @@ pub fn admit(
     let has_right = caller.require(right).is_ok();
     // A stream that its operation will deny must not take the capacity of those who may open one.
     let kind = if has_right || right == Right::Look || requester.is_forwarded() { kind } else { RequestKind::Plain };
+    // Opening a console writes an audit line.
+    if kind == RequestKind::Tunnel {
+        charge_write(requester, request)?;
+    }
     let weak = Arc::downgrade(member);
     let check = move || -> Result<(), Problem> {
         let member = weak.upgrade().ok_or_else(crate::stream::outlet::stopping)?;
@@ -64,6 +68,19 @@ pub(super) async fn access_lost(member: &Member, caller: Caller, right: Right) -
         }
         tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
     }
+}
+
+/// Limits how fast a caller who is not a site admin adds to the event log and to the journal's audit lines.
+pub fn charge_write(requester: &Requester, request: &AdmittedRequest) -> Result<(), Problem> {
+    let (member, caller) = (&requester.host.member, requester.caller);
+    if !matches!(caller, Caller::User { .. } | Caller::Token { .. }) {
+        return Ok(());
+    }
+    let state = &member.fold().state;
+    if caller.for_permissions(state, &[]).on(state, Scope::Site).require(Right::Administer).is_ok() {
+        return Ok(());
+    }
+    request.charge_write(&member.who(caller))
 }
 
 /// Applies the sign-in limit and its audit to a token or a ticket. `verify` is fast and writes nothing to the log, so
