@@ -164,9 +164,11 @@ impl<'a> MakeWriter<'a> for Journal {
         Journal { call_site: None }
     }
 
-    /// An admin who enables debug lines needs all of them.
+    /// An admin who enables debug lines needs all of them. A line with the field `who` is the only audit record of a
+    /// guest command or a console, so a flood must not hide it: the admission layer limits those requests instead.
     fn make_writer_for(&'a self, event: &tracing::Metadata<'_>) -> Journal {
-        Journal { call_site: (*event.level() <= tracing::Level::INFO).then_some(event.name()) }
+        let is_limited = *event.level() <= tracing::Level::INFO && event.fields().field("who").is_none();
+        Journal { call_site: is_limited.then_some(event.name()) }
     }
 }
 

@@ -5,8 +5,8 @@ use std::fs;
 use crate::site::TestDir;
 
 #[test]
-fn requests_cannot_flood_the_journal() {
-    const REQUESTS: usize = 2100;
+fn audit_lines_are_shortened_but_never_dropped() {
+    const REQUESTS: usize = 1100;
     let dir = TestDir::new();
     let host = dir.site("n1");
     // hostd logs a guest command with the VM's name as it was sent.
@@ -20,6 +20,5 @@ fn requests_cannot_flood_the_journal() {
     assert!(bytes <= 16 << 10, "a line of {bytes} bytes");
 
     let lines = lines_after_exec(&format!("vm[1-{REQUESTS}]"));
-    assert!(lines.len() < REQUESTS, "{} lines", lines.len());
-    assert!(lines.iter().any(|line| line.ends_with("rate_limit_reached=1000")));
+    assert_eq!(lines.len(), 1 + REQUESTS);
 }
