@@ -19,6 +19,8 @@ mod collection;
 mod dispatch;
 mod fault;
 mod follow;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod imageio;
 mod input;
 mod listing;

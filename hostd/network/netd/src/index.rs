@@ -84,7 +84,7 @@ fn is_encodable(name: &str, domain: &str) -> bool {
 }
 
 /// The network of the unit tests. The NIC with the MAC address 52:54:00:00:00:N has the address 10.1.16.N.
-#[cfg(test)]
+#[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn example(change: impl FnOnce(&mut Table)) -> Index {
     let names = [(2, Some("web")), (3, Some("web")), (4, Some("db.prod")), (5, None), (6, Some("bad..name"))];
     let record = |(n, name): (u8, Option<&str>)| Record {
@@ -107,7 +107,7 @@ pub(crate) fn example(change: impl FnOnce(&mut Table)) -> Index {
 }
 
 /// The network of [`example`] with IPv6. The NIC N has the address fd00:1:2:3::a01:100N.
-#[cfg(test)]
+#[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn dual_stack_example() -> Index {
     example(|table| table.ipv6_subnet = Some("fd00:1:2:3::/64".parse().unwrap()))
 }

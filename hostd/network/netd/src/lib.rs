@@ -12,6 +12,8 @@ mod dhcp;
 mod dns;
 #[cfg(test)]
 mod fuzz_tests;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod index;
 mod ipv6;
 mod sandbox;

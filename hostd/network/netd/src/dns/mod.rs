@@ -12,7 +12,7 @@ mod tcp;
 pub(crate) mod tests;
 mod zone;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use decision::{Decision, decide};
 pub(crate) use service::Service;
 
