@@ -40,6 +40,7 @@ mod loopback;
 mod machine_type;
 mod migration_abort;
 mod network;
+mod ova;
 mod ovf_package;
 mod physical_network;
 mod power;

@@ -9,6 +9,7 @@ use hostd_api::transfer::DEFINITION_MAX_BYTES;
 use ring::digest;
 
 use super::image_format::{self, Container};
+use super::ova::{checksums, find_member};
 use super::upload::ImageFile;
 use super::{Context, job, unpack};
 use crate::exit::Failure;
@@ -151,30 +152,10 @@ fn disk(envelope: &Path, name: &str) -> Result<Member, String> {
     }
 }
 
-/// Finds the first wanted member. All headers are read, so that a truncated archive fails before anything is created.
 fn in_archive(ova: &Path, is_wanted: impl Fn(&Path) -> bool) -> io::Result<Option<Member>> {
     let file = File::open(ova)?;
-    let (bytes, mut archive, mut found) = (file.metadata()?.len(), tar::Archive::new(file), None);
-    let truncated = || io::Error::other("the archive is truncated; copy it again");
-    for (index, entry) in archive.entries_with_seek()?.enumerate() {
-        let entry = match entry {
-            Ok(entry) => entry,
-            Err(why) if why.raw_os_error().is_some() => return Err(why),
-            Err(_) if index == 0 => return Err(io::Error::other("it is not a tar archive, as an OVA must be")),
-            // Data after the last member, or a header that is cut off. A missing member is reported by its name.
-            Err(_) if found.is_some() => break,
-            Err(_) => return Err(truncated()),
-        };
-        let range = entry.raw_file_position()..entry.raw_file_position().saturating_add(entry.size());
-        if !entry.header().entry_type().is_file() {
-            continue;
-        } else if range.end > bytes {
-            return Err(truncated());
-        } else if found.is_none() && entry.path().is_ok_and(|path| is_wanted(&path)) {
-            found = Some(Member { path: ova.to_owned(), range });
-        }
-    }
-    Ok(found)
+    let range = find_member(&file, file.metadata()?.len(), is_wanted)?;
+    Ok(range.map(|range| Member { path: ova.to_owned(), range }))
 }
 
 /// Empty if the package has none.
@@ -187,16 +168,6 @@ fn manifest(envelope: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     member.reader()?.take(MANIFEST_MAX_BYTES).read_to_end(&mut bytes)?;
     textfile::decode(&bytes).map(|text| text.as_str().to_owned()).map_err(|why| io::Error::other(why.to_string()))
-}
-
-/// The algorithms and checksums of `name`. VMware writes `SHA256(NAME)= HEX`, and VirtualBox `SHA1 (NAME) = HEX`.
-fn checksums<'a>(manifest: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
-    manifest.lines().filter_map(move |line| {
-        let (algorithm, rest) = line.split_once('(')?;
-        let (file, checksum) = rest.rsplit_once(')')?;
-        let is_named = file.trim_start_matches("./") == name.trim_start_matches("./");
-        is_named.then(|| (algorithm.trim(), checksum.trim_matches([' ', '\t', '='])))
-    })
 }
 
 fn verify(context: &Context, member: &Member, algorithm: &str, expected: &str) -> Result<(), String> {
