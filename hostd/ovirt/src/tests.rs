@@ -96,6 +96,12 @@ fn input_is_bounded_and_entities_are_not_expanded() {
 }
 
 #[test]
+fn a_syntax_error_does_not_repeat_a_long_name() {
+    let fault = wire::parse(format!("<vm><{}></vm>", "a".repeat(5000)).as_bytes(), "vm").unwrap_err();
+    assert!(fault.detail.contains("expected 'aaa") && fault.detail.len() < 500, "{fault:?}");
+}
+
+#[test]
 fn an_unread_element_is_named_unless_it_changes_nothing() {
     let current = json!({"usb": {"enabled": false}, "io": {"threads": 1}, "usages": {"usage": ["vm"]}});
     let unread =

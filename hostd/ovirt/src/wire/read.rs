@@ -9,6 +9,8 @@ const DEPTH_MAX: usize = 32;
 const NODES_MAX: u32 = 20_000;
 /// roxmltree compares each attribute of an element with all earlier ones. Each has an equals sign.
 const EQUALS_SIGNS_MAX: usize = 4096;
+/// roxmltree's errors repeat names of any length.
+const CAUSE_CHARS_MAX: usize = 400;
 
 /// The content of the element `root`. The format is detected from the body, as many clients send a wrong type.
 pub(crate) fn parse(body: &[u8], root: &str) -> Result<Value> {
@@ -44,7 +46,8 @@ fn add_ids(tree: &mut Value) {
 }
 
 fn invalid(why: impl ToString) -> Fault {
-    Fault::bad_request(format!("cannot read the request body: {}", why.to_string()))
+    let why: String = why.to_string().chars().take(CAUSE_CHARS_MAX).collect();
+    Fault::bad_request(format!("cannot read the request body: {why}"))
 }
 
 fn xml(text: &str, root: &str) -> Result<Value> {
