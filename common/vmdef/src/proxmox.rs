@@ -108,7 +108,7 @@ fn parse(text: &str, vm: &mut SourceVm) -> Result<Node> {
             None => Node::new(key, &value, Vec::new()),
         });
     }
-    let config = Node::of_settings(settings);
+    let config = Node::of_settings(settings).within_limits("Proxmox VE configuration")?;
     let is_hardware = |setting: &Node| default_option(setting.name()).is_some();
     if config.peek_node("rootfs").is_some() {
         return Err(Error::Unsupported("it defines a container, and Quorate runs only VMs".to_owned()));

@@ -110,6 +110,45 @@ fn huge_lists_and_alias_expansions_are_rejected() {
 }
 
 #[test]
+fn a_definition_whose_cost_grows_with_the_square_of_its_size_is_rejected() {
+    let numbered = |count, text: &str| (0..count).map(|n: u32| text.replace('#', &n.to_string())).collect::<String>();
+    let with = |xml: String| LIBVIRT.replace("<devices>", &format!("{xml}<devices>"));
+    let (name, long) = ("n".repeat(300), "n".repeat(400));
+    let deep = [numbered(100, &format!("<{name}>")), numbered(2000, "<a/>"), numbered(100, &format!("</{name}>"))];
+    for (text, expected) in [
+        (with(format!("<a{}/>", numbered(257, " a#='\">'"))), "256 attributes"),
+        (with(numbered(65, "<a xmlns:a#='a'/>")), "64 namespace prefixes"),
+        (with(deep.concat()), "full paths"),
+        (with(format!("<{long}/>")), "name of a setting"),
+        (OVF.replace("firmware", &long), "name of a setting"),
+        (KUBEVIRT.replace("kind:", &format!("{long}: [1, 2], kind:")), "name of a setting"),
+        (KUBEVIRT.replace("volumes: [", &format!("volumes: [{}", numbered(5000, "#,"))), "one list"),
+        (numbered(5000, "a#: 1\n") + PROXMOX, "one list"),
+        (numbered(5000, "a# = 1\n") + VMX, "one list"),
+    ] {
+        let error = read(&text, "a", &Selection::default()).map(drop).expect_err(expected);
+        assert!(error.to_string().contains(expected), "{expected}: {error}");
+    }
+    // Text is not markup, and vCloud Director repeats its declarations.
+    source(&with(format!("<a>{}</a>{}", numbered(300, " xmlns:a#='a'"), numbered(70, "<a# xmlns:a='a'/>"))));
+}
+
+#[test]
+fn a_long_value_is_not_repeated_for_each_setting_or_device() {
+    let found = notices(&LIBVIRT.replace("vda", &"n".repeat(4000)).replace("</disk>", "<a/><b/></disk>"));
+    assert!(found.len() == 2 && found.iter().all(|notice| notice.len() < 200), "{found:?}");
+    let shared_file = OVF.replace("a.vmdk", &"n".repeat(5000));
+    assert!(matches!(read(&shared_file, "a", &Selection::default()), Err(Error::Missing(_))));
+}
+
+#[test]
+fn the_definition_of_an_ovirt_snapshot_may_be_long() {
+    let snapshot = format!("<Type>REGULAR</Type><VmConfiguration>{}</VmConfiguration>", "YWFh".repeat(2000));
+    let end = format!("<VmType/><SnapshotsSection><Snapshot>{snapshot}</Snapshot></SnapshotsSection></VirtualSystem>");
+    assert_eq!(source(&OVF.replace("</VirtualSystem>", &end)).ovirt.snapshots[0].definition, Some("a".repeat(6000)));
+}
+
+#[test]
 fn a_disk_ignores_discard_requests_unless_the_source_passed_them_on() {
     use guest::Discard::{Ignore, Unmap};
     let enabled = [LIBVIRT.replace("<driver", "<driver discard='unmap'"), PROXMOX.replace("a:b", "a:b,discard=on")];

@@ -126,7 +126,7 @@ fn parse(text: &str) -> Result<Node> {
         device.rename(name);
         settings.push(device);
     }
-    Ok(Node::of_settings(settings))
+    Node::of_settings(settings).within_limits(".vmx file")
 }
 
 /// VMware writes a quote as `|22`.

@@ -20,6 +20,8 @@ use crate::{Selection, values, vmware};
 pub(crate) fn read(mut envelope: Node, selection: &Selection) -> Result<SourceVm> {
     let mut vm = SourceVm::default();
     normalize::names(&mut envelope);
+    // Some values have become names.
+    let mut envelope = envelope.within_limits("XML")?;
     let configuration = configuration(&envelope, selection, &mut vm)?;
     normalize::apply_configuration(&mut envelope, configuration.as_deref());
     let (system, is_alone) = choose_system(&envelope, selection)?;

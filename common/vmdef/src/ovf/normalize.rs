@@ -19,7 +19,7 @@ pub(super) fn names(parent: &mut Node) {
             ("StorageItem" | "EthernetPortItem", ..) => node.rename("Item"),
             ("InstanceId", ..) => node.rename("InstanceID"),
             ("Config" | "ExtraConfig", _, Some(key)) => {
-                let (name, value) = (format!("config:{key}"), node.peek("@value").unwrap_or_default().to_owned());
+                let (name, value) = (format!("config:{key}"), node.peek_long("@value").unwrap_or_default().to_owned());
                 let mut rest = std::mem::take(node.children_mut());
                 rest.retain(|child| !["@key", "@value"].contains(&child.name()));
                 *node = Node::new(name, &value, rest);
@@ -30,7 +30,7 @@ pub(super) fn names(parent: &mut Node) {
     }
     // VMware repeats some settings of `Config` in `ExtraConfig`.
     let mut seen = BTreeSet::new();
-    let setting = |node: &Node| (node.name().to_owned(), node.peek("").map(str::to_owned));
+    let setting = |node: &Node| (node.name().to_owned(), node.peek_long("").map(str::to_owned));
     parent.children_mut().retain(|node| !node.name().starts_with("config:") || seen.insert(setting(node)));
 }
 

@@ -83,7 +83,7 @@ fn identity(system: &Node, vm: &mut SourceVm) {
 
 fn snapshots(system: &Node, vm: &mut SourceVm) {
     for snapshot in system.children("SnapshotsSection/Snapshot") {
-        let text = |path| snapshot.text(path).unwrap_or_default().to_owned();
+        let text = |path| snapshot.long_text(path).unwrap_or_default().to_owned();
         let encoded: String = text("VmConfiguration").split_whitespace().collect();
         let definition = STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let (kind, description) = (text("Type"), text("Description"));

@@ -9,13 +9,16 @@
 //!
 //! [`Node::unconsumed`] then describes everything else, except for the matches of a table of [`Irrelevant`] settings.
 
+mod limits;
 mod parse;
 mod pattern;
 mod report;
 
 use std::cell::{Cell, OnceCell};
 
-pub(crate) use parse::{MAX_CHILDREN, xml, yaml};
+pub(crate) use limits::MAX_CHILDREN;
+use limits::MAX_VALUE_BYTES;
+pub(crate) use parse::{xml, yaml};
 pub(crate) use pattern::Irrelevant;
 
 use crate::error::{Error, Result};
@@ -73,7 +76,7 @@ impl Node {
     }
 
     pub(crate) fn label(&self, label: impl Into<String>) {
-        self.label.get_or_init(|| label.into());
+        self.label.get_or_init(|| report::shorten(&label.into()));
     }
 
     fn mark(&self, state: VisitState) {
@@ -100,8 +103,13 @@ impl Node {
         segments(path).try_fold(self, |node, name| node.peek_children().find(|child| child.name == name))
     }
 
-    /// The value at `path`, unless it is empty.
+    /// The value at `path`, unless it is empty or longer than [`MAX_VALUE_BYTES`].
     pub(crate) fn peek(&self, path: &str) -> Option<&str> {
+        self.peek_long(path).filter(|value| value.len() <= MAX_VALUE_BYTES)
+    }
+
+    /// Like [`Node::peek`], for a value of any length that is read only once.
+    pub(crate) fn peek_long(&self, path: &str) -> Option<&str> {
         self.peek_node(path).map(|node| node.value.as_str()).filter(|value| !value.is_empty())
     }
 
@@ -122,9 +130,10 @@ impl Node {
         self.child(parent).into_iter().flat_map(|parent| parent.peek_all(name)).map(Node::enter).collect()
     }
 
-    /// Consumes the value at `path` if `parse` accepts it. Any other value remains, and is reported.
+    /// Consumes the value at `path` if `parse` accepts it. Any other value remains, and is reported, as does one that
+    /// is longer than [`MAX_VALUE_BYTES`].
     pub(crate) fn take<'a, T>(&'a self, path: &str, parse: impl FnOnce(&'a str) -> Option<T>) -> Option<T> {
-        let parsed = parse(&self.peek_node(path)?.value)?;
+        let parsed = parse(&self.peek_node(path).filter(|node| node.value.len() <= MAX_VALUE_BYTES)?.value)?;
         self.child(path)?.mark(VisitState::ValueRead);
         Some(parsed)
     }
@@ -137,6 +146,12 @@ impl Node {
     /// Consumes any value at `path`, and returns it unless it is empty.
     pub(crate) fn text(&self, path: &str) -> Option<&str> {
         self.take(path, Some).filter(|value| !value.is_empty())
+    }
+
+    /// Like [`Node::text`], for a value of any length that is read only once.
+    pub(crate) fn long_text(&self, path: &str) -> Option<&str> {
+        self.child(path)?.mark(VisitState::ValueRead);
+        self.peek_long(path)
     }
 
     /// Like [`Node::take`], for settings that are too important to skip: a value that `parse` rejects is an error.

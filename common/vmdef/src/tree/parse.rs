@@ -7,34 +7,31 @@ use serde::de::{self, DeserializeSeed, EnumAccess, MapAccess, SeqAccess, Variant
 use serde_norway::Value;
 
 use super::Node;
+use super::limits::{BYTES_PER_NODE, MAX_NAME_BYTES, check_markup};
 use crate::error::{Error, Result};
 
 /// Bounds the recursion of everything that walks a tree. A libvirt backing chain nests one level per image.
 const MAX_DEPTH: usize = 128;
-/// Bounds the time of the readers, which compare the elements of a list with each other. The longest real list has the
-/// layers of all disks of an oVirt VM.
-pub(crate) const MAX_CHILDREN: usize = 5000;
 /// Bounds the memory of a tree. hostd parses OVFs of any size from a storage domain.
 const MAX_XML_NODES: u32 = 1_000_000;
 /// Bounds the expansion of YAML aliases, in units of one node or [`BYTES_PER_NODE`] of text.
 const MAX_YAML_NODES: usize = 200_000;
-const BYTES_PER_NODE: usize = 64;
 /// The YAML scanner's time per token grows with the open brackets, and it reports its depth limit only at their end.
 const MAX_OPEN_BRACKETS: usize = 1000;
 
 /// Names have no namespace, because products disagree about namespaces but not about names.
 pub(crate) fn xml(text: &str) -> Result<Node> {
     let damaged = |cause: String| Error::Syntax { format: "XML", cause };
+    check_markup(text).map_err(damaged)?;
     let options = roxmltree::ParsingOptions { nodes_limit: MAX_XML_NODES, ..roxmltree::ParsingOptions::default() };
     let document =
         roxmltree::Document::parse_with_options(text, options).map_err(|error| damaged(error.to_string()))?;
-    element(document.root_element(), 0).ok_or_else(|| {
-        damaged(format!("it has more than {MAX_DEPTH} levels, or an element with more than {MAX_CHILDREN} children"))
-    })
+    let root = element(document.root_element(), 0);
+    root.ok_or_else(|| damaged(format!("it has more than {MAX_DEPTH} levels")))?.within_limits("XML")
 }
 
 fn element(source: roxmltree::Node<'_, '_>, depth: usize) -> Option<Node> {
-    if depth > MAX_DEPTH || source.children().filter(|child| child.is_element()).count() > MAX_CHILDREN {
+    if depth > MAX_DEPTH {
         return None;
     }
     let attributes = source.attributes().map(|it| Some(Node::new(format!("@{}", it.name()), it.value(), Vec::new())));
@@ -61,7 +58,7 @@ pub(crate) fn yaml(text: &str) -> Result<Vec<Node>> {
         value.apply_merge().map_err(damaged)?;
         documents.extend(nodes("", &value));
     }
-    Ok(documents)
+    Ok(Node::new("", "", documents).within_limits("YAML")?.children)
 }
 
 /// The number of open brackets after each byte, including those in strings and comments.
@@ -76,6 +73,8 @@ fn nodes(name: &str, value: &Value) -> Vec<Node> {
     match value {
         // Kubernetes treats null like an absent key.
         Value::Null => Vec::new(),
+        // The name is rejected later, and must not be copied for each item of a list first.
+        _ if name.len() > MAX_NAME_BYTES => vec![Node::new(name, "", Vec::new())],
         Value::Sequence(items) => items.iter().flat_map(|item| nodes(name, item)).collect(),
         Value::Mapping(entries) => {
             vec![Node::new(name, "", entries.iter().flat_map(|(key, value)| nodes(&scalar(key), value)).collect())]

@@ -79,7 +79,7 @@ impl<'a> Walk<'a> {
         let label = labeled.and_then(|index| self.path[index].label.get()).map_or("", String::as_str);
         let below = &self.path[labeled.map_or(0, |index| index + 1)..];
         let names: Vec<&str> = below.iter().map(|node| node.name.trim_start_matches('@')).collect();
-        let subject = format!("{label} {}", names.join("/"));
+        let subject = format!("{label} {}", shorten(&names.join("/")));
         let separator = if details.is_empty() { "" } else { ": " };
         self.notices.push(format!("{}{separator}{details}", subject.trim()));
     }
@@ -113,7 +113,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-fn shorten(text: &str) -> String {
+pub(super) fn shorten(text: &str) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     match line.char_indices().nth(MAX_DETAIL_CHARS) {
         Some((end, _)) => format!("{}...", &line[..end]),

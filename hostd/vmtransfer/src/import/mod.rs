@@ -101,8 +101,9 @@ fn convert(
             format!("{why} ({cause})")
         }
         _ => why.to_string(),
-    });
-    let (saved, source) = (native::saved_definition(text.as_str())?, source?);
+    })?;
+    // This parses the XML again, so it must come after the limits of `vmdef`.
+    let saved = native::saved_definition(text.as_str())?;
     // Without an upload, a VM with direct kernel boot is read like another product's, and its kernel is reported.
     let is_usable =
         |saved: &VmCreate| !options.conversion.force_bios && (options.upload || saved.spec.kernel.is_none());
