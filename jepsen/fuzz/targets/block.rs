@@ -252,7 +252,7 @@ impl Disk {
         };
         let (form, header_at, status_at) = (fields.u8(), fields.u16(), fields.u16());
         let data = guest::many_buffers(&mut fields);
-        self.submit(kind, sector, form, header_at, status_at, &data, &[]);
+        self.submit(kind, sector, form, (header_at, status_at), &data, &[]);
     }
 
     fn range(&mut self, mut fields: Fields) {
@@ -263,7 +263,7 @@ impl Disk {
         range.extend(count.to_le_bytes());
         range.extend(flags.to_le_bytes());
         let at = Buffer { address: 0x1_0200, len: 16, write: false };
-        self.submit(kind, 0, fields.u8(), 0, 0, &[at], &range);
+        self.submit(kind, 0, fields.u8(), (0, 0), &[at], &range);
     }
 
     fn submit(
@@ -271,8 +271,7 @@ impl Disk {
         kind: u32,
         sector: u64,
         form: u8,
-        header_at: u16,
-        status_at: u16,
+        (header_at, status_at): (u16, u16),
         data: &[Buffer],
         out: &[u8],
     ) {
