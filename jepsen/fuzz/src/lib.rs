@@ -5,19 +5,29 @@
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
+#[cfg(feature = "vmm")]
 pub mod disk;
 pub mod fields;
+#[cfg(feature = "vmm")]
 pub mod guest;
+#[cfg(feature = "parsers")]
+pub mod import;
 #[cfg(feature = "hosts")]
 pub mod log;
+#[cfg(feature = "vmm")]
 pub mod machine;
 pub mod pieces;
+#[cfg(feature = "vmm")]
 pub mod qcow2;
+#[cfg(feature = "vmm")]
 pub mod recorder;
+#[cfg(feature = "vmm")]
 pub mod saved;
 #[cfg(feature = "hosts")]
 pub mod site;
+#[cfg(feature = "vmm")]
 pub mod states;
+pub mod text;
 
 pub use self::fields::Fields;
 pub use self::pieces::{Pieces, joined};
@@ -49,4 +59,13 @@ pub fn keep_samples(samples: &[Vec<u8>]) {
 fn write_sample(corpus: &Path, number: usize, sample: &[u8]) {
     let path = corpus.join(format!("sample-{number:02}"));
     std::fs::write(&path, sample).unwrap_or_else(|error| panic!("cannot write {}: {error}", path.display()));
+}
+
+/// Like [`keep_samples`], but fails for a sample that the parser no longer accepts, which would cost coverage unnoticed.
+pub fn keep_accepted_samples(samples: &[impl AsRef<[u8]>], is_accepted: fn(&[u8]) -> bool) {
+    let samples: Vec<_> = samples.iter().map(|sample| sample.as_ref().to_vec()).collect();
+    keep_samples(&samples);
+    for (number, sample) in samples.iter().enumerate() {
+        assert!(is_accepted(sample), "the parser rejects sample {number}; update the sample");
+    }
 }
