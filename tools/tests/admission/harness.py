@@ -35,7 +35,7 @@ QUOTAS = {
 LIMITS = {
     N1: QUOTAS | {"connections": 120, "streams": 80},
     N2: QUOTAS,
-    N3: {"header_timeout_s": 2, "body_timeout_s": 2},
+    N3: {"header_timeout_s": 2, "body_timeout_s": 2, "writes_per_second": 1},
 }
 # So that a slow reader sees the end of a stream soon.
 SMALL_BUFFERS = "for it in rmem wmem; do echo 4096 131072 131072 >/proc/sys/net/ipv4/tcp_$it; done"

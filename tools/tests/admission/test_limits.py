@@ -164,3 +164,21 @@ class Limits(Case):
         self.assertEqual(count_open([tunnel.connection for tunnel in tunnels]), per_caller)
         tunnels[0].connection.close()
         admitted(lambda: Client().tunnel(first.bearer))
+
+    def test_writes_have_a_rate_limit_except_for_site_admins(self) -> None:
+        operator = User()
+        operator.set_role("operator")
+        admin = User()
+        admin.wait_for_replication()
+
+        def write_until_rejected(user: User) -> Response:
+            for _ in range(100):
+                response = Client(N3).request("POST /v1/vms/web/stop", user.bearer, {"dry_run": True})
+                response.connection.close()
+                if response.status != 200:
+                    break
+            return response
+
+        self.assert_busy(write_until_rejected(operator), "writes_per_second")
+        self.assertEqual(Client(N3).request("GET /v1/vms", operator.bearer).status, 200)
+        self.assertEqual(write_until_rejected(admin).status, 200)
