@@ -95,13 +95,14 @@ fn convert(
 ) -> Result<Imported, String> {
     let bytes = text::in_declared_encoding(bytes);
     let text = textfile::decode(&bytes).map_err(|error| text::explain(&error, &bytes))?;
-    let source = vmdef::read(text.as_str(), file_stem, selection).map_err(|why| match textfile::cause(text.as_str()) {
-        // XML parsers accept tabs, and name the other characters themselves.
-        Some(cause) if matches!(why, vmdef::Error::Syntax { format, .. } if format != "XML") => {
-            format!("{why} ({cause})")
-        }
-        _ => why.to_string(),
-    })?;
+    let source =
+        vmdef::read(text.as_str(), file_stem, selection).map_err(|why| match textfile::cause(text.as_str()) {
+            // XML parsers accept tabs, and name the other characters themselves.
+            Some(cause) if matches!(why, vmdef::Error::Syntax { format, .. } if format != "XML") => {
+                format!("{why} ({cause})")
+            }
+            _ => why.to_string(),
+        })?;
     // This parses the XML again, so it must come after the limits of `vmdef`.
     let saved = native::saved_definition(text.as_str())?;
     // Without an upload, a VM with direct kernel boot is read like another product's, and its kernel is reported.
