@@ -90,6 +90,10 @@ pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Import
     if let Some(disk) = disks.iter().find(|disk| names::device(&disk.id).is_err()) {
         return Err(format!("{:?} is not a valid disk ID; export the VM again", disk.id));
     }
+    // The ID of a NIC is repeated in the notice about each of its security groups.
+    if let Some(nic) = spec.nics.iter().flatten().find(|nic| !nic.id.is_empty() && names::device(&nic.id).is_err()) {
+        return Err(format!("{:?} is not a valid NIC ID; export the VM again", nic.id));
+    }
     let member = |name: &str, format| {
         Image::new(Location::File { name: name.to_owned(), gzip: false, chunked: false }, Some(format))
     };
@@ -131,4 +135,16 @@ pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Import
         copy_targets,
         not_imported,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ImportOptions, restore};
+
+    #[test]
+    fn a_long_nic_id_is_rejected() {
+        let spec = serde_json::json!({"vcpus": 1, "memory_mib": 64, "nics": [{"id": "n".repeat(99), "bridge": "br0"}]});
+        let saved = serde_json::from_value(serde_json::json!({"name": "a", "run_strategy": "Manual", "spec": spec}));
+        assert!(restore(saved.unwrap(), &ImportOptions::default()).unwrap_err().contains("not a valid NIC ID"));
+    }
 }
