@@ -99,11 +99,45 @@ def compare(old: Path, new: Path) -> set[str]:
     return findings
 
 
+def former_names(current: Path) -> dict[str, set[str]]:
+    """Returns the aliases of each renamed item, by its current name."""
+    index = json.loads(current.read_text())["index"]
+    names: dict[str, set[str]] = {}
+    for item in index.values():
+        inner = item["inner"]
+        if "use" in inner:
+            alias, target = inner["use"]["name"], inner["use"]["id"]
+        elif "type_alias" in inner:
+            alias, target = item["name"], inner["type_alias"]["type"].get("resolved_path", {}).get("id")
+        else:
+            continue
+        if (name := index.get(str(target), {}).get("name")) and name != alias:
+            names.setdefault(name, set()).add(alias)
+    return names
+
+
+def identity(finding: str) -> str:
+    """Omits the item's directory, and the name of a private field: only the first of those is a break."""
+    return re.sub(r"(adds_private_field: field \w+)\.\w+", r"\1", re.sub(r" in (file )?[\w-]+$", "", finding))
+
+
+def unshipped(findings: set[str], shipped: set[str], aliases: dict[str, set[str]]) -> set[str]:
+    """A finding quotes today's name and directory of its item, which may have changed since the break was shipped."""
+    identities = set(map(identity, shipped))
+
+    def spellings(text: str) -> set[str]:
+        words = re.finditer(r"\w+", text)
+        return {text} | {text[: it.start()] + old + text[it.end() :] for it in words for old in aliases.get(it[0], ())}
+
+    return {finding for finding in findings if identities.isdisjoint(spellings(identity(finding)))}
+
+
 def main() -> int:
     argparse.ArgumentParser(description=__doc__).parse_args()
     WORK.mkdir(parents=True, exist_ok=True)
     current = WORK / "current.json"
     document(REPOSITORY, current)
+    aliases = former_names(current)
     # A break against a newer release is usually one against the older releases too; it is listed and reported once.
     known: set[str] = set()
     failed = False
@@ -113,7 +147,7 @@ def main() -> int:
         findings = compare(baseline(release), current)
         # Undoing a break that the newest release shipped would break the code that was written for that release.
         shipped = compare(baseline(release), baseline(newest)) if release != newest else set()
-        new = findings - shipped - accepted - known
+        new = unshipped(findings, shipped, aliases) - accepted - known
         known |= accepted | findings
         print(f"semver: {release}: {len(findings)} breaking changes, {len(new)} of them new")
         for finding in sorted(new):
