@@ -12,6 +12,7 @@ from clients import (
     as_admin,
     is_closed,
     new_upload,
+    numbers,
     open_sockets,
     read_response,
     shared_transfer,
@@ -182,3 +183,21 @@ class Limits(Case):
         self.assert_busy(write_until_rejected(operator), "writes_per_second")
         self.assertEqual(Client(N3).request("GET /v1/vms", operator.bearer).status, 200)
         self.assertEqual(write_until_rejected(admin).status, 200)
+
+    def test_large_writes_are_limited_by_the_bytes_that_they_log(self) -> None:
+        tenant = User()
+        tenant.set_role("viewer")
+        site().cli("vm create large --firmware bios --memory 64MiB --vcpus 1 --cpu host --size 1MiB --storage data")
+        site().cli(f"role grant admin --user {tenant.name} --vm large")
+        # A host that knows a later user also knows the role.
+        User().wait_for_replication()
+
+        def is_limited_by_bytes() -> bool:
+            values = {f"test/key{key}": str(next(numbers)).ljust(1000, "x") for key in range(15)}
+            response = Client(N3).request("PATCH /v1/vms/large/annotations", tenant.bearer, {"values": values})
+            response.connection.close()
+            self.assertIn(response.status, (200, 503), response.text)
+            return "KiB of events" in response.text
+
+        self.assertFalse(is_limited_by_bytes())
+        until("the logged bytes reach their limit", is_limited_by_bytes)

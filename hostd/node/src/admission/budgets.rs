@@ -1,4 +1,4 @@
-//! What a caller uses beyond a request's slot: writes per second, and memory for responses. No I/O and no clock.
+//! What a caller uses beyond a request's slot: writes, bytes of events, and memory for responses. No I/O and no clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,25 +9,54 @@ use super::ledger::EntryId;
 
 /// An idle caller may make the writes of this long at once.
 const WRITE_BURST: Duration = Duration::from_secs(30);
+/// The bytes of events that a caller may log for each write of the rate. A smaller batch is not counted.
+pub(super) const LOG_BYTES_PER_WRITE: usize = 1 << 10;
+/// Long enough to create a thousand VMs with the largest cloud-init user data at once, at the default rate.
+const LOG_BURST: Duration = Duration::from_secs(300);
 const CALLER_RESPONSES_MAX_BYTES: u64 = 256 << 20;
 const RESPONSES_MAX_BYTES: u64 = 1 << 30;
 
 /// A token bucket for each caller, stored as the time at which it is full again.
 #[derive(Default)]
-pub(super) struct WriteRates(BTreeMap<String, Instant>);
+struct TokenBuckets(BTreeMap<String, Instant>);
 
-impl WriteRates {
-    pub(super) fn admit(&mut self, caller: &str, per_second: u32, now: Instant) -> bool {
+impl TokenBuckets {
+    fn refill_time(&self, caller: &str, now: Instant) -> Duration {
+        self.0.get(caller).map_or(Duration::ZERO, |full_at| full_at.saturating_duration_since(now))
+    }
+
+    /// May overdraw the bucket.
+    fn charge(&mut self, caller: &str, cost: Duration, now: Instant) {
         if !self.0.contains_key(caller) {
             self.0.retain(|_, full_at| *full_at > now);
         }
-        let full_at = self.0.entry(caller.to_owned()).or_insert(now);
-        let next = now.max(*full_at) + Duration::from_secs(1) / per_second;
-        if next > now + WRITE_BURST {
-            return false;
+        let full_at = now + self.refill_time(caller, now) + cost;
+        self.0.insert(caller.to_owned(), full_at);
+    }
+}
+
+#[derive(Default)]
+pub(super) struct WriteRates {
+    writes: TokenBuckets,
+    log_bytes: TokenBuckets,
+}
+
+impl WriteRates {
+    /// The unit of the limit that allows `caller` no further write, if any.
+    pub(super) fn exhausted(&self, caller: &str, per_second: u32, now: Instant) -> Option<&'static str> {
+        if self.log_bytes.refill_time(caller, now) > LOG_BURST {
+            return Some("KiB of events");
         }
-        *full_at = next;
-        true
+        (self.writes.refill_time(caller, now) + Duration::from_secs(1) / per_second > WRITE_BURST).then_some("writes")
+    }
+
+    pub(super) fn charge_write(&mut self, caller: &str, per_second: u32, now: Instant) {
+        self.writes.charge(caller, Duration::from_secs(1) / per_second, now);
+    }
+
+    pub(super) fn charge_batch(&mut self, caller: &str, bytes: usize, per_second: u32, now: Instant) {
+        let writes = bytes.div_ceil(LOG_BYTES_PER_WRITE) as u64;
+        self.log_bytes.charge(caller, Duration::from_secs(writes) / per_second, now);
     }
 }
 
@@ -66,12 +95,30 @@ mod tests {
     #[test]
     fn each_caller_gets_a_burst_and_then_the_rate() {
         let (mut rates, now) = (WriteRates::default(), Instant::now());
-        let mut admitted = |caller: &str, at: Instant| (0..1000).filter(|_| rates.admit(caller, 10, at)).count();
+        let mut admitted = |caller: &str, at: Instant| {
+            let mut count = 0;
+            while count < 1000 && rates.exhausted(caller, 10, at).is_none() {
+                rates.charge_write(caller, 10, at);
+                count += 1;
+            }
+            count
+        };
         assert_eq!(admitted("ann", now), 300);
         assert_eq!(admitted("bob", now), 300);
         assert_eq!(admitted("ann", now + Duration::from_secs(2)), 20);
         assert_eq!(admitted("eve", now + 2 * WRITE_BURST), 300);
-        assert_eq!(rates.0.len(), 1, "idle callers are dropped");
+        assert_eq!(rates.writes.0.len(), 1, "idle callers are dropped");
+    }
+
+    #[test]
+    fn logged_bytes_beyond_the_burst_block_their_caller_until_repaid() {
+        let (mut rates, now) = (WriteRates::default(), Instant::now());
+        rates.charge_batch("ann", 3000 << 10, 10, now);
+        assert_eq!(rates.exhausted("ann", 10, now), None);
+        rates.charge_batch("ann", 100 << 10, 10, now);
+        assert_eq!(rates.exhausted("bob", 10, now), None);
+        assert_eq!(rates.exhausted("ann", 10, now + Duration::from_secs(9)), Some("KiB of events"));
+        assert_eq!(rates.exhausted("ann", 10, now + Duration::from_secs(10)), None);
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod eviction;
 mod ledger;
 #[cfg(test)]
 mod ledger_tests;
+mod log_meter;
 mod quota;
 mod request;
 mod revocation;
@@ -32,6 +33,7 @@ use self::budgets::{ResponseMemory, WriteRates};
 pub use self::connection::Connection;
 use self::connection::ConnectionState;
 use self::ledger::{EntryId, Ledger};
+pub use self::log_meter::log_meter_task;
 pub use self::quota::RequestKind;
 use self::request::RequestState;
 pub use self::request::{AccessCheck, AdmittedRequest};

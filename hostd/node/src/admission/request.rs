@@ -48,6 +48,7 @@ struct Progress {
     /// `None` while the request is anonymous.
     check: Option<AccessCheck>,
     revoked_at: Option<Instant>,
+    has_written: bool,
     /// Since when the response waits for the client.
     unread_since: Option<Instant>,
 }
@@ -140,14 +141,18 @@ impl AdmittedRequest {
         self.caller.get().is_some()
     }
 
-    /// Counts one write against the rate of `caller`.
+    /// Counts one write against the rate of `caller`. Only a request's first write can be rejected, so that a change
+    /// through oVirt's API is not left half done. Its further writes delay the caller's next request.
     pub fn charge_write(&self, caller: &str) -> Result<(), Problem> {
+        let (mut progress, now) = (locked(&self.state.progress), Instant::now());
         let (mut tables, rate) = (self.admission.tables(), self.admission.limits.writes_per_second);
-        if tables.write_rates.admit(caller, rate, Instant::now()) {
+        let Some(unit) = tables.write_rates.exhausted(caller, rate, now).filter(|_| !progress.has_written) else {
+            tables.write_rates.charge_write(caller, rate, now);
+            progress.has_written = true;
             return Ok(());
-        }
+        };
         tables.count_rejection("writes_per_second");
-        let why = format!("this host's limit of {rate} writes a second is reached (`limits.writes_per_second`)");
+        let why = format!("this host's limit of {rate} {unit} a second is reached (`limits.writes_per_second`)");
         Err(Problem::new(Code::Busy, why).action("try again in a moment, or raise the limit in hostd.toml"))
     }
 

@@ -135,3 +135,16 @@ async fn a_socket_that_is_passed_to_the_vmm_survives_every_later_sweep() {
     sweep_after(&admission, 100_000);
     assert_eq!(aborted.into_std().unwrap_err().kind(), ErrorKind::ConnectionAborted);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_write_rate_rejects_the_next_request_instead_of_a_later_step() {
+    let connection = connect(&admission());
+    let [first, next] = [(); 2].map(|()| connection.begin_request(true, None));
+    for _ in 0..3100 {
+        first.charge_write("ann").unwrap();
+    }
+    tokio::time::advance(Duration::from_secs(1)).await;
+    assert!(next.charge_write("ann").unwrap_err().is(Code::Busy));
+    tokio::time::advance(Duration::from_secs(1)).await;
+    next.charge_write("ann").unwrap();
+}
