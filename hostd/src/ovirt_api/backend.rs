@@ -69,11 +69,32 @@ pub(super) fn token_requester(
 }
 
 impl Client {
+    /// Accepts any headers, so that a failure of [`Client::with_headers`] can be audited.
     pub(super) fn anonymous(server: &Arc<Server>, parts: &Parts) -> Result<Client, Fault> {
         let Some(&peer @ Peer::Remote { host: None, address }) = parts.extensions.get() else {
             return Err(Fault::new(500, "the connection has no anonymous peer"));
         };
         let admitted = parts.extensions.get::<Arc<AdmittedRequest>>().cloned();
+        let forwarded_for: Vec<_> = parts.headers.get_all(FORWARDED_FOR).iter().cloned().collect();
+        let hops =
+            forwarded_for.iter().map(|line| String::from_utf8_lossy(line.as_bytes())).collect::<Vec<_>>().join(",");
+        Ok(Client {
+            server: server.clone(),
+            address: client_address(address.ip(), &hops, &server.trusted_proxies),
+            authority: Authority::from_static("invalid"),
+            correlation_id: None,
+            token: SecretText::new(String::new()),
+            is_current: false,
+            admitted: admitted.ok_or_else(|| Fault::new(500, "the request has bypassed the admission layer"))?,
+            audit: Arc::default(),
+            catch_up_timeout: if parts.method.is_safe() { READ_CATCH_UP_TIMEOUT } else { WRITE_CATCH_UP_TIMEOUT },
+            peer,
+            forwarded_for,
+        })
+    }
+
+    /// Sets the authority and the correlation id.
+    pub(super) fn with_headers(&self, parts: &Parts) -> Result<Client, Fault> {
         let in_query =
             ovirt::parse_form(parts.uri.query().unwrap_or_default()).find(|(name, _)| name == "correlation_id");
         let id = in_query.map_or(text(parts, "correlation-id").to_owned(), |(_, id)| id);
@@ -83,23 +104,12 @@ impl Client {
                 format!("a correlation id has at most {CORRELATION_ID_MAX} ASCII characters, and no space"),
             ));
         }
-        let forwarded_for: Vec<_> = parts.headers.get_all(FORWARDED_FOR).iter().cloned().collect();
-        let hops =
-            forwarded_for.iter().map(|line| String::from_utf8_lossy(line.as_bytes())).collect::<Vec<_>>().join(",");
         Ok(Client {
-            server: server.clone(),
-            address: client_address(address.ip(), &hops, &server.trusted_proxies),
             authority: text(parts, "host")
                 .parse()
                 .map_err(|_| Fault::new(400, "the header `Host` is missing or invalid"))?,
             correlation_id: (!id.is_empty()).then_some(id),
-            token: SecretText::new(String::new()),
-            is_current: false,
-            admitted: admitted.ok_or_else(|| Fault::new(500, "the request has bypassed the admission layer"))?,
-            audit: Arc::default(),
-            catch_up_timeout: if parts.method.is_safe() { READ_CATCH_UP_TIMEOUT } else { WRITE_CATCH_UP_TIMEOUT },
-            peer,
-            forwarded_for,
+            ..self.clone()
         })
     }
 

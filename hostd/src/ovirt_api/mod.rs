@@ -133,17 +133,21 @@ async fn respond(State(server): State<Arc<Server>>, request: Request) -> Respons
     response
 }
 
-async fn route(server: &Arc<Server>, parts: &Parts, body: Body) -> Result<Response, Fault> {
-    // A browser would add its cookie or a remembered password to the request of any page.
+/// A browser would add its cookie or a remembered password to the request of any page.
+fn reject_web_pages(parts: &Parts) -> Result<(), Fault> {
     if parts.headers.contains_key(header::ORIGIN) || !["", "none"].contains(&text(parts, "sec-fetch-site")) {
-        if [ROOT, images::PREFIX].into_iter().any(|prefix| parts.uri.path().starts_with(prefix))
-            && let Ok(client) = Client::anonymous(server, parts)
-        {
-            audit::record_failure(&client, parts, 403);
-        }
         return Err(Fault::new(403, "this API does not accept requests from web pages; use the portal"));
     }
-    let (client, path) = (Client::anonymous(server, parts)?, parts.uri.path());
+    Ok(())
+}
+
+async fn route(server: &Arc<Server>, parts: &Parts, body: Body) -> Result<Response, Fault> {
+    let (anonymous, path) = (Client::anonymous(server, parts)?, parts.uri.path());
+    let client = reject_web_pages(parts).and_then(|()| anonymous.with_headers(parts)).inspect_err(|fault| {
+        if path.starts_with(ROOT) || path.starts_with(images::PREFIX) {
+            audit::record_failure(&anonymous, parts, fault.status);
+        }
+    })?;
     match path {
         "/ovirt-engine/sso/oauth/token" => Ok(sign_in::token(client, parts, body).await),
         "/ovirt-engine/sso/oauth/revoke" | "/ovirt-engine/services/sso-logout" => {

@@ -205,3 +205,10 @@ class Listeners(Case):
             self.assertEqual(outcome(sso(client, user.name, user.token)), "denied")
         statuses = [it.request("POST /v1/session", {}, {"secret": site().token}).status for it in (client, Client(N2))]
         self.assertEqual(statuses, [429, 200])
+
+    def test_an_ovirt_write_with_an_invalid_header_is_audited(self) -> None:
+        client = Client()
+        for header in ({"Correlation-Id": "two words"}, {"Host": "two words"}):
+            self.assertEqual(client.request(f"POST {API}/vms", bearer(site().token) | header, {}).status, 400)
+        kinds = [event["kind"] for event in failure_events() if event["data"].get("address") == client.address]
+        self.assertEqual(kinds, ["RequestFailed"] * 2)
