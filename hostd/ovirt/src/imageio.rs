@@ -6,6 +6,8 @@ use futures::future::BoxFuture;
 use hostd_api::storage::DiskExtents;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use statemachine::State;
+use statemachine::state::AnnotatedObject;
 
 use crate::resources::transfers::{Direction, Transfer};
 use crate::{Fault, Result, Site, parse_form};
@@ -52,6 +54,12 @@ pub fn translate(site: Arc<Site>, request: Request) -> BoxFuture<'static, Result
             phase => Err(Fault::new(403, format!("the transfer is in the phase {phase}"))),
         }
     })
+}
+
+/// Whether the transfer exists, and is neither canceled nor finalized.
+pub fn is_open(state: &State, transfer: &str) -> bool {
+    let Some(annotations) = state.annotations.get(&AnnotatedObject::Site) else { return false };
+    Transfer::find(annotations, transfer).is_some_and(|transfer| !transfer.has_ended())
 }
 
 async fn step(site: &Site, transfer: &Transfer, request: &Request) -> Result<TransferAction> {

@@ -1,11 +1,15 @@
 //! `/images/TICKET`: streams the data of an image transfer to or from `/v1`.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hostd_api::Problem;
+use hostd_api::problem::Code;
+use hostd_node::admission::AccessCheck;
 use ovirt::Fault;
 use ovirt::imageio::{self, TransferAction};
 
@@ -27,7 +31,7 @@ async fn transfer(client: Client, parts: &Parts, mut body: Body) -> Result<Respo
     let mut client = client.with_token(ticket.token.expose());
     client.catch_up().await;
     let request = imageio::Request {
-        transfer: ticket.object,
+        transfer: ticket.object.clone(),
         method: parts.method.to_string(),
         resource: resource.to_owned(),
         query: parts.uri.query().unwrap_or_default().to_owned(),
@@ -49,7 +53,9 @@ async fn transfer(client: Client, parts: &Parts, mut body: Body) -> Result<Respo
             let request = client.request("GET", &path).header(header::IF_MATCH, etag);
             let ranges = parts.headers.get_all(header::RANGE).iter();
             let request = ranges.fold(request, |request, range| request.header(header::RANGE, range));
-            client.execute(request, Body::empty()).await?
+            let response = client.execute(request, Body::empty()).await?;
+            client.admitted.add_check(open_transfer_check(&client, ticket.object));
+            response
         }
         TransferAction::Write { path } => client.execute(client.request("PUT", &path), body).await?,
     };
@@ -61,4 +67,15 @@ async fn transfer(client: Client, parts: &Parts, mut body: Body) -> Result<Respo
             Err(problem.map_or_else(|error| Fault::new(status.as_u16(), error.to_string()), Fault::from))
         }
     }
+}
+
+/// A download has no job whose end would stop it, and its transfer can be canceled through any host.
+fn open_transfer_check(client: &Client, transfer: String) -> AccessCheck {
+    let member = Arc::downgrade(&client.server.host.member);
+    Box::new(move || {
+        if member.upgrade().is_some_and(|member| imageio::is_open(&member.fold().state, &transfer)) {
+            return Ok(());
+        }
+        Err(Problem::new(Code::Forbidden, "the image transfer has ended").action("start a new one"))
+    })
 }

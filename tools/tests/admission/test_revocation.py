@@ -68,3 +68,10 @@ class Revocation(Case):
         kinds = [kind for kind, cause in streams if cause == UNAFFECTED]
         print_table([["stream", *users], *([kind, *(duration(kind, cause) for cause in users)] for kind in kinds)])
         self.assertFalse(unexpected(), "exactly the streams of the other user must stay open")
+
+    def test_canceling_an_image_transfer_ends_only_its_download(self) -> None:
+        user, transfers = User(), [new_transfer("download"), shared_transfer("download")]
+        canceled, other = (Stream(Client().request(f"GET {user.image_ticket(it)}", {})) for it in transfers)
+        Client(N2).request(f"POST {transfers[0]}/cancel", user.bearer, {}).json()
+        run_streams([canceled, other], lambda: bool(canceled.ended_at), END_TIMEOUT_S)
+        self.assertEqual((bool(canceled.ended_at), bool(other.ended_at)), (True, False))

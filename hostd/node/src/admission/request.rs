@@ -137,6 +137,14 @@ impl AdmittedRequest {
         Ok(())
     }
 
+    /// Also revokes the request once `further` fails. Call it after the last [`AdmittedRequest::authenticate`].
+    pub fn add_check(&self, further: AccessCheck) {
+        let mut progress = locked(&self.state.progress);
+        if let Some(first) = progress.check.take() {
+            progress.check = Some(Box::new(move || first().and_then(|()| further())));
+        }
+    }
+
     pub fn has_caller(&self) -> bool {
         self.caller.get().is_some()
     }

@@ -3,6 +3,7 @@
 use hostd_api::storage::{DiskExtents, JobStatus, JobView};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use statemachine::state::Annotations;
 use uuid::Uuid;
 
 use super::{backups, disks};
@@ -91,8 +92,11 @@ impl Transfer {
 
     pub(crate) async fn load(site: &Site, id: &str) -> Result<Transfer> {
         let annotations = site.site_annotations().await?;
-        let found = annotations.get(&format!("{KEY_PREFIX}{id}")).and_then(|text| serde_json::from_str(text).ok());
-        found.ok_or_else(|| Fault::not_found("image transfer", id))
+        Transfer::find(&annotations, id).ok_or_else(|| Fault::not_found("image transfer", id))
+    }
+
+    pub(crate) fn find(annotations: &Annotations, id: &str) -> Option<Transfer> {
+        serde_json::from_str(annotations.get(&format!("{KEY_PREFIX}{id}"))?).ok()
     }
 
     pub(crate) async fn phase(&self, site: &Site) -> Result<&'static str> {
@@ -125,7 +129,7 @@ impl Transfer {
         }))
     }
 
-    fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         matches!(self.request, Request::Finalize | Request::Cancel)
     }
 
