@@ -1,5 +1,6 @@
 """Every kind of revocation ends every kind of open stream, and leaves the streams of other users open."""
 
+import subprocess
 import time
 from collections.abc import Callable
 
@@ -12,12 +13,14 @@ from clients import (
     new_upload,
     shared_transfer,
 )
-from harness import N2, print_table
+from harness import N1, N2, V1_PORT, print_table, site, until
 from streams import Stream, run_streams
 
 # Streams end within 5 s. The rest is for a loaded machine, and the table has the measured times.
 END_TIMEOUT_S = 20
 DOWNLOAD = "GET /v1/disks/source/content"
+# CURLE_PARTIAL_FILE and CURLE_HTTP2_STREAM. A reset of the connection has another exit status.
+CURL_STREAM_ENDED = (18, 92)
 UNAFFECTED = "another user"
 REVOCATIONS: dict[str, Callable[[User], None]] = {
     "revoked token": User.revoke_token,
@@ -75,3 +78,17 @@ class Revocation(Case):
         Client(N2).request(f"POST {transfers[0]}/cancel", user.bearer, {}).json()
         run_streams([canceled, other], lambda: bool(canceled.ended_at), END_TIMEOUT_S)
         self.assertEqual((bool(canceled.ended_at), bool(other.ended_at)), (True, False))
+
+    def test_a_revocation_ends_an_http2_download(self) -> None:
+        user = User()
+        command = ["curl", "--http2", "--silent", "--include", "--noproxy", "*", "--max-time", "120"]
+        command += ["--cacert", str(site().dir / "n1/data/identity/ca.pem"), "--oauth2-bearer", user.token]
+        command += [f"https://{N1}:{V1_PORT}/v1/disks/source/content"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as curl:
+            assert curl.stdout
+            read = curl.stdout.read
+            self.assertEqual(read(1 << 20)[:10], b"HTTP/2 200")
+            user.revoke_token()
+            # Too slow to reach the end of the disk, and fast enough for curl to reply to pings.
+            until("the download ends", lambda: not read(256 << 10))
+            self.assertIn(curl.wait(), CURL_STREAM_ENDED)
