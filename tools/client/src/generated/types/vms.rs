@@ -459,6 +459,9 @@ object! {
     content_base64: optional String,
     /// Names a VM whose definition has no name.
     file_name: optional String,
+    /// The settings that reach beyond the VM and are kept: `links`, `nic-settings`, `probes`, `resources` or `all`. The
+    /// others are dropped, and listed in `notices`.
+    keep: optional Vec<String>,
     /// Default: the original name.
     name: optional_nullable String,
     /// Maps the source's networks to `network:NAME`, or to host bridges.
