@@ -13,7 +13,7 @@ use axum::response::{ErrorResponse, IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use hostd_api::inventory::ChosenId;
 use hostd_api::vm::EmptyBody;
-use hostd_node::admission::Revocation;
+use hostd_node::admission::{RequestKind, Revocation};
 use serde::de::DeserializeOwned;
 
 use super::Api;
@@ -41,8 +41,9 @@ async fn serve(route: &'static Route, api: Api, request: Request) -> Response {
     let admitted = extract::admitted(&parts.extensions).cloned();
     let arguments = Arguments { route, api, parts, body, path: BTreeMap::new(), json: Bytes::new() };
     let response = execute(arguments).await.into_response();
-    // A write has taken effect by now, so its response is always sent.
+    // A write has taken effect by now, so its response is always sent. A stream's length is not memory.
     if route.method.is_safe()
+        && route.kind() == RequestKind::Plain
         && let Some(request) = &admitted
         && let Err(problem) = request.charge_response(response.body().size_hint().lower())
     {
