@@ -50,13 +50,17 @@ def admitted(request: Callable[[], Response]) -> Response:
 
 
 class Limits(Case):
-    streams: dict[str, Stream]
-    bodies: dict[str, socket.socket]
-    unfinished: dict[str, socket.socket]
+    def assert_busy(self, response: Response, setting: str) -> None:
+        self.assertEqual(response.status, 503, f"limits.{setting} was exceeded")
+        self.assertRegex(response.text, rf"limits\.{setting}\b")
+        response.connection.close()
 
-    @classmethod
-    def setUpClass(cls) -> None:
-        """Opens the connections to n3 first, so that their deadlines pass during the other tests."""
+    def assert_serves_hosts_and_root(self, user: User) -> None:
+        """n2 opens a new connection to n1 for each tunnel."""
+        self.assertEqual(Client(N2).tunnel(user.bearer).status, 101)
+        site().cli(f"vm set web --description {user.name}")
+
+    def test_unfinished_requests_are_closed_and_streams_are_not(self) -> None:
         client, user = Client(N3), User()
         user.wait_for_replication()
         streams = {
@@ -77,21 +81,6 @@ class Limits(Case):
             unfinished[f"no request on {port}"] = client.tls(port)
             unfinished[f"headers on {port}"] = connection = client.tls(port)
             connection.sendall(b"GET / HTTP/1.1\r\nHost: ")
-        cls.streams, cls.bodies, cls.unfinished = streams, bodies, unfinished
-        cls.enterClassContext(open_sockets.pop_all())
-
-    def assert_busy(self, response: Response, setting: str) -> None:
-        self.assertEqual(response.status, 503, f"limits.{setting} was exceeded")
-        self.assertRegex(response.text, rf"limits\.{setting}\b")
-        response.connection.close()
-
-    def assert_serves_hosts_and_root(self, user: User) -> None:
-        """n2 opens a new connection to n1 for each tunnel."""
-        self.assertEqual(Client(N2).tunnel(user.bearer).status, 101)
-        site().cli(f"vm set web --description {user.name}")
-
-    def test_unfinished_requests_are_closed_and_streams_are_not(self) -> None:
-        streams, bodies, unfinished = self.streams, self.bodies, self.unfinished
         run_streams(streams.values(), lambda: all(map(is_closed, unfinished.values())), DEADLINES_TIMEOUT_S)
         self.assertFalse([name for name, it in unfinished.items() if not is_closed(it)], "still open")
         self.assertFalse([name for name, it in streams.items() if it.ended_at], "ended by a deadline")
