@@ -342,7 +342,7 @@ impl Daemon {
             let fold = folds.borrow();
             !fold.state.is_vote_only(peer) && !fold.state.removed_hosts.contains(&peer)
         });
-        member.tasks().spawn(hostd_node::admission::log_meter_task(admission.clone(), member.clone()));
+        member.tasks().spawn(hostd_node::log_meter::task(admission.clone(), member.clone()));
         member.tasks().spawn(listeners::roles_task(
             config.clone(),
             admission.clone(),

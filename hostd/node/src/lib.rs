@@ -37,6 +37,7 @@ pub mod journal;
 pub mod known_peers;
 pub mod leader_tasks;
 pub mod lease;
+pub mod log_meter;
 mod log_targets;
 pub mod member;
 pub mod metrics;

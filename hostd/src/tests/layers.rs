@@ -128,7 +128,7 @@ fn only_the_admission_layer_accepts_and_serves_connections() {
         ("listener.incoming()", &[]),
         ("ListenerStream", &[]),
         ("axum::serve", &[]),
-        ("serve_connection(", &["rest/src/serve/http.rs"]),
+        ("server::conn", &["rest/src/serve/http.rs"]),
         ("Admission::new(", &["src/daemon.rs", "rest/src/serve.rs"]),
         ("Requester::authenticate(", &["src/ovirt_api/backend.rs", "rest/src/api/extract.rs"]),
     ];

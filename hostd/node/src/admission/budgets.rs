@@ -10,7 +10,7 @@ use super::ledger::EntryId;
 /// An idle caller may make the writes of this long at once.
 const WRITE_BURST: Duration = Duration::from_secs(30);
 /// The bytes of events that a caller may log for each write of the rate. A smaller batch is not counted.
-pub(super) const LOG_BYTES_PER_WRITE: usize = 1 << 10;
+pub(crate) const LOG_BYTES_PER_WRITE: usize = 1 << 10;
 /// Long enough to create a thousand VMs with the largest cloud-init user data at once, at the default rate.
 const LOG_BURST: Duration = Duration::from_secs(300);
 const CALLER_RESPONSES_MAX_BYTES: u64 = 256 << 20;

@@ -13,7 +13,6 @@ mod eviction;
 mod ledger;
 #[cfg(test)]
 mod ledger_tests;
-mod log_meter;
 mod quota;
 mod request;
 mod revocation;
@@ -27,13 +26,14 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 
 use statemachine::HostId;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::budgets::LOG_BYTES_PER_WRITE;
 use self::budgets::{ResponseMemory, WriteRates};
 pub use self::connection::Connection;
 use self::connection::ConnectionState;
 use self::ledger::{EntryId, Ledger};
-pub use self::log_meter::log_meter_task;
 pub use self::quota::RequestKind;
 use self::request::RequestState;
 pub use self::request::{AccessCheck, AdmittedRequest};
@@ -104,6 +104,10 @@ impl Admission {
         let mut tables = self.tables();
         tables.metrics = Arc::downgrade(metrics);
         tables.has_reserve = Box::new(has_reserve);
+    }
+
+    pub(crate) fn charge_batch(&self, caller: &str, bytes: usize) {
+        self.tables().write_rates.charge_batch(caller, bytes, self.limits.writes_per_second, Instant::now());
     }
 
     fn tables(&self) -> MutexGuard<'_, Tables> {

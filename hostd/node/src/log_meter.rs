@@ -8,10 +8,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use hostd_api::event::actor_name;
 use statemachine::Seq;
-use tokio::time::Instant;
 
-use super::Admission;
-use super::budgets::LOG_BYTES_PER_WRITE;
+use crate::admission::{Admission, LOG_BYTES_PER_WRITE};
 use crate::background::{NO_PERIOD, Pass, PassResult, Task};
 use crate::member::Member;
 
@@ -19,7 +17,7 @@ const MIN_GAP: Duration = Duration::from_millis(250);
 const READ_MAX_BATCHES: usize = 1024;
 const READ_MAX_BYTES: usize = 1 << 20;
 
-pub fn log_meter_task(admission: Arc<Admission>, member: Arc<Member>) -> Task {
+pub fn task(admission: Arc<Admission>, member: Arc<Member>) -> Task {
     let (head, charged) = (member.node().events().watch_head(), member.node().events().head());
     let meter = LogMeter { admission, member, charged };
     Task::new("log-meter", NO_PERIOD, meter, |meter| meter.pass().boxed()).on_change(head).min_gap(MIN_GAP)
@@ -34,7 +32,7 @@ struct LogMeter {
 impl LogMeter {
     async fn pass(&mut self) -> PassResult {
         let events = self.member.node().events().clone();
-        let (head, rate) = (events.head(), self.admission.limits.writes_per_second);
+        let head = events.head();
         // Retention or an installed snapshot may have removed the next batches.
         self.charged = self.charged.max(Seq(events.oldest().0.saturating_sub(1)));
         while self.charged < head {
@@ -47,8 +45,7 @@ impl LogMeter {
                     && let Ok(batch) = stored.sealed.open()
                     && batch.origin == self.member.own()
                 {
-                    let caller = actor_name(&batch.actor);
-                    self.admission.tables().write_rates.charge_batch(&caller, bytes, rate, Instant::now());
+                    self.admission.charge_batch(&actor_name(&batch.actor), bytes);
                 }
             }
             tokio::task::yield_now().await;
