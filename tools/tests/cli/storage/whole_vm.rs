@@ -95,8 +95,10 @@ fn an_interrupted_import_is_finished_by_the_same_command() {
     host.ok("vm create win --image writer.raw --firmware uefi --tpm");
     let (variables, root) = (write_variables(&dir, &host, "win-efivars"), host.content("win-root"));
     host.ok("snapshot create win export-1");
+    host.ok("vm set win --description payroll");
     let warning = String::from_utf8(host.command("vm export win win.ova").output().unwrap().stderr).unwrap();
     assert!(warning.contains("quorate snapshot delete win export-1`"), "{warning}");
+    assert!(warning.contains("its description, comment, tags"), "{warning}");
 
     // The requests that the CLI has sent when it is interrupted before, and after, it defines the VM.
     let vmdk_bytes: u64 = dir.sh("tar -xf win.ova; stat -c %s disk1.vmdk").parse().unwrap();
