@@ -124,7 +124,7 @@ fn recover_warns_on_a_host_without_the_key() {
     let preview = |host: &Host| host.try_to("recover --data-dir ~/n1/data").unwrap_err();
     assert!(!preview(&host).contains("cannot decrypt"));
     dir.sh("rm n1/data/identity/ca.key");
-    assert!(preview(&host).contains("n1/data/identity/ca.key from a voter"));
+    assert!(preview(&host).contains("n1/data/identity/ca.key from a host"));
 }
 
 #[test]

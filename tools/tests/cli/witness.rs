@@ -84,9 +84,12 @@ fn root_on_a_witness_reads_the_status_and_leaves_but_administers_nothing() {
         "host maintenance n2",
         "host log n1",
         "fencing disarm",
+        "repository key vault",
     ] {
         witness.rejects(line, ONLY_VOTES);
     }
+    let error = witness.try_to("disk upload writer.raw --thin").unwrap_err();
+    assert!(error.contains(ONLY_VOTES) && !error.contains("--storage"), "{error}");
     assert_eq!(member(&witness)["counts"]["hosts"], 3);
     witness.ok("host log w");
     n1.ok("host log w");

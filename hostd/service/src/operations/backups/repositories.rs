@@ -130,6 +130,7 @@ pub async fn remove(writer: &Writer, repository: &str) -> Result<WriteResponse, 
 /// The key is shown only until it is confirmed, so that a stolen admin token cannot read it later.
 pub async fn key(requester: &Requester, repository: &str) -> Result<RecoveryKey, Problem> {
     requester.caller.require(Right::Administer)?;
+    crate::operations::access::deny_on_witness(&requester.host)?;
     let fold = requester.host.member.read_linearizable().await?;
     let name = find_repository(&fold.state, repository)?;
     let repository = RepositoryView::of(&fold.state, &name).filter(|view| !view.key_confirmed).ok_or_else(|| {

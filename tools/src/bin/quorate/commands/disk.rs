@@ -122,6 +122,7 @@ pub async fn create(context: &Context, body: &DiskCreate) -> Result<WriteRespons
     let mut created = context.client.post(&["v1", "disks"], body).await;
     if let Err(ClientError::Problem(problem)) = &mut created
         && problem.status == 403
+        && !problem.detail.contains(statemachine::reasons::WITNESS_ONLY_VOTES)
         && body.storage.is_none()
         && body.copy_of.is_none()
         && !body.with_vm

@@ -41,10 +41,10 @@ pub async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bo
     if let Some(path) = recover::missing_key_file(data_dir) {
         let next_step = match all_other_hosts_are_off {
             true => "set them again after the recovery".to_owned(),
-            false => format!("to keep them, first copy {} from a voter of this site", path.display()),
+            false => format!("to keep them, first copy {} from a host of this site that has it", path.display()),
         };
         output::warn(&format!(
-            "this host is not a voter, so it cannot decrypt the secrets of fence devices, iSCSI domains, webhooks and \
+            "this host has no CA key, so it cannot decrypt the secrets of fence devices, iSCSI domains, webhooks and \
              directories; {next_step}"
         ));
     }
