@@ -243,6 +243,9 @@ impl Drop for AdmittedRequest {
 fn busy(full: &Quota, limits: &Limits) -> Problem {
     let (reason, size) = full.limit(limits);
     let setting = if matches!(full, Quota::CallerConnections(_)) { "requests_per_caller" } else { reason };
-    let why = format!("this host's limit of {size} {} is reached (`limits.{setting}`)", reason.replace('_', " "));
+    let why = format!(
+        "this host's limit on {} is reached (at most {size}; see `limits.{setting}`)",
+        reason.replace('_', " ")
+    );
     Problem::new(Code::Busy, why).action("close some, use another host, or raise the limit in hostd.toml")
 }

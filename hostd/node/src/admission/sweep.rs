@@ -72,8 +72,13 @@ impl Sweep {
             *self.unlogged.entry(reason).or_default() += count;
         }
         if !self.unlogged.is_empty() && now >= self.next_log {
-            let reasons = std::mem::take(&mut self.unlogged);
-            tracing::warn!(?reasons, "clients were rejected or disconnected; see `[limits]` in hostd.toml");
+            let mut reasons = std::mem::take(&mut self.unlogged);
+            if let Some(count) = reasons.remove("revoked") {
+                tracing::info!(count, "ended requests whose callers lost access");
+            }
+            if !reasons.is_empty() {
+                tracing::warn!(?reasons, "clients were rejected or disconnected; see `[limits]` in hostd.toml");
+            }
             self.next_log = now + LOG_INTERVAL;
         }
     }
