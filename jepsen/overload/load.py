@@ -137,7 +137,9 @@ class Load:
                     await self.hold(writer, closed, address, port)
             finally:
                 closed.cancel()
-                transport.abort()
+                # Python 3.11 raises if the transport has closed itself after flushing its buffer.
+                if transport.get_protocol() is not None:
+                    transport.abort()
 
     async def hold(self, writer: asyncio.StreamWriter, closed: asyncio.Task[None], address: str, port: int) -> None:
         uses_tls = port in TLS_BEHAVIORS and self.handshakes.try_acquire()
