@@ -69,6 +69,7 @@ class Site(ABC):
     # Defaults, per second.
     connect_rate: int
     tls_rate: int
+    leader_retry_s: int = 0
     user_interval_s: float
     migration_skip_reason: str | None = None
 
@@ -178,6 +179,8 @@ class LoopbackSite(Site):
 
 class LabSite(Site):
     subnet, connect_rate, tls_rate, user_interval_s = "10.77.0", 100, 3, 1.0
+    # As the CLI does. Even without load, an emulated host can stall for longer than a follower waits for the leader.
+    leader_retry_s = 15
     # Shared with jepsen/lab/run-scenario, as is its lock, because two labs would starve each other.
     LAB_DIRECTORY = Path("/tmp/quorate-lab-test")
     # The first run downloads and builds the images.

@@ -1,4 +1,4 @@
-"""The signed-in user. Each request has a new connection, and none is retried."""
+"""The signed-in user. Each request has a new connection."""
 
 import http.client
 import json
@@ -30,6 +30,7 @@ class User:
         site.token_file.touch(0o600)
         site.token_file.write_text(self.token)
         self.site, self.tls, self.source = site, site.tls_context("http/1.1"), (site.user_address, 0)
+        self.retried: list[str] = []
         self.operations: dict[str, Callable[[str], object]] = {
             "API reads": lambda host: self.request(host, API_PORT, "GET", "/v1/vms?consistency=linearizable"),
             "API writes": self.write,
@@ -38,6 +39,17 @@ class User:
         }
 
     def request(self, host: str, port: int, method: str, path: str, body: str | None = None) -> str:
+        deadline = time.monotonic() + self.site.leader_retry_s
+        while True:
+            status, text = self.send(host, port, method, path, body)
+            if status < 300:
+                return text
+            # A rejection by the admission layer is `busy`, and always fails the run.
+            if "urn:quorate:problem:retry" not in text or time.monotonic() >= deadline:
+                raise SiteError(f"{method} {path} returned {status}: {text[:200]}")
+            self.retried.append(path)
+
+    def send(self, host: str, port: int, method: str, path: str, body: str | None) -> tuple[int, str]:
         connection = http.client.HTTPSConnection(
             self.site.address(host), port, timeout=REQUEST_TIMEOUT_S, source_address=self.source, context=self.tls
         )
@@ -45,10 +57,7 @@ class User:
             headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
             connection.request(method, path, body, headers)
             response = connection.getresponse()
-            text = response.read().decode()
-        if response.status >= 300:
-            raise SiteError(f"{method} {path} returned {response.status}: {text[:200]}")
-        return text
+            return response.status, response.read().decode()
 
     def write(self, host: str) -> None:
         self.request(host, API_PORT, "PATCH", "/v1/annotations", json.dumps({"values": {host: str(time.time_ns())}}))
