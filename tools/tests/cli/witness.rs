@@ -91,6 +91,7 @@ fn root_on_a_witness_reads_the_status_and_leaves_but_administers_nothing() {
     let error = witness.try_to("disk upload writer.raw --thin").unwrap_err();
     assert!(error.contains(ONLY_VOTES) && !error.contains("--storage"), "{error}");
     assert_eq!(member(&witness)["counts"]["hosts"], 3);
+    assert_eq!(witness.json("host check --config w/hostd.toml")["checks"][0]["name"], "witness");
     witness.ok("host log w");
     n1.ok("host log w");
     witness.ok("host maintenance w");

@@ -22,10 +22,14 @@ use hostd_node::config::{Config, ConfigError, DEFAULT_PATH};
 use crate::args::{Format, HostCheckArgs};
 use crate::exit::Failure;
 use crate::{output, wait};
-use report::Status;
+use report::{Check, Report, Status};
 
 pub async fn run(format: Format, args: HostCheckArgs) -> Result<(), Failure> {
     let config = load_config(&args.config).map_err(|error| Failure::Local(error.to_string()))?;
+    if hostd_node::facts::witness_file(&config).exists() {
+        let check = Check::ok("witness", "this host is a witness and runs no guests, so no other check applies");
+        return output::show(format, &Report { checks: vec![check] });
+    }
     let spinner = output::progress(format, wait::spinner("checking this host"));
     // Dropping the future on Ctrl-C kills the VMM and removes its run directory.
     let facts = tokio::select! {
