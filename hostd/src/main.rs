@@ -92,6 +92,9 @@ fn main() -> ExitCode {
         }
     };
     if arguments.check {
+        for warning in limits.warnings() {
+            eprintln!("hostd: {}: warning: {warning}", arguments.config.display());
+        }
         return check(&arguments.config, &config);
     }
     // Earlier releases started with a misspelled level, so it must not prevent a start after an upgrade.

@@ -61,6 +61,27 @@ impl Limits {
         Duration::from_secs(self.stall_timeout_s.into())
     }
 
+    /// Describes each quota that exceeds the total that it is a part of. These are not errors, because the total still
+    /// applies, and lowering only a total must not prevent a start.
+    pub fn warnings(&self) -> Vec<String> {
+        let quotas = [
+            ("anonymous_connections", self.anonymous_connections, "address", self.anonymous_connections_per_address),
+            ("connections", self.connections, "address", self.connections_per_address),
+            ("requests", self.requests, "caller", self.requests_per_caller),
+            ("streams", self.streams, "caller", self.streams_per_caller),
+        ];
+        let mut warnings = Vec::new();
+        for (key, total, client, share) in quotas {
+            if share > total {
+                warnings.push(format!(
+                    "limits.{key}_per_{client} ({share}) exceeds limits.{key} ({total}), so one {client} can use the \
+                     whole quota; set it below the total"
+                ));
+            }
+        }
+        warnings
+    }
+
     pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
         let values = [
             ("limits.anonymous_connections", self.anonymous_connections),
@@ -81,5 +102,20 @@ impl Limits {
             Some((key, _)) => Err((key, format!("use 1 to {VALUE_MAX}"))),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Limits;
+
+    #[test]
+    fn a_quota_above_its_total_is_valid_with_a_warning() {
+        assert!(Limits::default().warnings().is_empty());
+        let limits = Limits { streams: 7, streams_per_caller: 8, ..Limits::default() };
+        assert!(limits.check().is_ok());
+        let warnings = limits.warnings();
+        assert_eq!(warnings.len(), 1);
+        assert!(warnings[0].starts_with("limits.streams_per_caller (8) exceeds limits.streams (7)"), "{warnings:?}");
     }
 }
