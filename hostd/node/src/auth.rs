@@ -22,6 +22,9 @@ use statemachine::state::{Permission, Roles, Scope, SignedInBy, TokenPurpose, Us
 use statemachine::{HostId, Seq, SiteId, State, TokenId, VmId};
 use thiserror::Error;
 
+use crate::headers::bearer;
+pub use crate::headers::client_address;
+
 /// The identity that the connection itself establishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Peer {
@@ -150,26 +153,6 @@ pub fn deny_witness(state: &State, host: HostId) -> Result<(), Problem> {
         true => Err(Problem::new(Code::Forbidden, statemachine::reasons::WITNESS_ONLY_VOTES)),
         false => Ok(()),
     }
-}
-
-/// The client's address. Each proxy appends its own peer to `X-Forwarded-For`, and the client can forge everything
-/// before that, so the list is read from the right and only as long as the sender is trusted.
-pub fn client_address(peer: IpAddr, forwarded_for: &str, trusted_proxies: &[IpAddr]) -> IpAddr {
-    let mut client = peer.to_canonical();
-    for hop in forwarded_for.rsplit(',').map(str::trim) {
-        let is_trusted = trusted_proxies.iter().any(|proxy| proxy.to_canonical() == client);
-        match hop.parse::<IpAddr>().or_else(|_| hop.parse::<SocketAddr>().map(|socket| socket.ip())) {
-            Ok(address) if is_trusted => client = address.to_canonical(),
-            _ => break,
-        }
-    }
-    client
-}
-
-fn bearer(header: &str) -> Option<&str> {
-    let (scheme, text) = header.split_once(' ')?;
-    let text = text.trim();
-    (scheme.eq_ignore_ascii_case("bearer") && !text.is_empty()).then_some(text)
 }
 
 fn check_session(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, AuthError> {

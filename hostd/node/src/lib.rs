@@ -6,7 +6,7 @@
 //! - [`cluster`]: the interface to consensus. [`peer`]: requests between hosts. [`past`]: the state at an earlier seq.
 //! - [`member`]: proposals and reads. [`auth`]: authentication of callers. [`preflight`]: preflight checks before a placement.
 //! - [`ca`]: the CA key. [`admit`]: the leader's side of a join. [`known_peers`]: the hosts to connect to first.
-//! - [`admission`]: the quotas, deadlines and access rechecks of all listeners.
+//! - [`admission`]: the quotas, deadlines and access rechecks of all listeners. [`headers`]: HTTP header parsers.
 //! - [`background`]: the driver of background tasks. [`task_report`]: the alarm for those that keep failing.
 //! - [`work_limit`]: limits on expensive work that requests start.
 //! - [`address_report`]: hosts that run under another address than the log has.
@@ -33,6 +33,7 @@ pub mod cluster;
 pub mod config;
 pub mod facts;
 pub mod grants;
+pub mod headers;
 pub mod journal;
 pub mod known_peers;
 pub mod leader_tasks;

@@ -3,6 +3,7 @@
 
 mod audit;
 mod backend;
+mod basic_auth;
 mod images;
 mod sign_in;
 mod tickets;

@@ -10,14 +10,14 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use base64::prelude::{BASE64_STANDARD, Engine};
 use hostd_api::problem::Code;
 use hostd_api::{ApiToken, Problem, SecretText};
+use hostd_node::headers::cookie_value;
 use ovirt::{Backend, Fault};
 use serde_json::{Value, json};
 
 use super::backend::Client;
-use super::{read_body, status_code, text};
+use super::{basic_auth, read_body, status_code, text};
 use crate::operations::access::RequestScope;
 use crate::operations::admission;
 
@@ -97,10 +97,7 @@ async fn login(client: &Client, name: &str, password: &str) -> Result<Client, Fa
 }
 
 async fn basic(client: &Client, encoded: &str) -> Result<Client, Fault> {
-    // libsoup and Python's requests send Latin-1.
-    let text =
-        |bytes| String::from_utf8(bytes).unwrap_or_else(|it| it.as_bytes().iter().copied().map(char::from).collect());
-    let decoded = BASE64_STANDARD.decode(encoded).ok().map(text);
+    let decoded = basic_auth::decode(encoded);
     let credentials = decoded.as_deref().and_then(|text| text.split_once(':'));
     let (name, password) =
         credentials.ok_or_else(|| Fault::new(401, "the Basic credentials are not USER:PASSWORD in Base64"))?;
@@ -134,8 +131,7 @@ async fn basic(client: &Client, encoded: &str) -> Result<Client, Fault> {
 }
 
 pub(super) async fn authenticate(mut client: Client, parts: &Parts) -> Result<Client, Fault> {
-    let cookies = text(parts, "cookie").split(';').filter_map(|pair| pair.trim().split_once('='));
-    let cookie = cookies.filter(|(name, _)| *name == COOKIE).map(|(_, token)| ("bearer", token)).next();
+    let cookie = cookie_value(text(parts, "cookie"), COOKIE).map(|token| ("bearer", token));
     let credentials = text(parts, "authorization").split_once(' ').or(cookie);
     let (scheme, value) = credentials.ok_or_else(|| Fault::new(401, "authentication is required"))?;
     // The session may have been created through another host a moment ago.

@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, Method, header};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::session::SESSION_COOKIE;
+use hostd_node::headers::cookie_value;
 
 use crate::auth::{AuthError, Peer};
 
@@ -96,9 +97,8 @@ fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
 
 /// The value of the session cookie.
 pub fn session_cookie(headers: &HeaderMap) -> Option<&str> {
-    let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    pairs.find(|(name, _)| *name == SESSION_COOKIE).map(|(_, text)| text)
+    let mut lines = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
+    lines.find_map(|line| cookie_value(line, SESSION_COOKIE))
 }
 
 #[cfg(test)]
