@@ -1,6 +1,6 @@
 //! A client of hostd's API: over root's Unix socket, or over HTTPS with a token.
 //!
-//! - [`connect`]: endpoints and TLS trust. Of several servers, the first reachable one is used.
+//! - [`connect`]: endpoints and TLS trust. Of several servers, the first reachable one that is not busy is used.
 //! - this file: requests and retries. A write carries an idempotency key, so a leader failure during the write costs a
 //!   second and never applies it twice (docs/design/hazards.md, *repeated command*).
 //! - [`resources`]: the API's resources as methods.
@@ -21,6 +21,7 @@ pub mod storage;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
+use hostd_api::problem::Code;
 use hostd_api::read::At;
 use hostd_api::write::WriteResponse;
 use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, PROBLEM_MEDIA_TYPE, Problem};
@@ -152,8 +153,8 @@ impl Client {
         self.post_query(path, body, timeout).await
     }
 
-    /// Sends a POST without retries, because guest agent requests may not be idempotent. Only an unreachable host is
-    /// skipped.
+    /// Sends a POST without retries, because guest agent requests may not be idempotent. Only an unreachable or busy
+    /// host is skipped.
     pub async fn post_once<T: DeserializeOwned>(
         &self,
         path: &[&str],
@@ -234,7 +235,7 @@ impl Client {
         }
     }
 
-    /// Sends to the first endpoint that accepts a connection. An error response becomes an error.
+    /// Sends to the first endpoint that accepts a connection and is not busy. An error response becomes an error.
     async fn send(&self, request: impl Fn(&Endpoint) -> RequestBuilder) -> Result<(&Endpoint, Response), ClientError> {
         let mut last = None;
         for endpoint in &self.endpoints {
@@ -243,7 +244,14 @@ impl Client {
                 Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                     return Ok((endpoint, response));
                 }
-                Ok(response) => return Err(error_from_response(endpoint, response).await),
+                Ok(response) => {
+                    let error = error_from_response(endpoint, response).await;
+                    if !matches!(&error, ClientError::Problem(problem) if problem.is(Code::Busy)) {
+                        return Err(error);
+                    }
+                    // Takes precedence over an unreachable host, because only this error is retried.
+                    last = Some(error);
+                }
                 Err(error) => {
                     let error = ClientError::of_transport(endpoint, error);
                     if !error.is_unreachable() {

@@ -104,6 +104,23 @@ async fn a_write_is_retried_with_the_same_key_until_a_leader_responds() {
 }
 
 #[tokio::test]
+async fn a_busy_server_is_skipped_and_stays_a_transient_error() {
+    let busy = FakeHostd::with_responses(vec![problem(Code::Busy); 2]);
+    let idle = FakeHostd::with_responses(vec![ok("7")]);
+    let absent = busy.socket.with_file_name("absent.sock");
+    let client_of = |sockets: [&PathBuf; 3]| {
+        let endpoints = sockets.into_iter().flat_map(|it| Client::new(&Options::Socket(it.clone())).unwrap().endpoints);
+        Client { endpoints: endpoints.collect(), ..busy.client() }
+    };
+    let (path, query) = (["v1", "status"], ReadOptions::default());
+    let client = client_of([&absent, &busy.socket, &idle.socket]);
+    assert_eq!(client.get_once::<u32>(&path, &query).await.unwrap(), 7);
+    let client = client_of([&absent, &busy.socket, &absent]);
+    let error = client.get_once::<u32>(&path, &query).await.unwrap_err();
+    assert!(error.is_transient(), "{error}");
+}
+
+#[tokio::test]
 async fn a_rejection_is_final_and_keeps_its_message() {
     let hostd = FakeHostd::with_responses(vec![problem(Code::NotFound)]);
     let error = hostd.client().vm("web1", None).await.unwrap_err();
