@@ -56,6 +56,8 @@ impl<L: AsFd> Listener<L> {
 impl Listener<TcpListener> {
     pub async fn admit(&self) -> (AdmittedSocket<TcpStream>, SocketAddr) {
         loop {
+            // Under a flood, this leaves the backlog in the kernel instead of in the run queue that Raft shares.
+            tokio::task::yield_now().await;
             match self.socket.accept().await {
                 Ok((stream, address)) => {
                     // Only a closed socket rejects this.
@@ -119,6 +121,11 @@ impl<S: AsFd + Unpin> AdmittedSocket<S> {
 }
 
 impl AdmittedSocket<TcpStream> {
+    /// Waits for the client's first byte, or for its close.
+    pub async fn readable(&self) -> io::Result<()> {
+        self.stream.readable().await
+    }
+
     /// For a socket that is passed to another process, and so no longer uses this one's capacity.
     pub(crate) fn into_std(mut self) -> io::Result<std::net::TcpStream> {
         if self.connection.abort.is_cancelled() {

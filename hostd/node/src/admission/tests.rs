@@ -136,6 +136,19 @@ async fn a_socket_that_is_passed_to_the_vmm_survives_every_later_sweep() {
     assert_eq!(aborted.into_std().unwrap_err().kind(), ErrorKind::ConnectionAborted);
 }
 
+#[tokio::test]
+async fn other_tasks_run_between_the_connections_of_a_backlog() {
+    let bound = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = bound.local_addr().unwrap();
+    let listener = Listener::new(bound, &admission());
+    let backlog = [(); 20].map(|()| std::net::TcpStream::connect(address).unwrap());
+    for _ in &backlog {
+        let other = tokio::spawn(async {});
+        listener.admit().await;
+        assert!(other.is_finished());
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_write_rate_rejects_the_next_request_instead_of_a_later_step() {
     let connection = connect(&admission());

@@ -57,6 +57,8 @@ impl Handshaker {
     }
 
     async fn identify(&self, socket: AdmittedSocket<TcpStream>, address: SocketAddr) -> io::Result<(TlsStream, Peer)> {
+        // An idle connection then costs no TLS session and no switch to another thread.
+        socket.readable().await?;
         let handshake = AbortOnDropHandle::new(self.runtime.spawn(self.acceptor.accept(socket)));
         let stream = handshake.await.map_err(io::Error::other)??;
         let (socket, session) = stream.get_ref();
