@@ -228,13 +228,9 @@ class LabSite(Site):
             run("ip", "address", "add", f"{address}/24", "dev", "br0")
 
     def configure(self, host: str) -> None:
-        # The timers of `Stage::form_busy_cluster`: the emulators and the load generator share the machine's CPUs.
-        timers = {"heartbeat_ms": 500, "election_min_ms": 2500, "election_max_ms": 3900}
-        edits = "; ".join(f"s/^{key}.*/{key} = {value}/" for key, value in timers.items())
         self.shell(
             host,
-            f"""sed -i '{edits}' /etc/quorate/hostd.toml
-            echo '{self.ovirt_settings(host)}' >>/etc/quorate/hostd.toml
+            f"""echo '{self.ovirt_settings(host)}' >>/etc/quorate/hostd.toml
             /sbin/service hostd restart""",
         )
         wait_until(f"hostd on {host} responds", lambda: self.root_cli(host, "-o", "json", "status"))

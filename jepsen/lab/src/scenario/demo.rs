@@ -73,7 +73,10 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     println!("web2# ping web1.default.internal\n  {reply}");
     table.row("web1 and web2 ping each other by name", "replies", "replies");
 
-    stage.log_step(&format!("power off {leader}, the leader and the host of web1"));
+    // A starved host can lose the leadership while its guest boots.
+    let still_leads = stage.leader(via).await? == leader;
+    let role = if still_leads { "leader" } else { "former leader" };
+    stage.log_step(&format!("power off {leader}, the {role} and the host of web1"));
     let lost = Instant::now();
     let lost_ns = stage.now_ns();
     stage.power(leader, PowerAction::Off).await?;
@@ -89,7 +92,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
         .await?;
     let commit = lost.elapsed().as_secs_f64();
     stage.echo = true;
-    table.seconds("leader power-off -> next commit (via the CLI)", commit);
+    table.seconds(&format!("{role} power-off -> next commit (via the CLI)"), commit);
     let next = stage.leader(via).await?;
     ensure!(next != leader, "{leader} is powered off but still the leader");
     table.row("new leader", next.to_string(), "another host");

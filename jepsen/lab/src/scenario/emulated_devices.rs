@@ -37,7 +37,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let disk = image::root_disk(&stage.dir, Kind::WithoutVirtio, &mut |text| println!("{text}"))?;
     stage.fill_shared_disk(BOOT_DISK, &disk)?;
-    stage.form_busy_cluster().await?;
+    stage.form_ready_cluster().await?;
     let guest = define(stage).await?;
     let mut table = Table::default();
     // UEFI comes first, because its boot can crash the emulator, and the run must then be repeated.

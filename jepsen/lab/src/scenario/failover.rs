@@ -13,7 +13,7 @@ use crate::control::{LinkChange, PowerAction};
 use crate::nbd::OWN_DISK;
 use crate::state::HostId;
 
-/// `election_min_ms` of `jepsen/lab/hostd.toml.in`, minus clock skew.
+/// `election_min_ms` of `SHORT_TIMERS`, minus clock skew.
 const ELECTION_MIN_NS: u64 = 500_000_000;
 
 /// How the leader is lost.
@@ -31,7 +31,7 @@ pub async fn run(stage: &mut Stage, runs: u32, options: &ScenarioOptions) -> Res
         let timers = Timers::for_links(options.delay_ms);
         stage.log_step(&format!("every link is {} ms slower, one way; timers {timers}", options.delay_ms));
         for host in stage.hosts() {
-            timers.set(stage, host).await?;
+            stage.set_timers(host, timers.lines()).await?;
             stage.link(host, LinkChange::Delay { ms: options.delay_ms }).await?;
         }
     }
@@ -73,7 +73,7 @@ struct Timers {
 }
 
 impl Timers {
-    /// `heartbeat_ms` of `jepsen/lab/hostd.toml.in`, and the base round-trip time between emulated hosts.
+    /// `heartbeat_ms` of `SHORT_TIMERS`, and the base round-trip time between emulated hosts.
     const SHORTEST_MS: u32 = 200;
     const OWN_ROUND_TRIP_MS: u32 = 60;
 
@@ -84,15 +84,6 @@ impl Timers {
     fn lines(&self) -> [(&'static str, u32); 3] {
         let heartbeat = self.heartbeat_ms;
         [("heartbeat_ms", heartbeat), ("election_min_ms", 2 * heartbeat), ("election_max_ms", 4 * heartbeat)]
-    }
-
-    /// Persisted on the host's disk, where they override the image's.
-    async fn set(&self, stage: &Stage, host: HostId) -> Result<()> {
-        let edits: Vec<String> = self.lines().map(|(name, ms)| format!("-e 's/^{name} = .*/{name} = {ms}/'")).into();
-        let file = "/etc/quorate/hostd.toml";
-        let line = format!("sed -i {} {file} && cp {file} /var/lib/quorate/ && service hostd restart", edits.join(" "));
-        stage.sh(host, &line).await?;
-        stage.wait_for_hostd(host).await
     }
 }
 

@@ -15,8 +15,8 @@ pub const INITRD: &str = "/usr/share/quorate/images/guest-initrd.gz";
 pub const AGENT_INITRD: &str = "/usr/share/quorate/images/guest-agent-initrd.gz";
 /// The self-tests and mitigations would take a third of a nested boot.
 pub const COMMAND_LINE: &str = "console=ttyS0 quiet mitigations=off cryptomgr.notests";
-/// Emulated hosts are slow when several boot guests at once.
-pub const BOOT_LIMIT: Duration = Duration::from_secs(300);
+/// A boot from disk takes two minutes on two idle cores, and over five beside a compiler.
+pub const BOOT_LIMIT: Duration = Duration::from_secs(600);
 
 /// Time for the VMM to release its boot-only memory, which it does after hostd's first metrics request.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);

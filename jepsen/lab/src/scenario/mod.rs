@@ -148,7 +148,16 @@ pub enum Scenario {
     Q35,
 }
 
+/// Twice the defaults, which is the least that idle emulated hosts sustain.
+const SHORT_TIMERS: [(&str, u32); 3] = [("heartbeat_ms", 200), ("election_min_ms", 600), ("election_max_ms", 1200)];
+
 impl Scenario {
+    /// Whether the duration of an election is part of a result.
+    fn needs_short_timers(self) -> bool {
+        use Scenario::{Failover, HostLoss, Lease, Minority, Poweroff, Restart, Storm};
+        matches!(self, Failover | HostLoss | Lease | Minority | Poweroff | Restart | Storm)
+    }
+
     fn hosts(self) -> u8 {
         match self {
             // The fourth host forms a second cluster.
@@ -316,6 +325,11 @@ pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions
 
 async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &ScenarioOptions) -> Result<()> {
     let runs = |default: u32| options.runs.unwrap_or(default);
+    if scenario.needs_short_timers() {
+        for host in stage.hosts() {
+            stage.set_timers(host, SHORT_TIMERS).await?;
+        }
+    }
     let result = match scenario {
         Scenario::Demo => demo::run(stage).await,
         Scenario::Install => install::run(stage, Extra::None).await,

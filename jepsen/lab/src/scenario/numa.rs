@@ -25,7 +25,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
         let pools = "/sys/devices/system/node/node*/hugepages/hugepages-2048kB/nr_hugepages";
         stage.sh(host, &format!("for pool in {pools}; do echo {HUGE_PAGES_PER_NODE} >$pool; done")).await?;
     }
-    stage.form_busy_cluster().await?;
+    stage.form_ready_cluster().await?;
     stage
         .until("the hosts report their huge pages", TIMEOUT, async || {
             let hosts = stage.query(SOURCE, &["host", "list"]).await?.to_string();

@@ -34,7 +34,7 @@ struct LoadResult {
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
-    stage.form_busy_cluster().await?;
+    stage.form_ready_cluster().await?;
     stage.quorate(HOST, &["cluster", "set", "Default", "--memory-overcommit", "150", "--ballooning", "true"]).await?;
     let host = stage.query(HOST, &["host", "show", "host1"]).await?;
     let capacity_mib = host["item"]["capacity"]["memory_mib"].as_u64().context("`host show` has no capacity")?;

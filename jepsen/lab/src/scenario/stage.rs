@@ -431,16 +431,19 @@ impl Stage {
         Ok(took)
     }
 
-    /// Forms the cluster with a long election timeout, for scenarios whose guests starve their hosts.
-    pub async fn form_busy_cluster(&self) -> Result<()> {
-        let script = "sed -i -e 's/^heartbeat_ms.*/heartbeat_ms = 500/' -e 's/^election_min_ms.*/election_min_ms = 2500/' \
-                      -e 's/^election_max_ms.*/election_max_ms = 3900/' /etc/quorate/hostd.toml && \
-                      cp /etc/quorate/hostd.toml /var/lib/quorate/ && service hostd restart";
-        for host in self.hosts() {
-            self.sh(host, script).await?;
-        }
+    /// Also waits until the leader sees all hosts as up.
+    pub async fn form_ready_cluster(&self) -> Result<()> {
         self.form_cluster().await?;
         self.hosts_are_up().await
+    }
+
+    /// Persisted on the host's disk, where they override the image's.
+    pub async fn set_timers(&self, host: HostId, timers: [(&str, u32); 3]) -> Result<()> {
+        let edits = timers.map(|(name, ms)| format!("-e 's/^{name} = .*/{name} = {ms}/'")).join(" ");
+        let file = "/etc/quorate/hostd.toml";
+        let script = format!("sed -i {edits} {file} && cp {file} /var/lib/quorate/ && service hostd restart");
+        self.sh(host, &script).await?;
+        self.wait_for_hostd(host).await
     }
 
     /// A fresh join token, as `quorate token create` prints it on its own line.

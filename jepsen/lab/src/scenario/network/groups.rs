@@ -11,7 +11,7 @@ use crate::state::HostId;
 pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.enable_network().await?;
-    stage.form_busy_cluster().await?;
+    stage.form_ready_cluster().await?;
     stage.log_step("boot two guests, and let only web1 reach port 5432 of db1");
     let web = start(stage, "web1", HostId(1), KERNEL, AGENT_INITRD).await?;
     let db = start(stage, "db1", HostId(2), KERNEL, AGENT_INITRD).await?;

@@ -23,7 +23,7 @@ const ECHO_BYTES: usize = 32 << 10;
 pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.enable_network().await?;
-    stage.form_busy_cluster().await?;
+    stage.form_ready_cluster().await?;
     let stage = &*stage;
     let quorate = async |line: &str| stage.sh(CLIENT_HOST, &format!("quorate {line}")).await;
     stage.log_step("boot a guest with an echo server, and forward a port to it");

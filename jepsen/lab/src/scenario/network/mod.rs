@@ -80,7 +80,7 @@ pub async fn run(stage: &mut Stage, system: System, runs: u32) -> Result<()> {
         (DEBIAN_KERNEL, DEBIAN_INITRD)
     } else {
         stage.enable_network().await?;
-        stage.form_busy_cluster().await?;
+        stage.form_ready_cluster().await?;
         (KERNEL, AGENT_INITRD)
     };
     stage.quorate(CLIENT_HOST, &["network", "list"]).await?;

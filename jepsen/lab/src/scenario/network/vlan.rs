@@ -34,7 +34,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     );
     stage.sh(BARE, &behind_switch).await?;
     stage.sh(VLAN_AWARE, &format!("{IP} link set br0 type bridge vlan_filtering 1")).await?;
-    stage.form_busy_cluster().await?;
+    stage.form_ready_cluster().await?;
     check_switch_faults(stage, &mut table).await?;
     check_untagged(stage, &mut table).await?;
     check_guests(stage, &mut table).await?;

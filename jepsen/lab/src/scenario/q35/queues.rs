@@ -28,7 +28,7 @@ pub async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.log_step("start a VM with two vCPUs in a cluster");
     // hostd counts the CPUs only when it starts.
     set_second_cpu(stage, true).await?;
-    stage.form_busy_cluster().await?;
+    stage.form_ready_cluster().await?;
     set_second_cpu(stage, false).await?;
     let root = disk(BOOT_DISK);
     let create = [
