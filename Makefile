@@ -87,7 +87,7 @@ demo-run: demo-product demo-images
 s3-server:
 	-. .ci/tools.sh; need_seaweedfs
 
-test: ## Clippy and the tests of each commit; two run in emulated hosts
+test: ## Clippy and the tests of each commit; one runs in an emulated host
 	@DRY_RUN=1 $(SETUP) build demo test
 	@echo "setup: other tools go into target/tools (.ci/tools.sh) and portal/node_modules"
 	@$(SETUP) build

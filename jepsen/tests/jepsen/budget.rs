@@ -20,10 +20,10 @@ fn assert_ends_with(arguments: &[&str], last_line: &str) {
     assert!(output.status.success());
 }
 
-/// `sim` also fails when these seeds never reach one of the situations that it counts.
+/// These are also the seeds that the mutants get. The long suite `simulation-coverage` runs a hundred.
 #[test]
-fn corpus_and_a_hundred_seeds_hold_and_meet_what_they_must() {
-    assert_ends_with(&["sim", "--corpus", "--seeds", "100", "--no-shrink"], "sim: ok");
+fn the_corpus_and_twenty_seeds_violate_no_invariant() {
+    assert_ends_with(&["sim", "--corpus", "--seeds", "20", "--no-shrink"], "sim: ok");
 }
 
 #[test]

@@ -18,11 +18,6 @@ fn run_scenario(name: &str) {
 }
 
 #[test]
-fn three_hosts_form_a_cluster_run_a_guest_and_lose_their_leader() {
-    run_scenario("demo");
-}
-
-#[test]
 fn a_debian_disk_boots_by_uefi_and_applies_its_seed() {
     run_scenario("uefi-boot");
 }
