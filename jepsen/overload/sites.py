@@ -178,7 +178,8 @@ class LoopbackSite(Site):
 
 
 class LabSite(Site):
-    subnet, connect_rate, tls_rate, user_interval_s = "10.77.0", 100, 3, 1.0
+    # An emulated host takes about twenty times as long for a request, so it gets a twentieth of the rates.
+    subnet, connect_rate, tls_rate, user_interval_s = "10.77.0", 25, 2, 1.0
     # As the CLI does. Even without load, an emulated host can stall for longer than a follower waits for the leader.
     leader_retry_s = 15
     # Shared with jepsen/lab/run-scenario, as is its lock, because two labs would starve each other.
