@@ -178,7 +178,7 @@ class LoopbackSite(Site):
 
 
 class LabSite(Site):
-    # An emulated host takes about twenty times as long for a request, so it gets a twentieth of the rates.
+    # A migration leaves an emulated host too little CPU time for 100 connections a second.
     subnet, connect_rate, tls_rate, user_interval_s = "10.77.0", 25, 2, 1.0
     # As the CLI does. Even without load, an emulated host can stall for longer than a follower waits for the leader.
     leader_retry_s = 15
