@@ -1,7 +1,7 @@
 //! `lab show join`: joining with one command, the errors for rejected joins, and a search for leaked secrets (issue:
 //! *Join*).
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
@@ -35,7 +35,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("one token, one command, no password");
     let used = stage.new_token(FIRST).await?;
-    table.seconds_within("join", join(stage, SECOND, &used).await?, 5.0);
+    table.seconds_within("join", stage.join(SECOND, &used).await?, 5.0);
 
     stage.log_step("invalid tokens");
     let altered = altered(&stage.new_token(FIRST).await?);
@@ -70,7 +70,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
         .sh(ELSEWHERE, "service hostd stop; cd /var/lib/quorate && rm -rf identity raft marks; service hostd start")
         .await?;
     stage.wait_for_hostd(ELSEWHERE).await?;
-    table.seconds_within("join", join(stage, ELSEWHERE, &good).await?, 5.0);
+    table.seconds_within("join", stage.join(ELSEWHERE, &good).await?, 5.0);
     assert_rejected(stage, OUTSIDER, &["join", &foreign], "not of the site that the token names").await?;
 
     stage.log_step("a removed host with a valid certificate");
@@ -91,7 +91,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("the outsider joins with a valid token");
     let last = stage.new_token(FIRST).await?;
-    table.seconds_within("join", join(stage, OUTSIDER, &last).await?, 5.0);
+    table.seconds_within("join", stage.join(OUTSIDER, &last).await?, 5.0);
 
     stage.log_step("no secret in log, stream, snapshot or logs");
     let admin = stage.query(FIRST, &["token", "create", "--purpose", "admin", "--ttl", "1h"]).await?;
@@ -112,13 +112,6 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     table.row("secrets found outside their files", "0", "0");
     table.print();
     Ok(())
-}
-
-/// Joins, and returns the duration in seconds.
-async fn join(stage: &Stage, host: HostId, token: &str) -> Result<f64> {
-    let begun = Instant::now();
-    stage.quorate(host, &["join", token]).await?;
-    Ok(begun.elapsed().as_secs_f64())
 }
 
 /// Checks that the command fails with an error that contains the expected text and no secret.

@@ -415,20 +415,25 @@ impl Stage {
         let mut took = Vec::new();
         for host in self.hosts().skip(1) {
             let token = self.new_token(first).await?;
-            let begun = Instant::now();
-            let joined = self.try_quorate(host, &["join", &token]).await?;
-            // On a slow machine the CLI times out while the join continues.
-            if joined.stderr.contains("the request timed out") {
-                let is_member = async || Ok(self.query(host, &["host", "list"]).await.ok().map(drop));
-                self.until(&format!("{host} has joined"), Duration::from_secs(120), is_member).await?;
-            } else {
-                ensure!(joined.code == 0, "{host} cannot join: {}", joined.stderr.trim());
-            }
-            took.push(begun.elapsed().as_secs_f64());
+            took.push(self.join(host, &token).await?);
         }
         // A second host does not vote, because two voters tolerate no more failures than one.
         self.voters_reach(if self.host_count() < VOTERS { 1 } else { VOTERS }).await?;
         Ok(took)
+    }
+
+    /// Returns the duration in seconds.
+    pub async fn join(&self, host: HostId, token: &str) -> Result<f64> {
+        let begun = Instant::now();
+        let joined = self.try_quorate(host, &["join", token]).await?;
+        // On a slow machine the CLI times out while the join continues.
+        if joined.stderr.contains("the request timed out") {
+            let is_member = async || Ok(self.query(host, &["host", "list"]).await.ok().map(drop));
+            self.until(&format!("{host} has joined"), Duration::from_secs(120), is_member).await?;
+        } else {
+            ensure!(joined.code == 0, "{host} cannot join: {}", joined.stderr.trim());
+        }
+        Ok(begun.elapsed().as_secs_f64())
     }
 
     /// Also waits until the leader sees all hosts as up.
