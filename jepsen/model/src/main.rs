@@ -1,0 +1,3 @@
+//! The fast form of the whole-site test (ADR 65).
+
+fn main() {}
