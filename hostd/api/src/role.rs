@@ -20,6 +20,7 @@ pub enum ScopeKind {
     Storage,
     Template,
     Network,
+    Project,
 }
 
 /// A built-in or custom role of a `user` or a `group`, on any object.

@@ -1,0 +1,85 @@
+//! `/v1/projects`, and the objects that a project owns.
+
+use serde::{Deserialize, Serialize};
+use statemachine::quota::{Quota, QuotaUsage};
+use statemachine::state::UserRole;
+use utoipa::ToSchema;
+
+use crate::role::RoleAssignment;
+
+/// The query parameter that selects the owner of what a request creates, and filters lists.
+pub const PROJECT_PARAMETER: &str = "project";
+
+/// `POST /v1/projects` and `PATCH /v1/projects/{project}`. Omitted fields are unchanged, and a list replaces the old one.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct ProjectBody {
+    /// Required for a new project.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
+    /// Replaces all limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limits: Option<Quota>,
+    /// The clusters that may run the project's VMs, by name or id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clusters: Option<Vec<String>>,
+    /// The storage domains that may hold its disks, by name or id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub domains: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub networks: Option<Vec<String>>,
+    /// The backup repositories that its members may use.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repositories: Option<Vec<String>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProjectView {
+    pub id: u64,
+    pub name: String,
+    pub description: String,
+    pub limits: Quota,
+    pub usage: QuotaUsage,
+    /// The names of the clusters that the project may use.
+    pub clusters: Vec<String>,
+    pub domains: Vec<String>,
+    pub networks: Vec<String>,
+    pub repositories: Vec<String>,
+    pub members: Vec<RoleAssignment>,
+    /// The caller's role on the project.
+    pub role: UserRole,
+    pub objects: Vec<ProjectObjectView>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ProjectObjectKind {
+    Vm,
+    /// A disk or an ISO image.
+    Disk,
+    /// All versions of a template.
+    Template,
+    Pool,
+    Network,
+    SecurityGroup,
+    FloatingIp,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct ProjectObjectView {
+    pub kind: ProjectObjectKind,
+    pub name: String,
+    /// The UUID of a VM or a disk. For other objects it equals the name.
+    pub id: String,
+}
+
+/// `POST /v1/projects/{project}/objects`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProjectAssign {
+    pub kind: ProjectObjectKind,
+    /// Name or id.
+    pub name: String,
+}
