@@ -10,6 +10,7 @@ mod host_network;
 mod inbound;
 mod inventory;
 mod network;
+mod project;
 mod request;
 mod standby;
 mod storage;
@@ -43,6 +44,7 @@ pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, VmMetadataChange};
 pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
+pub use project::{CreatingCommand, ProjectChange, ProjectCommand};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use standby::{SavedReplica, SiteBackupCommand, StandbyCommand};
 pub use storage::{CloneSource, DiskOrigin, DomainChange, NewDisk, StorageCommand, StorageReport};
@@ -641,6 +643,12 @@ pub enum Command {
         settings: crate::state::RunOnce,
         initialization: Box<crate::state::RunInitialization>,
         objections: Vec<PreflightFailure>,
+    },
+    Project(Box<ProjectCommand>),
+    /// See [`Command::in_project`].
+    InProject {
+        project: crate::ids::ProjectId,
+        command: Box<CreatingCommand>,
     },
 }
 

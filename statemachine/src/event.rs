@@ -34,6 +34,7 @@ use crate::network::{
     ChangeStep, FloatingRange, HostNetworkChange, HostNetworkStatus, IpProtocol, MacRange, Network, NetworkRole,
     OverlayStatus, PhysicalNetwork, SecurityGroup,
 };
+use crate::project::{OwnedObject, Project, ProjectId};
 use crate::scheduler::Explanation;
 use crate::state::{
     AbortReason, Account, AffinityGroup, AnnotatedObject, ClusterOptions, Desired, DeviceReport, Devices, Directory,
@@ -471,8 +472,8 @@ events! {
     233 InstanceTypeRemoved level 12 { name: String }
     234 CustomRoleDefined level 12 { name: String, definition: crate::state::CustomRole }
     235 CustomRoleRemoved level 12 { name: String }
-    236 CustomRoleGranted level 12 { principal: Principal, scope: Scope, role: String }
-    237 CustomRoleRevoked level 12 { principal: Principal, scope: Scope, role: String }
+    236 CustomRoleGranted level 12 max(|e| e.scope.feature_level()) { principal: Principal, scope: Scope, role: String }
+    237 CustomRoleRevoked level 12 max(|e| e.scope.feature_level()) { principal: Principal, scope: Scope, role: String }
     /// A user who is not a site admin has requested the job.
     238 JobOwnerRecorded level 12 { job: JobId, user: Account }
 
@@ -544,6 +545,15 @@ events! {
     /// `names_nics` selects the seed format that names the NICs.
     310 VmRunOnceInitialized level 13
         { vm: VmId, first_boot: Option<Box<crate::state::FirstBoot>>, names_nics: bool, unattend: String }
+
+    /// A project was created or changed.
+    320 ProjectDefined level 13 { project: ProjectId, definition: Project }
+    /// The project was deleted with its roles.
+    321 ProjectRemoved level 13 { project: ProjectId, name: String }
+    /// The object was created in a project, moved, or deleted. Without a project, it belongs to its cluster or the site.
+    322 OwnerChanged level 13 { object: OwnedObject, from: Option<ProjectId>, to: Option<ProjectId> }
+    /// Every NIC on the network must have this security group.
+    323 RequiredGroupChanged level 13 { network: String, group: Option<String> }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -629,6 +639,7 @@ impl Event {
                 let what = match scope {
                     Scope::Site | Scope::Pool(_) | Scope::Template(_) | Scope::Network(_) => None,
                     Scope::DataCenter(id) => Some(format!("data_center/{id}")),
+                    Scope::Project(id) => Some(format!("project/{id}")),
                     Scope::Domain(id) => Some(domain(id)),
                     Scope::Cluster(id) => Some(format!("cluster/{id}")),
                     Scope::Vm(id) => Some(vm(id)),
@@ -784,6 +795,13 @@ impl Event {
                 AnnotatedObject::Disk(id) => vec![format!("disk/{id}")],
             },
             Event::DiskClusterAssigned(e) => vec![format!("disk/{}", e.disk), cluster(&e.cluster)],
+            Event::ProjectDefined(e) => vec![format!("project/{}", e.project)],
+            Event::ProjectRemoved(e) => vec![format!("project/{}", e.project)],
+            Event::OwnerChanged(e) => {
+                let object = if let OwnedObject::Vm(id) = &e.object { Some(vm(id)) } else { None };
+                object.into_iter().chain(e.from.iter().chain(&e.to).map(|id| format!("project/{id}"))).collect()
+            }
+            Event::RequiredGroupChanged(e) => vec![network(&e.network)],
             Event::DataCenterChanged(e) => vec![format!("data_center/{}", e.data_center)],
             Event::DataCenterRemoved(e) => vec![format!("data_center/{}", e.data_center)],
             Event::InstanceTypeDefined(_)

@@ -82,6 +82,10 @@ seq_id! {
     ClusterId
 }
 seq_id! {
+    /// A project: the seq of its creation, or of its cluster's if it is built in.
+    ProjectId
+}
+seq_id! {
     /// A join or API token: the seq of its creation. The secret itself never enters the log.
     TokenId
 }

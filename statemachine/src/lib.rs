@@ -21,7 +21,8 @@
 //! - [`storage`]: domains, disks, snapshots, templates, and storage jobs.
 //! - [`backup`]: repositories, backup schedules, and backup tasks.
 //! - [`network`]: guest networks, addresses, and the entries that each host programs for them.
-//! - [`quota`]: the limits of clusters, and their usage.
+//! - [`project`]: the owners of objects, and what each may use.
+//! - [`quota`]: the limits of projects, and their usage.
 //! - [`planner`]: the commands that leader tasks must submit, as a function of the state.
 //! - [`simulation`]: simulates a host failure or maintenance with the same rules.
 //! - [`invariants`]: R2, R3, S1, S2, N1, E2 as functions, shared by tests, fuzzing and the simulation.
@@ -50,6 +51,7 @@ pub mod mutant;
 pub mod names;
 pub mod network;
 pub mod planner;
+pub mod project;
 pub mod quota;
 pub mod reasons;
 pub mod rejection;
@@ -65,7 +67,7 @@ pub use batch::Batch;
 pub use command::Command;
 pub use event::Event;
 pub use fold::Fold;
-pub use ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, Seq, SiteId, TokenId, VmId};
+pub use ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, ProjectId, Seq, SiteId, TokenId, VmId};
 pub use rejection::Rejection;
 pub use stamp::Stamp;
 pub use state::State;

@@ -35,6 +35,7 @@ pub enum EntityKind {
     Repository,
     BackupSchedule,
     BackupTask,
+    Project,
 }
 
 impl EntityKind {
@@ -74,6 +75,7 @@ impl fmt::Display for EntityKind {
             EntityKind::Repository => "repository",
             EntityKind::BackupSchedule => "backup schedule",
             EntityKind::BackupTask => "backup task",
+            EntityKind::Project => "project",
         })
     }
 }

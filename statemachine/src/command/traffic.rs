@@ -35,6 +35,11 @@ pub enum TrafficCommand {
         vm: VmId,
         nic: String,
     },
+    /// Sets the security group that every NIC on the network must have. Level 13.
+    GroupRequire {
+        network: String,
+        group: Option<String>,
+    },
 }
 
 /// A change to a [`crate::state::NicPolicy`]. `None` leaves a field unchanged.

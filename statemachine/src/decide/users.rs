@@ -165,6 +165,7 @@ pub(super) fn check_assignment(context: &Context<'_>, principal: &Principal, sco
         Scope::Cluster(cluster) => context.cluster(cluster).map(drop)?,
         Scope::DataCenter(id) => context.data_center(id).map(drop)?,
         Scope::Network(key) => found(context.state.network_name(key), EntityKind::Network, key.0).map(drop)?,
+        Scope::Project(id) => found(context.state.projects.get(&id), EntityKind::Project, id).map(drop)?,
         Scope::Vm(vm) => context.vm(vm).map(drop)?,
         Scope::Domain(domain) => found(context.state.domains.get(&domain), EntityKind::Domain, domain).map(drop)?,
         Scope::Template(key) => found(context.state.has_template(key).then_some(()), EntityKind::Template, key.0)?,

@@ -13,6 +13,7 @@ mod inbound;
 mod inventory;
 mod migration;
 mod network;
+mod project;
 mod site;
 mod storage;
 mod suspension;
@@ -214,6 +215,14 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::ApiAddressActivated(_) => inbound::api_phase(state, ApiPhase::Active),
         Event::ApiAddressFailed(e) => inbound::api_phase(state, ApiPhase::Failed(e.why.clone())),
 
+        Event::ProjectDefined(e) => state.projects.insert(e.project, e.definition.clone()),
+        Event::ProjectRemoved(e) => project::removed(state, e.project),
+        Event::OwnerChanged(e) => project::owner_changed(state, e, at),
+        Event::RequiredGroupChanged(e) => match &e.group {
+            Some(group) => state.required_groups.insert(e.network.clone(), group.clone()),
+            None => drop(state.required_groups.remove(&e.network)),
+        },
+
         Event::ClusterChanged(e) => inventory::cluster_changed(state, e),
         Event::ClusterRemoved(e) => inventory::cluster_removed(state, e),
         Event::QuotaChanged(e) => inventory::quota_changed(state, e),
@@ -308,4 +317,5 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::DrillFailed(e) => drill::ended(state, e.vm, &e.result),
         Event::DrillDismissed(e) => drop(state.last_drills.remove(&e.vm)),
     }
+    project::cascade(state, event);
 }

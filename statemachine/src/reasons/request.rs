@@ -91,6 +91,7 @@ reasons! {
     SCOPE_NETWORK = "the network";
     SCOPE_NIC_NETWORK = "the network of the NIC";
     SCOPE_POOL = "the pool";
+    SCOPE_PROJECT = "the project";
     SCOPE_SITE = "the site";
     SCOPE_TEMPLATE = "the template";
     SCOPE_VM = "the VM";

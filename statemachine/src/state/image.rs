@@ -22,6 +22,7 @@ use crate::network::{
     ApiAddress, FloatingIp, FloatingRange, ForwardTarget, HostNetworking, HostOverlay, HostPort, MacPool, Network,
     NetworkRole, NicAddress, PhysicalNetwork, SecurityGroup,
 };
+use crate::project::{OwnedObject, Ownership, Project, ProjectId};
 use crate::storage::{
     Attempt, DiskId, Domain, DomainFacts, DomainId, EndedJob, Job, JobId, PoolMember, Snapshot, SnapshotId,
     SnapshotSchedule, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
@@ -345,4 +346,15 @@ maps! {
     ClaimCheck: claim_checks as "claim_check", String => crate::backup::ClaimCheck [cascade Repository];
     Annotations: annotations as "annotations", AnnotatedObject => super::Annotations
         [requires Vm(|AnnotatedObject::Vm(vm), _| vm), requires Disk(|AnnotatedObject::Disk(disk), _| disk)];
+    /// The projects that are not built in. Level 13, like the three maps below.
+    Project: projects as "project", ProjectId => Project [];
+    /// An object without an entry belongs to its cluster's project or to the site.
+    Owner: owners as "owner", OwnedObject => Ownership [requires Object, requires Project(|_, it| &it.project)];
+    /// The same objects by project.
+    ProjectObject: project_objects as "project_object", (ProjectId, OwnedObject) => ()
+        [requires Project(|key, _| &key.0), requires Object(|key, _| &key.1)];
+    /// The security group that every NIC on a network has, by the name of the network.
+    RequiredGroup: required_groups as "required_group", String => String
+        [requires Object(|name, _| &OwnedObject::network(name)),
+         requires Object(|_, group| &OwnedObject::security_group(group))];
 }

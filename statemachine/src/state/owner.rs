@@ -2,6 +2,7 @@
 
 use super::{Account, Principal, Scope, State};
 use crate::ids::{ClusterId, DataCenterId, HostId, TokenId, VmId};
+use crate::project::{OwnedObject, ProjectId};
 use crate::storage::{DiskId, DomainId, JobId, VolumeId};
 
 /// An object that state entries must not outlive. Otherwise they leak, or a later object with the same name or id
@@ -31,6 +32,8 @@ pub(crate) enum EntryOwner<'a> {
     Network(&'a u32),
     PhysicalNetwork(&'a String),
     Repository(&'a String),
+    Project(&'a ProjectId),
+    Object(&'a OwnedObject),
 }
 
 impl EntryOwner<'_> {
@@ -38,6 +41,8 @@ impl EntryOwner<'_> {
         match self {
             Self::DataCenter(id) | Self::Scope(Scope::DataCenter(id)) => state.data_centers.contains(id),
             Self::Cluster(id) | Self::Scope(Scope::Cluster(id)) => state.clusters.contains(id),
+            Self::Project(id) | Self::Scope(Scope::Project(id)) => state.project_name(*id).is_some(),
+            Self::Object(object) => object.exists(state),
             Self::Host(id) => state.hosts.contains(id),
             Self::Vm(id) | Self::Scope(Scope::Vm(id)) => state.vms.contains(id),
             Self::Permit(id) => state.vms.get(id).is_some_and(|vm| vm.permit.is_some()),

@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::{Permission, Sealed, State, TokenPurpose};
 use crate::ids::{ClusterId, DataCenterId, DomainId, TokenId, VmId};
 use crate::names;
+use crate::project::{OwnedObject, Project, ProjectId};
 use crate::reasons;
 
 /// The name of a user or a group with that of its directory: `alice@corp`. It is in lower case, except for the groups
@@ -159,7 +160,8 @@ impl Principal {
     }
 }
 
-/// The object of a role. A role on the site applies to all clusters, and one on a cluster to all of its VMs.
+/// The object of a role. A role on the site applies to all clusters, and one on a cluster to the VMs of its
+/// built-in project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
@@ -176,6 +178,8 @@ pub enum Scope {
     DataCenter(DataCenterId),
     /// Allows connecting the NICs of isolated clusters. Level 12.
     Network(NetworkKey),
+    /// All objects of a project that is not built in. Level 13.
+    Project(ProjectId),
 }
 
 /// Identifies a network in a [`Scope`]. Networks have no id and cannot be renamed, so this is a hash of the name.
@@ -226,6 +230,7 @@ impl Scope {
     pub(crate) fn feature_level(self) -> u32 {
         match self {
             Scope::Site | Scope::Cluster(_) | Scope::Vm(_) => User::FEATURE_LEVEL,
+            Scope::Project(_) => Project::FEATURE_LEVEL,
             Scope::Pool(_) | Scope::Domain(_) | Scope::Template(_) | Scope::DataCenter(_) | Scope::Network(_) => {
                 PoolKey::FEATURE_LEVEL
             }
@@ -242,6 +247,7 @@ impl Scope {
             Scope::Template(_) => reasons::SCOPE_TEMPLATE,
             Scope::DataCenter(_) => reasons::SCOPE_DATA_CENTER,
             Scope::Network(_) => reasons::SCOPE_NETWORK,
+            Scope::Project(_) => reasons::SCOPE_PROJECT,
         }
     }
 
@@ -317,16 +323,16 @@ impl Roles {
     /// The highest role on `scope`, including roles inherited from enclosing scopes.
     pub fn on(&self, state: &State, scope: Scope) -> Option<UserRole> {
         let data_center = |id: Option<DataCenterId>| id.map_or(Scope::Site, Scope::DataCenter);
-        let cluster = |id: Option<ClusterId>| id.map_or(Scope::Site, Scope::Cluster);
         // Some objects inherit only `admin`: an operator of the site creates neither disks nor VMs.
         let (parent, lowest_inherited) = match scope {
             Scope::Site => return self.0.get(&scope).copied(),
-            Scope::DataCenter(_) => (Scope::Site, UserRole::Viewer),
+            Scope::DataCenter(_) | Scope::Project(_) => (Scope::Site, UserRole::Viewer),
             Scope::Cluster(id) => (data_center(state.data_center_of(id)), UserRole::Viewer),
-            Scope::Vm(vm) => (cluster(state.vms.get(&vm).map(|vm| vm.cluster)), UserRole::Viewer),
-            Scope::Pool(_) => (cluster(state.default_cluster()), UserRole::Viewer),
+            Scope::Vm(vm) => (state.owner_scope(&OwnedObject::Vm(vm)), UserRole::Viewer),
+            Scope::Pool(key) => (state.owner_scope(&OwnedObject::Pool(key)), UserRole::Viewer),
             Scope::Domain(id) => (data_center(state.domains.get(&id).map(|it| it.data_center)), UserRole::Admin),
-            Scope::Template(_) | Scope::Network(_) => (Scope::Site, UserRole::Admin),
+            Scope::Template(key) => (state.owner_scope(&OwnedObject::Template(key)), UserRole::Admin),
+            Scope::Network(key) => (state.owner_scope(&OwnedObject::Network(key)), UserRole::Admin),
         };
         self.0.get(&scope).copied().max(self.on(state, parent).filter(|role| *role >= lowest_inherited))
     }
@@ -336,10 +342,19 @@ impl Roles {
         self.0.iter().any(|(scope, role)| matches!(scope, Scope::Network(_)) && *role == UserRole::Admin)
     }
 
-    /// Whether the user has a role of their own on an isolated cluster.
+    /// The user's own roles on projects that are not built in.
+    pub fn memberships(&self) -> impl Iterator<Item = (ProjectId, UserRole)> + '_ {
+        self.0.range(Scope::Project(ProjectId(0))..).filter_map(|(scope, role)| match scope {
+            Scope::Project(id) => Some((*id, *role)),
+            _ => None,
+        })
+    }
+
+    /// Whether the user has a role of their own on an isolated project.
     pub fn is_tenant(&self, state: &State) -> bool {
         let mut clusters = self.0.range(Scope::Cluster(ClusterId(0))..=Scope::Cluster(ClusterId(u64::MAX)));
         clusters.any(|(scope, _)| matches!(scope, Scope::Cluster(id) if state.is_isolated(*id)))
+            || self.memberships().next().is_some()
     }
 
     pub fn sees(&self, state: &State, vm: VmId) -> bool {

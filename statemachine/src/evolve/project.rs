@@ -1,0 +1,71 @@
+//! Applies the events of projects, and removes the owners and grants of objects that no longer exist.
+
+use super::At;
+use crate::event::{Event, OwnerChanged};
+use crate::ids::{JobId, ProjectId};
+use crate::project::{OwnedObject, Ownership, Project};
+use crate::state::{Scope, State};
+
+pub(super) fn removed(state: &mut State, project: ProjectId) {
+    state.projects.remove(&project);
+    state.retain_roles(|_, scope| scope != Scope::Project(project));
+    release_all(state, project);
+}
+
+pub(super) fn owner_changed(state: &mut State, e: &OwnerChanged, at: At) {
+    release(state, &e.object);
+    if let Some(project) = e.to {
+        state.owners.insert(e.object.clone(), Ownership { project, since: at.seq });
+        state.project_objects.insert((project, e.object.clone()), ());
+    }
+}
+
+/// Runs after every event, so that a later object with the same name inherits nothing.
+pub(super) fn cascade(state: &mut State, event: &Event) {
+    if let Event::NetworkRemoved(e) = event {
+        state.required_groups.remove(&e.name);
+    }
+    if state.projects.is_empty() && state.owners.is_empty() {
+        return;
+    }
+    let mut candidates: Vec<_> = OwnedObject::removed_by(event).into_iter().collect();
+    match event {
+        Event::ClusterRemoved(e) => {
+            revoke(state, |project| project.clusters.remove(&e.cluster));
+            release_all(state, e.cluster.into());
+        }
+        Event::NetworkRemoved(e) => revoke(state, |project| project.networks.remove(&e.name)),
+        Event::RepositoryRemoved(e) => revoke(state, |project| project.repositories.remove(&e.name)),
+        Event::DomainRemoved(e) => {
+            revoke(state, |project| project.domains.remove(&e.domain));
+            candidates.extend(state.owners.iter().map(|(object, _)| object.clone()));
+        }
+        // The end of a task evicts the oldest ended one.
+        Event::JobEnded(_) | Event::BackupCompleted(_) | Event::BackupFailed(_) | Event::RepositoryMaintained(_) => {
+            candidates.extend(state.owners.iter_from(OwnedObject::Job(JobId(0))).map(|(object, _)| object.clone()));
+        }
+        _ => {}
+    }
+    candidates.retain(|object| !object.exists(state));
+    candidates.iter().for_each(|object| release(state, object));
+}
+
+fn release(state: &mut State, object: &OwnedObject) {
+    if let Some(former) = state.owners.remove(object) {
+        state.project_objects.remove(&(former.project, object.clone()));
+    }
+}
+
+fn release_all(state: &mut State, project: ProjectId) {
+    let objects: Vec<_> = state.objects_of(project).cloned().collect();
+    objects.iter().for_each(|object| release(state, object));
+}
+
+/// `remove` returns whether the project had the grant.
+fn revoke(state: &mut State, remove: impl Fn(&mut Project) -> bool) {
+    for (id, mut project) in state.projects.to_entries() {
+        if remove(&mut project) {
+            state.projects.insert(id, project);
+        }
+    }
+}

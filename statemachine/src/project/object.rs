@@ -1,0 +1,130 @@
+//! The objects that projects own, and the lookup of their owners.
+
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::ids::{DiskId, JobId, ProjectId, Seq, VmId};
+use crate::rejection::EntityKind;
+use crate::state::{NetworkKey, PoolKey, Scope, State, TemplateKey};
+
+/// Append-only, because it is encoded by position.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OwnedObject {
+    Vm(VmId),
+    /// A disk or an ISO image.
+    Disk(DiskId),
+    /// All versions of a template.
+    Template(TemplateKey),
+    Pool(PoolKey),
+    Network(NetworkKey),
+    SecurityGroup(String),
+    #[schema(value_type = String)]
+    FloatingIp(Ipv4Addr),
+    BackupSchedule(String),
+    Job(JobId),
+    BackupTask(Seq),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ownership {
+    pub project: ProjectId,
+    /// Earlier events belong to a former owner, or to a deleted object with the same name.
+    pub since: Seq,
+}
+
+impl OwnedObject {
+    pub fn template(name: &str) -> OwnedObject {
+        OwnedObject::Template(TemplateKey::of(name))
+    }
+
+    pub fn pool(name: &str) -> OwnedObject {
+        OwnedObject::Pool(PoolKey::of(name))
+    }
+
+    pub fn network(name: &str) -> OwnedObject {
+        OwnedObject::Network(NetworkKey::of(name))
+    }
+
+    pub fn security_group(name: &str) -> OwnedObject {
+        OwnedObject::SecurityGroup(name.to_owned())
+    }
+
+    pub fn kind(&self) -> EntityKind {
+        match self {
+            Self::Vm(_) => EntityKind::Vm,
+            Self::Disk(_) => EntityKind::Disk,
+            Self::Template(_) => EntityKind::Template,
+            Self::Pool(_) => EntityKind::Pool,
+            Self::Network(_) => EntityKind::Network,
+            Self::SecurityGroup(_) => EntityKind::SecurityGroup,
+            Self::FloatingIp(_) => EntityKind::FloatingIp,
+            Self::BackupSchedule(_) => EntityKind::BackupSchedule,
+            Self::Job(_) => EntityKind::Job,
+            Self::BackupTask(_) => EntityKind::BackupTask,
+        }
+    }
+
+    /// `None` if the object does not exist.
+    pub fn name(&self, state: &State) -> Option<String> {
+        match self {
+            Self::Vm(id) => state.vms.get(id).map(|vm| vm.name.clone()),
+            Self::Disk(id) => state.disks.get(id).map(|disk| disk.name.clone()),
+            Self::Template(key) => state.templates.values().map(|it| &it.name).find(|it| TemplateKey::of(it) == *key).cloned(),
+            Self::Pool(key) => state.pool_name(*key).map(str::to_owned),
+            Self::Network(key) => state.network_name(*key).map(str::to_owned),
+            Self::SecurityGroup(name) => state.security_groups.contains(name).then(|| name.clone()),
+            Self::FloatingIp(ip) => state.floating_ips.contains(ip).then(|| ip.to_string()),
+            Self::BackupSchedule(name) => state.backup_schedules.contains(name).then(|| name.clone()),
+            Self::Job(id) => (state.jobs.contains(id) || state.ended_jobs.contains(id)).then(|| id.to_string()),
+            Self::BackupTask(id) => {
+                (state.backup_tasks.contains(id) || state.ended_backup_tasks.contains(id)).then(|| id.to_string())
+            }
+        }
+    }
+
+    pub fn exists(&self, state: &State) -> bool {
+        self.name(state).is_some()
+    }
+
+    /// Jobs and backup tasks end by themselves, so they neither move nor block the deletion of their project.
+    pub fn is_task(&self) -> bool {
+        matches!(self, Self::Job(_) | Self::BackupTask(_))
+    }
+}
+
+impl State {
+    /// `None` means the site.
+    pub fn owner_of(&self, object: &OwnedObject) -> Option<ProjectId> {
+        let cluster = || match object {
+            OwnedObject::Vm(id) => self.vms.get(id).map(|vm| vm.cluster),
+            OwnedObject::Disk(id) => self.disk_clusters.get(id).copied(),
+            OwnedObject::Pool(_) => self.default_cluster(),
+            _ => None,
+        };
+        self.recorded_owner(object).or_else(|| cluster().map(ProjectId::from))
+    }
+
+    /// `None` for an object that belongs to its cluster or to the site by default.
+    pub fn recorded_owner(&self, object: &OwnedObject) -> Option<ProjectId> {
+        self.owners.get(object).map(|it| it.project)
+    }
+
+    /// `None` if the VM does not exist.
+    pub fn project_of_vm(&self, vm: VmId) -> Option<ProjectId> {
+        self.owner_of(&OwnedObject::Vm(vm))
+    }
+
+    /// The scope from which the object inherits roles.
+    pub fn owner_scope(&self, object: &OwnedObject) -> Scope {
+        self.owner_of(object).map_or(Scope::Site, |project| self.project_scope(project))
+    }
+
+    /// The objects whose recorded owner is the project.
+    pub fn objects_of(&self, project: ProjectId) -> impl Iterator<Item = &OwnedObject> {
+        let entries = self.project_objects.iter_from((project, OwnedObject::Vm(VmId(uuid::Uuid::nil()))));
+        entries.take_while(move |((owner, _), _)| *owner == project).map(|((_, object), _)| object)
+    }
+}

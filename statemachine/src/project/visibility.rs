@@ -1,0 +1,87 @@
+//! What a user sees through roles on projects.
+
+use std::collections::BTreeSet;
+
+use super::{OwnedObject, Project};
+use crate::ids::{ClusterId, DiskId, ProjectId};
+use crate::state::{NetworkKey, Roles, Scope, State, UserRole};
+use crate::storage::DiskContent;
+
+impl Roles {
+    pub fn on_project(&self, state: &State, project: ProjectId) -> Option<UserRole> {
+        self.on(state, state.project_scope(project))
+    }
+
+    /// The role on the object's project, or on the site if the site owns it.
+    pub fn on_owner(&self, state: &State, object: &OwnedObject) -> Option<UserRole> {
+        self.on(state, state.owner_scope(object))
+    }
+
+    /// The highest role that the user has directly on a created project.
+    pub fn highest_on_projects(&self) -> Option<UserRole> {
+        self.memberships().map(|(_, role)| role).max()
+    }
+
+    /// The owner of what the user creates without naming a project: the only project that they administer. Admins of the
+    /// site or of a cluster have none, so joining a project does not change what their commands do.
+    pub fn default_project(&self, state: &State) -> Option<ProjectId> {
+        let mut administered = self.memberships().filter(|(_, role)| *role == UserRole::Admin);
+        let (first, _) = administered.next()?;
+        (administered.next().is_none() && self.first_admin_cluster(state).is_none()).then_some(first)
+    }
+
+    pub(crate) fn any_project(&self, state: &State, matches: impl Fn(&Project) -> bool) -> bool {
+        self.memberships().filter_map(|(id, _)| state.projects.get(&id)).any(matches)
+    }
+
+    /// Whether the object has a recorded owner on which the user has no role.
+    pub fn is_foreign(&self, state: &State, object: &OwnedObject) -> bool {
+        state.recorded_owner(object).is_some_and(|project| self.on_project(state, project).is_none())
+    }
+
+    pub fn sees_cluster(&self, state: &State, cluster: ClusterId) -> bool {
+        self.on(state, Scope::Cluster(cluster)).is_some() || self.any_project(state, |it| it.clusters.contains(&cluster))
+    }
+
+    pub fn sees_repository(&self, state: &State, name: &str) -> bool {
+        self.on(state, Scope::Site).is_some() || self.any_project(state, |it| it.repositories.contains(name))
+    }
+
+    pub fn sees_network(&self, state: &State, name: &str) -> bool {
+        let object = OwnedObject::network(name);
+        let is_shared = || self.shares_objects(state) || self.any_project(state, |it| it.networks.contains(name));
+        self.on(state, Scope::Network(NetworkKey::of(name))).is_some()
+            || self.on_owner(state, &object).is_some()
+            || state.owner_of(&object).is_none() && is_shared()
+    }
+
+    /// Whether one of the user's projects owns the disk, or it is an ISO image of the site on one of their domains.
+    pub fn sees_project_disk(&self, state: &State, disk: DiskId) -> bool {
+        match state.recorded_owner(&OwnedObject::Disk(disk)) {
+            Some(project) => self.on_project(state, project).is_some(),
+            None => state.disks.get(&disk).is_some_and(|disk| {
+                disk.content == DiskContent::Iso && self.any_project(state, |it| it.domains.contains(&disk.domain))
+            }),
+        }
+    }
+
+    /// The security groups whose rules the user may read. A tenant does not see a group of the site that only the VMs
+    /// of others use. It takes one pass over the site's VMs.
+    pub fn visible_groups(&self, state: &State) -> BTreeSet<String> {
+        let (mut own, mut others) = (BTreeSet::new(), BTreeSet::new());
+        for (id, vm) in state.vms.iter() {
+            for group in state.specs_of(id, vm).flat_map(|spec| &spec.nics).flat_map(|nic| &nic.security_groups) {
+                if self.sees(state, *id) { &mut own } else { &mut others }.insert(group);
+            }
+        }
+        own.extend(state.required_groups.iter().filter(|(network, _)| self.sees_network(state, network)).map(|(_, group)| group));
+        let (is_tenant, assigns_groups) = (self.is_tenant(state), self.administers_a_network());
+        let sees_all = self.shares_objects(state) || assigns_groups && !is_tenant;
+        let is_visible = |name: &&String| {
+            let object = OwnedObject::security_group(name);
+            let is_shared = sees_all || own.contains(*name) || assigns_groups && !others.contains(*name);
+            self.on_owner(state, &object).is_some() || state.owner_of(&object).is_none() && is_shared
+        };
+        state.security_groups.iter().map(|(name, _)| name).filter(is_visible).cloned().collect()
+    }
+}
