@@ -6,6 +6,7 @@
 mod audit;
 mod auth;
 mod backup;
+mod composite;
 mod host_network;
 mod inbound;
 mod inventory;
@@ -40,9 +41,10 @@ pub use auth::{AccountAction, AuthCommand, CodeCheck};
 pub use backup::{
     BackupCommand, BackupReport, DrillReport, RepositoryChange, RestoreOrder, RestoreTarget, SavedDisk, SavedVm,
 };
+pub use composite::AtomicPart;
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
-pub use inventory::{InventoryCommand, NewObject, VmMetadataChange};
+pub use inventory::{InventoryCommand, NewObject, QuotaChange, VmMetadataChange};
 pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
 pub use project::{CreatingCommand, ProjectChange, ProjectCommand};
 pub use request::{Actor, IdempotencyKey, Request};
@@ -649,6 +651,10 @@ pub enum Command {
     InProject {
         project: crate::ids::ProjectId,
         command: Box<CreatingCommand>,
+    },
+    /// Applies all parts in order, or none. Each kind of part may occur once.
+    Atomic {
+        parts: Vec<AtomicPart>,
     },
 }
 

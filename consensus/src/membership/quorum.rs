@@ -26,9 +26,8 @@ impl Outage {
         match *command {
             Command::HostRemove { host } => Some((host, Outage::Removal)),
             Command::HostPower { host, action: PowerAction::Off, .. } => Some((host, Outage::PowerOff)),
-            Command::HostMove { host, .. } => Some((host, Outage::AddressChange)),
             Command::HostUpgrade { host } => Some((host, Outage::Restart)),
-            _ => None,
+            _ => command.address_change().map(|(host, _)| (host, Outage::AddressChange)),
         }
     }
 }

@@ -65,10 +65,10 @@ impl<R: AsyncRuntime> Inner<R> {
     ) -> Result<(), Rejection> {
         let Some((host, outage)) = Outage::of(command) else { return Ok(()) };
         let Err(rejection) = hosts.check(state, current, host, outage) else { return Ok(()) };
-        let has_moved = match command {
-            Command::HostMove { address, .. } if host == self.host => *address == self.config.address,
-            Command::HostMove { address, .. } => self.ping(Some(Peer { host, address: address.clone() })).await,
-            _ => false,
+        let has_moved = match command.address_change() {
+            Some((_, address)) if host == self.host => address == self.config.address,
+            Some((_, address)) => self.ping(Some(Peer { host, address: address.to_owned() })).await,
+            None => false,
         };
         if has_moved { Ok(()) } else { Err(rejection) }
     }

@@ -850,6 +850,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "abort-target-lost": "대상 호스트에 연결할 수 없거나 대상 호스트가 재부팅되었습니다",
   "apic-id-too-large":
     "마지막 vCPU의 APIC ID({id})가 {max}보다 큽니다. 코어와 스레드에 2의 거듭제곱을 쓰거나 `--topology none` 옵션을 지정하십시오",
+  "atomic-part-repeated": "같은 종류의 변경이 두 개 있습니다. 별도의 요청으로 보내십시오",
   "automatic-migration-disabled": "자동 마이그레이션이 꺼져 있습니다; `quorate vm migrate {vm}`",
   "automatic-migration-unneeded": "{host}에서 자동으로 마이그레이션할 이유가 없습니다",
   "backing-chain-loop": "{disk}의 백킹 체인에 {path} 파일이 중복됩니다",

@@ -124,6 +124,11 @@ pub enum InventoryCommand {
         object: AnnotatedObject,
         values: Annotations,
     },
+    /// Changes some limits of a quota. Level 13.
+    QuotaChange {
+        cluster: ClusterId,
+        change: QuotaChange,
+    },
 }
 
 /// The arguments of the commands that create a VM or a disk.
@@ -160,6 +165,24 @@ pub struct VmMetadataChange {
     pub add_tags: BTreeSet<String>,
     pub remove_tags: BTreeSet<String>,
     pub delete_protected: Option<bool>,
+}
+
+/// A change to a [`Quota`]. `None` leaves a limit unchanged, and `Some(None)` removes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct QuotaChange {
+    pub vcpus: Option<Option<u64>>,
+    pub memory_mib: Option<Option<u64>>,
+    pub storage_bytes: Option<Option<u64>>,
+}
+
+impl QuotaChange {
+    pub fn over(self, quota: Quota) -> Quota {
+        Quota {
+            vcpus: self.vcpus.unwrap_or(quota.vcpus),
+            memory_mib: self.memory_mib.unwrap_or(quota.memory_mib),
+            storage_bytes: self.storage_bytes.unwrap_or(quota.storage_bytes),
+        }
+    }
 }
 
 impl From<InventoryCommand> for Command {

@@ -3,9 +3,9 @@
 
 use super::table::command_table;
 use super::{
-    Context, Decided, affinity, annotations, audit, auth, chosen_id, cluster, custom_role, data_center, devices,
-    directory_sync, fencing, host, instance_type, metadata, migration, network, pinning, power, quota, reboot, recover,
-    run_once, session, site, spm, storage, suspension, upgrade, users, validate, vm, webhook,
+    Context, Decided, affinity, annotations, audit, auth, chosen_id, cluster, composite, custom_role, data_center,
+    devices, directory_sync, fencing, host, instance_type, metadata, migration, network, pinning, power, quota, reboot,
+    recover, run_once, session, site, spm, storage, suspension, upgrade, users, validate, vm, webhook,
 };
 use crate::command::{Command, InventoryCommand, NewObject, PlacementCommand, PreflightFailure, VmSubject};
 use crate::reasons;
@@ -129,6 +129,9 @@ command_table! {
         => vm::schedule(context, subject, scheduling);
     VmDelete { vm }: level 1, role Admin, permission VmDelete, scope vm(*vm) => vm::delete(context, *vm);
 
+    // -- wrappers; the rows of the wrapped commands authorize them
+    Atomic { parts }: level 13 max(composite::level_of(parts)), role Authenticated => composite::atomic(context, parts);
+
     // -- running guests
     VmStart { vm, host }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::start(context, *vm, *host);
     Considered { placing: PlacementCommand::Start { vm, host }, objections }:
@@ -228,6 +231,8 @@ command_table! {
         => cluster::change(context, *cluster, name.as_deref(), description.as_deref(), *cpu_model, *isolated);
     ClusterRemove { cluster }: level 12, role Admin => cluster::remove(context, *cluster);
     QuotaSet { cluster, quota }: level 12, role Admin => quota::set(context, *cluster, *quota);
+    QuotaChange { cluster, change }: level 13, role Admin
+        => quota::set(context, *cluster, change.over(context.state.quotas.get(cluster).copied().unwrap_or_default()));
     MemoryPolicySet { cluster, ballooning, ksm }: level 12, role Admin
         => cluster::set_memory_policy(context, *cluster, *ballooning, *ksm);
     HostClusterSet { host, cluster }: level 12, role Admin => cluster::move_host(context, *host, *cluster);

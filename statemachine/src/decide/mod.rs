@@ -12,6 +12,7 @@ mod auth;
 mod chosen_id;
 mod cluster;
 mod commands;
+mod composite;
 mod context;
 mod custom_role;
 mod data_center;
@@ -91,6 +92,11 @@ impl Decided {
 /// Decides `request` as batch `seq` at `stamp`.
 pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Result<Decided, Rejection> {
     let context = Context { state, request, seq, stamp, objections: &[], chosen_id: None };
+    decide_in(context)
+}
+
+fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
+    let Context { state, request, .. } = context;
     check_idempotency_key(request)?;
     match (state.site.is_some(), matches!(request.command, Command::SiteInit { .. })) {
         (false, false) => return Err(Rejection::NotInitialised),
@@ -98,6 +104,10 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
         (true, false) | (false, true) => permission::check(&context)?,
     }
     let mut decided = commands::dispatch(&context, &request.command)?;
+    if composite::is_composite(&request.command) {
+        // Its parts have passed the steps below, some of which add events.
+        return Ok(decided);
+    }
     storage::backup::drill::check_isolation(&context, &decided.events)?;
     storage::mirror::end_together(&context, &mut decided.events);
     network::addresses::reconcile(&context, &mut decided.events)?;

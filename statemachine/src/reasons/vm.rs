@@ -8,6 +8,7 @@ reasons! {
     apic_id_too_large(id: Word, max: Word) =
         "the last vCPU would have APIC ID {id}, above {max}; use powers of two for cores and threads, or `--topology \
          none`";
+    ATOMIC_PART_REPEATED = "it has two changes of the same kind; send them as separate requests";
     automatic_migration_disabled(vm: Word) = "automatic migration is disabled for it; run `quorate vm migrate {vm}`";
     automatic_migration_unneeded(host: Word) = "there is no reason to migrate it automatically from {host}";
     backing_chain_loop(path: Text, disk: Word) = "{path} occurs twice in the backing chain of {disk}";

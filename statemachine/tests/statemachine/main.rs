@@ -9,6 +9,7 @@ mod world;
 mod backup_rules;
 mod data_center_rules;
 mod device_rules;
+mod edit_rules;
 mod encodings;
 mod escalation;
 mod failover_simulation;

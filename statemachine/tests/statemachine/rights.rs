@@ -143,6 +143,10 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             initialization: Box::default(),
             objections: Vec::new(),
         },
+        Command::Atomic {
+            parts: vec![statemachine::command::AtomicPart::VmMetadata { vm, change: Default::default() }],
+        },
+        InventoryCommand::QuotaChange { cluster: ClusterId(1), change: Default::default() }.into(),
         Command::VmPlace { vm },
         considered(PlacementCommand::Place { vm }),
         Command::VmMigrate { vm, host: None },

@@ -1,0 +1,116 @@
+//! The parts of the commands that wrap other commands. Level 13; new variants go last.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    ClusterSchedulingChange, Command, HostChange, InventoryCommand, VmChange, VmMetadataChange, VmSchedulingChange,
+    VmSubject,
+};
+use crate::ids::{ClusterId, HostId, VmId};
+use crate::state::{CpuModel, MigrationPolicy};
+
+/// One change of a [`Command::Atomic`]. Commands that create an object cannot be parts, because its id is the batch's
+/// seq.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum AtomicPart {
+    VmDefinition {
+        vm: VmId,
+        change: Box<VmChange>,
+        scheduling: Option<Box<VmSchedulingChange>>,
+    },
+    VmMetadata {
+        vm: VmId,
+        change: VmMetadataChange,
+    },
+    VmCluster {
+        vm: VmId,
+        cluster: ClusterId,
+    },
+    HostAddress {
+        host: HostId,
+        address: String,
+    },
+    HostName {
+        host: HostId,
+        name: String,
+    },
+    HostLabels {
+        host: HostId,
+        labels: BTreeSet<String>,
+    },
+    HostSettings {
+        host: HostId,
+        change: HostChange,
+    },
+    HostCluster {
+        host: HostId,
+        cluster: ClusterId,
+    },
+    ClusterScheduling {
+        cluster: ClusterId,
+        change: ClusterSchedulingChange,
+    },
+    ClusterMigration {
+        cluster: ClusterId,
+        policy: MigrationPolicy,
+    },
+    ClusterMemory {
+        cluster: ClusterId,
+        ballooning: Option<bool>,
+        ksm: Option<bool>,
+    },
+    ClusterSettings {
+        cluster: ClusterId,
+        name: Option<String>,
+        description: Option<String>,
+        cpu_model: Option<CpuModel>,
+        isolated: Option<bool>,
+    },
+}
+
+impl AtomicPart {
+    pub const FEATURE_LEVEL: u32 = 13;
+}
+
+impl From<AtomicPart> for Command {
+    fn from(part: AtomicPart) -> Command {
+        match part {
+            AtomicPart::VmDefinition { vm, change, scheduling: None } => Command::VmChange { vm, change: *change },
+            AtomicPart::VmDefinition { vm, change, scheduling: Some(scheduling) } => {
+                Command::VmSchedule { subject: VmSubject::Change { vm, change }, scheduling: *scheduling }
+            }
+            AtomicPart::VmMetadata { vm, change } => InventoryCommand::VmMetadataSet { vm, change }.into(),
+            AtomicPart::VmCluster { vm, cluster } => InventoryCommand::VmClusterSet { vm, cluster }.into(),
+            AtomicPart::HostAddress { host, address } => Command::HostMove { host, address },
+            AtomicPart::HostName { host, name } => Command::HostRename { host, name },
+            AtomicPart::HostLabels { host, labels } => Command::HostLabels { host, labels },
+            AtomicPart::HostSettings { host, change } => Command::HostChange { host, change },
+            AtomicPart::HostCluster { host, cluster } => InventoryCommand::HostClusterSet { host, cluster }.into(),
+            AtomicPart::ClusterScheduling { cluster, change } => Command::ClusterSchedule { cluster, change },
+            AtomicPart::ClusterMigration { cluster, policy } => Command::ClusterMigrationPolicy { cluster, policy },
+            AtomicPart::ClusterMemory { cluster, ballooning, ksm } => {
+                InventoryCommand::MemoryPolicySet { cluster, ballooning, ksm }.into()
+            }
+            AtomicPart::ClusterSettings { cluster, name, description, cpu_model, isolated } => {
+                InventoryCommand::ClusterChange { cluster, name, description, cpu_model, isolated }.into()
+            }
+        }
+    }
+}
+
+impl Command {
+    /// The host whose address this command changes, with the new address.
+    pub fn address_change(&self) -> Option<(HostId, &str)> {
+        match self {
+            Command::HostMove { host, address } => Some((*host, address.as_str())),
+            Command::Atomic { parts } => parts.iter().find_map(|part| match part {
+                AtomicPart::HostAddress { host, address } => Some((*host, address.as_str())),
+                _ => None,
+            }),
+            _ => None,
+        }
+    }
+}

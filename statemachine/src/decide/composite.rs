@@ -1,0 +1,40 @@
+//! Commands that wrap other commands. Each wrapped command is authorized and checked like a request of its own.
+
+use std::collections::HashSet;
+
+use super::{Context, Decided, decide_in, validate};
+use crate::command::{AtomicPart, Command, Request};
+use crate::evolve::{At, evolve};
+use crate::reasons;
+use crate::rejection::Rejection;
+
+pub(super) fn is_composite(command: &Command) -> bool {
+    matches!(command, Command::Atomic { .. })
+}
+
+pub(super) fn level_of<T: Clone + Into<Command>>(parts: &[T]) -> u32 {
+    parts.iter().map(|part| Command::feature_level(&part.clone().into())).fold(0, u32::max)
+}
+
+/// Decides each part on the state that the earlier parts produce.
+pub(super) fn atomic(context: &Context<'_>, parts: &[AtomicPart]) -> Result<Decided, Rejection> {
+    // Two changes of a definition could order two jobs with one id, and the quorum check covers one address change.
+    let kinds: HashSet<_> = parts.iter().map(std::mem::discriminant).collect();
+    if kinds.len() < parts.len() {
+        return Err(validate::invalid("request", reasons::ATOMIC_PART_REPEATED));
+    }
+    let (mut state, at) = (context.state.clone(), At { seq: context.seq, at_ms: context.stamp.at_ms });
+    let mut events = Vec::new();
+    for part in parts {
+        let decided = decide_part(&Context { state: &state, ..*context }, part.clone().into())?;
+        decided.events.iter().for_each(|event| evolve(&mut state, event, at));
+        events.extend(decided.events);
+    }
+    Ok(Decided::many(events))
+}
+
+fn decide_part(context: &Context<'_>, command: Command) -> Result<Decided, Rejection> {
+    let (actor, origin) = (context.request.actor.clone(), context.request.origin);
+    let request = Request { actor, origin, idempotency: None, command };
+    decide_in(Context { request: &request, ..*context })
+}
