@@ -41,7 +41,7 @@ pub use auth::{AccountAction, AuthCommand, CodeCheck};
 pub use backup::{
     BackupCommand, BackupReport, DrillReport, RepositoryChange, RestoreOrder, RestoreTarget, SavedDisk, SavedVm,
 };
-pub use composite::AtomicPart;
+pub use composite::{AtomicPart, VmCopy};
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, QuotaChange, VmMetadataChange};
@@ -655,6 +655,10 @@ pub enum Command {
     /// Applies all parts in order, or none. Each kind of part may occur once.
     Atomic {
         parts: Vec<AtomicPart>,
+    },
+    /// Makes a copy that has the TPM keys of its source.
+    KeepTpm {
+        copy: VmCopy,
     },
 }
 

@@ -554,6 +554,8 @@ events! {
     322 OwnerChanged level 13 { object: OwnedObject, from: Option<ProjectId>, to: Option<ProjectId> }
     /// Every NIC on the network must have this security group.
     323 RequiredGroupChanged level 13 { network: String, group: Option<String> }
+    /// The job erases the TPM state in the UEFI variables that it copies, so that the copy gets its own keys.
+    370 TpmResetOrdered level 13 { job: JobId }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -832,6 +834,7 @@ impl Event {
             Event::DrillPassed(e) => vec![vm(&e.vm), repository(&e.result.repository)],
             Event::DrillFailed(e) => vec![vm(&e.vm), repository(&e.result.repository)],
             Event::DrillDismissed(e) => vec![vm(&e.vm)],
+            Event::TpmResetOrdered(e) => vec![job(&e.job)],
             Event::JobOwnerRecorded(e) => vec![job(&e.job), user(&e.user)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],

@@ -258,6 +258,16 @@ impl Work<'_> {
         self.fill(&Node::chain(&self.volumes.chain(&self.permit.state(), from)?), to)
     }
 
+    /// Erases the TPM state that follows the UEFI variables in a new volume. Volumes with other content are unchanged.
+    pub fn erase_tpm_state(&self, id: VolumeId) -> Result {
+        let volume = self.volume(id)?;
+        let content = self.permit.state().disks.get(&volume.disk).map(|disk| disk.content);
+        if content != Some(statemachine::storage::DiskContent::Variables) {
+            return Ok(());
+        }
+        self.zero(&self.volumes.layer(id, &volume)?.path, vmm_control::variables::FILE_BYTES..volume.bytes, true)
+    }
+
     /// Hard-links a single file on the domain's file system instead of copying it. A file that is or may be another
     /// volume is copied, because two disks must never share an inode.
     pub fn adopt(&self, chain: &[Layer], to: VolumeId) -> Result<u64> {

@@ -187,6 +187,7 @@ export type EventKind =
   | "CustomRoleGranted"
   | "CustomRoleRevoked"
   | "JobOwnerRecorded"
+  | "TpmResetOrdered"
   | "DomainDefined"
   | "DomainRemoved"
   | "DomainObserved"

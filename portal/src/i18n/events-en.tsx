@@ -399,6 +399,7 @@ export const eventsInEnglish = sentences({
   CustomRoleRemoved: ({ text }) => `Role ${text("name")} deleted`,
   CustomRoleGranted: ({ binding }) => `Permission added: ${binding()}`,
   CustomRoleRevoked: ({ binding }) => `Permission removed: ${binding()}`,
+  TpmResetOrdered: ({ text }) => `Job ${text("job")} copies no TPM keys`,
   JobOwnerRecorded: ({ text }) => `Job ${text("job")} requested by ${text("user")}`,
   DomainDefined: ({ text }) => `Storage domain ${text("definition.name")} created or updated`,
   DomainRemoved: ({ text }) => `Storage domain ${text("name")} deleted`,

@@ -417,6 +417,7 @@ export const eventsInKorean = sentences({
   CustomRoleRemoved: ({ text }) => `${text("name")} 역할 삭제`,
   CustomRoleGranted: ({ binding }) => `권한 추가: ${binding()}`,
   CustomRoleRevoked: ({ binding }) => `권한 제거: ${binding()}`,
+  TpmResetOrdered: ({ text }) => `작업 ${text("job")}에서 TPM 키를 복사하지 않음`,
   JobOwnerRecorded: ({ text }) => `${text("user")} 사용자가 작업 ${text("job")} 요청`,
   DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 생성 또는 변경`,
   DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{
-    ClusterSchedulingChange, Command, HostChange, InventoryCommand, VmChange, VmMetadataChange, VmSchedulingChange,
-    VmSubject,
+    BackupCommand, CloneSource, ClusterSchedulingChange, Command, HostChange, InventoryCommand, NewObject,
+    RestoreOrder, StorageCommand, VmChange, VmMetadataChange, VmSchedulingChange, VmSpecChange, VmSubject,
 };
-use crate::ids::{ClusterId, HostId, VmId};
+use crate::ids::{ClusterId, DomainId, HostId, VmId};
 use crate::state::{CpuModel, MigrationPolicy};
 
 /// One change of a [`Command::Atomic`]. Commands that create an object cannot be parts, because its id is the batch's
@@ -97,6 +98,62 @@ impl From<AtomicPart> for Command {
             AtomicPart::ClusterSettings { cluster, name, description, cpu_model, isolated } => {
                 InventoryCommand::ClusterChange { cluster, name, description, cpu_model, isolated }.into()
             }
+        }
+    }
+}
+
+/// The commands that copy a VM.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum VmCopy {
+    Clone {
+        id: Option<Uuid>,
+        cluster: Option<ClusterId>,
+        name: String,
+        from: CloneSource,
+        full: bool,
+        domain: Option<DomainId>,
+        change: Box<VmSpecChange>,
+    },
+    Template {
+        name: String,
+        note: String,
+        from: CloneSource,
+        domain: Option<DomainId>,
+        seal: bool,
+    },
+    Restore {
+        order: Box<RestoreOrder>,
+        is_live: bool,
+    },
+}
+
+impl VmCopy {
+    /// Below this feature level, every copy keeps the TPM state of its source.
+    pub const TPM_RESET_LEVEL: u32 = 13;
+
+    /// The command for a site at `level`.
+    pub fn into_command(self, keep_tpm: bool, level: u32) -> Command {
+        if keep_tpm && level >= VmCopy::TPM_RESET_LEVEL { Command::KeepTpm { copy: self } } else { self.into() }
+    }
+}
+
+impl From<VmCopy> for Command {
+    fn from(copy: VmCopy) -> Command {
+        match copy {
+            VmCopy::Clone { id, cluster, name, from, full, domain, change } => match (id, cluster) {
+                (Some(id), _) => {
+                    let object = NewObject::Clone { name, cluster, from, full, domain, change };
+                    InventoryCommand::CreateWithId { id, object }.into()
+                }
+                (None, Some(cluster)) => InventoryCommand::VmClone { cluster, name, from, full, domain, change }.into(),
+                (None, None) => StorageCommand::VmClone { name, from, full, domain, change }.into(),
+            },
+            VmCopy::Template { name, note, from, domain, seal } => {
+                StorageCommand::TemplateCreate { name, note, from, domain, seal }.into()
+            }
+            VmCopy::Restore { order, is_live: false } => BackupCommand::Restore(order).into(),
+            VmCopy::Restore { order, is_live: true } => BackupCommand::RestoreLive(order).into(),
         }
     }
 }

@@ -53,6 +53,7 @@ pub enum CreatingCommand {
     Traffic(Box<TrafficCommand>),
     Inbound(Box<InboundCommand>),
     Backup(Box<BackupCommand>),
+    KeepTpm(super::VmCopy),
 }
 
 impl From<CreatingCommand> for Command {
@@ -67,6 +68,7 @@ impl From<CreatingCommand> for Command {
             CreatingCommand::Traffic(command) => Command::Traffic(command),
             CreatingCommand::Inbound(command) => Command::Inbound(command),
             CreatingCommand::Backup(command) => Command::Backup(command),
+            CreatingCommand::KeepTpm(copy) => Command::KeepTpm { copy },
         }
     }
 }
@@ -85,6 +87,7 @@ impl Command {
             Command::Traffic(command) => CreatingCommand::Traffic(command),
             Command::Inbound(command) => CreatingCommand::Inbound(command),
             Command::Backup(command) => CreatingCommand::Backup(command),
+            Command::KeepTpm { copy } => CreatingCommand::KeepTpm(copy),
             other => return other,
         };
         Command::InProject { project, command: Box::new(command) }

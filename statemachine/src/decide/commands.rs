@@ -131,6 +131,8 @@ command_table! {
 
     // -- wrappers; the rows of the wrapped commands authorize them
     Atomic { parts }: level 13 max(composite::level_of(parts)), role Authenticated => composite::atomic(context, parts);
+    KeepTpm { copy }: level 13 max(composite::level_of(std::slice::from_ref(copy))), role Authenticated
+        => composite::keep_tpm(context, copy);
 
     // -- running guests
     VmStart { vm, host }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::start(context, *vm, *host);

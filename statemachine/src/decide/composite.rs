@@ -3,13 +3,14 @@
 use std::collections::HashSet;
 
 use super::{Context, Decided, decide_in, validate};
-use crate::command::{AtomicPart, Command, Request};
+use crate::command::{AtomicPart, Command, Request, VmCopy};
+use crate::event::Event;
 use crate::evolve::{At, evolve};
 use crate::reasons;
 use crate::rejection::Rejection;
 
 pub(super) fn is_composite(command: &Command) -> bool {
-    matches!(command, Command::Atomic { .. })
+    matches!(command, Command::Atomic { .. } | Command::KeepTpm { .. })
 }
 
 pub(super) fn level_of<T: Clone + Into<Command>>(parts: &[T]) -> u32 {
@@ -31,6 +32,12 @@ pub(super) fn atomic(context: &Context<'_>, parts: &[AtomicPart]) -> Result<Deci
         events.extend(decided.events);
     }
     Ok(Decided::many(events))
+}
+
+pub(super) fn keep_tpm(context: &Context<'_>, copy: &VmCopy) -> Result<Decided, Rejection> {
+    let mut decided = decide_part(context, copy.clone().into())?;
+    decided.events.retain(|event| !matches!(event, Event::TpmResetOrdered(_)));
+    Ok(decided)
 }
 
 fn decide_part(context: &Context<'_>, command: Command) -> Result<Decided, Rejection> {

@@ -243,6 +243,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::CustomRoleRevoked(e) => {
             state.custom_grants.remove(&(e.principal.clone(), e.scope, e.role.clone())).unwrap_or_default()
         }
+        Event::TpmResetOrdered(e) => state.tpm_resets.insert(e.job, ()),
         Event::JobOwnerRecorded(e) => state.job_owners.insert(e.job, e.user.clone()),
 
         Event::DomainDefined(e) => storage::domain_defined(state, e),

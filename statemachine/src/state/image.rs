@@ -357,4 +357,6 @@ maps! {
     RequiredGroup: required_groups as "required_group", String => String
         [requires Object(|name, _| &OwnedObject::network(name)),
          requires Object(|_, group| &OwnedObject::security_group(group))];
+    /// The jobs that erase the TPM state of their copy.
+    TpmReset: tpm_resets as "tpm_reset", JobId => () [cascade Job];
 }

@@ -49,6 +49,7 @@ mod storage_simulation;
 mod suspension_rules;
 mod tenant_rules;
 mod totp_rules;
+mod tpm_rules;
 mod upgrade_rules;
 mod user_rules;
 mod witness_rules;

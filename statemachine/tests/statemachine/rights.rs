@@ -147,6 +147,15 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             parts: vec![statemachine::command::AtomicPart::VmMetadata { vm, change: Default::default() }],
         },
         InventoryCommand::QuotaChange { cluster: ClusterId(1), change: Default::default() }.into(),
+        Command::KeepTpm {
+            copy: statemachine::command::VmCopy::Template {
+                name: text(),
+                note: text(),
+                from: statemachine::command::CloneSource::Vm(vm),
+                domain: None,
+                seal: false,
+            },
+        },
         Command::VmPlace { vm },
         considered(PlacementCommand::Place { vm }),
         Command::VmMigrate { vm, host: None },

@@ -161,7 +161,10 @@ impl Run<'_> {
             check(self.storage, self.token)?;
             match task {
                 Task::Fill { volume, source } => {
-                    sizes.extend(self.fill(&work, *volume, source)?.map(|bytes| (*volume, bytes)))
+                    sizes.extend(self.fill(&work, *volume, source)?.map(|bytes| (*volume, bytes)));
+                    if self.state().tpm_resets.contains(&attempt.job) {
+                        work.erase_tpm_state(*volume)?;
+                    }
                 }
                 Task::Convert { from, image, to } => drop(sizes.insert(*to, work.convert(*from, image, *to)?)),
                 Task::Seal(volumes) => work.seal(volumes)?,

@@ -21,6 +21,7 @@ mod overwrite;
 mod pool;
 mod snapshot;
 mod template;
+mod tpm;
 
 use self::draft::Draft;
 pub(super) use self::job::{fence, forget_host};

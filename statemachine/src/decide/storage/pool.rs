@@ -161,7 +161,7 @@ pub(super) fn refresh(draft: &mut Draft<'_>, id: VmId) -> RuleResult {
     if order.0.locks.is_empty() {
         order.0.host = Some(draft.base.request.origin);
     }
-    order.make(volumes, StepEffect::Refresh).submit(draft)
+    order.make(volumes, StepEffect::Refresh).submit(draft).map(|()| super::tpm::reset(draft))
 }
 
 /// The VM's exclusive disks with their device ids. The UEFI variables have no device id.

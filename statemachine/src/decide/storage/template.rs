@@ -184,7 +184,7 @@ impl ClonePlan {
         }
         let mut order = self.order.make(self.volumes, then).merge(self.layered);
         (order.0.subject, order.0.product) = (name.to_owned(), Some(product));
-        order.submit(draft)
+        order.submit(draft).map(|()| super::tpm::reset(draft))
     }
 }
 

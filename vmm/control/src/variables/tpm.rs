@@ -1,5 +1,5 @@
 //! Persistent TPM state: seeds, keys and counters. It is stored in the UEFI variable file, so that both are moved,
-//! copied and backed up together: a disk that was encrypted with one TPM cannot be unlocked with another.
+//! exported and backed up together: a disk that was encrypted with one TPM cannot be unlocked with another.
 //!
 //! ```text
 //! 0x10_A000  copy of even generations, at most 256 KiB      0x14_A000  copy of odd generations

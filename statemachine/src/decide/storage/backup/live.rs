@@ -25,7 +25,7 @@ pub(super) fn restore(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult
     let (mut job, bases) = start_on_overlays(draft, order)?;
     check_dependable(&draft.state, order)?;
     job.0.kind = JobKind::LiveRestore;
-    fetch(draft, job, &bases)
+    fetch(draft, job, &bases).map(|()| crate::decide::storage::tpm::reset_if_copy(draft, order))
 }
 
 /// The guest's writes are useless without the backup, so it must not be about to expire, or be known as damaged.

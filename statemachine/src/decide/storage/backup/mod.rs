@@ -41,7 +41,8 @@ command_table! {
     Report { host, task, token, report }: level 12, role Host(*host)
         => task::report(draft, *host, *task, *token, report);
 
-    Restore(order): level 12, role Admin => restore::prepare(draft, order)?.submit(draft);
+    Restore(order): level 12, role Admin
+        => restore::prepare(draft, order)?.submit(draft).map(|()| super::tpm::reset_if_copy(draft, order));
     RestoreLive(order): level 12, role Admin => live::restore(draft, order);
     RestoreResume { vm }: level 12, role Admin => live::resume(draft, *vm);
 

@@ -1,0 +1,27 @@
+//! A copy of a VM gets its UEFI variables, but not the TPM state that is stored with them.
+
+use super::draft::Draft;
+use crate::command::{RestoreOrder, RestoreTarget, VmCopy};
+use crate::event::TpmResetOrdered;
+use crate::storage::{DiskContent, JobId, JobStep, NewVolume};
+
+/// Makes the job of this batch erase the TPM state in the variables that it copies. That includes a VM whose TPM is
+/// disabled, because its former keys are still stored.
+pub(super) fn reset(draft: &mut Draft<'_>) {
+    let (state, job) = (&draft.state, JobId(draft.base.seq.0));
+    let is_variables =
+        |new: &NewVolume| state.disks.get(&new.disk).is_some_and(|it| it.content == DiskContent::Variables);
+    let copies_variables =
+        |step: &JobStep| matches!(step, JobStep::Make { volumes, .. } if volumes.iter().any(is_variables));
+    let is_needed = state.jobs.get(&job).is_some_and(|it| it.steps.iter().any(copies_variables));
+    if is_needed && draft.base.level() >= VmCopy::TPM_RESET_LEVEL {
+        draft.emit(TpmResetOrdered { job });
+    }
+}
+
+/// Restore drills do not call this: their guest is isolated, and has to unlock its disks.
+pub(super) fn reset_if_copy(draft: &mut Draft<'_>, order: &RestoreOrder) {
+    if matches!(order.target, RestoreTarget::NewVm { is_copy: true, .. }) {
+        reset(draft);
+    }
+}
