@@ -958,6 +958,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "variables-need-uefi": "UEFI 펌웨어가 필요합니다; `--firmware uefi`",
   "vm-already-migrating": "마이그레이션 중입니다. 기다리거나 취소하십시오. `quorate vm cancel-migration {vm}`",
   "vm-delete-protected": "삭제 방지가 설정되어 있습니다. 먼저 해제하십시오: `quorate vm set {vm} --delete-protection false`",
+  "vm-disk-delete-protected": "삭제 방지 때문에 {disk} 디스크를 분리할 수 없습니다. 먼저 해제하십시오: `quorate vm set {vm} --delete-protection false`",
   "vm-host-not-responding": "{host} 호스트가 응답하지 않습니다",
   "vm-may-be-running": "실행 중이거나 실행 중일 수 있습니다. 먼저 중지하십시오: `quorate vm stop {vm}`",
   "vm-migrating": "마이그레이션 중입니다. 기다리거나 취소하십시오. `quorate vm cancel-migration {vm}`",

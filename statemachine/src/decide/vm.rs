@@ -87,6 +87,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         spec.uefi_variables = validate::retained_variables(context, &known.spec).map(str::to_owned);
     }
     events.extend(attach::resolve_disks(context, vm, &known.name, &mut spec)?);
+    check_keeps_protected_disks(context.state, vm, known, &spec)?;
     events.extend(network::macs::assign(context, vm, known.cluster, &known.spec.nics, &mut spec)?);
     // Setting the same media again makes the host retry the insertion, or reinsert a medium that the guest ejected.
     let wants_media_again = change.spec.names_media() && devices::lacks_medium(context, vm, known);
@@ -132,6 +133,24 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         }
     }
     Ok(Decided::many(events))
+}
+
+/// Delete protection covers the VM's stored disks, which could be deleted once they are detached.
+pub(super) fn check_keeps_protected_disks(
+    state: &State,
+    vm: VmId,
+    known: &Vm,
+    after: &VmSpec,
+) -> Result<(), Rejection> {
+    if !state.vm_metadata.get(&vm).is_some_and(|metadata| metadata.delete_protected) {
+        return Ok(());
+    }
+    let paths = known.spec.disks.iter().map(|disk| &disk.path).chain(&known.spec.uefi_variables);
+    let mut detached = paths.filter_map(|path| DiskId::of_path(path)).filter(|id| disks_of(after).all(|it| it != *id));
+    match detached.find_map(|id| state.disks.get(&id)) {
+        Some(disk) => Err(wrong_state(known, reasons::vm_disk_delete_protected(&disk.name, &known.name))),
+        None => Ok(()),
+    }
 }
 
 /// Validates a media change, which applies immediately to a running or suspended guest.

@@ -152,6 +152,9 @@ reasons! {
     vm_already_migrating(vm: Word) = "it is already migrating; wait, or run `quorate vm cancel-migration {vm}`";
     vm_delete_protected(vm: Word) =
         "it has delete protection; turn that off first: `quorate vm set {vm} --delete-protection false`";
+    vm_disk_delete_protected(disk: Word, vm: Word) =
+        "its delete protection keeps disk {disk} attached; turn that off first: `quorate vm set {vm} \
+         --delete-protection false`";
     vm_host_not_responding(host: Word) = "its host {host} is not responding";
     vm_may_be_running(vm: Word) = "it is running, or may be running; stop it first: `quorate vm stop {vm}`";
     vm_migrating(vm: Word) = "it is migrating; wait, or run `quorate vm cancel-migration {vm}`";

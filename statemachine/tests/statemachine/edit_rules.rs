@@ -5,8 +5,9 @@ use statemachine::ids::VmId;
 use statemachine::quota::Quota;
 use statemachine::rejection::Rejection;
 use statemachine::state::{Scope, UserRole};
+use statemachine::storage::MIB;
 
-use crate::escalation::site::{DEFAULT, OTHER, Site};
+use crate::escalation::site::{DEFAULT, NAS, OTHER, Site, blank_disk, change, plug, restore, unplug};
 
 fn rename(vm: VmId) -> AtomicPart {
     let change = Box::new(VmChange { name: Some("shop".to_owned()), ..VmChange::default() });
@@ -50,4 +51,19 @@ fn a_quota_change_keeps_the_other_limits() {
     site.set_up(InventoryCommand::QuotaSet { cluster: OTHER, quota }.into());
     site.set_up(limit_vcpus(Some(4)));
     assert_eq!(site.state().quotas.get(&OTHER), Some(&Quota { vcpus: Some(4), ..quota }));
+}
+
+#[test]
+fn delete_protection_keeps_disks_attached() {
+    let mut site = Site::new();
+    let vm = site.cluster.vm("web");
+    for command in [protect(vm, true).into(), blank_disk("data", MIB, NAS), change(vm, plug("data", false))] {
+        site.set_up(command);
+    }
+    for command in [change(vm, unplug()), restore(&site, "web", "plain")] {
+        let error = site.root(command).unwrap_err().to_string();
+        assert!(error.contains("delete protection keeps disk data attached"), "{error}");
+    }
+    site.set_up(protect(vm, false).into());
+    site.set_up(change(vm, unplug()));
 }

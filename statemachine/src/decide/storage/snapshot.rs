@@ -123,6 +123,10 @@ pub(super) fn restore(
         let why = reasons::snapshot_preview_active(&vm.name);
         return Err(wrong_state(&vm, why));
     }
+    // A preview can always be undone.
+    if known.kind != SnapshotKind::BeforePreview {
+        vm::check_keeps_protected_disks(&draft.state, id, &vm, &known.spec)?;
+    }
     attach::check_exclusive(&draft.state, id, &known.spec)?;
     vm::check_macs(&draft.context(), id, &known.spec)?;
     vm::check_smbios_uuid(&draft.context(), id, &known.spec)?;
