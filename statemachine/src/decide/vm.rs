@@ -88,6 +88,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     }
     events.extend(attach::resolve_disks(context, vm, &known.name, &mut spec)?);
     check_keeps_protected_disks(context.state, vm, known, &spec)?;
+    keep_disk_serials(&known.spec, &mut spec);
     events.extend(network::macs::assign(context, vm, known.cluster, &known.spec.nics, &mut spec)?);
     // Setting the same media again makes the host retry the insertion, or reinsert a medium that the guest ejected.
     let wants_media_again = change.spec.names_media() && devices::lacks_medium(context, vm, known);
@@ -150,6 +151,14 @@ pub(super) fn check_keeps_protected_disks(
     match detached.find_map(|id| state.disks.get(&id)) {
         Some(disk) => Err(wrong_state(known, reasons::vm_disk_delete_protected(&disk.name, &known.name))),
         None => Ok(()),
+    }
+}
+
+/// An omitted serial number stays, because guests mount by it. It identifies the data, so another image gets none.
+fn keep_disk_serials(before: &VmSpec, after: &mut VmSpec) {
+    for disk in after.disks.iter_mut().filter(|disk| disk.serial.is_none()) {
+        let old = before.disks.iter().find(|old| old.id == disk.id && old.path == disk.path);
+        disk.serial = old.and_then(|old| old.serial.clone());
     }
 }
 

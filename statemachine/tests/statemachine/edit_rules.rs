@@ -1,10 +1,12 @@
 //! An edit is applied whole or not at all, and keeps what it omits or must not remove.
 
-use statemachine::command::{AtomicPart, Command, InventoryCommand, QuotaChange, VmChange, VmMetadataChange};
+use statemachine::command::{
+    AtomicPart, Command, InventoryCommand, QuotaChange, VmChange, VmMetadataChange, VmSpecChange,
+};
 use statemachine::ids::VmId;
 use statemachine::quota::Quota;
 use statemachine::rejection::Rejection;
-use statemachine::state::{Scope, UserRole};
+use statemachine::state::{Disk, Nic, Scope, UserRole};
 use statemachine::storage::MIB;
 
 use crate::escalation::site::{DEFAULT, NAS, OTHER, Site, blank_disk, change, plug, restore, unplug};
@@ -66,4 +68,18 @@ fn delete_protection_keeps_disks_attached() {
     }
     site.set_up(protect(vm, false).into());
     site.set_up(change(vm, unplug()));
+}
+
+#[test]
+fn an_omitted_mac_address_or_disk_serial_stays() {
+    let mut site = Site::new();
+    let vm = site.cluster.vm("web");
+    let identity = (Some("00:50:56:00:00:01".parse().unwrap()), Some("S1".to_owned()));
+    for (mac, serial) in [identity.clone(), (None, None)] {
+        let nics = Some(vec![Nic { mac, ..Nic::new("net0", "br0") }]);
+        let disks = Some(vec![Disk { serial, ..Disk::raw("root", "disk:web") }]);
+        site.set_up(change(vm, VmSpecChange { nics, disks, ..VmSpecChange::default() }));
+    }
+    let spec = site.state().vms.get(&vm).unwrap().spec.clone();
+    assert_eq!((spec.nics[0].mac, spec.disks[0].serial.clone()), identity);
 }

@@ -56,8 +56,8 @@ pub(super) fn check_allowed(state: &State, vm: VmId, nic: &Nic) -> Result<(), Re
 }
 
 /// Gives the NICs of `spec` that specify no MAC address one from the cluster's pool, or, without a pool, a substitute
-/// for a forbidden default address. A NIC that is among the VM's `previous` ones keeps its default address, its
-/// substitute, or the address that it has from the pool.
+/// for a forbidden default address. A NIC that is among the VM's `previous` ones keeps its address, unless another
+/// NIC takes it.
 pub(in crate::decide) fn assign(
     context: &Context<'_>,
     vm: VmId,
@@ -74,13 +74,12 @@ pub(in crate::decide) fn assign(
     let mut new = Vec::new();
     for nic in spec.nics.iter_mut().filter(|nic| nic.mac.is_none()) {
         let substitute = substitute_mac(vm, &nic.id);
-        let was_assigned = |mac| Some(mac) == substitute || pool.is_some_and(|pool| pool.contains(mac));
         match previous.iter().find(|old| old.id == nic.id).map(|old| old.mac) {
             Some(None) => {}
-            Some(Some(mac)) if was_assigned(mac) && !specified.contains(&mac) => nic.mac = Some(mac),
-            _ if pool.is_some() => new.push(nic),
             // A restored NIC has its default address as an explicit one.
-            Some(Some(mac)) if mac == nic.mac_of(vm) => {}
+            Some(Some(mac)) if pool.is_none() && mac == nic.mac_of(vm) => {}
+            Some(Some(mac)) if !specified.contains(&mac) => nic.mac = Some(mac),
+            _ if pool.is_some() => new.push(nic),
             _ => nic.mac = substitute,
         }
     }
