@@ -66,6 +66,9 @@ pub fn vm(name: &str) -> Result<String, String> {
     }
 }
 
+/// The characters that a snapshot name may have in addition to those of a VM name, because oVirt users type a phrase.
+pub const SNAPSHOT_PUNCTUATION: [char; 5] = [' ', '(', ')', ',', ':'];
+
 /// The normal form (NFC) in which VM names are stored and looked up.
 pub fn normal(name: &str) -> String {
     name.nfc().collect()

@@ -9,7 +9,7 @@ use statemachine::rejection::Rejection;
 use statemachine::state::{Disk, Nic, Scope, UserRole};
 use statemachine::storage::MIB;
 
-use crate::escalation::site::{DEFAULT, NAS, OTHER, Site, blank_disk, change, plug, restore, unplug};
+use crate::escalation::site::{DEFAULT, NAS, OTHER, Site, blank_disk, change, plug, restore, snapshot, unplug};
 
 fn rename(vm: VmId) -> AtomicPart {
     let change = Box::new(VmChange { name: Some("shop".to_owned()), ..VmChange::default() });
@@ -82,4 +82,15 @@ fn an_omitted_mac_address_or_disk_serial_stays() {
     }
     let spec = site.state().vms.get(&vm).unwrap().spec.clone();
     assert_eq!((spec.nics[0].mac, spec.disks[0].serial.clone()), identity);
+}
+
+#[test]
+fn a_snapshot_name_may_be_a_phrase() {
+    let mut site = Site::new();
+    let (vm, name) = (site.cluster.vm("web"), "Before upgrade (9:30)");
+    site.set_up(snapshot(vm, name));
+    site.set_up(restore(&site, "web", name));
+    for rejected in [name, " a", "a ", "( )", "a/b", "a\tb"] {
+        assert!(site.root(snapshot(vm, rejected)).is_err(), "{rejected:?}");
+    }
 }

@@ -229,7 +229,8 @@ fn definitions(machine: Machine) -> Vec<DomainRecord> {
     let snapshots = snapshots.into_iter().filter(|source| !source.volumes.is_empty()).map(|source| {
         let snapshot = Snapshot {
             note: source.text.chars().filter(|ch| !ch.is_control()).take(64).collect(),
-            name: source.text,
+            // Scripts rely on the names that earlier releases gave to imported snapshots.
+            name: source.text.replace(statemachine::names::SNAPSHOT_PUNCTUATION, "-"),
             kind: SnapshotKind::Manual,
             at_ms: source.at_ms,
             consistency: Consistency::Crash,

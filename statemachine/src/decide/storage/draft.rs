@@ -108,6 +108,14 @@ pub(super) fn new_name(noun: EntityKind, typed: &str, is_taken: impl Fn(&str) ->
     }
 }
 
+/// Like [`new_name`], and also accepts [`names::SNAPSHOT_PUNCTUATION`], except for a space at either end.
+pub(super) fn new_snapshot_name(typed: &str, is_taken: impl Fn(&str) -> bool) -> RuleResult<String> {
+    let (noun, name) = (EntityKind::Snapshot, names::normal(typed));
+    let plain = if name.trim() == name { name.replace(names::SNAPSHOT_PUNCTUATION, "_") } else { name.clone() };
+    new_name(noun, &plain, |_| false)?;
+    if is_taken(&name) { Err(Rejection::NameTaken { noun, name }) } else { Ok(name) }
+}
+
 /// The valid, unused name closest to `wanted`, for objects that are named automatically.
 pub(super) fn free_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let is_free = |name: &String| new_name(EntityKind::Disk, name, &is_taken).is_ok_and(|kept| kept == *name);

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::RuleResult;
-use super::draft::{Draft, free_name, state_error};
+use super::draft::{Draft, free_name, new_snapshot_name, state_error};
 use crate::decide::validate;
 use crate::event::{SnapshotDefined, SnapshotRemoved};
 use crate::ids::VmId;
@@ -92,8 +92,8 @@ pub(super) fn import(
                 return others.into_iter().try_for_each(|other| check_log_is_current(draft, other, &found.name));
             }
             let known = state.snapshots_of(vm);
-            let name =
-                free_name(&found.name, |name| known.iter().any(|(_, it)| it.name == name && !is_unconfirmed(it)));
+            let is_taken = |name: &str| known.iter().any(|(_, it)| it.name == name && !is_unconfirmed(it));
+            let name = new_snapshot_name(&found.name, is_taken).unwrap_or_else(|_| free_name(&found.name, is_taken));
             Snapshot { name, ..found }
         }
     };

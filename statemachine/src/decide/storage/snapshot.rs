@@ -1,6 +1,6 @@
 //! Snapshot commands. A restore deletes no snapshot: later ones remain as a branch.
 
-use super::draft::{Draft, free_name, new_name, state_error};
+use super::draft::{Draft, free_name, new_snapshot_name, state_error};
 use super::job::{self, JobRequest};
 use super::{RuleResult, attach};
 use crate::command::Actor;
@@ -42,7 +42,7 @@ fn take(
     let is_taken = |name: &str| name == Snapshot::BEFORE_PREVIEW || others.iter().any(|(_, other)| other.name == name);
     let stem = if kind == SnapshotKind::Scheduled { "scheduled" } else { "snapshot" };
     let name = match name {
-        Some(name) => new_name(EntityKind::Snapshot, name, is_taken)?,
+        Some(name) => new_snapshot_name(name, is_taken)?,
         None => free_name(&format!("{stem}-{}", draft.base.seq), is_taken),
     };
     validate::text("note", note, validate::NOTE_MAX)?;
