@@ -522,6 +522,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "fence-device-reported-off": "{device} 장치: 실행 중인 호스트를 꺼짐으로 보고함",
   "fence-device-shares-plug":
     "실행 중인 호스트를 꺼짐으로 보고한 {device} 장치와 플러그 또는 BMC가 같습니다. 새 정의가 이 호스트만 제어하는지 확인하십시오; `quorate fence-device delete {host} {device}`",
+  "fence-device-swap-undetected": "실행 중인 호스트끼리 뒤바뀐 장치는 테스트로 감지할 수 없으므로 유지 보수 중에 각 호스트의 전원을 한 번 꺼 보십시오",
   "fence-device-unverified": "{device} 장치: 실행 중인 호스트를 아직 켜짐으로 보고하지 않음",
   "fence-devices-failed": "펜스 장치가 실패했습니다: {why}",
   "fence-family-invalid": "family는 auto, ipv4 또는 ipv6여야 합니다",

@@ -215,7 +215,9 @@ fn general_outlook(state: &State, id: HostId) -> String {
     if host.liveness != Liveness::Unreachable {
         let working = working_devices(state, id);
         let outlook = match (Some(&working).filter(|devices| !devices.is_empty() && uses_power), obstacle) {
-            (Some(devices), _) => reasons::failover_by_power(&names(devices)),
+            (Some(devices), _) => {
+                format!("{}; {}", reasons::failover_by_power(&names(devices)), reasons::FENCE_DEVICE_SWAP_UNDETECTED)
+            }
             (None, None) => reasons::FAILOVER_BY_LEASE.to_owned(),
             (None, Some(why)) => reasons::failover_manual(&why),
         };

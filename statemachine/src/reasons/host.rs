@@ -33,6 +33,9 @@ reasons! {
     fence_device_shares_plug(device: Word, host: Word) =
         "it shares a plug or BMC with device {device}, which reported the running host as off; if you have checked \
          that the new definition controls only this host, run `quorate fence-device delete {host} {device}` first";
+    FENCE_DEVICE_SWAP_UNDETECTED =
+        "tests cannot detect devices that are swapped between running hosts, so power each host off once in \
+         maintenance";
     fence_device_unverified(device: Word) = "{device} has not reported the running host as on yet";
     fence_devices_failed(why: Cause) = "its fence devices failed: {why}";
     FENCE_FAMILY_INVALID = "family must be auto, ipv4 or ipv6";

@@ -600,6 +600,8 @@ fn the_outlook_names_an_unverified_device_beside_a_verified_level() {
     assert_eq!(
         fencing::outlook(&cluster.fold.state, home),
         "if it fails, pdu powers it off, and its highly available guests restart elsewhere; \
+         tests cannot detect devices that are swapped between running hosts, so power each host off once in \
+         maintenance; \
          not verified: ipmi reported the running host as off"
     );
 }
