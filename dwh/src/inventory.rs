@@ -1,4 +1,4 @@
-//! The changes of storage domains, their disks, users and NIC models in each batch.
+//! The changes of storage domains, their disks, users, projects and NIC models in each batch.
 //!
 //! They are separate from [`crate::rows::Rows`], because a new field of that released struct would break its users.
 
@@ -12,12 +12,13 @@ use statemachine::storage::{DiskId, DomainId, DomainPlace};
 
 use crate::entity;
 use crate::history::{api_name, differ, signed};
+use crate::projects::{OwnerRow, ProjectRow, owner_row, project_row};
 use crate::rows::EntityRow;
 use crate::table::{ConflictAction, put, rows};
 use crate::tally::MINUTE_MS;
 
-pub(crate) const TABLES: [&str; 5] =
-    ["storage_domain", "storage_domain_space", "stored_disk", "site_user", "vm_nic_model"];
+pub(crate) const TABLES: [&str; 7] =
+    ["storage_domain", "storage_domain_space", "stored_disk", "site_user", "vm_nic_model", "project", "project_object"];
 
 rows! {
     DomainRow in "storage_domain" by { domain: String, seq: i64, } with {
@@ -73,6 +74,8 @@ pub(crate) struct Inventory {
     pub(crate) disks: Vec<DiskRow>,
     pub(crate) users: Vec<UserRow>,
     pub(crate) nic_models: Vec<NicModelRow>,
+    pub(crate) projects: Vec<ProjectRow>,
+    pub(crate) owners: Vec<OwnerRow>,
 }
 
 impl Inventory {
@@ -82,6 +85,8 @@ impl Inventory {
             && self.disks.is_empty()
             && self.users.is_empty()
             && self.nic_models.is_empty()
+            && self.projects.is_empty()
+            && self.owners.is_empty()
     }
 
     /// Adds a row for everything that differs between the states before and after the batch `seq`.
@@ -110,6 +115,14 @@ impl Inventory {
                 self.entities.push(entity::row(format!("disk/{id}"), id.0, None));
             }
         }
+        for id in before.projects.changed(&after.projects) {
+            let (old, new) = (project_row(before, *id, seq, at_ms), project_row(after, *id, seq, at_ms));
+            differ(&mut self.projects, old, new, |row| row.removed = 1);
+        }
+        for object in before.owners.changed(&after.owners) {
+            let (old, new) = (owner_row(before, object, seq, at_ms), owner_row(after, object, seq, at_ms));
+            differ(&mut self.owners, old, new, |row| row.removed = 1);
+        }
         for account in before.users.changed(&after.users) {
             let (old, new) = (user_row(before, account, seq, at_ms), user_row(after, account, seq, at_ms));
             differ(&mut self.users, old, new, |row| row.removed = 1);
@@ -122,6 +135,8 @@ impl Inventory {
         put(transaction, &self.space, ConflictAction::Stays).await?;
         put(transaction, &self.disks, ConflictAction::Stays).await?;
         put(transaction, &self.nic_models, ConflictAction::Stays).await?;
+        put(transaction, &self.projects, ConflictAction::Stays).await?;
+        put(transaction, &self.owners, ConflictAction::Stays).await?;
         put(transaction, &self.users, ConflictAction::Stays).await
     }
 }

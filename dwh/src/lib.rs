@@ -10,6 +10,7 @@
 //!   [`tally`]: the time in each status.
 //! - `inventory`: storage domains, disks and users. `unobserved`: periods in which the samples do not confirm the log;
 //!   `unknown_periods` stores them by status, for the views.
+//! - `projects`: projects, the objects that they own, and their usage.
 //! - [`meter`]: pure. Aggregates samples into minutes.
 //! - [`rows`]: the row types. [`table`]: the SQL that writes them. [`entity`]: numeric IDs and UUIDs.
 //! - [`database`]: SQLite or PostgreSQL. Also stores the events, so that the derived tables can be rebuilt.
@@ -34,6 +35,7 @@ pub mod history;
 mod inventory;
 pub mod meter;
 pub mod ovirt;
+mod projects;
 pub mod pull;
 pub mod report;
 pub mod rows;

@@ -63,6 +63,8 @@ enum ReportKind {
     Changes,
     /// Completed and failed backups, and repository maintenance
     Backups,
+    /// vCPUs, memory and disk space of each project over time, including stopped VMs
+    Projects,
 }
 
 #[derive(Clone, Copy, Default, clap::ValueEnum)]
@@ -302,6 +304,7 @@ async fn run(args: Args) -> anyhow::Result<bool> {
                 ReportKind::Top => database.report_top(period, count).await?,
                 ReportKind::Changes => database.report_changes(period).await?,
                 ReportKind::Backups => database.report_backups(period).await?,
+                ReportKind::Projects => database.report_projects(period).await?,
             };
             match output {
                 Format::Csv => write_stdout(&report.csv())?,

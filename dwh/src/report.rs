@@ -553,7 +553,8 @@ impl Database {
         .bind(period.to_ms)
         .fetch_all(self.pool())
         .await?;
-        let named = "SELECT 'vm/' || vm_id AS id, name FROM v1_vm_names UNION ALL SELECT 'host/' || host_id, name FROM v1_host_names";
+        let named = "SELECT 'vm/' || vm_id AS id, name FROM v1_vm_names UNION ALL SELECT 'host/' || host_id, name FROM v1_host_names \
+                     UNION ALL SELECT 'project/' || project_id, name FROM v1_projects WHERE to_ms IS NULL";
         let names: Vec<(String, String)> = query_as(named).fetch_all(self.pool()).await?;
         let names: BTreeMap<String, String> = names.into_iter().collect();
         let scopes = "SELECT kind, data FROM event WHERE kind IN ('TemplateDefined', 'TemplateRemoved', 'PoolDefined', 'PoolRemoved')";

@@ -5,6 +5,7 @@ mod log;
 mod ovirt;
 mod postgres;
 mod program;
+mod projects;
 mod statistics;
 mod unknown;
 
