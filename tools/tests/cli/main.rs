@@ -28,6 +28,7 @@ mod networks;
 mod openapi;
 mod ovirt;
 mod portal;
+mod projects;
 mod recovery;
 mod releases;
 mod request_hashes;

@@ -85,6 +85,10 @@ impl Endpoint {
         self.forwarded_request(request)
     }
 
+    pub(super) fn select_project(&mut self, project: &str) {
+        self.base.query_pairs_mut().clear().append_pair(hostd_api::project::PROJECT_PARAMETER, project);
+    }
+
     pub(super) fn has_dns_name(&self) -> bool {
         self.base.domain().is_some()
     }

@@ -80,6 +80,14 @@ impl Client {
         Client { dry_run: true, ..self }
     }
 
+    /// Makes every request select `project`. Hosts of earlier releases may ignore it, so first check that it exists.
+    pub fn in_project(mut self, project: Option<&str>) -> Client {
+        if let Some(project) = project {
+            self.endpoints.iter_mut().for_each(|endpoint| endpoint.select_project(project));
+        }
+        self
+    }
+
     /// Makes reads return the state as of `at`. Only resources with a history can be read.
     pub fn reading_at(self, at: Option<At>) -> Client {
         Client { read_options: ReadOptions { at }, ..self }

@@ -10,9 +10,9 @@ use super::{
     AffinityCommand, BackupCommand, ClusterCommand, ContextCommand, CustomRoleCommand, DataCenterCommand,
     DirectoryCommand, DiskCommand, EventsArgs, FenceDeviceCommand, FencingCommand, Format, GuestCommand, HostCommand,
     ImportArgs, InitArgs, InstanceTypeCommand, JobCommand, JoinArgs, LoginArgs, MacPoolCommand, NetworkCommand,
-    PoolCommand, QuotaCommand, RehearseCommand, RepositoryCommand, RoleCommand, SecurityGroupCommand, SiteCommand,
-    SnapshotCommand, StandbyCommand, StateCommand, StorageCommand, StoreCommand, SupportCommand, TaskCommand,
-    TemplateCommand, TokenCommand, UserCommand, VmCommand, WebhookCommand, parse_when,
+    PoolCommand, ProjectCommand, QuotaCommand, RehearseCommand, RepositoryCommand, RoleCommand, SecurityGroupCommand,
+    SiteCommand, SnapshotCommand, StandbyCommand, StateCommand, StorageCommand, StoreCommand, SupportCommand,
+    TaskCommand, TemplateCommand, TokenCommand, UserCommand, VmCommand, WebhookCommand, parse_when,
 };
 
 /// Without a heading of their own, the options after `connection` would inherit "Connection".
@@ -36,6 +36,10 @@ pub struct Cli {
     /// Use this context of `quorate login` instead of the current one; `local` is this host's hostd
     #[arg(long, global = true, value_name = "NAME", env = "QUORATE_CONTEXT")]
     pub context: Option<String>,
+    /// Create objects in this project, and list only its objects; a member of one project can omit it
+    #[arg(long, global = true, value_name = "NAME", env = "QUORATE_PROJECT", help_heading = GLOBAL_HEADING)]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub project: Option<String>,
     /// Do not ask before destroying data; the question is asked only on a terminal
     #[arg(short, long, global = true, help_heading = GLOBAL_HEADING)]
     pub yes: bool,
@@ -131,6 +135,9 @@ pub enum Command {
     /// Manage clusters and their scheduling and migration policies
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Manage projects: teams that share hosts, each with its own objects and quota
+    #[command(subcommand)]
+    Project(ProjectCommand),
     /// Limit the vCPUs, memory and storage of clusters
     #[command(subcommand)]
     Quota(QuotaCommand),
@@ -251,8 +258,8 @@ pub enum Command {
     },
     /// Report uptime, capacity, top consumers and changes from the `dwhd` history
     ///
-    /// The reports are `uptime`, `hosts`, `capacity`, `top`, `changes` and `backups`. The command runs `dwhd report`,
-    /// with that program's options and settings.
+    /// The reports are `uptime`, `hosts`, `capacity`, `top`, `changes`, `backups` and `projects`. The command runs
+    /// `dwhd report`, with that program's options and settings.
     #[command(
         disable_help_flag = true,
         after_help = "Examples:
@@ -272,7 +279,7 @@ pub enum Command {
     /// Explain a VM's placement, or why it cannot be placed
     ///
     /// For a waiting VM, it shows which filter excludes each host now, and each storage job that the start waits for.
-    /// For a stopped VM, it shows the placement of an earlier run; `quorate simulate start` shows why a start is
+    /// For a stopped VM, it shows the placement of an earlier run; `quorate vm start --dry-run` shows why a start is
     /// rejected.
     #[command(after_help = "Examples:\n  quorate why web1\n  quorate why web1 --at 812")]
     Why { vm: String },

@@ -201,7 +201,7 @@ pub enum QuotaCommand {
     Delete { cluster: String },
 }
 
-fn limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<Setting<u64>, String> {
+pub(super) fn limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<Setting<u64>, String> {
     match text {
         "none" => Ok(Setting::None),
         "0" => Ok(Setting::Some(0)),

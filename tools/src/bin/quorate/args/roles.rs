@@ -18,8 +18,11 @@ pub enum RoleCommand {
         object: ObjectArgs,
     },
     /// Grant a role on the site or on one object; a built-in role replaces the previous built-in role there
+    ///
+    /// With --project or QUORATE_PROJECT, and no other object, the role commands apply to that project.
     #[command(after_help = "Examples:
   quorate role grant admin --group 'virt admins@corp'
+  quorate role grant admin --group developers --project shop
   quorate role grant operator --user alice --vm web1")]
     Grant {
         /// viewer (read only), operator (also start, stop and migrate VMs, and use their consoles), admin (also change the

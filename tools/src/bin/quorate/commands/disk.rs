@@ -23,9 +23,12 @@ use crate::output;
 pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
-        DiskCommand::List => output::show(context.format, &client.get::<List<DiskView>>(&["v1", "disks"], &()).await?),
+        DiskCommand::List => {
+            super::owners::list(context, &client.get::<List<DiskView>>(&["v1", "disks"], &()).await?).await
+        }
         DiskCommand::Show { disk } => {
-            output::show(context.format, &client.get::<Item<DiskDetails>>(&["v1", "disks", &disk], &()).await?)
+            let shown: Item<DiskDetails> = client.get(&["v1", "disks", &disk], &()).await?;
+            super::owners::show(context, &shown, &shown.item.disk).await
         }
         DiskCommand::Create { name, id, disk, follow } => {
             let response =
@@ -123,11 +126,13 @@ pub async fn create(context: &Context, body: &DiskCreate) -> Result<WriteRespons
     if let Err(ClientError::Problem(problem)) = &mut created
         && problem.status == 403
         && !problem.detail.contains(statemachine::reasons::WITNESS_ONLY_VOTES)
-        && body.storage.is_none()
-        && body.copy_of.is_none()
-        && !body.with_vm
     {
-        problem.action = Some("if your role is on a storage domain, name that domain with --storage".to_owned());
+        if body.upload.is_some() {
+            problem.action =
+                Some("ask a site admin to upload the image, or for the role admin on a project".to_owned());
+        } else if body.storage.is_none() && body.copy_of.is_none() && !body.with_vm {
+            problem.action = Some("if your role is on a storage domain, name that domain with --storage".to_owned());
+        }
     }
     Ok(created?)
 }

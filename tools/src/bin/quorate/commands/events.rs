@@ -175,6 +175,9 @@ async fn names(context: &Context) -> Result<Names, Failure> {
     for cluster in context.client.clusters().await.map(|clusters| clusters.items).unwrap_or_default() {
         names.learn(format!("cluster/{}", cluster.id), &cluster.name);
     }
+    for project in super::project::list(&context.client).await.map(|projects| projects.items).unwrap_or_default() {
+        names.learn(format!("project/{}", project.id), &project.name);
+    }
     for vm in context.client.vms().await?.items {
         names.learn(format!("vm/{}", vm.id), &vm.name);
     }

@@ -14,6 +14,7 @@ use hostd_api::storage::frames::{self, ALIGNMENT, BufferPool, DATA_MAX_BYTES, Fr
 use rustix::fs::{OFlags, SeekFrom, seek};
 use rustix::io::Errno;
 use tokio::sync::mpsc;
+use tools::client::ClientError;
 
 use super::Context;
 use crate::exit::Failure;
@@ -22,7 +23,14 @@ const QUEUE_LENGTH: usize = 4;
 
 /// An older host would not know the routes, and any host may be the one that a request is forwarded to.
 pub async fn is_supported(context: &Context) -> Result<bool, Failure> {
-    Ok(context.client.status().await?.member.is_some_and(|member| member.feature_level >= frames::FEATURE_LEVEL))
+    if super::project::any_visible(context).await {
+        return Ok(true);
+    }
+    match context.client.status().await {
+        // Every host accepts the plain file, and a denial of the transfer itself names the role that it needs.
+        Err(ClientError::Problem(problem)) if problem.status == 403 => Ok(false),
+        status => Ok(status?.member.is_some_and(|member| member.feature_level >= frames::FEATURE_LEVEL)),
+    }
 }
 
 /// The frames of `range` of an image that starts at `base` in `file`, a batch for each read. Holes are not read.

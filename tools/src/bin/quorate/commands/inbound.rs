@@ -49,7 +49,7 @@ pub async fn forward(context: &Context, command: ForwardCommand) -> Result<(), F
 pub async fn floating(context: &Context, command: FloatingCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
-        FloatingCommand::List => output::show(context.format, &floating_ips(context, None).await?),
+        FloatingCommand::List => super::owners::list(context, &floating_ips(context, None).await?).await,
         FloatingCommand::Range(command) => range(context, command).await,
         FloatingCommand::Create { target, ip, network } => {
             let (vm, nic) = target.map_or((None, None), |target| (Some(target.vm), target.nic));

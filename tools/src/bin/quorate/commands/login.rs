@@ -57,7 +57,7 @@ pub fn apply_context(cli: &mut Cli, matches: &ArgMatches) -> Result<Option<Strin
     Ok(Some(name))
 }
 
-fn is_for_this_host(command: &Command) -> bool {
+pub(super) fn is_for_this_host(command: &Command) -> bool {
     use Command::{Host, Init, Join, Leave, Recover, Report, Store};
     matches!(command, Init(_) | Join(_) | Leave | Recover { .. } | Store(_) | Report { .. })
         || matches!(command, Host(HostCommand::Check(_) | HostCommand::Drain))

@@ -17,7 +17,7 @@ use crate::args::Format;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs `lookup` for table output only.
-async fn for_table<T>(context: &Context, lookup: impl Future<Output = Option<T>>) -> Option<T> {
+pub(super) async fn for_table<T>(context: &Context, lookup: impl Future<Output = Option<T>>) -> Option<T> {
     if context.format != Format::Table {
         return None;
     }

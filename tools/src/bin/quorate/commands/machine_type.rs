@@ -26,6 +26,9 @@ pub(super) fn check_options(args: &MachineArgs) -> Result<(), Failure> {
 
 /// False if that cannot be determined, because every site accepts version 1.
 pub(super) async fn site_has_version_2(context: &Context) -> bool {
+    if super::project::any_visible(context).await {
+        return true;
+    }
     match context.client.status().await {
         Ok(status) => status.member.is_some_and(|member| member.feature_level >= MachineType::VERSION_2_LEVEL),
         // The admin of a cluster may not read the status, but may try the smallest VM of that version.

@@ -42,8 +42,10 @@ mod migration_abort;
 mod network;
 mod ova;
 mod ovf_package;
+mod owners;
 mod physical_network;
 mod power;
+mod project;
 mod provision;
 mod recover;
 mod repository;
@@ -78,6 +80,7 @@ mod webhook;
 
 use clap::CommandFactory;
 use hostd_api::diff::DiffQuery;
+use hostd_api::project::ProjectView;
 use hostd_api::search::SearchQuery;
 use tools::client::{Client, ClientError};
 
@@ -100,6 +103,8 @@ pub struct Context {
     pub reads_history: bool,
     /// False with --yes.
     pub prompts: bool,
+    /// The project of --project.
+    pub project: Option<ProjectView>,
 }
 
 pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
@@ -128,6 +133,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
              QUORATE_SERVER";
         return Err(Failure::Usage(why.to_owned()));
     }
+    project::check_option(&mut cli, matches)?;
     match &cli.command {
         Command::Login(args) if !cli.dry_run => return login::login(cli.output, cli.connection, args).await,
         Command::Context(command) if !cli.dry_run => return login::context(cli.output, command),
@@ -137,13 +143,22 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
     let is_local = cli.connection.server.is_empty();
     let options = cli.connection.clone().options().map_err(Failure::Usage)?;
     let reads_history = cli.at.is_some();
-    let client = Client::new(&options)?.reading_at(cli.at);
+    let client = Client::new(&options)?;
+    let project = project::selected(&client, cli.project.as_deref()).await?;
+    let client = client.reading_at(cli.at).in_project(cli.project.as_deref());
     if !cli.dry_run {
         if !cli.yes {
             confirmation::prompt(&cli.command, saved_context.as_deref())?;
         }
-        let context =
-            Context { client, format: cli.output, is_local, is_dry_run: false, reads_history, prompts: !cli.yes };
+        let context = Context {
+            client,
+            format: cli.output,
+            is_local,
+            is_dry_run: false,
+            reads_history,
+            prompts: !cli.yes,
+            project,
+        };
         return match cli.command {
             Command::Web { port } => web::run(&context, &options, port).await,
             Command::Logout => login::logout(&context, saved_context.as_deref()).await,
@@ -162,6 +177,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
         is_dry_run: true,
         reads_history,
         prompts: false,
+        project,
     };
     match dispatch(&context, cli.command).await {
         Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(&context, &response).await,
@@ -187,6 +203,7 @@ fn supports_dry_run(command: &Command) -> bool {
             | Command::Network(_)
             | Command::MacPool(_)
             | Command::Quota(_)
+            | Command::Project(_)
             | Command::DataCenter(_)
             | Command::InstanceType(_)
             | Command::CustomRole(_)
@@ -246,6 +263,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::FenceDevice(command) => power::run(context, command.into()).await,
         Command::Rehearse(command) => simulation::run(context, command).await,
         Command::Cluster(command) => cluster::run(context, command).await,
+        Command::Project(command) => project::run(context, command).await,
         Command::Quota(command) => cluster::quota(context, command).await,
         Command::Affinity(command) => affinity::run(context, command).await,
         Command::Host(command) => host::run(context, command).await,

@@ -27,8 +27,11 @@ const DEFAULT_KEYS: [&str; 3] = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"]
 pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
     let (name, response, outcome, needs_check): (_, WriteResponse, _, _) = match command {
-        NetworkCommand::List => return output::show(format, &list(context).await?),
-        NetworkCommand::Show { name } => return output::show(format, &show(context, &name).await?),
+        NetworkCommand::List => return super::owners::list(context, &list(context).await?).await,
+        NetworkCommand::Show { name } => {
+            let shown = show(context, &name).await?;
+            return super::owners::show(context, &shown, &shown.item.network).await;
+        }
         NetworkCommand::Create { name, settings } => {
             let settings = patch(settings)?;
             let needs_check = settings.has_segment();

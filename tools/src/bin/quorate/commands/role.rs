@@ -1,6 +1,7 @@
 //! `quorate role ...` and `quorate custom-role ...`.
 
-use hostd_api::read::List;
+use hostd_api::project::ProjectView;
+use hostd_api::read::{Item, List};
 use hostd_api::role::{CustomRoleBody, CustomRoleView, PermissionView, RoleAssignment, ScopeKind};
 use hostd_api::storage::StorageRoleView;
 use hostd_api::users::{PoolRoleView, RoleBinding, RoleResponse, RolesQuery};
@@ -9,7 +10,7 @@ use statemachine::state::UserRole;
 
 use super::Context;
 use super::job::confirm;
-use crate::args::{BindingArgs, CustomRoleArgs, CustomRoleCommand, Format, RoleCommand};
+use crate::args::{BindingArgs, CustomRoleArgs, CustomRoleCommand, Format, ObjectArgs, RoleCommand};
 use crate::exit::Failure;
 use crate::output;
 
@@ -18,9 +19,17 @@ const ASSIGNMENTS: [&str; 2] = ["v1", "role-assignments"];
 pub async fn run(context: &Context, command: RoleCommand) -> Result<(), Failure> {
     match command {
         RoleCommand::List { all: true, .. } => output::show(context.format, &assignments(context).await?),
-        RoleCommand::List { object, .. } => list(context, object.into_scope()).await,
+        RoleCommand::List { object, .. } => list(context, scope_of(context, object)).await,
         RoleCommand::Grant { role, binding } => assign(context, Some(role), binding, true).await,
         RoleCommand::Revoke { role, binding } => assign(context, role, binding, false).await,
+    }
+}
+
+/// The selected project replaces the site as the default object.
+fn scope_of(context: &Context, object: ObjectArgs) -> (ScopeKind, Option<String>) {
+    match (object.into_scope(), &context.project) {
+        ((ScopeKind::Site, _), Some(project)) => (ScopeKind::Project, Some(project.name.clone())),
+        (given, _) => given,
     }
 }
 
@@ -31,6 +40,10 @@ async fn assignments(context: &Context) -> Result<List<RoleAssignment>, Failure>
 async fn list(context: &Context, (scope, object): (ScopeKind, Option<String>)) -> Result<(), Failure> {
     let (Context { client, format, .. }, name) = (context, object.as_deref().unwrap_or_default());
     match scope {
+        ScopeKind::Project => {
+            let shown: Item<ProjectView> = client.get(&["v1", "projects", name], &()).await?;
+            output::show(*format, &List { applied_seq: shown.applied_seq, items: shown.item.members })
+        }
         ScopeKind::Pool => {
             output::show(*format, &client.get::<List<PoolRoleView>>(&["v1", "pools", name, "roles"], &()).await?)
         }
@@ -86,7 +99,7 @@ async fn assign(
     is_granted: bool,
 ) -> Result<(), Failure> {
     let (BindingArgs { user, group, object }, client) = (binding, &context.client);
-    let ((scope, object), role) = (object.into_scope(), role.map(|name| name.to_lowercase()));
+    let ((scope, object), role) = (scope_of(context, object), role.map(|name| name.to_lowercase()));
     let assignment = RoleAssignment { role, user, group, scope, object };
     let response: RoleResponse = match released_form(&assignment).filter(|it| it.role.is_some() == is_granted) {
         Some(binding) => client.put(&["v1", "roles"], &binding).await?,

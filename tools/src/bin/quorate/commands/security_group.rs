@@ -22,10 +22,11 @@ pub async fn run(context: &Context, command: SecurityGroupCommand) -> Result<(),
     let changes_rules = matches!(command, SecurityGroupCommand::Allow(_) | SecurityGroupCommand::Revoke(_));
     let (response, outcome): (WriteResponse, _) = match command {
         SecurityGroupCommand::List => {
-            return output::show(format, &client.get::<List<SecurityGroupView>>(&PATH, &()).await?);
+            return super::owners::list(context, &client.get::<List<SecurityGroupView>>(&PATH, &()).await?).await;
         }
         SecurityGroupCommand::Show { name } => {
-            return output::show(format, &client.get::<Item<SecurityGroupDetails>>(&path_of(&name), &()).await?);
+            let shown: Item<SecurityGroupDetails> = client.get(&path_of(&name), &()).await?;
+            return super::owners::show(context, &shown, &shown.item.group).await;
         }
         SecurityGroupCommand::Create { name, no_outbound } => {
             let body = SecurityGroupCreate { name: name.clone(), rules: no_outbound.then(Vec::new) };

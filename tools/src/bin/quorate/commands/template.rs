@@ -16,7 +16,7 @@ pub async fn run(context: &Context, command: TemplateCommand) -> Result<(), Fail
     let client = &context.client;
     match command {
         TemplateCommand::List => {
-            output::show(context.format, &client.get::<List<TemplateView>>(&["v1", "templates"], &()).await?)
+            super::owners::list(context, &client.get::<List<TemplateView>>(&["v1", "templates"], &()).await?).await
         }
         TemplateCommand::Create { from, note, seal } => {
             let body = TemplateCreate { from: from.original(), name: from.name, note, storage: from.storage, seal };
@@ -56,7 +56,9 @@ pub async fn clone(context: &Context, args: DuplicateArgs, cluster: Option<&str>
 pub async fn pool(context: &Context, command: PoolCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
-        PoolCommand::List => output::show(context.format, &client.get::<List<PoolView>>(&["v1", "pools"], &()).await?),
+        PoolCommand::List => {
+            super::owners::list(context, &client.get::<List<PoolView>>(&["v1", "pools"], &()).await?).await
+        }
         PoolCommand::Set { pool, template, size, prestarted, stateless } => {
             let response =
                 client.put(&["v1", "pools", &pool], &PoolBody { template, size, prestarted, stateless }).await?;

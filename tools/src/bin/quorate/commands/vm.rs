@@ -33,8 +33,11 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         VmCommand::Create(create_args) => create(context, *create_args).await,
         VmCommand::Change(change_args) => change(context, *change_args).await,
         VmCommand::List { search } => {
-            let vms: List<VmView> = client.get(&["v1", "vms"], &super::search_query(&search)).await?;
-            output::show(context.format, &vms)
+            let mut vms: List<VmView> = client.get(&["v1", "vms"], &super::search_query(&search)).await?;
+            if context.format == Format::Table {
+                vms.items.sort_by(|a, b| a.name.cmp(&b.name));
+            }
+            super::owners::list(context, &vms).await
         }
         VmCommand::Show { vm } => show(context, &vm).await,
         VmCommand::Start { vms, host, boot_order, cdrom, wait } if boot_order.is_empty() && cdrom.is_empty() => {
@@ -463,7 +466,7 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
         Some(exit) => (lookup::host_names(context).await.remove(&exit.host), lookup::time_of(context, exit.at).await),
         None => (None, None),
     };
-    output::show(context.format, &output::VmDetails { vm: shown.clone(), exit_host, exit_time })?;
+    super::owners::show(context, &output::VmDetails { vm: shown.clone(), exit_host, exit_time }, &shown.item).await?;
     let spec = &shown.item.spec;
     let is_held = [spec.release, Some(shown.item.release)].contains(&Some(ReleaseClass::Storage));
     if spec.machine.has_firmware() || spec.highly_available || is_held {

@@ -2,6 +2,7 @@
 
 use hostd_api::inventory::QuotaView;
 use hostd_api::read::List;
+use statemachine::quota::{Quota, QuotaUsage};
 use statemachine::storage::{MIB, format_size};
 
 use super::{Show, Table};
@@ -10,15 +11,19 @@ impl Show for List<QuotaView> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["CLUSTER", "VCPUS", "MEMORY", "STORAGE"]);
         for QuotaView { cluster_name, limits, usage, .. } in &self.items {
-            table.row(vec![
-                cluster_name.clone(),
-                cell(usage.vcpus, limits.vcpus, |count| count.to_string()),
-                cell(usage.memory_mib, limits.memory_mib, |mib| format_size(mib.saturating_mul(MIB))),
-                cell(usage.storage_bytes, limits.storage_bytes, format_size),
-            ]);
+            let [vcpus, memory, storage] = usage_cells(usage, limits);
+            table.row(vec![cluster_name.clone(), vcpus, memory, storage]);
         }
         table.render()
     }
+}
+
+pub(super) fn usage_cells(usage: &QuotaUsage, limits: &Quota) -> [String; 3] {
+    [
+        cell(usage.vcpus, limits.vcpus, |count| count.to_string()),
+        cell(usage.memory_mib, limits.memory_mib, |mib| format_size(mib.saturating_mul(MIB))),
+        cell(usage.storage_bytes, limits.storage_bytes, format_size),
+    ]
 }
 
 fn cell(used: u64, limit: Option<u64>, format: fn(u64) -> String) -> String {

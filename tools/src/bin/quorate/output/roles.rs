@@ -20,6 +20,7 @@ pub fn holder_and_object(assignment: &RoleAssignment) -> [String; 2] {
         ScopeKind::Storage => "storage domain",
         ScopeKind::Template => "template",
         ScopeKind::Network => "network",
+        ScopeKind::Project => "project",
     };
     [holder, format!("{noun} {}", object.as_deref().unwrap_or_default())]
 }

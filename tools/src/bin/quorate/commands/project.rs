@@ -1,0 +1,97 @@
+//! `quorate project ...`, and the global option `--project`.
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use hostd_api::project::{ProjectAssign, ProjectBody, ProjectView};
+use hostd_api::read::{Consistency, Item, List, ReadQuery};
+use statemachine::quota::Quota;
+use tools::client::{Client, ClientError};
+
+use super::job::confirm;
+use super::{Context, login};
+use crate::args::{Cli, Command, ProjectCommand};
+use crate::exit::Failure;
+use crate::output;
+
+const PATH: [&str; 2] = ["v1", "projects"];
+
+pub async fn run(context: &Context, command: ProjectCommand) -> Result<(), Failure> {
+    let Context { client, format, .. } = context;
+    // Each verb reads the list, so that an older host causes the same error for all.
+    let projects = list(client).await?;
+    match command {
+        ProjectCommand::List => output::show(*format, &projects),
+        ProjectCommand::Show { name } => {
+            output::show(*format, &client.get::<Item<ProjectView>>(&["v1", "projects", &name], &()).await?)
+        }
+        ProjectCommand::Create { name, settings } => {
+            let response = client.post(&PATH, &settings.into_body(Some(name.clone()), Quota::default())).await?;
+            confirm(context, &response, &format!("project {name} created"))?;
+            output::advise(
+                *format,
+                &format!("add members with `quorate role grant admin --user USER --project {name}`"),
+            );
+            Ok(())
+        }
+        ProjectCommand::Set { name, rename, settings } => {
+            let path = ["v1", "projects", &name];
+            // A stale read would revert a limit that was just set through another host.
+            let latest = ReadQuery { consistency: Some(Consistency::Linearizable), ..ReadQuery::default() };
+            let before: Item<ProjectView> = client.get(&path, &latest).await?;
+            let body = settings.into_body(rename, before.item.limits);
+            if body == ProjectBody::default() {
+                return Err(Failure::Usage("no change specified; see `quorate project set --help`".to_owned()));
+            }
+            confirm(context, &client.patch(&path, &body).await?, &format!("project {name} updated"))
+        }
+        ProjectCommand::Delete { name } => {
+            confirm(context, &client.delete(&["v1", "projects", &name]).await?, &format!("project {name} deleted"))
+        }
+        ProjectCommand::Assign { name, kind, object } => {
+            let body = ProjectAssign { kind: kind.into(), name: object };
+            let response = client.post(&["v1", "projects", &name, "objects"], &body).await?;
+            confirm(context, &response, &format!("{} moved to project {name}", body.name))
+        }
+    }
+}
+
+pub async fn list(client: &Client) -> Result<List<ProjectView>, Failure> {
+    match client.get(&PATH, &()).await {
+        Err(ClientError::Problem(problem)) if problem.status == 404 => Err(Failure::OperationFailed(
+            "this host's release has no projects, so the command was not run; upgrade the site, or omit --project and \
+             QUORATE_PROJECT"
+                .to_owned(),
+        )),
+        listed => Ok(listed?),
+    }
+}
+
+/// Whether the caller sees a project. That implies feature level 13, which a member cannot read from the status.
+pub async fn any_visible(context: &Context) -> bool {
+    context.project.is_some()
+        || context.client.get_once::<List<ProjectView>>(&PATH, &()).await.is_ok_and(|all| !all.items.is_empty())
+}
+
+/// Clears `QUORATE_PROJECT` for a command that no project applies to, and rejects the option there.
+pub fn check_option(cli: &mut Cli, matches: &ArgMatches) -> Result<(), Failure> {
+    let is_unscoped = login::is_for_this_host(&cli.command)
+        || matches!(
+            cli.command,
+            Command::Project(_) | Command::Web { .. } | Command::Login(_) | Command::Logout | Command::Context(_)
+        );
+    if is_unscoped && cli.project.take().is_some() && matches.value_source("project") == Some(ValueSource::CommandLine)
+    {
+        return Err(Failure::Usage("--project does not apply to this command; omit it".to_owned()));
+    }
+    Ok(())
+}
+
+/// Reads the project of `--project`, which an older host would ignore. If it exists, all hosts support projects.
+pub async fn selected(client: &Client, name: Option<&str>) -> Result<Option<ProjectView>, Failure> {
+    let Some(name) = name else { return Ok(None) };
+    let shown = client.get::<Item<ProjectView>>(&["v1", "projects", name], &()).await;
+    if matches!(&shown, Err(ClientError::Problem(problem)) if problem.status == 404) {
+        list(client).await?;
+    }
+    Ok(Some(shown?.item))
+}

@@ -1,0 +1,78 @@
+//! Projects through the CLI, as a site admin and as members without a role on the site.
+
+use serde_json::json;
+
+use crate::access::{site_with_template, user_options};
+use crate::site::TestDir;
+
+#[test]
+fn a_member_does_the_daily_jobs_and_another_project_sees_none_of_them() {
+    let dir = TestDir::new();
+    let host = site_with_template(&dir);
+    host.ok("repository create vault --directory ~/vault");
+    for name in ["shop", "blog"] {
+        host.ok(&format!("project create {name} --cluster Default --domain one --repository vault"));
+    }
+    let ann = user_options(&dir, &host, "ann", "admin --project shop");
+    let bob = user_options(&dir, &host, "bob", "admin --project blog");
+    for line in [
+        "disk upload writer.raw --name shop-image",
+        "disk download shop-image back.raw",
+        "vm create shop-db --image shop-image --firmware bios --memory 64MiB",
+        "why shop-db",
+        "template create shop-db shop-gold",
+        "vm create shop-thin --template shop-gold",
+        "security-group create shop-web",
+        "security-group allow shop-web in tcp 443",
+        "backup create shop-db",
+        "backup restore shop-db --as shop-copy",
+    ] {
+        host.when_idle(&format!("{ann} {line}"));
+    }
+    assert_eq!(host.content("shop-copy-root"), host.content("shop-db-root"));
+    assert_eq!(host.names(&format!("{ann} vm")), ["shop-copy", "shop-db", "shop-thin"]);
+    let lists = ["vm", "disk", "template", "security-group", "backup", "project"].map(|noun| format!("{noun} list"));
+    for line in lists.iter().map(String::as_str).chain(["events", "job list --all"]) {
+        let (own, other) = (host.ok(&format!("{ann} {line}")), host.ok(&format!("{bob} {line} -o json")));
+        assert!(own.contains("shop") && !other.contains("shop"), "{line}:\n{own}\n{other}");
+    }
+    host.rejects(&format!("{bob} --project shop vm list"), "shop");
+}
+
+#[test]
+fn an_admin_changes_a_project_and_sees_the_owners() {
+    let dir = TestDir::new();
+    let host = site_with_template(&dir);
+    assert!(!(host.ok("vm list") + &host.ok("vm show web")).to_lowercase().contains("project"));
+    host.ok("project create shop --cluster Default --domain one --vcpus 4 --memory 1GiB");
+    host.ok("project set shop --memory none --storage 1GiB");
+    let shop = host.json("project show shop")["item"].take();
+    assert_eq!(shop["limits"], json!({"vcpus": 4, "memory_mib": null, "storage_bytes": 1 << 30}));
+    assert_eq!(shop["domains"], json!(["one"]));
+
+    host.when_idle("project assign shop vm web");
+    host.ok("--project shop disk create data --size 1MiB");
+    assert_eq!(host.names("--project shop vm"), ["web"]);
+    assert!(host.ok("vm show web").lines().any(|line| line.starts_with("project:") && line.ends_with(" shop")));
+    let disks = host.ok("disk list");
+    let owner = |disk: &str| disks.lines().find(|line| line.starts_with(disk))?.rsplit(' ').next();
+    assert_eq!(["NAME", "data", "web-root", "base.1-root"].map(owner), ["PROJECT", "shop", "shop", "-"].map(Some));
+    host.rejects("project delete shop", "web");
+    host.rejects("--project typo disk create lost --size 1MiB", "typo");
+
+    user_options(&dir, &host, "ann", "viewer --project shop");
+    assert_eq!(host.json("role list --project shop")["items"][0]["scope"], "project");
+    host.ok("role revoke --user ann --project shop");
+    assert_eq!(host.json("role list --all")["items"], json!([]));
+}
+
+#[test]
+fn a_tenant_is_not_advised_to_get_a_view_of_the_site() {
+    let dir = TestDir::new();
+    let host = site_with_template(&dir);
+    host.ok("cluster set Default --isolated");
+    let ann = user_options(&dir, &host, "ann", "admin --cluster Default");
+    assert!(host.ok(&format!("{ann} why web")).contains("`quorate vm start web --dry-run`"));
+    host.ok("role grant operator --user ann --storage one");
+    host.rejects(&format!("{ann} disk upload writer.raw --name own"), "ask a site admin to upload the image");
+}
