@@ -493,6 +493,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "variables-move-needs-stop": "UEFI 변수는 가상 머신이 중지된 동안에만 이동할 수 있습니다",
   "vm-disk-missing":
     "{disk} 디스크가 사이트에 없습니다. 도메인을 가져오거나(`quorate storage import`) 디스크를 복원(`quorate backup restore-lost`) 또는 분리하십시오",
+  "vm-paused-on-disk-error":
+    "디스크 오류로 일시 중지되었습니다(`quorate vm show {vm}`). 스토리지 도메인이 가득 찼으면 공간을 추가하거나 디스크를 이동하십시오; `quorate disk move DISK DOMAIN`",
   "vm-in-transition": "실행 중도 중지 상태도 아니거나 장치 핫플러그가 진행 중입니다; `quorate vm show {vm}`",
   "vm-not-stopped": "이 작업을 하려면 중지되어 있어야 합니다; `quorate vm stop {vm}`",
   "volume-extents-invalid": "볼륨이 겹치거나 LUN 범위 밖에 있습니다",

@@ -136,6 +136,13 @@ pub(super) fn wrong_state(vm: &Vm, why: impl Into<String>) -> Rejection {
     Rejection::VmState { name: vm.name.clone(), why: why.into() }
 }
 
+pub(super) fn check_no_disk_error(vm: &Vm) -> Result<(), Rejection> {
+    match vm.observed.is_some_and(|seen| seen.status == crate::state::GuestStatus::PausedIo) {
+        true => Err(wrong_state(vm, reasons::vm_paused_on_disk_error(&vm.name))),
+        false => Ok(()),
+    }
+}
+
 pub(super) fn migration_in_progress(vm: &Vm) -> Rejection {
     wrong_state(vm, reasons::vm_migrating(&vm.name))
 }

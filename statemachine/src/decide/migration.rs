@@ -57,6 +57,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
     if context.state.is_merging(vm) {
         return Err(wrong_state(known, reasons::MERGE_STILL_STOPPING));
     }
+    super::context::check_no_disk_error(known)?;
     let observed = known.observed.map(|observed| observed.status);
     if !matches!(observed, Some(GuestStatus::Up | GuestStatus::PausedUser)) {
         return Err(wrong_state(known, reasons::MIGRATION_VM_NOT_UP));

@@ -42,6 +42,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
     if context.state.plugs.get(&vm).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty()) {
         return Err(wrong_state(known, reasons::hot_plug_in_progress(&known.name)));
     }
+    super::context::check_no_disk_error(known)?;
     if known.observed.map(|observed| observed.status) != Some(GuestStatus::Up) {
         return Err(wrong_state(known, reasons::SUSPEND_VM_NOT_UP));
     }

@@ -163,6 +163,9 @@ reasons! {
     vm_disk_missing(disk: Word) =
         "its disk {disk} is not in this site; import the disk's domain (`quorate storage import`), restore the disk \
          (`quorate backup restore-lost`), or detach it";
+    vm_paused_on_disk_error(vm: Word) =
+        "it is paused on a disk error, see `quorate vm show {vm}`; if a storage domain is full, add space or run \
+         `quorate disk move DISK DOMAIN`";
     vm_in_transition(vm: Word) = "it is neither up nor down, or a hot-plug is in progress; see `quorate vm show {vm}`";
     vm_not_stopped(vm: Word) = "it must be stopped for this operation; run `quorate vm stop {vm}`";
     VOLUME_EXTENTS_INVALID = "its volumes overlap, or lie outside its LUNs";

@@ -457,8 +457,19 @@ impl State {
     /// False while the guest starts or stops, is paused on an error, or has a hot-plug in progress.
     pub(crate) fn is_up_or_down(&self, id: VmId, vm: &Vm) -> bool {
         let is_up = vm.observed.is_some_and(|seen| matches!(seen.status, GuestStatus::Up | GuestStatus::PausedUser));
-        let plugs = self.plugs.get(&id).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty());
-        vm.permit.is_none() || is_up && !plugs
+        vm.permit.is_none() || is_up && !self.has_pending_hot_plug(id)
+    }
+
+    /// Whether the guest is paused because its storage is full, and has no hot-plug in progress. Each retry clears the
+    /// fault for a moment, so only another known cause counts against that.
+    pub(crate) fn is_paused_for_space(&self, id: VmId, vm: &Vm) -> bool {
+        vm.observed.is_some_and(|seen| seen.status == GuestStatus::PausedIo)
+            && self.disk_faults.get(&id).is_none_or(|fault| fault.no_space)
+            && !self.has_pending_hot_plug(id)
+    }
+
+    fn has_pending_hot_plug(&self, id: VmId) -> bool {
+        self.plugs.get(&id).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty())
     }
 
     /// Whether the VM must wait for storage work before it gets a permit.

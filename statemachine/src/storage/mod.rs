@@ -24,6 +24,7 @@ pub mod disk;
 pub mod domain;
 pub mod extents;
 pub mod job;
+mod merge_failure;
 pub mod mirror;
 pub mod snapshot;
 mod split;

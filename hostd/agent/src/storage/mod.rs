@@ -351,6 +351,10 @@ impl Storage {
             );
             alarms.push(Message::new("disk-split", [("disk", disk), ("domains", domains)], text));
         }
+        for (disk, why) in state.failed_merges() {
+            let text = format!("the layers of disk {disk} cannot be merged, which is retried every 15 minutes: {why}");
+            alarms.push(Message::new("disk-merge-fails", [("disk", disk.to_owned()), ("why", why.to_owned())], text));
+        }
         alarms
     }
 }

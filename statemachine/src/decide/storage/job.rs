@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::RuleResult;
 use super::draft::{Draft, state_error};
-use crate::decide::context::{found, migration_in_progress, wrong_state};
+use crate::decide::context::{check_no_disk_error, found, migration_in_progress, wrong_state};
 use crate::decide::{Context, suspension, validate};
 use crate::event::{AttemptEnded, AttemptFenced, DiskRemoved, Event, JobEnded, JobOrdered, TemplateRemoved, VmDeleted};
 use crate::ids::{HostId, VmId};
@@ -46,7 +46,9 @@ impl JobRequest {
         if state.migrations.contains(&id) {
             return Err(migration_in_progress(&vm));
         }
-        if !state.is_up_or_down(id, &vm) {
+        let frees_space = matches!(kind, JobKind::Move | JobKind::Merge) && state.is_paused_for_space(id, &vm);
+        if !frees_space && !state.is_up_or_down(id, &vm) {
+            check_no_disk_error(&vm)?;
             let why = reasons::vm_in_transition(&vm.name);
             return Err(wrong_state(&vm, why));
         }

@@ -44,6 +44,7 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
             CompletedAttempt { job, attempt, token, frozen: *frozen }.apply(draft, step, sizes)
         }
         (Outcome::TooLarge, JobStep::Merge { disk, rounds }) => catch_up(draft, *disk, *rounds),
+        (Outcome::Failed(_), JobStep::Merge { disk, .. }) if !state.job_needs_merge(job, *disk) => Ok(Vec::new()),
         (Outcome::Failed(_), _) if !job.must_finish() && !job.is_fetching() => {
             job::end(draft, attempt.job, failure);
             return Ok(());

@@ -10,6 +10,7 @@ mod migration;
 mod moves;
 mod oracle;
 mod overwrite;
+mod recovery;
 mod rules;
 mod site;
 
