@@ -31,6 +31,7 @@ pub use convert::{Converted, NETWORK_PREFIX, Options, SiteNetwork};
 pub use error::Error;
 use error::Result;
 pub use model::*;
+pub use ovf::capacity::{DiskCapacity, disk_capacities};
 
 /// Chooses among the alternatives that a file may contain.
 #[derive(Debug, Clone, Default)]

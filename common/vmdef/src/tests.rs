@@ -358,3 +358,22 @@ fn a_nic_gets_the_only_network_with_its_vlan_name_or_bridge() {
         assert_eq!(convert(LIBVIRT.replace("<source bridge='br0'/>", &interface)).spec.nics.len(), nics, "{interface}");
     }
 }
+
+#[test]
+fn an_ovirt_disk_has_discard_only_with_pass_discard() {
+    for (value, expected) in [("true", guest::Discard::Unmap), ("false", guest::Discard::Ignore)] {
+        let text = OVF.replace("<Disk ", &format!("<Disk disk-interface='VirtIO' pass-discard='{value}' "));
+        assert_eq!(source(&text).disks[0].discard, expected);
+    }
+}
+
+#[test]
+fn only_the_capacity_of_an_ovirt_disk_may_be_rounded() {
+    let allowed = |attribute: &str| {
+        let disk = format!("<Disk capacity='2' capacityAllocationUnits='byte * 2^30' {attribute} ");
+        let capacity = disk_capacities(&OVF.replace("<Disk ", &disk), &Selection::default())["a.vmdk"];
+        [1024u64, 1025, 2048, 3071, 3072].map(|mib| capacity.allows(mib << 20))
+    };
+    assert_eq!(allowed(""), [false, false, true, false, false]);
+    assert_eq!(allowed("volume-format='RAW'"), [false, true, true, true, false]);
+}

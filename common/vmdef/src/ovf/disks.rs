@@ -115,7 +115,7 @@ impl<'a> Catalog<'a> {
     }
 
     /// The capacity may be `${KEY}`, which refers to a property.
-    fn capacity(&self, disk: &Node) -> Result<u64> {
+    pub(super) fn capacity(&self, disk: &Node) -> Result<u64> {
         let path =
             if disk.peek("@allocationUnits").is_some() { "@allocationUnits" } else { "@capacityAllocationUnits" };
         let unit = disk.strict(path, "a unit of size", unit)?.unwrap_or(1);

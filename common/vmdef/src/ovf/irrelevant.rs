@@ -93,7 +93,7 @@ pub(super) const OVIRT: &[Irrelevant] = &[
             References/File/@description References/File/@disk_storage_type References/File/@cinder_volume_type
             DiskSection/Disk/@size DiskSection/Disk/@actual_size DiskSection/Disk/@volume-type
             DiskSection/Disk/@disk-type DiskSection/Disk/@*description DiskSection/Disk/@disk_storage_type
-            DiskSection/Disk/@cinder_volume_type DiskSection/Disk/@pass-discard DiskSection/Disk/@incremental-backup
+            DiskSection/Disk/@cinder_volume_type DiskSection/Disk/@incremental-backup
             DiskSection/Disk[@volume-format=*]/@parentRef",
     },
     Irrelevant {

@@ -3,6 +3,7 @@
 //! [`normalize`] removes the differences between the versions of the standard. This module and [`hardware`] read the
 //! standard and VMware's extensions, and [`virtualbox`] and [`ovirt`] add theirs.
 
+pub(crate) mod capacity;
 mod disks;
 mod hardware;
 mod irrelevant;

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use guest::{CpuModel, CpuPolicy};
+use guest::{CpuModel, CpuPolicy, Discard};
 
 use super::disks::Catalog;
 use crate::error::Result;
@@ -192,6 +192,7 @@ pub(super) fn read_disks(items: &[&Node], catalog: &Catalog<'_>, vm: &mut Source
             serial: values::uuid(id).map(|_| id.to_owned()),
             read_only: is_set(top, "@read-only") || read_only,
             shareable: is_set(top, "@shareable"),
+            discard: if is_set(top, "@pass-discard") { Discard::Unmap } else { Discard::Ignore },
             ..SourceDisk::default()
         });
     }
