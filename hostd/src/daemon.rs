@@ -335,6 +335,8 @@ impl Daemon {
         host.site_certificate.install(&mut tls);
         let tls = Arc::new(tls);
         crate::operations::built_in_domain::serve(&host);
+        #[cfg(debug_assertions)]
+        crate::test_commands::spawn(&host, &cancel);
         self.host.send_replace(Some(host.clone()));
         let admission = &self.admission;
         let folds = member.node().watch_fold();

@@ -29,6 +29,8 @@ pub mod notify;
 mod ovirt_api;
 mod portal;
 pub mod systemd_status;
+#[cfg(debug_assertions)]
+mod test_commands;
 #[cfg(test)]
 pub mod test_host;
 #[cfg(test)]
