@@ -554,6 +554,8 @@ events! {
     322 OwnerChanged level 13 { object: OwnedObject, from: Option<ProjectId>, to: Option<ProjectId> }
     /// Every NIC on the network must have this security group.
     323 RequiredGroupChanged level 13 { network: String, group: Option<String> }
+    /// A storage domain with disks of the template was deleted. Importing it again repairs the template.
+    350 TemplateDomainLost level 13 { template: TemplateId, name: String, domain_name: String }
     /// The job erases the TPM state in the UEFI variables that it copies, so that the copy gets its own keys.
     370 TpmResetOrdered level 13 { job: JobId }
 }
@@ -741,6 +743,7 @@ impl Event {
             Event::SnapshotScheduleChanged(e) => vec![vm(&e.vm)],
             Event::PoolMemberChanged(e) => vec![vm(&e.vm)],
             Event::TemplateDefined(e) => vec![format!("template/{}", e.template)],
+            Event::TemplateDomainLost(e) => vec![format!("template/{}", e.template)],
             Event::TemplateRemoved(e) => vec![format!("template/{}", e.template)],
             Event::PoolDefined(e) => vec![format!("pool/{}", e.name)],
             Event::PoolRemoved(e) => vec![format!("pool/{}", e.name)],

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::ids::{Epoch, HostId, VmId};
-use crate::scheduler;
 use crate::state::{
     ExplicitGuarantees, HostUsage, IdempotencyRecord, Liveness, MigrationPhase, OpenVolumes, State, SuspensionPhase,
     TokenStatus, Vm,
 };
 use crate::storage::extents;
+use crate::{references, scheduler};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
@@ -93,6 +93,10 @@ pub fn check(state: &State) -> Vec<Violation> {
     check_users(state, &mut found);
     check_addresses(state, &mut found);
     check_owners(state, &mut found);
+    // A missing owner would be reported twice.
+    if found.is_empty() {
+        found.extend(references::violations(state).map(|what| violation("E2", what)));
+    }
     found
 }
 
@@ -113,6 +117,7 @@ fn check_addresses(state: &State, found: &mut Vec<Violation>) {
         let network = state.networks.get(&address.network).filter(|it| it.pool().contains(&address.ip.to_bits()));
         let is_holder = network.is_some_and(|network| state.addresses.get(&(network.vni, address.ip)) == Some(vm));
         let specs = state.vms.get(vm).into_iter().flat_map(|known| state.specs_of(vm, known));
+        let specs = specs.chain(state.spec_before_preview(*vm));
         let is_used = specs.flat_map(|spec| &spec.nics).any(|nic| state.address_of(*vm, nic) == Some(address));
         if !is_holder || !is_used {
             found.push(violation("N1", format!("VM {vm} has {address:?}, but does not hold it or has no NIC for it")));
@@ -273,6 +278,7 @@ pub fn check_step(before: &State, after: &State) -> Vec<Violation> {
     {
         check_fit(after, vm, moving.to, &mut found);
     }
+    found.extend(references::step_violations(before, after).into_iter().map(|what| violation("E2", what)));
     for (id, data_center) in after.data_centers.iter() {
         let old = before.data_centers.get(id).and_then(|dc| dc.spm);
         if let (Some(old), Some(new)) = (old, data_center.spm)

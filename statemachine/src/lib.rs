@@ -23,6 +23,7 @@
 //! - [`network`]: guest networks, addresses, and the entries that each host programs for them.
 //! - [`project`]: the owners of objects, and what each may use.
 //! - [`quota`]: the limits of projects, and their usage.
+//! - [`references`]: which object refers to which, and what deleting or moving one does.
 //! - [`planner`]: the commands that leader tasks must submit, as a function of the state.
 //! - [`simulation`]: simulates a host failure or maintenance with the same rules.
 //! - [`invariants`]: R2, R3, S1, S2, N1, E2 as functions, shared by tests, fuzzing and the simulation.
@@ -54,6 +55,7 @@ pub mod planner;
 pub mod project;
 pub mod quota;
 pub mod reasons;
+pub mod references;
 pub mod rejection;
 pub mod scheduler;
 pub mod simulation;

@@ -95,6 +95,19 @@ pub fn guest_host(vm: &str) -> Option<String> {
     Seed::check_host_name(&host).is_ok().then_some(host)
 }
 
+/// `VM web1`, or `VMs a, b, c and 4 more`. `None` if there are none.
+pub(crate) fn vm_list<'a>(vms: impl Iterator<Item = &'a str>) -> Option<String> {
+    const SHOWN: usize = 3;
+    let names: std::collections::BTreeSet<&str> = vms.collect();
+    let first = names.iter().copied().take(SHOWN).collect::<Vec<_>>().join(", ");
+    match names.len() {
+        0 => None,
+        1 => Some(format!("VM {first}")),
+        2..=SHOWN => Some(format!("VMs {first}")),
+        count => Some(format!("VMs {first} and {} more", count - SHOWN)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -203,6 +203,7 @@ export type EventKind =
   | "SnapshotRestored"
   | "SnapshotScheduleChanged"
   | "TemplateDefined"
+  | "TemplateDomainLost"
   | "TemplateRemoved"
   | "PoolDefined"
   | "PoolRemoved"

@@ -434,6 +434,7 @@ export const eventsInEnglish = sentences({
   ),
   SnapshotScheduleChanged: ({ vm }) => <>Snapshot schedule of VM {vm} updated</>,
   TemplateDefined: ({ text }) => `Template ${text("definition.name")}@${text("definition.version")} created or updated`,
+  TemplateDomainLost: ({ text }) => `Template ${text("name")} lost its disks on storage domain ${text("domain_name")}`,
   TemplateRemoved: ({ text }) => `Template ${text("name")} deleted`,
   PoolDefined: ({ text }) => `Pool ${text("name")} created or updated`,
   PoolRemoved: ({ text }) => `Pool ${text("name")} deleted`,

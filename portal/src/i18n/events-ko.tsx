@@ -452,6 +452,7 @@ export const eventsInKorean = sentences({
   ),
   SnapshotScheduleChanged: ({ vm }) => <>{vm} 가상 머신의 스냅샷 일정 변경</>,
   TemplateDefined: ({ text }) => `${text("definition.name")}@${text("definition.version")} 템플릿 생성 또는 변경`,
+  TemplateDomainLost: ({ text }) => `${text("domain_name")} 스토리지 도메인 삭제로 ${text("name")} 템플릿의 디스크 누락`,
   TemplateRemoved: ({ text }) => `${text("name")} 템플릿 삭제`,
   PoolDefined: ({ text }) => `${text("name")} 풀 생성 또는 변경`,
   PoolRemoved: ({ text }) => `${text("name")} 풀 삭제`,

@@ -1,6 +1,19 @@
 // Korean translations of the reasons in statemachine/src/reasons, by code. `{-name}` omits a parameter.
 
 export const reasonsInKorean: Readonly<Record<string, string>> = {
+  // References between objects.
+  "affinity-group-last-host": "{group} 선호도 그룹이 허용하는 유일한 호스트입니다; `quorate affinity set {group}`",
+  "cluster-change-local-disk": "{object}에서 로컬 디스크({disk})에 접근할 수 없게 됩니다. 먼저 디스크를 공유 스토리지 도메인으로 이동하십시오",
+  "group-still-required": "{network} 네트워크의 필수 그룹입니다; `quorate network set {network} --require-group none`",
+  "project-still-owns": "소유한 개체({object})가 남아 있습니다. 삭제하거나 이동하십시오; `quorate project assign`",
+  "name-still-referenced": "사용할 수 없는 이름입니다. 다른 이름을 선택하십시오",
+  "referenced-object-missing": "없는 개체({object})를 참조합니다. 다시 추가하거나 참조를 제거하십시오",
+  "referenced-storage-missing": "필요한 스토리지({object})가 사이트에 없습니다. 도메인을 가져오거나 참조를 제거하십시오; `quorate storage import`",
+  "snapshot-memory-needs-object": "저장된 메모리에 필요한 개체({object})가 없습니다. 메모리 없이 스냅샷을 복원하십시오",
+  "template-domain-lost": "템플릿의 디스크가 삭제된 {domain} 스토리지 도메인에 있었습니다; `quorate storage import`",
+  "used-by-hidden-object": "권한이 없는 개체에서 사용 중입니다. 사이트 관리자에게 문의하십시오",
+  "used-by-snapshot": "스냅샷에서 사용 중입니다; `quorate snapshot delete {vm} {snapshot}`",
+
   // Backups, restores and standby VMs.
   "access-key-needs-s3": "액세스 키는 S3 저장소에만 있습니다",
   "backup-disk-not-found": "백업에 {disk} 디스크가 없습니다. 백업의 디스크: {disks}",

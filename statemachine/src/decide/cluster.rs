@@ -102,22 +102,10 @@ fn check_cpu(context: &Context<'_>, host: HostId, cluster: &str, model: CpuModel
 
 pub(super) fn remove(context: &Context<'_>, cluster: ClusterId) -> Result<Decided, Rejection> {
     let (state, name) = (context.state, context.cluster(cluster)?.name.clone());
-    // Without its cluster, a disk would be available to a user who administers all the others.
-    let mut disks = state.disk_clusters.iter().filter(|(_, owner)| **owner == cluster);
-    let why = if state.default_cluster() == Some(cluster) {
-        reasons::CLUSTER_IS_DEFAULT.to_owned()
-    } else if let Some(vm) = state.vms.values().find(|vm| vm.cluster == cluster) {
-        reasons::cluster_has_vm(&vm.name)
-    } else if let Some(host) = state.hosts.values().find(|host| host.cluster == cluster) {
-        reasons::cluster_has_host(&host.name)
-    } else if let Some(group) = state.affinity_groups.values().find(|group| group.cluster == cluster) {
-        reasons::cluster_has_affinity_group(&group.name)
-    } else if let Some(disk) = disks.find_map(|(disk, _)| state.disks.get(disk)) {
-        reasons::cluster_has_disk(&disk.name)
-    } else {
-        return Ok(Decided::one(ClusterRemoved { cluster, name }));
-    };
-    Err(Rejection::ClusterState { name, why })
+    match state.default_cluster() == Some(cluster) {
+        true => Err(Rejection::ClusterState { name, why: reasons::CLUSTER_IS_DEFAULT.to_owned() }),
+        false => Ok(Decided::one(ClusterRemoved { cluster, name })),
+    }
 }
 
 pub(super) fn move_host(context: &Context<'_>, host: HostId, to: ClusterId) -> Result<Decided, Rejection> {
@@ -126,15 +114,10 @@ pub(super) fn move_host(context: &Context<'_>, host: HostId, to: ClusterId) -> R
         return Ok(Decided::nothing());
     }
     check_cpu(context, host, &target.name, state.settings_of_cluster(to).cpu_model)?;
-    let mut suspended = state.suspensions.iter().filter(|(_, suspension)| suspension.host == host);
     let why = if known.usage.vms > 0 || state.migrations.values().any(|it| it.from == host || it.to == host) {
         reasons::cluster_change_host_runs_vms(&known.name)
-    } else if let Some(vm) = suspended.find_map(|(vm, _)| state.vms.get(vm)) {
-        reasons::cluster_change_vm_suspended(&vm.name)
     } else if let Some((job, _)) = state.jobs.iter().find(|(_, job)| job.host == Some(host) && job.vm.is_some()) {
         reasons::cluster_change_job_running(&job)
-    } else if let Some(group) = state.affinity_groups.values().find(|group| group.has_host(host)) {
-        in_affinity_group(&group.name)
     } else {
         let mut events = vec![HostClusterChanged { host, from: known.cluster, to }.into()];
         events.extend(data_center::move_host(context, host, target.data_center)?);
@@ -150,20 +133,10 @@ pub(super) fn move_vm(context: &Context<'_>, vm: VmId, to: ClusterId) -> Result<
         return Ok(Decided::nothing());
     }
     attach::check_idle(state, vm, known)?;
-    let why = if state.held_spec(&vm, known).is_some() {
-        reasons::cluster_change_vm_running(&known.name)
-    } else if let Some(member) = state.pool_members.get(&vm) {
-        reasons::cluster_change_vm_in_pool(&member.pool)
-    } else if let Some(group) = state.affinity_groups.values().find(|group| group.has_vm(vm)) {
-        in_affinity_group(&group.name)
-    } else {
-        return Ok(Decided::one(VmClusterChanged { vm, from: known.cluster, to }));
-    };
-    Err(wrong_state(known, why))
-}
-
-fn in_affinity_group(group: &str) -> String {
-    reasons::cluster_change_vm_in_group(&group)
+    match state.held_spec(&vm, known) {
+        Some(_) => Err(wrong_state(known, reasons::cluster_change_vm_running(&known.name))),
+        None => Ok(Decided::one(VmClusterChanged { vm, from: known.cluster, to })),
+    }
 }
 
 pub(super) fn schedule(

@@ -40,14 +40,7 @@ pub(super) fn set(
 }
 
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
-    let name = known_name(context, name)?;
-    match context.state.custom_grants.iter().find(|((_, _, role), _)| *role == name) {
-        Some(((principal, ..), _)) => {
-            let why = reasons::role_in_use(&principal.account(), &name);
-            Err(validate::invalid("role", why))
-        }
-        None => Ok(Decided::one(CustomRoleRemoved { name })),
-    }
+    Ok(Decided::one(CustomRoleRemoved { name: known_name(context, name)? }))
 }
 
 /// Unlike built-in roles, a principal can have several custom roles on one scope.

@@ -38,53 +38,28 @@ fn checked_name(context: &Context<'_>, data_center: DataCenterId, typed: &str) -
 }
 
 pub(super) fn remove(context: &Context<'_>, data_center: DataCenterId) -> Result<Decided, Rejection> {
-    let (state, name) = (context.state, context.data_center(data_center)?.name.clone());
-    let why = if let Some(cluster) = state.clusters.values().find(|it| it.data_center == data_center) {
-        reasons::data_center_has_cluster(&cluster.name)
-    } else if let Some(domain) = state.domains.values().find(|it| it.data_center == data_center) {
-        reasons::data_center_has_domain(&domain.name)
-    } else {
-        return Ok(Decided::one(DataCenterRemoved { data_center, name }));
-    };
-    Err(Rejection::StorageState { noun: EntityKind::DataCenter, name, why })
+    Ok(Decided::one(DataCenterRemoved { data_center, name: context.data_center(data_center)?.name.clone() }))
 }
 
 /// Detaching has ended all jobs and metadata writes, so the SPMs of the two data centers never both write the domain.
 pub(super) fn move_domain(context: &Context<'_>, domain: DomainId, to: DataCenterId) -> Result<Decided, Rejection> {
     let known = found(context.state.domains.get(&domain), EntityKind::Domain, domain)?;
     context.data_center(to)?;
+    let moved = Decided::one(DomainDefined { domain, definition: Domain { data_center: to, ..known.clone() } });
     let why = if known.data_center == to {
         return Ok(Decided::nothing());
     } else if known.place.only_host().is_some() {
         reasons::DATA_CENTER_CHANGE_LOCAL_DOMAIN.to_owned()
-    } else if let Some(pool) = pool_on(context.state, domain) {
-        reasons::data_center_change_pool_template(&pool)
     } else if known.phase != DomainPhase::Detached {
+        // Detaching stops guests, so first report what it would not resolve.
+        let mut detached = context.state.clone();
+        detached.domains.update(&domain, |it| it.phase = DomainPhase::Detached);
+        super::references::check(&Context { state: &detached, ..*context }, &moved.events)?;
         reasons::data_center_change_domain_attached(&known.name)
     } else {
-        return Ok(Decided::one(DomainDefined { domain, definition: Domain { data_center: to, ..known.clone() } }));
+        return Ok(moved);
     };
     Err(Rejection::StorageState { noun: EntityKind::Domain, name: known.name.clone(), why })
-}
-
-fn pool_on(state: &State, domain: DomainId) -> Option<&String> {
-    let is_on_domain = |spec: &VmSpec| state.domains_under(disks_of(spec)).contains(&domain);
-    let mut pools = state.pools.iter();
-    pools
-        .find(|(_, pool)| state.templates.get(&pool.template).is_some_and(|it| is_on_domain(&it.spec)))
-        .map(|(name, _)| name)
-}
-
-/// An attached shared domain that only this host can use. Without a host, nothing could detach it.
-fn stranded_domain(state: &State, host: HostId) -> Option<&Domain> {
-    let has_other = |domain: &Domain| {
-        state
-            .hosts
-            .iter()
-            .any(|(other, it)| *other != host && !it.is_witness() && !state.is_outside(*other, domain.data_center))
-    };
-    let mut shared = state.domains.values().filter(|it| it.is_attached() && it.place.only_host().is_none());
-    shared.find(|domain| !state.is_outside(host, domain.data_center) && !has_other(domain))
 }
 
 /// The further events of a host that enters a cluster of `to`: its empty local domains follow it.
@@ -100,8 +75,6 @@ pub(super) fn move_host(context: &Context<'_>, host: HostId, to: DataCenterId) -
         reasons::data_center_change_spm(&name)
     } else if state.attempts.values().any(|attempt| attempt.host == host) {
         reasons::DATA_CENTER_CHANGE_JOB_RUNNING.to_owned()
-    } else if let Some(domain) = stranded_domain(state, host) {
-        reasons::data_center_last_host(&domain.name)
     } else if let Some((_, domain)) = local().find(|(id, _)| is_used(id)) {
         reasons::data_center_change_local_disks(&domain.name)
     } else {

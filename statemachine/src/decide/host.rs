@@ -16,7 +16,6 @@ use crate::state::{
     AbortReason, AdministrativeState, Capacity, CpuModel, Created, Evacuee, ExitReason, Fingerprint, Host, HostMachine,
     HostProcessor, Liveness, Permit, SignedInBy, TokenPurpose, TokenStatus,
 };
-use crate::storage::Domain;
 
 /// The most hosts in a site. openraft replicates to the voters and four standby learners, and all other hosts pull the
 /// log. Measured with 500.
@@ -230,15 +229,8 @@ pub(super) fn remove(context: &Context<'_>, host: HostId) -> Result<Decided, Rej
     if known.usage.vms > 0 {
         return reject(reasons::host_has_permits(&known.usage.vms));
     }
-    let suspended = context.state.suspensions.iter().find(|(_, it)| it.host == host);
-    if let Some(name) = suspended.and_then(|(vm, _)| Some(&context.state.vms.get(vm)?.name)) {
-        return reject(reasons::host_has_suspended_vm(&name));
-    }
     if context.state.data_centers.values().any(|dc| dc.spm.is_some_and(|spm| spm.host == host)) {
         return reject(reasons::HOST_STILL_SPM.to_owned());
-    }
-    if let Some(Domain { name, .. }) = context.state.domains.values().find(|it| it.place.only_host() == Some(host)) {
-        return reject(reasons::host_has_local_domain(&name));
     }
     let removed = super::storage::forget_host(context, host)?.into_iter().chain([HostRemoved { host }.into()]);
     Ok(Decided::many(removed.chain(session::revoke_sessions_of(context, SignedInBy::Root(host))).collect()))

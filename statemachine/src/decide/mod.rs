@@ -30,6 +30,7 @@ mod power;
 mod quota;
 mod reboot;
 mod recover;
+mod references;
 mod release;
 mod run_once;
 mod session;
@@ -108,6 +109,7 @@ fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
         // Its parts have passed the steps below, some of which add events.
         return Ok(decided);
     }
+    references::check(&context, &decided.events)?;
     storage::backup::drill::check_isolation(&context, &decided.events)?;
     storage::mirror::end_together(&context, &mut decided.events);
     network::addresses::reconcile(&context, &mut decided.events)?;

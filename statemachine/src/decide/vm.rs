@@ -51,7 +51,7 @@ pub(super) fn define(
         return Err(Rejection::NameTaken { noun: EntityKind::Vm, name: name.to_owned() });
     }
     let cluster = context.cluster_or_default(cluster)?;
-    attach::check_in_cluster(context.state, cluster, &spec)?;
+    attach::check_in_cluster(context.state, cluster, context.state.domains_under(disks_of(&spec)))?;
     let assigned_macs = network::macs::assign(context, vm, cluster, &[], &mut spec)?;
     check_can_define(context, vm, &spec)?;
     events.push(VmDefined { vm, name: name.to_owned(), cluster, spec: Arc::new(spec), run_strategy }.into());
@@ -251,6 +251,9 @@ pub(super) fn delete(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejecti
     if known.permit.is_some() {
         let why = reasons::vm_may_be_running(&known.name);
         return Err(wrong_state(known, why));
+    }
+    if context.state.suspensions.contains(&vm) {
+        return Err(wrong_state(known, reasons::vm_suspended(&known.name)));
     }
     let mut events = attach::cleanup_events(context.state, vm, known)?;
     events.push(VmDeleted { vm }.into());

@@ -270,6 +270,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         },
         Event::TemplateDefined(e) => state.templates.insert(e.template, e.definition.clone()),
         Event::TemplateRemoved(e) => storage::template_removed(state, e),
+        Event::TemplateDomainLost(e) => state.lost_template_domains.insert(e.template, e.domain_name.clone()),
         Event::PoolDefined(e) => state.pools.insert(e.name.clone(), e.pool),
         Event::PoolRemoved(e) => {
             state.pools.remove(&e.name);

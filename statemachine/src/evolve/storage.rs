@@ -33,6 +33,7 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
 /// Roles end with the last version, so that a later template of the same name inherits none.
 pub(super) fn template_removed(state: &mut State, e: &event::TemplateRemoved) {
     let Some(removed) = state.templates.remove(&e.template) else { return };
+    state.remove_owned_by(EntryOwner::TemplateVersion(&e.template));
     if state.versions_of(&removed.name).is_empty() {
         let ended = Scope::Template(TemplateKey::of(&removed.name));
         state.roles.retain(|(_, scope), _| *scope != ended);

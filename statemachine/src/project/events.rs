@@ -31,6 +31,7 @@ impl OwnedObject {
         Some(match event {
             Event::VmDeleted(e) => Self::Vm(e.vm),
             Event::DiskRemoved(e) => Self::Disk(e.disk),
+            Event::TemplateDomainLost(e) => Self::template(&e.name),
             Event::TemplateRemoved(e) => Self::template(&e.name),
             Event::PoolRemoved(e) => Self::pool(&e.name),
             Event::NetworkRemoved(e) => Self::network(&e.name),
@@ -42,7 +43,8 @@ impl OwnedObject {
     }
 
     fn subject_of(event: &Event) -> Option<OwnedObject> {
-        let vm = || event.entities().iter().find_map(|it| it.strip_prefix("vm/")?.parse().ok()).map(|id| Self::Vm(VmId(id)));
+        let vm =
+            || event.entities().iter().find_map(|it| it.strip_prefix("vm/")?.parse().ok()).map(|id| Self::Vm(VmId(id)));
         match event {
             // These can name other tenants: as the caller, or in the scheduler's reasons.
             Event::RequestFailed(_) | Event::VmPlaced(_) | Event::MigrationStarted(_) => None,

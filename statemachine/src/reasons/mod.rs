@@ -31,6 +31,7 @@ mod host;
 mod network;
 mod parse;
 mod placement;
+mod references;
 mod request;
 mod storage;
 #[cfg(test)]
@@ -42,6 +43,7 @@ pub use self::host::*;
 pub use self::network::*;
 pub use self::parse::params;
 pub use self::placement::*;
+pub use self::references::*;
 pub use self::request::*;
 pub use self::storage::*;
 pub use self::vm::*;
@@ -71,7 +73,16 @@ enum ParameterKind {
 }
 
 fn definitions() -> impl Iterator<Item = &'static Definition> {
-    [backup::TABLE, host::TABLE, network::TABLE, placement::TABLE, request::TABLE, storage::TABLE, vm::TABLE]
-        .into_iter()
-        .flatten()
+    [
+        backup::TABLE,
+        host::TABLE,
+        network::TABLE,
+        placement::TABLE,
+        references::TABLE,
+        request::TABLE,
+        storage::TABLE,
+        vm::TABLE,
+    ]
+    .into_iter()
+    .flatten()
 }

@@ -359,4 +359,6 @@ maps! {
          requires Object(|_, group| &OwnedObject::security_group(group))];
     /// The jobs that erase the TPM state of their copy.
     TpmReset: tpm_resets as "tpm_reset", JobId => () [cascade Job];
+    /// The name of the last removed storage domain that had a disk of the template, for errors. Level 13.
+    LostTemplateDomain: lost_template_domains as "lost_template_domain", TemplateId => String [cascade TemplateVersion];
 }

@@ -25,6 +25,7 @@ pub(crate) enum EntryOwner<'a> {
     Domain(&'a DomainId),
     Disk(&'a DiskId),
     Volume(&'a VolumeId),
+    TemplateVersion(&'a crate::ids::TemplateId),
     Pool(&'a String),
     /// An active job, or an ended one that is still listed.
     Job(&'a JobId),
@@ -60,6 +61,7 @@ impl EntryOwner<'_> {
             Self::Webhook(name) => state.webhooks.contains(name),
             Self::Domain(id) | Self::Scope(Scope::Domain(id)) => state.domains.contains(id),
             Self::Disk(id) => state.disks.contains(id),
+            Self::TemplateVersion(id) => state.templates.contains(id),
             Self::Volume(id) => state.volumes.contains(id),
             Self::Pool(name) => state.pools.contains(name),
             Self::Job(id) => state.jobs.contains(id) || state.ended_jobs.contains(id),

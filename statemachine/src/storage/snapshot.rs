@@ -68,6 +68,12 @@ impl Snapshot {
 }
 
 impl State {
+    /// The definition that the undo of an active preview returns to.
+    pub(crate) fn spec_before_preview(&self, vm: VmId) -> Option<&VmSpec> {
+        let mut own = self.snapshots.iter_from((vm, SnapshotId::default())).take_while(|((of, _), _)| *of == vm);
+        own.find(|(_, it)| it.kind == SnapshotKind::BeforePreview).map(|(_, it)| &*it.spec)
+    }
+
     /// Oldest first.
     pub fn snapshots_of(&self, vm: VmId) -> Vec<(SnapshotId, &Snapshot)> {
         let own = self.snapshots.iter_from((vm, SnapshotId::default())).take_while(|((of, _), _)| *of == vm);

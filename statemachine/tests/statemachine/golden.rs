@@ -433,6 +433,7 @@ fn samples() -> Vec<Event> {
             role: text(),
         }
         .into(),
+        TemplateDomainLost { template: Default::default(), name: text(), domain_name: text() }.into(),
         TpmResetOrdered { job: JobId(9) }.into(),
         JobOwnerRecorded { job: JobId(9), user: Account::user("ann").unwrap() }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }

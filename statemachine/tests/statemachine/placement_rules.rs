@@ -199,10 +199,14 @@ fn unsatisfiable_rules_are_rejected() {
     assert!(error.to_string().contains("would satisfy the rules of"), "{error}");
     assert!(group(&mut cluster, "nothing", vms(Affinity::None, &[a])).is_err());
 
-    // A group whose last host was removed does not block other groups.
     group(&mut cluster, "licensed", hosts(Affinity::Together, &[d], &[n2])).expect("a group");
     cluster.root(Command::HostMaintenance { host: n2 }).expect("it is empty");
-    cluster.root(Command::HostRemove { host: n2 }).expect("it is empty");
+    let error = cluster.root(Command::HostRemove { host: n2 }).expect_err("d could start nowhere");
+    assert!(error.to_string().contains("affinity group licensed"), "{error}");
+
+    // A group whose last host an earlier release has removed does not block other groups.
+    let at = statemachine::evolve::At { seq: cluster.fold.head.seq, at_ms: cluster.clock_ms };
+    statemachine::evolve::evolve(&mut cluster.fold.state, &statemachine::event::HostRemoved { host: n2 }.into(), at);
     group(&mut cluster, "four", vms(Affinity::PreferApart, &[a, d])).expect("it has no part in that");
 }
 

@@ -1,7 +1,8 @@
 //! Address management (invariant N1). It runs after every rule, so that no way of creating or changing a VM can miss it.
 //!
 //! A VM holds one address for each NIC on an overlay network, both in its definition and in its running or suspended
-//! guest. The same pass checks that the networks, profiles and security groups of all NICs exist.
+//! guest. During a snapshot preview, its former NICs keep their addresses, port forwards and floating addresses for the
+//! undo. The same pass checks that the networks, profiles and security groups of all NICs exist.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -35,12 +36,14 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
     };
     for vm in vms {
         let nics = nics_of(&state, vm);
-        let used: Vec<_> = nics.iter().filter_map(|nic| state.address_of(vm, nic)).cloned().collect();
+        let former = state.spec_before_preview(vm).map(|spec| spec.nics.clone()).unwrap_or_default();
+        let kept: Vec<&Nic> = nics.iter().chain(&former).collect();
+        let used: Vec<_> = kept.iter().filter_map(|nic| state.address_of(vm, nic)).cloned().collect();
         let held = state.vm_addresses.get(&vm).cloned().unwrap_or_default();
         for address in held.into_iter().filter(|address| !used.contains(address)) {
             emit(&mut state, AddressReleased { vm, nic: address.nic, network: address.network, ip: address.ip }.into());
         }
-        for event in inbound::orphans(&state, vm, &nics) {
+        for event in inbound::orphans(&state, vm, &kept) {
             emit(&mut state, event);
         }
         for nic in nics {
@@ -72,6 +75,11 @@ fn affected(state: &State, event: &Event) -> Vec<VmId> {
         Event::VmDefined(e) => (e.vm, Some(&e.spec)),
         Event::VmSpecChanged(e) => (e.vm, Some(&e.spec)),
         Event::SnapshotRestored(e) => (e.vm, state.snapshots.get(&(e.vm, e.snapshot)).map(|snapshot| &snapshot.spec)),
+        Event::SnapshotRemoved(e)
+            if state.spec_before_preview(e.vm).is_some() && state.vm_addresses.contains(&e.vm) =>
+        {
+            return vec![e.vm];
+        }
         Event::VmDeleted(e) => (e.vm, None),
         Event::VmPermitGranted(e) => (e.vm, None),
         Event::VmPermitReleased(e) => (e.vm, None),

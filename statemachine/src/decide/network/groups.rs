@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use super::users;
 use crate::decide::context::found;
 use crate::decide::{Context, Decided, validate};
 use crate::event::{SecurityGroupDefined, SecurityGroupRemoved};
@@ -37,15 +36,7 @@ pub(super) fn change(context: &Context<'_>, name: &str, allow: &[Rule], revoke: 
 
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
     known(context, name)?;
-    if let Some(why) = users(context.state, reasons::REMOVE_GROUP_FROM_NICS, |nic| nic.security_groups.contains(name)) {
-        return Err(state_error(name, reasons::object_in_use(&why)));
-    }
-    let others = context.state.security_groups.iter().filter(|(other, _)| *other != name);
-    let mut rules = others.flat_map(|(other, group)| group.rules.iter().map(move |rule| (other, rule)));
-    match rules.find(|(_, rule)| rule.group.as_deref() == Some(name)) {
-        Some((other, rule)) => Err(state_error(name, reasons::security_group_referenced(&rule, &other))),
-        None => Ok(Decided::one(SecurityGroupRemoved { name: name.to_owned() })),
-    }
+    Ok(Decided::one(SecurityGroupRemoved { name: name.to_owned() }))
 }
 
 /// `none` stands for the empty list in the CLI.

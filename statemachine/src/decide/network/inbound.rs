@@ -81,7 +81,7 @@ fn remove_floating(context: &Context<'_>, ip: Ipv4Addr) -> Result<Decided, Rejec
 }
 
 /// Removes the forwards and detaches the floating addresses of NICs that are not among the VM's `nics` on overlays.
-pub(super) fn orphans(state: &State, vm: VmId, nics: &[Nic]) -> Vec<Event> {
+pub(super) fn orphans(state: &State, vm: VmId, nics: &[&Nic]) -> Vec<Event> {
     let is_gone = |id: &str| !nics.iter().any(|nic| nic.id == id && state.networks.contains(&nic.network));
     let forwards = state.forwards_of(vm).filter(|(_, target)| is_gone(&target.nic));
     let floating = state.floating_ips_of(vm).filter(|(_, nic)| is_gone(nic));

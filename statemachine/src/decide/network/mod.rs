@@ -27,7 +27,7 @@ use crate::names;
 use crate::network::{Network, OverlayStatus, overlaps};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
-use crate::state::{Nic, State, Vm, VmSpec};
+use crate::state::{State, Vm, VmSpec};
 
 /// The highest VNI is for probes between hosts.
 const VNI_MAX: u32 = 0xff_fffe;
@@ -85,13 +85,6 @@ pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettin
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
     if context.state.physical_networks.get(name).is_none() {
         known(context, name)?;
-    }
-    if let Some(why) = users(context.state, reasons::MOVE_NICS_TO_NETWORK, |nic| nic.network == name) {
-        return Err(state_error(name, reasons::object_in_use(&why)));
-    }
-    if let Some(ip) = context.state.floating_ips_in(name).next() {
-        let why = reasons::network_has_floating_ips(&ip);
-        return Err(state_error(name, why));
     }
     Ok(Decided::one(NetworkRemoved { name: name.to_owned() }))
 }
@@ -161,17 +154,6 @@ fn check_no_guests(state: &State, name: &str, settings: &str) -> Result<(), Reje
         .map_or(Ok(()), |vms| Err(state_error(name, reasons::network_has_active_guests(&settings, &vms))))
 }
 
-/// `in use by ...` with the next step, if a VM or a template has such a NIC. `step` is the next step for VMs.
-fn users(state: &State, step: &str, is_user: impl Fn(&Nic) -> bool) -> Option<String> {
-    let uses = |spec: &VmSpec| spec.nics.iter().any(&is_user);
-    let users = state.vms.iter().filter(|(id, vm)| state.specs_of(id, vm).any(uses));
-    if let Some(vms) = list(users.map(|(_, vm)| vm)) {
-        return Some(reasons::used_by_vms(&vms, &step));
-    }
-    let template = state.templates.values().find(|template| uses(&template.spec))?;
-    Some(reasons::used_by_template(&template.name, &template.version))
-}
-
 fn check_mtu(mtu: u16, range: RangeInclusive<u16>) -> Result<(), Rejection> {
     let why = || reasons::value_out_of_range(&mtu, &range.start(), &range.end());
     if range.contains(&mtu) { Ok(()) } else { Err(validate::invalid("MTU", why())) }
@@ -181,17 +163,8 @@ fn state_error(name: &str, why: String) -> Rejection {
     Rejection::NetworkState { name: name.to_owned(), why }
 }
 
-/// `VM web1`, or `VMs a, b, c and 4 more`. `None` if there are none.
 fn list<'a>(vms: impl Iterator<Item = &'a Vm>) -> Option<String> {
-    const SHOWN: usize = 3;
-    let names: std::collections::BTreeSet<&str> = vms.map(|vm| vm.name.as_str()).collect();
-    let first = names.iter().copied().take(SHOWN).collect::<Vec<_>>().join(", ");
-    match names.len() {
-        0 => None,
-        1 => Some(format!("VM {first}")),
-        2..=SHOWN => Some(format!("VMs {first}")),
-        count => Some(format!("VMs {first} and {} more", count - SHOWN)),
-    }
+    names::vm_list(vms.map(|vm| vm.name.as_str()))
 }
 
 fn next_vni(state: &State) -> Option<u32> {

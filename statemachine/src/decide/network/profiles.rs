@@ -1,7 +1,7 @@
 //! The NIC profiles of physical networks.
 
 use super::physical::{check_vlan, known, redefinition};
-use super::{state_error, users};
+use super::state_error;
 use crate::command::ProfileSettings;
 use crate::decide::{Context, Decided, validate};
 use crate::names;
@@ -22,11 +22,6 @@ pub(in crate::decide) fn set(
     let Some(settings) = settings else {
         if name == Nic::DEFAULT_PROFILE {
             return reject(reasons::DEFAULT_PROFILE_REQUIRED.to_owned());
-        }
-        if let Some(why) =
-            users(context.state, reasons::MOVE_NICS_TO_PROFILE, |nic| nic.network == network && nic.profile == name)
-        {
-            return reject(reasons::profile_in_use(&name, &why));
         }
         return match definition.profiles.remove(name) {
             Some(_) => Ok(Decided::many(redefinition(context, network, definition))),

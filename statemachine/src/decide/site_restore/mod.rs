@@ -143,6 +143,7 @@ const _: fn(&State) = |state| {
         floating_ips: _, api_addresses: _, quotas: _, vm_metadata: _, vm_times: _, reboots: _, memory_policies: _,
         explicit_guarantees: _, instance_types: _, topologies: _, pinnings: _, repository_health: _, backup_tasks: _,
         ended_backup_tasks: _, protections: _, backup_volumes: _, drills: _, last_drills: _, site_backups: _,
+        lost_template_domains: _,
         restored_sites: _, claim_checks: _, annotations: _, remembered_order: _, open_volumes: _, permit_index: _,
     } = state;
 };

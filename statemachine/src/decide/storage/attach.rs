@@ -123,6 +123,19 @@ pub(super) fn disown_removed(state: &State, before: &VmSpec, after: &VmSpec) -> 
     disown(state, disks_of(before).filter(|old| disks_of(after).all(|it| it != *old)))
 }
 
+/// Like [`disown_removed`], for a restore. The disks that the undo of a preview attaches again stay with the VM.
+pub(super) fn disown_replaced(state: &State, vm: VmId, before: &VmSpec, after: &VmSpec) -> Vec<Event> {
+    let kept: Vec<_> =
+        state.spec_before_preview(vm).into_iter().flat_map(own_disks_of).chain(disks_of(after)).collect();
+    disown(state, disks_of(before).filter(|old| !kept.contains(old)))
+}
+
+/// Releases the disks that [`disown_replaced`] has kept, when a preview ends without an undo.
+pub(super) fn disown_after_preview(state: &State, vm: VmId) -> Vec<Event> {
+    let specs = state.spec_before_preview(vm).zip(state.vms.get(&vm));
+    specs.map(|(before, known)| disown_removed(state, before, &known.spec)).unwrap_or_default()
+}
+
 pub(super) fn empty_variables(disk: DiskId, domain: DomainId) -> NewVolume {
     NewVolume {
         disk,
@@ -169,10 +182,14 @@ pub(super) fn check_exclusive(state: &State, vm: VmId, spec: &VmSpec) -> RuleRes
     Ok(())
 }
 
-/// A new VM could never start with a disk that is local to a host of another cluster.
-pub(in crate::decide) fn check_in_cluster(state: &State, cluster: ClusterId, spec: &VmSpec) -> RuleResult {
+/// A VM could never start with a disk that is local to a host of another cluster.
+pub(in crate::decide) fn check_in_cluster(
+    state: &State,
+    cluster: ClusterId,
+    domains: impl IntoIterator<Item = DomainId>,
+) -> RuleResult {
     let is_foreign = |host| state.hosts.get(&host).is_some_and(|host| host.cluster != cluster);
-    let mut domains = state.domains_under(disks_of(spec)).into_iter().filter_map(|id| state.domains.get(&id));
+    let mut domains = domains.into_iter().filter_map(|id| state.domains.get(&id));
     let Some(domain) = domains.find(|domain| domain.place.only_host().is_some_and(is_foreign)) else { return Ok(()) };
     let why = reasons::DOMAIN_OUTSIDE_CLUSTER;
     Err(state_error(EntityKind::Domain, &domain.name, why))
@@ -232,7 +249,7 @@ pub(in crate::decide) fn cleanup_events(state: &State, vm: VmId, known: &Vm) -> 
         Some(DiskRemoved { disk, name }.into())
     });
     let shared = disks_of(&known.spec).filter(|disk| own_disks_of(&known.spec).all(|own| own != *disk));
-    Ok(snapshots.chain(owned).chain(disown(state, shared)).collect())
+    Ok(snapshots.chain(owned).chain(disown(state, shared)).chain(disown_after_preview(state, vm)).collect())
 }
 
 /// A restore replaces the definition when it ends, and was authorized against the definition at its start. The refresh

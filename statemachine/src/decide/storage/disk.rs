@@ -15,7 +15,7 @@ use crate::state::{Created, Disk, DiskFormat, INVENTORY_LEVEL};
 use crate::storage::usage::Usage;
 use crate::storage::{
     Allocation, DiskContent, DiskId, DiskOwner, DomainId, Image, ImageFormat, Job, JobKind, JobProduct, JobStep, MIB,
-    MIRROR_LEVEL, NewVolume, Source, StepEffect, StoredDisk, StoredVolume, Task, disks_of, format_size,
+    MIRROR_LEVEL, NewVolume, Source, StepEffect, StoredDisk, StoredVolume, Task, format_size,
 };
 
 pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) -> RuleResult {
@@ -220,28 +220,8 @@ pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
 }
 
 pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
-    let StoredDisk { name, owner, content, .. } = draft.disk(disk)?;
-    let state = draft.base.state;
-    job::check_free(state, disk)?;
-    let attached = state.vms_with(disk).next().map(|(id, vm)| {
-        match state.has_run_once_media(id) && disks_of(&vm.spec).all(|it| it != disk) {
-            true => reasons::disk_used_by_run_once(&vm.name),
-            false => reasons::disk_attached(&vm.name, &name),
-        }
-    });
-    let in_snapshot = || {
-        let mut all = state.snapshots.iter().filter(|_| content != DiskContent::Iso);
-        let ((vm, _), snapshot) =
-            all.find(|(_, it)| it.volumes.contains_key(&disk) || disks_of(&it.spec).any(|id| id == disk))?;
-        Some(reasons::disk_in_snapshot(&state.vms.get(vm)?.name, &snapshot.name))
-    };
-    let in_template = || {
-        let template = if let DiskOwner::Template(id) = owner { state.templates.get(&id)? } else { return None };
-        Some(reasons::disk_in_template(&template.name, &template.version))
-    };
-    if let Some(why) = attached.or_else(in_snapshot).or_else(in_template) {
-        return Err(state_error(EntityKind::Disk, &name, why));
-    }
+    let name = draft.disk(disk)?.name;
+    job::check_free(&draft.state, disk)?;
     draft.emit(DiskRemoved { disk, name });
     Ok(())
 }

@@ -12,6 +12,7 @@ use crate::command::DomainChange;
 use crate::decide::validate;
 use crate::event::{
     DomainDefined, DomainKeeperChanged, DomainObserved, DomainRemoved, DomainSpaceReported, StaleWriteRefused,
+    TemplateDomainLost,
 };
 use crate::ids::HostId;
 use crate::reasons;
@@ -19,8 +20,8 @@ use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Created, Sealed};
 use crate::storage::usage::Usage;
 use crate::storage::{
-    BlockLayout, Domain, DomainId, DomainPhase, DomainPlace, DomainStatus, Iscsi, JobKind, JobStep, LunName,
-    MULTIPATH_LEVEL, Space, disks_of, extents,
+    BlockLayout, Domain, DomainId, DomainPhase, DomainPlace, DomainStatus, Iscsi, JobKind, JobStep, LOST_DOMAIN_LEVEL,
+    LunName, MULTIPATH_LEVEL, Space, disks_of, extents, own_disks_of,
 };
 
 /// One local domain for each host of a full site, and as many again.
@@ -263,6 +264,17 @@ pub(super) fn remove(draft: &mut Draft<'_>, domain: DomainId, force: bool) -> Ru
     check_no_guest(draft, domain, &known)?;
     for (id, _) in draft.base.state.jobs.iter().filter(|(_, job)| job.domains.contains(&domain)) {
         job::end(draft, *id, Some(reasons::domain_removed(&known.name)));
+    }
+    if draft.state.feature_level() >= LOST_DOMAIN_LEVEL {
+        for (id, template) in draft.state.templates.clone().iter() {
+            if draft.state.domains_under(own_disks_of(&template.spec)).contains(&domain) {
+                draft.emit(TemplateDomainLost {
+                    template: *id,
+                    name: template.name.clone(),
+                    domain_name: known.name.clone(),
+                });
+            }
+        }
     }
     draft.emit(DomainRemoved { domain, name: known.name });
     Ok(())

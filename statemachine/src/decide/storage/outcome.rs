@@ -206,7 +206,9 @@ impl CompletedAttempt<'_> {
         let Snapshot { name, kind, spec, memory, .. } = draft.snapshot(vm, snapshot)?;
         let spec = Arc::new(super::attach::without_lost_media(&draft.state, &spec));
         let before = draft.vm(vm)?.spec;
-        super::attach::disown_removed(&draft.state, &before, &spec).into_iter().for_each(|event| draft.emit(event));
+        super::attach::disown_replaced(&draft.state, vm, &before, &spec)
+            .into_iter()
+            .for_each(|event| draft.emit(event));
         if before != spec {
             draft.emit(VmSpecChanged { vm, spec });
         }

@@ -5,7 +5,7 @@ use super::job::{self, JobRequest};
 use super::{RuleResult, snapshot, template};
 use crate::command::{Actor, CloneSource, VmSpecChange};
 use crate::decide::context::found;
-use crate::decide::{validate, vm};
+use crate::decide::{references, validate, vm};
 use crate::event::{PoolDefined, PoolMemberChanged, PoolRemoved, RoleGranted, RoleRevoked};
 use crate::ids::VmId;
 use crate::names;
@@ -23,6 +23,9 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
     own_disks_of(&draft.template(pool.template)?.spec).try_for_each(|disk| job::check_free(&draft.state, disk))?;
     let cluster = draft.state.default_cluster().ok_or(crate::rejection::Rejection::NotInitialised)?;
     crate::decide::data_center::check_disks(&draft.state, cluster, None, &draft.template(pool.template)?.spec)?;
+    if draft.state.pools.get(&name).is_none_or(|known| known.template != pool.template || known.size < pool.size) {
+        references::check_template_disks(&draft.state, pool.template)?;
+    }
     if pool.size > VmPool::MAX_SIZE || pool.prestarted > pool.size {
         return Err(validate::invalid("size", reasons::pool_size_invalid(&VmPool::MAX_SIZE)));
     }

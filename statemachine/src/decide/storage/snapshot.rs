@@ -153,6 +153,9 @@ pub(super) fn remove(draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId) -> R
         return Err(state_error(EntityKind::Snapshot, &known.name, job::busy_message((*id, reader))));
     }
     let disks: Vec<_> = known.volumes.into_keys().filter(|disk| draft.state.disks.contains(disk)).collect();
+    if known.kind == SnapshotKind::BeforePreview {
+        attach::disown_after_preview(&draft.state, vm).into_iter().for_each(|event| draft.emit(event));
+    }
     draft.emit(SnapshotRemoved { vm, snapshot, name: known.name });
     order.0.locks.extend(&disks);
     if disks.is_empty() { Ok(()) } else { order.merge(disks).submit(draft) }

@@ -7,7 +7,7 @@ use super::draft::{Draft, new_name, state_error};
 use super::job::{self, JobRequest};
 use super::{RuleResult, attach, disk, snapshot};
 use crate::command::{Actor, CloneSource, VmSpecChange};
-use crate::decide::{validate, vm};
+use crate::decide::{references, validate, vm};
 use crate::event::{DiskRemoved, RoleGranted, TemplateDefined, TemplateRemoved};
 use crate::ids::{ClusterId, VmId};
 use crate::reasons;
@@ -46,9 +46,6 @@ pub(super) fn create(
 /// Thin clones keep their backing volumes for as long as they need them.
 pub(super) fn remove(draft: &mut Draft<'_>, template: TemplateId) -> RuleResult {
     let known = draft.template(template)?;
-    if let Some((pool, _)) = draft.state.pools.iter().find(|(_, pool)| pool.template == template) {
-        return Err(state_error(EntityKind::Template, &known.name, reasons::template_used_by_pool(&pool)));
-    }
     for disk in own_disks_of(&known.spec) {
         job::check_free(&draft.state, disk)?;
         if let Some(own) = draft.disk(disk).ok().filter(|it| it.owner == DiskOwner::Template(template)) {
@@ -113,6 +110,7 @@ impl ClonePlan {
         };
         let (spec, sources, mut order) = match from {
             CloneSource::Template(id) => {
+                references::check_template_disks(&draft.state, id)?;
                 let spec = draft.template(id)?.spec;
                 (spec.clone(), tops(&spec)?, JobRequest::new(kind, ""))
             }

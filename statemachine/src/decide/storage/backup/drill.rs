@@ -220,7 +220,9 @@ fn clean_up(draft: &mut Draft<'_>, drill: &Drill) -> RuleResult {
     match state.job_of_vm(id, guest) {
         // The VM is the product of its only job.
         Some((job, _)) => job::cancel(draft, job),
-        None if guest.permit.is_some() => draft.apply_rule(|context| vm::stop(context, id, StopMode::PowerOff)),
+        None if state.held_spec(&id, guest).is_some() => {
+            draft.apply_rule(|context| vm::stop(context, id, StopMode::PowerOff))
+        }
         None => draft.apply_rule(|context| vm::delete(context, id)),
     }
 }

@@ -138,9 +138,9 @@ fn check_disk(state: &State, disk: DiskId) -> RuleResult {
     Err(state_error(EntityKind::Disk, &known.name, why))
 }
 
-/// Checks that no disk and no drill reads this backup, or with `None` any backup of the repository.
-pub(super) fn check_unread(state: &State, repository: &str, backup: Option<&str>) -> RuleResult {
-    let matches = |name: &str, id: &str| name == repository && backup.is_none_or(|it| it == id);
+/// Checks that no disk and no drill reads this backup.
+pub(super) fn check_unread(state: &State, repository: &str, backup: &str) -> RuleResult {
+    let matches = |name: &str, id: &str| name == repository && id == backup;
     let reader = if state.drills.values().any(|it| matches(&it.repository, &it.backup)) {
         reasons::READER_DRILL
     } else if state.backup_volumes.values().any(|it| matches(&it.repository, &it.backup)) {
@@ -148,8 +148,7 @@ pub(super) fn check_unread(state: &State, repository: &str, backup: Option<&str>
     } else {
         return Ok(());
     };
-    let what = if backup.is_some() { "this backup" } else { "it" };
-    Err(state_error(EntityKind::Repository, repository, reasons::backup_in_use(&reader, &what)))
+    Err(state_error(EntityKind::Repository, repository, reasons::backup_in_use(&reader, &"this backup")))
 }
 
 /// The repository may be imported later.

@@ -5,9 +5,10 @@ use crate::command::RepositoryChange;
 use crate::decide::context::found;
 use crate::decide::storage::draft::{Draft, new_name, state_error};
 use crate::decide::storage::{RuleResult, domain};
-use crate::decide::validate;
+use crate::decide::{references, validate};
 use crate::event::{BackupDeleted, RepositoryDefined, RepositoryRemoved};
 use crate::reasons;
+use crate::references::Target;
 use crate::rejection::EntityKind;
 
 const URL_MAX: usize = 1024;
@@ -78,30 +79,20 @@ pub(super) fn change(draft: &mut Draft<'_>, name: &str, change: &RepositoryChang
 
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     let (known, state) = (existing(draft, name)?, &draft.state);
-    super::live::check_unread(state, name, None)?;
-    let why = if let Some((schedule, _)) = state.backup_schedules.iter().find(|(_, it)| it.repository == name) {
-        reasons::repository_used_by_schedule(&schedule)
-    } else if state.replicas_in(name).next().is_some() {
-        reasons::REPOSITORY_USED_BY_STANDBY.to_owned()
-    } else if let Some((task, _)) = state.tasks_in(name).next() {
-        reasons::repository_used_by_task(&task)
-    } else if let Some((job, _)) =
-        state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.repository == name))
-    {
-        reasons::repository_used_by_job(&job)
-    } else if !known.key_confirmed && state.protections.iter().any(|((_, of), it)| of == name && it.last.is_some()) {
-        reasons::recovery_key_unconfirmed(&name)
-    } else {
-        draft.emit(RepositoryRemoved { name: name.to_owned() });
-        return Ok(());
-    };
-    Err(state_error(EntityKind::Repository, name, why))
+    let name = name.to_owned();
+    if !known.key_confirmed && state.protections.iter().any(|((_, of), it)| *of == name && it.last.is_some()) {
+        // Confirming the key does not help while the repository is in use.
+        references::check_unreferenced(draft.base, Target::Repository(&name))?;
+        return Err(state_error(EntityKind::Repository, &name, reasons::recovery_key_unconfirmed(&name)));
+    }
+    draft.emit(RepositoryRemoved { name });
+    Ok(())
 }
 
 pub(super) fn delete_backup(draft: &mut Draft<'_>, repository: &str, backup: &str) -> RuleResult {
     existing(draft, repository)?;
     super::check_backup_id(backup)?;
-    super::live::check_unread(&draft.state, repository, Some(backup))?;
+    super::live::check_unread(&draft.state, repository, backup)?;
     if let Some((job, _)) = draft.state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.backup == backup))
     {
         let why = reasons::backup_used_by_job(&job);

@@ -1,0 +1,153 @@
+//! Which object refers to which, and what deleting or moving one of them does (ADR 64). Start at `table.rs`.
+//!
+//! `decide/references.rs` enforces the table, [`crate::invariants`] verifies it, and [`dangling`] lists the references
+//! whose target is missing.
+
+mod objects;
+mod table;
+
+use std::collections::BTreeSet;
+
+pub(crate) use self::objects::{Referrer, Target};
+pub(crate) use self::table::TABLE;
+use crate::ids::VmId;
+use crate::reasons;
+use crate::state::State;
+
+type Visitor<'v, 'a> = &'v mut dyn FnMut(Referrer<'a>, Target<'a>);
+/// Returns the reason of a rejection.
+pub(crate) type Explain = fn(&Conflict<'_>) -> String;
+
+/// A row of the table: the references from one kind of object to another.
+pub(crate) struct Relation {
+    /// Visits the references of one referrer, or with `None` of all.
+    visit: for<'v, 'a> fn(&'a State, Option<Referrer<'a>>, Visitor<'v, 'a>),
+    has_target_kind: fn(Target<'_>) -> bool,
+    pub(crate) on_delete: OnDelete,
+    pub(crate) on_move: OnMove,
+}
+
+/// The effect of deleting the target.
+#[derive(Clone, Copy)]
+pub(crate) enum OnDelete {
+    /// The target always exists.
+    Reject(Explain),
+    /// The deletion is rejected, but an earlier release, an import, a recovery or the removal of a storage domain can
+    /// leave the reference dangling, which raises a warning.
+    RejectOrWarn(Explain),
+    /// `evolve` removes the reference.
+    Cascade,
+    /// The reference stays, and raises a warning.
+    Warn,
+    /// The reference follows from other rows, which decide.
+    Derived,
+}
+
+/// The effect of moving either object.
+#[derive(Clone, Copy)]
+pub(crate) enum OnMove {
+    Allow,
+    SameCluster(Explain),
+    SameDataCenter(Explain),
+}
+
+/// The references of one row that block a command. It has only referrers that the requester may see.
+pub(crate) struct Conflict<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) target: Target<'a>,
+    pub(crate) first: Referrer<'a>,
+    pub(crate) all: Vec<Referrer<'a>>,
+}
+
+impl Relation {
+    /// The matching references of one referrer, or with `None` of all.
+    pub(crate) fn select<'a>(
+        &self,
+        state: &'a State,
+        from: Option<Referrer<'a>>,
+        matches: impl Fn(Target<'a>) -> bool,
+    ) -> Vec<(Referrer<'a>, Target<'a>)> {
+        let mut found = Vec::new();
+        (self.visit)(state, from, &mut |referrer, target| {
+            if matches(target) {
+                found.push((referrer, target));
+            }
+        });
+        found
+    }
+
+    /// Scans the row's referrers, unless its targets are of another kind.
+    pub(crate) fn references_to<'a>(&self, state: &'a State, target: Target<'a>) -> Vec<(Referrer<'a>, Target<'a>)> {
+        if (self.has_target_kind)(target) { self.select(state, None, |it| it == target) } else { Vec::new() }
+    }
+}
+
+/// An object that refers to a missing one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DanglingReference {
+    /// The kind and the name, such as `pool desktops`.
+    pub referrer: String,
+    /// What is missing, and the next step.
+    pub why: String,
+}
+
+/// One entry for each object of the site that has a dangling reference.
+pub fn dangling(state: &State) -> impl Iterator<Item = DanglingReference> {
+    describe(state, unresolved(state, None))
+}
+
+/// The dangling references of a VM and its snapshots. [`crate::decide::address_problem`] covers the VM's own NICs.
+pub fn dangling_of_vm(state: &State, vm: VmId) -> Vec<DanglingReference> {
+    let snapshots: Vec<_> = state.snapshots_of(vm).into_iter().map(|(id, _)| (vm, id)).collect();
+    let own = unresolved(state, Some(Referrer::Vm(&vm))).filter(|(_, target)| !target.is_named_by_nics());
+    let of_snapshots = snapshots.iter().flat_map(|key| unresolved(state, Some(Referrer::Snapshot(key))));
+    describe(state, own.chain(of_snapshots)).collect()
+}
+
+fn describe<'a>(
+    state: &'a State,
+    references: impl Iterator<Item = (Referrer<'a>, Target<'a>)>,
+) -> impl Iterator<Item = DanglingReference> {
+    let mut seen = BTreeSet::new();
+    references.filter(move |(referrer, _)| seen.insert(*referrer)).map(move |(referrer, target)| DanglingReference {
+        referrer: referrer.label(state),
+        why: missing_reason(state, referrer, target),
+    })
+}
+
+/// The dangling references of one referrer, or with `None` of all.
+pub(crate) fn unresolved<'a>(
+    state: &'a State,
+    from: Option<Referrer<'a>>,
+) -> impl Iterator<Item = (Referrer<'a>, Target<'a>)> {
+    let rows = TABLE.iter().filter(|row| matches!(row.on_delete, OnDelete::RejectOrWarn(_) | OnDelete::Warn));
+    rows.flat_map(move |row| row.select(state, from, |target| !target.exists(state)))
+}
+
+pub(crate) fn missing_reason(state: &State, referrer: Referrer<'_>, target: Target<'_>) -> String {
+    let template = match referrer {
+        Referrer::Template(id) => Some(id),
+        Referrer::Pool(name) => state.pools.get(name).map(|pool| &pool.template),
+        _ => None,
+    };
+    match (target, template.and_then(|id| state.lost_template_domains.get(id))) {
+        (Target::Disk(_), Some(domain)) => reasons::template_domain_lost(domain),
+        (Target::Disk(_) | Target::Domain(_), _) => reasons::referenced_storage_missing(&target.label(state)),
+        _ => reasons::referenced_object_missing(&target.label(state)),
+    }
+}
+
+/// Describes the dangling references that no history can explain.
+pub(crate) fn violations(state: &State) -> impl Iterator<Item = String> {
+    let rows = TABLE.iter().filter(|row| matches!(row.on_delete, OnDelete::Reject(_) | OnDelete::Cascade));
+    let broken = rows.flat_map(move |row| row.select(state, None, |target| !target.exists(state)));
+    broken.map(|(referrer, target)| format!("{referrer:?} refers to the missing {target:?}"))
+}
+
+/// Describes the references whose target one batch has deleted. Only storage and hosts can be removed by force.
+pub(crate) fn step_violations(before: &State, after: &State) -> Vec<String> {
+    let is_forced = |target: &Target<'_>| matches!(target, Target::Disk(_) | Target::Domain(_) | Target::Host(_));
+    let broken = unresolved(after, None).filter(|(_, target)| !is_forced(target) && target.exists(before));
+    broken.map(|(referrer, target)| format!("{target:?} was deleted, but {referrer:?} refers to it")).collect()
+}
