@@ -283,6 +283,37 @@ async fn a_failed_start_is_reported_with_its_cause_and_consumes_the_epoch() {
     assert!(host.dir.path().join("marks").join(vm.to_string()).join(epoch.to_string()).exists());
 }
 
+#[tokio::test]
+async fn the_files_of_a_deleted_vm_are_removed_even_if_hostd_was_down() {
+    let mut host = Host::new().await;
+    let vms = ["kept", "online", "offline"].map(|name| host.site.define(name, host.spec(ReleaseClass::Operator)));
+    for vm in vms {
+        let epoch = host.site.start(vm, host.id());
+        host.until_up(vm, epoch).await;
+        host.site.root(Command::VmStop { vm, mode: StopMode::PowerOff });
+        host.until_ended(vm, epoch).await;
+    }
+    let root = host.dir.path().to_owned();
+    let exist = |vm: VmId| ["marks", "vm"].map(|dir| root.join(dir).join(vm.to_string()).exists());
+    for (vm, is_offline) in [(vms[1], false), (vms[2], true)] {
+        assert_eq!(exist(vm), [true; 2]);
+        if is_offline {
+            host.stop_hostd().await;
+        }
+        host.site.root(Command::VmDelete { vm });
+        if is_offline {
+            host.start_hostd().await;
+        }
+        let removed = async {
+            while exist(vm) != [false; 2] {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, removed).await.expect("the files are removed");
+    }
+    assert_eq!(exist(vms[0]), [true; 2]);
+}
+
 /// R1 on one host: whenever hostd dies, no epoch and no VM has two processes.
 #[tokio::test]
 async fn hostd_may_die_at_any_moment_of_a_start() {

@@ -92,6 +92,15 @@ impl EpochMarks {
         user.map_or(Ok(()), |user| user.own(&dir)).map_err(failed("change the owner of", &dir))
     }
 
+    /// Removes the marks of a deleted VM. No grant can name its epochs again.
+    pub(super) fn remove(&self, vm: VmId) -> Result<(), MarkError> {
+        let dir = self.dir.join(vm.to_string());
+        match fs::remove_dir_all(&dir) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", &dir)(error)),
+            _ => Ok(()),
+        }
+    }
+
     /// Marks an epoch as used. Durable when this returns.
     pub fn burn(&self, vm: VmId, epoch: Epoch) -> Result<(), MarkError> {
         self.prepare(vm)?;

@@ -424,6 +424,9 @@ async fn forget(launcher: Launcher, vm: VmId, vm_exists: bool) -> WorkResult {
         let Some(lock) = run_dir.try_lock()? else { return Ok(false) };
         // Hold the lock, or this could remove the cgroup of a concurrent start.
         launcher.groups.of(vm).remove();
+        if !vm_exists && let Err(error) = launcher.marks.remove(vm) {
+            tracing::warn!(%vm, "cannot clean up after a deleted VM: {error}");
+        }
         run_dir.clear(&lock, vm_exists)?;
         Ok::<bool, super::run_dir::RunDirError>(true)
     });

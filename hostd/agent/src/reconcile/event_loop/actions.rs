@@ -61,7 +61,7 @@ impl ReconcileLoop {
                 Action::LookInto { vm, permit } => self.inspect(vm, permit),
                 Action::Renounce { vm, permit } => self.renounce_permit(vm, permit),
                 Action::Order { vm, order, desired_at, .. } => self.send_order(vm, order, desired_at, now),
-                Action::Forget { vm, .. } => self.forget_guest(vm, fold.state.vms.contains(&vm)),
+                Action::Forget { vm, .. } => self.forget_guest(fold, vm),
                 // Do not report on a guest while its files are being worked on.
                 Action::Report { vm, .. } if self.busy.contains(&vm) => {}
                 // Lease expiry proves nothing about a guest that the watchdog does not know.

@@ -75,10 +75,31 @@ impl ReconcileLoop {
         }
     }
 
-    pub(super) fn forget_guest(&mut self, vm: VmId, vm_exists: bool) {
+    pub(super) fn forget_guest(&mut self, fold: &Fold, vm: VmId) {
         if self.busy.insert(vm) {
-            self.spawn_work(vm, self.context.processes.forget(vm, vm_exists));
+            let is_deleted = self.is_deleted(fold, vm);
+            self.purging.extend(is_deleted.then_some(vm));
+            self.spawn_work(vm, self.context.processes.forget(vm, !is_deleted));
         }
+    }
+
+    /// Removes the files of VMs that were deleted after their guests had left this host.
+    pub(super) fn purge_deleted_vms(&mut self, fold: &Fold) {
+        /// Bounds the blocking threads, because earlier releases have left the files of every deleted VM.
+        const CONCURRENT_MAX: usize = 16;
+        let idle =
+            self.vms_with_files.iter().copied().filter(|vm| !self.guests.contains_key(vm) && !self.busy.contains(vm));
+        let deleted = idle.filter(|vm| self.is_deleted(fold, *vm));
+        let due: Vec<VmId> = deleted.take(CONCURRENT_MAX.saturating_sub(self.purging.len())).collect();
+        for vm in due {
+            self.forget_guest(fold, vm);
+        }
+    }
+
+    /// A state that is older than one of the VM's epochs may lack the VM because it was not defined yet.
+    fn is_deleted(&self, fold: &Fold, vm: VmId) -> bool {
+        let later_epochs = (vm, Epoch::from(fold.head.seq.next()))..=(vm, Epoch(u64::MAX));
+        !fold.state.vms.contains(&vm) && self.marked.range(later_epochs).next().is_none()
     }
 
     fn spawn_work(&self, vm: VmId, work: impl Future<Output = WorkResult> + Send + 'static) {
@@ -91,6 +112,12 @@ impl ReconcileLoop {
 
     pub(super) fn handle_work_result(&mut self, vm: VmId, result: WorkResult) {
         self.busy.remove(&vm);
+        if self.purging.remove(&vm) && matches!(result, WorkResult::Forgotten) {
+            self.vms_with_files.remove(&vm);
+            self.marked.retain(|(other, _)| *other != vm);
+        } else {
+            self.vms_with_files.insert(vm);
+        }
         match result {
             WorkResult::Started { epoch } => self.start_monitor(vm, epoch),
             WorkResult::NotStarted { epoch } => {

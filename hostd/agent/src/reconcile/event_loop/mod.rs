@@ -58,6 +58,10 @@ struct ReconcileLoop {
     marked: BTreeSet<(VmId, Epoch)>,
     /// The state files of suspended guests that exist, or may exist, on this host.
     suspended: BTreeSet<(VmId, MigrationId)>,
+    /// VMs that may have marks or a run directory on this host.
+    vms_with_files: BTreeSet<VmId>,
+    /// Deleted VMs whose files are being removed.
+    purging: BTreeSet<VmId>,
     monitors: BTreeMap<VmId, Monitor>,
     /// The tasks of outgoing migrations and suspends.
     transfers: BTreeMap<VmId, (MigrationId, AbortHandle)>,
@@ -83,6 +87,8 @@ impl Reconciler {
         let (work_results, mut work_rx) = mpsc::channel(QUEUE_CAPACITY);
         let (report_results, mut report_rx) = mpsc::channel(4);
         let boot = self.facts.borrow().boot;
+        let mut vms_with_files: BTreeSet<VmId> = discovered.marked.iter().map(|(vm, _)| *vm).collect();
+        vms_with_files.extend(discovered.found.iter().map(|(vm, _)| *vm));
         let mut state = ReconcileLoop {
             reports: Reports::new(self.cluster.host(), boot),
             load: Load::default(),
@@ -91,6 +97,8 @@ impl Reconciler {
             guests: BTreeMap::new(),
             marked: discovered.marked,
             suspended: discovered.suspended,
+            vms_with_files,
+            purging: BTreeSet::new(),
             monitors: BTreeMap::new(),
             transfers: BTreeMap::new(),
             busy: BTreeSet::new(),
@@ -128,6 +136,7 @@ impl Reconciler {
                 Some((subject, result)) = report_rx.recv() => state.handle_report_result(subject, &result),
                 _ = tick.tick() => {
                     state.retry_failed_orders();
+                    state.purge_deleted_vms(&applied);
                     state.sample_load();
                     state.refresh_inventory();
                 }
