@@ -6,6 +6,7 @@ use consensus::node::NodeMetrics;
 use hostd_api::rows::Message;
 use hostd_node::{address_report, task_report};
 use statemachine::reasons;
+use statemachine::references::{self, DanglingReference};
 use statemachine::{Fold, fencing, scheduler};
 
 use crate::host::Host;
@@ -60,6 +61,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(network_alarms::of_hosts(&fold.state, host.networks.lost_seq()));
     alarms.extend(network_alarms::of_inbound(&fold.state));
     alarms.extend(memory_report::alarms(&fold.state, own, &host.memory.borrow()));
+    alarms.extend(references::dangling(&fold.state).take(GUESTS_SHOWN).map(dangling_reference));
     alarms.extend(crash_loops(&fold));
     alarms.extend(stuck_webhooks(host, &fold));
     alarms.extend(reservations(&fold));
@@ -87,6 +89,11 @@ pub fn messages(host: &Host) -> Vec<Message> {
     }
     alarms.extend(task_report::alarms(member, &fold.state));
     alarms
+}
+
+pub(crate) fn dangling_reference(DanglingReference { referrer, why, .. }: DanglingReference) -> Message {
+    let text = format!("{referrer}: {why}");
+    Message::new("dangling-reference", [("object", referrer), ("why", why)], text)
 }
 
 /// Alarms for problems that the consensus core detected with this host or its network.

@@ -286,6 +286,7 @@ type ParamName =
   | "name"
   | "network"
   | "nic"
+  | "object"
   | "noun"
   | "outlook"
   | "path"

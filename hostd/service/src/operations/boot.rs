@@ -31,6 +31,8 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     ha_warnings.extend(waits_for_operator(vm));
     ha_warnings.extend(network_alarms::of_vm(&fold.state, id, vm));
     ha_warnings.extend(network_alarms::blocked_probes(&fold.state, id, vm));
+    let dangling = statemachine::references::dangling_of_vm(&fold.state, id);
+    ha_warnings.extend(dangling.into_iter().map(crate::alarms::dangling_reference));
     let is_out_of_reach = |domain| fold.state.domain_access_error(domain, own).is_some();
     if vm.permit.is_none()
         && (fold.state.waits_for_storage(id, vm)
