@@ -166,7 +166,7 @@ impl Vm {
                 (Kind::Zero { .. }, Response::Ok(_)) => self.content.write(offset, &vec![0; len]),
                 (Kind::Discard, Response::Ok(_)) => self.content.discard(request.range),
                 (Kind::Flush, Response::Ok(_)) => {}
-                (Kind::Zero { .. } | Kind::Discard, Response::Unsupported) if self.has_version_2 => {
+                (Kind::Discard, Response::Unsupported) if self.has_version_2 => {
                     // A drain may have interrupted the request on a version 3 top, which was then merged.
                     if request.number < self.last_switch {
                         self.content.discard(request.range);

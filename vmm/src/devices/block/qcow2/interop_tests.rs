@@ -168,13 +168,13 @@ fn images_of_every_geometry_stay_sound() {
 }
 
 #[test]
-fn a_version_2_image_supports_writes_but_not_zeroing() {
+fn a_version_2_image_supports_writes_but_not_discard() {
     let images = Images::new();
     images.qemu_img(&["create", "-f", "qcow2", "-o", "compat=0.10", "disk.qcow2", "8M"]);
     let image = images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
     let bytes = noise(65_536, 1);
     image.write(MIB, &bytes).unwrap();
-    let error = image.write_zeros(MIB, 65_536).unwrap_err();
+    let error = image.discard(MIB, 65_536).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::Unsupported);
     image.flush().unwrap();
     drop(image);

@@ -183,3 +183,18 @@ fn random_requests_match_the_model_on_a_standalone_image() {
 fn random_requests_match_the_model_after_an_internal_snapshot() {
     matches_the_model(internal_snapshot);
 }
+
+#[test]
+fn a_version_2_image_gets_its_zeros_as_data() {
+    for create in [over_raw as Create, over_qcow2, compressed, internal_snapshot] {
+        let images = Images::new();
+        let mut model = vec![0x77; 1 << 20];
+        images.raw("base.raw", &model);
+        let image = images.open(&create(&images, "compat=0.10")).unwrap();
+        image.write_zeros(3 * KIB, 200 * KIB).unwrap();
+        image.unmap_to_zeros(512 * KIB, 512 * KIB).unwrap();
+        range(&mut model, 3 * KIB, 200 * KIB).fill(0);
+        range(&mut model, 512 * KIB, 512 * KIB).fill(0);
+        close_and_verify(&images, image, &model);
+    }
+}

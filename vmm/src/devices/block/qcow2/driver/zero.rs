@@ -15,12 +15,24 @@ impl Disk {
     }
 
     pub async fn write_zeros(&self, task: &Task, range: Range<u64>, unmap: bool) -> Result<()> {
+        if !self.layout.has_zero_flag {
+            // Version 2 has no zero clusters, so the zeros are written as data, as QEMU does.
+            for part in format::split(range, self.layout.cluster_bytes()) {
+                self.overwrite_with_zeros(task, part).await?;
+            }
+            return Ok(());
+        }
         let whole = self.whole_clusters(&range);
         self.zero_clusters(task, whole.clone(), unmap).await?;
         for partial in [range.start..whole.start, whole.end..range.end] {
-            if !partial.is_empty() && !self.is_already_zero(task, partial.clone()).await? {
-                self.write(task, partial.start, self.zeros(partial.end - partial.start)?).await?;
-            }
+            self.overwrite_with_zeros(task, partial).await?;
+        }
+        Ok(())
+    }
+
+    async fn overwrite_with_zeros(&self, task: &Task, range: Range<u64>) -> Result<()> {
+        if !range.is_empty() && !self.is_already_zero(task, range.clone()).await? {
+            self.write(task, range.start, self.zeros(range.end - range.start)?).await?;
         }
         Ok(())
     }
