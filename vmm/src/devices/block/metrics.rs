@@ -27,7 +27,7 @@ pub struct BlockMetrics {
     pub throttled: Counter,
     /// Total delay of the throttled requests.
     pub throttled_us: Counter,
-    /// Requests that used a bounce buffer because their buffers were not aligned for O_DIRECT.
+    /// Requests that used a bounce buffer because they were not aligned for O_DIRECT, or came through SATA.
     pub bounced: Counter,
     /// Requests currently in the kernel.
     pub in_flight: Counter,

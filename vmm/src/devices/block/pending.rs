@@ -13,6 +13,7 @@ use super::backend::Io;
 use super::config::MAX_REQUEST_BYTES;
 use super::disk::AlignedBuffer;
 use super::request::{Operation, Request, Status};
+use super::sata::Controller;
 use crate::memory::GuestMemory;
 use crate::virtio::Segments;
 
@@ -98,7 +99,7 @@ impl Pending {
     }
 
     /// Prepares the buffers for the rest of the current part. Reports the size of a newly allocated bounce buffer.
-    pub(super) fn prepare(&mut self, direct: Option<usize>, bounce_budget: u64) -> Prepared {
+    pub(super) fn prepare(&mut self, direct: Option<usize>, must_bounce: bool, bounce_budget: u64) -> Prepared {
         let is_write = match self.request.operation {
             Operation::Read { .. } => false,
             Operation::Write { .. } => true,
@@ -124,7 +125,7 @@ impl Pending {
         let aligned = direct.is_none_or(|alignment| {
             list.iter().all(|v| (v.iov_base as usize).is_multiple_of(alignment) && v.iov_len.is_multiple_of(alignment))
         });
-        if aligned && list.len() <= libc::UIO_MAXIOV as usize {
+        if aligned && !must_bounce && list.len() <= libc::UIO_MAXIOV as usize {
             self.buffers.list = list;
             return Prepared::Ready { bounced: 0 };
         }
@@ -230,9 +231,15 @@ impl Pending {
     }
 
     /// Copies the bounce buffer of a read to the guest.
-    pub(super) fn deliver(&self) -> bool {
+    pub(super) fn deliver(&self, sata: Option<&Controller>) -> bool {
         match (self.request.operation, &self.buffers.bounce) {
-            (Operation::Read { .. }, Some(bounce)) => self.part_data().write(&self.memory, bounce.bytes()),
+            (Operation::Read { .. }, Some(bounce)) => {
+                let copy = || self.part_data().write(&self.memory, bounce.bytes());
+                match sata {
+                    Some(controller) => controller.unless_canceling(copy).unwrap_or(true),
+                    None => copy(),
+                }
+            }
             _ => true,
         }
     }

@@ -57,7 +57,7 @@ impl Engine {
         let len = pending.request.data.len();
         let mut written = 0;
         if let (Operation::Read { .. }, Status::Ok) = (pending.request.operation, status) {
-            if pending.deliver() {
+            if pending.deliver(self.sata.as_deref()) {
                 written = len as u32;
             } else {
                 status = Status::IoError;

@@ -337,7 +337,9 @@ impl Engine {
         };
         let pending = self.slots[slot].as_mut()?;
         let bounce_budget = BOUNCE_BYTES.saturating_sub(self.bounce_bytes);
-        match pending.prepare(open.direct, bounce_budget) {
+        // A function level reset ends after 100 ms even if storage stalls (PCI Express Base 6.6.2), and the guest then
+        // reuses its buffers. So the kernel never gets those of a SATA disk.
+        match pending.prepare(open.direct, self.sata.is_some(), bounce_budget) {
             Prepared::Ready { bounced } => {
                 self.bounce_bytes += bounced;
                 if bounced > 0 {
@@ -450,7 +452,7 @@ impl Engine {
             }
             RequestProgress::Resubmit => {
                 if pending.is_part_complete() {
-                    if !pending.deliver() {
+                    if !pending.deliver(self.sata.as_deref()) {
                         return self.finish(slot, Status::IoError);
                     }
                     self.drop_bounce(slot);

@@ -69,6 +69,11 @@ impl Controller {
         self.read(|function| function.port().is_canceling())
     }
 
+    /// Runs `access` to a command's buffers unless the command was canceled. The lock holds off a reset meanwhile.
+    pub(in crate::devices::block) fn unless_canceling<R>(&self, access: impl FnOnce() -> R) -> Option<R> {
+        self.read(|function| (!function.port().is_canceling()).then(access))
+    }
+
     pub fn finish_cancellation(&self) {
         self.update(|function| function.port_mut().finish_cancellation());
     }

@@ -111,7 +111,7 @@ impl Port<AtaDisk> {
         self.is_canceling() || self.next_slot().is_some()
     }
 
-    /// Whether the engine has requests of running or canceled commands, which may still access guest memory.
+    /// Whether the engine has requests of running or canceled commands.
     pub(super) fn has_requests(&self) -> bool {
         self.is_canceling() || !self.device.commands.is_idle()
     }

@@ -238,6 +238,20 @@ fn transactions_are_pending_until_a_read_ends_even_across_a_function_level_reset
 }
 
 #[test]
+fn a_read_that_ends_after_a_reset_does_not_write_guest_memory() {
+    let mut guest = guest();
+    guest.driver.put(BUFFER, &[0xee; 512]);
+    assert_ne!(guest.image(512, 512), [0xee; 512]);
+    locked(&guest.storage).is_hung = true;
+    guest.driver.issue(3, queued(0x60, 3, 1, 1), PAGE);
+    guest.step();
+    assert_eq!(guest.engine.in_flight(), 1);
+    guest.driver.sata.reset();
+    guest.settle();
+    assert_eq!((guest.engine.in_flight(), guest.driver.get(BUFFER, 512)), (0, vec![0xee; 512]));
+}
+
+#[test]
 fn a_soft_reset_delivers_the_signature() {
     let mut guest = guest();
     guest.driver.put(RECEIVED + 0x40, &[0xff; 20]);
