@@ -13,6 +13,12 @@ pub(crate) fn allocated(layer: &Layer) -> Result<u64> {
     if metadata.is_file() { Ok(metadata.blocks() * 512) } else { used_bytes(layer) }
 }
 
+/// The part of a file's length that occupies no space, because of holes or compression. 0 for a device.
+pub(crate) fn unallocated(layer: &Layer) -> Result<u64> {
+    let metadata = layer.path.metadata().at("measure", &layer.path)?;
+    Ok(metadata.len().saturating_sub(metadata.blocks() * 512))
+}
+
 /// The data of the first layer for which the second has no space yet. `bytes` are the sizes of both.
 pub(crate) fn of_commit(chain: &[Layer], bytes: [u64; 2]) -> Result<u64> {
     let (child, parent) = (content::extents(chain, bytes[0], 1)?, content::extents(&chain[1..], bytes[1], 1)?);

@@ -30,12 +30,17 @@ const MIN_REFCOUNT_ORDER: u32 = 4;
 const OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
 const COMPRESSED: u64 = 1 << 62;
 const COPIED: u64 = 1 << 63;
+/// The header's count of internal snapshots, and the byte whose lowest bit marks the bitmaps of version 3 as valid.
+const SNAPSHOT_COUNT: std::ops::Range<usize> = 60..64;
+const AUTOCLEAR_LOW_BYTE: usize = 95;
 
 /// The merge of the first layer of a chain into the second. It may be interrupted and repeated.
 pub struct Merge<'a> {
     chain: &'a [Layer],
     /// `None` if the merge rewrites only what the overlay hides.
     rewrite: Option<Rewrite>,
+    /// The overlay's zeros punch no holes into the parent.
+    pub(crate) keeps_allocation: bool,
 }
 
 /// What a merge does to a parent whose clusters the overlay covers only in part.
@@ -57,7 +62,7 @@ impl<'a> Merge<'a> {
             }
             _ => None,
         };
-        Ok(Merge { chain, rewrite })
+        Ok(Merge { chain, rewrite, keeps_allocation: false })
     }
 
     /// The space that the parent allocates, if that may exceed the size of the overlay; else 0.
@@ -81,11 +86,29 @@ impl<'a> Merge<'a> {
             }
             DiskFormat::Raw => {}
         }
+        if self.keeps_allocation {
+            node.set_parent_option("discard", "ignore".into());
+        }
+        self.make_parent_resizable(&|_| watch(0.0))?;
         if let Some(rewrite) = self.rewrite.as_ref().filter(|rewrite| !rewrite.to_pin.is_empty()) {
             pin(&parent.path, &rewrite.parent, &rewrite.to_pin, &|| watch(0.0))?;
         }
         qemu_img::commit(&node, watch)?;
         direct::sync(&parent.path)
+    }
+
+    /// qemu-img cannot enlarge an image with a bitmap that a crash has left in use, or a version 2 image with internal
+    /// snapshots. Both come from other products, and Quorate maintains no bitmap.
+    fn make_parent_resizable(&self, watch: &dyn Fn(f64) -> Result) -> Result {
+        let Some(header) = read_header(&self.chain[1])? else { return Ok(()) };
+        let path = &self.chain[1].path;
+        let start = DirectFile::open(path, false)?.read(0, BLOCK)?;
+        let has_snapshots = start[SNAPSHOT_COUNT].iter().any(|byte| *byte != 0);
+        match header.version {
+            2 if has_snapshots && self.chain[0].virtual_bytes()? > header.size => qemu_img::upgrade(path, watch),
+            3 if start[AUTOCLEAR_LOW_BYTE] & 1 != 0 => qemu_img::remove_bitmaps(path, watch),
+            _ => Ok(()),
+        }
     }
 
     /// Removes padding that a move by release 0.3 or earlier has added to a raw parent. The overlay has hidden it, and the
@@ -237,6 +260,29 @@ mod tests {
         Merge::plan(&chain).unwrap().run(&|_| Ok(())).unwrap();
         assert_eq!(chain[1].path.metadata().unwrap().len(), 8_000_000);
         sh("cmp parent expected");
+    }
+
+    #[test]
+    fn a_parent_with_a_stale_bitmap_or_a_version_2_snapshot_grows() {
+        for parent in [
+            "qemu-img create -f qcow2 parent 8M; qemu-img bitmap --add parent one; qemu-img bitmap --add -- parent -two
+            qemu-io -c 'write 0 128k' -c flush -c 'sigraise 9' parent || qemu-img info parent | grep in-use",
+            "qemu-img create -f qcow2 -o compat=0.10 parent 8M; qemu-io -c 'write 0 128k' parent
+            qemu-img snapshot -c old parent",
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let sh = |script: &str| {
+                let output = Command::new("sh").args(["-ec", script]).current_dir(dir.path()).output().unwrap();
+                assert!(output.status.success(), "{output:?}");
+            };
+            sh(parent);
+            sh("qemu-img create -f qcow2 -b parent -F qcow2 child 16M
+                qemu-io -c 'write -P 7 12M 4k' -c 'write -z 0 64k' child; qemu-img convert child expected");
+            let chain =
+                ["child", "parent"].map(|name| Layer { path: dir.path().join(name), format: DiskFormat::Qcow2 });
+            Merge::plan(&chain).unwrap().run(&|_| Ok(())).unwrap();
+            sh("qemu-img check parent; qemu-img convert parent found; cmp expected found");
+        }
     }
 
     #[test]

@@ -263,6 +263,24 @@ pub fn commit(chain: &Node, watch: ProgressCallback<'_>) -> Result {
     run_with_progress(command.args(["commit", "-p", "-d", "-t", chain.cache(), &chain.name()]), watch).map(drop)
 }
 
+/// Removes the persistent dirty bitmaps of a qcow2 image.
+pub fn remove_bitmaps(path: &Path, watch: ProgressCallback<'_>) -> Result {
+    let node = Node::single(path, "qcow2");
+    let details = info(&node, watch)?.format_specific;
+    for name in details["data"]["bitmaps"].as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()) {
+        let mut command = sandboxed_command(&[], &node.files)?;
+        run_with_progress(command.args(["bitmap", "--remove", "--", &node.name(), name]), watch)?;
+    }
+    Ok(())
+}
+
+/// Upgrades a qcow2 image from version 2 to version 3. Its data and L2 tables stay in place.
+pub fn upgrade(path: &Path, watch: ProgressCallback<'_>) -> Result {
+    let node = Node::single(path, "qcow2");
+    let mut command = sandboxed_command(&[], &node.files)?;
+    run_with_progress(command.args(["amend", "-o", "compat=1.1", "-t", node.cache(), &node.name()]), watch).map(drop)
+}
+
 /// Frees the clusters of a qcow2 image that nothing refers to.
 pub fn free_leaks(path: &Path, watch: ProgressCallback<'_>) -> Result {
     let node = Node::single(path, "qcow2");

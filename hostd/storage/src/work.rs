@@ -1,5 +1,6 @@
 //! Executes the tasks of a storage job attempt that need no running guest: create, copy, merge, seal and delete.
 
+mod result;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -72,10 +73,20 @@ impl Work<'_> {
         measure: impl FnOnce() -> Result<u64>,
     ) -> Result<impl Fn(f64) -> Result> {
         let (target, mut monitored) = (self.volume(id)?, None);
-        // Extents and preallocated files are checked when they are allocated.
-        if !self.is_block(&target)? && target.allocation != Allocation::Preallocated {
+        // Extents and new preallocated files are checked when they are allocated. An existing file may have holes.
+        let file = self.volumes.store(target.domain)?.file(id);
+        let limit = match (file, target.allocation) {
+            (None, _) => 0,
+            (Some(path), Allocation::Preallocated) if path.exists() => {
+                footprint::unallocated(&Layer { path, format: DiskFormat::Raw })?
+            }
+            (Some(_), Allocation::Preallocated) => 0,
+            (Some(_), Allocation::Thin | Allocation::Sparse) => u64::MAX,
+        };
+        if limit > 0 {
             let reserve = self.reserve(target.domain)?;
-            let needed = if reserve.check(bound).is_ok() { bound } else { measure()? };
+            let bound = bound.min(limit);
+            let needed = if reserve.check(bound).is_ok() { bound } else { measure()?.min(limit) };
             if needed > 0 {
                 reserve.check(needed)?;
                 monitored = Some(reserve.monitor(id, needed)?);
@@ -323,7 +334,10 @@ impl Work<'_> {
     pub fn commit(&self, child: VolumeId, parent: VolumeId) -> Result {
         let (upper, lower) = (self.volume(child)?, self.volume(parent)?);
         let chain = self.volumes.chain(&self.permit.state(), child)?;
-        let merge = Merge::plan(&chain)?;
+        let mut merge = Merge::plan(&chain)?;
+        // Zeros that fill existing holes would take space that is not measured below.
+        merge.keeps_allocation =
+            lower.allocation == Allocation::Preallocated && footprint::unallocated(&chain[1])? == 0;
         let amplified = merge.amplified_bytes();
         let added = used_bytes(&chain[0])?.max(amplified);
         if self.is_block(&lower)? && lower.allocation == Allocation::Thin {

@@ -127,15 +127,17 @@ impl Permit for Run<'_> {
 
 impl Run<'_> {
     fn all(&self, attempt: &Attempt) -> Result<Outcome> {
+        let work = Work { volumes: &self.storage.volumes, permit: self };
         match self.state().current_attempt(self.token).map(|(_, job)| job.mirror().is_some()) {
             Some(true) => {
                 let done = Outcome::Done { sizes: BTreeMap::new(), frozen: false };
-                return mirror::receive(self.storage, self.token).map(|()| done);
+                mirror::receive(self.storage, self.token)?;
+                // The guest is paused now. The mirror has set each file's size and allocation, and checked each write.
+                return attempt.written().try_for_each(|volume| work.check_format(volume)).map(|()| done);
             }
             Some(false) => {}
             None => return Ok(Outcome::Interrupted),
         }
-        let work = Work { volumes: &self.storage.volumes, permit: self };
         if let Some(guest) = self.guest.as_ref().filter(|_| !attempt.tasks.is_empty()) {
             guest.check_protocol()?;
             guest.wait_for_resume()?;
@@ -188,6 +190,7 @@ impl Run<'_> {
                 // An upload request performs this task.
                 Task::Receive(_) => return Ok(Outcome::Interrupted),
             }
+            work.check_result(task, &sizes)?;
         }
         Ok(Outcome::Done { sizes, frozen })
     }

@@ -1,6 +1,6 @@
 use std::process::Command;
 
-use statemachine::storage::{DiskContent, DiskOwner};
+use statemachine::storage::{DiskContent, DiskOwner, Source, Task};
 use uuid::Uuid;
 
 use super::*;
@@ -50,5 +50,30 @@ fn with_loop_a_raw_disk_is_not_moved_onto_sectors_that_would_enlarge_it() {
         state_with(DiskContent::Iso, Allocation::Sparse, 8_000_000),
     ] {
         Work { volumes: &volumes, permit: &state }.check_sectors(disk, san).unwrap();
+    }
+}
+
+#[test]
+fn a_result_of_another_size_or_format_fails_its_task() {
+    let dir = tempfile::tempdir().unwrap();
+    let (domain, disk, id) = (DomainId(Uuid::nil()), DiskId(Uuid::nil()), VolumeId(Uuid::nil()));
+    let volumes = Volumes::new(dir.path().join("links"));
+    volumes.admit(Store { id: domain, medium: Medium::Directory(dir.path().to_owned()), layout: Default::default() });
+    let path = volumes.store(domain).unwrap().file(id).unwrap();
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    for (allocation, script, expected) in [
+        (Allocation::Thin, "qemu-img create -f qcow2 $0 8000000", "Ok"),
+        (Allocation::Thin, "qemu-img create -f qcow2 $0 4M", "has 4194304 bytes instead of 8000000"),
+        (Allocation::Thin, "qemu-img create -f raw $0 8000000", "is not a qcow2 image"),
+        (Allocation::Sparse, "qemu-img create -f raw $0 8003584", "has 8003584 bytes instead of 8000000"),
+        (Allocation::Sparse, "qemu-img create -f qcow2 $0 4M; truncate -s 8000000 $0", "Ok"),
+    ] {
+        assert!(Command::new("sh").args(["-ec", script]).arg(&path).output().unwrap().status.success());
+        let (mut state, bytes) = (State::default(), 8_000_000);
+        let volume = StoredVolume { domain, disk, parent: None, allocation, bytes, extents: vec![], wipe: false };
+        state.volumes.insert(id, volume);
+        let task = Task::Fill { volume: id, source: Source::Zeros };
+        let result = Work { volumes: &volumes, permit: &state }.check_result(&task, &Default::default());
+        assert!(format!("{result:?}").contains(expected), "{script}: {result:?}");
     }
 }

@@ -97,3 +97,39 @@ fn with_kvm_a_live_move_that_fails_midway_counts_on_both_domains_until_it_is_fin
     host.ok("vm start db --wait");
     wait_for_progress(&host, "db", "db-root");
 }
+
+#[test]
+fn with_tmpfs_a_merge_measures_the_holes_of_a_preallocated_disk_and_fills_them() {
+    let dir = TestDir::new();
+    let (host, small) = site(&dir);
+    host.ok("disk create data --size 32MiB --storage small --preallocated");
+    host.ok("vm create db --firmware bios --disk id=root,path=disk:data");
+    let base = host.ok("disk paths data");
+    dir.sh(&format!("fallocate --punch-hole --length 32M {base}"));
+    host.ok("snapshot create db first");
+    host.qemu_io("data", "write -P 1 0 1M");
+    host.ok("snapshot delete db first");
+    assert_eq!(dir.sh(&format!("stat -Lc %b {base}")), "65536");
+
+    dir.sh(&format!("fallocate --punch-hole --length 32M {base}"));
+    host.when_idle("snapshot create db second");
+    host.qemu_io("data", "write -P 2 0 28M");
+    host.rejects("snapshot delete db second", "the job needs 28 MiB");
+    assert!(small.free_mib() > 30);
+    assert!(host.content("data") == [vec![2; 28 << 20], vec![0; 4 << 20]].concat());
+}
+
+#[test]
+fn with_tmpfs_with_kvm_a_guest_that_is_paused_for_space_resumes_after_a_move() {
+    let dir = TestDir::new();
+    let (host, _small) = site(&dir);
+    host.ok(&format!("vm create db --image writer.raw --storage small {GUEST}"));
+    // The start must not wait for metadata that a full domain cannot take. The guest writes 4 MiB.
+    until("the staged upload is deleted", || dir.sh("ls one/quorate/*/vol | wc -l") == "1");
+    dir.sh("cat /dev/zero >one/filler || truncate -s -1M one/filler");
+    host.ok("vm start db");
+    until("the guest is paused", || host.json("vm show db").to_string().contains("paused_io"));
+    host.when_idle("disk move db-root large");
+    until("the guest resumes", || !host.json("vm show db").to_string().contains("paused_io"));
+    wait_for_progress(&host, "db", "db-root");
+}

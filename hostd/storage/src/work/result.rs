@@ -1,0 +1,120 @@
+//! The check that ends every task: its volumes have the format, size and allocation that the log is about to record,
+//! and their domain still has its reserve. An exit status of qemu-img guarantees none of these.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+
+use rustix::fs::{FallocateFlags, fallocate};
+use statemachine::state::DiskFormat;
+use statemachine::storage::{Allocation, DomainId, GIB, MIB, Source, StoredVolume, Task, VolumeId, extents};
+use vmm_control::image::header;
+
+use super::Work;
+use crate::direct::DirectFile;
+use crate::error::reject;
+use crate::volumes::Layer;
+use crate::{PathContext, Result, footprint};
+
+/// An adopted image may end within a sector, whereas the log has whole sectors.
+const SECTOR_BYTES: u64 = 512;
+
+impl Work<'_> {
+    /// Checks the result of a finished task. `sizes` are those that the attempt will report to the log.
+    pub fn check_result(&self, task: &Task, sizes: &BTreeMap<VolumeId, u64>) -> Result {
+        let logged = |id: &VolumeId| self.volume(*id).map(|volume| sizes.get(id).copied().unwrap_or(volume.bytes));
+        match task {
+            // A guest on a full domain needs an overlay to be moved or merged, and an upload checks each write.
+            Task::Fill { volume, source: Source::Over(_) | Source::Unwritten | Source::Upload(_) } => {
+                self.check_volume(*volume, logged(volume)?, false)
+            }
+            // The saved state ends before its file does.
+            Task::Fill { volume, source: Source::Memory } => {
+                self.check_volume(*volume, logged(volume)?, true).and_then(|()| self.check_reserve(*volume))
+            }
+            Task::Fill { volume, .. } | Task::Convert { to: volume, .. } => {
+                self.check_volume(*volume, logged(volume)?, false).and_then(|()| self.check_reserve(*volume))
+            }
+            Task::CopyLayer { from, to } => {
+                // Earlier releases have left images that differ from their recorded size, and a copy keeps that.
+                let source = self.volumes.layer(*from, &self.volume(*from)?)?;
+                let minimum = if source.format == DiskFormat::Raw { logged(to)? } else { 0 };
+                self.check_volume(*to, source.virtual_bytes()?.max(minimum), false)?;
+                self.check_reserve(*to)
+            }
+            // A merge never shrinks the parent. The child's space is freed only after it, so the reserve is irrelevant.
+            Task::Commit { child, parent } => {
+                let bytes = self.volumes.layer(*child, &self.volume(*child)?)?.virtual_bytes()?;
+                self.check_volume(*parent, bytes.min(logged(child)?), true)
+            }
+            Task::Seal(volumes) => volumes.iter().try_for_each(|id| self.check_volume(*id, logged(id)?, false)),
+            Task::Rebase { volume, .. } => self.check_format(*volume),
+            Task::Receive(_) | Task::Weigh(_) | Task::Hold { .. } | Task::LoadMemory(_) | Task::Delete(_) => Ok(()),
+        }
+    }
+
+    /// A raw volume always passes, because its guest may write any signature.
+    pub fn check_format(&self, id: VolumeId) -> Result {
+        let volume = self.volume(id)?;
+        if volume.allocation.format() == DiskFormat::Raw {
+            return Ok(());
+        }
+        let path = self.volumes.layer(id, &volume)?.path;
+        match DirectFile::open(&path, false)?.read(0, header::MAGIC.len())? == header::MAGIC {
+            true => Ok(()),
+            false => mismatch(id, "is not a qcow2 image"),
+        }
+    }
+
+    fn check_volume(&self, id: VolumeId, bytes: u64, may_be_larger: bool) -> Result {
+        let volume = StoredVolume { bytes, ..self.volume(id)? };
+        // A raw device is mapped with the size that the log has, so only its extents can be wrong.
+        if self.is_block(&volume)? && volume.allocation != Allocation::Thin {
+            return match extents::bytes(&volume.extents) {
+                found if found < bytes => mismatch(id, &format!("has extents for {found} of its {bytes} bytes")),
+                _ => Ok(()),
+            };
+        }
+        self.check_format(id)?;
+        let layer = self.volumes.layer(id, &volume)?;
+        let found = layer.virtual_bytes()?;
+        let difference = if may_be_larger { bytes.saturating_sub(found) } else { bytes.abs_diff(found) };
+        if difference >= SECTOR_BYTES {
+            return mismatch(id, &format!("has {found} bytes instead of {bytes}"));
+        }
+        match volume.allocation {
+            Allocation::Preallocated => self.fill_holes(&layer, volume.domain, found),
+            Allocation::Thin | Allocation::Sparse => Ok(()),
+        }
+    }
+
+    /// A low block count is no error: ZFS and Btrfs compress zeros, NFS 3 has no `fallocate`, and the domain may lack
+    /// the space that a guest discarded under an earlier release.
+    fn fill_holes(&self, layer: &Layer, domain: DomainId, bytes: u64) -> Result {
+        let missing = footprint::unallocated(layer)?;
+        if missing == 0 || self.reserve(domain)?.check(missing + MIB).is_err() {
+            return Ok(());
+        }
+        let file = File::options().write(true).open(&layer.path).at("open", &layer.path)?;
+        for at in (0..bytes).step_by(GIB as usize) {
+            self.watch(0)(0.0)?;
+            if fallocate(&file, FallocateFlags::empty(), at, GIB.min(bytes - at)).is_err() {
+                break;
+            }
+        }
+        file.sync_all().at("sync", &layer.path)
+    }
+
+    /// A failure deletes the new volume, which frees no space if it is empty or a hard link. The log checks LUNs.
+    fn check_reserve(&self, id: VolumeId) -> Result {
+        let domain = self.volume(id)?.domain;
+        let Some(path) = self.volumes.store(domain)?.file(id) else { return Ok(()) };
+        // Opening the file refreshes the attributes that NFS has cached.
+        let metadata = File::open(&path).and_then(|file| file.metadata()).at("measure", &path)?;
+        if metadata.nlink() == 1 && metadata.blocks() * 512 > MIB { self.check_space(domain, 0) } else { Ok(()) }
+    }
+}
+
+fn mismatch(id: VolumeId, what: &str) -> Result {
+    reject(format!("the job's volume {id} {what}; check the storage domain and qemu-img, then repeat the job"))
+}
