@@ -10,14 +10,14 @@ pub mod site;
 pub mod text;
 mod untrusted;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hostd_api::spec::VmSpecBody;
 use hostd_api::transfer::SettingClass;
 use hostd_api::vm::VmCreate;
 use statemachine::names;
 use statemachine::state::{RunStrategy, VmSpec};
-use vmdef::{Converted, Image, Selection, SourceVm};
+use vmdef::{Converted, DiskCapacity, Image, Selection, SourceVm};
 
 use self::placement::Placement;
 pub use self::placement::allowed_paths_note;
@@ -85,6 +85,12 @@ pub fn read_keeping(
     let mut imported = convert(bytes, file_stem, selection, options)?;
     untrusted::restrict(&mut imported, options, keep);
     Ok(imported)
+}
+
+/// [`vmdef::disk_capacities`] for the content of a definition file.
+pub fn disk_capacities(bytes: Vec<u8>, selection: &Selection) -> BTreeMap<String, DiskCapacity> {
+    let bytes = text::in_declared_encoding(bytes);
+    textfile::decode(&bytes).map(|text| vmdef::disk_capacities(text.as_str(), selection)).unwrap_or_default()
 }
 
 fn convert(

@@ -28,7 +28,7 @@ fn interrupt_import(dir: &TestDir, host: &Host, first_format: &str) {
     announce(dir, "a-disk1", "sys.vmdk", first_format);
     announce(dir, "a-disk2", "data.vmdk", "raw");
     host.ok("vm create a --firmware bios --disk id=disk1,path=disk:a-disk1 --disk id=disk2,path=disk:a-disk2");
-    host.ok("disk upload sys.vmdk --name a-disk1");
+    host.ok(&format!("disk upload sys.vmdk --name a-disk1 --format {first_format}"));
     until("the file is staged", || host.try_to("disk paths a-disk2").is_ok());
     let (data, mut stream) = (fs::read(dir.path("data.vmdk")).unwrap(), UnixStream::connect(host.socket()).unwrap());
     write!(stream, "PUT /v1/disks/a-disk2/content HTTP/1.1\r\nHost: host\r\nContent-Length: {}\r\n\r\n", data.len())

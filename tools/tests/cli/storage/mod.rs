@@ -6,6 +6,7 @@ mod boot_media;
 mod changed_domain;
 mod disks;
 mod firmware;
+mod formats;
 mod generation_id;
 pub mod guests;
 mod identity;

@@ -128,7 +128,7 @@ pub enum DiskCommand {
         /// Disk name [default: derived from the file name]
         #[arg(long)]
         name: Option<String>,
-        /// Image format [default: detected from the file header]
+        /// Image format [default: detected from the file's name and header]
         #[arg(long, value_enum)]
         format: Option<FileFormat>,
         /// Expected checksum of the file as published: sha256:HEX or sha512:HEX

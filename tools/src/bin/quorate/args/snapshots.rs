@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use hostd_api::storage::OriginalBody;
 use statemachine::state::DiskBus;
 
-use super::{Checksum, Follow, parse_bus, parse_duration, parse_size};
+use super::{Checksum, FileFormat, Follow, parse_bus, parse_duration, parse_size};
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
@@ -174,6 +174,9 @@ pub struct OriginArgs {
     /// Source of the first disk: a local file, a URL or an existing disk; an ISO image is inserted into a CD-ROM drive
     #[arg(long, value_name = "FILE")]
     pub image: Option<PathBuf>,
+    /// Format of the --image file [default: detected from its name and header]
+    #[arg(long, requires = "image", value_enum)]
+    pub format: Option<FileFormat>,
     /// Expected checksum of --image as published: sha256:HEX or sha512:HEX
     #[arg(long, requires = "image", value_parser = Checksum::parse)]
     pub checksum: Option<Checksum>,

@@ -20,7 +20,9 @@ use common::atomic_file::{AtomicFile, Fsync, directory_of};
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
-use statemachine::storage::DiskId;
+use statemachine::storage::{DiskId, ImageFormat};
+
+use super::image_format::{self, Container, VHD_FOOTER_BYTES};
 
 const CHUNK_BYTES: u64 = 1 << 20;
 
@@ -46,8 +48,18 @@ pub struct Update {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
 enum Manifest {
-    Complete { holds: Version, modified: SystemTime },
-    Updating { update: Update, inode: u64 },
+    Complete {
+        holds: Version,
+        modified: SystemTime,
+    },
+    Updating {
+        update: Update,
+        inode: u64,
+    },
+    /// Not a base for updates. It only keeps an upload from trusting a signature that the guest has written.
+    Raw {
+        bytes: u64,
+    },
 }
 
 impl Version {
@@ -64,6 +76,24 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 
 fn manifest_path(path: &Path) -> PathBuf {
     with_suffix(path, ".quorate")
+}
+
+/// Whether the manifest of `path` describes it as a downloaded disk of this size.
+pub fn is_download(path: &Path, bytes: u64) -> bool {
+    let manifest = fs::read(manifest_path(path)).ok().and_then(|json| serde_json::from_slice::<Manifest>(&json).ok());
+    match manifest {
+        Some(Manifest::Complete { holds, .. }) => holds.bytes == bytes,
+        Some(Manifest::Raw { bytes: downloaded }) => downloaded == bytes,
+        Some(Manifest::Updating { .. }) | None => false,
+    }
+}
+
+fn has_signature(file: &File, bytes: u64) -> io::Result<bool> {
+    let (mut start, mut end) =
+        (vec![0; bytes.min(CHUNK_BYTES) as usize], vec![0; bytes.min(VHD_FOOTER_BYTES) as usize]);
+    file.read_exact_at(&mut start, 0)?;
+    file.read_exact_at(&mut end, bytes.saturating_sub(VHD_FOOTER_BYTES))?;
+    Ok(image_format::detect(&start, &end) != Ok(Container::Image(ImageFormat::Raw)))
 }
 
 fn lock(file: File) -> io::Result<File> {
@@ -119,6 +149,10 @@ impl Part {
         self.path = None;
         if holds.snapshot.is_some() {
             return write_manifest(path, &Manifest::Complete { holds, modified: self.file.metadata()?.modified()? });
+        }
+        let bytes = self.file.metadata()?.len();
+        if has_signature(&self.file, bytes)? {
+            return write_manifest(path, &Manifest::Raw { bytes });
         }
         // Only a snapshot can be the base of an update.
         remove_manifest(path)

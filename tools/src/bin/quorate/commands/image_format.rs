@@ -22,7 +22,9 @@ pub enum Container {
     DynamicVhd,
 }
 
-const COMPRESSIONS: [(&[u8], Decompressor); 6] = [
+const COMPRESSIONS: [(&[u8], Decompressor); 7] = [
+    // The default properties of the legacy .lzma format, and the low bytes of its dictionary size.
+    (b"\x5d\0\0", Decompressor { program: "xz", package: "xz-utils" }),
     (b"\xfd7zXZ\0", Decompressor { program: "xz", package: "xz-utils" }),
     (b"\x1f\x8b\x08", Decompressor { program: "gzip", package: "gzip" }),
     (b"\x28\xb5\x2f\xfd", Decompressor { program: "zstd", package: "zstd" }),
@@ -46,6 +48,13 @@ pub fn detect(start: &[u8], end: &[u8]) -> Result<Container, &'static str> {
         () if has(0, b"BZh") && has(4, b"1AY&SY") => {
             Ok(Container::Compressed(Decompressor { program: "bzip2", package: "bzip2" }))
         }
+        () if has(0, b"QFI\xfb\0\0\0\x01") => {
+            Err("it is a qcow version 1 image; run `qemu-img convert -f qcow -O qcow2 IMAGE NEW` first")
+        }
+        () if has(0, b"QFI\xfb") && (has(32, b"\0\0\0\x01") || has(32, b"\0\0\0\x02")) => Err(
+            "it is encrypted; run `qemu-img convert --object secret,id=key,file=PASSPHRASE_FILE -O qcow2 --image-opts \
+             driver=qcow2,encrypt.key-secret=key,file.filename=IMAGE NEW` first",
+        ),
         () if has(0, b"QFI\xfb") => Ok(Container::Image(ImageFormat::Qcow2)),
         () if has(0, b"KDMV") => Ok(Container::Image(ImageFormat::Vmdk)),
         () if has(0, b"vhdxfile") => Ok(Container::Image(ImageFormat::Vhdx)),
@@ -57,6 +66,7 @@ pub fn detect(start: &[u8], end: &[u8]) -> Result<Container, &'static str> {
             Err("it only describes a disk; upload the -flat.vmdk beside it, or `qemu-img convert -O qcow2` this one")
         }
         () if [b"QED\0", b"COWD"].iter().any(|magic| has(0, *magic))
+            || has(0, b"\xbe\xba\xfe\xca\0\0\0\0")
             || has(0, b"WithoutFreeSpace")
             || has(0, b"WithouFreSpacExt") =>
         {
@@ -66,16 +76,25 @@ pub fn detect(start: &[u8], end: &[u8]) -> Result<Container, &'static str> {
             Err("it is a ZIP, 7z, RAR or lzop archive; unpack it first")
         }
         () if has(0, b"VMA\0") => Err("it is a backup of Proxmox VE; unpack it with `vma extract` first"),
-        () if has(257, b"ustar") => {
+        () if has(257, b"ustar") || has_tar_checksum(start) => {
             Err("it is a tar archive; unpack it first, or import an OVA with `quorate import FILE --upload`")
         }
         () if text.starts_with("<!doctype") || text.starts_with("<html") => {
             Err("it is a web page; its download has failed")
         }
+        () if text.starts_with("<?xml") => Err("it is an XML document, such as a server's error; download it again"),
+        () if text.starts_with("version https://git-lfs") => Err("it is a Git LFS pointer; run `git lfs pull` first"),
         () if vhd_type(end) == Some(2) => Ok(Container::FixedVhd),
         () if has(0x8001, b"CD001") || has(0x8001, b"BEA01") => Ok(Container::Image(ImageFormat::Iso)),
         () => Ok(Container::Image(ImageFormat::Raw)),
     }
+}
+
+/// A V7 archive has no signature. Its header has the sum of its bytes in octal, with that field counted as spaces.
+fn has_tar_checksum(start: &[u8]) -> bool {
+    let Some(header) = start.get(..512) else { return false };
+    let sum: u32 = header[..148].iter().chain(&[b' '; 8]).chain(&header[156..]).map(|byte| u32::from(*byte)).sum();
+    u32::from_str_radix(String::from_utf8_lossy(&header[148..156]).trim_matches([' ', '\0']), 8) == Ok(sum)
 }
 
 /// The number of internal snapshots of a qcow2 image, which a conversion drops.

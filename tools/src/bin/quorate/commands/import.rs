@@ -11,6 +11,7 @@ use tools::client::ClientError;
 use vmdef::{Image, Location, Selection};
 
 use super::provision::{self, NewDisk};
+use super::upload::DeclaredDisk;
 use super::{Context, device_notes, ovf_package};
 use crate::args::{Format, ImportArgs, unique_pairs};
 use crate::exit::Failure;
@@ -214,9 +215,15 @@ async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Re
         )
     };
     let body = DiskCreate { storage: args.storage.clone(), ..DiskCreate::default() };
+    // A pipe can be read only once.
+    let envelope = args.file.is_file().then(|| ovf_package::definition(&args.file));
+    let envelope = envelope.transpose().map_err(|why| failure(&args.file, why))?.unwrap_or_default();
+    let capacities = import::disk_capacities(envelope, &Selection { vm: args.vm.clone(), configuration: None });
     let open = |image: &Image| match &image.location {
-        Location::File { name, chunked, .. } => {
-            let file = ovf_package::image(context, &args.file, name, *chunked)?;
+        Location::File { name, gzip, chunked } => {
+            let (format, capacity) = (image.format.as_deref(), capacities.get(name).copied());
+            let declared = DeclaredDisk { name, format, is_gzip: *gzip, capacity };
+            let file = ovf_package::image(context, &args.file, &declared, *chunked)?;
             Ok(NewDisk { body: body.clone(), file: Some(file) })
         }
         Location::Empty { bytes } => {

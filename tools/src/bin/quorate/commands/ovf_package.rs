@@ -10,7 +10,7 @@ use ring::digest;
 
 use super::image_format::{self, Container};
 use super::ova::{checksums, find_member};
-use super::upload::ImageFile;
+use super::upload::{DeclaredDisk, ImageFile};
 use super::{Context, job, unpack};
 use crate::exit::Failure;
 use vmtransfer::import::text::DISK_IMAGE_ADVICE;
@@ -83,9 +83,15 @@ pub fn definition(path: &Path) -> Result<Vec<u8>, String> {
     })
 }
 
-/// The disk that the envelope calls `name`, verified against the package's manifest if it has one. A `chunked` disk is
+/// The disk that the envelope declares, verified against the package's manifest if it has one. A `chunked` disk is
 /// stored as `NAME.000000000`, `NAME.000000001` and so on.
-pub fn image(context: &Context, envelope: &Path, name: &str, chunked: bool) -> Result<ImageFile, Failure> {
+pub fn image(
+    context: &Context,
+    envelope: &Path,
+    declared: &DeclaredDisk<'_>,
+    chunked: bool,
+) -> Result<ImageFile, Failure> {
+    let name = declared.name;
     let failed = |name: &str, why: String| {
         Failure::Local(format!("cannot import {}: its disk {name:?} {why}", envelope.display()))
     };
@@ -121,7 +127,7 @@ pub fn image(context: &Context, envelope: &Path, name: &str, chunked: bool) -> R
         crate::output::warn(&format!("{name:?} is not verified: the manifest has no line `SHA256({name})= CHECKSUM`"));
     }
     check(&member, name)?;
-    ImageFile::part(context, &member.path, member.range, is_verified)
+    ImageFile::part(context, &member.path, member.range, is_verified, declared)
 }
 
 /// For a package of `vm export`, whose envelope holds the VM's whole definition.

@@ -32,7 +32,7 @@ pub async fn create(
     is_cloud_image: bool,
     id: Option<ChosenId>,
 ) -> Result<WriteResponse, Failure> {
-    let OriginArgs { image, checksum, size, bus, template, full, storage } = origin;
+    let OriginArgs { image, format, checksum, size, bus, template, full, storage } = origin;
     if let Some(template) = template {
         // Hosts of earlier releases have only one cluster, and no route that names it. The cluster list is complete
         // only with a role on the site, which reading the status also needs.
@@ -69,13 +69,13 @@ pub async fn create(
     let mut root =
         NewDisk { body: DiskCreate { bytes: size, storage: storage.clone(), ..DiskCreate::default() }, file: None };
     if let Some(path) = image {
-        let is_file = path.exists() || fetch::is_url(&path) || checksum.is_some();
+        let is_file = path.exists() || fetch::is_url(&path) || checksum.is_some() || format.is_some();
         let stored = if is_file { None } else { disk::find(context, &path.to_string_lossy()).await? };
         let mut insert = |id: String| body.spec.cdroms.get_or_insert_default().insert(0, format!("{DISK_PREFIX}{id}"));
         match stored {
             Some(iso) if iso.content == DiskContent::Iso => insert(iso.id.to_string()),
             Some(original) => root.body.copy_of = Some(original.id.to_string()),
-            None => match ImageFile::open(context, &path, None, checksum.as_ref()).await? {
+            None => match ImageFile::open(context, &path, format.map(Into::into), checksum.as_ref()).await? {
                 iso if iso.format == ImageFormat::Iso => insert(ensure_iso(context, &iso, storage).await?),
                 file => root.file = Some(file),
             },

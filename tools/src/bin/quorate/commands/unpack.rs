@@ -79,6 +79,8 @@ pub fn decompress(
     is_verified: bool,
 ) -> io::Result<File> {
     let mut command = Command::new(program);
+    // zstd rejects a window above 128 MiB by default. It allocates only what the file needs.
+    command.args((program == "zstd").then_some("--long=31"));
     command.arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|why| not_started(program, package, &why))?;
     let (mut stdin, stdout) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;

@@ -1,5 +1,6 @@
-//! An image to upload: opens it, detects its format and unpacks it. [`send`] transfers it.
+//! An image to upload. [`identify`] determines its format and unpacks it, and [`send`] transfers it.
 
+mod identify;
 mod send;
 
 use std::fs::File;
@@ -16,11 +17,10 @@ use indicatif::ProgressBar;
 use ring::digest;
 use statemachine::storage::{DiskContent, ImageFormat};
 
-use super::image_format::{self, Container, VHD_FOOTER_BYTES};
-use super::{Context, checksum, fetch, job, unpack};
+pub use self::identify::DeclaredDisk;
+use super::{Context, checksum, fetch, job};
 use crate::args::Checksum;
 use crate::exit::Failure;
-use crate::output;
 
 const PIECE_BYTES: u64 = 1 << 20;
 /// Maximum consecutive attempts without progress, one second apart.
@@ -78,13 +78,19 @@ impl ImageFile {
                 image.checksum(expected.algorithm, 0..bytes, job::bar(context, "checksum".to_owned(), bytes))?;
             checksum::verify(expected, &found).map_err(|why| failed(&path, why))?;
         }
-        image.with_format(context, format)
+        image.identify_file(context, format)
     }
 
     /// A member of an archive. `is_verified`: it matches the checksum in the archive's manifest.
-    pub fn part(context: &Context, path: &Path, range: Range<u64>, is_verified: bool) -> Result<ImageFile, Failure> {
+    pub fn part(
+        context: &Context,
+        path: &Path,
+        range: Range<u64>,
+        is_verified: bool,
+        declared: &DeclaredDisk<'_>,
+    ) -> Result<ImageFile, Failure> {
         let file = File::open(path).map_err(|why| failed(path, why))?;
-        ImageFile { is_verified, ..ImageFile::undetected(path, file, range) }.with_format(context, None)
+        ImageFile { is_verified, ..ImageFile::undetected(path, file, range) }.identify_member(context, declared)
     }
 
     fn undetected(path: &Path, file: File, range: Range<u64>) -> ImageFile {
@@ -96,62 +102,6 @@ impl ImageFile {
             file: Arc::new(file),
             range,
             format: ImageFormat::Raw,
-        }
-    }
-
-    /// With a `format`, the bytes are sent as they are.
-    fn with_format(self, context: &Context, format: Option<ImageFormat>) -> Result<ImageFile, Failure> {
-        let image = match format {
-            Some(format) => ImageFile { format, ..self },
-            None => self.unpacked(context)?,
-        };
-        let snapshots = image_format::internal_snapshots(&image.start()?);
-        if image.format == ImageFormat::Qcow2 && snapshots > 0 {
-            output::warn(&format!(
-                "{} has {snapshots} internal snapshots, and only its current state is uploaded; \
-                 `qemu-img convert -l SNAPSHOT` extracts another",
-                image.path.display()
-            ));
-        }
-        Ok(image)
-    }
-
-    /// Detects the format, and removes any container that hosts do not read.
-    fn unpacked(self, context: &Context) -> Result<ImageFile, Failure> {
-        let unreadable = |why: io::Error| failed(&self.path, why);
-        let whole = |file: File| {
-            let range = 0..file.metadata().map_err(unreadable)?.len();
-            Ok::<_, Failure>(ImageFile {
-                version: version(&file),
-                file: Arc::new(file),
-                range,
-                path: self.path.clone(),
-                ..self
-            })
-        };
-        let (start, footer_at) = (self.start()?, self.bytes().saturating_sub(VHD_FOOTER_BYTES));
-        let end = self.pieces(footer_at, ProgressBar::hidden()).next().transpose().map_err(unreadable)?;
-        match image_format::detect(&start, &end.unwrap_or_default()).map_err(|why| failed(&self.path, why))? {
-            Container::Image(ImageFormat::Raw)
-                if self.original_name().extension().is_some_and(|it| it.eq_ignore_ascii_case("vhd")) =>
-            {
-                Err(failed(&self.path, "it has no VHD footer, so it is truncated; copy it again, or add --format raw"))
-            }
-            Container::Image(format) => Ok(ImageFile { format, ..self }),
-            Container::FixedVhd => Ok(ImageFile { range: self.range.start..self.range.start + footer_at, ..self }),
-            Container::DynamicVhd => {
-                output::advise(context.format, &format!("converting {}", self.path.display()));
-                let file = unpack::vhd_to_qcow2(&self.file, self.range.start, self.bytes()).map_err(unreadable)?;
-                Ok(ImageFile { format: ImageFormat::Qcow2, ..whole(file)? })
-            }
-            Container::Compressed(_) if self.is_decompressed => {
-                Err(failed(&self.path, "it is compressed twice; unpack it first"))
-            }
-            Container::Compressed(decompressor) => {
-                let pieces = self.pieces(0, job::bar(context, "unpack".to_owned(), self.bytes()));
-                let file = unpack::decompress(decompressor, pieces, self.is_verified).map_err(unreadable)?;
-                ImageFile { is_decompressed: true, ..whole(file)? }.unpacked(context)
-            }
         }
     }
 
