@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use statemachine::state::{BackingImage, Disk, OnError, VmSpec};
+use statemachine::state::{BackingImage, Discard, Disk, OnError, VmSpec};
 use statemachine::storage::{DiskId, VolumeId, disks_of, extents, places_of};
 use statemachine::{Epoch, Fold, State, VmId};
 use storage::volumes::{Layer, Volumes};
@@ -75,6 +75,14 @@ impl Resolver {
         let Some(((_, fold), id)) = self.site.as_ref().zip(DiskId::of_path(&disk.path)) else { return };
         if fold.borrow().state.backup_under(id).is_some() {
             disk.on_error = OnError::Stop;
+        }
+    }
+
+    /// A discard would return the space of a preallocated disk to its domain, so the guest is not offered it.
+    fn keep_preallocation(&self, disk: &mut Disk) {
+        let Some(((_, fold), id)) = self.site.as_ref().zip(DiskId::of_path(&disk.path)) else { return };
+        if fold.borrow().state.is_preallocated(id) {
+            disk.discard = Discard::Ignore;
         }
     }
 
@@ -200,6 +208,7 @@ impl Resolver {
     fn resolve_by(&self, chain: Chain, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
         let (mut spec, mut allowed) = (spec.clone(), allowed.to_vec());
         spec.disks.iter_mut().for_each(|disk| self.pause_on_backup_errors(disk));
+        spec.disks.iter_mut().for_each(|disk| self.keep_preallocation(disk));
         let mut chains = Vec::new();
         for (path, content) in places_of(&mut spec) {
             let layers = match DiskId::of_path(path).map(|id| self.layers(id, chain)) {

@@ -128,8 +128,23 @@ fn with_tmpfs_with_kvm_a_guest_that_is_paused_for_space_resumes_after_a_move() {
     until("the staged upload is deleted", || dir.sh("ls one/quorate/*/vol | wc -l") == "1");
     dir.sh("cat /dev/zero >one/filler || truncate -s -1M one/filler");
     host.ok("vm start db");
-    until("the guest is paused", || host.json("vm show db").to_string().contains("paused_io"));
+    until("the guest is paused", || host.json("vm show db")["item"]["observed"] == "paused_io");
     host.when_idle("disk move db-root large");
-    until("the guest resumes", || !host.json("vm show db").to_string().contains("paused_io"));
+    until("the guest resumes", || host.json("vm show db")["item"]["observed"] == "up");
     wait_for_progress(&host, "db", "db-root");
+}
+
+#[test]
+fn with_kvm_a_preallocated_disk_has_no_discard_and_keeps_its_space_in_a_merge() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("disk upload writer.raw --name root --preallocated");
+    host.when_idle(&format!("vm create db --disk id=root,path=disk:root {GUEST}"));
+    let base = host.ok("disk paths root");
+    host.when_idle("snapshot create db first");
+    host.qemu_io("root", "write -z -u 8M 4M");
+    host.ok("vm start db --wait");
+    dir.sh(r#"grep -rqsE '"discard": ?"ignore"' n1/run"#);
+    host.ok("snapshot delete db first");
+    dir.sh(&format!("test $(($(stat -Lc '%b * %B - %s' {base}))) -ge 0"));
 }

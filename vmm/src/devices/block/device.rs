@@ -200,7 +200,8 @@ impl VirtioDevice for Block {
 
     fn retired_features(&self) -> u64 {
         match self.bus {
-            DiskBus::Virtio => RETIRED_FEATURES,
+            // Earlier releases offered discard for preallocated disks. Such a request now ends as unsupported.
+            DiskBus::Virtio => RETIRED_FEATURES | (1 << virtio_bindings::virtio_blk::VIRTIO_BLK_F_DISCARD),
             DiskBus::Scsi | DiskBus::Sata => 0,
         }
     }
