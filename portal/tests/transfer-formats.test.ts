@@ -12,6 +12,7 @@ import { after, test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { transferInEnglish } from "../src/i18n/transfer-en.ts";
 import { header } from "../src/site-settings/tar.ts";
+import { formatOfFile } from "../src/storage/image.ts";
 import { TransferError } from "../src/transfer/errors.ts";
 import { type ImportImage, planImage } from "../src/transfer/images.ts";
 import { readManifest, verify } from "../src/transfer/manifest.ts";
@@ -184,4 +185,21 @@ test("qemu-img reads the VMDK of an empty disk, and of a disk above 2 TiB", asyn
   assert.match(sh("qemu-img info large.vmdk"), new RegExp(`\\(${offset + 512} bytes\\)`));
   sh(`qemu-img convert --image-opts driver=raw,offset=${offset - 512},file.driver=vmdk,file.file.filename=large.vmdk end.raw`);
   assert.deepEqual(contentOf("end.raw"), Buffer.alloc(1024).fill(7, 512));
+});
+
+test("a raw disk below its capacity is rejected, unless oVirt has rounded that", async () => {
+  const outcome = async (attributes: string) => {
+    const ovf = `<Envelope><File ovf:id="f" ovf:href="a"/><Disk ovf:fileRef="f" ${attributes}/></Envelope>`;
+    return plannedFrom(await sourceOf({ "vm.ovf": ovf, a: Buffer.alloc(512) }), [{ file: "a", format: "raw" }]);
+  };
+  assert.equal(await outcome('ovf:capacity="512"'), "a raw 512");
+  assert.match(await outcome('ovf:capacity="1024"'), /has 512 bytes, .* 1024 bytes/);
+  assert.equal(await outcome('ovf:capacity="1" ovf:capacityAllocationUnits="byte * 2^30" ovf:volume-format="RAW"'), "a raw 512");
+});
+
+test("the name of an upload must match its content, unless it specifies raw", async () => {
+  const vmdk = "KDMV".padEnd(512, "\0");
+  assert.equal(await formatOfFile(fileOf("a.img", vmdk)), "vmdk");
+  assert.equal(await formatOfFile(fileOf("a.raw", vmdk)), "raw");
+  assert.equal(await formatOfFile(fileOf("a.qcow2", "Access denied")), undefined);
 });

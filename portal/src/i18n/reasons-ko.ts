@@ -537,7 +537,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "fence-device-reported-off": "{device} 장치: 실행 중인 호스트를 꺼짐으로 보고함",
   "fence-device-shares-plug":
     "실행 중인 호스트를 꺼짐으로 보고한 {device} 장치와 플러그 또는 BMC가 같습니다. 새 정의가 이 호스트만 제어하는지 확인하십시오; `quorate fence-device delete {host} {device}`",
-  "fence-device-swap-undetected": "실행 중인 호스트끼리 뒤바뀐 장치는 테스트로 감지할 수 없으므로 유지 보수 중에 각 호스트의 전원을 한 번 꺼 보십시오",
+  "fence-device-swap-undetected":
+    "실행 중인 호스트끼리 뒤바뀐 장치는 테스트로 감지할 수 없으므로 유지 보수 중에 각 호스트의 전원을 한 번 꺼 보십시오",
   "fence-device-unverified": "{device} 장치: 실행 중인 호스트를 아직 켜짐으로 보고하지 않음",
   "fence-devices-failed": "펜스 장치가 실패했습니다: {why}",
   "fence-family-invalid": "family는 auto, ipv4 또는 ipv6여야 합니다",
@@ -974,7 +975,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "variables-need-uefi": "UEFI 펌웨어가 필요합니다; `--firmware uefi`",
   "vm-already-migrating": "마이그레이션 중입니다. 기다리거나 취소하십시오. `quorate vm cancel-migration {vm}`",
   "vm-delete-protected": "삭제 방지가 설정되어 있습니다. 먼저 해제하십시오: `quorate vm set {vm} --delete-protection false`",
-  "vm-disk-delete-protected": "삭제 방지 때문에 {disk} 디스크를 분리할 수 없습니다. 먼저 해제하십시오: `quorate vm set {vm} --delete-protection false`",
+  "vm-disk-delete-protected":
+    "삭제 방지 때문에 {disk} 디스크를 분리할 수 없습니다. 먼저 해제하십시오: `quorate vm set {vm} --delete-protection false`",
   "vm-host-not-responding": "{host} 호스트가 응답하지 않습니다",
   "vm-may-be-running": "실행 중이거나 실행 중일 수 있습니다. 먼저 중지하십시오: `quorate vm stop {vm}`",
   "vm-migrating": "마이그레이션 중입니다. 기다리거나 취소하십시오. `quorate vm cancel-migration {vm}`",

@@ -111,6 +111,8 @@ export const transferInEnglish = {
     unsupportedImage: (name: string) =>
       `${name} is not a raw, qcow2, VMDK, VHDX or VDI image in one file. Unpack it or convert it with “qemu-img convert”, and select the result.`,
     wrongSize: (name: string) => `${name} is empty or has the wrong size. Copy it again.`,
+    belowCapacity: (name: string, bytes: number, capacity: number) =>
+      `${name} has ${bytes} bytes, but the OVF declares a capacity of ${capacity} bytes. Copy it again, or correct the OVF.`,
     keptRaw: (name: string) =>
       `${name} has the signature of another format, but is imported unchanged, because the definition declares it raw. If you have converted it, convert it back to raw.`,
     otherFormat: (name: string, declared: string, found: string) =>

@@ -115,6 +115,8 @@ export const transferInKorean: typeof transferInEnglish = {
     unsupportedImage: (name) =>
       `${name} 파일은 단일 파일로 된 raw, qcow2, VMDK, VHDX, VDI 이미지가 아닙니다. 압축을 풀거나 “qemu-img convert”로 변환한 뒤 그 결과를 선택하십시오.`,
     wrongSize: (name) => `${name} 파일이 비어 있거나 크기가 올바르지 않습니다. 다시 복사하십시오.`,
+    belowCapacity: (name, bytes, capacity) =>
+      `${name} 파일은 ${bytes}바이트이지만 OVF에 선언된 용량은 ${capacity}바이트입니다. 다시 복사하거나 OVF를 수정하십시오.`,
     keptRaw: (name) =>
       `${name} 파일에는 다른 형식의 시그니처가 있지만, 정의 파일에 raw로 선언되어 있어 그대로 가져옵니다. 직접 변환한 파일이라면 raw로 다시 변환하십시오.`,
     otherFormat: (name, declared, found) =>

@@ -37,7 +37,14 @@ const NO_IMAGES = [
   "<!DOCTYPE",
   "<!doctype",
   "<html",
+  "<?xml",
+  "version https://git-lfs",
+  "\x5d\0\0",
+  "\xbe\xba\xfe\xca\0\0\0\0",
+  "QFI\xfb\0\0\0\x01",
 ];
+const RAW_NAME = /(\.raw|-flat\.vmdk)$/i;
+const CONTAINER_NAME = /\.(qcow2?|qed|vmdk|vhdx?|vdi|iso|ova|tar|t?gz|zip|7z|xz|zst|bz2|lz4?|lzma)$/i;
 
 export const FORMATS = [...new Set(SIGNATURES.map(([format]) => format))];
 
@@ -51,6 +58,13 @@ export async function formatOf(file: Blob): Promise<string | undefined> {
   if ((await textOf(file.slice(-512))).startsWith("conectix")) return undefined;
   if (NO_IMAGES.some((mark) => start.startsWith(mark)) || start.startsWith("ustar", 257)) return undefined;
   return SIGNATURES.find(([, at, mark]) => start.startsWith(mark, at))?.[0];
+}
+
+/** A guest can write any signature into a raw disk, so a name that specifies raw wins. Any other name must match the content. */
+export async function formatOfFile(file: File): Promise<string | undefined> {
+  if (RAW_NAME.test(file.name) && file.size % 512 === 0) return "raw";
+  const format = await formatOf(file);
+  return format === "raw" && CONTAINER_NAME.test(file.name) ? undefined : format;
 }
 
 export async function checksumOf(file: Blob, signal: AbortSignal, reportProgress: (bytes: number) => void): Promise<string> {

@@ -9,7 +9,7 @@ import { Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
 import { DomainChoice } from "./domains.tsx";
-import { FORMATS, checksumOf, formatOf } from "./image.ts";
+import { FORMATS, checksumOf, formatOfFile } from "./image.ts";
 
 const CHUNK_BYTES = 16 << 20;
 const CHECKED_BYTES = 1 << 30;
@@ -64,7 +64,8 @@ export function UploadDialog({ disk, done, ...dialogProps }: Props) {
     setProgress(undefined);
     setObjection(undefined);
     if (!file) return;
-    const [found, awaited] = [await formatOf(file), disk?.upload?.image];
+    const awaited = disk?.upload?.image;
+    const found = awaited?.format ?? (await formatOfFile(file));
     if (!found) throw new Error(catalog.storage.noImage);
     setFormat(found);
     setName((typed) => typed || file.name.replace(/\.(?!iso$)\w+$/, ""));

@@ -3,6 +3,7 @@
 import type { Schema } from "../schemas.ts";
 import { formatOf } from "../storage/image.ts";
 import { type Bytes, bytesOf, hasMagic, viewOf } from "./bytes.ts";
+import { type Capacity, capacityOf, checkRawSize } from "./capacity.ts";
 import { type Text, TransferError } from "./errors.ts";
 import { gunzip } from "./gzip.ts";
 import { entriesFor, type ManifestEntry } from "./manifest.ts";
@@ -30,6 +31,7 @@ interface Located extends Part {
 
 export interface ImageFile extends Located {
   format: string;
+  capacity: Capacity | undefined;
   notices: Text[];
 }
 
@@ -135,7 +137,9 @@ async function inspect(source: Source, image: ImportImage, all: readonly ImportI
   if (!isRaw && declared && declared !== format) notices.push((texts) => texts.otherFormat(name, declared, format));
   const isVerified = isListed(file) || (file.chunks.length > 0 && file.chunks.every(isListed));
   if (source.hasManifest && !isVerified) notices.push((texts) => texts.unverified(name));
-  return { ...file, format, notices };
+  const capacity = capacityOf(source, image.file);
+  if (format === "raw" && !file.isGzip) checkRawSize(name, file.content.size, capacity);
+  return { ...file, format, capacity, notices };
 }
 
 /** `file` is the user's own selection for this image. `all` are the images of the VM. */

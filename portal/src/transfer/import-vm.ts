@@ -8,6 +8,7 @@ import { sendImage } from "../storage/upload.tsx";
 import { waitForJobs } from "../vms/jobs.ts";
 import { type Created, createDisk, diskRequest, fail, PLANNED_DISK } from "../vms/provision.ts";
 import { roundUp } from "./bytes.ts";
+import { checkRawSize } from "./capacity.ts";
 import { gunzip } from "./gzip.ts";
 import type { ImageFile } from "./images.ts";
 import { verify } from "./manifest.ts";
@@ -73,6 +74,7 @@ async function prepareFile({ name, content, expected, chunks, isGzip }: ImageFil
 async function prepareDisk(device: string, source: DiskSource, storage: string, monitor: Monitor): Promise<NewDisk> {
   if ("emptyBytes" in source) return { device, body: diskBody(source, storage), upload: null };
   const ready = await prepareFile(source.file, monitor);
+  if (source.file.format === "raw") checkRawSize(source.file.name, ready.content.size, source.file.capacity);
   return { device, body: diskBody(source, storage, ready), upload: { name: source.file.name, content: ready.content } };
 }
 
