@@ -1,14 +1,14 @@
 //! A [`Table`] with lookups by MAC address, name and IP address.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use anyhow::{Context, Result};
 use hickory_proto::rr::Name;
 use ipnet::{Ipv4Net, Ipv6Net};
 use pnet_base::MacAddr;
 
-use crate::{Record, Table};
+use crate::{Record, Table, TableFile};
 
 const MAX_LABEL_BYTES: usize = 63;
 const MAX_NAME_BYTES: usize = 253;
@@ -22,11 +22,34 @@ pub(crate) struct Index {
     by_ip: BTreeMap<Ipv4Addr, usize>,
     /// Empty non-terminals, such as `b` if only `a.b` has a record, are present without addresses.
     by_name: HashMap<String, Vec<Ipv4Addr>>,
+    projects: BTreeMap<Ipv4Addr, u64>,
+    /// Split-horizon DNS: the records of each project, and those without one. Empty if no address has a project.
+    views: BTreeMap<Option<u64>, Index>,
 }
 
 impl Index {
     pub(crate) fn parse(json: &[u8]) -> Result<Self> {
-        Self::new(serde_json::from_slice(json)?)
+        let TableFile { table, projects } = serde_json::from_slice(json)?;
+        if projects.is_empty() {
+            return Self::new(table);
+        }
+        let empty = Table { records: Vec::new(), ..table.clone() };
+        let mut tables = BTreeMap::from([(None, empty.clone())]);
+        for record in &table.records {
+            let project = projects.get(&record.ip).copied();
+            tables.entry(project).or_insert_with(|| empty.clone()).records.push(record.clone());
+        }
+        let views = tables.into_iter().map(|(project, table)| Ok((project, Self::new(table)?)));
+        Ok(Self { projects, views: views.collect::<Result<_>>()?, ..Self::new(table)? })
+    }
+
+    /// The names that `client` may resolve. The filter of its tap keeps a guest from using another source address.
+    pub(crate) fn view_of(&self, client: IpAddr) -> &Index {
+        let project = match client.to_canonical() {
+            IpAddr::V4(ip) => self.projects.get(&ip).copied(),
+            IpAddr::V6(_) => None,
+        };
+        self.views.get(&project).unwrap_or(self)
     }
 
     pub(crate) fn new(mut table: Table) -> Result<Self> {
@@ -45,7 +68,7 @@ impl Index {
                 by_name.entry(name[dot + 1..].to_owned()).or_default();
             }
         }
-        Ok(Self { table, domain, by_mac, by_ip, by_name })
+        Ok(Self { table, domain, by_mac, by_ip, by_name, projects: BTreeMap::new(), views: BTreeMap::new() })
     }
 
     pub(crate) fn record(&self, mac: MacAddr) -> Option<&Record> {

@@ -1,5 +1,6 @@
 //! The data that hostd gives to the server, as a JSON file that it replaces atomically.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use ipnet::{Ipv4Net, Ipv6Net};
@@ -26,6 +27,16 @@ pub struct Table {
     /// Whether guests have outbound access. Without it they get no default route, and no DNS query is forwarded.
     pub has_nat: bool,
     pub records: Vec<Record>,
+}
+
+/// The content of the file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableFile {
+    #[serde(flatten)]
+    pub table: Table,
+    /// The project of each address that has one. A guest resolves only the names of its own project.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub projects: BTreeMap<Ipv4Addr, u64>,
 }
 
 /// The address of one NIC.

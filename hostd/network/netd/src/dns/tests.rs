@@ -210,3 +210,17 @@ async fn forwarding_skips_failed_servers_and_responses_that_do_not_match() {
     let response = forward(&query, question, Transport::Udp, &[silent, refusing, working]).await;
     assert_eq!(response, Some([&patched(query, 2, 0x81)[..], b"opaque"].concat()));
 }
+
+#[test]
+fn a_guest_resolves_only_the_names_of_its_project() {
+    let ip = |last| Ipv4Addr::new(10, 1, 16, last);
+    let file = crate::TableFile { table: example(|_| {}).table, projects: [(ip(2), 7), (ip(3), 7), (ip(4), 8)].into() };
+    let index = Index::parse(&serde_json::to_vec(&file).unwrap()).unwrap();
+    for (name, kind) in [("db.prod.default.internal", A), ("prod.default.internal", A), ("4.16.1.10.in-addr.arpa", PTR)]
+    {
+        for (client, code) in [(4, "NoError"), (2, "NXDomain"), (5, "NXDomain")] {
+            let outcome = outcome(&query(name, kind), index.view_of(ip(client).into()));
+            assert!(outcome.starts_with(code), "{name} for client {client}: {outcome}");
+        }
+    }
+}
