@@ -240,7 +240,7 @@ impl LocalNetwork {
     }
 
     fn write_table(&self, plan: &HostPlan) -> Result {
-        self.server.write_table(&self.name, &self.definition, plan.entries(self.definition.vni))
+        self.server.write_table(&self.name, &self.definition, plan.state(), plan.entries(self.definition.vni))
     }
 
     fn set_up_bridge(&mut self) -> Result {

@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use ipnet::Ipv4Net;
 use statemachine::network::{Change, Entry, HostPlan, Infrastructure, Network, overlaps, overlay_port};
+use statemachine::project::OwnedObject;
 use statemachine::state::{Liveness, Nic};
 use statemachine::{HostId, State, VmId};
 
@@ -125,7 +126,13 @@ impl Overlay {
         if changes.iter().any(|change| matches!(change.entry, Entry::FloatingHeld { .. })) {
             self.floating.hold(&self.plan);
         }
-        let has_failed = self.apply(&by_vni);
+        let mut needs_repair = self.apply(&by_vni);
+        // No entry has the project of a VM, which decides who resolves its name.
+        let is_moved_vm = |object: &OwnedObject| matches!(object, OwnedObject::Vm(vm) if before.vm_addresses.contains(vm) && state.vm_addresses.contains(vm));
+        if before.owners.changed(&state.owners).any(is_moved_vm) {
+            self.networks.values_mut().for_each(|network| network.invalidate());
+            needs_repair = true;
+        }
         let is_member = |state: &State| state.hosts.contains(&self.config.host);
         let has_same_groups = before.security_groups.digest() == state.security_groups.digest();
         let is_same = has_same_groups && before.physical_networks.digest() == state.physical_networks.digest();
@@ -141,7 +148,7 @@ impl Overlay {
         {
             self.reconcile(Depth::Full);
             self.reconcile_floating();
-        } else if has_failed || !has_same_groups || changes.iter().any(|change| change.entry == Entry::Needed) {
+        } else if needs_repair || !has_same_groups || changes.iter().any(|change| change.entry == Entry::Needed) {
             self.repair();
         } else if before.floating_ranges.digest() != state.floating_ranges.digest()
             || changes.iter().any(|change| matches!(change.entry, Entry::Floating { .. }))

@@ -3,6 +3,7 @@
 //! The process inherits its sockets, which are in the network's namespace, and a locked file. The lock shows whether it
 //! is alive.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::process::{Pid, Signal, kill_process};
+use statemachine::State;
 use statemachine::network::{Entry, Network, dns_names, gateway_mac};
 
 use crate::error::{Error, OperationContext, Result, unless};
@@ -47,6 +49,7 @@ impl Server {
         &self,
         name: &str,
         network: &Network,
+        state: &State,
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Result {
         let records: Vec<_> = entries
@@ -55,7 +58,16 @@ impl Server {
                 _ => None,
             })
             .collect();
-        let names = dns_names(records.iter().map(|(.., vm)| *vm));
+        let project_of =
+            |vm: &str| state.project_of_vm(state.vm_by_name(vm)?.0).filter(|it| state.projects.contains(it));
+        let projects: BTreeMap<_, _> =
+            records.iter().filter_map(|(ip, _, vm)| Some((*ip, project_of(vm)?.0))).collect();
+        // A VM must not lose its host name to a similar name in another project.
+        let mut by_project: BTreeMap<Option<u64>, Vec<&str>> = BTreeMap::new();
+        for &(ip, _, vm) in &records {
+            by_project.entry(projects.get(&ip).copied()).or_default().push(vm);
+        }
+        let names: BTreeMap<_, _> = by_project.into_values().flat_map(|vms| dns_names(vms.into_iter())).collect();
         let table = netd::Table {
             domain: Network::domain(name),
             subnet: network.subnet,
@@ -69,6 +81,7 @@ impl Server {
                 .map(|&(ip, mac, vm)| netd::Record { mac, ip, name: names.get(vm).cloned() })
                 .collect(),
         };
+        let table = netd::TableFile { table, projects };
         let (path, temporary) = (self.directory.join("table.json"), self.directory.join("table.new"));
         let write = || -> io::Result<()> {
             let bytes = serde_json::to_vec(&table)?;
