@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use backup_protocol::{BackupInfo, FailureKind, Hold, Label, Manifest, Retention};
+use backup_protocol::{BackupInfo, FailureKind, Hold, Label, Manifest, PROJECT_KEY, Retention};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
@@ -26,6 +26,7 @@ const READ_THREADS: usize = 8;
 pub(crate) struct Backup {
     pub id: Id,
     pub info: BackupInfo,
+    pub project: Option<String>,
     pub tree: Id,
     pub time: Timestamp,
     /// No file in the backup has a later mtime.
@@ -58,6 +59,9 @@ pub(crate) fn new_snapshot(manifest: &Manifest, time: Timestamp, mtime: Timestam
     for tag in tags.into_iter().chain(label.schedule.iter().map(|schedule| format!("schedule={schedule}"))) {
         snapshot.tags.add(tag);
     }
+    if let Some(project) = manifest.definition[PROJECT_KEY].as_str() {
+        snapshot.tags.add(format!("project={project}"));
+    }
     snapshot
 }
 
@@ -79,7 +83,7 @@ pub(crate) fn parse_snapshot(id: Id, snapshot: &SnapshotFile) -> Option<Backup> 
     let added_bytes = snapshot.summary.as_ref().map_or(0, |summary| summary.data_added_packed);
     let info = BackupInfo { id: id.to_hex().to_string(), label, size_bytes: tag("size")?.parse().ok()?, added_bytes };
     let mtime = Timestamp::from_second(tag("mtime")?.parse().ok()?).ok()?;
-    Some(Backup { id, info, tree: *snapshot.tree, time, mtime })
+    Some(Backup { id, info, project: tag("project").map(Into::into), tree: *snapshot.tree, time, mtime })
 }
 
 fn read(view: &OpenedRepository, id: Id) -> Result<Option<Backup>> {

@@ -145,6 +145,7 @@ fn s3_limits(operation: &Operation) -> Limits {
             Limits { inactivity_timeout: Limits::DEFAULT.inactivity_timeout, ..Limits::INTERACTIVE }
         }
         Operation::List
+        | Operation::ListOfProjects { .. }
         | Operation::Show { .. }
         | Operation::Delete { .. }
         | Operation::SiteList
@@ -161,6 +162,11 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
         Operation::Probe | Operation::Create => return Err(Error::invalid("the repository is already open")),
         Operation::List => {
             Response::Backups(catalog::load(repository)?.backups.into_iter().map(|backup| backup.info).collect())
+        }
+        Operation::ListOfProjects { projects } => {
+            let mut backups = catalog::load(repository)?.backups;
+            backups.retain(|backup| backup.project.as_ref().is_some_and(|project| projects.contains(project)));
+            Response::Backups(backups.into_iter().map(|backup| backup.info).collect())
         }
         Operation::Show { backup } => {
             let backup = catalog::find(repository, backup)?;
@@ -207,7 +213,7 @@ fn describe(operation: &Operation) -> String {
     match operation {
         Operation::Probe => "cannot probe".into(),
         Operation::Create => "cannot create".into(),
-        Operation::List => "cannot list the backups in".into(),
+        Operation::List | Operation::ListOfProjects { .. } => "cannot list the backups in".into(),
         Operation::Show { backup } => format!("cannot read backup {backup} in"),
         Operation::Backup(order) => format!("cannot back up VM {} to", order.manifest.label.vm_name),
         Operation::Restore { backup, disk, .. } | Operation::Update { backup, disk, base: None, .. } => {

@@ -2,6 +2,7 @@
 
 mod drill;
 mod files;
+mod owner;
 mod repository;
 mod restore;
 mod schedule;
@@ -12,6 +13,7 @@ mod task;
 
 pub use drill::*;
 pub use files::*;
+pub use owner::*;
 pub use repository::*;
 pub use restore::*;
 pub use schedule::*;

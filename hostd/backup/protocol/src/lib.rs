@@ -16,6 +16,12 @@ pub const COMMIT: &str = "commit";
 /// The key in [`Manifest::definition`] under which a restored or recovered site records the id of its history.
 pub const HISTORY_KEY: &str = "history";
 
+/// The key in [`Manifest::definition`] with the id of the VM's project. The worker stores that text as a tag.
+pub const PROJECT_KEY: &str = "project_id";
+
+/// The key in [`Manifest::definition`] with the id of the VM's cluster.
+pub const CLUSTER_KEY: &str = "cluster_id";
+
 /// A text that `Debug` does not print.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -115,6 +121,8 @@ pub enum Operation {
     /// Writes a file of the guest, or a directory as a tar archive, to the existing file `target`. Fails if that takes
     /// more than `max_bytes`. Responds with [`Response::Extracted`].
     Extract { source: GuestPath, target: PathBuf, max_bytes: u64 },
+    /// Like [`Operation::List`], for the backups whose [`PROJECT_KEY`] is one of `projects`.
+    ListOfProjects { projects: Vec<String> },
 }
 
 /// An empty site file whose name records that a guest of `site` depends on `backup`.
@@ -219,7 +227,7 @@ pub struct InputLayer {
 pub struct Manifest {
     pub label: Label,
     pub disks: Vec<ManifestDisk>,
-    /// The VM's definition. The worker does not interpret it.
+    /// The VM's definition. The worker reads only its [`PROJECT_KEY`].
     pub definition: serde_json::Value,
 }
 

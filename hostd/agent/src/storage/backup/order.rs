@@ -1,6 +1,9 @@
 //! Describes the backup of a checkpoint to the worker.
 
-use backup_protocol::{BackupOrder, DiskInput, HISTORY_KEY, InputLayer, Label, Manifest, ManifestDisk, Slice};
+use backup_protocol::{
+    BackupOrder, CLUSTER_KEY, DiskInput, HISTORY_KEY, InputLayer, Label, Manifest, ManifestDisk, PROJECT_KEY, Slice,
+};
+use hostd_api::backup::global_id;
 use statemachine::backup::Repository;
 use statemachine::command::{SavedDisk, SavedReplica, SavedVm};
 use statemachine::state::{DiskFormat, VmSpec};
@@ -45,6 +48,8 @@ pub(super) fn of(
         schedule,
     };
     let mut definition = serde_json::to_value(saved).map_err(|error| Error::Refused(error.to_string()))?;
+    definition[CLUSTER_KEY] = state.vms.get(&vm).map(|it| global_id(state, it.cluster.0)).into();
+    definition[PROJECT_KEY] = state.project_of_vm(vm).map(|it| global_id(state, it.0)).into();
     if let Some(history) = state.histories.values().next_back() {
         definition[HISTORY_KEY] = history.to_string().into();
     }
