@@ -343,6 +343,7 @@ impl EventFilter {
             "job",
             "network",
             "security_group",
+            "project",
         ];
         if let Some(entity) = filter.entities.iter().find(|term| !is_term_of(term, &entities)) {
             return Err(FilterError::NotAnEntity(shortened(entity)));

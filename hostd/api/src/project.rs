@@ -65,6 +65,7 @@ pub enum ProjectObjectKind {
     Network,
     SecurityGroup,
     FloatingIp,
+    BackupSchedule,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -80,6 +81,24 @@ pub struct ProjectObjectView {
 #[serde(deny_unknown_fields)]
 pub struct ProjectAssign {
     pub kind: ProjectObjectKind,
-    /// Name or id.
+    /// The name, or the id of a VM or a disk.
     pub name: String,
+    /// More objects. Those that refer to each other, such as a VM and its security group, must move together.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub with: Vec<ProjectObjectName>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProjectObjectName {
+    pub kind: ProjectObjectKind,
+    pub name: String,
+}
+
+/// `/v1/networks/{network}/required-group`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RequiredGroup {
+    /// The security group that every NIC on the network has.
+    pub group: Option<String>,
 }

@@ -54,6 +54,7 @@ impl RoleAssignment {
                 Scope::Site => (ScopeKind::Site, None),
                 Scope::DataCenter(id) => (ScopeKind::DataCenter, Some(&state.data_centers.get(id)?.name)),
                 Scope::Cluster(id) => (ScopeKind::Cluster, Some(&state.clusters.get(id)?.name)),
+                Scope::Project(id) => (ScopeKind::Project, Some(&state.projects.get(id)?.name)),
                 Scope::Vm(id) => (ScopeKind::Vm, Some(&state.vms.get(id)?.name)),
                 Scope::Domain(id) => (ScopeKind::Storage, Some(&state.domains.get(id)?.name)),
                 Scope::Pool(_) => (ScopeKind::Pool, Some(*hashed.get(scope)?)),

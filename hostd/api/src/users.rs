@@ -113,7 +113,12 @@ impl RoleBinding {
             }
             match scope {
                 Scope::Site => {}
-                Scope::Pool(_) | Scope::Domain(_) | Scope::Template(_) | Scope::DataCenter(_) | Scope::Network(_) => {
+                Scope::Pool(_)
+                | Scope::Domain(_)
+                | Scope::Template(_)
+                | Scope::DataCenter(_)
+                | Scope::Network(_)
+                | Scope::Project(_) => {
                     return None;
                 }
                 Scope::Cluster(id) => binding.cluster = state.clusters.get(id).map(|cluster| cluster.name.clone()),

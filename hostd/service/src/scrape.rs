@@ -34,6 +34,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_host_network(metrics, member.own(), &fold.state);
     set_inbound(metrics, member.own(), &fold.state);
     set_quotas(metrics, &fold.state);
+    set_projects(metrics, &fold.state);
     set_tasks(metrics, &fold.state);
     crate::backup::report::set_metrics(metrics, &fold.state, member.now_ms());
     backup_report::set_metrics(metrics, &fold.state, member.now_ms());
@@ -249,6 +250,22 @@ fn set_quotas(metrics: &Metrics, state: &State) {
                     .cluster_quota
                     .with_label_values(&[view.cluster_name.as_str(), resource, kind])
                     .set(value as f64);
+            }
+        }
+    }
+}
+
+fn set_projects(metrics: &Metrics, state: &State) {
+    metrics.project_quota.reset();
+    for (id, usage) in statemachine::quota::project_usage(state, state.projects.iter().map(|(id, _)| *id)) {
+        let (name, limits) = (state.project_name(id).unwrap_or_default(), state.project_quota(id));
+        for (resource, limit, used) in [
+            ("vcpus", limits.vcpus, usage.vcpus),
+            ("memory_mib", limits.memory_mib, usage.memory_mib),
+            ("storage_bytes", limits.storage_bytes, usage.storage_bytes),
+        ] {
+            for (kind, value) in limit.map(|limit| ("limit", limit)).into_iter().chain([("used", used)]) {
+                metrics.project_quota.with_label_values(&[name, resource, kind]).set(value as f64);
             }
         }
     }

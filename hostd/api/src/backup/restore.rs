@@ -83,7 +83,7 @@ pub struct BackupRestore {
     pub mode: RestoreMode,
     /// The VM to create or to overwrite. Default: the name in the backup.
     pub name: Option<String>,
-    /// For a new VM. Default: the cluster with the name in the backup, else the default cluster.
+    /// For a new VM. Default: the cluster that the VM was in. Required if the site cannot identify that.
     pub cluster: Option<String>,
     /// The storage domain for the disks of a new VM.
     pub storage: Option<String>,

@@ -67,7 +67,7 @@ impl BackupScheduleView {
             keep: it.keep,
             rpo_minutes: it.rpo_minutes,
             drill: it.drill.clone(),
-            selected: state.vms.iter().filter(|(vm, _)| it.selects(state, **vm)).count(),
+            selected: state.vms.iter().filter(|(vm, _)| state.schedule_selects(name, it, **vm)).count(),
         };
         state.backup_schedules.iter().map(view).collect()
     }

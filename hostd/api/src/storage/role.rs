@@ -31,7 +31,12 @@ impl StorageRoleView {
             let mut view =
                 StorageRoleView { role: *role, user: None, group: None, storage: None, template: None, pool: None };
             match scope {
-                Scope::Site | Scope::Cluster(_) | Scope::Vm(_) | Scope::DataCenter(_) | Scope::Network(_) => {
+                Scope::Site
+                | Scope::Cluster(_)
+                | Scope::Vm(_)
+                | Scope::DataCenter(_)
+                | Scope::Network(_)
+                | Scope::Project(_) => {
                     return None;
                 }
                 Scope::Domain(id) => view.storage = Some(state.domains.get(id)?.name.clone()),

@@ -90,6 +90,7 @@ metrics! {
 
     // -- clusters
     cluster_quota: GaugeVec["cluster", "resource", "kind"] = "quorate_cluster_quota", "Limit and usage of each resource that the quota of a cluster limits.";
+    project_quota: GaugeVec["project", "resource", "kind"] = "quorate_project_quota", "Usage of each resource by a project, and its limit if it has one.";
 
     // -- networks
     network_addresses: IntGaugeVec["network", "kind"] = "quorate_network_addresses", "Used and total addresses of a network.";

@@ -21,37 +21,37 @@ routes! {
         => restore::resume(&writer, &vm).await?;
 
     /// The backups and repository maintenance in progress, after the latest ones that have ended.
-    GET "/v1/backup-tasks" [Read]
+    GET "/v1/backup-tasks" [ProjectRead]
     list_tasks(reader, query: Query<ReadQuery>) -> List<BackupTaskView>
         => tasks::list(&reader, &query).await?;
 
     /// One backup task.
-    GET "/v1/backup-tasks/{task}" [Read] { path_first: true }
+    GET "/v1/backup-tasks/{task}" [ProjectRead] { path_first: true }
     show_task(reader, task: Path("The id"), query: Query<ReadQuery>) -> Item<BackupTaskView>
         => tasks::show(&reader, &task, &query).await?;
 
     /// Cancels a backup task.
-    POST "/v1/backup-tasks/{task}/cancel" [Administer]
+    POST "/v1/backup-tasks/{task}/cancel" [ProjectWrite]
     cancel_task(writer, task: Path("The id")) -> WriteResponse
         => tasks::cancel(&writer, &task).await?;
 
     /// The backup schedules.
-    GET "/v1/backup-schedules" [Read]
+    GET "/v1/backup-schedules" [ProjectRead]
     list_schedules(reader, query: Query<ReadQuery>) -> List<BackupScheduleView>
         => schedules::list(&reader, &query).await?;
 
     /// Creates or replaces a backup schedule.
-    PUT "/v1/backup-schedules/{schedule}" [Administer]
+    PUT "/v1/backup-schedules/{schedule}" [ProjectWrite]
     set_schedule(writer, schedule: Path("The name"), body: Body<BackupScheduleBody>) -> WriteResponse
         => schedules::set(&writer, schedule, body).await?;
 
     /// Deletes a backup schedule. Its backups stay, and no longer expire.
-    DELETE "/v1/backup-schedules/{schedule}" [Administer]
+    DELETE "/v1/backup-schedules/{schedule}" [ProjectWrite]
     remove_schedule(writer, schedule: Path("The name")) -> WriteResponse
         => schedules::remove(&writer, &schedule).await?;
 
     /// The backup coverage of every VM, and everything that is in no backup.
-    GET "/v1/backup-status" [Read]
+    GET "/v1/backup-status" [ProjectRead]
     status(reader, query: Query<ReadQuery>) -> Item<BackupStatus>
         => schedules::status(&reader, &query).await?;
 }

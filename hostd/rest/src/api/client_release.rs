@@ -27,6 +27,7 @@ const CACHED_EXECUTABLES_MAX: usize = 64;
 pub(super) const V0_1: Release = Release(0, 1);
 pub(super) const V0_2: Release = Release(0, 2);
 pub(super) const V0_3: Release = Release(0, 3);
+pub(super) const V0_4: Release = Release(0, 4);
 
 /// A major and a minor version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -34,7 +34,7 @@ routes! {
         => Json(disks::show(&reader, &disk, &query).await?);
 
     /// Renames a disk, or sets whether it is wiped on deletion.
-    PATCH "/v1/disks/{disk}" [Administer]
+    PATCH "/v1/disks/{disk}" [ProjectWrite]
     change(writer, disk: Path, body: Body<DiskPatch>) -> WriteResponse
         => disks::change(&writer, &disk, body).await?;
 

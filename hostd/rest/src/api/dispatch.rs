@@ -16,13 +16,13 @@ use hostd_api::vm::EmptyBody;
 use hostd_node::admission::{RequestKind, Revocation};
 use serde::de::DeserializeOwned;
 
-use super::Api;
-use super::extract::{self, NamedPermissions};
+use super::extract::{self, NamedPermissions, WriteCheck};
 use super::failure::Failure;
 use super::route::{Access, Input, OperationFuture, Route};
 use super::sessions::Attempt;
+use super::{Api, projects};
 use crate::operations::access::WriteAccess;
-use crate::operations::{FilteredReader, Reader, Requester, Writer};
+use crate::operations::{FilteredReader, Reader, Requester, Writer, project_access};
 
 pub(super) fn router(routes: impl Iterator<Item = &'static Route>) -> Router<Api> {
     routes.fold(Router::new(), |router, route| {
@@ -55,9 +55,10 @@ async fn serve(route: &'static Route, api: Api, request: Request) -> Response {
     }
 }
 
-async fn execute(arguments: Arguments) -> Result<Response, ErrorResponse> {
+async fn execute(mut arguments: Arguments) -> Result<Response, ErrorResponse> {
+    let project = projects::take_selected(arguments.route, &mut arguments.parts, &arguments.api).await?;
     let operation = authorize_and_parse(arguments).await?;
-    Ok(operation.await?)
+    Ok(project_access::with_selected(project, operation).await?)
 }
 
 /// The permission check precedes the query and the body, so the body of a rejected request is never buffered.
@@ -91,10 +92,26 @@ async fn authorize_and_parse(mut arguments: Arguments) -> Result<OperationFuture
         Access::CheckedByOperation(handler) => {
             handler(Requester::from_request_parts(parts, api).await?, arguments.read().await?)
         }
-        Access::Operate(handler) => handler(arguments.authorize_write(WriteAccess::Operate).await?, arguments),
-        Access::Administer(handler) => handler(arguments.authorize_write(WriteAccess::Administer).await?, arguments),
-        Access::Create(handler) => handler(arguments.authorize_write(WriteAccess::Create).await?, arguments),
-        Access::Take(handler) => handler(arguments.authorize_write(WriteAccess::Take).await?, arguments),
+        Access::Operate(handler) => {
+            handler(arguments.authorize_write(|it| it.into_write_permit(WriteAccess::Operate)).await?, arguments)
+        }
+        Access::Administer(handler) => {
+            handler(arguments.authorize_write(|it| it.into_write_permit(WriteAccess::Administer)).await?, arguments)
+        }
+        Access::Create(handler) => {
+            handler(arguments.authorize_write(|it| it.into_write_permit(WriteAccess::Create)).await?, arguments)
+        }
+        Access::Take(handler) => {
+            handler(arguments.authorize_write(|it| it.into_write_permit(WriteAccess::Take)).await?, arguments)
+        }
+        Access::ProjectWrite(handler) => {
+            handler(arguments.authorize_write(Requester::into_project_write_permit).await?, arguments)
+        }
+        Access::ProjectRead(handler) => {
+            let reader =
+                Requester::from_request_parts(parts, api).await?.into_project_reader().map_err(Failure::from)?;
+            handler(reader, arguments.read().await?)
+        }
     };
     Ok(parsed?)
 }
@@ -132,10 +149,10 @@ impl Arguments {
     }
 
     /// Also reads the path and the body, because the [`Writer`] has the body's hash and its dry run flag.
-    async fn authorize_write(&mut self, access: WriteAccess) -> Result<Writer, ErrorResponse> {
+    async fn authorize_write(&mut self, check: WriteCheck) -> Result<Writer, ErrorResponse> {
         self.decode_path().await?;
         let body = std::mem::take(&mut self.body);
-        let (writer, json) = extract::writer_and_body(access, &mut self.parts, body, &self.api).await?;
+        let (writer, json) = extract::writer_and_body(check, &mut self.parts, body, &self.api).await?;
         self.json = json;
         if !self.has_json_input() {
             self.body::<EmptyBody>()?;

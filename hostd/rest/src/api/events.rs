@@ -20,7 +20,7 @@ routes! {
     tag: "events";
 
     /// The event log as Server-Sent Events, after a cursor or from a given position.
-    GET "/v1/events" [Read]
+    GET "/v1/events" [ProjectRead]
     stream(reader, api: Api, query: Query<EventsQuery>, headers: Headers, revocation: Revocation)
         -> Content("text/event-stream")
         => subscribe(reader, query, headers, revocation.or_shutdown(&api.process.cancel())).await?;

@@ -23,7 +23,7 @@ use super::csrf::{RequestOrigin, session_cookie};
 use super::failure::Failure;
 use super::{Api, older_clients};
 use crate::auth::{self, Peer, PresentedCredentials};
-use crate::operations::access::{self, RequestScope, WriteAccess};
+use crate::operations::access::{self, RequestScope, WritePermit};
 use crate::operations::{FilteredReader, Reader, Requester, Writer, admission};
 
 /// A request extension with the permissions that open its route to a custom role.
@@ -156,13 +156,15 @@ fn invalid_query(rejection: QueryRejection) -> Failure {
     Failure::new(code, why.trim_start_matches("Failed to deserialize query string: "))
 }
 
+pub(super) type WriteCheck = fn(Requester) -> Result<WritePermit, hostd_api::Problem>;
+
 pub(super) async fn writer_and_body(
-    access: WriteAccess,
+    check: WriteCheck,
     parts: &mut Parts,
     body: Body,
     api: &Api,
 ) -> Result<(Writer, Bytes), Failure> {
-    let permit = Requester::from_request_parts(parts, api).await?.into_write_permit(access)?;
+    let permit = check(Requester::from_request_parts(parts, api).await?)?;
     let address = client_address(parts, api)?;
     let key = text_header(&parts.headers, IDEMPOTENCY_KEY_HEADER)?.map(str::to_owned);
     // This hash is stored with the idempotency key. The path is hashed without its version prefix, as in the first

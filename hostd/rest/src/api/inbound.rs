@@ -15,7 +15,7 @@ routes! {
     tag: "networks";
 
     /// Lists the port forwards, with their problems.
-    GET "/v1/port-forwards" [Read]
+    GET "/v1/port-forwards" [ProjectRead]
     port_forwards(reader, query: Query<ReadQuery>) -> List<PortForwardView>
         => inbound::forwards(&reader, &query).await?;
 
@@ -30,7 +30,7 @@ routes! {
         => inbound::remove_forward(&writer, &protocol, &port).await?;
 
     /// Lists the ranges of floating IP addresses.
-    GET "/v1/floating-ranges" [Read]
+    GET "/v1/floating-ranges" [ProjectRead]
     floating_ranges(reader, query: Query<ReadQuery>) -> List<FloatingRangeView>
         => inbound::ranges(&reader, &query).await?;
 
@@ -45,27 +45,27 @@ routes! {
         => inbound::set_range(&writer, network, None).await?;
 
     /// Lists the floating IP addresses, with their problems.
-    GET "/v1/floating-ips" [Read]
+    GET "/v1/floating-ips" [ProjectRead]
     floating_ips(reader, query: Query<ReadQuery>) -> List<FloatingIpView>
         => inbound::floating_ips(&reader, &query).await?;
 
     /// Allocates a floating IP address. In the list, its `created_seq` is the `seq` of the response.
-    POST "/v1/floating-ips" [Administer]
+    POST "/v1/floating-ips" [ProjectWrite]
     create_floating_ip(writer, body: Body<FloatingIpCreate>) -> WriteResponse
         => inbound::create_floating(&writer, body).await?;
 
     /// Returns a detached floating IP address to its range.
-    DELETE "/v1/floating-ips/{ip}" [Administer]
+    DELETE "/v1/floating-ips/{ip}" [ProjectWrite]
     remove_floating_ip(writer, ip: Path("The floating address")) -> WriteResponse
         => inbound::remove_floating(&writer, &ip).await?;
 
     /// Attaches a floating IP address to a NIC, or moves it there.
-    PUT "/v1/floating-ips/{ip}/attachment" [Administer]
+    PUT "/v1/floating-ips/{ip}/attachment" [ProjectWrite]
     attach_floating_ip(writer, ip: Path("The floating address"), body: Body<FloatingAttachment>) -> WriteResponse
         => inbound::attach(&writer, &ip, Some(body)).await?;
 
     /// Detaches a floating IP address. It stays allocated.
-    DELETE "/v1/floating-ips/{ip}/attachment" [Administer]
+    DELETE "/v1/floating-ips/{ip}/attachment" [ProjectWrite]
     detach_floating_ip(writer, ip: Path("The floating address")) -> WriteResponse
         => inbound::attach(&writer, &ip, None).await?;
 

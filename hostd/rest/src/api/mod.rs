@@ -43,6 +43,7 @@ mod overwrites;
 mod portal;
 mod ports;
 mod power;
+mod projects;
 mod reason;
 mod repositories;
 mod roles;
@@ -161,6 +162,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         reason::ROUTES,
         clusters::ROUTES,
         data_centers::ROUTES,
+        projects::ROUTES,
         instance_types::ROUTES,
         backups::ROUTES,
         drills::ROUTES,

@@ -20,7 +20,7 @@ routes! {
         => networks::list(&reader, &query).await?;
 
     /// A network, with its assigned addresses or its NICs.
-    GET "/v1/networks/{network}" [Read]
+    GET "/v1/networks/{network}" [ProjectRead]
     show(reader, network: Path("Name"), query: Query<ReadQuery>) -> Item<NetworkDetails>
         => networks::show(&reader, &network, &query).await?;
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use self::Addition::{Fields, Inside, Values};
 use super::Api;
-use super::client_release::{self, Release, V0_2, V0_3};
+use super::client_release::{self, Release, V0_2, V0_3, V0_4};
 use super::failure::Failure;
 use super::list::ItemConverter;
 use crate::operations::{Reader, vms};
@@ -37,6 +37,8 @@ const ROUTES: &[(&str, Addition)] = &[
     ("/v1/hosts/{host}", Inside("item.status", HOST_STATUS)),
     ("/v1/jobs", Inside("items.*.kind", JOB_KIND)),
     ("/v1/jobs/{job}", Inside("item.kind", JOB_KIND)),
+    // Projects and clusters share a namespace, so the role never appears to be on an existing cluster.
+    ("/v1/role-assignments", Inside("items.*.scope", &[Values(V0_4, &["project"], "cluster")])),
     ("/v1/tokens", Inside("items.*", TOKEN)),
     ("/v1/vms", Inside("items.*", VM)),
     ("/v1/vms/{vm}", Inside("item", VM)),

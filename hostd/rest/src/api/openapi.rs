@@ -34,7 +34,8 @@ static DOCUMENT_TEXT: LazyLock<String> = LazyLock::new(|| document().to_string()
         description = "Every host serves every request; writes are forwarded to the leader. Send `Authorization: Bearer TOKEN` \
              over TLS; the Unix socket needs no credentials. A browser session uses a cookie, which is accepted only \
              with `Sec-Fetch-Site: same-origin` and `application/json`. Writes accept an `Idempotency-Key` and \
-             return their seq; pass it as `min_seq` to read your own write."
+             return their seq; pass it as `min_seq` to read your own write. The query parameter `project` selects the \
+             owner of what a request creates, and filters lists."
     ),
     components(schemas(EventView, StateItem, StreamPosition, Rows, Synced, RowsMark))
 )]

@@ -18,7 +18,7 @@ routes! {
     /// Begins to overwrite a disk that no guest uses. The response's `seq` is the job id.
     ///
     /// The job copies the disk, and then accepts writes. Canceling it leaves the disk unchanged.
-    POST "/v1/disks/{disk}/overwrites" [Administer]
+    POST "/v1/disks/{disk}/overwrites" [ProjectWrite]
     begin(writer, disk: Path) -> WriteResponse
         => disks::overwrite(&writer, &disk).await?;
 
@@ -29,7 +29,7 @@ routes! {
         => write(requester, disk, job, range, request).await?;
 
     /// Ends the writes of an overwrite. The disk has the new content when the job is done.
-    POST "/v1/jobs/{job}/commit" [Administer]
+    POST "/v1/jobs/{job}/commit" [ProjectWrite]
     commit(writer, job: Path("Job id")) -> WriteResponse
         => jobs::commit_overwrite(&writer, &job).await?;
 

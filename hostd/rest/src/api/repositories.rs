@@ -14,7 +14,7 @@ routes! {
     tag: "backups";
 
     /// The backup repositories of the site.
-    GET "/v1/repositories" [Read]
+    GET "/v1/repositories" [ProjectRead]
     list(reader, query: Query<ReadQuery>) -> List<RepositoryView>
         => repositories::list(&reader, &query).await?;
 
@@ -49,7 +49,7 @@ routes! {
         => tasks::prune(&writer, &repository).await?;
 
     /// The backups in a repository, oldest first. This reads the repository.
-    GET "/v1/repositories/{repository}/backups" [Read] { path_first: true }
+    GET "/v1/repositories/{repository}/backups" [ProjectRead] { path_first: true }
     list_backups(reader, repository: Path("The name"), query: Query<BackupQuery>) -> List<BackupView>
         => restore::list(&reader, &repository, &query).await?;
 
@@ -57,12 +57,12 @@ routes! {
     ///
     /// Skips the backups of a standby, and of a site that had lost the VM in a failover. Fails if the choice is \
     /// ambiguous.
-    GET "/v1/newest-backup" [Read]
+    GET "/v1/newest-backup" [ProjectRead]
     newest_backup(reader, query: Query<NewestBackupQuery>) -> List<BackupView>
         => newest::find(&reader, &query).await?;
 
     /// A backup with its disks.
-    GET "/v1/repositories/{repository}/backups/{backup}" [Read] { path_first: true }
+    GET "/v1/repositories/{repository}/backups/{backup}" [ProjectRead] { path_first: true }
     show_backup(reader, repository: Path("The name"), backup: Path("The id, or a unique prefix of it"))
         -> Item<BackupDetails>
         => restore::show(&reader, &repository, &backup).await?;
@@ -73,7 +73,7 @@ routes! {
         => restore::remove(&writer, &repository, &backup).await?;
 
     /// Restores a backup. The response's `seq` is the id of the storage job.
-    POST "/v1/repositories/{repository}/backups/{backup}/restore" [Administer]
+    POST "/v1/repositories/{repository}/backups/{backup}/restore" [ProjectWrite]
     restore_backup(
         writer,
         repository: Path("The name"),

@@ -68,13 +68,17 @@ pub(super) enum Access {
     ReadOrUnjoinedRoot(Handler<Option<Reader>>),
     /// `Read`, or any user. The operation filters its result by role.
     FilteredRead(Handler<FilteredReader>),
+    /// `Read`, or the member of any project. The operation must filter its result by owner.
+    ProjectRead(Handler<Reader>),
     /// Only identifies the client, who may be anonymous or a forwarding host. The operation must authorize it.
     CheckedByOperation(Handler<Requester>),
-    // The writes, one for each `WriteAccess`. They consume the body as JSON, so they cannot take an `Upload`.
+    // The writes; see `WriteAccess`. They consume the body as JSON, so they cannot take an `Upload`.
     Operate(Handler<Writer>),
     Administer(Handler<Writer>),
     Create(Handler<Writer>),
     Take(Handler<Writer>),
+    /// `Administer`, or the admin of any project.
+    ProjectWrite(Handler<Writer>),
 }
 
 pub(super) enum Input {

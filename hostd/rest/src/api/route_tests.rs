@@ -19,6 +19,8 @@ fn permission_line(route: &Route) -> String {
         Access::Administer(_) => "Administer",
         Access::Create(_) => "Create",
         Access::Take(_) => "Take",
+        Access::ProjectRead(_) => "ProjectRead",
+        Access::ProjectWrite(_) => "ProjectWrite",
     };
     let line = format!("{} {} {access}", route.path, route.method);
     route.permissions.iter().fold(line, |line, permission| format!("{line} {permission:?}"))
@@ -45,8 +47,10 @@ fn every_stream_identifies_its_caller() {
     let streams: Vec<_> = all_routes().filter(|route| route.kind() != RequestKind::Plain).collect();
     assert!(streams.len() >= 14, "consoles, transfers, captures and subscriptions are streams");
     for route in streams {
-        let has_caller =
-            matches!(route.access, Access::Read(_) | Access::FilteredRead(_) | Access::CheckedByOperation(_));
+        let has_caller = matches!(
+            route.access,
+            Access::Read(_) | Access::ProjectRead(_) | Access::FilteredRead(_) | Access::CheckedByOperation(_)
+        );
         assert!(has_caller, "{}", permission_line(route));
     }
 }
@@ -108,7 +112,10 @@ fn every_write_with_a_secret_takes_a_secret_body() {
     assert!(secret_types.contains("S3Body"), "the scan misses nested secrets: {secret_types:?}");
     let rows = source_lines(&root.join("src/api")).join("\n");
     for route in all_routes() {
-        if !matches!(route.access, Access::Operate(_) | Access::Administer(_) | Access::Create(_) | Access::Take(_)) {
+        if !matches!(
+            route.access,
+            Access::Operate(_) | Access::Administer(_) | Access::Create(_) | Access::Take(_) | Access::ProjectWrite(_)
+        ) {
             continue;
         }
         let name = format!("{} {:?}", route.method, route.path);

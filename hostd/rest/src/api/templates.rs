@@ -17,7 +17,7 @@ routes! {
         => templates::list(&reader, &query).await?;
 
     /// Creates a template, or its next version. The response's `seq` is the job id.
-    POST "/v1/templates" [Administer, TemplateManage]
+    POST "/v1/templates" [ProjectWrite, TemplateManage]
     create(writer, body: Body<TemplateCreate>) -> WriteResponse
         => templates::create(&writer, body).await?;
 
@@ -42,12 +42,12 @@ routes! {
         => templates::pools(&reader, &query).await?;
 
     /// Creates or changes a pool.
-    PUT "/v1/pools/{pool}" [Administer]
+    PUT "/v1/pools/{pool}" [ProjectWrite]
     set_pool(writer, pool: Path("Its name"), body: Body<PoolBody>) -> WriteResponse
         => templates::set_pool(&writer, pool, body).await?;
 
     /// Deletes a pool. Its VMs remain as ordinary VMs.
-    DELETE "/v1/pools/{pool}" [Administer]
+    DELETE "/v1/pools/{pool}" [ProjectWrite]
     remove_pool(writer, pool: Path("Its name")) -> WriteResponse
         => templates::remove_pool(&writer, &pool).await?;
 

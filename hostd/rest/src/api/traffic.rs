@@ -5,12 +5,13 @@ use hostd_api::network::{
     CaptureBody, ExplainQuery, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch,
     SecurityGroupView,
 };
+use hostd_api::project::RequiredGroup;
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
 use statemachine::network::TrafficExplanation;
 
 use super::route::routes;
-use crate::operations::{captures, security_groups};
+use crate::operations::{captures, networks, security_groups};
 
 routes! {
     tag: "networks";
@@ -21,22 +22,32 @@ routes! {
         => security_groups::list(&reader, &query).await?;
 
     /// A security group, with its NICs.
-    GET "/v1/security-groups/{group}" [Read]
+    GET "/v1/security-groups/{group}" [ProjectRead]
     show(reader, group: Path("Name"), query: Query<ReadQuery>) -> Item<SecurityGroupDetails>
         => security_groups::show(&reader, &group, &query).await?;
 
+    /// The security group that every NIC on a network has.
+    GET "/v1/networks/{network}/required-group" [ProjectRead]
+    show(reader, network: Path("Name"), query: Query<ReadQuery>) -> Item<RequiredGroup>
+        => networks::required_group(&reader, &network, &query).await?;
+
+    /// Sets or clears the security group that every NIC on a network has.
+    PUT "/v1/networks/{network}/required-group" [Administer]
+    set(writer, network: Path("Name"), body: Body<RequiredGroup>) -> WriteResponse
+        => networks::require_group(&writer, network, body).await?;
+
     /// Creates a security group.
-    POST "/v1/security-groups" [Administer, SecurityGroupManage]
+    POST "/v1/security-groups" [ProjectWrite, SecurityGroupManage]
     create(writer, body: Body<SecurityGroupCreate>) -> WriteResponse
         => security_groups::create(&writer, body).await?;
 
     /// Adds and removes rules. They apply to running guests immediately, also to their open connections.
-    PATCH "/v1/security-groups/{group}" [Administer, SecurityGroupManage]
+    PATCH "/v1/security-groups/{group}" [ProjectWrite, SecurityGroupManage]
     change(writer, group: Path("Name"), body: Body<SecurityGroupPatch>) -> WriteResponse
         => security_groups::change(&writer, group, body).await?;
 
     /// Deletes a security group that no NIC and no other group uses.
-    DELETE "/v1/security-groups/{group}" [Administer, SecurityGroupManage]
+    DELETE "/v1/security-groups/{group}" [ProjectWrite, SecurityGroupManage]
     remove(writer, group: Path("Name")) -> WriteResponse
         => security_groups::remove(&writer, group).await?;
 

@@ -12,8 +12,8 @@ use hostd_api::read::{Item, List, ReadQuery};
 use statemachine::state::Permission;
 use statemachine::{Fold, State};
 
-use super::Writer;
 use super::actions::AvailableActions;
+use super::{Writer, project_access};
 use crate::auth::{self, AuthError, Caller, Peer, PresentedCredentials, Right};
 use crate::host::Host;
 
@@ -107,8 +107,24 @@ impl Requester {
     }
 
     pub fn into_reader(self) -> Result<Reader, Problem> {
-        self.caller.require(Right::Look)?;
+        self.require(Right::Look)?;
         Ok(Reader { host: self.host, caller: self.caller })
+    }
+
+    /// Also accepts the member of a project, so the result must only be passed to an operation that filters by owner.
+    pub fn into_project_reader(self) -> Result<Reader, Problem> {
+        project_access::require_or_membership(self.caller, &self.host.member.fold().state, Right::Look)?;
+        Ok(Reader { host: self.host, caller: self.caller })
+    }
+
+    /// Like [`WriteAccess::Administer`], and leaves the admin of a project to the state machine.
+    pub fn into_project_write_permit(self) -> Result<WritePermit, Problem> {
+        project_access::require_or_membership(self.caller, &self.host.member.fold().state, Right::Administer)?;
+        Ok(WritePermit(self))
+    }
+
+    fn require(&self, right: Right) -> Result<(), Problem> {
+        project_access::require(self.caller, &self.host.member.fold().state, right)
     }
 
     pub fn into_filtered_reader(self) -> Result<FilteredReader, Problem> {
@@ -121,8 +137,8 @@ impl Requester {
     pub fn into_write_permit(self, access: WriteAccess) -> Result<WritePermit, Problem> {
         match (access, self.caller) {
             (WriteAccess::Create | WriteAccess::Take, Caller::User { .. }) => {}
-            (WriteAccess::Create | WriteAccess::Administer, caller) => caller.require(Right::Administer)?,
-            (WriteAccess::Operate | WriteAccess::Take, caller) => caller.require(Right::Operate)?,
+            (WriteAccess::Create | WriteAccess::Administer, _) => self.require(Right::Administer)?,
+            (WriteAccess::Operate | WriteAccess::Take, _) => self.require(Right::Operate)?,
         }
         Ok(WritePermit(self))
     }

@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 
 use hostd_api::Problem;
 use hostd_node::admission::{AdmittedRequest, RequestKind};
-use statemachine::state::Scope;
+use statemachine::project::OwnedObject;
+use statemachine::state::{Scope, UserRole};
 
+use super::project_access::memberships;
 use super::{Requester, audit, sessions};
 use crate::auth::{Caller, Right};
 use crate::host::Host;
@@ -31,8 +33,8 @@ pub fn admit(
     // A capture shows the frames of other guests too, so a role on the VM is not enough.
     if let (RequestKind::Capture, Some(name)) = (kind, vm) {
         let fold = member.fold();
-        if let Ok((_, known)) = caller.vm(&fold.state, name) {
-            caller = caller.on(&fold.state, Scope::Cluster(known.cluster));
+        if let Ok((id, _)) = caller.vm(&fold.state, name) {
+            caller = caller.on(&fold.state, fold.state.owner_scope(&OwnedObject::Vm(id)));
         }
     }
     let right = match kind {
@@ -41,8 +43,14 @@ pub fn admit(
         RequestKind::Capture | RequestKind::Transfer => Right::Administer,
     };
     let has_right = caller.require(right).is_ok();
+    // The disk of a member's transfer is not known yet, so the loss of any of these projects ends it.
+    let projects = match kind {
+        RequestKind::Transfer if !has_right => memberships(caller, &member.fold().state, UserRole::Admin),
+        _ => Vec::new(),
+    };
+    let may_open = has_right || !projects.is_empty();
     // A stream that its operation will deny must not take the capacity of those who may open one.
-    let kind = if has_right || right == Right::Look || requester.is_forwarded() { kind } else { RequestKind::Plain };
+    let kind = if may_open || right == Right::Look || requester.is_forwarded() { kind } else { RequestKind::Plain };
     // Opening a console writes an audit line.
     if kind == RequestKind::Tunnel {
         charge_write(requester, request)?;
@@ -53,6 +61,9 @@ pub fn admit(
         let current = caller.again(&member.fold().state, member.now_ms())?;
         if has_right {
             current.require(right)?;
+        }
+        for project in &projects {
+            current.on(&member.fold().state, Scope::Project(*project)).require(right)?;
         }
         Ok(())
     };

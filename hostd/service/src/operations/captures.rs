@@ -13,7 +13,7 @@ use hostd_api::network::CaptureBody;
 use hostd_api::problem::Code;
 use overlay::Capture;
 use statemachine::command::TrafficCommand;
-use statemachine::state::Scope;
+use statemachine::project::OwnedObject;
 use statemachine::{HostId, VmId};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
@@ -44,8 +44,9 @@ pub async fn start(
     let right = requester.require_unless_forwarded(Right::Administer)?;
     limits.check()?;
     let member = &requester.host.member;
-    let (vm, cluster) = requester.caller.vm(&member.fold().state, name).map(|(id, vm)| (id, vm.cluster))?;
-    let caller = requester.caller.on(&member.fold().state, Scope::Cluster(cluster));
+    let vm = requester.caller.vm(&member.fold().state, name)?.0;
+    let scope = member.fold().state.owner_scope(&OwnedObject::Vm(vm));
+    let caller = requester.caller.on(&member.fold().state, scope);
     if !requester.is_forwarded() {
         let permit = requester.clone().into_write_permit(WriteAccess::Administer)?;
         let command = TrafficCommand::Capture { vm, nic: nic.clone() };

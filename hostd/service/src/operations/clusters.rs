@@ -11,14 +11,15 @@ use statemachine::quota::Quota;
 use statemachine::state::{ClusterSettings, Scope};
 use statemachine::{ClusterId, State};
 
+use super::project_access::selected;
 use super::{FilteredReader, Writer};
 use crate::auth::Caller;
 
-/// A user without a role on the site sees the clusters that they have a role on.
+/// A user without a role on the site sees the clusters that they have a role on, and those of their projects.
 fn visible(caller: Caller, state: &State) -> impl Iterator<Item = ClusterId> + use<'_> {
     // In a request about a VM, the caller comes with their role on that VM.
     let roles = caller.on(state, Scope::Site).narrow_roles(state);
-    let is_visible = move |id: &ClusterId| roles.as_ref().is_none_or(|it| it.on(state, Scope::Cluster(*id)).is_some());
+    let is_visible = move |id: &ClusterId| roles.as_ref().is_none_or(|it| it.sees_cluster(state, *id));
     state.clusters.iter().map(|(id, _)| *id).filter(is_visible)
 }
 
@@ -103,10 +104,17 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Clu
     let fold = reader.host.member.read(query).await?;
     let state = &fold.state;
     let view = |id| Some(ClusterView::of(state, id, state.clusters.get(&id)?));
-    Ok(List { applied_seq: fold.head.seq, items: visible(reader.caller, state).filter_map(view).collect() })
+    let is_usable = |id: &ClusterId| selected().is_none_or(|project| state.project_may_use_cluster(project, *id));
+    Ok(List {
+        applied_seq: fold.head.seq,
+        items: visible(reader.caller, state).filter(is_usable).filter_map(view).collect(),
+    })
 }
 
 pub async fn quotas(reader: &FilteredReader, query: &ReadQuery) -> Result<List<QuotaView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    Ok(List { applied_seq: fold.head.seq, items: QuotaView::of(&fold.state, visible(reader.caller, &fold.state)) })
+    let (state, roles) = (&fold.state, reader.caller.narrow_roles(&fold.state));
+    // A project that runs its VMs on a cluster has no part in the cluster's own quota.
+    let has_role = |id: &ClusterId| roles.as_ref().is_none_or(|it| it.on(state, Scope::Cluster(*id)).is_some());
+    Ok(List { applied_seq: fold.head.seq, items: QuotaView::of(state, visible(reader.caller, state).filter(has_role)) })
 }

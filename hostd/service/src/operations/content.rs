@@ -13,7 +13,9 @@ use hostd_api::storage::frames::{BufferPool, DATA_MAX_BYTES, Decoder, Frame};
 use hostd_api::storage::{
     ContentQuery, DiskExtents, ExtentView, OverwriteRange, UploadChecksum, UploadRange, UploadView, find,
 };
+use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
+use statemachine::state::UserRole;
 use statemachine::storage::{DiskContent, DiskId, JobKind, VolumeId};
 use statemachine::{Fold, HostId, Rejection, State, codec};
 use storage::volumes::Layer;
@@ -22,6 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::Requester;
 use super::domains::problem;
+use super::project_access::{memberships, require_or_membership};
 use crate::auth::Right;
 use crate::host::Host;
 use crate::member::Member;
@@ -60,10 +63,18 @@ impl RemoteDisk {
 
 /// Authorizes access to the content of a disk, and finds the host that can serve it.
 pub async fn locate(requester: &Requester, name: &str) -> Result<DiskLocation, Problem> {
-    requester.require_unless_forwarded(Right::Administer)?;
-    let host = requester.host.clone();
+    let (host, caller) = (requester.host.clone(), requester.caller);
+    let reads_all_disks = requester.require_for_diagnostics(Right::Administer).is_ok();
+    if !reads_all_disks {
+        require_or_membership(caller, &host.member.fold().state, Right::Administer)?;
+    }
+    super::access::deny_on_witness(&host)?;
     let (fold, own) = (host.member.read_linearizable().await?, host.member.own());
     let disk = find::disk(&fold.state, name)?;
+    let owner = fold.state.recorded_owner(&OwnedObject::Disk(disk));
+    if !reads_all_disks && owner.is_none_or(|it| !memberships(caller, &fold.state, UserRole::Admin).contains(&it)) {
+        return Err(find::missing(EntityKind::Disk, name).into());
+    }
     let domains = fold.state.domains_under([disk].into_iter());
     host.storage.connected(domains.clone()).await;
     let unreachable = domains

@@ -11,6 +11,7 @@ use hostd_api::storage::{
 };
 use hostd_api::write::WriteResponse;
 use statemachine::command::{Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, StorageCommand};
+use statemachine::project::OwnedObject;
 use statemachine::reasons;
 use statemachine::rejection::EntityKind;
 use statemachine::state::{Roles, UserRole};
@@ -18,6 +19,7 @@ use statemachine::storage::{DISK_PREFIX, DiskContent, DiskId, DomainId, StoredDi
 use statemachine::{Seq, State};
 
 use super::domains::problem;
+use super::project_access::{is_selected, is_selected_or_shared};
 use super::{FilteredReader, Writer};
 use crate::storage::apart;
 
@@ -43,7 +45,8 @@ impl DiskFilter {
 
     pub(super) fn shows(&self, state: &State, id: DiskId) -> bool {
         let is_usable_iso = |disk: &StoredDisk| disk.content == DiskContent::Iso && self.domains.contains(&disk.domain);
-        state.disks.get(&id).is_some_and(is_usable_iso)
+        state.disks.get(&id).is_some_and(is_usable_iso) && !self.roles.is_foreign(state, &OwnedObject::Disk(id))
+            || self.roles.sees_project_disk(state, id)
             || self.managed.contains(&id)
             || self.roles.on_domain_of(state, id).is_some()
     }
@@ -95,7 +98,11 @@ pub async fn list(
     let fold = reader.host.member.read(query).await?;
     let (seq, mut attached) = (fold.head.seq, attachments(&fold.state));
     let filter = DiskFilter::of(reader, &fold.state);
-    let ids: Vec<_> = fold.state.disk_names.values().copied().collect();
+    let is_listed = |id: &DiskId| match fold.state.disks.get(id).map(|disk| disk.content) {
+        Some(DiskContent::Iso) => is_selected_or_shared(&fold.state, &OwnedObject::Disk(*id)),
+        _ => is_selected(&fold.state, &OwnedObject::Disk(*id)),
+    };
+    let ids: Vec<_> = fold.state.disk_names.values().copied().filter(is_listed).collect();
     let view = move |id| {
         let disk = DiskView::of(&fold.state, id, attached.remove(&id).unwrap_or_default())?;
         DiskFilter::apply(filter.as_ref(), &fold.state, disk)
@@ -122,7 +129,7 @@ pub async fn create(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> 
 }
 
 pub async fn create_iso(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteResponse, Problem> {
-    writer.require_site_admin()?;
+    writer.require_site_or_project_admin()?;
     if body.upload.is_some() || body.copy_of.is_some() {
         return Err(Problem::new(Code::BadRequest, "an empty ISO image has no source").action("use `POST /v1/disks`"));
     }

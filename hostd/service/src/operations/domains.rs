@@ -25,6 +25,7 @@ use storage::metadata::{self, Head};
 use storage::store::Store;
 use storage::volume_group;
 
+use super::project_access::selected;
 use super::{FilteredReader, Writer, import_notes};
 use crate::auth::Right;
 use crate::power::secrets;
@@ -378,6 +379,7 @@ pub async fn grow(writer: &Writer, name: &str) -> Result<WriteResponse, Problem>
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<DomainView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let mut items = DomainView::all(&fold.state);
+    items.retain(|domain| selected().is_none_or(|project| fold.state.project_may_use_domain(project, domain.id)));
     if let Some(roles) = reader.caller.narrow_roles(&fold.state) {
         items.retain(|domain| roles.sees_domain(&fold.state, domain.id));
     }

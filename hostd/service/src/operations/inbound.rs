@@ -10,14 +10,17 @@ use hostd_api::network::{
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
-use statemachine::Rejection;
 use statemachine::command::{Command, InboundCommand, NicChoice};
 use statemachine::network::{FloatingRange, HostPort};
+use statemachine::project::OwnedObject;
+use statemachine::{Rejection, State};
 
+use super::project_access::OwnerFilter;
 use super::{Reader, Writer};
 
 pub async fn forwards(reader: &Reader, query: &ReadQuery) -> Result<List<PortForwardView>, Problem> {
-    reader.list(query, PortForwardView::all).await
+    let owned = |it: &PortForwardView| OwnedObject::Vm(it.vm);
+    reader.list(query, |state| OwnerFilter::of(reader.caller, state).retain(PortForwardView::all(state), owned)).await
 }
 
 pub async fn create_forward(writer: &Writer, body: PortForwardCreate) -> Result<WriteResponse, Problem> {
@@ -33,7 +36,14 @@ pub async fn remove_forward(writer: &Writer, protocol: &str, port: &str) -> Resu
 }
 
 pub async fn ranges(reader: &Reader, query: &ReadQuery) -> Result<List<FloatingRangeView>, Problem> {
-    reader.list(query, FloatingRangeView::all).await
+    let view = |state: &State| {
+        let filter = OwnerFilter::of(reader.caller, state);
+        FloatingRangeView::all(state)
+            .into_iter()
+            .filter(|range| filter.shows_network(&range.network))
+            .collect::<Vec<_>>()
+    };
+    reader.list(query, view).await
 }
 
 pub async fn set_range(
@@ -45,7 +55,8 @@ pub async fn set_range(
 }
 
 pub async fn floating_ips(reader: &Reader, query: &ReadQuery) -> Result<List<FloatingIpView>, Problem> {
-    reader.list(query, FloatingIpView::all).await
+    let owned = |it: &FloatingIpView| OwnedObject::FloatingIp(it.ip);
+    reader.list(query, |state| OwnerFilter::of(reader.caller, state).retain(FloatingIpView::all(state), owned)).await
 }
 
 pub async fn create_floating(writer: &Writer, body: FloatingIpCreate) -> Result<WriteResponse, Problem> {
@@ -62,7 +73,7 @@ pub async fn create_floating(writer: &Writer, body: FloatingIpCreate) -> Result<
 
 /// Without a body, it detaches the address.
 pub async fn attach(writer: &Writer, ip: &str, body: Option<FloatingAttachment>) -> Result<WriteResponse, Problem> {
-    let ip = floating_ip(writer, ip)?;
+    let ip = floating_ip(writer, ip).await?;
     let to = match body {
         Some(FloatingAttachment { vm, nic }) => Some(choose(writer, &vm, nic).await?),
         None => None,
@@ -71,7 +82,8 @@ pub async fn attach(writer: &Writer, ip: &str, body: Option<FloatingAttachment>)
 }
 
 pub async fn remove_floating(writer: &Writer, ip: &str) -> Result<WriteResponse, Problem> {
-    writer.write(InboundCommand::FloatingRemove { ip: floating_ip(writer, ip)? }.into()).await
+    let ip = floating_ip(writer, ip).await?;
+    writer.write(InboundCommand::FloatingRemove { ip }.into()).await
 }
 
 pub async fn api_address(reader: &Reader, query: &ReadQuery) -> Result<Item<Option<ApiAddressView>>, Problem> {
@@ -97,13 +109,14 @@ pub async fn set_api_address(writer: &Writer, body: Option<ApiAddressBody>) -> R
 
 /// The permission is checked first, because the error would show which VMs exist.
 async fn choose(writer: &Writer, vm: &str, nic: Option<String>) -> Result<NicChoice, Problem> {
-    writer.require_site_admin()?;
+    writer.require_site_or_project_admin()?;
     Ok(NicChoice { vm: writer.vm(vm).await?, nic })
 }
 
-fn floating_ip(writer: &Writer, text: &str) -> Result<Ipv4Addr, Problem> {
-    writer.require_site_admin()?;
-    Ok(text.parse().map_err(|_| invalid("floating address", "192.0.2.100"))?)
+async fn floating_ip(writer: &Writer, text: &str) -> Result<Ipv4Addr, Problem> {
+    writer.require_site_or_project_admin()?;
+    let ip = text.parse().map_err(|_| invalid("floating address", "192.0.2.100"))?;
+    writer.hide_foreign(OwnedObject::FloatingIp(ip), text).await.map(|()| ip)
 }
 
 fn invalid(field: &str, example: &str) -> Rejection {

@@ -6,6 +6,7 @@ use hostd_api::storage::{JobStatus, JobView, find};
 use hostd_api::write::WriteResponse;
 use statemachine::HostId;
 use statemachine::command::StorageCommand;
+use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
 use statemachine::storage::JobKind;
 
@@ -25,9 +26,14 @@ pub(super) fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
         if user.is_some() && state.job_owners.get(&job.id) == user.as_ref() {
             return true;
         }
+        if state.recorded_owner(&OwnedObject::Job(job.id)).is_some_and(|it| roles.on_project(state, it).is_some()) {
+            return true;
+        }
         // A job records only the name of its disk or clone, which a tenant may reuse once the job has ended.
         let has_ended = matches!(job.status, JobStatus::Done | JobStatus::Failed);
         let is_of_own_object = match (job.vm, job.kind) {
+            // The VM may have moved here from the project that ordered the job.
+            _ if roles.highest_on_projects().is_some() && roles.is_foreign(state, &OwnedObject::Job(job.id)) => false,
             (Some(vm), _) if roles.sees(state, vm) => true,
             _ if has_ended && roles.is_tenant(state) => false,
             (_, JobKind::Create | JobKind::Resize | JobKind::Move) => state

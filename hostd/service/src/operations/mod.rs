@@ -6,7 +6,7 @@
 //!
 //! | argument | caller |
 //! |---|---|
-//! | [`Reader`] | may read the site, or the one VM that the request is about |
+//! | [`Reader`] | may read the site, or the one VM that the request is about; or see [`Requester::into_project_reader`] |
 //! | [`FilteredReader`] | is signed in; the operation filters its result by role |
 //! | [`Writer`] | passed an early check; the state machine authorizes each command |
 //! | [`Requester`] | is authenticated, possibly as anonymous; the operation checks the permission |
@@ -45,6 +45,8 @@ pub mod networks;
 pub mod physical_networks;
 pub mod ports;
 pub mod power;
+pub mod project_access;
+pub mod projects;
 pub mod roles;
 pub mod samples;
 pub mod security_groups;
@@ -81,6 +83,11 @@ use statemachine::{HostId, Rejection, State, VmId};
 pub use self::access::{FilteredReader, Reader, Requester};
 use crate::auth::{Caller, Right};
 use crate::host::Host;
+
+/// Whether the user is admin of a cluster or of a project.
+fn creates_vms(roles: &Roles, state: &State) -> bool {
+    roles.first_admin_cluster(state).is_some() || roles.highest_on_projects() == Some(UserRole::Admin)
+}
 
 /// The caller and context of one write request.
 #[derive(Clone)]
@@ -146,7 +153,7 @@ impl Writer {
     pub async fn write(&self, command: Command) -> Result<WriteResponse, Problem> {
         if self.dry_run {
             // Boxed, so that other writes do not copy this large future.
-            return Box::pin(self.host.member.rehearse(self.actor(), command)).await;
+            return Box::pin(self.host.member.rehearse(self.actor(), project_access::in_selected(command))).await;
         }
         self.propose(self.key.clone(), command).await.map(WriteResponse::from)
     }
@@ -164,23 +171,29 @@ impl Writer {
     }
 
     async fn propose(&self, key: Option<String>, command: Command) -> Result<Answer, Problem> {
-        let idempotency = key.map(|key| IdempotencyKey { key, body_hash: self.body_hash });
-        self.host.member.propose(self.actor(), idempotency, command).await
+        let body_hash =
+            project_access::selected().map_or(self.body_hash, |it| self.distinguished_by(&it.to_string()).body_hash);
+        let idempotency = key.map(|key| IdempotencyKey { key, body_hash });
+        self.host.member.propose(self.actor(), idempotency, project_access::in_selected(command)).await
     }
 
     /// For operations that reach the files or the network of a host, which no command would authorize. A custom role is
     /// never enough.
     fn require_site_admin(&self) -> Result<(), Problem> {
         let state = &self.host.member.fold().state;
-        Ok(self.caller.for_permissions(state, &[]).on(state, Scope::Site).require(Right::Administer)?)
+        project_access::require(
+            self.caller.for_permissions(state, &[]).on(state, Scope::Site),
+            state,
+            Right::Administer,
+        )
     }
 
-    /// Rejects a user who has no role on the site and is admin of no cluster. It precedes the lookup of names, whose
+    /// Rejects a user who has no role on the site and is admin of no cluster or project. It precedes the lookup of names, whose
     /// errors would reveal which objects exist.
     fn reject_without_admin_cluster(&self) -> Result<(), Problem> {
         let fold = self.host.member.fold();
         let roles = self.caller.narrow_roles(&fold.state);
-        if roles.is_some_and(|roles| roles.first_admin_cluster(&fold.state).is_none()) {
+        if roles.is_some_and(|roles| !creates_vms(&roles, &fold.state)) {
             let why =
                 format!("the request is not permitted: {}", reasons::role_required(&"admin", &reasons::SCOPE_CLUSTER));
             return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
@@ -198,8 +211,7 @@ impl Writer {
     ) -> Result<(), Problem> {
         let fold = self.host.member.fold();
         let state = &fold.state;
-        let is_enough =
-            |roles: Roles| roles.first_admin_cluster(state).is_some() || highest(&roles, state) >= Some(needed);
+        let is_enough = |roles: Roles| creates_vms(&roles, state) || highest(&roles, state) >= Some(needed);
         if self.caller.narrow_roles(state).is_none_or(is_enough) {
             return Ok(());
         }

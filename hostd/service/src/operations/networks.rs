@@ -5,51 +5,71 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use hostd_api::Problem;
 use hostd_api::network::{NetworkCreate, NetworkDetails, NetworkPatch, NetworkView};
 use hostd_api::problem::Code;
+use hostd_api::project::RequiredGroup;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
 use overlay::HostNetwork;
-use statemachine::command::{Command, NetworkSettings};
+use statemachine::command::{Command, NetworkSettings, TrafficCommand};
+use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
-use statemachine::state::{NetworkKey, Roles, Scope};
+use statemachine::state::Roles;
 use statemachine::{Rejection, State};
 
+use super::project_access::OwnerFilter;
 use super::{FilteredReader, Reader, Writer, physical_networks};
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
-    let is_granted = |state: &State, roles: &Roles, network: &NetworkView| {
-        roles.on(state, Scope::Network(NetworkKey::of(&network.name))).is_some()
-    };
-    let mut list = list_for_vm_admins(reader, query, NetworkView::all, is_granted).await?;
-    let state = &reader.host.member.fold().state;
-    // A problem names the hosts of all clusters.
-    if reader.caller.narrow_roles(state).is_some_and(|roles| roles.is_tenant(state)) {
-        list.items.iter_mut().for_each(|network| network.problems.clear());
-    }
-    Ok(list)
-}
-
-/// A list that the admin of a cluster may read too, because NICs refer to its items. `is_granted` selects the items for
-/// a user who has only roles on networks or on isolated clusters.
-pub(super) async fn list_for_vm_admins<T>(
-    reader: &FilteredReader,
-    query: &ReadQuery,
-    view: fn(&State) -> Vec<T>,
-    is_granted: fn(&State, &Roles, &T) -> bool,
-) -> Result<List<T>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let (state, mut items) = (&fold.state, view(&fold.state));
-    if let Some(roles) = reader.caller.narrow_roles(state).filter(|roles| !roles.shares_objects(state)) {
-        items.retain(|item| is_granted(state, &roles, item));
-        if items.is_empty() && roles.first_admin_cluster(state).is_none() {
-            let why = "the request is not permitted: it needs a role on the site, or the role admin on a cluster";
-            return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
+    let (state, filter) = (&fold.state, OwnerFilter::of(reader.caller, &fold.state));
+    let mut items = NetworkView::all(state);
+    items.retain(|network| filter.shows_network(&network.name));
+    if let Some(roles) = &filter.roles {
+        deny_empty_list(state, roles, &items)?;
+        // A problem names the hosts of all clusters.
+        if roles.is_tenant(state) {
+            items.iter_mut().for_each(|network| network.problems.clear());
         }
     }
     Ok(List { applied_seq: fold.head.seq, items })
 }
 
+/// For the lists that NICs refer to. Cluster admins and members of projects may read them even if they are empty.
+pub(super) fn deny_empty_list<T>(state: &State, roles: &Roles, items: &[T]) -> Result<(), Problem> {
+    if items.is_empty() && roles.first_admin_cluster(state).is_none() && roles.highest_on_projects().is_none() {
+        let why = "the request is not permitted: it needs a role on the site, or the role admin on a cluster";
+        return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
+    }
+    Ok(())
+}
+
+fn require_visible(state: &State, filter: &OwnerFilter<'_>, name: &str) -> Result<(), Rejection> {
+    let is_visible = state.has_network(name) && filter.shows_network(name);
+    is_visible.then_some(()).ok_or_else(|| hostd_api::storage::find::missing(EntityKind::Network, name))
+}
+
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<NetworkDetails>, Problem> {
-    reader.item(query, |state| Ok(NetworkDetails::of(state, name)?)).await
+    let view = |state: &State| -> Result<_, Problem> {
+        let filter = OwnerFilter::of(reader.caller, state);
+        require_visible(state, &filter, name)?;
+        let mut details = NetworkDetails::of(state, name)?;
+        details.addresses.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
+        details.nics.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
+        details.network.problems.retain(|_| filter.roles.is_none());
+        Ok(details)
+    };
+    reader.item(query, view).await
+}
+
+pub async fn required_group(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<RequiredGroup>, Problem> {
+    let view = |state: &State| -> Result<_, Problem> {
+        require_visible(state, &OwnerFilter::of(reader.caller, state), name)?;
+        Ok(RequiredGroup { group: state.required_groups.get(name).cloned() })
+    };
+    reader.item(query, view).await
+}
+
+pub async fn require_group(writer: &Writer, network: String, body: RequiredGroup) -> Result<WriteResponse, Problem> {
+    writer.write(TrafficCommand::GroupRequire { network, group: body.group }.into()).await
 }
 
 pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteResponse, Problem> {

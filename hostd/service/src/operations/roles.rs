@@ -11,9 +11,11 @@ use statemachine::rejection::EntityKind;
 use statemachine::state::{NetworkKey, PoolKey, Scope, UserRole};
 use statemachine::{Rejection, State};
 
+use super::project_access::find_project;
 use super::storage_roles::RoleObject;
 use super::users::{find_pool, principal};
 use super::{Reader, Writer};
+use crate::auth::Caller;
 
 pub async fn assignments(reader: &Reader, query: &ReadQuery) -> Result<List<RoleAssignment>, Problem> {
     reader.list(query, RoleAssignment::all).await
@@ -27,6 +29,7 @@ fn find_scope(state: &State, kind: ScopeKind, object: Option<&str>) -> Result<Sc
         ScopeKind::Site => Ok(Scope::Site),
         ScopeKind::DataCenter => find::data_center(state, name()?).map(Scope::DataCenter),
         ScopeKind::Cluster => find::cluster(state, name()?).map(Scope::Cluster),
+        ScopeKind::Project => find_project(Caller::Root, state, name()?).map(|id| state.project_scope(id)),
         ScopeKind::Vm => find::vm(state, name()?).map(Scope::Vm),
         ScopeKind::Pool => find_pool(state, name()?).map(|name| Scope::Pool(PoolKey::of(&name))),
         ScopeKind::Storage => RoleObject::Domain(name()?).scope(state),

@@ -5,19 +5,44 @@ use hostd_api::network::{
     ExplainQuery, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch, SecurityGroupView,
 };
 use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::storage::find;
 use hostd_api::write::WriteResponse;
+use statemachine::State;
 use statemachine::command::TrafficCommand;
 use statemachine::network::{Rule, TrafficExplanation};
+use statemachine::project::OwnedObject;
+use statemachine::rejection::EntityKind;
 
+use super::project_access::{OwnerFilter, is_selected_or_shared};
 use super::{FilteredReader, Reader, Writer, networks};
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<SecurityGroupView>, Problem> {
-    networks::list_for_vm_admins(reader, query, SecurityGroupView::all, |_, roles, _| roles.administers_a_network())
-        .await
+    let fold = reader.host.member.read(query).await?;
+    let (state, mut items) = (&fold.state, SecurityGroupView::all(&fold.state));
+    items.retain(|group| is_selected_or_shared(state, &OwnedObject::security_group(&group.name)));
+    if let Some(roles) = reader.caller.narrow_roles(state) {
+        let visible = roles.visible_groups(state);
+        // A role on a VM or a cluster alone does not show the rules that an administrator has given its NICs.
+        let reads_rules =
+            roles.shares_objects(state) || roles.administers_a_network() || roles.highest_on_projects().is_some();
+        let is_own = |name: &str| roles.on_owner(state, &OwnedObject::security_group(name)).is_some();
+        items.retain(|group| visible.contains(&group.name) && (reads_rules || is_own(&group.name)));
+        networks::deny_empty_list(state, &roles, &items)?;
+    }
+    Ok(List { applied_seq: fold.head.seq, items })
 }
 
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<SecurityGroupDetails>, Problem> {
-    reader.item(query, |state| Ok(SecurityGroupDetails::of(state, name)?)).await
+    let view = |state: &State| -> Result<_, Problem> {
+        let filter = OwnerFilter::of(reader.caller, state);
+        if filter.roles.as_ref().is_some_and(|roles| !roles.visible_groups(state).contains(name)) {
+            return Err(find::missing(EntityKind::SecurityGroup, name).into());
+        }
+        let mut details = SecurityGroupDetails::of(state, name)?;
+        details.nics.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
+        Ok(details)
+    };
+    reader.item(query, view).await
 }
 
 pub async fn create(writer: &Writer, body: SecurityGroupCreate) -> Result<WriteResponse, Problem> {
@@ -26,15 +51,20 @@ pub async fn create(writer: &Writer, body: SecurityGroupCreate) -> Result<WriteR
 }
 
 pub async fn change(writer: &Writer, name: String, patch: SecurityGroupPatch) -> Result<WriteResponse, Problem> {
+    writer.hide_foreign(OwnedObject::security_group(&name), &name).await?;
     writer.write(TrafficCommand::GroupChange { name, allow: patch.allow, revoke: patch.revoke }.into()).await
 }
 
 pub async fn remove(writer: &Writer, name: String) -> Result<WriteResponse, Problem> {
+    writer.hide_foreign(OwnedObject::security_group(&name), &name).await?;
     writer.write(TrafficCommand::GroupRemove { name }.into()).await
 }
 
 pub async fn change_nic(writer: &Writer, vm: &str, nic: String, patch: NicPatch) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(vm).await?;
+    for name in patch.security_groups.clone().unwrap_or_default() {
+        writer.hide_foreign(OwnedObject::security_group(&name), &name).await?;
+    }
     writer.write(TrafficCommand::NicChange { vm, nic, change: patch.into() }.into()).await
 }
 

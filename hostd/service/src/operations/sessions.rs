@@ -168,10 +168,7 @@ fn session_of(state: &State, id: TokenId) -> Result<SessionView, Problem> {
         name: user.map_or_else(note, Account::to_string),
         purpose: roles.on(state, Scope::Site).map_or(token.purpose, TokenPurpose::from),
         can_change_password: user.and_then(|name| state.users.get(name)).is_some_and(|user| user.password.is_some()),
-        can_create_vms: state
-            .roles_for(id, &[statemachine::state::Permission::VmCreate])
-            .first_admin_cluster(state)
-            .is_some(),
+        can_create_vms: super::creates_vms(&state.roles_for(id, &[statemachine::state::Permission::VmCreate]), state),
         expires: Some(time::of_ms(token.expires_ms)),
         can_sign_out: state.sessions.contains(&id),
     })

@@ -1,6 +1,7 @@
 //! Live streams of events and of rows, and the limits on their number.
 
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
+use super::project_access::selected;
 use super::{FilteredReader, Reader};
 use crate::auth::{Caller, Right};
 use crate::member::Member;
@@ -26,6 +28,7 @@ use crate::past;
 use crate::rows::RowSubscription;
 use crate::rows::stream::{self, Stream};
 use crate::stream::outlet::{self, StreamTimeouts};
+use crate::stream::project_filter::ProjectFilter;
 use crate::stream::pump::Pump;
 use crate::stream::{reader, start};
 
@@ -45,9 +48,20 @@ pub async fn events(
     let begin = start::resolve(query, last_event_id, member.site(), &source).await?;
 
     let slot = Slot::take(&member.metrics, &member.metrics.events_subscribers)?;
+    let roles = caller.narrow_roles(&member.fold().state);
+    let share = roles.is_some().then(|| share_of(member.who(caller))).transpose()?;
+    let projects = match &roles {
+        Some(roles) => {
+            Some(roles.memberships().map(|(id, _)| id).filter(|id| selected().is_none_or(|it| it == *id)).collect())
+        }
+        None => selected().map(|project| vec![project]),
+    };
+    let projects =
+        projects.map(|projects| ProjectFilter { projects, fold: AssertUnwindSafe(member.node().watch_fold()) });
     let allowed = {
-        let member = member.clone();
-        move || member.still(caller, Right::Look)
+        let (member, is_member) = (member.clone(), roles.is_some());
+        let has_same_roles = while_roles_unchanged(member.clone(), caller, roles);
+        move || if is_member { has_same_roles() } else { member.still(caller, Right::Look) }
     };
     let (sender, receiver) = outlet::buffer();
     let snapshot = begin.with_state.then(|| member.fold());
@@ -56,7 +70,7 @@ pub async fn events(
         None => begin.after,
     };
     let pump = Pump {
-        reader: reader::Reader::new(after, filter),
+        reader: reader::Reader::new(after, filter).limited_to(projects),
         source,
         snapshot,
         follow,
@@ -67,7 +81,7 @@ pub async fn events(
     };
     tokio::spawn(async move {
         pump.run(sender).await;
-        drop(slot);
+        drop((slot, share));
     });
     Ok(receiver)
 }

@@ -12,6 +12,7 @@ use hostd_api::storage::JobView;
 use hostd_api::task::{TaskId, TaskKind, TaskLog, TaskState, TaskView};
 use hostd_api::write::WriteResponse;
 use statemachine::command::{BackupCommand, Command, HostNetworkCommand, StorageCommand};
+use statemachine::project::OwnedObject;
 use statemachine::state::{Permission, Scope};
 use statemachine::storage::JobId;
 use statemachine::{Fold, HostId, Seq, State};
@@ -104,6 +105,7 @@ fn require_cancel_access(writer: &Writer, task: &TaskView) -> Result<(), Problem
             let caller = writer.caller.for_permissions(&fold.state, &[Permission::VmMigrate]);
             Ok(caller.on(&fold.state, Scope::Vm(vm)).require(Right::Operate)?)
         }
+        (TaskKind::Backup, _) => writer.require_site_or_project_admin(),
         _ => writer.require_site_admin(),
     }
 }
@@ -120,6 +122,10 @@ fn visible(reader: &FilteredReader, state: &State, mut tasks: Vec<TaskView>) -> 
         task.actor = task.actor.take().filter(|actor| *actor == own_name);
         match (task.kind, task.vm.filter(|vm| roles.on(state, Scope::Vm(*vm)).is_some())) {
             (TaskKind::Job, _) => JobView::of(state, JobId(seq.0)).is_some_and(|job| sees_job(&job)),
+            (TaskKind::Backup, _) => {
+                let owner = state.recorded_owner(&OwnedObject::BackupTask(seq));
+                roles.memberships().any(|(project, _)| Some(project) == owner)
+            }
             (TaskKind::Drill, Some(vm)) => is_active || state.last_drills.get(&vm).is_some_and(|last| last.id == seq),
             (TaskKind::Migration | TaskKind::Suspend, Some(_)) => {
                 // Only events have the cause of a failure, and the VM's history may be that of a previous owner.

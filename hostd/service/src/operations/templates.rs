@@ -9,12 +9,14 @@ use hostd_api::storage::{
 };
 use hostd_api::write::WriteResponse;
 use statemachine::command::{CloneSource, InventoryCommand, NewObject, StorageCommand};
+use statemachine::project::OwnedObject;
 use statemachine::reasons;
 use statemachine::rejection::EntityKind;
 use statemachine::state::{PoolKey, Roles, Scope, UserRole};
 use statemachine::storage::{TemplateId, VmPool};
 use statemachine::{State, names};
 
+use super::project_access::{is_selected, is_selected_or_shared};
 use super::{FilteredReader, Writer};
 
 async fn template(writer: &Writer, name: &str) -> Result<TemplateId, Problem> {
@@ -39,6 +41,7 @@ async fn original(writer: &Writer, from: &OriginalBody) -> Result<CloneSource, P
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<TemplateView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let mut items = TemplateView::all(&fold.state);
+    items.retain(|template| is_selected_or_shared(&fold.state, &OwnedObject::template(&template.name)));
     if let Some(roles) = reader.caller.narrow_roles(&fold.state) {
         items.retain(|template| roles.sees_template(&fold.state, &template.name));
     }
@@ -106,6 +109,7 @@ pub async fn pools(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Po
     let fold = reader.host.member.read(query).await?;
     let state = &fold.state;
     let mut items = PoolView::all(state);
+    items.retain(|pool| is_selected(state, &OwnedObject::pool(&pool.name)));
     if let Some(roles) = reader.caller.narrow_roles(state) {
         items.retain(|pool| roles.on(state, Scope::Pool(PoolKey::of(&pool.name))).is_some());
         for pool in &mut items {
@@ -119,7 +123,10 @@ pub async fn pools(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Po
 pub async fn set_pool(writer: &Writer, name: String, body: PoolBody) -> Result<WriteResponse, Problem> {
     let fold = writer.host.member.read_linearizable().await?;
     let before = fold.state.pools.get(&names::normal(&name));
-    let template = body.template.map(|name| find::template(&fold.state, &name)).transpose()?;
+    let template = match &body.template {
+        Some(name) => Some(template(writer, name).await?),
+        None => None,
+    };
     let needed = template.or(before.map(|it| it.template)).zip(body.size.or(before.map(|it| it.size)));
     let (template, size) =
         needed.ok_or_else(|| Problem::new(Code::BadRequest, "a new pool needs a template and a size"))?;
@@ -130,9 +137,11 @@ pub async fn set_pool(writer: &Writer, name: String, body: PoolBody) -> Result<W
 }
 
 pub async fn remove_pool(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+    writer.hide_foreign(OwnedObject::pool(&names::normal(name)), name).await?;
     writer.write(StorageCommand::PoolRemove { name: names::normal(name) }.into()).await
 }
 
 pub async fn take(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+    writer.hide_foreign(OwnedObject::pool(&names::normal(name)), name).await?;
     writer.write(StorageCommand::PoolTake { name: names::normal(name) }.into()).await
 }

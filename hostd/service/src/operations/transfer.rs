@@ -17,7 +17,7 @@ use hostd_api::transfer::{
 use hostd_api::vm::VmView;
 use statemachine::State;
 use statemachine::rejection::EntityKind;
-use statemachine::state::{MachineType, Scope};
+use statemachine::state::{MachineType, Roles, Scope};
 use statemachine::storage::StoredDisk;
 use tokio::sync::Semaphore;
 use vmdef::{Image, Location, Selection};
@@ -25,6 +25,7 @@ use vmtransfer::export::{Contents, DiskSizes, ExportedDisk};
 use vmtransfer::import::{self, ImportOptions, site};
 
 use super::Requester;
+use super::project_access::{require, require_or_membership};
 use crate::auth::Right;
 
 /// Bounds the CPU time and memory that conversions take from the host.
@@ -35,7 +36,7 @@ pub struct Importer(Requester);
 
 impl Importer {
     pub fn authorize(requester: Requester) -> Result<Importer, Problem> {
-        requester.caller.require(Right::Administer)?;
+        require_or_membership(requester.caller, &requester.host.member.fold().state, Right::Administer)?;
         Ok(Importer(requester))
     }
 
@@ -51,25 +52,34 @@ impl Importer {
         keep: Vec<SettingClass>,
     ) -> Result<ImportPreview, Problem> {
         let fold = self.0.host.member.read_linearizable().await?;
+        let roles = self.0.caller.narrow_roles(&fold.state);
         let permit = CONVERSIONS.acquire().await;
         let conversion = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let file = body.file_name.clone();
-            convert(&fold.state, body, &keep)
+            convert(&fold.state, roles.as_ref(), body, &keep)
                 .map_err(|why| Problem::new(Code::BadRequest, printable(&format!("cannot import {file}: {why}"))))
         });
         conversion.await.map_err(|error| Problem::new(Code::Internal, format!("the conversion failed: {error}")))?
     }
 }
 
-fn convert(state: &State, body: ImportPreviewBody, keep: &[SettingClass]) -> Result<ImportPreview, String> {
+/// `roles` limits the networks and VMs that the result may name.
+fn convert(
+    state: &State,
+    roles: Option<&Roles>,
+    body: ImportPreviewBody,
+    keep: &[SettingClass],
+) -> Result<ImportPreview, String> {
     let bytes = BASE64_STANDARD.decode(&body.content_base64).map_err(|_| "content_base64 is not valid base64")?;
     if bytes.len() > DEFINITION_MAX_BYTES {
         return Err(format!("it has more than {DEFINITION_MAX_BYTES} bytes, too many for a VM's definition"));
     }
+    let mut networks = NetworkView::all(state);
+    networks.retain(|network| roles.is_none_or(|roles| roles.sees_network(state, &network.name)));
     let conversion = vmdef::Options {
         bridges: body.networks,
-        networks: site::physical_networks(&NetworkView::all(state)),
+        networks: site::physical_networks(&networks),
         force_bios: body.bios,
         force_virtio: body.virtio,
         new_macs: body.unique,
@@ -94,6 +104,7 @@ fn convert(state: &State, body: ImportPreviewBody, keep: &[SettingClass]) -> Res
     } else {
         let uuid = imported.definition.spec.smbios.as_ref().and_then(|smbios| smbios.uuid);
         let owners = state.vms.iter().filter(|(id, vm)| Some(vm.spec.smbios.uuid_of(**id)) == uuid);
+        let owners = owners.filter(|(id, _)| roles.is_none_or(|roles| roles.sees(state, **id)));
         let owners: Vec<_> = owners.map(|(id, vm)| VmView::of(state, *id, vm)).collect();
         site::remove_used_uuid(&mut imported, &owners);
     }
@@ -123,11 +134,14 @@ fn describe(image: &Image) -> ImportImage {
 }
 
 pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Problem> {
-    // A role on the VM does not allow downloading its disks.
-    requester.caller.on(&requester.host.member.fold().state, Scope::Site).require(Right::Administer)?;
+    let known = requester.host.member.fold();
+    require_or_membership(requester.caller.on(&known.state, Scope::Site), &known.state, Right::Administer)?;
     let fold = requester.host.member.read_linearizable().await?;
     let state = &fold.state;
     let (id, vm) = requester.caller.vm(state, name)?;
+    // A role on the VM or on its cluster does not allow downloading its disks.
+    let scope = state.project_of_vm(id).filter(|it| state.projects.contains(it)).map_or(Scope::Site, Scope::Project);
+    require(requester.caller.on(state, scope), state, Right::Administer)?;
     let vm = VmView::of(state, id, vm);
     let contents = Contents::of(&vm);
     let sizes_of = |disk: &ExportedDisk<'_>| {

@@ -10,6 +10,7 @@ use hostd_api::users::{
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, UserChange};
+use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
 use statemachine::state::{Account, Directory, DirectoryProtocol, PoolKey, Principal, Roles, Scope, User};
 use statemachine::{Rejection, State, names};
@@ -179,7 +180,7 @@ pub async fn directories(reader: &Reader, query: &ReadQuery) -> Result<List<Dire
 pub async fn roles(reader: &Reader, query: RolesQuery) -> Result<List<RoleBinding>, Problem> {
     let fold = reader.host.member.read(&ReadQuery { at: query.at, ..ReadQuery::default() }).await?;
     let vm = query.vm.map(|name| reader.caller.vm(&fold.state, &name)).transpose()?;
-    let scopes = vm.map(|(id, vm)| [Scope::Site, Scope::Cluster(vm.cluster), Scope::Vm(id)]);
+    let scopes = vm.map(|(id, _)| [Scope::Site, fold.state.owner_scope(&OwnedObject::Vm(id)), Scope::Vm(id)]);
     let items = RoleBinding::all(&fold.state, |scope| scopes.is_none_or(|scopes| scopes.contains(&scope)));
     Ok(List { applied_seq: fold.head.seq, items })
 }

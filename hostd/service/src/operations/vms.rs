@@ -13,10 +13,12 @@ use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, InventoryCommand, NewObject, VmSubject};
+use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
 use statemachine::state::{Roles, RunInitialization};
 use statemachine::{Fold, HostId, Seq, State, VmId};
 
+use super::project_access::is_selected;
 use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::cluster::Cluster;
 use crate::preflight;
@@ -116,6 +118,7 @@ async fn find(reader: &FilteredReader, query: &SearchQuery) -> Result<(Arc<Fold>
     let fold = reader.host.member.read(&query.read()).await?;
     let is_visible = |id: &VmId| roles.as_ref().is_none_or(|roles| roles.sees(&fold.state, *id));
     let ids = fold.state.vms.iter().map(|(id, _)| *id).filter(is_visible);
+    let ids = ids.filter(|id| is_selected(&fold.state, &OwnedObject::Vm(*id)));
     let ids = ids.filter(|id| search.matches(&fold.state, *id)).collect();
     Ok((fold, ids))
 }

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use hostd_api::Problem;
 use hostd_api::event::{SSE_BOOKMARK, SSE_CLOSED, SSE_SYNCED};
 use hostd_api::rows::{RowInputs, Rows, RowsMark, Synced};
-use statemachine::state::{Roles, Scope};
+use statemachine::project::OwnedObject;
+use statemachine::state::Roles;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -57,11 +58,27 @@ fn narrow(mut rows: Rows, roles: &Roles, before: &RowInputs, after: &RowInputs) 
     if !rows.clusters.is_empty() {
         let of_vms: BTreeSet<_> =
             is.vms.iter().filter(|(id, _)| roles.sees(is, **id)).map(|(_, vm)| vm.cluster).collect();
-        rows.clusters.retain(|row| of_vms.contains(&row.id) || roles.on(is, Scope::Cluster(row.id)).is_some());
+        rows.clusters.retain(|row| of_vms.contains(&row.id) || roles.sees_cluster(is, row.id));
     }
     let moved = rows.vms.iter().filter(|row| was.vms.get(&row.id).is_some_and(|vm| vm.cluster != row.cluster));
     rows.clusters.extend(moved.filter_map(|row| after.cluster(row.cluster)));
     rows.narrowed(|_| true)
+}
+
+/// The changed rows, and those whose visibility a change of a project or of an owner may have changed.
+fn changed_or_reassigned(before: &RowInputs, after: &RowInputs) -> Rows {
+    let (was, is) = (&before.fold.state, &after.fold.state);
+    let unchanged = || Rows { seq: after.fold.head.seq, at: after.fold.stamp.at_ms, ..Rows::default() };
+    let mut rows = Rows::between(before, after).unwrap_or_else(unchanged);
+    let listed: BTreeSet<_> = rows.vms.iter().map(|row| row.id).collect();
+    rows.vms.extend(was.owners.changed(&is.owners).filter_map(|object| match object {
+        OwnedObject::Vm(id) if !listed.contains(id) => after.vm(*id),
+        _ => None,
+    }));
+    if was.projects.changed(&is.projects).next().is_some() {
+        rows.clusters = is.clusters.iter().filter_map(|(id, _)| after.cluster(*id)).collect();
+    }
+    rows
 }
 
 /// Why a stream ends. `None` if the subscriber disconnected.
@@ -113,7 +130,7 @@ impl Stream {
     /// Subscribers that see everything share frames; the others get filtered ones.
     fn changes(&self, latest: &LatestRows, number: u64, known: &RowInputs) -> Vec<Bytes> {
         let Some(roles) = &self.roles else { return latest.since(number, known) };
-        let rows = Rows::between(known, &latest.scene).and_then(|rows| narrow(rows, roles, known, &latest.scene));
+        let rows = narrow(changed_or_reassigned(known, &latest.scene), roles, known, &latest.scene);
         rows.iter().map(rows_frame).collect()
     }
 

@@ -8,6 +8,7 @@
 pub(crate) mod frame;
 pub mod log;
 pub mod outlet;
+pub(crate) mod project_filter;
 pub mod pump;
 pub mod reader;
 pub mod rendered;

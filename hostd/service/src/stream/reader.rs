@@ -6,12 +6,14 @@ use hostd_api::event::{EventFilter, StateItem};
 use statemachine::{Fold, Seq};
 
 use super::frame;
+use super::project_filter::ProjectFilter;
 use super::rendered::RenderedBatch;
 
 pub struct Reader {
     /// Everything up to here was framed, or did not pass the filter.
     cursor: Cursor,
     filter: EventFilter,
+    projects: Option<ProjectFilter>,
 }
 
 /// A frame, and the reader's position after it.
@@ -22,7 +24,11 @@ pub struct PositionedFrame {
 
 impl Reader {
     pub fn new(after: Cursor, filter: EventFilter) -> Reader {
-        Reader { cursor: after, filter }
+        Reader { cursor: after, filter, projects: None }
+    }
+
+    pub(crate) fn limited_to(self, projects: Option<ProjectFilter>) -> Reader {
+        Reader { projects, ..self }
     }
 
     pub fn cursor(&self) -> Cursor {
@@ -40,6 +46,8 @@ impl Reader {
     /// The frames of a batch that pass the filter. The cursor advances past the batch in any case.
     pub fn take(&mut self, batch: &RenderedBatch) -> Vec<PositionedFrame> {
         let wanted = batch.events.iter().filter(|event| self.cursor.precedes(event.view.seq, event.view.position));
+        let owned = self.projects.as_ref().map(|projects| projects.positions(batch));
+        let wanted = wanted.filter(|event| owned.as_ref().is_none_or(|owned| owned.contains(&event.view.position)));
         let passing = wanted.filter(|event| self.filter.passes(&event.view));
         let framed =
             passing.map(|event| PositionedFrame { bytes: event.frame.clone(), cursor: event.view.cursor }).collect();
@@ -53,6 +61,8 @@ impl Reader {
     /// Items of the state that pass, for `from=state`.
     pub fn snapshot<'a>(&'a self, fold: &'a Fold) -> impl Iterator<Item = Bytes> + 'a {
         let items = StateItem::all(&fold.state, fold.head.seq);
+        let items =
+            items.filter(move |item| self.projects.as_ref().is_none_or(|it| it.passes_state(&fold.state, item)));
         items.filter(|item| self.filter.passes_state(item)).map(|item| frame::state(&item))
     }
 }

@@ -1,4 +1,5 @@
-//! Backups. Every change needs `admin` on the site, because a repository holds the disks of all clusters.
+//! Backups. A repository holds the disks of all tenants, so only the members of a project, for its own backups, need no
+//! role on the site.
 //!
 //! The host that receives a request runs the worker itself for short operations, such as listing. Long ones are tasks
 //! or storage jobs.
@@ -6,6 +7,7 @@
 pub mod drills;
 pub mod files;
 pub mod newest;
+mod owner;
 pub mod repositories;
 pub mod restore;
 pub mod schedules;

@@ -16,6 +16,7 @@ use statemachine::{State, VmId};
 use super::{restore, worker};
 use crate::backup::{RepositoryLink, claims};
 use crate::operations::Reader;
+use crate::operations::project_access::OwnerFilter;
 
 /// Each manifest takes a worker process.
 const MANIFESTS_MAX: usize = 64;
@@ -28,7 +29,15 @@ pub async fn find(reader: &Reader, query: &NewestBackupQuery) -> Result<List<Bac
     let fold = reader.host.member.read_linearizable().await?;
     let repositories = match &query.repository {
         Some(name) => vec![name.clone()],
-        None => fold.state.repositories.iter().map(|(name, _)| name.clone()).collect(),
+        None => {
+            let filter = OwnerFilter::of(reader.caller, &fold.state);
+            fold.state
+                .repositories
+                .iter()
+                .map(|(name, _)| name.clone())
+                .filter(|it| filter.shows_repository(it))
+                .collect()
+        }
     };
     let (mut backups, mut files, mut conflicts) = (Vec::new(), BTreeSet::new(), Vec::new());
     for repository in &repositories {

@@ -16,11 +16,22 @@ use statemachine::{Rejection, State, names};
 
 use super::{find_repository, worker};
 use crate::auth::Right;
+use crate::operations::project_access::OwnerFilter;
 use crate::operations::{Reader, Requester, Writer};
 use crate::power::secrets::{self, REPOSITORY_CREDENTIALS, REPOSITORY_KEY};
 
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<RepositoryView>, Problem> {
-    reader.list(query, RepositoryView::all).await
+    let view = |state: &State| {
+        let (mut items, filter) = (RepositoryView::all(state), OwnerFilter::of(reader.caller, state));
+        items.retain(|it| filter.shows_repository(&it.name));
+        // The location has an access key id, and errors name the backups of all tenants.
+        for item in items.iter_mut().filter(|_| filter.roles.is_some()) {
+            item.location = RepositoryLocation::Directory { path: "(hidden)".to_owned() };
+            (item.stored_bytes, item.damaged_backups, item.problems, item.error) = Default::default();
+        }
+        items
+    };
+    reader.list(query, view).await
 }
 
 /// A new repository enters the log before it is created, so that none exists whose key was lost with a response.

@@ -10,21 +10,23 @@ use hostd_api::problem::Code;
 use hostd_api::read::{Item, List};
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find, time};
+use serde_json::Value;
 use statemachine::backup::BackupSchedule;
-use statemachine::command::{BackupCommand, RestoreOrder, RestoreTarget, SavedVm};
+use statemachine::command::{BackupCommand, Command, RestoreOrder, RestoreTarget, SavedVm};
+use statemachine::project::OwnedObject;
 use statemachine::reasons;
 use statemachine::state::{Nic, VmSpec};
 use statemachine::storage::{DiskId, own_disks_of};
 use statemachine::{State, names};
 
+use super::owner::{BackupOrigin, VisibleBackups, only_match};
 use super::worker;
+use crate::auth::Right;
 use crate::operations::{Reader, Writer};
 
 pub async fn list(reader: &Reader, repository: &str, query: &BackupQuery) -> Result<List<BackupView>, Problem> {
-    let (name, access) = worker::open(&reader.host, repository).await?;
-    let Response::Backups(mut backups) = worker::call(&access, Operation::List).await? else {
-        return Err(worker::unexpected_response());
-    };
+    let visible = VisibleBackups::open(&reader.host, reader.caller, Right::Look, repository).await?;
+    let (mut backups, name) = (visible.list().await?, visible.repository);
     let fold = reader.host.member.fold();
     if let Some(vm) = &query.vm {
         let (name, id) = (names::normal(vm), find::vm(&fold.state, vm).map_or(vm.clone(), |id| id.to_string()));
@@ -53,23 +55,28 @@ fn view(state: &State, repository: &str, BackupInfo { id, label, size_bytes, add
     }
 }
 
-pub(super) async fn read(access: &Access, backup: &str) -> Result<(BackupInfo, Vec<ManifestDisk>, SavedVm), Problem> {
+/// The last value is the whole definition, which also has the ids of the owner.
+pub(super) async fn read(
+    access: &Access,
+    backup: &str,
+) -> Result<(BackupInfo, Vec<ManifestDisk>, SavedVm, Value), Problem> {
     let Response::Manifest { info, manifest } =
         worker::call(access, Operation::Show { backup: backup.to_owned() }).await?
     else {
         return Err(worker::unexpected_response());
     };
     let Manifest { disks, definition, .. } = *manifest;
-    let saved = serde_json::from_value(definition).map_err(|error| {
+    let saved = serde_json::from_value(definition.clone()).map_err(|error| {
         let why = crate::text::one_line(&format!("cannot read the VM definition of backup {}: {error}", info.id), 1024);
         Problem::new(Code::StorageFailed, why).action("if a newer release made the backup, upgrade this host")
     })?;
-    Ok((info, disks, saved))
+    Ok((info, disks, saved, definition))
 }
 
 pub async fn show(reader: &Reader, repository: &str, backup: &str) -> Result<Item<BackupDetails>, Problem> {
-    let (name, access) = worker::open(&reader.host, repository).await?;
-    let (info, disks, SavedVm { cluster, spec, .. }) = read(&access, backup).await?;
+    let visible = VisibleBackups::open(&reader.host, reader.caller, Right::Look, repository).await?;
+    let (backup, name) = (visible.find(backup).await?, visible.repository);
+    let (info, disks, SavedVm { cluster, spec, .. }, _) = read(&visible.access, &backup).await?;
     let disk = |ManifestDisk { id, name, size_bytes }| {
         let device = spec.disks.iter().find(|disk| DiskId::of_path(&disk.path).is_some_and(|it| it.to_string() == id));
         let device = device.map_or("efivars", |disk| &disk.id).to_owned();
@@ -99,16 +106,7 @@ pub async fn remove(writer: &Writer, repository: &str, backup: &str) -> Result<W
         fold.state.repository_health.get(&repository).map(|it| it.damaged_backups.clone()).unwrap_or_default();
     ids.extend(listed.into_iter().map(|info| info.id));
     ids.retain(|id| id.starts_with(backup));
-    let id = match (ids.pop_first(), ids.is_empty()) {
-        (Some(id), true) => id,
-        (Some(_), false) => {
-            return Err(Problem::new(Code::BadRequest, "several backups have this prefix; give more digits"));
-        }
-        (None, _) => {
-            let why = crate::text::one_line(&format!("repository {repository} has no backup {backup}"), 512);
-            return Err(Problem::new(Code::NotFound, why).action("see `quorate backup list`"));
-        }
-    };
+    let id = only_match(&repository, backup, &mut ids.into_iter())?;
     check_not_held(&access, &id, &fold.state).await?;
     let response = writer.write(BackupCommand::Delete { repository, backup: id.clone() }.into()).await?;
     if !writer.dry_run {
@@ -138,11 +136,16 @@ pub async fn restore(
     backup: &str,
     body: BackupRestore,
 ) -> Result<RestoreResponse, Problem> {
-    writer.require_site_admin()?;
+    writer.require_site_or_project_admin()?;
     check_options(&body)?;
-    let (repository, access) = worker::open(&writer.host, repository).await?;
-    let (info, _, mut vm) = read(&access, backup).await?;
-    let (name, fold) = (body.name.unwrap_or(info.label.vm_name), writer.host.member.fold());
+    let visible = VisibleBackups::open(&writer.host, writer.caller, Right::Administer, repository).await?;
+    let (backup, repository) = (visible.find(backup).await?, visible.repository);
+    let (info, _, mut vm, definition) = read(&visible.access, &backup).await?;
+    let (name, fold) = (body.name.unwrap_or_else(|| info.label.vm_name.clone()), writer.host.member.fold());
+    let origin = BackupOrigin::of(&fold.state, &info.label, &definition);
+    if matches!(body.mode, RestoreMode::Lost | RestoreMode::Overwrite) && name == info.label.vm_name {
+        origin.check_same_owner(&fold.state, &info.label, writer.vm(&name).await?)?;
+    }
     let backup = info.id;
     let is_foreign = info.label.site != writer.host.member.site().to_string();
     let foreign = is_foreign.then(|| reasons::backup_from_other_site(&info.label.site));
@@ -185,21 +188,31 @@ pub async fn restore(
     map_networks(&mut vm.spec, &body.networks)?;
     let cluster = match &body.cluster {
         Some(cluster) => Some(writer.cluster(cluster).await?),
-        None => find::cluster(&fold.state, &vm.cluster).ok(),
+        None => None,
     };
-    if cluster.is_none() {
+    let (project, cluster) = origin.target(&fold.state, cluster)?;
+    if project.is_none() && cluster.is_none() {
         warnings.push(reasons::restore_cluster_missing(&vm.cluster));
     }
-    let selects = |it: &BackupSchedule| it.all || !it.tags.is_disjoint(&vm.metadata.tags);
-    if !is_copy && !fold.state.backup_schedules.values().any(selects) {
+    let selects = |(name, it): (&String, &BackupSchedule)| {
+        let owner = fold.state.recorded_owner(&OwnedObject::BackupSchedule(name.clone()));
+        (owner.is_none() || owner == project) && (it.all || !it.tags.is_disjoint(&vm.metadata.tags))
+    };
+    if !is_copy && !fold.state.backup_schedules.iter().any(selects) {
         warnings.push(reasons::RESTORE_UNSCHEDULED.to_owned());
     }
-    let on_domain = |domain| command(vm, RestoreTarget::NewVm { name, is_copy, cluster, domain });
+    let on_domain = |domain| {
+        let command = Command::from(command(vm, RestoreTarget::NewVm { name, is_copy, cluster, domain }));
+        match project {
+            Some(project) => command.in_project(project),
+            None => command,
+        }
+    };
     Ok(RestoreResponse { write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?, warnings })
 }
 
 pub async fn resume(writer: &Writer, vm: &str) -> Result<WriteResponse, Problem> {
-    writer.require_site_admin()?;
+    writer.require_site_or_project_admin()?;
     writer.write(BackupCommand::RestoreResume { vm: writer.vm(vm).await? }.into()).await
 }
 

@@ -10,16 +10,30 @@ use hostd_api::write::WriteResponse;
 use jiff::tz::TimeZone;
 use statemachine::backup::BackupSchedule;
 use statemachine::command::BackupCommand;
-use statemachine::{VmId, names};
+use statemachine::project::OwnedObject;
+use statemachine::{State, VmId, names};
 
+use crate::operations::project_access::OwnerFilter;
 use crate::operations::{Reader, Writer};
 
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupScheduleView>, Problem> {
-    reader.list(query, BackupScheduleView::all).await
+    let owned = |it: &BackupScheduleView| OwnedObject::BackupSchedule(it.name.clone());
+    reader
+        .list(query, |state| OwnerFilter::of(reader.caller, state).retain(BackupScheduleView::all(state), owned))
+        .await
 }
 
 pub async fn status(reader: &Reader, query: &ReadQuery) -> Result<Item<BackupStatus>, Problem> {
-    reader.item(query, |state| Ok(BackupStatus::of(state, reader.host.member.now_ms()))).await
+    let view = |state: &State| -> Result<_, Problem> {
+        let (mut status, filter) =
+            (BackupStatus::of(state, reader.host.member.now_ms()), OwnerFilter::of(reader.caller, state));
+        status.site.repositories.retain(|_| filter.roles.is_none());
+        status.vms.retain(|vm| filter.shows(&OwnedObject::Vm(vm.id)));
+        status.templates.retain(|name| filter.shows(&OwnedObject::template(name)));
+        status.other_disks.retain(|name| state.find_disk(name).is_some_and(|id| filter.shows(&OwnedObject::Disk(id))));
+        Ok(status)
+    };
+    reader.item(query, view).await
 }
 
 pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Result<WriteResponse, Problem> {
@@ -59,5 +73,6 @@ fn zone_name(typed: Option<String>) -> Result<String, Problem> {
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
+    writer.hide_foreign(OwnedObject::BackupSchedule(names::normal(name)), name).await?;
     writer.write(BackupCommand::ScheduleRemove { name: names::normal(name) }.into()).await
 }

@@ -10,22 +10,32 @@ use hostd_api::storage::find;
 use hostd_api::write::WriteResponse;
 use statemachine::backup::{Maintenance, VerifyScope};
 use statemachine::command::{Actor, BackupCommand, StorageCommand};
+use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
+use statemachine::state::Scope;
 use statemachine::{Rejection, Seq, VmId, names};
 
+use crate::operations::project_access::OwnerFilter;
 use crate::operations::{Reader, Writer};
 
 const MERGE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupTaskView>, Problem> {
-    reader.list(query, BackupTaskView::all).await
+    let owned = |it: &BackupTaskView| OwnedObject::BackupTask(Seq(it.id));
+    reader.list(query, |state| OwnerFilter::of(reader.caller, state).retain(BackupTaskView::all(state), owned)).await
 }
 
 pub async fn show(reader: &Reader, task: &str, query: &ReadQuery) -> Result<Item<BackupTaskView>, Problem> {
     let id = task_id(task)?;
     reader
         .item(query, |state| {
-            Ok(BackupTaskView::of(state, id).ok_or_else(|| find::missing(EntityKind::BackupTask, task))?)
+            let is_visible = reader
+                .caller
+                .narrow_roles(state)
+                .is_none_or(|it| it.on_owner(state, &OwnedObject::BackupTask(id)).is_some());
+            Ok(BackupTaskView::of(state, id)
+                .filter(|_| is_visible)
+                .ok_or_else(|| find::missing(EntityKind::BackupTask, task))?)
         })
         .await
 }
@@ -51,7 +61,7 @@ fn task_id(text: &str) -> Result<Seq, Rejection> {
 }
 
 pub async fn create(writer: &Writer, vm: &str, body: BackupCreate) -> Result<WriteResponse, Problem> {
-    writer.require_site_admin()?;
+    writer.require_site_or_project_admin()?;
     let vm = writer.vm(vm).await?;
     let repository = match body.repository {
         Some(name) => names::normal(&name),
@@ -62,8 +72,12 @@ pub async fn create(writer: &Writer, vm: &str, body: BackupCreate) -> Result<Wri
 
 pub(super) async fn only_repository(writer: &Writer) -> Result<String, Problem> {
     let fold = writer.host.member.read_linearizable().await?;
-    match fold.state.repositories.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>()[..] {
+    let filter = OwnerFilter::of(writer.caller.on(&fold.state, Scope::Site), &fold.state);
+    let names = fold.state.repositories.iter().map(|(name, _)| name.as_str());
+    match names.filter(|name| filter.shows_repository(name)).collect::<Vec<_>>()[..] {
         [only] => Ok(only.to_owned()),
+        [] if filter.roles.is_some() => Err(Problem::new(Code::BadRequest, "the project has no backup repository")
+            .action("ask an administrator to add one with `quorate project set --repository`")),
         [] => Err(Problem::new(Code::BadRequest, "the site has no backup repository")
             .action("run `quorate repository create`, or `quorate repository import` for that of another site")),
         ref several => Err(Problem::new(Code::BadRequest, "the site has several backup repositories")

@@ -1,0 +1,78 @@
+//! `/v1/projects`, and the query parameter `project` of all other routes.
+
+use axum::http::Uri;
+use axum::http::request::Parts;
+use hostd_api::problem::Code;
+use hostd_api::project::{PROJECT_PARAMETER, ProjectAssign, ProjectBody, ProjectView};
+use hostd_api::read::ReadQuery;
+use hostd_api::write::WriteResponse;
+use statemachine::ProjectId;
+
+use super::failure::Failure;
+use super::route::{Access, Route, routes};
+use super::{Api, extract};
+use crate::operations::{project_access, projects};
+
+routes! {
+    tag: "projects";
+
+    /// The projects that the caller has a role on, without the built-in ones of clusters.
+    GET "/v1/projects" [FilteredRead]
+    list(reader, query: Query<ReadQuery>) -> List<ProjectView>
+        => projects::list(&reader, &query).await?;
+
+    /// Creates a project. The response's `seq` is its id.
+    POST "/v1/projects" [Administer]
+    create(writer, body: Body<ProjectBody>) -> WriteResponse
+        => projects::create(&writer, body).await?;
+
+    /// A project with its usage, members and objects.
+    GET "/v1/projects/{project}" [FilteredRead]
+    show(reader, project: Path, query: Query<ReadQuery>) -> Item<ProjectView>
+        => projects::show(&reader, &project, &query).await?;
+
+    /// Changes the name or the limits of a project, or what it may use.
+    PATCH "/v1/projects/{project}" [Administer]
+    change(writer, project: Path, body: Body<ProjectBody>) -> WriteResponse
+        => projects::change(&writer, &project, body).await?;
+
+    /// Deletes a project that owns nothing, with its roles.
+    DELETE "/v1/projects/{project}" [Administer]
+    remove(writer, project: Path) -> WriteResponse
+        => projects::remove(&writer, &project).await?;
+
+    /// Moves objects into a project.
+    POST "/v1/projects/{project}/objects" [Administer]
+    assign(writer, project: Path, body: Body<ProjectAssign>) -> WriteResponse
+        => projects::assign(&writer, &project, body).await?;
+
+    /// Returns objects of a project to their cluster or to the site.
+    POST "/v1/projects/{project}/objects/release" [Administer]
+    release(writer, project: Path, body: Body<ProjectAssign>) -> WriteResponse
+        => projects::release(&writer, &project, body).await?;
+}
+
+/// Removes `project` from the query, because handlers reject unknown parameters, and resolves it.
+pub(super) async fn take_selected(route: &Route, parts: &mut Parts, api: &Api) -> Result<Option<ProjectId>, Failure> {
+    let is_project = |pair: &&str| pair.split('=').next() == Some(PROJECT_PARAMETER);
+    let query = parts.uri.query().unwrap_or_default();
+    if !query.split('&').any(|pair| is_project(&pair)) {
+        return Ok(None);
+    }
+    let invalid = || Failure::new(Code::BadRequest, "the parameter project must name exactly one project");
+    let mut pairs: Vec<(String, String)> = extract::parse_query(&parts.uri)?;
+    pairs.retain(|(key, _)| key == PROJECT_PARAMETER);
+    let [(_, name)] = &pairs[..] else { return Err(invalid()) };
+    let others = query.split('&').filter(|pair| !is_project(pair)).collect::<Vec<_>>().join("&");
+    let mut uri = parts.uri.clone().into_parts();
+    uri.path_and_query = format!("{}?{others}", parts.uri.path()).parse().ok();
+    parts.uri = Uri::from_parts(uri).map_err(|_| invalid())?;
+    // A client with a stale selection must still be able to sign in and to find its projects.
+    if ["/v1/session", "/v1/projects"].iter().any(|prefix| route.path.starts_with(prefix))
+        || matches!(route.access, Access::Public(_) | Access::LocalRoot(_) | Access::ReadOrUnjoinedRoot(_))
+    {
+        return Ok(None);
+    }
+    let requester = extract::site_requester(parts, api)?;
+    Ok(Some(project_access::resolve(requester, name).await?))
+}

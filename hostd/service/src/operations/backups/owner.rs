@@ -1,0 +1,150 @@
+//! The owner of a stored backup: who may read it, and where a restore puts its VM.
+
+use backup_protocol::{Access, BackupInfo, CLUSTER_KEY, Label, Operation, PROJECT_KEY, Response};
+use hostd_api::backup::global_id;
+use hostd_api::problem::Code;
+use hostd_api::{Problem, find};
+use serde_json::Value;
+use statemachine::rejection::EntityKind;
+use statemachine::state::UserRole;
+use statemachine::{ClusterId, ProjectId, State, VmId, names};
+
+use super::worker;
+use crate::auth::{Caller, Right};
+use crate::host::Host;
+use crate::operations::project_access::{memberships, selected};
+
+/// A repository, limited to the backups that one caller may use.
+pub(super) struct VisibleBackups {
+    pub(super) repository: String,
+    pub(super) access: Access,
+    /// The global ids of their projects. `None` means all backups.
+    projects: Option<Vec<String>>,
+}
+
+impl VisibleBackups {
+    /// `right` is `Look` to list backups, and `Administer` to restore them. With that right on the site, the selected
+    /// project hides nothing, because it may be the target for the backup of a deleted one.
+    pub(super) async fn open(host: &Host, caller: Caller, right: Right, name: &str) -> Result<Self, Problem> {
+        let fold = host.member.read_linearizable().await?;
+        let (state, mut projects) = (&fold.state, None);
+        if caller.require(right).is_err() {
+            let mut own =
+                memberships(caller, state, if right == Right::Look { UserRole::Viewer } else { UserRole::Admin });
+            own.retain(|project| state.project_may_use_repository(*project, &names::normal(name)));
+            if own.is_empty() {
+                return Err(hostd_api::storage::find::missing(EntityKind::Repository, name).into());
+            }
+            own.retain(|project| selected().is_none_or(|it| it == *project));
+            projects = Some(own.iter().map(|project| global_id(state, project.0)).collect());
+        }
+        let (repository, access) = worker::open(host, name).await?;
+        Ok(VisibleBackups { repository, access, projects })
+    }
+
+    pub(super) async fn list(&self) -> Result<Vec<BackupInfo>, Problem> {
+        let operation =
+            self.projects.clone().map_or(Operation::List, |projects| Operation::ListOfProjects { projects });
+        match worker::call(&self.access, operation).await? {
+            Response::Backups(backups) => Ok(backups),
+            _ => Err(worker::unexpected_response()),
+        }
+    }
+
+    /// The id or prefix to pass to the worker, whose own search would include the backups of other projects.
+    pub(super) async fn find(&self, prefix: &str) -> Result<String, Problem> {
+        if self.projects.is_none() {
+            return Ok(prefix.to_owned());
+        }
+        let mut ids = self.list().await?.into_iter().map(|it| it.id).filter(|id| id.starts_with(prefix));
+        only_match(&self.repository, prefix, &mut ids)
+    }
+}
+
+pub(super) fn only_match(
+    repository: &str,
+    prefix: &str,
+    ids: &mut impl Iterator<Item = String>,
+) -> Result<String, Problem> {
+    match (ids.next(), ids.next()) {
+        (Some(id), None) => Ok(id),
+        (Some(_), Some(_)) => Err(Problem::new(Code::BadRequest, "several backups have this prefix; give more digits")),
+        (None, _) => {
+            let why = crate::text::one_line(&format!("repository {repository} has no backup {prefix}"), 512);
+            Err(Problem::new(Code::NotFound, why).action("see `quorate backup list`"))
+        }
+    }
+}
+
+/// Where a backup came from, as far as this site still has it.
+pub(super) struct BackupOrigin {
+    project: Option<ProjectId>,
+    cluster: Option<ClusterId>,
+    /// The backup is of another site, and this one has a single cluster and no tenants.
+    may_use_default: bool,
+}
+
+impl BackupOrigin {
+    pub(super) fn of(state: &State, label: &Label, definition: &Value) -> BackupOrigin {
+        let [project_id, cluster_id] = [PROJECT_KEY, CLUSTER_KEY].map(|key| definition[key].as_str());
+        let is_own = label.site == state.site_id().to_string();
+        if is_own && project_id.is_some() {
+            let is = |id: u64, recorded: Option<&str>| recorded == Some(global_id(state, id).as_str());
+            let project = state.project_ids().find(|id| is(id.0, project_id));
+            let cluster = state.clusters.iter().map(|(id, _)| *id).find(|id| is(id.0, cluster_id));
+            return BackupOrigin { project, cluster, may_use_default: false };
+        }
+        // Release 0.3 recorded no ids, and those of another site mean nothing here.
+        if let Ok(id) = label.vm_id.parse::<VmId>()
+            && let Some(vm) = state.vms.get(&id)
+        {
+            return BackupOrigin {
+                project: state.project_of_vm(id),
+                cluster: Some(vm.cluster),
+                may_use_default: false,
+            };
+        }
+        // A name may have passed to another tenant, so it selects only a cluster that is not isolated.
+        let had_built_in_project = project_id == cluster_id;
+        let named = find::cluster(state, definition["cluster"].as_str().unwrap_or_default()).ok();
+        let cluster = named.filter(|id| had_built_in_project && !state.is_isolated_project((*id).into()));
+        let has_no_tenants =
+            state.project_ids().enumerate().all(|(index, id)| index == 0 && !state.is_isolated_project(id));
+        let may_use_default = !is_own && had_built_in_project && has_no_tenants;
+        BackupOrigin { project: cluster.map(ProjectId::from), cluster, may_use_default }
+    }
+
+    /// The created project and the cluster of a new VM. `named` is the cluster of the request.
+    pub(super) fn target(
+        &self,
+        state: &State,
+        named: Option<ClusterId>,
+    ) -> Result<(Option<ProjectId>, Option<ClusterId>), Problem> {
+        match selected().or(self.project) {
+            Some(project) if state.projects.contains(&project) => {
+                Ok((Some(project), named.or(self.cluster.filter(|it| state.project_may_use_cluster(project, *it)))))
+            }
+            Some(project) => Ok((None, named.or(state.built_in_cluster(project)))),
+            None if named.is_some() || self.may_use_default => Ok((None, named)),
+            None => {
+                let why =
+                    "cannot restore the backup: this site cannot identify the cluster or project that its VM was in";
+                Err(Problem::new(Code::BadRequest, why)
+                    .about("cluster")
+                    .action("choose one with --cluster or --project"))
+            }
+        }
+    }
+
+    /// For a restore into the VM that has the name in the backup, which another tenant may have taken since.
+    pub(super) fn check_same_owner(&self, state: &State, label: &Label, vm: VmId) -> Result<(), Problem> {
+        let owner = state.project_of_vm(vm);
+        let has_tenant = owner.into_iter().chain(self.project).any(|it| state.is_isolated_project(it));
+        if label.vm_id == vm.to_string() || !has_tenant || owner == selected().or(self.project) {
+            return Ok(());
+        }
+        let why = "cannot restore the backup: the VM with that name belongs to another tenant than the backup";
+        Err(Problem::new(Code::BadRequest, why)
+            .action("restore a copy with --as, or name the VM's owner with --project"))
+    }
+}

@@ -1,0 +1,157 @@
+//! The project that a request selects, and what membership in a project adds to a caller's access.
+//!
+//! Only members of created projects gain access here. Roles on clusters allow what they always did.
+
+use hostd_api::Problem;
+use hostd_api::problem::Code;
+use hostd_api::storage::find;
+use statemachine::command::Command;
+use statemachine::project::OwnedObject;
+use statemachine::rejection::EntityKind;
+use statemachine::state::{Roles, Scope, UserRole};
+use statemachine::{ProjectId, Rejection, State};
+
+use super::{FilteredReader, Requester, Writer};
+use crate::auth::{AuthError, Caller, Right};
+
+tokio::task_local! {
+    /// `Writer` and the queries are released structs, so they cannot get a field for it. It never grants access.
+    static SELECTED: Option<ProjectId>;
+}
+
+/// Resolves the project that a request names.
+pub async fn resolve(requester: Requester, name: &str) -> Result<ProjectId, Problem> {
+    let FilteredReader { host, caller } = requester.into_filtered_reader()?;
+    if let Ok(project) = find_project(caller, &host.member.fold().state, name) {
+        return Ok(project);
+    }
+    let fold = host.member.read_linearizable().await?;
+    Ok(find_project(caller, &fold.state, name)?)
+}
+
+/// Runs an operation that creates its objects in `project`, and lists only what that project owns or may use.
+pub fn with_selected<F: Future>(project: Option<ProjectId>, operation: F) -> impl Future<Output = F::Output> {
+    SELECTED.scope(project, operation)
+}
+
+/// A spawned task or a lazy response body must get the value from its request.
+pub(super) fn selected() -> Option<ProjectId> {
+    SELECTED.try_with(|project| *project).ok().flatten()
+}
+
+pub(super) fn in_selected(command: Command) -> Command {
+    match selected() {
+        Some(project) => command.in_project(project),
+        None => command,
+    }
+}
+
+/// A project that the caller cannot see gets the same error as one that does not exist.
+pub(super) fn find_project(caller: Caller, state: &State, name: &str) -> Result<ProjectId, Rejection> {
+    let by_id = || name.parse::<ProjectId>().ok().filter(|id| state.project_name(*id).is_some());
+    let is_visible = |id: &ProjectId| caller.on(state, state.project_scope(*id)).require(Right::Look).is_ok();
+    state
+        .project_by_name(name)
+        .or_else(by_id)
+        .filter(is_visible)
+        .ok_or_else(|| find::missing(EntityKind::Project, name))
+}
+
+/// The created projects on which the caller has at least `role` as a member.
+pub(super) fn memberships(caller: Caller, state: &State, role: UserRole) -> Vec<ProjectId> {
+    let Caller::User { token, permissions, .. } = caller else { return Vec::new() };
+    let roles = state.roles_for(token, permissions);
+    roles.memberships().filter(|(_, held)| *held >= role).map(|(project, _)| project).collect()
+}
+
+/// Like [`Caller::require`], but never advises a tenant to get a role on the site.
+pub(super) fn require(caller: Caller, state: &State, right: Right) -> Result<(), Problem> {
+    let Err(error) = caller.require(right) else { return Ok(()) };
+    let tenant = caller.narrow_roles(state).filter(|roles| roles.is_tenant(state));
+    let (AuthError::Role { needed, scope: Scope::Site }, Some(roles)) = (&error, tenant) else {
+        return Err(error.into());
+    };
+    let why = format!("permission denied: this needs the role {needed} on the site, which covers all tenants");
+    Err(Problem::new(Code::Forbidden, why).action(match roles.highest_on_projects() {
+        Some(UserRole::Admin) => "ask an administrator of the site to do it",
+        Some(_) => "ask an administrator of your project or of the site to do it",
+        None => {
+            "ask an administrator to do it, or for a project in which you manage your own images, rules and backups"
+        }
+    }))
+}
+
+/// Requires `right`, or the equal role on any project. The operation must then check the owner of each object.
+pub(super) fn require_or_membership(caller: Caller, state: &State, right: Right) -> Result<(), Problem> {
+    let role = if right == Right::Look { UserRole::Viewer } else { UserRole::Admin };
+    if memberships(caller, state, role).is_empty() { require(caller, state, right) } else { Ok(()) }
+}
+
+/// Filters a read by the caller's roles on the owners of objects, and by the selected project.
+pub(super) struct OwnerFilter<'a> {
+    state: &'a State,
+    /// `None` for a caller who sees everything.
+    pub(super) roles: Option<Roles>,
+}
+
+impl<'a> OwnerFilter<'a> {
+    pub(super) fn of(caller: Caller, state: &'a State) -> OwnerFilter<'a> {
+        OwnerFilter { state, roles: caller.narrow_roles(state) }
+    }
+
+    pub(super) fn shows(&self, object: &OwnedObject) -> bool {
+        is_selected(self.state, object)
+            && self.roles.as_ref().is_none_or(|it| it.on_owner(self.state, object).is_some())
+    }
+
+    pub(super) fn retain<T>(&self, mut items: Vec<T>, object: impl Fn(&T) -> OwnedObject) -> Vec<T> {
+        items.retain(|item| self.shows(&object(item)));
+        items
+    }
+
+    pub(super) fn shows_network(&self, name: &str) -> bool {
+        selected().is_none_or(|project| self.state.project_may_use_network(project, name))
+            && self.roles.as_ref().is_none_or(|roles| roles.sees_network(self.state, name))
+    }
+
+    /// A site admin may back up a project's VM to any repository, so the selection does not apply to them.
+    pub(super) fn shows_repository(&self, name: &str) -> bool {
+        self.roles.as_ref().is_none_or(|roles| {
+            roles.sees_repository(self.state, name)
+                && selected().is_none_or(|project| self.state.project_may_use_repository(project, name))
+        })
+    }
+}
+
+/// True for every object if the request selects no project.
+pub(super) fn is_selected(state: &State, object: &OwnedObject) -> bool {
+    selected().is_none_or(|project| state.owner_of(object) == Some(project))
+}
+
+/// For the lists that also offer the objects of the site.
+pub(super) fn is_selected_or_shared(state: &State, object: &OwnedObject) -> bool {
+    is_selected(state, object) || state.owner_of(object).is_none()
+}
+
+impl Writer {
+    /// For operations whose command the state machine authorizes for the admin of the object's project.
+    pub(super) fn require_site_or_project_admin(&self) -> Result<(), Problem> {
+        let state = &self.host.member.fold().state;
+        require_or_membership(self.caller.for_permissions(state, &[]).on(state, Scope::Site), state, Right::Administer)
+    }
+
+    /// To a member, the object of another project is missing. The denial of the command would confirm its name.
+    pub(super) async fn hide_foreign(&self, object: OwnedObject, name: &str) -> Result<(), Problem> {
+        let check = |state: &State| {
+            let member = self.tenant_roles(state).filter(|roles| roles.highest_on_projects().is_some());
+            let has_own_role = |roles: &Roles| matches!(&object, OwnedObject::Pool(key) if roles.on(state, Scope::Pool(*key)).is_some());
+            match member
+                .is_some_and(|roles| roles.is_foreign(state, &object) && !has_own_role(&roles) || !object.exists(state))
+            {
+                true => Err(find::missing(object.kind(), name)),
+                false => Ok(()),
+            }
+        };
+        self.named(check).await
+    }
+}
