@@ -80,6 +80,11 @@ fn changed_address(member: &Member, state: &State, host: HostId) -> Option<Strin
     (state.hosts.get(&host)?.address != current).then_some(current)
 }
 
+/// The voters that receive no log entries because of a changed address, and so do not count toward a quorum.
+pub fn disconnected_voters(member: &Member, state: &State) -> Vec<HostId> {
+    member.raft().voters.into_iter().filter(|voter| changed_address(member, state, *voter).is_some()).collect()
+}
+
 /// The alarm for a host that runs under another address than the log has.
 pub fn alarm(member: &Member, state: &State, host: HostId) -> Option<Message> {
     let (current, known) = (changed_address(member, state, host)?, state.hosts.get(&host)?);

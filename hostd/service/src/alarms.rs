@@ -52,7 +52,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(others.filter_map(|id| address_report::alarm(member, &fold.state, id)).take(GUESTS_SHOWN));
     alarms.extend(lost_hosts(&fold));
     let (voters, is_witness) = (member.raft().voters, fold.state.is_witness(own));
-    alarms.extend(protection::alarms(&fold.state, &voters));
+    alarms.extend(protection::alarms(member, &fold.state, &voters));
     alarms.extend(host.checks.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(host.storage.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(crate::backup::report::alarms(&fold.state, member.now_ms()).into_iter().take(GUESTS_SHOWN));

@@ -3,22 +3,31 @@
 use std::collections::BTreeMap;
 
 use hostd_api::rows::Message;
+use hostd_node::address_report::disconnected_voters;
 use statemachine::fencing::protection::{
     Protection, ProtectionGap, WATCHDOG_ALARM_PREFIX, remaining_voters, single_voter_warning,
 };
 use statemachine::state::{Liveness, Vm};
 use statemachine::{HostId, State, fencing};
 
+use crate::member::Member;
+
 const ALARMS_MAX: usize = 10;
 const NAMES_MAX: usize = 3;
 
+/// The protection with what this host knows beyond the log.
+pub(crate) fn current<'a>(member: &Member, state: &'a State, voters: &'a [HostId]) -> Protection<'a> {
+    Protection::new(state, voters).without_votes_of(disconnected_voters(member, state))
+}
+
 /// Warnings for one VM. The release class `storage` has a separate warning, which also applies to VMs that are not
 /// highly available.
-pub(crate) fn warnings(state: &State, voters: &[HostId], vm: &Vm) -> Vec<Message> {
+pub(crate) fn warnings(member: &Member, state: &State, vm: &Vm) -> Vec<Message> {
     if !vm.spec.highly_available {
         return Vec::new();
     }
-    let (protection, name) = (Protection::new(state, voters), &vm.name);
+    let (voters, name) = (member.raft().voters, &vm.name);
+    let protection = current(member, state, &voters);
     let warnings = protection.gaps(vm).into_iter().filter_map(|gap| match gap {
         ProtectionGap::StorageClass => None,
         ProtectionGap::LocalDisk { disk, host } => {
@@ -37,8 +46,8 @@ pub(crate) fn warnings(state: &State, voters: &[HostId], vm: &Vm) -> Vec<Message
 }
 
 /// One alarm for each host and cause, then those for voters and watchdogs. Disarmed fencing has a separate alarm.
-pub(crate) fn alarms(state: &State, voters: &[HostId]) -> Vec<Message> {
-    let protection = Protection::new(state, voters);
+pub(crate) fn alarms(member: &Member, state: &State, voters: &[HostId]) -> Vec<Message> {
+    let protection = current(member, state, voters);
     let mut groups: BTreeMap<(HostId, String), Vec<&str>> = BTreeMap::new();
     for (vm, host, gaps) in protection.unprotected() {
         if let Some((gap, vm)) = gaps.iter().find(|gap| **gap != ProtectionGap::Disarmed).zip(state.vms.get(&vm)) {
@@ -58,12 +67,12 @@ pub(crate) fn alarms(state: &State, voters: &[HostId]) -> Vec<Message> {
     });
     let is_relied_on = || state.vms.values().any(|vm| vm.spec.highly_available && vm.permit.is_some());
     let alarms = alarms.chain(protection.single_voter().filter(|_| is_relied_on()).map(single_voter));
-    alarms.chain(lost_voters(state, voters)).chain(enforcing_watchdogs(state)).collect()
+    alarms.chain(lost_voters(member, state, voters)).chain(enforcing_watchdogs(state)).collect()
 }
 
 /// An unreachable voter raises no other alarm if it has no guests, which is always true of a witness.
-fn lost_voters(state: &State, voters: &[HostId]) -> Vec<Message> {
-    let (up, all) = (remaining_voters(state, voters, &[]), voters.len());
+fn lost_voters(member: &Member, state: &State, voters: &[HostId]) -> Vec<Message> {
+    let (up, all) = (remaining_voters(state, voters, &disconnected_voters(member, state)), voters.len());
     let lost = voters.iter().filter_map(|id| state.hosts.get(id)).filter(|host| host.liveness == Liveness::Unreachable);
     let alarms = lost.map(|host| {
         let name = &host.name;

@@ -83,6 +83,8 @@ fn is_lost(state: &State, host: HostId) -> bool {
 pub struct Protection<'a> {
     state: &'a State,
     voters: &'a [HostId],
+    /// Voters that are listed as up, but receive no log entries.
+    disconnected: Vec<HostId>,
     /// By host, and by whether the guest has a lease. Each entry takes a pass over all hosts.
     host_gaps: RefCell<BTreeMap<(HostId, bool), Vec<ProtectionGap>>>,
 }
@@ -90,7 +92,12 @@ pub struct Protection<'a> {
 impl<'a> Protection<'a> {
     /// The Raft membership is not part of the state. With no `voters`, the quorum is not checked.
     pub fn new(state: &'a State, voters: &'a [HostId]) -> Protection<'a> {
-        Protection { state, voters, host_gaps: RefCell::default() }
+        Protection { state, voters, disconnected: Vec::new(), host_gaps: RefCell::default() }
+    }
+
+    /// Does not count the votes of these hosts, such as those that run under another address than the log has.
+    pub fn without_votes_of(self, disconnected: Vec<HostId>) -> Protection<'a> {
+        Protection { disconnected, host_gaps: RefCell::default(), ..self }
     }
 
     /// Empty if the VM is protected. A VM that does not run is judged on the first host of its cluster that has a gap.
@@ -207,7 +214,7 @@ impl<'a> Protection<'a> {
             return vec![ProtectionGap::NoOtherHost];
         }
         let mut gaps = Vec::new();
-        if !self.voters.is_empty() && !keeps_quorum(state, self.voters, &[id]) {
+        if !self.voters.is_empty() && !keeps_quorum(state, self.voters, &[&self.disconnected[..], &[id]].concat()) {
             gaps.push(ProtectionGap::NoQuorum { host: host.name.clone() });
         }
         gaps.extend(disarmed(state).map(|_| ProtectionGap::Disarmed));

@@ -66,7 +66,16 @@ pub fn text(
 
 /// The text of `quorate_vm_ha_protected`, for the highly available VMs of this host.
 pub fn protection_text(state: &State, own: HostId, voters: &[HostId]) -> Result<String, prometheus::Error> {
-    let (mut scrape, protection) = (Scrape::default(), Protection::new(state, voters));
+    protection_text_of(state, own, &Protection::new(state, voters))
+}
+
+/// Like [`protection_text`], for a given [`Protection`].
+pub fn protection_text_of(
+    state: &State,
+    own: HostId,
+    protection: &Protection<'_>,
+) -> Result<String, prometheus::Error> {
+    let mut scrape = Scrape::default();
     for (vm_id, vm, _) in state.permits_on(own).filter(|(_, vm, _)| vm.spec.highly_available) {
         let id = vm_id.to_string();
         let help =

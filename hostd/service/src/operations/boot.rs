@@ -27,7 +27,7 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     let spec = vm.granted_spec.as_ref().filter(|_| fold.state.run_once.contains(&id)).unwrap_or(&vm.spec);
     let (name, spec, able) = (vm.name.clone(), spec.clone(), host.able.clone());
     let own = host.member.own();
-    let mut ha_warnings = protection::warnings(&fold.state, &host.member.raft().voters, vm);
+    let mut ha_warnings = protection::warnings(&host.member, &fold.state, vm);
     ha_warnings.extend(waits_for_operator(vm));
     ha_warnings.extend(network_alarms::of_vm(&fold.state, id, vm));
     ha_warnings.extend(network_alarms::blocked_probes(&fold.state, id, vm));

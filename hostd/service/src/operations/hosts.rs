@@ -10,7 +10,6 @@ use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::HostId;
 use statemachine::command::{Command, HostChange};
-use statemachine::fencing::protection::Protection;
 
 use super::{Reader, Requester, Writer};
 use crate::admit;
@@ -47,7 +46,7 @@ pub async fn list(reader: &Reader, query: &SearchQuery) -> Result<List<HostView>
     let voters = voters(reader, query);
     reader
         .list(query, |state| {
-            let protection = Protection::new(state, &voters);
+            let protection = crate::protection::current(&reader.host.member, state, &voters);
             let hosts = state.hosts.iter().filter(|(id, _)| search.matches(state, **id));
             hosts
                 .map(|(id, host)| HostView {
@@ -66,7 +65,7 @@ pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
             let id = find::host(state, name)?;
             let host = state.hosts.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the host no longer exists"))?;
             Ok(HostView {
-                fencing: Protection::new(state, &voters).outlook(id)
+                fencing: crate::protection::current(&reader.host.member, state, &voters).outlook(id)
                     + &address_warning(reader, query, state, id)
                     + &crate::fence_results::last_tests(state, id),
                 ..HostView::of(state, id, host)

@@ -17,7 +17,9 @@ pub fn vm_metrics(reader: &Reader) -> Result<String, Problem> {
     let sample = reader.host.samples.borrow().clone();
     let (fold, own) = (member.fold(), member.own());
     let usage = metrics::vms::text(&fold.state, own, &guests, sample.as_deref()).map_err(encoding_error)?;
-    Ok(usage + &metrics::vms::protection_text(&fold.state, own, &member.raft().voters).map_err(encoding_error)?)
+    let voters = member.raft().voters;
+    let protection = crate::protection::current(member, &fold.state, &voters);
+    Ok(usage + &metrics::vms::protection_text_of(&fold.state, own, &protection).map_err(encoding_error)?)
 }
 
 fn encoding_error(error: prometheus::Error) -> Problem {

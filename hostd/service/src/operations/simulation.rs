@@ -36,8 +36,9 @@ pub async fn rehearse(member: &Member, suppose: Scenario) -> Result<RehearsalVie
         Scenario::HostLoss(names) => {
             let lost = names.iter().map(host).collect::<Result<Vec<HostId>, Problem>>()?;
             let voters = member.raft().voters;
-            if !protection::keeps_quorum(&fold.state, &voters, &lost) {
-                let left = protection::remaining_voters(&fold.state, &voters, &lost);
+            let absent = [lost.clone(), hostd_node::address_report::disconnected_voters(member, &fold.state)].concat();
+            if !protection::keeps_quorum(&fold.state, &voters, &absent) {
+                let left = protection::remaining_voters(&fold.state, &voters, &absent);
                 let message = format!(
                     "{left} of {} voters would be left, which is not a majority: no VM can start until quorum is \
                      restored",

@@ -109,3 +109,15 @@ fn no_failover_is_promised_for_a_loss_that_would_silence_half_of_the_hosts() {
     let outlook = Protection::new(&cluster.fold.state, &[]).outlook(home);
     assert!(outlook.contains("2 of 4 hosts are unreachable"), "{outlook}");
 }
+
+#[test]
+fn a_voter_that_receives_no_log_entries_does_not_count() {
+    let cluster = Cluster::of(3);
+    let voters = [0, 1, 2].map(|index| cluster.host(index));
+    let name = &cluster.fold.state.hosts.get(&voters[0]).unwrap().name;
+    let needs_first = |disconnected| {
+        let outlook = Protection::new(&cluster.fold.state, &voters).without_votes_of(disconnected).outlook(voters[0]);
+        outlook.contains(&statemachine::reasons::quorum_needs_host(name))
+    };
+    assert_eq!([vec![], vec![voters[0]], vec![voters[1]]].map(needs_first), [false, false, true]);
+}
