@@ -147,7 +147,7 @@ impl Client {
         body: &impl Serialize,
         timeout: Duration,
     ) -> Result<T, ClientError> {
-        self.send_with_retry(|endpoint| endpoint.request(Method::POST, path).json(body).timeout(timeout)).await
+        self.send_with_timeout(timeout, |endpoint| endpoint.request(Method::POST, path).json(body)).await
     }
 
     #[doc(hidden)]
@@ -183,6 +183,16 @@ impl Client {
         path: &[&str],
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
+        self.write_with_timeout(method, path, body, REQUEST_TIMEOUT).await
+    }
+
+    async fn write_with_timeout<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &[&str],
+        body: &impl Serialize,
+        timeout: Duration,
+    ) -> Result<T, ClientError> {
         if self.dry_run {
             return self.send_dry_run(method, path, body).await;
         }
@@ -190,7 +200,7 @@ impl Client {
         let request = |endpoint: &Endpoint| {
             endpoint.request(method.clone(), path).header(IDEMPOTENCY_KEY_HEADER, &key).json(body)
         };
-        self.send_with_retry(request).await
+        self.send_with_timeout(timeout, request).await
     }
 
     /// Sends a POST as a dry run, whatever the mode of this client. `Ok` if the request would succeed.
@@ -220,6 +230,15 @@ impl Client {
         &self,
         request: impl Fn(&Endpoint) -> RequestBuilder,
     ) -> Result<T, ClientError> {
+        self.send_with_timeout(REQUEST_TIMEOUT, request).await
+    }
+
+    /// Like [`Client::send_with_retry`], with `timeout` for each attempt.
+    async fn send_with_timeout<T: DeserializeOwned>(
+        &self,
+        timeout: Duration,
+        request: impl Fn(&Endpoint) -> RequestBuilder,
+    ) -> Result<T, ClientError> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut pauses = ExponentialBuilder::default()
             .with_min_delay(Duration::from_millis(150))
@@ -228,7 +247,7 @@ impl Client {
             .without_max_times()
             .build();
         loop {
-            let error = match self.send(|endpoint| request(endpoint).timeout(REQUEST_TIMEOUT)).await {
+            let error = match self.send(|endpoint| request(endpoint).timeout(timeout)).await {
                 Ok((endpoint, response)) => match body_of(endpoint, response).await {
                     Ok(body) => return Ok(body),
                     Err(error) => error,

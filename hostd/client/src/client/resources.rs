@@ -39,6 +39,9 @@ const GUEST_AGENT_TIMEOUT: Duration = Duration::from_secs(90);
 /// A simulation may evaluate every host for every guest.
 const SIMULATION_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// hostd takes up to 40 s, plus its last request to the site, and its error is more useful than a timeout.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(90);
+
 /// A read that sees the write with this `seq`.
 fn at_least(seq: Option<Seq>) -> ReadQuery {
     ReadQuery { min_seq: seq, ..ReadQuery::default() }
@@ -54,11 +57,11 @@ impl Client {
     }
 
     pub async fn join(&self, request: &JoinRequest) -> Result<Membership, ClientError> {
-        self.post(&["v1", "join"], request).await
+        self.write_with_timeout(reqwest::Method::POST, &["v1", "join"], request, JOIN_TIMEOUT).await
     }
 
     pub async fn join_as_witness(&self, request: &JoinRequest) -> Result<Membership, ClientError> {
-        self.post(&["v1", "join-witness"], request).await
+        self.write_with_timeout(reqwest::Method::POST, &["v1", "join-witness"], request, JOIN_TIMEOUT).await
     }
 
     pub async fn leave(&self) -> Result<WriteResponse, ClientError> {
