@@ -182,6 +182,13 @@ impl Node {
         let transport = QuicTransport::listen(identity, config.listen, &keys)?;
         Node::start_on(config, platform, transport).await
     }
+
+    /// Whether a peer has rejected this host as removed. A host that was down during its removal never receives that
+    /// log entry. A witness is not trusted with this, and a host that has a leader is still a member.
+    pub fn is_rejected_as_removed(&self) -> bool {
+        self.status().leader.is_none()
+            && self.inner.transport.removal_reporters().into_iter().any(|host| !self.fold().state.is_vote_only(host))
+    }
 }
 
 impl<R: AsyncRuntime> NodeOn<R> {

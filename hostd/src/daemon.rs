@@ -221,6 +221,13 @@ impl Daemon {
         let result = match removed_at {
             // After `host delete` on another host, only the local state is left.
             Some(seq) => Answer { seq, created: None },
+            None if member.node().is_rejected_as_removed() => {
+                if !host.agent.running().is_empty() {
+                    let why = "this host was removed from its site, but still runs guests";
+                    return Err(Problem::new(Code::BadRequest, why).action("reboot it, then run `quorate leave` again"));
+                }
+                Answer { seq: member.fold().head.seq, created: None }
+            }
             None => {
                 let command = Command::HostRemove { host: own };
                 // Validate first, so that a leader that may not leave does not transfer its leadership needlessly.

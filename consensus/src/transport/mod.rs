@@ -178,6 +178,11 @@ pub trait Transport: Send + Sync + 'static {
     /// Smoothed round trip of the connection to `host`, if there is one.
     fn round_trip(&self, host: HostId) -> Option<Duration>;
 
+    /// The peers that have rejected this host because it was removed from the site.
+    fn removal_reporters(&self) -> Vec<HostId> {
+        Vec::new()
+    }
+
     /// Ends all connections and stops listening.
     fn shutdown(&self) -> BoxFuture<'static, ()>;
 }

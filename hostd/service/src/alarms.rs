@@ -38,6 +38,10 @@ pub fn messages(host: &Host) -> Vec<Message> {
             let text = "this removed host still has the site's CA key; check that a voter has identity/ca.key, then delete it here";
             alarms.push(Message::new("ca-key-left", [], text));
         }
+    } else if member.node().is_rejected_as_removed() {
+        let text = "this host was removed from its site while it was unreachable; to use the machine again, run \
+                    `quorate leave` here and join it with a new token";
+        alarms.push(Message::new("host-removed", [], text));
     } else if !raft.has_leader {
         let port = member.configured().1.rsplit(':').next().unwrap_or_default();
         let text = format!(

@@ -31,6 +31,7 @@ mod portal;
 mod projects;
 mod recovery;
 mod releases;
+mod removed_host;
 mod request_hashes;
 mod rust_client;
 mod site;

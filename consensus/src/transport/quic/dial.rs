@@ -8,13 +8,30 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use quinn::{Connection, Endpoint, RecvStream, SendStream};
+use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream};
 use statemachine::codec::RecordKind;
 use statemachine::{HostId, SiteId};
+use tokio::time::Instant;
 
 use super::frame::{self, RequestFrame};
 use super::{Channel, Peer, PeerStream, QuicSink, QuicSource, TransportError, URGENT};
 use crate::pki;
+
+const MAX_REDIAL_DELAY: Duration = Duration::from_secs(600);
+
+/// The period in which a peer has rejected each connection because this host was removed. It logs a warning each time.
+#[derive(Clone, Copy)]
+struct RejectionPeriod {
+    first: Instant,
+    last: Instant,
+}
+
+impl RejectionPeriod {
+    /// The delay doubles from zero, because a peer of release 0.3 can send the same rejection while it stops.
+    fn next_dial(self) -> Instant {
+        self.last + (self.last - self.first).min(MAX_REDIAL_DELAY)
+    }
+}
 
 /// One connection per peer. A handshake runs in its own task, independent of its callers' timeouts. Otherwise a peer
 /// whose handshake takes longer than a heartbeat timeout would never be reached.
@@ -48,6 +65,7 @@ type Dialling = Shared<BoxFuture<'static, Result<Connection, String>>>;
 #[derive(Default)]
 struct Link {
     state: Mutex<LinkState>,
+    rejections: Mutex<Option<RejectionPeriod>>,
 }
 
 #[derive(Default)]
@@ -62,6 +80,20 @@ enum LinkState {
 impl Link {
     fn state(&self) -> MutexGuard<'_, LinkState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a rejection that has closed the connection.
+    fn rejection_period(&self) -> Option<RejectionPeriod> {
+        let mut state = self.state();
+        let mut rejections = self.rejections.lock().unwrap_or_else(PoisonError::into_inner);
+        let reason = if let LinkState::Up(_, connection) = &*state { connection.close_reason() } else { None };
+        if matches!(reason, Some(ConnectionError::ApplicationClosed(close)) if close.error_code == super::serve::REMOVED)
+        {
+            let last = Instant::now();
+            let first = rejections.map_or(last, |period| period.first);
+            (*state, *rejections) = (LinkState::Down, Some(RejectionPeriod { first, last }));
+        }
+        *rejections
     }
 
     /// The connection or the handshake in progress for this address, or else a new handshake.
@@ -121,6 +153,11 @@ impl Dialer {
         self.link(host).round_trip()
     }
 
+    pub(super) fn removal_reporters(&self) -> Vec<HostId> {
+        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.iter().filter(|(_, link)| link.rejection_period().is_some()).map(|(host, _)| *host).collect()
+    }
+
     pub(super) async fn call(
         &self,
         to: Peer,
@@ -138,6 +175,7 @@ impl Dialer {
             host,
             why: "it closed the request without a response".to_owned(),
         })?;
+        *self.link(host).rejections.lock().unwrap_or_else(PoisonError::into_inner) = None;
         frame::decode_response(host, response)
     }
 
@@ -165,7 +203,12 @@ impl Dialer {
     }
 
     async fn connection(&self, to: &Peer) -> Result<Connection, TransportError> {
-        let dialled = self.link(to.host).dial(to, &self.caller).await;
+        let link = self.link(to.host);
+        if link.rejection_period().is_some_and(|period| Instant::now() < period.next_dial()) {
+            let why = "this host was removed from the site".to_owned();
+            return Err(TransportError::Unreachable { host: to.host, why });
+        }
+        let dialled = link.dial(to, &self.caller).await;
         dialled.map_err(|why| TransportError::Unreachable { host: to.host, why })
     }
 }
@@ -191,5 +234,20 @@ impl Caller {
         found
             .find(|address| self.endpoints.to(*address).is_ok())
             .ok_or_else(|| format!("{} has no address that this host can use", to.address))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_redial_delay_grows_with_the_rejections_up_to_a_limit() {
+        let first = Instant::now();
+        let delays = [0, 2, 86_400].map(|seconds| {
+            let last = first + Duration::from_secs(seconds);
+            (RejectionPeriod { first, last }.next_dial() - last).as_secs()
+        });
+        assert_eq!(delays, [0, 2, 600]);
     }
 }

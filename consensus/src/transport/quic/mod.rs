@@ -158,6 +158,10 @@ impl Transport for QuicTransport {
         self.peers.round_trip(host)
     }
 
+    fn removal_reporters(&self) -> Vec<HostId> {
+        self.peers.removal_reporters()
+    }
+
     fn shutdown(&self) -> BoxFuture<'static, ()> {
         let endpoints = [self.endpoint.clone(), self.bulk_endpoint.clone()];
         async move {

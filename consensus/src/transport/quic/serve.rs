@@ -21,7 +21,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const FIRST_RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Above this number, unvalidated source addresses get a QUIC Retry.
 const BUSY_CONNECTIONS: usize = 256;
-const REMOVED: VarInt = VarInt::from_u32(1);
+pub(super) const REMOVED: VarInt = VarInt::from_u32(1);
 const UNAUTHENTICATED: VarInt = VarInt::from_u32(2);
 const NOT_READY: VarInt = VarInt::from_u32(3);
 
