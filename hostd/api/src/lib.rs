@@ -73,6 +73,7 @@ pub mod token;
 pub mod token_text;
 pub mod top;
 pub mod transfer;
+pub mod update;
 pub mod usage;
 pub mod users;
 pub mod uuids;

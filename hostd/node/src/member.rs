@@ -250,8 +250,7 @@ impl Member {
     fn reject_if_removed(&self) -> Result<(), Problem> {
         match self.fold().state.removed_hosts.get(&self.own()) {
             Some(at) => Err(AuthError::Removed { host: self.own(), at: *at }.into()),
-            // Checked only without a leader, because it takes a pass over all connections.
-            None if self.raft().leader.is_none() && self.node().is_rejected_as_removed() => {
+            None if self.node.is_rejected_as_removed() => {
                 let problem = Problem::new(Code::Forbidden, "this host was removed from its site");
                 Err(problem.action("run `quorate leave` on it, and join it with a new token"))
             }

@@ -19,7 +19,7 @@ export function MemoryDialog({ cluster, close }: { cluster: ClusterView; close: 
   const [before] = useState({ ...memoryPolicyOf(cluster), percent: cluster.scheduling.memory_overcommit_percent });
   const [{ ballooning, ksm, overcommit }, bind] = useDraft({ ...before, overcommit: String(before.percent) });
   const percent = parseWhole(overcommit, 0, U32_MAX);
-  // The API keeps the overcommit in the scheduling policy, so saving may take two writes. Both can be repeated.
+  // The API keeps the overcommit in the scheduling policy.
   const scheduling = percent !== null && percent !== before.percent ? { scheduling: { memory_overcommit_percent: percent } } : null;
   const policy = changedFields<Partial<typeof before>>(before, { ballooning, ksm });
   const [overcommitRequest, policyRequest] = [patchRequest(String(cluster.id), scheduling), patchRequest(`${cluster.id}/memory`, policy)];
@@ -30,7 +30,7 @@ export function MemoryDialog({ cluster, close }: { cluster: ClusterView; close: 
   const options = Object.entries({ ...(scheduling && { "memory-overcommit": percent }), ...policy });
   const title = texts.memoryOf(cluster.name);
   const submit = async () => {
-    for (const request of requests) await write(request);
+    await write({ method: "POST", path: `/v1/clusters/${cluster.id}/update`, body: { policies: scheduling, memory: policy } });
     lastCompletedAction.set(title);
   };
   return (

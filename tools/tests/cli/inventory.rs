@@ -132,10 +132,14 @@ fn metadata_is_shown_searched_and_imported_with_its_domain() {
     );
     host.rejects("vm delete web1", "delete protection");
     let line = "vm set web2 --rename web3 --tag none --cluster typo";
-    host.rejects(line, "changed its definition and its metadata, but not its cluster");
+    host.rejects(line, "cluster typo does not exist");
+    host.rejects("vm set web1 --delete-protection false --rename web2", "already exists");
+    host.rejects("vm delete web1", "delete protection");
+    host.ok("vm set web2 --rename web3 --tag none");
     host.ok("vm set web3 --rename web2");
     assert!(host.ok("events --kind VmMetadataChanged --entity vm/web1").contains("tags=eu,old,prod"));
-    host.rejects("--dry-run vm set web2 --tag a --vcpus 2", "one change at a time");
+    let events = host.ok("--dry-run vm set web2 --tag a --vcpus 2");
+    assert!(events.contains("VmSpecChanged") && events.contains("VmMetadataChanged"), "{events}");
 
     assert_eq!(found(&host, "vm list name=web* and status=down and tag=prod"), ["web1"]);
     assert_eq!(found(&host, "vm list tag!=*"), ["web2"]);

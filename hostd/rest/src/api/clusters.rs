@@ -3,6 +3,7 @@
 use hostd_api::cluster::{ClusterPatch, ClusterView, MemoryPolicyPatch};
 use hostd_api::inventory::{ClusterBody, ClusterChoice, QuotaView};
 use hostd_api::read::ReadQuery;
+use hostd_api::update::QuotaPatch;
 use hostd_api::write::WriteResponse;
 use statemachine::quota::Quota;
 
@@ -51,6 +52,11 @@ routes! {
     PUT "/v1/clusters/{cluster}/quota" [Administer]
     set_quota(writer, cluster: Path, body: Body<Quota>) -> WriteResponse
         => clusters::set_quota(&writer, &cluster, body).await?;
+
+    /// Changes the given limits of a cluster's quota. `null` removes a limit.
+    PATCH "/v1/clusters/{cluster}/quota" [Administer]
+    change(writer, cluster: Path, body: Body<QuotaPatch>) -> WriteResponse
+        => clusters::change_quota(&writer, &cluster, body.into()).await?;
 
     /// Moves a host that runs no VMs to another cluster.
     PUT "/v1/hosts/{host}/cluster" [Administer] { tag: "hosts" }

@@ -67,6 +67,7 @@ mod tokens;
 mod totp;
 mod traffic;
 mod transfer;
+mod updates;
 mod users;
 mod vms;
 mod webhooks;
@@ -172,6 +173,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         affinity::ROUTES,
         vms::ROUTES,
         boot::ROUTES,
+        updates::ROUTES,
         transfer::ROUTES,
         console::ROUTES,
         ports::ROUTES,

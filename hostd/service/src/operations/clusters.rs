@@ -1,12 +1,13 @@
 //! Clusters, their quotas, and moving hosts and VMs between them.
 
-use hostd_api::cluster::{ClusterPatch, ClusterSchedulingBody, ClusterView, MemoryPolicyPatch};
+use hostd_api::cluster::{ClusterPatch, ClusterView, MemoryPolicyPatch};
 use hostd_api::inventory::{ClusterBody, QuotaView};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
+use hostd_api::update::ClusterUpdate;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
-use statemachine::command::{Command, InventoryCommand};
+use statemachine::command::{InventoryCommand, QuotaChange};
 use statemachine::quota::Quota;
 use statemachine::state::{ClusterSettings, Scope};
 use statemachine::{ClusterId, State};
@@ -44,13 +45,7 @@ pub async fn create(writer: &Writer, body: ClusterBody) -> Result<WriteResponse,
 }
 
 pub async fn change_settings(writer: &Writer, name: &str, body: ClusterBody) -> Result<WriteResponse, Problem> {
-    let cluster = writer.cluster(name).await?;
-    let ClusterBody { name, description, cpu_model, isolated, data_center } = body;
-    if data_center.is_some() {
-        let problem = Problem::new(Code::BadRequest, "a cluster cannot change its data center");
-        return Err(problem.action("create a cluster there, and move the hosts and VMs into it"));
-    }
-    writer.write(InventoryCommand::ClusterChange { cluster, name, description, cpu_model, isolated }.into()).await
+    super::updates::cluster(writer, name, ClusterUpdate { settings: Some(body), ..ClusterUpdate::default() }).await
 }
 
 pub async fn change_memory_policy(
@@ -72,6 +67,17 @@ pub async fn set_quota(writer: &Writer, name: &str, quota: Quota) -> Result<Writ
     writer.write(InventoryCommand::QuotaSet { cluster, quota }.into()).await
 }
 
+pub async fn change_quota(writer: &Writer, name: &str, change: QuotaChange) -> Result<WriteResponse, Problem> {
+    let cluster = writer.cluster(name).await?;
+    let command: statemachine::Command = InventoryCommand::QuotaChange { cluster, change }.into();
+    let fold = writer.host.member.read_linearizable().await?;
+    if fold.state.feature_level() >= command.feature_level() {
+        return writer.write(command).await;
+    }
+    // A leader of an earlier release cannot merge the limits.
+    set_quota(writer, name, change.over(fold.state.quotas.get(&cluster).copied().unwrap_or_default())).await
+}
+
 pub async fn move_host(writer: &Writer, name: &str, cluster: &str) -> Result<WriteResponse, Problem> {
     let (host, cluster) = (writer.host(name).await?, writer.cluster(cluster).await?);
     writer.write(InventoryCommand::HostClusterSet { host, cluster }.into()).await
@@ -84,20 +90,7 @@ pub async fn move_vm(writer: &Writer, name: &str, cluster: &str) -> Result<Write
 
 /// Fields that the patch omits are unchanged.
 pub async fn change(writer: &Writer, name: &str, patch: ClusterPatch) -> Result<WriteResponse, Problem> {
-    let cluster = writer.named(|state| find::cluster(state, name)).await?;
-    let schedule = |change: ClusterSchedulingBody| Command::ClusterSchedule { cluster, change: change.into() };
-    let migration = match (patch.migration, patch.scheduling) {
-        (None, None) => return Err(Problem::new(Code::BadRequest, "the request body specifies nothing to change")),
-        (None, Some(scheduling)) => return writer.write(schedule(scheduling)).await,
-        (Some(migration), None) => migration,
-        (Some(migration), Some(scheduling)) => {
-            writer.write_part("scheduling", schedule(scheduling)).await?;
-            migration
-        }
-    };
-    let state = &writer.host.member.fold().state;
-    let policy = migration.or(state.migration_policies.get(&cluster).copied().unwrap_or_default());
-    writer.write(Command::ClusterMigrationPolicy { cluster, policy }).await
+    super::updates::cluster(writer, name, ClusterUpdate { policies: Some(patch), ..ClusterUpdate::default() }).await
 }
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<ClusterView>, Problem> {

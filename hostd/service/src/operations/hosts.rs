@@ -6,33 +6,18 @@ use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
 use hostd_api::site::{HostJoinRequest, HostJoinResponse};
+use hostd_api::update::HostUpdate;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::HostId;
-use statemachine::command::{Command, HostChange};
+use statemachine::command::Command;
 
 use super::{Reader, Requester, Writer};
 use crate::admit;
 use crate::host::Host;
 
 pub async fn change(writer: &Writer, name: &str, patch: HostPatch) -> Result<WriteResponse, Problem> {
-    let host = writer.host(name).await?;
-    let HostPatch { spm_priority, failure_domain, name, address, labels } = patch;
-    if let Some(address) = address {
-        writer.write_part("address", Command::HostMove { host, address }).await?;
-    }
-    if let Some(name) = name {
-        writer.write_part("name", Command::HostRename { host, name }).await?;
-    }
-    let change = HostChange { spm_priority, failure_domain };
-    match labels {
-        Some(labels) if change == HostChange::default() => writer.write(Command::HostLabels { host, labels }).await,
-        Some(labels) => {
-            writer.write_part("labels", Command::HostLabels { host, labels }).await?;
-            writer.write(Command::HostChange { host, change }).await
-        }
-        None => writer.write(Command::HostChange { host, change }).await,
-    }
+    super::updates::host(writer, name, HostUpdate { settings: Some(patch), cluster: None }).await
 }
 
 pub fn actions(reader: &Reader, name: &str) -> Result<Item<HostActions>, Problem> {

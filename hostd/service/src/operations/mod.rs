@@ -63,6 +63,7 @@ pub mod tasks;
 pub mod templates;
 pub mod tokens;
 pub mod transfer;
+pub mod updates;
 pub mod users;
 mod viewer;
 pub mod vms;

@@ -8,6 +8,7 @@ use hostd_api::inventory::{ChosenId, VmMetadataPatch};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
 use hostd_api::spec::VmSpecBody;
+use hostd_api::update::VmUpdate;
 use hostd_api::vm::{PlacementExplanationView, VmCreate, VmMemory, VmPatch, VmRunOnce, VmRunOnceBody, VmStop, VmView};
 use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteResponse;
@@ -54,20 +55,7 @@ async fn define(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result
 }
 
 pub async fn change(writer: &Writer, name: &str, patch: VmPatch) -> Result<WriteResponse, Problem> {
-    let plugged = patch.plug.iter().flat_map(|plug| &plug.disks).map(|disk| disk.path.clone());
-    let paths = patch.spec.iter().flat_map(paths_of).chain(plugged).collect();
-    writer.hiding_disks(paths, apply(writer, name, patch)).await
-}
-
-async fn apply(writer: &Writer, name: &str, mut patch: VmPatch) -> Result<WriteResponse, Problem> {
-    let vm = writer.vm(name).await?;
-    let all = patch.spec.iter().flat_map(|spec| spec.disks.iter().flatten());
-    image_check::check(writer, all.chain(patch.plug.iter().flat_map(|plug| &plug.disks))).await?;
-    let scheduling = patch.scheduling.take();
-    let change = patch.into_change();
-    let Some(scheduling) = scheduling else { return writer.write(Command::VmChange { vm, change }).await };
-    let subject = VmSubject::Change { vm, change: Box::new(change) };
-    writer.write(Command::VmSchedule { subject, scheduling: scheduling.into() }).await
+    super::updates::vm(writer, name, VmUpdate { definition: Some(patch), ..VmUpdate::default() }).await
 }
 
 /// Starts a VM, on `host` if it is given.

@@ -3,13 +3,15 @@
 use hostd_api::cluster::ClusterPatch;
 use hostd_api::inventory::{ClusterBody, ClusterChoice, QuotaView};
 use hostd_api::read::{Consistency, List, ReadQuery};
+use hostd_api::update::{ClusterUpdate, QuotaPatch};
 use hostd_api::write::WriteResponse;
+use statemachine::command::QuotaChange;
 use statemachine::quota::Quota;
 use statemachine::{ClusterId, names};
 
 use super::Context;
 use super::job::confirm;
-use super::steps::Steps;
+use super::steps::{Steps, is_unknown_route};
 use crate::args::{ClusterCommand, QuotaCommand, Setting};
 use crate::exit::Failure;
 use crate::output;
@@ -53,6 +55,9 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failu
             migration.with_defaults().apply(&mut patch.migration);
             let (body, path) = (settings.into_body(rename), ["v1", "clusters", &cluster, "settings"]);
             let (memory, memory_path) = (memory.into_patch(), ["v1", "clusters", &cluster, "memory"]);
+            let settings = (body != ClusterBody::default()).then(|| body.clone());
+            let update = ClusterUpdate { policies: Some(patch.clone()), memory, settings };
+            let combined = async { Ok(client.post(&["v1", "clusters", &cluster, "update"], &update).await?) };
             let mut steps = Steps::new(context);
             if patch != ClusterPatch::default() {
                 steps.push("its policies", async { Ok(client.cluster_change(&cluster, &patch).await?) });
@@ -64,7 +69,7 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failu
                 steps.push("its settings", async { Ok(client.patch(&path, &body).await?) });
             }
             let none = || Failure::Usage("no change specified; see `quorate cluster set --help`".to_owned());
-            confirm(context, &steps.run().await?.ok_or_else(none)?, &format!("cluster {cluster} updated"))
+            confirm(context, &steps.run(combined).await?.ok_or_else(none)?, &format!("cluster {cluster} updated"))
         }
         ClusterCommand::Delete { cluster } => confirm(
             context,
@@ -81,18 +86,22 @@ pub async fn quota(context: &Context, command: QuotaCommand) -> Result<(), Failu
             output::show(context.format, &client.get::<List<QuotaView>>(&["v1", "quotas"], &()).await?)
         }
         QuotaCommand::Set { cluster, vcpus, memory, storage } => {
-            // A stale read would revert a limit that was just set through another host.
+            // A host of an earlier release replaces all limits, so a stale read would revert one.
             let latest = ReadQuery { consistency: Some(Consistency::Linearizable), ..ReadQuery::default() };
             let quotas: List<QuotaView> = client.get(&["v1", "quotas"], &latest).await?;
             let id = resolve(context, &cluster).await?;
             let view = quotas.items.iter().find(|view| view.cluster == id);
             let (before, usage) = view.map(|view| (view.limits, view.usage)).unwrap_or_default();
-            let quota = Quota {
-                vcpus: vcpus.map_or(before.vcpus, |given| given.value().map(u64::from)),
-                memory_mib: Setting::over(memory, before.memory_mib),
-                storage_bytes: Setting::over(storage, before.storage_bytes),
+            let patch = QuotaPatch {
+                vcpus: vcpus.map(|given| given.value().map(u64::from)),
+                memory_mib: memory.map(Setting::value),
+                storage_bytes: storage.map(Setting::value),
             };
-            let response = client.put(&["v1", "clusters", &cluster, "quota"], &quota).await?;
+            let (quota, path) = (QuotaChange::from(patch).over(before), ["v1", "clusters", &cluster, "quota"]);
+            let response: WriteResponse = match client.patch(&path, &patch).await {
+                Err(error) if is_unknown_route(&error) => client.put(&path, &quota).await?,
+                result => result?,
+            };
             let pairs = [
                 (quota.vcpus, usage.vcpus),
                 (quota.memory_mib, usage.memory_mib),

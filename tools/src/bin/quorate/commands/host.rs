@@ -42,6 +42,8 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
         HostCommand::Set { host, failure_domain, spm_priority, name, address, label, cluster } => {
             let labels = (!label.is_empty()).then(|| labels(label));
             let patch = HostPatch { spm_priority, failure_domain, name, address, labels };
+            let update = hostd_api::update::HostUpdate { settings: Some(patch.clone()), cluster: cluster.clone() };
+            let combined = async { Ok(client.post(&["v1", "hosts", &host, "update"], &update).await?) };
             let mut steps = Steps::new(context);
             if let Some(name) = cluster {
                 steps.push("its cluster", super::cluster::assign(context, "hosts", &host, name));
@@ -50,7 +52,7 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
                 steps.push("its settings", async { Ok(client.host_change(&host, &patch).await?) });
             }
             let none = || Failure::Usage("no change specified; see `quorate host set --help`".to_owned());
-            super::job::confirm(context, &steps.run().await?.ok_or_else(none)?, &format!("host {host} updated"))
+            super::job::confirm(context, &steps.run(combined).await?.ok_or_else(none)?, &format!("host {host} updated"))
         }
         HostCommand::Maintenance { host, wait } => {
             let response = client.host_maintenance(&host).await?;

@@ -13,7 +13,8 @@ use crate::output;
 
 type PendingWrite<'a> = LocalBoxFuture<'a, Result<WriteResponse, Failure>>;
 
-/// The writes that change the parts of one object. They are not atomic, so an error lists the applied ones.
+/// The writes that change the parts of one object, for hosts of earlier releases, which cannot change several at
+/// once. They are not atomic, so an error lists the applied ones.
 pub struct Steps<'a> {
     context: &'a Context,
     steps: Vec<(&'static str, PendingWrite<'a>)>,
@@ -28,8 +29,17 @@ impl<'a> Steps<'a> {
         self.steps.push((part, write.boxed_local()));
     }
 
-    /// Returns the response to the last write, if there was any.
-    pub async fn run(self) -> Result<Option<WriteResponse>, Failure> {
+    /// Sends `combined` in place of several writes. Returns the response to the last write, if there was any.
+    pub async fn run(
+        self,
+        combined: impl Future<Output = Result<WriteResponse, Failure>>,
+    ) -> Result<Option<WriteResponse>, Failure> {
+        if self.steps.len() > 1 {
+            match combined.await {
+                Err(Failure::Client(error)) if is_unknown_route(&error) => {}
+                result => return result.map(Some),
+            }
+        }
         let parts: Vec<&str> = self.steps.iter().map(|(part, _)| *part).collect();
         if self.context.is_dry_run && parts.len() > 1 {
             let why = format!("--dry-run supports one change at a time; try {} separately", parts.join(" and "));
@@ -49,6 +59,11 @@ impl<'a> Steps<'a> {
         }
         Ok(last)
     }
+}
+
+pub fn is_unknown_route(error: &ClientError) -> bool {
+    let ClientError::Problem(problem) = error else { return false };
+    problem.status == 405 || problem.status == 404 && problem.sentence().contains("openapi.json")
 }
 
 /// Runs `action` for one VM after the other, also after a failure. The exit code is that of the first failure.

@@ -3,6 +3,7 @@
 use hostd_api::inventory::VmMetadataPatch;
 use hostd_api::read::{Item, List};
 use hostd_api::spec::VmSpecBody;
+use hostd_api::update::VmUpdate;
 use hostd_api::vm::{
     DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRunOnce, VmStart, VmStop, VmView,
 };
@@ -212,7 +213,7 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
     let before = if names_firmware { Some(context.client.vm(&args.vm, None).await?.item) } else { None };
     let mut steps = Steps::new(context);
     if patch != VmPatch::default() {
-        steps.push("its definition", send_change(context, &args.vm, &patch));
+        steps.push("its definition", send_change(context, &args.vm, &patch, None));
     }
     let vm = patch.name.as_deref().unwrap_or(&args.vm);
     if metadata != VmMetadataPatch::default() {
@@ -222,7 +223,12 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
     if let Some(name) = &args.cluster {
         steps.push("its cluster", cluster::assign(context, "vms", vm, name.clone()));
     }
-    let response = steps.run().await?.ok_or_else(|| {
+    let rest = VmUpdate {
+        definition: None,
+        metadata: (metadata != VmMetadataPatch::default()).then(|| metadata.clone()),
+        cluster: args.cluster.clone(),
+    };
+    let response = steps.run(send_change(context, &args.vm, &patch, Some(&rest))).await?.ok_or_else(|| {
         Failure::Usage(format!(
             "no change specified; see `quorate vm set --help` for the options and `quorate vm show {}` for the \
              current values",
@@ -240,17 +246,22 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
 }
 
 /// Sends the patch and reports the devices and options that it drops, because its lists replace those of the VM.
-async fn send_change(context: &Context, vm: &str, patch: &VmPatch) -> Result<WriteResponse, Failure> {
+async fn send_change(
+    context: &Context,
+    vm: &str,
+    patch: &VmPatch,
+    rest: Option<&VmUpdate>,
+) -> Result<WriteResponse, Failure> {
     let mut spec = patch.spec.clone().unwrap_or_default();
     if spec.disks.is_none() && spec.nics.is_none() && spec.cdroms.is_none() {
-        let result = context.client.vm_change(vm, patch).await;
+        let result = send_patch(context, vm, patch.clone(), rest).await;
         return device_notes::annotate(context, &spec, result.map_err(Failure::from)).await;
     }
     let before = context.client.vm(vm, None).await?.item.spec;
     let detached = device_notes::detached(context, &before, &spec).await;
     let paths = device_notes::stored_paths(context, spec.disks.iter().flatten().map(|disk| &disk.path)).await;
     let after = device_changes::keep_identity(&before, &mut spec, paths);
-    let result = context.client.vm_change(vm, &VmPatch { spec: Some(spec.clone()), ..patch.clone() }).await;
+    let result = send_patch(context, vm, VmPatch { spec: Some(spec.clone()), ..patch.clone() }, rest).await;
     // A dry run ends with `Tried`.
     if matches!(result, Ok(_) | Err(ClientError::Tried(_))) {
         let verb = if result.is_ok() { "detached" } else { "would detach" };
@@ -258,6 +269,18 @@ async fn send_change(context: &Context, vm: &str, patch: &VmPatch) -> Result<Wri
         device_changes::losses(vm, &before, &after, result.is_err()).iter().for_each(|note| output::warn(note));
     }
     device_notes::annotate(context, &spec, result.map_err(Failure::from)).await
+}
+
+/// `rest` has the other parts of the VM that change together with its definition.
+async fn send_patch(
+    context: &Context,
+    vm: &str,
+    patch: VmPatch,
+    rest: Option<&VmUpdate>,
+) -> Result<WriteResponse, ClientError> {
+    let Some(rest) = rest else { return context.client.vm_change(vm, &patch).await };
+    let update = VmUpdate { definition: (patch != VmPatch::default()).then_some(patch), ..rest.clone() };
+    context.client.post(&["v1", "vms", vm, "update"], &update).await
 }
 
 /// The change is committed, so a failed read does not fail the command.

@@ -1,0 +1,96 @@
+//! Changes of several parts of one object, as one command.
+
+use hostd_api::Problem;
+use hostd_api::cluster::{ClusterPatch, MemoryPolicyPatch};
+use hostd_api::host::HostPatch;
+use hostd_api::inventory::ClusterBody;
+use hostd_api::problem::Code;
+use hostd_api::update::{ClusterUpdate, HostUpdate, VmUpdate};
+use hostd_api::write::WriteResponse;
+use statemachine::command::{AtomicPart, Command, HostChange};
+
+use super::{Writer, image_check, vms};
+
+pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<WriteResponse, Problem> {
+    let vm = writer.vm(name).await?;
+    let (mut parts, mut paths) = (Vec::new(), Vec::new());
+    if let Some(mut patch) = update.definition {
+        let mut disks = patch.spec.as_ref().and_then(|spec| spec.disks.clone()).unwrap_or_default();
+        paths.extend(patch.spec.iter().flat_map(vms::paths_of));
+        if let Some(plug) = &patch.plug {
+            paths.extend(plug.disks.iter().map(|disk| disk.path.clone()));
+            disks.extend_from_slice(&plug.disks);
+        }
+        image_check::check(writer, disks.iter()).await?;
+        let scheduling = patch.scheduling.take().map(|body| Box::new(body.into()));
+        parts.push(AtomicPart::VmDefinition { vm, change: Box::new(patch.into_change()), scheduling });
+    }
+    if let Some(patch) = update.metadata {
+        // One request may turn delete protection off and detach a disk.
+        let index = if patch.delete_protected == Some(false) { 0 } else { parts.len() };
+        parts.insert(index, AtomicPart::VmMetadata { vm, change: patch.into() });
+    }
+    if let Some(cluster) = update.cluster {
+        parts.push(AtomicPart::VmCluster { vm, cluster: writer.cluster(&cluster).await? });
+    }
+    writer.hiding_disks(paths, write(writer, parts)).await
+}
+
+pub async fn host(writer: &Writer, name: &str, update: HostUpdate) -> Result<WriteResponse, Problem> {
+    let (host, mut parts) = (writer.host(name).await?, Vec::new());
+    if let Some(cluster) = update.cluster {
+        parts.push(AtomicPart::HostCluster { host, cluster: writer.cluster(&cluster).await? });
+    }
+    if let Some(HostPatch { spm_priority, failure_domain, name, address, labels }) = update.settings {
+        parts.extend(address.map(|address| AtomicPart::HostAddress { host, address }));
+        parts.extend(name.map(|name| AtomicPart::HostName { host, name }));
+        parts.extend(labels.map(|labels| AtomicPart::HostLabels { host, labels }));
+        let change = HostChange { spm_priority, failure_domain };
+        if parts.is_empty() || change != HostChange::default() {
+            parts.push(AtomicPart::HostSettings { host, change });
+        }
+    }
+    write(writer, parts).await
+}
+
+pub async fn cluster(writer: &Writer, name: &str, update: ClusterUpdate) -> Result<WriteResponse, Problem> {
+    let (cluster, mut parts) = (writer.cluster(name).await?, Vec::new());
+    let ClusterPatch { migration, scheduling } = update.policies.unwrap_or_default();
+    parts.extend(scheduling.map(|body| AtomicPart::ClusterScheduling { cluster, change: body.into() }));
+    if let Some(migration) = migration {
+        let before = writer.host.member.fold().state.migration_policies.get(&cluster).copied().unwrap_or_default();
+        parts.push(AtomicPart::ClusterMigration { cluster, policy: migration.or(before) });
+    }
+    if let Some(MemoryPolicyPatch { ballooning, ksm }) = update.memory {
+        parts.push(AtomicPart::ClusterMemory { cluster, ballooning, ksm });
+    }
+    if let Some(ClusterBody { name, description, cpu_model, isolated, data_center }) = update.settings {
+        if data_center.is_some() {
+            let problem = Problem::new(Code::BadRequest, "a cluster cannot change its data center");
+            return Err(problem.action("create a cluster there, and move the hosts and VMs into it"));
+        }
+        parts.push(AtomicPart::ClusterSettings { cluster, name, description, cpu_model, isolated });
+    }
+    write(writer, parts).await
+}
+
+/// A site that still has hosts of an earlier release gets one command for each part.
+async fn write(writer: &Writer, mut parts: Vec<AtomicPart>) -> Result<WriteResponse, Problem> {
+    let level = writer.host.member.fold().state.feature_level();
+    if parts.len() > 1 && level >= AtomicPart::FEATURE_LEVEL {
+        return writer.write(Command::Atomic { parts }).await;
+    }
+    let last =
+        parts.pop().ok_or_else(|| Problem::new(Code::BadRequest, "the request body specifies nothing to change"))?;
+    let after = |applied: usize, mut problem: Problem| {
+        if applied > 0 {
+            problem.detail += "; other changes of this request were applied";
+        }
+        problem
+    };
+    let count = parts.len();
+    for (index, part) in parts.into_iter().enumerate() {
+        writer.write_part(&index.to_string(), part.into()).await.map_err(|problem| after(index, problem))?;
+    }
+    writer.write(last.into()).await.map_err(|problem| after(count, problem))
+}
