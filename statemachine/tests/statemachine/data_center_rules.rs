@@ -110,6 +110,8 @@ fn the_spm_and_the_domain_errors_of_a_host_stay_in_their_data_center() {
         InventoryCommand::HostClusterSet { host: third, cluster: DEFAULT },
         "the last host",
     );
+    site.set_up(Command::HostMaintenance { host: third });
+    assert_rejected(&mut site, ROOT, Command::HostRemove { host: third }, "the last host of its data center");
     let pooled = InventoryCommand::DomainDataCenterSet { domain: NAS, data_center: east.id };
     assert_rejected(&mut site, ROOT, pooled, "the template of pool lab");
 }

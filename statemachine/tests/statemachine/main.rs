@@ -38,6 +38,7 @@ mod pinning_rules;
 mod placement_rules;
 mod quota_rules;
 mod random_commands;
+mod reference_rules;
 mod rights;
 mod rules;
 mod run_once_rules;

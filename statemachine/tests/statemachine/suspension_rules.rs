@@ -283,3 +283,13 @@ fn only_a_guest_that_is_up_is_suspended() {
     assert_eq!(scenario.cluster.status("web"), VmStatus::Suspended);
     scenario.check();
 }
+
+#[test]
+fn a_suspended_vm_is_deleted_only_after_its_memory_is_discarded() {
+    let mut scenario = Scenario::suspended(RunStrategy::Manual);
+    let delete = Command::VmDelete { vm: scenario.vm };
+    let error = scenario.cluster.root(delete.clone()).expect_err("it has saved memory").to_string();
+    assert!(error.contains("it is suspended"), "{error}");
+    scenario.stop(StopMode::PowerOff).expect("a power-off discards the memory");
+    scenario.cluster.root(delete).expect("it is stopped");
+}
