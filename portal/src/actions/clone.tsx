@@ -4,7 +4,7 @@ import { useState } from "react";
 import { useLocation } from "wouter";
 import { ClusterChoice } from "../clusters/choice.tsx";
 import { clonesPath } from "../clusters/clusters.ts";
-import { Field } from "../components/field.tsx";
+import { Checkbox, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { VmRow } from "../rows.ts";
 import { shellQuote } from "../sanitize.ts";
@@ -21,14 +21,16 @@ export function CloneDialog({ row, close }: { row: VmRow; close: () => void }) {
   const clusters = useSignal(site, (it) => it.clusters);
   const [typedName, setName] = useState("");
   const [cluster, setCluster] = useState(row.cluster);
+  const [keepsTpm, setKeepsTpm] = useState(false);
   const name = typedName.trim().normalize("NFC");
   const other = cluster === row.cluster ? undefined : clusters.get(cluster);
+  const body = { name, from: { vm: row.id }, keep_tpm: keepsTpm };
   return (
     <WriteDialog
       title={texts.title(row.name)}
       does={texts.submit}
-      command={`quorate vm clone ${shellQuote(row.name)} ${shellQuote(name || "NAME")}${other ? ` --cluster ${shellQuote(other.name)}` : ""}`}
-      writeRequest={name ? { method: "POST", path: clonesPath(other?.id ?? null), body: { name, from: { vm: row.id } } } : null}
+      command={`quorate vm clone ${shellQuote(row.name)} ${shellQuote(name || "NAME")}${other ? ` --cluster ${shellQuote(other.name)}` : ""}${keepsTpm ? " --keep-tpm" : ""}`}
+      writeRequest={name ? { method: "POST", path: clonesPath(other?.id ?? null), body } : null}
       fields={FIELDS}
       done={() => go(`/vms/${encodeURIComponent(name)}`)}
       close={close}
@@ -37,6 +39,7 @@ export function CloneDialog({ row, close }: { row: VmRow; close: () => void }) {
         <>
           <Field label={catalog.columns.name} value={typedName} change={setName} error={errorOf("name")} isRequired autoFocus />
           {clusters.size > 1 && <ClusterChoice value={cluster} change={(id) => setCluster(id ?? row.cluster)} />}
+          <Checkbox label={catalog.vmForm.keepTpm} means={catalog.vmForm.keepTpmHelp} value={keepsTpm} change={setKeepsTpm} />
           <p className="aside">{texts.help}</p>
         </>
       )}

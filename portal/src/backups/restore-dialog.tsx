@@ -45,6 +45,7 @@ function initialDraft(backup: Backup) {
     storage: "",
     networks,
     live: false,
+    keepsTpm: false,
     allDisks: true,
     disks: [] as string[],
   };
@@ -105,6 +106,7 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
       : {
           cluster: draft.cluster === null ? null : String(draft.cluster),
           storage: draft.storage || null,
+          ...(mode === "copy" && draft.keepsTpm && { keep_tpm: true }),
           networks: Object.fromEntries(Object.entries(draft.networks).filter(([, network]) => network !== "")),
         };
   const request: WriteRequest = { method: "POST", path: `${backupPath(backup)}/restore`, body: { mode, name, live, ...options } };
@@ -140,6 +142,7 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
             isRequired
           />
           <Checkbox label={catalog.drills.live} {...bind("live")} means={catalog.drills.liveHelp} />
+          {mode === "copy" && <Checkbox label={catalog.vmForm.keepTpm} means={catalog.vmForm.keepTpmHelp} {...bind("keepsTpm")} />}
           {error && <ErrorText error={error} />}
           {!isLoaded && !error && <p role="status">{texts.reading}</p>}
           {details && isOverwrite && (

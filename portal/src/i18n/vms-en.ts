@@ -69,6 +69,8 @@ const vmForm = {
   tpm: "TPM 2.0",
   secureBoot: "Secure Boot",
   firmwareWarning: "An installed system usually boots only with the firmware that it was installed with.",
+  keepTpm: "Keep TPM keys",
+  keepTpmHelp: "Otherwise a copy with a TPM gets new keys, and BitLocker needs its recovery key.",
   tpmWarning: "Without the TPM, a guest with an encrypted disk needs its recovery key.",
   transitional: "Transitional virtio devices",
   transitionalHelp: "For drivers older than virtio 1.0, such as those of RHEL 6.",

@@ -71,6 +71,8 @@ const vmForm: Catalogs["vmForm"] = {
   tpm: "TPM 2.0",
   secureBoot: "보안 부팅",
   firmwareWarning: "설치된 시스템은 대개 설치할 때 사용한 펌웨어로만 부팅됩니다.",
+  keepTpm: "TPM 키 유지",
+  keepTpmHelp: "유지하지 않으면 TPM이 있는 복사본은 새 키를 받으며 BitLocker에 복구 키가 필요합니다.",
   tpmWarning: "TPM이 없으면 디스크가 암호화된 게스트에는 복구 키가 필요합니다.",
   transitional: "레거시 호환 virtio 장치",
   transitionalHelp: "RHEL 6처럼 virtio 1.0 이전 드라이버를 사용하는 게스트용입니다.",

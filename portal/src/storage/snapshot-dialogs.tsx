@@ -109,7 +109,7 @@ export function ScheduleSnapshots({ vm, schedule, ...dialogProps }: DialogBasePr
 export function CreateTemplate({ from, ...dialogProps }: DialogBaseProps & { from: Original }) {
   const catalog = useCatalog();
   const texts = catalog.vmSnapshots;
-  const initial = { name: "", note: "", storage: "", seal: false };
+  const initial = { name: "", note: "", storage: "", seal: false, keep_tpm: false };
   const request = ({ storage, ...body }: typeof initial) =>
     body.name ? post("/v1/templates", { ...body, from, ...(storage && { storage }) }) : null;
   return (
@@ -119,6 +119,7 @@ export function CreateTemplate({ from, ...dialogProps }: DialogBaseProps & { fro
           <Text form={form} name="name" label={catalog.columns.name} means={texts.templateNameHelp} autoFocus />
           <Text form={form} name="note" label={catalog.metadata.description} />
           <StorageField form={form} none={catalog.vmDisks.sameDomain} />
+          <Check form={form} name="keep_tpm" label={catalog.vmForm.keepTpm} means={catalog.vmForm.keepTpmHelp} />
           <Check form={form} name="seal" label={texts.seal} means={texts.sealHelp} />
         </>
       )}
@@ -129,8 +130,9 @@ export function CreateTemplate({ from, ...dialogProps }: DialogBaseProps & { fro
 export function CloneSnapshot({ from, ...dialogProps }: DialogBaseProps & { from: Original }) {
   const catalog = useCatalog();
   const [, go] = useLocation();
-  const initial = { name: "", storage: "" };
-  const request = ({ name, storage }: typeof initial) => (name ? post("/v1/clones", { name, from, ...(storage && { storage }) }) : null);
+  const initial = { name: "", storage: "", keep_tpm: false };
+  const request = ({ storage, ...body }: typeof initial) =>
+    body.name ? post("/v1/clones", { ...body, from, ...(storage && { storage }) }) : null;
   const done = ({ name }: typeof initial) => go(`/vms/${encodeURIComponent(name.trim().normalize("NFC"))}`);
   return (
     <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS} done={done}>
@@ -138,6 +140,7 @@ export function CloneSnapshot({ from, ...dialogProps }: DialogBaseProps & { from
         <>
           <Text form={form} name="name" label={catalog.columns.name} autoFocus />
           <StorageField form={form} none={catalog.vmDisks.sameDomain} />
+          <Check form={form} name="keep_tpm" label={catalog.vmForm.keepTpm} means={catalog.vmForm.keepTpmHelp} />
         </>
       )}
     </FormDialog>

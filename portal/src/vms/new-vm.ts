@@ -18,6 +18,7 @@ export interface NewVmDraft extends SizeDraft, FirmwareDraft, MediumDraft, Cloud
   source: Source;
   template: string;
   isFullClone: boolean;
+  keepsTpm: boolean;
   keepsNics: boolean;
   url: string;
   storage: string;
@@ -38,6 +39,7 @@ export const EMPTY: NewVmDraft = {
   source: "iso",
   template: "",
   isFullClone: false,
+  keepsTpm: false,
   keepsNics: true,
   medium: "",
   path: "",
@@ -104,7 +106,8 @@ export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context
   };
   if (source === "template") {
     const spec = { ...common, ...(!draft.keepsNics && { nics }) };
-    const body = { name, from: { template: draft.template }, full: draft.isFullClone, ...storage, spec };
+    const tpm = draft.keepsTpm && { keep_tpm: true };
+    const body = { name, from: { template: draft.template }, full: draft.isFullClone, ...tpm, ...storage, spec };
     return { vmName: name, disk: null, request: () => ({ method: "POST", path: clonesPath(cluster), body }) };
   }
   const selected = pathOf(draft);

@@ -86,6 +86,7 @@ function TemplateFields({ form, inventory: { templates } }: Props) {
       />
       <StorageField form={form} none={texts.asInTemplate} />
       <Check form={form} name="isFullClone" label={texts.fullClone} means={texts.fullCloneHelp} />
+      <Check form={form} name="keepsTpm" label={texts.keepTpm} means={texts.keepTpmHelp} />
     </>
   );
 }

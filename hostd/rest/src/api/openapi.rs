@@ -80,6 +80,12 @@ pub fn document() -> Value {
             "description": "The id of the new object, which only a site admin may choose. Default: a new one.",
         });
     }
+    for body in ["VmClone", "TemplateCreate", "BackupRestore"] {
+        schemas[body]["properties"]["keep_tpm"] = json!({
+            "type": "boolean",
+            "description": "A copy keeps the TPM keys of its source, which BitLocker needs. Default: it gets new ones.",
+        });
+    }
     schemas["ImportPreviewBody"]["properties"]["keep"] = json!({
         "type": "array",
         "items": {"type": "string"},

@@ -8,7 +8,7 @@ use hostd_api::storage::{
     OriginalBody, PoolBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone, find,
 };
 use hostd_api::write::WriteResponse;
-use statemachine::command::{CloneSource, InventoryCommand, NewObject, StorageCommand};
+use statemachine::command::{CloneSource, Command, StorageCommand, VmCopy};
 use statemachine::project::OwnedObject;
 use statemachine::reasons;
 use statemachine::rejection::EntityKind;
@@ -24,6 +24,12 @@ async fn template(writer: &Writer, name: &str) -> Result<TemplateId, Problem> {
         state.templates.get(&id).is_some_and(|template| roles.sees_template(state, &template.name))
     };
     writer.visible(|state| find::template(state, name), sees, || find::missing(EntityKind::Template, name)).await
+}
+
+impl Writer {
+    pub(super) fn copy_command(&self, copy: VmCopy, keep_tpm: bool) -> Command {
+        copy.into_command(keep_tpm, self.host.member.fold().state.feature_level())
+    }
 }
 
 async fn original(writer: &Writer, from: &OriginalBody) -> Result<CloneSource, Problem> {
@@ -61,9 +67,14 @@ pub async fn devices(reader: &FilteredReader, name: &str, query: &ReadQuery) -> 
 }
 
 pub async fn create(writer: &Writer, body: TemplateCreate) -> Result<WriteResponse, Problem> {
+    create_with(writer, body, false).await
+}
+
+/// Like [`create`], and can keep the TPM keys of the source.
+pub async fn create_with(writer: &Writer, body: TemplateCreate, keep_tpm: bool) -> Result<WriteResponse, Problem> {
     let TemplateCreate { name, from, note, storage, seal } = body;
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
-    writer.write(StorageCommand::TemplateCreate { name, note, from, domain, seal }.into()).await
+    writer.write(writer.copy_command(VmCopy::Template { name, note, from, domain, seal }, keep_tpm)).await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {
@@ -79,6 +90,17 @@ pub async fn clone(
     body: VmClone,
     id: Option<ChosenId>,
 ) -> Result<WriteResponse, Problem> {
+    clone_with(writer, cluster, body, id, false).await
+}
+
+/// Like [`clone`], and can keep the TPM keys of the source.
+pub async fn clone_with(
+    writer: &Writer,
+    cluster: Option<&str>,
+    body: VmClone,
+    id: Option<ChosenId>,
+    keep_tpm: bool,
+) -> Result<WriteResponse, Problem> {
     match body.from {
         OriginalBody::Template(_) => {
             writer.reject_without_role(UserRole::Operator, reasons::SCOPE_TEMPLATE, Roles::highest_on_templates)?;
@@ -92,15 +114,8 @@ pub async fn clone(
         Some(name) => Some(writer.cluster(name).await?),
         None => None,
     };
-    let command = match (id, cluster) {
-        (Some(ChosenId(id)), _) => InventoryCommand::CreateWithId {
-            id,
-            object: NewObject::Clone { name, cluster, from, full, domain, change },
-        }
-        .into(),
-        (None, Some(cluster)) => InventoryCommand::VmClone { cluster, name, from, full, domain, change }.into(),
-        (None, None) => StorageCommand::VmClone { name, from, full, domain, change }.into(),
-    };
+    let copy = VmCopy::Clone { id: id.map(|id| id.0), cluster, name, from, full, domain, change };
+    let command = writer.copy_command(copy, keep_tpm);
     writer.hiding_disks(paths, writer.write(command)).await
 }
 

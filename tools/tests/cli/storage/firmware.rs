@@ -68,3 +68,26 @@ fn with_kvm_a_bios_guest_with_unused_variables_runs_and_has_snapshots() {
     host.ok("snapshot create db live");
     assert!(host.content("db-efivars --snapshot live") == vec![7; 2 << 20]);
 }
+
+#[test]
+fn a_copy_has_the_variables_but_not_the_tpm_state_unless_it_is_kept() {
+    let dir = TestDir::new();
+    let host = site_with_uefi_vm(&dir);
+    let mut erased = vec![7; 2 << 20];
+    erased[0x10_A000..].fill(0);
+    assert!(host.warnings("vm clone db new").contains("BitLocker"));
+    for line in [
+        "vm clone db twin --keep-tpm",
+        "template create db base --keep-tpm",
+        "vm create fresh --template base",
+        "vm create kept --template base --keep-tpm",
+    ] {
+        host.when_idle(line);
+    }
+    for vm in ["new", "fresh"] {
+        assert!(host.content(&format!("{vm}-efivars")) == erased, "{vm}");
+    }
+    for vm in ["db", "twin", "kept"] {
+        assert!(host.content(&format!("{vm}-efivars")) == vec![7; 2 << 20], "{vm}");
+    }
+}

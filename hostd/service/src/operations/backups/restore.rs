@@ -12,7 +12,7 @@ use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find, time};
 use serde_json::Value;
 use statemachine::backup::BackupSchedule;
-use statemachine::command::{BackupCommand, Command, RestoreOrder, RestoreTarget, SavedVm};
+use statemachine::command::{BackupCommand, RestoreOrder, RestoreTarget, SavedVm, VmCopy};
 use statemachine::project::OwnedObject;
 use statemachine::reasons;
 use statemachine::state::{Nic, VmSpec};
@@ -136,6 +136,17 @@ pub async fn restore(
     backup: &str,
     body: BackupRestore,
 ) -> Result<RestoreResponse, Problem> {
+    restore_with(writer, repository, backup, body, false).await
+}
+
+/// Like [`restore`], and a copy can keep the TPM keys of the backup, as the other modes always do.
+pub async fn restore_with(
+    writer: &Writer,
+    repository: &str,
+    backup: &str,
+    body: BackupRestore,
+    keep_tpm: bool,
+) -> Result<RestoreResponse, Problem> {
     writer.require_site_or_project_admin()?;
     check_options(&body)?;
     let visible = VisibleBackups::open(&writer.host, writer.caller, Right::Administer, repository).await?;
@@ -149,8 +160,11 @@ pub async fn restore(
     let backup = info.id;
     let is_foreign = info.label.site != writer.host.member.site().to_string();
     let foreign = is_foreign.then(|| reasons::backup_from_other_site(&info.label.site));
-    let variant = if body.live { BackupCommand::RestoreLive } else { BackupCommand::Restore };
-    let command = |vm, target| variant(Box::new(RestoreOrder { repository, backup, vm, target }));
+    let is_live = body.live;
+    let command = |vm, target| {
+        let order = Box::new(RestoreOrder { repository, backup, vm, target });
+        writer.copy_command(VmCopy::Restore { order, is_live }, keep_tpm)
+    };
     if body.mode == RestoreMode::Lost {
         let id = writer.vm(&name).await?;
         let is_left = |id: DiskId| !fold.state.disks.contains(&id) && !vm.disks.contains_key(&id);
@@ -180,7 +194,7 @@ pub async fn restore(
         let mut warnings = present.map(|present| newer_disks(&present.spec, &vm.spec)).unwrap_or_default();
         warnings.extend(foreign);
         let target = RestoreTarget::Disks { vm: id, devices: body.disks };
-        return Ok(RestoreResponse { write: writer.write(command(vm, target).into()).await?, warnings });
+        return Ok(RestoreResponse { write: writer.write(command(vm, target)).await?, warnings });
     }
     let is_copy = body.mode == RestoreMode::Copy;
     let mut warnings = remove_missing_disks(&fold.state, &mut vm.spec, is_copy);
@@ -202,7 +216,7 @@ pub async fn restore(
         warnings.push(reasons::RESTORE_UNSCHEDULED.to_owned());
     }
     let on_domain = |domain| {
-        let command = Command::from(command(vm, RestoreTarget::NewVm { name, is_copy, cluster, domain }));
+        let command = command(vm, RestoreTarget::NewVm { name, is_copy, cluster, domain });
         match project {
             Some(project) => command.in_project(project),
             None => command,

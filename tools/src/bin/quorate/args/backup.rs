@@ -267,6 +267,9 @@ pub struct BackupRestoreArgs {
     /// Create a copy with this name, new MAC addresses and a new SMBIOS identity
     #[arg(long = "as", value_name = "NAME")]
     pub copy: Option<String>,
+    /// Keep the TPM keys of the source, which BitLocker needs [default: new keys]
+    #[arg(long, requires = "copy")]
+    pub keep_tpm: bool,
     /// Replace the disk contents of the stopped VM, and keep its definition
     #[arg(long, conflicts_with_all = ["copy", "storage", "cluster", "network"])]
     pub overwrite: bool,

@@ -93,6 +93,9 @@ pub struct DuplicateArgs {
     /// Storage domain for the new disks [default: the domain of each source disk]
     #[arg(long, value_name = "DOMAIN")]
     pub storage: Option<String>,
+    /// Keep the TPM keys of the source, which BitLocker needs [default: new keys]
+    #[arg(long)]
+    pub keep_tpm: bool,
     #[command(flatten)]
     pub follow: Follow,
 }
@@ -193,6 +196,9 @@ pub struct OriginArgs {
     /// Make a full clone by copying the template's disks
     #[arg(long, requires = "template")]
     pub full: bool,
+    /// Keep the TPM keys of the source, which BitLocker needs [default: new keys]
+    #[arg(long, requires = "template")]
+    pub keep_tpm: bool,
     /// Storage domain for the new disks
     #[arg(long, value_name = "DOMAIN")]
     pub storage: Option<String>,

@@ -145,7 +145,7 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         backup = backup_choice::newest(context, &backups.items, &backup, args.repository.clone()).await?;
     }
     notes.iter().for_each(|note| output::warn(&format!("warning: {}", printable(note))));
-    let BackupRestoreArgs { vm, copy, overwrite, disk, storage, cluster, network, live, follow, .. } = args;
+    let BackupRestoreArgs { vm, copy, keep_tpm, overwrite, disk, storage, cluster, network, live, follow, .. } = args;
     let (mode, name) = match copy {
         Some(name) => (RestoreMode::Copy, name),
         None if overwrite => (RestoreMode::Overwrite, vm),
@@ -155,7 +155,12 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     let networks = unique_pairs("--network", network).map_err(Failure::Usage)?;
     let body = BackupRestore { mode, name: Some(name.clone()), cluster, storage, networks, disks: disk, live };
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
-    let RestoreResponse { write, warnings } = context.client.post(&path, &body).await.map_err(with_restore_advice)?;
+    let request = super::tpm::CopyBody { body: &body, keep_tpm };
+    let RestoreResponse { write, warnings } =
+        context.client.post(&path, &request).await.map_err(with_restore_advice)?;
+    if body.mode == RestoreMode::Copy && !keep_tpm {
+        super::tpm::warn_of_keys(context, &name, write.seq).await;
+    }
     warnings.iter().for_each(|warning| output::warn(&format!("warning: {}", printable(warning))));
     let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
     if live {

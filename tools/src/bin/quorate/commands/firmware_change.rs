@@ -36,7 +36,7 @@ pub(super) async fn warn(context: &Context, before: &VmView) -> Result<(), Failu
         ));
     } else if before.spec.tpm && !after.tpm {
         output::warn(&format!(
-            "the TPM state of VM {name} stays in {place}, and in clones and templates of the VM; `--tpm true` uses \
+            "the TPM state of VM {name} stays in {place}; `--tpm true` uses \
              it again"
         ));
     }

@@ -68,6 +68,7 @@ mod template;
 mod token;
 mod top;
 mod totp;
+mod tpm;
 mod tunnel;
 mod unpack;
 mod upload;

@@ -32,7 +32,7 @@ pub async fn create(
     is_cloud_image: bool,
     id: Option<ChosenId>,
 ) -> Result<WriteResponse, Failure> {
-    let OriginArgs { image, format, checksum, size, bus, template, full, storage } = origin;
+    let OriginArgs { image, format, checksum, size, bus, template, full, keep_tpm, storage } = origin;
     if let Some(template) = template {
         // Hosts of earlier releases have only one cluster, and no route that names it. The cluster list is complete
         // only with a role on the site, which reading the status also needs.
@@ -44,8 +44,14 @@ pub async fn create(
         let clone = VmClone { name: body.name, from: OriginalBody::Template(template), full, storage, spec: body.spec };
         let response: WriteResponse = context
             .client
-            .post(&super::template::clones_path(cluster.as_deref()), &WithId { body: &clone, id })
+            .post(
+                &super::template::clones_path(cluster.as_deref()),
+                &super::tpm::CopyBody { body: &WithId { body: &clone, id }, keep_tpm },
+            )
             .await?;
+        if !keep_tpm {
+            super::tpm::warn_of_keys(context, &clone.name, response.seq).await;
+        }
         job::wait(context, response.seq).await?;
         // A custom role may allow creating a VM, but not changing it.
         if body.run_strategy == RunStrategy::Manual && body.scheduling.is_none() {

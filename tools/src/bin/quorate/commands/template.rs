@@ -8,6 +8,7 @@ use hostd_api::write::WriteResponse;
 
 use super::Context;
 use super::job::{confirm, finish};
+use super::tpm::{self, CopyBody};
 use crate::args::{DuplicateArgs, PoolCommand, TemplateCommand};
 use crate::exit::Failure;
 use crate::output;
@@ -21,7 +22,12 @@ pub async fn run(context: &Context, command: TemplateCommand) -> Result<(), Fail
         TemplateCommand::Create { from, note, seal } => {
             let body = TemplateCreate { from: from.original(), name: from.name, note, storage: from.storage, seal };
             let done = format!("template {0} created; use it with `quorate vm create NAME --template {0}`", body.name);
-            finish(context, &client.post(&["v1", "templates"], &body).await?, from.follow, &done).await
+            let response: WriteResponse =
+                client.post(&["v1", "templates"], &CopyBody { body: &body, keep_tpm: from.keep_tpm }).await?;
+            if !from.keep_tpm {
+                tpm::warn_of_keys(context, &from.vm, response.seq).await;
+            }
+            finish(context, &response, from.follow, &done).await
         }
         TemplateCommand::Delete { template } => confirm(
             context,
@@ -44,13 +50,12 @@ pub async fn clone(context: &Context, args: DuplicateArgs, cluster: Option<&str>
         storage: args.storage,
         spec: VmSpecBody::default(),
     };
-    finish(
-        context,
-        &context.client.post(&clones_path(cluster), &body).await?,
-        args.follow,
-        &format!("VM {} created", body.name),
-    )
-    .await
+    let response: WriteResponse =
+        context.client.post(&clones_path(cluster), &CopyBody { body: &body, keep_tpm: args.keep_tpm }).await?;
+    if !args.keep_tpm {
+        tpm::warn_of_keys(context, &body.name, response.seq).await;
+    }
+    finish(context, &response, args.follow, &format!("VM {} created", body.name)).await
 }
 
 pub async fn pool(context: &Context, command: PoolCommand) -> Result<(), Failure> {
