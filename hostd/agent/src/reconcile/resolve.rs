@@ -205,7 +205,28 @@ impl Resolver {
         self.resolve_by(Volumes::unmapped, spec, allowed)
     }
 
+    /// `disk adopt` and the import of an oVirt domain leave the old path as a hard link to a volume. A guest that wrote
+    /// through it would corrupt the stored disk and its snapshots.
+    fn check_not_adopted(&self, path: &str) -> Result<(), GuestFilesError> {
+        let Some((volumes, fold)) = &self.site else { return Ok(()) };
+        let Some(file) = std::fs::metadata(path).ok().filter(|it| it.is_file() && it.nlink() > 1) else {
+            return Ok(());
+        };
+        let fold = fold.borrow().clone();
+        let mut files = fold.state.volumes.iter().filter_map(|(id, it)| volumes.store(it.domain).ok()?.file(*id));
+        let volume =
+            files.find(|other| other.metadata().is_ok_and(|it| (it.dev(), it.ino()) == (file.dev(), file.ino())));
+        // A definition that is already resolved has the volume's own path.
+        if volume.is_none_or(|volume| volume.canonicalize().ok() == std::fs::canonicalize(path).ok()) {
+            return Ok(());
+        }
+        let why = "it is a hard link to a managed disk; attach that disk, or use a copy of the file".to_owned();
+        Err(GuestFilesError::Stored { disk: path.to_owned(), why })
+    }
+
     fn resolve_by(&self, chain: Chain, spec: &VmSpec, allowed: &[PathBuf]) -> Result<ResolvedSpec, GuestFilesError> {
+        let mut written = spec.volumes().filter(|it| !it.read_only && DiskId::of_path(it.path).is_none());
+        written.try_for_each(|file| self.check_not_adopted(file.path))?;
         let (mut spec, mut allowed) = (spec.clone(), allowed.to_vec());
         spec.disks.iter_mut().for_each(|disk| self.pause_on_backup_errors(disk));
         spec.disks.iter_mut().for_each(|disk| self.keep_preallocation(disk));

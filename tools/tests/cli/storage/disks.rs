@@ -126,3 +126,15 @@ fn an_overlay_is_as_large_as_the_image_below_it_whatever_size_the_log_has() {
     host.ok("snapshot create db first");
     assert!(host.content("db-root") == [vec![0; 15 << 20], vec![7; 1 << 20]].concat());
 }
+
+#[test]
+fn with_kvm_no_vm_writes_an_adopted_file_through_its_old_path() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    dir.sh("cp writer.raw images/old.raw");
+    let options = "--disk id=root,path=~/images/old.raw --firmware bios --memory 64MiB --no-nics";
+    host.ok(&format!("vm create a {options}"));
+    host.ok("disk adopt a");
+    host.ok(&format!("vm create b {options}"));
+    host.rejects("vm start b", "hard link to a managed disk");
+}
