@@ -133,6 +133,7 @@ export const messagesInKorean: MessageCatalog = {
     `호스트 ${count}대가 ${storage} 스토리지 도메인에 접근하지 못합니다${detail(why)}: \`quorate storage show ${storage}\``,
   "storage-low": ({ storage, free, critical }) =>
     `${storage} 스토리지 도메인의 여유 공간이 ${free}입니다. ${critical} 미만이면 새로 할당할 수 없습니다. 디스크나 스냅샷을 삭제하거나 공간을 늘리십시오.`,
+  "storage-volume-missing": ({ disk }) => `${disk} 디스크의 볼륨 파일이 없습니다. 파일이나 백업을 복원하십시오.`,
   "storage-unrecorded": ({ storage, why }) =>
     `${storage} 스토리지 도메인의 메타데이터가 최신 상태가 아니어서 도메인을 가져올 때 최근 변경 사항이 누락됩니다${detail(why)}.`,
   "storage-paths": ({ storage, host, active, expected }) =>

@@ -22,6 +22,7 @@ mod leases;
 mod log;
 mod metadata_owner;
 pub mod mirror;
+mod missing;
 mod monitor;
 pub mod overwrite;
 mod rollback;
@@ -326,6 +327,14 @@ impl Storage {
                 );
                 alarms.push(Message::new("storage-unrecorded", [named(), ("why", why)], text));
             }
+        }
+        if let Some(disk) = self.incomplete_disks(state).first().and_then(|id| state.disks.get(id)) {
+            let text = format!(
+                "a volume file of disk {} is missing; restore the file or a backup, and see `quorate disk list` for \
+                 other disks with the status Illegal",
+                disk.name
+            );
+            alarms.push(Message::new("storage-volume-missing", [("disk", disk.name.clone())], text));
         }
         for vm in lease_grace::waiting_for_spm(state).map(|vm| vm.name.clone()) {
             let text = format!(

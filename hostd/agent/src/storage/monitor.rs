@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use statemachine::command::StorageReport;
 use statemachine::state::Sealed;
-use statemachine::storage::{Domain, DomainId, DomainPlace, Space, disks_of};
+use statemachine::storage::{Domain, DomainId, DomainPlace, Space, VolumeId, disks_of};
 use statemachine::{HostId, Seq, State};
 use storage::lun::{self, PathCount};
 use storage::medium::{self, Access};
@@ -45,6 +45,8 @@ pub(super) struct DomainHealth {
     pub(super) paths: Option<PathCount>,
     /// A multipath map of the domain that queues I/O forever.
     pub(super) unlimited_queue: Option<String>,
+    /// The volumes that have no file.
+    pub(super) missing: BTreeSet<VolumeId>,
 }
 
 impl DomainHealth {
@@ -98,6 +100,10 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
             if let Ok(space) = found {
                 space.into_iter().for_each(|space| report_space(storage, &fold.state, id, domain, space));
                 report_padding(storage, &fold.state, id);
+                if let Ok(store) = storage.volumes.store(id) {
+                    let missing = super::missing::scan(&fold.state, &store);
+                    update(&|health| health.missing.clone_from(&missing));
+                }
                 tidy(storage, &fold.state, id);
                 if started >= queueing_due {
                     // A multipathd that does not respond leaves the alarm as it is.

@@ -120,7 +120,7 @@ pub enum DiskStatus {
     Ok,
     /// A job is using the disk.
     Locked,
-    /// Part of the disk is on a domain that is not in this site.
+    /// Part of the disk is on a domain that is not in this site, or its file is missing.
     Illegal,
 }
 

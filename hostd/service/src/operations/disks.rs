@@ -7,7 +7,8 @@ use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::{
-    DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, attachments, find,
+    DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskStatus, DiskView, attachments,
+    find,
 };
 use hostd_api::write::WriteResponse;
 use statemachine::command::{Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, StorageCommand};
@@ -103,11 +104,19 @@ pub async fn list(
         _ => is_selected(&fold.state, &OwnedObject::Disk(*id)),
     };
     let ids: Vec<_> = fold.state.disk_names.values().copied().filter(is_listed).collect();
+    let incomplete = reader.host.storage.incomplete_disks(&fold.state);
     let view = move |id| {
         let disk = DiskView::of(&fold.state, id, attached.remove(&id).unwrap_or_default())?;
+        let disk = with_file_status(disk, &incomplete);
         DiskFilter::apply(filter.as_ref(), &fold.state, disk)
     };
     Ok((seq, ids.into_iter().filter_map(view)))
+}
+
+/// The log does not record that a volume's file was deleted.
+fn with_file_status(disk: DiskView, incomplete: &BTreeSet<DiskId>) -> DiskView {
+    let is_illegal = disk.status == DiskStatus::Ok && incomplete.contains(&disk.id);
+    if is_illegal { DiskView { status: DiskStatus::Illegal, ..disk } } else { disk }
 }
 
 pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<DiskDetails>, Problem> {
@@ -118,6 +127,7 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
     let filter = DiskFilter::of(reader, state);
     let disk = DiskView::of(state, id, vms).and_then(|disk| DiskFilter::apply(filter.as_ref(), state, disk));
     let disk = disk.ok_or_else(|| find::missing(EntityKind::Disk, name))?;
+    let disk = with_file_status(disk, &reader.host.storage.incomplete_disks(state));
     let domains = state.split_disks().remove(&id).unwrap_or_default();
     let mut split_over: Vec<_> = domains.iter().filter_map(|id| Some(state.domains.get(id)?.name.clone())).collect();
     split_over.sort();

@@ -138,3 +138,17 @@ fn with_kvm_no_vm_writes_an_adopted_file_through_its_old_path() {
     host.ok(&format!("vm create b {options}"));
     host.rejects("vm start b", "hard link to a managed disk");
 }
+
+#[test]
+fn a_disk_without_its_file_is_illegal_and_raises_an_alarm() {
+    let dir = TestDir::new();
+    let mut host = dir.site("n1");
+    host.ok("disk create lost --size 1MiB");
+    dir.sh("rm n1/data/storage/quorate/*/vol/*");
+    host.ok("disk create whole --size 1MiB");
+    // The first probe is immediate.
+    host.restart();
+    crate::site::until("the probe finds it", || host.ok("disk list").contains("Illegal"));
+    assert_eq!(host.json("disk show whole")["item"]["status"], "Ok");
+    assert!(host.ok("status").contains("a volume file of disk lost is missing"));
+}
