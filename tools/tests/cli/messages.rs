@@ -79,7 +79,8 @@ fn device_changes_report_what_they_detach_and_truncate() {
     }
     let warnings = host.warnings("vm hotplug web --disk id=data,path=disk:logs,serial=0123456789abcdefghijK");
     assert!(warnings.contains("the guest sees \"0123456789abcdefghij\""), "{warnings}");
-    assert_eq!(host.warnings("vm hotplug web --disk id=scsi,path=/a,bus=scsi,serial=0123456789abcdefghijK"), "");
+    let warnings = host.warnings("vm hotplug web --disk id=scsi,path=/a,bus=scsi,serial=0123456789abcdefghijK");
+    assert!(!warnings.contains("the guest sees"), "{warnings}");
 }
 
 #[test]
@@ -111,4 +112,18 @@ fn with_kvm_a_vm_explains_pending_changes_its_exit_and_a_rejected_start() {
     host.rejects("vm start web", "4194304 MiB of memory requested");
     let why = host.ok("why web");
     assert!(why.contains("(from an earlier run)") && why.contains("`quorate simulate start web`"), "{why}");
+}
+
+#[test]
+fn with_kvm_an_unusable_path_is_reported_when_it_is_typed_and_by_why() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    for (line, file) in [
+        ("vm create web --firmware bios --memory 64MiB --no-nics --disk id=root,path=~/images/typo.raw", "typo.raw"),
+        ("vm set web --disk id=root,path=~/writer.raw", "writer.raw"),
+    ] {
+        for text in [host.warnings(line), host.ok("why web")] {
+            assert!(text.contains("the start would be rejected") && text.contains(file), "{text}");
+        }
+    }
 }

@@ -279,8 +279,8 @@ pub enum Command {
     /// Explain a VM's placement, or why it cannot be placed
     ///
     /// For a waiting VM, it shows which filter excludes each host now, and each storage job that the start waits for.
-    /// For a stopped VM, it shows the placement of an earlier run; `quorate vm start --dry-run` shows why a start is
-    /// rejected.
+    /// For a stopped VM, it shows the placement of an earlier run, and with a role on the site, why a start would be
+    /// rejected now.
     #[command(after_help = "Examples:\n  quorate why web1\n  quorate why web1 --at 812")]
     Why { vm: String },
     /// Compare hosts, VMs, clusters and affinity groups at two points in time

@@ -31,6 +31,7 @@ pub async fn plug(context: &Context, vm: &str, plug: PlugBody, wait: Wait) -> Re
         problem.action = Some(format!("choose another ID, or first remove it with `quorate vm hotunplug {vm} {id}`"));
     }
     let response = device_notes::annotate(context, &added, result.map_err(Failure::from)).await?;
+    super::start_blockers::warn_of_paths(context, vm, &added).await;
     let names = ids.join(", ");
     if !wait.wait {
         return output::done(context.format, &response, &format!("adding {names} to VM {vm} (seq {})", response.seq));

@@ -1,10 +1,14 @@
-//! Names the storage jobs that delay the start of a VM, for `vm start`, `vm show` and `why`.
+//! Names what delays or prevents the start of a VM: storage jobs, and the causes of a rejection.
 
+use hostd_api::display::printable;
 use hostd_api::read::{List, ReadQuery};
+use hostd_api::simulation::Scenario;
+use hostd_api::spec::VmSpecBody;
 use hostd_api::storage::{DiskView, JobView};
 use hostd_api::vm::VmView;
 use statemachine::Seq;
 use statemachine::storage::disks_of;
+use statemachine::view::VmStatus;
 
 use super::Context;
 use crate::args::Format;
@@ -22,8 +26,33 @@ pub async fn why(context: &Context, vm: &str) -> Result<(), Failure> {
         for note in describe(context, &shown.item, None).await {
             output::print(&format!("\n{note}\n"))?;
         }
+        if matches!(shown.item.status, VmStatus::Down | VmStatus::Suspended)
+            && !context.reads_history
+            && let Some(cause) = simulate_start(context, vm).await
+        {
+            output::print(&format!("\nNow: {}\n", printable(&cause)))?;
+        }
     }
     Ok(())
+}
+
+/// Why the VM would not start now. `None` also for a user without a role on the site, who may not simulate.
+async fn simulate_start(context: &Context, vm: &str) -> Option<String> {
+    context.client.status().await.ok()?;
+    context.client.rehearse(&Scenario::Start(vm.to_owned())).await.ok()?.vms.pop()?.why
+}
+
+/// Warns if no host can use a path that `typed` has. That is no error, because the file may be copied later.
+pub async fn warn_of_paths(context: &Context, vm: &str, typed: &VmSpecBody) {
+    let disks = typed.disks.iter().flatten().map(|disk| &disk.path).chain(typed.cdroms.iter().flatten());
+    let paths = disks.chain(&typed.kernel).chain(&typed.initrd).chain(&typed.uefi_variables);
+    let paths: Vec<_> = paths.filter(|path| path.starts_with('/')).collect();
+    if !paths.is_empty()
+        && let Some(cause) = super::lookup::for_table(context, simulate_start(context, vm)).await
+        && paths.iter().any(|path| cause.contains(path.as_str()))
+    {
+        output::advise(context.format, &printable(&cause));
+    }
 }
 
 /// One line for each unfinished job on the VM or its disks. Jobs that cannot be read are omitted.

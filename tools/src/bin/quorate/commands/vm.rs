@@ -125,6 +125,7 @@ async fn create(context: &Context, mut args: CreateArgs) -> Result<(), Failure> 
     if start_it {
         return start(context, &id, None, wait, response.id).await;
     }
+    start_blockers::warn_of_paths(context, &id, &body.spec).await;
     // A VM from a template may inherit HA and the release class.
     if body.spec.highly_available == Some(true) || body.spec.release == Some(ReleaseClass::Storage) || is_from_template
     {
@@ -238,7 +239,8 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
     if let Some(before) = before.filter(|_| response.events.is_none()) {
         super::firmware_change::warn(context, &before).await?;
     }
-    if patch.spec.is_some() {
+    if let Some(spec) = &patch.spec {
+        start_blockers::warn_of_paths(context, vm, spec).await;
         warn_of_boot(context, &args.vm, response.seq).await;
     }
     warn_of_pending_changes(context, patch.name.as_deref().unwrap_or(&args.vm), &patch, response.seq).await;

@@ -38,7 +38,7 @@ impl Show for Item<PlacementExplanationView> {
         }
         if why.host_name.is_none() && why.waiting.is_none() {
             text.push_str(&format!(
-                "\nA rejected start is not shown here. To see whether the VM can start now, run `quorate vm start {0} \
+                "\nTo see whether the VM can start now, run `quorate vm start {0} \
                  --dry-run`,\nor with a role on the site, `quorate simulate start {0}`.\n",
                 why.name
             ));
