@@ -127,3 +127,16 @@ fn with_kvm_an_unusable_path_is_reported_when_it_is_typed_and_by_why() {
         }
     }
 }
+
+#[test]
+fn a_mistyped_name_gets_a_suggestion() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("vm create web1 --size 1MiB --firmware bios");
+    host.rejects("vm show WEB1", "did you mean web1?");
+    host.rejects("disk show Web1_root", "did you mean web1-root?");
+    dir.sh("echo correct-horse-battery > password");
+    host.ok("user create alice --password-file password");
+    let warnings = host.warnings("user set alcie --password-file password");
+    assert!(warnings.contains("did not exist; if you meant alice"), "{warnings}");
+}

@@ -62,6 +62,7 @@ mod start_blockers;
 mod steps;
 mod storage;
 mod store;
+mod suggestion;
 mod support;
 mod task;
 mod template;
@@ -164,7 +165,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
             Command::Web { port } => web::run(&context, &options, port).await,
             Command::Logout => login::logout(&context, saved_context.as_deref()).await,
             Command::Vm(VmCommand::Ssh(args)) => ssh::run(&context, cli.connection, args).await,
-            command => dispatch(&context, command).await,
+            command => suggestion::add_to(&context, dispatch(&context, command).await).await,
         };
     }
     if !supports_dry_run(&cli.command) {
@@ -182,7 +183,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
     };
     match dispatch(&context, cli.command).await {
         Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(&context, &response).await,
-        other => other,
+        other => suggestion::add_to(&context, other).await,
     }
 }
 
