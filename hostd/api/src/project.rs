@@ -6,6 +6,7 @@ use statemachine::state::UserRole;
 use utoipa::ToSchema;
 
 use crate::role::RoleAssignment;
+use crate::update::QuotaPatch;
 
 /// The query parameter that selects the owner of what a request creates, and filters lists.
 pub const PROJECT_PARAMETER: &str = "project";
@@ -19,9 +20,8 @@ pub struct ProjectBody {
     pub name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// Replaces all limits.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub limits: Option<Quota>,
+    pub limits: Option<QuotaPatch>,
     /// The clusters that may run the project's VMs, by name or id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clusters: Option<Vec<String>>,

@@ -9,7 +9,7 @@ use hostd_api::role::{RoleAssignment, ScopeKind};
 use hostd_api::storage::find as find_stored;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
-use statemachine::command::{ProjectChange, ProjectCommand, QuotaChange};
+use statemachine::command::{ProjectChange, ProjectCommand};
 use statemachine::project::OwnedObject;
 use statemachine::quota::{self, QuotaUsage};
 use statemachine::rejection::EntityKind;
@@ -103,11 +103,7 @@ fn find_all<T: Ord>(
 fn change_of(state: &State, body: &ProjectBody) -> Result<ProjectChange, Rejection> {
     Ok(ProjectChange {
         description: body.description.clone(),
-        quota: QuotaChange {
-            vcpus: body.limits.map(|it| it.vcpus),
-            memory_mib: body.limits.map(|it| it.memory_mib),
-            storage_bytes: body.limits.map(|it| it.storage_bytes),
-        },
+        quota: body.limits.unwrap_or_default().into(),
         clusters: find_all(body.clusters.as_deref(), |name| find::cluster(state, name))?,
         domains: find_all(body.domains.as_deref(), |name| find_stored::domain(state, name))?,
         networks: body.networks.clone().map(BTreeSet::from_iter),
