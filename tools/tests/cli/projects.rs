@@ -50,7 +50,7 @@ fn an_admin_changes_a_project_and_sees_the_owners() {
     assert_eq!(shop["limits"], json!({"vcpus": 4, "memory_mib": null, "storage_bytes": 1 << 30}));
     assert_eq!(shop["domains"], json!(["one"]));
 
-    host.when_idle("project assign shop vm web");
+    host.when_idle("project assign shop vm/web");
     host.ok("--project shop disk create data --size 1MiB");
     assert_eq!(host.names("--project shop vm"), ["web"]);
     assert!(host.ok("vm show web").lines().any(|line| line.starts_with("project:") && line.ends_with(" shop")));
@@ -58,6 +58,8 @@ fn an_admin_changes_a_project_and_sees_the_owners() {
     let owner = |disk: &str| disks.lines().find(|line| line.starts_with(disk))?.rsplit(' ').next();
     assert_eq!(["NAME", "data", "web-root", "base.1-root"].map(owner), ["PROJECT", "shop", "shop", "-"].map(Some));
     host.rejects("project delete shop", "web");
+    host.ok("project release shop vm/web disk/data");
+    assert_eq!(host.json("project show shop")["item"]["objects"], json!([]));
     host.rejects("--project typo disk create lost --size 1MiB", "typo");
 
     user_options(&dir, &host, "ann", "viewer --project shop");

@@ -40,6 +40,9 @@ Examples:
         /// Remove all allowed destinations
         #[arg(long, conflicts_with = "allow")]
         no_allow: bool,
+        /// Security group that every NIC on the network must have, or `none`; use it without other options
+        #[arg(long, value_name = "GROUP")]
+        require_group: Option<String>,
     },
     /// List networks
     #[command(after_help = "Example:\n  quorate network list")]

@@ -1,7 +1,7 @@
 //! `quorate project ...`. No argument here may be called `project`, because clap would merge it with `--project`.
 
-use clap::{Args, Subcommand, ValueEnum};
-use hostd_api::project::{ProjectBody, ProjectObjectKind};
+use clap::{Args, Subcommand};
+use hostd_api::project::{ProjectBody, ProjectObjectName};
 use statemachine::quota::Quota;
 
 use super::inventory::limit;
@@ -35,16 +35,14 @@ pub enum ProjectCommand {
     /// Delete a project that owns nothing
     #[command(alias = "remove", after_help = "Example:\n  quorate project delete shop")]
     Delete { name: String },
-    /// Move an existing object into a project
-    #[command(after_help = "Example:\n  quorate project assign shop vm web1")]
-    Assign {
-        /// The project
-        name: String,
-        #[arg(value_enum)]
-        kind: ObjectKind,
-        /// Name or ID
-        object: String,
-    },
+    /// Move objects into a project
+    ///
+    /// A VM moves with its disks and floating IPs. Name other objects that use each other in one command.
+    #[command(after_help = "Example:\n  quorate project assign shop vm/web1 security-group/web")]
+    Assign(ProjectObjectsArgs),
+    /// Return objects of a project to their cluster or to the site
+    #[command(after_help = "Example:\n  quorate project release shop vm/web1")]
+    Release(ProjectObjectsArgs),
 }
 
 #[derive(Debug, Args)]
@@ -101,27 +99,18 @@ impl ProjectArgs {
     }
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub enum ObjectKind {
-    Vm,
-    Disk,
-    Template,
-    Pool,
-    Network,
-    SecurityGroup,
-    FloatingIp,
+#[derive(Debug, Args)]
+pub struct ProjectObjectsArgs {
+    /// The project
+    pub name: String,
+    /// KIND is vm, disk, template, pool, network, security-group, floating-ip or backup-schedule
+    #[arg(required = true, value_name = "KIND/NAME", value_parser = parse_object)]
+    pub objects: Vec<ProjectObjectName>,
 }
 
-impl From<ObjectKind> for ProjectObjectKind {
-    fn from(kind: ObjectKind) -> Self {
-        match kind {
-            ObjectKind::Vm => Self::Vm,
-            ObjectKind::Disk => Self::Disk,
-            ObjectKind::Template => Self::Template,
-            ObjectKind::Pool => Self::Pool,
-            ObjectKind::Network => Self::Network,
-            ObjectKind::SecurityGroup => Self::SecurityGroup,
-            ObjectKind::FloatingIp => Self::FloatingIp,
-        }
-    }
+fn parse_object(text: &str) -> Result<ProjectObjectName, String> {
+    let (kind, name) = text.split_once('/').ok_or("expected KIND/NAME, such as vm/web1")?;
+    let kind = serde_json::from_value(kind.replace('-', "_").into())
+        .map_err(|_| format!("a project cannot own a {kind:?}; see --help for the kinds"))?;
+    Ok(ProjectObjectName { kind, name: name.to_owned() })
 }

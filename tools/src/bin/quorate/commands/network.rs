@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use hostd_api::network::{NetworkCreate, NetworkDetails, NetworkPatch, NetworkView};
+use hostd_api::project::RequiredGroup;
 use hostd_api::read::{Item, List};
 use hostd_api::site::Membership;
 use hostd_api::vm::VmCreate;
@@ -30,7 +31,11 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
         NetworkCommand::List => return super::owners::list(context, &list(context).await?).await,
         NetworkCommand::Show { name } => {
             let shown = show(context, &name).await?;
-            return super::owners::show(context, &shown, &shown.item.network).await;
+            super::owners::show(context, &shown, &shown.item.network).await?;
+            let path = ["v1", "networks", &name, "required-group"];
+            let required = async { client.get::<Item<RequiredGroup>>(&path, &()).await.ok()?.item.group };
+            let group = super::lookup::for_table(context, required).await;
+            return group.map_or(Ok(()), |group| output::print(&format!("\nrequired security group: {group}\n")));
         }
         NetworkCommand::Create { name, settings } => {
             let settings = patch(settings)?;
@@ -45,7 +50,17 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
         NetworkCommand::Forward(command) => return super::inbound::forward(context, command).await,
         NetworkCommand::Floating(command) => return super::inbound::floating(context, command).await,
         NetworkCommand::Profile(command) => return physical_network::profile(context, command).await,
-        NetworkCommand::Set { name, settings, no_allow } => {
+        NetworkCommand::Set { name, settings, no_allow, require_group: Some(group) } => {
+            if no_allow || patch(settings)? != NetworkPatch::default() {
+                return Err(Failure::Usage(
+                    "--require-group conflicts with other options; run two commands".to_owned(),
+                ));
+            }
+            let body = RequiredGroup { group: (group != "none").then_some(group) };
+            let response = client.put(&["v1", "networks", &name, "required-group"], &body).await?;
+            (name, response, "updated", false)
+        }
+        NetworkCommand::Set { name, settings, no_allow, require_group: None } => {
             let mut patch = patch(settings)?;
             patch.allow = patch.allow.or(no_allow.then(Vec::new));
             if patch == NetworkPatch::default() {

@@ -2,14 +2,14 @@
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use hostd_api::project::{ProjectAssign, ProjectBody, ProjectView};
+use hostd_api::project::{ProjectAssign, ProjectBody, ProjectObjectName, ProjectView};
 use hostd_api::read::{Consistency, Item, List, ReadQuery};
 use statemachine::quota::Quota;
 use tools::client::{Client, ClientError};
 
 use super::job::confirm;
 use super::{Context, login};
-use crate::args::{Cli, Command, ProjectCommand};
+use crate::args::{Cli, Command, ProjectCommand, ProjectObjectsArgs};
 use crate::exit::Failure;
 use crate::output;
 
@@ -47,12 +47,21 @@ pub async fn run(context: &Context, command: ProjectCommand) -> Result<(), Failu
         ProjectCommand::Delete { name } => {
             confirm(context, &client.delete(&["v1", "projects", &name]).await?, &format!("project {name} deleted"))
         }
-        ProjectCommand::Assign { name, kind, object } => {
-            let body = ProjectAssign { kind: kind.into(), name: object };
-            let response = client.post(&["v1", "projects", &name, "objects"], &body).await?;
-            confirm(context, &response, &format!("{} moved to project {name}", body.name))
+        ProjectCommand::Assign(ProjectObjectsArgs { name, objects }) => {
+            let response = client.post(&["v1", "projects", &name, "objects"], &assignment(objects)).await?;
+            confirm(context, &response, &format!("objects moved to project {name}"))
+        }
+        ProjectCommand::Release(ProjectObjectsArgs { name, objects }) => {
+            let response = client.post(&["v1", "projects", &name, "objects", "release"], &assignment(objects)).await?;
+            confirm(context, &response, &format!("objects released from project {name}"))
         }
     }
+}
+
+/// clap requires at least one object.
+fn assignment(mut objects: Vec<ProjectObjectName>) -> ProjectAssign {
+    let ProjectObjectName { kind, name } = objects.remove(0);
+    ProjectAssign { kind, name, with: objects }
 }
 
 pub async fn list(client: &Client) -> Result<List<ProjectView>, Failure> {
