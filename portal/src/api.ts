@@ -5,6 +5,7 @@ import { sanitizeJson } from "./sanitize.ts";
 import type { Role } from "./users.ts";
 import { Signal } from "./signal.ts";
 import type { Schema } from "./schemas.ts";
+import { withProject } from "./projects/selection.ts";
 
 /** RFC 9457 problem details from hostd: `detail` gives the failure and its cause, `action` the next step. */
 export type Problem = Schema<"Problem">;
@@ -62,7 +63,7 @@ const JSON_BODY = { "content-type": "application/json" };
 const RETRY_DELAYS_MS = [200, 500, 1_000, 2_000, 4_000];
 
 export async function call(path: string, init: RequestInit = {}): Promise<Response> {
-  const sent = takePrefetched(path, init) ?? fetch(path, { credentials: "same-origin", ...init });
+  const sent = takePrefetched(path, init) ?? fetch(withProject(path), { credentials: "same-origin", ...init });
   const response = await sent.catch((error: unknown) => {
     throw init.signal?.aborted ? error : new NetworkError(String(error));
   });

@@ -5,6 +5,7 @@ import { isTransient, item } from "./api.ts";
 import { withPointInTime } from "./point-in-time.ts";
 import { Signal, useSignal } from "./signal.ts";
 import { site, sleep, streamState } from "./stream.ts";
+import { selectedProject } from "./projects/selection.ts";
 
 export interface Matches {
   query: string;
@@ -29,6 +30,9 @@ const DELAYS_MS = { debounce: 120, error: 700, refresh: 1_000 };
 
 const ALL_VMS: SearchState = { matches: { query: "", ids: null }, failure: null };
 
+/** The rows include all projects, so only a host can list the VMs of the selected one. */
+const matchesAll = (query: string) => query === "" && selectedProject() === null;
+
 export class LiveSearch {
   readonly state: Signal<SearchState>;
 
@@ -37,13 +41,13 @@ export class LiveSearch {
     private readonly source: SearchSource,
     private readonly delaysMs = DELAYS_MS,
   ) {
-    this.state = new Signal(initialQuery === "" ? ALL_VMS : { matches: null, failure: null });
+    this.state = new Signal(matchesAll(initialQuery) ? ALL_VMS : { matches: null, failure: null });
   }
 
   /** Searches for `query`, and again after changes, until the returned function is called. */
   follow(query: string): () => void {
     const stop = new AbortController();
-    if (query === "") this.state.set(ALL_VMS);
+    if (matchesAll(query)) this.state.set(ALL_VMS);
     else void this.repeat(query, stop.signal);
     return () => stop.abort();
   }

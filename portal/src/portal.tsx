@@ -50,6 +50,10 @@ import { useSignal } from "./signal.ts";
 import { streamState } from "./stream.ts";
 import { TASKS_PAGE } from "./tasks/tasks.ts";
 import { useCatalog } from "./i18n/index.ts";
+import { ProjectsPage } from "./pages/projects.tsx";
+import { useSeesInventory } from "./projects/membership.ts";
+import { PROJECTS_PAGE } from "./projects/selection.ts";
+import { ProjectSelector } from "./projects/selector.tsx";
 
 export function Portal() {
   const now = useSignal(authState);
@@ -66,14 +70,15 @@ export function Portal() {
 
 function Shell({ session, place }: { session: Session; place: string }) {
   const catalog = useCatalog();
-  const seesSite = useSeesSite();
+  const hasNavigation = useSeesInventory();
   return (
-    <div className={["portal", pointInTime !== null && "then", !seesSite && "narrow"].filter(Boolean).join(" ")}>
+    <div className={["portal", pointInTime !== null && "then", !hasNavigation && "narrow"].filter(Boolean).join(" ")}>
       <Masthead session={session} />
-      {seesSite && <Navigation />}
+      {hasNavigation && <Navigation />}
       <div className="content">
         <Banners />
-        {!seesSite && place !== "/" && place !== "/vms" && (
+        <ProjectSelector />
+        {!hasNavigation && place !== "/" && place !== "/vms" && (
           <Link href="/" className="back">
             ‹ {catalog.users.myVms}
           </Link>
@@ -89,6 +94,7 @@ function Shell({ session, place }: { session: Session; place: string }) {
 function Pages() {
   const catalog = useCatalog();
   const seesSite = useSeesSite();
+  const seesInventory = useSeesInventory();
   const isOpening = useSignal(streamState, ({ freshness }) => freshness === "opening");
   const error = useSignal(streamState, (it) => it.error);
   if (isOpening) {
@@ -103,6 +109,14 @@ function Pages() {
       <Route path="/new-vm" component={CreatePage} />
       <Route path="/vms/:vm">{({ vm }) => <VmPage key={vm} vm={decodeURIComponent(vm)} />}</Route>
       <Route path={TASKS_PAGE} component={TasksPage} />
+      {!seesInventory && <Route component={MyVmsPage} />}
+      <Route path={PROJECTS_PAGE} component={ProjectsPage} />
+      <Route path="/security-groups" component={SecurityGroupsPage} />
+      <Route path="/security-groups/:name">{({ name }) => <SecurityGroupPage key={name} name={decodeURIComponent(name)} />}</Route>
+      <Route path="/storage" component={StoragePage} />
+      <Route path="/backups/list" component={BackupListPage} />
+      <Route path="/events" component={EventsPage} />
+      <Route path="/more" component={MorePage} />
       {!seesSite && <Route component={MyVmsPage} />}
       <Route path="/" component={Overview} />
       <Route path="/vms">
@@ -117,22 +131,16 @@ function Pages() {
       <Route path="/rehearse" component={SimulatePage} />
       <Route path="/networks" component={NetworksPage} />
       <Route path="/networks/:name">{({ name }) => <NetworkPage key={name} name={decodeURIComponent(name)} />}</Route>
-      <Route path="/security-groups" component={SecurityGroupsPage} />
-      <Route path="/security-groups/:name">{({ name }) => <SecurityGroupPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/inbound-access" component={InboundAccessPage} />
-      <Route path="/storage" component={StoragePage} />
       <Route path="/backups" component={BackupStatusPage} />
-      <Route path="/backups/list" component={BackupListPage} />
       <Route path="/backups/schedules" component={BackupSchedulesPage} />
       <Route path="/backups/repositories" component={RepositoriesPage} />
       <Route path="/backups/standbys" component={StandbysPage} />
       <Route path="/backups/tasks" component={BackupTasksPage} />
-      <Route path="/events" component={EventsPage} />
       <Route path="/top" component={TopPage} />
       <Route path="/changes" component={ChangesPage} />
       <Route path="/people" component={UsersPage} />
       <Route path="/site" component={SiteSettingsPage} />
-      <Route path="/more" component={MorePage} />
       <Route component={NotFoundPage} />
     </Switch>
   );

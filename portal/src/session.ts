@@ -5,6 +5,8 @@ import { ApiError, type Session, session } from "./api.ts";
 import { completeRedirect } from "./oidc.ts";
 import { Signal, useSignal } from "./signal.ts";
 import { connect, clearSite, streamState } from "./stream.ts";
+import { loadProjects, visibleProjects } from "./projects/projects.ts";
+import { clearProject } from "./projects/selection.ts";
 
 export type AuthState = { state: "asking" } | { state: "in"; session: Session } | { state: "out"; error: Error | null; hasEnded?: boolean };
 
@@ -42,6 +44,7 @@ function follow(): void {
   const isRestart = streamState.value.connections > Math.max(1, connections);
   ({ connections } = streamState.value);
   // If this request fails, the stream has ended again and the next connection retries it.
+  if (isRestart) void loadProjects();
   if (isRestart)
     session.get().then(
       (session) => authState.value.state === "in" && authState.set({ state: "in", session }),
@@ -56,7 +59,11 @@ export function signIn(attempt: Promise<Session | null>): Promise<void> {
   return attempt.then((session) => (session ? setSignedIn(session) : setSignedOut(null)), setSignedOut);
 }
 
-function setSignedIn(session: Session): void {
+async function setSignedIn(session: Session): Promise<void> {
+  visibleProjects.set([]);
+  const projects = loadProjects();
+  // Without a site role, the projects determine which pages exist.
+  if (session.purpose === "user") await projects;
   authState.set({ state: "in", session });
   connect();
 }
@@ -72,5 +79,6 @@ export async function signOut(): Promise<void> {
     (error: unknown) => error as Error,
   );
   authState.set({ state: "out", error });
+  clearProject();
   clearSite();
 }

@@ -13,11 +13,19 @@ import { site } from "../stream.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { lastCompletedAction } from "./run-action.ts";
 import { useDryRun } from "./dry-run.tsx";
+import { useHasProjects } from "../projects/membership.ts";
 
 /** The API collections of the objects that are not in the stream of rows. */
-const COLLECTIONS = { data_center: "data-centers", storage: "storage", template: "templates", pool: "pools", network: "networks" } as const;
-const LISTED_SCOPES = ["data_center", "storage", "template", "pool", "network"] as const;
-const CUSTOM_ROLE_SCOPES: readonly ScopeKind[] = ["site", "data_center", "cluster", "vm"];
+const COLLECTIONS = {
+  project: "projects",
+  data_center: "data-centers",
+  storage: "storage",
+  template: "templates",
+  pool: "pools",
+  network: "networks",
+} as const;
+const LISTED_SCOPES = ["project", "data_center", "storage", "template", "pool", "network"] as const;
+const CUSTOM_ROLE_SCOPES: readonly ScopeKind[] = ["site", "data_center", "cluster", "project", "vm"];
 
 const grantRequest = (body: RoleAssignment): WriteRequest => ({ method: "POST", path: "/v1/role-assignments", body });
 
@@ -26,8 +34,8 @@ function argumentsOf({ role, user, group, scope, object }: RoleAssignment): stri
   return [shellQuote(role ?? ""), holder, ...(object ? [`--${scope.replace("_", "-")} ${shellQuote(object)}`] : [])].join(" ");
 }
 
-/** If `vm` is set, the scope is fixed to that VM. */
-export function GrantDialog({ vm, close }: { vm: string | undefined; close: () => void }) {
+/** If `vm` or `project` is set, the scope is fixed to that object. */
+export function GrantDialog({ vm, project, close }: { vm?: string | undefined; project?: string; close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.users;
   const { vms, clusters } = useSignal(site);
@@ -35,8 +43,9 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
   const [kind, setKind] = useState<"user" | "group">("user");
   const [who, setWho] = useState("");
   const [chosenRole, setRole] = useState("operator");
-  const [scope, setScope] = useState<ScopeKind>("vm");
-  const [what, setWhat] = useState(vm ?? "");
+  const [scope, setScope] = useState<ScopeKind>(project === undefined ? "vm" : "project");
+  const [fixed, hasProjects] = [vm ?? project, useHasProjects()];
+  const [what, setWhat] = useState(fixed ?? "");
   const customRoles = useItem<CustomRoleView[]>(CUSTOM_ROLE_SCOPES.includes(scope) ? "/v1/custom-roles" : null).value ?? [];
   const role = isBuiltIn(chosenRole) || customRoles.some(({ name }) => name === chosenRole) ? chosenRole : "viewer";
   const object = scope === "site" ? null : what.trim();
@@ -79,7 +88,7 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
         autoFocus
       />
       <Choice label={texts.role} value={role} change={setRole} of={roles} />
-      {vm === undefined && (
+      {fixed === undefined && (
         <Choice
           label={texts.on}
           value={scope}
@@ -87,12 +96,12 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
           of={[
             ["vm", texts.oneVm],
             ["cluster", texts.oneCluster],
-            ...LISTED_SCOPES.map((it) => [it, texts.objectScopes[it]] as const),
+            ...LISTED_SCOPES.filter((it) => hasProjects || it !== "project").map((it) => [it, texts.objectScopes[it]] as const),
             ["site", texts.site],
           ]}
         />
       )}
-      {vm === undefined && scope !== "site" && (
+      {fixed === undefined && scope !== "site" && (
         <Field label={labels[scope]} value={what} change={setWhat} known={[...new Set(things.map(({ name }) => name))]} />
       )}
       {error && <RequestError error={error} />}

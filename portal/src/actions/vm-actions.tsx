@@ -10,7 +10,7 @@ import { useItem } from "../item.ts";
 import { MoveToClusterDialog } from "../clusters/choice.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import type { VmRow, VmStatus } from "../rows.ts";
-import { useSeesSite, useSession } from "../session.ts";
+import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { ExportVmDialog } from "../transfer/export-dialog.tsx";
@@ -21,6 +21,7 @@ import { runAction } from "./run-action.ts";
 import { type ActionItem, ActionMenuItems, ActionMenu, ActionButtons, actionItemsOf } from "./menu.tsx";
 import { MigrateDialog } from "./migrate.tsx";
 import { RunOnceDialog } from "./run-once.tsx";
+import { useMayManage } from "../projects/membership.ts";
 
 type DialogAction = VmAction | "move_to" | "run_once" | "clone" | "export" | "change_cluster";
 
@@ -42,7 +43,7 @@ function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => v
   const catalog = useCatalog();
   const { value } = useItem<Availabilities<VmAction | "console" | "plug">>(`/v1/vms/${row.id}/actions`);
   const seesSite = useSeesSite();
-  const isSiteAdmin = useSession().purpose === "admin";
+  const mayExport = useMayManage();
   const hasClusters = useSignal(site, (it) => it.clusters.size > 1);
   if (!value) return null;
   const choose = (action: VmAction) => (isDestructive(VM_ACTIONS[action]) ? setDialogFor(action) : runVmAction(action, row, catalog));
@@ -62,7 +63,7 @@ function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => v
       offers.findLastIndex(({ isLossy }) => !isLossy) + 1,
       0,
       clone,
-      ...(isSiteAdmin ? [exportVm] : []),
+      ...(mayExport ? [exportVm] : []),
       ...(hasClusters ? [move] : []),
     );
   }

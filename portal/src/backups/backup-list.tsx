@@ -9,13 +9,14 @@ import { RequestError } from "../components/request-error.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import { type Backup, type BackupDetails, backupPath, completedDeletions, shortId, useBackups } from "./backups.ts";
 import { FilesDialog } from "./files-dialog.tsx";
 import { RestoreDialog } from "./restore-dialog.tsx";
+import { useMayManage } from "../projects/membership.ts";
+import { useSession } from "../session.ts";
 
 const SHOWN_OF_VM = 10;
 
@@ -60,14 +61,15 @@ function Row({ backup, pageVm }: { backup: Backup; pageVm: string | undefined })
   const format = useFormat();
   const texts = catalog.backups;
   const isAdmin = useSession().purpose === "admin";
+  const mayRestore = useMayManage();
   const vmExists = useSignal(site, (it) => it.vms.has(backup.vm_id));
   const isOfThisSite = useSignal(site, (it) => it.site.id === backup.site);
   const isOnVmPage = pageVm !== undefined;
   const source = isOfThisSite ? !vmExists && texts.deletedVm : texts.otherSite;
   const origin = isOnVmPage && pageVm !== backup.vm_id ? texts.otherVm : source;
   const details: RowAction = { text: texts.showDetails, dialog: (props) => <DetailsDialog {...props} backup={backup} /> };
+  const restore: RowAction = { text: catalog.storage.restore, dialog: (props) => <RestoreDialog {...props} backup={backup} /> };
   const changes: RowAction[] = [
-    { text: catalog.storage.restore, dialog: (props) => <RestoreDialog {...props} backup={backup} /> },
     { text: catalog.recovery.browse, dialog: (props) => <FilesDialog {...props} backup={backup} /> },
     { text: catalog.actions.vm.delete, dialog: (props) => <DeleteDialog {...props} backup={backup} /> },
   ];
@@ -91,7 +93,10 @@ function Row({ backup, pageVm }: { backup: Backup; pageVm: string | undefined })
       </span>
       <time dateTime={backup.at}>{format.exact(Date.parse(backup.at))}</time>
       <span className="aside">{notes.filter(Boolean).join(" · ")}</span>
-      <RowMenu name={`${backup.vm} (${shortId(backup.id)})`} rowActions={isAdmin ? [details, ...changes] : [details]} />
+      <RowMenu
+        name={`${backup.vm} (${shortId(backup.id)})`}
+        rowActions={[details, ...(mayRestore ? [restore] : []), ...(isAdmin ? changes : [])]}
+      />
     </li>
   );
 }

@@ -1,21 +1,23 @@
 // The backup schedules.
 
-import { AdminMenu } from "../admin/admin-menu.tsx";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import { Entries } from "../components/entries.tsx";
 import { Facts, Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { DialogButton, type RowAction } from "../storage/dialogs.tsx";
+import { DialogButton, type RowAction, RowMenu } from "../storage/dialogs.tsx";
 import type { BackupSchedule } from "./backups.ts";
 import { clockTime, RETENTION_UNITS, ScheduleDialog, schedulePath } from "./schedule-dialog.tsx";
 import { someNames } from "./status.tsx";
+import { useMayManage } from "../projects/membership.ts";
 
 export function Schedules({ repositories }: { repositories: string[] }) {
   const texts = useCatalog().backups;
   const schedules = useItem<BackupSchedule[]>("/v1/backup-schedules");
+  const may = useMayManage();
   const create = repositories.length > 0 && (
     <DialogButton
+      may={may}
       text={texts.createSchedule}
       dialog={(props) => <ScheduleDialog {...props} repositories={repositories} schedule={null} others={schedules.value ?? []} />}
     />
@@ -33,6 +35,7 @@ function Row({ schedule, repositories }: { schedule: BackupSchedule; repositorie
   const catalog = useCatalog();
   const texts = catalog.backups;
   const { name, timing, zone, keep, all, vms, tags, excluded } = schedule;
+  const may = useMayManage();
   const rowActions: RowAction[] = [
     {
       text: catalog.actions.change,
@@ -57,7 +60,7 @@ function Row({ schedule, repositories }: { schedule: BackupSchedule; repositorie
           {"daily" in timing ? texts.dailyAt(clockTime(timing.daily), zone) : catalog.vmSnapshots.every(timing.every.minutes)}
         </span>
       </p>
-      <AdminMenu name={name} rowActions={rowActions} />
+      {may && <RowMenu name={name} rowActions={rowActions} />}
       <Facts
         of={[
           [texts.repository, schedule.repository],

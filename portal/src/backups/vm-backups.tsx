@@ -8,9 +8,11 @@ import { BackupList } from "./backup-list.tsx";
 import { type BackupTask, useRepositories } from "./backups.ts";
 import { CreateBackupDialog } from "./create-dialog.tsx";
 import { isActive, TaskRow } from "./tasks.tsx";
+import { useMayManage } from "../projects/membership.ts";
 
 export function VmBackups({ vm }: { vm: { id: string; name: string } }) {
   const texts = useCatalog().backups;
+  const may = useMayManage();
   const repositories = useRepositories().value?.map(({ name }) => name) ?? [];
   const tasks = useItem<BackupTask[]>(repositories.length > 0 ? "/v1/backup-tasks" : null).value ?? [];
   if (repositories.length === 0) return null;
@@ -20,7 +22,11 @@ export function VmBackups({ vm }: { vm: { id: string; name: string } }) {
     <Section
       title={texts.title}
       beside={
-        <DialogButton text={texts.backUpNow} dialog={(props) => <CreateBackupDialog {...props} vm={vm.id} repositories={repositories} />} />
+        <DialogButton
+          may={may}
+          text={texts.backUpNow}
+          dialog={(props) => <CreateBackupDialog {...props} vm={vm.id} repositories={repositories} />}
+        />
       }
     >
       {shown.length > 0 && (

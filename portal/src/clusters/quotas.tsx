@@ -1,4 +1,4 @@
-// The usage and the limits of a cluster, and the dialog that sets its quota.
+// The usage and the limits of a cluster or a project, and the dialog that sets a cluster's quota.
 
 import { useState } from "react";
 import { WriteDialog } from "../actions/write-dialog.tsx";
@@ -13,12 +13,14 @@ import { shellQuote } from "../sanitize.ts";
 import { changedFields, type QuotaView, type Resource, RESOURCES } from "./clusters.ts";
 import { BYTES_PER_MIB, formatLimit, limitOption, parseLimit } from "./limits.ts";
 
+type Quota = Pick<QuotaView, "limits" | "usage">;
+
 function useAmountFormats(): Record<Resource, (amount: number) => string> {
   const format = useFormat();
   return { vcpus: format.number, memory_mib: format.mib, storage_bytes: (bytes) => format.mib(bytes / BYTES_PER_MIB) };
 }
 
-export function QuotaUsage({ quota: { limits, usage } }: { quota: QuotaView }) {
+export function QuotaUsage({ quota: { limits, usage } }: { quota: Quota }) {
   const catalog = useCatalog();
   const texts = catalog.clusters;
   const formats = useAmountFormats();
@@ -52,17 +54,36 @@ export function MyQuotas() {
   );
 }
 
-export function QuotaDialog({ quota, close }: { quota: QuotaView; close: () => void }) {
-  const catalog = useCatalog();
-  const texts = catalog.clusters;
+/** The form fields of a quota. `changed` is `null` while they are unchanged or invalid. */
+export function useLimitFields(quota: Quota) {
+  const texts = useCatalog().clusters;
   const formats = useAmountFormats();
   const [typed, setTyped] = useState<Partial<Record<Resource, string>>>({});
   const textOf = (resource: Resource) => typed[resource] ?? formatLimit(resource, quota.limits[resource]);
   const limitOf = (resource: Resource) => (resource in typed ? parseLimit(resource, textOf(resource)) : quota.limits[resource]);
-  const body = { vcpus: limitOf("vcpus"), memory_mib: limitOf("memory_mib"), storage_bytes: limitOf("storage_bytes") };
+  const limits = { vcpus: limitOf("vcpus"), memory_mib: limitOf("memory_mib"), storage_bytes: limitOf("storage_bytes") };
   // The request would omit an invalid limit, which removes it.
-  const isValid = RESOURCES.every((resource) => body[resource] !== undefined);
-  const changed = isValid ? changedFields<typeof body>(quota.limits, body) : null;
+  const isValid = RESOURCES.every((resource) => limits[resource] !== undefined);
+  const changed = isValid ? changedFields<typeof limits>(quota.limits, limits) : null;
+  // A number input reports a typing mistake as an empty text, which would remove the limit.
+  const fields = RESOURCES.map((resource) => (
+    <Field
+      key={resource}
+      label={resource === "vcpus" ? texts.resources[resource] : `${texts.resources[resource]} (GiB)`}
+      value={textOf(resource)}
+      change={(text) => setTyped({ ...typed, [resource]: text })}
+      placeholder={texts.unlimited}
+      means={texts.inUse(formats[resource](quota.usage[resource]))}
+      syntaxError={limits[resource] === undefined && texts.limitSyntax}
+    />
+  ));
+  return { limits, isValid, changed, fields };
+}
+
+export function QuotaDialog({ quota, close }: { quota: QuotaView; close: () => void }) {
+  const catalog = useCatalog();
+  const texts = catalog.clusters;
+  const { limits: body, changed, fields } = useLimitFields(quota);
   const options = RESOURCES.flatMap((resource) => (changed && resource in changed ? limitOption(resource, body[resource] ?? null) : []));
   const request = { method: "PUT" as const, path: `/v1/clusters/${quota.cluster}/quota`, body };
   // The request replaces all limits.
@@ -80,18 +101,7 @@ export function QuotaDialog({ quota, close }: { quota: QuotaView; close: () => v
       close={close}
     >
       <p className="aside">{texts.quotaHelp}</p>
-      {/* A number input reports a typing mistake as an empty text, which would remove the limit. */}
-      {RESOURCES.map((resource) => (
-        <Field
-          key={resource}
-          label={resource === "vcpus" ? texts.resources[resource] : `${texts.resources[resource]} (GiB)`}
-          value={textOf(resource)}
-          change={(text) => setTyped({ ...typed, [resource]: text })}
-          placeholder={texts.unlimited}
-          means={texts.inUse(formats[resource](quota.usage[resource]))}
-          syntaxError={body[resource] === undefined && texts.limitSyntax}
-        />
-      ))}
+      {fields}
     </WriteDialog>
   );
 }

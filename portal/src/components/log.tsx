@@ -12,6 +12,8 @@ import { site } from "../stream.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 import { Section } from "./page.tsx";
 import { RequestError } from "./request-error.tsx";
+import { useSeesSite } from "../session.ts";
+import { visibleProjects } from "../projects/projects.ts";
 
 /** The number of events shown after the first one in a collapsed line. */
 const BESIDE = 2;
@@ -80,12 +82,18 @@ function Line({ command, formatter }: { command: CommandEvents; formatter: LogFo
 function Details({ command, formatter }: { command: CommandEvents; formatter: LogFormatter }) {
   const catalog = useCatalog();
   const format = useFormat();
+  const seesSite = useSeesSite();
   return (
     <div className="details">
       <p>
-        {catalog.batch(command.seq, format.exact(command.at), command.address)} ·{" "}
-        <a href={`/at/${command.seq}/`}>{catalog.past.siteThen}</a> ·{" "}
-        <Link href={`/changes?from=${command.seq}`}>{catalog.tasks.changes.since}</Link>
+        {catalog.batch(command.seq, format.exact(command.at), command.address)}
+        {seesSite && (
+          <>
+            {" · "}
+            <a href={`/at/${command.seq}/`}>{catalog.past.siteThen}</a> ·{" "}
+            <Link href={`/changes?from=${command.seq}`}>{catalog.tasks.changes.since}</Link>
+          </>
+        )}
       </p>
       <ul>
         {command.events.map((event, index) => (
@@ -127,6 +135,8 @@ export function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, str
   };
   // A deleted cluster has no row.
   const clusterName = (id: unknown) => clusters.get(Number(id))?.name ?? textOf(id);
+  const projects = useSignal(visibleProjects);
+  const projectName = (id: unknown) => projects.find((it) => it.id === id)?.name ?? textOf(id);
   const vm = (id: string) => {
     const name = vms.get(id)?.name;
     return name === undefined ? (names.get(id) ?? id.slice(0, 8)) : <Link href={`/vms/${encodeURIComponent(name)}`}>{name}</Link>;
@@ -149,9 +159,18 @@ export function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, str
       const binding = () => {
         type Scope =
           | "site"
-          | { vm?: string; cluster?: number; pool?: string; domain?: string; template?: string; data_center?: number; network?: string };
+          | {
+              vm?: string;
+              cluster?: number;
+              pool?: string;
+              domain?: string;
+              template?: string;
+              data_center?: number;
+              network?: string;
+              project?: number;
+            };
         const { principal, scope, role } = data as { principal: object; scope: Scope; role: string };
-        const { vm, cluster, pool, domain, template, data_center, network } = scope === "site" ? {} : scope;
+        const { vm, cluster, pool, domain, template, data_center, network, project } = scope === "site" ? {} : scope;
         const vmName = vm && (vms.get(vm)?.name ?? names.get(vm) ?? vm.slice(0, 8));
         const short = (id: string | undefined) => id?.slice(0, 8) ?? null;
         const onStorage = {
@@ -159,6 +178,7 @@ export function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, str
           storage: short(domain),
           template: short(template),
           network: short(network),
+          project: projectName(project),
           data_center: data_center?.toString() ?? null,
         };
         return catalog.users.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName(cluster), ...onStorage });
@@ -172,9 +192,10 @@ export function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, str
         };
       };
       const eventContext = {
-        vm: vm(text("vm")),
+        vm: vm(text("vm") || text("object.vm")),
         host: host(data.host),
         cluster: clusterName(data.cluster),
+        projectOf: (field: string) => projectName(data[field]),
         clusterOf: (field: string) => clusterName(data[field]),
         hostOf: (field: string) => host(within(data, field)),
         text,

@@ -14,6 +14,7 @@ import type { VmRow } from "../rows.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { Entries } from "./entries.tsx";
 import { Section } from "./page.tsx";
+import { useProjectOfVm } from "../projects/membership.ts";
 
 export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
   const texts = useCatalog().users;
@@ -21,7 +22,12 @@ export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
   const cluster = useSignal(site, (it) => vm && it.clusters.get(vm.cluster)?.name);
   const dataCenters = useItem<DataCenterView[]>(vm ? "/v1/data-centers" : null).value;
   const dataCenter = dataCenters?.find((it) => cluster !== undefined && it.clusters.includes(cluster))?.name;
-  const parents: Partial<Record<ScopeKind, string | undefined>> = { vm: vm?.name, cluster, data_center: dataCenter };
+  const project = useProjectOfVm(vm?.id);
+  // A project's VM inherits no role from its cluster.
+  const parents: Partial<Record<ScopeKind, string | undefined>> = {
+    vm: vm?.name,
+    ...(project === undefined ? { cluster, data_center: dataCenter } : { project }),
+  };
   const applies = ({ scope, object }: RoleAssignment) => !vm || scope === "site" || parents[scope] === object;
   const bindings = { value: value?.filter(applies).map((it) => ({ ...bindingOf(it), assignment: it })) ?? null, error };
   const [dialogFor, setDialogFor] = useState<RoleAssignment | "new" | null>(null);

@@ -8,6 +8,7 @@ import type { VmDetails } from "../vms/details.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { capitalize } from "./command.tsx";
 import { Facts, Section } from "./page.tsx";
+import { useProjectOfVm } from "../projects/membership.ts";
 
 const MIB = 1024 * 1024;
 /** The default VM priority. */
@@ -18,6 +19,7 @@ const SMBIOS_FIELDS = ["uuid", "manufacturer", "product", "version", "serial", "
 export function Machine({ row, view, applyPending }: { row: VmRow; view: VmDetails | null; applyPending: ReactNode }) {
   const catalog = useCatalog();
   const format = useFormat();
+  const project = useProjectOfVm(row.id);
   const spec = view?.spec;
   const fieldNames: Partial<Record<string, string>> = catalog.vmForm.specFields;
   const pending = view?.pending_changes?.map((field) => fieldNames[field] ?? field);
@@ -44,6 +46,7 @@ export function Machine({ row, view, applyPending }: { row: VmRow; view: VmDetai
       <Facts
         of={[
           pending ? [catalog.vmForm.pendingChanges, <strong key="pending">{pending.join(", ")}</strong>] : null,
+          project === undefined ? null : [catalog.projects.project, project],
           [catalog.columns.vcpus, next(format.number(row.vcpus), spec && format.number(spec.vcpus))],
           [catalog.columns.memory, next(format.mib(row.memory_mib), spec && format.mib(spec.memory_mib))],
           spec?.guaranteed_memory_mib === undefined

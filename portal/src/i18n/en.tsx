@@ -24,6 +24,7 @@ import { tasksInEnglish } from "./tasks-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
 import { transferInEnglish } from "./transfer-en.ts";
 import { usersInEnglish } from "./users-en.ts";
+import { projectsInEnglish } from "./projects-en.ts";
 import { inventoryInEnglish } from "./inventory-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
 import { vmsInEnglish } from "./vms-en.ts";
@@ -374,6 +375,7 @@ export const en = {
   recovery: recoveryInEnglish,
   backups: backupsInEnglish,
   drills: drillsInEnglish,
+  projects: projectsInEnglish,
   inventory: inventoryInEnglish,
   transfer: transferInEnglish,
   domains: domainsInEnglish,

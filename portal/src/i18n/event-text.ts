@@ -8,6 +8,7 @@ export interface EventContext {
   host: ReactNode;
   /** The name of the cluster that the event is about. */
   cluster: string;
+  projectOf: (field: string) => string;
   clusterOf: (field: string) => string;
   hostOf: (field: string) => ReactNode;
   /** An event field as text, or a nested one such as `definition.name`. Empty if the field is absent. */
@@ -171,6 +172,10 @@ export type EventKind =
   | "ClusterChanged"
   | "ClusterRemoved"
   | "QuotaChanged"
+  | "ProjectDefined"
+  | "ProjectRemoved"
+  | "OwnerChanged"
+  | "RequiredGroupChanged"
   | "ClusterMemoryPolicyChanged"
   | "HostClusterChanged"
   | "VmClusterChanged"

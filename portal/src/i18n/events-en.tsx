@@ -1,4 +1,5 @@
 import { sentences } from "./event-text.ts";
+import { projectsInEnglish } from "./projects-en.ts";
 
 const STATUSES: Record<string, string> = {
   powering_up: "is powering up",
@@ -26,6 +27,8 @@ const NETWORK_STEPS: Record<string, string> = {
   confirmed: "confirmed",
   cancelled: "canceled",
 };
+
+const OWNED_KINDS: Record<string, string> = { ...projectsInEnglish.kinds, job: "Job", backup_task: "Backup task" };
 
 const LEVELS: Record<string, string> = { enough: "sufficient", low: "low", critical: "critically low" };
 
@@ -376,6 +379,17 @@ export const eventsInEnglish = sentences({
   ClusterChanged: ({ text }) => `Cluster ${text("name")} updated`,
   ClusterRemoved: ({ text }) => `Cluster ${text("name")} deleted`,
   ClusterMemoryPolicyChanged: ({ cluster }) => `Ballooning or KSM setting of cluster ${cluster} updated`,
+  ProjectDefined: ({ text }) => `Project ${text("definition.name")} created or updated`,
+  ProjectRemoved: ({ text }) => `Project ${text("name")} deleted`,
+  OwnerChanged: ({ choice, projectOf, vm }) => (
+    <>
+      {OWNED_KINDS[choice("object")]}
+      {choice("object") === "vm" && <> {vm}</>}{" "}
+      {projectOf("to") ? `added to project ${projectOf("to")}` : `removed from project ${projectOf("from")}`}
+    </>
+  ),
+  RequiredGroupChanged: ({ text }) =>
+    `Network ${text("network")} requires ${text("group") ? `security group ${text("group")}` : "no security group"}`,
   QuotaChanged: ({ cluster }) => `Quota of cluster ${cluster} updated`,
   HostClusterChanged: ({ host, clusterOf }) => (
     <>

@@ -1,5 +1,6 @@
 import { sentences } from "./event-text.ts";
 import { networkRoleInKorean } from "./host-network-ko.ts";
+import { projectsInKorean } from "./projects-ko.ts";
 
 const STATUSES: Record<string, string> = {
   powering_up: "전원 켜는 중",
@@ -27,6 +28,8 @@ export const EXITS: Record<string, string> = {
   host_gone: "호스트를 제외하고 사이트 복구",
   host_fenced: "호스트 펜싱",
 };
+
+const OWNED_KINDS: Record<string, string> = { ...projectsInKorean.kinds, job: "작업", backup_task: "백업 작업" };
 
 const LEVELS: Record<string, string> = { enough: "충분", low: "부족", critical: "매우 부족" };
 const JOBS: Record<string, string> = {
@@ -394,6 +397,15 @@ export const eventsInKorean = sentences({
   ClusterChanged: ({ text }) => `${text("name")} 클러스터 변경`,
   ClusterRemoved: ({ text }) => `${text("name")} 클러스터 삭제`,
   ClusterMemoryPolicyChanged: ({ cluster }) => `${cluster} 클러스터의 메모리 벌루닝 또는 KSM 설정 변경`,
+  ProjectDefined: ({ text }) => `${text("definition.name")} 프로젝트 생성 또는 변경`,
+  ProjectRemoved: ({ text }) => `${text("name")} 프로젝트 삭제`,
+  OwnerChanged: ({ choice, projectOf, vm }) => (
+    <>
+      {choice("object") === "vm" && <>{vm} </>}
+      {OWNED_KINDS[choice("object")]}: {projectOf("to") ? `${projectOf("to")} 프로젝트에 추가` : `${projectOf("from")} 프로젝트에서 제거`}
+    </>
+  ),
+  RequiredGroupChanged: ({ text }) => `${text("network")} 네트워크의 필수 보안 그룹: ${text("group") || "없음"}`,
   QuotaChanged: ({ cluster }) => `${cluster} 클러스터의 할당량 변경`,
   HostClusterChanged: ({ host, clusterOf }) => (
     <>

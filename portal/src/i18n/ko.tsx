@@ -24,6 +24,7 @@ import { tasksInKorean } from "./tasks-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
 import { transferInKorean } from "./transfer-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
+import { projectsInKorean } from "./projects-ko.ts";
 import { inventoryInKorean } from "./inventory-ko.ts";
 import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
 import { vmsInKorean } from "./vms-ko.ts";
@@ -346,6 +347,7 @@ export const ko: Catalog = {
   recovery: recoveryInKorean,
   backups: backupsInKorean,
   drills: drillsInKorean,
+  projects: projectsInKorean,
   inventory: inventoryInKorean,
   transfer: transferInKorean,
   domains: domainsInKorean,

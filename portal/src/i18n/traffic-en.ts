@@ -22,6 +22,8 @@ export const trafficInEnglish = {
 
   rules: "Rules",
   noRules: "This group has no rules, so it allows no connections.",
+  requiredGroup: "Required security group",
+  selectGroup: "Select group",
   addRule: "Add rule",
   ruleHelp: "A rule allows connections and their responses. It applies to running guests immediately.",
   revoke: "Revoke",

@@ -24,6 +24,8 @@ export const trafficInKorean: typeof trafficInEnglish = {
 
   rules: "규칙",
   noRules: "이 그룹에는 규칙이 없어 어떤 연결도 허용하지 않습니다.",
+  requiredGroup: "필수 보안 그룹",
+  selectGroup: "그룹 선택",
   addRule: "규칙 추가",
   ruleHelp: "규칙은 연결과 그 응답을 허용하며 실행 중인 게스트에 즉시 적용됩니다.",
   revoke: "철회",

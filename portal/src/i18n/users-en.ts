@@ -6,7 +6,8 @@ const site = "Entire site";
 const roleNames = { viewer: "Viewer", operator: "Operator", admin: "Admin" };
 const roleName = (role: string) => (isBuiltIn(role) ? roleNames[role] : role);
 const who = ({ user, group }: RoleBinding) => user ?? `Group ${group ?? ""}`;
-function what({ vm, cluster, pool, storage, template, data_center, network }: RoleBinding): string {
+function what({ vm, cluster, pool, storage, template, data_center, network, project }: RoleBinding): string {
+  if (project) return `Project ${project}`;
   if (data_center) return `Data center ${data_center}`;
   if (network) return `Network ${network}`;
   if (storage) return `Storage domain ${storage}`;
@@ -50,8 +51,16 @@ export const usersInEnglish = {
   grant: "Add",
   to: "Assign to",
   on: "Scope",
-  objectScopes: { data_center: "Data center", network: "Network", storage: "Storage domain", template: "Template", pool: "Pool" },
+  objectScopes: {
+    project: "Project",
+    data_center: "Data center",
+    network: "Network",
+    storage: "Storage domain",
+    template: "Template",
+    pool: "Pool",
+  },
   objectRoleMeans: {
+    project: { viewer: "view its objects", operator: "also start and stop its VMs", admin: "also create, edit and delete objects" },
     data_center: { viewer: "view its clusters", operator: "also start and stop their VMs", admin: "also edit VMs and storage domains" },
     network: {
       viewer: "view the network",

@@ -7,7 +7,8 @@ const site = "사이트 전체";
 const roleNames = { viewer: "조회자", operator: "운영자", admin: "관리자" };
 const roleName = (role: string) => (isBuiltIn(role) ? roleNames[role] : role);
 const who = ({ user, group }: RoleBinding) => user ?? `${group ?? ""} 그룹`;
-function what({ vm, cluster, pool, storage, template, data_center, network }: RoleBinding): string {
+function what({ vm, cluster, pool, storage, template, data_center, network, project }: RoleBinding): string {
+  if (project) return `${project} 프로젝트`;
   if (data_center) return `${data_center} 데이터 센터`;
   if (network) return `${network} 네트워크`;
   if (storage) return `${storage} 스토리지 도메인`;
@@ -51,8 +52,16 @@ export const usersInKorean: typeof usersInEnglish = {
   grant: "추가",
   to: "대상",
   on: "범위",
-  objectScopes: { data_center: "데이터 센터", network: "네트워크", storage: "스토리지 도메인", template: "템플릿", pool: "풀" },
+  objectScopes: {
+    project: "프로젝트",
+    data_center: "데이터 센터",
+    network: "네트워크",
+    storage: "스토리지 도메인",
+    template: "템플릿",
+    pool: "풀",
+  },
   objectRoleMeans: {
+    project: { viewer: "리소스 조회", operator: "가상 머신 시작 및 종료 포함", admin: "리소스 생성, 편집, 삭제 포함" },
     data_center: { viewer: "클러스터 조회", operator: "가상 머신 시작 및 종료 포함", admin: "가상 머신과 스토리지 도메인 편집 포함" },
     network: { viewer: "네트워크 조회", operator: "격리된 클러스터의 NIC 연결 포함", admin: "프로필과 보안 그룹 사용 포함" },
     storage: { viewer: "디스크 목록 보기", operator: "빈 디스크 생성 포함", admin: "디스크 크기 변경, 이동, 삭제 포함" },

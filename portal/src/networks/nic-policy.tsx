@@ -11,17 +11,17 @@ import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
-import { useSeesSite } from "../session.ts";
 import type { Nic, NicPolicy, VmView } from "../views.ts";
 import { useSwitchStates } from "./dialogs.tsx";
 import { onOff } from "./network-draft.ts";
 import { nicApiPath } from "./networks.ts";
 import { groupPage, GROUPS_API_PATH, type SecurityGroupView } from "./security-groups.ts";
 import { formatRate, parseRate } from "./syntax.ts";
+import { useSeesInventory } from "../projects/membership.ts";
 
 export function PolicySummary({ security_groups = [], rate_in_kbps = 0, rate_out_kbps = 0, mirror = false }: NicPolicy) {
   const texts = useCatalog().traffic;
-  const seesSite = useSeesSite();
+  const seesGroups = useSeesInventory();
   const lines = [
     rate_in_kbps > 0 && `${texts.rateIn}: ${formatRate(rate_in_kbps)}`,
     rate_out_kbps > 0 && `${texts.rateOut}: ${formatRate(rate_out_kbps)}`,
@@ -36,7 +36,7 @@ export function PolicySummary({ security_groups = [], rate_in_kbps = 0, rate_out
           {security_groups.map((name, index) => (
             <Fragment key={name}>
               {index > 0 && ", "}
-              {seesSite ? <Link href={groupPage(name)}>{name}</Link> : name}
+              {seesGroups ? <Link href={groupPage(name)}>{name}</Link> : name}
             </Fragment>
           ))}
         </span>

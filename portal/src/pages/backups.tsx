@@ -16,6 +16,7 @@ import { RequestError } from "../components/request-error.tsx";
 import { SearchBox } from "../components/search-box.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { pointInTime } from "../point-in-time.ts";
+import { useSeesSite } from "../session.ts";
 
 const REPOSITORIES_PAGE = "/backups/repositories";
 
@@ -33,6 +34,17 @@ function Layout({ children }: { children: (repositories: Repository[]) => ReactN
   const texts = catalog.backups;
   const [path] = useLocation();
   const { value: repositories, error } = useRepositories();
+  if (!useSeesSite()) {
+    return (
+      <Page title={texts.title} {...(repositories?.length === 0 && { lead: catalog.projects.noRepositories })}>
+        {error && <RequestError error={error} />}
+        <div className="backups">
+          {repositories && children(repositories)}
+          {repositories && <Schedules repositories={namesOf(repositories)} />}
+        </div>
+      </Page>
+    );
+  }
   const tabs = [
     ["/backups", catalog.columns.status],
     ["/backups/list", texts.title],

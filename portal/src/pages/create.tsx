@@ -17,7 +17,6 @@ import { type NetworkView, useNetworkChoices } from "../networks/networks.ts";
 import { networkOf, withDefaultSource } from "../networks/nic-draft.ts";
 import { NicForm } from "../networks/nic-form.tsx";
 import { byName, firstOf } from "../search.ts";
-import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import type { TemplateView } from "../storage/templates.tsx";
 import { UploadDialog } from "../storage/upload.tsx";
@@ -32,6 +31,7 @@ import { Leftovers, Progress } from "../vms/progress.tsx";
 import { type Created, createVm, diskDryRun, PartialFailure, type Plan, PLANNED_DISK } from "../vms/provision.ts";
 import { type Inventory, selectSource, SourceFields } from "../vms/source-fields.tsx";
 import { FieldSyntaxError, parsed } from "../vms/syntax.ts";
+import { useMayManage } from "../projects/membership.ts";
 
 /** A longer list is not practical to choose from. */
 const MODELS_MAX = 200;
@@ -60,8 +60,8 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   const texts = catalog.vmForm;
   const [, go] = useLocation();
   const [address] = useSearchParams();
-  const isSiteAdmin = useSession().purpose === "admin";
-  const [draft, changeDraft] = useDraft(() => initialDraft(inventory, address.get("template") ?? undefined, isSiteAdmin));
+  const mayCopy = useMayManage() === "possible";
+  const [draft, changeDraft] = useDraft(() => initialDraft(inventory, address.get("template") ?? undefined, mayCopy));
   const [isUploading, setUploading] = useState(false);
   const creation = useCreation();
   const change = (changes: Partial<NewVmDraft>) => {

@@ -17,6 +17,7 @@ import { site } from "../stream.ts";
 import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { VerifyLogButton } from "../transfer/verify-log.tsx";
+import { useSeesSite } from "../session.ts";
 
 /** The batches that one click on "Search older events" loads. */
 const SEARCH_PAGE_SIZE = 10_000;
@@ -28,6 +29,7 @@ export function EventsPage() {
   const [address] = useSearchParams();
   const user = address.get("by");
   const catalog = useCatalog();
+  const seesSite = useSeesSite();
   const [onlyUsers, setOnlyUsers] = useState(false);
   const [minSeverity, setMinSeverity] = useState<Severity>(address.get("severity") === "warning" ? "warning" : "normal");
   const [query, setQuery] = useState(address.get("q") ?? "");
@@ -38,7 +40,7 @@ export function EventsPage() {
       onChange={() => setMinSeverity(minSeverity === severity ? "normal" : severity)}
     />
   );
-  const actions = (
+  const actions = seesSite && (
     <>
       <Link href={TASKS_PAGE}>{catalog.tasks.title}</Link>
       <Link href="/changes">{catalog.tasks.changes.title}</Link>

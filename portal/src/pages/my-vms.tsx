@@ -25,6 +25,7 @@ import type { VmDetails } from "../vms/details.ts";
 import { ChangeCdDialog } from "../vms/disk-device.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { CreateButton, TasksLink, VmsPage } from "./vms.tsx";
+import { selectedProject } from "../projects/selection.ts";
 
 const CARDS_MAX = 12;
 
@@ -33,7 +34,7 @@ export function MyVmsPage() {
   const session = useSession();
   const vms = useSignal(site, (it) => it.vms);
   const [address] = useSearchParams();
-  if (vms.size > CARDS_MAX || address.has("q"))
+  if (vms.size > CARDS_MAX || address.has("q") || selectedProject() !== null)
     return (
       <VmsPage>
         <MyPools />

@@ -19,6 +19,7 @@ import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
 import { formatHostUplinks } from "../networks/syntax.ts";
 import { Addresses, Nics } from "../networks/tables.tsx";
 import { shellQuote } from "../sanitize.ts";
+import { RequiredGroup } from "../networks/required-group.tsx";
 
 export function NetworkPage({ name }: { name: string }) {
   const texts = useCatalog().networks;
@@ -47,7 +48,10 @@ export function NetworkPage({ name }: { name: string }) {
               )}
               <History entity={`network/${network.name}`} />
             </div>
-            <div>{network.kind === "overlay" ? <OverlaySettings network={network} /> : <PhysicalSettings network={network} />}</div>
+            <div>
+              {network.kind === "overlay" ? <OverlaySettings network={network} /> : <PhysicalSettings network={network} />}
+              <RequiredGroup network={network.name} />
+            </div>
           </div>
         </>
       )}

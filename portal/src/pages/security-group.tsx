@@ -23,6 +23,7 @@ import {
 import { formatRanges } from "../networks/syntax.ts";
 import { DetailsTable, GroupMembers } from "../networks/tables.tsx";
 import { shellQuote } from "../sanitize.ts";
+import { useMayManage } from "../projects/membership.ts";
 
 export function SecurityGroupPage({ name }: { name: string }) {
   const texts = useCatalog().traffic;
@@ -51,6 +52,7 @@ export function SecurityGroupPage({ name }: { name: string }) {
 
 function Actions({ group }: { group: string }) {
   const catalog = useCatalog();
+  const may = useMayManage();
   const [, go] = useLocation();
   const [isDeleting, setDeleting] = useState(false);
   const name = shellQuote(group);
@@ -61,7 +63,7 @@ function Actions({ group }: { group: string }) {
   ] as const;
   return (
     <>
-      <ActionButton variant="secondary" onClick={() => setDeleting(true)}>
+      <ActionButton may={may} variant="secondary" onClick={() => setDeleting(true)}>
         {catalog.networks.delete}
       </ActionButton>
       <Commands of={commands} />
@@ -72,6 +74,7 @@ function Actions({ group }: { group: string }) {
 
 function Rules({ group, rules }: { group: string; rules: readonly Rule[] }) {
   const catalog = useCatalog();
+  const may = useMayManage();
   const texts = catalog.traffic;
   const [isAdding, setAdding] = useState(false);
   const [revoked, setRevoked] = useState<Rule | null>(null);
@@ -79,6 +82,7 @@ function Rules({ group, rules }: { group: string; rules: readonly Rule[] }) {
     group === null ? (cidr ?? texts.anyAddress) : <Link href={groupPage(group)}>{texts.groupOf(group)}</Link>;
   const revokeCell = (rule: Rule) => (
     <ActionButton
+      may={may}
       hideIfDenied
       variant="plain"
       icon={<RemoveIcon />}
@@ -90,7 +94,7 @@ function Rules({ group, rules }: { group: string; rules: readonly Rule[] }) {
     <Section
       title={texts.rules}
       beside={
-        <ActionButton hideIfDenied variant="link" isInline onClick={() => setAdding(true)}>
+        <ActionButton may={may} hideIfDenied variant="link" isInline onClick={() => setAdding(true)}>
           {texts.addRule}
         </ActionButton>
       }

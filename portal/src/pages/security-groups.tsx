@@ -13,11 +13,13 @@ import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { CreateGroupDialog, DeleteGroupDialog } from "../networks/group-dialogs.tsx";
 import { groupPage, GROUPS_API_PATH, type SecurityGroupView } from "../networks/security-groups.ts";
+import { useMayManage } from "../projects/membership.ts";
 
 const CREATE_COMMAND = "quorate security-group create NAME";
 
 export function SecurityGroupsPage() {
   const catalog = useCatalog();
+  const may = useMayManage();
   const texts = catalog.traffic;
   const groups = useItem<SecurityGroupView[]>(GROUPS_API_PATH);
   const [query, setQuery] = useState("");
@@ -30,7 +32,9 @@ export function SecurityGroupsPage() {
   const actions = (
     <>
       <Commands of={commands} />
-      <ActionButton onClick={() => setCreating(true)}>{texts.createGroup}</ActionButton>
+      <ActionButton may={may} onClick={() => setCreating(true)}>
+        {texts.createGroup}
+      </ActionButton>
     </>
   );
   return (
@@ -49,6 +53,7 @@ export function SecurityGroupsPage() {
                   <span>{texts.nicCount(nic_count)}</span>
                   <div>
                     <ActionButton
+                      may={may}
                       variant="plain"
                       icon={<RemoveIcon />}
                       aria-label={catalog.actions.did(catalog.networks.delete, name)}

@@ -6,14 +6,16 @@ import { Disks } from "../storage/disks.tsx";
 import { Domains } from "../storage/domains.tsx";
 import { Jobs } from "../storage/jobs.tsx";
 import { Templates } from "../storage/templates.tsx";
+import { useSeesSite } from "../session.ts";
 
 export function StoragePage() {
   const catalog = useCatalog();
+  const seesSite = useSeesSite();
   return (
     <Page title={catalog.storage.title}>
       <div className="columns">
         <div>
-          <Domains />
+          {seesSite && <Domains />}
           <Disks />
         </div>
         <div>

@@ -37,6 +37,7 @@ import type { WhyView } from "../views.ts";
 import type { VmDetails } from "../vms/details.ts";
 import { GuestMenu } from "../vms/guest.tsx";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
+import { useSeesInventory } from "../projects/membership.ts";
 
 export function VmPage({ vm }: { vm: string }) {
   const catalog = useCatalog();
@@ -59,6 +60,7 @@ function VmContent({ row }: { row: VmRow }) {
   const { value: why } = useItem<WhyView>(`/v1/vms/${row.id}/why`);
   const { value: may } = useItem<Availabilities<"change" | "plug" | "reboot">>(pointInTime === null ? `/v1/vms/${row.id}/actions` : null);
   const seesSite = useSeesSite();
+  const seesInventory = useSeesInventory();
   const isUp = row.status === "Up";
   const reboot = may?.reboot === "possible" && (
     <ActionButton may="possible" variant="secondary" onClick={() => runVmAction("reboot", row, catalog)}>
@@ -88,9 +90,9 @@ function VmContent({ row }: { row: VmRow }) {
           {view && <Devices view={view} may={may?.plug} />}
           {view && seesSite && <VmInboundAccess view={view} />}
           {view?.spec.disks.some(({ path }) => isStored(path)) && <Snapshots vm={row.id} isRunning={row.host !== null} may={may?.change} />}
-          {seesSite && pointInTime === null && <VmBackups vm={row} />}
+          {seesInventory && pointInTime === null && <VmBackups vm={row} />}
           {seesSite && <Roles vm={row} />}
-          {seesSite && <History entity={`vm/${row.id}`} />}
+          {seesInventory && <History entity={`vm/${row.id}`} />}
         </div>
         <div>
           {view && <Metadata view={view} may={may?.change} />}

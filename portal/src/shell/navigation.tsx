@@ -9,6 +9,7 @@ import CogIcon from "@patternfly/react-icons/dist/esm/icons/cog-icon";
 import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import EllipsisIcon from "@patternfly/react-icons/dist/esm/icons/ellipsis-h-icon";
+import FolderIcon from "@patternfly/react-icons/dist/esm/icons/folder-icon";
 import LinkIcon from "@patternfly/react-icons/dist/esm/icons/link-icon";
 import MicrochipIcon from "@patternfly/react-icons/dist/esm/icons/microchip-icon";
 import NetworkIcon from "@patternfly/react-icons/dist/esm/icons/network-wired-icon";
@@ -24,6 +25,9 @@ import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { useHasProjects } from "../projects/membership.ts";
+import { PROJECTS_PAGE } from "../projects/selection.ts";
+import { useSession } from "../session.ts";
 
 interface PageEntry {
   to: string;
@@ -41,6 +45,20 @@ export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
   const format = useFormat();
   const [vms, hosts] = [useSignal(site, (it) => it.vms.size), useSignal(site, (it) => it.hosts.size)];
   const { groups } = catalog.admin;
+  const [{ purpose }, hasProjects] = [useSession(), useHasProjects()];
+  const projects: PageEntry = { to: PROJECTS_PAGE, Icon: FolderIcon, text: catalog.projects.title };
+  if (purpose === "user") {
+    const entries: PageEntry[] = [
+      { to: "/vms", also: ["/", "/new-vm"], Icon: DesktopIcon, text: catalog.vms, count: format.number(vms), isInBar: true },
+      { to: "/storage", Icon: DatabaseIcon, text: catalog.storage.title, isInBar: true },
+      { to: "/security-groups", Icon: NetworkIcon, text: catalog.traffic.groups },
+      { to: "/backups/list", Icon: ArchiveIcon, text: catalog.backups.title, isInBar: true },
+      { to: TASKS_PAGE, Icon: TasksIcon, text: catalog.tasks.title },
+      { to: "/events", Icon: BellIcon, text: catalog.events, isInBar: true },
+      projects,
+    ];
+    return [{ entries }];
+  }
   return [
     { entries: [{ to: "/", Icon: TachometerIcon, text: catalog.overview, isInBar: true }] },
     {
@@ -74,6 +92,7 @@ export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
       title: groups.administration,
       entries: [
         { to: "/people", Icon: UsersIcon, text: catalog.users.title },
+        ...(purpose === "admin" || hasProjects ? [projects] : []),
         { to: "/site", Icon: CogIcon, text: catalog.site.title },
       ],
     },

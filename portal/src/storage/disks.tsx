@@ -13,9 +13,11 @@ import { AdoptDialog } from "../vms/disk-device.tsx";
 import { DialogButton, type RowAction, RowMenu, RequestDialog } from "./dialogs.tsx";
 import { CopyDisk, CreateDisk, DiskDetails, DownloadDisk, EditDisk, MoveDisk, ResizeDisk } from "./disk-dialogs.tsx";
 import { UploadDialog } from "./upload.tsx";
+import { useMayManage } from "../projects/membership.ts";
 
 export function Disks() {
   const catalog = useCatalog();
+  const may = useMayManage();
   const format = useFormat();
   const [query, setQuery] = useState("");
   const whose = (disk: DiskView) => [disk.storage, disk.template, ...disk.vms].filter(Boolean).join(" · ");
@@ -35,8 +37,8 @@ export function Disks() {
       title={catalog.storage.disks}
       beside={
         <span className="beside">
-          <DialogButton text={catalog.storage.createDisk} dialog={(dialogProps) => <CreateDisk {...dialogProps} />} />
-          <DialogButton text={catalog.storage.upload} dialog={(dialogProps) => <UploadDialog {...dialogProps} />} />
+          <DialogButton may={may} text={catalog.storage.createDisk} dialog={(dialogProps) => <CreateDisk {...dialogProps} />} />
+          <DialogButton may={may} text={catalog.storage.upload} dialog={(dialogProps) => <UploadDialog {...dialogProps} />} />
           <DialogButton text={catalog.vmDisks.adopt} dialog={(dialogProps) => <AdoptDialog {...dialogProps} />} />
         </span>
       }

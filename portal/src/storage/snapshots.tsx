@@ -6,7 +6,6 @@ import { useItem } from "../item.ts";
 import { Entries } from "../components/entries.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useSession } from "../session.ts";
 import { DialogButton, type RowAction, RowMenu } from "./dialogs.tsx";
 import { Jobs } from "./jobs.tsx";
 import {
@@ -19,9 +18,11 @@ import {
   type SnapshotView,
   type VmSnapshots,
 } from "./snapshot-dialogs.tsx";
+import { useMayManage } from "../projects/membership.ts";
 
 export function Snapshots({ vm, isRunning, may }: { vm: string; isRunning: boolean; may: Availability | undefined }) {
   const catalog = useCatalog();
+  const mayManage = useMayManage();
   const format = useFormat();
   const texts = catalog.vmSnapshots;
   const { value, error } = useItem<VmSnapshots>(`/v1/vms/${vm}/snapshots`);
@@ -43,7 +44,11 @@ export function Snapshots({ vm, isRunning, may }: { vm: string; isRunning: boole
               text={texts.schedule}
               dialog={(props) => value && <ScheduleSnapshots {...props} vm={vm} schedule={value.schedule} />}
             />
-            <DialogButton text={catalog.storage.makeTemplate} dialog={(props) => <CreateTemplate {...props} from={{ vm }} />} />
+            <DialogButton
+              may={mayManage}
+              text={catalog.storage.makeTemplate}
+              dialog={(props) => <CreateTemplate {...props} from={{ vm }} />}
+            />
           </span>
         }
       >
@@ -70,7 +75,7 @@ function Row({ vm, snapshot }: { vm: string; snapshot: SnapshotView }) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.vmSnapshots;
-  const isSiteAdmin = useSession().purpose === "admin";
+  const mayManage = useMayManage();
   const { id, name, note, at, memory, consistency } = snapshot;
   const from = { snapshot: { vm, snapshot: id } };
   const template: RowAction = { text: catalog.storage.makeTemplate, dialog: (props) => <CreateTemplate {...props} from={from} /> };
@@ -78,7 +83,7 @@ function Row({ vm, snapshot }: { vm: string; snapshot: SnapshotView }) {
     { text: texts.preview, dialog: (props) => <RestoreSnapshot {...props} vm={vm} snapshot={snapshot} isPreview /> },
     { text: catalog.storage.restore, dialog: (props) => <RestoreSnapshot {...props} vm={vm} snapshot={snapshot} /> },
     { text: catalog.actions.clone.submit, dialog: (props) => <CloneSnapshot {...props} from={from} /> },
-    ...(isSiteAdmin ? [template] : []),
+    ...(mayManage ? [template] : []),
     { text: catalog.actions.vm.delete, dialog: (props) => <DeleteSnapshot {...props} vm={vm} snapshot={snapshot} /> },
   ];
   const state = memory ? texts.withMemory : consistency === "crash" && texts.crashConsistent;

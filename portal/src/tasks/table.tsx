@@ -15,6 +15,7 @@ import { useSeesSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { operationOf, type Task } from "./tasks.ts";
+import { useMayManage } from "../projects/membership.ts";
 
 const TONES = { queued: "held", running: "busy", completed: "good", failed: "bad", canceled: "idle", unknown: "idle" } as const;
 
@@ -23,12 +24,13 @@ export function TaskTable({ tasks, formatter }: { tasks: readonly Task[]; format
   const texts = catalog.tasks;
   const format = useFormat();
   const { purpose } = useSession();
+  const mayManage = useMayManage();
   const [canceledId, setCanceledId] = useState<string | null>(null);
   const cancelTitle = (task: Task) => `${texts.cancel}: ${texts.kinds[operationOf(task)]} ${task.subject ?? ""}`.trim();
   const cancelButton = (task: Task) =>
     task.is_cancelable && (
       <ActionButton
-        may={task.kind === "migration" && purpose === "operator" ? "possible" : undefined}
+        may={task.kind === "migration" && purpose === "operator" ? "possible" : mayManage}
         variant="link"
         isInline
         aria-label={cancelTitle(task)}

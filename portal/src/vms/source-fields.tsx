@@ -5,12 +5,12 @@ import { Choice } from "../components/field.tsx";
 import type { DiskView } from "../disks.ts";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { useSession } from "../session.ts";
 import type { TemplateView } from "../storage/templates.tsx";
 import { BusField, isAttachable, isIso, isUnattached, MediumField, StorageField } from "./fields.tsx";
 import { Check, type Form, Select, Slot, Text } from "./form.tsx";
 import { DEFAULT_DISK_GIB, type NewVmDraft, type Source } from "./new-vm.ts";
 import { gibOfBytes, gibOfMib } from "./syntax.ts";
+import { useMayManage } from "../projects/membership.ts";
 
 export interface Inventory {
   templates: readonly TemplateView[];
@@ -46,8 +46,8 @@ export function SourceFields(props: Props) {
   const texts = useCatalog().vmForm;
   const { form, inventory } = props;
   const { source } = form.draft;
-  // Uploading and copying disks need the admin role on the site.
-  const sources: Source[] = useSession().purpose === "admin" ? ["template", "image", "iso", "url", "disk"] : ["template", "iso", "disk"];
+  // Uploading and copying disks need the admin role on the site or on a project.
+  const sources: Source[] = useMayManage() ? ["template", "image", "iso", "url", "disk"] : ["template", "iso", "disk"];
   return (
     <>
       <Choice
@@ -95,6 +95,7 @@ function NewDiskFields({ form, inventory: { disks }, upload }: Props) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.vmForm;
+  const may = useMayManage();
   const isImage = form.draft.source === "image";
   const image = isImage ? disks.find(({ id }) => `disk:${id}` === form.draft.medium) : undefined;
   const minimum = String(gibOfBytes(image?.bytes ?? 0));
@@ -108,7 +109,7 @@ function NewDiskFields({ form, inventory: { disks }, upload }: Props) {
       )}
       <p className="aside field-note">
         {isImage && `${texts.imageHelp} `}
-        <ActionButton hideIfDenied variant="link" isInline onClick={upload}>
+        <ActionButton may={may} hideIfDenied variant="link" isInline onClick={upload}>
           {catalog.storage.upload}
         </ActionButton>
       </p>
@@ -132,6 +133,7 @@ function NewDiskFields({ form, inventory: { disks }, upload }: Props) {
 /** Hosts never fetch a URL, and the content security policy keeps scripts from doing so. The browser downloads it. */
 function UrlFields({ form, upload }: Props) {
   const texts = useCatalog().vmForm;
+  const may = useMayManage();
   const url = form.draft.url.trim();
   return (
     <>
@@ -139,12 +141,13 @@ function UrlFields({ form, upload }: Props) {
       <Slot form={form} name="upload">
         <p className="buttons">
           <ActionButton
+            may={may}
             variant="secondary"
             {...(/^https?:\/\/\S+$/i.test(url) ? { component: "a", href: url, target: "_blank", rel: "noreferrer" } : { isDisabled: true })}
           >
             {texts.downloadStep}
           </ActionButton>
-          <ActionButton variant="secondary" onClick={upload}>
+          <ActionButton may={may} variant="secondary" onClick={upload}>
             {texts.uploadStep}
           </ActionButton>
         </p>

@@ -1,0 +1,32 @@
+// Projects, in English.
+
+export const projectsInEnglish = {
+  title: "Projects",
+  project: "Project",
+  lead: "A project is a team with its own VMs, images and quota on shared hosts.",
+  current: "Current project",
+  all: "All projects",
+  create: "Create project",
+  description: "Description",
+  grants: { clusters: "Clusters", domains: "Storage domains", networks: "Networks", repositories: "Backup repositories" },
+  grantsHelp: "The project can use only what you select here. Its existing VMs keep what they have.",
+  deleteHelp: "This also removes its members’ roles. The project must own no objects.",
+  members: "Members",
+  addMember: "Add member",
+  objects: "Objects",
+  assign: "Move objects here",
+  assignHelp: "A VM moves with its disks and floating IPs. Move objects that use each other together.",
+  release: "Return objects to the site",
+  kind: "Type",
+  kinds: {
+    vm: "VM",
+    disk: "Disk",
+    template: "Template",
+    pool: "Pool",
+    network: "Network",
+    security_group: "Security group",
+    backup_schedule: "Backup schedule",
+    floating_ip: "Floating IP",
+  },
+  noRepositories: "Your project has no backup repository. Ask a site administrator for one.",
+};

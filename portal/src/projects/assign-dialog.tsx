@@ -1,0 +1,57 @@
+// The dialog that moves objects into a project, or returns them to the site.
+
+import { useState } from "react";
+import { Picker } from "../admin/picker.tsx";
+import { Choice } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { useSignal } from "../signal.ts";
+import { type DialogBaseProps, RequestDialog } from "../storage/dialogs.tsx";
+import { site } from "../stream.ts";
+import { projectPath, type ProjectView } from "./projects.ts";
+
+type Kind = ProjectView["objects"][number]["kind"];
+
+/** VMs are in the stream of rows. */
+const LISTS: Record<Kind, string | null> = {
+  vm: null,
+  disk: "/v1/disks",
+  template: "/v1/templates",
+  pool: "/v1/pools",
+  network: "/v1/networks",
+  security_group: "/v1/security-groups",
+  floating_ip: "/v1/floating-ips",
+  backup_schedule: "/v1/backup-schedules",
+};
+const KINDS = Object.keys(LISTS) as Kind[];
+
+export function AssignDialog({
+  project,
+  isRelease = false,
+  ...dialogProps
+}: DialogBaseProps & { project: ProjectView; isRelease?: boolean }) {
+  const texts = useCatalog().projects;
+  const [kind, setKind] = useState<Kind>("vm");
+  const [selected, setSelected] = useState<Partial<Record<Kind, string[]>>>({});
+  const vms = useSignal(site, (it) => it.vms);
+  const listed = useItem<({ name: string } | { ip: string })[]>(isRelease ? null : LISTS[kind]).value ?? [];
+  const names = kind === "vm" ? [...vms.values()].map(({ name }) => name) : listed.map((it) => ("ip" in it ? it.ip : it.name));
+  const owned = new Set(project.objects.filter((it) => it.kind === kind).map(({ name }) => name));
+  const objects = KINDS.flatMap((kind) => (selected[kind] ?? []).map((name) => ({ kind, name })));
+  const [first, ...others] = objects;
+  const path = `${projectPath(project)}/objects${isRelease ? "/release" : ""}`;
+  return (
+    <RequestDialog {...dialogProps} writeRequest={first ? { method: "POST", path, body: { ...first, with: others } } : null}>
+      <Choice label={texts.kind} value={kind} change={setKind} of={KINDS.map((it) => [it, texts.kinds[it]])} />
+      <Picker
+        key={kind}
+        label={texts.objects}
+        of={isRelease ? [...owned] : names.filter((name) => !owned.has(name))}
+        value={selected[kind] ?? []}
+        change={(names) => setSelected({ ...selected, [kind]: names })}
+        means={texts.assignHelp}
+      />
+      <p>{objects.map(({ kind, name }) => `${texts.kinds[kind]} ${name}`).join(", ")}</p>
+    </RequestDialog>
+  );
+}

@@ -1,0 +1,59 @@
+// The dialog that creates or edits a project.
+
+import { useState } from "react";
+import { WriteDialog } from "../actions/write-dialog.tsx";
+import { useDraft } from "../admin/draft.ts";
+import { Picker } from "../admin/picker.tsx";
+import { latestItem, type WriteRequest } from "../api.ts";
+import { changedFields } from "../clusters/clusters.ts";
+import { useLimitFields } from "../clusters/quotas.tsx";
+import { Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import type { DialogBaseProps } from "../storage/dialogs.tsx";
+import { type Grant, GRANTS, projectPath, type ProjectView } from "./projects.ts";
+
+const LISTS = { clusters: "/v1/clusters", domains: "/v1/storage", networks: "/v1/networks", repositories: "/v1/repositories" };
+const NO_QUOTA = { limits: { vcpus: null, memory_mib: null, storage_bytes: null }, usage: { vcpus: 0, memory_mib: 0, storage_bytes: 0 } };
+
+type Draft = Pick<ProjectView, "name" | "description" | Grant>;
+
+const EMPTY: Draft = { name: "", description: "", clusters: [], domains: [], networks: [], repositories: [] };
+
+export function ProjectDialog({ project, ...dialogProps }: DialogBaseProps & { project: ProjectView | null }) {
+  const catalog = useCatalog();
+  const texts = catalog.projects;
+  // Compare with the values at opening, so that saving does not revert another user's concurrent change.
+  const [initial] = useState<Draft>(project ?? EMPTY);
+  const [draft, bind] = useDraft(initial);
+  const quota = useLimitFields(project ?? NO_QUOTA);
+  const name = draft.name.trim();
+  const body = { ...changedFields(initial, { ...draft, name }), ...(quota.changed && { limits: quota.limits }) };
+  const request: WriteRequest = project
+    ? { method: "PATCH", path: projectPath(project), body }
+    : { method: "POST", path: "/v1/projects", body };
+  // The request replaces all limits.
+  const rebase = async () => {
+    if (!project || !quota.changed) return request;
+    const latest = await latestItem<ProjectView>(projectPath(project));
+    return { ...request, body: { ...body, limits: { ...latest.limits, ...quota.changed } } };
+  };
+  const isReady = name !== "" && quota.isValid && Object.keys(body).length > 0;
+  return (
+    <WriteDialog {...dialogProps} writeRequest={isReady ? request : null} rebase={rebase}>
+      <Field label={catalog.columns.name} {...bind("name")} isRequired autoFocus />
+      <Field label={texts.description} {...bind("description")} />
+      <p className="aside">{texts.grantsHelp}</p>
+      {GRANTS.map((grant) => (
+        <GrantPicker key={grant} grant={grant} {...bind(grant)} />
+      ))}
+      {quota.fields}
+    </WriteDialog>
+  );
+}
+
+function GrantPicker({ grant, ...props }: { grant: Grant; value: string[]; change: (names: string[]) => void }) {
+  const texts = useCatalog().projects;
+  const listed = useItem<{ name: string }[]>(LISTS[grant]).value ?? [];
+  return <Picker label={texts.grants[grant]} of={listed.map(({ name }) => name)} {...props} />;
+}

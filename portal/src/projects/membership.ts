@@ -1,0 +1,32 @@
+// Which pages and controls the members of a project get. Hosts still check each request.
+
+import type { Availability } from "../actions/actions.ts";
+import { useSeesSite, useSession } from "../session.ts";
+import { useSignal } from "../signal.ts";
+import { useItem } from "../item.ts";
+import { countObjects, type ProjectView, visibleProjects } from "./projects.ts";
+import { selectedProject } from "./selection.ts";
+import { pointInTime } from "../point-in-time.ts";
+
+export const useHasProjects = () => useSignal(visibleProjects, (it) => it.length > 0);
+
+/** The name of the project that owns a VM. The ownership of a past state is not read. */
+export function useProjectOfVm(vm: string | undefined): string | undefined {
+  const isRead = useHasProjects() && vm !== undefined && pointInTime === null;
+  const projects = useItem<ProjectView[]>(isRead ? "/v1/projects" : null, countObjects).value;
+  return projects?.find(({ objects }) => objects.some(({ kind, id }) => kind === "vm" && id === vm))?.name;
+}
+
+/** Whether the user can list disks, security groups, backups and events: of the site, or of their projects. */
+export function useSeesInventory(): boolean {
+  const [seesSite, hasProjects] = [useSeesSite(), useHasProjects()];
+  return seesSite || hasProjects;
+}
+
+/** The availability of an action that needs the admin role on the site or on the current project. */
+export function useMayManage(): Availability | undefined {
+  const { purpose } = useSession();
+  const selected = selectedProject();
+  const isProjectAdmin = useSignal(visibleProjects, (all) => all.some(({ name, role }) => role === "admin" && (selected ?? name) === name));
+  return purpose === "admin" || isProjectAdmin ? "possible" : undefined;
+}

@@ -1,0 +1,28 @@
+// The projects that the user can see, from `/v1/projects`.
+
+import { item } from "../api.ts";
+import type { Schema } from "../schemas.ts";
+import { Signal } from "../signal.ts";
+import { selectedProject, selectProject } from "./selection.ts";
+
+/** The parts of the site that a project may use. */
+export const GRANTS = ["clusters", "domains", "networks", "repositories"] as const;
+export type Grant = (typeof GRANTS)[number];
+
+export type ProjectView = Schema<"ProjectView">;
+
+export const countObjects = (projects: ProjectView[]) => projects.reduce((sum, { objects }) => sum + objects.length, 0);
+
+export const projectPath = ({ id }: ProjectView) => `/v1/projects/${id}`;
+
+/** Read at sign-in, when the user's roles change, and by the Projects page. */
+export const visibleProjects = new Signal<readonly ProjectView[]>([]);
+
+export function setVisibleProjects(projects: readonly ProjectView[]): void {
+  visibleProjects.set(projects);
+  const selected = selectedProject();
+  if (selected !== null && !projects.some(({ name }) => name === selected)) selectProject(null);
+}
+
+/** A failure keeps the previous list; the next connection of the stream reads it again. */
+export const loadProjects = () => item<ProjectView[]>("/v1/projects").then(setVisibleProjects, () => undefined);

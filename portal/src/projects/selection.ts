@@ -1,0 +1,35 @@
+// The project that this browser tab works in. It owns what requests create, and filters their lists.
+
+export const PROJECTS_PAGE = "/projects";
+
+const STORAGE_KEY = "quorate-project";
+/** These routes do not filter by project, and must work even if the selected one was deleted. */
+const UNSCOPED = /^\/v1\/(session|projects|rows)\b/;
+
+/** `null` means all that the user can see. */
+export function selectedProject(): string | null {
+  try {
+    return sessionStorage.getItem(STORAGE_KEY);
+  } catch {
+    return null;
+  }
+}
+
+export function clearProject(): void {
+  if (selectedProject() !== null) sessionStorage.removeItem(STORAGE_KEY);
+}
+
+/** Reloads the page, so that no list or form keeps data of the previous project. */
+export function selectProject(name: string | null): void {
+  if (name === null) clearProject();
+  else sessionStorage.setItem(STORAGE_KEY, name);
+  location.reload();
+}
+
+/** Adds the selected project to an API path. */
+export function withProject(path: string): string {
+  const name = selectedProject();
+  // The forms of the Projects page offer what a project does not have yet.
+  if (name === null || UNSCOPED.test(path) || location.pathname === PROJECTS_PAGE) return path;
+  return `${path}${path.includes("?") ? "&" : "?"}project=${encodeURIComponent(name)}`;
+}

@@ -1,0 +1,172 @@
+// Two projects share three hosts and one storage domain, and use only the portal. The tests build on each other.
+
+import assert from "node:assert/strict";
+import { mkdirSync, truncateSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import type { Schema } from "../src/schemas.ts";
+import { Admin } from "./admin.ts";
+import { noKvm, serialEcho } from "./guest.ts";
+import { until } from "./site.ts";
+import { nameField } from "./vm-form.ts";
+
+/** Each name is the prefix of all that its project has, and occurs nowhere else. */
+const PROJECTS = ["mango", "lychee"] as const;
+
+let admin: Admin;
+
+before(async () => {
+  admin = await Admin.start();
+  const { site } = admin;
+  await (await site.add("n3")).join(site.first);
+  mkdirSync(join(site.dir, "shared"));
+  admin.cli(`storage create data --shared ${join(site.dir, "shared")}`);
+  admin.cli(`repository create vault --directory ${join(site.dir, "vault")}`);
+  for (const project of PROJECTS) admin.cli(`user create ${project}-admin`);
+  writeFileSync(site.image("os.raw"), serialEcho("ready"));
+  truncateSync(site.image("os.raw"), 1 << 20);
+});
+
+after(() => admin.close("projects"));
+
+const jobsEnded = () => until("all jobs have ended", () => assert.deepEqual(admin.json("job list"), []));
+const textOn = (user: Admin, text: string) => user.page.locator("main").getByText(text).first().waitFor();
+
+test("a site without projects shows the word only in the navigation", async () => {
+  for (const path of ["/", "/vms", "/new-vm", "/storage", "/people"]) {
+    await admin.open(path);
+    await admin.page.getByRole("heading", { level: 1 }).waitFor();
+    assert.deepEqual((await admin.page.locator("body").innerText()).match(/project\w*/gi), ["Projects"], path);
+  }
+});
+
+test("an admin creates projects with a quota and members", async () => {
+  await admin.open("/projects");
+  for (const project of PROJECTS) {
+    await admin.click("Create project");
+    await admin.fill({ Name: project, Default: true, data: true, vault: true, vCPUs: "16" });
+    await admin.submit();
+    await admin.choose(project, "Edit");
+    await admin.fill({ "Storage (GiB)": "1" });
+    await admin.submit();
+    await admin.choose(project, "Add member");
+    await admin.fill({ Name: `${project}-admin` });
+    await admin.field("Role").selectOption("admin");
+    await admin.submit();
+    await textOn(admin, `${project}-admin`);
+    const { limits, clusters, domains, repositories } = admin.json<Schema<"ProjectView">>(`project show ${project}`);
+    assert.deepEqual(limits, { vcpus: 16, memory_mib: null, storage_bytes: 1 << 30 });
+    assert.deepEqual([clusters, domains, repositories], [["Default"], ["data"], ["vault"]]);
+  }
+  await admin.inspectPage("projects");
+});
+
+for (const project of PROJECTS) {
+  test(`a member of project ${project} does the daily jobs`, async () => {
+    const member = await admin.signInAs(`${project}-admin`);
+    const { page } = member;
+    await page.getByRole("navigation").getByRole("link", { name: "Storage" }).click();
+    await member.click("Upload image");
+    await member.fill({ Name: `${project}-image` });
+    await member.dialog.getByLabel("File").setInputFiles(admin.site.image("os.raw"));
+    await member.submit();
+    await jobsEnded();
+
+    await member.open("/new-vm");
+    await nameField(page).fill(`${project}-db`);
+    // The form selects the only image that the member has.
+    await page.getByLabel("Source").selectOption("Disk image");
+    await page.getByLabel("Instance type").selectOption("tiny");
+    await page.getByLabel("Start after creation").selectOption("No");
+    await member.click("Create");
+    await member.click("Create template");
+    await member.fill({ Name: `${project}-gold` });
+    await member.submit();
+    await jobsEnded();
+
+    await member.click("Back up now");
+    await member.submit();
+    await page.getByRole("button", { name: `Actions for ${project}-db (` }).click();
+    await page.getByRole("menuitem", { name: "Restore", exact: true }).click();
+    await member.fill({ Name: `${project}-copy` });
+    await member.submitButton.click();
+    await member.dismiss("Done");
+    await jobsEnded();
+    if (!noKvm()) {
+      await member.click("Start");
+      await until("the VM is up", () => assert.equal(admin.json(`vm show ${project}-db`).status, "Up"));
+      admin.cli(`vm stop ${project}-db --power-off --wait`);
+    }
+
+    await member.open("/security-groups");
+    await member.click("Create security group");
+    await member.fill({ Name: `${project}-web` });
+    await member.submit();
+    await page.getByRole("link", { name: `${project}-web` }).click();
+    await member.click("Add rule");
+    await member.fill({ Ports: "8443" });
+    await member.submit();
+    await textOn(member, "8443");
+
+    await member.open("/projects");
+    await textOn(member, "2 of 16");
+    await member.inspectPage(`project of ${project}`);
+    await page.context().close();
+  });
+}
+
+test("no page or response shows another project, and no request is denied", async () => {
+  for (const [own, other] of [PROJECTS, [PROJECTS[1], PROJECTS[0]]] as const) {
+    const member = await admin.signInAs(`${own}-admin`);
+    const reads = new Set<string>();
+    member.page.on("request", (request) => request.method() === "GET" && /\/v1\/(?!rows)/.test(request.url()) && reads.add(request.url()));
+    const pages = {
+      "/vms": `${own}-copy`,
+      [`/vms/${own}-db`]: "vault",
+      "/new-vm": "Source",
+      "/storage": `${own}-gold@1`,
+      "/security-groups": `${own}-web`,
+      "/backups/list": `${own}-db`,
+      "/tasks": `${own}-copy`,
+      "/events": `${own}-web`,
+      "/projects": `${own}-admin`,
+    };
+    for (const [path, text] of Object.entries(pages)) {
+      await member.open(path);
+      await textOn(member, text);
+      assert.ok(!(await member.page.content()).includes(other), path);
+    }
+    // A response can contain more than its page displays.
+    for (const url of [...reads]) {
+      const { status, body } = await member.page.evaluate(async (url) => {
+        const response = await fetch(url);
+        return { status: response.status, body: await response.text() };
+      }, url);
+      assert.ok(status !== 403 && !body.includes(other), `${url}: ${body}`);
+    }
+    await member.page.context().close();
+  }
+});
+
+test("a member of two projects selects one, and an admin moves an object to the other", async () => {
+  admin.cli("role grant admin --user mango-admin --project lychee");
+  const member = await admin.signInAs("mango-admin");
+  await Promise.all([member.page.waitForEvent("load"), member.page.getByLabel("Current project").selectOption("lychee")]);
+  await textOn(member, "lychee-db");
+  assert.doesNotMatch(await member.page.locator("main").innerText(), /mango/);
+  await member.open("/security-groups");
+  await member.click("Create security group");
+  await member.fill({ Name: "extra" });
+  await member.submit();
+  const owners = () =>
+    admin
+      .json<Schema<"ProjectView">[]>("project list")
+      .filter(({ objects }) => objects.some(({ name }) => name === "extra"))
+      .map(({ name }) => name);
+  assert.deepEqual(owners(), ["lychee"]);
+
+  await admin.choose("mango", "Move objects here");
+  await admin.fill({ Type: ["Security group"], extra: true });
+  await admin.submit();
+  assert.deepEqual(owners(), ["mango"]);
+});
