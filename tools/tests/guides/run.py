@@ -668,6 +668,21 @@ def clusters(g: Guide) -> None:
     g.run("quota list", r"lab +1 of 64 ")
 
 
+def projects(g: Guide) -> None:
+    g.site()
+    g.sh("quorate vm create web1 --size 1MiB --firmware bios --memory 64MiB --storage data")
+    g.sh("quorate network create backend --encrypt off; quorate security-group create baseline")
+    g.sh("quorate repository create vault --directory ~/vault")
+    g.run("project create")
+    g.run("role grant")
+    g.run("project show", r"group developers@local \(admin\)")
+    g.run("--project shop disk create", swap={"10GiB": "1MiB"})
+    g.run("project assign")
+    g.check("quorate project list", r"shop +1 of 64 ")
+    g.run("network set")
+    g.check("quorate network show backend", "baseline")
+
+
 def data_centers(g: Guide) -> None:
     g.site(domain="")
     only_host = {"n4": HOST}
@@ -990,7 +1005,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
         *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
-        *(cpu_pinning, backup, restore_drills, site_restore, second_site),
+        *(cpu_pinning, backup, restore_drills, site_restore, second_site, projects),
     )
 }
 
