@@ -121,6 +121,32 @@ fn settings_that_would_leave_a_guest_offline_are_rejected_or_reported_with_tun()
 }
 
 #[test]
+fn references_survive_a_preview_block_a_deletion_and_raise_an_alarm_with_tun() {
+    let site = Site::new();
+    let host = &site.host;
+    host.ok("network create lan --encrypt off --subnet 10.9.0.0/24");
+    host.ok("network create dmz --encrypt off --subnet 10.8.0.0/24");
+    site.create_vm("web --image writer.raw --firmware bios --nic id=net0,network=lan");
+    host.when_idle("snapshot create web early");
+    host.when_idle("vm set web --nic id=net0,network=dmz");
+    host.rejects("network delete lan", "quorate snapshot delete web early");
+    host.ok("network forward create 8080 web:80");
+    host.when_idle("snapshot preview web early");
+    host.when_idle("snapshot undo web");
+    assert_eq!(host.json("network forward list")["items"][0]["target_ip"], "10.8.0.2");
+
+    host.when_idle("template create web base");
+    host.when_idle("pool set desks --template base --size 0");
+    let domain = host.json("storage list")["items"][0]["name"].as_str().unwrap().to_owned();
+    host.when_idle(&format!("storage delete {domain} --force"));
+    let lost = format!("the template's disks were on the deleted storage domain {domain}");
+    host.rejects("pool set desks --size 1", &lost);
+    host.rejects("vm create copy --template base", &lost);
+    assert!(host.ok("status").contains(&format!("pool desks: {lost}")));
+    assert!(host.warnings("vm show web").contains("VM web: this site no longer has its disk"));
+}
+
+#[test]
 fn a_guest_is_reachable_through_the_api_with_tun_with_kvm_with_seabios() {
     let mut site = Site::new();
     site.host.ok("network create default --encrypt off --subnet 10.9.0.0/24");
