@@ -27,7 +27,7 @@ pub struct StandbyAdd {
     pub selection: StandbySelection,
     /// Needed only if the site has several.
     pub repository: Option<String>,
-    /// Default: the cluster with the name in the backup, else the default cluster.
+    /// Default: the cluster with the name in the backup, else the only one. Required for the VM of a project.
     pub cluster: Option<String>,
     /// The storage domain for new disks.
     pub storage: Option<String>,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use backup_protocol::{BackupInfo, Operation, Response};
+use backup_protocol::{BackupInfo, CLUSTER_KEY, Operation, PROJECT_KEY, Response};
 use futures::FutureExt;
 use statemachine::backup::{RecoveryPoint, Replica, is_plausible};
 use statemachine::command::{SavedVm, StandbyCommand};
@@ -112,6 +112,12 @@ async fn update(
     let Response::Manifest { manifest, .. } = link.call(Operation::Show { backup: backup.clone() }).await? else {
         return Err(UNEXPECTED_RESPONSE.to_owned());
     };
+    let has_target = replica.settings.cluster.is_some_and(|it| fold.state.clusters.contains(&it));
+    if !has_target && !fold.state.vms.contains(&vm) && !has_implied_cluster(&fold.state, &manifest.definition) {
+        return Err(
+            "this site lacks the VM's cluster or project; choose a cluster with `quorate standby add --cluster`".into(),
+        );
+    }
     let saved: Box<SavedVm> = serde_json::from_value(manifest.definition).map_err(|error| {
         format!(
             "cannot read the VM definition of backup {backup}: {error}; if a newer release made it, upgrade this site"
@@ -120,4 +126,24 @@ async fn update(
     let (label, claim) = (manifest.label, saved.replica.claim);
     let point = RecoveryPoint { backup, claim, at_ms: label.at_ms, was_running: label.consistency != "stopped" };
     link.propose(StandbyCommand::Update { vm, name: label.vm_name, point, saved }).await.map(drop)
+}
+
+/// Whether the cluster with the name in a backup, or else the only one, may get its VM. The admins of any other would
+/// gain a tenant's disks.
+fn has_implied_cluster(state: &State, definition: &serde_json::Value) -> bool {
+    let has_namesake = state.clusters.values().any(|cluster| definition["cluster"] == cluster.name);
+    definition[PROJECT_KEY] == definition[CLUSTER_KEY] && (has_namesake || state.clusters.iter().nth(1).is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    #[test]
+    fn the_standby_of_a_project_needs_an_explicit_cluster() {
+        let is_implied = |definition| super::has_implied_cluster(&Default::default(), &definition);
+        assert!(is_implied(json!({"cluster": "Default"})));
+        assert!(is_implied(json!({"cluster": "Default", "cluster_id": "a.1", "project_id": "a.1"})));
+        assert!(!is_implied(json!({"cluster": "Default", "cluster_id": "a.1", "project_id": "a.7"})));
+    }
 }
