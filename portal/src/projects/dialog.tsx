@@ -4,7 +4,7 @@ import { useState } from "react";
 import { WriteDialog } from "../actions/write-dialog.tsx";
 import { useDraft } from "../admin/draft.ts";
 import { Picker } from "../admin/picker.tsx";
-import { latestItem, type WriteRequest } from "../api.ts";
+import type { WriteRequest } from "../api.ts";
 import { changedFields } from "../clusters/clusters.ts";
 import { useLimitFields } from "../clusters/quotas.tsx";
 import { Field } from "../components/field.tsx";
@@ -28,19 +28,13 @@ export function ProjectDialog({ project, ...dialogProps }: DialogBaseProps & { p
   const [draft, bind] = useDraft(initial);
   const quota = useLimitFields(project ?? NO_QUOTA);
   const name = draft.name.trim();
-  const body = { ...changedFields(initial, { ...draft, name }), ...(quota.changed && { limits: quota.limits }) };
+  const body = { ...changedFields(initial, { ...draft, name }), ...(quota.changed && { limits: quota.changed }) };
   const request: WriteRequest = project
     ? { method: "PATCH", path: projectPath(project), body }
     : { method: "POST", path: "/v1/projects", body };
-  // The request replaces all limits.
-  const rebase = async () => {
-    if (!project || !quota.changed) return request;
-    const latest = await latestItem<ProjectView>(projectPath(project));
-    return { ...request, body: { ...body, limits: { ...latest.limits, ...quota.changed } } };
-  };
   const isReady = name !== "" && quota.isValid && Object.keys(body).length > 0;
   return (
-    <WriteDialog {...dialogProps} writeRequest={isReady ? request : null} rebase={rebase}>
+    <WriteDialog {...dialogProps} writeRequest={isReady ? request : null}>
       <Field label={catalog.columns.name} {...bind("name")} isRequired autoFocus />
       <Field label={texts.description} {...bind("description")} />
       <p className="aside">{texts.grantsHelp}</p>

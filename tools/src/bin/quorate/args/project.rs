@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use hostd_api::project::{ProjectBody, ProjectObjectName};
-use statemachine::quota::Quota;
+use hostd_api::update::QuotaPatch;
 
 use super::inventory::limit;
 use super::{Setting, parse_count, parse_memory_mib, parse_size};
@@ -74,23 +74,21 @@ pub struct ProjectArgs {
 }
 
 impl ProjectArgs {
-    /// `before` has the limits that omitted options keep.
-    pub fn into_body(self, name: Option<String>, before: Quota) -> ProjectBody {
+    pub fn into_body(self, name: Option<String>) -> ProjectBody {
         let list = |names: Vec<String>| match names.as_slice() {
             [] => None,
             [only] if only.is_empty() => Some(Vec::new()),
             _ => Some(names),
         };
-        let has_limits = self.vcpus.is_some() || self.memory.is_some() || self.storage.is_some();
-        let limits = Quota {
-            vcpus: self.vcpus.map_or(before.vcpus, |given| given.value().map(u64::from)),
-            memory_mib: Setting::over(self.memory, before.memory_mib),
-            storage_bytes: Setting::over(self.storage, before.storage_bytes),
+        let limits = QuotaPatch {
+            vcpus: self.vcpus.map(|given| given.value().map(u64::from)),
+            memory_mib: self.memory.map(Setting::value),
+            storage_bytes: self.storage.map(Setting::value),
         };
         ProjectBody {
             name,
             description: self.description,
-            limits: has_limits.then_some(limits),
+            limits: (limits != QuotaPatch::default()).then_some(limits),
             clusters: list(self.cluster),
             domains: list(self.domain),
             networks: list(self.network),

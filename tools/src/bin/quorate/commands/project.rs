@@ -3,8 +3,7 @@
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use hostd_api::project::{ProjectAssign, ProjectBody, ProjectObjectName, ProjectView};
-use hostd_api::read::{Consistency, Item, List, ReadQuery};
-use statemachine::quota::Quota;
+use hostd_api::read::{Item, List};
 use tools::client::{Client, ClientError};
 
 use super::job::confirm;
@@ -25,7 +24,7 @@ pub async fn run(context: &Context, command: ProjectCommand) -> Result<(), Failu
             output::show(*format, &client.get::<Item<ProjectView>>(&["v1", "projects", &name], &()).await?)
         }
         ProjectCommand::Create { name, settings } => {
-            let response = client.post(&PATH, &settings.into_body(Some(name.clone()), Quota::default())).await?;
+            let response = client.post(&PATH, &settings.into_body(Some(name.clone()))).await?;
             confirm(context, &response, &format!("project {name} created"))?;
             output::advise(
                 *format,
@@ -35,10 +34,7 @@ pub async fn run(context: &Context, command: ProjectCommand) -> Result<(), Failu
         }
         ProjectCommand::Set { name, rename, settings } => {
             let path = ["v1", "projects", &name];
-            // A stale read would revert a limit that was just set through another host.
-            let latest = ReadQuery { consistency: Some(Consistency::Linearizable), ..ReadQuery::default() };
-            let before: Item<ProjectView> = client.get(&path, &latest).await?;
-            let body = settings.into_body(rename, before.item.limits);
+            let body = settings.into_body(rename);
             if body == ProjectBody::default() {
                 return Err(Failure::Usage("no change specified; see `quorate project set --help`".to_owned()));
             }
