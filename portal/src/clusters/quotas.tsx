@@ -2,7 +2,6 @@
 
 import { useState } from "react";
 import { WriteDialog } from "../actions/write-dialog.tsx";
-import { latestItem } from "../api.ts";
 import { Field } from "../components/field.tsx";
 import { Meter } from "../components/meter.tsx";
 import { Facts, Section } from "../components/page.tsx";
@@ -85,19 +84,13 @@ export function QuotaDialog({ quota, close }: { quota: QuotaView; close: () => v
   const texts = catalog.clusters;
   const { limits: body, changed, fields } = useLimitFields(quota);
   const options = RESOURCES.flatMap((resource) => (changed && resource in changed ? limitOption(resource, body[resource] ?? null) : []));
-  const request = { method: "PUT" as const, path: `/v1/clusters/${quota.cluster}/quota`, body };
-  // The request replaces all limits.
-  const rebase = async () => {
-    const latest = (await latestItem<QuotaView[]>("/v1/quotas")).find(({ cluster }) => cluster === quota.cluster);
-    return { ...request, body: { ...latest?.limits, ...changed } };
-  };
+  const request = { method: "PATCH" as const, path: `/v1/clusters/${quota.cluster}/quota`, body: { ...changed } };
   return (
     <WriteDialog
       title={texts.quotaOf(quota.cluster_name)}
       does={catalog.actions.save}
       {...(changed && { command: `quorate quota set ${shellQuote(quota.cluster_name)} ${options.join(" ")}` })}
       writeRequest={changed && request}
-      rebase={rebase}
       close={close}
     >
       <p className="aside">{texts.quotaHelp}</p>
