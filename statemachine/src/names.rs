@@ -69,6 +69,12 @@ pub fn vm(name: &str) -> Result<String, String> {
 /// The characters that a snapshot name may have in addition to those of a VM name, because oVirt users type a phrase.
 pub const SNAPSHOT_PUNCTUATION: [char; 5] = [' ', '(', ')', ',', ':'];
 
+/// A snapshot name as an argument of a suggested command.
+pub(crate) fn snapshot_argument(name: &dyn std::fmt::Display) -> String {
+    let name = name.to_string();
+    if name.contains(SNAPSHOT_PUNCTUATION) { format!("'{name}'") } else { name }
+}
+
 /// The normal form (NFC) in which VM names are stored and looked up.
 pub fn normal(name: &str) -> String {
     name.nfc().collect()

@@ -18,5 +18,5 @@ reasons! {
     template_domain_lost(domain: Word) =
         "the template's disks were on the deleted storage domain {domain}; run `quorate storage import`";
     USED_BY_HIDDEN_OBJECT = "an object that you have no role on uses it; contact a site admin";
-    used_by_snapshot(vm: Word, snapshot: Word) = "in use by a snapshot; run `quorate snapshot delete {vm} {snapshot}`";
+    used_by_snapshot(vm: Word, snapshot: Text) = "in use by a snapshot; run `quorate snapshot delete {vm} {snapshot}`";
 }

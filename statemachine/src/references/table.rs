@@ -7,6 +7,7 @@ use super::OnDelete::{Cascade, Derived, Reject, RejectOrWarn, Warn};
 use super::OnMove::{Allow, SameCluster, SameDataCenter};
 use super::{Conflict, Referrer, Relation, Target};
 use crate::ids::HostId;
+use crate::names::snapshot_argument;
 use crate::project::OwnedObject;
 use crate::state::{Affinity, AffinityGroup, State, VmSpec};
 use crate::storage::{DiskId, Domain, VmPool, disks_of};
@@ -81,7 +82,7 @@ relations! {
     // `specs_of` includes the spec of a running or suspended guest, and with it the run-once media.
     Vm in vms => Disk, |state, id, vm| state.specs_of(id, vm).flat_map(disks_of), RejectOrWarn(disk_attached), Allow;
     Snapshot in snapshots => Disk, |_, _, it| it.volumes.keys().copied().chain(required_disks(&it.spec)),
-        RejectOrWarn(|it| reasons::disk_in_snapshot(&it.qualifier(), &it.name())), Allow;
+        RejectOrWarn(|it| reasons::disk_in_snapshot(&it.qualifier(), &snapshot_argument(&it.name()))), Allow;
     Template in templates => Disk, |_, _, template| required_disks(&template.spec),
         RejectOrWarn(|it| reasons::disk_in_template(&it.name(), &it.qualifier())), Allow;
     Pool in pools => Disk, |state, _, pool| spec_of(state, pool).flat_map(required_disks), Warn, Allow;
@@ -227,7 +228,7 @@ fn disk_attached(conflict: &Conflict<'_>) -> String {
 fn used_by_nics(conflict: &Conflict<'_>) -> String {
     let usage = |advice: &str| match conflict.first {
         Referrer::Template(_) => reasons::used_by_template(&conflict.name(), &conflict.qualifier()),
-        Referrer::Snapshot(_) => reasons::used_by_snapshot(&conflict.qualifier(), &conflict.name()),
+        Referrer::Snapshot(_) => reasons::used_by_snapshot(&conflict.qualifier(), &snapshot_argument(&conflict.name())),
         _ => {
             let vms: Vec<String> = conflict.all.iter().map(|vm| vm.name(conflict.state)).collect();
             reasons::used_by_vms(&names::vm_list(vms.iter().map(String::as_str)).unwrap_or_default(), &advice)
