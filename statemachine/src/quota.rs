@@ -1,4 +1,4 @@
-//! Quotas of clusters, and the usage that counts toward them (docs/adr/0041-a-quota-limits-what-a-cluster-defines.md).
+//! Quotas of projects, and the usage that counts toward them (docs/adr/0041-a-quota-limits-what-a-cluster-defines.md).
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ids::{ClusterId, DiskId, VmId};
+use crate::project::{OwnedObject, ProjectId};
 use crate::state::{State, Vm, VmSpec};
 use crate::storage::{JobStep, Snapshot, SnapshotKind, Source, StepEffect, VolumeId, own_disks_of};
 
@@ -96,10 +97,11 @@ fn snapshot_bytes(state: &State, pending: &Pending<'_>, id: VmId, vm: &Vm) -> u6
 }
 
 /// A pool reserves the VMs that it has yet to create, so that the quota never has to reject one.
-fn add_missing_pool_vms(state: &State, usage: &mut QuotaUsage) {
+fn add_missing_pool_vms(state: &State, all: &mut BTreeMap<ProjectId, QuotaUsage>) {
     let mut members: BTreeMap<&str, u64> = BTreeMap::new();
     state.pool_members.values().for_each(|member| *members.entry(&member.pool).or_default() += 1);
     for (name, pool) in state.pools.iter() {
+        let Some(usage) = state.owner_of(&OwnedObject::pool(name)).and_then(|it| all.get_mut(&it)) else { continue };
         let Some(spec) = state.templates.get(&pool.template).map(|template| &template.spec) else { continue };
         let missing = u64::from(pool.size).saturating_sub(members.get(name.as_str()).copied().unwrap_or(0));
         let bytes: u64 = own_disks_of(spec).map(|disk| top_bytes(state, disk)).sum();
@@ -109,26 +111,38 @@ fn add_missing_pool_vms(state: &State, usage: &mut QuotaUsage) {
     }
 }
 
-/// The usage of the given clusters. It takes one pass over the site's VMs and disks.
+/// The usage of the built-in projects of the given clusters.
 pub fn usage(state: &State, clusters: impl IntoIterator<Item = ClusterId>) -> BTreeMap<ClusterId, QuotaUsage> {
-    let mut all: BTreeMap<_, _> = clusters.into_iter().map(|cluster| (cluster, QuotaUsage::default())).collect();
+    let all = project_usage(state, clusters.into_iter().map(ProjectId::from));
+    all.into_iter().map(|(project, usage)| (ClusterId(project.0), usage)).collect()
+}
+
+/// It takes one pass over the objects of the projects, or over the site's VMs and disks if one of them is built in.
+pub fn project_usage(state: &State, projects: impl IntoIterator<Item = ProjectId>) -> BTreeMap<ProjectId, QuotaUsage> {
+    let projects: std::collections::BTreeSet<_> = projects.into_iter().collect();
+    let mut all: BTreeMap<_, _> = projects.iter().map(|project| (*project, QuotaUsage::default())).collect();
     if all.is_empty() {
         return all;
     }
     let pending = Pending::of(state);
-    for (id, vm) in state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id)) {
-        let Some(usage) = all.get_mut(&vm.cluster) else { continue };
+    let has_built_in = projects.iter().any(|project| !state.projects.contains(project));
+    let of_clusters = state.vms.iter().take_while(|_| has_built_in).filter(|(id, _)| !state.owners.contains(&OwnedObject::Vm(**id)));
+    let recorded = projects.iter().flat_map(|project| state.vms_of(*project).map(|(id, vm)| (*project, id, vm)));
+    for (project, ref id, vm) in of_clusters.map(|(id, vm)| (ProjectId::from(vm.cluster), *id, vm)).chain(recorded) {
+        let Some(usage) = all.get_mut(&project).filter(|_| !state.is_drill_guest(*id)) else { continue };
         // A running guest keeps its size when its definition shrinks.
         let specs = || state.specs_of(id, vm).chain(pending.restored_specs.get(id).copied());
         usage.vcpus += specs().map(|spec| u64::from(spec.vcpus)).max().unwrap_or(0);
         usage.memory_mib += specs().map(|spec| spec.memory_mib).max().unwrap_or(0);
         usage.storage_bytes = usage.storage_bytes.saturating_add(snapshot_bytes(state, &pending, *id, vm));
     }
-    if let Some(usage) = state.default_cluster().and_then(|cluster| all.get_mut(&cluster)) {
-        add_missing_pool_vms(state, usage);
-    }
-    for (disk, cluster) in state.disk_clusters.iter().filter(|(disk, _)| !state.is_drill_disk(**disk)) {
-        if let Some(usage) = all.get_mut(cluster) {
+    add_missing_pool_vms(state, &mut all);
+    let of_clusters = state.disk_clusters.iter().take_while(|_| has_built_in).map(|(disk, it)| (ProjectId::from(*it), disk));
+    let recorded = projects.iter().flat_map(|project| {
+        state.objects_of(*project).filter_map(|it| if let OwnedObject::Disk(disk) = it { Some((*project, disk)) } else { None })
+    });
+    for (project, disk) in of_clusters.chain(recorded).filter(|(_, disk)| !state.is_drill_disk(**disk)) {
+        if let Some(usage) = all.get_mut(&project) {
             usage.storage_bytes = usage.storage_bytes.saturating_add(pending.size(state, *disk));
         }
     }

@@ -174,6 +174,11 @@ pub enum Rejection {
          and the limit is {limit}; reduce the usage, or have a site admin raise the quota"
     )]
     QuotaExceeded { name: String, resource: String, used: String, requested: String, limit: String },
+    #[error(
+        "the request would exceed the {resource} quota of project {name}: {used} in use, {requested} more requested, \
+         and the limit is {limit}; reduce the usage, or have a site admin raise the quota"
+    )]
+    ProjectQuotaExceeded { name: String, resource: String, used: String, requested: String, limit: String },
 }
 
 /// The category of a rejection, for HTTP statuses and exit codes.
@@ -246,7 +251,7 @@ impl Rejection {
             | Rejection::NetworkState { .. }
             | Rejection::SecurityGroupState { .. }
             | Rejection::ClusterState { .. }
-            | Rejection::QuotaExceeded { .. }
+            | Rejection::QuotaExceeded { .. } | Rejection::ProjectQuotaExceeded { .. }
             | Rejection::FeatureLevel { .. } => RejectionClass::Conflict,
         }
     }
@@ -278,7 +283,7 @@ impl Rejection {
             Rejection::NetworkState { .. } => "network-state",
             Rejection::SecurityGroupState { .. } => "security-group-state",
             Rejection::ClusterState { .. } => "cluster-state",
-            Rejection::QuotaExceeded { .. } => "quota-exceeded",
+            Rejection::QuotaExceeded { .. } | Rejection::ProjectQuotaExceeded { .. } => "quota-exceeded",
         }
     }
 }

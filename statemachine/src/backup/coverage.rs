@@ -64,7 +64,7 @@ impl State {
     }
 
     pub fn backup_schedules_of(&self, vm: VmId) -> impl Iterator<Item = (&String, &BackupSchedule)> {
-        self.backup_schedules.iter().filter(move |(_, schedule)| schedule.selects(self, vm))
+        self.backup_schedules.iter().filter(move |(name, schedule)| self.schedule_selects(name, schedule, vm))
     }
 
     /// Why no checkpoint of the VM can be taken until a user changes it.

@@ -135,8 +135,8 @@ fn next_scheduled(state: &State, now_ms: u64) -> Option<BackupCommand> {
     if state.is_on_hold() || !state.drills.values().all(is_stuck) {
         return None;
     }
-    let schedules = state.backup_schedules.values().filter_map(|it| Some((it, it.drill.as_ref()?)));
-    let due = schedules.flat_map(|(schedule, drill)| {
+    let schedules = state.backup_schedules.iter().filter_map(|(name, it)| Some((name, it, it.drill.as_ref()?)));
+    let due = schedules.flat_map(|(name, schedule, drill)| {
         state.protections.iter().filter_map(move |((vm, repository), protection)| {
             let (backup, last) = (protection.last.as_ref()?, state.last_drills.get(vm));
             let is_time = last.is_none_or(|last| {
@@ -144,7 +144,7 @@ fn next_scheduled(state: &State, now_ms: u64) -> Option<BackupCommand> {
                 now_ms.abs_diff(last.ordered_ms) >= u64::from(drill.interval_minutes) * MINUTE_MS
                     || is_retry && backup.at_ms >= last.ordered_ms + RETRY_DELAY_MS
             });
-            let is_selected = *repository == schedule.repository && schedule.selects(state, *vm);
+            let is_selected = *repository == schedule.repository && state.schedule_selects(name, schedule, *vm);
             let order = (last.map(|last| last.ordered_ms), *vm, repository, &drill.check);
             (is_time && is_selected && !state.drills.contains(vm)).then_some(order)
         })

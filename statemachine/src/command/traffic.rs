@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Command;
 use crate::ids::VmId;
 use crate::network::Rule;
+use crate::state::{Nic, NicPolicy};
 
 /// Append-only, like [`Command`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +43,7 @@ pub enum TrafficCommand {
     },
 }
 
-/// A change to a [`crate::state::NicPolicy`]. `None` leaves a field unchanged.
+/// A change to a [`NicPolicy`]. `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NicPolicyChange {
     /// Replaces all groups.
@@ -50,6 +51,17 @@ pub struct NicPolicyChange {
     pub rate_in_kbps: Option<u32>,
     pub rate_out_kbps: Option<u32>,
     pub mirror: Option<bool>,
+}
+
+impl NicPolicyChange {
+    pub(crate) fn over(&self, nic: &Nic) -> NicPolicy {
+        NicPolicy {
+            security_groups: self.security_groups.as_ref().unwrap_or(&nic.security_groups).clone(),
+            rate_in_kbps: self.rate_in_kbps.unwrap_or(nic.rate_in_kbps),
+            rate_out_kbps: self.rate_out_kbps.unwrap_or(nic.rate_out_kbps),
+            mirror: self.mirror.unwrap_or(nic.mirror),
+        }
+    }
 }
 
 impl From<TrafficCommand> for Command {

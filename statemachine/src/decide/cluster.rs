@@ -62,8 +62,9 @@ pub(super) fn change(
 }
 
 fn checked_name(context: &Context<'_>, cluster: ClusterId, typed: &str) -> Result<String, Rejection> {
+    let projects = context.state.projects.values().map(|it| &it.name);
     let others = context.state.clusters.iter().filter(|(id, _)| **id != cluster);
-    unique_name(EntityKind::Cluster, typed, others.map(|(_, other)| &other.name))
+    unique_name(EntityKind::Cluster, typed, others.map(|(_, other)| &other.name).chain(projects))
 }
 
 /// Validates the name of a cluster or data center. Commands take a name or an id, so a name is never a number.

@@ -4,7 +4,7 @@
 use super::table::command_table;
 use super::{
     Context, Decided, affinity, annotations, audit, auth, chosen_id, cluster, composite, custom_role, data_center,
-    devices, directory_sync, fencing, host, instance_type, metadata, migration, network, pinning, power, quota, reboot,
+    devices, directory_sync, fencing, host, instance_type, metadata, migration, network, pinning, power, project, quota, reboot,
     recover, run_once, session, site, spm, storage, suspension, upgrade, users, validate, vm, webhook,
 };
 use crate::command::{Command, InventoryCommand, NewObject, PlacementCommand, PreflightFailure, VmSubject};
@@ -131,6 +131,9 @@ command_table! {
 
     // -- wrappers; the rows of the wrapped commands authorize them
     Atomic { parts }: level 13 max(composite::level_of(parts)), role Authenticated => composite::atomic(context, parts);
+    InProject { project, command }:
+        level 13 max(composite::level_of(std::slice::from_ref(&**command))), role Authenticated
+        => project::run_in(context, *project, command);
     KeepTpm { copy }: level 13 max(composite::level_of(std::slice::from_ref(copy))), role Authenticated
         => composite::keep_tpm(context, copy);
 
@@ -204,12 +207,13 @@ command_table! {
         => network::physical::adopt(context, bridge, network, *mtu);
     MacPoolSet { cluster, ranges }: level 12, role Admin => network::macs::set_pool(context, *cluster, ranges);
     // The admin of a VM must not reconnect a NIC that the admin of its cluster has disconnected.
-    VmLink { vm, nic, is_up }: level 12, role Admin, permission VmEdit, scope cluster_of(*vm)
+    VmLink { vm, nic, is_up }: level 12, role Admin, permission VmEdit, scope project_of(*vm)
         => network::links::set(context, *vm, nic, *is_up);
     ReportOverlay { host, boot, status }: level 12, role Host(*host)
         => network::report_overlay(context, *host, *boot, status);
     ReportFirewallRestored { host }: level 12, role Host(*host) => network::report_firewall_restored(context, *host);
 
+    ..Project => project::dispatch;
     ..Auth => auth::dispatch;
     ..Inventory => dispatch_inventory;
     ..HostNetwork => network::hosts::dispatch;
@@ -244,7 +248,7 @@ command_table! {
     CustomRoleSet { name, is_new, description, permissions }: level 12, role Admin
         => custom_role::set(context, name, *is_new, description.as_deref(), permissions.as_ref());
     CustomRoleRemove { name }: level 12, role Admin => custom_role::remove(context, name);
-    CustomRoleGrant { role, principal, scope, is_granted }: level 12, role Admin
+    CustomRoleGrant { role, principal, scope, is_granted }: level 12 max(scope.feature_level()), role Admin
         => custom_role::grant(context, role, principal, *scope, *is_granted);
 
     VmClusterSet { vm, cluster }: level 12, role Admin, scope move_vm(*vm, *cluster), isolation move_vm(*vm, *cluster)

@@ -10,7 +10,7 @@ use crate::reasons;
 use crate::rejection::Rejection;
 
 pub(super) fn is_composite(command: &Command) -> bool {
-    matches!(command, Command::Atomic { .. } | Command::KeepTpm { .. })
+    matches!(command, Command::Atomic { .. } | Command::InProject { .. } | Command::KeepTpm { .. })
 }
 
 pub(super) fn level_of<T: Clone + Into<Command>>(parts: &[T]) -> u32 {
@@ -40,7 +40,7 @@ pub(super) fn keep_tpm(context: &Context<'_>, copy: &VmCopy) -> Result<Decided, 
     Ok(decided)
 }
 
-fn decide_part(context: &Context<'_>, command: Command) -> Result<Decided, Rejection> {
+pub(super) fn decide_part(context: &Context<'_>, command: Command) -> Result<Decided, Rejection> {
     let (actor, origin) = (context.request.actor.clone(), context.request.origin);
     let request = Request { actor, origin, idempotency: None, command };
     decide_in(Context { request: &request, ..*context })

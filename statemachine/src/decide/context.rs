@@ -5,7 +5,9 @@ use std::sync::Arc;
 use super::chosen_id::ChosenId;
 use super::site;
 use crate::command::{Actor, PreflightFailure, ReportId, Request};
-use crate::ids::{BootId, ClusterId, DataCenterId, Epoch, HostId, Seq, TokenId, VmId};
+use crate::event::Event;
+use crate::evolve::{At, evolve};
+use crate::ids::{BootId, ClusterId, DataCenterId, Epoch, HostId, ProjectId, Seq, TokenId, VmId};
 use crate::mutant::{self, Mutant};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
@@ -23,6 +25,8 @@ pub(super) struct Context<'a> {
     pub(super) objections: &'a [PreflightFailure],
     /// The id that the caller has chosen for the VM or disk that this request creates.
     pub(super) chosen_id: Option<ChosenId>,
+    /// The project in which the request acts. `None` leaves new objects to their cluster or to the site.
+    pub(super) project: Option<ProjectId>,
 }
 
 impl<'a> Context<'a> {
@@ -45,12 +49,33 @@ impl<'a> Context<'a> {
         found(self.state.clusters.get(&id), EntityKind::Cluster, id)
     }
 
-    /// Validates `id`. The default is the first cluster that the requesting user administers, or else the site's first.
+    /// Validates `id`. The default is the first cluster of the request's project, or else the first that the requesting
+    /// user administers, or else the site's first.
     pub(super) fn cluster_or_default(&self, id: Option<ClusterId>) -> Result<ClusterId, Rejection> {
-        let default =
-            || self.narrow_roles().and_then(|it| it.first_admin_cluster(self.state)).or(self.state.default_cluster());
-        let id = id.or_else(default).ok_or(Rejection::NotInitialised)?;
+        let administered = || self.narrow_roles().filter(|_| self.project.is_none())?.first_admin_cluster(self.state);
+        let id = id.or_else(administered).or_else(|| self.state.default_cluster_of(self.project));
+        let id = id.ok_or(Rejection::NotInitialised)?;
+        // The resulting state would not show this mismatch, because the VM would belong to the other cluster.
+        if let Some(built_in) = self.project.filter(|_| self.created_project().is_none()) {
+            super::project::placement::check_cluster(self.state, built_in, id)?;
+        }
         self.cluster(id).map(|_| id)
+    }
+
+    /// The source's cluster, if the request's project may use it.
+    pub(super) fn cluster_of_clone(&self, source: &Vm) -> Option<ClusterId> {
+        Some(source.cluster).filter(|it| self.project.is_none_or(|project| self.state.project_may_use_cluster(project, *it)))
+    }
+
+    /// The request's project, unless it is built in.
+    pub(super) fn created_project(&self) -> Option<ProjectId> {
+        self.project.filter(|project| self.state.projects.contains(project))
+    }
+
+    pub(super) fn state_after(&self, events: &[Event]) -> State {
+        let mut after = self.state.clone();
+        events.iter().for_each(|event| evolve(&mut after, event, At { seq: self.seq, at_ms: self.stamp.at_ms }));
+        after
     }
 
     /// The roles of the requesting user, unless they are a site admin. `None` for other actors too.

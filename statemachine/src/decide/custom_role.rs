@@ -53,7 +53,7 @@ pub(super) fn grant(
 ) -> Result<Decided, Rejection> {
     let role = known_name(context, role)?;
     users::check_assignment(context, principal, scope)?;
-    if !matches!(scope, Scope::Site | Scope::DataCenter(_) | Scope::Cluster(_) | Scope::Vm(_)) {
+    if !matches!(scope, Scope::Site | Scope::DataCenter(_) | Scope::Cluster(_) | Scope::Project(_) | Scope::Vm(_)) {
         return Err(validate::invalid("role", reasons::CUSTOM_ROLE_SCOPE));
     }
     let principal = principal.clone();

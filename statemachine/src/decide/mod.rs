@@ -27,6 +27,7 @@ mod network;
 mod permission;
 mod pinning;
 mod power;
+mod project;
 mod quota;
 mod reboot;
 mod recover;
@@ -92,13 +93,14 @@ impl Decided {
 
 /// Decides `request` as batch `seq` at `stamp`.
 pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Result<Decided, Rejection> {
-    let context = Context { state, request, seq, stamp, objections: &[], chosen_id: None };
+    let context = Context { state, request, seq, stamp, objections: &[], chosen_id: None, project: None };
     decide_in(context)
 }
 
 fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
     let Context { state, request, .. } = context;
     check_idempotency_key(request)?;
+    let context = Context { project: project::selection::resolve(&context)?, ..context };
     match (state.site.is_some(), matches!(request.command, Command::SiteInit { .. })) {
         (false, false) => return Err(Rejection::NotInitialised),
         (true, true) => return Err(Rejection::AlreadyInitialised),
@@ -112,6 +114,8 @@ fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
     references::check(&context, &decided.events)?;
     storage::backup::drill::check_isolation(&context, &decided.events)?;
     storage::mirror::end_together(&context, &mut decided.events);
+    project::ownership::record(&context, &mut decided.events);
+    project::placement::check(&context, &decided.events)?;
     network::addresses::reconcile(&context, &mut decided.events)?;
     storage::backup::standby::check_events(&context, &decided.events)?;
     size_limit::check(state, &request.command, &decided.events)?;

@@ -6,6 +6,7 @@
 
 mod disks;
 mod isolation;
+mod nics;
 mod scope;
 mod storage;
 mod witness;
@@ -14,6 +15,7 @@ pub(super) use self::isolation::Isolation;
 pub(super) use self::scope::ScopeRules;
 pub(super) use self::storage::{ScopedRoles, StorageRoles};
 use super::Context;
+use super::project::selection;
 use crate::command::{Actor, Command, Request};
 use crate::ids::{DataCenterId, HostId, TokenId, VmId};
 use crate::reasons;
@@ -212,13 +214,19 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     if roles.on(state, scope) >= Some(needed) {
         return check_isolation();
     }
-    let (scope, needed) = match command.storage_roles(&StorageRoles { state }) {
+    // A role on a domain or a template must not create objects in the project of others.
+    let creates = selection::creates_object(context);
+    let storage_roles = command.storage_roles(&StorageRoles { state }).filter(|_| !creates || context.project.is_none());
+    let (scope, needed) = match storage_roles {
         // A user who has none of these roles is pointed to the general one.
         Some(required) if required.iter().any(|(scope, _)| roles.on(state, *scope).is_some()) => {
             match required.into_iter().find(|(scope, role)| roles.on(state, *scope) < Some(*role)) {
                 Some(missing) => missing,
                 None => return check_isolation(),
             }
+        }
+        _ if creates && context.project.is_none() && roles.highest_on_projects() == Some(UserRole::Admin) => {
+            return Err(forbidden(actor, reasons::PROJECT_REQUIRED));
         }
         _ => (scope, needed),
     };

@@ -1,13 +1,16 @@
 //! Sets and enforces quotas. The check compares the usage before and after a decision, so it covers every command that
-//! adds to a cluster without a rule of its own.
+//! adds to a project without a rule of its own.
 
+use std::collections::BTreeSet;
+
+use super::project::placement;
 use super::{Context, Decided};
 use crate::command::{Actor, Command, StorageCommand};
 use crate::event::{Event, QuotaChanged};
-use crate::evolve::{At, evolve};
-use crate::ids::ClusterId;
+use crate::ids::{ClusterId, ProjectId};
 use crate::quota::{self, Quota, QuotaUsage};
 use crate::rejection::Rejection;
+use crate::state::State;
 use crate::storage::{MIB, format_size};
 
 pub(super) fn set(context: &Context<'_>, cluster: ClusterId, quota: Quota) -> Result<Decided, Rejection> {
@@ -18,21 +21,31 @@ pub(super) fn set(context: &Context<'_>, cluster: ClusterId, quota: Quota) -> Re
     }
 }
 
-/// Rejects events that raise a usage above its limit. A cluster that is above a lowered limit can still do all else.
+/// Rejects events that raise a usage above its limit. A project that is above a lowered limit can still do all else.
 pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Result<(), Rejection> {
     let state = context.state;
-    if state.quotas.is_empty() || is_exempt(context) || !events.iter().any(can_raise_usage) {
+    if state.quotas.is_empty() && state.projects.is_empty() || is_exempt(context) || !events.iter().any(|event| can_raise_usage(context, event)) {
         return Ok(());
     }
-    let mut after = state.clone();
-    events.iter().for_each(|event| evolve(&mut after, event, At { seq: context.seq, at_ms: context.stamp.at_ms }));
-    let limits = |cluster: &ClusterId| state.quotas.get(cluster).copied().unwrap_or_default();
-    let mut exceeded = quota::usage(&after, state.quotas.iter().map(|(cluster, _)| *cluster));
-    exceeded.retain(|cluster, usage| excess(limits(cluster), QuotaUsage::default(), *usage).is_some());
-    for (cluster, before) in quota::usage(state, exceeded.keys().copied()) {
-        if let Some((resource, [used, requested, limit])) = excess(limits(&cluster), before, exceeded[&cluster]) {
-            let (name, resource) = (context.cluster(cluster)?.name.clone(), resource.to_owned());
-            return Err(Rejection::QuotaExceeded { name, resource, used, requested, limit });
+    let after = context.state_after(events);
+    let owners: BTreeSet<_> = events.iter().filter_map(placement::touched).map(|it| after.recorded_owner(&it)).collect();
+    // An object without a recorded owner can count toward any cluster, such as a job on a shared disk.
+    let built_in = state.quotas.iter().filter(|_| owners.contains(&None)).map(|(cluster, _)| ProjectId::from(*cluster));
+    let limited = owners.iter().flatten().copied().filter(|project| state.project_quota(*project) != Quota::default());
+    check_growth(state, &after, limited.chain(built_in))
+}
+
+/// Also for the end of an upload, because only then is the virtual size of the image known.
+pub(super) fn check_growth(state: &State, after: &State, projects: impl IntoIterator<Item = ProjectId>) -> Result<(), Rejection> {
+    let mut exceeded = quota::project_usage(after, projects);
+    exceeded.retain(|project, usage| excess(state.project_quota(*project), QuotaUsage::default(), *usage).is_some());
+    for (project, before) in quota::project_usage(state, exceeded.keys().copied()) {
+        if let Some((resource, [used, requested, limit])) = excess(state.project_quota(project), before, exceeded[&project]) {
+            let (name, resource) = (state.project_name(project).unwrap_or_default().to_owned(), resource.to_owned());
+            return Err(match state.projects.contains(&project) {
+                true => Rejection::ProjectQuotaExceeded { name, resource, used, requested, limit },
+                false => Rejection::QuotaExceeded { name, resource, used, requested, limit },
+            });
         }
     }
     Ok(())
@@ -45,16 +58,15 @@ fn is_exempt(context: &Context<'_>) -> bool {
         || matches!(&context.request.command, Command::Storage(command) if is_import(command))
 }
 
-fn can_raise_usage(event: &Event) -> bool {
-    matches!(
-        event,
-        Event::VmDefined(_)
-            | Event::VmSpecChanged(_)
-            | Event::VmClusterChanged(_)
-            | Event::JobOrdered(_)
-            | Event::PoolDefined(_)
-            | Event::SnapshotScheduleChanged(_)
-    )
+fn can_raise_usage(context: &Context<'_>, event: &Event) -> bool {
+    match event {
+        Event::VmSpecChanged(e) => context.state.vms.get(&e.vm).is_none_or(|vm| {
+            e.spec.vcpus > vm.spec.vcpus || e.spec.memory_mib > vm.spec.memory_mib || !e.spec.volumes().eq(vm.spec.volumes())
+        }),
+        Event::OwnerChanged(_) | Event::DiskClusterAssigned(_) => matches!(context.request.command, Command::Project(_)),
+        Event::VmDefined(_) | Event::VmClusterChanged(_) | Event::JobOrdered(_) | Event::PoolDefined(_) | Event::SnapshotScheduleChanged(_) => true,
+        _ => false,
+    }
 }
 
 type Formatter = fn(u64) -> String;

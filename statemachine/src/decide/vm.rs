@@ -45,6 +45,7 @@ pub(super) fn define(
 ) -> Result<Decided, Rejection> {
     let name = &*validate::vm_name(context, name)?;
     let (vm, mut spec) = (new_id(context), spec.clone());
+    network::policies::add_required_groups(context.state, &[], &mut spec);
     let mut events = attach::resolve_disks(context, vm, name, &mut spec)?;
     let mut spec = validate::vm_spec(context, name, &spec, None)?;
     if context.state.vm_by_name(name).is_some() {
@@ -86,6 +87,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     if !change.spec.names_variables() && spec.uefi_variables.is_none() {
         spec.uefi_variables = validate::retained_variables(context, &known.spec).map(str::to_owned);
     }
+    network::policies::add_required_groups(context.state, &known.spec.nics, &mut spec);
     events.extend(attach::resolve_disks(context, vm, &known.name, &mut spec)?);
     check_keeps_protected_disks(context.state, vm, known, &spec)?;
     keep_disk_serials(&known.spec, &mut spec);
@@ -200,6 +202,10 @@ pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Resu
         let same = |other: &&Nic, of: VmId| other.mac_of(of) == mac;
         if spec.nics[..index].iter().any(|other| same(&other, vm)) {
             return Err(validate::invalid("MAC address", reasons::listed_twice(&mac)));
+        }
+        let is_new = context.state.vms.get(&vm).is_none_or(|known| !known.spec.nics.iter().any(|old| same(&old, vm)));
+        if is_new && context.state.machines.values().flat_map(|it| &it.nics).any(|it| it.mac == Some(mac)) {
+            return Err(validate::invalid("MAC address", reasons::mac_of_host(&mac)));
         }
         for (id, other) in context.state.vms.iter().filter(|(id, _)| **id != vm) {
             // A running or suspended guest keeps its old address until it stops.

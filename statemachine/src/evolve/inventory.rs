@@ -3,6 +3,7 @@
 use super::At;
 use crate::event;
 use crate::ids::{DiskId, VmId};
+use crate::project::OwnedObject;
 use crate::quota::Quota;
 use crate::state::{ClusterSettings, EntryOwner, INVENTORY_LEVEL, Scope, State, VmSpec, VmTimes};
 use crate::storage::{DiskContent, DiskOwner, disks_of, own_disks_of};
@@ -85,7 +86,8 @@ pub(super) fn record_start(state: &mut State, vm: VmId, at: At) {
 }
 
 fn is_claimable(state: &State, disk: DiskId) -> bool {
-    let disk = state.disks.get(&disk).filter(|_| state.feature_level() >= INVENTORY_LEVEL);
+    let has_owner = state.owners.contains(&OwnedObject::Disk(disk));
+    let disk = state.disks.get(&disk).filter(|_| !has_owner && state.feature_level() >= INVENTORY_LEVEL);
     disk.is_some_and(|disk| disk.content != DiskContent::Iso && !matches!(disk.owner, DiskOwner::Template(_)))
 }
 

@@ -17,6 +17,9 @@ pub(super) fn owner_changed(state: &mut State, e: &OwnerChanged, at: At) {
     if let Some(project) = e.to {
         state.owners.insert(e.object.clone(), Ownership { project, since: at.seq });
         state.project_objects.insert((project, e.object.clone()), ());
+        if let OwnedObject::Disk(disk) = &e.object {
+ state.disk_clusters.remove(disk);
+ }
     }
 }
 
@@ -25,7 +28,7 @@ pub(super) fn cascade(state: &mut State, event: &Event) {
     if let Event::NetworkRemoved(e) = event {
         state.required_groups.remove(&e.name);
     }
-    if state.projects.is_empty() && state.owners.is_empty() {
+    if !state.has_projects() {
         return;
     }
     let mut candidates: Vec<_> = OwnedObject::removed_by(event).into_iter().collect();
@@ -36,10 +39,8 @@ pub(super) fn cascade(state: &mut State, event: &Event) {
         }
         Event::NetworkRemoved(e) => revoke(state, |project| project.networks.remove(&e.name)),
         Event::RepositoryRemoved(e) => revoke(state, |project| project.repositories.remove(&e.name)),
-        Event::DomainRemoved(e) => {
-            revoke(state, |project| project.domains.remove(&e.domain));
-            candidates.extend(state.owners.iter().map(|(object, _)| object.clone()));
-        }
+        // Its disks keep their owners, or an import would open them to other tenants.
+        Event::DomainRemoved(e) => revoke(state, |project| project.domains.remove(&e.domain)),
         // The end of a task evicts the oldest ended one.
         Event::JobEnded(_) | Event::BackupCompleted(_) | Event::BackupFailed(_) | Event::RepositoryMaintained(_) => {
             candidates.extend(state.owners.iter_from(OwnedObject::Job(JobId(0))).map(|(object, _)| object.clone()));

@@ -13,6 +13,11 @@ impl State {
         granted.chain(self.built_in_cluster(project)).collect()
     }
 
+    /// The project's first cluster, or else the site's.
+    pub(crate) fn default_cluster_of(&self, project: Option<ProjectId>) -> Option<ClusterId> {
+        project.and_then(|it| self.project_clusters(it).first().copied()).or(self.default_cluster())
+    }
+
     pub fn project_may_use_cluster(&self, project: ProjectId, cluster: ClusterId) -> bool {
         project == ProjectId::from(cluster) || self.projects.get(&project).is_some_and(|it| it.clusters.contains(&cluster))
     }

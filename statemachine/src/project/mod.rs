@@ -44,6 +44,11 @@ impl From<ClusterId> for ProjectId {
 }
 
 impl State {
+    /// Whether any rule has to look beyond the built-in projects and their default objects.
+    pub(crate) fn has_projects(&self) -> bool {
+        !self.projects.is_empty() || !self.owners.is_empty()
+    }
+
     /// The cluster, if the project is a built-in one.
     pub fn built_in_cluster(&self, project: ProjectId) -> Option<ClusterId> {
         Some(ClusterId(project.0)).filter(|cluster| self.clusters.contains(cluster))
@@ -61,8 +66,8 @@ impl State {
 
     /// Projects and clusters share one case-insensitive namespace.
     pub fn project_by_name(&self, name: &str) -> Option<ProjectId> {
-        let name = crate::names::normal(name);
-        self.project_ids().find(|id| self.project_name(*id).is_some_and(|it| it.eq_ignore_ascii_case(&name)))
+        let name = crate::names::normal(name).to_lowercase();
+        self.project_ids().find(|id| self.project_name(*id).is_some_and(|it| it.to_lowercase() == name))
     }
 
     /// The scope on which the project's members have their roles.

@@ -5,9 +5,10 @@ use std::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::backup::BackupSchedule;
 use crate::ids::{DiskId, JobId, ProjectId, Seq, VmId};
 use crate::rejection::EntityKind;
-use crate::state::{NetworkKey, PoolKey, Scope, State, TemplateKey};
+use crate::state::{NetworkKey, PoolKey, Scope, State, TemplateKey, Vm};
 
 /// Append-only, because it is encoded by position.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -85,6 +86,16 @@ impl OwnedObject {
         }
     }
 
+    /// Identifies an object that does not exist in an error.
+    pub(crate) fn key_text(&self) -> String {
+        match self {
+            Self::Vm(VmId(id)) | Self::Disk(DiskId(id)) | Self::Template(TemplateKey(id)) | Self::Pool(PoolKey(id)) | Self::Network(NetworkKey(id)) => id.to_string(),
+            Self::SecurityGroup(name) | Self::BackupSchedule(name) => name.escape_debug().take(crate::names::VM_MAX).collect(),
+            Self::FloatingIp(ip) => ip.to_string(),
+            Self::Job(JobId(seq)) | Self::BackupTask(Seq(seq)) => seq.to_string(),
+        }
+    }
+
     pub fn exists(&self, state: &State) -> bool {
         self.name(state).is_some()
     }
@@ -122,9 +133,25 @@ impl State {
         self.owner_of(object).map_or(Scope::Site, |project| self.project_scope(project))
     }
 
-    /// The objects whose recorded owner is the project.
+    /// The objects whose recorded owner is the project, including the disks of removed domains.
     pub fn objects_of(&self, project: ProjectId) -> impl Iterator<Item = &OwnedObject> {
         let entries = self.project_objects.iter_from((project, OwnedObject::Vm(VmId(uuid::Uuid::nil()))));
         entries.take_while(move |((owner, _), _)| *owner == project).map(|((_, object), _)| object)
+    }
+
+    /// The VMs of a project that is not built in.
+    pub(crate) fn vms_of(&self, project: ProjectId) -> impl Iterator<Item = (VmId, &Vm)> {
+        let ids = self.objects_of(project).map_while(|it| if let OwnedObject::Vm(id) = it { Some(*id) } else { None });
+        ids.filter_map(|id| Some((id, self.vms.get(&id)?)))
+    }
+
+    /// A project's schedule selects only among the VMs of that project, and only while it may use the repository.
+    pub fn schedule_selects(&self, name: &str, schedule: &BackupSchedule, vm: VmId) -> bool {
+        let covers = |project| {
+            self.project_of_vm(vm) == Some(project)
+                && self.projects.get(&project).is_none_or(|it| it.repositories.contains(&schedule.repository))
+        };
+        schedule.selects(self, vm)
+            && (self.owners.is_empty() || self.recorded_owner(&OwnedObject::BackupSchedule(name.to_owned())).is_none_or(covers))
     }
 }

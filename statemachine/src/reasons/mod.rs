@@ -31,6 +31,7 @@ mod host;
 mod network;
 mod parse;
 mod placement;
+mod project;
 mod references;
 mod request;
 mod storage;
@@ -43,6 +44,7 @@ pub use self::host::*;
 pub use self::network::*;
 pub use self::parse::params;
 pub use self::placement::*;
+pub use self::project::*;
 pub use self::references::*;
 pub use self::request::*;
 pub use self::storage::*;
@@ -77,7 +79,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         backup::TABLE,
         host::TABLE,
         network::TABLE,
-        placement::TABLE,
+        placement::TABLE, project::TABLE,
         references::TABLE,
         request::TABLE,
         storage::TABLE,

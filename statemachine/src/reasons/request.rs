@@ -16,7 +16,7 @@ reasons! {
         "the chain exceeds {max_kib} KiB; include only the certificate and its issuers";
     CONTROL_CHARACTERS = "must not contain control characters";
     CREDENTIALS_IN_DIRECTORY = "the user's directory manages their credentials";
-    CUSTOM_ROLE_SCOPE = "a custom role applies to the site, a data center, a cluster or a VM";
+    CUSTOM_ROLE_SCOPE = "a custom role applies to the site, a data center, a project, a cluster or a VM";
     DIRECTORY_ACCOUNT_DISABLED = "the account is disabled or expired in the directory";
     DIRECTORY_ACCOUNT_MISSING = "the account was not found in the directory";
     directory_account_replaced(user: Text) =
@@ -42,13 +42,13 @@ reasons! {
     host_feature_level(level: Word) = "it supports feature level {level}; install a newer quorate on it";
     HOST_MEMORY_TOO_LARGE = "a host has at most 64 TiB of memory";
     HOST_THREADS_OUT_OF_RANGE = "a host has 1 to 4096 CPU threads";
-    ISOLATION_HOST_BRIDGE = "the cluster is isolated, so only a site admin can use bridges of its hosts; use a network";
+    ISOLATION_HOST_BRIDGE = "the tenant is isolated, so only a site admin can use bridges of its hosts; use a network";
     ISOLATION_HOST_FILE =
-        "the cluster is isolated, so only a site admin can use files of its hosts; use a stored disk or ISO image";
+        "the tenant is isolated, so only a site admin can use files of its hosts; use a stored disk or ISO image";
     ISOLATION_PROBE =
-        "the cluster is isolated, so only a site admin can set a TCP or HTTP probe; use the probe `agent`";
+        "the tenant is isolated, so only a site admin can set a TCP or HTTP probe; use the probe `agent`";
     isolation_role_required(role: Word, scope: Cause) =
-        "the cluster is isolated, so it needs the role {role} on {scope}";
+        "the tenant is isolated, so it needs the role {role} on {scope}";
     ldap_attribute_unused(url: Word, attribute: Word, base: Text) =
         "{url} shows no entry with {attribute} below {base}; correct --user-attribute";
     ldap_base_hidden(base: Text) =

@@ -15,6 +15,7 @@ pub(crate) struct Rules<'a> {
     pub to_follow: Resources,
     /// The labels that any VM of the affinity set requires.
     pub labels: BTreeSet<&'a str>,
+    vm: VmId,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -89,7 +90,7 @@ impl<'a> Rules<'a> {
                 Some(Resources::of(state, &state.clusters.get(&other.cluster)?.scheduling, &other.spec))
             })
             .sum();
-        Rules { rules, to_follow, labels }
+        Rules { rules, to_follow, labels, vm }
     }
 
     /// The hard rule that a placement on `host` would violate, as a message.
@@ -98,6 +99,7 @@ impl<'a> Rules<'a> {
         let broken = self.rules.iter().filter(hard).find(|rule| !rule.is_satisfied_on(host))?;
         let group = &broken.group.name;
         let mate = broken.hosts.get(&host).or_else(|| broken.hosts.values().next()).map(|mates| mates.first);
+        let mate = mate.filter(|mate| state.project_of_vm(*mate) == state.project_of_vm(self.vm));
         let mate = mate.and_then(|vm| state.vms.get(&vm)).map_or("another VM", |vm| &vm.name);
         Some(match (about, broken.affinity.is_together()) {
             (RuleKind::OtherVms, true) => reasons::affinity_requires_same_host(&mate, &group),

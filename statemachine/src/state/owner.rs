@@ -43,6 +43,8 @@ impl EntryOwner<'_> {
             Self::DataCenter(id) | Self::Scope(Scope::DataCenter(id)) => state.data_centers.contains(id),
             Self::Cluster(id) | Self::Scope(Scope::Cluster(id)) => state.clusters.contains(id),
             Self::Project(id) | Self::Scope(Scope::Project(id)) => state.project_name(*id).is_some(),
+            // A disk keeps its project while its domain is removed, because an import can bring it back.
+            Self::Object(OwnedObject::Disk(_)) => true,
             Self::Object(object) => object.exists(state),
             Self::Host(id) => state.hosts.contains(id),
             Self::Vm(id) | Self::Scope(Scope::Vm(id)) => state.vms.contains(id),

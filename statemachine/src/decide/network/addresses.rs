@@ -15,6 +15,7 @@ use crate::evolve::{At, evolve};
 use crate::ids::VmId;
 use crate::mutant::{self, Mutant};
 use crate::network::Network;
+use crate::project::OwnedObject;
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Nic, State, VmSpec};
@@ -155,7 +156,9 @@ fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
     let own = state.vms.get(&vm).map(|vm| vm.cluster);
     let is_hidden =
         |cluster| own.is_some_and(|own| own != cluster && (state.is_isolated(own) || state.is_isolated(cluster)));
+    let [own_project, other_project] = [vm, *other].map(|id| state.recorded_owner(&OwnedObject::Vm(id)));
     let user = match state.vms.get(other).filter(|_| *other != vm) {
+        Some(_) if own_project != other_project => reasons::VM_OF_OTHER_PROJECT.to_owned(),
         Some(other) if is_hidden(other.cluster) => reasons::VM_OF_OTHER_CLUSTER.to_owned(),
         Some(other) => format!("VM {}", other.name),
         None => reasons::OTHER_NIC_OF_VM.to_owned(),

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use crate::decide::context::found;
 use crate::decide::{Context, Decided, validate};
-use crate::event::{SecurityGroupDefined, SecurityGroupRemoved};
+use crate::event::{RequiredGroupChanged, SecurityGroupDefined, SecurityGroupRemoved};
 use crate::names;
 use crate::network::{Rule, SecurityGroup};
+use crate::project::OwnedObject;
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 
@@ -37,6 +38,30 @@ pub(super) fn change(context: &Context<'_>, name: &str, allow: &[Rule], revoke: 
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
     known(context, name)?;
     Ok(Decided::one(SecurityGroupRemoved { name: name.to_owned() }))
+}
+
+/// Existing NICs must have the group already, because adding it could cut off their guests.
+pub(super) fn require(context: &Context<'_>, network: &str, group: Option<&String>) -> Result<Decided, Rejection> {
+    let state = context.state;
+    validate::text("network name", network, validate::NOTE_MAX)?;
+    found(OwnedObject::network(network).name(state), EntityKind::Network, network)?;
+    if state.required_groups.get(network) == group {
+        return Ok(Decided::nothing());
+    }
+    if let Some(name) = group {
+        known(context, name)?;
+        if state.owners.contains(&OwnedObject::security_group(name)) {
+            return Err(state_error(name, reasons::REQUIRED_GROUP_OF_PROJECT.to_owned()));
+        }
+        let unfiltered = state.vms.iter().filter(|(id, vm)| {
+            let mut nics = state.specs_of(id, vm).flat_map(|spec| &spec.nics);
+            nics.any(|nic| nic.network == network && !nic.security_groups.contains(name))
+        });
+        if let Some(vms) = super::list(unfiltered.map(|(_, vm)| vm)) {
+            return Err(super::state_error(network, reasons::required_group_missing(&vms, name)));
+        }
+    }
+    Ok(Decided::one(RequiredGroupChanged { network: network.to_owned(), group: group.cloned() }))
 }
 
 /// `none` stands for the empty list in the CLI.

@@ -28,10 +28,11 @@ command_table! {
     ForwardCreate { port, to, target_port }: level 12, role Admin => create_forward(context, *port, to, *target_port);
     ForwardRemove { port }: level 12, role Admin => remove_forward(context, *port);
     RangeSet { network, range }: level 12, role Admin => floating_ranges::set(context, network, *range);
-    FloatingCreate { network, ip, to }: level 12, role Admin
+    FloatingCreate { network, ip, to }: level 12, role Admin, scope floating_ip(to.as_ref())
         => create_floating(context, network.as_deref(), *ip, to.as_ref());
-    FloatingAttach { ip, to }: level 12, role Admin => attach_floating(context, *ip, to.as_ref());
-    FloatingRemove { ip }: level 12, role Admin => remove_floating(context, *ip);
+    FloatingAttach { ip, to }: level 12, role Admin, scope floating_ip(to.as_ref())
+        => attach_floating(context, *ip, to.as_ref());
+    FloatingRemove { ip }: level 12, role Admin, scope floating_ip(None) => remove_floating(context, *ip);
     ApiSet { address }: level 12, role Admin => api_address::set(context, *address);
     ApiAssign { host }: level 12, role Leader => api_address::assign(context, *host);
     ApiReport { host, since, report }: level 12, role Host(*host)

@@ -18,15 +18,17 @@ use crate::state::{Nic, NicPolicy, State, Vm, VmSpec};
 command_table! {
     pub(in crate::decide) fn dispatch(context: &Context<'_>, &TrafficCommand) -> Result<Decided, Rejection>;
 
-    GroupCreate { name, rules }: level 12, role Admin, permission SecurityGroupManage
+    GroupCreate { name, rules }: level 12, role Admin, permission SecurityGroupManage, scope created_project()
         => groups::create(context, name, rules);
-    GroupChange { name, allow, revoke }: level 12, role Admin, permission SecurityGroupManage
+    GroupChange { name, allow, revoke }: level 12, role Admin, permission SecurityGroupManage, scope owner()
         => groups::change(context, name, allow, revoke);
-    GroupRemove { name }: level 12, role Admin, permission SecurityGroupManage => groups::remove(context, name);
+    GroupRemove { name }: level 12, role Admin, permission SecurityGroupManage, scope owner()
+        => groups::remove(context, name);
+    GroupRequire { network, group }: level 13, role Admin => groups::require(context, network, group.as_ref());
     NicChange { vm, nic, change }:
-        level 12, role Admin, permission VmEdit, scope cluster_of(*vm), isolation change_policy(*vm, nic, change)
+        level 12, role Admin, permission VmEdit, scope project_of(*vm), isolation change_policy(*vm, nic, change)
         => set(context, *vm, nic, change);
-    Capture { vm, nic }: level 12, role Admin, scope cluster_of(*vm) => capture(context, *vm, nic);
+    Capture { vm, nic }: level 12, role Admin, scope project_of(*vm) => capture(context, *vm, nic);
 }
 
 fn set(context: &Context<'_>, vm: VmId, id: &str, change: &NicPolicyChange) -> Result<Decided, Rejection> {
@@ -34,12 +36,7 @@ fn set(context: &Context<'_>, vm: VmId, id: &str, change: &NicPolicyChange) -> R
     super::links::check_nic_exists(context, vm, known, id)?;
     let changed = |nic: &Nic| {
         let mut new = nic.clone();
-        new.set_policy(NicPolicy {
-            security_groups: change.security_groups.as_ref().unwrap_or(&nic.security_groups).clone(),
-            rate_in_kbps: change.rate_in_kbps.unwrap_or(nic.rate_in_kbps),
-            rate_out_kbps: change.rate_out_kbps.unwrap_or(nic.rate_out_kbps),
-            mirror: change.mirror.unwrap_or(nic.mirror),
-        });
+        new.set_policy(change.over(nic));
         new
     };
     let (mut spec, mut events) = (VmSpec::clone(&known.spec), Vec::<Event>::new());
@@ -73,6 +70,14 @@ pub(in crate::decide) fn follow(context: &Context<'_>, vm: VmId, known: &Vm, wan
             .then(|| NicPolicyChanged { vm, nic: old.id.clone(), policy: new.policy() }.into())
     };
     held.filter_map(change).collect()
+}
+
+/// Gives each NIC that is new on its network the security group that the network requires.
+pub(in crate::decide) fn add_required_groups(state: &State, previous: &[Nic], spec: &mut VmSpec) {
+    let is_new = |nic: &&mut Nic| !previous.iter().any(|old| old.id == nic.id && old.network == nic.network);
+    for nic in spec.nics.iter_mut().filter(is_new) {
+        nic.security_groups.extend(state.required_groups.get(&nic.network).cloned());
+    }
 }
 
 fn capture(context: &Context<'_>, vm: VmId, id: &str) -> Result<Decided, Rejection> {

@@ -1,8 +1,10 @@
-//! Which stored disks a cluster admin manages. A disk has no role of its own: it belongs to the clusters that use it.
+//! Which stored disks a user manages. A disk has no role of its own: it belongs to its project, or else to the clusters
+//! that use it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{ClusterId, DiskId, VmId};
+use crate::project::OwnedObject;
 use crate::state::{Roles, Scope, State, UserRole};
 use crate::storage::{DiskContent, DiskOwner, disks_of};
 
@@ -20,8 +22,31 @@ impl Roles {
         state.clusters.iter().map(|(id, _)| *id).filter(move |id| self.is_cluster_admin(state, *id))
     }
 
-    /// The disks that the user may attach, resize and delete as a cluster admin: never ISO images or disks of templates.
+    /// The disks that the user may attach, resize and delete: never the site's ISO images or disks of templates.
     pub fn managed_disks(&self, state: &State) -> BTreeSet<DiskId> {
+        let administered = state.project_ids().filter(|it| self.on_project(state, *it) == Some(UserRole::Admin));
+        let owned = administered.flat_map(|it| state.objects_of(it)).filter_map(|object| match object {
+            OwnedObject::Disk(disk) if self.manages_project_disk(state, *disk) => Some(*disk),
+            _ => None,
+        });
+        let mut managed = self.managed_cluster_disks(state);
+        managed.extend(owned);
+        managed
+    }
+
+    /// Needs no pass over the site for the disks of projects.
+    pub(super) fn manages_disks(&self, state: &State, disks: &[DiskId]) -> bool {
+        let of_clusters = std::cell::LazyCell::new(|| self.managed_cluster_disks(state));
+        disks.iter().all(|disk| self.manages_project_disk(state, *disk) || of_clusters.contains(disk))
+    }
+
+    fn manages_project_disk(&self, state: &State, disk: DiskId) -> bool {
+        let owner = state.recorded_owner(&OwnedObject::Disk(disk));
+        owner.is_some_and(|project| self.on_project(state, project) == Some(UserRole::Admin))
+            && state.disks.get(&disk).is_some_and(|it| !matches!(it.owner, DiskOwner::Template(_)))
+    }
+
+    fn managed_cluster_disks(&self, state: &State) -> BTreeSet<DiskId> {
         if self.first_admin_cluster(state).is_none() {
             return BTreeSet::new();
         }
@@ -45,7 +70,7 @@ impl Roles {
             state.disk_clusters.get(disk).map_or(is_admin_of_all, |cluster| self.is_cluster_admin(state, *cluster))
         };
         let managed = state.disks.iter().filter(|(id, disk)| match disk.owner {
-            _ if disk.content == DiskContent::Iso => false,
+            _ if disk.content == DiskContent::Iso || state.owners.contains(&OwnedObject::Disk(**id)) => false,
             DiskOwner::Template(_) => false,
             DiskOwner::Vm | DiskOwner::Nobody => in_use.get(*id).copied().unwrap_or_else(|| manages_unused(id)),
         });

@@ -1,15 +1,19 @@
-//! Which shared objects a user's command may bring into a cluster (ADR 42). In an isolated cluster each needs a role,
-//! and the files and bridges of hosts need `admin` on the site. What a VM already has stays, whoever added it.
+//! Which shared objects a user's command may bring into a project (ADR 42, ADR 63). In an isolated one each needs a grant
+//! or a role, and the files and bridges of hosts need `admin` on the site. What a VM already has stays, whoever added it.
 
-use crate::command::{CloneSource, NicPolicyChange, VmSchedulingChange, VmSpecChange};
+use pnet_base::MacAddr;
+
+use super::nics::NicRules;
+use crate::command::{CloneSource, NicPolicyChange, RestoreOrder, RestoreTarget, SavedVm, VmSchedulingChange, VmSpecChange};
 use crate::decide::Context;
-use crate::ids::{ClusterId, DomainId, SnapshotId, VmId};
+use crate::ids::{ClusterId, DomainId, SnapshotId, TemplateId, VmId};
+use crate::project::{OwnedObject, ProjectId};
 use crate::reasons;
-use crate::state::{NetworkKey, Nic, Probe, Roles, Scope, State, TemplateKey, UserRole, VmSpec};
+use crate::state::{Nic, NicPolicy, Probe, Roles, Scope, State, TemplateKey, UserRole, Vm, VmSpec};
 use crate::storage::{DISK_PREFIX, DiskContent, own_disks_of};
 
 /// The error is the reason for the denial.
-type Checked = Result<(), String>;
+pub(super) type Checked = Result<(), String>;
 
 /// For a user who is not a site admin, and whose role permits the command. Objects that do not exist are left to the
 /// command's rule.
@@ -24,41 +28,50 @@ pub(in crate::decide) struct Isolation<'a> {
     roles: &'a Roles,
 }
 
+/// Where a VM is, or will be.
+#[derive(Clone, Copy)]
+struct VmLocation {
+    project: ProjectId,
+    cluster: ClusterId,
+}
+
 impl Isolation<'_> {
+    fn new_vm(&self, cluster: Option<ClusterId>) -> Option<VmLocation> {
+        let cluster = self.context.cluster_or_default(cluster).ok()?;
+        Some(VmLocation { project: self.context.project.unwrap_or(cluster.into()), cluster })
+    }
+
+    fn existing_vm(&self, vm: VmId) -> Option<(&Vm, VmLocation)> {
+        let known = self.state.vms.get(&vm)?;
+        Some((known, VmLocation { project: self.state.project_of_vm(vm)?, cluster: known.cluster }))
+    }
+
     pub(in crate::decide) fn define(&self, cluster: Option<ClusterId>, spec: &VmSpec) -> Checked {
-        let Ok(cluster) = self.context.cluster_or_default(cluster) else { return Ok(()) };
-        self.additions(cluster, &VmSpec::default(), spec)
+        let Some(at) = self.new_vm(cluster) else { return Ok(()) };
+        self.additions(at.project, &VmSpec::default(), spec)?;
+        self.macs(at, spec, |_, _| false)
     }
 
     pub(in crate::decide) fn change(&self, vm: VmId, changed: impl FnOnce(&VmSpec) -> VmSpec) -> Checked {
-        let Some(known) = self.state.vms.get(&vm) else { return Ok(()) };
+        let Some((known, at)) = self.existing_vm(vm) else { return Ok(()) };
         let after = changed(&known.spec);
-        self.additions(known.cluster, &known.spec, &after)?;
+        self.additions(at.project, &known.spec, &after)?;
+        let had_mac = |nic: &Nic, mac| known.spec.nics.iter().any(|old| old.network == nic.network && old.mac_of(vm) == mac);
+        self.macs(at, &after, |nic, mac| had_mac(nic, mac) || Nic { mac: None, ..nic.clone() }.mac_of(vm) == mac)?;
         // The running or suspended guest follows the policy of a changed NIC, but may have it on another network.
         let Some(held) = self.state.held_spec(&vm, known) else { return Ok(()) };
         let mut changed_nics = after.nics.iter().filter(|nic| !known.spec.nics.contains(nic));
-        changed_nics.try_for_each(|nic| self.policy(known.cluster, held, nic))
+        changed_nics.try_for_each(|nic| self.policy(at.project, held, &nic.id, |_| nic.policy()))
     }
 
-    pub(in crate::decide) fn define_with_probes(
-        &self,
-        cluster: Option<ClusterId>,
-        spec: &VmSpec,
-        scheduling: &VmSchedulingChange,
-    ) -> Checked {
+    pub(in crate::decide) fn define_with_probes(&self, cluster: Option<ClusterId>, spec: &VmSpec, scheduling: &VmSchedulingChange) -> Checked {
         self.define(cluster, spec)?;
-        self.probes(self.context.cluster_or_default(cluster).ok(), &[], scheduling)
+        self.probes(self.new_vm(cluster).map(|at| at.project), &[], scheduling.probes.as_deref().unwrap_or_default())
     }
 
-    pub(in crate::decide) fn change_with_probes(
-        &self,
-        vm: VmId,
-        change: &VmSpecChange,
-        scheduling: &VmSchedulingChange,
-    ) -> Checked {
+    pub(in crate::decide) fn change_with_probes(&self, vm: VmId, change: &VmSpecChange, scheduling: &VmSchedulingChange) -> Checked {
         self.change(vm, |spec| change.over(spec))?;
-        let before = self.state.vm_scheduling.get(&vm).map_or(&[][..], |it| &it.probes);
-        self.probes(self.state.vms.get(&vm).map(|vm| vm.cluster), before, scheduling)
+        self.probes(self.state.project_of_vm(vm), self.probes_of(vm), scheduling.probes.as_deref().unwrap_or_default())
     }
 
     pub(in crate::decide) fn restore(&self, vm: VmId, snapshot: SnapshotId) -> Checked {
@@ -66,95 +79,121 @@ impl Isolation<'_> {
         self.change(vm, |_| VmSpec::clone(&snapshot.spec))
     }
 
+    /// Like a snapshot, a backup does not bring back what a site admin has removed from its VM, or lift a later filter.
+    pub(in crate::decide) fn restore_backup(&self, order: &RestoreOrder) -> Checked {
+        self.repository(&order.repository)?;
+        let (RestoreTarget::NewVm { .. }, Some(project)) = (&order.target, self.context.project) else { return Ok(()) };
+        let (saved, original) = (&order.vm, self.original_of(project, &order.vm));
+        self.probes(Some(project), original.map_or(&[], |(id, _)| self.probes_of(id)), &saved.scheduling.probes)?;
+        // A deleted VM returns with the filters and limits that it had.
+        let on_networks = saved.spec.nics.iter().filter(|nic| nic.is_on_network());
+        let nics = on_networks.map(|nic| Nic { mirror: false, profile: Default::default(), ..nic.clone() }).collect();
+        let deleted = VmSpec { nics, ..VmSpec::default() };
+        self.additions(project, original.map_or(&deleted, |(_, vm)| &vm.spec), &saved.spec)
+    }
+
+    fn original_of(&self, project: ProjectId, saved: &SavedVm) -> Option<(VmId, &Vm)> {
+        self.state.vms_of(project).find(|(id, vm)| {
+            saved.spec.smbios.uuid == Some(vm.spec.smbios.uuid_of(*id)) || own_disks_of(&vm.spec).any(|disk| saved.disks.contains_key(&disk))
+        })
+    }
+
+    pub(in crate::decide) fn repository(&self, name: &str) -> Checked {
+        match self.context.project.is_some_and(|project| self.state.project_may_use_repository(project, name)) {
+            true => Ok(()),
+            false => Err(reasons::grant_required(&reasons::SCOPE_REPOSITORY)),
+        }
+    }
+
+    /// A VM of a created project keeps its owner in any cluster.
     pub(in crate::decide) fn move_vm(&self, vm: VmId, target: ClusterId) -> Checked {
-        let Some(known) = self.state.vms.get(&vm).filter(|vm| vm.cluster != target) else { return Ok(()) };
-        let probes = self.state.vm_scheduling.get(&vm).map(|it| it.probes.clone());
-        self.probes(Some(target), &[], &VmSchedulingChange { probes, ..VmSchedulingChange::default() })?;
-        self.additions(target, &VmSpec::default(), &known.spec)
+        let changes_owner = |known: &&Vm| known.cluster != target && !self.state.owners.contains(&OwnedObject::Vm(vm));
+        let Some(known) = self.state.vms.get(&vm).filter(changes_owner) else { return Ok(()) };
+        self.probes(Some(target.into()), &[], self.probes_of(vm))?;
+        self.additions(target.into(), &VmSpec::default(), &known.spec)
     }
 
     pub(in crate::decide) fn change_policy(&self, vm: VmId, nic: &str, change: &NicPolicyChange) -> Checked {
-        let Some(known) = self.state.vms.get(&vm) else { return Ok(()) };
-        let (mirror, security_groups) =
-            (change.mirror == Some(true), change.security_groups.clone().unwrap_or_default());
-        let wanted = Nic { id: nic.to_owned(), mirror, security_groups, ..Nic::default() };
-        self.state.specs_of(&vm, known).try_for_each(|spec| self.policy(known.cluster, spec, &wanted))
+        let Some((known, at)) = self.existing_vm(vm) else { return Ok(()) };
+        self.state.specs_of(&vm, known).try_for_each(|spec| self.policy(at.project, spec, nic, |old| change.over(old)))
     }
 
-    /// Checks that the NIC of `spec` with the id of `wanted` may get its mirroring and its security groups.
-    fn policy(&self, cluster: ClusterId, spec: &VmSpec, wanted: &Nic) -> Checked {
-        let Some(old) = spec.nics.iter().find(|nic| nic.id == wanted.id && self.state.is_isolated(cluster)) else {
-            return Ok(());
-        };
-        self.nic(
-            Some(old),
-            &Nic { mirror: wanted.mirror, security_groups: wanted.security_groups.clone(), ..old.clone() },
-        )
+    fn policy(&self, project: ProjectId, spec: &VmSpec, id: &str, wanted: impl Fn(&Nic) -> NicPolicy) -> Checked {
+        let (Some(rules), Some(old)) = (self.nic_rules(project), spec.nics.iter().find(|nic| nic.id == id)) else { return Ok(()) };
+        let mut new = old.clone();
+        new.set_policy(wanted(old));
+        rules.change_all(std::slice::from_ref(old), &[new])
+    }
+
+    fn probes_of(&self, vm: VmId) -> &[Probe] {
+        self.state.vm_scheduling.get(&vm).map_or(&[], |it| &it.probes)
     }
 
     /// The host sends a TCP or HTTP probe from its own network, where it reaches other tenants and BMCs.
-    fn probes(&self, cluster: Option<ClusterId>, before: &[Probe], change: &VmSchedulingChange) -> Checked {
+    fn probes(&self, project: Option<ProjectId>, before: &[Probe], after: &[Probe]) -> Checked {
         let is_new = |probe: &Probe| probe.uses_host_network() && !before.contains(probe);
-        match cluster.is_some_and(|it| self.state.is_isolated(it)) && change.probes.iter().flatten().any(is_new) {
+        match project.is_some_and(|it| self.state.is_isolated_project(it)) && after.iter().any(is_new) {
             true => Err(reasons::ISOLATION_PROBE.to_owned()),
             false => Ok(()),
         }
     }
 
-    pub(in crate::decide) fn clone_vm(
-        &self,
-        target: Option<ClusterId>,
-        from: CloneSource,
-        domain: Option<DomainId>,
-        change: &VmSpecChange,
-    ) -> Checked {
+    /// A template or a pool needs the roles of a clone.
+    pub(in crate::decide) fn copy(&self, from: CloneSource, domain: Option<DomainId>) -> Checked {
+        self.clone_vm(None, from, domain, &VmSpecChange::default())
+    }
+
+    pub(in crate::decide) fn clone_vm(&self, target: Option<ClusterId>, from: CloneSource, domain: Option<DomainId>, change: &VmSpecChange) -> Checked {
         self.domain(domain)?;
         let (vm, snapshot) = match from {
             CloneSource::Vm(vm) => (vm, None),
             CloneSource::Snapshot(vm, snapshot) => (vm, self.state.snapshots.get(&(vm, snapshot))),
-            CloneSource::Template(id) => {
-                let (Some(template), Ok(cluster)) =
-                    (self.state.templates.get(&id), self.context.cluster_or_default(target))
-                else {
-                    return Ok(());
-                };
-                if self.state.is_isolated(cluster) {
-                    self.require(
-                        UserRole::Operator,
-                        Scope::Template(TemplateKey::of(&template.name)),
-                        reasons::SCOPE_TEMPLATE,
-                    )?;
-                }
-                self.domains_of_copies(cluster, domain, &template.spec)?;
-                // The role on a template includes its files, but not the networks of its NICs.
-                let included = VmSpec { nics: Vec::new(), ..VmSpec::clone(&template.spec) };
-                return self.additions(cluster, &included, &change.over(&template.spec));
-            }
+            CloneSource::Template(id) => return self.clone_template(target, id, domain, change),
         };
-        let Some(source) = self.state.vms.get(&vm) else { return Ok(()) };
-        let original = snapshot.map_or(&source.spec, |snapshot| &snapshot.spec);
-        let (cluster, nothing) = (target.unwrap_or(source.cluster), VmSpec::default());
-        self.domains_of_copies(cluster, domain, original)?;
-        self.additions(cluster, if cluster == source.cluster { &source.spec } else { &nothing }, &change.over(original))
+        let Some((source, from)) = self.existing_vm(vm) else { return Ok(()) };
+        let Some(at) = self.new_vm(target.or(self.context.cluster_of_clone(source))) else { return Ok(()) };
+        let (original, nothing) = (snapshot.map_or(&source.spec, |snapshot| &snapshot.spec), VmSpec::default());
+        let after = change.over(original);
+        self.domains_of_copies(at.project, domain, original)?;
+        self.additions(at.project, if at.project == from.project { &source.spec } else { &nothing }, &after)?;
+        self.nic_rules(from.project).map_or(Ok(()), |rules| rules.keep_restrictions(&source.spec.nics, &after.nics))?;
+        // A clone has only the addresses that the change sets.
+        self.macs(at, &change.over(&nothing), |_, _| false)
+    }
+
+    fn clone_template(&self, target: Option<ClusterId>, id: TemplateId, domain: Option<DomainId>, change: &VmSpecChange) -> Checked {
+        let (Some(template), Some(at)) = (self.state.templates.get(&id), self.new_vm(target)) else { return Ok(()) };
+        let key = TemplateKey::of(&template.name);
+        let owner = self.state.owner_of(&OwnedObject::Template(key));
+        if owner.is_some() || self.state.is_isolated_project(at.project) {
+            self.require(UserRole::Operator, Scope::Template(key), reasons::SCOPE_TEMPLATE)?;
+        }
+        self.domains_of_copies(at.project, domain, &template.spec)?;
+        // The role on another's template includes its files, but not the networks of its NICs.
+        let mut included = VmSpec::clone(&template.spec);
+        included.nics.retain(|_| owner == Some(at.project));
+        self.additions(at.project, &included, &change.over(&template.spec))?;
+        self.macs(at, &change.over(&VmSpec::default()), |_, _| false)
     }
 
     /// Without a named domain, each disk of a clone is on the domain of its original.
-    fn domains_of_copies(&self, cluster: ClusterId, named: Option<DomainId>, original: &VmSpec) -> Checked {
-        let mut disks = own_disks_of(original).filter(|_| named.is_none() && self.state.is_isolated(cluster));
+    fn domains_of_copies(&self, project: ProjectId, named: Option<DomainId>, original: &VmSpec) -> Checked {
+        let mut disks = own_disks_of(original).filter(|_| named.is_none() && self.state.is_isolated_project(project));
         disks.try_for_each(|disk| self.domain(self.state.disks.get(&disk).map(|it| it.domain)))
     }
 
     pub(in crate::decide) fn domain(&self, named: Option<DomainId>) -> Checked {
-        match named.filter(|id| self.state.domains.contains(id) && !self.roles.may_use_domain(self.state, *id)) {
-            Some(_) => Err(reasons::role_required(&"operator", &reasons::SCOPE_DOMAIN)),
-            None => Ok(()),
+        let Some(domain) = named.filter(|id| self.state.domains.contains(id)) else { return Ok(()) };
+        match self.context.created_project() {
+            Some(project) if self.state.project_may_use_domain(project, domain) => Ok(()),
+            Some(_) => Err(reasons::grant_required(&reasons::SCOPE_DOMAIN)),
+            None if self.roles.may_use_domain(self.state, domain) => Ok(()),
+            None => Err(reasons::role_required(&"operator", &reasons::SCOPE_DOMAIN)),
         }
     }
 
-    fn additions(&self, cluster: ClusterId, before: &VmSpec, after: &VmSpec) -> Checked {
-        if !self.state.is_isolated(cluster) {
-            return Ok(());
-        }
+    fn additions(&self, project: ProjectId, before: &VmSpec, after: &VmSpec) -> Checked {
+        let Some(nic_rules) = self.nic_rules(project) else { return Ok(()) };
         let is_new = |path: Option<&str>, old: Option<&str>| path.is_some_and(|path| !path.is_empty()) && path != old;
         let mut names_file = is_new(Some(&after.kernel), Some(&before.kernel))
             || is_new(after.initrd.as_deref(), before.initrd.as_deref());
@@ -163,34 +202,25 @@ impl Isolation<'_> {
                 names_file = true;
                 continue;
             };
-            let disk = self.state.find_disk(name).and_then(|id| self.state.disks.get(&id));
-            if let Some(iso) = disk.filter(|disk| disk.content == DiskContent::Iso) {
+            let id = self.state.find_disk(name).filter(|id| !self.roles.sees_project_disk(self.state, *id));
+            if let Some(iso) = id.and_then(|id| self.state.disks.get(&id)).filter(|it| it.content == DiskContent::Iso) {
                 self.require(UserRole::Viewer, Scope::Domain(iso.domain), reasons::SCOPE_ISO_DOMAIN)?;
             }
         }
         if names_file {
             return Err(reasons::ISOLATION_HOST_FILE.to_owned());
         }
-        after.nics.iter().try_for_each(|nic| self.nic(before.nics.iter().find(|old| old.id == nic.id), nic))
+        nic_rules.change_all(&before.nics, &after.nics)
     }
 
-    fn nic(&self, before: Option<&Nic>, nic: &Nic) -> Checked {
-        let before = before.filter(|old| (&old.bridge, &old.network) == (&nic.bridge, &nic.network));
-        let plain = Nic::default();
-        let old = before.unwrap_or(&plain);
-        // A profile can lift the MAC filter, a mirror sees the frames of others, and rules admit a group's members.
-        let reaches_further = nic.profile_name() != old.profile_name()
-            || nic.mirror && !old.mirror
-            || !nic.security_groups.is_subset(&old.security_groups);
-        let needed = match (reaches_further, before) {
-            (true, _) => UserRole::Admin,
-            (false, None) => UserRole::Operator,
-            (false, Some(_)) => return Ok(()),
-        };
-        match nic.is_on_network() {
-            true => self.require(needed, Scope::Network(NetworkKey::of(&nic.network)), reasons::SCOPE_NIC_NETWORK),
-            false => Err(reasons::ISOLATION_HOST_BRIDGE.to_owned()),
-        }
+    fn macs(&self, at: VmLocation, spec: &VmSpec, is_own: impl Fn(&Nic, MacAddr) -> bool) -> Checked {
+        let chosen = spec.nics.iter().filter(|nic| nic.mac.is_some_and(|mac| !is_own(nic, mac)));
+        self.nic_rules(at.project).map_or(Ok(()), |rules| rules.chosen_macs(at.cluster, chosen))
+    }
+
+    /// `None` if the project is not isolated.
+    fn nic_rules(&self, project: ProjectId) -> Option<NicRules<'_>> {
+        self.state.is_isolated_project(project).then_some(NicRules { state: self.state, roles: self.roles, project })
     }
 
     fn require(&self, needed: UserRole, scope: Scope, object: &str) -> Checked {

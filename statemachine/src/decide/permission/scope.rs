@@ -1,15 +1,18 @@
 //! The scope on which a user needs a role for a command. It follows from the command's effect: restoring or cloning a
 //! definition needs the same role as setting it directly.
 
-use crate::command::{CloneSource, VmChange, VmSpecChange};
+use crate::backup::BackupSchedule;
+use crate::command::{CloneSource, DiskOrigin, NicChoice, VmChange, VmSpecChange};
 use crate::decide::Context;
+use crate::decide::project::selection::source_of;
 use crate::ids::{ClusterId, DiskId, SnapshotId, VmId};
-use crate::state::{PoolKey, Roles, RunOnce, Scope, State, VmSpec};
+use crate::project::{OwnedObject, ProjectId};
+use crate::state::{PoolKey, Roles, RunOnce, Scope, State, UserRole, VmSpec};
 use crate::storage::{DISK_PREFIX, DiskContent, JobId, JobKind, JobProduct};
 
 /// The site is the scope of every command without a narrower one, and of commands whose object does not exist.
 pub(super) fn required(context: &Context<'_>, roles: &Roles) -> Scope {
-    let rules = ScopeRules { state: context.state, roles };
+    let rules = ScopeRules { state: context.state, roles, project: context.project };
     context.request.command.scope(&rules).unwrap_or(Scope::Site)
 }
 
@@ -17,6 +20,7 @@ pub(super) fn required(context: &Context<'_>, roles: &Roles) -> Scope {
 pub(in crate::decide) struct ScopeRules<'a> {
     state: &'a State,
     roles: &'a Roles,
+    project: Option<ProjectId>,
 }
 
 impl ScopeRules<'_> {
@@ -24,8 +28,47 @@ impl ScopeRules<'_> {
         Some(Scope::Vm(vm))
     }
 
-    pub(in crate::decide) fn cluster_of(&self, vm: VmId) -> Option<Scope> {
-        Some(Scope::Cluster(self.state.vms.get(&vm)?.cluster))
+    pub(in crate::decide) fn project_of(&self, vm: VmId) -> Option<Scope> {
+        Some(self.state.project_scope(self.state.project_of_vm(vm)?))
+    }
+
+    /// The recorded owner of the object that the command changes.
+    pub(in crate::decide) fn owner(&self) -> Option<Scope> {
+        self.project.map(|project| self.state.project_scope(project))
+    }
+
+    /// The request's project, unless it is built in: an upgrade gives the admins of clusters no new permission.
+    pub(in crate::decide) fn created_project(&self) -> Option<Scope> {
+        self.project.filter(|project| self.state.projects.contains(project)).map(Scope::Project)
+    }
+
+    pub(in crate::decide) fn new_image(&self, from: &DiskOrigin) -> Option<Scope> {
+        let source = if let DiskOrigin::Copy(disk) = from { Some(OwnedObject::Disk(*disk)) } else { None };
+        self.with_objects(self.created_project()?, source)
+    }
+
+    pub(in crate::decide) fn new_template(&self, from: CloneSource) -> Option<Scope> {
+        self.with_objects(self.created_project()?, source_of(self.state, from))
+    }
+
+    pub(in crate::decide) fn floating_ip(&self, to: Option<&NicChoice>) -> Option<Scope> {
+        self.with_objects(self.created_project()?, to.map(|to| OwnedObject::Vm(to.vm)))
+    }
+
+    /// Drills are for site admins, because their guests are outside the quota.
+    pub(in crate::decide) fn backup_schedule(&self, schedule: &BackupSchedule) -> Option<Scope> {
+        let vms = schedule.vms.union(&schedule.excluded).map(|vm| OwnedObject::Vm(*vm));
+        self.with_objects(self.created_project().filter(|_| schedule.drill.is_none())?, vms)
+    }
+
+    /// `scope`, if the user also administers the owners of the objects.
+    fn with_objects(&self, scope: Scope, objects: impl IntoIterator<Item = OwnedObject>) -> Option<Scope> {
+        let mut owners = objects.into_iter().map(|object| self.state.owner_scope(&object));
+        owners.find(|owner| !self.is_admin(*owner)).or(Some(scope))
+    }
+
+    fn is_admin(&self, scope: Scope) -> bool {
+        self.roles.on(self.state, scope) == Some(UserRole::Admin)
     }
 
     pub(in crate::decide) fn pool(&self, name: &str) -> Option<Scope> {
@@ -42,20 +85,24 @@ impl ScopeRules<'_> {
         if settings.cdroms.is_none() {
             return self.lasting_change(vm);
         }
-        let vm = self.state.vms.get(&vm)?;
-        self.attach(vm.cluster, &vm.spec, &settings.over(&vm.spec))
+        let (owner, vm) = (self.project_of(vm)?, self.state.vms.get(&vm)?);
+        self.attach(owner, &vm.spec, &settings.over(&vm.spec))
     }
 
-    /// The user needs the role on both clusters.
+    /// The user needs the role on both clusters, unless a created project owns the VM.
     pub(in crate::decide) fn move_vm(&self, vm: VmId, target: ClusterId) -> Option<Scope> {
-        let source = self.state.vms.get(&vm)?.cluster;
-        Some(Scope::Cluster(if self.roles.is_cluster_admin(self.state, source) { target } else { source }))
+        match self.project_of(vm)? {
+            source @ Scope::Cluster(_) if self.is_admin(source) => Some(Scope::Cluster(target)),
+            owner => Some(owner),
+        }
     }
 
-    pub(in crate::decide) fn created_disk(&self, job: JobId) -> Option<Scope> {
+    pub(in crate::decide) fn job(&self, job: JobId) -> Option<Scope> {
         match self.state.jobs.get(&job).map(|job| (job.kind, job.product))? {
             (JobKind::Create, Some(JobProduct::Disk(disk))) => self.disk(disk),
-            _ => None,
+            // The leader's own merges and cleanups, and the moves that empty a domain, are not for members to cancel.
+            (JobKind::Merge | JobKind::CheckpointMerge | JobKind::Cleanup | JobKind::Move, _) if !self.state.job_owners.contains(&job) => None,
+            _ => Some(self.state.owner_scope(&OwnedObject::Job(job))),
         }
     }
 
@@ -63,18 +110,18 @@ impl ScopeRules<'_> {
     /// user, so a role on that VM is not enough.
     pub(in crate::decide) fn lasting_change(&self, vm: VmId) -> Option<Scope> {
         match self.state.is_stateless(vm) {
-            true => self.cluster_of(vm),
+            true => self.project_of(vm),
             false => Some(Scope::Vm(vm)),
         }
     }
 
     pub(in crate::decide) fn define(&self, cluster: Option<ClusterId>, spec: &VmSpec) -> Option<Scope> {
-        self.attach(cluster.or(self.default_cluster())?, &VmSpec::default(), spec)
+        self.attach(self.new_object(cluster)?, &VmSpec::default(), spec)
     }
 
     pub(in crate::decide) fn change(&self, vm: VmId, change: &VmSpecChange) -> Option<Scope> {
-        let vm = self.state.vms.get(&vm)?;
-        self.attach(vm.cluster, &vm.spec, &change.over(&vm.spec))
+        let (owner, vm) = (self.project_of(vm)?, self.state.vms.get(&vm)?);
+        self.attach(owner, &vm.spec, &change.over(&vm.spec))
     }
 
     /// A restore replaces the whole definition, including what a cluster admin has changed since the snapshot.
@@ -85,11 +132,11 @@ impl ScopeRules<'_> {
         let restricted = |spec: &VmSpec| restricted_fields(self.state, vm.cluster, spec);
         match restricted(&snapshot.spec) == restricted(&vm.spec) {
             true => self.lasting_change(id),
-            false => self.attach(vm.cluster, &vm.spec, &snapshot.spec),
+            false => self.attach(self.project_of(id)?, &vm.spec, &snapshot.spec),
         }
     }
 
-    /// Only site admins create templates, which publishes them to every cluster.
+    /// The `isolation` column checks the role on a template.
     pub(in crate::decide) fn clone_vm(
         &self,
         target: Option<ClusterId>,
@@ -101,40 +148,37 @@ impl ScopeRules<'_> {
             CloneSource::Snapshot(vm, snapshot) => (vm, Some(self.state.snapshots.get(&(vm, snapshot))?)),
             CloneSource::Template(template) => {
                 let spec = &self.state.templates.get(&template)?.spec;
-                return self.attach(target.or(self.default_cluster())?, spec, &change.over(spec));
+                return self.attach(self.new_object(target)?, spec, &change.over(spec));
             }
         };
         let source = self.state.vms.get(&vm)?;
-        if !self.roles.is_cluster_admin(self.state, source.cluster) {
-            return Some(Scope::Cluster(source.cluster));
+        if !self.is_admin(self.project_of(vm)?) {
+            return self.project_of(vm);
         }
         let original = snapshot.map_or(&source.spec, |snapshot| &snapshot.spec);
-        self.attach(target.unwrap_or(source.cluster), &source.spec, &change.over(original))
+        self.attach(self.new_object(target.or(Some(source.cluster)))?, &source.spec, &change.over(original))
     }
 
-    /// The cluster, unless `after` adds a stored disk that the user does not manage. ISO images are for all clusters.
-    fn attach(&self, cluster: ClusterId, before: &VmSpec, after: &VmSpec) -> Option<Scope> {
+    /// `owner`, unless `after` adds a stored disk that the user does not manage. The site's ISO images are for all.
+    fn attach(&self, owner: Scope, before: &VmSpec, after: &VmSpec) -> Option<Scope> {
         let state = self.state;
         let added: Vec<DiskId> = after
             .volumes()
             .filter(|new| before.volumes().all(|old| old != *new))
             .filter_map(|new| state.find_disk(new.path.strip_prefix(DISK_PREFIX)?))
-            .filter(|id| state.disks.get(id).is_some_and(|disk| disk.content != DiskContent::Iso))
+            .filter(|id| self.roles.is_foreign(state, &OwnedObject::Disk(*id)) || state.disks.get(id).is_some_and(|disk| disk.content != DiskContent::Iso))
             .collect();
-        if added.is_empty() || !self.roles.is_cluster_admin(state, cluster) {
-            return Some(Scope::Cluster(cluster));
-        }
-        let managed = self.roles.managed_disks(state);
-        added.iter().all(|disk| managed.contains(disk)).then_some(Scope::Cluster(cluster))
+        (!self.is_admin(owner) || self.roles.manages_disks(state, &added)).then_some(owner)
     }
 
     pub(in crate::decide) fn disk(&self, disk: DiskId) -> Option<Scope> {
-        self.any_cluster().filter(|_| self.roles.managed_disks(self.state).contains(&disk))
+        let recorded = self.state.recorded_owner(&OwnedObject::Disk(disk)).map(|it| self.state.project_scope(it));
+        recorded.or_else(|| self.new_object(None)).filter(|_| self.roles.manages_disks(self.state, &[disk]))
     }
 
-    /// For a command that the admin of any cluster may send.
-    pub(in crate::decide) fn any_cluster(&self) -> Option<Scope> {
-        self.default_cluster().map(Scope::Cluster)
+    /// The project of a new VM or disk.
+    pub(in crate::decide) fn new_object(&self, cluster: Option<ClusterId>) -> Option<Scope> {
+        self.owner().or_else(|| cluster.or_else(|| self.default_cluster()).map(Scope::Cluster))
     }
 
     /// As in [`Context::cluster_or_default`].

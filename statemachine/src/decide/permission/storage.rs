@@ -3,6 +3,7 @@
 
 use crate::command::{CloneSource, DomainChange, VmChange, VmSpecChange};
 use crate::ids::{ClusterId, DiskId, DomainId, TemplateId};
+use crate::project::OwnedObject;
 use crate::state::{Roles, Scope, State, TemplateKey, UserRole};
 use crate::storage::{DiskContent, DomainPhase};
 
@@ -98,12 +99,14 @@ impl Roles {
     }
 
     pub fn sees_domain(&self, state: &State, domain: DomainId) -> bool {
-        self.on(state, Scope::Domain(domain)).is_some() || self.may_use_domain(state, domain)
+        self.on(state, Scope::Domain(domain)).is_some() || self.may_use_domain(state, domain) || self.any_project(state, |it| it.domains.contains(&domain))
     }
 
     /// `name` is the template's name as it is stored.
     pub fn sees_template(&self, state: &State, name: &str) -> bool {
-        self.on(state, Scope::Template(TemplateKey::of(name))).is_some() || self.shares_objects(state)
+        let owner = state.owner_of(&OwnedObject::template(name));
+        self.on(state, Scope::Template(TemplateKey::of(name))).is_some()
+            || owner.map_or_else(|| self.shares_objects(state), |project| self.on_project(state, project).is_some())
     }
 
     /// The role on the domain of the disk. Such a role shows the disk, but never its contents. Only `admin` shows the
@@ -113,7 +116,7 @@ impl Roles {
         let is_private =
             || state.disk_clusters.get(&disk).is_some_and(|it| state.is_isolated(*it)) || self.is_tenant(state);
         self.on(state, Scope::Domain(known.domain))
-            .filter(|role| *role == UserRole::Admin || known.content == DiskContent::Iso || !is_private())
+            .filter(|role| *role == UserRole::Admin || !self.is_foreign(state, &OwnedObject::Disk(disk)) && (known.content == DiskContent::Iso || !is_private()))
     }
 
     pub fn highest_on_domains(&self, state: &State) -> Option<UserRole> {

@@ -3,6 +3,7 @@
 
 mod credentials;
 mod guest_access;
+mod projects;
 
 use super::storage::backup::site::remove_all_storage;
 use super::{Context, Decided, FEATURE_LEVEL, host, network, recover, vm};
@@ -45,6 +46,9 @@ const REVOCATIONS: &[Revocation] = &[
     credentials::directory_identities,
     credentials::site_certificate,
     guest_access::isolated_clusters,
+    projects::grants,
+    projects::owners,
+    projects::required_groups,
     guest_access::inbound,
     guest_access::security_groups,
     guest_access::overlay_networks,
@@ -84,7 +88,7 @@ impl SiteRestore<'_> {
         let (mut state, mut all) = (fold.state.clone(), Vec::new());
         // Returns whether the rule has changed anything.
         let mut run = |rule: Rule<'_>| {
-            let context = Context { state: &state, request: &request, seq, stamp, objections: &[], chosen_id: None };
+            let context = Context { state: &state, request: &request, seq, stamp, objections: &[], chosen_id: None, project: None };
             let mut events = rule(&context)?.events;
             network::addresses::reconcile(&context, &mut events)?;
             events.iter().for_each(|event| evolve(&mut state, event, At { seq, at_ms: stamp.at_ms }));
@@ -128,6 +132,7 @@ const _: fn(&State) = |state| {
         exact_groups: _, users: _, totp: _, directory_entries: _, directories: _, directory_filters: _, webhooks: _,
         repositories: _, site_certificates: _, cluster_settings: _, vms: _, networks: _, physical_networks: _,
         security_groups: _, port_forwards: _, floating_attachments: _, replicas: _, backup_schedules: _,
+        projects: _, owners: _, project_objects: _, required_groups: _,
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,

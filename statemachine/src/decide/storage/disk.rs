@@ -37,7 +37,7 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
     let definition =
         StoredDisk { shareable: new.shareable, wipe: new.wipe, ..without_volume(&name, content, domain, owner) };
     let disk = define(draft, definition)?;
-    let creator = draft.base.narrow_roles().filter(|_| draft.base.level() >= INVENTORY_LEVEL);
+    let creator = draft.base.narrow_roles().filter(|_| draft.base.project.is_none() && draft.base.level() >= INVENTORY_LEVEL);
     if let Some(cluster) = creator.and_then(|roles| roles.cluster_for_disk(&draft.state, domain)) {
         draft.emit(DiskClusterAssigned { disk, cluster });
     }
@@ -227,7 +227,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
 }
 
 pub(super) fn adopt(draft: &mut Draft<'_>, id: VmId, domain: Option<DomainId>) -> RuleResult {
-    let (vm, domain) = (draft.vm(id)?, domain::choose(draft, domain)?);
+    let (vm, domain) = (draft.vm(id)?, domain::choose_for(draft, domain, Some(draft.vm(id)?.cluster))?);
     attach::check_down(&draft.state, id, &vm)?;
     let mut order = JobRequest::on_vm(draft, JobKind::Adopt, id)?;
     order.0.host = Some(draft.base.request.origin);

@@ -9,15 +9,16 @@ use super::RuleResult;
 use super::draft::{Draft, new_name, state_error};
 use super::job::{self, JobRequest};
 use crate::command::DomainChange;
+use crate::decide::project::placement;
 use crate::decide::validate;
 use crate::event::{
     DomainDefined, DomainKeeperChanged, DomainObserved, DomainRemoved, DomainSpaceReported, StaleWriteRefused,
     TemplateDomainLost,
 };
-use crate::ids::HostId;
+use crate::ids::{ClusterId, ProjectId, HostId};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
-use crate::state::{Created, Sealed};
+use crate::state::{UserRole, Created, Sealed};
 use crate::storage::usage::Usage;
 use crate::storage::{
     BlockLayout, Domain, DomainId, DomainPhase, DomainPlace, DomainStatus, Iscsi, JobKind, JobStep, LOST_DOMAIN_LEVEL,
@@ -291,20 +292,41 @@ pub(super) fn sweep(draft: &mut Draft<'_>, domain: DomainId) -> RuleResult {
     }
 }
 
-/// The domain for a new disk: the specified one, else the shared one with the most free space, else a local one of the
-/// requesting host. A cluster admin gets a domain that they may use, and others one of that host's data center.
+/// The domain for a new disk whose VM is not known yet.
 pub(super) fn choose(draft: &Draft<'_>, named: Option<DomainId>) -> RuleResult<DomainId> {
+    choose_for(draft, named, None)
+}
+
+/// The specified domain, else the shared one with the most free space, else a local one of the requesting host. It is
+/// one that the disk's project may use, in the data center of the cluster or else of that host. A tenant's own domains
+/// come first, and those that other tenants administer last.
+pub(super) fn choose_for(draft: &Draft<'_>, named: Option<DomainId>, cluster: Option<ClusterId>) -> RuleResult<DomainId> {
     let (state, origin) = (&draft.state, draft.base.request.origin);
-    let roles = draft.base.narrow_roles();
+    let project = draft.base.project.or(cluster.map(ProjectId::from));
+    let cluster = cluster.or_else(|| state.project_clusters(project?).first().copied());
+    let roles = draft.base.narrow_roles().filter(|_| draft.base.created_project().is_none());
     let usable = state.domains.iter().filter(|(id, domain)| {
-        roles.as_ref().map_or(!state.is_outside(origin, domain.data_center), |roles| roles.may_use_domain(state, **id))
+        let is_near = match cluster {
+            Some(cluster) => state.data_center_of(cluster) == Some(domain.data_center),
+            None => roles.is_some() || !state.is_outside(origin, domain.data_center),
+        };
+        is_near
+            && roles.as_ref().is_none_or(|roles| roles.may_use_domain(state, **id))
+            && project.is_none_or(|project| placement::may_use_domain(draft.base, project, **id))
             && state.domain_status(**id, domain) == DomainStatus::Active
             && domain.place.only_host().is_none_or(|host| host == origin)
     });
     let rank = |(id, domain): &(&DomainId, &Domain)| {
-        (domain.place.only_host().is_none(), state.domain_space(**id).map(|space| space.free_bytes))
+        let tenants = state.tenants_of_domain(**id);
+        let owner = project.or_else(|| roles.as_ref()?.cluster_for_disk(state, **id).map(ProjectId::from));
+        let is_own = owner.is_some_and(|owner| tenants.contains_key(&owner));
+        let is_private = is_own || tenants.values().all(|role| *role != UserRole::Admin);
+        (is_private, domain.place.only_host().is_none(), is_own, state.domain_space(**id).map(|space| space.free_bytes))
     };
-    let none = || validate::invalid("storage", reasons::NO_ACTIVE_DOMAIN);
+    let none = || match draft.base.created_project().and_then(|project| state.project_name(project)) {
+        Some(name) => validate::invalid("storage", reasons::no_domain_for_project(&name)),
+        None => validate::invalid("storage", reasons::NO_ACTIVE_DOMAIN),
+    };
     named.or_else(|| usable.max_by_key(rank).map(|(id, _)| *id)).ok_or_else(none)
 }
 

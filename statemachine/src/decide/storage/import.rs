@@ -90,7 +90,8 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
             let name = free_name(&name, |name| state.vm_by_name(name).is_some());
             let spec = checked(draft, &name, &without_used_identifiers(draft, vm, &spec))?;
             let data_center = draft.domain(domain)?.data_center;
-            let first = state.clusters.iter().find(|(_, it)| it.data_center == data_center);
+            let is_usable = |id| draft.base.project.is_none_or(|project| state.project_may_use_cluster(project, id));
+ let first = state.clusters.iter().find(|(id, it)| it.data_center == data_center && is_usable(**id));
             let cluster = draft.context().cluster_or_default(first.map(|(id, _)| *id))?;
             check_can_define(&draft.context(), vm, &spec)?;
             draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });

@@ -57,25 +57,27 @@ command_table! {
     DomainSweep { domain }: level 11, role Leader => domain::sweep(draft, *domain);
 
     DiskCreate { disk, from: from @ DiskOrigin::Blank }:
-        level 11, role Admin, permission DiskManage, scope any_cluster(), storage_roles create_disk(disk.domain),
+        level 11, role Admin, permission DiskManage, scope new_object(None), storage_roles create_disk(disk.domain),
         isolation domain(disk.domain)
         => disk::create(draft, disk, from);
     DiskCreate { disk, from: from @ (DiskOrigin::Upload(_) | DiskOrigin::Copy(_)) }:
-        level 11, role Admin, isolation domain(disk.domain)
+        level 11, role Admin, scope new_image(from), isolation domain(disk.domain)
         => disk::create(draft, disk, from);
-    DiskCreate { disk, from: from @ DiskOrigin::BlankIso }: level 12, role Admin, isolation domain(disk.domain)
+    DiskCreate { disk, from: from @ DiskOrigin::BlankIso }:
+        level 12, role Admin, scope new_image(from), isolation domain(disk.domain)
         => disk::create(draft, disk, from);
-    DiskChange { disk, name, wipe }: level 11, role Admin => disk::change(draft, *disk, name.as_deref(), *wipe);
+    DiskChange { disk, name, wipe }: level 11, role Admin, scope owner()
+        => disk::change(draft, *disk, name.as_deref(), *wipe);
     DiskResize { disk, bytes }:
         level 11, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
         => disk::resize(draft, *disk, *bytes);
     DiskRemove { disk }:
         level 11, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
         => disk::remove(draft, *disk);
-    DiskMove { disk, domain }: level 11, role Admin, storage_roles move_disk(*disk, *domain)
+    DiskMove { disk, domain }: level 11, role Admin, scope owner(), storage_roles move_disk(*disk, *domain)
         => disk::relocate(draft, *disk, *domain);
-    DiskOverwrite { disk }: level 12, role Admin => overwrite::begin(draft, *disk);
-    DiskOverwriteCommit { job }: level 12, role Admin => overwrite::commit(draft, *job);
+    DiskOverwrite { disk }: level 12, role Admin, scope owner() => overwrite::begin(draft, *disk);
+    DiskOverwriteCommit { job }: level 12, role Admin, scope owner() => overwrite::commit(draft, *job);
     DiskMerge { disk }: level 11, role Leader => disk::merge(draft, *disk);
     DiskAdopt { vm, domain }: level 11, role Admin => disk::adopt(draft, *vm, *domain);
 
@@ -90,7 +92,8 @@ command_table! {
     SnapshotSchedule { vm, schedule }: level 11, role Admin, permission VmSnapshot, scope lasting_change(*vm)
         => snapshot::schedule(draft, *vm, *schedule);
 
-    TemplateCreate { name, note, from, domain, seal }: level 11, role Admin, permission TemplateManage
+    TemplateCreate { name, note, from, domain, seal }:
+        level 11, role Admin, permission TemplateManage, scope new_template(*from), isolation copy(*from, *domain)
         => template::create(draft, name, note, *from, *domain, *seal);
     TemplateRemove { template }:
         level 11, role Admin, permission TemplateManage, storage_roles manage_template(*template)
@@ -101,15 +104,17 @@ command_table! {
         => template::clone(draft, None, name, *from, *full, *domain, change)
             .map(|vm| template::grant_to_creator(draft, vm));
 
-    PoolSet { name, pool }: level 11, role Admin => pool::set(draft, name, *pool);
-    PoolRemove { name }: level 11, role Admin => pool::remove(draft, name);
+    PoolSet { name, pool }:
+        level 11, role Admin, scope created_project(), isolation copy(CloneSource::Template(pool.template), None)
+        => pool::set(draft, name, *pool);
+    PoolRemove { name }: level 11, role Admin, scope owner() => pool::remove(draft, name);
     PoolTake { name }: level 11, role Operator, scope pool(name) => pool::take(draft, name);
     PoolFill { name }: level 11, role Leader => pool::fill(draft, name);
     PoolRefresh { vm }: level 11, role Leader => pool::refresh(draft, *vm);
 
     // `vm create` cancels the creation of its disks when the definition is rejected.
     JobCancel { job }:
-        level 11, role AdminOrLeader, permission DiskManage if is_create_job(*job), scope created_disk(*job)
+        level 11, role AdminOrLeader, permission DiskManage if is_create_job(*job), scope job(*job)
         => job::cancel(draft, *job);
     Report { host, report }: level 11, role Host(*host) => handle_report(draft, *host, report);
 }

@@ -9,6 +9,7 @@ use crate::decide::{references, validate, vm};
 use crate::event::{PoolDefined, PoolMemberChanged, PoolRemoved, RoleGranted, RoleRevoked};
 use crate::ids::VmId;
 use crate::names;
+use crate::project::OwnedObject;
 use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::{Created, Desired, PoolKey, Principal, Scope, State, UserRole, VmSpec};
@@ -21,7 +22,7 @@ const POOLS_MAX: usize = 500;
 pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult {
     let name = new_name(EntityKind::Pool, name, |_| false)?;
     own_disks_of(&draft.template(pool.template)?.spec).try_for_each(|disk| job::check_free(&draft.state, disk))?;
-    let cluster = draft.state.default_cluster().ok_or(crate::rejection::Rejection::NotInitialised)?;
+    let cluster = draft.state.default_cluster_of(draft.base.project).ok_or(crate::rejection::Rejection::NotInitialised)?;
     crate::decide::data_center::check_disks(&draft.state, cluster, None, &draft.template(pool.template)?.spec)?;
     if draft.state.pools.get(&name).is_none_or(|known| known.template != pool.template || known.size < pool.size) {
         references::check_template_disks(&draft.state, pool.template)?;
@@ -59,9 +60,9 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
 }
 
 /// The user who takes a VM, if they have only a role on the pool and therefore need one on the VM.
-fn pool_user(state: &State, actor: &Actor) -> Option<Principal> {
+fn pool_user(state: &State, actor: &Actor, pool: &str) -> Option<Principal> {
     let Actor::User { name, token: Some(token), .. } = actor else { return None };
-    let role = state.roles_of(*token).on(state, Scope::Cluster(state.default_cluster()?));
+    let role = state.roles_of(*token).on_owner(state, &OwnedObject::pool(pool));
     (role < Some(UserRole::Operator)).then(|| Principal::User(name.clone()))
 }
 
@@ -97,7 +98,7 @@ pub(super) fn revoke_stateless_roles(draft: &mut Draft<'_>, vm: VmId) {
 pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     known(draft, name)?;
     let state = draft.base.state;
-    let user = pool_user(state, &draft.base.request.actor);
+    let user = pool_user(state, &draft.base.request.actor, name);
     let is_held = |vm: VmId| user.as_ref().is_some_and(|user| is_operator(state, user, vm));
     if let Some((vm, _)) = state.members_of(name).find(|(vm, member)| member.taken && is_held(*vm)) {
         draft.set_created(Created::Vm(vm));

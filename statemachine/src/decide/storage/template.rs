@@ -74,7 +74,7 @@ pub(super) fn clone(
         return Err(validate::invalid("clone", reasons::CLONE_DIFFERS_FROM_SOURCE));
     }
     let cluster = match from {
-        CloneSource::Vm(vm) | CloneSource::Snapshot(vm, _) => cluster.or(Some(draft.vm(vm)?.cluster)),
+        CloneSource::Vm(vm) | CloneSource::Snapshot(vm, _) => cluster.or(draft.base.cluster_of_clone(&draft.vm(vm)?)),
         CloneSource::Template(_) => cluster,
     };
     draft.apply_rule(|context| vm::define(context, name, cluster, &spec, RunStrategy::Manual))?;
@@ -87,7 +87,7 @@ pub(super) fn clone(
 pub(super) fn grant_to_creator(draft: &mut Draft<'_>, vm: VmId) {
     let Actor::User { name, token: Some(token), .. } = &draft.base.request.actor else { return };
     let (principal, scope) = (Principal::User(name.clone()), Scope::Vm(vm));
-    if draft.context().roles_of(*token).on(&draft.state, scope) < Some(UserRole::Admin) {
+    if draft.base.project.is_none() && draft.context().roles_of(*token).on(&draft.state, scope) < Some(UserRole::Admin) {
         draft.emit(RoleGranted { principal, scope, role: UserRole::Admin });
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn prepare(
     if lost.is_empty() {
         return Err(wrong_state(&known, reasons::NO_LOST_DISK_IN_BACKUP));
     }
-    let domain = domain::choose(draft, domain)?;
+    let domain = domain::choose_for(draft, domain, Some(known.cluster))?;
     let volumes = lost.iter().map(|disk| define_disk(draft, order, (vm, &known.name), *disk, domain));
     let volumes = volumes.collect::<RuleResult<_>>()?;
     let spec = attach::without_lost_media(&draft.state, &known.spec);

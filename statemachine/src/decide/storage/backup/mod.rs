@@ -28,23 +28,27 @@ command_table! {
     RepositoryChange { name, change }: level 12, role Admin => repository::change(draft, name, change);
     RepositoryRemove { name }: level 12, role Admin => repository::remove(draft, name);
     Delete { repository, backup }: level 12, role Admin => repository::delete_backup(draft, repository, backup);
-    ScheduleSet { name, definition }: level 12, role Admin => schedule::set(draft, name, definition);
-    ScheduleRemove { name }: level 12, role Admin => schedule::remove(draft, name);
+    ScheduleSet { name, definition }:
+        level 12, role Admin, scope backup_schedule(definition), isolation repository(&definition.repository)
+        => schedule::set(draft, name, definition);
+    ScheduleRemove { name }: level 12, role Admin, scope created_project() => schedule::remove(draft, name);
 
-    Create { vm, repository, schedule: None }: level 12, role Admin => task::create(draft, *vm, repository, None);
+    Create { vm, repository, schedule: None }: level 12, role Admin, scope owner(), isolation repository(repository)
+        => task::create(draft, *vm, repository, None);
     Create { vm, repository, schedule: Some(schedule) }: level 12, role Leader
         => task::create(draft, *vm, repository, Some(schedule));
     Maintain { repository, maintenance }: level 12, role AdminOrLeader
         => task::maintain(draft, repository, *maintenance);
     TaskAdvance { task }: level 12, role Leader => task::advance(draft, *task);
-    TaskCancel { task }: level 12, role Admin => task::cancel(draft, *task);
+    TaskCancel { task }: level 12, role Admin, scope created_project() => task::cancel(draft, *task);
     Report { host, task, token, report }: level 12, role Host(*host)
         => task::report(draft, *host, *task, *token, report);
 
-    Restore(order): level 12, role Admin
+    Restore(order): level 12, role Admin, scope created_project(), isolation restore_backup(order)
         => restore::prepare(draft, order)?.submit(draft).map(|()| super::tpm::reset_if_copy(draft, order));
-    RestoreLive(order): level 12, role Admin => live::restore(draft, order);
-    RestoreResume { vm }: level 12, role Admin => live::resume(draft, *vm);
+    RestoreLive(order): level 12, role Admin, scope created_project(), isolation restore_backup(order)
+        => live::restore(draft, order);
+    RestoreResume { vm }: level 12, role Admin, scope created_project() => live::resume(draft, *vm);
 
     DrillCreate { vm, repository, backup, check }: level 12, role AdminOrLeader
         => drill::create(draft, *vm, repository.as_ref(), backup.as_ref(), check);

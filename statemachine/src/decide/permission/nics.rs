@@ -1,0 +1,116 @@
+//! The roles that a tenant needs to connect a NIC, and to set or remove its filters and limits.
+
+use crate::ids::ClusterId;
+use crate::project::{OwnedObject, ProjectId};
+use crate::reasons;
+use crate::state::{NetworkKey, Nic, Roles, Scope, State, UserRole};
+
+use super::isolation::Checked;
+
+/// For the NICs of a VM in an isolated project.
+pub(super) struct NicRules<'a> {
+    pub(super) state: &'a State,
+    pub(super) roles: &'a Roles,
+    pub(super) project: ProjectId,
+}
+
+impl NicRules<'_> {
+    pub(super) fn change_all(&self, before: &[Nic], after: &[Nic]) -> Checked {
+        after.iter().try_for_each(|nic| self.additions(before.iter().find(|old| is_same_port(old, nic)), nic))?;
+        self.keep_restrictions(before, after)
+    }
+
+    /// Removing a restricted NIC, or adding an unrestricted one beside it, has the effect of lifting the restriction.
+    pub(super) fn keep_restrictions(&self, before: &[Nic], after: &[Nic]) -> Checked {
+        for old in before.iter().filter(|old| self.is_restricted(old)) {
+            let is_new = |nic: &Nic| nic.network == old.network && !before.iter().any(|it| is_same_port(it, nic));
+            let mut successors = after.iter().filter(|nic| is_same_port(old, nic) || is_new(nic));
+            if !after.iter().any(|nic| is_same_port(old, nic)) || successors.any(|nic| self.is_looser(old, nic)) {
+                self.require(UserRole::Admin, old).map_err(|_| reasons::nic_restricted(&old.id))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// On a physical network, a chosen address can take the traffic of a router or any other machine.
+    pub(super) fn chosen_macs<'n>(&self, cluster: ClusterId, mut nics: impl Iterator<Item = &'n Nic>) -> Checked {
+        let is_in_pool = |mac| self.state.mac_pools.get(&cluster).is_some_and(|pool| pool.contains(mac));
+        nics.try_for_each(|nic| match nic.mac {
+            Some(mac) if self.state.is_on_physical_network(nic) && !is_in_pool(mac) => {
+                self.require(UserRole::Admin, nic).map_err(|_| reasons::mac_outside_pool(&mac))
+            }
+            _ => Ok(()),
+        })
+    }
+
+    fn additions(&self, before: Option<&Nic>, nic: &Nic) -> Checked {
+        let plain = Nic::default();
+        let (old, required) = (before.unwrap_or(&plain), self.state.required_groups.get(&nic.network));
+        let joined: Vec<_> = nic.security_groups.difference(&old.security_groups).filter(|it| Some(*it) != required).collect();
+        let shared: Vec<_> = joined.iter().copied().filter(|name| !self.owns_group(name)).collect();
+        let is_of_site = |name: &String| self.state.security_groups.contains(name) && !self.state.owners.contains(&OwnedObject::security_group(name));
+        let is_created = self.state.projects.contains(&self.project);
+        if let Some(name) = shared.iter().find(|name| is_created && !is_of_site(name)) {
+            return Err(reasons::group_unavailable(name));
+        }
+        // A profile can lift the MAC filter, and a mirror sees the frames of others. Rules admit a group's members, and
+        // the rules of any further group open what the required one blocks.
+        let reaches_further = nic.profile_name() != old.profile_name()
+            || nic.mirror && !old.mirror
+            || !shared.is_empty()
+            || required.is_some() && !joined.is_empty();
+        // The admins of an isolated cluster could set limits before projects existed.
+        let sets_limit = is_created && rates(nic) != rates(old) && rates(nic) != [0, 0];
+        if reaches_further || sets_limit {
+            self.require(UserRole::Admin, nic)?;
+        } else if before.is_none() && !(is_created && nic.is_on_network()) {
+            self.require(UserRole::Operator, nic)?;
+        }
+        if before.is_none() && is_created && !self.state.project_may_use_network(self.project, &nic.network) {
+            return Err(reasons::network_unavailable(&nic.network));
+        }
+        if shared.is_empty() {
+            return Ok(());
+        }
+        let visible = self.roles.visible_groups(self.state);
+        shared.into_iter().find(|name| !visible.contains(*name)).map_or(Ok(()), |name| Err(reasons::group_unavailable(name)))
+    }
+
+    fn owns_group(&self, name: &str) -> bool {
+        self.state.owner_of(&OwnedObject::security_group(name)) == Some(self.project)
+    }
+
+    /// The required group does not count, because every NIC on the network gets it.
+    fn has_site_filter(&self, nic: &Nic) -> bool {
+        let required = self.state.required_groups.get(&nic.network);
+        nic.security_groups.iter().any(|name| Some(name) != required && !self.owns_group(name))
+    }
+
+    fn is_restricted(&self, nic: &Nic) -> bool {
+        rates(nic) != [0, 0] || self.has_site_filter(nic)
+    }
+
+    fn is_looser(&self, old: &Nic, new: &Nic) -> bool {
+        let raises_rate = rates(old).into_iter().zip(rates(new)).any(|(old, new)| old != 0 && !(1..=old).contains(&new));
+        raises_rate || self.has_site_filter(old) && new.security_groups != old.security_groups
+    }
+
+    fn require(&self, needed: UserRole, nic: &Nic) -> Checked {
+        if !nic.is_on_network() {
+            return Err(reasons::ISOLATION_HOST_BRIDGE.to_owned());
+        }
+        match self.roles.on(self.state, Scope::Network(NetworkKey::of(&nic.network))) >= Some(needed) {
+            true => Ok(()),
+            false => Err(reasons::isolation_role_required(&needed, &reasons::SCOPE_NIC_NETWORK)),
+        }
+    }
+}
+
+fn is_same_port(old: &Nic, new: &Nic) -> bool {
+    (&old.id, &old.bridge, &old.network) == (&new.id, &new.bridge, &new.network)
+}
+
+/// Zero is unlimited.
+fn rates(nic: &Nic) -> [u32; 2] {
+    [nic.rate_in_kbps, nic.rate_out_kbps]
+}

@@ -1,0 +1,139 @@
+//! Records the owners of new and deleted objects, and moves objects between projects.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{known_name, placement, state_error};
+use crate::decide::context::found;
+use crate::decide::{Context, Decided, validate};
+use crate::event::{DiskClusterAssigned, Event, OwnerChanged};
+use crate::ids::{DiskId, VmId};
+use crate::project::{OwnedObject, ProjectId};
+use crate::reasons;
+use crate::rejection::Rejection;
+use crate::state::State;
+use crate::storage::{DiskContent, DiskOwner, disks_of, own_disks_of};
+
+/// Keeps the batch below its size limit.
+const MOVED_MAX: usize = 5000;
+
+/// Appends the owner of each object that the events create or delete.
+pub(in crate::decide) fn record(context: &Context<'_>, events: &mut Vec<Event>) {
+    let state = context.state;
+    let is_relevant = |event: &Event| {
+        matches!(event, Event::VmSpecChanged(_)) || OwnedObject::defined_by(event).or_else(|| OwnedObject::removed_by(event)).is_some()
+    };
+    if context.project.is_none() && state.owners.is_empty() || !events.iter().any(is_relevant) {
+        return;
+    }
+    let after = context.state_after(events);
+    let mut owners = BTreeMap::new();
+    for event in events.iter() {
+        if let Some(object) = OwnedObject::defined_by(event).filter(|it| !it.exists(state) && it.exists(&after)) {
+            let project = context.project.or_else(|| inherited_owner(state, event));
+            owners.extend(project.map(|project| (object, Some(project))));
+        }
+        owners.extend(OwnedObject::removed_by(event).filter(|it| !it.exists(&after)).map(|object| (object, None)));
+        // A disk that nobody owns or uses joins the project of the first VM that attaches it.
+        let (project, spec) = match event {
+            Event::VmDefined(e) => (context.project, &e.spec),
+            Event::VmSpecChanged(e) => (state.recorded_owner(&OwnedObject::Vm(e.vm)), &e.spec),
+            _ => continue,
+        };
+        let is_free = |disk: &DiskId| {
+            project.is_some()
+                && is_vm_disk(&after, *disk)
+                && state.owner_of(&OwnedObject::Disk(*disk)).is_none()
+                && (!state.disks.contains(disk) || state.vms_with(*disk).next().is_none())
+        };
+        owners.extend(disks_of(spec).filter(is_free).map(|disk| (OwnedObject::Disk(disk), project)));
+    }
+    events.extend(owners.into_iter().flat_map(|(object, project)| change_events(state, &after, object, project)));
+}
+
+/// A job belongs to the owner of what it works on. Disks keep their owner while their domain is detached, so an imported
+/// template returns to its project.
+fn inherited_owner(state: &State, event: &Event) -> Option<ProjectId> {
+    let of_disk = |disk: DiskId| state.recorded_owner(&OwnedObject::Disk(disk));
+    let of_vm = |vm: VmId| state.recorded_owner(&OwnedObject::Vm(vm));
+    match event {
+        Event::JobOrdered(e) => e.definition.vm.map_or_else(|| e.definition.locks.iter().copied().find_map(of_disk), of_vm),
+        Event::BackupTaskOrdered(e) => e.definition.work.vm().and_then(of_vm),
+        Event::TemplateDefined(e) => own_disks_of(&e.definition.spec).find_map(of_disk),
+        _ => None,
+    }
+}
+
+fn is_vm_disk(state: &State, disk: DiskId) -> bool {
+    state.disks.get(&disk).is_some_and(|it| it.content != DiskContent::Iso && !matches!(it.owner, DiskOwner::Template(_)))
+}
+
+/// A built-in project owns VMs and their disks through its cluster, without an entry.
+fn change_events(before: &State, after: &State, object: OwnedObject, project: Option<ProjectId>) -> Vec<Event> {
+    let mut events: Vec<Event> = Vec::new();
+    let to = match (&object, project.and_then(|project| after.built_in_cluster(project))) {
+        (OwnedObject::Vm(_) | OwnedObject::Job(_), Some(_)) => None,
+        (OwnedObject::Disk(disk), Some(cluster)) if is_vm_disk(after, *disk) => {
+            if after.disk_clusters.get(disk) != Some(&cluster) {
+                events.push(DiskClusterAssigned { disk: *disk, cluster }.into());
+            }
+            None
+        }
+        _ => project,
+    };
+    let from = before.recorded_owner(&object);
+    if from != to {
+        events.push(OwnerChanged { object, from, to }.into());
+    }
+    events
+}
+
+pub(super) fn assign(context: &Context<'_>, objects: &[OwnedObject], project: Option<ProjectId>) -> Result<Decided, Rejection> {
+    let state = context.state;
+    project.map(|project| known_name(state, project)).transpose()?;
+    let mut moved = BTreeMap::new();
+    for object in objects.iter().collect::<BTreeSet<_>>() {
+        let name = found(object.name(state), object.kind(), object.key_text())?;
+        if object.is_task() {
+            return Err(state_error(object.kind(), &name, reasons::TASK_NOT_ASSIGNABLE));
+        }
+        collect(state, object.clone(), project, &mut moved)?;
+        if moved.len() > MOVED_MAX {
+            return Err(validate::invalid("objects", reasons::too_many_items(&MOVED_MAX)));
+        }
+    }
+    // The former project's members could still read or cancel a task.
+    let jobs = state.jobs.values().flat_map(|job| job.locks.iter().copied().map(OwnedObject::Disk).chain(job.vm.map(OwnedObject::Vm)));
+    let backups = state.backup_tasks.values().filter_map(|task| task.work.vm().map(OwnedObject::Vm));
+    if let Some(busy) = jobs.chain(backups).find(|object| moved.contains_key(object)) {
+        return Err(state_error(busy.kind(), &busy.name(state).unwrap_or_default(), reasons::ASSIGN_DURING_TASK));
+    }
+    Ok(Decided::many(moved.into_iter().flat_map(|(object, to)| change_events(state, state, object, to)).collect()))
+}
+
+/// Adds the object, and those that move with it.
+fn collect(state: &State, object: OwnedObject, project: Option<ProjectId>, moved: &mut BTreeMap<OwnedObject, Option<ProjectId>>) -> Result<(), Rejection> {
+    match &object {
+        OwnedObject::Vm(id) => {
+            let vm = found(state.vms.get(id), object.kind(), id)?;
+            let owner = project.unwrap_or(vm.cluster.into());
+            placement::check_cluster(state, owner, vm.cluster)?;
+            let kept = state.snapshots_of(*id).into_iter().flat_map(|(_, it)| it.volumes.keys().copied());
+            let disks = state.specs_of(id, vm).flat_map(disks_of).chain(kept).filter(|disk| is_vm_disk(state, *disk));
+            moved.extend(disks.map(|disk| (OwnedObject::Disk(disk), Some(owner))));
+            let addresses = state.floating_ips_of(*id).map(|(ip, _)| OwnedObject::FloatingIp(ip));
+            moved.extend(addresses.filter(|ip| state.owners.contains(ip)).map(|ip| (ip, project)));
+        }
+        OwnedObject::Template(_) => {
+            for (_, template) in state.versions_of(&object.name(state).unwrap_or_default()) {
+                moved.extend(own_disks_of(&template.spec).map(|disk| (OwnedObject::Disk(disk), project)));
+            }
+        }
+        OwnedObject::Pool(key) => {
+            let mut members = state.members_of(state.pool_name(*key).unwrap_or_default());
+            members.try_for_each(|(vm, _)| collect(state, OwnedObject::Vm(vm), project, moved))?;
+        }
+        _ => {}
+    }
+    moved.entry(object).or_insert(project);
+    Ok(())
+}

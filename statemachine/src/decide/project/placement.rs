@@ -1,0 +1,250 @@
+//! The check that keeps objects within their projects, whoever acts. It compares what each touched object uses before
+//! and after a decision, so it needs no rule for each command, and a withdrawn grant blocks only additions.
+
+use std::collections::BTreeSet;
+
+use super::{describe, state_error};
+use crate::command::{Actor, Command, StorageCommand};
+use crate::decide::Context;
+use crate::event::Event;
+use crate::ids::{ClusterId, DomainId};
+use crate::project::{OwnedObject, ProjectId};
+use crate::reasons;
+use crate::rejection::{EntityKind, Rejection};
+use crate::state::{Scope, State, UserRole, VmSpec};
+use crate::storage::{DiskContent, Job, JobStep, StepEffect, disks_of, own_disks_of};
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Dependency {
+    Cluster(ClusterId),
+    Domain(DomainId),
+    Network(String),
+    Repository(String),
+    /// An object that must belong to the same project.
+    Private(OwnedObject),
+    /// An object that may also belong to the site.
+    Shared(OwnedObject),
+    /// A NIC without the security group that its network requires, which is never allowed.
+    UnfilteredNic { nic: String, network: String, group: String },
+}
+
+pub(in crate::decide) fn check(context: &Context<'_>, events: &[Event]) -> Result<(), Rejection> {
+    let state = context.state;
+    let mut objects: BTreeSet<_> = events.iter().filter_map(touched).collect();
+    let moved: BTreeSet<_> = events.iter().filter_map(|event| moved_by(context, event)).collect();
+    let has_tenants = || state.has_projects() || state.cluster_settings.values().any(|it| it.isolated);
+    let has_rules = || context.project.is_some() || !moved.is_empty() || !state.required_groups.is_empty() || has_tenants();
+    if objects.is_empty() || is_exempt(context) || !has_rules() {
+        return Ok(());
+    }
+    let after = context.state_after(events);
+    // A disk follows its VM to another cluster without an event of its own.
+    let vms = objects.iter().filter_map(|it| if let OwnedObject::Vm(id) = it { after.vms.get(id) } else { None });
+    let disks: Vec<_> = vms.flat_map(|vm| disks_of(&vm.spec)).map(OwnedObject::Disk).collect();
+    objects.extend(disks);
+    if !moved.is_empty() {
+        objects.extend(possible_referrers(state));
+    }
+    let check = PlacementCheck { context, after: &after, moved };
+    objects.iter().try_for_each(|object| check.additions(object, dependencies(&after, object)))?;
+    events.iter().try_for_each(|event| if let Event::JobOrdered(e) = event { check.job(&e.definition) } else { Ok(()) })
+}
+
+/// The object whose dependencies or quota usage the event can raise.
+pub(in crate::decide) fn touched(event: &Event) -> Option<OwnedObject> {
+    Some(match event {
+        Event::VmSpecChanged(e) => OwnedObject::Vm(e.vm),
+        Event::VmClusterChanged(e) => OwnedObject::Vm(e.vm),
+        Event::VmRunOnceChanged(e) => OwnedObject::Vm(e.vm),
+        Event::NicPolicyChanged(e) => OwnedObject::Vm(e.vm),
+        Event::SnapshotScheduleChanged(e) => OwnedObject::Vm(e.vm),
+        Event::DiskClusterAssigned(e) => OwnedObject::Disk(e.disk),
+        Event::FloatingIpAttached(e) => OwnedObject::FloatingIp(e.ip),
+        Event::OwnerChanged(e) => e.object.clone(),
+        _ => return OwnedObject::defined_by(event),
+    })
+}
+
+fn moved_by(context: &Context<'_>, event: &Event) -> Option<OwnedObject> {
+    matches!(context.request.command, Command::Project(_)).then(|| touched(event)).flatten()
+}
+
+/// Hosts only finish what was accepted before, and an import recovers existing data unless it names a project.
+fn is_exempt(context: &Context<'_>) -> bool {
+    let is_import = matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
+    matches!(context.request.actor, Actor::Host(_)) || is_import && context.project.is_none()
+}
+
+fn possible_referrers(state: &State) -> Vec<OwnedObject> {
+    let mut all: Vec<_> = state.vms.iter().map(|(id, _)| OwnedObject::Vm(*id)).collect();
+    all.extend(state.templates.values().map(|it| OwnedObject::template(&it.name)));
+    all.extend(state.pools.iter().map(|(name, _)| OwnedObject::pool(name)));
+    all.extend(state.security_groups.iter().map(|(name, _)| OwnedObject::security_group(name)));
+    all.extend(state.required_groups.iter().map(|(name, _)| OwnedObject::network(name)));
+    all.extend(state.floating_ips.iter().map(|(ip, _)| OwnedObject::FloatingIp(*ip)));
+    all.extend(state.backup_schedules.iter().map(|(name, _)| OwnedObject::BackupSchedule(name.clone())));
+    all
+}
+
+/// Empty if the object does not exist.
+fn dependencies(state: &State, object: &OwnedObject) -> Vec<Dependency> {
+    let Some(name) = object.name(state) else { return Vec::new() };
+    // The site's own schedules and floating addresses serve the VMs of any project.
+    let owner = state.recorded_owner(object);
+    let mut all = Vec::new();
+    match object {
+        OwnedObject::Vm(id) => {
+            let Some(vm) = state.vms.get(id) else { return all };
+            all.push(Dependency::Cluster(vm.cluster));
+            all.extend(state.specs_of(id, vm).flat_map(|spec| of_guest(state, spec)));
+            let kept = state.snapshots_of(*id).into_iter().flat_map(|(_, it)| it.volumes.keys().copied());
+            all.extend(kept.map(|disk| Dependency::Private(OwnedObject::Disk(disk))));
+            all.extend(state.pool_members.get(id).map(|it| Dependency::Private(OwnedObject::pool(&it.pool))));
+        }
+        OwnedObject::Disk(id) => all.extend(state.domains_under([*id].into_iter()).into_iter().map(Dependency::Domain)),
+        OwnedObject::Template(_) => all.extend(state.versions_of(&name).iter().flat_map(|(_, it)| of_spec(state, &it.spec))),
+        OwnedObject::Pool(_) => {
+            let Some(template) = state.pools.get(&name).and_then(|it| state.templates.get(&it.template)) else { return all };
+            all.push(Dependency::Shared(OwnedObject::template(&template.name)));
+            all.extend(state.default_cluster_of(owner).map(Dependency::Cluster));
+            all.extend(state.domains_under(own_disks_of(&template.spec)).into_iter().map(Dependency::Domain));
+            all.extend(of_spec(state, &template.spec).into_iter().filter(|it| !matches!(it, Dependency::Private(_))));
+        }
+        OwnedObject::Network(_) => all.extend(state.required_groups.get(&name).map(|it| Dependency::Shared(OwnedObject::security_group(it)))),
+        OwnedObject::SecurityGroup(_) => {
+            let rules = state.security_groups.get(&name).into_iter().flat_map(|it| &it.rules);
+            all.extend(rules.filter_map(|rule| rule.group.as_deref()).map(OwnedObject::security_group).map(Dependency::Private));
+        }
+        OwnedObject::FloatingIp(ip) => {
+            let Some(floating) = owner.and(state.floating_ips.get(ip)) else { return all };
+            all.push(Dependency::Network(floating.network.clone()));
+            all.extend(floating.vm.map(OwnedObject::Vm).map(Dependency::Private));
+        }
+        OwnedObject::BackupSchedule(_) => {
+            let Some(schedule) = owner.and(state.backup_schedules.get(&name)) else { return all };
+            all.push(Dependency::Repository(schedule.repository.clone()));
+            all.extend(schedule.vms.union(&schedule.excluded).map(|vm| Dependency::Private(OwnedObject::Vm(*vm))));
+        }
+        OwnedObject::Job(_) | OwnedObject::BackupTask(_) => {}
+    }
+    all
+}
+
+fn of_spec(state: &State, spec: &VmSpec) -> Vec<Dependency> {
+    let disks = disks_of(spec).filter_map(|id| match state.disks.get(&id)?.content {
+        DiskContent::Iso => Some(Dependency::Shared(OwnedObject::Disk(id))),
+        DiskContent::Data | DiskContent::Variables => Some(Dependency::Private(OwnedObject::Disk(id))),
+    });
+    let networks = spec.nics.iter().filter(|nic| nic.is_on_network()).map(|nic| Dependency::Network(nic.network.clone()));
+    let groups = spec.nics.iter().flat_map(|nic| &nic.security_groups);
+    disks.chain(networks).chain(groups.map(|name| Dependency::Shared(OwnedObject::security_group(name)))).collect()
+}
+
+fn of_guest(state: &State, spec: &VmSpec) -> Vec<Dependency> {
+    let unfiltered = spec.nics.iter().filter_map(|nic| {
+        let group = state.required_groups.get(&nic.network).filter(|it| !nic.security_groups.contains(*it))?.clone();
+        Some(Dependency::UnfilteredNic { nic: nic.id.clone(), network: nic.network.clone(), group })
+    });
+    of_spec(state, spec).into_iter().chain(unfiltered).collect()
+}
+
+struct PlacementCheck<'a> {
+    context: &'a Context<'a>,
+    after: &'a State,
+    /// The objects that the request assigns to another project. Existing references to them count as additions.
+    moved: BTreeSet<OwnedObject>,
+}
+
+impl PlacementCheck<'_> {
+    /// A job takes effect in a host's report, which is too late for a rejection.
+    fn job(&self, job: &Job) -> Result<(), Rejection> {
+        job.steps.iter().try_for_each(|step| match (step, job.vm) {
+            (JobStep::Move { disk, domain }, _) => self.additions(&OwnedObject::Disk(*disk), vec![Dependency::Domain(*domain)]),
+            (JobStep::Make { then: StepEffect::Restore { snapshot, .. }, .. }, Some(vm)) => {
+                let restored = self.after.snapshots.get(&(vm, *snapshot)).map(|it| of_guest(self.after, &it.spec));
+                self.additions(&OwnedObject::Vm(vm), restored.unwrap_or_default())
+            }
+            _ => Ok(()),
+        })
+    }
+
+    fn additions(&self, object: &OwnedObject, wanted: Vec<Dependency>) -> Result<(), Rejection> {
+        let before = self.context.state;
+        let keeps_owner = before.owner_of(object) == self.after.owner_of(object);
+        let existing = BTreeSet::from_iter(if keeps_owner { dependencies(before, object) } else { Vec::new() });
+        let has_moved = |dependency: &Dependency| match dependency {
+            Dependency::Private(other) | Dependency::Shared(other) => self.moved.contains(other),
+            Dependency::Network(name) => self.moved.contains(&OwnedObject::network(name)),
+            _ => false,
+        };
+        wanted.iter().filter(|it| !existing.contains(*it) || has_moved(it)).try_for_each(|it| self.allows(object, it))
+    }
+
+    fn allows(&self, object: &OwnedObject, dependency: &Dependency) -> Result<(), Rejection> {
+        let (state, owner) = (self.after, self.after.owner_of(object));
+        let require = |is_granted: bool, project, kind, name: &str| match is_granted {
+            true => Ok(()),
+            false => Err(not_granted(state, project, kind, name)),
+        };
+        match (dependency, owner) {
+            (Dependency::UnfilteredNic { nic, network, group }, _) => {
+                Err(Rejection::NetworkState { name: network.clone(), why: reasons::nic_lacks_required_group(nic, group) })
+            }
+            (Dependency::Shared(other), _) if !state.owners.contains(other) => Ok(()),
+            (Dependency::Shared(other) | Dependency::Private(other), _) => self.same_owner(object, other),
+            (Dependency::Network(name), _) if state.owners.contains(&OwnedObject::network(name)) => self.same_owner(object, &OwnedObject::network(name)),
+            (_, None) => Ok(()),
+            (Dependency::Cluster(cluster), Some(project)) => check_cluster(state, project, *cluster),
+            (Dependency::Domain(id), Some(project)) => {
+                let Some(domain) = state.domains.get(id) else { return Ok(()) };
+                require(may_use_domain(self.context, project, *id), project, EntityKind::Domain, &domain.name)
+            }
+            (Dependency::Network(name), Some(project)) => require(state.project_may_use_network(project, name), project, EntityKind::Network, name),
+            (Dependency::Repository(name), Some(project)) => {
+                let is_granted = state.built_in_cluster(project).is_some() || state.project_may_use_repository(project, name);
+                require(is_granted, project, EntityKind::Repository, name)
+            }
+        }
+    }
+
+    /// Clusters may share disks, as they could before projects existed.
+    fn same_owner(&self, object: &OwnedObject, other: &OwnedObject) -> Result<(), Rejection> {
+        let state = self.after;
+        let is_recorded = state.owners.contains(object) || state.owners.contains(other);
+        if !is_recorded || state.owner_of(object) == state.owner_of(other) {
+            return Ok(());
+        }
+        let Some(described) = describe(state, other) else { return Ok(()) };
+        let is_visible = self.context.narrow_roles().is_none_or(|roles| roles.on_owner(state, other).is_some());
+        let shown = if is_visible { described } else { format!("{} (hidden)", other.kind().label()) };
+        Err(state_error(object.kind(), &object.name(state).unwrap_or_default(), reasons::cross_project_reference(&shown)))
+    }
+}
+
+/// A built-in project's grants are the roles of its members, however the requesting one has obtained theirs.
+pub(in crate::decide) fn may_use_domain(context: &Context<'_>, project: ProjectId, domain: DomainId) -> bool {
+    let state = context.state;
+    let has_roles = || {
+        context.narrow_roles().is_some_and(|roles| {
+            roles.on_project(state, project) == Some(UserRole::Admin) && roles.on(state, Scope::Domain(domain)) >= Some(UserRole::Operator)
+        })
+    };
+    state.project_may_use_domain(project, domain) || !state.projects.contains(&project) && has_roles()
+}
+
+pub(in crate::decide) fn check_cluster(state: &State, project: ProjectId, cluster: ClusterId) -> Result<(), Rejection> {
+    match state.clusters.get(&cluster).filter(|_| !state.project_may_use_cluster(project, cluster)) {
+        Some(known) => Err(not_granted(state, project, EntityKind::Cluster, &known.name)),
+        None => Ok(()),
+    }
+}
+
+fn not_granted(state: &State, project: ProjectId, kind: EntityKind, name: &str) -> Rejection {
+    let owner = state.project_name(project).unwrap_or_default();
+    let why = match (state.projects.contains(&project), kind) {
+        (true, _) => reasons::not_granted_to_project(&owner),
+        (false, EntityKind::Domain) => reasons::domain_of_other_tenant(&owner),
+        (false, _) => reasons::built_in_project_cluster(&owner),
+    };
+    state_error(kind, name, why)
+}

@@ -1,0 +1,40 @@
+//! Keeps the grants and the objects that a project lost after the restore point from returning to it.
+
+use crate::event::{Event, OwnerChanged, ProjectDefined, RequiredGroupChanged};
+use crate::project::{OwnedObject, Project};
+use crate::state::State;
+
+pub(super) fn grants(state: &State, newest: &State) -> Vec<Event> {
+    let limited = state.projects.iter().filter_map(|(&project, known)| {
+        let later = newest.projects.get(&project)?;
+        let definition = Project {
+            clusters: &known.clusters & &later.clusters,
+            domains: &known.domains & &later.domains,
+            networks: &known.networks & &later.networks,
+            repositories: &known.repositories & &later.repositories,
+            ..known.clone()
+        };
+        (definition != *known).then(|| ProjectDefined { project, definition }.into())
+    });
+    limited.collect()
+}
+
+/// An object that moved to a project newer than the restore point returns to its cluster or to the site. That project
+/// cannot be restored, because the log will use its id again.
+pub(super) fn owners(state: &State, newest: &State) -> Vec<Event> {
+    // The restore has removed all disks, which return with their domains or from backups.
+    let is_in_both = |it: &&OwnedObject| !it.is_task() && it.exists(newest) && (matches!(it, OwnedObject::Disk(_)) || it.exists(state));
+    let moves = state.owners.changed(&newest.owners).filter(is_in_both).filter_map(|object| {
+        let from = state.recorded_owner(object);
+        let to = newest.recorded_owner(object).filter(|project| state.project_name(*project).is_some());
+        (from != to).then(|| OwnerChanged { object: object.clone(), from, to }.into())
+    });
+    moves.collect()
+}
+
+pub(super) fn required_groups(state: &State, newest: &State) -> Vec<Event> {
+    let added = newest.required_groups.iter().filter(|(network, group)| {
+        state.required_groups.get(*network) != Some(*group) && state.security_groups.contains(group) && OwnedObject::network(network).exists(state)
+    });
+    added.map(|(network, group)| RequiredGroupChanged { network: network.clone(), group: Some(group.clone()) }.into()).collect()
+}
