@@ -126,7 +126,8 @@ pub fn project_usage(state: &State, projects: impl IntoIterator<Item = ProjectId
     }
     let pending = Pending::of(state);
     let has_built_in = projects.iter().any(|project| !state.projects.contains(project));
-    let of_clusters = state.vms.iter().take_while(|_| has_built_in).filter(|(id, _)| !state.owners.contains(&OwnedObject::Vm(**id)));
+    let of_clusters =
+        state.vms.iter().take_while(|_| has_built_in).filter(|(id, _)| !state.owners.contains(&OwnedObject::Vm(**id)));
     let recorded = projects.iter().flat_map(|project| state.vms_of(*project).map(|(id, vm)| (*project, id, vm)));
     for (project, ref id, vm) in of_clusters.map(|(id, vm)| (ProjectId::from(vm.cluster), *id, vm)).chain(recorded) {
         let Some(usage) = all.get_mut(&project).filter(|_| !state.is_drill_guest(*id)) else { continue };
@@ -137,9 +138,12 @@ pub fn project_usage(state: &State, projects: impl IntoIterator<Item = ProjectId
         usage.storage_bytes = usage.storage_bytes.saturating_add(snapshot_bytes(state, &pending, *id, vm));
     }
     add_missing_pool_vms(state, &mut all);
-    let of_clusters = state.disk_clusters.iter().take_while(|_| has_built_in).map(|(disk, it)| (ProjectId::from(*it), disk));
+    let of_clusters =
+        state.disk_clusters.iter().take_while(|_| has_built_in).map(|(disk, it)| (ProjectId::from(*it), disk));
     let recorded = projects.iter().flat_map(|project| {
-        state.objects_of(*project).filter_map(|it| if let OwnedObject::Disk(disk) = it { Some((*project, disk)) } else { None })
+        state
+            .objects_of(*project)
+            .filter_map(|it| if let OwnedObject::Disk(disk) = it { Some((*project, disk)) } else { None })
     });
     for (project, disk) in of_clusters.chain(recorded).filter(|(_, disk)| !state.is_drill_disk(**disk)) {
         if let Some(usage) = all.get_mut(&project) {

@@ -251,7 +251,8 @@ impl Rejection {
             | Rejection::NetworkState { .. }
             | Rejection::SecurityGroupState { .. }
             | Rejection::ClusterState { .. }
-            | Rejection::QuotaExceeded { .. } | Rejection::ProjectQuotaExceeded { .. }
+            | Rejection::QuotaExceeded { .. }
+            | Rejection::ProjectQuotaExceeded { .. }
             | Rejection::FeatureLevel { .. } => RejectionClass::Conflict,
         }
     }

@@ -99,7 +99,9 @@ fn scheduled_backups(
     let mut due = Vec::new();
     for (name, schedule) in state.backup_schedules.iter().filter(|(_, it)| it.repository == repository) {
         let daily_ms = last_daily_ms(schedule);
-        for (vm, _) in state.vms.iter().filter(|(vm, _)| state.schedule_selects(name, schedule, **vm) && !active.contains(vm)) {
+        for (vm, _) in
+            state.vms.iter().filter(|(vm, _)| state.schedule_selects(name, schedule, **vm) && !active.contains(vm))
+        {
             due.extend(is_due(state, name, schedule, *vm, now_ms, daily_ms).map(|last_ms| (last_ms, *vm, name)));
         }
     }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BackupCommand, Command, InboundCommand, InventoryCommand, NetworkSettings, PhysicalSettings, QuotaChange, StorageCommand,
-    TrafficCommand, VmSchedulingChange, VmSubject,
+    BackupCommand, Command, InboundCommand, InventoryCommand, NetworkSettings, PhysicalSettings, QuotaChange,
+    StorageCommand, TrafficCommand, VmSchedulingChange, VmSubject,
 };
 use crate::ids::{ClusterId, DomainId, ProjectId};
 use crate::project::OwnedObject;
@@ -14,13 +14,25 @@ use crate::state::{RunStrategy, VmSpec};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ProjectCommand {
-    Create { name: String, change: ProjectChange },
+    Create {
+        name: String,
+        change: ProjectChange,
+    },
     /// `name` renames the project.
-    Change { project: ProjectId, name: Option<String>, change: ProjectChange },
-    Remove { project: ProjectId },
+    Change {
+        project: ProjectId,
+        name: Option<String>,
+        change: ProjectChange,
+    },
+    Remove {
+        project: ProjectId,
+    },
     /// Moves objects, each with its disks, floating addresses or pool VMs. `None` returns them to their cluster or to the
     /// site. Objects that refer to each other must move in one command.
-    Assign { objects: Vec<OwnedObject>, project: Option<ProjectId> },
+    Assign {
+        objects: Vec<OwnedObject>,
+        project: Option<ProjectId>,
+    },
 }
 
 /// `None` leaves a field unchanged, and a set replaces the whole set.
@@ -59,10 +71,14 @@ pub enum CreatingCommand {
 impl From<CreatingCommand> for Command {
     fn from(command: CreatingCommand) -> Command {
         match command {
-            CreatingCommand::VmDefine { name, cluster, spec, run_strategy } => Command::VmDefine { name, cluster, spec: *spec, run_strategy },
+            CreatingCommand::VmDefine { name, cluster, spec, run_strategy } => {
+                Command::VmDefine { name, cluster, spec: *spec, run_strategy }
+            }
             CreatingCommand::VmSchedule { subject, scheduling } => Command::VmSchedule { subject, scheduling },
             CreatingCommand::NetworkCreate { name, settings } => Command::NetworkCreate { name, settings },
-            CreatingCommand::PhysicalNetworkCreate { name, settings } => Command::PhysicalNetworkCreate { name, settings },
+            CreatingCommand::PhysicalNetworkCreate { name, settings } => {
+                Command::PhysicalNetworkCreate { name, settings }
+            }
             CreatingCommand::Storage(command) => Command::Storage(command),
             CreatingCommand::Inventory(command) => Command::Inventory(command),
             CreatingCommand::Traffic(command) => Command::Traffic(command),
@@ -78,10 +94,14 @@ impl Command {
     /// that already names a project.
     pub fn in_project(self, project: ProjectId) -> Command {
         let command = match self {
-            Command::VmDefine { name, cluster, spec, run_strategy } => CreatingCommand::VmDefine { name, cluster, spec: Box::new(spec), run_strategy },
+            Command::VmDefine { name, cluster, spec, run_strategy } => {
+                CreatingCommand::VmDefine { name, cluster, spec: Box::new(spec), run_strategy }
+            }
             Command::VmSchedule { subject, scheduling } => CreatingCommand::VmSchedule { subject, scheduling },
             Command::NetworkCreate { name, settings } => CreatingCommand::NetworkCreate { name, settings },
-            Command::PhysicalNetworkCreate { name, settings } => CreatingCommand::PhysicalNetworkCreate { name, settings },
+            Command::PhysicalNetworkCreate { name, settings } => {
+                CreatingCommand::PhysicalNetworkCreate { name, settings }
+            }
             Command::Storage(command) => CreatingCommand::Storage(command),
             Command::Inventory(command) => CreatingCommand::Inventory(command),
             Command::Traffic(command) => CreatingCommand::Traffic(command),

@@ -4,8 +4,8 @@
 use super::table::command_table;
 use super::{
     Context, Decided, affinity, annotations, audit, auth, chosen_id, cluster, composite, custom_role, data_center,
-    devices, directory_sync, fencing, host, instance_type, metadata, migration, network, pinning, power, project, quota, reboot,
-    recover, run_once, session, site, spm, storage, suspension, upgrade, users, validate, vm, webhook,
+    devices, directory_sync, fencing, host, instance_type, metadata, migration, network, pinning, power, project,
+    quota, reboot, recover, run_once, session, site, spm, storage, suspension, upgrade, users, validate, vm, webhook,
 };
 use crate::command::{Command, InventoryCommand, NewObject, PlacementCommand, PreflightFailure, VmSubject};
 use crate::reasons;

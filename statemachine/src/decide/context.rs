@@ -64,7 +64,8 @@ impl<'a> Context<'a> {
 
     /// The source's cluster, if the request's project may use it.
     pub(super) fn cluster_of_clone(&self, source: &Vm) -> Option<ClusterId> {
-        Some(source.cluster).filter(|it| self.project.is_none_or(|project| self.state.project_may_use_cluster(project, *it)))
+        Some(source.cluster)
+            .filter(|it| self.project.is_none_or(|project| self.state.project_may_use_cluster(project, *it)))
     }
 
     /// The request's project, unless it is built in.

@@ -216,7 +216,8 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     }
     // A role on a domain or a template must not create objects in the project of others.
     let creates = selection::creates_object(context);
-    let storage_roles = command.storage_roles(&StorageRoles { state }).filter(|_| !creates || context.project.is_none());
+    let storage_roles =
+        command.storage_roles(&StorageRoles { state }).filter(|_| !creates || context.project.is_none());
     let (scope, needed) = match storage_roles {
         // A user who has none of these roles is pointed to the general one.
         Some(required) if required.iter().any(|(scope, _)| roles.on(state, *scope).is_some()) => {

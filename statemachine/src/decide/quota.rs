@@ -24,11 +24,15 @@ pub(super) fn set(context: &Context<'_>, cluster: ClusterId, quota: Quota) -> Re
 /// Rejects events that raise a usage above its limit. A project that is above a lowered limit can still do all else.
 pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Result<(), Rejection> {
     let state = context.state;
-    if state.quotas.is_empty() && state.projects.is_empty() || is_exempt(context) || !events.iter().any(|event| can_raise_usage(context, event)) {
+    if state.quotas.is_empty() && state.projects.is_empty()
+        || is_exempt(context)
+        || !events.iter().any(|event| can_raise_usage(context, event))
+    {
         return Ok(());
     }
     let after = context.state_after(events);
-    let owners: BTreeSet<_> = events.iter().filter_map(placement::touched).map(|it| after.recorded_owner(&it)).collect();
+    let owners: BTreeSet<_> =
+        events.iter().filter_map(placement::touched).map(|it| after.recorded_owner(&it)).collect();
     // An object without a recorded owner can count toward any cluster, such as a job on a shared disk.
     let built_in = state.quotas.iter().filter(|_| owners.contains(&None)).map(|(cluster, _)| ProjectId::from(*cluster));
     let limited = owners.iter().flatten().copied().filter(|project| state.project_quota(*project) != Quota::default());
@@ -36,11 +40,17 @@ pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Result<(), Rejec
 }
 
 /// Also for the end of an upload, because only then is the virtual size of the image known.
-pub(super) fn check_growth(state: &State, after: &State, projects: impl IntoIterator<Item = ProjectId>) -> Result<(), Rejection> {
+pub(super) fn check_growth(
+    state: &State,
+    after: &State,
+    projects: impl IntoIterator<Item = ProjectId>,
+) -> Result<(), Rejection> {
     let mut exceeded = quota::project_usage(after, projects);
     exceeded.retain(|project, usage| excess(state.project_quota(*project), QuotaUsage::default(), *usage).is_some());
     for (project, before) in quota::project_usage(state, exceeded.keys().copied()) {
-        if let Some((resource, [used, requested, limit])) = excess(state.project_quota(project), before, exceeded[&project]) {
+        if let Some((resource, [used, requested, limit])) =
+            excess(state.project_quota(project), before, exceeded[&project])
+        {
             let (name, resource) = (state.project_name(project).unwrap_or_default().to_owned(), resource.to_owned());
             return Err(match state.projects.contains(&project) {
                 true => Rejection::ProjectQuotaExceeded { name, resource, used, requested, limit },
@@ -61,10 +71,18 @@ fn is_exempt(context: &Context<'_>) -> bool {
 fn can_raise_usage(context: &Context<'_>, event: &Event) -> bool {
     match event {
         Event::VmSpecChanged(e) => context.state.vms.get(&e.vm).is_none_or(|vm| {
-            e.spec.vcpus > vm.spec.vcpus || e.spec.memory_mib > vm.spec.memory_mib || !e.spec.volumes().eq(vm.spec.volumes())
+            e.spec.vcpus > vm.spec.vcpus
+                || e.spec.memory_mib > vm.spec.memory_mib
+                || !e.spec.volumes().eq(vm.spec.volumes())
         }),
-        Event::OwnerChanged(_) | Event::DiskClusterAssigned(_) => matches!(context.request.command, Command::Project(_)),
-        Event::VmDefined(_) | Event::VmClusterChanged(_) | Event::JobOrdered(_) | Event::PoolDefined(_) | Event::SnapshotScheduleChanged(_) => true,
+        Event::OwnerChanged(_) | Event::DiskClusterAssigned(_) => {
+            matches!(context.request.command, Command::Project(_))
+        }
+        Event::VmDefined(_)
+        | Event::VmClusterChanged(_)
+        | Event::JobOrdered(_)
+        | Event::PoolDefined(_)
+        | Event::SnapshotScheduleChanged(_) => true,
         _ => false,
     }
 }

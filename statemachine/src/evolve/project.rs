@@ -18,8 +18,8 @@ pub(super) fn owner_changed(state: &mut State, e: &OwnerChanged, at: At) {
         state.owners.insert(e.object.clone(), Ownership { project, since: at.seq });
         state.project_objects.insert((project, e.object.clone()), ());
         if let OwnedObject::Disk(disk) = &e.object {
- state.disk_clusters.remove(disk);
- }
+            state.disk_clusters.remove(disk);
+        }
     }
 }
 

@@ -19,7 +19,8 @@ impl State {
     }
 
     pub fn project_may_use_cluster(&self, project: ProjectId, cluster: ClusterId) -> bool {
-        project == ProjectId::from(cluster) || self.projects.get(&project).is_some_and(|it| it.clusters.contains(&cluster))
+        project == ProjectId::from(cluster)
+            || self.projects.get(&project).is_some_and(|it| it.clusters.contains(&cluster))
     }
 
     /// An isolated cluster has no list of domains. It may use all except those that only other tenants administer.
@@ -54,10 +55,15 @@ impl State {
         if isolated.is_empty() {
             return tenants;
         }
-        let holders = self.roles.iter().filter(|((_, scope), role)| *scope == Scope::Domain(domain) && **role >= UserRole::Operator);
+        let holders = self
+            .roles
+            .iter()
+            .filter(|((_, scope), role)| *scope == Scope::Domain(domain) && **role >= UserRole::Operator);
         for ((holder, _), role) in holders {
             for principal in self.overlapping_principals(holder) {
-                let is_admin = |id: &&ClusterId| self.roles.get(&(principal.clone(), Scope::Cluster(**id))) == Some(&UserRole::Admin);
+                let is_admin = |id: &&ClusterId| {
+                    self.roles.get(&(principal.clone(), Scope::Cluster(**id))) == Some(&UserRole::Admin)
+                };
                 for cluster in isolated.iter().filter(is_admin) {
                     let highest = tenants.entry(ProjectId::from(*cluster)).or_insert(*role);
                     *highest = (*highest).max(*role);
@@ -72,7 +78,9 @@ impl State {
         let mut all = vec![principal.clone()];
         match principal {
             Principal::User(name) => {
-                all.extend(self.users.get(name).into_iter().flat_map(|user| user.groups.iter().cloned().map(Principal::Group)));
+                all.extend(
+                    self.users.get(name).into_iter().flat_map(|user| user.groups.iter().cloned().map(Principal::Group)),
+                );
             }
             Principal::Group(group) => {
                 let members = self.users.iter().filter(|(_, user)| user.groups.contains(group));

@@ -73,7 +73,9 @@ impl OwnedObject {
         match self {
             Self::Vm(id) => state.vms.get(id).map(|vm| vm.name.clone()),
             Self::Disk(id) => state.disks.get(id).map(|disk| disk.name.clone()),
-            Self::Template(key) => state.templates.values().map(|it| &it.name).find(|it| TemplateKey::of(it) == *key).cloned(),
+            Self::Template(key) => {
+                state.templates.values().map(|it| &it.name).find(|it| TemplateKey::of(it) == *key).cloned()
+            }
             Self::Pool(key) => state.pool_name(*key).map(str::to_owned),
             Self::Network(key) => state.network_name(*key).map(str::to_owned),
             Self::SecurityGroup(name) => state.security_groups.contains(name).then(|| name.clone()),
@@ -89,8 +91,14 @@ impl OwnedObject {
     /// Identifies an object that does not exist in an error.
     pub(crate) fn key_text(&self) -> String {
         match self {
-            Self::Vm(VmId(id)) | Self::Disk(DiskId(id)) | Self::Template(TemplateKey(id)) | Self::Pool(PoolKey(id)) | Self::Network(NetworkKey(id)) => id.to_string(),
-            Self::SecurityGroup(name) | Self::BackupSchedule(name) => name.escape_debug().take(crate::names::VM_MAX).collect(),
+            Self::Vm(VmId(id))
+            | Self::Disk(DiskId(id))
+            | Self::Template(TemplateKey(id))
+            | Self::Pool(PoolKey(id))
+            | Self::Network(NetworkKey(id)) => id.to_string(),
+            Self::SecurityGroup(name) | Self::BackupSchedule(name) => {
+                name.escape_debug().take(crate::names::VM_MAX).collect()
+            }
             Self::FloatingIp(ip) => ip.to_string(),
             Self::Job(JobId(seq)) | Self::BackupTask(Seq(seq)) => seq.to_string(),
         }
@@ -152,6 +160,7 @@ impl State {
                 && self.projects.get(&project).is_none_or(|it| it.repositories.contains(&schedule.repository))
         };
         schedule.selects(self, vm)
-            && (self.owners.is_empty() || self.recorded_owner(&OwnedObject::BackupSchedule(name.to_owned())).is_none_or(covers))
+            && (self.owners.is_empty()
+                || self.recorded_owner(&OwnedObject::BackupSchedule(name.to_owned())).is_none_or(covers))
     }
 }

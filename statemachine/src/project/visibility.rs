@@ -40,7 +40,8 @@ impl Roles {
     }
 
     pub fn sees_cluster(&self, state: &State, cluster: ClusterId) -> bool {
-        self.on(state, Scope::Cluster(cluster)).is_some() || self.any_project(state, |it| it.clusters.contains(&cluster))
+        self.on(state, Scope::Cluster(cluster)).is_some()
+            || self.any_project(state, |it| it.clusters.contains(&cluster))
     }
 
     pub fn sees_repository(&self, state: &State, name: &str) -> bool {
@@ -74,7 +75,13 @@ impl Roles {
                 if self.sees(state, *id) { &mut own } else { &mut others }.insert(group);
             }
         }
-        own.extend(state.required_groups.iter().filter(|(network, _)| self.sees_network(state, network)).map(|(_, group)| group));
+        own.extend(
+            state
+                .required_groups
+                .iter()
+                .filter(|(network, _)| self.sees_network(state, network))
+                .map(|(_, group)| group),
+        );
         let (is_tenant, assigns_groups) = (self.is_tenant(state), self.administers_a_network());
         let sees_all = self.shares_objects(state) || assigns_groups && !is_tenant;
         let is_visible = |name: &&String| {

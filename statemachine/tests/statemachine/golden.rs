@@ -552,6 +552,7 @@ fn samples() -> Vec<Event> {
     ]
     .into_iter()
     .chain(world::storage::events())
+    .chain(world::projects::events(vm))
     .chain(world::backup::events(vm))
     .collect()
 }

@@ -130,7 +130,13 @@ fn random_sequences_reach_permits_exits_and_reboots() {
     // a completed evacuation first, which `placement_rules.rs` tests.
     let tested_elsewhere = ["FeatureLevelActivated", "HostGuestsCalledBack"];
     // `storage_simulation/` tests storage events, with hosts that run the jobs, and `backup_rules.rs` those of backups.
-    let storage = [world::storage::events(), world::backup::events(Default::default())].concat();
+    // Projects need storage too, and have `project_rules/`.
+    let storage = [
+        world::storage::events(),
+        world::backup::events(Default::default()),
+        world::projects::events(Default::default()),
+    ]
+    .concat();
     let storage: Vec<_> = storage.iter().map(statemachine::Event::kind).collect();
     let all = statemachine::Event::KINDS.iter().filter(|(kind, _)| !storage.contains(kind)).map(|(_, name)| *name);
     // `user_rules.rs` and hostd's tests cover these: they need a signed-in administrator, a directory or an API.

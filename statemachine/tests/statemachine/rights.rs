@@ -273,6 +273,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     ]
     .into_iter()
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))
+    .chain(world::projects::commands(vm))
     .chain(world::backup::commands(host, vm).into_iter().map(Command::from))
     .collect()
 }
@@ -376,6 +377,7 @@ fn permissions_match_the_golden_table() {
                 BackupCommand::Standby(command) => format!("Standby {}", variant(command)),
                 command => format!("Backup {}", variant(command)),
             },
+            Command::Project(command) => format!("Project {}", variant(command)),
             Command::Traffic(command) => format!("Traffic {}", variant(command)),
             Command::Inbound(command) => format!("Inbound {}", variant(command)),
             Command::Inventory(command) => format!("Inventory {}", variant(command)),

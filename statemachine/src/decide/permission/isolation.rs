@@ -4,7 +4,9 @@
 use pnet_base::MacAddr;
 
 use super::nics::NicRules;
-use crate::command::{CloneSource, NicPolicyChange, RestoreOrder, RestoreTarget, SavedVm, VmSchedulingChange, VmSpecChange};
+use crate::command::{
+    CloneSource, NicPolicyChange, RestoreOrder, RestoreTarget, SavedVm, VmSchedulingChange, VmSpecChange,
+};
 use crate::decide::Context;
 use crate::ids::{ClusterId, DomainId, SnapshotId, TemplateId, VmId};
 use crate::project::{OwnedObject, ProjectId};
@@ -56,7 +58,8 @@ impl Isolation<'_> {
         let Some((known, at)) = self.existing_vm(vm) else { return Ok(()) };
         let after = changed(&known.spec);
         self.additions(at.project, &known.spec, &after)?;
-        let had_mac = |nic: &Nic, mac| known.spec.nics.iter().any(|old| old.network == nic.network && old.mac_of(vm) == mac);
+        let had_mac =
+            |nic: &Nic, mac| known.spec.nics.iter().any(|old| old.network == nic.network && old.mac_of(vm) == mac);
         self.macs(at, &after, |nic, mac| had_mac(nic, mac) || Nic { mac: None, ..nic.clone() }.mac_of(vm) == mac)?;
         // The running or suspended guest follows the policy of a changed NIC, but may have it on another network.
         let Some(held) = self.state.held_spec(&vm, known) else { return Ok(()) };
@@ -64,12 +67,22 @@ impl Isolation<'_> {
         changed_nics.try_for_each(|nic| self.policy(at.project, held, &nic.id, |_| nic.policy()))
     }
 
-    pub(in crate::decide) fn define_with_probes(&self, cluster: Option<ClusterId>, spec: &VmSpec, scheduling: &VmSchedulingChange) -> Checked {
+    pub(in crate::decide) fn define_with_probes(
+        &self,
+        cluster: Option<ClusterId>,
+        spec: &VmSpec,
+        scheduling: &VmSchedulingChange,
+    ) -> Checked {
         self.define(cluster, spec)?;
         self.probes(self.new_vm(cluster).map(|at| at.project), &[], scheduling.probes.as_deref().unwrap_or_default())
     }
 
-    pub(in crate::decide) fn change_with_probes(&self, vm: VmId, change: &VmSpecChange, scheduling: &VmSchedulingChange) -> Checked {
+    pub(in crate::decide) fn change_with_probes(
+        &self,
+        vm: VmId,
+        change: &VmSpecChange,
+        scheduling: &VmSchedulingChange,
+    ) -> Checked {
         self.change(vm, |spec| change.over(spec))?;
         self.probes(self.state.project_of_vm(vm), self.probes_of(vm), scheduling.probes.as_deref().unwrap_or_default())
     }
@@ -94,7 +107,8 @@ impl Isolation<'_> {
 
     fn original_of(&self, project: ProjectId, saved: &SavedVm) -> Option<(VmId, &Vm)> {
         self.state.vms_of(project).find(|(id, vm)| {
-            saved.spec.smbios.uuid == Some(vm.spec.smbios.uuid_of(*id)) || own_disks_of(&vm.spec).any(|disk| saved.disks.contains_key(&disk))
+            saved.spec.smbios.uuid == Some(vm.spec.smbios.uuid_of(*id))
+                || own_disks_of(&vm.spec).any(|disk| saved.disks.contains_key(&disk))
         })
     }
 
@@ -119,7 +133,9 @@ impl Isolation<'_> {
     }
 
     fn policy(&self, project: ProjectId, spec: &VmSpec, id: &str, wanted: impl Fn(&Nic) -> NicPolicy) -> Checked {
-        let (Some(rules), Some(old)) = (self.nic_rules(project), spec.nics.iter().find(|nic| nic.id == id)) else { return Ok(()) };
+        let (Some(rules), Some(old)) = (self.nic_rules(project), spec.nics.iter().find(|nic| nic.id == id)) else {
+            return Ok(());
+        };
         let mut new = old.clone();
         new.set_policy(wanted(old));
         rules.change_all(std::slice::from_ref(old), &[new])
@@ -143,7 +159,13 @@ impl Isolation<'_> {
         self.clone_vm(None, from, domain, &VmSpecChange::default())
     }
 
-    pub(in crate::decide) fn clone_vm(&self, target: Option<ClusterId>, from: CloneSource, domain: Option<DomainId>, change: &VmSpecChange) -> Checked {
+    pub(in crate::decide) fn clone_vm(
+        &self,
+        target: Option<ClusterId>,
+        from: CloneSource,
+        domain: Option<DomainId>,
+        change: &VmSpecChange,
+    ) -> Checked {
         self.domain(domain)?;
         let (vm, snapshot) = match from {
             CloneSource::Vm(vm) => (vm, None),
@@ -161,7 +183,13 @@ impl Isolation<'_> {
         self.macs(at, &change.over(&nothing), |_, _| false)
     }
 
-    fn clone_template(&self, target: Option<ClusterId>, id: TemplateId, domain: Option<DomainId>, change: &VmSpecChange) -> Checked {
+    fn clone_template(
+        &self,
+        target: Option<ClusterId>,
+        id: TemplateId,
+        domain: Option<DomainId>,
+        change: &VmSpecChange,
+    ) -> Checked {
         let (Some(template), Some(at)) = (self.state.templates.get(&id), self.new_vm(target)) else { return Ok(()) };
         let key = TemplateKey::of(&template.name);
         let owner = self.state.owner_of(&OwnedObject::Template(key));

@@ -46,9 +46,12 @@ impl NicRules<'_> {
     fn additions(&self, before: Option<&Nic>, nic: &Nic) -> Checked {
         let plain = Nic::default();
         let (old, required) = (before.unwrap_or(&plain), self.state.required_groups.get(&nic.network));
-        let joined: Vec<_> = nic.security_groups.difference(&old.security_groups).filter(|it| Some(*it) != required).collect();
+        let joined: Vec<_> =
+            nic.security_groups.difference(&old.security_groups).filter(|it| Some(*it) != required).collect();
         let shared: Vec<_> = joined.iter().copied().filter(|name| !self.owns_group(name)).collect();
-        let is_of_site = |name: &String| self.state.security_groups.contains(name) && !self.state.owners.contains(&OwnedObject::security_group(name));
+        let is_of_site = |name: &String| {
+            self.state.security_groups.contains(name) && !self.state.owners.contains(&OwnedObject::security_group(name))
+        };
         let is_created = self.state.projects.contains(&self.project);
         if let Some(name) = shared.iter().find(|name| is_created && !is_of_site(name)) {
             return Err(reasons::group_unavailable(name));
@@ -73,7 +76,10 @@ impl NicRules<'_> {
             return Ok(());
         }
         let visible = self.roles.visible_groups(self.state);
-        shared.into_iter().find(|name| !visible.contains(*name)).map_or(Ok(()), |name| Err(reasons::group_unavailable(name)))
+        shared
+            .into_iter()
+            .find(|name| !visible.contains(*name))
+            .map_or(Ok(()), |name| Err(reasons::group_unavailable(name)))
     }
 
     fn owns_group(&self, name: &str) -> bool {
@@ -91,7 +97,8 @@ impl NicRules<'_> {
     }
 
     fn is_looser(&self, old: &Nic, new: &Nic) -> bool {
-        let raises_rate = rates(old).into_iter().zip(rates(new)).any(|(old, new)| old != 0 && !(1..=old).contains(&new));
+        let raises_rate =
+            rates(old).into_iter().zip(rates(new)).any(|(old, new)| old != 0 && !(1..=old).contains(&new));
         raises_rate || self.has_site_filter(old) && new.security_groups != old.security_groups
     }
 

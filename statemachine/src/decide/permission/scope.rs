@@ -101,7 +101,11 @@ impl ScopeRules<'_> {
         match self.state.jobs.get(&job).map(|job| (job.kind, job.product))? {
             (JobKind::Create, Some(JobProduct::Disk(disk))) => self.disk(disk),
             // The leader's own merges and cleanups, and the moves that empty a domain, are not for members to cancel.
-            (JobKind::Merge | JobKind::CheckpointMerge | JobKind::Cleanup | JobKind::Move, _) if !self.state.job_owners.contains(&job) => None,
+            (JobKind::Merge | JobKind::CheckpointMerge | JobKind::Cleanup | JobKind::Move, _)
+                if !self.state.job_owners.contains(&job) =>
+            {
+                None
+            }
             _ => Some(self.state.owner_scope(&OwnedObject::Job(job))),
         }
     }
@@ -166,7 +170,10 @@ impl ScopeRules<'_> {
             .volumes()
             .filter(|new| before.volumes().all(|old| old != *new))
             .filter_map(|new| state.find_disk(new.path.strip_prefix(DISK_PREFIX)?))
-            .filter(|id| self.roles.is_foreign(state, &OwnedObject::Disk(*id)) || state.disks.get(id).is_some_and(|disk| disk.content != DiskContent::Iso))
+            .filter(|id| {
+                self.roles.is_foreign(state, &OwnedObject::Disk(*id))
+                    || state.disks.get(id).is_some_and(|disk| disk.content != DiskContent::Iso)
+            })
             .collect();
         (!self.is_admin(owner) || self.roles.manages_disks(state, &added)).then_some(owner)
     }

@@ -99,7 +99,9 @@ impl Roles {
     }
 
     pub fn sees_domain(&self, state: &State, domain: DomainId) -> bool {
-        self.on(state, Scope::Domain(domain)).is_some() || self.may_use_domain(state, domain) || self.any_project(state, |it| it.domains.contains(&domain))
+        self.on(state, Scope::Domain(domain)).is_some()
+            || self.may_use_domain(state, domain)
+            || self.any_project(state, |it| it.domains.contains(&domain))
     }
 
     /// `name` is the template's name as it is stored.
@@ -115,8 +117,11 @@ impl Roles {
         let known = state.disks.get(&disk)?;
         let is_private =
             || state.disk_clusters.get(&disk).is_some_and(|it| state.is_isolated(*it)) || self.is_tenant(state);
-        self.on(state, Scope::Domain(known.domain))
-            .filter(|role| *role == UserRole::Admin || !self.is_foreign(state, &OwnedObject::Disk(disk)) && (known.content == DiskContent::Iso || !is_private()))
+        self.on(state, Scope::Domain(known.domain)).filter(|role| {
+            *role == UserRole::Admin
+                || !self.is_foreign(state, &OwnedObject::Disk(disk))
+                    && (known.content == DiskContent::Iso || !is_private())
+        })
     }
 
     pub fn highest_on_domains(&self, state: &State) -> Option<UserRole> {

@@ -24,7 +24,11 @@ command_table! {
     Assign { objects, project }: level 13, role Admin => ownership::assign(context, objects, *project);
 }
 
-pub(super) fn run_in(context: &Context<'_>, project: ProjectId, command: &CreatingCommand) -> Result<Decided, Rejection> {
+pub(super) fn run_in(
+    context: &Context<'_>,
+    project: ProjectId,
+    command: &CreatingCommand,
+) -> Result<Decided, Rejection> {
     known_name(context.state, project)?;
     composite::decide_part(&Context { project: Some(project), ..*context }, command.clone().into())
 }
@@ -36,7 +40,12 @@ fn create(context: &Context<'_>, name: &str, change: &ProjectChange) -> Result<D
     define(context, ProjectId(context.seq.0), &Project::default(), name, change)
 }
 
-fn set(context: &Context<'_>, project: ProjectId, name: Option<&str>, change: &ProjectChange) -> Result<Decided, Rejection> {
+fn set(
+    context: &Context<'_>,
+    project: ProjectId,
+    name: Option<&str>,
+    change: &ProjectChange,
+) -> Result<Decided, Rejection> {
     let is_quota_only = name.is_none() && *change == ProjectChange { quota: change.quota, ..ProjectChange::default() };
     if let Some(cluster) = context.state.built_in_cluster(project).filter(|_| is_quota_only) {
         return quota::set(context, cluster, change.quota.over(context.state.project_quota(project)));
@@ -45,7 +54,13 @@ fn set(context: &Context<'_>, project: ProjectId, name: Option<&str>, change: &P
     define(context, project, known, name.unwrap_or(&known.name), change)
 }
 
-fn define(context: &Context<'_>, project: ProjectId, before: &Project, name: &str, change: &ProjectChange) -> Result<Decided, Rejection> {
+fn define(
+    context: &Context<'_>,
+    project: ProjectId,
+    before: &Project,
+    name: &str,
+    change: &ProjectChange,
+) -> Result<Decided, Rejection> {
     let state = context.state;
     cluster::unique_name(EntityKind::Project, name, state.clusters.values().map(|it| &it.name))?;
     let others = state.projects.iter().filter(|(id, _)| **id != project).map(|(_, it)| &it.name);

@@ -20,7 +20,8 @@ const MOVED_MAX: usize = 5000;
 pub(in crate::decide) fn record(context: &Context<'_>, events: &mut Vec<Event>) {
     let state = context.state;
     let is_relevant = |event: &Event| {
-        matches!(event, Event::VmSpecChanged(_)) || OwnedObject::defined_by(event).or_else(|| OwnedObject::removed_by(event)).is_some()
+        matches!(event, Event::VmSpecChanged(_))
+            || OwnedObject::defined_by(event).or_else(|| OwnedObject::removed_by(event)).is_some()
     };
     if context.project.is_none() && state.owners.is_empty() || !events.iter().any(is_relevant) {
         return;
@@ -56,7 +57,9 @@ fn inherited_owner(state: &State, event: &Event) -> Option<ProjectId> {
     let of_disk = |disk: DiskId| state.recorded_owner(&OwnedObject::Disk(disk));
     let of_vm = |vm: VmId| state.recorded_owner(&OwnedObject::Vm(vm));
     match event {
-        Event::JobOrdered(e) => e.definition.vm.map_or_else(|| e.definition.locks.iter().copied().find_map(of_disk), of_vm),
+        Event::JobOrdered(e) => {
+            e.definition.vm.map_or_else(|| e.definition.locks.iter().copied().find_map(of_disk), of_vm)
+        }
         Event::BackupTaskOrdered(e) => e.definition.work.vm().and_then(of_vm),
         Event::TemplateDefined(e) => own_disks_of(&e.definition.spec).find_map(of_disk),
         _ => None,
@@ -64,7 +67,10 @@ fn inherited_owner(state: &State, event: &Event) -> Option<ProjectId> {
 }
 
 fn is_vm_disk(state: &State, disk: DiskId) -> bool {
-    state.disks.get(&disk).is_some_and(|it| it.content != DiskContent::Iso && !matches!(it.owner, DiskOwner::Template(_)))
+    state
+        .disks
+        .get(&disk)
+        .is_some_and(|it| it.content != DiskContent::Iso && !matches!(it.owner, DiskOwner::Template(_)))
 }
 
 /// A built-in project owns VMs and their disks through its cluster, without an entry.
@@ -87,7 +93,11 @@ fn change_events(before: &State, after: &State, object: OwnedObject, project: Op
     events
 }
 
-pub(super) fn assign(context: &Context<'_>, objects: &[OwnedObject], project: Option<ProjectId>) -> Result<Decided, Rejection> {
+pub(super) fn assign(
+    context: &Context<'_>,
+    objects: &[OwnedObject],
+    project: Option<ProjectId>,
+) -> Result<Decided, Rejection> {
     let state = context.state;
     project.map(|project| known_name(state, project)).transpose()?;
     let mut moved = BTreeMap::new();
@@ -102,7 +112,10 @@ pub(super) fn assign(context: &Context<'_>, objects: &[OwnedObject], project: Op
         }
     }
     // The former project's members could still read or cancel a task.
-    let jobs = state.jobs.values().flat_map(|job| job.locks.iter().copied().map(OwnedObject::Disk).chain(job.vm.map(OwnedObject::Vm)));
+    let jobs = state
+        .jobs
+        .values()
+        .flat_map(|job| job.locks.iter().copied().map(OwnedObject::Disk).chain(job.vm.map(OwnedObject::Vm)));
     let backups = state.backup_tasks.values().filter_map(|task| task.work.vm().map(OwnedObject::Vm));
     if let Some(busy) = jobs.chain(backups).find(|object| moved.contains_key(object)) {
         return Err(state_error(busy.kind(), &busy.name(state).unwrap_or_default(), reasons::ASSIGN_DURING_TASK));
@@ -111,7 +124,12 @@ pub(super) fn assign(context: &Context<'_>, objects: &[OwnedObject], project: Op
 }
 
 /// Adds the object, and those that move with it.
-fn collect(state: &State, object: OwnedObject, project: Option<ProjectId>, moved: &mut BTreeMap<OwnedObject, Option<ProjectId>>) -> Result<(), Rejection> {
+fn collect(
+    state: &State,
+    object: OwnedObject,
+    project: Option<ProjectId>,
+    moved: &mut BTreeMap<OwnedObject, Option<ProjectId>>,
+) -> Result<(), Rejection> {
     match &object {
         OwnedObject::Vm(id) => {
             let vm = found(state.vms.get(id), object.kind(), id)?;

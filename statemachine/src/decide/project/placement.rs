@@ -25,7 +25,11 @@ enum Dependency {
     /// An object that may also belong to the site.
     Shared(OwnedObject),
     /// A NIC without the security group that its network requires, which is never allowed.
-    UnfilteredNic { nic: String, network: String, group: String },
+    UnfilteredNic {
+        nic: String,
+        network: String,
+        group: String,
+    },
 }
 
 pub(in crate::decide) fn check(context: &Context<'_>, events: &[Event]) -> Result<(), Rejection> {
@@ -33,7 +37,8 @@ pub(in crate::decide) fn check(context: &Context<'_>, events: &[Event]) -> Resul
     let mut objects: BTreeSet<_> = events.iter().filter_map(touched).collect();
     let moved: BTreeSet<_> = events.iter().filter_map(|event| moved_by(context, event)).collect();
     let has_tenants = || state.has_projects() || state.cluster_settings.values().any(|it| it.isolated);
-    let has_rules = || context.project.is_some() || !moved.is_empty() || !state.required_groups.is_empty() || has_tenants();
+    let has_rules =
+        || context.project.is_some() || !moved.is_empty() || !state.required_groups.is_empty() || has_tenants();
     if objects.is_empty() || is_exempt(context) || !has_rules() {
         return Ok(());
     }
@@ -71,7 +76,8 @@ fn moved_by(context: &Context<'_>, event: &Event) -> Option<OwnedObject> {
 
 /// Hosts only finish what was accepted before, and an import recovers existing data unless it names a project.
 fn is_exempt(context: &Context<'_>) -> bool {
-    let is_import = matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
+    let is_import =
+        matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
     matches!(context.request.actor, Actor::Host(_)) || is_import && context.project.is_none()
 }
 
@@ -102,18 +108,29 @@ fn dependencies(state: &State, object: &OwnedObject) -> Vec<Dependency> {
             all.extend(state.pool_members.get(id).map(|it| Dependency::Private(OwnedObject::pool(&it.pool))));
         }
         OwnedObject::Disk(id) => all.extend(state.domains_under([*id].into_iter()).into_iter().map(Dependency::Domain)),
-        OwnedObject::Template(_) => all.extend(state.versions_of(&name).iter().flat_map(|(_, it)| of_spec(state, &it.spec))),
+        OwnedObject::Template(_) => {
+            all.extend(state.versions_of(&name).iter().flat_map(|(_, it)| of_spec(state, &it.spec)))
+        }
         OwnedObject::Pool(_) => {
-            let Some(template) = state.pools.get(&name).and_then(|it| state.templates.get(&it.template)) else { return all };
+            let Some(template) = state.pools.get(&name).and_then(|it| state.templates.get(&it.template)) else {
+                return all;
+            };
             all.push(Dependency::Shared(OwnedObject::template(&template.name)));
             all.extend(state.default_cluster_of(owner).map(Dependency::Cluster));
             all.extend(state.domains_under(own_disks_of(&template.spec)).into_iter().map(Dependency::Domain));
             all.extend(of_spec(state, &template.spec).into_iter().filter(|it| !matches!(it, Dependency::Private(_))));
         }
-        OwnedObject::Network(_) => all.extend(state.required_groups.get(&name).map(|it| Dependency::Shared(OwnedObject::security_group(it)))),
+        OwnedObject::Network(_) => {
+            all.extend(state.required_groups.get(&name).map(|it| Dependency::Shared(OwnedObject::security_group(it))))
+        }
         OwnedObject::SecurityGroup(_) => {
             let rules = state.security_groups.get(&name).into_iter().flat_map(|it| &it.rules);
-            all.extend(rules.filter_map(|rule| rule.group.as_deref()).map(OwnedObject::security_group).map(Dependency::Private));
+            all.extend(
+                rules
+                    .filter_map(|rule| rule.group.as_deref())
+                    .map(OwnedObject::security_group)
+                    .map(Dependency::Private),
+            );
         }
         OwnedObject::FloatingIp(ip) => {
             let Some(floating) = owner.and(state.floating_ips.get(ip)) else { return all };
@@ -135,7 +152,8 @@ fn of_spec(state: &State, spec: &VmSpec) -> Vec<Dependency> {
         DiskContent::Iso => Some(Dependency::Shared(OwnedObject::Disk(id))),
         DiskContent::Data | DiskContent::Variables => Some(Dependency::Private(OwnedObject::Disk(id))),
     });
-    let networks = spec.nics.iter().filter(|nic| nic.is_on_network()).map(|nic| Dependency::Network(nic.network.clone()));
+    let networks =
+        spec.nics.iter().filter(|nic| nic.is_on_network()).map(|nic| Dependency::Network(nic.network.clone()));
     let groups = spec.nics.iter().flat_map(|nic| &nic.security_groups);
     disks.chain(networks).chain(groups.map(|name| Dependency::Shared(OwnedObject::security_group(name)))).collect()
 }
@@ -159,7 +177,9 @@ impl PlacementCheck<'_> {
     /// A job takes effect in a host's report, which is too late for a rejection.
     fn job(&self, job: &Job) -> Result<(), Rejection> {
         job.steps.iter().try_for_each(|step| match (step, job.vm) {
-            (JobStep::Move { disk, domain }, _) => self.additions(&OwnedObject::Disk(*disk), vec![Dependency::Domain(*domain)]),
+            (JobStep::Move { disk, domain }, _) => {
+                self.additions(&OwnedObject::Disk(*disk), vec![Dependency::Domain(*domain)])
+            }
             (JobStep::Make { then: StepEffect::Restore { snapshot, .. }, .. }, Some(vm)) => {
                 let restored = self.after.snapshots.get(&(vm, *snapshot)).map(|it| of_guest(self.after, &it.spec));
                 self.additions(&OwnedObject::Vm(vm), restored.unwrap_or_default())
@@ -187,21 +207,27 @@ impl PlacementCheck<'_> {
             false => Err(not_granted(state, project, kind, name)),
         };
         match (dependency, owner) {
-            (Dependency::UnfilteredNic { nic, network, group }, _) => {
-                Err(Rejection::NetworkState { name: network.clone(), why: reasons::nic_lacks_required_group(nic, group) })
-            }
+            (Dependency::UnfilteredNic { nic, network, group }, _) => Err(Rejection::NetworkState {
+                name: network.clone(),
+                why: reasons::nic_lacks_required_group(nic, group),
+            }),
             (Dependency::Shared(other), _) if !state.owners.contains(other) => Ok(()),
             (Dependency::Shared(other) | Dependency::Private(other), _) => self.same_owner(object, other),
-            (Dependency::Network(name), _) if state.owners.contains(&OwnedObject::network(name)) => self.same_owner(object, &OwnedObject::network(name)),
+            (Dependency::Network(name), _) if state.owners.contains(&OwnedObject::network(name)) => {
+                self.same_owner(object, &OwnedObject::network(name))
+            }
             (_, None) => Ok(()),
             (Dependency::Cluster(cluster), Some(project)) => check_cluster(state, project, *cluster),
             (Dependency::Domain(id), Some(project)) => {
                 let Some(domain) = state.domains.get(id) else { return Ok(()) };
                 require(may_use_domain(self.context, project, *id), project, EntityKind::Domain, &domain.name)
             }
-            (Dependency::Network(name), Some(project)) => require(state.project_may_use_network(project, name), project, EntityKind::Network, name),
+            (Dependency::Network(name), Some(project)) => {
+                require(state.project_may_use_network(project, name), project, EntityKind::Network, name)
+            }
             (Dependency::Repository(name), Some(project)) => {
-                let is_granted = state.built_in_cluster(project).is_some() || state.project_may_use_repository(project, name);
+                let is_granted =
+                    state.built_in_cluster(project).is_some() || state.project_may_use_repository(project, name);
                 require(is_granted, project, EntityKind::Repository, name)
             }
         }
@@ -217,7 +243,11 @@ impl PlacementCheck<'_> {
         let Some(described) = describe(state, other) else { return Ok(()) };
         let is_visible = self.context.narrow_roles().is_none_or(|roles| roles.on_owner(state, other).is_some());
         let shown = if is_visible { described } else { format!("{} (hidden)", other.kind().label()) };
-        Err(state_error(object.kind(), &object.name(state).unwrap_or_default(), reasons::cross_project_reference(&shown)))
+        Err(state_error(
+            object.kind(),
+            &object.name(state).unwrap_or_default(),
+            reasons::cross_project_reference(&shown),
+        ))
     }
 }
 
@@ -226,7 +256,8 @@ pub(in crate::decide) fn may_use_domain(context: &Context<'_>, project: ProjectI
     let state = context.state;
     let has_roles = || {
         context.narrow_roles().is_some_and(|roles| {
-            roles.on_project(state, project) == Some(UserRole::Admin) && roles.on(state, Scope::Domain(domain)) >= Some(UserRole::Operator)
+            roles.on_project(state, project) == Some(UserRole::Admin)
+                && roles.on(state, Scope::Domain(domain)) >= Some(UserRole::Operator)
         })
     };
     state.project_may_use_domain(project, domain) || !state.projects.contains(&project) && has_roles()

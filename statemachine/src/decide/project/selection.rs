@@ -15,7 +15,10 @@ enum Subject {
     /// With the source, if the new object is a copy.
     New(Option<OwnedObject>),
     /// A command that creates the object with this name, or changes it if it exists.
-    Named { object: OwnedObject, source: Option<OwnedObject> },
+    Named {
+        object: OwnedObject,
+        source: Option<OwnedObject>,
+    },
 }
 
 /// Resolves `context.project`, which so far is the project that the request names.
@@ -60,23 +63,32 @@ fn subject(state: &State, command: &Command) -> Option<Subject> {
         | Command::VmSchedule { subject: VmSubject::Define { .. }, .. }
         | Command::NetworkCreate { .. }
         | Command::PhysicalNetworkCreate { .. } => Subject::New(None),
-        Command::VmChange { vm, .. } | Command::VmSchedule { subject: VmSubject::Change { vm, .. }, .. } => Subject::Existing(OwnedObject::Vm(*vm)),
+        Command::VmChange { vm, .. } | Command::VmSchedule { subject: VmSubject::Change { vm, .. }, .. } => {
+            Subject::Existing(OwnedObject::Vm(*vm))
+        }
         Command::Storage(command) => storage_subject(state, command)?,
         Command::Backup(command) => backup_subject(command)?,
         Command::Inventory(command) => match &**command {
-            InventoryCommand::VmClone { from, .. } | InventoryCommand::CreateWithId { object: NewObject::Clone { from, .. }, .. } => Subject::New(source_of(state, *from)),
+            InventoryCommand::VmClone { from, .. }
+            | InventoryCommand::CreateWithId { object: NewObject::Clone { from, .. }, .. } => {
+                Subject::New(source_of(state, *from))
+            }
             InventoryCommand::CreateWithId { object: NewObject::Disk { from, .. }, .. } => new_disk(from),
             InventoryCommand::CreateWithId { .. } => Subject::New(None),
             _ => return None,
         },
         Command::Traffic(command) => match &**command {
             TrafficCommand::GroupCreate { .. } => Subject::New(None),
-            TrafficCommand::GroupChange { name, .. } | TrafficCommand::GroupRemove { name } => Subject::Existing(OwnedObject::security_group(name)),
+            TrafficCommand::GroupChange { name, .. } | TrafficCommand::GroupRemove { name } => {
+                Subject::Existing(OwnedObject::security_group(name))
+            }
             _ => return None,
         },
         Command::Inbound(command) => match &**command {
             InboundCommand::FloatingCreate { to, .. } => Subject::New(to.as_ref().map(|to| OwnedObject::Vm(to.vm))),
-            InboundCommand::FloatingAttach { ip, .. } | InboundCommand::FloatingRemove { ip } => Subject::Existing(OwnedObject::FloatingIp(*ip)),
+            InboundCommand::FloatingAttach { ip, .. } | InboundCommand::FloatingRemove { ip } => {
+                Subject::Existing(OwnedObject::FloatingIp(*ip))
+            }
             _ => return None,
         },
         _ => return None,
@@ -92,16 +104,21 @@ fn storage_subject(state: &State, command: &StorageCommand) -> Option<Subject> {
         StorageCommand::DomainStock { .. } => Subject::New(None),
         StorageCommand::DiskCreate { from, .. } => new_disk(from),
         StorageCommand::VmClone { from, .. } => Subject::New(source_of(state, *from)),
-        StorageCommand::TemplateCreate { name, from, .. } => {
-            Subject::Named { object: OwnedObject::template(&names::vm(name).unwrap_or_default()), source: source_of(state, *from) }
-        }
+        StorageCommand::TemplateCreate { name, from, .. } => Subject::Named {
+            object: OwnedObject::template(&names::vm(name).unwrap_or_default()),
+            source: source_of(state, *from),
+        },
         StorageCommand::PoolSet { name, pool } => {
             let object = OwnedObject::pool(&names::vm(name).unwrap_or_default());
             let source = source_of(state, CloneSource::Template(pool.template)).filter(|_| !object.exists(state));
             Subject::Named { object, source }
         }
-        StorageCommand::PoolRemove { name } | StorageCommand::PoolFill { name } => Subject::Existing(OwnedObject::pool(name)),
-        StorageCommand::DiskChange { disk, .. } | StorageCommand::DiskMove { disk, .. } | StorageCommand::DiskOverwrite { disk } => Subject::Existing(OwnedObject::Disk(*disk)),
+        StorageCommand::PoolRemove { name } | StorageCommand::PoolFill { name } => {
+            Subject::Existing(OwnedObject::pool(name))
+        }
+        StorageCommand::DiskChange { disk, .. }
+        | StorageCommand::DiskMove { disk, .. }
+        | StorageCommand::DiskOverwrite { disk } => Subject::Existing(OwnedObject::Disk(*disk)),
         StorageCommand::DiskAdopt { vm, .. } => Subject::Existing(OwnedObject::Vm(*vm)),
         StorageCommand::DiskOverwriteCommit { job } => Subject::Existing(OwnedObject::Job(*job)),
         _ => return None,
@@ -115,7 +132,9 @@ fn backup_subject(command: &BackupCommand) -> Option<Subject> {
             return Some(Subject::Named { object, source: None });
         }
         BackupCommand::ScheduleRemove { name } => OwnedObject::BackupSchedule(name.clone()),
-        BackupCommand::Create { vm, .. } | BackupCommand::RestoreResume { vm } | BackupCommand::DrillReport { vm, .. } => OwnedObject::Vm(*vm),
+        BackupCommand::Create { vm, .. }
+        | BackupCommand::RestoreResume { vm }
+        | BackupCommand::DrillReport { vm, .. } => OwnedObject::Vm(*vm),
         BackupCommand::TaskCancel { task } => OwnedObject::BackupTask(*task),
         BackupCommand::Restore(order) | BackupCommand::RestoreLive(order) => match order.target {
             RestoreTarget::NewVm { .. } => return Some(Subject::New(None)),

@@ -88,7 +88,15 @@ impl SiteRestore<'_> {
         let (mut state, mut all) = (fold.state.clone(), Vec::new());
         // Returns whether the rule has changed anything.
         let mut run = |rule: Rule<'_>| {
-            let context = Context { state: &state, request: &request, seq, stamp, objections: &[], chosen_id: None, project: None };
+            let context = Context {
+                state: &state,
+                request: &request,
+                seq,
+                stamp,
+                objections: &[],
+                chosen_id: None,
+                project: None,
+            };
             let mut events = rule(&context)?.events;
             network::addresses::reconcile(&context, &mut events)?;
             events.iter().for_each(|event| evolve(&mut state, event, At { seq, at_ms: stamp.at_ms }));

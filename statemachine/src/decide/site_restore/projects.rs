@@ -23,7 +23,9 @@ pub(super) fn grants(state: &State, newest: &State) -> Vec<Event> {
 /// cannot be restored, because the log will use its id again.
 pub(super) fn owners(state: &State, newest: &State) -> Vec<Event> {
     // The restore has removed all disks, which return with their domains or from backups.
-    let is_in_both = |it: &&OwnedObject| !it.is_task() && it.exists(newest) && (matches!(it, OwnedObject::Disk(_)) || it.exists(state));
+    let is_in_both = |it: &&OwnedObject| {
+        !it.is_task() && it.exists(newest) && (matches!(it, OwnedObject::Disk(_)) || it.exists(state))
+    };
     let moves = state.owners.changed(&newest.owners).filter(is_in_both).filter_map(|object| {
         let from = state.recorded_owner(object);
         let to = newest.recorded_owner(object).filter(|project| state.project_name(*project).is_some());
@@ -34,7 +36,11 @@ pub(super) fn owners(state: &State, newest: &State) -> Vec<Event> {
 
 pub(super) fn required_groups(state: &State, newest: &State) -> Vec<Event> {
     let added = newest.required_groups.iter().filter(|(network, group)| {
-        state.required_groups.get(*network) != Some(*group) && state.security_groups.contains(group) && OwnedObject::network(network).exists(state)
+        state.required_groups.get(*network) != Some(*group)
+            && state.security_groups.contains(group)
+            && OwnedObject::network(network).exists(state)
     });
-    added.map(|(network, group)| RequiredGroupChanged { network: network.clone(), group: Some(group.clone()) }.into()).collect()
+    added
+        .map(|(network, group)| RequiredGroupChanged { network: network.clone(), group: Some(group.clone()) }.into())
+        .collect()
 }

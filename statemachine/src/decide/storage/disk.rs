@@ -37,7 +37,8 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
     let definition =
         StoredDisk { shareable: new.shareable, wipe: new.wipe, ..without_volume(&name, content, domain, owner) };
     let disk = define(draft, definition)?;
-    let creator = draft.base.narrow_roles().filter(|_| draft.base.project.is_none() && draft.base.level() >= INVENTORY_LEVEL);
+    let creator =
+        draft.base.narrow_roles().filter(|_| draft.base.project.is_none() && draft.base.level() >= INVENTORY_LEVEL);
     if let Some(cluster) = creator.and_then(|roles| roles.cluster_for_disk(&draft.state, domain)) {
         draft.emit(DiskClusterAssigned { disk, cluster });
     }

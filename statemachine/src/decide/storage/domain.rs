@@ -15,10 +15,10 @@ use crate::event::{
     DomainDefined, DomainKeeperChanged, DomainObserved, DomainRemoved, DomainSpaceReported, StaleWriteRefused,
     TemplateDomainLost,
 };
-use crate::ids::{ClusterId, ProjectId, HostId};
+use crate::ids::{ClusterId, HostId, ProjectId};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
-use crate::state::{UserRole, Created, Sealed};
+use crate::state::{Created, Sealed, UserRole};
 use crate::storage::usage::Usage;
 use crate::storage::{
     BlockLayout, Domain, DomainId, DomainPhase, DomainPlace, DomainStatus, Iscsi, JobKind, JobStep, LOST_DOMAIN_LEVEL,
@@ -300,7 +300,11 @@ pub(super) fn choose(draft: &Draft<'_>, named: Option<DomainId>) -> RuleResult<D
 /// The specified domain, else the shared one with the most free space, else a local one of the requesting host. It is
 /// one that the disk's project may use, in the data center of the cluster or else of that host. A tenant's own domains
 /// come first, and those that other tenants administer last.
-pub(super) fn choose_for(draft: &Draft<'_>, named: Option<DomainId>, cluster: Option<ClusterId>) -> RuleResult<DomainId> {
+pub(super) fn choose_for(
+    draft: &Draft<'_>,
+    named: Option<DomainId>,
+    cluster: Option<ClusterId>,
+) -> RuleResult<DomainId> {
     let (state, origin) = (&draft.state, draft.base.request.origin);
     let project = draft.base.project.or(cluster.map(ProjectId::from));
     let cluster = cluster.or_else(|| state.project_clusters(project?).first().copied());

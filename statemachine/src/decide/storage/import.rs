@@ -91,7 +91,7 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
             let spec = checked(draft, &name, &without_used_identifiers(draft, vm, &spec))?;
             let data_center = draft.domain(domain)?.data_center;
             let is_usable = |id| draft.base.project.is_none_or(|project| state.project_may_use_cluster(project, id));
- let first = state.clusters.iter().find(|(id, it)| it.data_center == data_center && is_usable(**id));
+            let first = state.clusters.iter().find(|(id, it)| it.data_center == data_center && is_usable(**id));
             let cluster = draft.context().cluster_or_default(first.map(|(id, _)| *id))?;
             check_can_define(&draft.context(), vm, &spec)?;
             draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });

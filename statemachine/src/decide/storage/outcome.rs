@@ -12,6 +12,7 @@ use crate::event::{
 };
 use crate::ids::{HostId, Seq, VmId};
 use crate::mutant::{self, Mutant};
+use crate::project::OwnedObject;
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Desired, DiskFormat, VmSpec};
@@ -100,7 +101,13 @@ impl CompletedAttempt<'_> {
                 return Ok(vec![JobStep::Overwrite { disk: draft.volume(*volume)?.disk, staged: *volume }]);
             }
             (JobStep::Overwrite { .. }, _) => return Ok(vec![step.clone()]),
-            (JobStep::Make { volumes, then }, _) => self.made(draft, volumes, then)?,
+            (JobStep::Make { volumes, then }, _) => {
+                self.made(draft, volumes, then)?;
+                if volumes.iter().any(|volume| matches!(volume.source, Source::Upload(_))) {
+                    let project = draft.state.recorded_owner(&OwnedObject::Job(self.attempt.job));
+                    crate::decide::quota::check_growth(draft.base.state, &draft.state, project)?;
+                }
+            }
             (JobStep::Fetch { base, copy }, _) => {
                 let by = tasks.iter().filter_map(Task::made).map(|made| (*base, made)).collect();
                 return Ok(vec![JobStep::Replace { disk: copy.disk, by }]);

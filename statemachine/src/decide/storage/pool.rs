@@ -22,7 +22,8 @@ const POOLS_MAX: usize = 500;
 pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult {
     let name = new_name(EntityKind::Pool, name, |_| false)?;
     own_disks_of(&draft.template(pool.template)?.spec).try_for_each(|disk| job::check_free(&draft.state, disk))?;
-    let cluster = draft.state.default_cluster_of(draft.base.project).ok_or(crate::rejection::Rejection::NotInitialised)?;
+    let cluster =
+        draft.state.default_cluster_of(draft.base.project).ok_or(crate::rejection::Rejection::NotInitialised)?;
     crate::decide::data_center::check_disks(&draft.state, cluster, None, &draft.template(pool.template)?.spec)?;
     if draft.state.pools.get(&name).is_none_or(|known| known.template != pool.template || known.size < pool.size) {
         references::check_template_disks(&draft.state, pool.template)?;

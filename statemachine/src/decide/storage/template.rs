@@ -87,7 +87,8 @@ pub(super) fn clone(
 pub(super) fn grant_to_creator(draft: &mut Draft<'_>, vm: VmId) {
     let Actor::User { name, token: Some(token), .. } = &draft.base.request.actor else { return };
     let (principal, scope) = (Principal::User(name.clone()), Scope::Vm(vm));
-    if draft.base.project.is_none() && draft.context().roles_of(*token).on(&draft.state, scope) < Some(UserRole::Admin) {
+    if draft.base.project.is_none() && draft.context().roles_of(*token).on(&draft.state, scope) < Some(UserRole::Admin)
+    {
         draft.emit(RoleGranted { principal, scope, role: UserRole::Admin });
     }
 }

@@ -19,6 +19,10 @@ const RELEASED_LEVEL: u32 = 12;
 /// State entries and actors have no level of their own. Each new one is listed here with a new event, or a new variant
 /// in an event, without which it is never written: `("StateEntry::VmTags", "Event::VmTagged")`.
 const GATED_BY: &[(&str, &str)] = &[
+    ("StateEntry::Project", "Event::ProjectDefined"),
+    ("StateEntry::Owner", "Event::OwnerChanged"),
+    ("StateEntry::ProjectObject", "Event::OwnerChanged"),
+    ("StateEntry::RequiredGroup", "Event::RequiredGroupChanged"),
     ("StateEntry::LostTemplateDomain", "Event::TemplateDomainLost"),
     ("StateEntry::TpmReset", "Event::TpmResetOrdered"),
 ];

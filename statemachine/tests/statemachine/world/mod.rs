@@ -5,6 +5,8 @@ pub mod backup;
 mod devices;
 mod placement;
 #[allow(dead_code, reason = "samples for the golden files")]
+pub mod projects;
+#[allow(dead_code, reason = "samples for the golden files")]
 pub mod storage;
 pub mod users;
 

@@ -80,7 +80,10 @@ fn new_vm(
     cluster: Option<ClusterId>,
     domain: Option<DomainId>,
 ) -> RuleResult<JobRequest> {
-    let (name, domain) = (validate::vm_name(draft.base, name)?, domain::choose_for(draft, domain, Some(draft.base.cluster_or_default(cluster)?))?);
+    let (name, domain) = (
+        validate::vm_name(draft.base, name)?,
+        domain::choose_for(draft, domain, Some(draft.base.cluster_or_default(cluster)?))?,
+    );
     let devices: BTreeMap<_, _> = devices_of(&spec).into_iter().map(|(device, disk)| (disk, device)).collect();
     let mut volumes = Vec::new();
     for (path, content) in places_of(&mut spec) {
