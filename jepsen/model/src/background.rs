@@ -1,0 +1,178 @@
+//! What the leader and healthy hosts submit by themselves. The leader's part comes from the real planners. Failures
+//! come from the generators.
+
+use serde_json::{Value, json};
+use statemachine::backup::MaintenanceResult;
+use statemachine::command::{Actor, ReportId, Request};
+use statemachine::decide::FEATURE_LEVEL;
+use statemachine::network::{ChangeStep, HostNetworkStatus, OverlayStatus};
+use statemachine::state::{
+    AdministrativeState, Desired, GuestStatus, Liveness, Permit, SuspensionPhase, UpgradeStep, Vm,
+};
+use statemachine::storage::{DomainPhase, JobStep, MIB, MirrorPhase, Task, background_tasks};
+use statemachine::{Command, HostId, State, VmId, backup, fencing, planner};
+
+use crate::kinds::{self, merged};
+use crate::world::World;
+
+pub fn due(world: &World) -> Vec<Request> {
+    let duties = leader_duties(world).into_iter().map(|command| world.request(Actor::Duty(world.leader()), command));
+    let mut hosts = HostReports { world, state: world.state(), requests: duties.collect() };
+    hosts.membership();
+    for (id, vm) in world.state().vms.iter() {
+        if let Some(permit) = vm.permit {
+            hosts.guest(*id, vm, permit);
+        }
+    }
+    hosts.storage();
+    hosts.backups();
+    hosts.requests
+}
+
+fn leader_duties(world: &World) -> Vec<Command> {
+    let state = world.state();
+    let mut due = planner::due(state, world.leader());
+    due.extend(planner::evacuations(state).chain(planner::returns(state)));
+    due.extend(background_tasks::due(state, world.clock_ms));
+    due.extend(backup::due(state, world.clock_ms, &|_| None));
+    due.extend(state.losses.iter().filter_map(|(host, _)| {
+        let (loss, evidence) = fencing::wanted(state, *host)?;
+        Some(Command::HostFence { host: *host, lost_at: loss.at, evidence })
+    }));
+    due
+}
+
+/// The id of a host's report, after `queued` others that are not decided yet.
+pub fn report_id(state: &State, host: HostId, queued: usize) -> Option<ReportId> {
+    let known = state.hosts.get(&host)?;
+    Some(ReportId { host, boot: known.facts.boot, counter: known.report_counter + 1 + queued as u64 })
+}
+
+/// The fields of the `ReportHost` that follows a reboot.
+pub fn reboot_report(world: &World, host: HostId) -> Option<Value> {
+    let boot = uuid::Uuid::from_u64_pair(host.0, world.fold.head.seq.0);
+    let facts = json!(world.state().hosts.get(&host)?.facts);
+    let facts = merged(facts, json!({"boot": boot, "feature_level": FEATURE_LEVEL}));
+    Some(json!({"report": {"host": host, "boot": boot, "counter": 1}, "facts": facts}))
+}
+
+struct HostReports<'a> {
+    world: &'a World,
+    state: &'a State,
+    requests: Vec<Request>,
+}
+
+impl HostReports<'_> {
+    /// Supplies the fields `host` and `report`, unless `fields` has them.
+    fn send(&mut self, host: HostId, kind: &str, fields: Value) {
+        if self.state.hosts.get(&host).is_some_and(|it| it.liveness != Liveness::Unreachable) {
+            let sender = json!({"host": host, "report": report_id(self.state, host, self.requests.len())});
+            self.requests.push(self.world.request(Actor::Host(host), kinds::build(kind, merged(sender, fields))));
+        }
+    }
+
+    fn membership(&mut self) {
+        let state = self.state;
+        for (&id, host) in state.hosts.iter() {
+            if host.liveness == Liveness::New || state.shutdowns.contains(&id) && host.usage.vms == 0 {
+                self.send(id, "ReportHost", json!(reboot_report(self.world, id)));
+            }
+            if state.host_overlays.get(&id).is_none_or(|it| it.status.public_key.is_none()) {
+                let status = OverlayStatus { public_key: Some(host.public_key.0), ..OverlayStatus::default() };
+                self.send(id, "ReportOverlay", json!({"boot": host.facts.boot, "status": status}));
+            }
+            if let Some(order) = state.power_orders.get(&id).filter(|it| it.outcome.is_none()) {
+                let fields = json!({"by": order.by, "host": id, "order": order.at, "outcome": "done"});
+                self.send(order.by, "ReportPower", fields);
+            }
+            if let Some(UpgradeStep::UnderWay { order, .. }) = state.upgrades.get(&id).map(|it| &it.step) {
+                self.send(id, "ReportUpgrade", json!({"order": order}));
+            }
+            match state.network_change(id).map(|it| (it.step, it.order)) {
+                Some((ChangeStep::Trial, order)) => self.send(id, "HostNetwork.ReportChecked", json!({"order": order})),
+                Some((ChangeStep::Confirmed | ChangeStep::Cancelled, order)) => {
+                    let fields = json!({"status": HostNetworkStatus::default(), "outcome": {"order": order}});
+                    self.send(id, "HostNetwork.Report", fields);
+                }
+                _ => {}
+            }
+            let is_idle = state.attempts.values().all(|it| it.host != id);
+            for (data_center, _) in state.data_centers.iter().filter(|it| it.1.spm.is_some_and(|spm| spm.host == id)) {
+                if is_idle && host.administrative == AdministrativeState::Maintenance {
+                    self.send(id, "SpmRelease", json!({"data_center": data_center}));
+                }
+            }
+        }
+    }
+
+    fn guest(&mut self, id: VmId, vm: &Vm, Permit { host, epoch, .. }: Permit) {
+        let state = self.state;
+        let about = |fields| merged(json!({"vm": id, "epoch": epoch}), fields);
+        let is_paused = state.pauses.get(&id).is_some_and(|it| it.wanted);
+        let status = if is_paused { GuestStatus::PausedUser } else { GuestStatus::Up };
+        if let Some(it) = state.suspensions.get(&id).filter(|it| matches!(it.phase, SuspensionPhase::Saving { .. })) {
+            self.send(host, "ReportVmSuspended", about(json!({"suspension": it.id, "bytes": MIB})));
+        } else if vm.desired != Desired::Running || state.reboots.contains(&id) {
+            self.send(host, "ReportVmExited", about(json!({"reason": "guest_powered_off", "detail": ""})));
+        } else if vm.observed.is_none_or(|it| (it.epoch, it.status) != (epoch, status)) {
+            self.send(host, "ReportVmStatus", about(json!({"status": status})));
+        } else if let Some(migration) = state.moving(id) {
+            self.send(migration.to, "ReportMigrationLoaded", about(json!({"migration": migration.id})));
+        } else if let Some(plugs) = state.plugs.get(&id) {
+            let leaving = plugs.leaving.iter().map(|device| (device, "unplugged"));
+            for (device, word) in leaving.chain(plugs.coming.iter().map(|device| (device, "plugged"))) {
+                self.send(host, "ReportVmDevice", about(json!({"device": device, "word": word})));
+            }
+        }
+    }
+
+    fn storage(&mut self) {
+        let state = self.state;
+        let mut send = |host, report: Value| self.send(host, "Storage.Report", json!({"report": report}));
+        for (id, job) in state.jobs.iter().filter(|(_, job)| job.attempt.is_none()) {
+            let awaits_commit = matches!(job.steps.first(), Some(JobStep::Overwrite { .. }));
+            if let Some(host) = state.worker(job).filter(|_| !awaits_commit) {
+                send(host, json!({"Take": {"job": id}}));
+            }
+        }
+        for (token, attempt) in state.attempts.iter() {
+            let mirror = state.current_attempt(*token).and_then(|(_, job)| job.mirror());
+            if mirror.is_some_and(|(_, phase)| phase == MirrorPhase::Copying) {
+                send(attempt.host, json!({"Synchronized": {"token": token}}));
+                continue;
+            }
+            // Only the host can measure an uploaded or adopted image.
+            let created = attempt.tasks.iter().filter_map(Task::made);
+            let unmeasured = created.filter(|id| state.volumes.get(id).is_some_and(|it| it.bytes == 0));
+            let sizes: Value = unmeasured.map(|id| (id.to_string(), MIB)).collect();
+            let outcome = json!({"Done": {"sizes": sizes, "frozen": false}});
+            send(attempt.host, json!({"Ended": {"token": token, "outcome": outcome}}));
+        }
+        for (id, _) in state.domains.iter().filter(|(_, it)| it.phase == DomainPhase::Detaching) {
+            if let Some(host) = state.keeper(*id) {
+                send(host, json!({"Detached": {"domain": id, "generation": state.facts_of_domain(*id).generation}}));
+            }
+        }
+    }
+
+    fn backups(&mut self) {
+        let (world, state) = (self.world, self.state);
+        for (id, task) in state.backup_tasks.iter() {
+            let Some(attempt) = task.attempt() else { continue };
+            let outcome = match task.work.vm() {
+                Some(_) => json!({"stored": {"id": format!("{:064x}", id.0), "read_bytes": 1, "added_bytes": 1}}),
+                None => json!({"maintained": MaintenanceResult::default()}),
+            };
+            let fields = json!({"task": id, "token": attempt.token, "report": {"Ended": outcome}});
+            self.send(attempt.host, "Backup.Report", fields);
+        }
+        for (vm, drill) in state.drills.iter() {
+            let Some(host) = drill.reporter(state) else { continue };
+            let report = match (drill.guest, world.data.backups.iter().find(|it| it.id == drill.backup)) {
+                (None, Some(backup)) => json!({"Definition": backup.saved}),
+                _ => json!({"Ended": {"has_screenshot": false}}),
+            };
+            self.send(host, "Backup.DrillReport", json!({"vm": vm, "drill": drill.id, "report": report}));
+        }
+    }
+}

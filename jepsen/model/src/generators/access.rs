@@ -1,0 +1,113 @@
+//! Users, tokens, roles, directories and webhooks. The users who run the scripts keep their roles and tokens, so that
+//! the checks know what each may do.
+
+use serde_json::{Value, json};
+use statemachine::command::Actor;
+use statemachine::state::{
+    Account, NetworkKey, PoolKey, Scope, Sealed, SiteCertificate, TemplateKey, TokenStatus, Totp,
+};
+
+use super::{Draw, generators};
+use crate::setup::USERS;
+
+const TTL_MS: u64 = 24 * 3_600_000;
+
+generators! { draw;
+    "TokenCreate" Infrastructure 4
+        => {"purpose": draw.pick(["join", "viewer"]), "secret_hash": draw.secret(), "ttl_ms": TTL_MS, "note": ""};
+    "TokenRevoke" Infrastructure 2
+        => {"token": draw.pick(draw.state.tokens.iter().filter(|(id, _)| !draw.state.token_users.contains(id)))?.0};
+    "SignIn" Infrastructure 2 => {"secret_hash": draw.secret()};
+    "SignOut" Infrastructure 2, _ = signed_in(draw)? => null;
+    "UserAdd" Infrastructure 3
+        => {"user": Account::user(&draw.name("user")).ok()?, "change": {"password": "sealed"}};
+    "UserSet" Infrastructure 2
+        => {"user": user(draw)?, "change": {"full_name": draw.name("name"), "disabled": draw.one_in(4)}};
+    "UserRemove" Infrastructure 1 => {"user": user(draw)?};
+    "UserTokenCreate" Infrastructure 2
+        => {"user": user(draw)?, "secret_hash": draw.secret(), "ttl_ms": TTL_MS, "note": ""};
+    "UserSignIn" Infrastructure 8 => {"secret_hash": draw.secret(), "proof": sign_in(draw)?};
+    "PasswordChange" Infrastructure 3 => {"old": signed_in(draw)?, "new": "sealed"};
+    "Auth.WithCredentials" Infrastructure 5 => {"proof": {"Password": signed_in(draw)?}, "action": {"TotpEnable": {
+        "secret": "sealed", "step": 1, "recovery_codes": vec!["sealed"; Totp::RECOVERY_CODES],
+    }}};
+    "Auth.TotpReset" Infrastructure 5 => {"user": draw.key(&draw.state.totp)?};
+    "Auth.CertificateSet" Infrastructure 2 => {"certificate": SiteCertificate::default()};
+    "Auth.CertificateRemove" Infrastructure 2 => null;
+
+    "RoleSet" Infrastructure 8 => {
+        "principal": {"user": if draw.one_in(3) { directory_user()? } else { user(draw)?.clone() }},
+        "scope": scope(draw)?,
+        "role": draw.pick([None, Some("viewer"), Some("operator"), Some("admin")]),
+    };
+    "Inventory.CustomRoleSet" Admin 3 => {"name": draw.name("role"), "is_new": true, "permissions": ["vm.power"]};
+    "Inventory.CustomRoleRemove" Admin 2 => {"name": draw.name_in(&draw.state.custom_roles)?};
+    "Inventory.CustomRoleGrant" Infrastructure 6 => {
+        "role": draw.name_in(&draw.state.custom_roles)?, "principal": {"user": user(draw)?}, "scope": scope(draw)?,
+        "is_granted": !draw.one_in(4),
+    };
+
+    "DirectorySet" Infrastructure 3 => {"name": "corp", "directory": {
+        "protocol": {"ldap": {"urls": ["ldaps://ldap.invalid"], "base_dn": "dc=corp"}}, "ca": "",
+    }};
+    "DirectoryFiltersSet" Infrastructure 2 => {"name": "corp", "filters": {"user_filter": "(objectClass=person)"}};
+    "DirectoryRemove" Infrastructure 1 => {"name": "corp"};
+    "DirectoryUserSync" System 6, (name, it) = draw.pick(draw.state.users.iter().filter(|it| !it.0.is_local()))?
+        => {"user": name, "subject": it.subject, "status": draw.pick(["Disabled", "Missing"])};
+    "ReportAudit" System 1 => {"host": draw.report(draw.host()?)?.host, "records": [], "dropped": 1};
+
+    "WebhookSet" Infrastructure 2 => {"name": draw.name("hook"), "webhook": {
+        "shown_url": "https://hook.invalid", "kinds": [], "cloud_events": false, "secret": "sealed",
+    }};
+    "WebhookRemove" Infrastructure 2 => {"name": draw.name_in(&draw.state.webhooks)?};
+    "WebhookResend" Infrastructure 2, (name, cursor) = draw.pick(draw.state.webhook_cursors.iter())?
+        => {"name": name, "after": cursor.0 - 1};
+    "WebhookAdvance" System 2, (name, cursor) = draw.pick(draw.state.webhook_cursors.iter())?
+        => {"name": name, "from": cursor, "upto": draw.world.fold.head.seq};
+}
+
+fn user<'a>(draw: &Draw<'a>) -> Option<&'a Account> {
+    draw.pick(draw.state.users.iter().map(|(name, _)| name).filter(|it| !USERS.contains(&it.name())))
+}
+
+/// Makes a user without a session the sender, and returns their proof.
+/// This user can sign in only after getting a role.
+fn directory_user() -> Option<Account> {
+    Account::user("dana@corp").ok()
+}
+
+fn sign_in(draw: &Draw<'_>) -> Option<Value> {
+    let (name, proof) = if draw.one_in(3) {
+        (directory_user()?, json!({"Directory": {"subject": "1", "full_name": "Dana", "groups": []}}))
+    } else {
+        let name = user(draw)?;
+        (name.clone(), json!({"Password": draw.state.users.get(name)?.password.as_ref()?}))
+    };
+    draw.send_as(Actor::User { name, token: None, address: None });
+    Some(proof)
+}
+
+/// Makes a user with a session the sender, and returns the hash of their password.
+fn signed_in<'a>(draw: &Draw<'a>) -> Option<&'a Sealed> {
+    let state = draw.state;
+    let is_valid =
+        |id| state.sessions.contains(id) && state.tokens.get(id).is_some_and(|it| it.status == TokenStatus::Valid);
+    let sessions = state.token_users.iter().filter(|(id, name)| is_valid(*id) && !USERS.contains(&name.name()));
+    let (token, name) = draw.pick(sessions)?;
+    draw.send_as(Actor::User { name: name.clone(), token: Some(*token), address: None });
+    state.users.get(name)?.password.as_ref()
+}
+
+fn scope(draw: &Draw<'_>) -> Option<Scope> {
+    Some(match draw.below(9) {
+        0 => Scope::Site,
+        1 => Scope::Cluster(draw.cluster()?),
+        2 => Scope::Pool(PoolKey::of(draw.name_in(&draw.state.pools)?)),
+        3 => Scope::Domain(draw.domain()?),
+        4 => Scope::Template(TemplateKey::of(&draw.state.templates.get(&draw.template()?)?.name)),
+        5 => Scope::DataCenter(draw.data_center()?),
+        6 => Scope::Network(NetworkKey::of(draw.network()?)),
+        7 => Scope::Project(*draw.key(&draw.state.projects)?),
+        _ => Scope::Vm(draw.vm()?),
+    })
+}

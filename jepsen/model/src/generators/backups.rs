@@ -1,0 +1,106 @@
+//! Repositories, backups, restores, drills and standby VMs.
+
+use serde_json::{Value, json};
+use statemachine::VmId;
+use uuid::Uuid;
+
+use super::{Draw, generators};
+use crate::data::Backup;
+
+const OTHER_SITE: Uuid = Uuid::from_u128(2);
+
+generators! { draw;
+    "Backup.RepositoryAdd" Infrastructure 2 => (repository(&draw.name("repository")));
+    "Backup.RepositoryChange" Admin 2 => {"name": draw.repository()?, "change": {"maintenance": draw.flag()}};
+    "Backup.RepositoryRemove" Infrastructure 1 => {"name": draw.repository()?};
+    "Backup.ScheduleSet" Tenant 3 => {
+        "name": draw.new_or_existing("schedule", &draw.state.backup_schedules),
+        "definition": {
+            "repository": draw.repository()?, "all": false, "vms": [draw.vm()?], "tags": [], "excluded": [],
+            "timing": {"every": {"minutes": 120}}, "zone": "UTC", "keep": {"last": 2},
+            "rpo_minutes": 240, "since_ms": 0,
+        },
+    };
+    "Backup.ScheduleRemove" Tenant 2 => {"name": draw.name_in(&draw.state.backup_schedules)?};
+    "Backup.Create" Tenant 12 => {"vm": draw.vm()?, "repository": draw.repository()?};
+    "Backup.Maintain" Admin 1 => {"repository": draw.repository()?, "maintenance": {"expire": true, "prune": false}};
+    "Backup.Delete" Admin 2, it = backup(draw)? => {"repository": it.repository, "backup": it.id};
+    "Backup.TaskCancel" Tenant 20 => {"task": draw.key(&draw.state.backup_tasks)?};
+    "Backup.Restore" Tenant 8 => (restore(draw)?);
+    "Backup.RestoreLive" Tenant 8 => (restore(draw)?);
+    "Backup.RestoreResume" Tenant 20 => {"vm": draw.vm_where(|_, vm| draw.state.runs_from_backup(&vm.spec))?};
+    "Backup.DrillCreate" Tenant 6 => {"vm": backup(draw)?.vm, "check": {}};
+    "Backup.DrillCancel" Tenant 30 => {"vm": draw.key(&draw.state.drills)?};
+    "Backup.DrillDismiss" Tenant 3 => {"vm": draw.key(&draw.state.last_drills)?};
+    "Backup.Site.Request" Admin 1 => null;
+    "Backup.Site.Resume" Infrastructure 1 => null;
+
+    "Backup.Standby.Enable" Infrastructure 3
+        => {"vms": {(draw.vm()?.to_string()): {"requests": [], "has_ended": false}}, "change": standby(draw)?};
+    "Backup.Standby.Add" Infrastructure 3 => {
+        "vms": {(backup(draw)?.vm.to_string()): [draw.name("vm"), {"number": 1, "site": OTHER_SITE}]},
+        "change": standby(draw)?,
+    };
+    "Backup.Standby.Disable" Infrastructure 2 => {"vms": [replica(draw)?]};
+    "Backup.Standby.Failover" Infrastructure 6 => {"vms": [replica(draw)?], "source_is_off": draw.one_in(3)};
+    "Backup.Standby.Cancel" Infrastructure 8 => {"vms": [replica(draw)?]};
+    "Backup.Standby.Unblock" Infrastructure 6 => null;
+
+    "Backup.TaskAdvance" System 1 => (draw.due()?);
+    "Backup.DrillAdvance" System 1 => (draw.due()?);
+    "Backup.DrillReport" System 1 => (draw.due()?);
+    "Backup.Standby.Advance" System 1 => (draw.due()?);
+    "Backup.Report" System 20, (id, task) = draw.pick(draw.state.backup_tasks.iter())?, attempt = task.attempt()? => {
+        "host": draw.report(attempt.host)?.host, "task": id, "token": attempt.token,
+        "report": draw.pick([json!({"Interrupted": "timeout"}), json!({"Ended": {"failed": "no space"}})]),
+    };
+    "Backup.Site.Report" System 1 => {"repository": draw.repository()?, "head": draw.world.fold.head.seq};
+    "Backup.Standby.Observe" System 6, (vm, it) = draw.pick(draw.state.replicas.iter())? => {
+        "vm": vm,
+        "claims": {"highest": it.claim, "requests": Vec::from_iter(draw.maybe(OTHER_SITE)), "has_ended": false},
+    };
+    "Backup.Standby.Checked" System 1 => {"repository": draw.repository()?, "boots": draw.state.boots()};
+    "Backup.Standby.Update" System 12, it = backup(draw)?, replica = draw.state.replicas.get(&it.vm)? => {
+        "vm": it.vm, "name": replica.name, "saved": it.saved,
+        "point": {"backup": it.id,
+        "claim": replica.claim.number, "at_ms": draw.world.clock_ms, "was_running": draw.flag()},
+    };
+    "Backup.Standby.UpdateFailed" System 2 => {"vm": replica(draw)?, "why": "timeout"};
+}
+
+/// The fields of `RepositoryAdd`.
+pub fn repository(name: &str) -> Value {
+    json!({"name": name, "definition": {
+        "location": {"directory": {"path": format!("/backup/{name}")}}, "key": "sealed",
+        "key_confirmed": true, "maintenance": false, "site_backup": true,
+    }})
+}
+
+/// hostd checks who may read a backup, because only the repository records its owner.
+fn backup<'a>(draw: &Draw<'a>) -> Option<&'a Backup> {
+    draw.pick(draw.world.data.backups.iter().filter(|it| draw.tenant.is_none_or(|own| own.owns_vm(draw.state, it.vm))))
+}
+
+fn restore(draw: &Draw<'_>) -> Option<Value> {
+    let Backup { id, repository, vm, saved, .. } = backup(draw)?;
+    let (cluster, domain) = (draw.maybe(draw.cluster()), draw.maybe(draw.domain()));
+    let target = match draw.below(5) {
+        0 => json!({"LostDisks": {"vm": vm, "domain": domain}}),
+        1 => json!({"Disks": {"vm": vm, "devices": []}}),
+        2 => json!({"Disks": {"vm": draw.vm()?, "devices": []}}),
+        _ => {
+            let is_copy = draw.state.vms.contains(vm);
+            json!({"NewVm": {"name": draw.name("vm"), "is_copy": is_copy, "cluster": cluster, "domain": domain}})
+        }
+    };
+    Some(json!({"repository": repository, "backup": id, "vm": saved, "target": target}))
+}
+
+fn replica(draw: &Draw<'_>) -> Option<VmId> {
+    draw.pick_named(draw.state.replicas.iter().map(|(vm, it)| (&it.name, *vm)))
+}
+
+fn standby(draw: &Draw<'_>) -> Option<Value> {
+    let (cluster, domain) = (draw.maybe(draw.cluster()), draw.maybe(draw.domain()));
+    Some(json!({"repository": draw.repository()?, "cluster": cluster, "domain": domain, "networks": {}}))
+}

@@ -1,0 +1,87 @@
+//! Networks, security groups and inbound access.
+
+use serde_json::{Value, json};
+use statemachine::network::OverlayStatus;
+
+use super::{Draw, generators};
+use crate::kinds::with_defaults;
+
+generators! { draw;
+    "NetworkCreate" Tenant 4
+        => {"name": draw.name("net"), "settings": {"subnet": subnet(draw), "mtu": 1360, "nat": !draw.world.is_real}};
+    "NetworkChange" Tenant 3 => {
+        "name": draw.network()?, "settings": {"subnet": draw.maybe(subnet(draw)), "mtu": 1300 + draw.below(50)},
+    };
+    "NetworkRemove" Tenant 6 => {"name": draw.network()?};
+    "PhysicalNetworkCreate" Infrastructure 2 => {"name": draw.name("vlan"), "settings": physical(draw)?};
+    "PhysicalNetworkChange" Infrastructure 2 => {"name": physical_network(draw)?, "settings": physical(draw)?};
+    "NicProfileSet" Infrastructure 4
+        => {"network": physical_network(draw)?, "name": "open", "settings": draw.maybe(json!({"filter": "vlan"}))};
+    "BridgeAdopt" Infrastructure 2 => {"bridge": "br0", "network": "bridged", "mtu": 1500};
+    "MacPoolSet" Admin 2, prefix = format!("02:10:00:00:{:02x}", draw.below(256)) => {
+        "cluster": draw.cluster()?,
+        "ranges": Vec::from_iter(draw.maybe(json!({"first": format!("{prefix}:00"), "last": format!("{prefix}:ff")}))),
+    };
+    "VmLink" Tenant 3, (vm, nic) = draw.nic()? => {"vm": vm, "nic": nic, "is_up": draw.flag()};
+
+    "Traffic.GroupCreate" Tenant 4 => {"name": draw.name("group"), "rules": [rule(draw)]};
+    "Traffic.GroupChange" Tenant 3, name = group(draw)? => {
+        "name": name, "allow": [rule(draw)],
+        "revoke": Vec::from_iter(draw.pick(&draw.state.security_groups.get(name)?.rules)),
+    };
+    "Traffic.GroupRemove" Tenant 5 => {"name": group(draw)?};
+    "Traffic.GroupRequire" Admin 4 => {"network": draw.network()?, "group": draw.maybe(group(draw)?)};
+    "Traffic.NicChange" Tenant 6, (vm, nic) = draw.nic()? => {"vm": vm, "nic": nic, "change": {
+        "security_groups": Vec::from_iter(draw.maybe(group(draw)).flatten()), "rate_in_kbps": draw.maybe(10_000),
+    }};
+    "Traffic.Capture" Tenant 3, (vm, nic) = draw.nic()? => {"vm": vm, "nic": nic};
+
+    "Inbound.ForwardCreate" Infrastructure 5
+        => {"port": {"protocol": "tcp", "port": 8000 + draw.below(20)}, "to": target(draw)?, "target_port": 80};
+    "Inbound.ForwardRemove" Tenant 2 => {"port": draw.key(&draw.state.port_forwards)?.1};
+    "Inbound.RangeSet" Infrastructure 2 => {
+        "network": physical_network(draw)?,
+        "range": draw.maybe(json!({"subnet": "203.0.113.0/24", "first": "203.0.113.10", "last": "203.0.113.20"})),
+    };
+    "Inbound.FloatingCreate" Tenant 5
+        => {"network": draw.name_in(&draw.state.floating_ranges)?, "to": draw.maybe(target(draw))};
+    "Inbound.FloatingAttach" Tenant 5 => {"ip": draw.key(&draw.state.floating_ips)?, "to": draw.maybe(target(draw))};
+    "Inbound.FloatingRemove" Tenant 3 => {"ip": draw.key(&draw.state.floating_ips)?};
+    "Inbound.ApiSet" Infrastructure 3 => {"address": draw.maybe("192.0.2.250:7443")};
+
+    "Inbound.ApiAssign" System 1 => (draw.due()?);
+    "Inbound.ApiReport" System 4, api = draw.state.api_address()? => {
+        "host": draw.report(api.holder?)?.host, "since": api.since,
+        "report": draw.pick([json!("Active"), json!({"Failed": "the address is in use"})]),
+    };
+    "ReportOverlay" System 1, report = draw.report(draw.host()?)? => {
+        "host": report.host, "boot": report.boot,
+        "status": with_defaults::<OverlayStatus>(json!({"public_key": draw.secret()})),
+    };
+    "ReportFirewallRestored" System 1 => {"host": draw.report(draw.host()?)?.host};
+}
+
+fn subnet(draw: &Draw<'_>) -> String {
+    format!("10.201.{}.0/24", draw.below(16))
+}
+
+fn physical_network<'a>(draw: &Draw<'a>) -> Option<&'a String> {
+    draw.name_in(&draw.state.physical_networks)
+}
+
+fn physical(draw: &Draw<'_>) -> Option<Value> {
+    Some(json!({"uplink": "eth1", "host_uplinks": [[draw.host()?, "eth2"]], "vlan": draw.maybe(2 + draw.below(100))}))
+}
+
+fn group<'a>(draw: &Draw<'a>) -> Option<&'a String> {
+    draw.name_in(&draw.state.security_groups)
+}
+
+fn rule(draw: &Draw<'_>) -> Value {
+    let (port, peer) = (1 + draw.below(1000), draw.maybe(group(draw)));
+    json!({"direction": "in", "protocol": "tcp", "ports": {"first": port, "last": port}, "group": peer})
+}
+
+fn target(draw: &Draw<'_>) -> Option<Value> {
+    draw.nic().map(|(vm, nic)| json!({"vm": vm, "nic": nic}))
+}

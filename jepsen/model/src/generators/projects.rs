@@ -1,0 +1,47 @@
+//! Projects and the owners of objects.
+
+use serde_json::{Value, json};
+use statemachine::ProjectId;
+
+use super::{Draw, Sender, generators};
+use crate::checks::tenants::named_objects;
+use crate::kinds;
+
+generators! { draw;
+    "Project.Create" Admin 2 => {"name": draw.name("project"), "change": change(draw)};
+    "Project.Change" Admin 5 => {"project": project(draw)?, "change": change(draw)};
+    "Project.Remove" Admin 3 => {"project": project(draw)?};
+    "Project.Assign" Admin 12 => {
+        "objects": [draw.pick_named(named_objects(draw.state).into_iter())?],
+        "project": (!draw.one_in(4)).then_some(project(draw)?),
+    };
+    "InProject" Tenant 40 => (in_project(draw)?);
+}
+
+fn project(draw: &Draw<'_>) -> Option<ProjectId> {
+    let created = draw.state.projects.iter().map(|(id, it)| (&it.name, *id));
+    draw.pick_named(created.chain(draw.state.clusters.iter().map(|(id, it)| (&it.name, (*id).into()))))
+}
+
+/// Grants most shared objects, so that the project stays usable.
+fn change(draw: &Draw<'_>) -> Value {
+    let state = draw.state;
+    let most_of = |all: Vec<Value>, one: Value| {
+        let withheld = draw.one_in(3).then_some(one);
+        draw.maybe(Vec::from_iter(all.into_iter().filter(|it| Some(it) != withheld.as_ref())))
+    };
+    json!({
+        "quota": super::hosts::quota(draw),
+        "clusters": most_of(state.clusters.iter().map(|it| json!(it.0)).collect(), json!(draw.cluster())),
+        "domains": most_of(state.domains.iter().map(|it| json!(it.0)).collect(), json!(draw.domain())),
+        "repositories": most_of(state.repositories.iter().map(|it| json!(it.0)).collect(), json!(draw.repository())),
+        "networks": draw.maybe(Vec::from_iter((0..4).filter_map(|_| draw.network()))),
+    })
+}
+
+fn in_project(draw: &Draw<'_>) -> Option<Value> {
+    let inner = draw.pick(super::all().filter(|it| it.sender == Sender::Tenant && it.kind != "InProject"))?;
+    let project = draw.owner().map(|it| it.project).or(project(draw))?;
+    let (kind, fields) = kinds::split(&kinds::build(inner.kind, (inner.fields)(draw)?).in_project(project));
+    (kind == "InProject").then_some(fields)
+}

@@ -1,0 +1,53 @@
+//! Runs the generators on the log of real hosts, for `jepsen/site`.
+
+use anyhow::{Context, ensure};
+use serde_json::{Value, json};
+use statemachine::batch::{MAX_BATCH_LEN, SealedBatch};
+use statemachine::codec::{self, RecordKind};
+use statemachine::fold::Decision;
+
+use crate::random::Random;
+use crate::world::World;
+use crate::{generators, kinds, names, script};
+
+const DRAWS_PER_COMMAND: usize = 500;
+
+/// `log` is the concatenated responses of `GET /v1/log`.
+pub fn load(mut log: &[u8]) -> anyhow::Result<World> {
+    let mut world = World { is_real: true, ..World::default() };
+    while !log.is_empty() {
+        let seq = world.fold.head.seq.next();
+        let (_, length) =
+            codec::open_prefix(RecordKind::Batch, log, MAX_BATCH_LEN).context(format!("cannot read batch {seq}"))?;
+        let sealed = SealedBatch::from_bytes(log[..length].to_vec());
+        let batch = sealed.open_after(world.fold.head)?;
+        world.append(&batch.context(format!("batch {seq} is missing; read the log from its start"))?, sealed);
+        log = &log[length..];
+    }
+    ensure!(world.state().site.is_some(), "the log is empty");
+    world.clock_ms = world.fold.stamp.at_ms;
+    Ok(world)
+}
+
+/// Up to `count` commands of users, each of which the current state accepts. An empty `only` allows all safe kinds.
+pub fn next_commands(world: &World, seed: u64, count: usize, only: &[String]) -> anyhow::Result<Vec<Value>> {
+    let safe = || generators::all().filter(|it| it.is_safe_on_real_hosts());
+    for kind in only {
+        ensure!(
+            safe().any(|it| it.kind == kind),
+            "{kind} is not generated for real hosts; see `jepsen-model kinds --real`"
+        );
+    }
+    let choices = script::by_weight(safe().filter(|it| only.is_empty() || only.iter().any(|kind| kind == it.kind)));
+    let (state, random) = (world.state(), Random::new(seed));
+    let draw = |_| {
+        let user = random.pick(state.users.iter().map(|(it, _)| it.name()).chain(["root"]))?;
+        let request = random.pick(&choices)?.generate(world, user, random.number())?;
+        let Decision::Batch { .. } = world.fold.decide(&request, world.clock_ms) else { return None };
+        let (kind, fields) = kinds::split(&request.command);
+        let encoded: String = codec::encode(&request).iter().map(|byte| format!("{byte:02x}")).collect();
+        let names = names::mentioned_in(state, &fields.to_string());
+        Some(json!({"kind": kind, "actor": request.actor, "command": fields, "names": names, "request": encoded}))
+    };
+    Ok((0..count.saturating_mul(DRAWS_PER_COMMAND)).filter_map(draw).take(count).collect())
+}

@@ -1,0 +1,137 @@
+//! The site on which every script starts. The projects `alpha` and `beta` share three hosts, and the isolated cluster
+//! `gamma` has a fourth. Each has an administrator of the same name, and all share the storage and the networks.
+
+use serde_json::{Value, json};
+use statemachine::Event;
+use statemachine::command::Actor;
+use statemachine::state::{Account, NetworkKey, VmSpec};
+use statemachine::storage::MIB;
+
+use crate::checks::{Check, Checked, Finding};
+use crate::generators::{candidate, repository};
+use crate::kinds::with_defaults;
+use crate::random::Random;
+use crate::world::World;
+
+pub const ADMINS: [&str; 2] = ["root", "admin"];
+pub const USERS: [&str; 5] = ["root", "admin", "alpha", "beta", "gamma"];
+
+pub fn site() -> Result<World, Finding> {
+    let mut site = Setup { world: World { clock_ms: 1_800_000_000_000, ..World::default() }, random: Random::new(0) };
+    let cluster = site.hosts()?;
+    let domains = [site.domain("nas1")?, site.domain("nas2")?];
+    site.networks()?;
+    site.run("root", "Backup.RepositoryAdd", repository("vault"))?;
+    site.user("admin", json!("site"))?;
+    for name in ["alpha", "beta"] {
+        let change = json!({
+            "quota": {}, "clusters": [1], "domains": domains, "networks": ["lan", "public"], "repositories": ["vault"],
+        });
+        let project = site.run("root", "Project.Create", json!({"name": name, "change": change}))?;
+        site.user(name, json!({"project": project}))?;
+    }
+    site.user("gamma", json!({"cluster": cluster}))?;
+    site.grant("gamma", json!({"domain": domains[0]}), "operator")?;
+    site.grant("gamma", json!({"network": NetworkKey::of("lan")}), "operator")?;
+    USERS.iter().try_for_each(|user| site.vm(user))?;
+    site.run("beta", "VmStart", json!({"vm": site.world.state().vm_names.get("beta-vm")}))?;
+    Ok(site.world)
+}
+
+struct Setup {
+    world: World,
+    random: Random,
+}
+
+impl Setup {
+    /// Returns the seq of the command, which is the id of a new host, cluster or project.
+    fn run(&mut self, user: &str, kind: &str, fields: Value) -> Result<u64, Finding> {
+        let actor = self.world.actor(user).unwrap_or(Actor::Joiner);
+        if let Err(why) = self.world.submit_as(actor, kind, fields)? {
+            return Check::Setup.fail(format!("{kind} by {user} is rejected: {why}"));
+        }
+        let seq = self.world.fold.head.seq.0;
+        self.world.settle().map(|()| seq)
+    }
+
+    /// Starts the log at the previous feature level, so that the leader raises it.
+    fn first_host(&mut self) -> Checked {
+        let (site, ca, host) = (self.random.uuid(), self.random.secret(), candidate(&self.random, 1));
+        let mut current = self.world.clone();
+        let fields = json!({"site": site, "name": "model", "ca": ca, "first_host": host});
+        current.submit_as_root("SiteInit", fields)?.or_else(|why| Check::Setup.fail(why.to_string()))?;
+        let mut batch = current.log[0].open().or_else(|why| Check::Replay.fail(why.to_string()))?;
+        if let Some(Event::SiteInitialised(site)) = batch.events.first_mut() {
+            site.feature_level -= 1;
+        }
+        self.world.append(&batch, batch.seal());
+        self.world.settle()
+    }
+
+    /// Returns the isolated cluster.
+    fn hosts(&mut self) -> Result<u64, Finding> {
+        self.first_host()?;
+        let mut host = 1;
+        for number in 2..=4 {
+            let (secret, candidate) = (self.random.secret(), candidate(&self.random, number));
+            let token = json!({"purpose": "join", "secret_hash": secret, "ttl_ms": 60_000, "note": ""});
+            self.run("root", "TokenCreate", token)?;
+            host = self.run("joiner", "HostJoin", json!({"secret_hash": secret, "candidate": candidate}))?;
+        }
+        let settings = json!({"description": "", "cpu_model": "cluster", "isolated": true});
+        let cluster = self.run("root", "Inventory.ClusterCreate", json!({"name": "gamma", "settings": settings}))?;
+        self.run("root", "HostMaintenance", json!({"host": host}))?;
+        self.run("root", "Inventory.HostClusterSet", json!({"host": host, "cluster": cluster}))?;
+        self.run("root", "HostActivate", json!({"host": host})).map(|_| cluster)
+    }
+
+    fn domain(&mut self, name: &str) -> Result<uuid::Uuid, Finding> {
+        let (domain, place) = (self.random.uuid(), json!({"shared": {"path": format!("/srv/{name}")}}));
+        self.run(
+            "root",
+            "Storage.DomainAdd",
+            json!({"domain": domain, "name": name, "place": place, "generation": 1}),
+        )?;
+        self.run("root", "Storage.DomainStock", json!({"domain": domain, "items": []})).map(|_| domain)
+    }
+
+    fn networks(&mut self) -> Checked {
+        self.run(
+            "root",
+            "NetworkCreate",
+            json!({"name": "lan", "settings": {"subnet": "10.200.0.0/24", "mtu": 1360}}),
+        )?;
+        let settings = json!({"uplink": "eth1", "host_uplinks": [], "vlan": 200, "mtu": 1500});
+        self.run("root", "PhysicalNetworkCreate", json!({"name": "public", "settings": settings}))?;
+        let range = json!({"subnet": "198.51.100.0/24", "first": "198.51.100.10", "last": "198.51.100.30"});
+        self.run("root", "Inbound.RangeSet", json!({"network": "public", "range": range})).map(drop)
+    }
+
+    fn user(&mut self, name: &str, scope: Value) -> Checked {
+        let (user, secret) = (Account::user(name).ok(), self.random.secret());
+        self.run("root", "UserAdd", json!({"user": user, "change": {"password": "sealed"}}))?;
+        self.grant(name, scope, "admin")?;
+        let token = json!({"user": user, "secret_hash": secret, "ttl_ms": 30 * 24 * 3_600_000_u64, "note": ""});
+        self.run("root", "UserTokenCreate", token).map(drop)
+    }
+
+    fn grant(&mut self, name: &str, scope: Value, role: &str) -> Checked {
+        let principal = json!({"user": Account::user(name).ok()});
+        self.run("root", "RoleSet", json!({"principal": principal, "scope": scope, "role": role})).map(drop)
+    }
+
+    fn vm(&mut self, user: &str) -> Checked {
+        let disk =
+            json!({"name": format!("{user}-disk"), "bytes": MIB, "shareable": false, "wipe": false, "with_vm": true});
+        self.run(user, "Storage.DiskCreate", json!({"disk": disk, "from": "Blank"}))?;
+        let is_uefi = user == "alpha";
+        let spec = with_defaults::<VmSpec>(json!({
+            "machine": if is_uefi { "q-uefi-2" } else { "q-bios-2" }, "tpm": is_uefi, "vcpus": 1, "memory_mib": 256,
+            "disks": [{"id": "d0", "path": format!("disk:{user}-disk")}], "nics": [{"id": "n0", "network": "lan"}],
+            "smbios": {"serial": self.random.name("serial")},
+        }));
+        let run_strategy = if user == "admin" { "Always" } else { "Manual" };
+        self.run(user, "VmDefine", json!({"name": format!("{user}-vm"), "spec": spec, "run_strategy": run_strategy}))
+            .map(drop)
+    }
+}
