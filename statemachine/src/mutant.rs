@@ -116,14 +116,59 @@ impl Mutant {
     ];
 }
 
+/// A deliberate fault between features, which the whole-site model has to catch (ADR 65).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SiteMutant {
+    /// A preview releases the addresses and port forwards of the NICs that its snapshot lacks.
+    PreviewReleasesAddresses,
+    /// The layers of a moved disk lose their backing volumes.
+    MoveDropsBackingVolume,
+    /// A copy has the SMBIOS serial number of its source.
+    CopyKeepsSerial,
+    /// A copy has the TPM keys of its source.
+    CopyKeepsTpm,
+    /// A deleted VM stays in its affinity groups.
+    DeletedVmStaysInGroup,
+    /// A merge repeats its step when no layer is left.
+    MergeNeverEnds,
+    /// The cleanup skips the volumes that have to be wiped.
+    WipedVolumesNotSwept,
+    /// Loading a snapshot of the state does not rebuild the index of permits.
+    PermitIndexNotRestored,
+    /// Stopping a VM needs no role.
+    AnyUserStopsVm,
+    /// The rejection of a used address names the VM of another tenant.
+    AddressConflictNamesVm,
+}
+
+impl SiteMutant {
+    #[cfg(feature = "mutants")]
+    pub(crate) fn is_on(self) -> bool {
+        switch::ON_SITE.get() == Some(self)
+    }
+
+    #[cfg(not(feature = "mutants"))]
+    pub(crate) const fn is_on(self) -> bool {
+        false
+    }
+}
+
+/// For this thread.
+#[cfg(feature = "mutants")]
+pub fn switch_on_site_mutant(mutant: Option<SiteMutant>) {
+    switch::ON_SITE.set(mutant);
+}
+
 #[cfg(feature = "mutants")]
 mod switch {
     use std::cell::Cell;
 
-    use super::Mutant;
+    use super::{Mutant, SiteMutant};
 
     thread_local! {
         static ON: Cell<Option<Mutant>> = const { Cell::new(None) };
+        pub(super) static ON_SITE: Cell<Option<SiteMutant>> = const { Cell::new(None) };
     }
 
     pub fn is_on(mutant: Mutant) -> bool {

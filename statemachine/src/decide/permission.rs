@@ -18,6 +18,7 @@ use super::Context;
 use super::project::selection;
 use crate::command::{Actor, Command, Request};
 use crate::ids::{DataCenterId, HostId, TokenId, VmId};
+use crate::mutant::SiteMutant;
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Account, Scope, State, TokenPurpose, UserRole};
@@ -161,6 +162,11 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
     let role = match *actor {
         _ if !may_act_through(actor, *origin) => {
             return Err(forbidden(actor, reasons::ACTOR_HOST_MISMATCH));
+        }
+        Actor::User { .. }
+            if SiteMutant::AnyUserStopsVm.is_on() && matches!(command, crate::Command::VmStop { .. }) =>
+        {
+            Role::Administrator
         }
         Actor::User { ref name, token, .. } => return check_user(context, name, token),
         Actor::Root(_) => Role::Administrator,

@@ -1,10 +1,11 @@
 //! Removes deleted VMs and hosts from affinity groups.
 
 use crate::ids::{AffinityGroupId, HostId, VmId};
+use crate::mutant::SiteMutant;
 use crate::state::{AffinityGroup, State};
 
 pub(super) fn forget_vm(state: &mut State, vm: VmId) {
-    for group in groups(state, |group| group.has_vm(vm)) {
+    for group in groups(state, |group| group.has_vm(vm) && !SiteMutant::DeletedVmStaysInGroup.is_on()) {
         state.affinity_groups.update(&group, |group| group.vms.retain(|it| *it != vm));
     }
 }

@@ -18,6 +18,7 @@ use super::{
 use crate::backup::{BackupSchedule, BackupTask, EndedBackupTask, Protection, Repository, RepositoryHealth};
 use crate::digest::{Digest, DigestMap};
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
+use crate::mutant::SiteMutant;
 use crate::network::{
     ApiAddress, FloatingIp, FloatingRange, ForwardTarget, HostNetworking, HostOverlay, HostPort, MacPool, Network,
     NetworkRole, NicAddress, PhysicalNetwork, SecurityGroup,
@@ -88,7 +89,9 @@ macro_rules! maps {
                 if let StateEntry::Vm(vm, Vm { granted_spec: Some(spec), .. }) = &entry {
                     self.open_volumes.open(*vm, spec);
                 }
-                if let StateEntry::Vm(vm, Vm { permit: Some(permit), .. }) = &entry {
+                if let StateEntry::Vm(vm, Vm { permit: Some(permit), .. }) = &entry
+                    && !SiteMutant::PermitIndexNotRestored.is_on()
+                {
                     self.permit_index.insert(permit.host, *vm);
                 }
                 match entry {

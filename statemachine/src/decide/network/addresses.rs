@@ -13,7 +13,7 @@ use crate::decide::{Context, validate};
 use crate::event::{AddressAssigned, AddressReleased, Event};
 use crate::evolve::{At, evolve};
 use crate::ids::VmId;
-use crate::mutant::{self, Mutant};
+use crate::mutant::{self, Mutant, SiteMutant};
 use crate::network::Network;
 use crate::project::OwnedObject;
 use crate::reasons;
@@ -37,7 +37,8 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
     };
     for vm in vms {
         let nics = nics_of(&state, vm);
-        let former = state.spec_before_preview(vm).map(|spec| spec.nics.clone()).unwrap_or_default();
+        let former = state.spec_before_preview(vm).filter(|_| !SiteMutant::PreviewReleasesAddresses.is_on());
+        let former = former.map(|spec| spec.nics.clone()).unwrap_or_default();
         let kept: Vec<&Nic> = nics.iter().chain(&former).collect();
         let used: Vec<_> = kept.iter().filter_map(|nic| state.address_of(vm, nic)).cloned().collect();
         let held = state.vm_addresses.get(&vm).cloned().unwrap_or_default();
@@ -158,6 +159,7 @@ fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
         |cluster| own.is_some_and(|own| own != cluster && (state.is_isolated(own) || state.is_isolated(cluster)));
     let [own_project, other_project] = [vm, *other].map(|id| state.recorded_owner(&OwnedObject::Vm(id)));
     let user = match state.vms.get(other).filter(|_| *other != vm) {
+        Some(other) if SiteMutant::AddressConflictNamesVm.is_on() => other.name.clone(),
         Some(_) if own_project != other_project => reasons::VM_OF_OTHER_PROJECT.to_owned(),
         Some(other) if is_hidden(other.cluster) => reasons::VM_OF_OTHER_CLUSTER.to_owned(),
         Some(other) => format!("VM {}", other.name),

@@ -6,7 +6,7 @@ use super::draft::{Draft, state_error};
 use super::{RuleResult, job};
 use crate::event::{AttemptBegan, JobProgressed, VolumeDefined};
 use crate::ids::{HostId, Seq};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{self, Mutant, SiteMutant};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Disk, Liveness, State};
@@ -188,6 +188,7 @@ fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> RuleResult
     let (mut copies, mut tasks) = (BTreeMap::new(), Vec::new());
     for (from, volume) in family(draft.base.state, disk).into_iter().filter(|(_, volume)| volume.domain != domain) {
         let parent = volume.parent.map(|parent| copies.get(&parent).copied().unwrap_or(parent));
+        let parent = parent.filter(|_| !SiteMutant::MoveDropsBackingVolume.is_on());
         let to = allocate(draft, StoredVolume { domain, disk, parent, extents: Vec::new(), ..volume.clone() })?;
         copies.insert(from, to);
         tasks.push(Task::CopyLayer { from, to });

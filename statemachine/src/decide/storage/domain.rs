@@ -16,6 +16,7 @@ use crate::event::{
     TemplateDomainLost,
 };
 use crate::ids::{ClusterId, HostId, ProjectId};
+use crate::mutant::SiteMutant;
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Created, Sealed, UserRole};
@@ -285,6 +286,7 @@ pub(super) fn sweep(draft: &mut Draft<'_>, domain: DomainId) -> RuleResult {
     let name = draft.domain(domain)?.name;
     let usage = Usage::of(draft.base.state);
     let unused = usage.unused().filter(|(_, volume)| volume.domain == domain);
+    let unused = unused.filter(|(_, volume)| !(SiteMutant::WipedVolumesNotSwept.is_on() && volume.wipe));
     let volumes: Vec<_> = unused.map(|(id, _)| id).take(SWEPT_MAX).collect();
     match volumes.is_empty() {
         true => Ok(()),

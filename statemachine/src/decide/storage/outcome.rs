@@ -11,7 +11,7 @@ use crate::event::{
     SnapshotRestored, StaleWriteRefused, VmSpecChanged, VolumeDefined, VolumeRemoved,
 };
 use crate::ids::{HostId, Seq, VmId};
-use crate::mutant::{self, Mutant};
+use crate::mutant::{self, Mutant, SiteMutant};
 use crate::project::OwnedObject;
 use crate::reasons;
 use crate::rejection::Rejection;
@@ -142,6 +142,7 @@ impl CompletedAttempt<'_> {
             (JobStep::Delete { .. }, _) => {
                 self.attempt.written().for_each(|volume| draft.emit(VolumeRemoved { volume }))
             }
+            (JobStep::Merge { .. }, _) if SiteMutant::MergeNeverEnds.is_on() => return Ok(vec![step.clone()]),
             (JobStep::Receive { .. } | JobStep::Merge { .. }, _) => {}
         }
         Ok(Vec::new())

@@ -10,6 +10,7 @@ use crate::command::{Actor, CloneSource, VmSpecChange};
 use crate::decide::{references, validate, vm};
 use crate::event::{DiskRemoved, RoleGranted, TemplateDefined, TemplateRemoved};
 use crate::ids::{ClusterId, VmId};
+use crate::mutant::SiteMutant;
 use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::{Created, Principal, RunStrategy, Scope, UserRole, VmSpec};
@@ -193,7 +194,10 @@ pub(super) fn without_identity(spec: &VmSpec) -> VmSpec {
     spec.disks.retain(|disk| !disk.shareable);
     spec.prune_boot_order();
     // Disk serials stay, because the copied system may mount its disks by them.
-    (spec.smbios.uuid, spec.smbios.serial) = (None, String::new());
+    spec.smbios.uuid = None;
+    if !SiteMutant::CopyKeepsSerial.is_on() {
+        spec.smbios.serial.clear();
+    }
     spec.nics.iter_mut().for_each(|nic| (nic.mac, nic.ip) = (None, None));
     // Variables that are only kept for a switch back to UEFI may hold TPM keys.
     spec.uefi_variables.take_if(|_| !spec.machine.has_variables());

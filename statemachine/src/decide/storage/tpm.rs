@@ -3,6 +3,7 @@
 use super::draft::Draft;
 use crate::command::{RestoreOrder, RestoreTarget, VmCopy};
 use crate::event::TpmResetOrdered;
+use crate::mutant::SiteMutant;
 use crate::storage::{DiskContent, JobId, JobStep, NewVolume};
 
 /// Makes the job of this batch erase the TPM state in the variables that it copies. That includes a VM whose TPM is
@@ -14,7 +15,7 @@ pub(super) fn reset(draft: &mut Draft<'_>) {
     let copies_variables =
         |step: &JobStep| matches!(step, JobStep::Make { volumes, .. } if volumes.iter().any(is_variables));
     let is_needed = state.jobs.get(&job).is_some_and(|it| it.steps.iter().any(copies_variables));
-    if is_needed && draft.base.level() >= VmCopy::TPM_RESET_LEVEL {
+    if is_needed && draft.base.level() >= VmCopy::TPM_RESET_LEVEL && !SiteMutant::CopyKeepsTpm.is_on() {
         draft.emit(TpmResetOrdered { job });
     }
 }
