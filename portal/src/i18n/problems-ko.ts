@@ -47,7 +47,7 @@ export const problemsInKorean: MessageCatalog = {
   "security-group-state": ({ name, why }) => `${name} 보안 그룹의 현재 상태에서는 수행할 수 없습니다 (${why}).`,
   "cluster-state": ({ name, why }) => `${name} 클러스터의 현재 상태에서는 수행할 수 없습니다 (${why}).`,
   "quota-exceeded": ({ name, resource, used, requested, limit }) =>
-    `${name} 클러스터의 ${RESOURCES[resource] ?? resource} 할당량을 초과합니다 (사용량 ${used}, 추가 요청 ${requested}, 한도 ${limit}). 사용량을 줄이거나 사이트 관리자에게 할당량 증가를 요청하십시오.`,
+    `${name}의 ${RESOURCES[resource] ?? resource} 할당량을 초과합니다 (사용량 ${used}, 추가 요청 ${requested}, 한도 ${limit}). 사용량을 줄이거나 사이트 관리자에게 할당량 증가를 요청하십시오.`,
   "no-host-fits": ({ name, why }) => `${name} 가상 머신을 실행할 수 있는 호스트가 없습니다 (${why}).`,
   "disk-in-use": ({ path, holder }) =>
     `${path} 디스크는 ${holder} 가상 머신에서 사용 중입니다. ${holder} 가상 머신을 중지하거나 디스크를 읽기 전용 또는 공유 가능으로 설정하십시오.`,
