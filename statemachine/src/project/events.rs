@@ -71,7 +71,9 @@ impl State {
             Event::QuotaChanged(e) => Some(ProjectId::from(e.cluster)),
             _ => {
                 let object = OwnedObject::subject_of(event)?;
-                let is_current = self.owners.get(&object).is_none_or(|it| it.since <= seq);
+                // A pool without a recorded owner may be a deleted one of another project, or have its name.
+                let has_id = !matches!(object, OwnedObject::Pool(_));
+                let is_current = self.owners.get(&object).map_or(has_id, |it| it.since <= seq);
                 changed.get(&object).copied().unwrap_or_else(|| self.owner_of(&object).filter(|_| is_current))
             }
         };

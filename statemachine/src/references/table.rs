@@ -8,7 +8,6 @@ use super::OnMove::{Allow, SameCluster, SameDataCenter};
 use super::{Conflict, Referrer, Relation, Target};
 use crate::ids::HostId;
 use crate::names::snapshot_argument;
-use crate::project::OwnedObject;
 use crate::state::{Affinity, AffinityGroup, State, VmSpec};
 use crate::storage::{DiskId, Domain, VmPool, disks_of};
 use crate::{names, reasons};
@@ -118,7 +117,7 @@ relations! {
     Job in jobs => Repository, |_, _, job| job.backup_sources().map(|source| &source.repository),
         RejectOrWarn(|it| reasons::repository_used_by_job(&it.name())), Allow;
 
-    Owned in owners => Project, |_, object, it| (!is_task(object)).then_some(it.project),
+    Owned in owners => Project, |state, object, it| (!object.is_task() && object.exists(state)).then_some(it.project),
         Reject(|it| reasons::project_still_owns(&it.first.label(it.state))), Allow;
     Project in projects => Cluster, |_, _, project| project.clusters.iter().copied(), Cascade, Allow;
     Project in projects => Domain, |_, _, project| project.domains.iter().copied(), Cascade, Allow;
@@ -129,11 +128,6 @@ relations! {
 
     Grant in custom_grants => CustomRole, |_, key, _| [&key.2],
         Reject(|it| reasons::role_in_use(&it.name(), &it.target.name(it.state))), Allow;
-}
-
-/// Ended tasks keep their owner while they are listed, and cannot be deleted.
-fn is_task(object: &OwnedObject) -> bool {
-    matches!(object, OwnedObject::Job(_) | OwnedObject::BackupTask(_))
 }
 
 fn networks(spec: &VmSpec) -> impl Iterator<Item = &String> {
