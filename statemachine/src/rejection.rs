@@ -178,7 +178,8 @@ pub enum Rejection {
         "the request would exceed the {resource} quota of project {name}: {used} in use, {requested} more requested, \
          and the limit is {limit}; reduce the usage, or have a site admin raise the quota"
     )]
-    ProjectQuotaExceeded { name: String, resource: String, used: String, requested: String, limit: String },
+    // A second variant with five `String`s would enlarge every `Result` of a rule.
+    ProjectQuotaExceeded { name: Box<str>, resource: String, used: String, requested: String, limit: String },
 }
 
 /// The category of a rejection, for HTTP statuses and exit codes.

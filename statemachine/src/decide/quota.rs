@@ -53,7 +53,7 @@ pub(super) fn check_growth(
         {
             let (name, resource) = (state.project_name(project).unwrap_or_default().to_owned(), resource.to_owned());
             return Err(match state.projects.contains(&project) {
-                true => Rejection::ProjectQuotaExceeded { name, resource, used, requested, limit },
+                true => Rejection::ProjectQuotaExceeded { name: name.into(), resource, used, requested, limit },
                 false => Rejection::QuotaExceeded { name, resource, used, requested, limit },
             });
         }
