@@ -558,6 +558,8 @@ events! {
     350 TemplateDomainLost level 13 { template: TemplateId, name: String, domain_name: String }
     /// The job erases the TPM state in the UEFI variables that it copies, so that the copy gets its own keys.
     370 TpmResetOrdered level 13 { job: JobId }
+    /// Whether VMs that the pool creates or resets keep the TPM keys of its template.
+    371 PoolTpmPolicyChanged level 13 { name: String, keep_tpm: bool }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -747,6 +749,7 @@ impl Event {
             Event::TemplateRemoved(e) => vec![format!("template/{}", e.template)],
             Event::PoolDefined(e) => vec![format!("pool/{}", e.name)],
             Event::PoolRemoved(e) => vec![format!("pool/{}", e.name)],
+            Event::PoolTpmPolicyChanged(e) => vec![format!("pool/{}", e.name)],
             Event::JobOrdered(e) => [job(&e.job)].into_iter().chain(e.definition.vm.iter().map(vm)).collect(),
             Event::JobEnded(e) => [job(&e.job)].into_iter().chain(e.vm.iter().map(vm)).collect(),
             Event::JobProgressed(e) => vec![job(&e.job)],

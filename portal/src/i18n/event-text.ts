@@ -212,6 +212,7 @@ export type EventKind =
   | "TemplateRemoved"
   | "PoolDefined"
   | "PoolRemoved"
+  | "PoolTpmPolicyChanged"
   | "PoolMemberChanged"
   | "JobOrdered"
   | "JobProgressed"

@@ -452,6 +452,7 @@ export const eventsInEnglish = sentences({
   TemplateRemoved: ({ text }) => `Template ${text("name")} deleted`,
   PoolDefined: ({ text }) => `Pool ${text("name")} created or updated`,
   PoolRemoved: ({ text }) => `Pool ${text("name")} deleted`,
+  PoolTpmPolicyChanged: ({ text }) => `TPM key policy of pool ${text("name")} set`,
   PoolMemberChanged: ({ vm, text }) => (
     <>
       VM {vm} in pool {text("member.pool")} is {text("member.taken") === "true" ? "allocated" : "available"}

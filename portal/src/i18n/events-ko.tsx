@@ -468,6 +468,7 @@ export const eventsInKorean = sentences({
   TemplateRemoved: ({ text }) => `${text("name")} 템플릿 삭제`,
   PoolDefined: ({ text }) => `${text("name")} 풀 생성 또는 변경`,
   PoolRemoved: ({ text }) => `${text("name")} 풀 삭제`,
+  PoolTpmPolicyChanged: ({ text }) => `${text("name")} 풀의 TPM 키 정책 설정`,
   PoolMemberChanged: ({ vm, text }) => (
     <>
       {text("member.pool")} 풀의 {vm} 가상 머신 {text("member.taken") === "true" ? "할당됨" : "사용 가능"}

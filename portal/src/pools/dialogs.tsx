@@ -32,6 +32,7 @@ export function PoolDialog({ title, pool, known, close }: Props) {
     size: String(pool?.size ?? 1),
     prestarted: String(pool?.prestarted ?? 0),
     stateless: pool?.stateless ?? false,
+    keepsTpm: false,
   });
   const name = draft.name.trim();
   const isTaken = isNameTaken(name, known);
@@ -44,7 +45,7 @@ export function PoolDialog({ title, pool, known, close }: Props) {
     <FormDialog
       title={title}
       does={pool ? catalog.actions.save : catalog.actions.create}
-      request={body && { method: "PUT", path: poolPath(name), body }}
+      request={body && { method: "PUT", path: poolPath(name), body: { ...body, ...(draft.keepsTpm && { keep_tpm: true }) } }}
       fields={FIELDS}
       close={close}
     >
@@ -76,6 +77,7 @@ export function PoolDialog({ title, pool, known, close }: Props) {
             syntaxError={prestarted === null && texts.countSyntax}
           />
           <Checkbox label={texts.stateless} {...bind("stateless")} means={texts.statelessHelp} />
+          {!pool && <Checkbox label={catalog.vmForm.keepTpm} {...bind("keepsTpm")} means={catalog.vmForm.keepTpmHelp} />}
         </>
       )}
     </FormDialog>

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::ids::{ClusterId, DomainId, HostId, VmId};
 use crate::state::{CpuModel, MigrationPolicy};
+use crate::storage::VmPool;
 
 /// One change of a [`Command::Atomic`]. Commands that create an object cannot be parts, because its id is the batch's
 /// seq.
@@ -126,6 +127,12 @@ pub enum VmCopy {
         order: Box<RestoreOrder>,
         is_live: bool,
     },
+    /// A pool stores the choice for its future copies, so `keep_tpm` can also revoke it.
+    Pool {
+        name: String,
+        pool: VmPool,
+        keep_tpm: bool,
+    },
 }
 
 impl VmCopy {
@@ -154,6 +161,7 @@ impl From<VmCopy> for Command {
             }
             VmCopy::Restore { order, is_live: false } => BackupCommand::Restore(order).into(),
             VmCopy::Restore { order, is_live: true } => BackupCommand::RestoreLive(order).into(),
+            VmCopy::Pool { name, pool, .. } => StorageCommand::PoolSet { name, pool }.into(),
         }
     }
 }

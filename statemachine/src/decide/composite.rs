@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::{Context, Decided, decide_in, validate};
 use crate::command::{AtomicPart, Command, Request, VmCopy};
-use crate::event::Event;
+use crate::event::{Event, PoolTpmPolicyChanged};
 use crate::evolve::{At, evolve};
 use crate::reasons;
 use crate::rejection::Rejection;
@@ -36,7 +36,14 @@ pub(super) fn atomic(context: &Context<'_>, parts: &[AtomicPart]) -> Result<Deci
 
 pub(super) fn keep_tpm(context: &Context<'_>, copy: &VmCopy) -> Result<Decided, Rejection> {
     let mut decided = decide_part(context, copy.clone().into())?;
-    decided.events.retain(|event| !matches!(event, Event::TpmResetOrdered(_)));
+    decided.events.retain(|event| !matches!(event, Event::TpmResetOrdered(_) | Event::PoolTpmPolicyChanged(_)));
+    if let VmCopy::Pool { name, keep_tpm, .. } = copy {
+        let name = crate::names::normal(name);
+        let keeps_now = !context.state.pool_tpm_resets.contains(&name);
+        if keeps_now != *keep_tpm {
+            decided.events.push(PoolTpmPolicyChanged { name, keep_tpm: *keep_tpm }.into());
+        }
+    }
     Ok(decided)
 }
 

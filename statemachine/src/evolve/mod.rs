@@ -272,6 +272,8 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::TemplateRemoved(e) => storage::template_removed(state, e),
         Event::TemplateDomainLost(e) => state.lost_template_domains.insert(e.template, e.domain_name.clone()),
         Event::PoolDefined(e) => state.pools.insert(e.name.clone(), e.pool),
+        Event::PoolTpmPolicyChanged(e) if e.keep_tpm => state.pool_tpm_resets.remove(&e.name).unwrap_or_default(),
+        Event::PoolTpmPolicyChanged(e) => state.pool_tpm_resets.insert(e.name.clone(), ()),
         Event::PoolRemoved(e) => {
             state.pools.remove(&e.name);
             users::pool_removed(state, e);

@@ -364,4 +364,7 @@ maps! {
     TpmReset: tpm_resets as "tpm_reset", JobId => () [cascade Job];
     /// The name of the last removed storage domain that had a disk of the template, for errors. Level 13.
     LostTemplateDomain: lost_template_domains as "lost_template_domain", TemplateId => String [cascade TemplateVersion];
+    /// The pools whose VMs get new TPM keys. A pool from before level 13 has no entry, so its guests still unlock their
+    /// disks.
+    PoolTpmReset: pool_tpm_resets as "pool_tpm_reset", String => () [cascade Pool];
 }

@@ -435,6 +435,7 @@ fn samples() -> Vec<Event> {
         .into(),
         TemplateDomainLost { template: Default::default(), name: text(), domain_name: text() }.into(),
         TpmResetOrdered { job: JobId(9) }.into(),
+        PoolTpmPolicyChanged { name: text(), keep_tpm: true }.into(),
         JobOwnerRecorded { job: JobId(9), user: Account::user("ann").unwrap() }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),

@@ -214,7 +214,9 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "CustomRoleGranted",
         "CustomRoleRevoked",
         "JobOwnerRecorded",
+        "TemplateDomainLost",
         "TpmResetOrdered",
+        "PoolTpmPolicyChanged",
     ];
     let all =
         all.filter(|name| !of_sign_in.contains(name) && !of_networks.contains(name) && !of_inventory.contains(name));

@@ -5,7 +5,7 @@ use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{
-    OriginalBody, PoolBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone, find,
+    OriginalBody, PoolBody, PoolSetBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone, find,
 };
 use hostd_api::write::WriteResponse;
 use statemachine::command::{CloneSource, Command, StorageCommand, VmCopy};
@@ -136,6 +136,11 @@ pub async fn pools(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Po
 
 /// Creates a pool, or changes the fields that the body names.
 pub async fn set_pool(writer: &Writer, name: String, body: PoolBody) -> Result<WriteResponse, Problem> {
+    set_pool_with(writer, name, body.with_keep_tpm(None)).await
+}
+
+/// Like [`set_pool`], and can choose whether the VMs keep the TPM keys of the template.
+pub async fn set_pool_with(writer: &Writer, name: String, body: PoolSetBody) -> Result<WriteResponse, Problem> {
     let fold = writer.host.member.read_linearizable().await?;
     let before = fold.state.pools.get(&names::normal(&name));
     let template = match &body.template {
@@ -148,7 +153,13 @@ pub async fn set_pool(writer: &Writer, name: String, body: PoolBody) -> Result<W
     let prestarted = body.prestarted.or(before.map(|it| it.prestarted)).unwrap_or(0);
     let stateless = body.stateless.or(before.map(|it| it.stateless)).unwrap_or(false);
     let pool = VmPool { template, size, prestarted, stateless };
-    writer.write(StorageCommand::PoolSet { name, pool }.into()).await
+    let command = match body.keep_tpm {
+        None => StorageCommand::PoolSet { name, pool }.into(),
+        Some(true) => writer.copy_command(VmCopy::Pool { name, pool, keep_tpm: true }, true),
+        // A site that cannot reset a TPM yet must reject this.
+        Some(false) => Command::KeepTpm { copy: VmCopy::Pool { name, pool, keep_tpm: false } },
+    };
+    writer.write(command).await
 }
 
 pub async fn remove_pool(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {

@@ -151,6 +151,7 @@ const _: fn(&State) = |state| {
         evacuees: _, upgrades: _, fencings: _, machines: _, leaders: _, webhook_cursors: _, begun: _, domain_facts: _,
         domain_troubles: _, disks: _, disk_names: _, volumes: _, snapshots: _, snapshot_schedules: _, templates: _,
         pools: _, pool_members: _, attempts: _, ended_jobs: _, fence_device_checks: _, histories: _, vm_generations: _,
+        pool_tpm_resets: _,
         failing_fence_devices: _, stopped_services: _, suspended_watchdogs: _, last_vnis: _, addresses: _,
         vm_addresses: _, address_cursors: _, former_gateways: _, mac_pools: _, network_roles: _, floating_ranges: _,
         floating_ips: _, api_addresses: _, quotas: _, vm_metadata: _, vm_times: _, reboots: _, memory_policies: _,

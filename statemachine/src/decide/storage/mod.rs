@@ -102,7 +102,8 @@ command_table! {
         level 11 max(change.feature_level()), role Admin, permission VmCreate, scope clone_vm(None, *from, change),
         storage_roles clone_vm(*from, *domain, change), isolation clone_vm(None, *from, *domain, change)
         => template::clone(draft, None, name, *from, *full, *domain, change)
-            .map(|vm| template::grant_to_creator(draft, vm));
+            .map(|vm| template::grant_to_creator(draft, vm))
+            .map(|()| tpm::reset(draft));
 
     PoolSet { name, pool }:
         level 11, role Admin, scope created_project(), isolation copy(CloneSource::Template(pool.template), None)
@@ -132,7 +133,9 @@ pub(super) fn clone_into(
     domain: Option<DomainId>,
     change: &VmSpecChange,
 ) -> RuleResult<Decided> {
-    Draft::decide(context, |draft| template::clone(draft, cluster, name, from, full, domain, change).map(drop))
+    Draft::decide(context, |draft| {
+        template::clone(draft, cluster, name, from, full, domain, change).map(|_| tpm::reset(draft))
+    })
 }
 
 /// A failed job has deleted its product, so nothing else would tell which user may see its error.

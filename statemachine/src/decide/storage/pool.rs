@@ -2,7 +2,7 @@
 
 use super::draft::{Draft, new_name, state_error};
 use super::job::{self, JobRequest};
-use super::{RuleResult, snapshot, template};
+use super::{RuleResult, snapshot, template, tpm};
 use crate::command::{Actor, CloneSource, VmSpecChange};
 use crate::decide::context::found;
 use crate::decide::{references, validate, vm};
@@ -43,7 +43,8 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult
         }
         Some(known) if *known == pool => Ok(()),
         _ => {
-            draft.emit(PoolDefined { name, pool });
+            draft.emit(PoolDefined { name: name.clone(), pool });
+            tpm::set_default_of_new_pool(draft, name);
             Ok(())
         }
     }
@@ -143,6 +144,7 @@ pub(super) fn fill(draft: &mut Draft<'_>, name: &str) -> RuleResult {
         )?;
         let member = PoolMember { pool: name.to_owned(), taken: false, fresh_at: draft.base.seq };
         draft.emit(PoolMemberChanged { vm, member });
+        tpm::reset_pool_member(draft, vm);
     }
     Ok(())
 }
@@ -166,7 +168,7 @@ pub(super) fn refresh(draft: &mut Draft<'_>, id: VmId) -> RuleResult {
     if order.0.locks.is_empty() {
         order.0.host = Some(draft.base.request.origin);
     }
-    order.make(volumes, StepEffect::Refresh).submit(draft).map(|()| super::tpm::reset(draft))
+    order.make(volumes, StepEffect::Refresh).submit(draft).map(|()| tpm::reset_pool_member(draft, id))
 }
 
 /// The VM's exclusive disks with their device ids. The UEFI variables have no device id.

@@ -42,6 +42,7 @@ pub(super) fn create(
     draft.emit(TemplateDefined { template, definition });
     draft.set_created(Created::Template(template));
     copy.submit(draft, &name, JobProduct::Template(template), if seal { StepEffect::Seal } else { StepEffect::Nothing })
+        .map(|()| super::tpm::reset(draft))
 }
 
 /// Thin clones keep their backing volumes for as long as they need them.
@@ -57,7 +58,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, template: TemplateId) -> RuleResult 
     Ok(())
 }
 
-/// Without `cluster`, the clone of a VM is in the cluster of that VM.
+/// Without `cluster`, the clone of a VM is in the cluster of that VM. The caller decides whether to reset its TPM.
 pub(super) fn clone(
     draft: &mut Draft<'_>,
     cluster: Option<ClusterId>,
@@ -184,7 +185,7 @@ impl ClonePlan {
         }
         let mut order = self.order.make(self.volumes, then).merge(self.layered);
         (order.0.subject, order.0.product) = (name.to_owned(), Some(product));
-        order.submit(draft).map(|()| super::tpm::reset(draft))
+        order.submit(draft)
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::draft::Draft;
 use crate::command::{RestoreOrder, RestoreTarget, VmCopy};
-use crate::event::TpmResetOrdered;
+use crate::event::{PoolTpmPolicyChanged, TpmResetOrdered};
+use crate::ids::VmId;
 use crate::mutant::SiteMutant;
 use crate::storage::{DiskContent, JobId, JobStep, NewVolume};
 
@@ -23,6 +24,18 @@ pub(super) fn reset(draft: &mut Draft<'_>) {
 /// Restore drills do not call this: their guest is isolated, and has to unlock its disks.
 pub(super) fn reset_if_copy(draft: &mut Draft<'_>, order: &RestoreOrder) {
     if matches!(order.target, RestoreTarget::NewVm { is_copy: true, .. }) {
+        reset(draft);
+    }
+}
+
+pub(super) fn set_default_of_new_pool(draft: &mut Draft<'_>, name: String) {
+    if !draft.base.state.pools.contains(&name) && draft.base.level() >= VmCopy::TPM_RESET_LEVEL {
+        draft.emit(PoolTpmPolicyChanged { name, keep_tpm: false });
+    }
+}
+
+pub(super) fn reset_pool_member(draft: &mut Draft<'_>, vm: VmId) {
+    if draft.state.pool_members.get(&vm).is_some_and(|member| draft.state.pool_tpm_resets.contains(&member.pool)) {
         reset(draft);
     }
 }

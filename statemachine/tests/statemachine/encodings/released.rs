@@ -25,6 +25,7 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::RequiredGroup", "Event::RequiredGroupChanged"),
     ("StateEntry::LostTemplateDomain", "Event::TemplateDomainLost"),
     ("StateEntry::TpmReset", "Event::TpmResetOrdered"),
+    ("StateEntry::PoolTpmReset", "Event::PoolTpmPolicyChanged"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

@@ -160,6 +160,9 @@ pub enum PoolCommand {
         /// Discard a VM's changes and return it to the pool when it stops
         #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
         stateless: Option<bool>,
+        /// Keep the TPM keys of the template, which BitLocker needs [default for a new pool: new keys]
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+        keep_tpm: Option<bool>,
     },
     /// Take a free VM of a pool, start it, and print its name
     ///

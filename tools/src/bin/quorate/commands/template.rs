@@ -64,9 +64,9 @@ pub async fn pool(context: &Context, command: PoolCommand) -> Result<(), Failure
         PoolCommand::List => {
             super::owners::list(context, &client.get::<List<PoolView>>(&["v1", "pools"], &()).await?).await
         }
-        PoolCommand::Set { pool, template, size, prestarted, stateless } => {
-            let response =
-                client.put(&["v1", "pools", &pool], &PoolBody { template, size, prestarted, stateless }).await?;
+        PoolCommand::Set { pool, template, size, prestarted, stateless, keep_tpm } => {
+            let body = PoolBody { template, size, prestarted, stateless }.with_keep_tpm(keep_tpm);
+            let response = client.put(&["v1", "pools", &pool], &body).await?;
             confirm(context, &response, &format!("pool {pool} saved; follow its progress with `quorate pool list`"))
         }
         PoolCommand::Take { pool } => {
