@@ -86,6 +86,10 @@ pub fn make_unique(imported: &mut Imported) {
         removed.push(format!("its SMBIOS serial number {}", std::mem::take(&mut smbios.serial)));
     }
     imported.not_imported.extend(removed.into_iter().map(|what| format!("{what}: it gets a new one (--unique)")));
+    if imported.is_native && imported.uefi_variables.is_some() && imported.definition.spec.tpm == Some(true) {
+        let notice = "its TPM keys stay those of the original, even with --unique; for new keys, clone the imported VM";
+        imported.not_imported.push(notice.to_owned());
+    }
 }
 
 /// The next step after a MAC address conflict.

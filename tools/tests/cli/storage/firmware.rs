@@ -91,3 +91,13 @@ fn a_copy_has_the_variables_but_not_the_tpm_state_unless_it_is_kept() {
         assert!(host.content(&format!("{vm}-efivars")) == vec![7; 2 << 20], "{vm}");
     }
 }
+
+#[test]
+fn a_unique_import_reports_that_it_keeps_the_tpm_keys() {
+    let dir = TestDir::new();
+    let host = site_with_uefi_vm(&dir);
+    host.when_idle("vm export db db.ova");
+    let warnings = host.warnings("import db.ova --upload --name twin --unique");
+    assert!(warnings.contains("TPM keys stay"), "{warnings}");
+    assert!(host.content("twin-efivars") == vec![7; 2 << 20]);
+}
