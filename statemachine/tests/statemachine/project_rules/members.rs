@@ -180,3 +180,19 @@ fn an_object_does_not_inherit_the_events_of_a_deleted_namesake() {
     let second = site.submit(&blue.admin, new_group("web")).unwrap().seq;
     assert_eq!([first, second].map(|seq| site.state().projects_of_events(seq, &events)[0]), [None, Some(blue.id)]);
 }
+
+#[test]
+fn changes_of_different_limits_and_grants_keep_each_other() {
+    let (mut site, red, _) = two_projects();
+    let vcpus = QuotaChange { vcpus: Some(Some(8)), ..Default::default() };
+    let memory = QuotaChange { memory_mib: Some(Some(4096)), ..Default::default() };
+    for change in [
+        ProjectChange { quota: vcpus, domains: Some([NAS, SAN].into()), ..Default::default() },
+        ProjectChange { quota: memory, networks: Some(["lan", "dmz"].map(String::from).into()), ..Default::default() },
+    ] {
+        site.set_up(set_project(red.id, change));
+    }
+    let project = site.state().projects.get(&red.id).unwrap().clone();
+    assert_eq!((project.quota.vcpus, project.quota.memory_mib), (Some(8), Some(4096)));
+    assert_eq!((project.domains.len(), project.networks.len()), (2, 2));
+}
