@@ -74,7 +74,8 @@ pub struct VmSpecBody {
     /// All disks; a `PATCH` with disks replaces them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disks: Option<Vec<DiskBody>>,
-    /// All NICs; a `PATCH` with NICs replaces them.
+    /// All NICs; a `PATCH` with NICs replaces them. An omitted MAC address stays, but omitted security groups, rate limits
+    /// and fixed IP addresses are removed, so repeat them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nics: Option<Vec<Nic>>,
     #[serde(skip_serializing_if = "Option::is_none")]
