@@ -241,6 +241,18 @@ class Projects(unittest.TestCase):
             site().cli("backup restore tenant")
         site().cli("backup restore tenant --cluster Default")
 
+    def test_the_tenant_of_an_isolated_cluster_sees_only_its_addresses_on_a_listed_network(self) -> None:
+        for line in ("cluster create gemini --isolated", "user create gemini"):
+            site().cli(line)
+        site().cli("role grant admin --user gemini --cluster gemini")
+        token, show = site().cli("user token gemini"), "GET /v1/networks/default?consistency=linearizable"
+        until("the network is denied", lambda: call(token, show)[0] == 403)
+        site().cli("role grant operator --user gemini --network default")
+        site().cli(f"vm create gemini {HARDWARE} --cluster gemini --storage shared --nic id=net,network=default")
+        until("the network is shown", lambda: call(token, show)[0] == 200)
+        addresses = json.loads(call(token, show)[1])["item"]["addresses"]
+        self.assertEqual([it["vm_name"] for it in addresses], ["gemini"])
+
     def test_a_denial_does_not_advise_a_role_that_shows_all_projects(self) -> None:
         status, text = self.apollo.call("GET /v1/hosts")
         self.assertEqual(status, 403)

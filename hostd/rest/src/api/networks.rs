@@ -20,9 +20,9 @@ routes! {
         => networks::list(&reader, &query).await?;
 
     /// A network, with its assigned addresses or its NICs.
-    GET "/v1/networks/{network}" [ProjectRead]
+    GET "/v1/networks/{network}" [FilteredRead]
     show(reader, network: Path("Name"), query: Query<ReadQuery>) -> Item<NetworkDetails>
-        => networks::show(&reader, &network, &query).await?;
+        => networks::show_filtered(&reader, &network, &query).await?;
 
     /// Creates an overlay or a physical network.
     POST "/v1/networks" [Administer]

@@ -27,7 +27,7 @@ routes! {
         => security_groups::show(&reader, &group, &query).await?;
 
     /// The security group that every NIC on a network has.
-    GET "/v1/networks/{network}/required-group" [ProjectRead]
+    GET "/v1/networks/{network}/required-group" [FilteredRead]
     show(reader, network: Path("Name"), query: Query<ReadQuery>) -> Item<RequiredGroup>
         => networks::required_group(&reader, &network, &query).await?;
 

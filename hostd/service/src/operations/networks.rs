@@ -15,8 +15,9 @@ use statemachine::rejection::EntityKind;
 use statemachine::state::Roles;
 use statemachine::{Rejection, State};
 
-use super::project_access::OwnerFilter;
+use super::project_access::{self, OwnerFilter};
 use super::{FilteredReader, Reader, Writer, physical_networks};
+use crate::auth::Right;
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
     let fold = reader.host.member.read(query).await?;
@@ -60,7 +61,32 @@ pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
     reader.item(query, view).await
 }
 
-pub async fn required_group(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<RequiredGroup>, Problem> {
+/// Admits the tenants who list the network, besides the viewers of the site and the members of projects.
+fn network_reader(reader: &FilteredReader, name: &str) -> Result<Reader, Problem> {
+    let (caller, fold) = (reader.caller, reader.host.member.fold());
+    let state = &fold.state;
+    if !caller.narrow_roles(state).is_some_and(|roles| roles.is_tenant(state) && roles.sees_network(state, name)) {
+        project_access::require_or_membership(caller, state, Right::Look)?;
+    }
+    Ok(Reader { host: reader.host.clone(), caller })
+}
+
+/// Like [`show`], also for a tenant, who sees only their own addresses and NICs.
+pub async fn show_filtered(
+    reader: &FilteredReader,
+    name: &str,
+    query: &ReadQuery,
+) -> Result<Item<NetworkDetails>, Problem> {
+    let reader = network_reader(reader, name)?;
+    show(&reader, name, query).await
+}
+
+pub async fn required_group(
+    reader: &FilteredReader,
+    name: &str,
+    query: &ReadQuery,
+) -> Result<Item<RequiredGroup>, Problem> {
+    let reader = network_reader(reader, name)?;
     let view = |state: &State| -> Result<_, Problem> {
         require_visible(state, &OwnerFilter::of(reader.caller, state), name)?;
         Ok(RequiredGroup { group: state.required_groups.get(name).cloned() })
