@@ -49,7 +49,8 @@ impl<R: AsyncRuntime> Handler for NodeHandler<R> {
     /// Rejects hosts that are known to be removed. An unknown host with a certificate from this site's CA is newer, and
     /// is served (docs/design/hazards.md, *locked out*).
     fn admits(&self, host: HostId) -> bool {
-        self.inner.upgrade().is_some_and(|inner| inner.admits(host))
+        // A rejected peer concludes that it was removed. A node that has stopped rejects each request instead.
+        self.inner.upgrade().is_none_or(|inner| inner.admits(host))
     }
 
     fn call(&self, from: HostId, channel: Channel, body: Bytes) -> BoxFuture<'static, Result<Bytes, RequestRejection>> {
@@ -133,5 +134,16 @@ impl<R: AsyncRuntime> Inner<R> {
             return Err(RequestRejection::new(reasons::WITNESS_ONLY_VOTES));
         }
         handler.call(from, kind, body).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::TokioRuntime;
+
+    #[test]
+    fn a_stopped_node_rejects_no_peer_as_removed() {
+        assert!(NodeHandler::<TokioRuntime> { inner: Weak::new() }.admits(HostId(1)));
     }
 }
