@@ -146,7 +146,11 @@ impl Run<'_> {
         match attempt.tasks.last() {
             Some(Task::Delete(volume)) => self.wait_for_records(*volume)?,
             // These can take long, so they are done before a guest's disks are closed.
-            Some(Task::Commit { child, parent }) => self.may_merge().and_then(|()| work.lengthen(*child, *parent))?,
+            Some(Task::Commit { child, parent }) => {
+                self.may_merge()?;
+                work.lengthen(*child, *parent)?;
+                work.restore_preallocation(*parent)?;
+            }
             _ => {}
         }
         // Before the first step of a live move, after which the disk needs both domains.

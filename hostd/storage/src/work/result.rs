@@ -88,6 +88,16 @@ impl Work<'_> {
         }
     }
 
+    /// Fills the holes of a preallocated file before a merge, so that the check after it does not keep a guest waiting.
+    pub fn restore_preallocation(&self, id: VolumeId) -> Result {
+        let volume = self.volume(id)?;
+        if volume.allocation != Allocation::Preallocated || self.is_block(&volume)? {
+            return Ok(());
+        }
+        let layer = self.volumes.layer(id, &volume)?;
+        self.fill_holes(&layer, volume.domain, layer.virtual_bytes()?)
+    }
+
     /// A low block count is no error: ZFS and Btrfs compress zeros, NFS 3 has no `fallocate`, and the domain may lack
     /// the space that a guest discarded under an earlier release.
     fn fill_holes(&self, layer: &Layer, domain: DomainId, bytes: u64) -> Result {
