@@ -5,12 +5,12 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use serde_json::{Value, json};
-use virtio_bindings::virtio_blk::{VIRTIO_BLK_F_SIZE_MAX, VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT};
-use vmm_control::{DiskBus, RateLimit};
+use virtio_bindings::virtio_blk::{VIRTIO_BLK_F_DISCARD, VIRTIO_BLK_F_SIZE_MAX, VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT};
+use vmm_control::{Discard, DiskBus, RateLimit};
 
 use super::migration_tests::Destination;
 use super::state::SavedBlock;
-use super::tests::{Guest, NO_STATUS, config, guest_in, guest_with};
+use super::tests::{Guest, NO_STATUS, OK, config, guest_in, guest_with};
 use crate::lease::quiesce::Quiesce;
 use crate::machine::layout::Layout;
 use crate::pci::PciFunction;
@@ -234,6 +234,20 @@ fn a_guest_from_an_earlier_release_keeps_size_max() {
     let saved_again = disk.save();
     assert_eq!(saved_again["registers"], saved["registers"]);
     assert!(earlier_releases_accept(&saved_again));
+}
+
+/// Hosts of earlier releases enable discard for a preallocated disk, and current ones do not.
+#[test]
+fn a_guest_keeps_its_features_on_a_host_with_another_discard_setting() {
+    for (source, target) in [(Discard::Unmap, Discard::Ignore), (Discard::Ignore, Discard::Unmap)] {
+        let mut disk = Disk { guest: Guest::started(|config| config.discard = source), bus: DiskBus::Virtio };
+        let saved = disk.save();
+        locked(&disk.guest.handle.known).0.discard = target;
+        disk.restore(saved);
+        assert_eq!(disk.guest.driver.offered() & (1 << VIRTIO_BLK_F_DISCARD) != 0, source == Discard::Unmap);
+        assert_eq!(disk.guest.write_disk(SECTOR.into(), &[7; 512]), OK);
+        assert_eq!(disk.file_contents(512), [7; 512]);
+    }
 }
 
 /// A host with another CPU rejects the fixtures before it reaches their devices, so this test restores only a disk.
