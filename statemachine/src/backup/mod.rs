@@ -25,6 +25,7 @@ pub use claim::*;
 pub use coverage::*;
 pub use drill::{Drill, DrillCheck, DrillResult, DrillSchedule};
 pub use planner::due;
+pub(crate) use planner::is_needed_elsewhere;
 pub use repository::*;
 pub use schedule::*;
 pub use site::*;

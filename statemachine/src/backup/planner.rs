@@ -54,7 +54,7 @@ fn can_advance(state: &State, id: Seq, task: &BackupTask, now_ms: u64) -> bool {
 }
 
 /// Whether the leader wants to start the VM, or to migrate it off a host in maintenance.
-fn is_needed_elsewhere(state: &State, id: VmId) -> bool {
+pub(crate) fn is_needed_elsewhere(state: &State, id: VmId) -> bool {
     let is_draining =
         |host| state.hosts.get(&host).is_some_and(|it| it.administrative == AdministrativeState::Maintenance);
     let Some(vm) = state.vms.get(&id) else { return false };

@@ -94,6 +94,8 @@ fn a_vm_starts_and_migrates_while_its_backup_is_read() {
     let task = start(&mut site, db);
     let first = attempt(&site, task);
     site.set_up(Command::VmStart { vm: db, host: None });
+    site.cluster.duty(StorageCommand::DiskMerge { disk: site.state().find_disk("db").unwrap() }.into()).unwrap();
+    assert!(site.state().jobs.is_empty(), "the canceled merge is ordered again");
     site.cluster.root(Command::VmMigrate { vm: db, host: None }).unwrap();
     assert_eq!(report(&mut site, task, &first, BackupReport::ReadComplete), Ok(()));
 }

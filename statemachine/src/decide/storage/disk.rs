@@ -217,7 +217,10 @@ pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     {
         order.0.kind = JobKind::CheckpointMerge;
     }
-    if is_due && !waits { order.merge([disk]).submit(draft) } else { Ok(()) }
+    // The leader would cancel it at once, and then order it again.
+    let obstructs = order.0.kind == JobKind::CheckpointMerge
+        && order.0.vm.is_some_and(|vm| crate::backup::is_needed_elsewhere(&draft.state, vm));
+    if is_due && !waits && !obstructs { order.merge([disk]).submit(draft) } else { Ok(()) }
 }
 
 pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
