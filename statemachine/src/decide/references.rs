@@ -126,7 +126,7 @@ fn check_added_disks(context: &Context<'_>, change: &VmSpecChanged) -> Checked {
     }
     let Some(vm) = state.vms.get(&change.vm) else { return Ok(()) };
     let added = disks_of(&change.spec).filter(|disk| disks_of(&vm.spec).all(|old| old != *disk));
-    attach::check_in_cluster(state, vm.cluster, state.domains_under(added))
+    attach::check_in_cluster(state, vm.cluster, state.present_and_target_domains(added))
 }
 
 fn check_disk_move(state: &State, disk: DiskId, domain: DomainId) -> Checked {

@@ -52,7 +52,7 @@ pub(super) fn define(
         return Err(Rejection::NameTaken { noun: EntityKind::Vm, name: name.to_owned() });
     }
     let cluster = context.cluster_or_default(cluster)?;
-    attach::check_in_cluster(context.state, cluster, context.state.domains_under(disks_of(&spec)))?;
+    attach::check_in_cluster(context.state, cluster, context.state.present_and_target_domains(disks_of(&spec)))?;
     let assigned_macs = network::macs::assign(context, vm, cluster, &[], &mut spec)?;
     check_can_define(context, vm, &spec)?;
     events.push(VmDefined { vm, name: name.to_owned(), cluster, spec: Arc::new(spec), run_strategy }.into());

@@ -154,7 +154,7 @@ fn spec_of<'a>(state: &'a State, pool: &VmPool) -> impl Iterator<Item = &'a VmSp
 /// The disks with a layer on a local domain, each with the host of that domain.
 fn local_disks(state: &State, spec: &VmSpec) -> impl Iterator<Item = (DiskId, HostId)> {
     disks_of(spec).flat_map(move |disk| {
-        let domains = state.domains_under([disk].into_iter()).into_iter();
+        let domains = state.present_and_target_domains([disk].into_iter()).into_iter();
         domains.filter_map(move |id| Some((disk, state.domains.get(&id)?.place.only_host()?)))
     })
 }

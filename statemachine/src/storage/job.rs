@@ -426,6 +426,15 @@ impl State {
         self.jobs.iter().find(|(_, job)| job.locks.contains(&disk)).map(|(id, job)| (*id, job))
     }
 
+    /// The domains that hold these disks, or will hold them after the moves in progress.
+    pub(crate) fn present_and_target_domains(&self, disks: impl Iterator<Item = DiskId>) -> BTreeSet<DomainId> {
+        let disks: Vec<_> = disks.collect();
+        let moves = |job: &&Job| job.kind == JobKind::Move && disks.iter().any(|disk| job.locks.contains(disk));
+        let mut domains = self.domains_under(disks.iter().copied());
+        domains.extend(self.jobs.values().filter(moves).flat_map(|job| job.domains.iter().copied()));
+        domains
+    }
+
     pub fn job_of_vm(&self, id: VmId, vm: &Vm) -> Option<(JobId, &Job)> {
         let own = self.jobs.iter().find(|(_, job)| job.vm == Some(id)).map(|(id, job)| (*id, job));
         own.or_else(|| self.specs_of(&id, vm).flat_map(disks_of).find_map(|disk| self.job_of_disk(disk)))

@@ -129,6 +129,11 @@ fn a_local_disk_keeps_its_vm_and_its_host_in_one_cluster() {
     assert_rejected(&mut site, change(payroll, plug("fast", false)), "outside the VM's cluster");
     assert_rejected(&mut site, StorageCommand::DiskMove { disk, domain: LOCAL }, "outside the VM's cluster");
 
+    // The target of a move in progress counts too.
+    let disk = site.state().find_disk("archive").unwrap();
+    site.cluster.root(StorageCommand::DiskMove { disk, domain: LOCAL }.into()).unwrap();
+    assert_rejected(&mut site, define("early", OTHER, "archive"), "outside the VM's cluster");
+
     site.set_up(define("lv", DEFAULT, "fast"));
     let move_vm = InventoryCommand::VmClusterSet { vm: site.cluster.vm("lv"), cluster: OTHER };
     for command in [move_vm.clone(), InventoryCommand::HostClusterSet { host, cluster: OTHER }] {
