@@ -49,6 +49,11 @@ impl State {
         !self.projects.is_empty() || !self.owners.is_empty()
     }
 
+    /// Whether the site has a created project or an isolated cluster.
+    pub fn has_tenants(&self) -> bool {
+        self.project_ids().any(|project| self.is_isolated_project(project))
+    }
+
     /// The cluster, if the project is a built-in one.
     pub fn built_in_cluster(&self, project: ProjectId) -> Option<ClusterId> {
         Some(ClusterId(project.0)).filter(|cluster| self.clusters.contains(cluster))

@@ -128,16 +128,32 @@ async fn update(
     link.propose(StandbyCommand::Update { vm, name: label.vm_name, point, saved }).await.map(drop)
 }
 
-/// Whether the cluster with the name in a backup, or else the only one, may get its VM. The admins of any other would
-/// gain a tenant's disks.
+/// Whether the cluster with the name in a backup, or else the default one, may get its VM. On a site with tenants, the
+/// admins of the default cluster could gain a tenant's disks.
 fn has_implied_cluster(state: &State, definition: &serde_json::Value) -> bool {
     let has_namesake = state.clusters.values().any(|cluster| definition["cluster"] == cluster.name);
-    definition[PROJECT_KEY] == definition[CLUSTER_KEY] && (has_namesake || state.clusters.iter().nth(1).is_none())
+    definition[PROJECT_KEY] == definition[CLUSTER_KEY]
+        && (has_namesake || state.clusters.len() == 1 || !state.has_tenants())
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use statemachine::state::Cluster;
+    use statemachine::{ClusterId, ProjectId, State};
+
+    #[test]
+    fn an_unknown_cluster_blocks_a_standby_only_on_a_site_with_tenants() {
+        let (mut state, definition) = (State::default(), json!({"cluster": "north"}));
+        for (id, name) in [(1, "east"), (2, "west")] {
+            let cluster =
+                Cluster { name: name.into(), data_center: Default::default(), scheduling: Default::default() };
+            state.clusters.insert(ClusterId(id), cluster);
+        }
+        assert!(super::has_implied_cluster(&state, &definition));
+        state.projects.insert(ProjectId(3), Default::default());
+        assert!(!super::has_implied_cluster(&state, &definition));
+    }
 
     #[test]
     fn the_standby_of_a_project_needs_an_explicit_cluster() {

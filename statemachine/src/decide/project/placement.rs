@@ -36,7 +36,7 @@ pub(in crate::decide) fn check(context: &Context<'_>, events: &[Event]) -> Resul
     let state = context.state;
     let mut objects: BTreeSet<_> = events.iter().filter_map(touched).collect();
     let moved: BTreeSet<_> = events.iter().filter_map(|event| moved_by(context, event)).collect();
-    let has_tenants = || state.has_projects() || state.cluster_settings.values().any(|it| it.isolated);
+    let has_tenants = || state.has_projects() || state.has_tenants();
     let has_rules =
         || context.project.is_some() || !moved.is_empty() || !state.required_groups.is_empty() || has_tenants();
     if objects.is_empty() || is_exempt(context) || !has_rules() {

@@ -80,7 +80,7 @@ pub(super) fn only_match(
 pub(super) struct BackupOrigin {
     project: Option<ProjectId>,
     cluster: Option<ClusterId>,
-    /// The backup is of another site, and this one has a single cluster and no tenants.
+    /// The VM had no created project, and this site has no tenants.
     may_use_default: bool,
 }
 
@@ -88,11 +88,15 @@ impl BackupOrigin {
     pub(super) fn of(state: &State, label: &Label, definition: &Value) -> BackupOrigin {
         let [project_id, cluster_id] = [PROJECT_KEY, CLUSTER_KEY].map(|key| definition[key].as_str());
         let is_own = label.site == state.site_id().to_string();
+        let had_built_in_project = project_id == cluster_id;
+        let may_use_default = had_built_in_project && !state.has_tenants();
         if is_own && project_id.is_some() {
             let is = |id: u64, recorded: Option<&str>| recorded == Some(global_id(state, id).as_str());
             let project = state.project_ids().find(|id| is(id.0, project_id));
             let cluster = state.clusters.iter().map(|(id, _)| *id).find(|id| is(id.0, cluster_id));
-            return BackupOrigin { project, cluster, may_use_default: false };
+            if project.is_some() || !may_use_default {
+                return BackupOrigin { project, cluster, may_use_default };
+            }
         }
         // Release 0.3 recorded no ids, and those of another site mean nothing here.
         if let Ok(id) = label.vm_id.parse::<VmId>()
@@ -105,12 +109,8 @@ impl BackupOrigin {
             };
         }
         // A name may have passed to another tenant, so it selects only a cluster that is not isolated.
-        let had_built_in_project = project_id == cluster_id;
         let named = find::cluster(state, definition["cluster"].as_str().unwrap_or_default()).ok();
         let cluster = named.filter(|id| had_built_in_project && !state.is_isolated_project((*id).into()));
-        let has_no_tenants =
-            state.project_ids().enumerate().all(|(index, id)| index == 0 && !state.is_isolated_project(id));
-        let may_use_default = !is_own && had_built_in_project && has_no_tenants;
         BackupOrigin { project: cluster.map(ProjectId::from), cluster, may_use_default }
     }
 
@@ -146,5 +146,38 @@ impl BackupOrigin {
         let why = "cannot restore the backup: the VM with that name belongs to another tenant than the backup";
         Err(Problem::new(Code::BadRequest, why)
             .action("restore a copy with --as, or name the VM's owner with --project"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use statemachine::state::Cluster;
+
+    use super::*;
+
+    #[test]
+    fn an_unknown_cluster_blocks_a_restore_only_on_a_site_with_tenants() {
+        let mut plain = State::default();
+        for (id, name) in [(1, "east"), (2, "west")] {
+            let cluster =
+                Cluster { name: name.into(), data_center: Default::default(), scheduling: Default::default() };
+            plain.clusters.insert(ClusterId(id), cluster);
+        }
+        let mut with_tenant = plain.clone();
+        with_tenant.projects.insert(ProjectId(3), Default::default());
+        for site in [plain.site_id().to_string(), "another".to_owned()] {
+            let (vm_id, vm_name, consistency) = Default::default();
+            let label = Label { site, vm_id, vm_name, at_ms: 0, consistency, schedule: None };
+            for id in [None, Some("deleted.9")] {
+                let target = |state: &State, cluster: &str| {
+                    let definition = json!({"cluster": cluster, "cluster_id": id, "project_id": id});
+                    BackupOrigin::of(state, &label, &definition).target(state, None).ok()
+                };
+                assert_eq!(target(&plain, "north"), Some((None, None)));
+                assert_eq!(target(&plain, "west"), Some((None, Some(ClusterId(2)))));
+                assert_eq!(target(&with_tenant, "north"), None);
+            }
+        }
     }
 }
