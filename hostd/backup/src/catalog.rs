@@ -153,6 +153,7 @@ pub(crate) fn expire(
     repository: &Repository,
     site: &str,
     schedule: &str,
+    project: Option<&str>,
     policy: &Retention,
     now: Timestamp,
 ) -> Result<Vec<String>> {
@@ -166,7 +167,8 @@ pub(crate) fn expire(
     let mut by_vm: BTreeMap<&str, Vec<&Backup>> = BTreeMap::new();
     for backup in &catalog.backups {
         let label = &backup.info.label;
-        if label.site == site && label.schedule.as_deref() == Some(schedule) {
+        let is_in_project = project.is_none() || backup.project.as_deref() == project;
+        if is_in_project && label.site == site && label.schedule.as_deref() == Some(schedule) {
             by_vm.entry(&label.vm_id).or_default().push(backup);
         }
     }

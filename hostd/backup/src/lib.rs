@@ -200,8 +200,13 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
             catalog::delete(repository, backups)?;
             Response::Empty
         }
-        Operation::Expire { site, schedule, retention } => {
-            Response::Expired { backups: catalog::expire(repository, site, schedule, retention, Timestamp::now())? }
+        Operation::Expire { site, schedule, retention } => Response::Expired {
+            backups: catalog::expire(repository, site, schedule, None, retention, Timestamp::now())?,
+        },
+        Operation::ExpireOfProject { site, schedule, project, retention } => {
+            let backups =
+                catalog::expire(repository, site, schedule, Some(project.as_str()), retention, Timestamp::now())?;
+            Response::Expired { backups }
         }
         Operation::Prune => prune::run(repository, prune::Periods::DEFAULT)?,
         Operation::Verify { slice } => Response::Verified(verify::run(repository, *slice, &*environment)?),
@@ -221,7 +226,9 @@ fn describe(operation: &Operation) -> String {
         }
         Operation::Measure { backup, disk, .. } => format!("cannot read disk {disk} of backup {backup} in"),
         Operation::Delete { .. } => "cannot delete backups in".into(),
-        Operation::Expire { schedule, .. } => format!("cannot expire the backups of schedule {schedule} in"),
+        Operation::Expire { schedule, .. } | Operation::ExpireOfProject { schedule, .. } => {
+            format!("cannot expire the backups of schedule {schedule} in")
+        }
         Operation::Prune => "cannot prune".into(),
         Operation::Verify { .. } => "cannot verify".into(),
         Operation::Update { backup, disk, .. } => format!("cannot update disk {disk} to backup {backup} from"),

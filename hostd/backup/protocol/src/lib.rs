@@ -123,6 +123,8 @@ pub enum Operation {
     Extract { source: GuestPath, target: PathBuf, max_bytes: u64 },
     /// Like [`Operation::List`], for the backups whose [`PROJECT_KEY`] is one of `projects`.
     ListOfProjects { projects: Vec<String> },
+    /// Like [`Operation::Expire`], for the backups whose [`PROJECT_KEY`] is `project`.
+    ExpireOfProject { site: String, schedule: String, project: String, retention: Retention },
 }
 
 /// An empty site file whose name records that a guest of `site` depends on `backup`.

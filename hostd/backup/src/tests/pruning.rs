@@ -203,6 +203,29 @@ fn expire_judges_each_vm_of_one_site_and_schedule() {
 }
 
 #[test]
+fn the_schedule_of_a_project_expires_only_the_backups_of_that_project() {
+    let fixture = Fixture::new();
+    let backup = |project: Option<&str>, day: u64| {
+        let mut order = Host::default().order(None);
+        order.manifest.definition[PROJECT_KEY] = project.into();
+        let label = &mut order.manifest.label;
+        (label.site, label.schedule, label.at_ms) = ("here".into(), Some("nightly".into()), day * 86_400_000);
+        fixture.submit(order, Host::default()).unwrap().info.id
+    };
+    let old = backup(Some("red"), 3);
+    let kept = [backup(None, 1), backup(Some("blue"), 2), backup(Some("red"), 4)];
+    let retention = Retention { last: 1, daily: 0, weekly: 0, monthly: 0, yearly: 0, zone: "UTC".into() };
+    let expire = Operation::ExpireOfProject {
+        site: "here".into(),
+        schedule: "nightly".into(),
+        project: "red".into(),
+        retention,
+    };
+    assert_eq!(fixture.run(expire, Host::default()), Ok(Response::Expired { backups: vec![old] }));
+    assert_eq!(fixture.list(), kept);
+}
+
+#[test]
 fn a_foreign_snapshot_is_neither_listed_nor_deleted_nor_pruned_with_restic() {
     let (fixture, _) = with_unused_data();
     fixture.shell("echo precious > file; restic backup file");

@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 
 use backup_protocol::{Access, Operation, Request, Response, Retention, Slice};
 use consensus::backup::Catalog;
+use hostd_api::backup::global_id;
 use statemachine::backup::{
     BackupOutcome, BackupRetention, BackupTask, BackupWork, Maintenance, MaintenanceResult, Repository,
     RepositoryHealth, StoredBackup, VerifyScope,
 };
 use statemachine::command::{BackupCommand, BackupReport, Command};
+use statemachine::project::OwnedObject;
 use statemachine::storage::Progress;
 use statemachine::{Seq, State};
 use storage::Error;
@@ -197,7 +199,14 @@ impl Attempt<'_> {
             let (BackupRetention { last, daily, weekly, monthly, yearly }, zone) =
                 (definition.keep, definition.zone.clone());
             let retention = Retention { last, daily, weekly, monthly, yearly, zone };
-            let expire = Operation::Expire { site: order::site_id(state), schedule: schedule.clone(), retention };
+            let (site, schedule) = (order::site_id(state), schedule.clone());
+            // A deleted schedule of another owner may have left backups under the same name.
+            let expire = match current.recorded_owner(&OwnedObject::BackupSchedule(schedule.clone())) {
+                Some(owner) => {
+                    Operation::ExpireOfProject { site, schedule, project: global_id(current, owner.0), retention }
+                }
+                None => Operation::Expire { site, schedule, retention },
+            };
             let Response::Expired { backups } = self.call(access, expire)? else { return Err(unexpected_response()) };
             result.expired_backups += backups.len() as u32;
         }
