@@ -185,6 +185,11 @@ pub async fn import(
     writer: Writer,
     DomainImport { domain: mut body, force }: DomainImport,
 ) -> Result<DomainFound, Problem> {
+    // No project can have a grant for a domain that the site does not have yet.
+    if super::project_access::selected().is_some() {
+        return Err(Problem::new(Code::BadRequest, "a storage domain cannot be imported into a project")
+            .action("import it with no project selected, then move its VMs with `quorate project assign`"));
+    }
     let state = writer.host.member.read_linearizable().await?.state.clone();
     // Validate the request before its values reach a command line.
     simulate(&writer, state.clone(), vec![adding(DomainId::default(), &body, None, 1)]).await?;

@@ -10,7 +10,7 @@ use crate::ids::{DiskId, VmId};
 use crate::project::{OwnedObject, ProjectId};
 use crate::reasons;
 use crate::rejection::Rejection;
-use crate::state::State;
+use crate::state::{State, VmSpec};
 use crate::storage::{DiskContent, DiskOwner, disks_of, own_disks_of};
 
 /// Keeps the batch below its size limit.
@@ -30,7 +30,7 @@ pub(in crate::decide) fn record(context: &Context<'_>, events: &mut Vec<Event>) 
     let mut owners = BTreeMap::new();
     for event in events.iter() {
         if let Some(object) = OwnedObject::defined_by(event).filter(|it| !it.exists(state) && it.exists(&after)) {
-            let project = context.project.or_else(|| inherited_owner(state, event));
+            let project = context.project.or_else(|| inherited_owner(context, event));
             owners.extend(project.map(|project| (object, Some(project))));
         }
         owners.extend(OwnedObject::removed_by(event).filter(|it| !it.exists(&after)).map(|object| (object, None)));
@@ -52,8 +52,9 @@ pub(in crate::decide) fn record(context: &Context<'_>, events: &mut Vec<Event>) 
 }
 
 /// A job belongs to the owner of what it works on. Disks keep their owner while their domain is detached, so an imported
-/// template returns to its project.
-fn inherited_owner(state: &State, event: &Event) -> Option<ProjectId> {
+/// VM or template returns to its project.
+fn inherited_owner(context: &Context<'_>, event: &Event) -> Option<ProjectId> {
+    let state = context.state;
     let of_disk = |disk: DiskId| state.recorded_owner(&OwnedObject::Disk(disk));
     let of_vm = |vm: VmId| state.recorded_owner(&OwnedObject::Vm(vm));
     match event {
@@ -61,9 +62,14 @@ fn inherited_owner(state: &State, event: &Event) -> Option<ProjectId> {
             e.definition.vm.map_or_else(|| e.definition.locks.iter().copied().find_map(of_disk), of_vm)
         }
         Event::BackupTaskOrdered(e) => e.definition.work.vm().and_then(of_vm),
-        Event::TemplateDefined(e) => own_disks_of(&e.definition.spec).find_map(of_disk),
+        Event::TemplateDefined(e) => owner_of_disks(state, &e.definition.spec),
+        Event::VmDefined(e) if placement::is_import(context) => owner_of_disks(state, &e.spec),
         _ => None,
     }
+}
+
+pub(in crate::decide) fn owner_of_disks(state: &State, spec: &VmSpec) -> Option<ProjectId> {
+    own_disks_of(spec).find_map(|disk| state.recorded_owner(&OwnedObject::Disk(disk)))
 }
 
 fn is_vm_disk(state: &State, disk: DiskId) -> bool {

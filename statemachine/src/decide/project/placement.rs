@@ -76,9 +76,11 @@ fn moved_by(context: &Context<'_>, event: &Event) -> Option<OwnedObject> {
 
 /// Hosts only finish what was accepted before, and an import recovers existing data unless it names a project.
 fn is_exempt(context: &Context<'_>) -> bool {
-    let is_import =
-        matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
-    matches!(context.request.actor, Actor::Host(_)) || is_import && context.project.is_none()
+    matches!(context.request.actor, Actor::Host(_)) || is_import(context) && context.project.is_none()
+}
+
+pub(super) fn is_import(context: &Context<'_>) -> bool {
+    matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }))
 }
 
 fn possible_referrers(state: &State) -> Vec<OwnedObject> {

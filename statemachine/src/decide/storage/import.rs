@@ -8,11 +8,13 @@ use std::sync::Arc;
 use super::draft::{Draft, free_name, state_error};
 use super::job::JobRequest;
 use super::{RuleResult, attach, generation, import_snapshots};
+use crate::decide::project::ownership::owner_of_disks;
 use crate::decide::validate;
 use crate::decide::vm::{check_can_define, check_macs, other_vm_with_uuid};
 use crate::event::{DiskDefined, DomainDefined, TemplateDefined, VmDefined, VolumeDefined};
 use crate::ids::{self, VmId};
 use crate::network::substitute_mac;
+use crate::project::OwnedObject;
 use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::{Nic, RunStrategy, VmSpec};
@@ -80,7 +82,14 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
             return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, why));
         }
         DomainRecord::Template(template, found) if !state.templates.contains(&template) => {
-            let is_taken = |name: &str| state.versions_of(name).iter().any(|(_, it)| it.version == found.version);
+            // All versions of a template have one owner.
+            let (before, owner) =
+                (draft.base.state, draft.base.project.or_else(|| owner_of_disks(&state, &found.spec)));
+            let is_foreign = |it: OwnedObject| before.recorded_owner(&it) != owner && it.exists(before);
+            let is_taken = |name: &str| {
+                is_foreign(OwnedObject::template(name))
+                    || state.versions_of(name).iter().any(|(_, it)| it.version == found.version)
+            };
             let name = free_name(&found.name, is_taken);
             validate::text("note", &found.note, validate::NOTE_MAX)?;
             let spec = checked(draft, &name, &found.spec)?;
@@ -90,8 +99,10 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
             let name = free_name(&name, |name| state.vm_by_name(name).is_some());
             let spec = checked(draft, &name, &without_used_identifiers(draft, vm, &spec))?;
             let data_center = draft.domain(domain)?.data_center;
-            let is_usable = |id| draft.base.project.is_none_or(|project| state.project_may_use_cluster(project, id));
-            let first = state.clusters.iter().find(|(id, it)| it.data_center == data_center && is_usable(**id));
+            let owner = draft.base.project.or_else(|| owner_of_disks(&state, &spec));
+            let is_usable = |id| owner.is_none_or(|project| state.project_may_use_cluster(project, id));
+            let near = state.clusters.iter().filter(|(_, it)| it.data_center == data_center);
+            let first = near.min_by_key(|(id, _)| !is_usable(**id));
             let cluster = draft.context().cluster_or_default(first.map(|(id, _)| *id))?;
             check_can_define(&draft.context(), vm, &spec)?;
             draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });

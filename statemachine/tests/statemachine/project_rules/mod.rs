@@ -3,6 +3,7 @@
 mod members;
 mod nics;
 mod placement;
+mod recovery;
 
 use statemachine::command::*;
 use statemachine::ids::{DiskId, ProjectId, VmId};

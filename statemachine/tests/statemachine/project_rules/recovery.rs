@@ -1,0 +1,44 @@
+//! Imports and standby VMs on a site with projects.
+
+use statemachine::ids::TemplateId;
+use statemachine::storage::{Description, DomainPlace, DomainRecord};
+use uuid::Uuid;
+
+use super::*;
+
+fn import_san(site: &mut Site, items: Vec<DomainRecord>) {
+    let (name, place) = ("san".to_owned(), DomainPlace::Shared { path: "/srv/san".to_owned() });
+    site.cluster
+        .root(StorageCommand::DomainAdd { domain: SAN, name, place, secret: None, generation: 2 }.into())
+        .unwrap();
+    for items in [items, Vec::new()] {
+        site.cluster.root(StorageCommand::DomainStock { domain: SAN, items }.into()).unwrap();
+    }
+}
+
+#[test]
+fn an_imported_vm_returns_to_the_project_of_its_disks() {
+    let (mut site, red, _) = two_projects();
+    site.set_up(set_project(red.id, ProjectChange { domains: Some([NAS, SAN].into()), ..Default::default() }));
+    for command in [blank_disk("new", MIB, SAN), new_vm("new", "new")] {
+        site.submit(&red.admin, command).unwrap();
+    }
+    let (vm, items) = (site.cluster.vm("new"), Description::of(&site.state(), SAN).unwrap().items);
+    site.set_up(StorageCommand::DomainRemove { domain: SAN, force: true }.into());
+    site.set_up(Command::VmDelete { vm });
+    import_san(&mut site, items);
+    assert_eq!(site.state().project_of_vm(vm), Some(red.id));
+    assert_eq!(site.state().vms.get(&vm).unwrap().cluster, OTHER);
+}
+
+#[test]
+fn an_imported_template_does_not_become_a_version_of_a_projects_template() {
+    let (mut site, red, _) = two_projects();
+    site.submit(&red.admin, new_template("gold", CloneSource::Vm(red.vm))).unwrap();
+    let (id, mut found) = (TemplateId(Uuid::from_u128(77)), site.state().versions_of("gold")[0].1.clone());
+    found.version += 1;
+    found.spec = Cluster::spec(1, 512).into();
+    site.set_up(StorageCommand::DomainRemove { domain: SAN, force: true }.into());
+    import_san(&mut site, vec![DomainRecord::Template(id, found)]);
+    assert_ne!(site.state().templates.get(&id).unwrap().name, "gold");
+}
