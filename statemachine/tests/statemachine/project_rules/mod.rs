@@ -111,11 +111,9 @@ fn assign(objects: &[OwnedObject], project: Option<ProjectId>) -> Command {
     ProjectCommand::Assign { objects: objects.to_vec(), project }.into()
 }
 
-/// Restores a backup of the VM's current definition as `restored`, and names neither a cluster nor a domain.
-fn restore_copy(site: &Site, vm: VmId) -> Command {
-    let spec = VmSpec::clone(&site.state().vms.get(&vm).unwrap().spec);
+fn saved_vm(spec: VmSpec) -> SavedVm {
     let saved = SavedDisk { name: None, bytes: MIB, wipe: false, allocation: Allocation::Thin };
-    let vm = SavedVm {
+    SavedVm {
         cluster: "former-name".to_owned(),
         run_strategy: RunStrategy::Manual,
         disks: own_disks_of(&spec).map(|disk| (disk, saved.clone())).collect(),
@@ -123,7 +121,12 @@ fn restore_copy(site: &Site, vm: VmId) -> Command {
         metadata: Default::default(),
         scheduling: Default::default(),
         replica: Default::default(),
-    };
+    }
+}
+
+/// Restores a backup of the VM's current definition as `restored`, and names neither a cluster nor a domain.
+fn restore_copy(site: &Site, vm: VmId) -> Command {
+    let vm = saved_vm(VmSpec::clone(&site.state().vms.get(&vm).unwrap().spec));
     let target = RestoreTarget::NewVm { name: "restored".to_owned(), is_copy: true, cluster: None, domain: None };
     BackupCommand::Restore(Box::new(RestoreOrder { repository: "vault".to_owned(), backup: stored(1).id, vm, target }))
         .into()

@@ -1,6 +1,7 @@
 //! Imports and standby VMs on a site with projects.
 
-use statemachine::ids::TemplateId;
+use statemachine::backup::{Claim, RecoveryPoint, StandbyChange};
+use statemachine::ids::{SiteId, TemplateId};
 use statemachine::storage::{Description, DomainPlace, DomainRecord};
 use uuid::Uuid;
 
@@ -41,4 +42,22 @@ fn an_imported_template_does_not_become_a_version_of_a_projects_template() {
     site.set_up(StorageCommand::DomainRemove { domain: SAN, force: true }.into());
     import_san(&mut site, vec![DomainRecord::Template(id, found)]);
     assert_ne!(site.state().templates.get(&id).unwrap().name, "gold");
+}
+
+#[test]
+fn a_standby_gets_the_group_that_its_network_requires() {
+    let (mut site, red, _) = two_projects();
+    site.set_up(new_group("base"));
+    site.set_up(TrafficCommand::GroupRequire { network: "dmz".to_owned(), group: Some("base".to_owned()) }.into());
+    let (vm, disk) = (VmId(Uuid::from_u128(77)), DiskId(Uuid::from_u128(78)));
+    let claim = Claim { number: 1, handover: None, site: SiteId(Uuid::from_u128(79)) };
+    let change = StandbyChange { repository: "vault".to_owned(), ..Default::default() };
+    site.set_up(StandbyCommand::Add { vms: [(vm, ("remote".to_owned(), claim))].into(), change }.into());
+
+    let mut spec = VmSpec::clone(&site.state().vms.get(&red.vm).unwrap().spec);
+    (spec.disks, spec.nics) = (vec![Disk::raw("root", &disk.path())], vec![Nic::on_network("net0", "dmz")]);
+    let point = RecoveryPoint { backup: stored(1).id, claim: 1, at_ms: 1, was_running: false };
+    let update = StandbyCommand::Update { vm, name: "remote".to_owned(), point, saved: Box::new(saved_vm(spec)) };
+    site.cluster.duty(update.into()).unwrap();
+    assert!(site.state().vms.get(&vm).unwrap().spec.nics[0].security_groups.contains("base"));
 }

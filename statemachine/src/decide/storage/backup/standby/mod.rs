@@ -203,7 +203,8 @@ fn add(draft: &mut Draft<'_>, id: VmId, name: &str, claim: &Claim, change: &Stan
         Err(_) => {}
     }
     // The leader, which orders the copy, could not choose a local domain of the host that has got this request.
-    let change = StandbyChange { domain: Some(domain::choose(draft, change.domain)?), ..change.clone() };
+    let change =
+        StandbyChange { domain: Some(domain::choose_for(draft, change.domain, change.cluster)?), ..change.clone() };
     save(draft, id, new_replica(name, &change, ReplicaRole::Standby, claim.clone()));
     Ok(())
 }

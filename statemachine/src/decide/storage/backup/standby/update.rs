@@ -7,6 +7,7 @@ use super::{existing, save};
 use crate::backup::{PendingUpdate, RecoveryPoint, Replica};
 use crate::command::{RestoreOrder, RestoreTarget, SavedVm, VmMetadataChange};
 use crate::decide::chosen_id::ChosenId;
+use crate::decide::network::policies::add_required_groups;
 use crate::decide::storage::backup::{lost, restore};
 use crate::decide::storage::draft::{Draft, state_error};
 use crate::decide::storage::job::JobRequest;
@@ -106,6 +107,7 @@ fn apply_definition(
     attach::check_media(&draft.state, spec.cdroms.iter())?;
     let local = draft.state.vms.get(&id).map(|vm| vm.spec.nics.clone()).unwrap_or_default();
     spec.nics.iter_mut().for_each(|nic| map_network(nic, &local, replica, saved));
+    add_required_groups(&draft.state, &[], &mut spec);
     let run_strategy =
         if saved.run_strategy == RunStrategy::Manual { RunStrategy::Manual } else { RunStrategy::Halted };
     if !draft.state.vms.contains(&id) {
