@@ -79,6 +79,9 @@ for (const project of PROJECTS) {
     await page.getByLabel("Instance type").selectOption("tiny");
     await page.getByLabel("Start after creation").selectOption("No");
     await member.click("Create");
+    await member.click("Add disk");
+    await member.fill({ Size: "0.125" });
+    await member.submit();
     await member.click("Create template");
     await member.fill({ Name: `${project}-gold` });
     await member.submit();

@@ -7,6 +7,7 @@ import { EventList } from "../components/log.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { site } from "../stream.ts";
+import { rejectsPlaceholder } from "../vms/planned-disk.ts";
 
 export interface DryRunResult {
   /** `null` until the dry run completes. */
@@ -47,10 +48,11 @@ export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
         return;
       }
       const { seq } = site.value;
-      dryRun(JSON.parse(text) as WriteRequest, stop.signal).then(
+      const request = JSON.parse(text) as WriteRequest;
+      dryRun(request, stop.signal).then(
         ({ events = [] }) => setOutlook({ events, error: null }),
         (error: unknown) => {
-          if (!stop.signal.aborted) setOutlook({ events: null, error: error as Error, seq });
+          if (!stop.signal.aborted) setOutlook(rejectsPlaceholder(request, error) ? NOTHING : { events: null, error: error as Error, seq });
         },
       );
     }, DEBOUNCE_MS);

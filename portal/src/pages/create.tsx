@@ -27,8 +27,9 @@ import { defaultDomain, FirmwareFields, isIso, isUnattached, SizeFields, useActi
 import { Check, type Form, FormError, Group, Select, Slot, Text, useDraft, useForm } from "../vms/form.tsx";
 import type { JobProgress } from "../vms/jobs.ts";
 import { EMPTY, fieldsOf, missingField, type NewVmDraft, planOf, settingsOf } from "../vms/new-vm.ts";
+import { PLANNED_DISK } from "../vms/planned-disk.ts";
 import { Leftovers, Progress } from "../vms/progress.tsx";
-import { type Created, createVm, diskDryRun, PartialFailure, type Plan, PLANNED_DISK } from "../vms/provision.ts";
+import { type Created, createVm, diskDryRun, PartialFailure, type Plan } from "../vms/provision.ts";
 import { type Inventory, selectSource, SourceFields } from "../vms/source-fields.tsx";
 import { FieldSyntaxError, parsed } from "../vms/syntax.ts";
 import { useMayManage } from "../projects/membership.ts";

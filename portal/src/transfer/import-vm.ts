@@ -1,12 +1,13 @@
 // Creates an imported VM with its disks, in the order of the CLI's `provision::with_disks`: the disks, then the VM, and
 // the uploads last, so that an invalid definition fails before a long upload. A failure deletes what was created.
 
-import { dryRun, isRejection, latestItem, write, type WriteRequest } from "../api.ts";
+import { isRejection, latestItem, write, type WriteRequest } from "../api.ts";
 import type { DiskView } from "../disks.ts";
 import type { Schema } from "../schemas.ts";
 import { sendImage } from "../storage/upload.tsx";
 import { waitForJobs } from "../vms/jobs.ts";
-import { type Created, createDisk, diskRequest, fail, PLANNED_DISK } from "../vms/provision.ts";
+import { checkPlanned, PLANNED_DISK } from "../vms/planned-disk.ts";
+import { type Created, createDisk, diskRequest, fail } from "../vms/provision.ts";
 import { roundUp } from "./bytes.ts";
 import { checkRawSize } from "./capacity.ts";
 import { gunzip } from "./gzip.ts";
@@ -108,7 +109,7 @@ async function fill({ id, name, seq }: Created, { upload }: NewDisk, monitor: Mo
 /** Never starts the VM. */
 export async function importVm(plan: ImportPlan, monitor: Monitor): Promise<void> {
   const { definition, storage } = plan;
-  await dryRun(vmRequest(plan), monitor.signal);
+  await checkPlanned(vmRequest(plan), monitor.signal);
   const disks: NewDisk[] = [];
   for (const [index, source] of plan.disks.entries()) {
     disks.push(await prepareDisk(definition.spec.disks?.[index]?.id ?? `disk${index}`, source, storage, monitor));

@@ -12,7 +12,8 @@ import { Check, type Form, FormError, Select, Text, useDraft, useForm } from "./
 import type { JobProgress } from "./jobs.ts";
 import { DEFAULT_DISK_GIB } from "./new-vm.ts";
 import { Leftovers, Progress } from "./progress.tsx";
-import { addDisk, type Created, diskDryRun, PartialFailure, type Plan, PLANNED_DISK } from "./provision.ts";
+import { PLANNED_DISK } from "./planned-disk.ts";
+import { addDisk, type Created, diskDryRun, PartialFailure, type Plan } from "./provision.ts";
 import { forForm } from "./rejection.ts";
 import { diskBytes, parsed } from "./syntax.ts";
 

@@ -1,10 +1,9 @@
 // Operations of several writes: a VM or a device together with its new disk. A failure undoes the earlier writes.
 
-import { ApiError, dryRun, isRejection, write, type WriteRequest, type WriteResult } from "../api.ts";
+import { ApiError, isRejection, write, type WriteRequest, type WriteResult } from "../api.ts";
 import { JobError, type JobProgress, waitForJobs } from "./jobs.ts";
+import { checkPlanned, PLANNED_DISK } from "./planned-disk.ts";
 
-/** Stands for a disk that does not exist yet. A dry run accepts any absolute path. */
-export const PLANNED_DISK = "/new-disk";
 const NAME_MAX = 64;
 const NAME_ATTEMPTS = 20;
 
@@ -89,7 +88,7 @@ export async function fail(error: unknown, created: readonly Created[], isCertai
 
 /** The VM is defined before its disk is complete, so that closing the page during a long copy leaves a whole VM. */
 export async function createVm(plan: Plan, report: (job: JobProgress) => void): Promise<string> {
-  await dryRun(plan.request(PLANNED_DISK));
+  await checkPlanned(plan.request(PLANNED_DISK));
   const disk = plan.disk && (await createDisk(plan.vmName, plan.disk));
   const disks = disk ? [disk] : [];
   const { id, seq }: WriteResult = await write(plan.request(disk ? `disk:${disk.id}` : "")).catch((error: unknown) =>
