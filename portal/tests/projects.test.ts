@@ -78,6 +78,8 @@ for (const project of PROJECTS) {
     await page.getByLabel("Source").selectOption("Disk image");
     await page.getByLabel("Instance type").selectOption("tiny");
     await page.getByLabel("Start after creation").selectOption("No");
+    await page.getByText("Firmware and operating system").click();
+    await page.getByLabel("Firmware", { exact: true }).selectOption("BIOS");
     await member.click("Create");
     await member.click("Add disk");
     await member.fill({ Size: "0.125" });
@@ -117,6 +119,28 @@ for (const project of PROJECTS) {
     await page.context().close();
   });
 }
+
+test("a member exports a VM, imports it again and schedules backups", async () => {
+  const member = await admin.signInAs("mango-admin");
+  const ova = admin.site.image("export.ova");
+  await member.choose("mango-db", "Export…");
+  const [download] = await Promise.all([member.page.waitForEvent("download"), member.submitButton.click()]);
+  await download.saveAs(ova);
+  await member.dialog.waitFor({ state: "detached" });
+
+  await member.click("Import VM");
+  await member.dialog.getByLabel("OVA, or definition").setInputFiles(ova);
+  await member.fill({ Name: "mango-imported" });
+  await member.submit();
+
+  await member.open("/backups/list");
+  await member.click("Create schedule");
+  await member.fill({ Name: "mango-nightly" });
+  await member.submit();
+  const owned = admin.json<Schema<"ProjectView">>("project show mango").objects.map(({ name }) => name);
+  for (const name of ["mango-imported", "mango-nightly"]) assert.ok(owned.includes(name), name);
+  await member.page.context().close();
+});
 
 test("no page or response shows another project, and no request is denied", async () => {
   for (const [own, other] of [PROJECTS, [PROJECTS[1], PROJECTS[0]]] as const) {

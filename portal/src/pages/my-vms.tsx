@@ -25,6 +25,9 @@ import type { VmDetails } from "../vms/details.ts";
 import { ChangeCdDialog } from "../vms/disk-device.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { CreateButton, TasksLink, VmsPage } from "./vms.tsx";
+import { NoVms } from "../components/no-vms.tsx";
+import { ImportVmButton } from "../transfer/import-dialog.tsx";
+import { useMayManage } from "../projects/membership.ts";
 import { selectedProject } from "../projects/selection.ts";
 
 const CARDS_MAX = 12;
@@ -32,6 +35,7 @@ const CARDS_MAX = 12;
 export function MyVmsPage() {
   const texts = useCatalog().users;
   const session = useSession();
+  const mayManage = useMayManage();
   const vms = useSignal(site, (it) => it.vms);
   const [address] = useSearchParams();
   if (vms.size > CARDS_MAX || address.has("q") || selectedProject() !== null)
@@ -48,10 +52,11 @@ export function MyVmsPage() {
         <>
           <TasksLink />
           {session.can_create_vms && <CreateButton />}
+          {mayManage && <ImportVmButton />}
         </>
       }
     >
-      {vms.size === 0 && <Empty title={texts.noneOfYours} text={texts.noVmsHint(session.name)} />}
+      {vms.size === 0 && (mayManage ? <NoVms /> : <Empty title={texts.noneOfYours} text={texts.noVmsHint(session.name)} />)}
       <div className="cards">
         {[...vms.values()]
           .sort((a, b) => byName(a.name, b.name))

@@ -17,7 +17,9 @@ import { useSelection } from "../components/selection.ts";
 import { VmTable } from "../components/vm-table.tsx";
 import { VM_STATUSES, type VmStatus } from "../rows.ts";
 import { COLUMNS, firstOf, orderOf, rowsOf, type Sorting, splitStatus } from "../search.ts";
-import { useSeesSite, useSession } from "../session.ts";
+import { useSeesInventory } from "../projects/membership.ts";
+import { selectedProject } from "../projects/selection.ts";
+import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import type { Site } from "../site.ts";
 import { site } from "../stream.ts";
@@ -127,10 +129,10 @@ export function VmsPage({ children }: { children?: ReactNode }) {
   );
 }
 
-/** A user without a site role has no navigation. */
+/** A user without a site role or a project has no navigation. */
 export function TasksLink() {
   const catalog = useCatalog();
-  return !useSeesSite() && <Link href={TASKS_PAGE}>{catalog.tasks.title}</Link>;
+  return !useSeesInventory() && <Link href={TASKS_PAGE}>{catalog.tasks.title}</Link>;
 }
 
 export function CreateButton() {
@@ -156,6 +158,8 @@ function Statuses({ vms, query, choose }: { vms: Site["vms"]; query: string; cho
   const present = VM_STATUSES.filter((status) => counts.has(status));
   if (present.length < 2) return null;
   const { status: selected, rest } = splitStatus(query);
+  // The rows include all projects.
+  const hasCounts = selectedProject() === null;
   return (
     <div className="statuses" role="group" aria-label={catalog.columns.status}>
       {present.map((status) => {
@@ -167,7 +171,7 @@ function Statuses({ vms, query, choose }: { vms: Site["vms"]; query: string; cho
             aria-pressed={isChosen}
             onClick={() => choose(isChosen ? rest : `${rest} status=${status.toLowerCase()}`.trim())}
           >
-            {catalog.vmStatus[status]} <span>{format.number(counts.get(status) ?? 0)}</span>
+            {catalog.vmStatus[status]} {hasCounts && <span>{format.number(counts.get(status) ?? 0)}</span>}
           </button>
         );
       })}

@@ -4,6 +4,7 @@ import { useState } from "react";
 import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
 import type { DiskView } from "../disks.ts";
 import { useFormat } from "../format.ts";
+import { useSeesSite } from "../session.ts";
 import { SEARCH_ID } from "../shell/shortcuts.ts";
 import { useItem } from "../item.ts";
 import { Entries } from "../components/entries.tsx";
@@ -18,6 +19,7 @@ import { useMayManage } from "../projects/membership.ts";
 export function Disks() {
   const catalog = useCatalog();
   const may = useMayManage();
+  const seesSite = useSeesSite();
   const format = useFormat();
   const [query, setQuery] = useState("");
   const whose = (disk: DiskView) => [disk.storage, disk.template, ...disk.vms].filter(Boolean).join(" · ");
@@ -39,7 +41,7 @@ export function Disks() {
         <span className="beside">
           <DialogButton may={may} text={catalog.storage.createDisk} dialog={(dialogProps) => <CreateDisk {...dialogProps} />} />
           <DialogButton may={may} text={catalog.storage.upload} dialog={(dialogProps) => <UploadDialog {...dialogProps} />} />
-          <DialogButton text={catalog.vmDisks.adopt} dialog={(dialogProps) => <AdoptDialog {...dialogProps} />} />
+          {seesSite && <DialogButton text={catalog.vmDisks.adopt} dialog={(dialogProps) => <AdoptDialog {...dialogProps} />} />}
         </span>
       }
     >

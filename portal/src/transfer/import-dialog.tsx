@@ -12,6 +12,7 @@ import { Checkbox, Field } from "../components/field.tsx";
 import { Facts } from "../components/page.tsx";
 import { useFormat } from "../format.ts";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
+import { useMayManage } from "../projects/membership.ts";
 import { useNetworkChoices } from "../networks/networks.ts";
 import { sanitizeJson } from "../sanitize.ts";
 import { DomainChoice } from "../storage/domains.tsx";
@@ -35,10 +36,11 @@ import { useAsync } from "./use-async.ts";
 
 export function ImportVmButton() {
   const texts = useCatalog().transfer.import;
+  const may = useMayManage();
   const [isOpen, setOpen] = useState(false);
   return (
     <>
-      <ActionButton variant="secondary" onClick={() => setOpen(true)}>
+      <ActionButton may={may} variant="secondary" onClick={() => setOpen(true)}>
         {texts.title}
       </ActionButton>
       {isOpen && <ImportVmDialog close={() => setOpen(false)} />}
