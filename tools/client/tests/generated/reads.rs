@@ -33,6 +33,7 @@
     ("/v1/roles", round_trip::<List<RoleBinding>>),
     ("/v1/storage-roles", round_trip::<List<StorageRoleView>>),
     ("/v1/users", round_trip::<List<UserView>>),
+    ("/v1/projects", round_trip::<List<ProjectView>>),
     ("/v1/session", round_trip::<SessionView>),
     ("/v1/session/totp", round_trip::<TotpStatus>),
     ("/v1/session/ways", round_trip::<SignInMethods>),

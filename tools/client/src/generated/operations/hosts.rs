@@ -144,6 +144,11 @@ operation! {
     hosts_support_show(path host: &str) -> SupportView;
 }
 operation! {
+    /// Changes the settings and cluster of a host, all or nothing.
+    HostsUpdateOperation: POST "/v1/hosts/{host}/update" idempotency_key;
+    hosts_update(path host: &str, json body: &HostUpdate) -> WriteResponse;
+}
+operation! {
     /// A host's recent resource usage as a time series, including the disk and NIC rates of all its guests.
     HostsUsageOperation: GET "/v1/hosts/{host}/usage";
     hosts_usage(path host: &str) -> Chart;

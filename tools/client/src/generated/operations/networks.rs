@@ -159,6 +159,22 @@ operation! {
     networks_profiles_set(path network: &str, path profile: &str, json body: &ProfileBody) -> WriteResponse;
 }
 operation! {
+    /// The security group that every NIC on a network has.
+    NetworksRequiredGroupShowOperation: GET "/v1/networks/{network}/required-group";
+    networks_required_group_show(path network: &str) -> Item<RequiredGroup>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Sets or clears the security group that every NIC on a network has.
+    NetworksRequiredGroupSetOperation: PUT "/v1/networks/{network}/required-group" idempotency_key;
+    networks_required_group_set(path network: &str, json body: &RequiredGroup) -> WriteResponse;
+}
+operation! {
     /// Lists the port forwards, with their problems.
     PortForwardsOperation: GET "/v1/port-forwards";
     port_forwards() -> List<PortForwardView>;

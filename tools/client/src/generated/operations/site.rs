@@ -72,6 +72,11 @@ operation! {
     clusters_memory_policy_change(path cluster: &str, json body: &MemoryPolicyPatch) -> WriteResponse;
 }
 operation! {
+    /// Changes the given limits of a cluster's quota. `null` removes a limit.
+    ClustersQuotaChangeOperation: PATCH "/v1/clusters/{cluster}/quota" idempotency_key;
+    clusters_quota_change(path cluster: &str, json body: &QuotaPatch) -> WriteResponse;
+}
+operation! {
     /// Replaces the quota of a cluster. An omitted limit is unlimited.
     ClustersQuotaSetOperation: PUT "/v1/clusters/{cluster}/quota" idempotency_key;
     clusters_quota_set(path cluster: &str, json body: &Quota) -> WriteResponse;
@@ -80,6 +85,11 @@ operation! {
     /// Renames a cluster, or changes its description or CPU model.
     ClustersSettingsChangeOperation: PATCH "/v1/clusters/{cluster}/settings" idempotency_key;
     clusters_settings_change(path cluster: &str, json body: &ClusterBody) -> WriteResponse;
+}
+operation! {
+    /// Changes the policies and settings of a cluster, all or nothing.
+    ClustersUpdateOperation: POST "/v1/clusters/{cluster}/update" idempotency_key;
+    clusters_update(path cluster: &str, json body: &ClusterUpdate) -> WriteResponse;
 }
 operation! {
     /// The data centers that the caller may see.

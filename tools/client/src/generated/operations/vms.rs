@@ -225,6 +225,11 @@ operation! {
     vms_suspend(path vm: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
+    /// Changes the definition, metadata and cluster of a VM, all or nothing.
+    VmsUpdateOperation: POST "/v1/vms/{vm}/update" idempotency_key;
+    vms_update(path vm: &str, json body: &VmUpdate) -> WriteResponse;
+}
+operation! {
     /// A VM's resource usage as a time series. Up to one day comes from its current host. Longer periods come from the
     /// data warehouse and cover all hosts.
     VmsUsageOperation: GET "/v1/vms/{vm}/usage";

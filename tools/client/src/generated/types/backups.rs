@@ -54,10 +54,12 @@ object! {
 object! {
     /// `POST /v1/repositories/{repository}/backups/{backup}/restore`.
     BackupRestore new();
-    /// For a new VM. Default: the cluster with the name in the backup, else the default cluster.
+    /// For a new VM. Default: the cluster that the VM was in. Required if the site cannot identify that.
     cluster: optional_nullable String,
     /// For `overwrite`: the ids of the devices to restore. Default: all that the backup has.
     disks: optional Vec<String>,
+    /// A copy keeps the TPM keys of its source, which BitLocker needs. Default: it gets new ones.
+    keep_tpm: optional bool,
     /// Start the VM at once, and copy its data while it runs.
     live: optional bool,
     mode: optional RestoreMode,
@@ -438,7 +440,7 @@ pub type SiteId = String;
 object! {
     /// `POST /v1/standbys` and `POST /v1/standbys/enable`. For a VM that is replicated already, omitted settings stay.
     StandbyAdd new();
-    /// Default: the cluster with the name in the backup, else the default cluster.
+    /// Default: the cluster with the name in the backup, else the only one. Required for the VM of a project.
     cluster: optional_nullable String,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,

@@ -777,6 +777,13 @@ enumeration! {
     VmFailedOver(Box<VmFailedOverEvent>) = "VmFailedOver",
     AnnotationsChanged(Box<AnnotationsChangedEvent>) = "AnnotationsChanged",
     VmRunOnceInitialized(Box<VmRunOnceInitializedEvent>) = "VmRunOnceInitialized",
+    ProjectDefined(Box<ProjectDefinedEvent>) = "ProjectDefined",
+    ProjectRemoved(Box<ProjectRemovedEvent>) = "ProjectRemoved",
+    OwnerChanged(Box<OwnerChangedEvent>) = "OwnerChanged",
+    RequiredGroupChanged(Box<RequiredGroupChangedEvent>) = "RequiredGroupChanged",
+    TemplateDomainLost(Box<TemplateDomainLostEvent>) = "TemplateDomainLost",
+    TpmResetOrdered(Box<TpmResetOrderedEvent>) = "TpmResetOrdered",
+    PoolTpmPolicyChanged(Box<PoolTpmPolicyChangedEvent>) = "PoolTpmPolicyChanged",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -1457,6 +1464,30 @@ object! {
     /// The WireGuard public key. The private key exists only in the host's kernel, so each boot has a new one.
     public_key: optional_nullable Vec<u32>,
 }
+enumeration! {
+    /// Append-only, because it is encoded by position.
+    OwnedObject: External;
+    Vm(VmId) = "vm",
+    /// A disk or an ISO image.
+    Disk(DiskId) = "disk",
+    /// All versions of a template.
+    Template(TemplateKey) = "template",
+    Pool(PoolKey) = "pool",
+    Network(NetworkKey) = "network",
+    SecurityGroup(String) = "security_group",
+    FloatingIp(String) = "floating_ip",
+    BackupSchedule(String) = "backup_schedule",
+    Job(JobId) = "job",
+    BackupTask(Seq) = "backup_task",
+}
+object! {
+    /// The object was created in a project, moved, or deleted. Without a project, it belongs to its cluster or the
+    /// site.
+    OwnerChangedEvent;
+    object: required OwnedObject,
+    from: optional_nullable ProjectId,
+    to: optional_nullable ProjectId,
+}
 object! {
     /// What takes effect in the batch that gives the disks their new top volumes.
     PendingUpdate;
@@ -1514,6 +1545,12 @@ object! {
     name: required String,
 }
 object! {
+    /// Whether VMs that the pool creates or resets keep the TPM keys of its template.
+    PoolTpmPolicyChangedEvent;
+    name: required String,
+    keep_tpm: required bool,
+}
+object! {
     /// Every host forwards `port` to `target_port` of the NIC.
     PortForwardCreatedEvent;
     vm: required VmId,
@@ -1534,6 +1571,32 @@ enumeration! {
     Principal: External;
     User(Account) = "user",
     Group(Account) = "group",
+}
+object! {
+    /// A project that an administrator has created, with the parts of the site that it may use.
+    Project;
+    name: required String,
+    description: required String,
+    quota: required Quota,
+    clusters: required Vec<ClusterId>,
+    domains: required Vec<DomainId>,
+    /// Networks of the site. The project may also use the networks that it owns.
+    networks: required Vec<String>,
+    repositories: required Vec<String>,
+}
+object! {
+    /// A project was created or changed.
+    ProjectDefinedEvent;
+    project: required ProjectId,
+    definition: required Project,
+}
+/// A project: the seq of its creation, or of its cluster's if it is built in.
+pub type ProjectId = u64;
+object! {
+    /// The project was deleted with its roles.
+    ProjectRemovedEvent;
+    project: required ProjectId,
+    name: required String,
 }
 object! {
     /// Without any limit, the cluster has no quota.
@@ -1657,6 +1720,12 @@ object! {
     vm: optional_nullable VmId,
 }
 object! {
+    /// Every NIC on the network must have this security group.
+    RequiredGroupChangedEvent;
+    network: required String,
+    group: optional_nullable String,
+}
+object! {
     RoleGrantedEvent;
     principal: required Principal,
     scope: required Scope,
@@ -1687,7 +1756,8 @@ object! {
     spm_vm_grace: required u32,
 }
 enumeration! {
-    /// The object of a role. A role on the site applies to all clusters, and one on a cluster to all of its VMs.
+    /// The object of a role. A role on the site applies to all clusters, and one on a cluster to the VMs of its
+    /// built-in project.
     Scope: External;
     Site = "site",
     Cluster(ClusterId) = "cluster",
@@ -1702,6 +1772,8 @@ enumeration! {
     DataCenter(DataCenterId) = "data_center",
     /// Allows connecting the NICs of isolated clusters. Level 12.
     Network(NetworkKey) = "network",
+    /// All objects of a project that is not built in. Level 13.
+    Project(ProjectId) = "project",
 }
 object! {
     /// NICs and rules refer to it by name, so it cannot be renamed. Rules only allow, so their order has no effect.
@@ -2059,6 +2131,13 @@ object! {
     template: required TemplateId,
     definition: required Template,
 }
+object! {
+    /// A storage domain with disks of the template was deleted. Importing it again repairs the template.
+    TemplateDomainLostEvent;
+    template: required TemplateId,
+    name: required String,
+    domain_name: required String,
+}
 /// Identifies all versions of a template in a `Scope`. They share only their name, so this is a hash of the name.
 pub type TemplateKey = String;
 object! {
@@ -2119,6 +2198,11 @@ object! {
     secret: required EncryptedSecret,
     step: required u64,
     recovery_codes: required Vec<EncryptedSecret>,
+}
+object! {
+    /// The job erases the TPM state in the UEFI variables that it copies, so that the copy gets its own keys.
+    TpmResetOrderedEvent;
+    job: required JobId,
 }
 object! {
     User;

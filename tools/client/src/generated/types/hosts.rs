@@ -346,6 +346,15 @@ enumeration! {
     NonOperational = "NonOperational",
 }
 object! {
+    /// `POST /v1/hosts/{host}/update`.
+    HostUpdate new();
+    /// The name or id of the cluster to move to.
+    cluster: optional_nullable String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    settings: optional_nullable HostPatch,
+}
+object! {
     /// Fields added after the first release may be missing in the response of an older host.
     HostView;
     id: required u64,

@@ -16,6 +16,8 @@ mod networks;
 pub use networks::*;
 mod people;
 pub use people::*;
+mod projects;
+pub use projects::*;
 mod session;
 pub use session::*;
 mod site;

@@ -331,6 +331,14 @@ object! {
     trunk: optional_nullable Vec<VlanRange>,
 }
 object! {
+    /// `/v1/networks/{network}/required-group`.
+    RequiredGroup new();
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// The security group that every NIC on the network has.
+    group: optional_nullable String,
+}
+object! {
     /// `POST /v1/security-groups`.
     SecurityGroupCreate new(name: String);
     /// Lowercase letters, digits and hyphens. It cannot be changed.

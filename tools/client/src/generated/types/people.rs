@@ -176,6 +176,7 @@ enumeration! {
     Storage = "storage",
     Template = "template",
     Network = "network",
+    Project = "project",
 }
 object! {
     /// The role of a `user` or a `group` on exactly one of `storage`, `template` and `pool`.

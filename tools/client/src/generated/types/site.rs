@@ -157,6 +157,15 @@ object! {
     isolated: optional bool,
 }
 object! {
+    /// `POST /v1/clusters/{cluster}/update`.
+    ClusterUpdate new();
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    memory: optional_nullable MemoryPolicyPatch,
+    policies: optional_nullable ClusterPatch,
+    settings: optional_nullable ClusterBody,
+}
+object! {
     ClusterView;
     id: required u64,
     name: required String,
@@ -305,23 +314,6 @@ object! {
     to: nullable String,
     /// Why the VM would wait. JSON key: `why`.
     reason: nullable String = "why",
-}
-object! {
-    /// The limits of a cluster. An absent one is unlimited.
-    Quota new();
-    /// Change nothing; the response lists the events that the write would cause.
-    dry_run: optional bool,
-    memory_mib: optional_nullable u64,
-    storage_bytes: optional_nullable u64,
-    vcpus: optional_nullable u64,
-}
-object! {
-    QuotaUsage;
-    /// Of all VMs, whether they run or not.
-    vcpus: required u64,
-    memory_mib: required u64,
-    /// The virtual size of disks and snapshots.
-    storage_bytes: required u64,
 }
 object! {
     /// An item of `GET /v1/quotas`. A cluster without a quota has no limits.

@@ -20,6 +20,9 @@ object! {
     PoolBody new();
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
+    /// VMs that the pool creates or resets keep the TPM keys of the template, which BitLocker needs. Default for a new
+    /// pool: they get new ones.
+    keep_tpm: optional_nullable bool,
     prestarted: optional_nullable u32,
     size: optional_nullable u32,
     stateless: optional_nullable bool,
@@ -42,6 +45,8 @@ object! {
     from: required CloneSource,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
+    /// A copy keeps the TPM keys of its source, which BitLocker needs. Default: it gets new ones.
+    keep_tpm: optional bool,
     note: optional String,
     /// Remove the host name, SSH host keys and machine id from a Linux image.
     seal: optional bool,
@@ -79,6 +84,8 @@ object! {
     full: optional bool,
     /// The id of the new object, which only a site admin may choose. Default: a new one.
     id: optional_nullable String,
+    /// A copy keeps the TPM keys of its source, which BitLocker needs. Default: it gets new ones.
+    keep_tpm: optional bool,
     /// Overrides of the source's spec.
     spec: optional VmSpecBody,
     storage: optional_nullable String,

@@ -1104,7 +1104,8 @@ object! {
     memory_mib: optional_nullable u64,
     /// Overrides of the cluster's migration policy.
     migration: optional_nullable MigrationPolicyBody,
-    /// All NICs; a `PATCH` with NICs replaces them.
+    /// All NICs; a `PATCH` with NICs replaces them. An omitted MAC address stays, but omitted security groups, rate
+    /// limits and fixed IP addresses are removed, so repeat them.
     nics: optional_nullable Vec<NicBody>,
     /// The number of NUMA nodes, at most 16, among which the sockets and the memory divide evenly. The scheduler places
     /// each on one host node. 0 (default): the guest has no NUMA topology.
@@ -1170,6 +1171,16 @@ object! {
     dry_run: optional bool,
     /// `shutdown` (default): ACPI power button. `power_off`: power off immediately.
     mode: optional String,
+}
+object! {
+    /// `POST /v1/vms/{vm}/update`.
+    VmUpdate new();
+    /// The name or id of the cluster to move to.
+    cluster: optional_nullable String,
+    definition: optional_nullable VmPatch,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    metadata: optional_nullable VmMetadataPatch,
 }
 object! {
     VmView;
