@@ -808,6 +808,24 @@ test("a security group can be deleted only after its NICs", async () => {
   await context.close();
 });
 
+test("the required security group of a network is set and removed", async () => {
+  quorate("network create filtered --encrypt off");
+  const { page, context, dialog } = await open("/networks/filtered");
+  for (const group of ["db", ""]) {
+    await button(page, "Select group").click();
+    await select(dialog, "Required security group").selectOption(group);
+    await dialog.locator("[type=submit]").click();
+    await dialog.waitFor({ state: "detached" });
+    await page
+      .locator("main")
+      .getByText("db", { exact: true })
+      .waitFor({ state: group ? "visible" : "detached" });
+    assert.equal(/ db$/m.test(quorate("network show filtered")), group !== "");
+  }
+  await context.close();
+  quorate("network delete filtered");
+});
+
 test("a host's network is changed in one trial and released, and network roles are set and deleted", async () => {
   const markup = "<img src=x onerror=alert(1)>";
   const item: HostNetworkView = {
