@@ -142,6 +142,7 @@ fn collect(
             let owner = project.unwrap_or(vm.cluster.into());
             placement::check_cluster(state, owner, vm.cluster)?;
             let kept = state.snapshots_of(*id).into_iter().flat_map(|(_, it)| it.volumes.keys().copied());
+            let kept = kept.chain(state.spec_before_preview(*id).into_iter().flat_map(own_disks_of));
             let disks = state.specs_of(id, vm).flat_map(disks_of).chain(kept).filter(|disk| is_vm_disk(state, *disk));
             moved.extend(disks.map(|disk| (OwnedObject::Disk(disk), Some(owner))));
             let addresses = state.floating_ips_of(*id).map(|(ip, _)| OwnedObject::FloatingIp(ip));
@@ -150,6 +151,13 @@ fn collect(
         OwnedObject::Template(_) => {
             for (_, template) in state.versions_of(&object.name(state).unwrap_or_default()) {
                 moved.extend(own_disks_of(&template.spec).map(|disk| (OwnedObject::Disk(disk), project)));
+            }
+        }
+        OwnedObject::SecurityGroup(_) if project.is_some() => {
+            // The project's members could change its rules.
+            let name = object.name(state).unwrap_or_default();
+            if let Some((network, _)) = state.required_groups.iter().find(|(_, group)| **group == name) {
+                return Err(state_error(object.kind(), &name, reasons::group_still_required(network)));
             }
         }
         OwnedObject::Pool(key) => {

@@ -106,6 +106,7 @@ fn dependencies(state: &State, object: &OwnedObject) -> Vec<Dependency> {
             all.push(Dependency::Cluster(vm.cluster));
             all.extend(state.specs_of(id, vm).flat_map(|spec| of_guest(state, spec)));
             let kept = state.snapshots_of(*id).into_iter().flat_map(|(_, it)| it.volumes.keys().copied());
+            let kept = kept.chain(state.spec_before_preview(*id).into_iter().flat_map(own_disks_of));
             all.extend(kept.map(|disk| Dependency::Private(OwnedObject::Disk(disk))));
             all.extend(state.pool_members.get(id).map(|it| Dependency::Private(OwnedObject::pool(&it.pool))));
         }

@@ -179,3 +179,25 @@ fn a_site_restore_returns_no_member_grant_or_object_that_a_project_has_lost() {
         assert_eq!(state.owner_of(&object), Some(blue.id));
     }
 }
+
+#[test]
+fn a_required_group_stays_with_the_site() {
+    let (mut site, red, _) = two_projects();
+    site.set_up(new_group("base"));
+    site.set_up(TrafficCommand::GroupRequire { network: "dmz".to_owned(), group: Some("base".to_owned()) }.into());
+    let both = [OwnedObject::network("dmz"), OwnedObject::security_group("base")];
+    assert_rejected(&mut site, ROOT, assign(&both, Some(red.id)), "network dmz requires it");
+}
+
+#[test]
+fn a_disk_that_an_undo_needs_moves_only_with_its_vm() {
+    let (mut site, red, blue) = two_projects();
+    for command in [snapshot(red.vm, "old"), blank_disk("later", MIB, NAS), change(red.vm, plug("later", false))] {
+        site.submit(&red.admin, command).unwrap();
+    }
+    let (snapshot, later) = (site.state().snapshots_of(red.vm)[0].0, [OwnedObject::Disk(disk(&site, "later"))]);
+    site.set_up(StorageCommand::SnapshotRestore { vm: red.vm, snapshot, preview: true, memory: false }.into());
+    assert_rejected(&mut site, ROOT, assign(&later, Some(blue.id)), "of another owner");
+    site.set_up(assign(&[OwnedObject::Vm(red.vm)], Some(blue.id)));
+    assert_eq!(site.state().owner_of(&later[0]), Some(blue.id));
+}
