@@ -5,6 +5,7 @@ use hostd_api::backup::global_id;
 use hostd_api::problem::Code;
 use hostd_api::{Problem, find};
 use serde_json::Value;
+use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
 use statemachine::state::UserRole;
 use statemachine::{ClusterId, ProjectId, State, VmId, names};
@@ -101,6 +102,7 @@ impl BackupOrigin {
         // Release 0.3 recorded no ids, and those of another site mean nothing here.
         if let Ok(id) = label.vm_id.parse::<VmId>()
             && let Some(vm) = state.vms.get(&id)
+            && !is_in_created_project(state, id)
         {
             return BackupOrigin {
                 project: state.project_of_vm(id),
@@ -140,7 +142,8 @@ impl BackupOrigin {
     pub(super) fn check_same_owner(&self, state: &State, label: &Label, vm: VmId) -> Result<(), Problem> {
         let owner = state.project_of_vm(vm);
         let has_tenant = owner.into_iter().chain(self.project).any(|it| state.is_isolated_project(it));
-        if label.vm_id == vm.to_string() || !has_tenant || owner == selected().or(self.project) {
+        let is_same_vm = label.vm_id == vm.to_string() && !is_in_created_project(state, vm);
+        if is_same_vm || !has_tenant || owner == selected().or(self.project) {
             return Ok(());
         }
         let why = "cannot restore the backup: the VM with that name belongs to another tenant than the backup";
@@ -149,12 +152,31 @@ impl BackupOrigin {
     }
 }
 
+/// A member can give a new VM the id of a deleted one, so the id of such a VM does not identify a backup's owner.
+fn is_in_created_project(state: &State, vm: VmId) -> bool {
+    state.recorded_owner(&OwnedObject::Vm(vm)).is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use statemachine::Seq;
+    use statemachine::project::Ownership;
     use statemachine::state::Cluster;
 
     use super::*;
+
+    #[test]
+    fn a_matching_vm_id_does_not_give_a_backup_to_a_project() {
+        let (mut state, project) = (State::default(), ProjectId(3));
+        let vm: VmId = "8e294a47-2253-87a5-8263-90de75b7273d".parse().unwrap();
+        state.projects.insert(project, Default::default());
+        state.owners.insert(OwnedObject::Vm(vm), Ownership { project, since: Seq(3) });
+        let (site, vm_name, consistency) = Default::default();
+        let label = Label { site, vm_id: vm.to_string(), vm_name, at_ms: 0, consistency, schedule: None };
+        let origin = BackupOrigin::of(&state, &label, &json!({}));
+        assert!(origin.check_same_owner(&state, &label, vm).is_err());
+    }
 
     #[test]
     fn an_unknown_cluster_blocks_a_restore_only_on_a_site_with_tenants() {
