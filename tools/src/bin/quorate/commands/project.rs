@@ -45,7 +45,11 @@ pub async fn run(context: &Context, command: ProjectCommand) -> Result<(), Failu
         }
         ProjectCommand::Assign(ProjectObjectsArgs { name, objects }) => {
             let response = client.post(&["v1", "projects", &name, "objects"], &assignment(objects)).await?;
-            confirm(context, &response, &format!("objects moved to project {name}"))
+            confirm(
+                context,
+                &response,
+                &format!("objects moved to project {name}; existing roles and backups are unchanged"),
+            )
         }
         ProjectCommand::Release(ProjectObjectsArgs { name, objects }) => {
             let response = client.post(&["v1", "projects", &name, "objects", "release"], &assignment(objects)).await?;

@@ -17,8 +17,8 @@ use super::{Show, name};
 
 pub fn site_backup_table(status: &SiteBackupStatus) -> String {
     if status.repositories.is_empty() {
-        return "The site's configuration is in no backup; create a repository, or run `quorate repository set NAME \
-                --site-backup true`.\n"
+        return "The site's configuration is in no backup that you can see; a site admin can create a repository, or \
+                run `quorate repository set NAME --site-backup true`.\n"
             .to_owned();
     }
     let mut table = Table::with_header(&["SITE BACKUP IN", "STATUS", "VERIFIED", "DETAIL"]);
