@@ -6,7 +6,7 @@ use std::ops::Range;
 use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt};
 use hostd_api::Problem;
@@ -167,6 +167,26 @@ async fn extents(
     Ok(Json(disk.extents(&query).await?).into_response())
 }
 
-pub(super) async fn forward(remote: RemoteDisk, request: Request) -> Result<Response, Failure> {
+/// The peer acts with this host's rights, so it gets the disk's id: the name could pass to another disk meanwhile.
+pub(super) async fn forward(remote: RemoteDisk, mut request: Request) -> Result<Response, Failure> {
+    let uri = with_disk_id(request.uri(), &remote.disk.to_string());
+    *request.uri_mut() =
+        uri.ok_or_else(|| Failure::new(Code::BadRequest, "the path must begin with /v1/disks/DISK/"))?;
     Ok(remote.peers().forward(&remote.fold, remote.host, request).await?)
+}
+
+fn with_disk_id(uri: &Uri, id: &str) -> Option<Uri> {
+    let (_, rest) = uri.path_and_query()?.as_str().strip_prefix("/v1/disks/")?.split_once('/')?;
+    format!("/v1/disks/{id}/{rest}").parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Uri, with_disk_id};
+
+    #[test]
+    fn a_forwarded_request_names_the_disk_by_id() {
+        let uri = Uri::from_static("/v1/disks/data/content?snapshot=data");
+        assert_eq!(with_disk_id(&uri, "17").unwrap(), "/v1/disks/17/content?snapshot=data");
+    }
 }

@@ -52,6 +52,8 @@ pub struct RemoteDisk {
     pub host: HostId,
     /// The state that has the address of that host.
     pub fold: Arc<Fold>,
+    /// The disk that the caller is authorized for.
+    pub disk: DiskId,
     member: Arc<Member>,
 }
 
@@ -82,7 +84,7 @@ pub async fn locate(requester: &Requester, name: &str) -> Result<DiskLocation, P
         .find(|id| host.storage.volumes.store(*id).is_err() || fold.state.domain_access_error(*id, own).is_some());
     let owner = unreachable.and_then(|id| fold.state.keeper(id));
     Ok(match owner.filter(|owner| *owner != own && !requester.is_forwarded()) {
-        Some(owner) => DiskLocation::Remote(RemoteDisk { host: owner, fold, member: host.member.clone() }),
+        Some(owner) => DiskLocation::Remote(RemoteDisk { host: owner, fold, disk, member: host.member.clone() }),
         None => DiskLocation::Local(LocalDisk { host, fold, disk }),
     })
 }
