@@ -81,7 +81,7 @@ fn snapshot_bytes(state: &State, pending: &Pending<'_>, id: VmId, vm: &Vm) -> u6
         match snapshot.kind {
             SnapshotKind::Scheduled => scheduled.push(size(snapshot)),
             SnapshotKind::Manual | SnapshotKind::BeforePreview => manual += size(snapshot),
-            // Only site admins order backups.
+            // A quota must not block a backup.
             SnapshotKind::Checkpoint => {}
         }
     }
@@ -131,8 +131,9 @@ pub fn project_usage(state: &State, projects: impl IntoIterator<Item = ProjectId
     let recorded = projects.iter().flat_map(|project| state.vms_of(*project).map(|(id, vm)| (*project, id, vm)));
     for (project, ref id, vm) in of_clusters.map(|(id, vm)| (ProjectId::from(vm.cluster), *id, vm)).chain(recorded) {
         let Some(usage) = all.get_mut(&project).filter(|_| !state.is_drill_guest(*id)) else { continue };
-        // A running guest keeps its size when its definition shrinks.
-        let specs = || state.specs_of(id, vm).chain(pending.restored_specs.get(id).copied());
+        // A running guest keeps its size when its definition shrinks, and the undo of a preview must fit.
+        let restored = pending.restored_specs.get(id).copied().into_iter().chain(state.spec_before_preview(*id));
+        let specs = || state.specs_of(id, vm).chain(restored.clone());
         usage.vcpus += specs().map(|spec| u64::from(spec.vcpus)).max().unwrap_or(0);
         usage.memory_mib += specs().map(|spec| spec.memory_mib).max().unwrap_or(0);
         usage.storage_bytes = usage.storage_bytes.saturating_add(snapshot_bytes(state, &pending, *id, vm));

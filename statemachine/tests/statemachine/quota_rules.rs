@@ -166,6 +166,17 @@ fn a_running_guest_and_an_unfinished_restore_keep_their_vcpus() {
 }
 
 #[test]
+fn a_preview_reserves_the_vcpus_of_its_undo() {
+    let (mut site, bob) = site_with(Quota { vcpus: Some(3), ..Quota::default() });
+    let vm = site.cluster.vm("payroll");
+    let snapshot = site.state().snapshots_of(vm)[0].0;
+    site.set_up(change(vm, vcpus(3)));
+    site.set_up(StorageCommand::SnapshotRestore { vm, snapshot, preview: true, memory: false }.into());
+    assert_eq!(site.state().vms.get(&vm).unwrap().spec.vcpus, 1);
+    assert_exceeds(&mut site, &bob, Cluster::define("second", 1, 64, RunStrategy::Manual), "vCPU");
+}
+
+#[test]
 fn a_cluster_above_its_quota_starts_and_shrinks_its_vms() {
     let (mut site, bob) = site_with(Quota { memory_mib: Some(256), ..Quota::default() });
     let (vm, host) = (site.cluster.vm("payroll"), site.cluster.host(2));
