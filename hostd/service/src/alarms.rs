@@ -5,6 +5,8 @@ use std::path::Path;
 use consensus::node::NodeMetrics;
 use hostd_api::rows::Message;
 use hostd_node::{address_report, task_report};
+use statemachine::command::{Actor, Request, StorageCommand};
+use statemachine::fold::Decision;
 use statemachine::reasons;
 use statemachine::references::{self, DanglingReference};
 use statemachine::{Fold, fencing, scheduler};
@@ -66,6 +68,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(network_alarms::of_inbound(&fold.state));
     alarms.extend(memory_report::alarms(&fold.state, own, &host.memory.borrow()));
     alarms.extend(references::dangling(&fold.state).take(GUESTS_SHOWN).map(dangling_reference));
+    alarms.extend(stalled_pools(member, &fold).take(GUESTS_SHOWN));
     alarms.extend(crash_loops(&fold));
     alarms.extend(stuck_webhooks(host, &fold));
     alarms.extend(reservations(&fold));
@@ -98,6 +101,19 @@ pub fn messages(host: &Host) -> Vec<Message> {
 pub(crate) fn dangling_reference(DanglingReference { referrer, why, .. }: DanglingReference) -> Message {
     let text = format!("{referrer}: {why}");
     Message::new("dangling-reference", [("object", referrer), ("why", why)], text)
+}
+
+/// A dry run finds the cause on any host, whereas only the leader sees its own attempts.
+fn stalled_pools<'a>(member: &'a Member, fold: &'a Fold) -> impl Iterator<Item = Message> + 'a {
+    let (state, origin) = (&fold.state, member.own());
+    let incomplete = state.pools.iter().filter(|(name, pool)| state.members_of(name).count() < pool.size as usize);
+    incomplete.filter_map(move |(pool, _)| {
+        let command = StorageCommand::PoolFill { name: pool.clone() }.into();
+        let request = Request { actor: Actor::Duty(origin), origin, idempotency: None, command };
+        let Decision::Rejected(why) = fold.decide(&request, member.now_ms()) else { return None };
+        let text = format!("pool {pool} cannot create its missing VMs: {why}");
+        Some(Message::new("pool-stalled", [("pool", pool.clone()), ("why", why.to_string())], text))
+    })
 }
 
 /// Alarms for problems that the consensus core detected with this host or its network.

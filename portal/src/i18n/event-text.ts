@@ -298,6 +298,7 @@ type ParamName =
   | "path"
   | "peers"
   | "place"
+  | "pool"
   | "port"
   | "recorded"
   | "repository"

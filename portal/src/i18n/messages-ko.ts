@@ -104,6 +104,7 @@ export const messagesInKorean: MessageCatalog = {
     `${cluster} 클러스터의 MAC 풀에 할당할 수 있는 주소가 없습니다. 범위를 추가하십시오: \`quorate mac-pool set\``,
   "overlay-unreachable": ({ host, peers, port }) =>
     `${host} 호스트가 다음 호스트에서 오버레이 응답을 받지 못합니다: ${peers}. 호스트 사이의 UDP ${port} 포트를 양방향으로 여십시오.`,
+  "pool-stalled": ({ pool, why }) => `${pool} 풀이 부족한 가상 머신을 만들 수 없습니다${detail(why)}.`,
   "dangling-reference": ({ object, why }) => `${object}에 필요한 개체가 없습니다${detail(why)}.`,
   "nic-without-address": ({ vm, nic, why }) =>
     `${nic} NIC를 연결할 수 없어 ${vm} VM을 시작할 수 없습니다${detail(why)}: \`quorate vm set ${vm} --nic\``,

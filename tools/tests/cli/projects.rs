@@ -78,3 +78,16 @@ fn a_tenant_is_not_advised_to_get_a_view_of_the_site() {
     host.ok("role grant operator --user ann --storage one");
     host.rejects(&format!("{ann} disk upload writer.raw --name own"), "ask a site admin to upload the image");
 }
+
+#[test]
+fn a_pool_that_cannot_refill_raises_an_alarm() {
+    let dir = TestDir::new();
+    let host = site_with_template(&dir);
+    host.ok("storage add two --shared ~/two");
+    host.ok("project create shop --cluster Default --domain one");
+    host.when_idle("--project shop pool set desks --template base --size 0");
+    host.when_idle("project set shop --domain two");
+    host.when_idle("pool set desks --size 3");
+    let status = host.ok("status");
+    assert!(status.contains("pool desks cannot create its missing VMs: storage domain one"), "{status}");
+}
