@@ -63,11 +63,6 @@ pub fn check_rejection(state: &State, actor: &Actor, fields: &Value, rejection: 
     let Some(tenant) = Tenant::of(state, actor) else { return Ok(()) };
     let message = rejection.to_string();
     for (name, object) in named_objects(state).into_iter().filter(|(name, _)| message.contains(*name)) {
-        // The tenant sees the job with which a site administrator copies their disk to another project.
-        let mut locks = state.jobs.values().filter(|job| job.subject == *name).flat_map(|job| &job.locks);
-        if locks.any(|disk| tenant.owns_disk(state, *disk)) {
-            continue;
-        }
         if mentions(&message, name) && tenant.is_foreign(state, &object) && !mentions(&fields.to_string(), name) {
             return Check::TenantDisclosure.fail(format!("a rejection names {name} of another project: {message}"));
         }

@@ -224,7 +224,7 @@ pub(in crate::decide) fn check_usable(state: &State, vm: &Vm, disks: &[DiskId]) 
 }
 
 pub(in crate::decide) fn check_idle(state: &State, id: VmId, vm: &Vm) -> RuleResult {
-    state.job_of_vm(id, vm).map_or(Ok(()), |busy| Err(wrong_state(vm, job::busy_message(busy))))
+    state.job_of_vm(id, vm).map_or(Ok(()), |busy| Err(wrong_state(vm, job::busy_message(state, busy))))
 }
 
 pub(super) fn check_down(state: &State, id: VmId, vm: &Vm) -> RuleResult {

@@ -237,7 +237,9 @@ fn check_no_split_disk(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> Rule
 fn check_unused(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResult {
     check_no_guest(draft, id, domain)?;
     match draft.state.jobs.iter().find(|(_, job)| job.domains.contains(&id)) {
-        Some(busy) => Err(state_error(EntityKind::Domain, &domain.name, job::busy_message((*busy.0, busy.1)))),
+        Some(busy) => {
+            Err(state_error(EntityKind::Domain, &domain.name, job::busy_message(&draft.state, (*busy.0, busy.1))))
+        }
         None => Ok(()),
     }
 }

@@ -8,6 +8,7 @@ use crate::decide::context::{check_no_disk_error, found, migration_in_progress, 
 use crate::decide::{Context, suspension, validate};
 use crate::event::{AttemptEnded, AttemptFenced, DiskRemoved, Event, JobEnded, JobOrdered, TemplateRemoved, VmDeleted};
 use crate::ids::{HostId, VmId};
+use crate::project::OwnedObject;
 use crate::reasons;
 use crate::rejection::EntityKind;
 use crate::state::State;
@@ -190,13 +191,29 @@ pub(super) fn layer_on(draft: &Draft<'_>, disk: DiskId) -> RuleResult<NewVolume>
 
 pub(super) fn check_free(state: &State, disk: DiskId) -> RuleResult {
     match state.job_of_disk(disk).zip(state.disks.get(&disk)) {
-        Some((job, disk)) => Err(state_error(EntityKind::Disk, &disk.name, busy_message(job))),
+        Some((job, disk)) => Err(state_error(EntityKind::Disk, &disk.name, busy_message(state, job))),
         None => Ok(()),
     }
 }
 
-pub(super) fn busy_message((id, job): (JobId, &Job)) -> String {
-    reasons::job_in_progress(&id, &format!("{} {}", job.kind.name(), job.subject))
+/// The owner of the source reads this, and must not learn the name of a copy in another project.
+pub(super) fn busy_message(state: &State, (id, job): (JobId, &Job)) -> String {
+    match copies_between_projects(state, job) {
+        true => reasons::job_in_progress(&id, &job.kind.name()),
+        false => reasons::job_in_progress(&id, &format!("{} {}", job.kind.name(), job.subject)),
+    }
+}
+
+fn copies_between_projects(state: &State, job: &Job) -> bool {
+    let read = job.sources().into_iter().filter_map(|id| Some(state.volumes.get(&id)?.disk));
+    let objects = job.locks.iter().copied().chain(read).map(OwnedObject::Disk).chain(job.vm.map(OwnedObject::Vm));
+    let product = job.product.map(|product| match product {
+        JobProduct::Vm(vm) => OwnedObject::Vm(vm),
+        JobProduct::Disk(disk) => OwnedObject::Disk(disk),
+        JobProduct::Template(_) => OwnedObject::template(&job.subject),
+    });
+    let Some(target) = product.and_then(|it| state.owner_of(&it)) else { return false };
+    objects.filter_map(|it| state.owner_of(&it)).any(|owner| owner != target)
 }
 
 /// Ends the job immediately. A running attempt becomes stale, and its host stops it.

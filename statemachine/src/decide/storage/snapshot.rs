@@ -150,7 +150,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId) -> R
     let reads_it =
         |job: &crate::storage::Job| job.sources().iter().any(|read| known.all_volumes().any(|id| id == *read));
     if let Some((id, reader)) = draft.state.jobs.iter().find(|(_, job)| reads_it(job)) {
-        return Err(state_error(EntityKind::Snapshot, &known.name, job::busy_message((*id, reader))));
+        return Err(state_error(EntityKind::Snapshot, &known.name, job::busy_message(&draft.state, (*id, reader))));
     }
     let disks: Vec<_> = known.volumes.into_keys().filter(|disk| draft.state.disks.contains(disk)).collect();
     if known.kind == SnapshotKind::BeforePreview {
