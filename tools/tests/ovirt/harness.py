@@ -181,7 +181,12 @@ class Site:
             status, text, _ = self.request("GET", "/v1/hosts?consistency=linearizable")
             return status == 200 and all(host["status"] == "Up" for host in json.loads(text)["items"])
 
+        def leader_of(name):
+            return json.loads(self.cli("status -o json", name))["member"]["leader_name"]
+
         until("all hosts are up", are_up)
+        # A restarted host is still up in the log, but rejects forwarded transfers until the leader has reconnected.
+        until("all hosts have the same leader", lambda: {*map(leader_of, self.processes)} == {leader_of(self.used) or ""})
 
 
 site = functools.cache(Site)
