@@ -100,3 +100,12 @@ fn commands_for_a_real_site_are_valid_and_name_no_host_resource() {
     assert!(real_site::load(&log[..log.len() - 1]).is_err());
     assert!(real_site::load(&log[site.log[0].as_bytes().len()..]).is_err());
 }
+
+#[test]
+fn a_disk_that_is_being_adopted_gets_no_second_vm() {
+    let site = setup::site().unwrap();
+    let steps = "root VmDefine 1907216629\nroot Storage.DiskAdopt 3015741256\nroot VmDefine 3089015941";
+    assert!(script::run(&site, &script::parse(steps).unwrap()).is_ok());
+    let rejection = site.coverage.borrow()["VmDefine"].last_rejection.clone().expect("the second VM is rejected");
+    assert!(rejection.to_string().contains("is in progress"), "{rejection}");
+}
