@@ -18,7 +18,7 @@ use crate::virtio::testing::{Buffer, FakeDriver, activated};
 
 const DISK_BYTES: u64 = 32 << 20;
 
-/// A file that records the size of each transfer.
+/// A file that records the size of each transfer. Like one on NFS, it cannot zero a range.
 struct RecordingFile {
     file: File,
     sizes: Arc<Mutex<Vec<u64>>>,
@@ -32,6 +32,9 @@ impl Medium for RecordingFile {
     }
 
     fn carry_out(&self, work: &Work) -> i64 {
+        if matches!(work, Work::Zero { .. }) {
+            return -i64::from(libc::EOPNOTSUPP);
+        }
         let mut sizes = locked(&self.sizes);
         if let Work::Read { buffers, .. } | Work::Write { buffers, .. } = work {
             sizes.push(buffers.0.iter().map(|buffer| buffer.iov_len as u64).sum());

@@ -3,7 +3,7 @@
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use virtio_bindings::virtio_blk::{VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT};
+use virtio_bindings::virtio_blk::{VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT, VIRTIO_BLK_T_WRITE_ZEROES};
 use vm_memory::bitmap::Bitmap;
 use vm_memory::{GuestAddress, GuestMemoryBackend, GuestMemoryRegion};
 use vmm_control::RateLimit;
@@ -54,6 +54,23 @@ fn a_request_above_the_submission_limit_is_transferred_in_parts() {
 
         assert_eq!(disk.transfer_sizes(), PARTS.repeat(2));
     }
+}
+
+#[test]
+fn zeros_are_written_if_the_storage_cannot_zero_a_range() {
+    let mut disk = EngineFixture::new(None);
+    let mut expected = vec![0xa5; 18 << 20];
+    disk.file.write_all_at(&expected, 0).unwrap();
+    let (sector, len) = (3u64, (17u64 << 20) + 512);
+    let range = disk.driver.buffer(&[sector.to_le_bytes(), (len / 512).to_le_bytes()].concat());
+    let request = disk.submit(VIRTIO_BLK_T_WRITE_ZEROES, &[Buffer::Out(range, 16)]);
+    assert_eq!(disk.complete(request), OK);
+
+    expected[sector as usize * 512..][..len as usize].fill(0);
+    let mut in_file = vec![0; expected.len()];
+    disk.file.read_exact_at(&mut in_file, 0).unwrap();
+    assert!(in_file == expected, "other bytes than the requested ones are zero");
+    assert_eq!(disk.transfer_sizes(), [PARTS[0], PARTS[1] + 512]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use vm_memory::Permissions;
 
 use super::backend::Io;
-use super::config::MAX_REQUEST_BYTES;
+use super::config::{MAX_REQUEST_BYTES, MAX_SEGMENT_BYTES};
 use super::disk::AlignedBuffer;
 use super::request::{Operation, Request, Status};
 use super::sata::Controller;
@@ -22,6 +22,12 @@ const MAX_RETRIES: u32 = 16;
 /// The result of an NFS request that quorate-watchdog has aborted (`rpc_signal_task` in Linux); libc has no name for it.
 /// Storage has not failed, so `on-error` must neither report the request to the guest nor acknowledge it.
 pub(super) const ERESTARTSYS: i32 = 512;
+
+/// The source of every write of zeros, aligned for O_DIRECT.
+static ZEROS: ZeroSegment = ZeroSegment([0; MAX_SEGMENT_BYTES as usize]);
+
+#[repr(align(4096))]
+struct ZeroSegment([u8; MAX_SEGMENT_BYTES as usize]);
 
 pub(super) struct Pending {
     pub(super) request: Request,
@@ -39,6 +45,8 @@ pub(super) struct Pending {
     /// The device was reset, so the request must not be completed to the driver.
     pub(super) orphan: bool,
     pub(super) write_through: bool,
+    /// The storage cannot zero a range, as on NFS and tmpfs, so this write-zeroes request continues as a write.
+    pub(super) zeroes_by_writing: bool,
     pub(super) charge: Charge,
     /// When the request was popped from the ring. `None` if it was restored from another process.
     pub(super) received_at: Option<Duration>,
@@ -93,6 +101,7 @@ impl Pending {
             in_flight: false,
             orphan: false,
             write_through,
+            zeroes_by_writing: false,
             charge: Charge::Uncharged,
             received_at: None,
         }
@@ -103,6 +112,7 @@ impl Pending {
         let is_write = match self.request.operation {
             Operation::Read { .. } => false,
             Operation::Write { .. } => true,
+            Operation::Zero { .. } if self.zeroes_by_writing => return self.prepare_zeros(),
             _ => return Prepared::Ready { bounced: 0 },
         };
         if let Some(bounce) = self.buffers.bounce.as_mut() {
@@ -145,10 +155,27 @@ impl Pending {
         Prepared::Ready { bounced: len }
     }
 
+    fn prepare_zeros(&mut self) -> Prepared {
+        self.part = self.next_part();
+        let segment = |start: u64| libc::iovec {
+            iov_base: ZEROS.0.as_ptr().cast_mut().cast(),
+            iov_len: ZEROS.0.len().min((self.part.end - start) as usize),
+        };
+        self.buffers.list = (self.done..self.part.end).step_by(ZEROS.0.len()).map(segment).collect();
+        Prepared::Ready { bounced: 0 }
+    }
+
+    fn transfer_bytes(&self) -> u64 {
+        match self.request.operation {
+            Operation::Zero { len, .. } if self.zeroes_by_writing => len,
+            _ => self.request.data.len(),
+        }
+    }
+
     /// The part that contains the next byte to transfer. Empty for a request without data.
     pub(super) fn next_part(&self) -> Range<u64> {
         let start = self.done / MAX_REQUEST_BYTES * MAX_REQUEST_BYTES;
-        start..self.request.data.len().min(start + MAX_REQUEST_BYTES)
+        start..self.transfer_bytes().min(start + MAX_REQUEST_BYTES)
     }
 
     /// The guest's buffers for the current part.
@@ -186,25 +213,35 @@ impl Pending {
             }
             Operation::Flush => Io::Flush,
             Operation::Discard { offset, len } => Io::Discard { offset, len },
+            Operation::Zero { offset, .. } if self.zeroes_by_writing => {
+                Io::Write { offset: offset + self.done, buffers, durable: self.write_through }
+            }
             Operation::Zero { offset, len, unmap } => Io::Zero { offset, len, unmap },
         }
     }
 
     /// Applies a completion result and returns the next step.
     pub(super) fn advance(&mut self, result: i64) -> RequestProgress {
-        let transfers = matches!(self.request.operation, Operation::Read { .. } | Operation::Write { .. });
+        let transfers = self.zeroes_by_writing
+            || matches!(self.request.operation, Operation::Read { .. } | Operation::Write { .. });
         match i32::try_from(-result) {
             Ok(libc::ECANCELED | ERESTARTSYS) => RequestProgress::Park,
             Ok(libc::EINTR | libc::EAGAIN) if self.retries < MAX_RETRIES => {
                 self.retries += 1;
                 RequestProgress::Resubmit
             }
-            Ok(errno) if !transfers && self.can_never_succeed(errno) => RequestProgress::End(Status::Unsupported),
+            Ok(errno) if !transfers && self.can_never_succeed(errno) => match self.request.operation {
+                Operation::Zero { .. } => {
+                    (self.zeroes_by_writing, self.charge) = (true, Charge::Uncharged);
+                    RequestProgress::Resubmit
+                }
+                _ => RequestProgress::End(Status::Unsupported),
+            },
             Ok(errno) if errno > 0 => RequestProgress::Failed(errno),
             _ if !transfers => RequestProgress::End(Status::Ok),
             _ => {
                 self.done += result.unsigned_abs();
-                if self.done >= self.request.data.len() {
+                if self.done >= self.transfer_bytes() {
                     RequestProgress::End(Status::Ok)
                 } else if result == 0 {
                     // The file is shorter than the disk, so it was truncated.
@@ -219,8 +256,8 @@ impl Pending {
         }
     }
 
-    /// Whether the storage permanently rejects discard or write-zeroes. The error is then reported, and the guest stops
-    /// using the operation. Pausing the guest for a retry would pause it forever.
+    /// Whether the storage permanently rejects discard or write-zeroes. Pausing the guest for a retry would pause it
+    /// forever.
     fn can_never_succeed(&self, errno: i32) -> bool {
         // EREMOTEIO: the device itself rejects the command. EACCES: NFS 4.2 checks `fallocate` against the VMM's user.
         let is_rejected = matches!(

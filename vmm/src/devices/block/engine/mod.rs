@@ -301,8 +301,8 @@ impl Engine {
         let bytes = match (pending.charge, pending.request.operation) {
             // A flush is free: the guest does not choose its size, and the writes that it waits for were charged.
             (Charge::Charged, _) | (_, Operation::Flush) => return None,
-            (_, Operation::Discard { .. } | Operation::Zero { .. }) => 0,
-            (_, Operation::Read { .. } | Operation::Write { .. }) => {
+            (_, Operation::Discard { .. }) => 0,
+            (_, Operation::Read { .. } | Operation::Write { .. } | Operation::Zero { .. }) => {
                 let part = pending.next_part();
                 part.end - part.start
             }

@@ -207,7 +207,11 @@ fn storage_and_driver_errors_are_reported_in_sense_data() {
     injector.fail_with(libc::EOPNOTSUPP);
     let zeros = guest.driver.buffer(&[0; 512]);
     let response = guest.scsi(&[0x41, 0, 0, 0, 0, 0, 0, 0, 8, 0], &[Buffer::Out(zeros, 512)]);
-    assert_eq!(response, check_condition(5, 0x20, 0), "the driver falls back to writing zeros");
+    assert_eq!(response, check_condition(3, 0x0c, 0), "writing the zeros has failed too");
+    let range = [&[0, 22, 0, 16, 0, 0, 0, 0][..], &0u64.to_be_bytes(), &8u32.to_be_bytes(), &[0; 4]].concat();
+    let list = guest.driver.buffer(&range);
+    let response = guest.scsi(&[0x42, 0, 0, 0, 0, 0, 0, 0, 24, 0], &[Buffer::Out(list, 24)]);
+    assert_eq!(response, check_condition(5, 0x20, 0), "the driver stops using UNMAP");
 }
 
 #[test]
