@@ -236,11 +236,14 @@ impl PlacementCheck<'_> {
         }
     }
 
-    /// Clusters may share disks, as they could before projects existed.
+    /// Clusters may share disks, as they could before projects existed, but an assignment never separates a disk from
+    /// its VM.
     fn same_owner(&self, object: &OwnedObject, other: &OwnedObject) -> Result<(), Rejection> {
         let state = self.after;
         let is_recorded = state.owners.contains(object) || state.owners.contains(other);
-        if !is_recorded || state.owner_of(object) == state.owner_of(other) {
+        let is_assigned =
+            matches!((object, other), (OwnedObject::Vm(_), OwnedObject::Disk(_))) && self.moved.contains(other);
+        if !(is_recorded || is_assigned) || state.owner_of(object) == state.owner_of(other) {
             return Ok(());
         }
         let Some(described) = describe(state, other) else { return Ok(()) };

@@ -201,3 +201,12 @@ fn a_disk_that_an_undo_needs_moves_only_with_its_vm() {
     site.set_up(assign(&[OwnedObject::Vm(red.vm)], Some(blue.id)));
     assert_eq!(site.state().owner_of(&later[0]), Some(blue.id));
 }
+
+#[test]
+fn an_attached_disk_is_not_assigned_to_another_built_in_project() {
+    let (mut site, _, payroll) = isolated_site();
+    site.set_up(blank_disk("ledger", MIB, NAS));
+    site.set_up(change(payroll, plug("ledger", false)));
+    let (ledger, default) = ([OwnedObject::Disk(disk(&site, "ledger"))], site.state().default_cluster().unwrap());
+    assert_rejected(&mut site, ROOT, assign(&ledger, Some(default.into())), "of another owner");
+}
