@@ -1,6 +1,6 @@
 // The host page: status, guests, network, and what happens to the guests if the host fails.
 
-import { useMemo, useState } from "react";
+import { useState } from "react";
 import { Link } from "wouter";
 import { shellQuote } from "../sanitize.ts";
 import { useFormat } from "../format.ts";
@@ -17,23 +17,18 @@ import { Facts, Page, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { Simulation } from "../components/simulation.tsx";
 import { HostState, StatusIcon } from "../components/status.tsx";
-import { VmTable } from "../components/vm-table.tsx";
 import { FenceDevices } from "../hosts/fence-devices.tsx";
+import { Guests } from "../hosts/guests.tsx";
 import { HostMenu } from "../hosts/menu.tsx";
 import { PowerStatus } from "../hosts/power.tsx";
 import { HostNetwork } from "../networks/host-network.tsx";
 import type { HostRow } from "../rows.ts";
 import type { Schema } from "../schemas.ts";
-import { firstOf, orderOf, searchPage, type Sorting } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import type { HostView } from "../views.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 import { clusterRolesOf } from "./hosts.tsx";
-
-const GUESTS_SHOWN = 100;
-/** Columns hidden on this page because they are redundant or too wide. */
-const HIDDEN_COLUMNS = ["host", "cluster", "address", "usage", "ha"] as const;
 
 export function HostPage({ host }: { host: string }) {
   const catalog = useCatalog();
@@ -96,33 +91,6 @@ function HostContent({ row }: { row: HostRow }) {
         </div>
       </div>
     </Page>
-  );
-}
-
-function Guests({ host }: { host: HostRow }) {
-  const catalog = useCatalog();
-  const format = useFormat();
-  const { vms, hosts, clusters } = useSignal(site);
-  const [sorting, sort] = useState<Sorting>({ by: "name", down: false });
-  const found = useMemo(() => {
-    const here = [...vms.values()].filter((vm) => vm.host === host.id);
-    return firstOf(here, orderOf(sorting, { hosts, clusters }), GUESTS_SHOWN);
-  }, [vms, hosts, clusters, host.id, sorting]);
-  return (
-    <Section title={catalog.guests(host.vms)}>
-      {found.count === 0 ? (
-        <p className="aside">{catalog.noGuests}</p>
-      ) : (
-        <VmTable rows={found.rows} label={catalog.vms} question="" sorting={sorting} sort={sort} without={HIDDEN_COLUMNS} />
-      )}
-      {found.count > GUESTS_SHOWN && (
-        <p className="aside">
-          <Link href={searchPage("host", host.name)}>
-            {catalog.moreVms(format.number(GUESTS_SHOWN), format.number(found.count - GUESTS_SHOWN))}
-          </Link>
-        </p>
-      )}
-    </Section>
   );
 }
 
