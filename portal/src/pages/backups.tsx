@@ -12,6 +12,7 @@ import { BackupTasks } from "../backups/tasks.tsx";
 import { Commands } from "../components/commands.tsx";
 import { Choice } from "../components/field.tsx";
 import { Page, Section } from "../components/page.tsx";
+import { PageTabs } from "../components/page-tabs.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { SearchBox } from "../components/search-box.tsx";
 import { useCatalog } from "../i18n/index.ts";
@@ -65,13 +66,7 @@ function Layout({ children }: { children: (repositories: Repository[]) => ReactN
   return (
     <Page title={texts.title} actions={<Commands of={commands} />}>
       <div className="backups">
-        <nav className="tabs" aria-label={texts.title}>
-          {tabs.map(([to, text]) => (
-            <Link key={to} href={to} aria-current={path === to ? "page" : undefined}>
-              {text}
-            </Link>
-          ))}
-        </nav>
+        <PageTabs label={texts.title} tabs={tabs.map(([to, text]) => ({ to, text }))} />
         {error && <RequestError error={error} />}
         {repositories?.length === 0 && path !== REPOSITORIES_PAGE && (
           <p className="banner">
