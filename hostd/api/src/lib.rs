@@ -43,6 +43,7 @@ pub mod event;
 mod event_schema;
 pub mod find;
 pub mod guest;
+pub mod health;
 pub mod host;
 pub mod instance_type;
 pub mod inventory;

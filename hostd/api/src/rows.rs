@@ -205,7 +205,10 @@ impl Message {
 impl From<Message> for AlarmRow {
     fn from(message: Message) -> AlarmRow {
         let about = ["cluster", "device", "host", "key", "network", "object", "storage", "task", "vm", "webhook"];
-        let about = about.iter().filter_map(|name| message.params.get(*name));
+        let about = about
+            .iter()
+            .chain(&["disk", "nic", "pool", "repository", "subject"])
+            .filter_map(|name| message.params.get(*name));
         let id = std::iter::once(&message.code).chain(about).cloned().collect::<Vec<_>>().join("/");
         AlarmRow { id, message }
     }

@@ -1,8 +1,10 @@
 //! The active alarms of a host, each with a next step: for `quorate status`, the journal and `systemctl status`.
 
 use std::path::Path;
+use std::sync::{MutexGuard, PoisonError};
 
 use consensus::node::NodeMetrics;
+use hostd_api::health::ActiveAlarm;
 use hostd_api::rows::Message;
 use hostd_node::{address_report, task_report};
 use statemachine::command::{Actor, Request, StorageCommand};
@@ -11,6 +13,7 @@ use statemachine::reasons;
 use statemachine::references::{self, DanglingReference};
 use statemachine::{Fold, fencing, scheduler};
 
+use crate::alarm_times::AlarmTimes;
 use crate::host::Host;
 use crate::member::Member;
 use crate::{backup_report, memory_report, network_alarms, protection};
@@ -20,6 +23,8 @@ const FAILURES_BEFORE_ALARM: u32 = 3;
 const GUESTS_SHOWN: usize = 10;
 /// Free space for logs and snapshots raises an alarm when it is below both this and a tenth of the disk.
 const LOW_SPACE_MIB: u64 = 2048;
+/// The status report to systemd checks the alarms at this interval, so their times do not depend on a client.
+const CHECK_INTERVAL_MS: u64 = 5_000;
 
 /// The alarm texts.
 pub fn of(host: &Host) -> Vec<String> {
@@ -28,6 +33,25 @@ pub fn of(host: &Host) -> Vec<String> {
 
 /// The alarms with their codes and parameters, for translation.
 pub fn messages(host: &Host) -> Vec<Message> {
+    let alarms = check(host);
+    times(host).record(host.member.own(), &alarms, host.member.now_ms());
+    alarms
+}
+
+/// The result of a recent check, because every other host may request it.
+pub(crate) fn with_times(host: &Host) -> Vec<ActiveAlarm> {
+    let age_ms = times(host).age_ms(host.member.now_ms());
+    if age_ms > CHECK_INTERVAL_MS {
+        messages(host);
+    }
+    times(host).active()
+}
+
+fn times(host: &Host) -> MutexGuard<'_, AlarmTimes> {
+    host.alarm_times.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn check(host: &Host) -> Vec<Message> {
     let mut alarms = Vec::new();
     let member = &host.member;
     let (own, fold, raft) = (member.own(), member.fold(), member.node().metrics());

@@ -1,5 +1,6 @@
 //! The alarms and metrics of backups.
 
+use hostd_api::health::BackupCounts;
 use hostd_api::rows::Message;
 use statemachine::State;
 use statemachine::backup::Coverage;
@@ -45,18 +46,26 @@ fn overdue(state: &State, now_ms: u64) -> Option<Message> {
     Some(Message::new("backups-overdue", [("count", count), ("vms", vms)], text))
 }
 
+pub(crate) fn counts(state: &State, now_ms: u64) -> BackupCounts {
+    let mut counts = BackupCounts { schedules: state.backup_schedules.len() as u64, ..BackupCounts::default() };
+    for (id, _) in state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id) && state.may_run_here(**id)) {
+        match state.coverage(*id, now_ms) {
+            Coverage::Protected => counts.protected += 1,
+            Coverage::Pending => counts.pending += 1,
+            Coverage::Unscheduled => counts.unscheduled += 1,
+            Coverage::Overdue => counts.overdue += 1,
+        }
+    }
+    counts
+}
+
 pub(crate) fn set_metrics(metrics: &Metrics, state: &State, now_ms: u64) {
     restore_report::set_metrics(metrics, state);
-    let mut counts = [0; 4];
-    let permanent = state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id) && state.may_run_here(**id));
-    permanent.for_each(|(id, _)| counts[state.coverage(*id, now_ms) as usize] += 1);
-    for (coverage, label) in [
-        (Coverage::Protected, "protected"),
-        (Coverage::Pending, "pending"),
-        (Coverage::Unscheduled, "unscheduled"),
-        (Coverage::Overdue, "overdue"),
-    ] {
-        metrics.backup_vms.with_label_values(&[label]).set(counts[coverage as usize]);
+    let BackupCounts { protected, pending, unscheduled, overdue, .. } = counts(state, now_ms);
+    for (count, label) in
+        [(protected, "protected"), (pending, "pending"), (unscheduled, "unscheduled"), (overdue, "overdue")]
+    {
+        metrics.backup_vms.with_label_values(&[label]).set(count as i64);
     }
     [&metrics.backup_repository_bytes, &metrics.backup_damaged, &metrics.backup_tasks].iter().for_each(|it| it.reset());
     for (name, health) in state.repository_health.iter() {

@@ -15,6 +15,7 @@ use hostd_agent::memory::{self, MemoryStatus};
 use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Networks};
 use hostd_agent::pinning::{self, MisplacedVcpus};
 use hostd_api::chart::HistoryQuery;
+use hostd_api::health::SiteHealth;
 use hostd_api::task::TaskLog;
 use hostd_node::address_report::{self, AddressHandler};
 use hostd_node::task_report::{self, TaskReportHandler};
@@ -24,6 +25,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use crate::admit::JoinHandler;
+use crate::alarm_times::AlarmTimes;
 use crate::ca::KeyHandler;
 use crate::cluster::Cluster;
 use crate::config::Config;
@@ -76,6 +78,9 @@ pub struct Host {
     pub rows: RowSubscription,
     /// The recent events of tasks. Each request for tasks brings it up to date.
     pub(crate) task_log: tokio::sync::Mutex<TaskLog>,
+    pub(crate) alarm_times: std::sync::Mutex<AlarmTimes>,
+    /// The last health summary, and when it expires.
+    pub(crate) health: tokio::sync::Mutex<Option<(tokio::time::Instant, SiteHealth)>>,
     pub agent: Arc<AgentHandle>,
     pub storage: Arc<Storage>,
     pub(crate) networks: Networks,
@@ -185,6 +190,8 @@ impl Host {
         Ok(Host {
             events,
             rows: RowSubscription::default(),
+            alarm_times: Default::default(),
+            health: Default::default(),
             task_log: tokio::sync::Mutex::default(),
             webhooks,
             storage,

@@ -14,6 +14,7 @@
 #![allow(clippy::result_large_err)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
+mod alarm_times;
 pub mod alarms;
 mod audit;
 mod backup;

@@ -1,11 +1,12 @@
-//! `/v1/status`, site settings, and membership: `init`, `join`, `leave`.
+//! `/v1/status`, `/v1/health`, site settings, and membership: `init`, `join`, `leave`.
 
+use hostd_api::health::{HostHealth, SiteHealth};
 use hostd_api::site::{InitRequest, JoinRequest, LeaveRequest, Membership, SitePatch, SiteUpgrade};
 use hostd_api::status::Status;
 use hostd_api::write::WriteResponse;
 
 use super::route::routes;
-use crate::operations::site;
+use crate::operations::{health, site};
 
 routes! {
     tag: "site";
@@ -14,6 +15,18 @@ routes! {
     GET "/v1/status" [ReadOrUnjoinedRoot]
     status(reader, api: Api) -> Status
         => site::status(api.process.config(), reader.as_ref())?;
+
+    /// The alarms and load of all hosts, free storage, backup coverage and HA protection.
+    ///
+    /// The summary covers all projects. It is cached for 2 s, and for about 30 s on the largest sites.
+    GET "/v1/health" [Read]
+    summary(reader) -> SiteHealth
+        => health::of_site(&reader).await?;
+
+    /// The alarms and load of this host.
+    GET "/v1/health/local" [Read]
+    local(reader) -> HostHealth
+        => health::of_this_host(&reader).await;
 
     /// Changes a site setting.
     PATCH "/v1/site" [Administer]

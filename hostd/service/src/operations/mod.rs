@@ -32,6 +32,7 @@ pub mod directories;
 pub mod disks;
 pub mod domains;
 pub mod guests;
+pub mod health;
 pub mod host_networks;
 pub mod hosts;
 mod image_check;

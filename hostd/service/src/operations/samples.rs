@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use hostd_api::chart::{Chart, ChartQuery, ChartSubject, HistoryQuery};
 use hostd_api::problem::Code;
 use hostd_api::sample::{SAMPLE_PERIOD_MS, SamplePage, SamplesQuery};
-use hostd_api::top::TopView;
+use hostd_api::top::{HostLoad, TopView};
 use hostd_api::{Problem, find};
 use statemachine::{HostId, view};
 
@@ -51,6 +51,15 @@ pub async fn top(reader: &Reader) -> TopView {
     }
     top.hosts.sort_by_key(|load| load.host);
     top
+}
+
+pub(super) async fn own_load(reader: &Reader) -> Option<HostLoad> {
+    let member = &reader.host.member;
+    let query = SamplesQuery { after: Some(member.now_ms().saturating_sub(TOP_WINDOW_MS)), limit: None };
+    let page = own(reader.host.clone(), query).await.ok()?;
+    let mut top = TopView::default();
+    top.add(member.own(), &page.samples);
+    top.hosts.pop()
 }
 
 async fn samples_of(reader: &Reader, host: HostId, query: SamplesQuery) -> Result<SamplePage, Problem> {

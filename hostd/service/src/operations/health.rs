@@ -1,0 +1,110 @@
+//! The health summary of the site. All clients of a host share one result, so that their number adds no work.
+
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use hostd_api::Problem;
+use hostd_api::health::{DomainFreeSpace, HaCounts, HostHealth, SiteHealth};
+use statemachine::storage::DomainPhase;
+use statemachine::{HostId, State, scheduler, view};
+use tokio::time::{Instant, timeout_at};
+
+use super::{Reader, samples};
+use crate::member::Member;
+use crate::work_limit::WorkLimit;
+use crate::{alarm_times, alarms, backup_report, protection};
+
+/// For all hosts together.
+const HOSTS_TIMEOUT: Duration = Duration::from_secs(4);
+const CONCURRENT_HOSTS: usize = 32;
+static SUMMARIES: WorkLimit = WorkLimit::new("health summaries", 2, Duration::from_secs(20));
+
+pub async fn of_site(reader: &Reader) -> Result<SiteHealth, Problem> {
+    let mut cached = reader.host.health.lock().await;
+    if let Some((_, health)) = cached.as_ref().filter(|(expiry, _)| Instant::now() < *expiry) {
+        return Ok(health.clone());
+    }
+    let member = reader.host.member.clone();
+    let mut health = SUMMARIES.run_blocking(move || summarize_state(&member)).await?;
+    add_hosts(reader, &mut health).await;
+    *cached = Some((Instant::now() + cache_lifetime(&reader.host.member.fold().state), health.clone()));
+    Ok(health)
+}
+
+pub async fn of_this_host(reader: &Reader) -> HostHealth {
+    let load = samples::own_load(reader).await;
+    HostHealth { alarms: alarms::with_times(&reader.host), load }
+}
+
+/// Grows with the cost of a summary: from 2 s to 32 s for 500 hosts and 20,000 VMs.
+fn cache_lifetime(state: &State) -> Duration {
+    Duration::from_millis((2_000 + 40 * state.hosts.len() + state.vms.len() / 2) as u64)
+}
+
+async fn add_hosts(reader: &Reader, health: &mut SiteHealth) {
+    let fold = reader.host.member.fold();
+    // A witness serves no API requests. Other hosts raise the alarms for its loss and its failing tasks.
+    let hosts: Vec<HostId> = fold.state.hosts.iter().filter(|(_, it)| !it.is_witness()).map(|(id, _)| *id).collect();
+    let deadline = Instant::now() + HOSTS_TIMEOUT;
+    let requests =
+        stream::iter(hosts).map(|host| async move { (host, timeout_at(deadline, of_host(reader, host)).await) });
+    let (mut responses, mut alarms) = (requests.buffer_unordered(CONCURRENT_HOSTS), Vec::new());
+    while let Some((host, response)) = responses.next().await {
+        if let Ok(Some(part)) = response {
+            alarms.extend(part.alarms);
+            health.loads.extend(part.load);
+        } else {
+            health.unchecked_hosts.push(host);
+        }
+    }
+    health.alarms = alarm_times::merge(alarms);
+    health.loads.sort_by_key(|load| load.host);
+    health.unchecked_hosts.sort();
+}
+
+async fn of_host(reader: &Reader, host: HostId) -> Option<HostHealth> {
+    let (fold, member) = (reader.host.member.fold(), &reader.host.member);
+    if host == member.own() {
+        return Some(of_this_host(reader).await);
+    }
+    if !view::is_up(&fold.state, host) {
+        return None;
+    }
+    member.peers().get_json(&fold, host, "/v1/health/local").await.ok()
+}
+
+fn summarize_state(member: &Member) -> SiteHealth {
+    let (fold, at) = (member.fold(), member.now_ms());
+    let state = &fold.state;
+    let active = state.domains.iter().filter(|(_, domain)| domain.phase == DomainPhase::Active);
+    let domains = active.map(|(id, domain)| {
+        let space = state.domain_space(*id);
+        DomainFreeSpace {
+            name: domain.name.clone(),
+            shared: domain.place.only_host().is_none(),
+            total_bytes: space.map(|space| space.total_bytes),
+            free_bytes: space.map(|space| space.free_bytes),
+        }
+    });
+    SiteHealth {
+        at,
+        domains: domains.collect(),
+        backups: backup_report::counts(state, at),
+        ha: ha_counts(member, state),
+        networks: state.networks.len() as u64,
+        ..SiteHealth::default()
+    }
+}
+
+fn ha_counts(member: &Member, state: &State) -> HaCounts {
+    let voters = member.raft().voters;
+    let protection = protection::current(member, state, &voters);
+    let shortages = state.clusters.iter().filter_map(|(id, _)| scheduler::shortage(state, *id));
+    let mut counts = HaCounts { without_capacity: shortages.map(|it| u64::from(it.all)).sum(), ..HaCounts::default() };
+    for vm in state.vms.values().filter(|vm| vm.spec.highly_available) {
+        let Some(permit) = vm.permit else { continue };
+        counts.vms += 1;
+        counts.protected += u64::from(view::is_up(state, permit.host) && protection.gaps(vm).is_empty());
+    }
+    counts
+}
