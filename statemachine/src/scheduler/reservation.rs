@@ -35,6 +35,7 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
     let mut guests: Vec<(HostId, Resources, VmId, &VmSpec)> = state
         .vms
         .iter()
+        .filter(|(_, vm)| vm.cluster == cluster)
         .filter_map(|(id, vm)| Some((vm.permit?.host, vm.granted_spec.as_deref()?, *id)))
         .filter(|(_, spec, _)| spec.highly_available)
         .map(|(host, spec, vm)| (host, Resources::of(state, policy, spec), vm, spec))

@@ -76,6 +76,18 @@ fn the_ha_reservation_counts_guaranteed_memory() {
 }
 
 #[test]
+fn the_ha_reservation_ignores_the_guests_of_other_clusters() {
+    let (mut site, host) = site(1, 2000, 100);
+    start(&mut site, "ha", VmSpec { highly_available: true, ..spec(1500, 1000) }, host).unwrap();
+    let create =
+        InventoryCommand::ClusterCreate { name: "lab".to_owned(), settings: Default::default(), data_center: None };
+    let lab = ClusterId(site.root(create.into()).unwrap().seq.0);
+    assert!(site.fold.state.clusters.contains(&lab));
+    assert!(scheduler::shortage(&site.fold.state, DEFAULT).is_some());
+    assert_eq!(scheduler::shortage(&site.fold.state, lab), None);
+}
+
+#[test]
 fn guaranteed_memory_is_between_the_lowest_balloon_target_and_the_memory() {
     let (mut site, _) = site(1, 2000, 100);
     let cases = [(512, 63, false), (512, 64, true), (512, 512, true), (512, 513, false), (32, 32, true)];
