@@ -22,6 +22,9 @@ pub struct VmDetails {
     /// reading them from `/v1/disks`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     stored_disks: BTreeMap<String, AttachedDisk>,
+    /// The MAC address of each NIC, by its ID. `spec` omits those that are derived from the VM's ID.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    mac_addresses: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -39,7 +42,8 @@ impl VmDetails {
             _ => BTreeSet::new(),
         };
         let stored_disks = disks_of(&vm.spec).filter_map(|disk| Some((disk.path(), AttachedDisk::of(state, disk)?)));
-        VmDetails { vm: view, pending_changes, stored_disks: stored_disks.collect() }
+        let mac_addresses = vm.spec.nics.iter().map(|nic| (nic.id.clone(), nic.mac_of(id).to_string())).collect();
+        VmDetails { vm: view, pending_changes, stored_disks: stored_disks.collect(), mac_addresses }
     }
 }
 

@@ -32,8 +32,9 @@ routes! {
 
     /// One VM, by name or id.
     GET "/v1/vms/{vm}" [Read] {
-        response_note: "Also has `pending_changes`, the fields of `spec` that differ in the running guest, and \
-            `stored_disks`, the `name` and `bytes` of each `disk:ID` in `spec`. Both are omitted if empty.",
+        response_note: "Also has `pending_changes`, the fields of `spec` that differ in the running guest, \
+            `stored_disks`, the `name` and `bytes` of each `disk:ID` in `spec`, and `mac_addresses`, the MAC address \
+            of each NIC by its id. Each is omitted if empty.",
     }
     show(reader, vm: Path, query: Query<ReadQuery>) -> DocumentedAs(Item<VmView>)
         => Json(vms::show(&reader, &vm, &query).await?);
