@@ -22,8 +22,15 @@ const DELAY_PER_ENTRY_MS = 0.5;
 
 const lengthOf = (value: unknown) => (Array.isArray(value) ? value.length : 0);
 
-/** Without a `path` nothing is read. `countEntries` is for an item that contains a long list, and must be a constant. */
-export function useItem<T>(path: string | null, countEntries: (value: T) => number = lengthOf): Reading<T> {
+/**
+ * Without a `path` nothing is read. `countEntries` is for an item that contains a long list, and `load` for a response
+ * that has more than the item. Both must be constants.
+ */
+export function useItem<T>(
+  path: string | null,
+  countEntries: (value: T) => number = lengthOf,
+  load: (path: string, signal: AbortSignal) => Promise<T> = item,
+): Reading<T> {
   const [reading, setReading] = useState<Reading<T>>({ path, ...LOADING });
   useEffect(() => {
     if (path === null) return undefined;
@@ -33,7 +40,7 @@ export function useItem<T>(path: string | null, countEntries: (value: T) => numb
       const seq = Math.max(site.value.seq, lastWriteSeq.value);
       if (isWaiting || seq === seen || !isReadable(streamState.value)) return;
       [seen, isWaiting] = [seq, true];
-      item<T>(withPointInTime(path), stop.signal)
+      load(withPointInTime(path), stop.signal)
         .then((value) => {
           rest = Math.max(READ_INTERVAL_MS, countEntries(value) * DELAY_PER_ENTRY_MS);
           setReading({ path, value, isLoaded: true, error: null });
@@ -56,6 +63,6 @@ export function useItem<T>(path: string | null, countEntries: (value: T) => numb
       stop.abort();
       for (const end of ends) end();
     };
-  }, [path, countEntries]);
+  }, [path, countEntries, load]);
   return reading.path === path ? reading : { path, ...LOADING };
 }

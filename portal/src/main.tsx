@@ -6,6 +6,7 @@ import "./styles/shell.css";
 import "./styles/components.css";
 import "./styles/pages.css";
 import "./styles/tables.css";
+import "./styles/data-table.css";
 import "./styles/actions.css";
 import "./styles/tasks.css";
 import "./styles/users.css";

@@ -4,8 +4,8 @@
 import { VM_STATUSES, type VmRow, type VmStatus } from "./rows.ts";
 import type { Site } from "./site.ts";
 
-export interface SearchResults {
-  rows: VmRow[];
+export interface SearchResults<T = VmRow> {
+  rows: T[];
   /** The total number of matches; `rows` holds the first ones. */
   count: number;
 }
@@ -17,7 +17,7 @@ export interface Sorting {
   down: boolean;
 }
 
-type Order = (a: VmRow, b: VmRow) => number;
+type Order<T = VmRow> = (a: T, b: T) => number;
 
 /** Returns the rows with these IDs, or all rows for `null`. An ID has no row if the stream is ahead or behind. */
 export function rowsOf(vms: Site["vms"], ids: readonly string[] | null): VmRow[] {
@@ -25,8 +25,8 @@ export function rowsOf(vms: Site["vms"], ids: readonly string[] | null): VmRow[]
 }
 
 /** A partial sort: of 20,000 rows, most are compared only with the last of the first `limit`. */
-export function firstOf(all: readonly VmRow[], order: Order, limit: number): SearchResults {
-  const rows: VmRow[] = [];
+export function firstOf<T>(all: readonly T[], order: Order<T>, limit: number): SearchResults<T> {
+  const rows: T[] = [];
   for (const row of all) insert(rows, row, order, limit);
   return { rows, count: all.length };
 }
@@ -91,14 +91,14 @@ function outerWords(query: string): string[] {
   return [...words, word].filter(Boolean);
 }
 
-function insert(rows: VmRow[], row: VmRow, order: Order, limit: number): void {
+function insert<T>(rows: T[], row: T, order: Order<T>, limit: number): void {
   const last = rows.at(-1);
-  if (rows.length === limit && last && order(row, last) >= 0) return;
+  if (rows.length === limit && last !== undefined && order(row, last) >= 0) return;
   let [low, high] = [0, rows.length];
   while (low < high) {
     const middle = (low + high) >> 1;
     const other = rows[middle];
-    if (other && order(row, other) >= 0) low = middle + 1;
+    if (other !== undefined && order(row, other) >= 0) low = middle + 1;
     else high = middle;
   }
   rows.splice(low, 0, row);

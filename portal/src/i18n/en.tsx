@@ -20,6 +20,7 @@ import { networksInEnglish } from "./networks-en.ts";
 import { siteInEnglish } from "./site-en.ts";
 import { recoveryInEnglish } from "./recovery-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
+import { tableInEnglish } from "./table-en.ts";
 import { tasksInEnglish } from "./tasks-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
 import { transferInEnglish } from "./transfer-en.ts";
@@ -366,6 +367,7 @@ export const en = {
   },
   ...vmsInEnglish,
   event: eventsInEnglish,
+  table: tableInEnglish,
   tasks: tasksInEnglish,
   actions: actionsInEnglish,
   admin: adminInEnglish,

@@ -20,6 +20,7 @@ import { networksInKorean } from "./networks-ko.ts";
 import { siteInKorean } from "./site-ko.ts";
 import { recoveryInKorean } from "./recovery-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
+import { tableInKorean } from "./table-ko.ts";
 import { tasksInKorean } from "./tasks-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
 import { transferInKorean } from "./transfer-ko.ts";
@@ -339,6 +340,7 @@ export const ko: Catalog = {
   },
   ...vmsInKorean,
   event: eventsInKorean,
+  table: tableInKorean,
   tasks: tasksInKorean,
   admin: adminInKorean,
   access: accessInKorean,

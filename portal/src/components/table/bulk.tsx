@@ -1,0 +1,132 @@
+// Bulk actions. A confirmation names the rows, requests are sent a few at a time, and errors are grouped by reason.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { type ReactNode, useState } from "react";
+import { reasonOf } from "../../actions/reason.ts";
+import { lastCompletedAction } from "../../actions/run-action.ts";
+import { useCatalog } from "../../i18n/index.ts";
+import { englishOf, type Reason } from "../../i18n/reason.ts";
+import { capitalize } from "../command.tsx";
+import { Dialog } from "../dialog.tsx";
+
+const CONCURRENCY = 4;
+
+export interface BulkAction<T> {
+  text: string;
+  /** Throws if the request is rejected. */
+  run: (row: T) => Promise<unknown>;
+  /** The title of the confirmation. */
+  title?: (count: number) => string;
+  /** What a destructive action loses. */
+  warning?: string | undefined;
+  /** The form in the confirmation. */
+  fields?: ReactNode;
+  isReady?: boolean;
+  /** Resets the form before the confirmation opens. */
+  reset?: () => void;
+}
+
+interface Outcome {
+  text: string;
+  requested: number;
+  accepted: number;
+  rejected: readonly { name: string; reason: Reason }[];
+}
+
+interface Props<T> {
+  actions: readonly BulkAction<T>[];
+  selected: readonly T[];
+  nameOf: (row: T) => string;
+  clear: () => void;
+}
+
+export function BulkActions<T>({ actions, selected, nameOf, clear }: Props<T>) {
+  const catalog = useCatalog();
+  const [outcome, setOutcome] = useState<Outcome | null>(null);
+  // The targets are fixed when the confirmation opens, so the action reaches exactly the rows that it names.
+  const [unconfirmed, setUnconfirmed] = useState<{ text: string; targets: readonly T[] } | null>(null);
+  const action = actions.find(({ text }) => text === unconfirmed?.text);
+  const isBusy = outcome !== null && outcome.accepted + outcome.rejected.length < outcome.requested;
+  const summaryOf = ({ text, accepted, requested }: Outcome) => catalog.actions.bulkDone(text, accepted, requested);
+  const confirm = ({ text, reset }: BulkAction<T>) => {
+    reset?.();
+    setUnconfirmed({ text, targets: selected });
+  };
+  if (selected.length === 0 && !outcome && !unconfirmed) return null;
+  return (
+    <div className="bulk">
+      {selected.length > 0 && (
+        <div role="group" aria-label={catalog.actions.chosen(selected.length)}>
+          <strong>{catalog.actions.chosen(selected.length)}</strong>
+          {actions.map((it) => (
+            <Button
+              key={it.text}
+              variant="secondary"
+              size="sm"
+              isDanger={it.warning !== undefined}
+              isAriaDisabled={isBusy}
+              onClick={() => confirm(it)}
+            >
+              {it.text}
+            </Button>
+          ))}
+          <Button variant="link" size="sm" onClick={clear}>
+            {catalog.clear}
+          </Button>
+        </div>
+      )}
+      {unconfirmed && action && (
+        <Dialog
+          title={action.title?.(unconfirmed.targets.length) ?? catalog.table.bulkTitle(action.text, unconfirmed.targets.length)}
+          does={action.text}
+          isLossy={action.warning !== undefined}
+          isReady={action.isReady ?? true}
+          submit={() => {
+            clear();
+            // The dialog closes at once, because the page shows the progress and the rejections.
+            void runAll(action, unconfirmed.targets, nameOf, setOutcome).then((result) => lastCompletedAction.set(summaryOf(result)));
+            return Promise.resolve();
+          }}
+          close={() => setUnconfirmed(null)}
+        >
+          {action.warning && <p>{action.warning}</p>}
+          {action.fields}
+          <ul className="bulk-targets">
+            {unconfirmed.targets.map((row, index) => (
+              <li key={index}>{nameOf(row)}</li>
+            ))}
+          </ul>
+        </Dialog>
+      )}
+      {outcome && (
+        <div role="status">
+          <p>{summaryOf(outcome)}</p>
+          {[...Map.groupBy(outcome.rejected, ({ reason }) => englishOf(reason))].map(([text, rows]) => (
+            <p key={text}>
+              <strong>{rows.map(({ name }) => name).join(", ")}</strong>: {capitalize(catalog.reason(rows[0]?.reason ?? text))}
+            </p>
+          ))}
+        </div>
+      )}
+    </div>
+  );
+}
+
+async function runAll<T>(action: BulkAction<T>, targets: readonly T[], nameOf: (row: T) => string, report: (progress: Outcome) => void) {
+  let outcome: Outcome = { text: action.text, requested: targets.length, accepted: 0, rejected: [] };
+  report(outcome);
+  const queue = targets.values();
+  const worker = async () => {
+    for (const row of queue) {
+      try {
+        await action.run(row);
+        outcome = { ...outcome, accepted: outcome.accepted + 1 };
+      } catch (error) {
+        outcome = { ...outcome, rejected: [...outcome.rejected, { name: nameOf(row), reason: reasonOf(error as Error) }] };
+      }
+      report(outcome);
+    }
+  };
+  await Promise.all(Array.from({ length: CONCURRENCY }, worker));
+  return outcome;
+}

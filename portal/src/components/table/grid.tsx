@@ -1,0 +1,115 @@
+// The headers and rows of one page of a table.
+
+import { Table, Tbody, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
+import { Fragment, useRef } from "react";
+import { useCatalog } from "../../i18n/index.ts";
+import { useArrowKeys } from "../arrow-keys.ts";
+import type { useSelection } from "../selection.ts";
+import { useStableOrder } from "../stable-order.ts";
+import { classOf, type Column, columnId } from "./columns.ts";
+import { useFit } from "./fit.ts";
+import type { ListQuery } from "./list-query.ts";
+import { hasControls, Row, type RowParts } from "./row.tsx";
+
+export interface GridOptions<T> extends RowParts<T> {
+  label: string;
+  /** The heading of the row's group. */
+  group?: ((row: T) => string) | undefined;
+  /**
+   * For live data: rows keep their positions while the pointer or the focus is in the table. Returns a row that has
+   * left the page meanwhile, unless it was deleted.
+   */
+  findRow?: ((key: string) => T | undefined) | undefined;
+}
+
+interface Props<T> extends GridOptions<T> {
+  rows: readonly { id: string; row: T }[];
+  columns: readonly Column<T>[];
+  nameOf: (row: T) => string;
+  /** The query that produced `rows`. */
+  query: ListQuery;
+  isSortable: (column: Column<T>) => boolean;
+  sortBy: (sort: string) => void;
+  selection: ReturnType<typeof useSelection> | null;
+}
+
+export function Grid<T>({ label, group, findRow, rows, columns, nameOf, query, isSortable, sortBy, selection, ...parts }: Props<T>) {
+  const catalog = useCatalog();
+  const frame = useRef<HTMLDivElement>(null);
+  useFit(frame, columns.length);
+  const arrows = useArrowKeys();
+  const current = new Map(rows.map(({ id, row }) => [id, row]));
+  const stableIds = useStableOrder(findRow ? rows : [], JSON.stringify(query), frame);
+  const shown = findRow ? stableIds.map((id) => ({ id, row: current.get(id) ?? findRow(id) })) : rows;
+  const headings = shown.map(({ row }) => row !== undefined && group?.(row));
+  const span = columns.length + Number(selection !== null) + Number(hasControls(parts));
+  const sorted = {
+    index: columns.findIndex((column) => columnId(column) === query.sort.replace(/^-/, "")),
+    direction: query.sort.startsWith("-") ? ("desc" as const) : ("asc" as const),
+  };
+  const sortOf = (id: string, columnIndex: number) => ({
+    columnIndex,
+    sortBy: sorted,
+    onSort: () => sortBy(query.sort === id ? `-${id}` : id),
+  });
+  return (
+    <div ref={frame} className="table-frame" onKeyDown={arrows}>
+      <Table variant="compact" role="table" aria-label={label} gridBreakPoint="">
+        <Thead>
+          <Tr>
+            {selection && (
+              <td className="row-select">
+                <input
+                  type="checkbox"
+                  aria-label={catalog.actions.chooseAll}
+                  checked={selection.selected.size === current.size}
+                  onChange={(event) => selection.select([...current.keys()], event.target.checked)}
+                />
+              </td>
+            )}
+            {columns.map((column, index) => (
+              <Th
+                key={columnId(column)}
+                className={classOf(column, index)}
+                {...(isSortable(column) && { sort: sortOf(columnId(column), index) })}
+              >
+                {column.title}
+              </Th>
+            ))}
+            {hasControls(parts) && <Th className="row-controls" screenReaderText={catalog.actions.actions} />}
+          </Tr>
+        </Thead>
+        {shown.map(({ id, row }, index) => (
+          <Fragment key={id}>
+            {headings[index] && headings[index] !== headings[index - 1] && (
+              <Tbody className="row-group">
+                <Tr>
+                  <th colSpan={span}>{headings[index]}</th>
+                </Tr>
+              </Tbody>
+            )}
+            {row === undefined ? (
+              <Tbody className="gone">
+                <Tr>
+                  <td colSpan={span}>{catalog.deleted}</td>
+                </Tr>
+              </Tbody>
+            ) : (
+              <Row
+                {...parts}
+                row={row}
+                id={id}
+                name={nameOf(row)}
+                columns={columns}
+                span={span}
+                isSelected={selection?.selected.has(id) === true}
+                isSelectable={current.has(id)}
+                select={selection?.select}
+              />
+            )}
+          </Fragment>
+        ))}
+      </Table>
+    </div>
+  );
+}

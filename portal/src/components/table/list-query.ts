@@ -1,0 +1,70 @@
+// Searches, filters, sorts and pages a list in the browser.
+
+import { byName, firstOf } from "../../search.ts";
+import { type Column, columnId, filterId, textOf, valueOf } from "./columns.ts";
+
+export const PAGE_SIZE = 50;
+
+export interface ListQuery {
+  search: string;
+  /** The ID of a column, after `-` for descending order. Any other text keeps the order of the rows. */
+  sort: string;
+  /** Required values by filter ID. An empty one matches every row. */
+  filters: Readonly<Record<string, string>>;
+  /** Starts at 0. */
+  page: number;
+}
+
+export interface ListPage<T> {
+  rows: readonly T[];
+  /** The number of matches on all pages. */
+  total: number;
+  page: number;
+}
+
+interface Options<T> {
+  pageSize: number;
+  searchText?: ((row: T) => string) | undefined;
+  group?: ((row: T) => string) | undefined;
+}
+
+export const firstPage = (sort: string): ListQuery => ({ search: "", sort, filters: {}, page: 0 });
+export const lastPageOf = (total: number, pageSize: number) => Math.max(0, Math.ceil(total / pageSize) - 1);
+export const isFiltered = ({ search, filters }: ListQuery) => search !== "" || Object.values(filters).some(Boolean);
+
+/** Every other change returns to the first page. */
+export const changeQuery = (query: ListQuery, change: Partial<ListQuery>): ListQuery => ({ ...query, page: 0, ...change });
+
+export function pageOf<T>(all: readonly T[], columns: readonly Column<T>[], query: ListQuery, options: Options<T>): ListPage<T> {
+  const { pageSize, searchText, group } = options;
+  const matches = isFiltered(query) ? all.filter(matcherOf(columns, query, searchText)) : all;
+  const page = Math.min(query.page, lastPageOf(matches.length, pageSize));
+  const order = orderOf(columns, query.sort);
+  const grouped = group ? (a: T, b: T) => byName(group(a), group(b)) || order(a, b) : order;
+  return { rows: firstOf(matches, grouped, (page + 1) * pageSize).rows.slice(page * pageSize), total: matches.length, page };
+}
+
+function matcherOf<T>(columns: readonly Column<T>[], { search, filters }: ListQuery, searchText: Options<T>["searchText"]) {
+  const terms = search.toLowerCase().split(/\s+/);
+  // The digits of a size or a time are not what the user sees.
+  const searched = columns.filter(({ format }) => format === undefined || format === "number");
+  const filtered = columns.filter((column) => filters[filterId(column)]);
+  return (row: T) => {
+    const text = [...searched.map((column) => textOf(column, row)), searchText?.(row)].join(" ").toLowerCase();
+    return terms.every((term) => text.includes(term)) && filtered.every((column) => textOf(column, row) === filters[filterId(column)]);
+  };
+}
+
+function orderOf<T>(columns: readonly Column<T>[], sort: string): (a: T, b: T) => number {
+  const sorted = columns.find((column) => columnId(column) === sort.replace(/^-/, ""));
+  if (!sorted) return () => 0;
+  const direction = sort.startsWith("-") ? -1 : 1;
+  return (a, b) => compare(valueOf(sorted, a), valueOf(sorted, b), direction) || compare(valueOf(columns[0], a), valueOf(columns[0], b), 1);
+}
+
+/** Empty cells come last in both directions. */
+function compare(a: string | number | null, b: string | number | null, direction: number): number {
+  if (a === b) return 0;
+  if (a === null || b === null) return a === null ? 1 : -1;
+  return direction * (typeof a === "number" && typeof b === "number" ? a - b : byName(String(a), String(b)));
+}
