@@ -16,7 +16,7 @@ import type { VmDetails } from "../vms/details.ts";
 import { type EditDraft, editDraft, machineOf, patchOf } from "../vms/edit-vm.ts";
 import { FirmwareFields, SizeFields } from "../vms/fields.tsx";
 import { FormDialog } from "../vms/form-dialog.tsx";
-import { Check, type Form, Group, Select, Slot, Text } from "../vms/form.tsx";
+import { Check, type Form, Group, Memory, Select, Slot, Text } from "../vms/form.tsx";
 import { VM_FIELDS } from "../vms/new-vm.ts";
 import { dismissError } from "./run-action.ts";
 
@@ -228,7 +228,7 @@ function CpuGroup({ form }: Props) {
       </div>
       <Select form={form} name="cpuPolicy" label={texts.cpuPolicy} of={Object.entries(texts.cpuPolicies)} />
       <Text form={form} name="numaNodes" label={texts.numaNodes} means={texts.numaNodesHelp} />
-      <Text form={form} name="guaranteedGib" label={texts.guaranteedMemory} unit="GiB" means={texts.guaranteedMemoryHelp} />
+      <Memory form={form} name="guaranteedGib" label={texts.guaranteedMemory} means={texts.guaranteedMemoryHelp} />
       <Select form={form} name="pages" label={texts.pages} of={Object.entries(texts.pageSizes)} />
     </Group>
   );

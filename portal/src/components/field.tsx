@@ -5,7 +5,7 @@ import { FormSelect, FormSelectOption } from "@patternfly/react-core/dist/esm/co
 import { HelperText, HelperTextItem } from "@patternfly/react-core/dist/esm/components/HelperText";
 import { TextArea } from "@patternfly/react-core/dist/esm/components/TextArea";
 import { TextInput } from "@patternfly/react-core/dist/esm/components/TextInput";
-import { useId } from "react";
+import { type ReactNode, useId } from "react";
 import { ApiError } from "../api.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { validationReason } from "../i18n/reason.ts";
@@ -25,7 +25,7 @@ interface Props {
   syntaxError?: string | false;
   type?: "text" | "number" | "password";
   /** The unit of a numeric value. */
-  unit?: string;
+  unit?: ReactNode;
   isRequired?: boolean;
   placeholder?: string;
   autoFocus?: boolean;

@@ -62,7 +62,8 @@ const vmForm = {
   keepLeftovers: "Keep",
   unknownResult: (names: string) =>
     `The operation may have succeeded, so nothing was deleted. Before you try again, check the VM and: ${names}.`,
-  exceedsHosts: (size: string, largest: string) => `${size} is more than the largest host has (${largest}). The unit of this field is GiB.`,
+  exceedsHosts: (size: string, largest: string) => `${size} is more than the largest host has (${largest}). Check the unit.`,
+  unitOf: (field: string) => `${field} unit`,
 
   firmwareAndOs: "Firmware and operating system",
   systems: { other: "Linux or other", windows: "Windows" },

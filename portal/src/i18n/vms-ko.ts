@@ -64,7 +64,8 @@ const vmForm: Catalogs["vmForm"] = {
   keepLeftovers: "유지",
   unknownResult: (names) =>
     `작업이 성공했을 수 있어 아무것도 삭제하지 않았습니다. 다시 시도하기 전에 가상 머신과 다음 항목을 확인하십시오: ${names}`,
-  exceedsHosts: (size, largest) => `입력한 값(${size})이 가장 큰 호스트의 메모리(${largest})보다 큽니다. 이 필드의 단위는 GiB입니다.`,
+  exceedsHosts: (size, largest) => `입력한 값(${size})이 가장 큰 호스트의 메모리(${largest})보다 큽니다. 단위를 확인하십시오.`,
+  unitOf: (field) => `${field} 단위`,
 
   firmwareAndOs: "펌웨어 및 운영 체제",
   systems: { other: "Linux 또는 기타", windows: "Windows" },

@@ -15,6 +15,7 @@ import { useItem } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton, type RowAction } from "../storage/dialogs.tsx";
 import { MemoryWarning } from "../vms/memory-warning.tsx";
+import { MemoryField } from "../vms/memory-field.tsx";
 
 type InstanceType = Schema<"InstanceTypeView">;
 
@@ -90,10 +91,10 @@ function TypeDialog({ type, ...dialogProps }: DialogBaseProps & { type: Instance
           <Field label={catalog.metadata.description} {...bind("description")} syntaxError={errorOf("description")} />
           <div className="side-by-side">
             <Field label={resources.vcpus} {...bind("vcpus")} syntaxError={vcpus === null ? texts.wholeNumber : errorOf("vcpus")} />
-            <Field
+            <MemoryField
               label={resources.memory_mib}
               type="number"
-              unit="GiB"
+
               {...bind("memory")}
               syntaxError={memory_mib === null ? texts.number : errorOf("memory")}
             />

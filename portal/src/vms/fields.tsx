@@ -5,7 +5,7 @@ import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import type { Firmware } from "./details.ts";
-import { Check, type Form, LongSelect, Select, Text } from "./form.tsx";
+import { Check, type Form, LongSelect, Memory, Select, Text } from "./form.tsx";
 import { InstanceTypeChoice, type SizeDraft } from "./instance-type.tsx";
 import { MemoryWarning } from "./memory-warning.tsx";
 
@@ -15,7 +15,7 @@ export function SizeFields({ form }: { form: Form<SizeDraft> }) {
     <>
       <InstanceTypeChoice value={form.draft} change={form.change} />
       <div className="side-by-side">
-        <Text form={form} name="memoryGib" label={catalog.columns.memory} type="number" unit="GiB" />
+        <Memory form={form} name="memoryGib" label={catalog.columns.memory} type="number" />
         <Text form={form} name="vcpus" label={catalog.columns.vcpus} type="number" />
       </div>
       <MemoryWarning gib={form.draft.memoryGib} />

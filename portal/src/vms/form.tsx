@@ -11,6 +11,7 @@ import { type Catalog, useCatalog } from "../i18n/index.ts";
 import { validationReason } from "../i18n/reason.ts";
 import { forForm, nextName, subjectOf, suggestionsOf } from "./rejection.ts";
 import { FieldSyntaxError } from "./syntax.ts";
+import { MemoryField } from "./memory-field.tsx";
 
 export interface Fix {
   text: string;
@@ -154,6 +155,14 @@ export function Text<D>({
   return (
     <Slot form={form} name={name} fix={fix} hasOwnText>
       <Field {...props} {...bind<D, string>(form, name)} syntaxError={form.rejection?.field === name && form.rejection.text} />
+    </Slot>
+  );
+}
+
+export function Memory<D>({ form, name, ...props }: Bound<D, string> & Unbound<ComponentProps<typeof Field>>) {
+  return (
+    <Slot form={form} name={name} hasOwnText>
+      <MemoryField {...props} {...bind<D, string>(form, name)} syntaxError={form.rejection?.field === name && form.rejection.text} />
     </Slot>
   );
 }

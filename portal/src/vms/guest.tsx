@@ -11,7 +11,7 @@ import type { VmRow } from "../rows.ts";
 import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialogs.tsx";
 import type { VmDetails } from "./details.ts";
 import { FormDialog } from "./form-dialog.tsx";
-import { errorText, Select, Text, useDraft, useForm } from "./form.tsx";
+import { errorText, Select, Memory, Text, useDraft, useForm } from "./form.tsx";
 import { forForm } from "./rejection.ts";
 import { gibOfMib, integer, memoryMib, parsed } from "./syntax.ts";
 
@@ -73,12 +73,12 @@ function Balloon({ vm, maxMib, ...props }: Props & { maxMib: number }) {
   return (
     <FormDialog {...props} does={catalog.actions.save} initial={initial} request={request} fields={{ memory: "memoryGib" }}>
       {(form) => (
-        <Text
+        <Memory
           form={form}
           name="memoryGib"
           label={catalog.columns.memory}
           type="number"
-          unit="GiB"
+
           means={catalog.vmGuest.balloonHelp(format.mib(maxMib))}
           autoFocus
         />

@@ -1,4 +1,4 @@
-// A warning for a memory size that no host has, which usually means that the user typed MiB into a field of GiB.
+// A warning for a memory size that no host has, which usually means that the user selected the wrong unit.
 
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";

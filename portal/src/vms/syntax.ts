@@ -37,12 +37,30 @@ function mebibytes(field: string, gib: string): number {
   return value * MIB_PER_GIB;
 }
 
-/** Guest memory is a multiple of the 2 MiB page size. */
-export const memoryMib = (field: string, gib: string) => Math.round(mebibytes(field, gib) / 2) * 2;
+/** Guest memory is a multiple of the 2 MiB page size. Only a fraction is rounded: the server rejects an odd number of MiB. */
+export function memoryMib(field: string, gib: string): number {
+  const mib = mebibytes(field, gib);
+  return Number.isInteger(mib) ? mib : Math.round(mib / 2) * 2;
+}
+
 export const diskBytes = (field: string, gib: string) => Math.round(mebibytes(field, gib)) * MIB_BYTES;
 export const gibOfMib = (mib: number) => String(mib / MIB_PER_GIB);
 /** Rounds up to whole GiB. */
 export const gibOfBytes = (bytes: number) => Math.ceil(bytes / MIB_BYTES / MIB_PER_GIB);
+
+export const MEMORY_UNITS = ["MiB", "GiB"] as const;
+
+export interface MemoryInput {
+  text: string;
+  unit: (typeof MEMORY_UNITS)[number];
+}
+
+/** Text that is no size stays as it is, so that the form reports it. */
+export const gibOfInput = ({ text, unit }: MemoryInput) => (unit === "MiB" && Number(text) > 0 ? gibOfMib(Number(text)) : text);
+
+/** Chooses the unit in which the size is a whole number. */
+export const inputOfGib = (gib: string): MemoryInput =>
+  Number(gib) % 1 > 0 ? { text: String(Number(gib) * MIB_PER_GIB), unit: "MiB" } : { text: gib, unit: "GiB" };
 
 export const wordsOf = (text: string) => text.split(/[\s,]+/).filter(Boolean);
 export const linesOf = (text: string) => text.split("\n").flatMap((line) => line.trim() || []);
