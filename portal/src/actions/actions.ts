@@ -8,6 +8,9 @@ import { shellQuote } from "../sanitize.ts";
 export type Availability = "possible" | "pointless" | { refused: Problem };
 export type Availabilities<A extends string> = Partial<Record<A, Availability>>;
 
+export const rejectionOf = (availability: Availability | undefined) =>
+  typeof availability === "object" ? availability.refused : undefined;
+
 export interface Action {
   method?: WriteRequest["method"];
   path: string;

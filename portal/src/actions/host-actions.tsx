@@ -8,7 +8,7 @@ import { MoveToClusterDialog } from "../clusters/choice.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { SimulationResult } from "../components/simulation.tsx";
-import type { HostRow } from "../rows.ts";
+import type { HostRow, HostStatus } from "../rows.ts";
 import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
@@ -18,7 +18,15 @@ import { commandOf, HOST_ACTIONS, type HostAction, hostRequest, isDestructive, t
 import { runAction } from "./run-action.ts";
 import { ActionButtons, type ActionItem, actionItemsOf } from "./menu.tsx";
 
-const PRIMARY_ACTIONS: readonly string[] = ["confirm_off", "call_back", "activate", "maintenance"];
+const PRIMARY_ACTIONS: readonly HostAction[] = ["confirm_off", "call_back", "activate", "maintenance"];
+/** The next step in each status keeps its button while it is blocked. */
+const NEXT_STEPS: Partial<Record<HostStatus, HostAction>> = {
+  Up: "maintenance",
+  NonOperational: "maintenance",
+  PreparingForMaintenance: "activate",
+  Maintenance: "activate",
+  NonResponsive: "confirm_off",
+};
 
 /** `children` are rendered between the buttons and the menu, which starts with the items of `more`. */
 export function HostButtons({ row, more = [], children }: { row: HostRow; more?: readonly ActionItem[]; children?: ReactNode }) {
@@ -33,14 +41,14 @@ export function HostButtons({ row, more = [], children }: { row: HostRow; more?:
     if (needsDialog) setDialogFor(action);
     else void runAction(`host/${row.id}`, catalog.actions.onHost(catalog.actions.host[action], row.name), hostRequest(row.id, action));
   };
-  const move =
-    hasClusters && purpose === "admin" ? [{ id: "move", text: catalog.clusters.moveToCluster, choose: () => setMoving(true) }] : [];
+  const refused = purpose === "admin" ? undefined : catalog.actions.forbidden[purpose];
+  const move = hasClusters ? [{ id: "move", refused, text: catalog.clusters.moveToCluster, choose: () => setMoving(true) }] : [];
   return (
     <>
       <ActionButtons
         name={row.name}
         offers={value && [...more, ...move, ...actionItemsOf(HOST_ACTIONS, value, catalog.actions.host, choose)]}
-        inFront={PRIMARY_ACTIONS}
+        inFront={PRIMARY_ACTIONS.filter((id) => value?.[id] === "possible" || id === NEXT_STEPS[row.status])}
       >
         {children}
       </ActionButtons>

@@ -9,22 +9,23 @@ import { type ReactNode, useState } from "react";
 import type { Problem } from "../api.ts";
 import { capitalize } from "../components/command.tsx";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
-import { type Action, isDestructive, type Availabilities } from "./actions.ts";
+import { type Action, isDestructive, rejectionOf, type Availabilities } from "./actions.ts";
 import { reasonOf } from "./reason.ts";
 
 /** An action, with the reason if it is unavailable. */
 export interface ActionItem {
   id: string;
   text: string;
-  refused?: Problem | undefined;
+  /** The server's rejection, or a translated sentence. */
+  refused?: Problem | string | undefined;
   isLossy?: boolean;
   /** Set if the item links to another page instead of running an action. */
   href?: string;
   choose?: () => void;
 }
 
-export function hint(refused: Problem, catalog: Catalog): string {
-  return capitalize(catalog.reason(reasonOf(refused)));
+export function hint(refused: Problem | string, catalog: Catalog): string {
+  return typeof refused === "string" ? refused : capitalize(catalog.reason(reasonOf(refused)));
 }
 
 function ActionItemButton({ offer, isFirst }: { offer: ActionItem; isFirst: boolean }) {
@@ -34,7 +35,7 @@ function ActionItemButton({ offer, isFirst }: { offer: ActionItem; isFirst: bool
       variant={offer.isLossy ? "danger" : isFirst ? "primary" : "secondary"}
       size="sm"
       isAriaDisabled={offer.refused !== undefined}
-      {...(offer.href === undefined ? { onClick: offer.choose } : { component: "a", href: offer.href })}
+      {...(offer.href === undefined || offer.refused ? { onClick: offer.choose } : { component: "a", href: offer.href })}
     >
       {offer.text}
     </Button>
@@ -52,7 +53,7 @@ export function actionItemsOf<A extends string>(
   return (Object.keys(actions) as A[]).flatMap((id) => {
     const possibility = availability[id];
     if (possibility === undefined || possibility === "pointless") return [];
-    const refused = possibility === "possible" ? undefined : possibility.refused;
+    const refused = rejectionOf(possibility);
     return [{ id, text: texts[id], refused, isLossy: isDestructive(actions[id]), choose: () => choose(id) }];
   });
 }
@@ -61,7 +62,7 @@ interface ActionItemsProps {
   /** The name of the entity that the actions apply to. */
   name: string;
   offers: readonly ActionItem[] | null;
-  /** IDs of the actions shown as buttons while available, in order. The others appear in a menu. */
+  /** IDs of the actions shown as buttons, in order, even if they are blocked. The others appear in a menu. */
   inFront: readonly string[];
   hasFirst?: boolean;
   /** Rendered between the buttons and the menu. */
@@ -70,7 +71,7 @@ interface ActionItemsProps {
 
 export function ActionButtons({ name, offers, inFront, hasFirst = false, children }: ActionItemsProps) {
   const catalog = useCatalog();
-  const front = inFront.flatMap((id) => offers?.find((offer) => offer.id === id && !offer.refused) ?? []);
+  const front = inFront.flatMap((id) => offers?.find((offer) => offer.id === id) ?? []);
   return (
     <>
       {front.map((offer, index) => (
@@ -120,7 +121,7 @@ export function ActionMenuItems({ offers, close }: { offers: readonly ActionItem
           key={id}
           isDanger={isLossy && !refused}
           {...(refused && { isAriaDisabled: true, tooltipProps: { content: hint(refused, catalog), position: "left" } })}
-          {...(href !== undefined && { to: href })}
+          {...(href !== undefined && !refused && { to: href })}
           onClick={() => {
             close();
             choose?.();

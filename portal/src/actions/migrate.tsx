@@ -1,46 +1,78 @@
-// The migration dialog: the cluster or the user selects the destination host. Each selection triggers a dry run.
+// The migration dialog. A dry run ranks the hosts, and the best one is preselected.
 
 import { useState } from "react";
 import { type WriteRequest, write } from "../api.ts";
 import { shellQuote } from "../sanitize.ts";
 import { Dialog } from "../components/dialog.tsx";
-import { Choice } from "../components/field.tsx";
-import type { VmRow } from "../rows.ts";
+import type { HostRow, VmRow } from "../rows.ts";
 import { byName } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { lastCompletedAction } from "./run-action.ts";
-import { DryRunPreview, useDryRun } from "./dry-run.tsx";
+import { useDryRun } from "./dry-run.tsx";
+import { capitalize } from "../components/command.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { useFormat } from "../format.ts";
+import type { Explanation } from "../views.ts";
+import { forForm } from "../vms/rejection.ts";
 
 export function MigrateDialog({ row, close }: { row: VmRow; close: () => void }) {
   const catalog = useCatalog();
+  const format = useFormat();
   const hosts = useSignal(site, (it) => it.hosts);
-  const [to, setTo] = useState("");
-  const writeRequest: WriteRequest = { method: "POST", path: `/v1/vms/${row.id}/migrate`, body: to ? { host: to } : {} };
-  const outlook = useDryRun(writeRequest);
-  const others = [...hosts.values()]
-    .filter(({ id, cluster }) => id !== row.host && cluster === row.cluster)
-    .sort((a, b) => byName(a.name, b.name));
+  const [selected, select] = useState<string | null>(null);
+  const requestTo = (host?: string): WriteRequest => ({ method: "POST", path: `/v1/vms/${row.id}/migrate`, body: { host } });
+  const automatic = useDryRun(requestTo());
+  const explanation = automatic.events?.find(({ data }) => "explanation" in data)?.data.explanation as Explanation | undefined;
+  const others = [...hosts.values()].filter(({ id, cluster }) => id !== row.host && cluster === row.cluster);
+  const targets = migrationTargets(others, explanation);
+  const best = targets.find(({ id }) => id === explanation?.chosen)?.name;
+  const to = selected ?? best;
+  const manual = useDryRun(to === best ? null : requestTo(to));
+  const { error } = to === best ? automatic : manual;
+  const isRanked = automatic.events !== null || automatic.error !== null;
   return (
     <Dialog
       title={catalog.actions.migrateTitle(row.name)}
       does={catalog.actions.vm.migrate}
-      command={`quorate vm migrate ${shellQuote(row.name)}${to && ` --to ${shellQuote(to)}`}`}
-      isReady={outlook.error === null}
-      submit={() => write(writeRequest).then(() => lastCompletedAction.set(catalog.actions.did(catalog.actions.vm.migrate, row.name)))}
+      command={`quorate vm migrate ${shellQuote(row.name)}${to === undefined ? "" : ` --to ${shellQuote(to)}`}`}
+      isReady={isRanked && error === null}
+      submit={() => write(requestTo(to)).then(() => lastCompletedAction.set(catalog.actions.did(catalog.actions.vm.migrate, row.name)))}
       close={close}
     >
-      <Choice
-        label={catalog.host}
-        value={to}
-        change={setTo}
-        of={[
-          ["", catalog.actions.clusterChooses],
-          ...others.map(({ name, status }) => [name, status === "Up" ? name : `${name} (${catalog.hostStatus[status]})`] as const),
-        ]}
-      />
-      <DryRunPreview {...outlook} />
+      {isRanked ? (
+        <fieldset className="migration-targets">
+          <legend>{catalog.actions.targetHost}</legend>
+          {targets.map(({ id, name, reason, memory_mib, used_memory_mib }) => (
+            <label key={id}>
+              <input type="radio" name="target" checked={name === to} onChange={() => select(name)} />
+              <strong>{name === best ? catalog.actions.recommended(name) : name}</strong>
+              <span className={reason === undefined ? "aside" : "refused"}>
+                {reason === undefined
+                  ? `${catalog.columns.memory}: ${catalog.usedOf(...format.mibOf(used_memory_mib, memory_mib))}`
+                  : capitalize(catalog.reason(reason))}
+              </span>
+            </label>
+          ))}
+        </fieldset>
+      ) : (
+        <p>{catalog.actions.loadingText}</p>
+      )}
+      {error && <RequestError error={forForm(error)} />}
     </Dialog>
   );
+}
+
+/** Lists the best hosts first and the excluded ones last. In a large cluster, the explanation names only some of each. */
+function migrationTargets(hosts: readonly HostRow[], explanation: Explanation | undefined) {
+  const ranked = explanation?.best.map(({ host }) => host) ?? [];
+  const reasons = explanation?.filtered.flatMap(({ reasons }) => reasons) ?? [];
+  const targets = hosts.map((host) => {
+    const prefix = `${host.name}: `;
+    const reason = reasons.find((it) => it.startsWith(prefix))?.slice(prefix.length);
+    const rank = ranked.includes(host.id) ? ranked.indexOf(host.id) : ranked.length + Number(reason !== undefined);
+    return { ...host, reason, rank };
+  });
+  return targets.sort((a, b) => a.rank - b.rank || byName(a.name, b.name));
 }

@@ -2,6 +2,7 @@
 // confirmation and describe what is lost.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import PlayIcon from "@patternfly/react-icons/dist/esm/icons/play-icon";
 import TerminalIcon from "@patternfly/react-icons/dist/esm/icons/terminal-icon";
 import { type ReactNode, useState } from "react";
@@ -15,22 +16,31 @@ import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { ExportVmDialog } from "../transfer/export-dialog.tsx";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
-import { commandOf, isDestructive, type Availabilities, VM_ACTIONS, type VmAction, vmRequest } from "./actions.ts";
+import { commandOf, isDestructive, rejectionOf, type Availabilities, VM_ACTIONS, type VmAction, vmRequest } from "./actions.ts";
 import { CloneDialog } from "./clone.tsx";
 import { runAction } from "./run-action.ts";
 import { type ActionItem, ActionMenuItems, ActionMenu, ActionButtons, actionItemsOf } from "./menu.tsx";
 import { MigrateDialog } from "./migrate.tsx";
 import { RunOnceDialog } from "./run-once.tsx";
 import { useMayManage } from "../projects/membership.ts";
+import { CreateSnapshot } from "../storage/snapshot-dialogs.tsx";
 
-type DialogAction = VmAction | "move_to" | "run_once" | "clone" | "export" | "change_cluster";
+type DialogAction = VmAction | "snapshot" | "run_once" | "clone" | "export" | "change_cluster";
 
-/** The most common actions, in button order. The others appear in the menu. */
-const PRIMARY_ACTIONS: readonly string[] = ["start", "resume", "screen", "console", "cancel_migration", "shut_down", "migrate"];
-/** A guest can ignore the power button, and then only a power-off stops it. */
-const POWERING_DOWN_ACTIONS: readonly string[] = ["screen", "console", "power_off"];
-/** Rarely used actions, listed only while they are applicable. */
-const SELDOM: readonly string[] = ["resume", "cancel_migration"];
+/** The buttons of a VM in each status, in order. The other actions appear in the menu. */
+const BUTTONS: Partial<Record<VmStatus, readonly string[]>> = {
+  Down: ["start"],
+  Suspended: ["start"],
+  WaitForLaunch: ["shut_down"],
+  Paused: ["resume", "screen", "console"],
+  MigratingFrom: ["screen", "console", "cancel_migration", "shut_down"],
+  // A guest can ignore the power button, and then only a power-off stops it.
+  PoweringDown: ["screen", "console", "power_off"],
+};
+const RUNNING_BUTTONS = ["screen", "console", "shut_down", "migrate"];
+const buttonsOf = ({ status }: VmRow) => BUTTONS[status] ?? RUNNING_BUTTONS;
+/** These undo a pause or a migration, so they are not listed without one. */
+const UNDO_ACTIONS: readonly string[] = ["resume", "cancel_migration"];
 
 const actionLabel = (action: VmAction, { name }: VmRow, catalog: Catalog) => catalog.actions.did(catalog.actions.vm[action], name);
 
@@ -41,37 +51,41 @@ export function runVmAction(action: VmAction, row: VmRow, catalog: Catalog): voi
 /** Returns `null` until the cluster responds. `setDialogFor` opens a dialog. */
 function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => void): ActionItem[] | null {
   const catalog = useCatalog();
-  const { value } = useItem<Availabilities<VmAction | "console" | "plug">>(`/v1/vms/${row.id}/actions`);
+  const { value } = useItem<Availabilities<VmAction | "console" | "change" | "plug">>(`/v1/vms/${row.id}/actions`);
   const seesSite = useSeesSite();
   const mayExport = useMayManage();
   const hasClusters = useSignal(site, (it) => it.clusters.size > 1);
   if (!value) return null;
-  const choose = (action: VmAction) => (isDestructive(VM_ACTIONS[action]) ? setDialogFor(action) : runVmAction(action, row, catalog));
-  const all = actionItemsOf(VM_ACTIONS, value, catalog.actions.vm, choose);
-  const offers = all.filter(({ id, refused }) => (!refused || !SELDOM.includes(id)) && (seesSite || id !== "migrate"));
-  if (seesSite && value.migrate === "possible")
-    offers.unshift({ id: "move_to", text: catalog.actions.migrateTo, choose: () => setDialogFor("move_to") });
-  if (row.status === "Down" && value.start === "possible")
-    offers.splice(1, 0, { id: "run_once", text: catalog.actions.runOnce.open, choose: () => setDialogFor("run_once") });
-  // Like a hot plug, these need the admin role on the VM's cluster.
-  if (value.plug === "possible") {
-    const clone = { id: "clone", text: catalog.actions.clone.open, choose: () => setDialogFor("clone") };
-    const exportVm = { id: "export", text: catalog.transfer.export.open, choose: () => setDialogFor("export") };
-    const move = { id: "change_cluster", text: catalog.clusters.moveToCluster, choose: () => setDialogFor("change_cluster") };
-    // Destructive actions stay last.
-    offers.splice(
-      offers.findLastIndex(({ isLossy }) => !isLossy) + 1,
-      0,
-      clone,
-      ...(mayExport ? [exportVm] : []),
-      ...(hasClusters ? [move] : []),
+  const choose = (action: VmAction) =>
+    action === "migrate" || isDestructive(VM_ACTIONS[action]) ? setDialogFor(action) : runVmAction(action, row, catalog);
+  const dialogItem = (id: DialogAction, text: string, refused: ActionItem["refused"]) => ({
+    id,
+    text,
+    refused,
+    choose: () => setDialogFor(id),
+  });
+  const offers = actionItemsOf(VM_ACTIONS, value, catalog.actions.vm, choose)
+    .filter(({ id, refused }) => !refused || !UNDO_ACTIONS.includes(id) || buttonsOf(row).includes(id))
+    // Users without a site role see no hosts to migrate to.
+    .filter(({ id }) => seesSite || id !== "migrate");
+  if (row.status === "Down") offers.splice(1, 0, dialogItem("run_once", catalog.actions.runOnce.open, rejectionOf(value.start)));
+  // Like a hot plug, a clone, an export and a move need the admin role on the VM's cluster.
+  const denial = rejectionOf(value.plug);
+  // Destructive actions stay last.
+  offers.splice(
+    offers.findLastIndex(({ isLossy }) => !isLossy) + 1,
+    0,
+    dialogItem("snapshot", `${catalog.storage.take}…`, rejectionOf(value.change)),
+    dialogItem("clone", catalog.actions.clone.open, denial),
+    dialogItem("export", catalog.transfer.export.open, mayExport ? denial : catalog.actions.exportDenied),
+    ...(hasClusters ? [dialogItem("change_cluster", catalog.clusters.moveToCluster, denial)] : []),
+  );
+  if (row.host !== null && buttonsOf(row).includes("console")) {
+    const [name, refused] = [encodeURIComponent(row.name), rejectionOf(value.console)];
+    offers.unshift(
+      { id: "screen", refused, text: catalog.actions.screen, href: `/screen/${name}` },
+      { id: "console", refused, text: catalog.actions.console, href: `/console/${name}` },
     );
-  }
-  if (row.host !== null && (value.start === "pointless" || row.status === "PoweringDown")) {
-    const name = encodeURIComponent(row.name);
-    const refused = typeof value.console === "object" ? value.console.refused : undefined;
-    offers.push({ id: "console", refused, text: catalog.actions.console, href: `/console/${name}` });
-    offers.push({ id: "screen", refused, text: catalog.actions.screen, href: `/screen/${name}` });
   }
   return offers;
 }
@@ -80,7 +94,11 @@ function VmDialog({ row, dialogFor, close }: { row: VmRow; dialogFor: DialogActi
   const catalog = useCatalog();
   const [, go] = useLocation();
   if (dialogFor === null) return null;
-  if (dialogFor === "move_to") return <MigrateDialog row={row} close={close} />;
+  if (dialogFor === "snapshot") {
+    const { take } = catalog.storage;
+    return <CreateSnapshot title={`${take}: ${row.name}`} does={take} vm={row.id} isRunning={row.host !== null} close={close} />;
+  }
+  if (dialogFor === "migrate") return <MigrateDialog row={row} close={close} />;
   if (dialogFor === "run_once") return <RunOnceDialog row={row} close={close} />;
   if (dialogFor === "clone") return <CloneDialog row={row} close={close} />;
   if (dialogFor === "export") return <ExportVmDialog row={row} close={close} />;
@@ -108,12 +126,7 @@ export function VmButtons({ row, children }: { row: VmRow; children?: ReactNode 
   const [dialogFor, setDialogFor] = useState<DialogAction | null>(null);
   return (
     <>
-      <ActionButtons
-        name={row.name}
-        offers={useActionItems(row, setDialogFor)}
-        inFront={row.status === "PoweringDown" ? POWERING_DOWN_ACTIONS : PRIMARY_ACTIONS}
-        hasFirst
-      >
+      <ActionButtons name={row.name} offers={useActionItems(row, setDialogFor)} inFront={buttonsOf(row)} hasFirst>
         {children}
       </ActionButtons>
       <VmDialog row={row} dialogFor={dialogFor} close={() => setDialogFor(null)} />
@@ -121,25 +134,23 @@ export function VmButtons({ row, children }: { row: VmRow; children?: ReactNode 
   );
 }
 
-/** The quick action in a VM's row, by status. The cluster may still reject it. */
-const QUICK_ACTIONS: Partial<Record<VmStatus, "start" | "resume" | "console">> = {
-  Down: "start",
-  Suspended: "start",
-  Paused: "resume",
-  Up: "console",
+const ICONS = { start: PlayIcon, resume: PlayIcon, screen: DesktopIcon, console: TerminalIcon };
+/** The quick actions in a VM's row, by status. The cluster may still reject them. */
+const QUICK_ACTIONS: Partial<Record<VmStatus, readonly (keyof typeof ICONS)[]>> = {
+  Down: ["start"],
+  Suspended: ["start"],
+  Paused: ["resume"],
+  Up: ["screen", "console"],
 };
-const ICONS = { start: PlayIcon, resume: PlayIcon, console: TerminalIcon };
 
-function QuickAction({ row }: { row: VmRow }) {
+function QuickAction({ row, action }: { row: VmRow; action: keyof typeof ICONS }) {
   const catalog = useCatalog();
-  const soon = QUICK_ACTIONS[row.status];
-  if (soon === undefined) return null;
-  const Icon = ICONS[soon];
-  const text = soon === "console" ? catalog.actions.did(catalog.actions.console, row.name) : actionLabel(soon, row, catalog);
-  const does =
-    soon === "console"
-      ? { component: "a" as const, href: `/console/${encodeURIComponent(row.name)}` }
-      : { onClick: () => void runAction(`vm/${row.id}`, text, vmRequest(row.id, soon)) };
+  const Icon = ICONS[action];
+  const isConsole = action === "screen" || action === "console";
+  const text = isConsole ? catalog.actions.did(catalog.actions[action], row.name) : actionLabel(action, row, catalog);
+  const does = isConsole
+    ? { component: "a" as const, href: `/${action}/${encodeURIComponent(row.name)}` }
+    : { onClick: () => runVmAction(action, row, catalog) };
   return <Button variant="plain" size="sm" icon={<Icon />} aria-label={text} title={text} {...does} />;
 }
 
@@ -149,7 +160,9 @@ export function VmMenu({ row }: { row: VmRow }) {
   const [dialogFor, setDialogFor] = useState<DialogAction | null>(null);
   return (
     <>
-      <QuickAction row={row} />
+      {QUICK_ACTIONS[row.status]?.map((action) => (
+        <QuickAction key={action} row={row} action={action} />
+      ))}
       <ActionMenu label={catalog.actions.moreFor(row.name)}>
         {(close) => <RowItems row={row} setDialogFor={setDialogFor} close={close} />}
       </ActionMenu>

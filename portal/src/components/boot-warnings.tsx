@@ -40,7 +40,7 @@ function FirmwareFix({ warning, view, may }: { warning: Message; view: VmView; m
   const body = { spec: { machine: view.spec.machine.replace(/uefi|bios/, firmware) } };
   const apply = () => void runAction(`vm/${view.id}`, text, { method: "PATCH", path: `/v1/vms/${view.id}`, body });
   return (
-    <ActionButton may={may} hideIfDenied variant="secondary" className="banner-fix" onClick={apply}>
+    <ActionButton may={may} variant="secondary" className="banner-fix" onClick={apply}>
       {text}
     </ActionButton>
   );

@@ -23,10 +23,11 @@ export function HostMenu({ row, view, children }: { row: HostRow; view: HostView
     { text: texts.powerOn, dialog: (props) => <PowerDialog {...props} host={host} action="on" /> },
     { text: texts.powerOff, dialog: (props) => <PowerDialog {...props} host={host} action="off" /> },
   ];
-  const actions = view && purpose === "admin" ? actionsOf(view) : [];
+  const actions = view ? actionsOf(view) : [];
+  const refused = purpose === "admin" ? undefined : catalog.actions.forbidden[purpose];
   return (
     <>
-      <HostButtons row={row} more={actions.map((it) => ({ id: it.text, text: it.text, choose: () => setOpen(it) }))}>
+      <HostButtons row={row} more={actions.map((it) => ({ id: it.text, text: it.text, refused, choose: () => setOpen(it) }))}>
         {children}
       </HostButtons>
       {open?.dialog({ title: `${open.text}: ${row.name}`, does: open.text, close: () => setOpen(null) })}

@@ -67,7 +67,10 @@ export const actionsInEnglish = {
 
   console: "Serial console",
   screen: "Console",
-  migrateTo: "Migrate to…",
+  blocked: { start: "This VM cannot start.", resume: "This VM cannot resume." },
+  exportDenied: "Exporting requires the admin role on the site or on the VM’s project.",
+  targetHost: "Target host",
+  recommended: (host: string) => `${host} (recommended)`,
   migrateTitle: (name: string) => `Migrate ${name}`,
   clusterChooses: "Automatic",
   rebootNow: "Reboot now",

@@ -58,7 +58,10 @@ export const actionsInKorean: ActionCatalog = {
 
   console: "직렬 콘솔",
   screen: "콘솔",
-  migrateTo: "호스트 지정 마이그레이션…",
+  blocked: { start: "이 가상 머신을 시작할 수 없습니다.", resume: "이 가상 머신을 재개할 수 없습니다." },
+  exportDenied: "내보내려면 사이트 또는 가상 머신이 속한 프로젝트의 관리자 역할이 필요합니다.",
+  targetHost: "대상 호스트",
+  recommended: (host) => `${host} (권장)`,
   migrateTitle: (name) => `${name} 마이그레이션`,
   clusterChooses: "자동",
   rebootNow: "지금 재부팅",

@@ -4,7 +4,7 @@
 import { useState } from "react";
 import { Link, useSearchParams } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
-import type { Availabilities } from "../actions/actions.ts";
+import type { Availabilities, Availability } from "../actions/actions.ts";
 import { ActionError } from "../actions/action-error.tsx";
 import { VmButtons } from "../actions/vm-actions.tsx";
 import { MyQuotas } from "../clusters/quotas.tsx";
@@ -29,6 +29,7 @@ import { NoVms } from "../components/no-vms.tsx";
 import { ImportVmButton } from "../transfer/import-dialog.tsx";
 import { useMayManage } from "../projects/membership.ts";
 import { selectedProject } from "../projects/selection.ts";
+import { BlockedStart } from "../actions/blocked-start.tsx";
 
 const CARDS_MAX = 12;
 
@@ -73,6 +74,7 @@ export function MyVmsPage() {
 function Card({ row }: { row: VmRow }) {
   const catalog = useCatalog();
   const format = useFormat();
+  const may = useItem<Availabilities<"start" | "resume" | "plug">>(`/v1/vms/${row.id}/actions`).value;
   const size = [`${row.vcpus} ${catalog.units.vcpus(row.vcpus)}`, format.mib(row.memory_mib)];
   return (
     <section className="panel" aria-label={row.name}>
@@ -83,7 +85,8 @@ function Card({ row }: { row: VmRow }) {
         <VmState status={row.status} />
       </header>
       <p className="aside">{[...size, row.guest_os, row.addresses[0]].filter(Boolean).join(" · ")}</p>
-      <Disks vm={row.id} />
+      <Disks vm={row.id} may={may?.plug} />
+      <BlockedStart row={row} may={may} />
       {row.notice && (
         <p>
           <HostMessage message={row.notice} />
@@ -97,11 +100,10 @@ function Card({ row }: { row: VmRow }) {
   );
 }
 
-function Disks({ vm }: { vm: string }) {
+function Disks({ vm, may }: { vm: string; may: Availability | undefined }) {
   const catalog = useCatalog();
   const format = useFormat();
   const view = useItem<VmDetails>(`/v1/vms/${vm}`).value;
-  const may = useItem<Availabilities<"plug">>(view?.spec.cdroms ? `/v1/vms/${vm}/actions` : null).value;
   const [changedDrive, setChangedDrive] = useState<number | null>(null);
   if (!view) return null;
   const { disks, cdroms = [] } = view.spec;
@@ -115,7 +117,7 @@ function Disks({ vm }: { vm: string }) {
       {cdroms.map((path, drive) => (
         <li key={drive}>
           {catalog.cdrom}: {path ? diskLabel(view, path, format) : catalog.noMedium}{" "}
-          <ActionButton may={may?.plug} hideIfDenied variant="link" isInline onClick={() => setChangedDrive(drive)}>
+          <ActionButton may={may} variant="link" isInline onClick={() => setChangedDrive(drive)}>
             {catalog.actions.devices.changeMedium}
           </ActionButton>
           {changedDrive === drive && <ChangeCdDialog vm={view} drive={drive} close={() => setChangedDrive(null)} />}

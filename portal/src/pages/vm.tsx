@@ -38,6 +38,7 @@ import type { VmDetails } from "../vms/details.ts";
 import { GuestMenu } from "../vms/guest.tsx";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 import { useSeesInventory } from "../projects/membership.ts";
+import { BlockedStart } from "../actions/blocked-start.tsx";
 
 export function VmPage({ vm }: { vm: string }) {
   const catalog = useCatalog();
@@ -58,7 +59,9 @@ function VmContent({ row }: { row: VmRow }) {
   const catalog = useCatalog();
   const { value: view, error } = useItem<VmDetails>(`/v1/vms/${row.id}`);
   const { value: why } = useItem<WhyView>(`/v1/vms/${row.id}/why`);
-  const { value: may } = useItem<Availabilities<"change" | "plug" | "reboot">>(pointInTime === null ? `/v1/vms/${row.id}/actions` : null);
+  const { value: may } = useItem<Availabilities<"change" | "plug" | "reboot" | "start" | "resume">>(
+    pointInTime === null ? `/v1/vms/${row.id}/actions` : null,
+  );
   const seesSite = useSeesSite();
   const seesInventory = useSeesInventory();
   const isUp = row.status === "Up";
@@ -74,6 +77,7 @@ function VmContent({ row }: { row: VmRow }) {
       actions={pointInTime === null && <Actions row={row} may={may?.change} />}
     >
       <ActionError about={`vm/${row.id}`} />
+      <BlockedStart row={row} may={may} />
       {row.notice && (
         <p className="banner">
           <StatusIcon tone={toneOf(row.status)} />
