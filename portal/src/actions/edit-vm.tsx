@@ -1,4 +1,4 @@
-// The dialog for editing a VM's definition. A running guest gets new hardware at its next start.
+// The dialog for editing a VM's definition, notes and tags. A running guest gets new hardware at its next start.
 
 import { useEffect, useState } from "react";
 import { useLocation } from "wouter";
@@ -13,7 +13,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { useUpgrade } from "../machine-type.ts";
 import { CloudInitFields } from "../vms/cloud-init-fields.tsx";
 import type { VmDetails } from "../vms/details.ts";
-import { type EditDraft, editDraft, machineOf, patchOf } from "../vms/edit-vm.ts";
+import { type EditDraft, editDraft, machineOf, metadataPatchOf, patchOf } from "../vms/edit-vm.ts";
 import { FirmwareFields, SizeFields } from "../vms/fields.tsx";
 import { FormDialog } from "../vms/form-dialog.tsx";
 import { Check, type Form, Group, Memory, Select, Slot, Text } from "../vms/form.tsx";
@@ -22,6 +22,10 @@ import { dismissError } from "./run-action.ts";
 
 const FIELDS = {
   ...VM_FIELDS,
+  description: "description",
+  comment: "comment",
+  tag: "tags",
+  tags: "tags",
   machine: "firmware",
   "uefi variables": "firmware",
   "virtio transitional": "transitional",
@@ -66,14 +70,12 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
     );
   const [path, initial] = [`/v1/vms/${id}`, editDraft(view)];
   const requestFor = (base: VmDetails, draft: EditDraft) => {
-    const body = patchOf(base, draft);
-    return body && { method: "PATCH" as const, path, body };
+    const [definition, metadata] = [patchOf(base, rebaseDraft(draft, initial, editDraft(base))), metadataPatchOf(initial, draft)];
+    if (metadata) return { method: "POST" as const, path: `${path}/update`, body: { definition, metadata } };
+    return definition && { method: "PATCH" as const, path, body: definition };
   };
   // The API replaces the CPU, migration, SMBIOS and cloud-init settings and the list of CDs as a whole.
-  const rebase = async (draft: EditDraft) => {
-    const latest = await latestItem<VmDetails>(path);
-    return requestFor(latest, rebaseDraft(draft, initial, editDraft(latest)));
-  };
+  const rebase = async (draft: EditDraft) => requestFor(await latestItem<VmDetails>(path), draft);
   const done = (draft: EditDraft) => {
     // The error of an earlier action, such as a start, is about the previous settings.
     dismissError(`vm/${id}`);
@@ -92,6 +94,10 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
             of={["Manual", "Always", "Halted"].map((it) => [it, catalog.runStrategies[it] ?? it])}
           />
           <Check form={form} name="ha" label={catalog.highlyAvailable} means={catalog.vmForm.haHelp} />
+          <Text form={form} name="description" label={catalog.metadata.description} />
+          <Text form={form} name="tags" label={catalog.metadata.tags} means={catalog.metadata.tagsHelp} />
+          <Text form={form} name="comment" label={catalog.metadata.comment} rows={2} />
+          <Check form={form} name="isProtected" label={catalog.metadata.deleteProtection} means={catalog.metadata.deleteProtectionHelp} />
           <FirmwareGroup form={form} view={view} />
           <BootGroup form={form} view={view} />
           <CpuGroup form={form} view={view} />

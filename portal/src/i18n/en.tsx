@@ -266,8 +266,6 @@ export const en = {
   pending: "Pending changes take effect at the next start.",
   metadata: {
     title: "Notes and tags",
-    edit: "Edit notes and tags",
-    editOf: (name: string) => `Notes and tags of ${name}`,
     description: "Description",
     tags: "Tags",
     tagsHelp: "Separated by commas or spaces.",

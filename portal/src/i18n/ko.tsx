@@ -247,8 +247,6 @@ export const ko: Catalog = {
   pending: "보류 중인 변경 사항은 다음 시작 시 적용됩니다.",
   metadata: {
     title: "메모 및 태그",
-    edit: "메모 및 태그 편집",
-    editOf: (name) => `${name} 메모 및 태그`,
     description: "설명",
     tags: "태그",
     tagsHelp: "쉼표나 공백으로 구분합니다.",

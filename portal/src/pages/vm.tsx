@@ -99,7 +99,7 @@ function VmContent({ row }: { row: VmRow }) {
           {seesInventory && <History entity={`vm/${row.id}`} />}
         </div>
         <div>
-          {view && <Metadata view={view} may={may?.change} />}
+          {view && <Metadata view={view} />}
           {pointInTime === null && <Charts of={`/v1/vms/${row.id}`} />}
           {why?.waiting && (
             <Section title={catalog.whyWaits}>
@@ -171,7 +171,7 @@ function commandsOf(name: string, catalog: Catalog) {
     [catalog.does.screen, `quorate vm vnc ${vm}`],
     [catalog.does.move, `quorate vm migrate ${vm} --wait`],
     [catalog.does.change, `quorate vm set ${vm} --memory 2GiB`],
-    [catalog.metadata.edit, `quorate vm set ${vm} --description TEXT --add-tag prod --delete-protection true`],
+    [catalog.metadata.title, `quorate vm set ${vm} --description TEXT --add-tag prod --delete-protection true`],
     [catalog.does.delete, `quorate vm delete ${vm}`],
   ] as const;
 }

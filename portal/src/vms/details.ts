@@ -1,6 +1,6 @@
 // The response of `GET /v1/vms/{vm}` (`hostd/api/src/vm_details.rs`), and the types of its parts.
 
-import type { VmView } from "../views.ts";
+import type { VmMetadata, VmView } from "../views.ts";
 
 export type Spec = VmView["spec"];
 export type DiskDevice = Spec["disks"][number];
@@ -11,7 +11,11 @@ export type Probe = NonNullable<VmView["scheduling"]["probes"]>[number];
 export type VmDetails = VmView & {
   pending_changes?: string[];
   stored_disks?: Record<string, { name: string; bytes: number }>;
+  mac_addresses?: Record<string, string>;
 };
+
+export const metadataOf = ({ metadata }: VmView): VmMetadata =>
+  metadata ?? { description: "", comment: "", tags: [], delete_protected: false };
 
 export type Firmware = "uefi" | "bios" | "direct";
 

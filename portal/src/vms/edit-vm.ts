@@ -1,12 +1,14 @@
 // The form state of the VM editor, and its conversion to a patch that has only the changed settings.
 
 import { type CloudInitDraft, cloudInitDraft, firstBootOf } from "./cloud-init.ts";
-import { firmwareOf, type Probe, type Spec, type VmDetails } from "./details.ts";
+import { firmwareOf, metadataOf, type Probe, type Spec, type VmDetails } from "./details.ts";
 import { FieldSyntaxError, gibOfMib, integer, linesOf, memoryMib, optionalInteger, wordsOf } from "./syntax.ts";
 
 const textOf = (value: string | number | boolean | null | undefined) => String(value ?? "");
 
-export function editDraft({ name, run_strategy, spec, scheduling }: VmDetails) {
+export function editDraft(view: VmDetails) {
+  const { name, run_strategy, spec, scheduling } = view;
+  const metadata = metadataOf(view);
   const { cpu, migration = {}, smbios } = spec;
   const cloudInit: CloudInitDraft = cloudInitDraft(spec.first_boot);
   return {
@@ -15,6 +17,11 @@ export function editDraft({ name, run_strategy, spec, scheduling }: VmDetails) {
     vcpus: String(spec.vcpus),
     memoryGib: gibOfMib(spec.memory_mib),
     ha: spec.highly_available,
+
+    description: metadata.description,
+    tags: metadata.tags.join(", "),
+    comment: metadata.comment,
+    isProtected: metadata.delete_protected,
 
     firmware: firmwareOf(spec.machine),
     version: spec.machine.replace(/^.*-/, ""),
@@ -161,4 +168,16 @@ export function patchOf(view: VmDetails, draft: EditDraft): object | null {
   const { tpm, secureBoot, transitional } = draft;
   const kept = spec?.machine !== undefined && { tpm, secure_boot: secureBoot, virtio_transitional: transitional };
   return (general ?? spec ?? scheduling) && { ...general, ...(spec && { spec: { ...spec, ...kept } }), ...(scheduling && { scheduling }) };
+}
+
+const notesOf = ({ description, comment, isProtected }: EditDraft) => ({ description, comment, delete_protected: isProtected });
+/** Tags are stored in this form. Otherwise, retyping `prod` as `Prod` would add and then remove it. */
+const tagsOf = ({ tags }: EditDraft) => wordsOf(tags.toLowerCase().normalize("NFC"));
+const tagsOnlyIn = (draft: EditDraft, other: EditDraft) => tagsOf(draft).filter((tag) => !tagsOf(other).includes(tag));
+
+/** `initial` has the values that the form opened with, so a tag that another user has added since then stays. */
+export function metadataPatchOf(initial: EditDraft, draft: EditDraft): object | null {
+  const notes = changed(notesOf(initial), notesOf(draft));
+  const [add_tags, remove_tags] = [tagsOnlyIn(draft, initial), tagsOnlyIn(initial, draft)];
+  return add_tags.length + remove_tags.length > 0 ? { ...notes, add_tags, remove_tags } : notes;
 }
