@@ -8,6 +8,7 @@ import { addEscapeKey, vmOfPage } from "./page.ts";
 import { Replay } from "./replay.ts";
 import { openTerminal } from "./terminal.ts";
 import { catalog } from "./i18n.ts";
+import { keysControl, SERIAL_KEYS } from "./keys.ts";
 
 /** Hosts reject longer messages, which only a paste can produce. */
 const MESSAGE_MAX_BYTES = 16 << 10;
@@ -51,7 +52,8 @@ const screenReader = button(catalog.readAloud, () => {
 });
 screenReader.className = "for-readers";
 screenReader.ariaPressed = "false";
-const bar = new Toolbar("console", line, [copy, smaller, larger, screenReader], catalog.silent);
+const keys = keysControl(SERIAL_KEYS, (text) => terminal.input(text));
+const bar = new Toolbar("console", line, [keys, copy, smaller, larger, screenReader], catalog.silent);
 document.body.prepend(bar.element);
 addEscapeKey(place, copy);
 

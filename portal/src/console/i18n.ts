@@ -1,10 +1,18 @@
 // Message catalog for the console pages. A missing Korean text is a compile error.
 
 import { type Language, settings } from "../settings.ts";
+import { type ActionCatalog, actionsInEnglish } from "../i18n/actions-en.ts";
+import { actionsInKorean } from "../i18n/actions-ko.ts";
 
 export interface Catalog {
   title: { console: (vm: string) => string; screen: (vm: string) => string };
+  actions: ActionCatalog;
   tools: string;
+  power: string;
+  sendKey: string;
+  noDrive: string;
+  noMedium: string;
+  noResponse: string;
   connecting: string;
   connected: string;
   /** Connected, but the guest has produced no output yet. */
@@ -41,7 +49,13 @@ export interface Catalog {
 
 const en: Catalog = {
   title: { console: (vm) => `Serial console of ${vm}`, screen: (vm) => `Console of ${vm}` },
+  actions: actionsInEnglish,
   tools: "Tools",
+  power: "Power",
+  sendKey: "Send key",
+  noDrive: "This VM has no CD-ROM drive. Add one on its Hardware tab, then reboot the VM.",
+  noMedium: "None (eject)",
+  noResponse: "The host did not respond. Try again.",
   connecting: "Connecting…",
   connected: "Connected",
   silent: "Connected. Press Enter if nothing is shown.",
@@ -74,7 +88,13 @@ const en: Catalog = {
 
 const ko: Catalog = {
   title: { console: (vm) => `${vm} 직렬 콘솔`, screen: (vm) => `${vm} 콘솔` },
+  actions: actionsInKorean,
   tools: "도구",
+  power: "전원",
+  sendKey: "키 보내기",
+  noDrive: "이 가상 머신에는 CD-ROM 드라이브가 없습니다. 하드웨어 탭에서 추가한 후 재부팅하십시오.",
+  noMedium: "없음(꺼내기)",
+  noResponse: "호스트가 응답하지 않습니다. 다시 시도하십시오.",
   connecting: "연결하는 중…",
   connected: "연결됨",
   silent: "연결됨. 아무것도 보이지 않으면 Enter 키를 누르십시오.",

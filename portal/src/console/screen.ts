@@ -8,6 +8,7 @@ import { ConsoleConnection } from "./connection.ts";
 import { addEscapeKey, vmOfPage } from "./page.ts";
 import { typeTextControl } from "./type-text.ts";
 import { catalog } from "./i18n.ts";
+import { keysControl, SCREEN_KEYS } from "./keys.ts";
 
 applySettings();
 const place = createElement("main", { className: "place", ariaLabel: catalog.screen });
@@ -38,11 +39,15 @@ const fit = button(catalog.fit, () => {
 fit.ariaPressed = "true";
 const typing = typeTextControl((key) => rfb?.sendKey(key));
 const ctrlAltDel = button(catalog.ctrlAltDel, () => rfb?.sendCtrlAltDel());
+const keys = keysControl(SCREEN_KEYS, (combination) => {
+  for (const key of combination) rfb?.sendKey(key, undefined, true);
+  for (const key of [...combination].reverse()) rfb?.sendKey(key, undefined, false);
+});
 const fullScreen = button(catalog.fullScreen, () => void place.requestFullscreen());
 // Phones may not support full-screen mode.
 fullScreen.hidden = !document.fullscreenEnabled;
 
-const bar = new Toolbar("screen", line, [ctrlAltDel, typing.button, fit, fullScreen]);
+const bar = new Toolbar("screen", line, [ctrlAltDel, keys, typing.button, fit, fullScreen]);
 document.body.append(bar.element, typing.form, place);
 addEscapeKey(place, ctrlAltDel);
 void line.run();

@@ -5,6 +5,8 @@ import { button, createElement } from "./dom.ts";
 import { otherHosts } from "./other-hosts.ts";
 import type { ConsoleConnection, ConsoleKind } from "./connection.ts";
 import { catalog } from "./i18n.ts";
+import { cdControl } from "./cd.ts";
+import { powerControl } from "./power.ts";
 
 export class Toolbar {
   readonly element: HTMLElement;
@@ -33,7 +35,7 @@ export class Toolbar {
       this.show();
       if (line.state.value.is === "connected") void this.showOtherHosts();
     });
-    const toolbar = createElement("div", { role: "toolbar", ariaLabel: catalog.tools }, ...tools);
+    const toolbar = createElement("div", { role: "toolbar", ariaLabel: catalog.tools }, powerControl(line), cdControl(line), ...tools);
     // Keep the keyboard focus on the guest when a button is clicked.
     toolbar.addEventListener("mousedown", (event) => event.preventDefault());
     this.element = createElement("header", { className: "bar" }, createElement("h1", {}, toVm), this.statusElement, toolbar);
