@@ -49,6 +49,7 @@ const vmForm = {
   copySettings: "Copy settings from",
   instanceType: "Instance type",
   custom: "Custom",
+  noProjectNetwork: "Your project has no network for a NIC. Ask a site administrator for one.",
   bridgeHelp: "If this is empty, no NIC is created.",
   haHelp: "Restarts the VM when it or its host fails.",
   runs: "Start after creation",

@@ -51,6 +51,7 @@ const vmForm: Catalogs["vmForm"] = {
   copySettings: "설정을 복사할 가상 머신",
   instanceType: "인스턴스 유형",
   custom: "사용자 지정",
+  noProjectNetwork: "프로젝트에 NIC를 연결할 네트워크가 없습니다. 사이트 관리자에게 요청하십시오.",
   bridgeHelp: "비워 두면 NIC를 생성하지 않습니다.",
   haHelp: "가상 머신이나 호스트에 장애가 발생하면 가상 머신을 다시 시작합니다.",
   runs: "생성 후 시작",

@@ -5,6 +5,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { DEFAULT_PROFILE, type NetworkView, segmentOf } from "./networks.ts";
 import { type NicDraft, networkOf, networkSource, type SelectedNic } from "./nic-draft.ts";
 import { GroupChoice, PolicySummary } from "./nic-policy.tsx";
+import { useMayUseHostResources } from "../projects/membership.ts";
 
 interface Props {
   networks: readonly NetworkView[];
@@ -41,6 +42,9 @@ export function NicForm(props: Props) {
 function AttachmentFields({ networks, nic, change, isOptional = false, bridgeError = null, autoFocus = false }: Props) {
   const catalog = useCatalog();
   const texts = catalog.networks;
+  // The bridge of a copied NIC stays visible, because the request includes it.
+  const hasBridge = useMayUseHostResources() || nic.bridge !== "";
+  if (networks.length === 0 && !hasBridge) return <p className="aside">{catalog.vmForm.noProjectNetwork}</p>;
   const selected = networks.find(({ name }) => name === networkOf(nic.source));
   return (
     <div className="side-by-side">
@@ -52,7 +56,7 @@ function AttachmentFields({ networks, nic, change, isOptional = false, bridgeErr
           change={(source) => change({ ...nic, source, ip: "", profile: DEFAULT_PROFILE })}
           of={[
             ...networks.map((network) => [networkSource(network.name), `${network.name} (${segmentOf(network, texts)})`] as const),
-            ["bridge", texts.hostBridge],
+            ...(hasBridge ? [["bridge", texts.hostBridge] as const] : []),
             ...(isOptional ? [["none", catalog.none] as const] : []),
           ]}
         />

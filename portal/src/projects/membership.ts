@@ -30,3 +30,12 @@ export function useMayManage(): Availability | undefined {
   const isProjectAdmin = useSignal(visibleProjects, (all) => all.some(({ name, role }) => role === "admin" && (selected ?? name) === name));
   return purpose === "admin" || isProjectAdmin ? "possible" : undefined;
 }
+
+/** Whether forms offer the bridges and files of hosts, which a role on a project does not permit. */
+export function useMayUseHostResources(): boolean {
+  const [{ purpose }, hasProjects] = [useSession(), useHasProjects()];
+  const isMember = purpose !== "admin" && hasProjects;
+  // A member may also work outside projects. Only clusters on which the user has a role are listed here.
+  const clusters = useItem<unknown[]>(isMember && selectedProject() === null ? "/v1/quotas" : null).value ?? [];
+  return !isMember || clusters.length > 0;
+}

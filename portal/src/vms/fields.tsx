@@ -8,6 +8,7 @@ import type { Firmware } from "./details.ts";
 import { Check, type Form, LongSelect, Memory, Select, Text } from "./form.tsx";
 import { InstanceTypeChoice, type SizeDraft } from "./instance-type.tsx";
 import { MemoryWarning } from "./memory-warning.tsx";
+import { useMayUseHostResources } from "../projects/membership.ts";
 
 export function SizeFields({ form }: { form: Form<SizeDraft> }) {
   const catalog = useCatalog();
@@ -117,7 +118,8 @@ export function MediumField({ form, label, disks, none, hasHostPath = true }: Me
   const texts = useCatalog().vmForm;
   const format = useFormat();
   const options = disks.map(({ id, name, bytes, storage }) => [`disk:${id}`, `${name} (${format.bytes(bytes)}, ${storage})`] as const);
-  const fixed = [["", none] as const, ...(hasHostPath ? [[HOST_PATH, texts.hostFile] as const] : [])];
+  const isPathAllowed = useMayUseHostResources() || form.draft.medium === HOST_PATH;
+  const fixed = [["", none] as const, ...(hasHostPath && isPathAllowed ? [[HOST_PATH, texts.hostFile] as const] : [])];
   return (
     <>
       <LongSelect form={form} name="medium" label={label} fixed={fixed} of={options} />
