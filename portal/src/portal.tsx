@@ -107,7 +107,7 @@ function Pages() {
   return (
     <Switch>
       <Route path="/new-vm" component={CreatePage} />
-      <Route path="/vms/:vm">{({ vm }) => <VmPage key={vm} vm={decodeURIComponent(vm)} />}</Route>
+      <Route path="/vms/:vm/:tab?">{({ vm, tab }) => <VmPage tab={tab} key={vm} vm={decodeURIComponent(vm)} />}</Route>
       <Route path={TASKS_PAGE} component={TasksPage} />
       {!seesInventory && <Route component={MyVmsPage} />}
       <Route path={PROJECTS_PAGE} component={ProjectsPage} />
@@ -123,7 +123,7 @@ function Pages() {
         <VmsPage />
       </Route>
       <Route path="/hosts" component={HostsPage} />
-      <Route path="/hosts/:host">{({ host }) => <HostPage key={host} host={decodeURIComponent(host)} />}</Route>
+      <Route path="/hosts/:host/:tab?">{({ host, tab }) => <HostPage tab={tab} key={host} host={decodeURIComponent(host)} />}</Route>
       <Route path={CLUSTERS_PAGE} component={ClustersPage} />
       <Route path="/pools" component={PoolsPage} />
       <Route path="/instance-types" component={InstanceTypesPage} />

@@ -5,7 +5,7 @@ import { Tooltip } from "@patternfly/react-core/dist/esm/components/Tooltip";
 import { pointInTime } from "../point-in-time.ts";
 import { useSession } from "../session.ts";
 import { useCatalog } from "../i18n/index.ts";
-import type { Availability } from "./actions.ts";
+import { type Availability, rejectionOf } from "./actions.ts";
 import { hint } from "./menu.tsx";
 
 interface Props extends ButtonProps {
@@ -20,10 +20,11 @@ export function ActionButton({ may, hideIfDenied = false, ...props }: Props) {
   const { purpose } = useSession();
   // A historical view is read-only.
   if (pointInTime !== null) return null;
-  if (purpose === "admin" || may === "possible") return <Button size="sm" {...props} />;
+  const refused = rejectionOf(may) ?? (purpose === "admin" || may === "possible" ? undefined : catalog.actions.forbidden[purpose]);
+  if (refused === undefined) return <Button size="sm" {...props} />;
   if (hideIfDenied) return null;
   return (
-    <Tooltip content={typeof may === "object" ? hint(may.refused, catalog) : catalog.actions.forbidden[purpose]}>
+    <Tooltip content={hint(refused, catalog)}>
       <Button size="sm" {...props} isAriaDisabled />
     </Tooltip>
   );

@@ -1,22 +1,23 @@
 // A VM's configuration and the information that its guest reports.
 
-import type { ReactNode } from "react";
+import type { ComponentProps, ReactNode } from "react";
 import { useFormat } from "../format.ts";
 import type { VmRow } from "../rows.ts";
 import type { VmView } from "../views.ts";
-import type { VmDetails } from "../vms/details.ts";
+import { diskLabel, type VmDetails } from "../vms/details.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { capitalize } from "./command.tsx";
 import { Facts, Section } from "./page.tsx";
 import { useProjectOfVm } from "../projects/membership.ts";
+
+type FactList = ComponentProps<typeof Facts>["of"];
 
 const MIB = 1024 * 1024;
 /** The default VM priority. */
 const MEDIUM = 50;
 const SMBIOS_FIELDS = ["uuid", "manufacturer", "product", "version", "serial", "sku", "family"] as const;
 
-/** `applyPending` is a button that applies the pending changes. */
-export function Machine({ row, view, applyPending }: { row: VmRow; view: VmDetails | null; applyPending: ReactNode }) {
+export function Machine({ row, view, isHardwareOnly = false }: { row: VmRow; view: VmDetails | null; isHardwareOnly?: boolean }) {
   const catalog = useCatalog();
   const format = useFormat();
   const project = useProjectOfVm(row.id);
@@ -41,65 +42,64 @@ export function Machine({ row, view, applyPending }: { row: VmRow; view: VmDetai
     ) : (
       value
     );
+  const hardware: FactList = [
+    pending ? [catalog.vmForm.pendingChanges, <strong key="pending">{pending.join(", ")}</strong>] : null,
+    [catalog.columns.vcpus, next(format.number(row.vcpus), spec && format.number(spec.vcpus))],
+    [catalog.columns.memory, next(format.mib(row.memory_mib), spec && format.mib(spec.memory_mib))],
+    spec?.guaranteed_memory_mib === undefined
+      ? null
+      : [catalog.vmForm.guaranteedMemory, marked(format.mib(spec.guaranteed_memory_mib), "guaranteed_memory_mib")],
+    spec
+      ? [
+          catalog.boots,
+          marked(
+            [catalog.firmware(spec.machine), spec.secure_boot && catalog.vmForm.secureBoot, spec.tpm && catalog.vmForm.tpm]
+              .filter(Boolean)
+              .join(", "),
+            "machine",
+            "secure_boot",
+            "tpm",
+          ),
+        ]
+      : null,
+    spec ? [catalog.machineType, marked(spec.machine, "machine")] : null,
+    spec?.boot_order ? [catalog.bootOrder, marked(spec.boot_order.join(", "), "boot_order")] : null,
+    spec ? [catalog.cpuModel, marked(spec.cpu.model, "cpu")] : null,
+    spec?.cpu_policy ? [catalog.vmForm.cpuPolicy, marked(catalog.vmForm.cpuPolicies[spec.cpu_policy], "cpu_policy")] : null,
+    view?.pinning?.cpus.length ? [catalog.vmForm.hostCpus, view.pinning.cpus.join(", ")] : null,
+    spec?.numa_nodes ? [catalog.vmForm.numaNodes, marked(format.number(spec.numa_nodes), "numa_nodes")] : null,
+    view?.pinning?.host_nodes.length ? [catalog.vmForm.hostNodes, view.pinning.host_nodes.join(", ")] : null,
+  ];
+  const addresses = [...new Set([...(view?.addresses ?? []).map(({ ip }) => ip), ...row.addresses])];
+  const others: FactList = [
+    view?.spec.disks.length
+      ? [catalog.storage.disks, view.spec.disks.map(({ id, path }) => <div key={id}>{diskLabel(view, path, format)}</div>)]
+      : null,
+    addresses.length > 0 ? [catalog.columns.address, addresses.join(", ")] : null,
+    project === undefined ? null : [catalog.projects.project, project],
+    view ? [catalog.runStrategy, catalog.runStrategies[view.run_strategy] ?? view.run_strategy] : null,
+    spec ? [catalog.highlyAvailable, marked(spec.highly_available ? catalog.yes : catalog.no, "highly_available")] : null,
+    view ? [catalog.cluster, view.cluster_name] : null,
+    view && view.scheduling.priority !== MEDIUM ? [catalog.priority, view.scheduling.priority] : null,
+    view?.suspension
+      ? [
+          catalog.vmStatus.Suspended,
+          [view.suspension.host_name, view.suspension.bytes !== null && format.mib(view.suspension.bytes / MIB)].filter(Boolean).join(", "),
+        ]
+      : null,
+    view && view.scheduling.labels.length > 0 ? [catalog.labels, view.scheduling.labels.join(", ")] : null,
+    view?.last_exit ? [catalog.lastExit, <LastExit key="exit" {...view.last_exit} />] : null,
+    view?.created ? [catalog.created, format.exact(Date.parse(view.created))] : null,
+    view?.started ? [catalog.lastStart, format.exact(Date.parse(view.started))] : null,
+    [catalog.id, <code key="id">{row.id}</code>],
+    ...SMBIOS_FIELDS.map((field) =>
+      spec?.smbios?.[field] ? ([catalog.smbios[field], marked(spec.smbios[field], "smbios")] as const) : null,
+    ),
+  ];
   return (
     <Section title={catalog.machine}>
-      <Facts
-        of={[
-          pending ? [catalog.vmForm.pendingChanges, <strong key="pending">{pending.join(", ")}</strong>] : null,
-          project === undefined ? null : [catalog.projects.project, project],
-          [catalog.columns.vcpus, next(format.number(row.vcpus), spec && format.number(spec.vcpus))],
-          [catalog.columns.memory, next(format.mib(row.memory_mib), spec && format.mib(spec.memory_mib))],
-          spec?.guaranteed_memory_mib === undefined
-            ? null
-            : [catalog.vmForm.guaranteedMemory, marked(format.mib(spec.guaranteed_memory_mib), "guaranteed_memory_mib")],
-          spec
-            ? [
-                catalog.boots,
-                marked(
-                  [catalog.firmware(spec.machine), spec.secure_boot && catalog.vmForm.secureBoot, spec.tpm && catalog.vmForm.tpm]
-                    .filter(Boolean)
-                    .join(", "),
-                  "machine",
-                  "secure_boot",
-                  "tpm",
-                ),
-              ]
-            : null,
-          spec ? [catalog.machineType, marked(spec.machine, "machine")] : null,
-          spec?.boot_order ? [catalog.bootOrder, marked(spec.boot_order.join(", "), "boot_order")] : null,
-          spec ? [catalog.cpuModel, marked(spec.cpu.model, "cpu")] : null,
-          spec?.cpu_policy ? [catalog.vmForm.cpuPolicy, marked(catalog.vmForm.cpuPolicies[spec.cpu_policy], "cpu_policy")] : null,
-          view?.pinning?.cpus.length ? [catalog.vmForm.hostCpus, view.pinning.cpus.join(", ")] : null,
-          spec?.numa_nodes ? [catalog.vmForm.numaNodes, marked(format.number(spec.numa_nodes), "numa_nodes")] : null,
-          view?.pinning?.host_nodes.length ? [catalog.vmForm.hostNodes, view.pinning.host_nodes.join(", ")] : null,
-          view ? [catalog.runStrategy, catalog.runStrategies[view.run_strategy] ?? view.run_strategy] : null,
-          spec ? [catalog.highlyAvailable, marked(spec.highly_available ? catalog.yes : catalog.no, "highly_available")] : null,
-          view ? [catalog.cluster, view.cluster_name] : null,
-          view && view.scheduling.priority !== MEDIUM ? [catalog.priority, view.scheduling.priority] : null,
-          view?.suspension
-            ? [
-                catalog.vmStatus.Suspended,
-                [view.suspension.host_name, view.suspension.bytes !== null && format.mib(view.suspension.bytes / MIB)]
-                  .filter(Boolean)
-                  .join(", "),
-              ]
-            : null,
-          view && view.scheduling.labels.length > 0 ? [catalog.labels, view.scheduling.labels.join(", ")] : null,
-          view?.last_exit ? [catalog.lastExit, <LastExit key="exit" {...view.last_exit} />] : null,
-          view?.created ? [catalog.created, format.exact(Date.parse(view.created))] : null,
-          view?.started ? [catalog.lastStart, format.exact(Date.parse(view.started))] : null,
-          [catalog.id, <code key="id">{row.id}</code>],
-          ...SMBIOS_FIELDS.map((field) =>
-            spec?.smbios?.[field] ? ([catalog.smbios[field], marked(spec.smbios[field], "smbios")] as const) : null,
-          ),
-        ]}
-      />
+      <Facts of={isHardwareOnly ? hardware : [...hardware, ...others]} />
       {view?.run_once && <p className="aside">{catalog.runOnce}</p>}
-      {view?.spec_pending && (
-        <p className="aside">
-          {catalog.pending} {applyPending}
-        </p>
-      )}
     </Section>
   );
 }

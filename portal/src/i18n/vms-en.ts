@@ -182,7 +182,6 @@ const vmForm = {
 };
 
 const vmDisks = {
-  onDomain: (domain: string) => `on ${domain}`,
   sources: { new: "New disk", existing: "Existing disk" },
   allocation: "Allocation",
   allocations: { thin: "Thin (qcow2)", sparse: "Sparse (raw)", preallocated: "Preallocated (raw)" },

@@ -182,7 +182,6 @@ const vmForm: Catalogs["vmForm"] = {
 
 const vmDisks: Catalogs["vmDisks"] = {
   sources: { new: "새 디스크", existing: "기존 디스크" },
-  onDomain: (domain) => `${domain} 도메인`,
   allocation: "할당 방식",
   allocations: { thin: "씬(qcow2)", sparse: "스파스(raw)", preallocated: "사전 할당(raw)" },
   shareable: "가상 머신 간 공유 가능",

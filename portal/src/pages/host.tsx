@@ -29,14 +29,16 @@ import { site } from "../stream.ts";
 import type { HostView } from "../views.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 import { clusterRolesOf } from "./hosts.tsx";
+import { TabbedContent } from "../components/tabbed-content.tsx";
+import { hostPage } from "../page-paths.ts";
 
-export function HostPage({ host }: { host: string }) {
+export function HostPage({ host, tab }: { host: string; tab: string | undefined }) {
   const catalog = useCatalog();
   const hosts = useSignal(site, (it) => it.hosts);
   const named = () => [...hosts.values()].find(({ name, id }) => name === host || String(id) === host);
   const [id] = useState(() => named()?.id);
   const row = id === undefined ? named() : hosts.get(id);
-  if (row) return <HostContent row={row} />;
+  if (row) return <HostContent row={row} tab={tab} />;
   return (
     <Page title={host} lead={id === undefined ? catalog.noSuchHost : catalog.removed}>
       <Link href="/hosts">{catalog.hosts}</Link>
@@ -44,7 +46,7 @@ export function HostPage({ host }: { host: string }) {
   );
 }
 
-function HostContent({ row }: { row: HostRow }) {
+function HostContent({ row, tab }: { row: HostRow; tab: string | undefined }) {
   const catalog = useCatalog();
   const { value: view, error } = useItem<HostView>(`/v1/hosts/${row.id}`);
   const alarms = useSignal(site, (it) => it.alarms);
@@ -76,21 +78,32 @@ function HostContent({ row }: { row: HostRow }) {
       ))}
       {view?.power_order && <PowerStatus order={view.power_order} />}
       {error && <RequestError error={error} />}
-      <div className="columns">
-        <div>
-          {view && view.leaving.length > 0 && <Evacuation guests={view.leaving} />}
-          <Guests host={row} />
-          {view && <FenceDevices host={view} />}
-          <HostNetwork row={row} />
-          <History entity={`host/${row.id}`} />
-        </div>
-        <div>
-          <Capacity row={row} />
-          {pointInTime === null && <Charts of={`/v1/hosts/${row.id}`} />}
-          {view && <Details row={row} view={view} />}
-        </div>
-      </div>
+      {view && view.leaving.length > 0 && <Evacuation guests={view.leaving} />}
+      <TabbedContent
+        label={row.name}
+        base={hostPage(row.name)}
+        current={tab}
+        tabs={[
+          { text: catalog.vmPage.summary, content: <Summary row={row} view={view} /> },
+          { id: "vms", text: catalog.vms, count: row.vms, content: <Guests host={row} /> },
+          { id: "network", text: catalog.networks.network, content: <HostNetwork row={row} /> },
+          { id: "fencing", text: catalog.ifLost, content: view && <Fencing row={row} view={view} /> },
+          { id: "events", text: catalog.events, content: <History entity={`host/${row.id}`} /> },
+        ]}
+      />
     </Page>
+  );
+}
+
+function Summary({ row, view }: { row: HostRow; view: HostView | null }) {
+  return (
+    <div className="columns">
+      <div>
+        <Capacity row={row} />
+        {view && <Details row={row} view={view} />}
+      </div>
+      <div>{pointInTime === null && <Charts of={`/v1/hosts/${row.id}`} />}</div>
+    </div>
   );
 }
 
@@ -141,10 +154,8 @@ function Capacity({ row }: { row: HostRow }) {
   );
 }
 
-function Details({ row, view }: { row: HostRow; view: HostView }) {
+function Fencing({ row, view }: { row: HostRow; view: HostView }) {
   const catalog = useCatalog();
-  const format = useFormat();
-  const { machine, certificate } = view;
   return (
     <>
       <Section title={catalog.ifLost}>
@@ -166,23 +177,32 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
         />
         {pointInTime === null && <Simulation host={row.name} />}
       </Section>
-      <Section title={catalog.machine}>
-        <Facts
-          of={[
-            [catalog.columns.address, row.address],
-            machine ? [catalog.model, [machine.manufacturer, machine.product].filter(Boolean).join(" ") || catalog.unknown] : null,
-            machine ? [catalog.system, machine.os] : null,
-            machine ? [catalog.kernel, machine.kernel] : null,
-            ...(view.numa_nodes ?? []).map((node) => [catalog.vmForm.numaNode(node.id), <NumaNode key={node.id} node={node} />] as const),
-            [catalog.version, row.version],
-            [catalog.cluster, view.cluster_name],
-            [catalog.hostAdmin.spmPriority, view.spm_priority < 0 ? catalog.hostAdmin.never : view.spm_priority],
-            view.labels.length > 0 ? [catalog.labels, view.labels.join(", ")] : null,
-            certificate ? [catalog.certificate, catalog.until(format.moment(Date.parse(certificate.not_after)))] : null,
-          ]}
-        />
-      </Section>
+      <FenceDevices host={view} />
     </>
+  );
+}
+
+function Details({ row, view }: { row: HostRow; view: HostView }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const { machine, certificate } = view;
+  return (
+    <Section title={catalog.machine}>
+      <Facts
+        of={[
+          [catalog.columns.address, row.address],
+          machine ? [catalog.model, [machine.manufacturer, machine.product].filter(Boolean).join(" ") || catalog.unknown] : null,
+          machine ? [catalog.system, machine.os] : null,
+          machine ? [catalog.kernel, machine.kernel] : null,
+          ...(view.numa_nodes ?? []).map((node) => [catalog.vmForm.numaNode(node.id), <NumaNode key={node.id} node={node} />] as const),
+          [catalog.version, row.version],
+          [catalog.cluster, view.cluster_name],
+          [catalog.hostAdmin.spmPriority, view.spm_priority < 0 ? catalog.hostAdmin.never : view.spm_priority],
+          view.labels.length > 0 ? [catalog.labels, view.labels.join(", ")] : null,
+          certificate ? [catalog.certificate, catalog.until(format.moment(Date.parse(certificate.not_after)))] : null,
+        ]}
+      />
+    </Section>
   );
 }
 

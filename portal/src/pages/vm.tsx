@@ -1,4 +1,4 @@
-// The VM page: status summary, placement reasons, configuration and history.
+// The VM page: its status, actions and warnings above the tabs.
 
 import { useState } from "react";
 import { Link } from "wouter";
@@ -23,7 +23,6 @@ import { RequestError } from "../components/request-error.tsx";
 import { Roles } from "../components/roles.tsx";
 import { Simulation } from "../components/simulation.tsx";
 import { StatusIcon, toneOf } from "../components/status.tsx";
-import { Devices } from "../components/vm-devices.tsx";
 import { Guest, Machine } from "../components/vm-details.tsx";
 import { Metadata } from "../components/vm-metadata.tsx";
 import { Placement } from "../components/placement.tsx";
@@ -39,15 +38,20 @@ import { GuestMenu } from "../vms/guest.tsx";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 import { useSeesInventory } from "../projects/membership.ts";
 import { BlockedStart } from "../actions/blocked-start.tsx";
+import { TabbedContent } from "../components/tabbed-content.tsx";
+import { vmPage } from "../page-paths.ts";
+import { Jobs } from "../storage/jobs.tsx";
+import { VmDisks } from "../vms/disk-table.tsx";
+import { VmNics } from "../vms/nic-table.tsx";
 
-export function VmPage({ vm }: { vm: string }) {
+export function VmPage({ vm, tab }: { vm: string; tab: string | undefined }) {
   const catalog = useCatalog();
   const vms = useSignal(site, (it) => it.vms);
   const named = () => [...vms.values()].find(({ name, id }) => name === vm || id === vm);
   // Track the VM by ID so that the page survives a rename.
   const [id] = useState(() => named()?.id);
   const row = id === undefined ? named() : vms.get(id);
-  if (row) return <VmContent row={row} />;
+  if (row) return <VmContent row={row} tab={tab} />;
   return (
     <Page title={vm} lead={id === undefined ? catalog.noSuchVm : catalog.deleted}>
       <Link href="/vms">{catalog.vms}</Link>
@@ -55,21 +59,15 @@ export function VmPage({ vm }: { vm: string }) {
   );
 }
 
-function VmContent({ row }: { row: VmRow }) {
+function VmContent({ row, tab }: { row: VmRow; tab: string | undefined }) {
   const catalog = useCatalog();
   const { value: view, error } = useItem<VmDetails>(`/v1/vms/${row.id}`);
-  const { value: why } = useItem<WhyView>(`/v1/vms/${row.id}/why`);
   const { value: may } = useItem<Availabilities<"change" | "plug" | "reboot" | "start" | "resume">>(
     pointInTime === null ? `/v1/vms/${row.id}/actions` : null,
   );
   const seesSite = useSeesSite();
   const seesInventory = useSeesInventory();
-  const isUp = row.status === "Up";
-  const reboot = may?.reboot === "possible" && (
-    <ActionButton may="possible" variant="secondary" onClick={() => runVmAction("reboot", row, catalog)}>
-      {catalog.actions.rebootNow}
-    </ActionButton>
-  );
+  const hasStoredDisk = view?.spec.disks.some(({ path }) => isStored(path));
   return (
     <Page
       title={row.name}
@@ -88,39 +86,91 @@ function VmContent({ row }: { row: VmRow }) {
       )}
       {view && pointInTime === null && <BootWarnings row={row} view={view} may={may?.plug} />}
       {error && <RequestError error={error} />}
-      <div className="columns">
-        <div>
-          <Machine row={row} view={view} applyPending={reboot} />
-          {view && <Devices view={view} may={may?.plug} />}
-          {view && seesSite && <VmInboundAccess view={view} />}
-          {view?.spec.disks.some(({ path }) => isStored(path)) && <Snapshots vm={row.id} isRunning={row.host !== null} may={may?.change} />}
-          {seesInventory && pointInTime === null && <VmBackups vm={row} />}
-          {seesSite && <Roles vm={row} />}
-          {seesInventory && <History entity={`vm/${row.id}`} />}
-        </div>
-        <div>
-          {view && <Metadata view={view} />}
-          {pointInTime === null && <Charts of={`/v1/vms/${row.id}`} />}
-          {why?.waiting && (
-            <Section title={catalog.whyWaits}>
-              <Placement explanation={why.waiting} isWaiting />
-            </Section>
-          )}
-          {seesSite && pointInTime === null && row.status === "Down" && !why?.waiting && (
-            <Section title={catalog.whyHere}>
-              <Simulation vm={row.id} />
-            </Section>
-          )}
-          {seesSite && !why?.waiting && why?.placement && row.host !== null && (
-            <Section title={catalog.whyHere}>
-              {why.placement.chosen !== row.host && <p>{catalog.notThere}</p>}
-              <Placement explanation={why.placement} isWaiting={false} />
-            </Section>
-          )}
-          {view && (view.guest !== null || isUp) && <Guest guest={view.guest} menu={isUp && <GuestMenu vm={view} row={row} />} />}
-        </div>
-      </div>
+      {view?.spec_pending && <PendingChanges row={row} may={may?.reboot} />}
+      <TabbedContent
+        label={row.name}
+        base={vmPage(row.name)}
+        current={tab}
+        tabs={[
+          { text: catalog.vmPage.summary, content: <Summary row={row} view={view} /> },
+          { id: "hardware", text: catalog.vmPage.hardware, content: view && <Hardware row={row} view={view} may={may?.plug} /> },
+          {
+            id: "snapshots",
+            text: catalog.storage.snapshots,
+            content: view && (
+              <Snapshots vm={row.id} isRunning={row.host !== null} hasStoredDisk={hasStoredDisk === true} may={may?.change} />
+            ),
+          },
+          seesInventory && pointInTime === null && { id: "backups", text: catalog.backups.title, content: <VmBackups vm={row} /> },
+          seesInventory && { id: "events", text: catalog.events, content: <History entity={`vm/${row.id}`} /> },
+          seesSite && { id: "permissions", text: catalog.users.roles, content: <Roles vm={row} /> },
+        ]}
+      />
     </Page>
+  );
+}
+
+function PendingChanges({ row, may }: { row: VmRow; may: Availability | undefined }) {
+  const catalog = useCatalog();
+  return (
+    <p className="banner">
+      <span>{catalog.pending}</span>
+      {may !== undefined && may !== "pointless" && (
+        <ActionButton may={may} variant="secondary" className="banner-fix" onClick={() => runVmAction("reboot", row, catalog)}>
+          {catalog.actions.rebootNow}
+        </ActionButton>
+      )}
+    </p>
+  );
+}
+
+function Summary({ row, view }: { row: VmRow; view: VmDetails | null }) {
+  const catalog = useCatalog();
+  const { value: why } = useItem<WhyView>(`/v1/vms/${row.id}/why`);
+  const seesSite = useSeesSite();
+  const isUp = row.status === "Up";
+  return (
+    <div className="columns">
+      <div>
+        {view?.stored_disks && <Jobs vm={row.id} />}
+        <Machine row={row} view={view} />
+        {view && <Metadata view={view} />}
+        {view && (view.guest !== null || isUp) && <Guest guest={view.guest} menu={isUp && <GuestMenu vm={view} row={row} />} />}
+      </div>
+      <div>
+        {" "}
+        {pointInTime === null && <Charts of={`/v1/vms/${row.id}`} />}
+        {why?.waiting && (
+          <Section title={catalog.whyWaits}>
+            <Placement explanation={why.waiting} isWaiting />
+          </Section>
+        )}
+        {seesSite && pointInTime === null && row.status === "Down" && !why?.waiting && (
+          <Section title={catalog.whyHere}>
+            <Simulation vm={row.id} />
+          </Section>
+        )}
+        {seesSite && !why?.waiting && why?.placement && row.host !== null && (
+          <Section title={catalog.whyHere}>
+            {why.placement.chosen !== row.host && <p>{catalog.notThere}</p>}
+            <Placement explanation={why.placement} isWaiting={false} />
+          </Section>
+        )}
+      </div>
+    </div>
+  );
+}
+
+function Hardware({ row, view, may }: { row: VmRow; view: VmDetails; may: Availability | undefined }) {
+  const seesSite = useSeesSite();
+  return (
+    <>
+      <Machine row={row} view={view} isHardwareOnly />
+      <VmDisks view={view} may={may} />
+      {view.stored_disks && <Jobs vm={row.id} />}
+      <VmNics view={view} may={may} />
+      {seesSite && <VmInboundAccess view={view} />}
+    </>
   );
 }
 

@@ -5,7 +5,7 @@ import { read, type WriteRequest, write, lastWriteSeq } from "../api.ts";
 import type { Availability } from "../actions/actions.ts";
 import { lastCompletedAction } from "../actions/run-action.ts";
 import { ActionButton } from "../actions/action-button.tsx";
-import { ActionMenuItems, ActionMenu } from "../actions/menu.tsx";
+import { type ActionItem, ActionMenuItems, ActionMenu } from "../actions/menu.tsx";
 import { useDryRun } from "../actions/dry-run.tsx";
 import { pointInTime } from "../point-in-time.ts";
 import { Dialog } from "../components/dialog.tsx";
@@ -20,6 +20,8 @@ export interface DialogBaseProps {
 
 export interface RowAction {
   text: string;
+  /** Disables the menu item, with this reason. */
+  refused?: ActionItem["refused"];
   dialog: (dialogProps: DialogBaseProps) => ReactNode;
 }
 
@@ -39,7 +41,7 @@ export function RowMenu({ name, rowActions }: { name: string; rowActions: RowAct
   const catalog = useCatalog();
   const [rowAction, setRowAction] = useState<RowAction | null>(null);
   if (pointInTime !== null) return null;
-  const offers = rowActions.map((it) => ({ id: it.text, text: it.text, choose: () => setRowAction(it) }));
+  const offers = rowActions.map((it) => ({ id: it.text, text: it.text, refused: it.refused, choose: () => setRowAction(it) }));
   return (
     <div>
       <ActionMenu label={catalog.actions.moreFor(name)}>{(close) => <ActionMenuItems offers={offers} close={close} />}</ActionMenu>

@@ -3,7 +3,6 @@
 import type { Availability } from "../actions/actions.ts";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
-import { Entries } from "../components/entries.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { DialogButton, type RowAction, RowMenu } from "./dialogs.tsx";
@@ -19,8 +18,16 @@ import {
   type VmSnapshots,
 } from "./snapshot-dialogs.tsx";
 import { useMayManage } from "../projects/membership.ts";
+import { DataTable } from "../components/table/data-table.tsx";
 
-export function Snapshots({ vm, isRunning, may }: { vm: string; isRunning: boolean; may: Availability | undefined }) {
+interface Props {
+  vm: string;
+  isRunning: boolean;
+  hasStoredDisk: boolean;
+  may: Availability | undefined;
+}
+
+export function Snapshots({ vm, isRunning, hasStoredDisk, may }: Props) {
   const catalog = useCatalog();
   const mayManage = useMayManage();
   const format = useFormat();
@@ -61,9 +68,26 @@ export function Snapshots({ vm, isRunning, may }: { vm: string; isRunning: boole
             </span>
           </div>
         )}
-        <Entries of={{ value: listed, error }} none={catalog.none} text={(it) => it.name}>
-          {(snapshot) => <Row key={snapshot.id} vm={vm} snapshot={snapshot} />}
-        </Entries>
+        <DataTable
+          id="snapshots"
+          label={catalog.storage.snapshots}
+          rows={{ value: listed, error }}
+          sort="none"
+          empty={hasStoredDisk ? catalog.none : catalog.vmPage.needsStoredDisk}
+          columns={[
+            { title: catalog.columns.name, value: ({ name }) => name },
+            { title: catalog.created, value: ({ at }) => at, format: "time" },
+            { title: catalog.metadata.description, value: ({ kind, note }) => (kind === "checkpoint" ? catalog.backups.checkpoint : note) },
+            {
+              title: catalog.vmPage.state,
+              value: ({ memory, consistency }) =>
+                [catalog.storage.disks, memory ? texts.withMemory : consistency === "crash" && texts.crashConsistent]
+                  .filter(Boolean)
+                  .join(", "),
+            },
+          ]}
+          controls={(snapshot) => <SnapshotActions vm={vm} snapshot={snapshot} />}
+        />
         {value?.schedule && <p className="aside">{texts.scheduled(texts.every(value.schedule.every_minutes), value.schedule.keep)}</p>}
       </Section>
       <Jobs vm={vm} />
@@ -71,30 +95,29 @@ export function Snapshots({ vm, isRunning, may }: { vm: string; isRunning: boole
   );
 }
 
-function Row({ vm, snapshot }: { vm: string; snapshot: SnapshotView }) {
+function SnapshotActions({ vm, snapshot }: { vm: string; snapshot: SnapshotView }) {
   const catalog = useCatalog();
-  const format = useFormat();
   const texts = catalog.vmSnapshots;
   const mayManage = useMayManage();
-  const { id, name, note, at, memory, consistency } = snapshot;
+  const { id, name } = snapshot;
   const from = { snapshot: { vm, snapshot: id } };
-  const template: RowAction = { text: catalog.storage.makeTemplate, dialog: (props) => <CreateTemplate {...props} from={from} /> };
+  const refused = mayManage ? undefined : catalog.actions.forbidden.user;
+  const template: RowAction = { text: catalog.storage.makeTemplate, refused, dialog: (props) => <CreateTemplate {...props} from={from} /> };
   const rowActions: RowAction[] = [
     { text: texts.preview, dialog: (props) => <RestoreSnapshot {...props} vm={vm} snapshot={snapshot} isPreview /> },
-    { text: catalog.storage.restore, dialog: (props) => <RestoreSnapshot {...props} vm={vm} snapshot={snapshot} /> },
     { text: catalog.actions.clone.submit, dialog: (props) => <CloneSnapshot {...props} from={from} /> },
-    ...(mayManage ? [template] : []),
+    template,
     { text: catalog.actions.vm.delete, dialog: (props) => <DeleteSnapshot {...props} vm={vm} snapshot={snapshot} /> },
   ];
-  const state = memory ? texts.withMemory : consistency === "crash" && texts.crashConsistent;
+  // A custom role may permit only snapshots, so the dry run of each dialog checks the permission.
   return (
-    <li>
-      <strong>{name}</strong>
-      <span>{format.moment(Date.parse(at))}</span>
-      <span className="aside">
-        {[snapshot.kind === "checkpoint" ? catalog.backups.checkpoint : note, state].filter(Boolean).join(" · ")}
-      </span>
+    <>
+      <DialogButton
+        may="possible"
+        text={catalog.storage.restore}
+        dialog={(props) => <RestoreSnapshot {...props} title={`${props.title}: ${name}`} vm={vm} snapshot={snapshot} />}
+      />
       <RowMenu name={name} rowActions={rowActions} />
-    </li>
+    </>
   );
 }

@@ -1,6 +1,7 @@
 // The response of `GET /v1/vms/{vm}` (`hostd/api/src/vm_details.rs`), and the types of its parts.
 
 import type { VmMetadata, VmView } from "../views.ts";
+import type { Format } from "../format.ts";
 
 export type Spec = VmView["spec"];
 export type DiskDevice = Spec["disks"][number];
@@ -22,4 +23,11 @@ export type Firmware = "uefi" | "bios" | "direct";
 /** A machine type is `q-FIRMWARE-VERSION`. */
 export function firmwareOf(machine: string): Firmware {
   return machine.startsWith("q-uefi-") ? "uefi" : machine.startsWith("q-bios-") ? "bios" : "direct";
+}
+
+/** Describes a storage domain disk by name and size, and any other path verbatim. */
+export function diskLabel({ stored_disks }: VmDetails, path: string, format: Format): string {
+  const disk = stored_disks?.[path];
+  if (!disk) return path;
+  return disk.bytes > 0 ? `${disk.name}, ${format.bytes(disk.bytes)}` : disk.name;
 }

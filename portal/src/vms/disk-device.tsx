@@ -16,12 +16,13 @@ import { BusField, HOST_PATH, isIso, MediumField, mediumFields, pathOf, StorageF
 import { FormDialog } from "./form-dialog.tsx";
 import { Check, type Form, LongSelect, Select, Text } from "./form.tsx";
 import { optionalInteger } from "./syntax.ts";
+import { type Availability, rejectionOf } from "../actions/actions.ts";
 
 const MIB_BYTES = 2 ** 20;
 
 const patch = (vm: VmDetails, body: object) => ({ method: "PATCH" as const, path: `/v1/vms/${vm.id}`, body });
 
-export function DiskMenu({ vm, device }: { vm: VmDetails; device: DiskDevice }) {
+export function DiskMenu({ vm, device, may }: { vm: VmDetails; device: DiskDevice; may: Availability | undefined }) {
   const catalog = useCatalog();
   const texts = catalog.vmDisks;
   const stored = (text: string, Dialog: typeof MoveDisk): RowAction[] =>
@@ -40,7 +41,7 @@ export function DiskMenu({ vm, device }: { vm: VmDetails; device: DiskDevice }) 
       ),
     },
   ];
-  return <RowMenu name={device.id} rowActions={rowActions} />;
+  return <RowMenu name={device.id} rowActions={rowActions.map((it) => ({ ...it, refused: rejectionOf(may) }))} />;
 }
 
 function WithDisk({ path, Dialog, ...props }: DialogBaseProps & { path: string; Dialog: typeof MoveDisk }) {

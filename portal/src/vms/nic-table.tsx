@@ -1,0 +1,109 @@
+// A VM's NICs with their addresses, policies and actions.
+
+import { useState } from "react";
+import type { Availability } from "../actions/actions.ts";
+import { ActionButton } from "../actions/action-button.tsx";
+import { AddNicDialog, RemoveNicDialog } from "../actions/devices.tsx";
+import { runAction } from "../actions/run-action.ts";
+import { CaptureDialog } from "../networks/capture.tsx";
+import { networkPage, nicApiPath } from "../networks/networks.ts";
+import { NicPolicyDialog, PolicySummary } from "../networks/nic-policy.tsx";
+import { LinkState } from "../networks/status.tsx";
+import { shellQuote } from "../sanitize.ts";
+import { useSeesSite } from "../session.ts";
+import type { Nic } from "../views.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
+import type { VmDetails } from "./details.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { Command } from "../components/command.tsx";
+import { Section } from "../components/page.tsx";
+import { DataTable } from "../components/table/data-table.tsx";
+import { deviceState } from "./device-state.ts";
+
+interface Props {
+  view: VmDetails;
+  may: Availability | undefined;
+}
+
+export function VmNics({ view, may }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.networks;
+  const seesSite = useSeesSite();
+  const add = (
+    <DialogButton may={may} text={catalog.actions.devices.addNic} dialog={({ close }) => <AddNicDialog view={view} close={close} />} />
+  );
+  const options = (nic: Nic) => (
+    <div>
+      {[nic.model ?? "virtio", nic.ip && texts.pinned, nic.profile && texts.profileOf(nic.profile)].filter(Boolean).join(", ")}
+      <PolicySummary {...nic} />
+      {nic.link_down && (
+        <div>
+          <LinkState isUp={false} />
+        </div>
+      )}
+    </div>
+  );
+  return (
+    <Section title={texts.nics} beside={add}>
+      <DataTable
+        id="vm-nics"
+        label={texts.nics}
+        rows={view.spec.nics}
+        sort="none"
+        columns={[
+          { title: catalog.vmPage.device, value: ({ id }) => id },
+          {
+            title: texts.network,
+            value: ({ network, bridge }) => network ?? bridge,
+            href: ({ network }) => (seesSite && network ? networkPage(network) : null),
+          },
+          { title: texts.ip, value: (nic) => addressesOf(view, nic).join(", ") },
+          { title: catalog.vmPage.mac, value: (nic) => macOf(view, nic), noWrap: true },
+          { title: catalog.vmPage.options, cell: options },
+        ]}
+        notice={({ id }) => deviceState(view, id, catalog)}
+        controls={(nic) => <NicButtons view={view} nic={nic} may={may} />}
+      />
+      {view.addresses && (
+        <p className="aside">
+          {texts.ssh}: <Command line={`quorate vm ssh ${shellQuote(view.name)}`} />
+        </p>
+      )}
+    </Section>
+  );
+}
+
+const macOf = (view: VmDetails, { id, mac }: Nic) => view.mac_addresses?.[id] ?? mac;
+
+/** The address that an overlay network has allocated, or else those that the guest agent reports. */
+function addressesOf(view: VmDetails, nic: Nic): string[] {
+  const allocated = view.addresses?.find((it) => it.nic === nic.id && it.network === nic.network);
+  if (allocated) return [allocated.ip];
+  return view.guest?.interfaces.flatMap(({ mac, addresses }) => (mac && mac === macOf(view, nic) ? addresses : [])) ?? [];
+}
+
+function NicButtons({ view, nic, may }: Props & { nic: Nic }) {
+  const catalog = useCatalog();
+  const [dialog, setDialog] = useState<"policy" | "capture" | "remove" | null>(null);
+  const close = () => setDialog(null);
+  const isDown = nic.link_down === true;
+  const action = isDown ? catalog.networks.setLinkUp : catalog.networks.setLinkDown;
+  const path = `${nicApiPath(view.id, nic.id)}/link`;
+  const toggle = () => void runAction(`vm/${view.id}`, `${action}: ${nic.id}`, { method: "PUT", path, body: { up: isDown } });
+  const button = (text: string, onClick: () => void) => (
+    <ActionButton may={may} variant="link" isInline aria-label={`${text}: ${nic.id}`} onClick={onClick}>
+      {text}
+    </ActionButton>
+  );
+  return (
+    <>
+      {nic.network && button(catalog.actions.change, () => setDialog("policy"))}
+      {button(action, toggle)}
+      {nic.network && button(catalog.traffic.capture, () => setDialog("capture"))}
+      {button(catalog.actions.devices.remove, () => setDialog("remove"))}
+      {dialog === "policy" && <NicPolicyDialog vm={view} nic={nic} close={close} />}
+      {dialog === "capture" && <CaptureDialog vm={view} nic={nic} close={close} />}
+      {dialog === "remove" && <RemoveNicDialog view={view} nic={nic.id} close={close} />}
+    </>
+  );
+}
