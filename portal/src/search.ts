@@ -4,20 +4,13 @@
 import { VM_STATUSES, type VmRow, type VmStatus } from "./rows.ts";
 import type { Site } from "./site.ts";
 
-export interface SearchResults<T = VmRow> {
+export interface SearchResults<T> {
   rows: T[];
   /** The total number of matches; `rows` holds the first ones. */
   count: number;
 }
 
-export const COLUMNS = ["name", "status", "host", "cluster", "address", "vcpus", "memory", "ha", "since"] as const;
-export type Column = (typeof COLUMNS)[number];
-export interface Sorting {
-  by: Column;
-  down: boolean;
-}
-
-type Order<T = VmRow> = (a: T, b: T) => number;
+type Order<T> = (a: T, b: T) => number;
 
 /** Returns the rows with these IDs, or all rows for `null`. An ID has no row if the stream is ahead or behind. */
 export function rowsOf(vms: Site["vms"], ids: readonly string[] | null): VmRow[] {
@@ -33,24 +26,6 @@ export function firstOf<T>(all: readonly T[], order: Order<T>, limit: number): S
 
 /** Natural sort order: 2 before 10. */
 export const byName = new Intl.Collator(undefined, { numeric: true }).compare;
-
-export function orderOf({ by, down }: Sorting, { hosts, clusters }: Pick<Site, "hosts" | "clusters">): Order {
-  const hostName = ({ host }: VmRow) => (host === null ? "" : (hosts.get(host)?.name ?? ""));
-  const clusterName = ({ cluster }: VmRow) => clusters.get(cluster)?.name ?? "";
-  const orders: Record<Column, Order> = {
-    name: (a, b) => byName(a.name, b.name),
-    status: (a, b) => VM_STATUSES.indexOf(a.status) - VM_STATUSES.indexOf(b.status),
-    host: (a, b) => byName(hostName(a), hostName(b)),
-    cluster: (a, b) => byName(clusterName(a), clusterName(b)),
-    address: (a, b) => byName(a.addresses[0] ?? "", b.addresses[0] ?? ""),
-    vcpus: (a, b) => a.vcpus - b.vcpus,
-    memory: (a, b) => a.memory_mib - b.memory_mib,
-    ha: (a, b) => Number(b.highly_available ?? false) - Number(a.highly_available ?? false),
-    since: (a, b) => (a.since_ms ?? 0) - (b.since_ms ?? 0),
-  };
-  const order = orders[by];
-  return (a, b) => (down ? order(b, a) : order(a, b)) || byName(a.name, b.name);
-}
 
 const isKeyword = (word: string | undefined, keyword: string) => word?.toLowerCase() === keyword;
 

@@ -89,8 +89,8 @@ try {
 
   const clicked = performance.now();
   await page.getByRole("navigation").getByText("Hosts").click();
-  await painted(page, `/hosts/n${HOSTS}`);
-  console.log(`all hosts: ${ms(performance.now() - clicked)}`);
+  await painted(page, "/hosts/n2");
+  console.log(`host list: ${ms(performance.now() - clicked)}`);
   await page.goBack();
 
   const baseline = await commits(token);

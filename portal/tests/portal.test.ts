@@ -13,9 +13,9 @@ import { PROGRAMS, Site, until } from "./site.ts";
 /** Each page with its heading in both languages, and a selector that matches once it has fully loaded. */
 const PAGES = [
   { path: "/", en: "Overview", ko: "개요", loaded: ".log li" },
-  { path: "/vms", en: "VMs", ko: "가상 머신", loaded: ".rows .notice" },
+  { path: "/vms", en: "VMs", ko: "가상 머신", loaded: ".data-table .notice" },
   { path: "/vms/web1", en: "web1", ko: "web1", loaded: ".devices li" },
-  { path: "/hosts", en: "Hosts", ko: "호스트", loaded: ".rows td" },
+  { path: "/hosts", en: "Hosts", ko: "호스트", loaded: "[data-row]" },
   { path: "/hosts/n1", en: "n1", ko: "n1", loaded: ".log li" },
   { path: "/clusters", en: "Clusters", ko: "클러스터", loaded: ".clusters h3" },
   { path: "/new-vm", en: "Create VM", ko: "가상 머신 생성", loaded: ".create" },
@@ -119,7 +119,7 @@ test("user-supplied names are rendered as plain text", async () => {
 test("a new VM appears without a reload and shifts no row under the pointer", async () => {
   const { page, context } = await visit(browser, { as: cookies });
   await page.goto(`${site.first.url}/vms`);
-  const names = page.locator(".rows td.col-name");
+  const names = page.locator(".data-table td.col-name");
   await page.getByRole("link", { name: "web1" }).hover();
   const before = await names.allInnerTexts();
   const create = (name: string) => site.first.quorate("vm", "create", name, "--kernel", site.image("kernel"));
@@ -127,7 +127,7 @@ test("a new VM appears without a reload and shifts no row under the pointer", as
   await page.getByRole("link", { name: "a-new-one" }).waitFor();
   assert.deepEqual(await names.allInnerTexts(), [...before, "a-new-one"]);
   await page.getByRole("heading", { level: 1 }).hover();
-  await page.waitForFunction(() => document.querySelector(".rows td.col-name")?.textContent === "a-new-one");
+  await page.waitForFunction(() => document.querySelector(".data-table td.col-name")?.textContent === "a-new-one");
   site.first.quorate("vm", "delete", "a-new-one");
   await page.getByRole("link", { name: "a-new-one" }).waitFor({ state: "detached" });
   await page.getByRole("link", { name: "Events" }).click();

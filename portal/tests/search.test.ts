@@ -5,25 +5,19 @@ import { test } from "node:test";
 import { NetworkError } from "../src/api.ts";
 import { LiveSearch } from "../src/live-search.ts";
 import type { VmRow } from "../src/rows.ts";
-import { type Column, firstOf, orderOf, rowsOf, searchPage, splitStatus } from "../src/search.ts";
-import { EMPTY } from "../src/site.ts";
+import { rowsOf, searchPage, splitStatus } from "../src/search.ts";
 import { until } from "./site.ts";
 
-const vm = (name: string, more: Partial<VmRow> = {}): [string, VmRow] => [
+const vm = (name: string): [string, VmRow] => [
   name,
-  { id: name, name, status: "Up", cluster: 1, host: null, vcpus: 1, memory_mib: 512, addresses: [], ...more },
+  { id: name, name, status: "Up", cluster: 1, host: null, vcpus: 1, memory_mib: 512, addresses: [] },
 ];
-const vms = new Map([vm("web10", { highly_available: true }), vm("web2"), vm("db1", { memory_mib: 4096 })]);
+const vms = new Map([vm("web10"), vm("web2"), vm("db1")]);
 
-test("the rows of the found IDs are sorted naturally and limited", () => {
-  const found = (ids: string[] | null, limit: number, by: Column = "name", down = false) => {
-    const { rows, count } = firstOf(rowsOf(vms, ids), orderOf({ by, down }, EMPTY), limit);
-    return [rows.map((row) => row.name).join(" "), count];
-  };
-  assert.deepEqual(found(["web10", "not streamed yet", "web2"], 100), ["web2 web10", 2]);
-  assert.deepEqual(found(null, 2), ["db1 web2", 3]);
-  assert.deepEqual(found(null, 1, "memory", true), ["db1", 3]);
-  assert.deepEqual(found(null, 1, "ha"), ["web10", 3]);
+test("a found ID without a row is skipped", () => {
+  const names = (ids: string[] | null) => rowsOf(vms, ids).map((row) => row.name);
+  assert.deepEqual(names(["web10", "not streamed yet", "web2"]), ["web10", "web2"]);
+  assert.deepEqual(names(null), ["web10", "web2", "db1"]);
 });
 
 test("a link searches for exactly one name", () => {

@@ -2,7 +2,6 @@
 
 import type { ReactNode } from "react";
 import type { HostStatus, VmStatus } from "../rows.ts";
-import type { Column } from "../search.ts";
 import { englishOf } from "./reason.ts";
 import { actionsInEnglish } from "./actions-en.ts";
 import { accessInEnglish } from "./access-en.ts";
@@ -58,7 +57,7 @@ const hostStatus: Record<HostStatus, string> = {
   NonResponsive: "Non-responsive",
 };
 
-const columns: Record<Column, string> = {
+const columns = {
   name: "Name",
   status: "Status",
   host: "Host",

@@ -13,7 +13,15 @@ export const tableInEnglish = {
   nextPage: "Next page",
   lastPage: "Last page",
   bulkTitle: (what: string, count: number) => `${what} ${count.toLocaleString("en")} ${count === 1 ? "item" : "items"}?`,
-  vms: { tag: "Tag", addTags: "Tags to add", removeTags: "Tags to remove", snapshot: "Snapshot", backUp: "Back up" },
+  vms: {
+    tag: "Tag",
+    addTags: "Tags to add",
+    removeTags: "Tags to remove",
+    snapshot: "Snapshot",
+    backUp: "Back up",
+    noRepository: "There is no backup repository. Create one on the Backups page first.",
+    guestOs: "Operating system",
+  },
 };
 
 export type TableCatalog = typeof tableInEnglish;

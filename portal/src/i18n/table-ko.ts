@@ -15,5 +15,13 @@ export const tableInKorean: TableCatalog = {
   nextPage: "다음 페이지",
   lastPage: "마지막 페이지",
   bulkTitle: (what, count) => `항목 ${count.toLocaleString("ko")}개를 ${what}하시겠습니까?`,
-  vms: { tag: "태그 지정", addTags: "추가할 태그", removeTags: "제거할 태그", snapshot: "스냅샷 생성", backUp: "백업" },
+  vms: {
+    tag: "태그 지정",
+    addTags: "추가할 태그",
+    removeTags: "제거할 태그",
+    snapshot: "스냅샷 생성",
+    backUp: "백업",
+    noRepository: "백업 저장소가 없습니다. 먼저 백업 페이지에서 저장소를 만드세요.",
+    guestOs: "운영 체제",
+  },
 };

@@ -1,14 +1,11 @@
-// The host list, grouped by cluster and failure domain.
+// The host list.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
-import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
-import { Fragment } from "react";
 import { Link, useLocation } from "wouter";
 import { useFormat } from "../format.ts";
 import { AddHost } from "../actions/add-host.tsx";
 import { CLUSTERS_PAGE } from "../clusters/clusters.ts";
 import { pointInTime } from "../point-in-time.ts";
-import { useArrowKeys } from "../components/arrow-keys.ts";
 import { Empty } from "../components/empty.tsx";
 import { HostMessage } from "../components/message.tsx";
 import { Meter } from "../components/meter.tsx";
@@ -17,50 +14,18 @@ import { HostState } from "../components/status.tsx";
 import type { HostRow } from "../rows.ts";
 import { byName } from "../search.ts";
 import { useSignal } from "../signal.ts";
-import type { Site } from "../site.ts";
 import { site } from "../stream.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
-
-const COLUMNS = 7;
+import { DataTable } from "../components/table/data-table.tsx";
+import { clusterPage, hostPage } from "../page-paths.ts";
 
 export function HostsPage() {
   const catalog = useCatalog();
   const hosts = useSignal(site, (it) => it.hosts);
-  const clusters = useSignal(site, (it) => it.clusters);
-  const groups = groupsOf(hosts, clusters, catalog);
-  const arrows = useArrowKeys();
   return (
     <Page title={catalog.hosts} actions={<Actions />}>
       {hosts.size === 1 && <Empty title={catalog.oneHost} text={catalog.secondHost} command="quorate token create --ttl 3h" />}
-      <div onKeyDown={arrows}>
-        <Table variant="compact" aria-label={catalog.hosts} className="rows by-domain" gridBreakPoint="">
-          <Thead>
-            <Tr>
-              <Th className="col-name">{catalog.columns.name}</Th>
-              <Th className="col-status">{catalog.columns.status}</Th>
-              <Th className="col-vms number">{catalog.vms}</Th>
-              <Th className="col-taken number">{catalog.columns.vcpus}</Th>
-              <Th className="col-room">{catalog.columns.memory}</Th>
-              <Th className="col-address">{catalog.columns.address}</Th>
-              <Th className="col-duties">{catalog.duties}</Th>
-            </Tr>
-          </Thead>
-          {groups.map(([heading, rows]) => (
-            <Tbody key={heading}>
-              {heading !== "" && (
-                <Tr className="group">
-                  <Th colSpan={COLUMNS} scope="rowgroup">
-                    {heading}
-                  </Th>
-                </Tr>
-              )}
-              {rows.map((host) => (
-                <Row key={host.id} host={host} />
-              ))}
-            </Tbody>
-          ))}
-        </Table>
-      </div>
+      <HostTable rows={[...hosts.values()]} />
     </Page>
   );
 }
@@ -81,18 +46,6 @@ function Actions() {
   );
 }
 
-/** A heading names the cluster if the site has several, and the failure domain if the cluster has several. */
-function groupsOf(hosts: Site["hosts"], clusters: Site["clusters"], catalog: Catalog): [heading: string, hosts: HostRow[]][] {
-  const byCluster = Map.groupBy(hosts.values(), ({ cluster }) => clusters.get(cluster)?.name ?? String(cluster));
-  const sorted = [...byCluster].sort(([a], [b]) => byName(a, b));
-  return sorted.flatMap(([cluster, members]) =>
-    domainsOf(members).map(([domain, rows], _, domains): [string, HostRow[]] => {
-      const parts = [clusters.size > 1 && catalog.networks.cluster(cluster), domains.length > 1 && (domain || catalog.noDomain)];
-      return [parts.filter(Boolean).join(" · "), rows];
-    }),
-  );
-}
-
 /** Groups hosts by failure domain; hosts without one come last. */
 export function domainsOf(hosts: Iterable<HostRow>): [domain: string, hosts: HostRow[]][] {
   const domains = Map.groupBy(
@@ -102,45 +55,43 @@ export function domainsOf(hosts: Iterable<HostRow>): [domain: string, hosts: Hos
   return [...domains].sort(([a], [b]) => Number(a === "") - Number(b === "") || byName(a, b));
 }
 
-function Row({ host }: { host: HostRow }) {
+export function HostTable({ rows }: { rows: readonly HostRow[] }) {
   const catalog = useCatalog();
+  const titles = catalog.columns;
   const format = useFormat();
-  const memory = catalog.usedOf(...format.mibOf(host.used_memory_mib, host.memory_mib));
+  const clusters = useSignal(site, (it) => it.clusters);
+  const clusterOf = (host: HostRow) => clusters.get(host.cluster)?.name ?? "";
+  const hasDomains = rows.some((host) => host.failure_domain !== "");
+  const status = (host: HostRow) => (
+    <>
+      <HostState status={host.status} />
+      {host.busy && <span className="progress">{catalog.busy}</span>}
+    </>
+  );
+  const vcpus = (host: HostRow) => catalog.usedOf(format.number(host.used_vcpus), format.number(host.vcpus));
+  const memory = ({ used_memory_mib: used, memory_mib: all }: HostRow) => (
+    <>
+      <Meter used={used} all={all} label={titles.memory} /> {catalog.usedOf(...format.mibOf(used, all))}
+    </>
+  );
   return (
-    <Fragment>
-      <Tr className={host.notice ? "noticed" : ""}>
-        <Td tooltip={null} className="col-name" dataLabel={catalog.columns.name}>
-          <Link href={`/hosts/${encodeURIComponent(host.name)}`}>{host.name}</Link>
-        </Td>
-        <Td tooltip={null} className="col-status" dataLabel={catalog.columns.status}>
-          <HostState status={host.status} />
-          {host.busy && <span className="progress">{catalog.busy}</span>}
-        </Td>
-        <Td tooltip={null} className="col-vms number" dataLabel={catalog.vms} data-unit={catalog.units.vms(host.vms)}>
-          {format.number(host.vms)}
-        </Td>
-        <Td tooltip={null} className="col-taken number" dataLabel={catalog.columns.vcpus} data-unit={catalog.units.vcpus(host.vcpus)}>
-          {catalog.usedOf(format.number(host.used_vcpus), format.number(host.vcpus))}
-        </Td>
-        <Td tooltip={null} className="col-room" dataLabel={catalog.columns.memory}>
-          <Meter used={host.used_memory_mib} all={host.memory_mib} label={catalog.columns.memory} />
-          <span>{memory}</span>
-        </Td>
-        <Td tooltip={null} className="col-address" dataLabel={catalog.columns.address}>
-          {host.address}
-        </Td>
-        <Td tooltip={null} className="col-duties" dataLabel={catalog.duties}>
-          {clusterRolesOf(host, catalog).join(", ")}
-        </Td>
-      </Tr>
-      {host.notice && (
-        <Tr className="notice">
-          <Td colSpan={COLUMNS}>
-            <HostMessage message={host.notice} />
-          </Td>
-        </Tr>
-      )}
-    </Fragment>
+    <DataTable
+      id="hosts"
+      label={catalog.hosts}
+      rows={rows}
+      columns={[
+        { title: titles.name, value: (host) => host.name, href: (host) => hostPage(host.name) },
+        { title: titles.status, value: (host) => catalog.hostStatus[host.status], cell: status, filter: true },
+        clusters.size > 1 && { title: titles.cluster, value: clusterOf, href: (host) => clusterPage(clusterOf(host)), filter: true },
+        hasDomains && { title: catalog.failureDomain, value: (host) => host.failure_domain, filter: true },
+        { title: catalog.vms, value: (host) => host.vms, format: "number" },
+        { title: titles.vcpus, value: (host) => host.used_vcpus, cell: vcpus, format: "number" },
+        { title: titles.memory, value: (host) => host.used_memory_mib, cell: memory, noWrap: true },
+        { title: titles.address, value: (host) => host.address, isSecondary: true },
+        { title: catalog.duties, value: (host) => clusterRolesOf(host, catalog).join(", ") },
+      ]}
+      notice={(host) => host.notice && <HostMessage message={host.notice} />}
+    />
   );
 }
 

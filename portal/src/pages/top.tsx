@@ -7,12 +7,12 @@ import { Meter } from "../components/meter.tsx";
 import { Page, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { HostState } from "../components/status.tsx";
+import { type Column, DataTable } from "../components/table/data-table.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { DetailsTable, hostCell, LimitedTable, vmCell } from "../networks/tables.tsx";
+import { hostPage, vmPage } from "../page-paths.ts";
 import { pointInTime } from "../point-in-time.ts";
 import type { Schema } from "../schemas.ts";
-import { byName } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site, sleep, streamState } from "../stream.ts";
 
@@ -65,42 +65,44 @@ export function TopPage() {
   );
 }
 
-/** A narrow display hides the column headings, so each value has its own label there. */
-function Value({ label, text, percent }: { label: string; text: string; percent?: number }) {
-  return (
-    <span data-label={label}>
-      {percent !== undefined && <Meter used={percent} all={100} label={label} />}
-      {text}
-    </span>
-  );
-}
-
-function Percent({ label, value }: { label: string; value: number | null | undefined }) {
+function usePercentColumns(): Column<{ load: { cpu_percent: number; memory_percent?: number | null } | undefined }>[] {
+  const catalog = useCatalog();
   const format = useFormat();
-  return value == null ? null : <Value label={label} text={`${format.number(value)} %`} percent={value} />;
+  const titles = { cpu_percent: catalog.charts.cpu, memory_percent: catalog.columns.memory };
+  return (["cpu_percent", "memory_percent"] as const).map((key) => ({
+    key,
+    title: titles[key],
+    value: ({ load }) => load?.[key],
+    cell: ({ load }) =>
+      load?.[key] != null && (
+        <>
+          <Meter used={load[key]} all={100} label={titles[key]} />
+          {format.number(load[key])} %
+        </>
+      ),
+    noWrap: true,
+  }));
 }
 
 function Hosts({ loads }: { loads: TopView["hosts"] }) {
   const catalog = useCatalog();
   const texts = catalog.tasks.top;
   const hosts = useSignal(site, (it) => it.hosts);
+  const percentColumns = usePercentColumns();
   const byHost = new Map(loads.map((load) => [load.host, load]));
-  const rows = [...hosts.values()]
-    .map((host) => ({ ...host, load: byHost.get(host.id) }))
-    .sort((a, b) => (b.load?.cpu_percent ?? -1) - (a.load?.cpu_percent ?? -1) || byName(a.name, b.name));
-  const [cpu, memory] = [catalog.charts.cpu, catalog.columns.memory];
+  const rows = [...hosts.values()].map((host) => ({ ...host, load: byHost.get(host.id) }));
   return (
     <Section title={catalog.hosts}>
-      <LimitedTable
+      <DataTable<(typeof rows)[number]>
+        id="top-hosts"
         label={catalog.hosts}
         rows={rows}
-        keyOf={({ id }) => String(id)}
+        sort="-cpu_percent"
         columns={[
-          ["col-name", catalog.host, ({ name }) => hostCell({ host_name: name })],
-          ["col-status", catalog.columns.status, ({ status }) => <HostState status={status} />],
-          ["col-percent", cpu, ({ load }) => (load ? <Percent label={cpu} value={load.cpu_percent} /> : texts.noSamples)],
-          ["col-percent col-used", memory, ({ load }) => <Percent label={memory} value={load?.memory_percent} />],
-          ["col-load", texts.load, ({ load }) => load && <Value label={texts.load} text={load.load_1min.toFixed(2)} />],
+          { title: catalog.host, value: ({ name }) => name, href: ({ name }) => hostPage(name) },
+          { title: catalog.columns.status, value: (it) => catalog.hostStatus[it.status], cell: (it) => <HostState status={it.status} /> },
+          ...percentColumns,
+          { title: texts.load, value: ({ load }) => load?.load_1min, cell: ({ load }) => load?.load_1min.toFixed(2) ?? texts.noSamples },
         ]}
       />
     </Section>
@@ -114,35 +116,33 @@ function Vms({ loads }: { loads: TopView["vms"] }) {
   const texts = catalog.tasks.top;
   const format = useFormat();
   const { vms, hosts } = useSignal(site);
-  // A sample may be older than the VM's stop or migration.
-  const rows = loads.filter(({ vm, host }) => vms.get(vm)?.host === host);
-  const [cpu, memory] = [catalog.charts.cpu, catalog.columns.memory];
-  const rateColumn = (rate: (typeof RATES)[number]) => {
-    const label = texts.rates[rate];
-    return [
-      `col-${rate}`,
-      label,
-      (load: TopView["vms"][number]) => <Value label={label} text={`${format.bytes(load[rate])}/s`} />,
-    ] as const;
-  };
+  const percentColumns = usePercentColumns();
+  const rows = loads.flatMap((load) => {
+    const vm = vms.get(load.vm);
+    // A sample may be older than the VM's stop or migration.
+    return vm?.host === load.host ? [{ id: vm.id, name: vm.name, host: hosts.get(load.host)?.name, load }] : [];
+  });
+  const rateColumns = RATES.map((rate): Column<(typeof rows)[number]> => ({
+    title: texts.rates[rate],
+    value: ({ load }) => load[rate],
+    cell: ({ load }) => `${format.bytes(load[rate])}/s`,
+    format: "bytes",
+  }));
   return (
     <Section title={texts.busiestVms}>
-      {rows.length === 0 ? (
-        <p className="aside">{texts.noVms}</p>
-      ) : (
-        <DetailsTable
-          label={texts.busiestVms}
-          rows={rows}
-          keyOf={({ vm }) => vm}
-          columns={[
-            ["col-name", catalog.vm, ({ vm }) => vmCell({ vm_name: vms.get(vm)?.name ?? null })],
-            ["col-host", catalog.host, ({ host }) => hostCell({ host_name: hosts.get(host)?.name ?? null })],
-            ["col-percent", cpu, (load) => <Percent label={cpu} value={load.cpu_percent} />],
-            ["col-percent col-used", memory, (load) => <Percent label={memory} value={load.memory_percent} />],
-            ...RATES.map(rateColumn),
-          ]}
-        />
-      )}
+      <DataTable<(typeof rows)[number]>
+        id="top-vms"
+        label={texts.busiestVms}
+        rows={rows}
+        empty={texts.noVms}
+        sort="-cpu_percent"
+        columns={[
+          { title: catalog.vm, value: ({ name }) => name, href: ({ name }) => vmPage(name) },
+          { title: catalog.host, value: ({ host }) => host, href: ({ host }) => host && hostPage(host), filter: true },
+          ...percentColumns,
+          ...rateColumns,
+        ]}
+      />
     </Section>
   );
 }

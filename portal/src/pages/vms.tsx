@@ -1,22 +1,17 @@
-// The searchable VM list: the first 100 matches and the number of remaining ones.
+// The searchable VM list. The URL has the search and the order.
 
-import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
-import { type ReactNode, useMemo, useSyncExternalStore } from "react";
+import { type ReactNode, useMemo } from "react";
 import { Link, useLocation, useSearchParams } from "wouter";
-import { Bulk } from "../actions/bulk.tsx";
 import { ActionButton } from "../actions/action-button.tsx";
 import { useFormat } from "../format.ts";
 import { useVmSearch } from "../live-search.ts";
-import { pointInTime } from "../point-in-time.ts";
-import { SEARCH_ID } from "../shell/shortcuts.ts";
 import { Empty } from "../components/empty.tsx";
 import { NoVms } from "../components/no-vms.tsx";
 import { Page } from "../components/page.tsx";
 import { SearchError } from "../components/search-error.tsx";
-import { useSelection } from "../components/selection.ts";
 import { VmTable } from "../components/vm-table.tsx";
 import { VM_STATUSES, type VmStatus } from "../rows.ts";
-import { COLUMNS, firstOf, orderOf, rowsOf, type Sorting, splitStatus } from "../search.ts";
+import { rowsOf, splitStatus } from "../search.ts";
 import { useSeesInventory } from "../projects/membership.ts";
 import { selectedProject } from "../projects/selection.ts";
 import { useSession } from "../session.ts";
@@ -27,36 +22,12 @@ import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { ImportVmButton } from "../transfer/import-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
 
-const SHOWN = 100;
-
-/** The columns that do not fit, by window width. Up to 900 px, the cells of a row wrap instead. */
-const LAYOUTS = [
-  {
-    media: matchMedia("(900px < width <= 1200px)"),
-    oneCluster: ["cluster", "usage", "ha", "since"],
-    several: ["cluster", "usage", "ha", "since"],
-  },
-  { media: matchMedia("(width < 1500px)"), oneCluster: ["cluster", "since"], several: ["vcpus", "since"] },
-  { media: matchMedia("(width < 1700px)"), oneCluster: ["cluster"], several: ["since"] },
-] as const;
-const WIDE_LAYOUT = { oneCluster: ["cluster"], several: [] } as const;
-
-function onResize(listener: () => void): () => void {
-  const stop = new AbortController();
-  for (const { media } of LAYOUTS) media.addEventListener("change", listener, { signal: stop.signal });
-  return () => stop.abort();
-}
-
 /** `children` are rendered below the list. */
 export function VmsPage({ children }: { children?: ReactNode }) {
   const catalog = useCatalog();
-  const format = useFormat();
-  const { vms, hosts, clusters } = useSignal(site);
-  const layout = useSyncExternalStore(onResize, () => LAYOUTS.find(({ media }) => media.matches) ?? WIDE_LAYOUT);
+  const vms = useSignal(site, (it) => it.vms);
   const [address, setAddress] = useSearchParams();
   const query = address.get("q") ?? "";
-  const sort = address.get("sort");
-  const sorting = useMemo(() => sortingOf(sort), [sort]);
   const change = (name: string, value: string) =>
     setAddress(
       (before) => {
@@ -67,10 +38,7 @@ export function VmsPage({ children }: { children?: ReactNode }) {
       { replace: true },
     );
   const { matches, failure } = useVmSearch(query);
-  const found = useMemo(
-    () => matches && firstOf(rowsOf(vms, matches.ids), orderOf(sorting, { hosts, clusters }), SHOWN),
-    [vms, hosts, clusters, matches, sorting],
-  );
+  const rows = useMemo(() => matches && rowsOf(vms, matches.ids), [vms, matches]);
   const create = (
     <>
       <TasksLink />
@@ -78,8 +46,17 @@ export function VmsPage({ children }: { children?: ReactNode }) {
       <ImportVmButton />
     </>
   );
-  const listed = found?.rows ?? [];
-  const { selected, select, clear } = useSelection(listed.map((row) => row.id));
+  const toolbar = (
+    <>
+      <Statuses vms={vms} query={query} choose={(value) => change("q", value)} />
+      {failure && (
+        <div className="search-error">
+          <SearchError error={failure.error} />
+          {rows && <p className="aside">{catalog.previousResults}</p>}
+        </div>
+      )}
+    </>
+  );
   if (vms.size === 0) {
     return (
       <Page title={catalog.vms} actions={create}>
@@ -90,40 +67,15 @@ export function VmsPage({ children }: { children?: ReactNode }) {
   }
   return (
     <Page title={catalog.vms} actions={create}>
-      <div className="search">
-        <SearchInput
-          searchInputId={SEARCH_ID}
-          aria-label={catalog.searchVms}
-          placeholder={catalog.searchVms}
-          value={query}
-          onChange={(_, value) => change("q", value)}
-          onClear={() => change("q", "")}
-          resetButtonLabel={catalog.clear}
-        />
-        <Statuses vms={vms} query={query} choose={(value) => change("q", value)} />
-      </div>
-      {failure && (
-        <div className="search-error">
-          <SearchError error={failure.error} />
-          {found && <p className="aside">{catalog.previousResults}</p>}
-        </div>
-      )}
-      <Bulk rows={listed.filter((row) => selected.has(row.id))} clear={clear} />
-      {found?.count === 0 && <Empty title={catalog.nothingFound} text={catalog.searchHelp} />}
-      {matches && found && found.count > 0 && (
-        <VmTable
-          rows={found.rows}
-          label={catalog.vms}
-          question={matches.query}
-          without={clusters.size > 1 ? layout.several : layout.oneCluster}
-          sorting={sorting}
-          {...(pointInTime === null && { chosen: selected, choose: select })}
-          sort={({ by, down }) => change("sort", `${down ? "-" : ""}${by}`)}
-        />
-      )}
-      <p className="count" role="status">
-        {found && found.count > SHOWN && catalog.moreVms(format.number(SHOWN), format.number(found.count - SHOWN))}
-      </p>
+      <VmTable
+        rows={rows ?? (failure && [])}
+        empty={<Empty title={catalog.nothingFound} text={catalog.searchHelp} />}
+        searchLabel={catalog.searchVms}
+        search={{ typed: query, applied: matches?.query ?? "", change: (value) => change("q", value) }}
+        sort={address.get("sort") ?? "name"}
+        onSort={(sort) => change("sort", sort)}
+        toolbar={toolbar}
+      />
       {children}
     </Page>
   );
@@ -177,9 +129,4 @@ function Statuses({ vms, query, choose }: { vms: Site["vms"]; query: string; cho
       })}
     </div>
   );
-}
-
-function sortingOf(text: string | null): Sorting {
-  const by = COLUMNS.find((column) => column === text?.replace("-", ""));
-  return { by: by ?? "name", down: by !== undefined && text?.startsWith("-") === true };
 }

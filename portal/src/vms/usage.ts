@@ -20,7 +20,12 @@ let queue: Promise<unknown> = Promise.resolve();
 /** An unreachable host must not hold up the queue. */
 const TIMEOUT_MS = 2_000;
 
+/** The cells of a row share one request. */
+const pending = new Map<string, { result: Promise<Usage | null>; signal: AbortSignal }>();
+
 function latestUsage(vm: string, signal: AbortSignal): Promise<Usage | null> {
+  const shared = pending.get(vm);
+  if (shared && !shared.signal.aborted) return shared.result;
   const request = async () => {
     if (signal.aborted) return null;
     const chart = await read<Chart>(`/v1/vms/${vm}/usage?minutes=1`, AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]));
@@ -28,7 +33,8 @@ function latestUsage(vm: string, signal: AbortSignal): Promise<Usage | null> {
   };
   // Without a sample the cells stay empty.
   const result = queue.then(request).catch(() => null);
-  queue = result;
+  pending.set(vm, { result, signal });
+  queue = result.then(() => pending.delete(vm));
   return result;
 }
 
