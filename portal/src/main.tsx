@@ -18,11 +18,13 @@ import "./styles/vms.css";
 import "./styles/transfer.css";
 import "./styles/backups.css";
 import { createRoot } from "react-dom/client";
+import { guardBrowserNavigation } from "./components/unsaved-input.tsx";
 import { Portal } from "./portal.tsx";
 import { applySettings } from "./settings.ts";
 import { watchVersion } from "./version.ts";
 
 applySettings();
 watchVersion();
+guardBrowserNavigation();
 const place = document.getElementById("portal");
 if (place) createRoot(place).render(<Portal />);

@@ -44,6 +44,7 @@ import { ErrorBoundary } from "./shell/error-boundary.tsx";
 import { Masthead } from "./shell/masthead.tsx";
 import { Navigation } from "./shell/navigation.tsx";
 import { RequestError } from "./components/request-error.tsx";
+import { DiscardDialog, guardNavigation } from "./components/unsaved-input.tsx";
 import { base, pointInTime } from "./point-in-time.ts";
 import { initSession, useSeesSite, authState } from "./session.ts";
 import { useSignal } from "./signal.ts";
@@ -62,8 +63,9 @@ export function Portal() {
   if (now.state === "asking") return null;
   if (now.state === "out") return <SignIn error={now.error} hasEnded={now.hasEnded === true} />;
   return (
-    <Router base={base}>
+    <Router base={base} aroundNav={guardNavigation}>
       <Shell session={now.session} place={place} />
+      <DiscardDialog />
     </Router>
   );
 }

@@ -9,6 +9,7 @@ import { button, type Cookies, axeViolations, scrollsHorizontally, launch, rootO
 import { noKvm, powerOffAndClose, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
+import { cellOf, rowNames, rowOf } from "./table.ts";
 import { bootFromFile, nameField } from "./vm-form.ts";
 
 const skip = noKvm();
@@ -145,6 +146,92 @@ test("a bulk action reaches only the listed VMs that its confirmation names, and
   const { item } = JSON.parse(site.first.quorate("-o", "json", "vm", "show", "test-a")) as { item: { id: string } };
   assert.deepEqual(written, [item.id]);
   assert.deepEqual([await toolbar.count(), await checkbox("test-a").isChecked()], [0, false]);
+  await context.close();
+});
+
+test("table: a long list is paged and sorted, remembers its columns, and is tagged and deleted in bulk", async () => {
+  const names = Array.from({ length: 52 }, (_, index) => `ci-runner-${index + 1}`);
+  for (const name of names) createVm(name);
+  const { page, context, consoleErrors } = await on("/vms?q=ci-runner");
+  const [dialog, selectAll] = [page.getByRole("dialog"), page.getByRole("checkbox", { name: "Select all shown" })];
+  await listed(page, ...names.slice(0, 50));
+  await selectAll.check();
+  await button(page, "Next page").click();
+  await page.getByText("51–52 of 52").waitFor();
+  assert.deepEqual(await rowNames(page), names.slice(50));
+  assert.equal(await page.getByRole("group", { name: /selected/ }).count(), 0, "the first page is deselected");
+
+  await selectAll.check();
+  await button(page, "Tag").click();
+  await dialog.getByLabel("Tags to add").fill("ci, spare");
+  await submitDialog(page);
+  for (const name of names.slice(50)) await rowOf(page, name).getByRole("link", { name: "spare" }).waitFor();
+  await selectAll.check();
+  await button(page, "Columns").click();
+  await page.getByRole("option", { name: "Memory", exact: true }).click();
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "columns");
+  await page.keyboard.press("Escape");
+  await page.setViewportSize({ width: 320, height: 640 });
+  await page.locator('[data-layout="stacked"]').waitFor();
+  assert.deepEqual([await axeViolations(page), await scrollsHorizontally(page)], [[], false]);
+  await sheet.take(page, "narrow table");
+
+  await button(page, "Name").click();
+  await page.reload();
+  await listed(page, ...names.slice(2).reverse());
+  assert.deepEqual([await cellOf(page, "ci-runner-52", "Status").count(), await cellOf(page, "ci-runner-52", "Memory").count()], [1, 0]);
+
+  await selectAll.check();
+  await button(page, "Delete").click();
+  await dialog.getByText("This deletes the VM’s definition").waitFor();
+  await submitDialog(page);
+  await page.getByRole("main").getByText("Delete: 50 of 50").waitFor();
+  await listed(page, "ci-runner-2", "ci-runner-1");
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("unsaved input: Escape, Close, Back, a link and a reload ask before they discard it", async () => {
+  const { page, context } = await on("/vms");
+  const question = page.getByRole("dialog", { name: "Discard changes?" });
+  const choose = (name: string) => question.getByRole("button", { name }).click();
+  await page.getByRole("link", { name: "old", exact: true }).click();
+  const name = page.locator(".dialog input").first();
+  await button(page, "Edit").click();
+  await name.press("Escape");
+  await name.waitFor({ state: "detached" });
+
+  await button(page, "Edit").click();
+  await name.fill("unsaved");
+  for (const leave of [
+    () => page.keyboard.press("Escape"),
+    () => button(page, "Close").click(),
+    () => page.evaluate(() => history.back()),
+  ]) {
+    await leave();
+    await question.waitFor();
+    await page.keyboard.press("Escape");
+    await question.waitFor({ state: "detached" });
+    assert.deepEqual([await name.inputValue(), new URL(page.url()).pathname], ["unsaved", "/vms/old"]);
+  }
+  await page.evaluate(() => history.back());
+  await question.waitFor();
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "unsaved input");
+  await choose("Discard");
+
+  await button(page, "Create VM").click();
+  await nameField(page).fill("unsaved");
+  const hosts = page.getByRole("navigation").getByRole("link", { name: "Hosts" });
+  await hosts.click();
+  await choose("Keep editing");
+  await Promise.all([page.waitForEvent("dialog").then((prompt) => prompt.dismiss()), page.evaluate(() => location.reload())]);
+  assert.equal(await nameField(page).inputValue(), "unsaved");
+  await hosts.click();
+  await choose("Discard");
+  await rowOf(page, "n1").waitFor();
+  await sheet.take(page, "hosts");
   await context.close();
 });
 

@@ -3,11 +3,13 @@
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { type SubmitEvent, type ReactNode, useId, useState } from "react";
+import { flushSync } from "react-dom";
 import { writesInFlight } from "../api.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useSignal } from "../signal.ts";
 import { Command } from "./command.tsx";
 import { RequestError } from "./request-error.tsx";
+import { confirmDiscard, UnsavedInput } from "./unsaved-input.tsx";
 
 /** The result of a `submit` after which the dialog stays open. */
 export const STAY_OPEN = Symbol("stay open");
@@ -37,11 +39,18 @@ export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignor
   const [isBusy, setBusy] = useState(false);
   // Closing cannot stop a write, and would lose its error or a secret that is shown only once.
   const isLocked = useSignal(writesInFlight, (count) => count > 0) && isBusy;
-  const dismiss = () => isLocked || close();
+  const [isEdited, setEdited] = useState(false);
+  // Only the Cancel button discards input without a confirmation.
+  const dismiss = () => {
+    if (isLocked) return;
+    if (isEdited) confirmDiscard(close);
+    else close();
+  };
   const send = (event: SubmitEvent) => {
     event.preventDefault();
     if (isBusy || !isReady) return;
-    setBusy(true);
+    // `submit` may navigate at once, which `UnsavedInput` must already allow.
+    flushSync(() => setBusy(true));
     setError(null);
     submit().then(
       (result) => (result === STAY_OPEN ? setBusy(false) : close()),
@@ -62,7 +71,8 @@ export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignor
     >
       <ModalHeader title={title} labelId={`${id}-title`} />
       <ModalBody tabIndex={0} aria-label={title}>
-        <form id={id} onSubmit={send} noValidate>
+        <UnsavedInput when={isEdited} isSaving={isBusy} />
+        <form id={id} onSubmit={send} onChange={() => setEdited(!isReadOnly)} noValidate>
           {children}
         </form>
         {command !== undefined && (

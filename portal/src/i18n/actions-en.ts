@@ -48,6 +48,7 @@ export const actionsInEnglish = {
     user: "This action requires the admin role.",
   },
   cancel: "Cancel",
+  unsaved: { title: "Discard changes?", warning: "Your input has not been saved.", keep: "Keep editing", discard: "Discard" },
   loadingText: "Loading…",
   moreFor: (name: string) => `Actions for ${name}`,
   confirm: (what: string, name: string) => `${what} ${name}?`,

@@ -40,6 +40,7 @@ export const actionsInKorean: ActionCatalog = {
     user: "관리자 역할이 필요합니다.",
   },
   cancel: "취소",
+  unsaved: { title: "변경 사항을 버리시겠습니까?", warning: "입력한 내용이 저장되지 않았습니다.", keep: "계속 편집", discard: "버리기" },
   loadingText: "불러오는 중…",
   moreFor: (name) => `${name} 작업 메뉴`,
   confirm: (what, name) => `${name} ${what}`,

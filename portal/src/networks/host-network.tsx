@@ -12,6 +12,7 @@ import { Sentence } from "../components/command.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import { Checkbox, Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
+import { UnsavedInput } from "../components/unsaved-input.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
@@ -204,6 +205,7 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
     <>
       <Interfaces draft={draft} actions={actions} />
       {isChanged && <p className="aside">{texts.notApplied}</p>}
+      <UnsavedInput when={isChanged} />
       <div className="beside">
         {(isChanged || view.edited.length > 0) && (
           <ActionButton isDisabled={!isInMaintenance} onClick={() => setDialogFor({ apply: draft })}>

@@ -10,6 +10,7 @@ import { item, type WriteRequest } from "../api.ts";
 import { NewVmCluster } from "../clusters/choice.tsx";
 import { Checkbox, Choice } from "../components/field.tsx";
 import { Page } from "../components/page.tsx";
+import { UnsavedInput } from "../components/unsaved-input.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { lacksVersion2 } from "../machine-type.ts";
@@ -64,6 +65,7 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   const mayCopy = useMayManage() === "possible";
   const [draft, changeDraft] = useDraft(() => initialDraft(inventory, address.get("template") ?? undefined, mayCopy));
   const [isUploading, setUploading] = useState(false);
+  const [isEdited, setEdited] = useState(false);
   const creation = useCreation();
   const change = (changes: Partial<NewVmDraft>) => {
     changeDraft(changes);
@@ -94,7 +96,8 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   const isFromTemplate = draft.source === "template";
   return (
     <>
-      <form ref={element} className="panel create" onSubmit={submit} noValidate>
+      <UnsavedInput when={isEdited && !creation.isBusy} />
+      <form ref={element} className="panel create" onSubmit={submit} onChange={() => setEdited(true)} noValidate>
         <Text form={form} name="name" label={catalog.columns.name} isRequired autoFocus />
         <Slot form={form} name="cluster">
           <NewVmCluster value={draft.cluster} change={(cluster) => change({ cluster })} />
