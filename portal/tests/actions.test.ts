@@ -5,12 +5,12 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { button, type Cookies, axeViolations, scrollsHorizontally, launch, rootOn, visit, type Visitor } from "./browser.ts";
+import { button, type Cookies, axeViolations, scrollsHorizontally, launch, rootOn, visit, type Visitor, openTab } from "./browser.ts";
 import { noKvm, powerOffAndClose, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 import { cellOf, rowNames, rowOf } from "./table.ts";
-import { bootFromFile, nameField } from "./vm-form.ts";
+import { bootFromFile, nameField, fillMemory } from "./vm-form.ts";
 
 const skip = noKvm();
 
@@ -238,7 +238,7 @@ test("unsaved input: Escape, Close, Back, a link and a reload ask before they di
 test("a VM gets more memory at its next start", async () => {
   const { page, context } = await on("/vms/old");
   await button(page, "Edit").click();
-  await page.getByRole("dialog").getByLabel("Memory", { exact: true }).fill("3");
+  await fillMemory(page, "3", "GiB");
   await button(page, "Save").click();
   await page.getByText("3 GiB").waitFor();
   await context.close();
@@ -335,7 +335,7 @@ test("inventory: a VM gets notes, tags and delete protection, and a search finds
   createVm("billing");
   const { page, context } = await on("/vms/shop");
   const comment = "first line\n<img src=x> `second line`";
-  await button(page, "Edit notes and tags").click();
+  await button(page, "Edit").click();
   const dialog = page.getByRole("dialog");
   await dialog.getByLabel("Tags", { exact: true }).fill("Prod, a/b");
   await dialog.getByText("only letters, digits").waitFor();
@@ -388,6 +388,7 @@ test("inventory: pending changes offer a reboot", { skip }, async () => {
   await page.getByText("Last start").waitFor();
   await button(page, "Reboot now").click();
   await page.getByText(/^Rebooting on n1/).waitFor();
+  await openTab(page, "Events");
   await page.getByText("Reboot of VM deaf requested").waitFor();
   site.first.quorate("vm", "stop", "deaf");
   await page.reload();

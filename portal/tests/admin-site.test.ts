@@ -226,7 +226,7 @@ test("a fence device is created, tested, edited and deleted, and switches the ho
   const bmc = await Bmc.start(join(site.dir, "bmc"));
   t.after(() => bmc.stop());
   const devices = () => admin.json("host show n2").fence_devices;
-  await admin.open("/hosts/n2");
+  await admin.open("/hosts/n2/fencing");
   await admin.click("Add fence device");
   await admin.fill({ "Network port": String(bmc.port), Address: "127.0.0.1", "User name": "admin", Password: BMC_PASSWORD, Name: "bmc" });
   await admin.fill({ "Other options": "lanplus" });

@@ -9,6 +9,7 @@ import { Admin } from "./admin.ts";
 import { button, visit } from "./browser.ts";
 import { noKvm } from "./guest.ts";
 import { until } from "./site.ts";
+import { rowOf } from "./table.ts";
 
 let admin: Admin;
 
@@ -70,15 +71,18 @@ test("a VM is backed up from its page, and restored as a copy", async () => {
   const { page } = admin;
   let listings = 0;
   page.on("request", (request) => (listings += Number(request.url().includes("/vault/backups?"))));
-  await admin.open("/vms/db");
+  await admin.open("/vms/db/backups");
   await page.getByText("No backups.").waitFor();
+  const refreshed = page.waitForResponse(async (it) => /\/v1\/vms\/[^/]+$/.test(it.url()) && (await it.text()).includes("unrelated"));
   admin.cli("vm set db --description unrelated");
-  await page.getByText("unrelated").first().waitFor();
+  await refreshed;
   await admin.click("Back up now");
   await admin.submit();
   await row("manual").waitFor();
   assert.equal(listings, 2, "only the completed backup causes another listing");
-  await row("Backup checkpoint").waitFor();
+  await openTab(page, "Snapshots");
+  await rowOf(page, /Backup checkpoint/).waitFor();
+  await openTab(page, "Backups");
   const [backup = assert.fail("the repository has no backup")] = backups();
   assert.deepEqual([backup.vm, backup.schedule, backup.size_bytes], ["db", null, 8 << 20]);
   backupName = `db (${backup.id.slice(0, 8)})`;

@@ -79,6 +79,9 @@ export async function rootOn(browser: Browser, host: Host): Promise<Cookies> {
 
 export const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
 
+/** Selects a tab of an object's page. Its name may be followed by a count. */
+export const openTab = (page: Page, name: string) => page.locator("nav.tabs").getByRole("link", { name }).click();
+
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 /** Returns the WCAG violations that axe finds, each with its element. */

@@ -59,7 +59,9 @@ function pageSources(): Map<string, string> {
   const constant = (name: string) => new RegExp(`const ${name} = "([^"]+)"`).exec(read(fileOf(name)))?.[1] ?? name;
   const routes = read(ROUTER).matchAll(/<Route path=(?:"([^"]+)"|\{(\w+)\})[^]*?(?:component=\{|<)([A-Z]\w+)/g);
   return new Map([
-    ...[...routes].map(([, path, name = "", page = ""]) => [path ?? constant(name), sourceOf([fileOf(page)])] as const),
+    ...[...routes].map(
+      ([, path, name = "", page = ""]) => [path?.replace("/:tab?", "") ?? constant(name), sourceOf([fileOf(page)])] as const,
+    ),
     [SHELL, sourceOf([fileOf("Masthead"), fileOf("SignIn")])],
   ]);
 }

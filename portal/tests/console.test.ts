@@ -1,11 +1,13 @@
 // The serial and graphical consoles in a browser, against real hosts and guests.
 
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
 import { Replay } from "../src/console/replay.ts";
 import { keysOf } from "../src/console/keymap.ts";
-import { clippedText, axeViolations, scrollsHorizontally, launch, visit, type Visitor } from "./browser.ts";
+import type { VmView } from "../src/views.ts";
+import { clippedText, axeViolations, scrollsHorizontally, launch, visit, type Visitor, button } from "./browser.ts";
 import { noKvm, powerOffAndClose, serialEcho, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { type Host, Site, until } from "./site.ts";
@@ -53,6 +55,8 @@ async function signIn(host: Host, purpose: "admin" | "viewer", secret = tokenOf(
 }
 
 const consoleOf = (name: string, host: Host = site.first) => `${host.url}/console/${encodeURIComponent(name)}`;
+
+const showVm = (name: string) => (JSON.parse(site.first.quorate("vm", "show", name, "-o", "json")) as { item: VmView }).item;
 
 /** The rendered rows of the terminal. */
 const shown = (page: Page) => page.locator(".xterm-rows");
@@ -210,6 +214,16 @@ test("cross-origin pages and viewers cannot open a console", { skip }, async () 
   const viewer = await visit(browser, { as: await signIn(site.first, "viewer") });
   await viewer.page.goto(consoleOf("typewriter"));
   await viewer.page.getByText(/requires the operator role/).waitFor();
+  await button(viewer.page, "Power").click();
+  for (const name of ["Shut down", "Reset", "Power off"]) assert.ok(await button(viewer.page, name).isDisabled(), name);
+  await sheet.take(viewer.page, "power, viewer");
+  await viewer.page.keyboard.press("Escape");
+  await button(viewer.page, "Change CD").click();
+  await viewer.page
+    .getByRole("dialog")
+    .getByText(/denied|may not|not allowed|role/i)
+    .waitFor();
+  assert.equal(await button(viewer.page, "Save").count(), 0);
   await viewer.context.close();
 });
 
@@ -225,16 +239,66 @@ test("an open console closes within 5 s after its token is revoked", { skip }, a
   await context.close();
 });
 
-test("a stopped VM can be started from its console", { skip }, async () => {
+test("a console powers its VM off after a confirmation, and starts it", { skip }, async () => {
   const { page, context } = await visit(browser, { as: admin });
   await page.goto(consoleOf("typewriter"));
   await page.getByText("Connected", { exact: true }).waitFor();
-  site.first.quorate("vm", "stop", "typewriter", "--power-off", "--wait");
+  await button(page, "Power").click();
+  await button(page, "Power off").click();
+  await page.getByText("The VM stops without a guest shutdown").waitFor();
+  assert.equal(showVm("typewriter").status, "Up");
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "power off");
+  await button(page, "Power off").click();
   await page.getByText("The VM is not running.").waitFor();
   await page.getByRole("button", { name: "Start", exact: true }).click();
   await shown(page)
     .getByText(/Booting/)
     .waitFor();
+  await context.close();
+});
+
+test("a console inserts and ejects a CD, and keeps the other drives", { skip }, async () => {
+  const iso = Buffer.alloc(1 << 20);
+  iso.write("\x01CD001", 0x8000, "latin1");
+  writeFileSync(site.image("drivers.iso"), iso);
+  site.first.quorate("disk", "upload", site.image("drivers.iso"));
+  site.first.quorate("vm", "create", "setup", "--firmware", "bios", "--cdrom", "/srv/os.iso", "--cdrom", "none");
+  const { page, context } = await visit(browser, { as: admin, theme: "dark" });
+  await page.goto(`${site.first.url}/screen/setup`);
+  for (const [label, expected] of [
+    ["drivers.iso", /^\/srv\/os.iso,disk:/],
+    ["None (eject)", /^\/srv\/os.iso,$/],
+  ] as const) {
+    await button(page, "Change CD").click();
+    await page.getByLabel("CD-ROM 2").selectOption({ label });
+    assert.deepEqual(await axeViolations(page), []);
+    await sheet.take(page, "change CD");
+    await button(page, "Save").click();
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    assert.match(String(showVm("setup").spec.cdroms), expected);
+  }
+  await context.close();
+});
+
+test("both consoles send special keys, and release a combination in reverse order", { skip }, async () => {
+  const { page, context } = await visit(browser, { as: admin });
+  let sent = "";
+  page.on("websocket", (socket) => socket.on("framesent", ({ payload }) => (sent += Buffer.from(payload).toString("hex"))));
+  // A KeyEvent of RFC 6143, 7.5.4 has the type 4, the down flag, padding and the keysym.
+  const altTab = ["040100000000ffe9", "040100000000ff09", "040000000000ff09", "040000000000ffe9"].join("");
+  for (const [kind, ready, key, bytes] of [
+    ["console", ".xterm-rows :text('Booting')", "Ctrl+W", "17"],
+    ["screen", "canvas:focus", "Alt+Tab", altTab],
+  ] as const) {
+    await page.goto(`${site.first.url}/${kind}/typewriter`);
+    await page.locator(ready).first().waitFor();
+    await button(page, "Send key").click();
+    await sheet.take(page, `${kind} keys`);
+    sent = "";
+    await button(page, key).click();
+    await until(`${key} is sent`, () => assert.ok(sent.includes(bytes), sent));
+  }
   await context.close();
 });
 

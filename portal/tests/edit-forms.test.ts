@@ -35,7 +35,7 @@ test("a site without VMs links to the form and to Storage", async () => {
 
 test("editing a disk keeps the disks that were attached and detached meanwhile", async () => {
   admin.cli(`vm create db --firmware bios ${disk("db", "root")} ${disk("db", "old")}`);
-  await admin.open("/vms/db");
+  await admin.open("/vms/db/hardware");
   await admin.choose("root", "Edit");
   await admin.fill({ "IOPS limit": "500" });
   admin.cli(`vm hotplug db ${disk("db", "data")}`);
@@ -52,7 +52,7 @@ test("editing a disk keeps the disks that were attached and detached meanwhile",
 
 test("the edit of a disk is not applied to another disk that got its device ID", async () => {
   admin.cli(`vm create files --firmware bios ${disk("files", "root")} ${disk("files", "data")}`);
-  await admin.open("/vms/files");
+  await admin.open("/vms/files/hardware");
   await admin.choose("data", "Edit");
   await admin.fill({ "IOPS limit": "500" });
   admin.cli(`vm set files ${disk("files", "root")} --disk id=data,path=/srv/other`);
@@ -71,9 +71,10 @@ test("the VM editor keeps concurrent changes to the settings that the API replac
   await admin.click("Edit");
   await admin.field("Name").waitFor();
   await admin.dialog.locator("details").evaluateAll((groups) => groups.forEach((group) => group.setAttribute("open", "")));
-  await admin.fill({ Hostname: "new", "CPU weight": "200" });
-  admin.cli(`vm set web --user-data ${userData} --cpu-cap 50`);
+  await admin.fill({ Hostname: "new", "CPU weight": "200", Tags: "mine" });
+  admin.cli(`vm set web --user-data ${userData} --cpu-cap 50 --add-tag theirs`);
   await admin.submit();
+  assert.deepEqual(admin.json<VmDetails>("vm show web").metadata?.tags, ["mine", "theirs"]);
   const { first_boot, cpu } = specOf("web");
   assert.deepEqual([first_boot?.host_name, first_boot?.user_data, cpu.weight, cpu.cap_percent], ["new", "#!/bin/sh\n", 200, 50]);
 });

@@ -51,7 +51,7 @@ test("a rejected start is a warning that the search, the VM's history and the ov
   assert.match(await failure("huge1").innerText(), /no host can run VM huge1/);
   assert.deepEqual(await axeViolations(page), []);
 
-  for (const path of ["/vms/huge1", "/"]) {
+  for (const path of ["/vms/huge1/events", "/"]) {
     await page.goto(site.first.url + path);
     await failure("huge1").waitFor();
   }

@@ -4,11 +4,12 @@ import assert from "node:assert/strict";
 import { truncateSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { button, type Cookies, axeViolations, launch, rootOn, visit } from "./browser.ts";
+import { button, type Cookies, axeViolations, launch, rootOn, visit, openTab } from "./browser.ts";
 import { noKvm, powerOffAndClose, serialEcho } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
-import { noMigration, Site } from "./site.ts";
-import { bootFromFile, nameField } from "./vm-form.ts";
+import { noMigration, Site, until } from "./site.ts";
+import { bootFromFile, nameField, fillMemory } from "./vm-form.ts";
+import { rowOf } from "./table.ts";
 
 let site: Site;
 let browser: Browser;
@@ -31,8 +32,8 @@ after(async () => {
   await powerOffAndClose(site);
 });
 
-/** Typing or selecting in a field does not count as a click. */
-function flow(name: string, clicks: number, from: string, go: (page: Page) => Promise<void>): void {
+/** Typing or selecting in a field does not count as a click. `rejections` are the expected HTTP statuses. */
+function flow(name: string, clicks: number, from: string, go: (page: Page) => Promise<void>, rejections: number[] = []): void {
   test(`${name}: ${clicks} ${clicks === 1 ? "click" : "clicks"}`, { skip: noKvm() || noMigration }, async () => {
     const { page, context, consoleErrors } = await visit(browser, { as: root });
     await page.addInitScript(() =>
@@ -41,7 +42,10 @@ function flow(name: string, clicks: number, from: string, go: (page: Page) => Pr
     await page.goto(site.first.url + from);
     await go(page);
     assert.equal(await page.evaluate(() => Number(sessionStorage.getItem("clicks"))), clicks);
-    assert.deepEqual(consoleErrors(), []);
+    assert.deepEqual(
+      consoleErrors().filter((error) => !rejections.some((status) => error.includes(`status of ${status}`))),
+      [],
+    );
     await sheet.take(page, name);
     await context.close();
   });
@@ -60,7 +64,7 @@ flow("create and start a VM", 3, "/vms", async (page) => {
   await button(page, "Create VM").first().click();
   await nameField(page).fill("web1");
   await bootFromFile(page, site.image("web1.raw"));
-  await page.getByLabel("Memory").fill("0.125");
+  await fillMemory(page, "128", "MiB");
   await page.getByText("Firmware and operating system").click();
   await page.getByLabel("Firmware", { exact: true }).selectOption("BIOS");
   await button(page, "Create and start").click();
@@ -89,10 +93,12 @@ flow("console", 1, "/vms", async (page) => {
   await page.locator(".xterm-rows").getByText("web1 is here").last().waitFor();
 });
 
-flow("migrate to an automatically chosen host", 2, "/vms", async (page) => {
+flow("migrate to the recommended host", 3, "/vms", async (page) => {
   const [, target] = hosts();
   await button(page, "Actions for web1").click();
   await page.getByRole("menuitem", { name: "Migrate", exact: true }).click();
+  assert.ok(await page.getByRole("radio", { name: `${target} (recommended)` }).isChecked());
+  await button(page, "Migrate").click();
   await isUp(page, target);
 });
 
@@ -101,10 +107,9 @@ flow("explain the placement of a VM", 1, "/vms", async (page) => {
   await page.getByText(`${hosts()[0]} ranked best of 2 hosts.`).waitFor();
 });
 
-flow("simulate a host failure", 2, "/hosts", async (page) => {
+flow("simulate a host failure", 3, "/hosts", async (page) => {
   await link(page, "n1").click();
-  // The host list has a button with the same name.
-  await page.getByRole("heading", { name: "Fencing", exact: true }).waitFor();
+  await openTab(page, "Fencing");
   await button(page, "Simulate host failure").click();
   // Only one of the two hosts is a voter.
   await page.getByText(/which is not a majority/).waitFor();
@@ -119,19 +124,20 @@ flow("host into maintenance", 3, "/hosts", async (page) => {
   assert.deepEqual(await axeViolations(page), []);
   await sheet.take(page, "maintenance preview");
   await dialog.getByRole("button", { name: "Maintenance", exact: true }).click();
-  await page.getByText("No VMs are running on this host.").waitFor();
+  await link(page, "VMs 0").waitFor();
   site.first.quorate("host", "activate", source);
 });
 
-flow("hot-plug a disk", 3, "/vms", async (page) => {
+flow("hot-plug a disk", 4, "/vms", async (page) => {
   await isUp(page);
   await link(page, "web1").click();
+  await openTab(page, "Hardware");
   await button(page, "Add disk").click();
   await page.getByLabel("Source").selectOption("Existing disk");
   await page.getByLabel("Disk", { exact: true }).selectOption("File on the hosts…");
   await page.getByLabel("Path on the hosts").fill(site.image("data.raw"));
   await button(page, "Add").click();
-  await page.locator(".devices").getByText("disk1").waitFor();
+  await rowOf(page, "disk1").waitFor();
 });
 
 const bootOrder = () =>
@@ -180,6 +186,20 @@ flow("add a host", 2, "/hosts", async (page) => {
   await page.keyboard.press("Escape");
   await link(page, "n3").waitFor();
 });
+
+flow(
+  "see why a host is no migration target",
+  2,
+  "/vms/web1",
+  async (page) => {
+    await until("n3 is in maintenance", () => site.first.quorate("host", "maintenance", "n3", "--wait"));
+    await button(page, "Migrate").click();
+    await page.getByRole("radio", { name: /^n3 .*maintenance/i }).check();
+    await page.getByRole("dialog").locator("[type=submit][aria-disabled=true]").waitFor();
+    assert.deepEqual(await axeViolations(page), []);
+  },
+  [409],
+);
 
 flow("view the site at a past time", 2, "/events", async (page) => {
   const line = page.locator(".log li", { hasText: "VM web1 created" });

@@ -28,8 +28,8 @@ test(
 
     await page.goto(`${site.first.url}/vms`);
     await button(page, "Actions for web1").click();
-    await page.getByRole("menuitem", { name: "Migrate to…" }).click();
-    await dialog.getByRole("combobox").selectOption("n2");
+    await page.getByRole("menuitem", { name: "Migrate", exact: true }).click();
+    await dialog.getByRole("radio", { name: "n2" }).check();
     assert.deepEqual(await axeViolations(page), []);
     await dialog.getByRole("button", { name: "Migrate", exact: true }).click();
     await isUpOn("n2");

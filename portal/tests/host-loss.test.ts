@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { button, launch, visit } from "./browser.ts";
 import { Site, until } from "./site.ts";
+import { fillMemory } from "./vm-form.ts";
 
 test("the page of `quorate web` is marked stale, then fails over to another host", async (t) => {
   const [site, browser] = [await Site.create(), await launch()];
@@ -26,7 +27,7 @@ test("the page of `quorate web` is marked stale, then fails over to another host
   t.diagnostic(`the page was marked stale ${staleAfter} s after the failure, and was live again after ${seconds()} s`);
 
   await button(page, "Edit").click();
-  await page.getByRole("dialog").getByLabel("Memory", { exact: true }).fill("3");
+  await fillMemory(page, "3", "GiB");
   await button(page, "Save").click();
   await page.getByText("3 GiB").waitFor();
 });

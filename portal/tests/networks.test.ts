@@ -22,13 +22,25 @@ import type {
 } from "../src/networks/networks.ts";
 import type { SecurityGroupDetails } from "../src/networks/security-groups.ts";
 import type { VmView } from "../src/views.ts";
-import { axeViolations, button, clippedText, type Cookies, linkOf, rootOn, scrollsHorizontally, visit, type Visitor } from "./browser.ts";
+import {
+  axeViolations,
+  button,
+  clippedText,
+  type Cookies,
+  linkOf,
+  rootOn,
+  scrollsHorizontally,
+  visit,
+  type Visitor,
+  openTab,
+} from "./browser.ts";
 import { HOST_ADDRESS, launchInNamespace, SPARE_ADDRESS } from "./browser-namespace.ts";
 import { definition, NICS } from "./host-network.ts";
 import { HEADER_BLOCKS, PACKET_BLOCK } from "./pcapng.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 import { bootFromFile, nameField } from "./vm-form.ts";
+import { rowOf, tableOf } from "./table.ts";
 
 const PASSWORD = "a long test password";
 const PHONE = { width: 320, height: 640 };
@@ -128,6 +140,7 @@ async function createVm(page: Page, name: string, fillNic: () => Promise<unknown
   await sheet.take(page, `create ${name}`);
   await button(page, "Create").click();
   await heading(page, name).waitFor();
+  await openTab(page, "Hardware");
 }
 
 async function signIn(user: string, grant: string): Promise<Visitor> {
@@ -210,7 +223,9 @@ test("a new VM is on the default network unless the user selects another, a brid
   assert.deepEqual(nicsOf("web1"), [["net0", "", "default", null]]);
   const ip = showVm("web1").addresses?.[0]?.ip ?? "";
   assert.match(ip, /^10\.231\.2\.\d+$/);
-  await page.locator(".devices").getByText(`default, ${ip}`).waitFor();
+  await rowOf(page, /default/)
+    .getByText(ip, { exact: true })
+    .waitFor();
   await page.getByText("quorate vm ssh web1", { exact: true }).waitFor();
 
   await createVm(page, "db1", async () => {
@@ -233,7 +248,7 @@ test("a new VM is on the default network unless the user selects another, a brid
 
   await createVm(page, "isolated", () => source.selectOption("none"));
   assert.deepEqual(nicsOf("isolated"), []);
-  await page.locator(".devices li").waitFor();
+  await rowOf(page, "root").waitFor();
   assert.equal(await page.getByText("quorate vm ssh").count(), 0);
   assert.deepEqual(consoleErrors(), []);
   await context.close();
@@ -241,11 +256,13 @@ test("a new VM is on the default network unless the user selects another, a brid
 
 test("adding a NIC and editing the VM keep its networks, pinned addresses and limits", async () => {
   quorate("vm nic db1 net0 --rate-out 10Mbit");
-  const { page, context, dialog, consoleErrors } = await open("/vms/db1");
+  const { page, context, dialog, consoleErrors } = await open("/vms/db1/hardware");
   await button(page, "Add NIC").click();
   await textbox(dialog, "IP address").fill("10.231.2.60");
   await submit(page, "quorate vm hotplug db1 --nic id=net1,network=default,ip=10.231.2.60");
-  await page.locator(".devices").getByText("default, 10.231.2.60").waitFor();
+  await rowOf(page, /default/)
+    .getByText("10.231.2.60")
+    .waitFor();
 
   await button(page, "Edit").click();
   await dialog.getByLabel("vCPUs").fill("1");
@@ -352,7 +369,7 @@ test("a bridge is adopted and checked, and its profiles and the MAC pool are edi
 });
 
 test("a NIC gets a profile, its link is set down and up, and a copy of the VM keeps both", async () => {
-  const { page, context, dialog, consoleErrors } = await open("/vms/isolated");
+  const { page, context, dialog, consoleErrors } = await open("/vms/isolated/hardware");
   const ports = (vm: string) => showVm(vm).spec.nics.map(({ network, profile, link_down }) => [network, profile, link_down ?? false]);
   await button(page, "Add NIC").click();
   await textbox(dialog, "IP address").fill("10.231.2.61");
@@ -391,7 +408,8 @@ test("global search finds a network, whose addresses link to their VMs", async (
   assert.match(await rows.innerText(), /db1\s+10\.231\.1\.50\s+fd[0-9a-f:]+\s+net0, (?:[0-9a-f]{2}:){5}[0-9a-f]{2}\s+db1\.lab\.internal/);
   await link(rows, "db1").click();
   await heading(page, "db1").waitFor();
-  await link(page.locator(".devices"), "default").click();
+  await openTab(page, "Hardware");
+  await link(tableOf(page, "NICs"), "default").click();
   await heading(page, "default").waitFor();
   assert.deepEqual(consoleErrors(), []);
   await context.close();
@@ -445,7 +463,7 @@ test("a security group is created, its rules are added and revoked, and its page
 });
 
 test("a NIC gets groups and a limit without reverting a concurrent change, and links to its groups", async () => {
-  const { page, context, dialog, consoleErrors } = await open("/vms/web1");
+  const { page, context, dialog, consoleErrors } = await open("/vms/web1/hardware");
   await page.setViewportSize(PHONE);
   await button(page, "Edit: net0").click();
   await dialog.getByText("passes only the traffic that one of their rules allows").waitFor();
@@ -461,7 +479,7 @@ test("a NIC gets groups and a limit without reverting a concurrent change, and l
   await page.getByText("Inbound limit: 2500Mbit", { exact: true }).waitFor();
   await assertAccessibleAndFits(page, "NIC policy");
 
-  await link(page.locator(".devices"), "web").click();
+  await link(tableOf(page, "NICs"), "web").click();
   await heading(page, "web").waitFor();
   assert.equal(await link(page.getByLabel("NICs", { exact: true }), "web1").getAttribute("href"), "/vms/web1");
   assert.deepEqual(consoleErrors(), []);
@@ -470,7 +488,7 @@ test("a NIC gets groups and a limit without reverting a concurrent change, and l
 
 test("a NIC becomes a mirror port only after the user has removed its groups", async () => {
   quorate("vm nic db2 net0 --groups db --rate-in 1Mbit");
-  const { page, context, dialog } = await open("/vms/db2");
+  const { page, context, dialog } = await open("/vms/db2/hardware");
   await button(page, "Edit: net0").click();
   await dialog.getByText("It has no traffic of its own").waitFor();
   await select(dialog, "Port mirroring").selectOption("on");
@@ -481,12 +499,12 @@ test("a NIC becomes a mirror port only after the user has removed its groups", a
   await textbox(dialog, "Inbound limit").fill("");
   await submit(page, "quorate vm nic db2 net0 --groups none --rate-in none --mirror on");
   assert.deepEqual(policiesOf("db2"), [[[], 0, 0, true]]);
-  await page.locator(".devices").getByText("Mirror port", { exact: true }).waitFor();
+  await tableOf(page, "NICs").getByText("Mirror port", { exact: true }).waitFor();
   await context.close();
 });
 
 test("a capture is downloaded, and keeps its complete packets if it is stopped or interrupted", async () => {
-  const { page, context, dialog } = await open("/vms/web1");
+  const { page, context, dialog } = await open("/vms/web1/hardware");
   const start = () => dialog.locator("[type=submit]").click();
   const complete = Buffer.concat([...HEADER_BLOCKS, PACKET_BLOCK, PACKET_BLOCK]);
   const assertDownloads = async (action: () => Promise<void>) => {
@@ -625,7 +643,7 @@ test("network pages are accessible and fit a phone", async () => {
       ["/security-groups", ".entries li"],
       ["/security-groups/web", ".log li"],
       ["/inbound-access", ".row-actions"],
-      ["/vms/isolated", ".nic-link button"],
+      ["/vms/isolated/hardware", "[data-table=vm-nics] [data-row]"],
       ["/new-vm", "option[value='network:lab']"],
     ] as const) {
       await page.goto(site.first.url + path);
@@ -684,7 +702,7 @@ test("a cluster admin can select a network and groups for a new VM, and edit a N
   await page.goto(`${site.first.url}/new-vm`);
   assert.equal(await select(page, "Network").inputValue(), "network:default");
   await checkbox(page, "web").waitFor();
-  await page.goto(`${site.first.url}/vms/web1`);
+  await page.goto(`${site.first.url}/vms/web1/hardware`);
   await button(page, "Edit: net0").click();
   await checkbox(page.getByRole("dialog"), "db").waitFor();
   assert.deepEqual(consoleErrors(), []);
@@ -696,12 +714,12 @@ test("a VM's user sees its address and groups, and the portal requests no list o
   const { page, context, consoleErrors } = await signIn("uma", "admin --vm db1");
   const requests: string[] = [];
   page.on("request", (request) => requests.push(request.url()));
-  await page.goto(`${site.first.url}/vms/db1`);
-  await page.locator(".devices").getByText("lab, 10.231.1.50").waitFor();
+  await page.goto(`${site.first.url}/vms/db1/hardware`);
+  await rowOf(page, /lab/).getByText("10.231.1.50").waitFor();
   assert.equal(await link(page, "lab").count(), 0);
-  await page.locator(".devices").getByText("Security groups: db", { exact: true }).waitFor();
+  await tableOf(page, "NICs").getByText("Security groups: db", { exact: true }).waitFor();
   assert.equal(await link(page, "db").count(), 0);
-  for (const name of ["Set link down: net0", "Edit: net0", "Capture: net0"]) assert.equal(await button(page, name).count(), 0, name);
+  for (const name of ["Set link down: net0", "Edit: net0", "Capture: net0"]) assert.ok(await button(page, name).isDisabled(), name);
   await page.keyboard.press("Control+k");
   await page.getByRole("dialog").getByRole("combobox").fill("db");
   await page.getByRole("option", { name: "db1" }).waitFor();
@@ -858,7 +876,7 @@ test("a host's network is changed in one trial and released, and network roles a
   const mocked = /\/v1\/(hosts\/[^/]+\/network|(clusters\/[^/]+\/)?network-roles)/;
   const { page, context } = await visit(browser, { as: root });
   await page.route(mocked, respond);
-  await page.goto(`${site.first.url}/hosts/n1`);
+  await page.goto(`${site.first.url}/hosts/n1/network`);
   const dialog = page.getByRole("dialog");
   const save = async (name: string) => {
     assert.deepEqual(await axeViolations(page), [], name);
@@ -940,7 +958,7 @@ test("a host's network is changed in one trial and released, and network roles a
   await viewer.page.route(mocked, respond);
   await viewer.page.setViewportSize(PHONE);
   await viewer.page.emulateMedia({ colorScheme: "dark" });
-  await viewer.page.goto(`${site.first.url}/hosts/n1`);
+  await viewer.page.goto(`${site.first.url}/hosts/n1/network`);
   for (const text of ["10-quorate-br0.network", "did not work after a reboot", "Confirm the change"])
     await viewer.page.getByText(text).waitFor();
   assert.equal(await viewer.page.locator(".host-network button").count(), 0);

@@ -14,9 +14,10 @@ import { PROGRAMS, Site, until } from "./site.ts";
 const PAGES = [
   { path: "/", en: "Overview", ko: "개요", loaded: ".log li" },
   { path: "/vms", en: "VMs", ko: "가상 머신", loaded: ".data-table .notice" },
-  { path: "/vms/web1", en: "web1", ko: "web1", loaded: ".devices li" },
+  { path: "/vms/web1", en: "web1", ko: "web1", loaded: ".facts dd div" },
+  { path: "/vms/web1/hardware", en: "web1", ko: "web1", loaded: "[data-row]" },
   { path: "/hosts", en: "Hosts", ko: "호스트", loaded: "[data-row]" },
-  { path: "/hosts/n1", en: "n1", ko: "n1", loaded: ".log li" },
+  { path: "/hosts/n1", en: "n1", ko: "n1", loaded: ".panel + .panel .facts" },
   { path: "/clusters", en: "Clusters", ko: "클러스터", loaded: ".clusters h3" },
   { path: "/new-vm", en: "Create VM", ko: "가상 머신 생성", loaded: ".create" },
   { path: "/rehearse", en: "Simulate host failure", ko: "호스트 장애 시뮬레이션", loaded: ".racks label" },

@@ -9,6 +9,7 @@ import { Admin } from "./admin.ts";
 import { noKvm, serialEcho } from "./guest.ts";
 import { until } from "./site.ts";
 import { nameField } from "./vm-form.ts";
+import { openTab } from "./browser.ts";
 
 /** Each name is the prefix of all that its project has, and occurs nowhere else. */
 const PROJECTS = ["mango", "lychee"] as const;
@@ -74,6 +75,8 @@ for (const project of PROJECTS) {
 
     await member.open("/new-vm");
     await nameField(page).fill(`${project}-db`);
+    await page.getByLabel("Source").selectOption("Existing disk");
+    assert.doesNotMatch((await page.locator("form.create").textContent()) ?? "", /bridge|File on the hosts/i);
     // The form selects the only image that the member has.
     await page.getByLabel("Source").selectOption("Disk image");
     await page.getByLabel("Instance type").selectOption("tiny");
@@ -81,14 +84,17 @@ for (const project of PROJECTS) {
     await page.getByText("Firmware and operating system").click();
     await page.getByLabel("Firmware", { exact: true }).selectOption("BIOS");
     await member.click("Create");
+    await openTab(page, "Hardware");
     await member.click("Add disk");
     await member.fill({ Size: "0.125" });
     await member.submit();
+    await openTab(page, "Snapshots");
     await member.click("Create template");
     await member.fill({ Name: `${project}-gold` });
     await member.submit();
     await jobsEnded();
 
+    await openTab(page, "Backups");
     await member.click("Back up now");
     await member.submit();
     await page.getByRole("button", { name: `Actions for ${project}-db (` }).click();
@@ -149,7 +155,11 @@ test("no page or response shows another project, and no request is denied", asyn
     member.page.on("request", (request) => request.method() === "GET" && /\/v1\/(?!rows)/.test(request.url()) && reads.add(request.url()));
     const pages = {
       "/vms": `${own}-copy`,
-      [`/vms/${own}-db`]: "vault",
+      [`/vms/${own}-db`]: "Machine type",
+      [`/vms/${own}-db/hardware`]: "virtio-blk",
+      [`/vms/${own}-db/snapshots`]: "Backup checkpoint",
+      [`/vms/${own}-db/backups`]: "vault",
+      [`/vms/${own}-db/events`]: "created",
       "/new-vm": "Source",
       "/storage": `${own}-gold@1`,
       "/security-groups": `${own}-web`,

@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { gzipSync } from "node:zlib";
-import { button, clippedText, axeViolations, scrollsHorizontally, launch, rootOn, visit } from "./browser.ts";
+import { button, clippedText, axeViolations, scrollsHorizontally, launch, rootOn, visit, openTab } from "./browser.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 
@@ -80,13 +80,18 @@ test("an upload is resumed, snapshotted, restored, and becomes a template, a VM 
   first.quorate("vm", "create", "web1", "--kernel", site.image("kernel"), "--disk", "id=root,path=disk:os");
   await page.goto(`${first.url}/vms/web1`);
   await page.getByText("os, 17 MiB").waitFor();
+  await openTab(page, "Snapshots");
   await button(page, "Create snapshot").click();
   await finish("fresh");
   first.quorate("vm", "set", "web1", "--memory", "3GiB");
+  await openTab(page, "Summary");
   await page.getByText("3 GiB").waitFor();
-  await choose("fresh", "Restore");
+  await openTab(page, "Snapshots");
+  await button(page, "Restore").click();
   await finish();
+  await openTab(page, "Summary");
   await page.getByText("512 MiB").waitFor();
+  await openTab(page, "Snapshots");
   await sheet.take(page, "snapshots");
   await button(page, "Create template").click();
   await finish("gold");

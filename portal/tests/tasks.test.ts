@@ -101,7 +101,7 @@ test("the failed tasks link to the failed requests", async () => {
 test("the fencing summary of a host is a list", async () => {
   const clauses = (json("host show n1") as { item: Schema<"HostView"> }).item.fencing.split("; ");
   assert.ok(clauses.length > 1);
-  await page.goto(`${site.first.url}/hosts/n1`);
+  await page.goto(`${site.first.url}/hosts/n1/fencing`);
   await page.locator(".fencing li").nth(1).waitFor();
   assert.doesNotMatch(await page.locator(".fencing").innerText(), /;/);
   await sheet.take(page, "fencing");

@@ -6,11 +6,23 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { button, type Cookies, clippedText, axeViolations, scrollsHorizontally, launch, rootOn, visit, type Visitor } from "./browser.ts";
+import {
+  button,
+  type Cookies,
+  clippedText,
+  axeViolations,
+  scrollsHorizontally,
+  launch,
+  rootOn,
+  visit,
+  type Visitor,
+  openTab,
+} from "./browser.ts";
 import { BASE, certify, CLIENT, HOSTILE_NAME, type TokenOverrides, newKeys, Provider, READER, Slapd } from "./directories.ts";
 import { noKvm, powerOffAndClose, serialEcho, start } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { type ApiResponse, Site } from "./site.ts";
+import { fillMemory } from "./vm-form.ts";
 
 let site: Site;
 let browser: Browser;
@@ -177,10 +189,11 @@ test("a user with per-VM roles sees only those VMs as roles are granted and revo
   quorate("role grant viewer --user bob@corp --vm web2");
   await heading(page, "web2").waitFor();
   await page.getByRole("link", { name: "web1" }).click();
+  await openTab(page, "Hardware");
   await button(page, "Add disk").hover();
   await page.getByText("It needs the role admin on the cluster").waitFor();
   await button(page, "Edit").click();
-  await page.getByRole("dialog").getByLabel("Memory", { exact: true }).fill("3");
+  await fillMemory(page, "3", "GiB");
   await button(page, "Save").click();
   await page.getByText("3 GiB").waitFor();
   await sheet.take(page, "one of mine");

@@ -10,3 +10,8 @@ export async function bootFromFile(page: Page, path: string): Promise<void> {
   await page.getByLabel("Boot disk").selectOption("File on the hosts…");
   await page.getByLabel("Path on the hosts").fill(path);
 }
+
+export async function fillMemory(page: Page, size: string, unit: "MiB" | "GiB"): Promise<void> {
+  await page.getByRole("spinbutton", { name: "Memory", exact: true }).fill(size);
+  await page.getByLabel("Memory unit", { exact: true }).selectOption(unit);
+}

@@ -8,11 +8,12 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Browser, Locator, Page } from "playwright-core";
 import type { VmDetails } from "../src/vms/details.ts";
-import { axeViolations, button, launch, rootOn, scrollsHorizontally, visit } from "./browser.ts";
+import { axeViolations, button, launch, rootOn, scrollsHorizontally, visit, openTab } from "./browser.ts";
 import { noKvm, powerOffAndClose, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 import { nameField } from "./vm-form.ts";
+import { cellOf, rowOf } from "./table.ts";
 
 const MIB = 1 << 20;
 const GIB = 1 << 30;
@@ -310,13 +311,15 @@ test("the editor changes the same settings as the CLI, and keeps the others", as
 });
 
 test("a disk is added, edited, resized, moved, detached and attached, and a CD is changed", async () => {
-  await open("/vms/win1");
+  await open("/vms/win1/hardware");
   await button(page, "Add disk").click();
   await field("Size").fill("2");
   await pick("Storage domain", "fast");
   await field("Bus").selectOption("scsi");
   await submit("add disk");
-  await page.getByText("win1-disk1, 2 GiB").waitFor();
+  await rowOf(page, /win1-disk1/)
+    .getByText("2 GiB")
+    .waitFor();
   await choose("disk1", "Edit");
   await field("IOPS limit").fill("500");
   await submit("edit device");
@@ -329,7 +332,7 @@ test("a disk is added, edited, resized, moved, detached and attached, and a CD i
   await choose("disk1", "Move");
   await pick("Storage domain", "slow");
   await submit("move");
-  await page.locator(".devices li", { hasText: "win1-disk1" }).getByText("on slow").waitFor();
+  await cellOf(page, "disk1", "Storage domain").getByText("slow").waitFor();
   await choose("disk1", "Detach");
   await submit("detach");
   const { bytes, storage, vms } = disk("win1-disk1");
@@ -339,7 +342,7 @@ test("a disk is added, edited, resized, moved, detached and attached, and a CD i
   await submit("change CD");
   assert.deepEqual(vm("win1").spec.cdroms, [`disk:${disk("rescue.iso").id}`]);
 
-  await open("/vms/web2");
+  await open("/vms/web2/hardware");
   await button(page, "Add disk").click();
   await field("Source").selectOption("Existing disk");
   await pick("Disk", "win1-disk1");
@@ -375,7 +378,7 @@ test("the storage page copies, edits, downloads and adopts disks", async () => {
 });
 
 test("a snapshot is previewed, undone and committed, scheduled, and becomes a clone and a template", async () => {
-  await open("/vms/web2");
+  await open("/vms/web2/snapshots");
   await button(page, "Create snapshot").click();
   await nameField(page).fill("fresh");
   await field("Description").fill("before the upgrade");
@@ -404,6 +407,7 @@ test("a snapshot is previewed, undone and committed, scheduled, and becomes a cl
   await heading("web3");
   assertContent("web3-root", site.image("os.raw"));
 
+  await openTab(page, "Snapshots");
   await button(page, "Schedule").click();
   await field("Interval").selectOption("Every 4 hours");
   await field("Snapshots to keep").fill("3");
@@ -474,6 +478,29 @@ test("the operator of a VM sees the names and sizes of its disks", async () => {
   await context.close();
 });
 
+test("a VM that no host fits keeps its Start button and shows the reason, also to its operator", async () => {
+  quorate("vm create huge --kernel /srv/kernel --memory 4TiB");
+  const operator = await signIn("otto", "operator --vm huge");
+  await open("/vms/huge");
+  for (const on of [page, operator.page]) {
+    assert.match(await on.locator(".blocked-start").innerText(), /^This VM cannot start\. .*memory/);
+    assert.ok(await button(on, "Start").isDisabled());
+    await review("blocked start", on);
+  }
+  await operator.context.close();
+  quorate("vm set huge --memory 128MiB");
+  await page.locator(".blocked-start").waitFor({ state: "detached" });
+  await button(page, "Start").click({ trial: true });
+});
+
+test("a NIC shows its generated MAC address", async () => {
+  quorate("vm create wired --kernel /srv/kernel --nic id=lan,bridge=br0");
+  await open("/vms/wired/hardware");
+  const mac = await cellOf(page, "lan", "MAC address").innerText();
+  assert.match(mac, /^([\da-f]{2}:){5}[\da-f]{2}$/);
+  assert.throws(() => quorate(`vm create twin --kernel /srv/kernel --nic id=lan,bridge=br0,mac=${mac}`), /MAC/i);
+});
+
 test("a running VM has named pending changes, a balloon, memory snapshots, guest actions and usage", { skip: noKvm() }, async () => {
   quorate("vm start web1 --wait");
   quorate("vm set web1 --vcpus 1 --on-panic pause --migrate-bandwidth 50");
@@ -487,7 +514,8 @@ test("a running VM has named pending changes, a balloon, memory snapshots, guest
     .waitFor();
   await review("pending changes");
   await choose("guest of web1", "Set balloon target");
-  await field("Memory").fill("0.09375");
+  assert.deepEqual([await field("Memory", dialog).inputValue(), await field("Memory unit").inputValue()], ["128", "MiB"]);
+  await field("Memory", dialog).fill("96");
   await submit("balloon");
   assert.equal(vm("web1").memory_target_mib, 96);
 
@@ -515,7 +543,7 @@ test("a running VM has named pending changes, a balloon, memory snapshots, guest
   assert.deepEqual(JSON.parse(await dialog.locator("pre").innerText()), { path: "/bin/sh", arguments: ["-c", "echo 안녕"], wait_s: 30 });
   await submit("output");
 
-  await button(page, "Create snapshot").click();
+  await choose("web1", "Create snapshot…");
   await field("Save memory").check();
   await submit();
   assert.equal(snapshots("web1").snapshots[0]?.memory, true);
@@ -534,7 +562,7 @@ test("a running VM has named pending changes, a balloon, memory snapshots, guest
 });
 
 test("the preview of a snapshot of a running VM names the next step", { skip: noKvm() }, async () => {
-  await open("/vms/web1");
+  await open("/vms/web1/snapshots");
   await choose(snapshots("web1").snapshots[0]?.name ?? "", "Preview");
   assert.match(await dialog.getByRole("alert").innerText(), /must be stopped for this operation; shut that VM down first$/);
 });

@@ -31,6 +31,7 @@ export function MigrateDialog({ row, close }: { row: VmRow; close: () => void })
   const to = selected ?? best;
   const manual = useDryRun(to === best ? null : requestTo(to));
   const { error } = to === best ? automatic : manual;
+  const isExplained = targets.some(({ name, reason }) => name === to && reason !== undefined);
   const isRanked = automatic.events !== null || automatic.error !== null;
   return (
     <Dialog
@@ -59,7 +60,7 @@ export function MigrateDialog({ row, close }: { row: VmRow; close: () => void })
       ) : (
         <p>{catalog.actions.loadingText}</p>
       )}
-      {error && <RequestError error={forForm(error)} />}
+      {error && !isExplained && <RequestError error={forForm(error)} />}
     </Dialog>
   );
 }
