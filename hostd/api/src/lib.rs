@@ -16,7 +16,7 @@
 //! - [`guest`]: guest agent requests.
 //! - [`support`]: host diagnostics.
 //! - [`sample`]: host measurements; [`usage`]: rates between two samples; [`chart`]: time series of those rates.
-//! - [`event`]: the event stream; [`cursor`]: a position in it; [`webhook`]: its receivers; [`display`]: event summaries.
+//! - [`event`]: the event stream; [`cursor`]: a position in it; [`webhook`]: its receivers; [`describe`]: its sentences.
 //! - [`rows`]: live table rows for user interfaces.
 //! - [`session`]: browser sessions; [`users`]: users, roles and directories.
 //! - [`token_text`] and [`secret`]: the text format of tokens, and wrappers that keep secrets out of logs.
@@ -36,6 +36,7 @@ pub mod cluster;
 pub mod credentials;
 pub mod cursor;
 pub mod data_center;
+pub mod describe;
 pub mod diff;
 pub mod digest;
 pub mod display;

@@ -137,7 +137,7 @@ fn metadata_is_shown_searched_and_imported_with_its_domain() {
     host.rejects("vm delete web1", "delete protection");
     host.ok("vm set web2 --rename web3 --tag none");
     host.ok("vm set web3 --rename web2");
-    assert!(host.ok("events --kind VmMetadataChanged --entity vm/web1").contains("tags=eu,old,prod"));
+    assert!(host.ok("events --kind VmMetadataChanged --entity vm/web1").contains("its tags are eu, old, prod"));
     let events = host.ok("--dry-run vm set web2 --tag a --vcpus 2");
     assert!(events.contains("VmSpecChanged") && events.contains("VmMetadataChanged"), "{events}");
 

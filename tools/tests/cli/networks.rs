@@ -240,7 +240,7 @@ fn a_bridge_is_adopted_and_its_guests_follow_links_and_profiles_with_tun_with_kv
     assert!(rules.contains("mtu 9000") && rules.contains("vlan id { 10, 20-29 } accept"), "{rules}");
     host.rejects("vm hotplug web --nic id=net2,network=br-0", "all 2 addresses of the MAC pool are in use");
     assert!(host.ok("status").contains("the MAC pool of cluster"));
-    assert!(host.ok("events --entity network/br-0").contains("profile router: filter vlan, trunk 10, 20-29"));
+    assert!(host.ok("events --entity network/br-0").contains("profile router has filter vlan and trunk 10, 20-29"));
     host.rejects("network profile delete br-0 router", "in use by VM web");
 }
 

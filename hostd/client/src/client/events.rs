@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use hostd_api::describe::DESCRIBE_HEADER;
 use hostd_api::event::{self, EventView, EventsQuery, StartFrom, StateItem, StreamPosition};
 use hostd_api::problem::Code;
 use hostd_api::{Cursor, Problem};
@@ -38,7 +39,10 @@ pub struct EventStream<'a> {
     parser: SseParser,
     /// Items that were received but not yet returned. Errors are queued in order, because the stream resumes after the
     /// last returned item, so earlier items must be returned first.
-    ready: VecDeque<Result<StreamItem, ClientError>>,
+    ready: VecDeque<Result<(StreamItem, Option<String>), ClientError>>,
+    /// Whether the host is to send the sentence of each event.
+    describe: bool,
+    sentence: Option<String>,
     /// The position after the last returned item.
     cursor: Option<Cursor>,
     ended: bool,
@@ -47,6 +51,15 @@ pub struct EventStream<'a> {
 impl Client {
     /// Opens the stream. Fails if the query is rejected or no connection is possible.
     pub async fn events(&self, query: EventsQuery) -> Result<EventStream<'_>, ClientError> {
+        self.open_events(query, false).await
+    }
+
+    /// Like [`Client::events`], for callers of [`EventStream::sentence`].
+    pub async fn described_events(&self, query: EventsQuery) -> Result<EventStream<'_>, ClientError> {
+        self.open_events(query, true).await
+    }
+
+    async fn open_events(&self, query: EventsQuery, describe: bool) -> Result<EventStream<'_>, ClientError> {
         let mut stream = EventStream {
             client: self,
             query,
@@ -54,6 +67,8 @@ impl Client {
             whom: String::new(),
             parser: SseParser::default(),
             ready: VecDeque::new(),
+            describe,
+            sentence: None,
             cursor: None,
             ended: false,
         };
@@ -68,6 +83,11 @@ impl EventStream<'_> {
         self.cursor
     }
 
+    /// The sentence of the last returned event. Hosts before release 0.4 send none.
+    pub fn sentence(&self) -> Option<&str> {
+        self.sentence.as_deref()
+    }
+
     /// The next item; `None` after [`StreamItem::End`].
     pub async fn next(&mut self) -> Result<Option<StreamItem>, ClientError> {
         loop {
@@ -75,7 +95,8 @@ impl EventStream<'_> {
                 return Ok(None);
             }
             match self.ready.pop_front() {
-                Some(Ok(item)) => {
+                Some(Ok((item, sentence))) => {
+                    self.sentence = sentence;
                     self.remember(&item);
                     return Ok(Some(item));
                 }
@@ -116,7 +137,8 @@ impl EventStream<'_> {
         let mut events = Vec::new();
         self.parser.push(&chunk, &mut events).map_err(|error| ClientError::Stream { why: error.to_string() })?;
         for event in &events {
-            self.ready.extend(item_of(event).transpose());
+            let sentence = if self.describe { sentence_of(event) } else { None };
+            self.ready.extend(item_of(event).map(|item| item.map(|item| (item, sentence))).transpose());
         }
         Ok(())
     }
@@ -149,9 +171,10 @@ impl EventStream<'_> {
             self.query.after = Some(cursor.to_string());
             self.query.from = None;
         }
-        let query = &self.query;
+        let (query, describe) = (&self.query, self.describe);
         let open = self.client.send(|endpoint| {
-            endpoint.request(Method::GET, &["v1", "events"]).query(query).header(header::ACCEPT, "text/event-stream")
+            let request = endpoint.request(Method::GET, &["v1", "events"]).query(query);
+            request.header(header::ACCEPT, "text/event-stream").header(DESCRIBE_HEADER, describe.to_string())
         });
         let (endpoint, response) = match tokio::time::timeout(IDLE_TIMEOUT, open).await {
             Ok(opened) => opened?,
@@ -164,6 +187,10 @@ impl EventStream<'_> {
         self.parser = SseParser::default();
         Ok(())
     }
+}
+
+fn sentence_of(event: &SseEvent) -> Option<String> {
+    body::<serde_json::Value>(event).ok()?["description"]["text"].as_str().map(str::to_owned)
 }
 
 fn item_of(event: &SseEvent) -> Result<Option<StreamItem>, ClientError> {

@@ -1,4 +1,5 @@
 //! Middleware that reports failed writes and denied streams to [`crate::operations::audit`].
+//! It also detects dry runs, which are described instead.
 
 use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
@@ -10,8 +11,8 @@ use axum::response::Response;
 use hostd_api::Problem;
 use hostd_node::admission::RequestKind;
 
-use super::Api;
 use super::extract::{DryRun, client_address, site_requester};
+use super::{Api, describe};
 use crate::operations::Requester;
 use crate::operations::audit::{FailedRequest, request_failed};
 
@@ -25,6 +26,10 @@ pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Re
     let dry_run = DryRun::default();
     parts.extensions.insert(dry_run.clone());
     let mut response = next.run(Request::from_parts(parts.clone(), body)).await;
+    if dry_run.0.load(Ordering::Relaxed) && response.status().is_success() && describe::is_requested(&parts.headers) {
+        let Ok(requester) = site_requester(&parts, &api) else { return response };
+        return describe::dry_run(requester, response).await;
+    }
     let status = response.extensions().get::<Problem>().map(|problem| problem.status);
     let is_recorded = match status {
         _ if !parts.method.is_safe() => !dry_run.0.load(Ordering::Relaxed),
@@ -66,4 +71,19 @@ fn is_audited(method: &Method, route: &str) -> bool {
     let is_sign_in =
         *method == Method::POST && route.starts_with("/v1/session") && !route.starts_with("/v1/session/totp");
     !is_sign_in && !["/v1/rehearsals", "/v1/imports/preview"].contains(&route)
+}
+
+#[cfg(test)]
+mod tests {
+    use hostd_api::describe::has_request_phrase;
+
+    use super::*;
+
+    #[test]
+    fn every_audited_route_has_a_phrase() {
+        let audited = crate::api::all_routes().filter(|route| is_audited(&route.method, route.path));
+        let operations = audited.map(|route| format!("{} {}", route.method, route.path));
+        let missing: Vec<String> = operations.filter(|operation| !has_request_phrase(operation)).collect();
+        assert!(missing.is_empty(), "add rows to hostd/api/src/describe/requests.txt for {missing:?}");
+    }
 }

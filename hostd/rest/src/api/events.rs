@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::extract::Params;
 use super::failure::Failure;
 use super::route::routes;
-use super::{Api, sse};
+use super::{Api, describe, sse};
 use crate::operations::{Reader, subscriptions};
 
 const LAST_EVENT_ID: &str = "last-event-id";
@@ -48,7 +48,8 @@ async fn subscribe(
         Some(Ok(text)) => Some(text),
         Some(Err(_)) => return Err(Failure::new(Code::BadRequest, "the header Last-Event-ID is not a cursor")),
     };
-    Ok(sse::answer(subscriptions::events(reader, &query, filter, last_event_id, cancel).await?))
+    let describe = describe::is_requested(&headers);
+    Ok(sse::answer(subscriptions::event_frames(reader, describe, &query, filter, last_event_id, cancel).await?))
 }
 
 #[doc(hidden)]

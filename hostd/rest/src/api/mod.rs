@@ -18,6 +18,7 @@ mod console;
 mod content;
 mod csrf;
 mod data_centers;
+mod describe;
 mod diff;
 mod digest;
 mod disks;

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use axum::Json;
 use hostd_api::DRY_RUN;
+use hostd_api::describe::EventDescription;
 use hostd_api::event::{EventView, StateItem, StreamPosition};
 use hostd_api::rows::{Rows, RowsMark, Synced};
 use hostd_api::session::SESSION_COOKIE;
@@ -37,7 +38,7 @@ static DOCUMENT_TEXT: LazyLock<String> = LazyLock::new(|| document().to_string()
              return their seq; pass it as `min_seq` to read your own write. The query parameter `project` selects the \
              owner of what a request creates, and filters lists."
     ),
-    components(schemas(EventView, StateItem, StreamPosition, Rows, Synced, RowsMark))
+    components(schemas(EventView, EventDescription, StateItem, StreamPosition, Rows, Synced, RowsMark))
 )]
 pub struct Description;
 
@@ -92,6 +93,7 @@ pub fn document() -> Value {
         "description": "The settings that reach beyond the VM and are kept: `links`, `nic-settings`, `probes`, \
             `resources` or `all`. The others are dropped, and listed in `notices`.",
     });
+    schemas["EventView"]["properties"]["description"] = json!({"$ref": "#/components/schemas/EventDescription"});
     describe_headers(&mut document);
     document
 }

@@ -28,6 +28,7 @@ pub mod console;
 pub mod content;
 pub mod credentials;
 pub mod data_centers;
+pub mod describe;
 pub mod directories;
 pub mod disks;
 pub mod domains;

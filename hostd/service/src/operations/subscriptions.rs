@@ -37,7 +37,19 @@ const QUEUED_FRAMES: usize = 4;
 
 /// The event log as frames. The stream ends when `cancel` is canceled or the caller loses read access.
 pub async fn events(
+    reader: Reader,
+    query: &EventsQuery,
+    filter: EventFilter,
+    last_event_id: Option<&str>,
+    cancel: CancellationToken,
+) -> Result<mpsc::Receiver<Bytes>, Problem> {
+    event_frames(reader, false, query, filter, last_event_id, cancel).await
+}
+
+/// Like [`events`]. With `describe`, each event has its sentence.
+pub async fn event_frames(
     Reader { host, caller }: Reader,
+    describe: bool,
     query: &EventsQuery,
     filter: EventFilter,
     last_event_id: Option<&str>,
@@ -69,8 +81,9 @@ pub async fn events(
         Some(fold) => source.cursor_after(fold.head.seq),
         None => begin.after,
     };
+    let names = if describe { Some(source.names.read(&member).await) } else { None };
     let pump = Pump {
-        reader: reader::Reader::new(after, filter).limited_to(projects),
+        reader: reader::Reader::new(after, filter).limited_to(projects).describing(names),
         source,
         snapshot,
         follow,

@@ -138,8 +138,25 @@ fn visible(reader: &FilteredReader, state: &State, mut tasks: Vec<TaskView>) -> 
     tasks
 }
 
-/// Applies `view` to a state and to the log that ends at the same seq.
+/// Like [`read_log`], with the names of deleted VMs and hosts.
 async fn read(
+    host: &Host,
+    query: &ReadQuery,
+    view: impl FnOnce(&State, &TaskLog) -> Vec<TaskView>,
+) -> Result<(Arc<Fold>, Vec<TaskView>), Problem> {
+    let (fold, mut tasks) = read_log(host, query, view).await?;
+    let entity = |task: &TaskView| task.vm.map(|id| format!("vm/{id}")).or(task.host.map(|id| format!("host/{id}")));
+    if tasks.iter().any(|task| task.subject.is_none() && entity(task).is_some()) {
+        let names = host.events.names.read(&host.member).await;
+        for task in tasks.iter_mut().filter(|task| task.subject.is_none()) {
+            task.subject = entity(task).and_then(|it| names.known_name(&it, task.id.seq)).map(str::to_owned);
+        }
+    }
+    Ok((fold, tasks))
+}
+
+/// Applies `view` to a state and to the log that ends at the same seq.
+async fn read_log(
     host: &Host,
     query: &ReadQuery,
     view: impl FnOnce(&State, &TaskLog) -> Vec<TaskView>,

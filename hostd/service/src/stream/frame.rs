@@ -1,12 +1,23 @@
 //! One Server-Sent Event as bytes.
 
 use bytes::Bytes;
+use hostd_api::describe::{EventDescription, NameHistory};
 use hostd_api::event::{EventView, SSE_CLOSED, SSE_EVENT, SSE_STATE, StateItem, StreamPosition};
 use hostd_api::{Cursor, Problem};
 use serde::Serialize;
 
 pub fn event(view: &EventView) -> Bytes {
     frame(SSE_EVENT, Some(view.cursor), view)
+}
+
+pub fn described_event(view: &EventView, names: &NameHistory) -> Bytes {
+    #[derive(Serialize)]
+    struct DescribedEvent<'a> {
+        #[serde(flatten)]
+        view: &'a EventView,
+        description: EventDescription,
+    }
+    frame(SSE_EVENT, Some(view.cursor), &DescribedEvent { view, description: EventDescription::of(view, names) })
 }
 
 pub fn state(item: &StateItem) -> Bytes {

@@ -7,6 +7,7 @@
 
 pub(crate) mod frame;
 pub mod log;
+pub(crate) mod names;
 pub mod outlet;
 pub(crate) mod project_filter;
 pub mod pump;

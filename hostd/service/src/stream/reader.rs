@@ -1,19 +1,24 @@
 //! One reader's position and filter: selects frames from rendered batches and advances the cursor. No I/O.
 
+use std::panic::AssertUnwindSafe;
+
 use bytes::Bytes;
 use hostd_api::Cursor;
+use hostd_api::describe::NameHistory;
 use hostd_api::event::{EventFilter, StateItem};
 use statemachine::{Fold, Seq};
 
 use super::frame;
 use super::project_filter::ProjectFilter;
-use super::rendered::RenderedBatch;
+use super::rendered::{RenderedBatch, RenderedEvent};
 
 pub struct Reader {
     /// Everything up to here was framed, or did not pass the filter.
     cursor: Cursor,
     filter: EventFilter,
     projects: Option<ProjectFilter>,
+    /// Set if events get a description. The wrapper keeps the auto traits of this public type.
+    names: AssertUnwindSafe<Option<NameHistory>>,
 }
 
 /// A frame, and the reader's position after it.
@@ -24,11 +29,15 @@ pub struct PositionedFrame {
 
 impl Reader {
     pub fn new(after: Cursor, filter: EventFilter) -> Reader {
-        Reader { cursor: after, filter, projects: None }
+        Reader { cursor: after, filter, projects: None, names: AssertUnwindSafe(None) }
     }
 
     pub(crate) fn limited_to(self, projects: Option<ProjectFilter>) -> Reader {
         Reader { projects, ..self }
+    }
+
+    pub(crate) fn describing(self, names: Option<NameHistory>) -> Reader {
+        Reader { names: AssertUnwindSafe(names), ..self }
     }
 
     pub fn cursor(&self) -> Cursor {
@@ -45,12 +54,19 @@ impl Reader {
 
     /// The frames of a batch that pass the filter. The cursor advances past the batch in any case.
     pub fn take(&mut self, batch: &RenderedBatch) -> Vec<PositionedFrame> {
+        if let Some(names) = &mut self.names.0 {
+            batch.events.iter().for_each(|event| names.record(&event.view));
+        }
+        let frame_of = |event: &RenderedEvent| match &self.names.0 {
+            Some(names) => frame::described_event(&event.view, names),
+            None => event.frame.clone(),
+        };
         let wanted = batch.events.iter().filter(|event| self.cursor.precedes(event.view.seq, event.view.position));
         let owned = self.projects.as_ref().map(|projects| projects.positions(batch));
         let wanted = wanted.filter(|event| owned.as_ref().is_none_or(|owned| owned.contains(&event.view.position)));
         let passing = wanted.filter(|event| self.filter.passes(&event.view));
         let framed =
-            passing.map(|event| PositionedFrame { bytes: event.frame.clone(), cursor: event.view.cursor }).collect();
+            passing.map(|event| PositionedFrame { bytes: frame_of(event), cursor: event.view.cursor }).collect();
         if batch.seq >= self.cursor.seq {
             let history = batch.events.first().map_or(self.cursor.site, |event| event.view.cursor.site);
             self.cursor = Cursor::after_batch(history, batch.seq);

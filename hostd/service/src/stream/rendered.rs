@@ -14,6 +14,7 @@ use statemachine::{Batch, Seq, SiteId};
 use tokio::sync::watch;
 
 use super::frame;
+use super::names::NameCache;
 use super::source::{Source, SourceError};
 
 /// Bytes of frames that are kept. A reader this far behind the head reads the store.
@@ -53,6 +54,7 @@ pub struct RenderedLog<S> {
     newest: Mutex<BatchCache>,
     /// Ensures that only one reader renders the batches that all are waiting for.
     render_lock: tokio::sync::Mutex<()>,
+    pub(crate) names: NameCache,
 }
 
 /// Consecutive batches.
@@ -65,7 +67,14 @@ struct BatchCache {
 impl<S: Source> RenderedLog<S> {
     pub fn new(site: SiteId, source: S) -> RenderedLog<S> {
         let histories = Box::new(Vec::new);
-        RenderedLog { site, histories, source, newest: Mutex::default(), render_lock: tokio::sync::Mutex::default() }
+        RenderedLog {
+            site,
+            histories,
+            source,
+            newest: Mutex::default(),
+            render_lock: tokio::sync::Mutex::default(),
+            names: NameCache::default(),
+        }
     }
 
     pub(crate) fn with_histories(self, histories: impl Fn() -> Vec<(Seq, SiteId)> + Send + Sync + 'static) -> Self {

@@ -79,17 +79,19 @@ impl Mail {
             .message_id(Some(id))
             .header(ContentType::TEXT_PLAIN)
             .body(format!(
-                "{}\n{}\n\nwhen:  {}\nwho:   {}\nsite:  {site}\n\nquorate events --after {}\n",
-                notification.headline(),
-                notification.details(),
-                event.at,
-                event.actor,
+                "{}\n\nwhen:  {}\nwho:   {}\nsite:  {site}\nkind:  {}\n\nLater events: quorate events --after {}\n",
+                notification.sentence,
+                event.at.strftime("%Y-%m-%d %H:%M:%S UTC"),
+                notification.actor,
+                event.kind,
                 event.cursor
             ))
             .map_err(|error| error.to_string())?;
         // Suppresses out-of-office replies.
         let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
         message.headers_mut().insert_raw(HeaderValue::new(automatic, "auto-generated".to_owned()));
+        let kind = HeaderName::new_from_ascii_str("X-Quorate-Event");
+        message.headers_mut().insert_raw(HeaderValue::new(kind, event.kind.clone()));
         Ok(message)
     }
 }
@@ -128,7 +130,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::webhooks::tests::exit_of_a_guest;
+    use crate::webhooks::tests::{exit_of_a_guest, notification_of};
 
     fn mail(url: &str) -> Result<Mail, String> {
         Mail::of(&Url::parse(url).unwrap())
@@ -169,15 +171,16 @@ mod tests {
         let transcript = tokio::spawn(server(listener));
         let mail = mail(&format!("smtp://{address}?from=quorate@example.com&to=ops@example.com,Ann+<a@example.org>"));
         let (state, event) = exit_of_a_guest("web");
-        let mut notification = Notification::of(&event, &state, 1_700_000_000);
-        notification.about[0].name.push_str("\r\nBcc: y@example.com");
+        let notification = notification_of(&event, &state);
         mail.unwrap().take(&notification).await.unwrap();
         let transcript = transcript.await.unwrap();
         for line in [
             "MAIL FROM:<quorate@example.com>",
             "RCPT TO:<ops@example.com>",
             "RCPT TO:<a@example.org>",
-            "Subject: [lab] VmObservedExit of vm web  Bcc: y@example.com, host h1",
+            "Subject: [lab] VM web crashed on host h1: triple fault  Bcc: x@example.com",
+            "X-Quorate-Event: VmObservedExit",
+            "who:   host h1",
             "Auto-Submitted: auto-generated",
             "Date: Tue, 14 Nov 2023 22:13:20 +0000",
         ] {
@@ -186,10 +189,17 @@ mod tests {
                 "{line}: {transcript}"
             );
         }
-        assert!(
-            transcript.replace("=\r\n", "").contains("reason=3Dguest_fault") && !transcript.contains("\r\nBcc"),
-            "{transcript}"
-        );
+        assert!(!transcript.contains("\r\nBcc"), "{transcript}");
+    }
+
+    #[test]
+    fn a_long_reason_is_whole_in_the_body_and_absent_from_the_subject() {
+        let ((state, mut event), reason) = (exit_of_a_guest("web"), "x".repeat(500));
+        event.data["detail"] = reason.as_str().into();
+        let mail = mail("smtp://mail.example.com?to=ops@example.com").unwrap();
+        let text = String::from_utf8(mail.message(&notification_of(&event, &state)).unwrap().formatted()).unwrap();
+        assert!(text.contains("Subject: [lab] VM web crashed on host h1\r\n"), "{text}");
+        assert!(text.replace("=\r\n", "").contains(&reason), "{text}");
     }
 
     #[test]

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
 use futures::FutureExt;
+use hostd_api::describe::NameHistory;
 use hostd_api::event::EventView;
 use statemachine::Seq;
 use statemachine::command::{Actor, Command};
@@ -157,6 +158,7 @@ impl Delivery {
             Ok(client) => client,
             Err(why) => return tracing::error!("webhooks cannot be sent: {why}"),
         };
+        let mut names = self.events.names.read(&self.member).await;
         let mut head = self.events.watch_head();
         let (mut sent, mut checkpointed_at) = (0, Instant::now());
         loop {
@@ -169,6 +171,7 @@ impl Delivery {
                         "events before seq {oldest} were trimmed before all of them were delivered"
                     );
                     self.after = Seq(oldest.0.saturating_sub(1));
+                    names = self.events.names.read(&self.member).await;
                     continue;
                 }
                 Err(SourceError::Broken(why)) => {
@@ -178,10 +181,11 @@ impl Delivery {
                 }
             };
             for batch in &batches {
+                batch.events.iter().for_each(|event| names.record(&event.view));
                 for event in &batch.events {
                     let is_wanted = self.webhook.kinds.is_empty() || self.webhook.kinds.contains(&event.view.kind);
                     if is_wanted && event.view.kind != CHECKPOINT_KIND {
-                        self.deliver(&client, &event.view).await;
+                        self.deliver(&client, &event.view, &names).await;
                         sent += 1;
                     }
                 }
@@ -211,7 +215,7 @@ impl Delivery {
     }
 
     /// Retries until the receiver accepts the event.
-    async fn deliver(&self, client: &reqwest::Client, event: &EventView) {
+    async fn deliver(&self, client: &reqwest::Client, event: &EventView, names: &NameHistory) {
         let mut pauses = ExponentialBuilder::default()
             .with_min_delay(Duration::from_secs(1))
             .with_max_delay(RETRY_DELAY_MAX)
@@ -220,7 +224,7 @@ impl Delivery {
             .build();
         let mut stuck: Option<DeliveryFailure> = None;
         loop {
-            let Err(why) = self.send(client, event).await else {
+            let Err(why) = self.send(client, event, names).await else {
                 if stuck.is_some() {
                     tracing::info!(webhook = self.name, "the webhook's receiver accepts events again");
                     self.all.note(&self.name, None);
@@ -237,12 +241,13 @@ impl Delivery {
         }
     }
 
-    async fn send(&self, client: &reqwest::Client, event: &EventView) -> Result<(), String> {
+    async fn send(&self, client: &reqwest::Client, event: &EventView, names: &NameHistory) -> Result<(), String> {
         let plaintext = secrets::open_named(&self.member, secrets::WEBHOOK, &self.name, &self.webhook.secret)?;
         let (url, secret) = plaintext.split_once('\n').ok_or("its address is damaged; set it again")?;
         let url = url.parse().map_err(|_| "its address is damaged; set it again")?;
         let receiver = Receiver::of(&url, secret, self.webhook.cloud_events)?;
-        receiver.take(client, &Notification::of(event, &self.member.fold().state, self.member.now_ms() / 1000)).await
+        let notification = Notification::of(event, &self.member.fold().state, names, self.member.now_ms() / 1000);
+        receiver.take(client, &notification).await
     }
 }
 
@@ -260,6 +265,10 @@ mod tests {
 
     use super::*;
     use crate::test_site::{self, Site};
+
+    pub fn notification_of<'a>(event: &'a EventView, state: &State) -> Notification<'a> {
+        Notification::of(event, state, &NameHistory::starting_at(state, event.seq), 1_700_000_000)
+    }
 
     /// The exit event of a guest that faults on host `h1` of site `lab`.
     pub fn exit_of_a_guest(name: &str) -> (State, EventView) {

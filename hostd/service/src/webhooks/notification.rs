@@ -1,13 +1,17 @@
-//! A notification for a receiver: an event, and its human-readable summary for email and SNMP.
+//! A notification for a receiver: an event, and its sentence.
 
-use hostd_api::display::{printable, summary};
+use hostd_api::describe::{EventDescription, NameHistory, describe_actor};
 use hostd_api::event::EventView;
-use statemachine::{HostId, SiteId, State, VmId};
+use statemachine::{Seq, SiteId, State};
+
+const HEADLINE_MAX_CHARS: usize = 160;
 
 pub struct Notification<'a> {
     pub site: SiteId,
     pub site_name: String,
     pub event: &'a EventView,
+    pub sentence: String,
+    pub actor: String,
     pub about: Vec<AffectedEntity>,
     pub unix_s: u64,
 }
@@ -31,22 +35,19 @@ pub enum Severity {
 }
 
 impl<'a> Notification<'a> {
-    pub fn of(event: &'a EventView, state: &State, unix_s: u64) -> Notification<'a> {
+    pub fn of(event: &'a EventView, state: &State, names: &NameHistory, unix_s: u64) -> Notification<'a> {
         let (site, site_name) = state.site.as_ref().map(|site| (site.id, site.name.clone())).unwrap_or_default();
-        let about = event.entities.iter().filter_map(|entity| AffectedEntity::of(entity, state)).collect();
-        Notification { site, site_name, event, about, unix_s }
+        let about = event.entities.iter().filter_map(|entity| AffectedEntity::of(entity, names, event.seq)).collect();
+        let (sentence, actor) = (EventDescription::of(event, names).text, describe_actor(event, names));
+        Notification { site, site_name, event, sentence, actor, about, unix_s }
     }
 
-    /// `VmObservedExit of vm web1, host n3`.
-    pub fn headline(&self) -> String {
-        let about: Vec<String> = self.about.iter().map(|about| format!("{} {}", about.noun, about.name)).collect();
-        let of = if about.is_empty() { "" } else { " of " };
-        printable(&format!("{}{of}{}", self.event.kind, about.join(", ")))
-    }
-
-    /// The event's other fields, on one line.
-    pub fn details(&self) -> String {
-        printable(&summary(&self.event.data, &self.event.entities))
+    /// The sentence, without its reason if that is too long for a subject line.
+    pub fn headline(&self) -> &str {
+        match self.sentence.split_once(": ") {
+            Some((headline, _)) if self.sentence.chars().count() > HEADLINE_MAX_CHARS => headline,
+            _ => &self.sentence,
+        }
     }
 
     pub fn severity(&self) -> Severity {
@@ -69,13 +70,9 @@ impl<'a> Notification<'a> {
 }
 
 impl AffectedEntity {
-    fn of(entity: &str, state: &State) -> Option<AffectedEntity> {
+    fn of(entity: &str, names: &NameHistory, seq: Seq) -> Option<AffectedEntity> {
         let (noun, id) = entity.split_once('/')?;
-        let name = match noun {
-            "vm" => id.parse().ok().and_then(|id| state.vms.get(&VmId(id))).map(|vm| vm.name.clone()),
-            "host" => id.parse().ok().and_then(|id| state.hosts.get(&HostId(id))).map(|host| host.name.clone()),
-            _ => None,
-        };
-        Some(AffectedEntity { noun: noun.to_owned(), id: id.to_owned(), name: name.unwrap_or_else(|| id.to_owned()) })
+        let name = names.known_name(entity, seq).or_else(|| names.known_name(entity, names.head()));
+        Some(AffectedEntity { noun: noun.to_owned(), id: id.to_owned(), name: name.unwrap_or(id).to_owned() })
     }
 }

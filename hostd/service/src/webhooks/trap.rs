@@ -114,7 +114,7 @@ fn variables(notification: &Notification<'_>) -> Vec<(Vec<u64>, Value)> {
         // oVirt's number for the event type. It has none for these events.
         (3, Value::Number(0)),
         (4, Value::Number(notification.severity() as i64)),
-        (5, text(&format!("{} {}", notification.headline(), notification.details()))),
+        (5, text(&notification.sentence)),
         (6, Value::Number(0)),
         (7, text(&at)),
         (100, text(&event.actor)),
@@ -299,7 +299,7 @@ mod tests {
     use snmp2::{MessageType, Pdu, Value as Read};
 
     use super::*;
-    use crate::webhooks::tests::exit_of_a_guest;
+    use crate::webhooks::tests::{exit_of_a_guest, notification_of};
 
     fn manager(url: &str) -> Result<Manager, String> {
         Manager::of(&Url::parse(url).unwrap())
@@ -309,7 +309,7 @@ mod tests {
     #[tokio::test]
     async fn a_manager_reads_traps() {
         let (state, event) = exit_of_a_guest("web");
-        let notification = Notification::of(&event, &state, 1_700_000_000);
+        let notification = notification_of(&event, &state);
         let engine = Engine::of(notification.site, 0).id;
         let user = |name: &str, password: &str, auth, level| {
             let security =

@@ -4,6 +4,7 @@ use consensus::causes::in_full;
 use hostd_api::webhook::{CloudEvent, SIGNATURE_HEADER, signature};
 use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
+use serde_json::json;
 
 use super::notification::Notification;
 use crate::trust;
@@ -23,14 +24,14 @@ impl std::fmt::Debug for Web {
 
 impl Web {
     pub async fn take(&self, client: &reqwest::Client, notification: &Notification<'_>) -> Result<(), String> {
-        let (kind, body) = match self.cloud_events {
-            true => (
-                "application/cloudevents+json",
-                serde_json::to_vec(&CloudEvent::of(notification.site, notification.event)),
-            ),
-            false => ("application/json", serde_json::to_vec(notification.event)),
+        let (kind, mut body) = match self.cloud_events {
+            true => ("application/cloudevents+json", json!(CloudEvent::of(notification.site, notification.event))),
+            false => ("application/json", json!(notification.event)),
         };
-        let body = body.map_err(|error| error.to_string())?;
+        let event = if self.cloud_events { &mut body["data"] } else { &mut body };
+        event["message"] = json!(notification.sentence);
+        event["text"] = json!(escape_for_chat(&format!("[{}] {}", notification.site_name, notification.sentence)));
+        let body = body.to_string().into_bytes();
         let signed = signature(&self.secret, notification.unix_s, &body);
         let request =
             client.post(self.url.clone()).header(CONTENT_TYPE, kind).header(SIGNATURE_HEADER, signed).body(body);
@@ -40,6 +41,12 @@ impl Web {
             false => Err(format!("it responded with {}", response.status())),
         }
     }
+}
+
+/// Slack and Mattermost display the field `text` as markup. A zero-width space disables mentions and Markdown links.
+fn escape_for_chat(text: &str) -> String {
+    let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    escaped.replace('@', "@\u{200b}").replace("](", "]\u{200b}(")
 }
 
 /// A client that trusts this host's CAs and does not follow redirects.
@@ -56,7 +63,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::webhooks::tests::exit_of_a_guest;
+    use crate::webhooks::tests::{exit_of_a_guest, notification_of};
 
     const SECRET: &str = "0123456789abcdef";
 
@@ -65,15 +72,22 @@ mod tests {
         let signed = headers[SIGNATURE_HEADER].to_str().unwrap();
         let unix_s = signed.strip_prefix("t=").and_then(|rest| rest.split_once(',')).unwrap().0.parse().unwrap();
         let value: serde_json::Value = serde_json::from_str(&body).unwrap();
-        let kind = match headers[CONTENT_TYPE.as_str()].to_str().unwrap() {
-            "application/json" => &value["kind"],
-            "application/cloudevents+json" if value["specversion"] == "1.0" => &value["data"]["kind"],
+        let event = match headers[CONTENT_TYPE.as_str()].to_str().unwrap() {
+            "application/json" => &value,
+            "application/cloudevents+json" if value["specversion"] == "1.0" => &value["data"],
             other => panic!("{other}"),
         };
-        match signed == signature(SECRET, unix_s, body.as_bytes()) && kind == "VmObservedExit" {
+        assert_eq!(event["message"], "VM web crashed on host h1: triple fault  Bcc: x@example.com");
+        assert!(event["text"].as_str().unwrap().starts_with("[lab] VM web crashed"));
+        match signed == signature(SECRET, unix_s, body.as_bytes()) && event["kind"] == "VmObservedExit" {
             true => StatusCode::NO_CONTENT,
             false => StatusCode::FORBIDDEN,
         }
+    }
+
+    #[test]
+    fn chat_text_has_no_mention_or_disguised_link() {
+        assert_eq!(escape_for_chat("<!here> @all [a](b)"), "&lt;!here&gt; @\u{200b}all [a]\u{200b}(b)");
     }
 
     #[tokio::test]
@@ -91,7 +105,7 @@ mod tests {
         let take = async |path: &str, secret: &str, cloud_events: bool| {
             let url = format!("http://{address}/{path}").parse().unwrap();
             let web = Web { url, secret: secret.to_owned(), cloud_events };
-            web.take(&client, &Notification::of(&event, &state, 1_700_000_000)).await
+            web.take(&client, &notification_of(&event, &state)).await
         };
         assert_eq!(take("checks", SECRET, false).await, Ok(()));
         assert_eq!(take("checks", SECRET, true).await, Ok(()));

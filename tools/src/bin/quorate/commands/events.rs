@@ -30,14 +30,17 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<(), Failure> {
     };
     let query = query(&args, &names);
     let mut lines = EventLines::new(context.format, names);
-    let mut stream = context.client.events(query).await?;
+    let mut stream = match context.format {
+        Format::Table => context.client.described_events(query).await?,
+        _ => context.client.events(query).await?,
+    };
     loop {
         let item = tokio::select! {
             item = stream.next() => item?,
             _ = tokio::signal::ctrl_c(), if args.follow => None,
         };
         match item {
-            Some(StreamItem::Event(event)) => output::print(&lines.event(&event)?)?,
+            Some(StreamItem::Event(event)) => output::print(&lines.described_event(&event, stream.sentence())?)?,
             Some(StreamItem::State(state)) => output::print(&lines.state(&state)?)?,
             Some(StreamItem::Synced(_) | StreamItem::Bookmark(_)) => {}
             Some(StreamItem::End(_)) | None => break,
@@ -143,6 +146,7 @@ pub async fn print_dry_run(context: &Context, response: &WriteResponse) -> Resul
         true => "nothing would change\n",
         false => "dry run; these events would be recorded:\n",
     })?;
+    lines.learn_from(events);
     events.iter().try_for_each(|event| output::print(&lines.event(event)?))
 }
 
@@ -165,7 +169,7 @@ fn query(args: &EventsArgs, names: &Names) -> EventsQuery {
     }
 }
 
-/// The names of current hosts and VMs. Deleted ones are shown by ID.
+/// The names of current hosts and VMs.
 async fn names(context: &Context) -> Result<Names, Failure> {
     let mut names = Names::default();
     // A user with roles on only some VMs may not list hosts.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use hostd_api::display::{moment, printable, summary};
+use hostd_api::describe::{EventDescription, NameHistory};
+use hostd_api::display::{moment, printable};
 use hostd_api::event::{EventView, StateItem};
 use serde::Serialize;
 use serde_json::Value;
-use statemachine::names;
+use statemachine::{Seq, names};
 
 use crate::args::Format;
 use crate::exit::Failure;
@@ -47,54 +48,50 @@ impl Names {
             false => format!("{role}{}", named.strip_prefix("host/").unwrap_or(named)),
         }
     }
-
-    /// Records the name from an event that creates or renames an entity.
-    fn learn_from(&mut self, event: &EventView) {
-        let name = match event.kind.as_str() {
-            "SiteInitialised" | "DataCenterCreated" | "DataCenterChanged" | "ClusterCreated" | "ClusterChanged"
-            | "VmDefined" | "VmRenamed" => event.data.get("name"),
-            "HostJoined" => event.data.get("candidate").and_then(|candidate| candidate.get("name")),
-            _ => None,
-        };
-        if let (Some(Value::String(name)), Some(entity)) = (name, event.entities.first()) {
-            self.learn(entity.clone(), name);
-        }
-    }
-}
-
-/// The general summary omits lists.
-fn summary_with_tags(event: &EventView) -> String {
-    let summary = summary(&event.data, &event.entities);
-    let Some(tags) = event.data["metadata"]["tags"].as_array() else { return summary };
-    format!("tags={} {summary}", tags.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","))
 }
 
 /// Formats the items of an event stream.
 pub struct EventLines {
     format: Format,
     names: Names,
+    /// For the events that come without a sentence: those of dry runs and of older hosts.
+    history: NameHistory,
     header_due: bool,
 }
 
 impl EventLines {
     pub fn new(format: Format, names: Names) -> EventLines {
-        EventLines { format, names, header_due: format == Format::Table }
+        let mut history = NameHistory::default();
+        for (entity, named) in &names.0 {
+            if let Some(((noun, id), (_, name))) = entity.split_once('/').zip(named.split_once('/')) {
+                history.insert(noun, id, Seq::ZERO, name);
+            }
+        }
+        EventLines { format, names, history, header_due: format == Format::Table }
+    }
+
+    /// Records the names of the objects that the events create or rename.
+    pub fn learn_from(&mut self, events: &[EventView]) {
+        events.iter().for_each(|event| self.history.record(event));
     }
 
     pub fn event(&mut self, event: &EventView) -> Result<String, Failure> {
-        self.names.learn_from(event);
+        self.described_event(event, None)
+    }
+
+    /// `sentence` is the host's, which also has the names of deleted objects.
+    pub fn described_event(&mut self, event: &EventView, sentence: Option<&str>) -> Result<String, Failure> {
         match self.format {
             Format::Table => {
-                let entities: Vec<&str> = event.entities.iter().map(|entity| self.names.of(entity)).collect();
-                let line = line(
-                    &event.seq.to_string(),
-                    &moment(event.at),
-                    &event.kind,
-                    &entities.join(","),
-                    &self.names.actor(&event.actor),
-                    &super::networks::event_summary(event).unwrap_or_else(|| summary_with_tags(event)),
-                );
-                Ok(self.with_header(line))
+                if let Some(name) = event.data["candidate"]["name"].as_str() {
+                    self.names.learn(format!("host/{}", event.data["host"]), name);
+                }
+                let sentence = sentence.map(str::to_owned).unwrap_or_else(|| {
+                    self.history.record(event);
+                    EventDescription::of(event, &self.history).text
+                });
+                let actor = self.names.actor(&event.actor);
+                Ok(self.with_header(line(&event.seq.to_string(), &moment(event.at), &event.kind, &actor, &sentence)))
             }
             format => record(format, event),
         }
@@ -106,9 +103,7 @@ impl EventLines {
         }
         match self.format {
             Format::Table => {
-                let entity = self.names.of(&item.entity).to_owned();
-                let shown = summary(&item.data, std::slice::from_ref(&item.entity));
-                let line = line(&item.seq.to_string(), "state", &item.kind, &entity, "-", &shown);
+                let line = line(&item.seq.to_string(), "state", &item.kind, "-", &state_sentence(item));
                 Ok(self.with_header(line))
             }
             format => record(format, item),
@@ -117,14 +112,26 @@ impl EventLines {
 
     fn with_header(&mut self, text: String) -> String {
         match std::mem::take(&mut self.header_due) {
-            true => line("SEQ", "TIME", "KIND", "ABOUT", "ACTOR", "WHAT") + &text,
+            true => line("SEQ", "TIME", "KIND", "ACTOR", "WHAT") + &text,
             false => text,
         }
     }
 }
 
-fn line(seq: &str, at: &str, kind: &str, entities: &str, actor: &str, what: &str) -> String {
-    let line = format!("{seq:<7} {at:<19} {kind:<22} {entities:<24} {actor:<14} {what}");
+fn state_sentence(item: &StateItem) -> String {
+    let text = |field: &str| item.data[field].as_str().unwrap_or_default();
+    match (item.kind.as_str(), text("host_name")) {
+        ("HostState", _) => format!("Host {} is {}", text("name"), text("status")),
+        ("VmState", "") => format!("VM {} is {}", text("name"), text("status")),
+        ("VmState", host) => format!("VM {} is {} on host {host}", text("name"), text("status")),
+        ("SpmState", "") => format!("Data center {} has no SPM", text("data_center_name")),
+        ("SpmState", host) => format!("Host {host} is the SPM of data center {}", text("data_center_name")),
+        _ => item.entity.clone(),
+    }
+}
+
+fn line(seq: &str, at: &str, kind: &str, actor: &str, what: &str) -> String {
+    let line = format!("{seq:<7} {at:<19} {kind:<24} {actor:<16} {what}");
     format!("{}\n", printable(line.trim_end()))
 }
 

@@ -1,12 +1,10 @@
 //! Tables of networks and MAC pools.
 
-use hostd_api::event::EventView;
 use hostd_api::network::{
     AddressView, MacPoolView, NetworkCheck, NetworkDetails, NetworkKind, NetworkView, NicView, OverlayView,
     PhysicalView,
 };
 use hostd_api::read::{Item, List};
-use statemachine::Event;
 use statemachine::network::NicProfile;
 
 use super::table::{or_dash, yes_no};
@@ -74,56 +72,6 @@ impl Show for List<MacPoolView> {
         }
         table.render()
     }
-}
-
-/// Describes the network events whose lists and maps the general summary would omit.
-pub(super) fn event_summary(view: &EventView) -> Option<String> {
-    const KINDS: [&str; 6] = [
-        "SecurityGroupDefined",
-        "NicPolicyChanged",
-        "HostOverlayChanged",
-        "PhysicalNetworkDefined",
-        "MacPoolChanged",
-        "FloatingRangeChanged",
-    ];
-    let parts: Vec<String> = match KINDS.contains(&view.kind.as_str()).then(|| view.event().ok())?? {
-        Event::HostOverlayChanged(event) => {
-            let status = event.status;
-            let failed = status.errors.iter().map(|(network, why)| format!("network {network} failed: {why}"));
-            let no_link = status.no_link.iter().map(|network| format!("network {network} has no link"));
-            let peers = status.unreachable_encrypted.union(&status.unreachable_plain).count();
-            let inbound = status.inbound_errors.iter().map(|(subject, why)| format!("{subject} is not served: {why}"));
-            failed
-                .chain(no_link)
-                .chain(inbound)
-                .chain((peers > 0).then(|| format!("unreachable hosts: {peers}")))
-                .collect()
-        }
-        Event::PhysicalNetworkDefined(event) => {
-            let network = event.definition;
-            let settings = format!(
-                "vlan={} uplink={} mtu={} required={}",
-                or_dash(network.vlan),
-                or_dash(network.uplink),
-                network.mtu,
-                network.required
-            );
-            let uplinks = network.host_uplinks.iter().map(|(host, uplink)| format!("uplink {uplink} on host/{host}"));
-            let profiles = network.profiles.iter().map(|(name, it)| format!("profile {}", profile(name, it)));
-            [settings].into_iter().chain(uplinks).chain(profiles).collect()
-        }
-        Event::FloatingRangeChanged(event) => vec![event.range.map_or_else(
-            || "no range".to_owned(),
-            |it| format!("range={}-{} subnet={} gateway={}", it.first, it.last, it.subnet, or_dash(it.gateway)),
-        )],
-        Event::MacPoolChanged(event) => vec![format!("ranges={}", joined(&event.ranges))],
-        Event::SecurityGroupDefined(event) => {
-            vec![format!("rules: {}", joined(&Vec::from_iter(event.definition.rules)))]
-        }
-        Event::NicPolicyChanged(event) => vec![format!("NIC {}: {}", event.nic, event.policy)],
-        _ => return None,
-    };
-    Some(if parts.is_empty() { "no network has a problem".to_owned() } else { parts.join("; ") })
 }
 
 fn profile(name: &str, profile: &NicProfile) -> String {

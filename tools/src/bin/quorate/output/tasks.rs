@@ -18,7 +18,7 @@ pub fn task_title(task: &TaskView) -> String {
         Some(kind) => kind.name(),
         None => task.kind.name().replace('_', " "),
     };
-    let subject = task.subject.clone().or_else(|| task.vm.map(|vm| vm.to_string()));
+    let subject = task.subject.clone().or_else(|| task.vm.map(|_| "of a deleted VM".to_owned()));
     let parts = [Some(operation), task.power_action.map(|action| name(&action)), subject];
     parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }

@@ -136,20 +136,18 @@ fn event_line_uses_names_from_earlier_events() {
     let vm = "vm/00000000-0000-0000-0000-000000000001";
     lines.event(&event("VmDefined", vm, json!({"vm": &vm[3..], "name": "web1"}))).unwrap();
     let line = lines.event(&event("VmDesiredChanged", vm, json!({"vm": &vm[3..], "desired": "Running"}))).unwrap();
-    assert!(line.contains("vm/web1") && line.contains("desired=Running"), "{line}");
-    assert!(!line.contains(&vm[3..]), "the id is in the column already: {line}");
+    assert!(line.ends_with("Start of VM web1 requested\n"), "{line}");
+    assert!(!line.contains(&vm[3..]), "{line}");
 }
 
 #[test]
-fn a_line_names_the_actor_and_shortens_hashes() {
+fn a_line_names_the_actor_and_the_host() {
     let mut names = Names::default();
     names.learn("host/1".into(), "n1");
     let mut lines = EventLines::new(Format::Table, names);
-    let data = json!({"fingerprint": "ab".repeat(32), "not_after_ms": 1_826_795_216_000_u64, "ttl_ms": 5000});
+    let data = json!({"host": 1, "fingerprint": "ab".repeat(32)});
     let line = lines.event(&event("CertificateIssued", "host/1", data)).unwrap();
-    assert!(line.contains("host/n1") && line.contains("root@n1"), "{line}");
-    assert!(line.contains("fingerprint=abababababab.. not_after_ms=2027-11-2"), "{line}");
-    assert!(line.contains("ttl_ms=5000"), "{line}");
+    assert!(line.ends_with("Certificate issued for host n1\n") && line.contains("root@n1"), "{line}");
 }
 
 #[test]

@@ -49,11 +49,7 @@ impl Show for Item<PlacementExplanationView> {
 
 fn considered(explanation: &Explanation) -> String {
     let hosts = pluralize(u64::from(explanation.considered), "host");
-    format!(
-        "{hosts} considered by policy {}, on the state of seq {}.",
-        name(&explanation.policy),
-        explanation.decided_on
-    )
+    format!("{hosts} considered by policy {}.", name(&explanation.policy))
 }
 
 fn explanation(explanation: &Explanation) -> String {

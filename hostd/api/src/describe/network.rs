@@ -1,0 +1,56 @@
+//! The rules, profiles and problems in the sentences of network events.
+
+use statemachine::Event;
+
+use super::NameHistory;
+use super::template::UNKNOWN;
+use crate::event::EventView;
+
+pub(super) fn details(view: &EventView, names: &NameHistory) -> Option<String> {
+    Some(match view.event().ok()? {
+        Event::HostOverlayChanged(event) => {
+            let status = event.status;
+            let failed = status.errors.iter().map(|(network, why)| format!("network {network} failed: {why}"));
+            let no_link = status.no_link.iter().map(|network| format!("network {network} has no link"));
+            let inbound = status.inbound_errors.iter().map(|(subject, why)| format!("{subject} is not served: {why}"));
+            let peers = status.unreachable_encrypted.union(&status.unreachable_plain).map(|id| {
+                format!("host {} is unreachable", names.name(&format!("host/{id}"), view.seq).unwrap_or(UNKNOWN))
+            });
+            let problems = join(failed.chain(no_link).chain(inbound).chain(peers), "; ");
+            if problems.is_empty() { "no network has a problem".to_owned() } else { problems }
+        }
+        Event::PhysicalNetworkDefined(event) => {
+            let profiles = event.definition.profiles.iter().map(|(name, profile)| {
+                let trunk = if profile.trunk.is_empty() { "" } else { " and trunk " };
+                format!(
+                    "profile {name} has filter {}{trunk}{}",
+                    profile.filter.as_str(),
+                    join(profile.trunk.iter(), ", ")
+                )
+            });
+            join(profiles, "; ")
+        }
+        Event::MacPoolChanged(event) => join(event.ranges.iter(), ", "),
+        Event::SecurityGroupDefined(event) => join(event.definition.rules.iter(), ", "),
+        Event::NicPolicyChanged(event) => {
+            let policy = event.policy;
+            let groups = match policy.security_groups.len() {
+                0 => "no security group",
+                1 => "security group ",
+                _ => "security groups ",
+            };
+            let settings = [
+                Some(format!("{groups}{}", join(policy.security_groups.iter(), ", "))),
+                (policy.rate_in_kbps > 0).then(|| format!("an inbound limit of {} kbit/s", policy.rate_in_kbps)),
+                (policy.rate_out_kbps > 0).then(|| format!("an outbound limit of {} kbit/s", policy.rate_out_kbps)),
+                policy.mirror.then(|| "port mirroring".to_owned()),
+            ];
+            join(settings.into_iter().flatten(), " and ")
+        }
+        _ => return None,
+    })
+}
+
+fn join(items: impl Iterator<Item = impl ToString>, separator: &str) -> String {
+    items.map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
+}
