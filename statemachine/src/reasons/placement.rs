@@ -39,6 +39,7 @@ reasons! {
     CLUSTER_IN_MAINTENANCE = "the cluster is in maintenance and starts highly available VMs only";
     CLUSTER_IS_DEFAULT = "it is the default cluster, which new hosts join; rename it instead";
     CLUSTER_WITHOUT_HOSTS = "its cluster has no host";
+    CLUSTER_WITHOUT_OTHER_HOSTS = "its cluster has no other host";
     copy_between_data_centers(domain: Word) =
         "it is in another data center than {domain}, so no host can copy between them; download and upload the disk, \
          or move a whole domain";

@@ -5,9 +5,13 @@ reasons! {
     built_in_project_cluster(project: Word) =
         "the built-in project {project} has VMs only in its own cluster; choose that cluster or another project";
     cross_project_reference(object: Text) =
-        "it would use {object} of another owner; use an object of the same project, or assign both together";
+        "it would use {object} from outside its project; use an object of the same project, or assign both together";
+    domain_not_granted(domain: Word) =
+        "the copy would be on storage domain {domain}, which the project may not use; choose another domain, or ask a \
+         site admin to grant it";
     domain_of_other_tenant(cluster: Word) =
         "another tenant administers it; choose another domain, or grant an admin of cluster {cluster} a role on it";
+    EXPLAIN_OWN_VMS_ONLY = "both ends of the connection must be VMs of your projects; see `quorate vm list`";
     grant_required(scope: Cause) = "the project may not use {scope}; choose another, or ask a site admin to grant it";
     group_unavailable(group: Text) = "you have no security group {group}; see `quorate security-group list`";
     mac_of_host(mac: Word) = "{mac} belongs to an interface of a host; choose another, or omit it to generate one";
@@ -25,6 +29,7 @@ reasons! {
     not_granted_to_project(project: Word) =
         "project {project} may not use it; a site admin can grant it with `quorate project set {project}`";
     PROJECT_BUILT_IN = "it is built into the cluster of the same name; change or delete that cluster";
+    PROJECT_ADMIN_REQUIRED = "this needs the role admin on your project; ask one of its admins";
     PROJECT_REQUIRED = "the request names no project; choose one of yours with --project";
     REQUIRED_GROUP_OF_PROJECT =
         "a project owns it, so its members could change the rules; require a group of the site";

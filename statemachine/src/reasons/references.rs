@@ -8,6 +8,9 @@ reasons! {
     group_still_required(network: Word) =
         "network {network} requires it; run `quorate network set {network} --require-group none`";
     NAME_STILL_REFERENCED = "this name is not available; choose another name";
+    project_owns_many(count: Word, objects: Text, project: Word) =
+        "{count} objects still belong to it, including {objects}; delete or reassign those that \
+         `quorate project show {project}` lists";
     project_still_owns(object: Text) = "it still owns {object}; delete that, or move it with `quorate project assign`";
     referenced_object_missing(object: Text) =
         "it refers to the missing {object}; add that again, or remove the reference";

@@ -42,13 +42,13 @@ reasons! {
     host_feature_level(level: Word) = "it supports feature level {level}; install a newer quorate on it";
     HOST_MEMORY_TOO_LARGE = "a host has at most 64 TiB of memory";
     HOST_THREADS_OUT_OF_RANGE = "a host has 1 to 4096 CPU threads";
-    ISOLATION_HOST_BRIDGE = "the tenant is isolated, so only a site admin can use bridges of its hosts; use a network";
+    ISOLATION_HOST_BRIDGE = "the project is isolated, so only a site admin can use bridges of its hosts; use a network";
     ISOLATION_HOST_FILE =
-        "the tenant is isolated, so only a site admin can use files of its hosts; use a stored disk or ISO image";
+        "the project is isolated, so only a site admin can use files of its hosts; use a stored disk or ISO image";
     ISOLATION_PROBE =
-        "the tenant is isolated, so only a site admin can set a TCP or HTTP probe; use the probe `agent`";
+        "the project is isolated, so only a site admin can set a TCP or HTTP probe; use the probe `agent`";
     isolation_role_required(role: Word, scope: Cause) =
-        "the tenant is isolated, so it needs the role {role} on {scope}";
+        "the project is isolated, so it needs the role {role} on {scope}";
     ldap_attribute_unused(url: Word, attribute: Word, base: Text) =
         "{url} shows no entry with {attribute} below {base}; correct --user-attribute";
     ldap_base_hidden(base: Text) =

@@ -118,7 +118,7 @@ relations! {
         RejectOrWarn(|it| reasons::repository_used_by_job(&it.name())), Allow;
 
     Owned in owners => Project, |state, object, it| (!object.is_task() && object.exists(state)).then_some(it.project),
-        Reject(|it| reasons::project_still_owns(&it.first.label(it.state))), Allow;
+        Reject(owns_objects), Allow;
     Project in projects => Cluster, |_, _, project| project.clusters.iter().copied(), Cascade, Allow;
     Project in projects => Domain, |_, _, project| project.domains.iter().copied(), Cascade, Allow;
     Project in projects => Network, |_, _, project| &project.networks, Cascade, Allow;
@@ -183,6 +183,15 @@ impl Conflict<'_> {
 
     fn qualifier(&self) -> String {
         self.first.qualifier(self.state)
+    }
+}
+
+fn owns_objects(conflict: &Conflict<'_>) -> String {
+    const SHOWN: usize = 5;
+    let labels: Vec<String> = conflict.all.iter().take(SHOWN).map(|it| it.label(conflict.state)).collect();
+    match conflict.all.len() {
+        1 => reasons::project_still_owns(&labels[0]),
+        count => reasons::project_owns_many(&count, &labels.join(", "), &conflict.target.name(conflict.state)),
     }
 }
 

@@ -93,7 +93,15 @@ impl Explanation {
         let reasons = self.filtered.iter().flat_map(|count| count.reasons.iter().map(|it| text(count.filter, it)));
         let mut reasons: Vec<String> = reasons.collect();
         let hosts: usize = self.filtered.iter().map(|count| count.hosts as usize).sum();
-        match hosts.saturating_sub(reasons.len()) {
+        let unlisted = hosts.saturating_sub(reasons.len());
+        // The source of a migration is an obstacle only if it was requested as the target.
+        if !reasons.iter().any(|reason| reason.ends_with(reasons::OTHER_HOST_REQUESTED)) {
+            reasons.retain(|reason| !reason.ends_with(reasons::HOST_IS_SOURCE));
+        }
+        match unlisted {
+            0 if reasons.is_empty() && (hosts, self.considered) == (1, 1) => {
+                reasons.push(reasons::CLUSTER_WITHOUT_OTHER_HOSTS.to_owned())
+            }
             0 => {}
             1 => reasons.push(reasons::ONE_MORE_HOST.to_owned()),
             more => reasons.push(reasons::more_hosts(&more)),
@@ -125,6 +133,17 @@ impl FilterTally {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_source_of_a_migration_is_not_a_reason() {
+        for (others, expected) in [(0, "its cluster has no other host"), (1, "n2: in maintenance")] {
+            let mut tally = FilterTally::default();
+            tally.count(FilterName::Migration, "n1", reasons::HOST_IS_SOURCE.to_owned());
+            (0..others).for_each(|_| tally.count(FilterName::HostStatus, "n2", "in maintenance".to_owned()));
+            let (considered, filtered) = (1 + others, tally.into_counts());
+            assert_eq!(Explanation { considered, filtered, ..Explanation::nowhere(Seq(1)) }.message(), expected);
+        }
+    }
 
     #[test]
     fn a_summary_names_hosts_and_counts_the_rest() {

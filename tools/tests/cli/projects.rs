@@ -37,6 +37,28 @@ fn a_member_does_the_daily_jobs_and_another_project_sees_none_of_them() {
         assert!(own.contains("shop") && !other.contains("shop"), "{line}:\n{own}\n{other}");
     }
     host.rejects(&format!("{bob} --project shop vm list"), "shop");
+
+    host.when_idle("project assign blog vm/shop-copy");
+    host.when_idle(&format!("{bob} vm set shop-copy --rename blog-db"));
+    host.when_idle(&format!("{bob} vm delete blog-db"));
+    let [of_ann, of_bob] = [&ann, &bob].map(|user| host.ok(&format!("{user} events")));
+    assert!(of_ann.contains("VM shop-copy created") && !of_ann.contains("blog"), "{of_ann}");
+    assert!(of_bob.contains("VM blog-db deleted") && !of_bob.contains("project shop"), "{of_bob}");
+    assert!(host.ok("events --kind VmDeleted").contains("VM blog-db deleted"));
+    assert!(!host.ok("events").contains("(unknown)"), "{}", host.ok("events"));
+
+    let viewer = user_options(&dir, &host, "eve", "viewer --project shop");
+    host.rejects(&format!("{viewer} disk download shop-image denied.raw"), "the role admin on your project");
+    // This error comes after the access check.
+    host.rejects(&format!("{viewer} network explain shop-db/none shop-thin:22"), "NIC none");
+    for end in ["web", "missing", "192.0.2.7"] {
+        host.rejects(&format!("{viewer} network explain shop-db {end}:22"), "must be VMs of your projects");
+    }
+    host.ok(&format!("{bob} security-group create own"));
+    host.rejects(
+        &format!("{bob} security-group allow own in tcp 22 from group shop-web"),
+        "no security group shop-web",
+    );
 }
 
 #[test]
@@ -57,7 +79,7 @@ fn an_admin_changes_a_project_and_sees_the_owners() {
     let disks = host.ok("disk list");
     let owner = |disk: &str| disks.lines().find(|line| line.starts_with(disk))?.rsplit(' ').next();
     assert_eq!(["NAME", "data", "web-root", "base.1-root"].map(owner), ["PROJECT", "shop", "shop", "-"].map(Some));
-    host.rejects("project delete shop", "web");
+    host.rejects("project delete shop", "objects still belong to it, including VM web, disk ");
     host.ok("project release shop vm/web disk/data");
     assert_eq!(host.json("project show shop")["item"]["objects"], json!([]));
     host.rejects("--project typo disk create lost --size 1MiB", "typo");
@@ -90,4 +112,7 @@ fn a_pool_that_cannot_refill_raises_an_alarm() {
     host.when_idle("pool set desks --size 3");
     let status = host.ok("status");
     assert!(status.contains("pool desks cannot create its missing VMs: storage domain one"), "{status}");
+    let ann = user_options(&dir, &host, "ann", "admin --project shop");
+    host.ok("role grant operator --user ann --template base");
+    host.rejects(&format!("{ann} vm create own --template base"), "the copy would be on storage domain one");
 }

@@ -178,6 +178,11 @@ pub struct ExplainQuery {
 }
 
 impl ExplainQuery {
+    /// The existing VM that each end names.
+    pub fn vms(&self, state: &State) -> [Option<VmId>; 2] {
+        [&self.from, &self.to].map(|text| endpoint(state, text).ok()?.vm)
+    }
+
     pub fn explain(&self, state: &State) -> Result<TrafficExplanation, Rejection> {
         let protocol = self.protocol.unwrap_or(if self.port.is_some() { IpProtocol::Tcp } else { IpProtocol::Icmp });
         state.explain((&endpoint(state, &self.from)?, &endpoint(state, &self.to)?), protocol, self.port)

@@ -76,7 +76,7 @@ routes! {
         };
 
     /// Whether a new connection would pass, with the rule or the setting that decides each step. It sends no packet.
-    GET "/v1/network-explanation" [Read]
+    GET "/v1/network-explanation" [ProjectRead]
     explain(reader, query: Query<ExplainQuery>) -> Item<TrafficExplanation>
         => security_groups::explain(&reader, &query).await?;
 }

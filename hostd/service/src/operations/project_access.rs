@@ -9,7 +9,7 @@ use statemachine::command::Command;
 use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
 use statemachine::state::{Roles, Scope, UserRole};
-use statemachine::{ProjectId, Rejection, State};
+use statemachine::{ProjectId, Rejection, State, reasons};
 
 use super::{FilteredReader, Requester, Writer};
 use crate::auth::{AuthError, Caller, Right};
@@ -71,10 +71,9 @@ pub(super) fn require(caller: Caller, state: &State, right: Right) -> Result<(),
     let (AuthError::Role { needed, scope: Scope::Site }, Some(roles)) = (&error, tenant) else {
         return Err(error.into());
     };
-    let why = format!("permission denied: this needs the role {needed} on the site, which covers all tenants");
+    let why = format!("permission denied: this needs the role {needed} on the site, which covers all projects");
     Err(Problem::new(Code::Forbidden, why).action(match roles.highest_on_projects() {
-        Some(UserRole::Admin) => "ask an administrator of the site to do it",
-        Some(_) => "ask an administrator of your project or of the site to do it",
+        Some(_) => "ask a site admin to do it",
         None => {
             "ask an administrator to do it, or for a project in which you manage your own images, rules and backups"
         }
@@ -84,7 +83,17 @@ pub(super) fn require(caller: Caller, state: &State, right: Right) -> Result<(),
 /// Requires `right`, or the equal role on any project. The operation must then check the owner of each object.
 pub(super) fn require_or_membership(caller: Caller, state: &State, right: Right) -> Result<(), Problem> {
     let role = if right == Right::Look { UserRole::Viewer } else { UserRole::Admin };
-    if memberships(caller, state, role).is_empty() { require(caller, state, right) } else { Ok(()) }
+    if !memberships(caller, state, role).is_empty() {
+        return Ok(());
+    }
+    require(caller, state, right).map_err(|problem| match memberships(caller, state, UserRole::Viewer).is_empty() {
+        true => problem,
+        false => denial(reasons::PROJECT_ADMIN_REQUIRED),
+    })
+}
+
+pub(super) fn denial(why: &str) -> Problem {
+    Problem { params: reasons::params(why), ..Problem::new(Code::Forbidden, format!("permission denied: {why}")) }
 }
 
 /// Filters a read by the caller's roles on the owners of objects, and by the selected project.

@@ -7,13 +7,13 @@ use hostd_api::network::{
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::find;
 use hostd_api::write::WriteResponse;
-use statemachine::State;
 use statemachine::command::TrafficCommand;
 use statemachine::network::{Rule, TrafficExplanation};
 use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
+use statemachine::{State, VmId, reasons};
 
-use super::project_access::{OwnerFilter, is_selected_or_shared};
+use super::project_access::{OwnerFilter, denial, is_selected_or_shared};
 use super::{FilteredReader, Reader, Writer, networks};
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<SecurityGroupView>, Problem> {
@@ -69,5 +69,14 @@ pub async fn change_nic(writer: &Writer, vm: &str, nic: String, patch: NicPatch)
 }
 
 pub async fn explain(reader: &Reader, query: &ExplainQuery) -> Result<Item<TrafficExplanation>, Problem> {
-    reader.item(&ReadQuery::default(), |state| Ok(query.explain(state)?)).await
+    let view = |state: &State| -> Result<_, Problem> {
+        let filter = OwnerFilter::of(reader.caller, state);
+        // A bare address would reveal the VM that has it, and the rules of that VM.
+        let is_own = |vm: &Option<VmId>| vm.is_some_and(|vm| filter.shows(&OwnedObject::Vm(vm)));
+        if filter.roles.is_some() && !query.vms(state).iter().all(is_own) {
+            return Err(denial(reasons::EXPLAIN_OWN_VMS_ONLY));
+        }
+        Ok(query.explain(state)?)
+    };
+    reader.item(&ReadQuery::default(), view).await
 }

@@ -207,7 +207,11 @@ impl Isolation<'_> {
     /// Without a named domain, each disk of a clone is on the domain of its original.
     fn domains_of_copies(&self, project: ProjectId, named: Option<DomainId>, original: &VmSpec) -> Checked {
         let mut disks = own_disks_of(original).filter(|_| named.is_none() && self.state.is_isolated_project(project));
-        disks.try_for_each(|disk| self.domain(self.state.disks.get(&disk).map(|it| it.domain)))
+        disks.try_for_each(|disk| {
+            let id = self.state.disks.get(&disk).map(|it| it.domain);
+            let domain = self.context.created_project().and(id).and_then(|id| self.state.domains.get(&id));
+            self.domain(id).map_err(|why| domain.map_or(why, |it| reasons::domain_not_granted(&it.name)))
+        })
     }
 
     pub(in crate::decide) fn domain(&self, named: Option<DomainId>) -> Checked {

@@ -248,12 +248,13 @@ impl PlacementCheck<'_> {
         }
         let Some(described) = describe(state, other) else { return Ok(()) };
         let is_visible = self.context.narrow_roles().is_none_or(|roles| roles.on_owner(state, other).is_some());
-        let shown = if is_visible { described } else { format!("{} (hidden)", other.kind().label()) };
-        Err(state_error(
-            object.kind(),
-            &object.name(state).unwrap_or_default(),
-            reasons::cross_project_reference(&shown),
-        ))
+        let why = match (object, other) {
+            _ if is_visible => reasons::cross_project_reference(&described),
+            // The user has written this name in a rule.
+            (OwnedObject::SecurityGroup(_), OwnedObject::SecurityGroup(name)) => reasons::group_unavailable(name),
+            _ => reasons::cross_project_reference(&format!("{} (hidden)", other.kind().label())),
+        };
+        Err(state_error(object.kind(), &object.name(state).unwrap_or_default(), why))
     }
 }
 

@@ -38,7 +38,7 @@ fn members_create_and_delete_objects_that_their_project_owns() {
     // The hosts of this fixture report no size for the upload.
     assert_eq!((usage.vcpus, usage.storage_bytes), (3, 4 * MIB));
 
-    assert_rejected(&mut site, ROOT, ProjectCommand::Remove { project: red.id }, "still owns");
+    assert_rejected(&mut site, ROOT, ProjectCommand::Remove { project: red.id }, "objects still belong to it");
     let storage = [
         StorageCommand::PoolRemove { name: "desk".to_owned() },
         StorageCommand::TemplateRemove { template: state.versions_of("golden")[0].0 },
@@ -158,7 +158,7 @@ fn a_floating_address_needs_a_granted_network_and_stays_in_its_project() {
     ));
     site.submit(&red.admin, create).unwrap();
     for (actor, expected) in
-        [(&red.admin, "permission denied"), (&blue.admin, "permission denied"), (ROOT, "another owner")]
+        [(&red.admin, "permission denied"), (&blue.admin, "permission denied"), (ROOT, "outside its project")]
     {
         assert_rejected(
             &mut site,

@@ -49,7 +49,7 @@ fn root_cannot_create_a_reference_between_projects() {
         assign(&[OwnedObject::Disk(disk(&site, "blue"))], Some(red.id)),
         assign(&[OwnedObject::network("lan")], Some(red.id)),
     ] {
-        assert_rejected(&mut site, ROOT, command, "of another owner");
+        assert_rejected(&mut site, ROOT, command, "from outside its project");
     }
     site.set_up(blank_disk("free", MIB, NAS));
     site.set_up(change(red.vm, plug("free", false)));
@@ -197,7 +197,7 @@ fn a_disk_that_an_undo_needs_moves_only_with_its_vm() {
     }
     let (snapshot, later) = (site.state().snapshots_of(red.vm)[0].0, [OwnedObject::Disk(disk(&site, "later"))]);
     site.set_up(StorageCommand::SnapshotRestore { vm: red.vm, snapshot, preview: true, memory: false }.into());
-    assert_rejected(&mut site, ROOT, assign(&later, Some(blue.id)), "of another owner");
+    assert_rejected(&mut site, ROOT, assign(&later, Some(blue.id)), "from outside its project");
     site.set_up(assign(&[OwnedObject::Vm(red.vm)], Some(blue.id)));
     assert_eq!(site.state().owner_of(&later[0]), Some(blue.id));
 }
@@ -207,6 +207,6 @@ fn an_attached_disk_is_not_assigned_to_another_built_in_project() {
     let (mut site, _, payroll) = isolated_site();
     site.set_up(blank_disk("ledger", MIB, NAS));
     site.set_up(change(payroll, plug("ledger", false)));
-    let (ledger, default) = ([OwnedObject::Disk(disk(&site, "ledger"))], site.state().default_cluster().unwrap());
-    assert_rejected(&mut site, ROOT, assign(&ledger, Some(default.into())), "of another owner");
+    let (ledger, default) = ([OwnedObject::Disk(disk(&site, "ledger"))], crate::escalation::site::DEFAULT);
+    assert_rejected(&mut site, ROOT, assign(&ledger, Some(default.into())), "from outside its project");
 }

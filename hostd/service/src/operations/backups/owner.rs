@@ -146,7 +146,7 @@ impl BackupOrigin {
         if is_same_vm || !has_tenant || owner == selected().or(self.project) {
             return Ok(());
         }
-        let why = "cannot restore the backup: the VM with that name belongs to another tenant than the backup";
+        let why = "cannot restore the backup: the VM with that name belongs to another project than the backup";
         Err(Problem::new(Code::BadRequest, why)
             .action("restore a copy with --as, or name the VM's owner with --project"))
     }
