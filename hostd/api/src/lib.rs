@@ -10,6 +10,7 @@
 //! - [`action`]: which actions a VM or host allows now, and why the others are unavailable.
 //! - [`storage`]: domains, disks, snapshots, templates, pools, jobs. [`network`]: networks and their addresses.
 //! - [`inventory`]: new clusters, quotas, and the metadata of VMs. [`search`]: the search language of lists.
+//!   [`natural`]: their sort order.
 //! - [`project`]: projects and their objects.
 //! - [`task`]: one view of jobs, backups, migrations and the other long operations.
 //! - [`transfer`]: the import and export of VMs.
@@ -48,6 +49,7 @@ pub mod health;
 pub mod host;
 pub mod instance_type;
 pub mod inventory;
+pub mod natural;
 pub mod network;
 pub mod numa;
 pub mod problem;

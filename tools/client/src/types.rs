@@ -15,12 +15,14 @@ pub struct Item<T> {
     pub item: T,
 }
 
-/// A complete list, as of `applied_seq`.
+/// A list or one page of it, as of `applied_seq`.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct List<T> {
     pub applied_seq: Seq,
     pub items: Vec<T>,
+    /// The number of matches on all pages, if the request has a paging parameter.
+    pub total: Option<u64>,
 }
 
 impl<T: Json> Json for Item<T> {
@@ -37,11 +39,19 @@ impl<T: Json> Json for Item<T> {
 impl<T: Json> Json for List<T> {
     fn from_json(value: &Value) -> Result<Self, DecodeError> {
         let fields = object(value)?;
-        Ok(List { applied_seq: read::required(fields, "applied_seq")?, items: read::required(fields, "items")? })
+        Ok(List {
+            applied_seq: read::required(fields, "applied_seq")?,
+            items: read::required(fields, "items")?,
+            total: read::optional(fields, "total")?,
+        })
     }
 
     fn to_json(&self) -> Value {
-        json!({ "applied_seq": self.applied_seq, "items": self.items.to_json() })
+        let mut list = json!({ "applied_seq": self.applied_seq, "items": self.items.to_json() });
+        if let Some(total) = self.total {
+            list["total"] = total.into();
+        }
+        list
     }
 }
 

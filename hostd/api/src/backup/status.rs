@@ -11,7 +11,7 @@ use statemachine::{State, VmId};
 use utoipa::ToSchema;
 
 use super::DrillStatus;
-use crate::time;
+use crate::{natural, time};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupStatus {
@@ -63,11 +63,35 @@ pub struct LastBackupView {
     pub consistency: Consistency,
 }
 
+/// The backup status with counts instead of lists.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupSummary {
+    pub site: super::SiteBackupStatus,
+    /// Worst first. A coverage that no VM has is omitted.
+    pub coverage: Vec<CoverageCount>,
+    pub templates: usize,
+    pub other_disks: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CoverageCount {
+    pub coverage: Coverage,
+    pub vms: usize,
+}
+
+impl From<BackupStatus> for BackupSummary {
+    fn from(BackupStatus { site, vms, templates, other_disks }: BackupStatus) -> BackupSummary {
+        let groups = vms.chunk_by(|a, b| a.coverage == b.coverage);
+        let coverage = groups.map(|group| CoverageCount { coverage: group[0].coverage, vms: group.len() }).collect();
+        BackupSummary { site, coverage, templates: templates.len(), other_disks: other_disks.len() }
+    }
+}
+
 impl BackupStatus {
     pub fn of(state: &State, now_ms: u64) -> BackupStatus {
         let permanent = state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id) && state.may_run_here(**id));
         let mut vms: Vec<_> = permanent.map(|(id, vm)| VmBackupStatus::of(state, *id, vm, now_ms)).collect();
-        vms.sort_by(|a, b| b.coverage.cmp(&a.coverage).then_with(|| a.name.cmp(&b.name)));
+        vms.sort_by(|a, b| b.coverage.cmp(&a.coverage).then_with(|| natural::cmp(&a.name, &b.name)));
         let attached: BTreeSet<DiskId> = state.vms.values().flat_map(|vm| disks_of(&vm.spec)).collect();
         let others = state.disks.iter().filter(|(id, disk)| {
             !matches!(disk.owner, DiskOwner::Template(_))

@@ -178,6 +178,17 @@ pub fn attachments(state: &State) -> BTreeMap<DiskId, BTreeSet<String>> {
     attached
 }
 
+/// The oldest job of each disk that is locked.
+pub fn locking_jobs(state: &State) -> BTreeMap<DiskId, JobId> {
+    let mut jobs = BTreeMap::new();
+    for (id, job) in state.jobs.iter() {
+        for disk in &job.locks {
+            jobs.entry(*disk).or_insert(*id);
+        }
+    }
+    jobs
+}
+
 impl UploadView {
     pub fn of(state: &State, disk: DiskId) -> Option<UploadView> {
         let (_, job) = state.job_of_disk(disk)?;
@@ -193,8 +204,12 @@ impl UploadView {
 
 impl DiskView {
     pub fn of(state: &State, id: DiskId, vms: BTreeSet<String>) -> Option<DiskView> {
+        DiskView::with_job(state, id, vms, state.job_of_disk(id).map(|(job, _)| job))
+    }
+
+    /// For lists, which take `job` from [`locking_jobs`] instead of scanning the jobs for each disk.
+    pub fn with_job(state: &State, id: DiskId, vms: BTreeSet<String>, job: Option<JobId>) -> Option<DiskView> {
         let (disk, chain) = (state.disks.get(&id)?, state.chain_of_disk(id).unwrap_or_default());
-        let job = state.job_of_disk(id).map(|(job, _)| job);
         let template =
             if let DiskOwner::Template(template) = disk.owner { state.templates.get(&template) } else { None };
         let layers = chain.iter().map(|(id, volume)| {

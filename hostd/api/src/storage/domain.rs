@@ -1,11 +1,11 @@
 //! `/v1/storage`: storage domains.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use statemachine::State;
 use statemachine::storage::{
-    Description, DiskId, DomainId, DomainPhase, DomainPlace, DomainRecord, DomainStatus, Space, SpaceLevel,
+    Description, DomainId, DomainPhase, DomainPlace, DomainRecord, DomainStatus, Space, SpaceLevel,
 };
 use utoipa::ToSchema;
 
@@ -149,17 +149,24 @@ pub struct DomainView {
     pub troubles: BTreeMap<String, String>,
 }
 
+/// The number of disks with a layer on each domain.
+fn disk_counts(state: &State) -> BTreeMap<DomainId, usize> {
+    let (split, mut counts) = (state.split_disks(), BTreeMap::new());
+    for (id, disk) in state.disks.iter() {
+        let others = split.get(id).into_iter().flatten().filter(|domain| **domain != disk.domain);
+        for domain in others.chain([&disk.domain]) {
+            *counts.entry(*domain).or_insert(0) += 1;
+        }
+    }
+    counts
+}
+
 impl DomainView {
     pub fn of(state: &State, id: DomainId) -> Option<DomainView> {
-        DomainView::with_split_disks(state, id, &state.split_disks())
+        DomainView::with_disk_counts(state, id, &disk_counts(state))
     }
 
-    fn with_split_disks(
-        state: &State,
-        id: DomainId,
-        split: &BTreeMap<DiskId, BTreeSet<DomainId>>,
-    ) -> Option<DomainView> {
-        let has_layer = |disk: &DiskId| split.get(disk).is_some_and(|domains| domains.contains(&id));
+    fn with_disk_counts(state: &State, id: DomainId, counts: &BTreeMap<DomainId, usize>) -> Option<DomainView> {
         let (domain, facts, space) = (state.domains.get(&id)?, state.facts_of_domain(id), state.domain_space(id));
         let (kind, location) = match &domain.place {
             DomainPlace::Local { host, path } => ("local", format!("{}:{path}", host_name(state, *host))),
@@ -183,7 +190,7 @@ impl DomainView {
             required: domain.required,
             warning_percent: domain.warning_percent,
             critical_bytes: space.map(|space| domain.critical(space)),
-            disks: state.disks.iter().filter(|(disk, it)| it.domain == id || has_layer(disk)).count(),
+            disks: counts.get(&id).copied().unwrap_or(0),
             keeper: state.keeper(id).map(|host| host_name(state, host)),
             generation: facts.generation,
             stale_writes: facts.stale_writes,
@@ -193,9 +200,9 @@ impl DomainView {
 
     /// All domains, sorted by name.
     pub fn all(state: &State) -> Vec<DomainView> {
-        let split = state.split_disks();
+        let counts = disk_counts(state);
         let mut all: Vec<_> =
-            state.domains.iter().filter_map(|(id, _)| DomainView::with_split_disks(state, *id, &split)).collect();
+            state.domains.iter().filter_map(|(id, _)| DomainView::with_disk_counts(state, *id, &counts)).collect();
         all.sort_by(|one, other| one.name.cmp(&other.name));
         all
     }

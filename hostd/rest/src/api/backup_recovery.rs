@@ -29,8 +29,8 @@ routes! {
 
     /// The VMs that can fail over to or from this site.
     GET "/v1/standbys" [Read]
-    list_standbys(reader, query: Query<ReadQuery>) -> List<StandbyView>
-        => standbys::list(&reader, &query).await?;
+    list_standbys(reader, query: Query<ReadQuery>, paging: Paging<StandbyView>) -> DocumentedAs(List<StandbyView>)
+        => paging.respond(standbys::list(&reader, &query).await?).await?;
 
     /// Keeps standby copies of VMs of another site, or changes their settings.
     POST "/v1/standbys" [Administer]

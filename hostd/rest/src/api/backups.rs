@@ -1,6 +1,8 @@
 //! Backup tasks, backup schedules and the backup status.
 
-use hostd_api::backup::{BackupCreate, BackupScheduleBody, BackupScheduleView, BackupStatus, BackupTaskView};
+use hostd_api::backup::{
+    BackupCreate, BackupScheduleBody, BackupScheduleView, BackupStatus, BackupSummary, BackupTaskView, VmBackupStatus,
+};
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
 
@@ -22,8 +24,8 @@ routes! {
 
     /// The backups and repository maintenance in progress, after the latest ones that have ended.
     GET "/v1/backup-tasks" [ProjectRead]
-    list_tasks(reader, query: Query<ReadQuery>) -> List<BackupTaskView>
-        => tasks::list(&reader, &query).await?;
+    list_tasks(reader, query: Query<ReadQuery>, paging: Paging<BackupTaskView>) -> DocumentedAs(List<BackupTaskView>)
+        => paging.respond(tasks::list(&reader, &query).await?).await?;
 
     /// One backup task.
     GET "/v1/backup-tasks/{task}" [ProjectRead] { path_first: true }
@@ -54,4 +56,14 @@ routes! {
     GET "/v1/backup-status" [ProjectRead]
     status(reader, query: Query<ReadQuery>) -> Item<BackupStatus>
         => schedules::status(&reader, &query).await?;
+
+    /// The backup coverage of the VMs, worst first.
+    GET "/v1/backup-coverage" [ProjectRead]
+    list(reader, query: Query<ReadQuery>, paging: Paging<VmBackupStatus>) -> DocumentedAs(List<VmBackupStatus>)
+        => paging.respond(schedules::coverage(&reader, &query).await?).await?;
+
+    /// The backup status, with counts instead of lists.
+    GET "/v1/backup-summary" [ProjectRead]
+    show(reader, query: Query<ReadQuery>) -> Item<BackupSummary>
+        => schedules::summary(&reader, &query).await?;
 }

@@ -14,11 +14,8 @@ routes! {
 
     /// The disks that the caller may see, by name.
     GET "/v1/disks" [FilteredRead, VmCreate, VmEdit, DiskManage]
-    list(reader, query: Query<ReadQuery>) -> DocumentedAs(List<DiskView>)
-        => {
-            let (applied_seq, items) = disks::list(&reader, &query).await?;
-            super::list::streamed(applied_seq, items)
-        };
+    list(reader, query: Query<ReadQuery>, paging: Paging<DiskView>) -> DocumentedAs(List<DiskView>)
+        => paging.stream(disks::list(&reader, &query).await?).await?;
 
     /// Creates an empty disk, a copy, or a disk for an upload. The response's `seq` is the job id.
     POST "/v1/disks" [Create, DiskManage]

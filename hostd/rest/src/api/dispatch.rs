@@ -18,6 +18,8 @@ use serde::de::DeserializeOwned;
 
 use super::extract::{self, NamedPermissions, WriteCheck};
 use super::failure::Failure;
+use super::paging::{self, Paging};
+use super::paging_fields::Pageable;
 use super::route::{Access, Input, OperationFuture, Route};
 use super::sessions::Attempt;
 use super::{Api, projects};
@@ -165,7 +167,14 @@ impl Arguments {
     }
 
     pub(super) fn query<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        if self.route.inputs.iter().any(|input| matches!(input, Input::Paging(_))) {
+            return extract::parse_query(&extract::without_parameters(&self.parts.uri, &paging::PARAMETERS)?);
+        }
         extract::parse_query(&self.parts.uri)
+    }
+
+    pub(super) fn paging<T: Pageable>(&self) -> Result<Paging<T>, Failure> {
+        Ok(Paging::parse(&extract::parse_query::<Vec<(String, String)>>(&self.parts.uri)?)?)
     }
 
     pub(super) fn body<T: DeserializeOwned>(&self) -> Result<T, Failure> {

@@ -150,6 +150,14 @@ pub(super) fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Failure> 
     Ok(Query::try_from_uri(uri).map_err(invalid_query)?.0)
 }
 
+pub(super) fn without_parameters(uri: &Uri, names: &[&str]) -> Result<Uri, Failure> {
+    let is_kept = |pair: &&str| !names.contains(&pair.split('=').next().unwrap_or_default());
+    let query = uri.query().unwrap_or_default().split('&').filter(is_kept).collect::<Vec<_>>().join("&");
+    let mut parts = uri.clone().into_parts();
+    parts.path_and_query = format!("{}?{query}", uri.path()).parse().ok();
+    Uri::from_parts(parts).map_err(|_| Failure::new(Code::BadRequest, "the query of the request is invalid"))
+}
+
 fn invalid_query(rejection: QueryRejection) -> Failure {
     let why = rejection.body_text();
     let code = if why.contains("unknown field") { Code::UnknownParameter } else { Code::BadRequest };

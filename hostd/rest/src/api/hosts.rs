@@ -16,8 +16,8 @@ routes! {
 
     /// All hosts of the site.
     GET "/v1/hosts" [Read]
-    list(reader, query: Query<SearchQuery>) -> List<HostView>
-        => hosts::list(&reader, &query).await?;
+    list(reader, query: Query<SearchQuery>, paging: Paging<HostView>) -> DocumentedAs(List<HostView>)
+        => paging.respond(hosts::list(&reader, &query).await?).await?;
 
     /// One host, by name or id.
     GET "/v1/hosts/{host}" [Read]

@@ -16,8 +16,9 @@ routes! {
 
     /// Lists the port forwards, with their problems.
     GET "/v1/port-forwards" [ProjectRead]
-    port_forwards(reader, query: Query<ReadQuery>) -> List<PortForwardView>
-        => inbound::forwards(&reader, &query).await?;
+    port_forwards(reader, query: Query<ReadQuery>, paging: Paging<PortForwardView>)
+        -> DocumentedAs(List<PortForwardView>)
+        => paging.respond(inbound::forwards(&reader, &query).await?).await?;
 
     /// Forwards a port of every host to a guest on an overlay network.
     POST "/v1/port-forwards" [Administer]
@@ -46,8 +47,8 @@ routes! {
 
     /// Lists the floating IP addresses, with their problems.
     GET "/v1/floating-ips" [ProjectRead]
-    floating_ips(reader, query: Query<ReadQuery>) -> List<FloatingIpView>
-        => inbound::floating_ips(&reader, &query).await?;
+    floating_ips(reader, query: Query<ReadQuery>, paging: Paging<FloatingIpView>) -> DocumentedAs(List<FloatingIpView>)
+        => paging.respond(inbound::floating_ips(&reader, &query).await?).await?;
 
     /// Allocates a floating IP address. In the list, its `created_seq` is the `seq` of the response.
     POST "/v1/floating-ips" [ProjectWrite]

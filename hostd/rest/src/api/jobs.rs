@@ -13,8 +13,8 @@ routes! {
 
     /// Lists the last 512 finished jobs and all unfinished ones.
     GET "/v1/jobs" [FilteredRead, VmCreate, VmEdit, DiskManage]
-    list(reader, query: Query<ReadQuery>) -> List<JobView>
-        => jobs::list(&reader, &query).await?;
+    list(reader, query: Query<ReadQuery>, paging: Paging<JobView>) -> DocumentedAs(List<JobView>)
+        => paging.respond(jobs::list(&reader, &query).await?).await?;
 
     /// One job.
     GET "/v1/jobs/{job}" [FilteredRead, VmCreate, VmEdit, DiskManage] { path_first: true }

@@ -2,15 +2,24 @@
 //! for each client.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use hostd_api::Problem;
+use hostd_api::read::List;
+use hostd_node::work_limit::WorkLimit;
 use serde::Serialize;
 use serde_json::{Value, json};
 use statemachine::Seq;
 
+use super::paging::Paging;
+use super::paging_fields::Pageable;
+
+/// A page builds the view of every item. Few slots leave the other CPUs to commits and guests.
+static PAGE_READS: WorkLimit = WorkLimit::new("reads of list pages", 2, Duration::from_secs(20));
 /// The size of one chunk.
 const PIECE_BYTES: usize = 64 << 10;
 
@@ -33,23 +42,50 @@ enum ListItem<T> {
     Converted(Value),
 }
 
-/// The same JSON as that of [`hostd_api::read::List`].
-pub fn streamed<T: Serialize + 'static>(applied_seq: Seq, items: impl Iterator<Item = T> + Send + 'static) -> Response {
+impl<T: Pageable> Paging<T> {
+    pub(super) async fn respond(self, list: List<T>) -> Result<Response, Problem> {
+        if !self.is_requested {
+            return Ok(Json(list).into_response());
+        }
+        self.stream((list.applied_seq, list.items.into_iter())).await
+    }
+
+    /// For an operation that builds its views lazily.
+    pub(super) async fn stream(
+        self,
+        (applied_seq, items): (Seq, impl Iterator<Item = T> + Send + 'static),
+    ) -> Result<Response, Problem> {
+        if !self.is_requested {
+            return Ok(streamed(applied_seq, None, items));
+        }
+        let (page, total) = PAGE_READS.run_blocking(move || self.select(items)).await?;
+        Ok(streamed(applied_seq, Some(total), page.into_iter()))
+    }
+}
+
+/// The same JSON as that of [`List`], with the `total` of a page.
+fn streamed<T: Serialize + 'static>(
+    applied_seq: Seq,
+    total: Option<usize>,
+    items: impl Iterator<Item = T> + Send + 'static,
+) -> Response {
     let converter = ItemConverter::default();
     let extension = Extension(converter.clone());
     let items = items.map(move |item| match converter.0.get() {
         None => ListItem::Unchanged(item),
         Some(convert) => ListItem::Converted(convert(json!(item))),
     });
-    let body = Body::from_stream(futures::stream::iter(pieces(applied_seq, items)));
+    let body = Body::from_stream(futures::stream::iter(pieces(applied_seq, total, items)));
     ([(header::CONTENT_TYPE, "application/json")], extension, body).into_response()
 }
 
 fn pieces<T: Serialize>(
     applied_seq: Seq,
+    total: Option<usize>,
     mut items: impl Iterator<Item = T>,
 ) -> impl Iterator<Item = serde_json::Result<Bytes>> {
-    let mut begin = format!("{{\"applied_seq\":{applied_seq},\"items\":[");
+    let total = total.map(|total| format!("\"total\":{total},")).unwrap_or_default();
+    let mut begin = format!("{{\"applied_seq\":{applied_seq},{total}\"items\":[");
     let (mut is_first, mut is_over) = (true, false);
     std::iter::from_fn(move || {
         if is_over {
@@ -76,15 +112,13 @@ fn pieces<T: Serialize>(
 
 #[cfg(test)]
 mod tests {
-    use hostd_api::read::List;
-
     use super::*;
 
     #[test]
     fn a_list_in_pieces_is_the_list() {
         for (count, several) in [(0, false), (1, false), (2, false), (500, true)] {
             let items: Vec<String> = (0..count).map(|number| format!("{number:\"<400}")).collect();
-            let sent: Vec<Bytes> = pieces(Seq(7), items.clone().into_iter()).collect::<Result<_, _>>().unwrap();
+            let sent: Vec<Bytes> = pieces(Seq(7), None, items.clone().into_iter()).collect::<Result<_, _>>().unwrap();
             assert_eq!(sent.len() > 1, several);
             assert_eq!(sent.concat(), serde_json::to_vec(&List { applied_seq: Seq(7), items }).unwrap());
         }

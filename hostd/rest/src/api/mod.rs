@@ -41,6 +41,8 @@ mod networks;
 mod older_clients;
 pub mod openapi;
 mod overwrites;
+mod paging;
+mod paging_fields;
 mod portal;
 mod ports;
 mod power;

@@ -16,8 +16,8 @@ routes! {
 
     /// Lists the networks, with their problems on hosts.
     GET "/v1/networks" [FilteredRead, VmCreate, VmEdit]
-    list(reader, query: Query<ReadQuery>) -> List<NetworkView>
-        => networks::list(&reader, &query).await?;
+    list(reader, query: Query<ReadQuery>, paging: Paging<NetworkView>) -> DocumentedAs(List<NetworkView>)
+        => paging.respond(networks::list(&reader, &query).await?).await?;
 
     /// A network, with its assigned addresses or its NICs.
     GET "/v1/networks/{network}" [FilteredRead]

@@ -1,6 +1,5 @@
 //! `/v1/projects`, and the query parameter `project` of all other routes.
 
-use axum::http::Uri;
 use axum::http::request::Parts;
 use hostd_api::problem::Code;
 use hostd_api::project::{PROJECT_PARAMETER, ProjectAssign, ProjectBody, ProjectView};
@@ -63,10 +62,7 @@ pub(super) async fn take_selected(route: &Route, parts: &mut Parts, api: &Api) -
     let mut pairs: Vec<(String, String)> = extract::parse_query(&parts.uri)?;
     pairs.retain(|(key, _)| key == PROJECT_PARAMETER);
     let [(_, name)] = &pairs[..] else { return Err(invalid()) };
-    let others = query.split('&').filter(|pair| !is_project(pair)).collect::<Vec<_>>().join("&");
-    let mut uri = parts.uri.clone().into_parts();
-    uri.path_and_query = format!("{}?{others}", parts.uri.path()).parse().ok();
-    parts.uri = Uri::from_parts(uri).map_err(|_| invalid())?;
+    parts.uri = extract::without_parameters(&parts.uri, &[PROJECT_PARAMETER])?;
     // A client with a stale selection must still be able to sign in and to find its projects.
     if ["/v1/session", "/v1/projects"].iter().any(|prefix| route.path.starts_with(prefix))
         || matches!(route.access, Access::Public(_) | Access::LocalRoot(_) | Access::ReadOrUnjoinedRoot(_))

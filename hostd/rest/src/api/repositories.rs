@@ -50,8 +50,9 @@ routes! {
 
     /// The backups in a repository, oldest first. This reads the repository.
     GET "/v1/repositories/{repository}/backups" [ProjectRead] { path_first: true }
-    list_backups(reader, repository: Path("The name"), query: Query<BackupQuery>) -> List<BackupView>
-        => restore::list(&reader, &repository, &query).await?;
+    list_backups(reader, repository: Path("The name"), query: Query<BackupQuery>, paging: Paging<BackupView>)
+        -> DocumentedAs(List<BackupView>)
+        => paging.respond(restore::list(&reader, &repository, &query).await?).await?;
 
     /// The backup with the last state of a VM, as a list of at most one.
     ///

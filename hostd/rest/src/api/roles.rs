@@ -13,8 +13,8 @@ routes! {
 
     /// All built-in and custom roles of users and groups, on all objects.
     GET "/v1/role-assignments" [Read]
-    list(reader, query: Query<ReadQuery>) -> List<RoleAssignment>
-        => roles::assignments(&reader, &query).await?;
+    list(reader, query: Query<ReadQuery>, paging: Paging<RoleAssignment>) -> DocumentedAs(List<RoleAssignment>)
+        => paging.respond(roles::assignments(&reader, &query).await?).await?;
 
     /// Grants a role. A built-in role replaces the previous built-in role on that object; custom roles add to it.
     POST "/v1/role-assignments" [Administer]

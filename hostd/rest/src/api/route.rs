@@ -84,6 +84,7 @@ pub(super) enum Access {
 pub(super) enum Input {
     Path { name: &'static str, description: &'static str, schema: fn() -> Schema },
     Query(QueryParameters),
+    Paging(fn() -> Vec<Value>),
     Body(BodySchema),
     UnreadBody(BodySchema),
     Upload,
@@ -140,6 +141,7 @@ impl Options {
 /// | `NumericPath<T>("description")` | also a `String`, but documented as a `T` |
 /// | `Query<T>` | the query |
 /// | `QueryResult<T>` | the query or its error, to be reported after the operation's permission check |
+/// | `Paging<T>` | the parameters that filter, sort and page a list of `T`, which `Query` then ignores |
 /// | `Body<T>` | the JSON body; a write without one accepts only an empty body |
 /// | `BodyWithId<T>` | the body and its optional field `id`, as a pair |
 /// | `Flag` | an optional boolean field of the body with the argument's name; must precede the body |
@@ -205,6 +207,7 @@ macro_rules! parse_argument {
     ($from:ident, $name:tt: NumericPath $($rest:tt)*) => { $from.path(stringify!($name)) };
     ($from:ident, $name:tt: Query<$type:ty>) => { $from.query::<$type>()? };
     ($from:ident, $name:tt: QueryResult<$type:ty>) => { $from.query::<$type>() };
+    ($from:ident, $name:tt: Paging<$type:ty>) => { $from.paging::<$type>()? };
     ($from:ident, $name:tt: Body<$type:ty>) => { $from.body::<$type>()? };
     ($from:ident, $name:tt: BodyWithId<$type:ty>) => { $from.body_with_id::<$type>()? };
     ($from:ident, $name:tt: Api) => { $from.api() };
@@ -229,6 +232,7 @@ macro_rules! describe_input {
     };
     ($name:tt: Query<$type:ty>) => { route::Input::Query(super::route_docs::query_parameters::<$type>) };
     ($name:tt: QueryResult<$type:ty>) => { route::describe_input!($name: Query<$type>) };
+    ($name:tt: Paging<$type:ty>) => { route::Input::Paging(super::paging::describe::<$type>) };
     ($name:tt: Body<$type:ty>) => { route::Input::Body(route::body_schema!(Plain<$type>)) };
     ($name:tt: BodyWithId<$type:ty>) => { route::describe_input!($name: Body<$type>) };
     ($name:tt: SecretBody<$type:ty>($object:expr)) => { route::describe_input!($name: Body<$type>) };

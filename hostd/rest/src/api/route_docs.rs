@@ -55,6 +55,11 @@ impl BodySchema {
         let mut wrap = |prefix: &str, envelope: Schema, pointer: &str, content: Value| {
             let (name, mut envelope) = (format!("{prefix}_{name}"), json!(envelope));
             *envelope.pointer_mut(pointer).expect("an envelope has a field for its content") = content;
+            if prefix == "List" {
+                let description = "The number of matches on all pages. Only if the request has a paging parameter.";
+                envelope["properties"]["total"] =
+                    json!({"type": "integer", "format": "int64", "minimum": 0, "description": description});
+            }
             components[&name] = envelope;
             reference(&name)
         };
@@ -130,6 +135,7 @@ fn describe_inputs(route: &Route, operation: &mut Value, components: &mut Value)
                 parameters.push(parameter);
             }
             Input::Query(query) => parameters.extend(query().iter().map(|parameter| json!(parameter))),
+            Input::Paging(describe) => parameters.extend(describe()),
             Input::Body(schema) | Input::UnreadBody(schema) => body = Some(schema.describe(components)),
             Input::Upload => body = Some(string_content("application/octet-stream")),
             Input::Undocumented => {}

@@ -14,8 +14,8 @@ routes! {
     ///
     /// It omits jobs that start as a step of another task, and cleanup jobs that have not failed.
     GET "/v1/tasks" [FilteredRead]
-    list(reader, query: Query<ReadQuery>) -> List<TaskView>
-        => tasks::list(&reader, &query).await?;
+    list(reader, query: Query<ReadQuery>, paging: Paging<TaskView>) -> DocumentedAs(List<TaskView>)
+        => paging.respond(tasks::list(&reader, &query).await?).await?;
 
     /// One task. To wait for it, poll until its state is neither `queued` nor `running`.
     GET "/v1/tasks/{task}" [FilteredRead]

@@ -13,8 +13,8 @@ routes! {
 
     /// All versions of the templates that the caller may see.
     GET "/v1/templates" [FilteredRead, VmCreate]
-    list(reader, query: Query<ReadQuery>) -> List<TemplateView>
-        => templates::list(&reader, &query).await?;
+    list(reader, query: Query<ReadQuery>, paging: Paging<TemplateView>) -> DocumentedAs(List<TemplateView>)
+        => paging.respond(templates::list(&reader, &query).await?).await?;
 
     /// Creates a template, or its next version. The response's `seq` is the job id.
     POST "/v1/templates" [ProjectWrite, TemplateManage]

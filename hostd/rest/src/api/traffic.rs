@@ -18,8 +18,8 @@ routes! {
 
     /// Lists the security groups with their rules.
     GET "/v1/security-groups" [FilteredRead, VmCreate, VmEdit]
-    list(reader, query: Query<ReadQuery>) -> List<SecurityGroupView>
-        => security_groups::list(&reader, &query).await?;
+    list(reader, query: Query<ReadQuery>, paging: Paging<SecurityGroupView>) -> DocumentedAs(List<SecurityGroupView>)
+        => paging.respond(security_groups::list(&reader, &query).await?).await?;
 
     /// A security group, with its NICs.
     GET "/v1/security-groups/{group}" [ProjectRead]

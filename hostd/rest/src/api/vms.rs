@@ -10,7 +10,6 @@ use hostd_api::vm::{
 };
 use hostd_api::write::WriteResponse;
 
-use super::list;
 use super::route::routes;
 use crate::operations::vms;
 
@@ -19,11 +18,8 @@ routes! {
 
     /// The VMs that the caller has a role on.
     GET "/v1/vms" [FilteredRead]
-    list(reader, query: Query<SearchQuery>) -> DocumentedAs(List<VmView>)
-        => {
-            let (applied_seq, items) = vms::list(&reader, &query).await?;
-            list::streamed(applied_seq, items)
-        };
+    list(reader, query: Query<SearchQuery>, paging: Paging<VmView>) -> DocumentedAs(List<VmView>)
+        => paging.stream(vms::list(&reader, &query).await?).await?;
 
     /// Creates a VM. `Always` VMs start as soon as a host has capacity.
     POST "/v1/vms" [Create, VmCreate]

@@ -8,7 +8,7 @@ use hostd_api::problem::Code;
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::{
     DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskStatus, DiskView, attachments,
-    find,
+    find, locking_jobs,
 };
 use hostd_api::write::WriteResponse;
 use statemachine::command::{Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, StorageCommand};
@@ -97,7 +97,7 @@ pub async fn list(
     query: &ReadQuery,
 ) -> Result<(Seq, impl Iterator<Item = DiskView> + Send + use<>), Problem> {
     let fold = reader.host.member.read(query).await?;
-    let (seq, mut attached) = (fold.head.seq, attachments(&fold.state));
+    let (seq, jobs, mut attached) = (fold.head.seq, locking_jobs(&fold.state), None);
     let filter = DiskFilter::of(reader, &fold.state);
     let is_listed = |id: &DiskId| match fold.state.disks.get(id).map(|disk| disk.content) {
         Some(DiskContent::Iso) => is_selected_or_shared(&fold.state, &OwnedObject::Disk(*id)),
@@ -105,8 +105,9 @@ pub async fn list(
     };
     let ids: Vec<_> = fold.state.disk_names.values().copied().filter(is_listed).collect();
     let incomplete = reader.host.storage.incomplete_disks(&fold.state);
-    let view = move |id| {
-        let disk = DiskView::of(&fold.state, id, attached.remove(&id).unwrap_or_default())?;
+    let view = move |id: DiskId| {
+        let vms = attached.get_or_insert_with(|| attachments(&fold.state)).remove(&id).unwrap_or_default();
+        let disk = DiskView::with_job(&fold.state, id, vms, jobs.get(&id).copied())?;
         let disk = with_file_status(disk, &incomplete);
         DiskFilter::apply(filter.as_ref(), &fold.state, disk)
     };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hostd_api::Problem;
-use hostd_api::backup::{BackupScheduleBody, BackupScheduleView, BackupStatus};
+use hostd_api::backup::{BackupScheduleBody, BackupScheduleView, BackupStatus, BackupSummary, VmBackupStatus};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
@@ -34,6 +34,16 @@ pub async fn status(reader: &Reader, query: &ReadQuery) -> Result<Item<BackupSta
         Ok(status)
     };
     reader.item(query, view).await
+}
+
+pub async fn coverage(reader: &Reader, query: &ReadQuery) -> Result<List<VmBackupStatus>, Problem> {
+    let Item { applied_seq, item } = status(reader, query).await?;
+    Ok(List { applied_seq, items: item.vms })
+}
+
+pub async fn summary(reader: &Reader, query: &ReadQuery) -> Result<Item<BackupSummary>, Problem> {
+    let Item { applied_seq, item } = status(reader, query).await?;
+    Ok(Item { applied_seq, item: item.into() })
 }
 
 pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Result<WriteResponse, Problem> {
