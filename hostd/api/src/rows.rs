@@ -93,7 +93,7 @@ pub struct VmRow {
     pub highly_available: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
-    /// IP addresses reported by the guest agent, without prefix lengths and link-local addresses.
+    /// The IP addresses that the site has assigned, then those that the guest agent reports, except link-local ones.
     pub addresses: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

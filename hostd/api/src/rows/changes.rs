@@ -92,6 +92,7 @@ fn changed_vms(before: &RowInputs, after: &RowInputs) -> BTreeSet<VmId> {
 pub(super) fn changed_by_log(was: &State, is: &State) -> BTreeSet<VmId> {
     let mut changed: BTreeSet<VmId> = was.vms.changed(&is.vms).copied().collect();
     changed.extend(was.guests.changed(&is.guests));
+    changed.extend(was.vm_addresses.changed(&is.vm_addresses));
     changed.extend(was.migrations.changed(&is.migrations));
     changed.extend(was.suspensions.changed(&is.suspensions));
     changed.extend(was.vm_scheduling.changed(&is.vm_scheduling));

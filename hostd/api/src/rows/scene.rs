@@ -1,6 +1,7 @@
 //! The inputs from which rows are built, and the construction of each row.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
@@ -77,7 +78,7 @@ impl VmRow {
             priority: (priority != VmScheduling::MEDIUM).then_some(priority),
             highly_available: vm.spec.highly_available,
             tags: state.vm_metadata.get(&id).iter().flat_map(|metadata| metadata.tags.iter().cloned()).collect(),
-            addresses: guest.map(addresses).unwrap_or_default(),
+            addresses: addresses(state, id, guest),
             guest_host_name: guest.and_then(|guest| guest.hostname.clone()),
             guest_os: os.and_then(|os| os.pretty_name.clone().or_else(|| os.id.clone())),
             since_ms: scene.beside.times.of(id, since(state, id, vm, status)),
@@ -87,13 +88,16 @@ impl VmRow {
     }
 }
 
-fn addresses(guest: &GuestFacts) -> Vec<String> {
-    let all = guest.interfaces.iter().flat_map(|interface| &interface.addresses).map(IpNet::addr);
-    let is_link_local = |address: &std::net::IpAddr| match address {
-        std::net::IpAddr::V4(address) => address.is_link_local(),
-        std::net::IpAddr::V6(address) => address.is_unicast_link_local(),
+fn addresses(state: &State, id: VmId, guest: Option<&GuestFacts>) -> Vec<String> {
+    let assigned: Vec<IpAddr> = state.current_addresses(id).map(|(_, address)| address.ip.into()).collect();
+    let interfaces = guest.into_iter().flat_map(|guest| &guest.interfaces);
+    let reported = interfaces.flat_map(|interface| &interface.addresses).map(IpNet::addr);
+    let is_link_local = |address: &IpAddr| match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
     };
-    all.filter(|address| !is_link_local(address)).take(ADDRESSES_MAX).map(|address| address.to_string()).collect()
+    let others = reported.filter(|address| !is_link_local(address) && !assigned.contains(address));
+    assigned.iter().copied().chain(others).take(ADDRESSES_MAX).map(|address| address.to_string()).collect()
 }
 
 impl Progress {
