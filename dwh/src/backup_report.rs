@@ -2,25 +2,36 @@
 
 use std::collections::BTreeMap;
 
+use futures::{StreamExt, TryStreamExt, future};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use sqlx::query_as;
 
 use crate::database::Database;
 use crate::report::{Period, Report};
+use crate::scope::ReportScope;
 
 impl Database {
     /// Reports each backup, restore drill, failover and maintenance of a repository that ended in the period, oldest first.
     pub async fn report_backups(&self, period: Period) -> anyhow::Result<Report> {
-        let ended = "SELECT at_ms, kind, data FROM event WHERE at_ms >= $1 AND at_ms < $2 \
+        self.backups_in(&ReportScope::default(), period).await
+    }
+
+    pub(crate) async fn backups_in(&self, scope: &ReportScope, period: Period) -> anyhow::Result<Report> {
+        let ended = "SELECT at_ms, kind, data, entities, seq FROM event WHERE at_ms >= $1 AND at_ms < $2 \
                      AND kind IN ('BackupCompleted', 'BackupFailed', 'RepositoryMaintained', 'DrillPassed', \
                      'DrillFailed', 'VmFailedOver', 'SiteRestored') ORDER BY seq, position";
-        let events: Vec<(i64, String, String)> =
-            query_as(ended).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
-        let names: Vec<(String, String)> =
-            query_as("SELECT vm_id, name FROM v1_vm_names").fetch_all(self.pool()).await?;
-        let names = names.into_iter().collect();
-        let rows = events.iter().map(|(at_ms, kind, data)| Ok(row(*at_ms, kind, &serde_json::from_str(data)?, &names)));
+        let events: Vec<_> = query_as::<_, (i64, String, String, String, i64)>(ended)
+            .bind(period.from_ms)
+            .bind(period.to_ms)
+            .fetch(self.pool())
+            .try_filter(|(.., entities, seq)| future::ready(scope.has_event(entities, *seq)))
+            .take(scope.row_limit())
+            .try_collect()
+            .await?;
+        let names = scope.vm_names(self).await?;
+        let rows =
+            events.iter().map(|(at_ms, kind, data, ..)| Ok(row(*at_ms, kind, &serde_json::from_str(data)?, &names)));
         let titles = vec!["at", "repository", "vm", "result", "backup", "read_bytes", "added_bytes", "detail"];
         Ok(Report { titles, rows: rows.collect::<anyhow::Result<_>>()? })
     }

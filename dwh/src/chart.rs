@@ -1,24 +1,17 @@
-//! Serves long-term charts of a VM or host for the portal. hostd connects to a Unix socket, sends a [`HistoryQuery`]
-//! as JSON, closes its write half, and receives a [`Chart`].
+//! Long-term charts of a VM or host for the portal.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::time::Duration;
 
 use hostd_api::chart::{Chart, ChartPoint, ChartSubject, HistoryQuery};
 use sqlx::{AssertSqlSafe, query_as};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{UnixListener, UnixStream};
 
 use crate::database::Database;
 use crate::entity;
-use crate::follow::now_ms;
+pub use crate::server::serve;
 use crate::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 
 /// The longest span that is drawn from hourly data: the default retention of hours.
 const HOURLY_SPAN_MAX_MS: i64 = 60 * DAY_MS;
-const REQUEST_MAX_BYTES: u64 = 1024;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Two values, each `None` if it was not measured.
 type Pair = [Option<f64>; 2];
@@ -84,31 +77,4 @@ impl Database {
             query_as(AssertSqlSafe(sql)).bind(of).bind(from_ms).fetch_all(self.pool()).await?;
         Ok(rows.into_iter().map(|(step, one, other)| (step, [one, other])).collect())
     }
-}
-
-/// Serves requests one at a time. Returns immediately if another `dwhd` already listens on the socket.
-pub async fn serve(database: &Database, socket: &Path) -> std::io::Result<()> {
-    if UnixStream::connect(socket).await.is_ok() {
-        return Ok(());
-    }
-    // Remove the stale socket of a previous `dwhd`.
-    let _ = std::fs::remove_file(socket);
-    let listener = UnixListener::bind(socket)?;
-    loop {
-        let (hostd, _) = listener.accept().await?;
-        let result = tokio::time::timeout(REQUEST_TIMEOUT, handle_request(database, hostd)).await;
-        if let Err(error) = result.unwrap_or_else(|timeout| Err(timeout.into())) {
-            tracing::warn!("cannot serve a chart: {error:#}");
-        }
-    }
-}
-
-async fn handle_request(database: &Database, mut hostd: UnixStream) -> anyhow::Result<()> {
-    let mut request = Vec::new();
-    // An empty request is another `dwhd` checking whether this one is listening.
-    if (&mut hostd).take(REQUEST_MAX_BYTES).read_to_end(&mut request).await? > 0 {
-        let chart = database.chart(serde_json::from_slice(&request)?, now_ms()).await?;
-        hostd.write_all(&serde_json::to_vec(&chart)?).await?;
-    }
-    Ok(())
 }

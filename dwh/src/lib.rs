@@ -16,7 +16,7 @@
 //! - [`database`]: SQLite or PostgreSQL. Also stores the events, so that the derived tables can be rebuilt.
 //!   [`aggregate`]: hours and days. [`ovirt`]: oVirt-compatible views.
 //! - [`follow`], [`pull`]: continuously copy events and samples from the hosts. [`report`], [`chart`]: output for
-//!   users.
+//!   users. `report_request` runs a report with its `series`, within a `scope`; `server` serves both to hostd.
 //!
 //! Every history row is derived from the log alone and keyed by its log position (invariant W1). So writes are
 //! idempotent, and several `dwhd` may write at once. The same holds for the minutes, which are derived from the
@@ -38,7 +38,11 @@ pub mod ovirt;
 mod projects;
 pub mod pull;
 pub mod report;
+mod report_request;
 pub mod rows;
+mod scope;
+mod series;
+mod server;
 pub mod table;
 pub mod tally;
 mod unknown_periods;

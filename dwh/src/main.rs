@@ -16,11 +16,12 @@ use dwh::chart;
 use dwh::database::Database;
 use dwh::follow::{follow, now_ms};
 use dwh::pull::{PULL_INTERVAL, Pull};
-use dwh::report::{self, Period};
 use hostd_api::chart::HistoryQuery;
+use hostd_api::report::{ReportKind, ReportRequest};
 use hostd_client::client::Client;
 use hostd_client::connection::Connection;
-use hostd_client::duration::{moment, parse_duration};
+use hostd_client::duration::parse_duration;
+use hostd_client::report::{ReportArgs, ReportFormat};
 
 /// The delay before retrying after a failure, such as a host restart or an unavailable database.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -47,32 +48,6 @@ struct Args {
     connection: Connection,
     #[command(subcommand)]
     command: Option<Command>,
-}
-
-#[derive(Clone, Copy, clap::ValueEnum)]
-enum ReportKind {
-    /// Uptime and outages of each VM
-    Uptime,
-    /// Uptime and outages of each host
-    Hosts,
-    /// Capacity and usage of hosts and storage, and when storage will be full
-    Capacity,
-    /// VMs with the highest usage
-    Top,
-    /// Changes made by users
-    Changes,
-    /// Completed and failed backups, and repository maintenance
-    Backups,
-    /// vCPUs, memory and disk space of each project over time, including stopped VMs
-    Projects,
-}
-
-#[derive(Clone, Copy, Default, clap::ValueEnum)]
-enum Format {
-    #[default]
-    Table,
-    Csv,
-    Json,
 }
 
 /// Retention of statistics
@@ -110,21 +85,7 @@ enum Command {
     #[command(
         after_help = "Examples:\n  quorate report uptime --from 30d\n  quorate report changes --from 2026-12-01 --to 2026-12-08 -o csv"
     )]
-    Report {
-        #[arg(value_enum)]
-        about: ReportKind,
-        /// Start of the period: a time such as 2026-12-01 or "2026-12-01 08:30", or an age such as 90m or 30d
-        #[arg(long, value_name = "WHEN", default_value = "7d", value_parser = moment_ms)]
-        from: i64,
-        /// End of the period (default: now)
-        #[arg(long, value_name = "WHEN", value_parser = moment_ms)]
-        to: Option<i64>,
-        /// Number of VMs in `top`
-        #[arg(long, default_value_t = 10)]
-        count: u32,
-        #[arg(long, short, value_enum, default_value_t)]
-        output: Format,
-    },
+    Report(ReportArgs),
     /// Run an SQL query
     #[command(
         after_help = "Example:\n  dwhd query \"SELECT name, status, host_name, (to_ms - from_ms) / 1000 AS seconds FROM v1_vm_statuses\""
@@ -133,10 +94,6 @@ enum Command {
     /// Print the manual page and exit
     #[command(hide = true)]
     Manual,
-}
-
-fn moment_ms(text: &str) -> Result<i64, String> {
-    moment(text).map(|at| at.as_millisecond())
 }
 
 #[tokio::main]
@@ -159,7 +116,7 @@ async fn main() -> ExitCode {
 fn parse_args() -> Args {
     let matches = Args::command().get_matches();
     let mut args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let only_reads = matches!(args.command, Some(Command::Report { .. } | Command::Query { .. }));
+    let only_reads = matches!(args.command, Some(Command::Report(_) | Command::Query { .. }));
     if only_reads
         && matches.value_source("database") == Some(ValueSource::DefaultValue)
         && let Some(database) = settings::service_database()
@@ -228,7 +185,7 @@ async fn statistics_loop(database: &Database, client: &Client, keep: Retention, 
     }
 }
 
-/// Serves charts to the portal, if this machine is a host.
+/// Serves charts and reports to hostd, if this machine is a host.
 async fn serve_charts_loop(database: &Database, connection: &Connection) {
     let socket = connection.socket.with_file_name(HistoryQuery::SOCKET);
     if !connection.server.is_empty() {
@@ -236,7 +193,7 @@ async fn serve_charts_loop(database: &Database, connection: &Connection) {
     }
     loop {
         if let Err(error) = chart::serve(database, &socket).await {
-            tracing::warn!("cannot serve charts for the portal on {}: {error}", socket.display());
+            tracing::warn!("cannot serve charts and reports on {}: {error}", socket.display());
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -294,26 +251,18 @@ async fn run(args: Args) -> anyhow::Result<bool> {
             print_line(table)?;
             Ok(true)
         }
-        Command::Report { about, from, to, count, output } => {
-            let period = Period { from_ms: from, to_ms: to.unwrap_or_else(now_ms) };
-            anyhow::ensure!(period.from_ms < period.to_ms, "--from must be before --to");
-            let report = match about {
-                ReportKind::Uptime => database.report_uptime(false, period).await?,
-                ReportKind::Hosts => database.report_uptime(true, period).await?,
-                ReportKind::Capacity => database.report_capacity(period).await?,
-                ReportKind::Top => database.report_top(period, count).await?,
-                ReportKind::Changes => database.report_changes(period).await?,
-                ReportKind::Backups => database.report_backups(period).await?,
-                ReportKind::Projects => database.report_projects(period).await?,
-            };
-            match output {
-                Format::Csv => write_stdout(&report.csv())?,
-                Format::Json => print_line(format_args!("{:#}", report.json()))?,
-                Format::Table => {
-                    let rows = report.rows.iter().map(|row| row.iter().map(report::text).collect::<Vec<_>>());
+        Command::Report(ReportArgs { about, from, to, count, output, .. }) => {
+            let (from_ms, to_ms) = (from.as_millisecond(), to.map_or_else(now_ms, |to| to.as_millisecond()));
+            anyhow::ensure!(from_ms < to_ms, "--from must be before --to");
+            let kind = ReportKind::named(&about).expect("clap accepts only the names of reports");
+            let report = database.report(&ReportRequest { kind, from_ms, to_ms, count, projects: None }, None).await?;
+            match output.unwrap_or(ReportFormat::Table) {
+                ReportFormat::Csv => write_stdout(&report.csv())?,
+                ReportFormat::Json => print_line(serde_json::to_string_pretty(&report.rows)?)?,
+                ReportFormat::Table => {
                     let mut table = comfy_table::Table::new();
-                    let titles = report.titles.iter().map(|title| title.replace('_', " ").to_uppercase());
-                    table.load_preset(comfy_table::presets::NOTHING).set_header(titles).add_rows(rows);
+                    let titles = report.columns.iter().map(|title| title.replace('_', " ").to_uppercase());
+                    table.load_preset(comfy_table::presets::NOTHING).set_header(titles).add_rows(report.texts());
                     print_line(table)?;
                 }
             }

@@ -11,6 +11,7 @@ use crate::database::Database;
 use crate::follow::now_ms;
 use crate::history::signed;
 use crate::report::{Period, Report};
+use crate::scope::ReportScope;
 use crate::table::{from_columns, rows};
 
 const MS_PER_HOUR: f64 = 3_600_000.0;
@@ -102,6 +103,10 @@ impl Database {
     /// Reports the size of each project's VMs and disks, multiplied by the time for which it owned them. Stopped VMs
     /// count, as they do for a quota.
     pub async fn report_projects(&self, period: Period) -> anyhow::Result<Report> {
+        self.projects_in(&ReportScope::default(), period).await
+    }
+
+    pub(crate) async fn projects_in(&self, scope: &ReportScope, period: Period) -> anyhow::Result<Report> {
         let (from_ms, to_ms) = (period.from_ms, period.to_ms.min(now_ms()));
         let allocations: Vec<Allocation> =
             query_as(ALLOCATIONS).bind(from_ms).bind(to_ms).fetch_all(self.pool()).await?;
@@ -122,7 +127,7 @@ impl Database {
             }
         }
         let names: Vec<(i64, String)> = query_as(NAMES).bind(from_ms).bind(to_ms).fetch_all(self.pool()).await?;
-        let rows = names.into_iter().map(|(id, name)| {
+        let rows = names.into_iter().filter(|(id, _)| scope.has_project(*id)).map(|(id, name)| {
             let Usage { vms, vcpu_hours, memory_gib_hours, disk_gib_hours } = totals.remove(&id).unwrap_or_default();
             vec![json!(name), json!(vms.len()), json!(vcpu_hours), json!(memory_gib_hours), json!(disk_gib_hours)]
         });

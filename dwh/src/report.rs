@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use futures::{StreamExt, TryStreamExt, future};
+pub use hostd_api::report::text;
+use hostd_api::report::{ReportSeries, csv};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use sqlx::{AssertSqlSafe, query_as};
@@ -10,8 +13,10 @@ use statemachine::state::{PoolKey, TemplateKey};
 
 use crate::database::Database;
 use crate::follow::now_ms;
+use crate::scope::ReportScope;
+use crate::series;
 use crate::table::from_columns;
-use crate::tally::DAY_MS;
+use crate::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::unobserved::Unobserved;
 
 /// Buckets of a timeline.
@@ -24,6 +29,8 @@ const STARTING: &str = "Starting";
 const START_GRACE_MS: i64 = 60_000;
 /// The end of the last aggregated hour. Usage after it comes from the minutes.
 const AGGREGATED_UNTIL: &str = "(SELECT COALESCE(MAX(at_ms) + 3600000, 0) FROM host_hour WHERE ms > 0)";
+/// The start of the first hour that has not expired. Usage before it comes from the days.
+const HOURS_FROM: &str = "(SELECT COALESCE(MIN(at_ms), 9223372036854775807) FROM host_hour WHERE ms > 0)";
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// A time range.
@@ -50,33 +57,9 @@ impl Report {
     }
 
     pub fn csv(&self) -> String {
-        let titles = self.titles.iter().map(|title| (*title).into()).collect();
-        let lines = std::iter::once(&titles).chain(&self.rows).map(|row: &Vec<Value>| {
-            let cells = row.iter().map(|cell| quoted(&text(cell)));
-            cells.collect::<Vec<_>>().join(",") + "\r\n"
-        });
-        lines.collect()
+        let titles: Vec<String> = self.titles.iter().map(|title| (*title).to_owned()).collect();
+        csv(std::iter::once(titles).chain(self.rows.iter().map(|row| row.iter().map(text).collect())))
     }
-}
-
-/// Formats a cell for display.
-pub fn text(cell: &Value) -> String {
-    match cell {
-        Value::Null => String::new(),
-        Value::String(text) => text.clone(),
-        Value::Number(number) => match number.as_f64().filter(|_| number.is_f64()) {
-            Some(number) => format!("{number:.2}"),
-            None => number.to_string(),
-        },
-        other => other.to_string(),
-    }
-}
-
-/// Quotes a CSV cell (RFC 4180). Prefixes an apostrophe to text that a spreadsheet would evaluate as a formula.
-fn quoted(cell: &str) -> String {
-    let is_formula = cell.starts_with(['=', '+', '@', '\t']) || cell.starts_with('-') && cell.parse::<f64>().is_err();
-    let cell = if is_formula { format!("'{cell}") } else { cell.to_owned() };
-    if cell.contains(['"', ',', '\n', '\r']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell }
 }
 
 /// Renders fractions from 0 to 1 as a sparkline.
@@ -87,15 +70,16 @@ fn bars(parts: &[Option<f64>]) -> String {
 
 /// A period in which an entity had one status.
 #[derive(Debug, Clone)]
-struct StatusPeriod {
+pub(crate) struct StatusPeriod {
     name: String,
-    status: String,
-    from_ms: i64,
-    to_ms: Option<i64>,
+    pub(crate) status: String,
+    pub(crate) from_ms: i64,
+    pub(crate) to_ms: Option<i64>,
 }
 
 from_columns! {
     /// A status according to the log.
+    #[derive(Clone)]
     struct LoggedStatus {
         name: String,
         status: String,
@@ -108,6 +92,16 @@ from_columns! {
 }
 
 impl LoggedStatus {
+    /// The parts of a VM's status in which the projects owned it.
+    fn owned_parts(&self, scope: &ReportScope, names: &BTreeMap<String, String>) -> Vec<LoggedStatus> {
+        let parts = scope.ownerships_of(&format!("vm/{}", self.vm_id)).iter().filter_map(|owned| {
+            let (from_ms, to_ms) = (self.from_ms.max(owned.from_ms), self.to_ms.unwrap_or(i64::MAX).min(owned.to_ms));
+            let name = names.get(&self.vm_id)?.clone();
+            (from_ms <= to_ms).then(|| LoggedStatus { name, from_ms, to_ms: Some(to_ms), ..self.clone() })
+        });
+        parts.collect()
+    }
+
     /// Splits a status that counts as uptime into its confirmed and unconfirmed parts, some of which may be empty.
     fn split(&self, unobserved: &Unobserved) -> Vec<StatusPeriod> {
         let held = |status: &str, from_ms, to_ms| StatusPeriod {
@@ -164,11 +158,31 @@ impl Domain {
             && (Path::new(directory).starts_with(&self.location) || Path::new(&self.location).starts_with(directory))
     }
 
-    fn full_in_days(&self, period: Period) -> Option<f64> {
+    /// The growth of the used space in MiB, and the days over which it was observed.
+    fn growth(&self, period: Period) -> Option<(f64, f64)> {
         let days = (period.to_ms - self.first_ms?.max(period.from_ms)) as f64 / DAY_MS as f64;
         let growth_mib = (self.first_available_mib? - self.available_mib?) as f64;
-        let available_mib = self.available_mib? as f64;
-        (days > 0.0 && growth_mib > 0.0).then(|| (available_mib * days / growth_mib).min(99_999.0))
+        (days > 0.0).then_some((growth_mib, days))
+    }
+
+    fn full_in_days(&self, period: Period) -> Option<f64> {
+        let ((growth_mib, days), available_mib) = (self.growth(period)?, self.available_mib? as f64);
+        (growth_mib > 0.0).then(|| (available_mib * days / growth_mib).min(99_999.0))
+    }
+
+    /// Its row in `report storage`.
+    fn storage_row(&self, period: Period) -> Vec<Value> {
+        let space = self.total_mib.zip(self.available_mib);
+        vec![
+            json!(self.name),
+            json!(self.storage_type),
+            json!(self.total_mib.map(|mib| mib << 20)),
+            json!(space.map(|(total, available)| (total - available) << 20)),
+            json!(space.map(|(total, available)| 100.0 * (total - available) as f64 / total as f64)),
+            json!(self.growth(period).map(|(mib, days)| (mib * 1_048_576.0 / days) as i64)),
+            json!(self.full_in_days(period)),
+            json!(self.disks),
+        ]
     }
 
     /// Its row in `report capacity`.
@@ -194,7 +208,7 @@ impl Domain {
 
 /// How a status counts towards availability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Availability {
+pub(crate) enum Availability {
     Up,
     /// Intentionally not up.
     PlannedDown,
@@ -202,7 +216,7 @@ enum Availability {
     Unknown,
 }
 
-fn presence(status: &str) -> Option<Availability> {
+pub(crate) fn presence(status: &str) -> Option<Availability> {
     match status {
         "Up" | "PoweringDown" | "MigratingFrom" | "MigratingTo" | "SavingState" | "PreparingForMaintenance" => {
             Some(Availability::Up)
@@ -274,7 +288,7 @@ fn scope_name(kind: &str, data: &str) -> Option<(String, String)> {
 }
 
 /// Computes the uptime and the outages of each entity.
-fn uptime(held: &[StatusPeriod], period: Period) -> Report {
+pub(crate) fn uptime(held: &[StatusPeriod], period: Period) -> Report {
     #[derive(Default)]
     struct Totals {
         up_ms: i64,
@@ -335,8 +349,42 @@ fn uptime(held: &[StatusPeriod], period: Period) -> Report {
     Report { titles, rows: rows.collect() }
 }
 
+/// The SQL table `measured`: the usage of one kind of entity from `$1` to `$2`, in days, hours and minutes that do not
+/// overlap. A row in which a VM changed its project counts for both projects.
+pub(crate) fn measured(kind: &str, columns: &str, scope: &ReportScope) -> String {
+    measured_with(kind, columns, columns, scope)
+}
+
+fn measured_with(kind: &str, columns: &str, minute_columns: &str, scope: &ReportScope) -> String {
+    // DISTINCT, because an hour has a row for each status, and each has the usage of the whole hour.
+    let rows = format!(
+        "(SELECT DISTINCT at_ms AS start_ms, at_ms + {HOUR_MS} AS end_ms, {kind}, ms, {columns} FROM {kind}_hour \
+          WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0 \
+          UNION ALL SELECT DISTINCT at_ms, at_ms + {DAY_MS}, {kind}, ms, {columns} FROM {kind}_day \
+          WHERE at_ms >= $1 AND at_ms < $2 AND at_ms <= {HOURS_FROM} - {DAY_MS} AND ms > 0 \
+          UNION ALL SELECT at_ms - {MINUTE_MS}, at_ms, {kind}, ms, {minute_columns} FROM {kind}_minute \
+          WHERE at_ms > $1 AND at_ms <= $2 AND at_ms > {AGGREGATED_UNTIL} AND ms > 0) AS measured"
+    );
+    let Some(ownerships) = scope.ownerships_sql() else { return rows };
+    format!(
+        "(SELECT DISTINCT measured.* FROM {rows} JOIN entity AS part ON part.entity = measured.{kind} \
+          JOIN entity AS guest ON guest.entity = COALESCE(part.owner, part.entity) \
+          JOIN ({ownerships}) AS owned ON owned.kind = 'vm' AND owned.object_id = guest.uuid \
+          WHERE measured.end_ms > owned.from_ms AND measured.start_ms < owned.to_ms) AS measured"
+    )
+}
+
 impl Database {
     pub async fn report_uptime(&self, of_hosts: bool, period: Period) -> anyhow::Result<Report> {
+        Ok(uptime(&self.status_periods(of_hosts, period, &ReportScope::default()).await?, period))
+    }
+
+    pub(crate) async fn status_periods(
+        &self,
+        of_hosts: bool,
+        period: Period,
+        scope: &ReportScope,
+    ) -> anyhow::Result<Vec<StatusPeriod>> {
         let statuses = match of_hosts {
             true => {
                 "SELECT name, status, host_id, CAST('' AS TEXT) AS vm_id, from_ms, to_ms FROM v1_host_logged_statuses \
@@ -348,11 +396,32 @@ impl Database {
             }
         };
         // The earlier statuses show whether a start at the beginning of the period was requested.
-        let logged: Vec<LoggedStatus> =
+        let mut logged: Vec<LoggedStatus> =
             query_as(statuses).bind(period.from_ms - START_GRACE_MS).bind(period.to_ms).fetch_all(self.pool()).await?;
+        if !scope.is_site() {
+            let names = scope.vm_names(self).await?;
+            logged = logged.iter().flat_map(|status| status.owned_parts(scope, &names)).collect();
+            logged.sort_by(|a, b| (&a.name, a.from_ms, a.to_ms).cmp(&(&b.name, b.from_ms, b.to_ms)));
+        }
         let unobserved = self.unobserved(period, now_ms()).await?;
         let held: Vec<StatusPeriod> = logged.iter().flat_map(|status| status.split(&unobserved)).collect();
-        Ok(uptime(&mark_requested_starts(held), period))
+        Ok(mark_requested_starts(held))
+    }
+
+    pub(crate) async fn report_storage(&self, period: Period) -> anyhow::Result<Report> {
+        let domains: Vec<Domain> =
+            query_as(DOMAINS).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
+        let titles = vec![
+            "name",
+            "storage_type",
+            "total_bytes",
+            "used_bytes",
+            "used_percent",
+            "growth_bytes_per_day",
+            "full_in_days",
+            "disks",
+        ];
+        Ok(Report { titles, rows: domains.iter().map(|domain| domain.storage_row(period)).collect() })
     }
 
     /// Reports the capacity and usage of hosts, and when disk directories will be full at the current growth rate.
@@ -370,16 +439,17 @@ impl Database {
                 memory_max: Option<f64>,
             }
         }
-        // DISTINCT, because an hour has a row for each status, and each has the usage of the whole hour.
+        let usage = measured_with(
+            "host",
+            "vms, vcpus_max, cpu, cpu_max, memory, memory_max",
+            "CAST(vms AS DOUBLE PRECISION), CAST(vcpus AS DOUBLE PRECISION), cpu, cpu_max, memory, memory_max",
+            &ReportScope::default(),
+        );
         let hosts: Vec<Host> = query_as(AssertSqlSafe(format!(
             "SELECT now.name, now.cpu_threads, now.memory_mib, SUM(vms * ms) / SUM(CASE WHEN vms IS NOT NULL THEN ms END) AS vms, \
                     MAX(vcpus_max) AS vcpus, SUM(cpu * ms) / SUM(ms) AS cpu, \
                     MAX(cpu_max) AS cpu_max, SUM(memory * ms) / SUM(ms) AS memory, MAX(memory_max) AS memory_max \
-             FROM (SELECT DISTINCT at_ms, host, ms, vms, vcpus_max, cpu, cpu_max, memory, memory_max FROM host_hour \
-                   WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0 \
-                   UNION ALL SELECT at_ms, host, ms, CAST(vms AS DOUBLE PRECISION), CAST(vcpus AS DOUBLE PRECISION), cpu, cpu_max, memory, memory_max \
-                   FROM host_minute WHERE at_ms > $1 AND at_ms <= $2 AND at_ms > {AGGREGATED_UNTIL} AND ms > 0) AS hours \
-             JOIN entity ON entity.entity = hours.host \
+             FROM {usage} JOIN entity ON entity.entity = measured.host \
              JOIN (SELECT * FROM v1_hosts WHERE to_ms IS NULL AND removed = 0) AS now ON entity.name = 'host/' || now.host_id \
              GROUP BY now.name, now.cpu_threads, now.memory_mib ORDER BY now.name"
         )))
@@ -476,6 +546,10 @@ impl Database {
 
     /// Reports the VMs with the highest usage.
     pub async fn report_top(&self, period: Period, count: u32) -> anyhow::Result<Report> {
+        self.usage_in(&ReportScope::default(), period, count).await
+    }
+
+    pub(crate) async fn usage_in(&self, scope: &ReportScope, period: Period, count: u32) -> anyhow::Result<Report> {
         from_columns! {
             struct Row {
                 name: String,
@@ -486,14 +560,9 @@ impl Database {
                 nics: Option<f64>,
             }
         }
-        // DISTINCT as in `report_capacity`. The rates of all devices are over the time in which their VM was measured.
-        let usage = |kind: &str, columns: &str| {
-            format!(
-                "(SELECT DISTINCT at_ms, {kind}, ms, {columns} FROM {kind}_hour WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0 \
-                  UNION ALL SELECT at_ms, {kind}, ms, {columns} FROM {kind}_minute \
-                  WHERE at_ms > $1 AND at_ms <= $2 AND at_ms > {AGGREGATED_UNTIL} AND ms > 0) AS measured"
-            )
-        };
+        // The rates of all devices are over the time in which their VM was measured.
+        let usage = |kind: &str, columns: &str| measured(kind, columns, scope);
+        let names = scope.vm_names_sql();
         let vms = usage("vm", "cpu, cpu_max, memory");
         let (disks, nics) = (usage("disk", "read_bytes, written_bytes"), usage("nic", "received_bytes, sent_bytes"));
         let rows: Vec<Row> = query_as(AssertSqlSafe(format!(
@@ -501,7 +570,7 @@ impl Database {
              FROM (SELECT vm, SUM(ms) AS ms, SUM(cpu * ms) / SUM(ms) AS cpu, MAX(cpu_max) AS cpu_max, \
                           SUM(memory * ms) / SUM(CASE WHEN memory IS NOT NULL THEN ms END) AS memory \
                    FROM {vms} GROUP BY vm) AS used \
-             JOIN entity ON entity.entity = used.vm JOIN v1_vm_names AS names ON entity.name = 'vm/' || names.vm_id \
+             JOIN entity ON entity.entity = used.vm JOIN {names} AS names ON entity.name = 'vm/' || names.vm_id \
              LEFT JOIN (SELECT owner, SUM((read_bytes + written_bytes) * ms) AS bytes FROM {disks} JOIN entity ON entity.entity = disk \
                         GROUP BY owner) AS disks ON disks.owner = used.vm \
              LEFT JOIN (SELECT owner, SUM((received_bytes + sent_bytes) * ms) AS bytes FROM {nics} JOIN entity ON entity.entity = nic \
@@ -532,8 +601,17 @@ impl Database {
 
     /// Reports the changes made by users, oldest first.
     pub async fn report_changes(&self, period: Period) -> anyhow::Result<Report> {
+        Ok(self.changes_in(&ReportScope::default(), period).await?.0)
+    }
+
+    pub(crate) async fn changes_in(
+        &self,
+        scope: &ReportScope,
+        period: Period,
+    ) -> anyhow::Result<(Report, ReportSeries)> {
         from_columns! {
             struct Event {
+                seq: i64,
                 at_ms: i64,
                 kind: String,
                 actor: String,
@@ -543,20 +621,28 @@ impl Database {
                 data: String,
             }
         }
-        let events: Vec<Event> = query_as(
-            "SELECT at_ms, kind, actor, address, entities, \
+        // These can name another tenant, as the caller or as the subject of a job.
+        let is_for_site = |event: &Event| matches!(event.kind.as_str(), "RequestFailed" | "JobOrdered");
+        let is_shown = |it: &Event| scope.is_site() || !is_for_site(it) && scope.has_event(&it.entities, it.seq);
+        let events: Vec<Event> = query_as::<_, Event>(
+            "SELECT seq, at_ms, kind, actor, address, entities, \
                     CASE WHEN kind IN ('RoleGranted', 'RoleRevoked', 'UserDefined', 'JobOrdered') THEN data ELSE '' END AS data \
              FROM event WHERE at_ms >= $1 AND at_ms < $2 AND (actor LIKE 'root@%' OR actor LIKE 'token/%' OR actor LIKE 'user/%') \
              ORDER BY seq, position",
         )
         .bind(period.from_ms)
         .bind(period.to_ms)
-        .fetch_all(self.pool())
+        .fetch(self.pool())
+        .try_filter(|event| future::ready(is_shown(event)))
+        .take(scope.row_limit())
+        .try_collect()
         .await?;
-        let named = "SELECT 'vm/' || vm_id AS id, name FROM v1_vm_names UNION ALL SELECT 'host/' || host_id, name FROM v1_host_names \
+        let counts = series::changes(events.iter().map(|event| event.at_ms), period);
+        let named = "SELECT 'host/' || host_id AS id, name FROM v1_host_names \
                      UNION ALL SELECT 'project/' || project_id, name FROM v1_projects WHERE to_ms IS NULL";
         let names: Vec<(String, String)> = query_as(named).fetch_all(self.pool()).await?;
-        let names: BTreeMap<String, String> = names.into_iter().collect();
+        let mut names: BTreeMap<String, String> = names.into_iter().collect();
+        names.extend(scope.vm_names(self).await?.into_iter().map(|(id, name)| (format!("vm/{id}"), name)));
         let scopes = "SELECT kind, data FROM event WHERE kind IN ('TemplateDefined', 'TemplateRemoved', 'PoolDefined', 'PoolRemoved')";
         let scopes: Vec<(String, String)> = query_as(scopes).fetch_all(self.pool()).await?;
         let scopes: BTreeMap<String, String> =
@@ -567,12 +653,13 @@ impl Database {
         };
         let rows = events.into_iter().map(|event| {
             let at = Timestamp::from_millisecond(event.at_ms).map(|at| at.to_string()).unwrap_or_default();
-            let about: Vec<String> =
-                crate::entity_list::split(&event.entities).iter().map(String::as_str).map(name).collect();
+            let mut entities = crate::entity_list::split(&event.entities);
+            entities.retain(|entity| scope.has_entity(entity, event.seq));
+            let about: Vec<String> = entities.iter().map(String::as_str).map(name).collect();
             let (about, detail) = (about.join(", "), change_detail(&event.kind, &event.data, &scopes));
             vec![json!(at), json!(event.actor), json!(event.kind), json!(about), json!(event.address), json!(detail)]
         });
-        Ok(Report { titles: vec!["at", "who", "what", "about", "address", "detail"], rows: rows.collect() })
+        Ok((Report { titles: vec!["at", "who", "what", "about", "address", "detail"], rows: rows.collect() }, counts))
     }
 }
 

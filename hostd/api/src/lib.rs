@@ -18,6 +18,7 @@
 //! - [`support`]: host diagnostics.
 //! - [`sample`]: host measurements; [`usage`]: rates between two samples; [`chart`]: time series of those rates.
 //! - [`event`]: the event stream; [`cursor`]: a position in it; [`webhook`]: its receivers; [`describe`]: its sentences.
+//! - [`report`]: reports from the data warehouse.
 //! - [`rows`]: live table rows for user interfaces.
 //! - [`session`]: browser sessions; [`users`]: users, roles and directories.
 //! - [`token_text`] and [`secret`]: the text format of tokens, and wrappers that keep secrets out of logs.
@@ -57,6 +58,7 @@ pub mod project;
 pub mod read;
 pub mod reason;
 mod redact;
+pub mod report;
 pub mod role;
 pub mod rows;
 pub mod sample;

@@ -7,3 +7,4 @@
 pub mod client;
 pub mod connection;
 pub mod duration;
+pub mod report;

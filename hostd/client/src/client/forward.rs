@@ -65,6 +65,7 @@ impl Forwarder {
         let limit = match request.may_be_repeated() {
             // The host first reads the repository, and for a guest's files starts libguestfs.
             _ if request.path.starts_with("/v1/repositories/") => super::storage::STORAGE_TIMEOUT,
+            _ if request.path.starts_with("/v1/reports/") => NON_RETRYABLE_TIMEOUT,
             true => HEADERS_TIMEOUT,
             false => NON_RETRYABLE_TIMEOUT,
         };

@@ -48,6 +48,7 @@ mod ports;
 mod power;
 mod projects;
 mod reason;
+mod reports;
 mod repositories;
 mod roles;
 mod route;
@@ -161,6 +162,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         hosts::ROUTES,
         power::ROUTES,
         samples::ROUTES,
+        reports::ROUTES,
         support::ROUTES,
         simulation::ROUTES,
         reason::ROUTES,

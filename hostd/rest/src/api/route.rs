@@ -38,7 +38,7 @@ impl Route {
             Output::Json(_) | Output::NoContent(_) | Output::Internal => RequestKind::Plain,
             Output::Upgrade(_) => RequestKind::Tunnel,
             Output::Content(media_type) | Output::File(media_type) => match media_type {
-                "text/plain" | "application/json" => RequestKind::Plain,
+                "text/plain" | "text/csv" | "application/json" => RequestKind::Plain,
                 "text/event-stream" => RequestKind::Subscription,
                 "application/x-pcapng" => RequestKind::Capture,
                 _ => RequestKind::Transfer,

@@ -49,6 +49,7 @@ pub mod ports;
 pub mod power;
 pub mod project_access;
 pub mod projects;
+pub mod reports;
 pub mod roles;
 pub mod samples;
 pub mod security_groups;

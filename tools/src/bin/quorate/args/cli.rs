@@ -256,10 +256,11 @@ pub enum Command {
         #[arg(long)]
         once: bool,
     },
-    /// Report uptime, capacity, top consumers and changes from the `dwhd` history
+    /// Report uptime, usage, capacity and changes
     ///
-    /// The reports are `uptime`, `hosts`, `capacity`, `top`, `changes`, `backups` and `projects`. The command runs
-    /// `dwhd report`, with that program's options and settings.
+    /// The reports are `uptime`, `hosts`, `capacity`, `storage`, `usage`, `top`, `changes`, `backups` and `projects`.
+    /// With a server, a context or a project, the command uses the API. Otherwise, or with --database, it runs
+    /// `dwhd report`.
     #[command(
         disable_help_flag = true,
         after_help = "Examples:
@@ -269,7 +270,7 @@ pub enum Command {
   quorate report --help"
     )]
     Report {
-        /// Arguments for `dwhd report`
+        /// The report and its options
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<std::ffi::OsString>,
     },

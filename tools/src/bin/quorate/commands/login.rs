@@ -58,8 +58,8 @@ pub fn apply_context(cli: &mut Cli, matches: &ArgMatches) -> Result<Option<Strin
 }
 
 pub(super) fn is_for_this_host(command: &Command) -> bool {
-    use Command::{Host, Init, Join, Leave, Recover, Report, Store};
-    matches!(command, Init(_) | Join(_) | Leave | Recover { .. } | Store(_) | Report { .. })
+    use Command::{Host, Init, Join, Leave, Recover, Store};
+    matches!(command, Init(_) | Join(_) | Leave | Recover { .. } | Store(_))
         || matches!(command, Host(HostCommand::Check(_) | HostCommand::Drain))
 }
 

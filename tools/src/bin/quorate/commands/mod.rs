@@ -48,6 +48,7 @@ mod power;
 mod project;
 mod provision;
 mod recover;
+mod report;
 mod repository;
 mod role;
 mod security_group;
@@ -138,6 +139,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
     project::check_option(&mut cli, matches)?;
     match &cli.command {
         Command::Login(args) if !cli.dry_run => return login::login(cli.output, cli.connection, args).await,
+        Command::Report { words } if !cli.dry_run => return report::run(words).await,
         Command::Context(command) if !cli.dry_run => return login::context(cli.output, command),
         _ => {}
     }
@@ -288,7 +290,6 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Events(events) => events::run(context, events).await,
         Command::Webhook(command) => webhook::run(context, command).await,
         Command::Top { count, once } => top::run(context, count, once).await,
-        Command::Report { words: report_args } => report(&report_args),
         Command::Support(command) => support::run(context, command).await,
         Command::Why { vm } => start_blockers::why(context, &vm).await,
         Command::Diff { from, to } => {
@@ -305,6 +306,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         | Command::Web { .. }
         | Command::Login(_)
         | Command::Logout
+        | Command::Report { .. }
         | Command::Context(_) => Ok(()),
     }
 }
@@ -312,13 +314,4 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
 /// The query of a list command. Without a search it is empty, which hosts of earlier releases require.
 fn search_query(words: &[String]) -> SearchQuery {
     SearchQuery { search: (!words.is_empty()).then(|| words.join(" ")), ..SearchQuery::default() }
-}
-
-/// Executes `dwhd report`, preferring the `dwhd` next to this binary.
-fn report(report_args: &[std::ffi::OsString]) -> Result<(), Failure> {
-    let beside = std::env::current_exe().ok().map(|own| own.with_file_name("dwhd")).filter(|path| path.exists());
-    let program = beside.unwrap_or_else(|| "dwhd".into());
-    let error =
-        std::os::unix::process::CommandExt::exec(std::process::Command::new(&program).arg("report").args(report_args));
-    Err(Failure::Local(format!("cannot run {}: {error}; it is in the package `quorate`", program.display())))
 }

@@ -1,0 +1,138 @@
+//! Serves charts and reports. hostd connects to a Unix socket, sends a request as JSON, closes its write half, and
+//! receives JSON.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures::{TryStreamExt, stream};
+use hostd_api::Problem;
+use hostd_api::chart::HistoryQuery;
+use hostd_api::problem::Code;
+use hostd_api::report::{ReportRequest, ReportView, WarehouseRequest, WarehouseStatus};
+use serde::Deserialize;
+use sqlx::query_as;
+use statemachine::Seq;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::database::Database;
+use crate::follow::now_ms;
+
+const CONNECTIONS_MAX: usize = 64;
+const REQUEST_MAX_BYTES: u64 = 64 << 10;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const REPORT_ROWS_MAX: usize = 50_000;
+/// A commit that takes longer to reach the database counts as lag.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Request {
+    Chart(HistoryQuery),
+    Warehouse(WarehouseRequest),
+}
+
+/// Runs one chart and one report at a time, which leaves database connections for the writers.
+struct Server<'a> {
+    database: &'a Database,
+    chart_slot: Mutex<()>,
+    report_slot: Mutex<()>,
+}
+
+/// Returns immediately if another `dwhd` already listens on the socket.
+pub async fn serve(database: &Database, socket: &Path) -> std::io::Result<()> {
+    if UnixStream::connect(socket).await.is_ok() {
+        return Ok(());
+    }
+    // Remove the stale socket of a previous `dwhd`.
+    let _ = std::fs::remove_file(socket);
+    let listener = UnixListener::bind(socket)?;
+    let server = &Server { database, chart_slot: Mutex::new(()), report_slot: Mutex::new(()) };
+    let connections = stream::poll_fn(move |context| listener.poll_accept(context).map(Some));
+    let served = connections.try_for_each_concurrent(CONNECTIONS_MAX, |(hostd, _)| async move {
+        if let Err(error) = server.handle(hostd).await {
+            tracing::warn!("cannot serve a chart or a report: {error:#}");
+        }
+        Ok(())
+    });
+    served.await
+}
+
+impl Server<'_> {
+    async fn handle(&self, mut hostd: UnixStream) -> anyhow::Result<()> {
+        let mut request = Vec::new();
+        // An empty request is another `dwhd` checking whether this one is listening.
+        if timeout(REQUEST_TIMEOUT, (&mut hostd).take(REQUEST_MAX_BYTES).read_to_end(&mut request)).await?? == 0 {
+            return Ok(());
+        }
+        let response = match serde_json::from_slice::<Request>(&request)? {
+            Request::Chart(query) => {
+                let _slot = timeout(REQUEST_TIMEOUT, self.chart_slot.lock()).await?;
+                serde_json::to_vec(&timeout(REQUEST_TIMEOUT, self.database.chart(query, now_ms())).await??)?
+            }
+            Request::Warehouse(WarehouseRequest::Status { min_seq }) => {
+                serde_json::to_vec(&timeout(REQUEST_TIMEOUT, self.status(min_seq)).await??)?
+            }
+            Request::Warehouse(WarehouseRequest::Report(request)) => return self.report(hostd, &request).await,
+        };
+        send(hostd, &response).await
+    }
+
+    async fn status(&self, min_seq: Seq) -> anyhow::Result<WarehouseStatus> {
+        let position = "SELECT COALESCE((SELECT MAX(seq) FROM event), 0), COALESCE((SELECT MAX(upto_seq) FROM gap), 0), \
+             COALESCE((SELECT MAX(at_ms) FROM host_minute WHERE ms > 0), (SELECT at_ms FROM event ORDER BY seq LIMIT 1), 0)";
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        loop {
+            let (event, gap, until_ms): (i64, i64, i64) = query_as(position).fetch_one(self.database.pool()).await?;
+            let seq = Seq(event.max(gap).unsigned_abs());
+            if seq >= min_seq || Instant::now() >= deadline {
+                let site = self.database.site().await?;
+                return Ok(WarehouseStatus { site, seq, statistics_until_ms: until_ms.unsigned_abs() });
+            }
+            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn report(&self, hostd: UnixStream, request: &ReportRequest) -> anyhow::Result<()> {
+        let deadline = Instant::now() + ReportRequest::TIMEOUT;
+        let Ok(_slot) = timeout(REQUEST_TIMEOUT, self.report_slot.lock()).await else {
+            let problem = Problem::new(Code::Busy, "the data warehouse is running other reports");
+            return reject(hostd, problem.action("try again in a moment")).await;
+        };
+        let mut running = Box::pin(self.database.report(request, Some(REPORT_ROWS_MAX + 1)));
+        let Ok(result) = timeout_at(deadline, &mut running).await else {
+            let sent = reject(hostd, over_limit("takes too long")).await;
+            // Dropping the future would not stop its query, so it keeps the slot.
+            return running.await.and(sent);
+        };
+        match result {
+            Ok(report) => {
+                let json = serde_json::to_vec(&Ok::<_, ()>(&report))?;
+                if report.rows.len() > REPORT_ROWS_MAX || json.len() > ReportRequest::RESPONSE_MAX_BYTES {
+                    return reject(hostd, over_limit("has too many rows")).await;
+                }
+                send(hostd, &json).await
+            }
+            Err(error) => {
+                let problem = Problem::new(Code::Internal, "the data warehouse cannot read its database");
+                reject(hostd, problem.action("see `journalctl -u dwhd` on the hosts")).await.and(Err(error))
+            }
+        }
+    }
+}
+
+fn over_limit(cause: &str) -> Problem {
+    Problem::new(Code::BadRequest, format!("the report {cause}"))
+        .action("choose a shorter period, or run `dwhd report` on a host")
+}
+
+async fn reject(hostd: UnixStream, problem: Problem) -> anyhow::Result<()> {
+    send(hostd, &serde_json::to_vec(&Err::<ReportView, _>(problem))?).await
+}
+
+async fn send(mut hostd: UnixStream, json: &[u8]) -> anyhow::Result<()> {
+    Ok(timeout(REQUEST_TIMEOUT, hostd.write_all(json)).await??)
+}

@@ -1,0 +1,228 @@
+//! `GET /v1/reports/{report}`, and the requests with which hostd gets a report from `dwhd` (ADR 66).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use statemachine::{ProjectId, Seq, SiteId};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::time;
+
+/// Header of a CSV report: the message of its [`ReportLag`].
+pub const LAG_HEADER: &str = "quorate-report-lag";
+/// A minute is normally stored within two more minutes.
+const STATISTICS_DELAY_MAX_MS: u64 = 5 * 60_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReportKind {
+    Uptime,
+    Hosts,
+    Capacity,
+    Storage,
+    Usage,
+    Top,
+    Changes,
+    Backups,
+    Projects,
+}
+
+impl ReportKind {
+    /// Each with its name and its description.
+    pub const ALL: &[(ReportKind, &str, &str)] = &[
+        (Self::Uptime, "uptime", "Uptime and outages of each VM"),
+        (Self::Hosts, "hosts", "Uptime and outages of each host"),
+        (Self::Capacity, "capacity", "Capacity and usage of hosts and storage, and when storage will be full"),
+        (Self::Storage, "storage", "Space and growth of each storage domain"),
+        (Self::Usage, "usage", "CPU, memory, disk and network usage of each VM"),
+        (Self::Top, "top", "VMs with the highest usage"),
+        (Self::Changes, "changes", "Changes made by users"),
+        (Self::Backups, "backups", "Completed and failed backups, and repository maintenance"),
+        (Self::Projects, "projects", "vCPUs, memory and disk space of each project over time, including stopped VMs"),
+    ];
+
+    pub fn named(name: &str) -> Option<ReportKind> {
+        Self::ALL.iter().find(|(_, known, _)| *known == name).map(|(kind, ..)| *kind)
+    }
+
+    /// Whether the report can be limited to projects, and so be shown to their members.
+    pub fn supports_projects(self) -> bool {
+        matches!(self, Self::Uptime | Self::Usage | Self::Top | Self::Changes | Self::Backups | Self::Projects)
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct ReportQuery {
+    /// The start of the period, such as `2026-12-01T00:00:00Z`. Default: 7 days before its end.
+    #[param(value_type = Option<String>, format = DateTime)]
+    pub from: Option<Timestamp>,
+    /// The end of the period. Default and maximum: now.
+    #[param(value_type = Option<String>, format = DateTime)]
+    pub to: Option<Timestamp>,
+    /// The number of VMs in `top`. Default: 10.
+    pub count: Option<u32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ReportView {
+    #[schema(value_type = String, format = DateTime)]
+    pub from: Timestamp,
+    #[schema(value_type = String, format = DateTime)]
+    pub to: Timestamp,
+    /// The keys of each row, in the order for display.
+    pub columns: Vec<String>,
+    /// Each value is a text, a number or null.
+    pub rows: Vec<BTreeMap<String, Value>>,
+    pub series: Vec<ReportSeries>,
+    /// Null if the data warehouse is up to date.
+    #[schema(required = true)]
+    pub lag: Option<ReportLag>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ReportSeries {
+    /// `up_percent`, `cpu_percent`, `memory_percent`, `used_bytes`, `used_percent` or `changes`.
+    pub metric: String,
+    /// The name of a storage domain. Null for a series of all VMs, hosts or changes together.
+    #[schema(required = true)]
+    pub object: Option<String>,
+    pub step_ms: u64,
+    /// Oldest first. Steps without data have no point.
+    pub points: Vec<ReportPoint>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ReportPoint {
+    /// The end of the step, Unix time in ms.
+    pub at: u64,
+    pub value: f64,
+}
+
+/// What the data warehouse has not recorded yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ReportLag {
+    pub missing_commits: u64,
+    /// Null if the usage statistics cover the period.
+    #[schema(value_type = Option<String>, format = DateTime, required = true)]
+    pub statistics_until: Option<Timestamp>,
+    pub message: String,
+}
+
+/// A request to `dwhd`, on the socket of [`crate::chart::HistoryQuery`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WarehouseRequest {
+    /// Returns the [`WarehouseStatus`], after waiting briefly for this seq.
+    Status { min_seq: Seq },
+    /// Returns a `Result<ReportView, Problem>`.
+    Report(ReportRequest),
+}
+
+/// Unknown fields are rejected, so that an older `dwhd` never ignores a restriction.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReportRequest {
+    pub kind: ReportKind,
+    pub from_ms: i64,
+    pub to_ms: i64,
+    /// The number of VMs in `top`.
+    pub count: u32,
+    /// `None` for the whole site.
+    pub projects: Option<Vec<ProjectId>>,
+}
+
+impl ReportRequest {
+    pub const DEFAULT_COUNT: u32 = 10;
+    /// Less than the request timeout of the clients.
+    pub const TIMEOUT: Duration = Duration::from_secs(25);
+    /// Less than a frame of the transport between hosts.
+    pub const RESPONSE_MAX_BYTES: usize = 15 << 20;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WarehouseStatus {
+    pub site: Option<SiteId>,
+    /// The last stored batch.
+    pub seq: Seq,
+    /// The end of the last measured minute, or else the time of the first event.
+    pub statistics_until_ms: u64,
+}
+
+impl WarehouseStatus {
+    /// For a report that ends at `to_ms`, on a site whose log ends at `head`.
+    pub fn lag(&self, head: Seq, to_ms: u64) -> Option<ReportLag> {
+        let missing_commits = head.0.saturating_sub(self.seq.0);
+        let is_stale = to_ms.saturating_sub(self.statistics_until_ms) > STATISTICS_DELAY_MAX_MS;
+        let statistics_until = is_stale.then(|| time::of_ms(self.statistics_until_ms));
+        let missing = match missing_commits {
+            0 => format!("usage statistics since {:.0}", statistics_until?),
+            _ => "the latest events".to_owned(),
+        };
+        let message = format!(
+            "the report may be incomplete, because the data warehouse has not recorded {missing}; if this persists, \
+             see `journalctl -u dwhd` on the hosts"
+        );
+        Some(ReportLag { missing_commits, statistics_until, message })
+    }
+}
+
+impl ReportView {
+    /// The rows for display, in the order of the columns.
+    pub fn texts(&self) -> impl Iterator<Item = Vec<String>> {
+        self.rows.iter().map(|row| self.columns.iter().map(|it| row.get(it).map(text).unwrap_or_default()).collect())
+    }
+
+    pub fn csv(&self) -> String {
+        csv(std::iter::once(self.columns.clone()).chain(self.texts()))
+    }
+}
+
+pub fn csv(lines: impl Iterator<Item = Vec<String>>) -> String {
+    lines.map(|cells| cells.iter().map(|cell| quoted(cell)).collect::<Vec<_>>().join(",") + "\r\n").collect()
+}
+
+/// Formats a cell for display.
+pub fn text(cell: &Value) -> String {
+    match cell {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Number(number) => match number.as_f64().filter(|_| number.is_f64()) {
+            Some(number) => format!("{number:.2}"),
+            None => number.to_string(),
+        },
+        other => other.to_string(),
+    }
+}
+
+/// Quotes a CSV cell (RFC 4180). Prefixes an apostrophe to text that a spreadsheet would evaluate as a formula.
+fn quoted(cell: &str) -> String {
+    let is_number = cell.starts_with('-') && cell.parse::<f64>().is_ok_and(f64::is_finite);
+    let is_formula =
+        cell.starts_with(['\t', '\r']) || cell.trim_start().starts_with(['=', '+', '-', '@']) && !is_number;
+    let cell = if is_formula { format!("'{cell}") } else { cell.to_owned() };
+    if cell.contains(['"', ',', '\n', '\r']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_csv_cell_is_a_formula() {
+        let cells = ["=A1", " =A1", "+1", "@a", "-A1", "-inf", "\ra", "-1.50", "a-b"].map(str::to_owned);
+        assert_eq!(csv([cells.to_vec()].into_iter()), "'=A1,' =A1,'+1,'@a,'-A1,'-inf,\"'\ra\",-1.50,a-b\r\n");
+    }
+
+    #[test]
+    fn a_warehouse_lags_without_the_last_commit_or_recent_statistics() {
+        let status = WarehouseStatus { site: None, seq: Seq(7), statistics_until_ms: 60_000 };
+        assert_eq!(status.lag(Seq(7), 180_000), None);
+        assert_eq!(status.lag(Seq(9), 180_000).unwrap().missing_commits, 2);
+        assert!(status.lag(Seq(7), 3_600_000).unwrap().message.contains("statistics since 1970-01-01T00:01:00Z"));
+    }
+}

@@ -1,0 +1,39 @@
+//! `/v1/reports`.
+
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use hostd_api::report::{LAG_HEADER, ReportQuery, ReportView};
+
+use super::route::routes;
+use crate::operations::reports;
+
+const NAMES: &str = "`uptime`, `hosts`, `capacity`, `storage`, `usage`, `top`, `changes`, `backups` or `projects`";
+
+routes! {
+    tag: "reports";
+
+    /// A report from the data warehouse, as a table and as time series.
+    ///
+    /// A member of projects gets their objects, for the time in which the projects owned them. `hosts`, `capacity` and \
+    /// `storage` need a role on the site, and always cover all of it.
+    GET "/v1/reports/{report}" [ProjectRead]
+    show(reader, report: Path(NAMES), query: Query<ReportQuery>) -> ReportView
+        => reports::show(&reader, &report, query).await?;
+
+    /// The table of a report as CSV. A text that a spreadsheet would evaluate starts with an apostrophe.
+    GET "/v1/reports/{report}/csv" [ProjectRead] {
+        response_note: "The header `quorate-report-lag` has a warning if the data warehouse is not up to date.",
+    }
+    csv(reader, report: Path(NAMES), query: Query<ReportQuery>) -> Content("text/csv")
+        => download(&report, reports::show(&reader, &report, query).await?);
+}
+
+fn download(name: &str, report: ReportView) -> Response {
+    let file = format!("{name}-{}-{}.csv", report.from.strftime("%Y%m%d"), report.to.strftime("%Y%m%d"));
+    let headers = [
+        (header::CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{file}\"")),
+    ];
+    let csv = report.csv();
+    (headers, report.lag.map(|lag| [(LAG_HEADER, lag.message)]), csv).into_response()
+}
