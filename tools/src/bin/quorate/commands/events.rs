@@ -169,13 +169,18 @@ fn query(args: &EventsArgs, names: &Names) -> EventsQuery {
     }
 }
 
-/// The names of current hosts and VMs.
-async fn names(context: &Context) -> Result<Names, Failure> {
+pub(super) async fn host_names(context: &Context) -> Names {
     let mut names = Names::default();
     // A user with roles on only some VMs may not list hosts.
     for host in context.client.hosts().await.map(|hosts| hosts.items).unwrap_or_default() {
         names.learn(format!("host/{}", host.id), &host.name);
     }
+    names
+}
+
+/// The names of current hosts, clusters, projects and VMs.
+async fn names(context: &Context) -> Result<Names, Failure> {
+    let mut names = host_names(context).await;
     for cluster in context.client.clusters().await.map(|clusters| clusters.items).unwrap_or_default() {
         names.learn(format!("cluster/{}", cluster.id), &cluster.name);
     }

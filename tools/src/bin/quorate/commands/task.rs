@@ -12,7 +12,7 @@ use tools::client::ClientError;
 
 use super::Context;
 use super::job::confirm;
-use crate::args::{TaskCommand, Wait};
+use crate::args::{Format, TaskCommand, Wait};
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
@@ -25,7 +25,7 @@ pub async fn run(context: &Context, command: TaskCommand) -> Result<(), Failure>
             tasks.items.retain(|task| all || task.state.is_active());
             output::show(context.format, &tasks)
         }
-        TaskCommand::Show { task } => output::show(context.format, &read(context, task, None).await?),
+        TaskCommand::Show { task } => show(context, task).await,
         TaskCommand::Wait { task, timeout } => wait_for(context, task, timeout).await,
         TaskCommand::Cancel { task } => {
             let response: WriteResponse =
@@ -33,6 +33,15 @@ pub async fn run(context: &Context, command: TaskCommand) -> Result<(), Failure>
             confirm(context, &response, &format!("cancellation of task {task} accepted"))
         }
     }
+}
+
+async fn show(context: &Context, id: TaskId) -> Result<(), Failure> {
+    let mut task = read(context, id, None).await?;
+    if context.format == Format::Table {
+        let names = super::events::host_names(context).await;
+        task.item.actor = task.item.actor.map(|actor| names.actor(&actor));
+    }
+    output::show(context.format, &task)
 }
 
 async fn read(context: &Context, id: TaskId, min_seq: Option<Seq>) -> Result<Item<TaskView>, ClientError> {

@@ -36,7 +36,7 @@ impl Names {
     }
 
     /// `root@host/7` as `root@n2`.
-    fn actor(&self, actor: &str) -> String {
+    pub fn actor(&self, actor: &str) -> String {
         // A user's name may contain `@host/`, and without that part it could be another user's name.
         let (role, entity) = match actor.split_once('@').filter(|_| !actor.starts_with("user/")) {
             Some((role, entity)) => (format!("{role}@"), entity),
