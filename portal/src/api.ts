@@ -60,6 +60,8 @@ function inFlight<T>(response: Promise<T>): Promise<T> {
 }
 
 const JSON_BODY = { "content-type": "application/json" };
+/** Makes the host add the sentence of each event. */
+export const DESCRIBE_EVENTS = { "quorate-describe": "true" };
 const RETRY_DELAYS_MS = [200, 500, 1_000, 2_000, 4_000];
 
 export async function call(path: string, init: RequestInit = {}): Promise<Response> {
@@ -126,7 +128,8 @@ async function send<T>({ method, path, body = {} }: WriteRequest): Promise<T> {
 
 /** Returns what a write would do now, without applying it. */
 export function dryRun({ path, method, body }: WriteRequest, signal?: AbortSignal): Promise<WriteResult> {
-  const init = { method, headers: JSON_BODY, body: JSON.stringify({ ...body, dry_run: true }), ...(signal && { signal }) };
+  const headers = { ...JSON_BODY, ...DESCRIBE_EVENTS };
+  const init = { method, headers, body: JSON.stringify({ ...body, dry_run: true }), ...(signal && { signal }) };
   return call(path, init).then(async (response) => JSON.parse(sanitizeJson(await response.text())) as WriteResult);
 }
 

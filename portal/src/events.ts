@@ -1,7 +1,7 @@
 // The event log grouped by command: one request from a user or host, with all the events that it produced.
 
 import { useEffect, useState } from "react";
-import { call } from "./api.ts";
+import { call, DESCRIBE_EVENTS } from "./api.ts";
 import { sanitizeJson } from "./sanitize.ts";
 import { SseParser } from "./sse.ts";
 import { pointInTime } from "./point-in-time.ts";
@@ -97,7 +97,8 @@ function readAfter(after: number, filter: Record<string, string>, signal?: Abort
 
 /** Reads `GET /v1/events` for this query, oldest first, up to batch `last` or the newest batch. */
 export async function readLog(query: Record<string, string>, signal?: AbortSignal, last = Infinity): Promise<CommandEvents[]> {
-  const response = await call(`/v1/events?${new URLSearchParams({ ...query, follow: "false" })}`, signal ? { signal } : {});
+  const init = { headers: DESCRIBE_EVENTS, signal: signal ?? null };
+  const response = await call(`/v1/events?${new URLSearchParams({ ...query, follow: "false" })}`, init);
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   const frames = new SseParser();
   const commands: CommandEvents[] = [];

@@ -235,7 +235,7 @@ test("a cluster move that an affinity group blocks names the page, and the group
   await admin.fill({ Cluster: ["target"] });
   await admin.expectError(null, /remove it from the group on the “Affinity groups” page/);
   await admin.open("/events");
-  await admin.page.getByText("Affinity group pair created or updated").waitFor();
+  await admin.page.getByText("Affinity group pair created").waitFor();
 });
 
 test("the registers of a crashed guest are collapsed", async () => {

@@ -40,7 +40,7 @@ test("a rejected start is a warning that the search, the VM's history and the ov
   }
   const { page } = await visit(browser, { as: await rootOn(browser, site.first) });
   const lines = page.locator(".log > li");
-  const failure = (name: string) => lines.filter({ hasText: `Warning: Request POST /v1/vms/${name}/start` });
+  const failure = (name: string) => lines.filter({ hasText: `Warning: Request by root on n1 to start VM ${name} failed` });
 
   await page.goto(`${site.first.url}/events`);
   await failure("huge2").waitFor();
@@ -55,4 +55,12 @@ test("a rejected start is a warning that the search, the VM's history and the ov
     await page.goto(site.first.url + path);
     await failure("huge1").waitFor();
   }
+
+  site.first.quorate("vm", "delete", "huge2");
+  await page.goto(`${site.first.url}/events`);
+  await lines.filter({ hasText: "VM huge2 deleted" }).waitFor();
+  await lines.filter({ hasText: "VM huge1 created" }).getByRole("link", { name: "huge1" }).waitFor();
+  const korean = await visit(browser, { as: await rootOn(browser, site.first), language: "ko" });
+  await korean.page.goto(`${site.first.url}/events`);
+  await korean.page.getByText("huge2 가상 머신 삭제").waitFor();
 });

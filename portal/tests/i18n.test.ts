@@ -4,7 +4,6 @@ import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { en } from "../src/i18n/en.tsx";
 import { ko } from "../src/i18n/ko.tsx";
 
 /** Returns the first capture of each match of `pattern` in the Rust sources below `dir`, which may also be one file. */
@@ -14,11 +13,11 @@ function findInRust(dir: string, pattern: RegExp): string[] {
   return texts.flatMap((text) => [...text.matchAll(pattern)].map(([, capture = ""]) => capture));
 }
 
-test("every event kind has a message", () => {
+test("every event kind has a Korean sentence", () => {
   const kinds = findInRust("../statemachine/src", /^ {4}\d+ ([A-Z]\w+) (?:version \d+ )?level \d+/gm);
   assert.ok(kinds.length > 70, `too few matches in events.rs: ${kinds.join(" ")}`);
   assert.deepEqual(
-    kinds.filter((kind) => !en.event(kind) || !ko.event(kind)),
+    kinds.filter((kind) => !ko.event[kind]),
     [],
   );
 });

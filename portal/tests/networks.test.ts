@@ -184,7 +184,7 @@ test("a network is created and edited, and the list shows other users' networks 
   await dialog.getByRole("textbox", { name: "MTU" }).fill("1400");
   await textbox(dialog, "Allowed destinations").fill("192.0.2.0/28, 198.51.100.0/28");
   await textbox(dialog, "Name").fill("lab");
-  await dialog.getByText("Network lab created or updated: 10.231.1.0/24, MTU 1400").waitFor();
+  await dialog.getByText("Network lab created with subnet 10.231.1.0/24 and MTU 1400").waitFor();
   assert.deepEqual(listNames("network"), [], "the preview is a dry run");
   await submit(
     page,
@@ -422,7 +422,7 @@ test("a security group is created, its rules are added and revoked, and its page
   await button(page, "Create security group").click();
   await select(dialog, "Outbound connections").selectOption("none");
   await textbox(dialog, "Name").fill("web");
-  await dialog.getByText("Security group web created or updated", { exact: true }).waitFor();
+  await dialog.getByText(/^Security group web created( with|$)/).waitFor();
   assert.deepEqual(listNames("security-group"), [], "the preview is a dry run");
   await submit(page, "quorate security-group create web --no-outbound");
   assert.deepEqual(showGroup("web").rules, []);

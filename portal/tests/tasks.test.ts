@@ -228,7 +228,7 @@ test("the severity filter and the search find events beyond the latest page", as
 
   await page.reload();
   await button(page, "Warnings and errors").click();
-  await lines.filter({ hasText: "Warning: Request POST /v1/vms/oversized/start" }).waitFor();
+  await lines.filter({ hasText: "Warning: Request by root on n1 to start VM oversized failed" }).waitFor();
   await button(page, "Errors").click();
   await lines.filter({ hasText: "Warning:" }).first().waitFor({ state: "detached" });
 });

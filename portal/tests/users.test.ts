@@ -155,7 +155,7 @@ test("an administrator creates a user and grants a role, and the log records the
   await sheet.take(page, "a role");
   await button(page, "Add").click();
   await page.getByRole("link", { name: "alice@corp" }).click();
-  await page.getByText("Permission added: erin@local · Operator · VM web2").waitFor();
+  await page.getByText("Role operator on VM web2 granted to user erin@local").waitFor();
   await sheet.take(page, "audit");
   assert.match(quorate("events --actor user/alice@corp"), /RoleGranted .*user\/alice@corp/);
   assert.deepEqual(consoleErrors(), []);

@@ -6,7 +6,6 @@ import { Link } from "wouter";
 import { overlayProblems, severityOf } from "../event-filter.ts";
 import { type CommandEvents, type EventView, useLog } from "../events.ts";
 import { useFormat } from "../format.ts";
-import { useFormerNames } from "../names.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
@@ -19,11 +18,10 @@ import { visibleProjects } from "../projects/projects.ts";
 const BESIDE = 2;
 const HISTORY_SHOWN = 12;
 const HISTORY_MORE = 100;
-const NO_NAMES: ReadonlyMap<string, string> = new Map();
 
 export function Log({ commands }: { commands: readonly CommandEvents[] | undefined }) {
   const catalog = useCatalog();
-  const formatter = useLogFormatter(catalog, useFormerNames(commands));
+  const formatter = useLogFormatter(catalog);
   if (!commands) return null;
   if (commands.length === 0) return <p className="aside">{catalog.noRecentEvents}</p>;
   return (
@@ -109,7 +107,7 @@ function Details({ command, formatter }: { command: CommandEvents; formatter: Lo
 
 /** The events that a command produced or would produce. */
 export function EventList({ events }: { events: readonly EventView[] }) {
-  const formatter = useLogFormatter(useCatalog(), NO_NAMES);
+  const formatter = useLogFormatter(useCatalog());
   return (
     <ul className="followed">
       {events.map((event, index) => (
@@ -120,37 +118,44 @@ export function EventList({ events }: { events: readonly EventView[] }) {
 }
 
 export interface LogFormatter {
-  vm: (id: string) => ReactNode;
-  host: (id: unknown) => ReactNode;
+  /** `label` is the name at the time, which also stands for a deleted VM. */
+  vm: (id: string, label?: string) => ReactNode;
+  host: (id: unknown, name?: string) => ReactNode;
   actor: (actor: string) => ReactNode;
   event: (event: EventView) => ReactNode;
 }
 
-export function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): LogFormatter {
+export function useLogFormatter(catalog: Catalog): LogFormatter {
   const { vms, hosts, clusters } = useSignal(site);
   const format = useFormat();
-  const host = (id: unknown) => {
-    const name = hosts.get(Number(id))?.name;
-    return name === undefined ? String(id) : <Link href={`/hosts/${encodeURIComponent(name)}`}>{name}</Link>;
-  };
-  // A deleted cluster has no row.
-  const clusterName = (id: unknown) => clusters.get(Number(id))?.name ?? textOf(id);
   const projects = useSignal(visibleProjects);
-  const projectName = (id: unknown) => projects.find((it) => it.id === id)?.name ?? textOf(id);
-  const vm = (id: string) => {
-    const name = vms.get(id)?.name;
-    return name === undefined ? (names.get(id) ?? id.slice(0, 8)) : <Link href={`/vms/${encodeURIComponent(name)}`}>{name}</Link>;
+  const link = (page: string, name: string | undefined, label: string | undefined) =>
+    name === undefined ? label : <Link href={`/${page}/${encodeURIComponent(name)}`}>{label ?? name}</Link>;
+  const host = (id: unknown, label?: string) => link("hosts", hosts.get(Number(id))?.name, label) ?? String(id);
+  const vm = (id: string, label?: string) => link("vms", vms.get(id)?.name, label) ?? id.slice(0, 8);
+  const actor = (actor: string) => {
+    // A user's name may contain slashes.
+    const [kind = "", ...rest] = actor.split("/");
+    const id = rest.join("/");
+    return catalog.actor(kind.replace("@host", ""), host(id), id);
   };
   return {
     vm,
     host,
-    actor: (actor) => {
-      // A user's name may contain slashes.
-      const [kind = "", ...rest] = actor.split("/");
-      const id = rest.join("/");
-      return catalog.actor(kind.replace("@host", ""), host(id), id);
-    },
-    event: ({ kind, data }) => {
+    actor,
+    event: ({ kind, data, description }) => {
+      const parts = description?.parts ?? [{ text: kind }];
+      const translate = catalog.event[kind];
+      if (!translate) {
+        return parts.map(({ text, entity = "" }, index) => {
+          const [noun, id = ""] = entity.split("/");
+          return <Fragment key={index}>{noun === "vm" ? vm(id, text) : noun === "host" ? host(id, text) : text}</Fragment>;
+        });
+      }
+      const nameAtEvent = (noun: string, id: unknown) => parts.find(({ entity }) => entity === `${noun}/${textOf(id)}`)?.text;
+      const clusterName = (id: unknown) => nameAtEvent("cluster", id) ?? clusters.get(Number(id))?.name ?? textOf(id);
+      const projectName = (id: unknown) => nameAtEvent("project", id) ?? projects.find((it) => it.id === id)?.name ?? textOf(id);
+      const hostOf = (field: string) => host(within(data, field), nameAtEvent("host", within(data, field)));
       const text = (field: string) => textOf(within(data, field));
       const choice = (field: string) => {
         const value = data[field];
@@ -171,17 +176,16 @@ export function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, str
             };
         const { principal, scope, role } = data as { principal: object; scope: Scope; role: string };
         const { vm, cluster, pool, domain, template, data_center, network, project } = scope === "site" ? {} : scope;
-        const vmName = vm && (vms.get(vm)?.name ?? names.get(vm) ?? vm.slice(0, 8));
-        const short = (id: string | undefined) => id?.slice(0, 8) ?? null;
+        const name = (noun: string, id: string | number | undefined) => (id === undefined ? null : (nameAtEvent(noun, id) ?? String(id)));
         const onStorage = {
-          pool: short(pool),
-          storage: short(domain),
-          template: short(template),
-          network: short(network),
+          pool: name("key", pool),
+          storage: name("domain", domain),
+          template: name("key", template),
+          network: name("key", network),
           project: projectName(project),
-          data_center: data_center?.toString() ?? null,
+          data_center: name("data_center", data_center),
         };
-        return catalog.users.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName(cluster), ...onStorage });
+        return catalog.users.binding({ role, ...principal, vm: name("vm", vm), cluster: clusterName(cluster), ...onStorage });
       };
       const overlay = () => {
         const { errors, noLink, unreachable } = overlayProblems(data);
@@ -191,20 +195,26 @@ export function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, str
           unreachable: unreachable.map((id) => hosts.get(id)?.name ?? id).join(", "),
         };
       };
-      const eventContext = {
-        vm: vm(text("vm") || text("object.vm")),
-        host: host(data.host),
+      const vmId = text("vm") || text("object.vm");
+      return translate({
+        vm: vm(vmId, nameAtEvent("vm", vmId)),
+        host: hostOf("host"),
+        nameOf: (noun) => parts.find(({ entity }) => entity?.startsWith(`${noun}/`))?.text ?? "",
+        isNew: description?.is_new ?? null,
+        request: () => ({
+          caller: text("caller").includes("/") ? actor(text("caller")) : text("caller"),
+          action: description?.action ?? text("operation"),
+        }),
         cluster: clusterName(data.cluster),
         projectOf: (field: string) => projectName(data[field]),
         clusterOf: (field: string) => clusterName(data[field]),
-        hostOf: (field: string) => host(within(data, field)),
+        hostOf,
         text,
         mib: (field: string) => format.mib(Number(text(field))),
         choice,
         binding,
         overlay,
-      };
-      return catalog.event(kind)?.(eventContext) ?? kind;
+      });
     },
   };
 }

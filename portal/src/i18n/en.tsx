@@ -10,7 +10,6 @@ import { backupsInEnglish } from "./backups-en.ts";
 import { clustersInEnglish } from "./clusters-en.ts";
 import { drillsInEnglish } from "./drills-en.ts";
 import { domainsInEnglish } from "./domains-en.ts";
-import { eventsInEnglish, EXITS } from "./events-en.tsx";
 import { hostAdminInEnglish } from "./host-admin-en.ts";
 import { hostNetworkInEnglish } from "./host-network-en.ts";
 import { inboundInEnglish } from "./inbound-en.ts";
@@ -28,7 +27,7 @@ import { projectsInEnglish } from "./projects-en.ts";
 import { inventoryInEnglish } from "./inventory-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
 import { vmsInEnglish } from "./vms-en.ts";
-import type { MessageCatalog } from "./event-text.ts";
+import type { MessageCatalog, Sentence } from "./event-text.ts";
 
 const plural = (count: number, one: string, many: string) => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
 
@@ -70,6 +69,17 @@ const columns = {
 };
 
 const byCode = (sentences: Record<string, string>): Record<string, string | undefined> => sentences;
+
+const EXITS: Record<string, string> = {
+  guest_powered_off: "the guest shut down",
+  powered_off: "powered off on request",
+  guest_fault: "the guest crashed",
+  start_failed: "failed to start",
+  lost: "the VMM exited unexpectedly",
+  host_rebooted: "the host rebooted",
+  host_gone: "the site was recovered without the host",
+  host_fenced: "the host was fenced",
+};
 
 export const en = {
   // Application shell.
@@ -333,7 +343,7 @@ export const en = {
   simulationResult: "Simulation result (nothing was changed):",
   nothingWouldMove: "No VMs would be affected.",
   fate: (fate: "starts" | "moves" | "waits", host: string, why: string) =>
-    ({ starts: `would start on ${host}`, moves: `would migrate to ${host}`, waits: `would wait${why && `: ${why}`}` })[fate],
+    ({ starts: `would start on ${host}`, moves: `would migrate to ${host}`, waits: `would wait${why && ` because ${why}`}` })[fate],
   failureDomain: "Failure domain",
   fenceDevices: "Fence devices",
   watchdog: "Watchdog",
@@ -371,7 +381,8 @@ export const en = {
     }
   },
   ...vmsInEnglish,
-  event: eventsInEnglish,
+  /** Translations by kind. The English sentences come from the host. */
+  event: {} as Readonly<Record<string, Sentence | undefined>>,
   table: tableInEnglish,
   tasks: tasksInEnglish,
   actions: actionsInEnglish,

@@ -1,4 +1,4 @@
-import { sentences } from "./event-text.ts";
+import type { Sentence } from "./event-text.ts";
 import { networkRoleInKorean } from "./host-network-ko.ts";
 import { projectsInKorean } from "./projects-ko.ts";
 
@@ -51,9 +51,11 @@ const JOBS: Record<string, string> = {
 };
 
 export const job = (kind: string) => JOBS[kind] ?? kind;
+const saved = (isNew: boolean | null) => (isNew === null ? "저장" : isNew ? "생성" : "변경");
+const named = (name: string, noun: string) => `${name} ${noun}`.trim();
 const because = (detail: string) => (detail === "" ? "" : `: ${detail}`);
 
-export const eventsInKorean = sentences({
+export const eventsInKorean: Record<string, Sentence> = {
   SiteInitialised: ({ text }) => `${text("name")} 사이트 초기화`,
   DataCenterCreated: ({ text }) => `${text("name")} 데이터 센터 생성`,
   ClusterCreated: ({ text }) => `${text("name")} 클러스터 생성`,
@@ -63,10 +65,10 @@ export const eventsInKorean = sentences({
   SiteRecovered: ({ host }) => <>{host} 호스트에서 사이트 복구</>,
   ClusterMigrationPolicyChanged: ({ cluster }) => `${cluster} 클러스터의 마이그레이션 정책 변경`,
   FencingSwitched: ({ text }) => (text("armed") === "true" ? "펜싱 활성화" : "펜싱 비활성화"),
-  TokenCreated: ({ text }) => `토큰 ${text("token")} 생성 (${text("purpose")})`,
-  TokenRevoked: ({ text }) => `토큰 ${text("token")} 폐기`,
+  TokenCreated: ({ text, nameOf }) => `${named(nameOf("token"), "토큰")} 생성 (${text("purpose")})`,
+  TokenRevoked: ({ nameOf }) => `${named(nameOf("token"), "토큰")} 폐기`,
   SignedIn: ({ text }) => `포털 로그인 (${text("purpose")})`,
-  UserDefined: ({ text }) => `${text("user")} 사용자 생성 또는 변경`,
+  UserDefined: ({ text, isNew }) => `${text("user")} 사용자 ${saved(isNew)}`,
   UserRemoved: ({ text }) => `${text("user")} 사용자 삭제`,
   SiteCertificateChanged: ({ text }) => `포털 인증서 설정, 발급자: ${text("certificate.issuer")}`,
   SiteCertificateRemoved: () => "포털 인증서 삭제",
@@ -76,11 +78,15 @@ export const eventsInKorean = sentences({
   TotpCodeRejected: ({ text }) => `${text("user")} 사용자의 인증 코드 불일치`,
   RecoveryCodeUsed: ({ text }) => `${text("user")} 사용자의 복구 코드 사용`,
   RecoveryCodesReplaced: ({ text }) => `${text("user")} 사용자의 복구 코드 교체`,
-  TokenAssigned: ({ text }) => `${text("user")} 사용자에게 토큰 ${text("token")} 할당`,
-  TokenCreatorRecorded: ({ text }) => `토큰 ${text("token")} 생성자: ${text("user")}`,
+  TokenAssigned: ({ text, nameOf }) => `${text("user")} 사용자에게 ${named(nameOf("token"), "토큰")} 할당`,
+  TokenCreatorRecorded: ({ text, nameOf }) => `${named(nameOf("token"), "토큰")} 생성자: ${text("user")}`,
   DirectoryEntryChanged: ({ text }) => `${text("user")} 사용자의 디렉터리 항목 갱신: ${text("entry.name")}`,
   UserAccessRevoked: ({ text }) => `${text("user")} 사용자의 세션 및 토큰 폐기${because(text("reason"))}`,
-  RequestFailed: ({ text }) => `${text("caller")}의 ${text("operation")} 요청 실패${because(text("reason"))}`,
+  RequestFailed: ({ request, text }) => (
+    <>
+      {request().caller}의 요청({request().action}) 실패{because(text("reason"))}
+    </>
+  ),
   SignInFailed: ({ text }) => `${text("address")}에서 ${text("user") || "알 수 없는"} 사용자 로그인 실패${because(text("reason"))}`,
   AuditRecordsDropped: ({ text, host }) => (
     <>
@@ -89,13 +95,13 @@ export const eventsInKorean = sentences({
   ),
   RoleGranted: ({ binding }) => `권한 추가: ${binding()}`,
   RoleRevoked: ({ binding }) => `권한 제거: ${binding()}`,
-  DirectoryDefined: ({ text }) => `${text("name")} 디렉터리 생성 또는 변경`,
+  DirectoryDefined: ({ text, isNew }) => `${text("name")} 디렉터리 ${saved(isNew)}`,
   DirectoryFiltersChanged: ({ text }) => `${text("name")} 디렉터리의 필터 변경`,
   GroupMadeCaseSensitive: ({ text }) => `${text("group")} 그룹은 대소문자를 구분하여 비교`,
   DirectoryRemoved: ({ text }) => `${text("name")} 디렉터리 삭제`,
-  TokenUsed: ({ text, host }) => (
+  TokenUsed: ({ host, nameOf }) => (
     <>
-      {host} 호스트가 참여 토큰 {text("token")} 사용
+      {host} 호스트가 {named(nameOf("token"), "참여 토큰")} 사용
     </>
   ),
   HostJoined: ({ host }) => <>{host} 호스트 참여</>,
@@ -276,14 +282,15 @@ export const eventsInKorean = sentences({
   SuspensionDiscarded: ({ vm }) => <>{vm} 가상 머신의 저장된 메모리 폐기</>,
   SpmGranted: ({ host }) => <>{host} 호스트에 SPM 역할 할당</>,
   SpmReleased: ({ host }) => <>{host} 호스트의 SPM 역할 해제</>,
-  AffinityGroupDefined: ({ text }) => `${text("definition.name")} 선호도 그룹 생성 또는 변경`,
-  AffinityGroupRemoved: () => "선호도 그룹 삭제",
+  AffinityGroupDefined: ({ text, isNew }) => `${text("definition.name")} 선호도 그룹 ${saved(isNew)}`,
+  AffinityGroupRemoved: ({ nameOf }) => `${named(nameOf("affinity_group"), "선호도 그룹")} 삭제`,
   ClusterSchedulingChanged: ({ cluster }) => `${cluster} 클러스터의 스케줄링 정책 변경`,
   SiteUpgradeOrdered: ({ text }) => (text("hosts") === "[]" ? "롤링 업그레이드 중지" : "롤링 업그레이드 요청"),
-  WebhookDefined: ({ text }) => `${text("name")} 웹훅 생성 또는 변경`,
+  WebhookDefined: ({ text, isNew }) => `${text("name")} 웹훅 ${saved(isNew)}`,
   WebhookRemoved: ({ text }) => `${text("name")} 웹훅 삭제`,
   WebhookDelivered: ({ text }) => `${text("name")} 웹훅의 전송 위치 갱신: seq ${text("upto")}`,
-  NetworkDefined: ({ text }) => `${text("name")} 네트워크 생성 또는 변경: ${text("definition.subnet")}, MTU ${text("definition.mtu")}`,
+  NetworkDefined: ({ text, isNew }) =>
+    `${text("name")} 네트워크 ${saved(isNew)}: ${text("definition.subnet")}, MTU ${text("definition.mtu")}`,
   NetworkRemoved: ({ text }) => `${text("name")} 네트워크 삭제`,
   AddressAssigned: ({ vm, text }) => (
     <>
@@ -306,22 +313,22 @@ export const eventsInKorean = sentences({
     );
   },
   HostFirewallRestored: ({ host }) => <>다른 소프트웨어가 삭제한 {host} 호스트의 NAT 규칙 복원</>,
-  PhysicalNetworkDefined: ({ text }) => {
+  PhysicalNetworkDefined: ({ text, isNew }) => {
     const segment = text("definition.vlan") ? `VLAN ${text("definition.vlan")}` : "태그 없음";
-    return `${text("name")} 네트워크 생성 또는 변경: ${segment}, MTU ${text("definition.mtu")}`;
+    return `${text("name")} 네트워크 ${saved(isNew)}: ${segment}, MTU ${text("definition.mtu")}`;
   },
   VmLinkChanged: ({ vm, text }) => (
     <>
       {vm} 가상 머신의 {text("nic")} NIC 링크 {text("is_up") === "true" ? "연결" : "끊기"}
     </>
   ),
-  MacPoolChanged: ({ cluster, text }) => `${cluster} 클러스터의 MAC 풀 ${text("ranges") === "[]" ? "삭제" : "생성 또는 변경"}`,
+  MacPoolChanged: ({ cluster, text }) => `${cluster} 클러스터의 MAC 풀 ${text("ranges") === "[]" ? "삭제" : "설정"}`,
   MacAssigned: ({ vm, text }) => (
     <>
       {vm} 가상 머신의 {text("nic")} NIC에 MAC 주소 {text("mac")} 할당
     </>
   ),
-  SecurityGroupDefined: ({ text }) => `${text("name")} 보안 그룹 생성 또는 변경`,
+  SecurityGroupDefined: ({ text, isNew }) => `${text("name")} 보안 그룹 ${saved(isNew)}`,
   SecurityGroupRemoved: ({ text }) => `${text("name")} 보안 그룹 삭제`,
   NicPolicyChanged: ({ vm, text }) => (
     <>
@@ -397,7 +404,7 @@ export const eventsInKorean = sentences({
   ClusterChanged: ({ text }) => `${text("name")} 클러스터 변경`,
   ClusterRemoved: ({ text }) => `${text("name")} 클러스터 삭제`,
   ClusterMemoryPolicyChanged: ({ cluster }) => `${cluster} 클러스터의 메모리 벌루닝 또는 KSM 설정 변경`,
-  ProjectDefined: ({ text }) => `${text("definition.name")} 프로젝트 생성 또는 변경`,
+  ProjectDefined: ({ text, isNew }) => `${text("definition.name")} 프로젝트 ${saved(isNew)}`,
   ProjectRemoved: ({ text }) => `${text("name")} 프로젝트 삭제`,
   OwnerChanged: ({ choice, projectOf, vm }) => (
     <>
@@ -423,15 +430,15 @@ export const eventsInKorean = sentences({
   DiskClusterAssigned: ({ cluster }) => `${cluster} 클러스터에 디스크 할당`,
   DataCenterChanged: ({ text }) => `${text("name")} 데이터 센터 변경`,
   DataCenterRemoved: ({ text }) => `${text("name")} 데이터 센터 삭제`,
-  InstanceTypeDefined: ({ text }) => `${text("name")} 인스턴스 유형 생성 또는 변경`,
+  InstanceTypeDefined: ({ text, isNew }) => `${text("name")} 인스턴스 유형 ${saved(isNew)}`,
   InstanceTypeRemoved: ({ text }) => `${text("name")} 인스턴스 유형 삭제`,
-  CustomRoleDefined: ({ text }) => `${text("name")} 역할 생성 또는 변경`,
+  CustomRoleDefined: ({ text, isNew }) => `${text("name")} 역할 ${saved(isNew)}`,
   CustomRoleRemoved: ({ text }) => `${text("name")} 역할 삭제`,
   CustomRoleGranted: ({ binding }) => `권한 추가: ${binding()}`,
   CustomRoleRevoked: ({ binding }) => `권한 제거: ${binding()}`,
-  TpmResetOrdered: ({ text }) => `작업 ${text("job")}에서 TPM 키를 복사하지 않음`,
-  JobOwnerRecorded: ({ text }) => `${text("user")} 사용자가 작업 ${text("job")} 요청`,
-  DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 생성 또는 변경`,
+  TpmResetOrdered: ({ nameOf }) => `${named(nameOf("job"), "작업")}에서 TPM 키를 복사하지 않음`,
+  JobOwnerRecorded: ({ text, nameOf }) => `${text("user")} 사용자가 ${named(nameOf("job"), "작업")} 요청`,
+  DomainDefined: ({ text, isNew }) => `${text("definition.name")} 스토리지 도메인 ${saved(isNew)}`,
   DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,
   DomainObserved: ({ host, text }) => (
     <>
@@ -442,13 +449,13 @@ export const eventsInKorean = sentences({
   DomainSpaceReported: ({ text }) => `${text("name")} 스토리지 도메인의 여유 공간 ${LEVELS[text("level")] ?? text("level")}`,
   DomainKeeperChanged: ({ host }) => <>{host} 호스트가 스토리지 도메인의 메타데이터 소유자로 지정됨</>,
   StaleWriteRefused: ({ host }) => <>{host} 호스트의 만료된 쓰기 거부</>,
-  DiskDefined: ({ text }) => `${text("definition.name")} 디스크 생성 또는 변경`,
+  DiskDefined: ({ text, isNew }) => `${text("definition.name")} 디스크 ${saved(isNew)}`,
   DiskRemoved: ({ text }) => `${text("name")} 디스크 삭제`,
-  VolumeDefined: () => "볼륨 생성 또는 변경",
+  VolumeDefined: ({ nameOf }) => `${named(nameOf("disk"), "디스크")}의 볼륨 저장`,
   VolumeRemoved: () => "볼륨 삭제",
-  SnapshotDefined: ({ vm, text }) => (
+  SnapshotDefined: ({ vm, text, isNew }) => (
     <>
-      {vm} 가상 머신의 {text("definition.name")} 스냅샷 생성 또는 변경
+      {vm} 가상 머신의 {text("definition.name")} 스냅샷 {saved(isNew)}
     </>
   ),
   SnapshotRemoved: ({ vm, text }) => (
@@ -463,10 +470,10 @@ export const eventsInKorean = sentences({
     </>
   ),
   SnapshotScheduleChanged: ({ vm }) => <>{vm} 가상 머신의 스냅샷 일정 변경</>,
-  TemplateDefined: ({ text }) => `${text("definition.name")}@${text("definition.version")} 템플릿 생성 또는 변경`,
+  TemplateDefined: ({ text, isNew }) => `${text("definition.name")}@${text("definition.version")} 템플릿 ${saved(isNew)}`,
   TemplateDomainLost: ({ text }) => `${text("domain_name")} 스토리지 도메인 삭제로 ${text("name")} 템플릿의 디스크 누락`,
   TemplateRemoved: ({ text }) => `${text("name")} 템플릿 삭제`,
-  PoolDefined: ({ text }) => `${text("name")} 풀 생성 또는 변경`,
+  PoolDefined: ({ text, isNew }) => `${text("name")} 풀 ${saved(isNew)}`,
   PoolRemoved: ({ text }) => `${text("name")} 풀 삭제`,
   PoolTpmPolicyChanged: ({ text }) => `${text("name")} 풀의 TPM 키 정책 설정`,
   PoolMemberChanged: ({ vm, text }) => (
@@ -474,24 +481,23 @@ export const eventsInKorean = sentences({
       {text("member.pool")} 풀의 {vm} 가상 머신 {text("member.taken") === "true" ? "할당됨" : "사용 가능"}
     </>
   ),
-  JobOrdered: ({ text }) => `${text("job")}번 작업 대기열에 추가: ${text("definition.subject")} ${job(text("definition.kind"))}`,
-  JobProgressed: ({ text }) => `${text("job")}번 작업 진행 중`,
-  JobAdvanced: ({ text }) => `${text("job")}번 작업의 한 단계 완료`,
-  JobEnded: ({ text }) =>
-    `${text("job")}번 작업(${text("subject")} ${job(text("kind"))}) ${text("failure") ? "실패" : "완료"}${because(text("failure"))}`,
-  AttemptBegan: ({ hostOf, text }) => (
+  JobOrdered: ({ text }) => `작업 대기열에 추가: ${text("definition.subject")} ${job(text("definition.kind"))}`,
+  JobProgressed: ({ nameOf }) => `${named(nameOf("job"), "작업")} 진행 중`,
+  JobAdvanced: ({ nameOf }) => `${named(nameOf("job"), "작업")}의 한 단계 완료`,
+  JobEnded: ({ text }) => `작업(${text("subject")} ${job(text("kind"))}) ${text("failure") ? "실패" : "완료"}${because(text("failure"))}`,
+  AttemptBegan: ({ hostOf, nameOf }) => (
     <>
-      {hostOf("attempt.host")} 호스트가 {text("attempt.job")}번 작업 시작
+      {hostOf("attempt.host")} 호스트가 {named(nameOf("job"), "작업")} 시작
     </>
   ),
-  AttemptFenced: ({ host, text }) => (
+  AttemptFenced: ({ host, nameOf }) => (
     <>
-      {host} 호스트의 {text("job")}번 작업 시도 펜싱됨
+      {host} 호스트의 {named(nameOf("job"), "작업")} 시도 펜싱됨
     </>
   ),
-  AttemptEnded: ({ host, text }) => (
+  AttemptEnded: ({ host, text, nameOf }) => (
     <>
-      {host} 호스트의 {text("job")}번 작업 시도 {text("failure") ? "실패" : "종료"}
+      {host} 호스트의 {named(nameOf("job"), "작업")} 시도 {text("failure") ? "실패" : "종료"}
       {because(text("failure"))}
     </>
   ),
@@ -508,15 +514,15 @@ export const eventsInKorean = sentences({
       {vm} {text("kind").endsWith("planned") ? "이" : "다른"} 사이트로 장애 조치
     </>
   ),
-  RepositoryDefined: ({ text }) => `${text("name")} 백업 저장소 추가 또는 변경`,
+  RepositoryDefined: ({ text, isNew }) => `${text("name")} 백업 저장소 ${saved(isNew)}`,
   RepositoryRemoved: ({ text }) => `${text("name")} 백업 저장소 제거`,
-  BackupScheduleDefined: ({ text }) => `${text("name")} 백업 일정 생성 또는 변경`,
+  BackupScheduleDefined: ({ text, isNew }) => `${text("name")} 백업 일정 ${saved(isNew)}`,
   BackupScheduleRemoved: ({ text }) => `${text("name")} 백업 일정 삭제`,
   BackupTaskOrdered: ({ text }) => {
     const vm = text("definition.work.backup.vm_name");
-    return `${text("task")}번 백업 작업 대기열에 추가: ${text("definition.repository")} 저장소${vm ? `에 ${vm} 가상 머신 백업` : " 유지 보수"}`;
+    return `백업 작업 대기열에 추가: ${text("definition.repository")} 저장소${vm ? `에 ${vm} 가상 머신 백업` : " 유지 보수"}`;
   },
-  BackupTaskAdvanced: ({ text }) => `${text("task")}번 백업 작업 진행 중`,
+  BackupTaskAdvanced: ({ nameOf }) => `${named(nameOf("backup_task"), "백업 작업")} 진행 중`,
   BackupCompleted: ({ vm, text }) => (
     <>
       {text("repository")} 저장소에 {vm} 가상 머신 백업 완료
@@ -543,4 +549,4 @@ export const eventsInKorean = sentences({
     </>
   ),
   DrillDismissed: ({ vm }) => <>{vm} 가상 머신 복원 훈련 결과 삭제</>,
-});
+};

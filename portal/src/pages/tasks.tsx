@@ -11,7 +11,6 @@ import { RequestError } from "../components/request-error.tsx";
 import { SearchBox } from "../components/search-box.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { useFormerVmNames } from "../names.ts";
 import { searchRows } from "../networks/tables.tsx";
 import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
@@ -32,9 +31,7 @@ export function TasksPage() {
   const seesSite = useSeesSite();
   const { value: tasks, error } = useItem<Task[]>("/v1/tasks");
   const { vms, hosts } = useSignal(site);
-  // The names are in the log, which a user without a site role may not read.
-  const formerNames = useFormerVmNames(seesSite && tasks ? tasks : undefined);
-  const formatter = useLogFormatter(catalog, formerNames);
+  const formatter = useLogFormatter(catalog);
   const [query, setQuery] = useState("");
   const [filter, setFilter] = useState<Filter>("all");
   const [shown, setShown] = useState(TASKS_PER_PAGE);
@@ -43,7 +40,7 @@ export function TasksPage() {
       task.id,
       texts.kinds[operationOf(task)],
       task.subject,
-      task.vm && (vms.get(task.vm)?.name ?? formerNames.get(task.vm)),
+      task.vm && vms.get(task.vm)?.name,
       ...[task.host, task.target_host].map((id) => hosts.get(id ?? -1)?.name),
       task.actor,
       task.detail,

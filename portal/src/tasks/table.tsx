@@ -75,11 +75,11 @@ export function TaskTable({ tasks, formatter }: { tasks: readonly Task[]; format
 function Subject({ task: { subject, vm, host, target_host }, formatter }: { task: Task; formatter: LogFormatter }) {
   const vmName = useSignal(site, (it) => it.vms.get(vm ?? "")?.name);
   const seesSite = useSeesSite();
-  if (vm === null) return host === null ? subject : formatter.host(host);
-  if (subject !== null && subject !== vmName) return subject;
+  if (vm === null) return host === null ? subject : formatter.host(host, subject ?? undefined);
+  if (subject !== null && subject !== vmName && target_host === null) return subject;
   return (
     <>
-      {formatter.vm(vm)}
+      {formatter.vm(vm, subject ?? undefined)}
       {target_host !== null && seesSite && (
         <span className="aside">
           {" "}

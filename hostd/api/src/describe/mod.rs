@@ -33,6 +33,10 @@ pub struct EventDescription {
     /// Whether the event created its object or updated it. Null if that is unknown or does not apply.
     #[schema(required = true)]
     pub is_new: Option<bool>,
+    /// What a failed request tried to do, such as `start VM web1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub action: Option<String>,
 }
 
 /// A name in a sentence, or the text between two names.
@@ -71,15 +75,17 @@ impl EventDescription {
             None => condition.is_empty() || !text_of(field(&event.data, condition)).is_empty(),
         };
         let row = SENTENCES.get(event.kind.as_str()).into_iter().flatten().find(|row| holds(row.0));
+        let renderer = Renderer::new(event, names);
+        let action = (event.kind == "RequestFailed").then(|| concatenate(&renderer.render("{request:operation}")));
         let mut parts = match row {
-            Some((_, template)) => Renderer::new(event, names).render(template),
+            Some((_, template)) => renderer.render(template),
             // The host is newer than this client.
             None => vec![SentencePart::plain(&event.kind)],
         };
         if let Some(initial) = parts.first_mut().and_then(|part| part.text.get_mut(..1)) {
             initial.make_ascii_uppercase();
         }
-        EventDescription { text: concatenate(&parts), parts, is_new: names.is_new(event) }
+        EventDescription { text: concatenate(&parts), parts, is_new: names.is_new(event), action }
     }
 }
 
