@@ -5,6 +5,7 @@ mod admission;
 mod backup;
 mod bounds;
 mod compat;
+mod conventions;
 mod data_centers;
 mod device_changes;
 mod disarm;

@@ -18,7 +18,7 @@ fn errors_name_their_object_and_a_command_that_works() {
         ("storage create one", "storage create [OPTIONS] <NAME> --iscsi <ADDRESS> --target <IQN>"),
         ("storage import one", "storage import [OPTIONS] <NAME> --iscsi <ADDRESS> --target <IQN>"),
         ("snapshot restore web old", "snapshot old does not exist; see `quorate snapshot list web`"),
-        ("vm snapshot list web", "see 'quorate snapshot --help'"),
+        ("vm disk list web", "see 'quorate disk --help'"),
         ("vm reboot web", "only a running VM can be rebooted; run `quorate vm start web`"),
         ("vm create db --disk id=root,path=a", "write disk:a"),
         ("vm set web --cdrom cd.iso", "write disk:cd.iso"),

@@ -4,7 +4,7 @@
 //! 0  success
 //! 1  rejected or failed; stderr has the cause and the next step
 //! 2  usage error
-//! 3  the host, VM or token does not exist
+//! 3  the object does not exist
 //! 4  hostd is unreachable
 //! 5  `--wait` timed out; the operation continues
 //! ```
@@ -48,6 +48,7 @@ impl Failure {
     pub fn code(&self) -> u8 {
         match self {
             Failure::Client(error) if error.is_not_found() => 3,
+            Failure::Client(ClientError::Problem(problem)) if names_missing_object(problem) => 3,
             Failure::Client(ClientError::Unreachable { .. } | ClientError::Broken { .. }) => 4,
             Failure::Client(ClientError::NotAServer { .. } | ClientError::NoServer) => 2,
             Failure::Client(_) | Failure::Local(_) | Failure::OperationFailed(_) | Failure::Output(_) => 1,
@@ -67,6 +68,11 @@ impl Failure {
         eprint!("{text}");
         ExitCode::from(self.code())
     }
+}
+
+/// The API has released some missing objects, such as webhooks, as invalid values. Their reason identifies them.
+fn names_missing_object(problem: &Problem) -> bool {
+    problem.param("why.code").is_some_and(|code| code.ends_with("-not-found"))
 }
 
 /// The machine-readable form of a failure.

@@ -1,7 +1,7 @@
 //! `quorate`: the command-line client.
 //!
-//! [`args`] parses a command, [`commands`] sends it to hostd through `tools::client` and optionally waits, [`output`]
-//! prints the response as a table, JSON or YAML, and [`exit`] sets the exit code.
+//! [`args`] defines the commands, [`syntax`] parses one, [`commands`] sends it to hostd and optionally waits,
+//! [`output`] prints the response as a table, JSON or YAML, and [`exit`] sets the exit code.
 //!
 //! On a host, root connects to the local hostd over a Unix socket. Remote use needs `--server`, `--ca` and
 //! `--token-file`, which `quorate login` saves as one of the [`contexts`].
@@ -12,33 +12,32 @@ mod contexts;
 mod exit;
 mod output;
 mod password;
+mod syntax;
 mod terminal;
-mod tips;
 mod typed;
 mod wait;
 
 #[cfg(test)]
 mod reference_page;
 
+use std::ffi::OsString;
+use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
-
-use args::{Cli, Format};
+use args::Format;
 use exit::Failure;
 
 fn main() -> ExitCode {
-    let (cli, matches) = match parse().map_err(|error| tips::add(error, &command_line())) {
+    let (mut root, typed) = (syntax::command(), Vec::from_iter(std::env::args_os()));
+    let (cli, matches) = match syntax::parse(&mut root, &typed) {
         Ok(parsed) => parsed,
-        Err(error) => match requested_format() {
-            // Help and version are plain text in every output format.
-            format if format != Format::Table && error.use_stderr() => {
-                let why = error.to_string();
-                return Failure::Usage(why.trim_start_matches("error: ").trim_end().to_owned()).report(format);
-            }
-            _ => error.exit(),
-        },
+        Err(error) => return report_usage(&root, &error, &typed),
     };
+    // Scripts find columns by position, so a pipe gets all of them.
+    let is_wide = matches.get_raw("output").into_iter().flatten().any(|format| format == "wide");
+    if std::io::stdout().is_terminal() && !is_wide {
+        output::hide_internals();
+    }
     let format = cli.output;
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -50,10 +49,18 @@ fn main() -> ExitCode {
     }
 }
 
-/// Also returns the matches, which distinguish options from default values and environment variables.
-fn parse() -> Result<(Cli, ArgMatches), clap::Error> {
-    let matches = Cli::command().try_get_matches()?;
-    Ok((Cli::from_arg_matches(&matches)?, matches))
+/// Prints a usage error, or the help or version, which are plain text in every output format.
+fn report_usage(root: &clap::Command, error: &clap::Error, typed: &[OsString]) -> ExitCode {
+    let format = requested_format();
+    if format != Format::Table && error.use_stderr() {
+        return Failure::Usage(error.to_string().trim_start_matches("error: ").trim_end().to_owned()).report(format);
+    }
+    let Some(help) = syntax::help::replacement(root, error, typed) else { error.exit() };
+    if error.use_stderr() {
+        eprint!("{help}");
+        return ExitCode::from(2);
+    }
+    output::print(&help).map_or_else(|failure| failure.report(format), |()| ExitCode::SUCCESS)
 }
 
 fn command_line() -> Vec<String> {

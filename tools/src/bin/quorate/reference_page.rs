@@ -1,15 +1,15 @@
 //! Renders `docs/reference/cli.md` from the clap definitions, and checks that the committed page is current.
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command};
 
-use crate::args::Cli;
+use crate::syntax::{self, visible_subcommands};
 
 const PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
 const REGENERATE_COMMAND: &str = "QUORATE_WRITE_GOLDEN=1 cargo nextest run -p tools reference_page";
 const LINE_WIDTH: usize = 120;
 
 fn render_page() -> String {
-    let mut cli = Cli::command().disable_help_subcommand(true);
+    let mut cli = syntax::command().disable_help_subcommand(true);
     cli.build();
     let (groups, general): (Vec<&Command>, Vec<&Command>) =
         visible_subcommands(&cli).partition(|command| command.is_subcommand_required_set());
@@ -31,10 +31,6 @@ fn render_page() -> String {
         blocks.extend(command_sections(group));
     }
     blocks.join("\n\n") + "\n"
-}
-
-fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
-    command.get_subcommands().filter(|child| !child.is_hide_set())
 }
 
 /// The Markdown blocks of `command`, if it can run by itself, and of all commands below it.

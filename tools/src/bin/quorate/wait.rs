@@ -29,50 +29,56 @@ pub async fn until<T, F>(format: Format, wait: Wait, what: &str, poll: impl FnMu
 where
     F: Future<Output = Result<PollResult<T>, ClientError>>,
 {
-    poll_loop(&output::progress(format, spinner(what)), Some((wait.timeout, what)), poll).await
+    poll_loop(&output::progress(format, spinner(what)), what, Some(wait.timeout), true, poll).await
 }
 
-/// Polls without a timeout, so every error ends the wait. The status is the message of `bar`.
-pub async fn until_ended<T, F>(bar: &ProgressBar, poll: impl FnMut() -> F) -> Result<T, Failure>
+/// Polls an operation that may have no timeout, so every error ends the wait. The status is the message of `bar`.
+pub async fn until_ended<T, F>(
+    bar: &ProgressBar,
+    what: &str,
+    timeout: Option<Duration>,
+    poll: impl FnMut() -> F,
+) -> Result<T, Failure>
 where
     F: Future<Output = Result<PollResult<T>, ClientError>>,
 {
-    poll_loop(bar, None, poll).await
+    poll_loop(bar, what, timeout, false, poll).await
 }
 
-/// `limit` is the timeout, and the object that its error names.
 async fn poll_loop<T, F>(
     bar: &ProgressBar,
-    limit: Option<(Duration, &str)>,
+    what: &str,
+    timeout: Option<Duration>,
+    retries: bool,
     mut poll: impl FnMut() -> F,
 ) -> Result<T, Failure>
 where
     F: Future<Output = Result<PollResult<T>, ClientError>>,
 {
     let started = Instant::now();
-    let mut interval = if limit.is_some() { POLL_INTERVAL } else { FIRST_POLL_INTERVAL };
+    let mut interval = if retries { POLL_INTERVAL } else { FIRST_POLL_INTERVAL };
     loop {
         let status = match poll().await {
             Ok(PollResult::Done(found)) => return Ok(found),
             Ok(PollResult::Failed(why)) => return Err(Failure::OperationFailed(why)),
             Ok(PollResult::Pending(status)) => status,
-            Err(error) if limit.is_some() && (error.is_transient() || error.is_unreachable()) => error.to_string(),
+            Err(error) if retries && (error.is_transient() || error.is_unreachable()) => error.to_string(),
             Err(error) => return Err(error.into()),
         };
-        if let Some((timeout, what)) = limit
+        if let Some(timeout) = timeout
             && started.elapsed() + interval > timeout
         {
-            let timeout = format_duration(timeout);
-            let why = format!("timed out waiting for {what} after {timeout}: {status}; the operation continues");
-            return Err(Failure::WaitTimeout(why));
+            return Err(timed_out(what, timeout, &status));
         }
-        // A message would draw the bar of a job that has no size.
-        if bar.length() != Some(0) {
-            bar.set_message(status);
-        }
+        bar.set_message(status);
         tokio::time::sleep(interval).await;
         interval = (interval * 5 / 4).min(POLL_INTERVAL);
     }
+}
+
+pub fn timed_out(what: &str, timeout: Duration, status: &str) -> Failure {
+    let timeout = if timeout.as_secs() == 0 { format!("{timeout:?}") } else { format_duration(timeout) };
+    Failure::WaitTimeout(format!("timed out waiting for {what} after {timeout}: {status}; the operation continues"))
 }
 
 pub fn spinner(what: &str) -> ProgressBar {

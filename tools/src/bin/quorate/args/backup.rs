@@ -1,4 +1,4 @@
-//! `quorate backup ...`, `quorate repository ...`.
+//! `quorate backup ...`, `quorate backup repository ...`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,20 +15,24 @@ pub enum RepositoryCommand {
     /// List the backup repositories
     ///
     /// The size is that at the last prune.
-    #[command(after_help = "Example:\n  quorate repository list")]
+    #[command(after_help = "Example:\n  quorate backup repository list")]
     List,
+    /// Show a repository
+    #[command(after_help = "Example:\n  quorate backup repository show vault")]
+    Show { name: String },
     /// Create a repository, and print its recovery sheet
     ///
     /// The location must be empty.
-    #[command(after_help = "Examples:\n  quorate repository create vault --nfs nas2:/export/backup\n  quorate \
-        repository create share --directory /mnt/backup/quorate\n  quorate \
-        repository create offsite --s3 https://s3.example.com/backups --access-key-id ID --secret-key-file secret.txt")]
+    #[command(after_help = "Examples:\n  quorate backup repository create vault --nfs nas2:/export/backup\n  quorate \
+        backup repository create share --directory /mnt/backup/quorate\n  quorate \
+        backup repository create offsite --s3 https://s3.example.com/backups --access-key-id ID \
+        --secret-key-file secret.txt")]
     Create(RepositoryArgs),
     /// Add an existing repository to the site
     ///
     /// Its daily maintenance and site backup are off until `repository set` turns them on.
     #[command(
-        after_help = "Example:\n  quorate repository import vault --directory /mnt/backup/quorate --key-file sheet.txt"
+        after_help = "Example:\n  quorate backup repository import vault --directory /mnt/backup --key-file sheet.txt"
     )]
     Import {
         #[command(flatten)]
@@ -38,12 +42,12 @@ pub enum RepositoryCommand {
         key_file: Option<PathBuf>,
     },
     /// Print the recovery key again; this works until it is confirmed
-    #[command(after_help = "Example:\n  quorate repository key vault")]
+    #[command(after_help = "Example:\n  quorate backup repository key vault")]
     Key { repository: String },
     /// Enter the recovery key, to confirm that it is saved outside the site
     ///
     /// This also stores the key again after a recovery that lost the site's secrets.
-    #[command(after_help = "Example:\n  quorate repository confirm vault")]
+    #[command(after_help = "Example:\n  quorate backup repository confirm vault")]
     Confirm {
         repository: String,
         /// File with the key or with the printed recovery sheet; `-` is standard input [default: prompt]
@@ -53,23 +57,23 @@ pub enum RepositoryCommand {
     /// Change the S3 credentials, the daily maintenance or the site backup of a repository
     ///
     /// New credentials are stored only if they work.
-    #[command(after_help = "Example:\n  quorate repository set vault --maintenance true")]
+    #[command(after_help = "Example:\n  quorate backup repository set vault --maintenance true")]
     #[command(group(ArgGroup::new("change").required(true).multiple(true).args(["access_key_id", "maintenance", "site_backup"])))]
     Set {
         repository: String,
         #[command(flatten)]
         credentials: S3CredentialArgs,
         /// Whether this site verifies and prunes the repository daily; only one site may
-        #[arg(long, value_name = "BOOL")]
+        #[arg(long)]
         maintenance: Option<bool>,
         /// Whether the repository gets this site's configuration and secrets
-        #[arg(long, value_name = "BOOL")]
+        #[arg(long)]
         site_backup: Option<bool>,
     },
     /// Read and check all data of a repository
     ///
     /// The exit code is 1 if it finds damage.
-    #[command(after_help = "Example:\n  quorate repository verify vault")]
+    #[command(after_help = "Example:\n  quorate backup repository verify vault")]
     Verify {
         repository: String,
         #[command(flatten)]
@@ -78,7 +82,7 @@ pub enum RepositoryCommand {
     /// Apply the retention of the schedules, and free unused space
     ///
     /// Data is freed once it has been unused for 23 hours.
-    #[command(after_help = "Example:\n  quorate repository prune vault")]
+    #[command(after_help = "Example:\n  quorate backup repository prune vault")]
     Prune {
         repository: String,
         #[command(flatten)]
@@ -87,7 +91,7 @@ pub enum RepositoryCommand {
     /// Remove a repository from the site; its data stays
     ///
     /// Its checkpoints are deleted.
-    #[command(after_help = "Example:\n  quorate repository delete vault")]
+    #[command(after_help = "Example:\n  quorate backup repository delete vault")]
     Delete { repository: String },
 }
 
@@ -299,8 +303,14 @@ pub enum BackupScheduleCommand {
     /// List the backup schedules
     #[command(after_help = "Example:\n  quorate backup schedule list")]
     List,
-    /// Create a backup schedule, or replace all settings of one
-    #[command(after_help = "Example:\n  quorate backup schedule set nightly --all --daily 02:00 --keep 14d,8w,12m")]
+    /// Show a backup schedule
+    #[command(after_help = "Example:\n  quorate backup schedule show nightly")]
+    Show { name: String },
+    /// Create a backup schedule
+    #[command(after_help = "Example:\n  quorate backup schedule create nightly --all --daily 02:00 --keep 14d,8w,12m")]
+    Create(Box<BackupScheduleArgs>),
+    /// Replace all settings of a backup schedule; a missing one is created
+    #[command(after_help = "Example:\n  quorate backup schedule set nightly --tag prod --daily 03:00 --keep 14d")]
     Set(Box<BackupScheduleArgs>),
     /// Delete a backup schedule; its backups stay, and no longer expire
     #[command(after_help = "Example:\n  quorate backup schedule delete nightly")]

@@ -82,7 +82,7 @@ pub struct BackupFileArgs {
 #[derive(Debug, Subcommand)]
 pub enum StandbyCommand {
     /// Show the replicated VMs, and how old the data of each standby is
-    #[command(alias = "list", after_help = "Example:\n  quorate standby status")]
+    #[command(name = "list", alias = "status", after_help = "Example:\n  quorate standby list")]
     Status,
     /// Let other sites keep standby copies of VMs of this site, and take them over
     #[command(after_help = "Example:\n  quorate standby enable web1 db1")]
@@ -96,7 +96,8 @@ pub enum StandbyCommand {
     #[command(after_help = "Example:\n  quorate standby disable web1")]
     Disable(VmSelection),
     /// Keep standby copies of VMs of another site, or change their settings
-    #[command(after_help = "Example:\n  quorate standby add --all --storage data --network lan=dr-lan")]
+    #[command(after_help = "Example:\n  quorate standby create --all --storage data --network lan=dr-lan")]
+    #[command(name = "create", alias = "add")]
     Add(StandbyAddArgs),
     /// Move VMs to this site; this also fails them back
     #[command(
@@ -111,7 +112,7 @@ pub enum StandbyCommand {
         /// Confirm that the VMs do not run on the other site, and accept the loss of their last changes
         #[arg(long)]
         source_is_off: bool,
-        /// Return once the failover is requested; follow it with `quorate standby status`
+        /// Return once the failover is requested; follow it with `quorate standby list`
         #[arg(long)]
         no_wait: bool,
     },

@@ -43,7 +43,7 @@ pub struct Cli {
     /// Do not ask before destroying data; the question is asked only on a terminal
     #[arg(short, long, global = true, help_heading = GLOBAL_HEADING)]
     pub yes: bool,
-    /// Output format
+    /// Output format; `wide` is a table with IDs and other internal columns, which a pipe always gets
     #[arg(short, long, global = true, value_enum, default_value = "table", env = "QUORATE_OUTPUT")]
     #[arg(help_heading = GLOBAL_HEADING)]
     pub output: Format,
@@ -282,16 +282,16 @@ pub enum Command {
     /// For a waiting VM, it shows which filter excludes each host now, and each storage job that the start waits for.
     /// For a stopped VM, it shows the placement of an earlier run, and with a role on the site, why a start would be
     /// rejected now.
-    #[command(after_help = "Examples:\n  quorate why web1\n  quorate why web1 --at 812")]
+    #[command(after_help = "Examples:\n  quorate vm why web1\n  quorate vm why web1 --at 812")]
     Why { vm: String },
     /// Compare hosts, VMs, clusters and affinity groups at two points in time
     ///
     /// A point is a log seq, a time, or a duration ago. Events are retained for 30 days by default, and any state in
     /// that period can be reconstructed. A host has no states from before it joined; query another host with --server.
     #[command(after_help = "Examples:
-  quorate diff 1h                                 # since an hour ago
-  quorate diff 800 812                            # between two seqs of the log
-  quorate diff '2026-12-01 08:30' '2026-12-01 09:00'")]
+  quorate site diff 1h                                 # since an hour ago
+  quorate site diff 800 812                            # between two seqs of the log
+  quorate site diff '2026-12-01 08:30' '2026-12-01 09:00'")]
     Diff {
         #[arg(value_name = "WHEN", value_parser = parse_when)]
         from: At,
@@ -306,7 +306,7 @@ pub enum Command {
     #[command(name = "simulate", alias = "rehearse")]
     Rehearse(RehearseCommand),
     /// Show the storage pool manager (SPM) of each data center
-    #[command(after_help = "Example:\n  quorate spm")]
+    #[command(after_help = "Example:\n  quorate storage spm")]
     Spm,
     /// Inspect the replicated state
     #[command(subcommand)]
@@ -319,8 +319,8 @@ pub enum Command {
     /// hostd must be stopped. Without --all-other-hosts-are-off, the command only shows what would be kept and which
     /// hosts would be removed.
     #[command(after_help = "Examples:
-  quorate recover                            # show what would be kept and lost; change nothing
-  systemctl stop hostd && quorate recover --all-other-hosts-are-off && systemctl start hostd")]
+  quorate site recover                            # show what would be kept and lost; change nothing
+  systemctl stop hostd && quorate site recover --all-other-hosts-are-off && systemctl start hostd")]
     Recover {
         /// hostd's data directory
         #[arg(long, value_name = "PATH", default_value = "/var/lib/quorate")]
@@ -330,8 +330,16 @@ pub enum Command {
         all_other_hosts_are_off: bool,
     },
     /// Print a completion script for a shell
+    ///
+    /// In bash, zsh and fish, it also completes the names of VMs, hosts, networks and other objects.
     #[command(after_help = "Example:\n  quorate completion bash > /etc/bash_completion.d/quorate")]
     Completion { shell: clap_complete::Shell },
+    /// Print the completions of the last word, for the scripts of `quorate completion`
+    #[command(hide = true)]
+    Complete {
+        #[arg(last = true)]
+        words: Vec<std::ffi::OsString>,
+    },
     /// Generate man pages for all commands in a directory
     ///
     /// The Debian package already installs them.

@@ -140,7 +140,9 @@ pub fn parse_nic(text: &str) -> Result<Nic, String> {
             Some(("rate-out", value)) => {
                 policy.rate_out_kbps = super::parse_rate(value).map_err(|why| format!("rate-out: {why}"))?
             }
-            Some(("mirror", value @ ("on" | "off"))) => policy.mirror = value == "on",
+            Some(("mirror", value @ ("true" | "false" | "on" | "off"))) => {
+                policy.mirror = matches!(value, "true" | "on")
+            }
             Some(("vlan" | "tag", value)) => {
                 return Err(format!(
                     "a VLAN belongs to a network; run `quorate network create NAME --vlan {value}`, and use network=NAME"

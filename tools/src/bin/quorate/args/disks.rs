@@ -229,7 +229,7 @@ pub enum DiskCommand {
         #[arg(long, value_name = "NAME")]
         rename: Option<String>,
         /// Overwrite the disk with zeros when it is deleted
-        #[arg(long, value_name = "BOOL")]
+        #[arg(long)]
         wipe: Option<bool>,
     },
     /// Print the paths of a disk's backing chain on the connected host, top first; they are readable for five minutes

@@ -2,9 +2,9 @@
 
 use std::mem::take;
 
-use clap::{Command, CommandFactory};
+use clap::Command;
 
-use super::Cli;
+use crate::syntax;
 
 /// Splits shell text into the arguments of each `quorate` invocation. A redirection must follow the last argument.
 fn invocations(script: &str) -> Vec<Vec<String>> {
@@ -61,7 +61,7 @@ fn check_examples(parser: &mut Command, command: &Command, path: &[&str], errors
 #[test]
 fn every_command_has_an_example_and_every_example_parses() {
     let mut errors = Vec::new();
-    check_examples(&mut Cli::command(), &Cli::command(), &[], &mut errors);
+    check_examples(&mut syntax::command(), &syntax::command(), &[], &mut errors);
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 

@@ -9,13 +9,13 @@ use super::parse_pair;
 #[derive(Debug, Subcommand)]
 pub enum FencingCommand {
     /// Enable automatic fencing and failover (the default)
-    #[command(after_help = "Example:\n  quorate fencing arm")]
+    #[command(after_help = "Example:\n  quorate site fencing arm")]
     Arm,
     /// Disable automatic fencing and failover, such as during network or storage work
     ///
     /// The VMs of failed hosts wait, and watchdogs do not reset hosts. `quorate status` shows an alarm until fencing is
     /// armed again.
-    #[command(after_help = "Example:\n  quorate fencing disarm")]
+    #[command(after_help = "Example:\n  quorate site fencing disarm")]
     Disarm,
     /// Alias of `fence-device create`
     #[command(hide = true)]
@@ -30,6 +30,12 @@ pub enum FencingCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum FenceDeviceCommand {
+    /// List the fence devices of all hosts, or of one
+    #[command(after_help = "Example:\n  quorate fence-device list")]
+    List { host: Option<String> },
+    /// Show a fence device, without its secrets
+    #[command(after_help = "Example:\n  quorate fence-device show n2 ipmi")]
+    Show { host: String, name: String },
     /// Add a fence device to a host; fence-agents must be installed on the other hosts
     ///
     /// A device with the same name is replaced, and none of its settings are kept: without --password-file, the new
@@ -49,16 +55,6 @@ pub enum FenceDeviceCommand {
     /// the host is down.
     #[command(after_help = "Example:\n  quorate fence-device test n2")]
     Test { host: String },
-}
-
-impl From<FenceDeviceCommand> for FencingCommand {
-    fn from(command: FenceDeviceCommand) -> FencingCommand {
-        match command {
-            FenceDeviceCommand::Create(device) => FencingCommand::Add(device),
-            FenceDeviceCommand::Delete { host, name } => FencingCommand::Remove { host, name },
-            FenceDeviceCommand::Test { host } => FencingCommand::Test { host },
-        }
-    }
 }
 
 #[derive(Debug, Args)]

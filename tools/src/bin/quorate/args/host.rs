@@ -62,18 +62,18 @@ pub enum HostCommand {
         /// error, warn, info, debug, trace, or filters
         level: String,
         /// Time until the previous level is restored, at most 1d
-        #[arg(long = "for", value_name = "TIME", default_value = "30m", value_parser = parse_duration)]
+        #[arg(long = "for", value_name = "DURATION", default_value = "30m", value_parser = parse_duration)]
         time: std::time::Duration,
     },
     /// Change a host's settings
     #[command(after_help = "Examples:
   quorate host set n2 --failure-domain rack7
   quorate host set n2 --failure-domain '' --spm-priority -1
-  quorate host set n2 --name kvm2 --address 192.0.2.12:7443   # change its hostd.toml too")]
+  quorate host set n2 --rename kvm2 --address 192.0.2.12:7443   # change its hostd.toml too")]
     Set {
         host: String,
         /// New name
-        #[arg(long, value_name = "NAME")]
+        #[arg(long = "rename", alias = "name", value_name = "NAME")]
         name: Option<String>,
         /// New IP address and port at which other hosts reach it
         #[arg(long, value_name = "ADDRESS")]

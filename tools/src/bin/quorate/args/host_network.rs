@@ -65,7 +65,7 @@ Examples:
 #[derive(Debug, Args)]
 pub struct TrialArgs {
     /// Roll back unless the change works within this time, from 10s to 10m
-    #[arg(long, value_name = "TIME", default_value = "90s", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "90s", value_parser = parse_duration)]
     pub timeout: Duration,
     /// Accept the loss of existing interfaces, addresses, routes, options and edits that the definitions lack
     #[arg(long)]

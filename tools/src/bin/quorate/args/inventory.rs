@@ -14,6 +14,9 @@ pub enum DataCenterCommand {
     /// List data centers with their clusters, storage domains and SPM
     #[command(after_help = "Example:\n  quorate data-center list")]
     List,
+    /// Show a data center
+    #[command(after_help = "Example:\n  quorate data-center show Default")]
+    Show { name: String },
     /// Create an empty data center
     #[command(
         after_help = "Example:\n  quorate data-center create east && quorate cluster create lab --data-center east"
@@ -43,6 +46,9 @@ pub enum InstanceTypeCommand {
     /// List the built-in instance types and the site's own
     #[command(after_help = "Example:\n  quorate instance-type list")]
     List,
+    /// Show an instance type
+    #[command(after_help = "Example:\n  quorate instance-type show medium")]
+    Show { name: String },
     /// Create an instance type
     #[command(after_help = "Example:\n  quorate instance-type create db --vcpus 8 --memory 64GiB")]
     #[command(mut_arg("vcpus", |arg| arg.required(true)), mut_arg("memory", |arg| arg.required(true)))]
@@ -78,6 +84,9 @@ pub enum ClusterCommand {
     /// `+ballooning` and `+ksm` if they are on.
     #[command(after_help = "Example:\n  quorate cluster list")]
     List,
+    /// Show a cluster
+    #[command(after_help = "Example:\n  quorate cluster show Default")]
+    Show { name: String },
     /// Create an empty cluster
     ///
     /// Cluster names follow the rules of VM names, are not numbers, and ignore case.
@@ -100,7 +109,7 @@ pub enum ClusterCommand {
   quorate cluster set Default --rename prod --cpu x86-64-v3
   quorate cluster set Default --balance true --ha-reservation true
   quorate cluster set Default --memory-overcommit 150 --ballooning true
-  quorate cluster set Default --migrate-bandwidth 200 --migrate-downtime 500")]
+  quorate cluster set Default --migrate-bandwidth 200MiB/s --migrate-downtime 500ms")]
     Set {
         cluster: String,
         /// New name
@@ -136,7 +145,7 @@ pub struct ClusterSettingsArgs {
     cpu: Option<CpuModel>,
     /// Its admins use only the networks, storage domains and templates that they have a role on, and no files or bridges
     /// of the hosts [default: false]
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long)]
     isolated: Option<bool>,
 }
 
@@ -156,11 +165,11 @@ impl ClusterSettingsArgs {
 #[command(next_help_heading = "Memory")]
 pub struct MemoryPolicyArgs {
     /// Reclaim memory from guests, down to their guaranteed memory, while their host is low on it [default: false]
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long)]
     ballooning: Option<bool>,
     /// Merge identical memory pages of guests, from their next start or migration; a guest can then detect what others
     /// have in memory [default: false]
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long)]
     ksm: Option<bool>,
 }
 
@@ -180,6 +189,9 @@ pub enum QuotaCommand {
     /// Show the usage and the limits of each cluster
     #[command(after_help = "Example:\n  quorate quota list")]
     List,
+    /// Show the usage and the limits of a cluster
+    #[command(after_help = "Example:\n  quorate quota show lab")]
+    Show { cluster: String },
     /// Limit what the VMs of a cluster may define; omitted limits are kept, and `none` removes one
     #[command(after_help = "Example:\n  quorate quota set lab --vcpus 64 --memory 256GiB --storage 2TiB")]
     #[command(group = clap::ArgGroup::new("limits").required(true).multiple(true))]
@@ -232,7 +244,7 @@ pub struct MetadataArgs {
     /// Reject the deletion of the VM until this is set to false
     ///
     /// Its disks can still be detached and then deleted.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long)]
     delete_protection: Option<bool>,
 }
 

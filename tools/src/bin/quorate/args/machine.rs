@@ -101,25 +101,25 @@ pub struct MachineArgs {
     ///
     /// The hosts need the package `swtpm`. The TPM state is in the UEFI variable store: keep that with the disk, or an
     /// encrypted disk needs its recovery key.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long)]
     pub tpm: Option<bool>,
     /// Enable UEFI Secure Boot
     ///
     /// The keys are enrolled when the variable store is initialized, so set this before the first start. A later
     /// `false` keeps the keys.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long)]
     pub secure_boot: Option<bool>,
     /// Use transitional virtio devices, for drivers older than virtio 1.0 (Linux before 4.0) or without
     /// message-signaled interrupts
     ///
     /// They also have legacy IDs, registers and interrupt lines, as on QEMU's `pc`. This requires BIOS, and allows at
     /// most 7 disks and NICs.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long)]
     pub virtio_transitional: Option<bool>,
     /// Linux kernel: bzImage, or ELF with a PVH note; a path on the hosts
     #[arg(long, value_name = "PATH")]
     pub kernel: Option<String>,
-    /// Initial RAM disk; a path on the hosts
+    /// Initial RAM disk; a path on the hosts, or in `vm set` also `none`
     #[arg(long, value_name = "PATH")]
     pub initrd: Option<String>,
     /// Kernel command line
@@ -148,7 +148,7 @@ pub struct MachineArgs {
     /// The range is from 64 MiB to --memory.
     #[arg(long, value_name = "SIZE", value_parser = parse_guaranteed_mib)]
     pub guaranteed_memory: Option<u64>,
-    /// Disk: id=NAME,path=PATH[,OPTION...]; repeatable, replaces all disks
+    /// Disk: id=NAME,path=PATH[,OPTION...]; repeatable, replaces all disks. `none` clears them
     ///
     /// For a disk on a storage domain, the path is disk:NAME. `ro` makes the disk read-only, and `shareable` lets
     /// several VMs write to a raw disk. `iops=N` and `mib-per-second=N` are rate limits.
@@ -179,7 +179,8 @@ pub struct MachineArgs {
     /// default is the disk's ID.
     #[arg(long, value_name = "DISK", value_parser = parse_disk)]
     pub disk: Vec<DiskBody>,
-    /// NIC: id=NAME,network=NETWORK[,OPTION...] or id=NAME,bridge=BRIDGE[,OPTION...]; repeatable, replaces all NICs
+    /// NIC: id=NAME,network=NETWORK[,OPTION...] or id=NAME,bridge=BRIDGE[,OPTION...]; repeatable, replaces all NICs.
+    /// `none` clears them, and omits the NIC on the network `default` that a new VM gets
     ///
     /// Options: ip=ADDRESS, a fixed address on an overlay network [a free one]; profile=NAME, on a physical network
     /// [default]; link=down; mac=ADDRESS; model=virtio|e1000e [virtio]; slot=N, the device's slot in the guest.
@@ -193,7 +194,7 @@ pub struct MachineArgs {
     /// Highly available: restart the VM on another host when its host fails
     ///
     /// The VM also restarts when it fails itself. The guest has a lease, so it pauses while its host is isolated.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long)]
     pub ha: Option<bool>,
     /// Release class: the evidence required to fail the VM over from an unreachable host
     ///

@@ -1,8 +1,8 @@
-//! `quorate network ...` and `quorate mac-pool ...`.
+//! `quorate network ...` and `quorate network mac-pool ...`.
 
 use std::net::Ipv4Addr;
 
-use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use ipnet::Ipv4Net;
 use statemachine::network::{MacRange, NicFilter, VlanRange};
@@ -14,7 +14,7 @@ pub enum NetworkCommand {
     /// A new physical network is checked as by `network check`.
     #[command(after_help = "Examples:
   quorate network create default                    # the network that `quorate vm create` uses
-  quorate network create backend --subnet 10.50.0.0/24 --nat off
+  quorate network create backend --subnet 10.50.0.0/24 --nat false
   quorate network create lan20 --vlan 20            # VLAN 20 of the hosts' cluster interface
   quorate network create lan --uplink br0           # the untagged segment of a bridge")]
     Create {
@@ -38,7 +38,7 @@ Examples:
         #[command(flatten)]
         settings: NetworkArgs,
         /// Remove all allowed destinations
-        #[arg(long, conflicts_with = "allow")]
+        #[arg(long, conflicts_with = "allow", hide = true)]
         no_allow: bool,
         /// Security group that every NIC on the network must have, or `none`; use it without other options
         #[arg(long, value_name = "GROUP")]
@@ -125,7 +125,7 @@ pub struct Trunk(pub Vec<VlanRange>);
 #[derive(Debug, Subcommand)]
 pub enum MacPoolCommand {
     /// Set the ranges from which new NICs get their MAC addresses; existing NICs keep theirs
-    #[command(after_help = "Example:\n  quorate mac-pool set 56:6f:00:00:00:00-56:6f:00:00:ff:ff")]
+    #[command(after_help = "Example:\n  quorate network mac-pool set 56:6f:00:00:00:00-56:6f:00:00:ff:ff")]
     Set {
         /// All ranges of the pool
         ///
@@ -137,10 +137,10 @@ pub enum MacPoolCommand {
         cluster: Option<String>,
     },
     /// List the MAC pools of the clusters
-    #[command(alias = "show", after_help = "Example:\n  quorate mac-pool list")]
+    #[command(alias = "show", after_help = "Example:\n  quorate network mac-pool list")]
     List,
     /// Delete a pool; new NICs then get addresses that are derived from their IDs
-    #[command(after_help = "Example:\n  quorate mac-pool delete")]
+    #[command(after_help = "Example:\n  quorate network mac-pool delete")]
     Delete {
         /// Cluster name or ID [default: the first cluster]
         #[arg(long)]
@@ -159,19 +159,19 @@ pub struct NetworkArgs {
     /// headers. On a physical network, the maximum is the MTU of the uplink.
     #[arg(long, value_name = "N")]
     pub mtu: Option<u16>,
-    /// Outbound access, with the address of the guest's host [default: on]
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    /// Outbound access, with the address of the guest's host [default: true]
+    #[arg(long)]
     pub nat: Option<bool>,
-    /// Encrypt the traffic between hosts with WireGuard [default: on]
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    /// Encrypt the traffic between hosts with WireGuard [default: true]
+    #[arg(long)]
     pub encrypt: Option<bool>,
     /// Address or range of hosts, storage servers or fence devices that guests may reach; repeatable, replaces the list
     ///
-    /// The list has up to 64 entries.
+    /// The list has up to 64 entries. In `network set`, `none` clears it.
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
     pub allow: Vec<Ipv4Net>,
-    /// Also give guests IPv6 addresses, for traffic between them; turning it off needs all guests stopped [default: off]
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    /// Also give guests IPv6 addresses, for traffic between them; `false` needs all guests stopped [default: false]
+    #[arg(long)]
     pub ipv6: Option<bool>,
     /// VLAN of a physical network, from 1 to 4094, or `none` for untagged [default: none]
     #[arg(long, value_name = "ID", value_parser = parse_vlan)]
@@ -180,9 +180,8 @@ pub struct NetworkArgs {
     /// [default: the interface with each host's cluster address]
     #[arg(long, value_name = "[HOST=]INTERFACE")]
     pub uplink: Vec<String>,
-    /// Place no guests at all on a host that lacks this physical network [default: off]
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
-    #[arg(num_args = 0..=1, default_missing_value = "on")]
+    /// Place no guests at all on a host that lacks this physical network [default: false]
+    #[arg(long)]
     pub required: Option<bool>,
 }
 

@@ -1,5 +1,7 @@
 //! CPU and migration options of a VM. The value `none` clears a setting.
 
+use std::time::Duration;
+
 use clap::Args;
 use statemachine::state::{Cpu, CpuModel, MigrationPolicy, Topology};
 
@@ -71,19 +73,40 @@ fn parse_topology(text: &str) -> Result<Setting<Topology>, String> {
 #[command(next_help_heading = "Migration")]
 pub struct MigrationArgs {
     /// Allow automatic migration, such as when a host enters maintenance [default: true]
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long)]
     pub migrate_automatically: Option<bool>,
-    /// Maximum downtime in milliseconds [default: 300]
-    #[arg(long, value_name = "MS", value_parser = parse_count)]
+    /// Maximum downtime [default: 300ms]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_count_of(text, Duration::from_millis(1)))]
     pub migrate_downtime: Option<Setting<u32>>,
-    /// Bandwidth limit in MiB/s [default: none]
-    #[arg(long, value_name = "MIB", value_parser = parse_count)]
+    /// Bandwidth limit, such as 200MiB/s or 1Gbit, rounded down to whole MiB/s [default: none]
+    #[arg(long, value_name = "RATE", value_parser = parse_mib_per_second)]
     pub migrate_bandwidth: Option<Setting<u32>>,
-    /// Timeout in seconds per GiB of memory [default: 800]
+    /// Timeout per GiB of memory [default: 800s]
     ///
     /// A migration that takes longer is canceled.
-    #[arg(long, value_name = "SECONDS", value_parser = parse_count)]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_count_of(text, Duration::from_secs(1)))]
     pub migrate_timeout: Option<Setting<u32>>,
+}
+
+/// A duration in multiples of `unit`. Earlier releases took that number itself.
+fn parse_count_of(text: &str, unit: Duration) -> Result<Setting<u32>, String> {
+    parse_count(text).or_else(|_| {
+        let duration = super::parse_duration(text)?;
+        let count =
+            u32::try_from(duration.as_nanos() / unit.as_nanos()).map_err(|_| format!("{text:?} is too long"))?;
+        (unit * count == duration).then_some(Setting::Some(count)).ok_or_else(|| format!("use a multiple of {unit:?}"))
+    })
+}
+
+/// Earlier releases took a number without a unit.
+fn parse_mib_per_second(text: &str) -> Result<Setting<u32>, String> {
+    parse_count(text).or_else(|_| {
+        // The rate is rounded to kbit/s, which must not cost a whole MiB/s.
+        match ((u64::from(super::parse_rate(text)?) + 1) * 125) >> 20 {
+            0 => Err("the minimum is 1MiB/s".to_owned()),
+            mib => Ok(Setting::Some(mib as u32)),
+        }
+    })
 }
 
 impl MigrationArgs {

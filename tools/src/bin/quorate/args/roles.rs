@@ -1,4 +1,4 @@
-//! `quorate role ...` and `quorate custom-role ...`.
+//! `quorate role ...` and `quorate role custom ...`.
 
 use clap::{Args, Subcommand};
 use hostd_api::role::ScopeKind;
@@ -100,28 +100,31 @@ impl ObjectArgs {
 #[derive(Debug, Subcommand)]
 pub enum CustomRoleCommand {
     /// List custom roles
-    #[command(after_help = "Example:\n  quorate custom-role list")]
+    #[command(after_help = "Example:\n  quorate role custom list")]
     List,
+    /// Show a custom role
+    #[command(after_help = "Example:\n  quorate role custom show helpdesk")]
+    Show { name: String },
     /// List the permissions that a custom role can have
-    #[command(after_help = "Example:\n  quorate custom-role permissions")]
+    #[command(after_help = "Example:\n  quorate role custom permissions")]
     Permissions,
     /// Create a role; it also allows everything that viewer does
-    #[command(after_help = "Example:\n  quorate custom-role create helpdesk --permission vm.console,vm.power")]
+    #[command(after_help = "Example:\n  quorate role custom create helpdesk --permission vm.console,vm.power")]
     #[command(mut_arg("permission", |arg| arg.required(true)))]
     Create(CustomRoleArgs),
     /// Change a role, for all users and groups that have it
-    #[command(after_help = "Example:\n  quorate custom-role set helpdesk --permission vm.console")]
+    #[command(after_help = "Example:\n  quorate role custom set helpdesk --permission vm.console")]
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["permission", "description"]))]
     Set(CustomRoleArgs),
     /// Delete a role that no user or group has
-    #[command(alias = "remove", after_help = "Example:\n  quorate custom-role delete helpdesk")]
+    #[command(alias = "remove", after_help = "Example:\n  quorate role custom delete helpdesk")]
     Delete { name: String },
 }
 
 #[derive(Debug, Args)]
 pub struct CustomRoleArgs {
     pub name: String,
-    /// Permissions, from `quorate custom-role permissions`; repeatable, replaces all
+    /// Permissions, from `quorate role custom permissions`; repeatable, replaces all
     #[arg(long, alias = "permissions", value_name = "NAME", value_delimiter = ',', value_parser = parse_permission)]
     pub permission: Vec<Permission>,
     /// One line of text; '' clears it

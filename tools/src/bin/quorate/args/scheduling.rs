@@ -104,10 +104,10 @@ pub struct ClusterSchedulingArgs {
     #[arg(long, value_name = "PERCENT")]
     pub cpu_overcommit: Option<u32>,
     /// Balance load by live-migrating VMs according to the policy [default: false]
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long)]
     pub balance: Option<bool>,
     /// Reserve enough capacity to restart the highly available VMs of any one failed host [default: false]
-    #[arg(long, value_name = "BOOL")]
+    #[arg(long)]
     pub ha_reservation: Option<bool>,
 }
 
@@ -223,8 +223,14 @@ pub enum AffinityCommand {
     /// List affinity groups
     #[command(after_help = "Example:\n  quorate affinity list")]
     List,
+    /// Show an affinity group
+    #[command(after_help = "Example:\n  quorate affinity show dns")]
+    Show { name: String },
     /// Show the violated rules and the VMs that violate them
-    #[command(after_help = "Exits with 1 if a rule is violated.\n\nExample:\n  quorate affinity status")]
+    #[command(after_help = "Exits with 1 if a rule is violated.\n\nExample:\n  quorate affinity violations")]
+    Violations,
+    /// Like `violations`, with a bare array as JSON
+    #[command(hide = true)]
     Status,
     /// Delete an affinity group; its VMs are not migrated
     #[command(after_help = "Example:\n  quorate affinity delete dns")]

@@ -77,7 +77,7 @@ pub enum SiteCommand {
         /// Cancel the upgrade for hosts that have not started it
         #[arg(long, conflicts_with_all = ["hosts", "reboot", "wait"])]
         stop: bool,
-        /// Wait until all hosts are upgraded, without a timeout
+        /// Wait until all hosts are upgraded
         #[arg(long)]
         wait: bool,
     },

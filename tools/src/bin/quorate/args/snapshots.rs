@@ -25,6 +25,9 @@ pub enum SnapshotCommand {
     /// List the snapshots of a VM
     #[command(after_help = "Example:\n  quorate snapshot list web1")]
     List { vm: String },
+    /// Show a snapshot
+    #[command(after_help = "Example:\n  quorate snapshot show web1 before-upgrade")]
+    Show { vm: String, snapshot: String },
     /// Snapshot all disks of a VM atomically; the guest agent, if present, freezes the file systems
     #[command(after_help = "Example:\n  quorate snapshot create web1 before-upgrade")]
     Create {
@@ -114,6 +117,9 @@ pub enum TemplateCommand {
     /// List templates with their versions
     #[command(after_help = "Example:\n  quorate template list")]
     List,
+    /// Show the newest version of a template, or NAME@VERSION
+    #[command(after_help = "Example:\n  quorate template show debian-13")]
+    Show { name: String },
     /// Create a template from a VM; an existing name gets a new version
     #[command(after_help = "Example:\n  quorate template create web1 debian-13 --seal")]
     Create {
@@ -142,28 +148,18 @@ pub enum PoolCommand {
     /// List pools
     #[command(after_help = "Example:\n  quorate pool list")]
     List,
-    /// Create or update a pool of thin clones
+    /// Show a pool
+    #[command(after_help = "Example:\n  quorate pool show lab")]
+    Show { name: String },
+    /// Create a pool of thin clones
     #[command(
-        after_help = "Example:\n  quorate pool set lab --template debian-13 --size 20 --prestarted 3 --stateless"
+        after_help = "Example:\n  quorate pool create lab --template debian-13 --size 20 --prestarted 3 --stateless"
     )]
-    Set {
-        pool: String,
-        /// NAME or NAME@VERSION
-        #[arg(long)]
-        template: Option<String>,
-        /// Target number of VMs; reducing it deletes none
-        #[arg(long, value_name = "N")]
-        size: Option<u32>,
-        /// Number of unassigned VMs to keep running
-        #[arg(long, value_name = "N")]
-        prestarted: Option<u32>,
-        /// Discard a VM's changes and return it to the pool when it stops
-        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-        stateless: Option<bool>,
-        /// Keep the TPM keys of the template, which BitLocker needs [default for a new pool: new keys]
-        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-        keep_tpm: Option<bool>,
-    },
+    #[command(mut_arg("template", |arg| arg.required(true)))]
+    Create(PoolArgs),
+    /// Change a pool; a missing one is created
+    #[command(after_help = "Example:\n  quorate pool set lab --size 30")]
+    Set(PoolArgs),
     /// Take a free VM of a pool, start it, and print its name
     ///
     /// It needs the role operator on the pool, the first cluster or the site.
@@ -172,6 +168,26 @@ pub enum PoolCommand {
     /// Delete a pool and keep its VMs
     #[command(after_help = "Example:\n  quorate pool delete lab")]
     Delete { pool: String },
+}
+
+#[derive(Debug, Args)]
+pub struct PoolArgs {
+    pub pool: String,
+    /// NAME or NAME@VERSION
+    #[arg(long)]
+    pub template: Option<String>,
+    /// Target number of VMs; reducing it deletes none
+    #[arg(long, value_name = "N")]
+    pub size: Option<u32>,
+    /// Number of unassigned VMs to keep running
+    #[arg(long, value_name = "N")]
+    pub prestarted: Option<u32>,
+    /// Discard a VM's changes and return it to the pool when it stops
+    #[arg(long)]
+    pub stateless: Option<bool>,
+    /// Keep the TPM keys of the template, which BitLocker needs [default for a new pool: new keys]
+    #[arg(long)]
+    pub keep_tpm: Option<bool>,
 }
 
 /// The source of a new VM's disks.

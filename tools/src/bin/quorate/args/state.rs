@@ -7,6 +7,6 @@ pub enum StateCommand {
     /// Compare the state digests of all hosts; they must match at the same seq
     ///
     /// The exit code is 1 if they differ.
-    #[command(after_help = "Example:\n  quorate state digest")]
+    #[command(after_help = "Example:\n  quorate site state digest")]
     Digest,
 }

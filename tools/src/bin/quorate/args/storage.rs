@@ -142,7 +142,7 @@ pub enum StorageCommand {
         #[arg(long, value_name = "NAME")]
         rename: Option<String>,
         /// Make a host NonOperational if it cannot access the domain; initially true for all but local domains
-        #[arg(long, value_name = "BOOL")]
+        #[arg(long)]
         required: Option<bool>,
         /// Raise an alarm below this free space; initially 10
         #[arg(long, value_name = "PERCENT")]
@@ -183,6 +183,9 @@ pub enum JobCommand {
         #[arg(long)]
         all: bool,
     },
+    /// Show a job
+    #[command(after_help = "Example:\n  quorate job show 412")]
+    Show { job: String },
     /// Wait for a job to finish
     #[command(after_help = "Example:\n  quorate job wait 412")]
     Wait { job: u64 },

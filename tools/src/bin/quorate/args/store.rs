@@ -1,4 +1,4 @@
-//! `quorate store ...`.
+//! `quorate host store ...`.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ pub enum StoreCommand {
     ///
     /// Checks the votes, the Raft log, the events, and that the snapshot matches the state that the events produce. The
     /// exit code is 1 if anything is damaged.
-    #[command(after_help = "Example:\n  systemctl stop hostd && quorate store check")]
+    #[command(after_help = "Example:\n  systemctl stop hostd && quorate host store check")]
     Check {
         /// hostd's `data_dir`
         #[arg(long, default_value = "/var/lib/quorate")]
@@ -23,7 +23,7 @@ pub enum StoreCommand {
              original machine is permanently off, or is this machine with new hardware: two machines with one state \
              run its guests twice.\n\
              \nExample:\n  \
-             systemctl stop hostd && quorate store adopt && systemctl start hostd"
+             systemctl stop hostd && quorate host store adopt && systemctl start hostd"
     )]
     Adopt {
         /// hostd's `data_dir`
@@ -33,7 +33,7 @@ pub enum StoreCommand {
     /// Rebuild the event index, and a damaged snapshot, from the event segments
     ///
     /// Votes and the Raft log cannot be rebuilt: a host that lost them must join again as a new host.
-    #[command(after_help = "Example:\n  systemctl stop hostd && quorate store rebuild && systemctl start hostd")]
+    #[command(after_help = "Example:\n  systemctl stop hostd && quorate host store rebuild && systemctl start hostd")]
     Rebuild {
         /// hostd's `data_dir`
         #[arg(long, default_value = "/var/lib/quorate")]

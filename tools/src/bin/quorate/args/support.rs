@@ -19,7 +19,7 @@ pub enum SupportCommand {
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
         /// Include events up to this age
-        #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse_duration)]
+        #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = parse_duration)]
         events_since: std::time::Duration,
     },
 }

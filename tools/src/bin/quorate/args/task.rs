@@ -22,7 +22,7 @@ pub enum TaskCommand {
     Wait {
         task: TaskId,
         /// Maximum time to wait: 30s, 2m
-        #[arg(long, default_value = "24h", value_parser = parse_duration)]
+        #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
         timeout: std::time::Duration,
     },
     /// Cancel a task

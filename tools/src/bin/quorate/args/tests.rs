@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use clap::{CommandFactory, Parser};
 use hostd_api::read::At;
 use hostd_api::spec::VmSpecBody;
 use jiff::Zoned;
@@ -12,14 +11,16 @@ use statemachine::state::{BlockSize, Discard, DiskBus, DiskFormat, OnError};
 use tools::client::Options;
 
 use super::*;
+use crate::syntax;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
-    Cli::try_parse_from(line.split_whitespace())
+    let words: Vec<std::ffi::OsString> = line.split_whitespace().map(Into::into).collect();
+    syntax::parse(&mut syntax::command(), &words).map(|(cli, _)| cli)
 }
 
 #[test]
 fn clap_definition_is_consistent() {
-    Cli::command().debug_assert();
+    syntax::command().debug_assert();
 }
 
 #[test]
@@ -35,7 +36,7 @@ fn no_help_text_ends_within_a_list() {
             assert!(![" and", " or", ",", ".."].iter().any(|end| text.trim_end().ends_with(end)), "`{path}`: {text}");
         }
     }
-    visit("", &Cli::command());
+    visit("", &syntax::command());
 }
 
 #[test]
@@ -44,7 +45,7 @@ fn help_headings_do_not_spill_over_to_later_options() {
         let arguments = command.get_arguments().filter(|argument| argument.get_help_heading() == Some(heading));
         arguments.filter_map(clap::Arg::get_long).collect()
     }
-    let root = Cli::command();
+    let root = syntax::command();
     assert_eq!(options_under(&root, "Connection"), ["socket", "server", "ca", "token-file", "context"]);
     for verb in ["create", "set"] {
         let command = root.find_subcommand("vm").and_then(|vm| vm.find_subcommand(verb)).unwrap();
@@ -86,10 +87,12 @@ fn when_accepts_a_seq_time_or_duration() {
 
 #[test]
 fn sizes_of_memory_are_powers_of_1024_and_need_a_unit() {
-    for (text, mib) in [("512MiB", 512), ("2GiB", 2048), ("2g", 2048), ("1 TiB", 1 << 20)] {
+    for (text, mib) in
+        [("512MiB", 512), ("2GiB", 2048), ("2g", 2048), ("2GB", 2048), ("1.5G", 1536), ("1 TiB", 1 << 20)]
+    {
         assert_eq!(parse_memory_mib(text), Ok(mib), "{text}");
     }
-    for text in ["", "512", "2GB", "-1G", "1.5G", "99999999999999999999T", "18446744073709551615T", "Gib"] {
+    for text in ["", "512", "-1G", "0.3G", "99999999999999999999T", "18446744073709551615T", "Gib"] {
         assert!(parse_memory_mib(text).is_err(), "{text:?}");
     }
 }
@@ -243,13 +246,7 @@ fn released_names_are_aliases_of_the_standard_names() {
     for (released, standard) in RENAMED {
         assert_eq!(format!("{:?}", command(released)), format!("{:?}", command(standard)));
     }
-    for (released, standard) in
-        [("add a b --agent c", "create a b --agent c"), ("remove a b", "delete a b"), ("test a", "test a")]
-    {
-        let Command::FenceDevice(standard) = command(&format!("fence-device {standard}")) else { panic!("{standard}") };
-        assert_eq!(
-            format!("{:?}", command(&format!("fencing {released}"))),
-            format!("{:?}", Command::Fencing(standard.into()))
-        );
-    }
+    assert!(matches!(command("fencing add a b --agent c"), Command::Fencing(FencingCommand::Add(_))));
+    assert!(matches!(command("fencing remove a b"), Command::Fencing(FencingCommand::Remove { .. })));
+    assert!(matches!(command("fencing test a"), Command::Fencing(FencingCommand::Test { .. })));
 }

@@ -17,7 +17,7 @@ pub enum TokenCommand {
         #[arg(long, value_enum, default_value = "join")]
         purpose: Purpose,
         /// Token lifetime: 90m, 3h, 30d
-        #[arg(long, default_value = "3h", value_parser = parse_duration)]
+        #[arg(long, value_name = "DURATION", default_value = "3h", value_parser = parse_duration)]
         ttl: std::time::Duration,
         /// Description of the token
         #[arg(long = "description", alias = "note", value_name = "TEXT", default_value = "")]
@@ -28,9 +28,13 @@ pub enum TokenCommand {
     /// The list includes browser sessions. An expired session is removed at the next sign-in of any user.
     #[command(after_help = "Example:\n  quorate token list")]
     List,
+    /// Show a token, without its secret
+    #[command(after_help = "Example:\n  quorate token show 17")]
+    Show { id: String },
     /// Revoke a token
     ///
     /// This also signs out the browsers that signed in with it.
-    #[command(after_help = "Example:\n  quorate token revoke 17")]
+    #[command(after_help = "Example:\n  quorate token delete 17")]
+    #[command(name = "delete", alias = "revoke")]
     Revoke { id: u64 },
 }

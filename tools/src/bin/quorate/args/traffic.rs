@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use statemachine::network::IpProtocol;
 
@@ -70,7 +69,7 @@ pub struct NicArgs {
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
     pub rate_out: Option<u32>,
     /// Receive a copy of the network's frames on this VM's host, in place of the NIC's own traffic
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    #[arg(long)]
     pub mirror: Option<bool>,
 }
 
@@ -125,14 +124,16 @@ pub fn parse_rate(text: &str) -> Result<u32, String> {
     let parse = || {
         let (number, unit) = text.split_at(text.find(|it: char| it.is_ascii_alphabetic())?);
         let (prefix, rest) = unit.split_at_checked(1)?;
-        let kilos = [("k", 1.0), ("m", 1e3), ("g", 1e6)].into_iter().find(|(it, _)| prefix.eq_ignore_ascii_case(it))?.1;
+        let (_, exponent) =
+            [("k", 0), ("m", 1), ("g", 2)].into_iter().find(|(it, _)| prefix.eq_ignore_ascii_case(it))?;
         let bits = match rest {
             "B/s" | "Bps" => 8.0,
+            "iB/s" => 8.0 * 1.024_f64.powi(exponent + 1),
             "b/s" | "bps" => 1.0,
             _ if ["bit", "bit/s"].contains(&rest.to_lowercase().as_str()) => 1.0,
             _ => return None,
         };
-        let kbps = (number.trim().parse::<f64>().ok()? * kilos * bits).round();
+        let kbps = (number.trim().parse::<f64>().ok()? * 1e3_f64.powi(exponent) * bits).round();
         (1.0..=f64::from(u32::MAX)).contains(&kbps).then_some(kbps as u32)
     };
     parse().ok_or_else(|| {

@@ -11,6 +11,9 @@ pub enum UserCommand {
     /// List local users, and directory users who have signed in
     #[command(after_help = "Example:\n  quorate user list")]
     List,
+    /// Show a user
+    #[command(after_help = "Example:\n  quorate user show alice")]
+    Show { name: String },
     /// Create a user; fails if the name exists
     #[command(after_help = "Example:\n  quorate user create alice --password --full-name 'Alice Kim' --group ops")]
     #[command(name = "create", alias = "add")]
@@ -22,7 +25,7 @@ pub enum UserCommand {
     /// @DIRECTORY exists in a directory.
     #[command(after_help = "Examples:
   quorate user set alice --password --full-name 'Alice Kim' --group ops
-  quorate user set bob@corp --disable")]
+  quorate user set bob@corp --enabled false")]
     Set(UserArgs),
     /// Create an API token for a user and print it; it is shown only once
     ///
@@ -31,7 +34,7 @@ pub enum UserCommand {
     Token {
         user: String,
         /// Token lifetime: 90m, 3h, 30d
-        #[arg(long, default_value = "30d", value_parser = parse_duration)]
+        #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = parse_duration)]
         ttl: Duration,
         /// Description of the token
         #[arg(long = "description", alias = "note", value_name = "TEXT", default_value = "")]
@@ -64,11 +67,12 @@ pub struct UserArgs {
     /// Read the password from the first line of a file; - for standard input
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// Disable the user, and end their sessions and tokens
-    #[arg(long, conflicts_with = "enable")]
+    /// Allow the user to sign in; `false` also ends their sessions and tokens
+    #[arg(long, conflicts_with_all = ["disable", "enable"])]
+    pub enabled: Option<bool>,
+    #[arg(long, conflicts_with = "enable", hide = true)]
     pub disable: bool,
-    /// Enable the user
-    #[arg(long)]
+    #[arg(long, hide = true)]
     pub enable: bool,
 }
 
@@ -77,6 +81,9 @@ pub enum DirectoryCommand {
     /// List directories, without their secrets
     #[command(after_help = "Example:\n  quorate directory list")]
     List,
+    /// Show a directory, without its secret
+    #[command(after_help = "Example:\n  quorate directory show corp")]
+    Show { name: String },
     /// Configure LDAP or Active Directory authentication; the settings are tested before they are saved
     ///
     /// To change a directory, specify all of its options again.

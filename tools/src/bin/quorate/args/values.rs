@@ -12,6 +12,7 @@ use statemachine::state::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
+    #[value(alias = "wide")]
     Table,
     Json,
     Yaml,
@@ -216,19 +217,10 @@ pub fn parse_when(text: &str) -> Result<At, String> {
     moment(text).map(At::Time).map_err(|wrong| format!("{wrong}; or a seq like 812"))
 }
 
-/// `512MiB`, `2GiB`, `1TiB`; short forms `512M`, `2G` mean the same powers of 1024, as in libvirt and QEMU.
+/// A size as for disks, which must be a whole number of MiB.
 pub fn parse_memory_mib(text: &str) -> Result<u64, String> {
-    let wrong = || format!("invalid memory size {text:?}; write 512MiB or 2GiB");
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic() || c == ' ');
-    let unit = text[digits.len()..].trim().to_ascii_lowercase();
-    let mib_in_unit = match unit.as_str() {
-        "m" | "mib" => 1,
-        "g" | "gib" => 1024,
-        "t" | "tib" => 1024 * 1024,
-        _ => return Err(wrong()),
-    };
-    let count: u64 = digits.parse().map_err(|_| wrong())?;
-    count.checked_mul(mib_in_unit).ok_or_else(wrong)
+    let bytes = super::parse_size(text).ok().filter(|bytes| bytes.is_multiple_of(1 << 20));
+    bytes.map(|bytes| bytes >> 20).ok_or_else(|| format!("invalid memory size {text:?}; write 512MiB or 2GiB"))
 }
 
 /// Parses `+09:00`, `-3:30` or `+9` into minutes.

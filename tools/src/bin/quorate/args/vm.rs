@@ -69,10 +69,10 @@ Examples:
     /// The column `CLUSTER` appears if the VMs are in several clusters, and `TAGS` if any has a tag.
     ///
     /// The normal statuses are `Down`, `WaitForLaunch`, `PoweringUp`, `Up` and `PoweringDown`. In `WaitForLaunch`, the
-    /// VM waits for a host (see `quorate why`) or for its process to start. It is `Paused` by a command, its watchdog
-    /// or panic action, an I/O error or an expired lease. In `MigratingFrom` it still belongs to the source host, and
-    /// in `MigratingTo` to the destination. `SavingState`, `Suspended` and `RestoringState` are the steps of a suspend
-    /// and resume. `Unknown` means that its host is unreachable, so the VM may still be running.
+    /// VM waits for a host (see `quorate vm why`) or for its process to start. It is `Paused` by a command, its
+    /// watchdog or panic action, an I/O error or an expired lease. In `MigratingFrom` it still belongs to the source
+    /// host, and in `MigratingTo` to the destination. `SavingState`, `Suspended` and `RestoringState` are the steps of
+    /// a suspend and resume. `Unknown` means that its host is unreachable, so the VM may still be running.
     #[command(after_help = "Examples:
   quorate vm list
   quorate vm list 'name=web* and status=up and tag=prod'
@@ -81,6 +81,8 @@ Examples:
         /// Only the VMs that match, by name, id, status, host, cluster, pool, tag, description, comment, os, hostname,
         /// address, mac, network, vcpus, memory, ha or protected
         search: Vec<String>,
+        #[command(flatten)]
+        filters: VmFilters,
     },
     /// Show the details of a VM
     ///
@@ -359,4 +361,43 @@ pub struct SshArgs {
     /// Options for ssh, and a command to run
     #[arg(last = true, value_name = "ARGUMENT")]
     pub arguments: Vec<std::ffi::OsString>,
+}
+
+#[derive(Debug, Args)]
+pub struct VmFilters {
+    /// Only the VMs on this host
+    #[arg(long)]
+    host: Option<String>,
+    /// Only the VMs of this cluster
+    #[arg(long)]
+    cluster: Option<String>,
+    /// Only the VMs with this tag
+    #[arg(long)]
+    tag: Option<String>,
+    /// Only the VMs with this status, such as up or down
+    #[arg(long, alias = "state")]
+    status: Option<String>,
+    /// Has no effect; `virsh list` needs it to include stopped VMs
+    #[arg(long = "all", hide = true)]
+    _all: bool,
+}
+
+impl VmFilters {
+    /// The words of a search that also requires the filters.
+    pub fn narrow(self, search: Vec<String>) -> Vec<String> {
+        // The names that `virsh` and `qm` print.
+        let status = self.status.map(|status| match status.as_str() {
+            "running" => "up".to_owned(),
+            "stopped" => "down".to_owned(),
+            _ => status,
+        });
+        let filters = [("host", self.host), ("cluster", self.cluster), ("tag", self.tag), ("status", status)];
+        let mut conditions: Vec<String> =
+            filters.into_iter().filter_map(|(field, value)| Some(format!("{field}=\"{}\"", value?))).collect();
+        if conditions.is_empty() {
+            return search;
+        }
+        conditions.extend((!search.is_empty()).then(|| format!("({})", search.join(" "))));
+        vec![conditions.join(" and ")]
+    }
 }

@@ -37,7 +37,7 @@ pub struct CreateArgs {
     /// Create the VM without NICs; by default it gets one on the network `default`, if that exists
     ///
     /// That NIC is `net0`. It is not added with --nic, --file or --template.
-    #[arg(long, conflicts_with = "nic")]
+    #[arg(long, conflicts_with = "nic", hide = true)]
     pub no_nics: bool,
     /// Start the VM after creating it
     #[arg(long)]

@@ -17,10 +17,10 @@ pub struct ChangeArgs {
     #[arg(long, value_enum)]
     pub run_strategy: Option<Strategy>,
     /// Boot without an initial RAM disk
-    #[arg(long, conflicts_with = "initrd")]
+    #[arg(long, conflicts_with = "initrd", hide = true)]
     pub no_initrd: bool,
     /// Remove all disks
-    #[arg(long, conflicts_with = "disk")]
+    #[arg(long, conflicts_with = "disk", hide = true)]
     pub no_disks: bool,
     /// Remove all CD-ROM drives
     #[arg(long, conflicts_with = "cdrom")]
@@ -32,7 +32,7 @@ pub struct ChangeArgs {
     #[arg(long, conflicts_with = "unattend")]
     pub no_unattend: bool,
     /// Remove all NICs
-    #[arg(long, conflicts_with = "nic")]
+    #[arg(long, conflicts_with = "nic", hide = true)]
     pub no_nics: bool,
     // clap applies the help heading of a flattened group to every field after it, so general options come first.
     #[command(flatten)]

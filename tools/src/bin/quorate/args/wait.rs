@@ -10,12 +10,12 @@ pub struct Wait {
     /// Wait for the operation to complete
     #[arg(long)]
     pub wait: bool,
-    /// Timeout for --wait: 30s, 2m
-    #[arg(long, default_value = "2m", value_parser = parse_duration)]
+    /// Stop waiting after this time, with exit code 5
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
     pub timeout: std::time::Duration,
 }
 
 impl Wait {
-    /// For commands that always wait.
-    pub const SHORT: Wait = Wait { wait: true, timeout: std::time::Duration::from_secs(120) };
+    /// The default timeout of operations that take seconds.
+    pub const SHORT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 }

@@ -1,11 +1,12 @@
 //! `quorate affinity ...`.
 
-use hostd_api::affinity::{AffinityGroupCreate, AffinityGroupPatch};
+use hostd_api::affinity::{AffinityGroupCreate, AffinityGroupPatch, AffinityGroupView};
+use hostd_api::read::List;
 
 use super::Context;
 use crate::args::AffinityCommand;
 use crate::exit::Failure;
-use crate::output::{self, AffinityStatus};
+use crate::output::{self, AffinityStatus, Show};
 
 pub async fn run(context: &Context, command: AffinityCommand) -> Result<(), Failure> {
     let client = &context.client;
@@ -45,10 +46,17 @@ pub async fn run(context: &Context, command: AffinityCommand) -> Result<(), Fail
             let response = client.affinity_group_change(&group, &patch).await?;
             output::done(context.format, &response, &format!("affinity group {group} updated (seq {})", response.seq))
         }
+        AffinityCommand::Show { name } => super::listed::show::<AffinityGroupView>(context, &name).await,
         AffinityCommand::List => output::show(context.format, &client.affinity_groups().await?),
-        AffinityCommand::Status => {
-            let status = AffinityStatus::of(client.affinity_groups().await?);
-            output::show(context.format, &status)?;
+        AffinityCommand::Violations | AffinityCommand::Status => {
+            let groups = client.affinity_groups().await?;
+            let (applied_seq, status) = (groups.applied_seq, AffinityStatus::of(groups));
+            if matches!(command, AffinityCommand::Status) {
+                output::show(context.format, &status)?;
+            } else {
+                let list = List { applied_seq, items: Vec::from_iter(&status.0) };
+                output::done(context.format, &list, status.table().trim_end())?;
+            }
             match status.0.is_empty() {
                 true => Ok(()),
                 false => Err(Failure::OperationFailed(

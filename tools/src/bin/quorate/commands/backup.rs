@@ -35,7 +35,14 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             finish(context, &response, follow).await
         }
         BackupCommand::List { vm, repository } => {
-            let (backups, failure) = list(context, vm, repository).await?;
+            let (backups, failure) = list(context, vm.clone(), repository).await?;
+            // A deleted VM may have backups, so its name is unknown only if there are none.
+            if let Some(vm) = vm.filter(|_| backups.items.is_empty() && failure.is_none())
+                && let Err(error) = client.vm(&vm, None).await
+                && error.is_not_found()
+            {
+                return Err(error.into());
+            }
             output::show(format, &backups).and(failure.map_or(Ok(()), Err))
         }
         BackupCommand::Show { backup, place } => {
@@ -52,8 +59,15 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             let path = ["v1", "repositories", &repository_of(context, place).await?, "backups", &backup];
             confirm(context, &client.delete(&path).await?, &format!("backup {backup} deleted"))
         }
+        BackupCommand::Schedule(BackupScheduleCommand::Show { name }) => {
+            super::listed::show::<BackupScheduleView>(context, &name).await
+        }
         BackupCommand::Schedule(BackupScheduleCommand::List) => {
             output::show(format, &client.get::<List<BackupScheduleView>>(&["v1", "backup-schedules"], &()).await?)
+        }
+        BackupCommand::Schedule(BackupScheduleCommand::Create(args)) => {
+            super::listed::check_unused::<BackupScheduleView>(context, &args.name).await?;
+            set_schedule(context, *args).await
         }
         BackupCommand::Schedule(BackupScheduleCommand::Set(args)) => set_schedule(context, *args).await,
         BackupCommand::Schedule(BackupScheduleCommand::Delete { schedule }) => {
@@ -92,7 +106,9 @@ async fn repository_names(context: &Context, chosen: Option<String>) -> Result<V
         None => repository::list(context).await?.items.into_iter().map(|it| it.name).collect(),
     };
     match names.is_empty() {
-        true => Err(Failure::NotFound("the site has no backup repository; run `quorate repository create`".to_owned())),
+        true => Err(Failure::NotFound(
+            "the site has no backup repository; run `quorate backup repository create`".to_owned(),
+        )),
         false => Ok(names),
     }
 }

@@ -1,7 +1,5 @@
 //! `quorate site backup`, `quorate site resume` and `quorate backup restore-lost`.
 
-use std::time::Duration;
-
 use hostd_api::backup::{
     BackupRestore, BackupStatus, BackupView, RestoreMode, RestoreResponse, SiteBackupStatus, VmBackupStatus,
 };
@@ -12,26 +10,31 @@ use hostd_api::write::WriteResponse;
 use tools::client::ClientError;
 
 use super::{Context, backup, backup_choice, events, job};
-use crate::args::{Follow, RestoreLostArgs};
+use crate::args::RestoreLostArgs;
 use crate::exit::Failure;
 use crate::output;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+use crate::wait::{PollResult, spinner, until_ended};
 
 pub async fn back_up(context: &Context) -> Result<(), Failure> {
     let path = ["v1", "site", "backup"];
     let response: WriteResponse = context.client.post(&path, &EmptyBody {}).await?;
     let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
-    loop {
-        let status: Item<SiteBackupStatus> = context.client.get(&path, &query).await?;
-        if status.item.repositories.iter().all(|it| !it.is_pending) {
-            output::done(context.format, &status, output::site_backup_table(&status.item).trim_end())?;
-            let Some(failed) = status.item.repositories.iter().find(|it| it.error.is_some()) else { return Ok(()) };
-            let why = format!("the site backup in {} has an error; see its status above", failed.repository);
-            return Err(Failure::OperationFailed(why));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+    if context.waiting.no_wait {
+        return job::confirm(context, &response, "site backup requested; follow it with `quorate backup status`");
     }
+    let poll = || async {
+        let status: Item<SiteBackupStatus> = context.client.get(&path, &query).await?;
+        let pending = status.item.repositories.iter().find(|it| it.is_pending);
+        let step = pending.map(|it| format!("writing to repository {}", it.repository));
+        Ok(step.map_or(PollResult::Done(status), PollResult::Pending))
+    };
+    let what = "the site backup";
+    let status =
+        until_ended(&output::progress(context.format, spinner(what)), what, context.waiting.timeout, poll).await?;
+    output::done(context.format, &status, output::site_backup_table(&status.item).trim_end())?;
+    let Some(failed) = status.item.repositories.iter().find(|it| it.error.is_some()) else { return Ok(()) };
+    let why = format!("the site backup in {} has an error; see its status above", failed.repository);
+    Err(Failure::OperationFailed(why))
 }
 
 pub async fn resume(context: &Context) -> Result<(), Failure> {
@@ -61,11 +64,12 @@ pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<()
     }
     let (backups, failure) = backup::list(context, None, args.repository.clone()).await?;
     failure.map_or(Ok(()), Err)?;
-    let mut failed = Vec::new();
+    let (mut failed, mut timeout) = (Vec::new(), None);
     for (id, name) in named {
         let of_vm = backups.items.iter().filter(|it| it.vm_id == id).cloned().collect();
         match restore_one(context, &name, of_vm, &args).await {
             Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(context, &response).await?,
+            Err(late @ Failure::WaitTimeout(_)) => timeout = Some(late),
             Err(failure) => {
                 output::warn(&printable(&format!("cannot restore VM {name}: {failure}")));
                 failed.push(name);
@@ -74,7 +78,7 @@ pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<()
         }
     }
     match failed.is_empty() {
-        true => Ok(()),
+        true => timeout.map_or(Ok(()), Err),
         false => Err(Failure::OperationFailed(format!("not restored: {}", printable(&failed.join(", "))))),
     }
 }
@@ -101,5 +105,5 @@ async fn restore_one(
     warnings.iter().for_each(|warning| output::warn(&printable(&format!("warning: VM {name}: {warning}"))));
     let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
     let done = format!("the disks of VM {name} are restored from backup {id} of {at}");
-    job::finish(context, &write, Follow { no_wait: false }, &printable(&done)).await
+    job::finish(context, &write, context.waiting.follow(), &printable(&done)).await
 }

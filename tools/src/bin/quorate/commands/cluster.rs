@@ -1,6 +1,6 @@
 //! `quorate cluster ...` and `quorate quota ...`.
 
-use hostd_api::cluster::ClusterPatch;
+use hostd_api::cluster::{ClusterPatch, ClusterView};
 use hostd_api::inventory::{ClusterBody, ClusterChoice, QuotaView};
 use hostd_api::read::{Consistency, List, ReadQuery};
 use hostd_api::update::{ClusterUpdate, QuotaPatch};
@@ -42,6 +42,7 @@ pub async fn assign(
 pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
+        ClusterCommand::Show { name } => super::listed::show::<ClusterView>(context, &name).await,
         ClusterCommand::List => output::show(context.format, &client.clusters().await?),
         ClusterCommand::Create { name, data_center, settings } => {
             let body = ClusterBody { data_center, ..settings.into_body(Some(name.clone())) };
@@ -82,6 +83,7 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failu
 pub async fn quota(context: &Context, command: QuotaCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
+        QuotaCommand::Show { cluster } => super::listed::show::<QuotaView>(context, &cluster).await,
         QuotaCommand::List => {
             output::show(context.format, &client.get::<List<QuotaView>>(&["v1", "quotas"], &()).await?)
         }

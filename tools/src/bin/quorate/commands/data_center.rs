@@ -35,6 +35,7 @@ pub async fn default_storage(context: &Context, cluster: ClusterId) -> Result<Op
 pub async fn run(context: &Context, command: DataCenterCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
     match command {
+        DataCenterCommand::Show { name } => super::listed::show::<DataCenterView>(context, &name).await,
         DataCenterCommand::List => {
             output::show(*format, &client.get::<List<DataCenterView>>(&["v1", "data-centers"], &()).await?)
         }

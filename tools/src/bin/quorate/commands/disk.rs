@@ -160,13 +160,16 @@ async fn attach(
         && !spec.has_device(&disk.name);
     let id = if is_fit { disk.name } else { disk.id.to_string()[..Disk::SHORT_SERIAL_BYTES].to_owned() };
     let disks = vec![DiskBody { id, path, read_only, bus: bus.unwrap_or_default(), ..DiskBody::default() }];
-    devices::plug(context, vm, PlugBody { disks, nics: Vec::new() }, Wait::SHORT).await
+    devices::plug(context, vm, PlugBody { disks, nics: Vec::new() }, context.waiting.or_timeout(Wait::SHORT_TIMEOUT))
+        .await
 }
 
 async fn detach(context: &Context, disk: DiskView, vm: &str) -> Result<(), Failure> {
     let (spec, path) = (context.client.vm(vm, None).await?.item.spec, disk.id.path());
     match spec.disks.iter().find(|device| device.path == path) {
-        Some(device) => devices::unplug(context, vm, vec![device.id.clone()], Wait::SHORT).await,
+        Some(device) => {
+            devices::unplug(context, vm, vec![device.id.clone()], context.waiting.or_timeout(Wait::SHORT_TIMEOUT)).await
+        }
         None if spec.cdroms.contains(&path) => {
             let cdroms =
                 spec.cdroms.iter().map(|image| if *image == path { String::new() } else { image.clone() }).collect();

@@ -11,7 +11,6 @@ use hostd_api::display::printable;
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
-use indicatif::ProgressBar;
 use statemachine::Seq;
 
 use super::Context;
@@ -19,7 +18,7 @@ use super::job::confirm;
 use crate::args::{DrillArgs, drill_check};
 use crate::exit::Failure;
 use crate::output;
-use crate::wait::{PollResult, until_ended};
+use crate::wait::{PollResult, spinner, until_ended};
 
 /// The cleanup waits for a host that does not respond, but the result should not.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,25 +68,28 @@ pub async fn run(context: &Context, args: DrillArgs) -> Result<(), Failure> {
 async fn wait(context: &Context, vm: &str, ordered: Option<Seq>) -> Result<DrillView, Failure> {
     let query = &ReadQuery { min_seq: ordered, ..ReadQuery::default() };
     let (shown, changed) = (&Cell::new(None::<DrillPhase>), &Cell::new(Instant::now()));
+    let bar = &output::progress(context.format, spinner("the drill"));
     let poll = || async move {
         let Item::<DrillStatus> { item, .. } = context.client.get(&["v1", "drills", vm], query).await?;
         if shown.replace(item.phase) != item.phase {
             changed.set(Instant::now());
             if let (Some(DrillPhase::Booting), Some(guest)) = (item.phase, &item.guest) {
-                output::advise(context.format, &format!("booting the backup as the temporary VM {guest}"));
+                bar.suspend(|| {
+                    output::advise(context.format, &format!("booting the backup as the temporary VM {guest}"))
+                });
             }
         }
         let has_ended =
             item.phase.is_none_or(|phase| phase == DrillPhase::Cleanup && changed.get().elapsed() > CLEANUP_TIMEOUT);
         Ok(match (item.last, ordered) {
-            _ if !has_ended => PollResult::Pending(String::new()),
+            _ if !has_ended => PollResult::Pending(format!("its phase is {}", output::name(&item.phase))),
             (Some(last), Some(seq)) if last.id != seq.0 => PollResult::Failed(format!(
                 "the last result of VM {vm} is that of another drill; see `quorate task show drill-{seq}`"
             )),
             (last, _) => PollResult::Done(last),
         })
     };
-    let result = until_ended(&ProgressBar::hidden(), poll).await?;
+    let result = until_ended(bar, "the drill", context.waiting.timeout, poll).await?;
     result.ok_or_else(|| Failure::NotFound(format!("VM {vm} has no drill result; run `quorate backup drill {vm}`")))
 }
 

@@ -167,7 +167,7 @@ async fn drain(context: &Context) -> Result<(), Failure> {
             false => PollResult::Pending(left.iter().map(name).collect::<Vec<_>>().join(", ")),
         })
     };
-    let limit = Wait { wait: true, timeout: DRAIN_TIMEOUT };
+    let limit = context.waiting.or_timeout(DRAIN_TIMEOUT);
     let empty = wait::until(context.format, limit, "this host", poll).await?;
     // The shutdown continues in any case, so the vote gets only a short time.
     if let Err(failure) = wait_for_vote(context, None, Wait { wait: true, timeout: VOTE_TIMEOUT }).await {

@@ -115,8 +115,12 @@ pub async fn api_address(context: &Context, command: SiteAddressCommand) -> Resu
                 let text = format!("{} ends, and a host serves {ip} within ten seconds", former.url);
                 return done(context, &response, &text);
             }
+            if context.waiting.no_wait {
+                return done(context, &response, "the API address is set; follow it with `quorate site address show`");
+            }
             let poll = || async { Ok(progress(read(Some(response.seq)).await?.item)) };
-            let api = wait::until(context.format, Wait::SHORT, "the API address", poll).await?;
+            let limit = context.waiting.or_timeout(Wait::SHORT_TIMEOUT);
+            let api = wait::until(context.format, limit, "the API address", poll).await?;
             let host = api.host_name.unwrap_or_default();
             if api.eligible_hosts.len() == 1 {
                 output::warn(&format!("only host {host} is in the subnet of {ip}, so no other can take it over"));

@@ -39,6 +39,7 @@ pub async fn run(context: &Context, command: InstanceTypeCommand) -> Result<(), 
         memory_mib: args.memory,
     };
     match command {
+        InstanceTypeCommand::Show { name } => super::listed::show::<InstanceTypeView>(context, &name).await,
         InstanceTypeCommand::List => output::show(context.format, &list(context).await?),
         InstanceTypeCommand::Create(args) => {
             let response = client.post(&["v1", "instance-types", &args.name], &body(&args)).await?;

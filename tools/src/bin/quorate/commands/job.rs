@@ -15,10 +15,11 @@ use super::Context;
 use crate::args::{Follow, JobCommand};
 use crate::exit::Failure;
 use crate::output;
-use crate::wait::{PollResult, until_ended};
+use crate::wait::{PollResult, spinner, until_ended};
 
 pub async fn run(context: &Context, command: JobCommand) -> Result<(), Failure> {
     match command {
+        JobCommand::Show { job } => super::listed::show::<JobView>(context, &job).await,
         JobCommand::List { all } => {
             let mut jobs: List<JobView> = context.client.get(&["v1", "jobs"], &()).await?;
             jobs.items.retain(|job| all || !job.is_over());
@@ -39,10 +40,12 @@ pub async fn cancel(context: &Context, job: u64) -> Result<WriteResponse, Failur
 }
 
 pub fn bar(context: &Context, what: String, bytes: u64) -> ProgressBar {
-    let style = ProgressStyle::with_template("{msg} {wide_bar} {binary_bytes} of {binary_total_bytes}, {eta} left");
-    let bar =
-        ProgressBar::new(bytes).with_message(what).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-    output::progress(context.format, bar)
+    output::progress(context.format, ProgressBar::new(bytes).with_message(what).with_style(bar_style()))
+}
+
+fn bar_style() -> ProgressStyle {
+    ProgressStyle::with_template("{msg} {wide_bar} {binary_bytes} of {binary_total_bytes}, {eta} left")
+        .unwrap_or_else(|_| ProgressStyle::default_bar())
 }
 
 /// The fields that storage jobs and backup tasks have in common.
@@ -53,14 +56,15 @@ pub struct JobSummary {
     pub detail: Option<String>,
 }
 
-/// Polls the job or backup task at `path` until it ends. There is no timeout, because only its result ends it.
+/// Polls the job or backup task at `path` until it ends. A spinner stands in for the bar while the size is unknown.
 pub async fn follow_path<T: DeserializeOwned>(
     context: &Context,
     path: &[&str],
     min_seq: Option<Seq>,
     summarize: impl Fn(&T) -> JobSummary,
 ) -> Result<T, Failure> {
-    let (bar, query) = (&bar(context, String::new(), 0), &ReadQuery { min_seq, ..ReadQuery::default() });
+    let bar = &output::progress(context.format, spinner("waiting"));
+    let query = &ReadQuery { min_seq, ..ReadQuery::default() };
     let (summarize, previous_detail) = (&summarize, &Cell::new(None::<String>));
     let poll = || async move {
         let Item::<T> { item, .. } = context.client.get(path, query).await?;
@@ -77,12 +81,13 @@ pub async fn follow_path<T: DeserializeOwned>(
             _ => {}
         }
         if progress.total_bytes > 0 {
+            bar.set_style(bar_style());
             bar.set_length(progress.total_bytes);
             bar.set_position(progress.done_bytes);
         }
         Ok(PollResult::Pending(title))
     };
-    until_ended(bar, poll).await
+    until_ended(bar, "the task", context.waiting.timeout, poll).await
 }
 
 fn summarize_job(job: &JobView) -> JobSummary {

@@ -127,7 +127,7 @@ pub async fn logout(context: &Context, name: Option<&str>) -> Result<(), Failure
     let name = name.ok_or_else(|| Failure::Usage(why.to_owned()))?;
     let outcome = match context.client.session().await {
         Ok(session) if session.can_sign_out => context.client.sign_out().await.map(|()| "its session has ended")?,
-        Ok(_) => "its API token stays valid until `quorate token revoke`",
+        Ok(_) => "its API token stays valid until `quorate token delete`",
         Err(ClientError::Problem(problem)) if problem.is(Code::Unauthenticated) => "its token was no longer valid",
         Err(error) => return Err(error.into()),
     };

@@ -10,6 +10,7 @@ mod backup_site;
 mod capture;
 mod checksum;
 mod cluster;
+mod completion;
 mod confirmation;
 mod console;
 mod data_center;
@@ -34,6 +35,7 @@ mod import;
 mod inbound;
 mod instance_type;
 mod job;
+mod listed;
 mod login;
 mod lookup;
 mod loopback;
@@ -81,7 +83,6 @@ mod vnc;
 mod web;
 mod webhook;
 
-use clap::CommandFactory;
 use hostd_api::diff::DiffQuery;
 use hostd_api::project::ProjectView;
 use hostd_api::search::SearchQuery;
@@ -94,6 +95,7 @@ use crate::args::{
 };
 use crate::exit::Failure;
 use crate::output;
+use crate::syntax::{self, WaitOptions};
 
 /// State shared by all commands.
 pub struct Context {
@@ -108,16 +110,18 @@ pub struct Context {
     pub prompts: bool,
     /// The project of --project.
     pub project: Option<ProjectView>,
+    pub waiting: WaitOptions,
 }
 
 pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
     if let Command::Completion { shell } = cli.command {
-        let mut script = Vec::new();
-        clap_complete::generate(shell, &mut Cli::command(), "quorate", &mut script);
-        return output::print(&String::from_utf8_lossy(&script));
+        return completion::print_script(shell);
+    }
+    if let Command::Complete { words } = &cli.command {
+        return completion::complete(words).await;
     }
     if let Command::Manual { directory } = &cli.command {
-        let written = clap_mangen::generate_to(Cli::command(), directory);
+        let written = clap_mangen::generate_to(syntax::command(), directory);
         return written.map_err(|error| Failure::Local(format!("cannot write to {}: {error}", directory.display())));
     }
     if cli.connection.server.is_empty()
@@ -127,8 +131,8 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
         return site_restore::run(cli.output, *args, cli.at).await;
     }
     if cli.at.is_some() && !supports_at(&cli.command) {
-        let why = "--at works only with `why`, `spm`, and commands that list or show hosts, VMs, clusters, affinity \
-             groups, networks, security groups, quotas, tasks, users and roles";
+        let why = "--at works only with `vm why`, `storage spm`, and commands that list or show hosts, VMs, \
+             clusters, affinity groups, networks, security groups, quotas, tasks, users and roles";
         return Err(Failure::Usage(why.to_owned()));
     }
     if matches!(cli.command, Command::Host(HostCommand::Check(_))) && !cli.connection.server.is_empty() {
@@ -162,6 +166,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
             reads_history,
             prompts: !cli.yes,
             project,
+            waiting: WaitOptions::of(matches),
         };
         return match cli.command {
             Command::Web { port } => web::run(&context, &options, port).await,
@@ -182,6 +187,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
         reads_history,
         prompts: false,
         project,
+        waiting: WaitOptions::of(matches),
     };
     match dispatch(&context, cli.command).await {
         Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(&context, &response).await,
@@ -230,8 +236,14 @@ fn supports_at(command: &Command) -> bool {
             HostCommand::List { .. } | HostCommand::Show { .. } | HostCommand::Network(HostNetworkCommand::Show { .. })
         ),
         Command::Vm(command) => matches!(command, VmCommand::List { .. } | VmCommand::Show { .. }),
-        Command::Cluster(command) => matches!(command, ClusterCommand::List),
-        Command::Affinity(command) => matches!(command, AffinityCommand::List | AffinityCommand::Status),
+        Command::Cluster(command) => matches!(command, ClusterCommand::List | ClusterCommand::Show { .. }),
+        Command::Affinity(command) => matches!(
+            command,
+            AffinityCommand::List
+                | AffinityCommand::Show { .. }
+                | AffinityCommand::Violations
+                | AffinityCommand::Status
+        ),
         Command::Network(command) => matches!(
             command,
             NetworkCommand::List
@@ -243,8 +255,8 @@ fn supports_at(command: &Command) -> bool {
             matches!(command, SecurityGroupCommand::List | SecurityGroupCommand::Show { .. })
         }
         Command::Task(command) => matches!(command, TaskCommand::List { .. } | TaskCommand::Show { .. }),
-        Command::Why { .. } | Command::Spm | Command::Quota(QuotaCommand::List) => true,
-        Command::User(UserCommand::List) | Command::Role(RoleCommand::List { .. }) => true,
+        Command::Why { .. } | Command::Spm | Command::Quota(QuotaCommand::List | QuotaCommand::Show { .. }) => true,
+        Command::User(UserCommand::List | UserCommand::Show { .. }) | Command::Role(RoleCommand::List { .. }) => true,
         _ => false,
     }
 }
@@ -264,7 +276,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Directory(command) => users::directory(context, command).await,
         Command::Site(command) => site::run(context, command).await,
         Command::Fencing(command) => power::run(context, command).await,
-        Command::FenceDevice(command) => power::run(context, command.into()).await,
+        Command::FenceDevice(command) => power::device(context, command).await,
         Command::Rehearse(command) => simulation::run(context, command).await,
         Command::Cluster(command) => cluster::run(context, command).await,
         Command::Project(command) => project::run(context, command).await,
@@ -302,6 +314,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
             recover::run(context, &data_dir, all_other_hosts_are_off).await
         }
         Command::Completion { .. }
+        | Command::Complete { .. }
         | Command::Manual { .. }
         | Command::Web { .. }
         | Command::Login(_)

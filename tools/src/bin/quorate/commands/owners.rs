@@ -9,37 +9,45 @@ use hostd_api::storage::{DiskView, PoolView, TemplateView};
 use hostd_api::vm::VmView;
 
 use super::{Context, lookup, project};
+use crate::args::Format;
 use crate::exit::Failure;
 use crate::output::{self, Show};
 
 /// An object that a project can own.
-pub trait Ownable {
+pub trait Ownable: Clone {
     const KIND: ProjectObjectKind;
 
     /// The `id` of the object in its project's `objects`.
     fn key(&self) -> String;
+
+    /// The first cell of its row.
+    fn label(&self) -> String;
 }
 
 macro_rules! ownable {
-    ($($view:ident: $kind:ident by $field:ident;)*) => {$(
+    ($($view:ident: $kind:ident by $field:ident, named by $label:ident;)*) => {$(
         impl Ownable for $view {
             const KIND: ProjectObjectKind = ProjectObjectKind::$kind;
 
             fn key(&self) -> String {
                 self.$field.to_string()
             }
+
+            fn label(&self) -> String {
+                self.$label.to_string()
+            }
         }
     )*};
 }
 
 ownable! {
-    VmView: Vm by id;
-    DiskView: Disk by id;
-    TemplateView: Template by name;
-    PoolView: Pool by name;
-    NetworkView: Network by name;
-    SecurityGroupView: SecurityGroup by name;
-    FloatingIpView: FloatingIp by ip;
+    VmView: Vm by id, named by name;
+    DiskView: Disk by id, named by name;
+    TemplateView: Template by name, named by name;
+    PoolView: Pool by name, named by name;
+    NetworkView: Network by name, named by name;
+    SecurityGroupView: SecurityGroup by name, named by name;
+    FloatingIpView: FloatingIp by ip, named by ip;
 }
 
 /// Project names by object key. Empty for JSON and YAML, and for a past state, whose owners may have been others.
@@ -61,9 +69,13 @@ pub async fn list<T: Ownable>(context: &Context, list: &List<T>) -> Result<(), F
 where
     List<T>: Show,
 {
+    let mut list = list.clone();
+    if context.format == Format::Table {
+        list.items.sort_by(|one, other| hostd_api::natural::cmp(&one.label(), &other.label()));
+    }
     let owners = owners(context, T::KIND).await;
     if owners.is_empty() {
-        return output::show(context.format, list);
+        return output::show(context.format, &list);
     }
     output::print(&output::with_project_column(&list.table(), list.items.iter().map(|item| owners.get(&item.key()))))
 }

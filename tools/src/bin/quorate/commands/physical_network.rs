@@ -1,4 +1,4 @@
-//! `quorate network check`, `adopt` and `profile`, and `quorate mac-pool`.
+//! `quorate network check`, `adopt` and `profile`, and `quorate network mac-pool`.
 
 use hostd_api::network::{BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheck, ProfileBody};
 use hostd_api::read::List;

@@ -5,14 +5,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use hostd_api::host::{FenceDeviceBody, FenceDeviceTestResult, PowerRequest};
+use hostd_api::read::{Item, List};
 use hostd_api::site::SitePatch;
 use statemachine::fencing::protection::WATCHDOG_ALARM_PREFIX;
 use statemachine::state::{PowerAction, PowerOutcome};
 use tools::client::ClientError;
 
 use super::Context;
-use crate::args::{FenceDeviceArgs, FencingCommand, Wait, unique_pairs};
+use crate::args::{FenceDeviceArgs, FenceDeviceCommand, FencingCommand, Wait, unique_pairs};
 use crate::exit::Failure;
+use crate::output::HostFenceDevice;
 use crate::wait::{self, PollResult};
 use crate::{output, password};
 
@@ -32,6 +34,37 @@ pub async fn run(context: &Context, command: FencingCommand) -> Result<(), Failu
         }
         FencingCommand::Test { host } => test(context, &host).await,
     }
+}
+
+pub async fn device(context: &Context, command: FenceDeviceCommand) -> Result<(), Failure> {
+    match command {
+        FenceDeviceCommand::List { host } => {
+            output::show(context.format, &list_devices(context, host.as_deref()).await?)
+        }
+        FenceDeviceCommand::Show { host, name } => {
+            let List { applied_seq, items } = list_devices(context, Some(&host)).await?;
+            let missing = format!("host {host} has no fence device {name}; see `quorate fence-device list`");
+            let item = items.into_iter().find(|it| it.device.name == name).ok_or(Failure::NotFound(missing))?;
+            super::listed::show_item(context, Item { applied_seq, item })
+        }
+        FenceDeviceCommand::Create(device) => add(context, device).await,
+        FenceDeviceCommand::Delete { host, name } => run(context, FencingCommand::Remove { host, name }).await,
+        FenceDeviceCommand::Test { host } => test(context, &host).await,
+    }
+}
+
+async fn list_devices(context: &Context, host: Option<&str>) -> Result<List<HostFenceDevice>, Failure> {
+    let hosts = match host {
+        Some(host) => {
+            let Item { applied_seq, item } = context.client.host(host, None).await?;
+            List { applied_seq, items: vec![item] }
+        }
+        None => context.client.hosts().await?,
+    };
+    let devices = hosts.items.iter().flat_map(|host| {
+        host.fence_devices.iter().map(|device| HostFenceDevice { host: host.name.clone(), device: device.clone() })
+    });
+    Ok(List { applied_seq: hosts.applied_seq, items: devices.collect() })
 }
 
 const SUSPENSION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -58,7 +91,7 @@ async fn set_armed(context: &Context, armed: bool) -> Result<(), Failure> {
     }
     let message = match armed {
         true => "fencing is armed: VMs of failed hosts restart on other hosts",
-        false => "fencing is disarmed: VMs of failed hosts do not restart until `quorate fencing arm`",
+        false => "fencing is disarmed: VMs of failed hosts do not restart until `quorate site fencing arm`",
     };
     output::done(context.format, &response, &format!("{message} (seq {})", response.seq))
 }

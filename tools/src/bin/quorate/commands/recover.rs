@@ -1,4 +1,4 @@
-//! `quorate recover`: makes this host the only member of its site after quorum is lost. hostd must be stopped.
+//! `quorate site recover`: makes this host the only member of its site after quorum is lost. hostd must be stopped.
 
 use std::path::Path;
 

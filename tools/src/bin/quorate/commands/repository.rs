@@ -1,4 +1,4 @@
-//! `quorate repository ...`.
+//! `quorate backup repository ...`.
 
 use std::fs::File;
 use std::io;
@@ -24,6 +24,7 @@ pub async fn list(context: &Context) -> Result<List<RepositoryView>, Failure> {
 pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
+        RepositoryCommand::Show { name } => super::listed::show::<RepositoryView>(context, &name).await,
         RepositoryCommand::List => output::show(context.format, &list(context).await?),
         RepositoryCommand::Create(args) => add(context, args, None).await,
         RepositoryCommand::Import { repository, key_file } => {
@@ -82,8 +83,8 @@ async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -
         return print_sheet(context, &name).await;
     }
     let advice = format!(
-        "if no other site maintains the repository, run `quorate repository set {name} --maintenance true`, so that \
-         this one verifies and prunes it"
+        "if no other site maintains the repository, run `quorate backup repository set {name} --maintenance true`, \
+         so that this one verifies and prunes it"
     );
     confirm(context, &response, &format!("repository {name} imported"))
         .inspect(|()| output::advise(context.format, &advice))
@@ -92,7 +93,7 @@ async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -
 async fn print_sheet(context: &Context, name: &str) -> Result<(), Failure> {
     let sheet: RecoveryKey = context.client.get(&["v1", "repositories", name, "key"], &()).await?;
     output::show(context.format, &sheet)?;
-    let advice = format!("save this sheet outside the site, then run `quorate repository confirm {name}`");
+    let advice = format!("save this sheet outside the site, then run `quorate backup repository confirm {name}`");
     output::advise(context.format, &advice);
     Ok(())
 }

@@ -1,5 +1,7 @@
-//! `quorate role ...` and `quorate custom-role ...`.
+//! `quorate role ...` and `quorate role custom ...`.
 
+use hostd_api::cluster::ClusterView;
+use hostd_api::data_center::DataCenterView;
 use hostd_api::project::ProjectView;
 use hostd_api::read::{Item, List};
 use hostd_api::role::{CustomRoleBody, CustomRoleView, PermissionView, RoleAssignment, ScopeKind};
@@ -57,6 +59,11 @@ async fn list(context: &Context, (scope, object): (ScopeKind, Option<String>)) -
                 .items
                 .retain(|it| it.scope == scope && it.object.as_ref().is_some_and(|it| it.to_lowercase() == wanted));
             if roles.items.is_empty() {
+                match scope {
+                    ScopeKind::Cluster => drop(super::listed::find::<ClusterView>(context, name).await?),
+                    ScopeKind::DataCenter => drop(super::listed::find::<DataCenterView>(context, name).await?),
+                    _ => drop(client.get::<serde_json::Value>(&["v1", "networks", name], &()).await?),
+                }
                 output::advise(*format, &format!("no role names {name}; `quorate role list --all` shows every role"));
             }
             output::show(*format, &roles)
@@ -136,6 +143,7 @@ pub async fn custom(context: &Context, command: CustomRoleCommand) -> Result<(),
         permissions: (!args.permission.is_empty()).then(|| args.permission.iter().copied().collect()),
     };
     match command {
+        CustomRoleCommand::Show { name } => super::listed::show::<CustomRoleView>(context, &name).await,
         CustomRoleCommand::List => {
             output::show(*format, &client.get::<List<CustomRoleView>>(&["v1", "custom-roles"], &()).await?)
         }

@@ -98,7 +98,7 @@ async fn upgraded(context: &Context, response: WriteResponse) -> Result<(), Fail
             false => PollResult::Pending(format!("{done} of {} done; waiting until all hosts are up", steps.len())),
         })
     };
-    let limit = Wait { wait: true, timeout: UPGRADE_TIMEOUT };
+    let limit = context.waiting.or_timeout(UPGRADE_TIMEOUT);
     let (done, versions) = wait::until(context.format, limit, "the upgrade", poll).await?;
     let hosts = output::pluralize(done as u64, "host");
     output::done(context.format, &response, &format!("{hosts} upgraded, at version {versions} (seq {})", response.seq))

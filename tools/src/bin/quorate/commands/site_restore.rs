@@ -219,8 +219,8 @@ fn lock_empty_host(path: &Path) -> Result<(Config, File), Failure> {
     }
     if [config.identity_dir(), config.raft_dir(), config.data_dir.join(IDENTITY_NEXT)].iter().any(|it| it.exists()) {
         return Err(failed(format!(
-            "this host has the state of a site, which may be newer than the backup; use `quorate recover`, or stop its \
-             guests and hostd, and move `identity`, `{IDENTITY_NEXT}`, `raft` and `marks` out of {data_dir}"
+            "this host has the state of a site, which may be newer than the backup; use `quorate site recover`, or \
+             stop its guests and hostd, and move `identity`, `{IDENTITY_NEXT}`, `raft` and `marks` out of {data_dir}"
         )));
     }
     lock.try_lock().map_err(|_| failed("hostd is running; stop it with `systemctl stop hostd`"))?;
@@ -322,7 +322,8 @@ fn choose_site(catalog: &Catalog, prefix: Option<&str>) -> Result<(SiteId, u64),
     match sites.iter().filter(|(id, _)| id.to_string().starts_with(&prefix)).collect::<Vec<_>>()[..] {
         [(id, (oldest_ms, _))] => Ok((*id, *oldest_ms)),
         _ if sites.is_empty() => Err(failed(
-            "the repository has no backup of a site; create a new site, and restore its VMs after `quorate repository import`",
+            "the repository has no backup of a site; create a new site, and restore its VMs after \
+             `quorate backup repository import`",
         )),
         _ => {
             let all = sites.iter().map(|(id, (_, last_ms))| format!("{id} (until {})", moment(time::of_ms(*last_ms))));

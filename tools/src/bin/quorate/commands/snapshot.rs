@@ -8,7 +8,7 @@ use tools::client::ClientError;
 
 use super::Context;
 use super::job::{self, confirm, finish};
-use crate::args::{Follow, RestoreArgs, SnapshotCommand};
+use crate::args::{RestoreArgs, SnapshotCommand};
 use crate::exit::Failure;
 use crate::output;
 
@@ -34,7 +34,16 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
 
 async fn execute(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
     match command {
-        SnapshotCommand::List { vm } => output::show(context.format, &list(context, &vm).await?),
+        SnapshotCommand::List { vm } => {
+            output::show(context.format, &output::SnapshotList::from(list(context, &vm).await?))
+        }
+        SnapshotCommand::Show { vm, snapshot } => {
+            let (Item { applied_seq, item }, name) =
+                (list(context, &vm).await?, statemachine::names::normal(&snapshot));
+            let found = item.snapshots.into_iter().find(|it| it.name == name || it.id.to_string() == name);
+            let missing = format!("snapshot {snapshot} does not exist; see `quorate snapshot list {vm}`");
+            super::listed::show_item(context, Item { applied_seq, item: found.ok_or(Failure::NotFound(missing))? })
+        }
         SnapshotCommand::Create { vm, name, note, memory, follow } => {
             let response = create(context, &vm, &SnapshotCreate { name, note, memory }).await?;
             if follow.no_wait {
@@ -60,12 +69,16 @@ async fn execute(context: &Context, command: SnapshotCommand) -> Result<(), Fail
         SnapshotCommand::Preview(args) => restore(context, args, true).await,
         SnapshotCommand::Undo { vm } => {
             let snapshot = Snapshot::BEFORE_PREVIEW.to_owned();
-            restore(context, RestoreArgs { vm, snapshot, without_memory: false, follow: Follow::default() }, false)
-                .await
+            restore(
+                context,
+                RestoreArgs { vm, snapshot, without_memory: false, follow: context.waiting.follow() },
+                false,
+            )
+            .await
         }
         SnapshotCommand::Commit { vm } => {
             let response = delete(context, &vm, Snapshot::BEFORE_PREVIEW).await?;
-            finish(context, &response, Follow::default(), &format!("preview of VM {vm} committed")).await
+            finish(context, &response, context.waiting.follow(), &format!("preview of VM {vm} committed")).await
         }
         SnapshotCommand::Delete { vm, snapshot, follow } => {
             finish(

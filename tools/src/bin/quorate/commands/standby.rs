@@ -1,7 +1,7 @@
 //! `quorate standby ...`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hostd_api::backup::{FailoverPrediction, StandbyAdd, StandbyFailover, StandbySelection, StandbyState, StandbyView};
 use hostd_api::display::{moment, printable};
@@ -169,7 +169,7 @@ async fn follow(
     selection: &StandbySelection,
     step: impl Fn(&StandbyView) -> StandbyProgress,
 ) -> Result<(), Failure> {
-    let mut reported = BTreeMap::new();
+    let (started, mut reported) = (Instant::now(), BTreeMap::new());
     loop {
         let mut vms = list(context, Some(response.seq)).await?;
         vms.items.retain(|vm| is_selected(selection, vm));
@@ -188,6 +188,10 @@ async fn follow(
                 _ => "",
             };
             return Err(Failure::OperationFailed(printable(&format!("VM {}: {why}{advice}", vm.name))));
+        }
+        if let Some(timeout) = context.waiting.timeout.filter(|timeout| started.elapsed() > *timeout) {
+            let (vm, status) = (&waiting[0].name, printable(&output::standby_detail(waiting[0])));
+            return Err(crate::wait::timed_out(&format!("VM {vm}"), timeout, &status));
         }
         for vm in waiting {
             let step = output::standby_detail(vm);

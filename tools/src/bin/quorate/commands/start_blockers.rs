@@ -15,7 +15,7 @@ use crate::args::Format;
 use crate::exit::Failure;
 use crate::output;
 
-/// `quorate why`.
+/// `quorate vm why`.
 pub async fn why(context: &Context, vm: &str) -> Result<(), Failure> {
     let why = context.client.why(vm).await?;
     output::show(context.format, &why)?;

@@ -145,12 +145,16 @@ async fn import(context: &Context, import: DomainImport) -> Result<(), Failure> 
 async fn enter(context: &Context, domain: &str, phase: DomainPhase, label: &str) -> Result<(), Failure> {
     let patch = DomainPatch { phase: Some(phase), ..DomainPatch::default() };
     let response: WriteResponse = context.client.patch(&["v1", "storage", domain], &patch).await?;
+    if context.waiting.no_wait {
+        return confirm(context, &response, &format!("storage domain {domain} is being {label}"));
+    }
     let poll = || async {
         Ok(match show(context, domain).await?.item.status {
             DomainStatus::Detaching => PollResult::Pending("its final metadata is not written yet".to_owned()),
             _ => PollResult::Done(()),
         })
     };
-    wait::until(context.format, Wait::SHORT, &format!("storage domain {domain}"), poll).await?;
+    let limit = context.waiting.or_timeout(Wait::SHORT_TIMEOUT);
+    wait::until(context.format, limit, &format!("storage domain {domain}"), poll).await?;
     confirm(context, &response, &format!("storage domain {domain} is {label}"))
 }

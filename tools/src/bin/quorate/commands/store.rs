@@ -1,4 +1,4 @@
-//! `quorate store ...`: checks or repairs the local data directory while hostd is stopped.
+//! `quorate host store ...`: checks or repairs the local data directory while hostd is stopped.
 
 use std::path::Path;
 
@@ -103,7 +103,9 @@ fn check(context: &Context, inspection: &Inspection) -> Result<(), Failure> {
     let damaged: Vec<&Finding> = found.iter().filter(|finding| finding.damage.is_some()).collect();
     match (damaged.is_empty(), damaged.iter().all(|finding| finding.can_be_rebuilt)) {
         (true, _) => Ok(()),
-        (false, true) => Err(failed("the store is damaged; rebuild it from the events with `quorate store rebuild`")),
+        (false, true) => {
+            Err(failed("the store is damaged; rebuild it from the events with `quorate host store rebuild`"))
+        }
         (false, false) => Err(failed(
             "the store is damaged beyond rebuilding; remove this host from the site (`quorate host delete` on \
              another host), empty the data directory and join it again",

@@ -9,13 +9,14 @@ use hostd_api::write::WriteResponse;
 use super::Context;
 use super::job::{confirm, finish};
 use super::tpm::{self, CopyBody};
-use crate::args::{DuplicateArgs, PoolCommand, TemplateCommand};
+use crate::args::{DuplicateArgs, PoolArgs, PoolCommand, TemplateCommand};
 use crate::exit::Failure;
 use crate::output;
 
 pub async fn run(context: &Context, command: TemplateCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
+        TemplateCommand::Show { name } => super::listed::show::<TemplateView>(context, &name).await,
         TemplateCommand::List => {
             super::owners::list(context, &client.get::<List<TemplateView>>(&["v1", "templates"], &()).await?).await
         }
@@ -60,11 +61,16 @@ pub async fn clone(context: &Context, args: DuplicateArgs, cluster: Option<&str>
 
 pub async fn pool(context: &Context, command: PoolCommand) -> Result<(), Failure> {
     let client = &context.client;
+    if let PoolCommand::Create(args) = &command {
+        super::listed::check_unused::<PoolView>(context, &args.pool).await?;
+    }
     match command {
+        PoolCommand::Show { name } => super::listed::show::<PoolView>(context, &name).await,
         PoolCommand::List => {
             super::owners::list(context, &client.get::<List<PoolView>>(&["v1", "pools"], &()).await?).await
         }
-        PoolCommand::Set { pool, template, size, prestarted, stateless, keep_tpm } => {
+        PoolCommand::Create(args) | PoolCommand::Set(args) => {
+            let PoolArgs { pool, template, size, prestarted, stateless, keep_tpm } = args;
             let body = PoolBody { template, size, prestarted, stateless }.with_keep_tpm(keep_tpm);
             let response = client.put(&["v1", "pools", &pool], &body).await?;
             confirm(context, &response, &format!("pool {pool} saved; follow its progress with `quorate pool list`"))

@@ -44,6 +44,7 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<(), Failure
             }
             output::show(context.format, &created)
         }
+        TokenCommand::Show { id } => super::listed::show::<TokenDetails>(context, &id).await,
         TokenCommand::List => {
             output::show(context.format, &context.client.get::<List<TokenDetails>>(&["v1", "tokens"], &()).await?)
         }

@@ -23,6 +23,7 @@ const DER: [u8; 2] = [0x30, 0x82];
 pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;
     match command {
+        UserCommand::Show { name } => super::listed::show::<UserDetails>(context, &name).await,
         UserCommand::List => output::show(*format, &client.get::<List<UserDetails>>(&["v1", "users"], &()).await?),
         UserCommand::Add(args) => {
             let (user, patch) = user_patch(args)?;
@@ -73,15 +74,17 @@ fn most_similar<'a>(name: &Account, known: &'a [Account]) -> Option<&'a Account>
 
 /// The user's name and the request body. Prompts for the password if `--password` is given.
 fn user_patch(args: UserArgs) -> Result<(String, UserPatch), Failure> {
-    let UserArgs { user, full_name, group, password: prompt, password_file, disable, enable } = args;
+    let UserArgs { user, full_name, group, password: prompt, password_file, enabled, disable, enable } = args;
     let password =
         password_file.as_deref().map(password::read).or_else(|| prompt.then(password::prompt_new)).transpose()?;
     let groups = group.map(|groups| groups.into_iter().filter(|name| !name.trim().is_empty()).collect());
-    Ok((user, UserPatch { full_name, groups, disabled: (disable || enable).then_some(disable), password }))
+    let disabled = enabled.map(|enabled| !enabled).or((disable || enable).then_some(disable));
+    Ok((user, UserPatch { full_name, groups, disabled, password }))
 }
 
 pub async fn directory(context: &Context, command: DirectoryCommand) -> Result<(), Failure> {
     match command {
+        DirectoryCommand::Show { name } => super::listed::show::<DirectoryDetails>(context, &name).await,
         DirectoryCommand::List => {
             let list: List<DirectoryDetails> = context.client.get(&["v1", "directories"], &()).await?;
             output::show(context.format, &list)?;

@@ -33,11 +33,8 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
     match command {
         VmCommand::Create(create_args) => create(context, *create_args).await,
         VmCommand::Change(change_args) => change(context, *change_args).await,
-        VmCommand::List { search } => {
-            let mut vms: List<VmView> = client.get(&["v1", "vms"], &super::search_query(&search)).await?;
-            if context.format == Format::Table {
-                vms.items.sort_by(|a, b| a.name.cmp(&b.name));
-            }
+        VmCommand::List { search, filters } => {
+            let vms: List<VmView> = client.get(&["v1", "vms"], &super::search_query(&filters.narrow(search))).await?;
             super::owners::list(context, &vms).await
         }
         VmCommand::Show { vm } => show(context, &vm).await,
@@ -212,6 +209,7 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
         || machine.tpm.is_some()
         || machine.uefi_variables.is_some();
     let before = if names_firmware { Some(context.client.vm(&args.vm, None).await?.item) } else { None };
+    let dropped_tags = dropped_tags(context, &args.vm, &metadata).await?;
     let mut steps = Steps::new(context);
     if patch != VmPatch::default() {
         steps.push("its definition", send_change(context, &args.vm, &patch, None));
@@ -236,6 +234,10 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
             args.vm
         ))
     })?;
+    if !dropped_tags.is_empty() {
+        let tags = dropped_tags.join(", ");
+        output::warn(&format!("removed from VM {vm} the tags {tags}; --add-tag keeps the other tags"));
+    }
     if let Some(before) = before.filter(|_| response.events.is_none()) {
         super::firmware_change::warn(context, &before).await?;
     }
@@ -245,6 +247,16 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
     }
     warn_of_pending_changes(context, patch.name.as_deref().unwrap_or(&args.vm), &patch, response.seq).await;
     output::done(context.format, &response, &format!("VM {} updated (seq {})", args.vm, response.seq))
+}
+
+/// The tags that `--tag` replaces. They may select the VM for backups.
+async fn dropped_tags(context: &Context, vm: &str, patch: &VmMetadataPatch) -> Result<Vec<String>, Failure> {
+    if patch.tags.as_ref().is_none_or(|tags| tags.is_empty()) {
+        return Ok(Vec::new());
+    }
+    let before = context.client.vm(vm, None).await?.item.metadata;
+    let after = statemachine::decide::changed_metadata(&before, &patch.clone().into());
+    Ok(after.map(|after| before.tags.difference(&after.tags).cloned().collect()).unwrap_or_default())
 }
 
 /// Sends the patch and reports the devices and options that it drops, because its lists replace those of the VM.

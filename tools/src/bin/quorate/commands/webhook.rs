@@ -6,13 +6,13 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hostd_api::SecretText;
 use hostd_api::read::At;
-use hostd_api::webhook::{WebhookBody, WebhookResend};
+use hostd_api::webhook::{WebhookBody, WebhookResend, WebhookView};
 use hostd_api::write::WriteResponse;
 use serde::Serialize;
 use statemachine::Seq;
 
 use super::Context;
-use crate::args::{Format, WebhookCommand};
+use crate::args::{Format, WebhookArgs, WebhookCommand};
 use crate::exit::Failure;
 use crate::output;
 
@@ -26,9 +26,14 @@ struct WithSecret {
 
 pub async fn run(context: &Context, command: WebhookCommand) -> Result<(), Failure> {
     let client = &context.client;
+    if let WebhookCommand::Create(args) = &command {
+        super::listed::check_unused::<WebhookView>(context, &args.name).await?;
+    }
     match command {
+        WebhookCommand::Show { name } => super::listed::show::<WebhookView>(context, &name).await,
         WebhookCommand::List => output::show(context.format, &client.webhooks().await?),
-        WebhookCommand::Set { name, url, kind, cloud_events, secret_file } => {
+        WebhookCommand::Create(args) | WebhookCommand::Set(args) => {
+            let WebhookArgs { name, url, kind, cloud_events, secret_file } = args;
             let is_signed = url.starts_with("http");
             let (secret, generated) = match secret_file {
                 Some(path) => (read(&path)?, false),

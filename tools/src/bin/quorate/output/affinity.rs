@@ -5,10 +5,10 @@ use hostd_api::read::List;
 use serde::Serialize;
 
 use super::table::or_dash;
-use super::{Show, Table, name};
+use super::{Show, Table, Tabular, name};
 
-impl Show for List<AffinityGroupView> {
-    fn table(&self) -> String {
+impl Tabular for List<AffinityGroupView> {
+    fn to_table(&self) -> Table {
         let mut table = Table::with_header(&["NAME", "CLUSTER", "PRIORITY", "VM RULE", "HOST RULE", "VMS", "HOSTS"]);
         for group in &self.items {
             let names = |names: &[String]| or_dash((!names.is_empty()).then(|| names.join(", ")));
@@ -22,7 +22,7 @@ impl Show for List<AffinityGroupView> {
                 names(&group.hosts),
             ]);
         }
-        table.render()
+        table.sorted()
     }
 }
 

@@ -10,7 +10,7 @@ use statemachine::storage::{MIB, format_size};
 
 use super::fields::{interval, moment};
 use super::table::{Table, or_dash, pluralize, printable, yes_no};
-use super::{Show, name};
+use super::{Show, Tabular, name};
 
 /// Precedes the key in a recovery sheet, which `--key-file` accepts.
 pub const KEY_LABEL: &str = "Recovery key:";
@@ -24,8 +24,8 @@ fn joined(names: &[String]) -> String {
     or_dash((!names.is_empty()).then(|| names.join(", ")))
 }
 
-impl Show for List<RepositoryView> {
-    fn table(&self) -> String {
+impl Tabular for List<RepositoryView> {
+    fn to_table(&self) -> Table {
         let header = ["NAME", "LOCATION", "KEY CONFIRMED", "MAINTENANCE", "SIZE", "VERIFIED", "DAMAGED", "ERROR"];
         let mut table = Table::with_header(&header);
         for it in &self.items {
@@ -40,7 +40,7 @@ impl Show for List<RepositoryView> {
                 or_dash(it.error.as_ref().or(it.problems.first())),
             ]);
         }
-        table.render()
+        table.sorted()
     }
 }
 
@@ -80,7 +80,7 @@ nothing can be restored after the site is lost. To rebuild the site, save this s
 
 To restore single VMs on another site:
 
-  quorate repository import {name} {options} --key-file SHEET_FILE
+  quorate backup repository import {name} {options} --key-file SHEET_FILE
   quorate backup list
   quorate backup restore VM
 
@@ -152,8 +152,8 @@ pub fn backup_timing(schedule: &BackupScheduleView) -> String {
     }
 }
 
-impl Show for List<BackupScheduleView> {
-    fn table(&self) -> String {
+impl Tabular for List<BackupScheduleView> {
+    fn to_table(&self) -> Table {
         let mut table =
             Table::with_header(&["NAME", "REPOSITORY", "SELECTION", "EXCLUDED", "VMS", "WHEN", "KEEP", "RPO", "DRILL"]);
         for it in &self.items {
@@ -176,7 +176,7 @@ impl Show for List<BackupScheduleView> {
                 or_dash(it.drill.as_ref().map(|drill| interval(drill.interval_minutes))),
             ]);
         }
-        table.render()
+        table.sorted()
     }
 }
 
@@ -211,7 +211,7 @@ impl Show for Item<BackupStatus> {
                 vm.error.iter().cloned().chain(restore).chain(drill).chain(excluded).collect::<Vec<_>>().join("; "),
             ]);
         }
-        let mut text = format!("{}\n{}", table.render(), super::site_backup_table(site));
+        let mut text = format!("{}\n{}", table.sorted().render(), super::site_backup_table(site));
         for (what, names) in [("Templates", &Vec::from_iter(templates.clone())), ("Other disks", other_disks)] {
             if !names.is_empty() {
                 text += &format!("\n{what} that are in no backup: {}\n", printable(&joined(names)));

@@ -18,7 +18,7 @@ use super::{Show, name};
 pub fn site_backup_table(status: &SiteBackupStatus) -> String {
     if status.repositories.is_empty() {
         return "The site's configuration is in no backup that you can see; a site admin can create a repository, or \
-                run `quorate repository set NAME --site-backup true`.\n"
+                run `quorate backup repository set NAME --site-backup true`.\n"
             .to_owned();
     }
     let mut table = Table::with_header(&["SITE BACKUP IN", "STATUS", "VERIFIED", "DETAIL"]);
@@ -125,7 +125,7 @@ impl Show for List<StandbyView> {
                 standby_detail(it),
             ]);
         }
-        table.render()
+        table.sorted().render()
     }
 }
 
@@ -143,7 +143,7 @@ impl Show for List<FailoverPrediction> {
             let point = or_dash(standby.recovery_point.map(moment));
             table.row(vec![standby.name.clone(), point, result + &update.unwrap_or_default()]);
         }
-        table.render()
+        table.sorted().render()
     }
 }
 

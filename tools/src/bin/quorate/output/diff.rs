@@ -1,4 +1,4 @@
-//! Output of `quorate diff`.
+//! Output of `quorate site diff`.
 
 use hostd_api::diff::{DiffView, Difference, DifferenceKind};
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Tables of hosts and fence devices.
 
-use hostd_api::host::{FenceDeviceTestResult, HostView};
+use hostd_api::host::{FenceDeviceTestResult, FenceDeviceView, HostView};
 use hostd_api::numa::NumaNodeView;
 use hostd_api::read::{Item, List};
 use jiff::Timestamp;
@@ -8,7 +8,7 @@ use statemachine::state::{Capacity, HostMachine, MemoryPages, PowerOutcome, Upgr
 
 use super::fields::relative_time;
 use super::table::{memory, or_dash, yes_no};
-use super::{Show, Table, name};
+use super::{Show, Table, Tabular, name};
 
 impl Show for List<HostView> {
     fn table(&self) -> String {
@@ -35,7 +35,26 @@ impl Show for List<HostView> {
             row.extend(has_clusters.then(|| host.cluster_name.clone()));
             table.row(row);
         }
-        table.render()
+        table.internal_column("ID").sorted().render()
+    }
+}
+
+#[derive(serde::Serialize)]
+pub struct HostFenceDevice {
+    pub host: String,
+    #[serde(flatten)]
+    pub device: FenceDeviceView,
+}
+
+impl Tabular for List<HostFenceDevice> {
+    fn to_table(&self) -> Table {
+        let mut table = Table::with_header(&["HOST", "NAME", "ORDER", "AGENT", "OPTIONS"]);
+        for HostFenceDevice { host, device } in &self.items {
+            let options: Vec<String> = device.options.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            let order = device.order.to_string();
+            table.row(vec![host.clone(), device.name.clone(), order, device.agent.clone(), options.join(" ")]);
+        }
+        table.sorted()
     }
 }
 
@@ -109,7 +128,7 @@ fn host(host: &HostView, now: Timestamp) -> String {
     for node in &host.numa_nodes {
         table.field(&format!("numa node {}", node.id), numa_node_line(node));
     }
-    table.field("boot id", host.boot);
+    table.internal_field("boot id", host.boot);
     table.field(
         "watchdog",
         match host.watchdog_timeout_ms {

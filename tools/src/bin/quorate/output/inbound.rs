@@ -39,7 +39,7 @@ impl Show for List<FloatingRangeView> {
                 (format!("{}-{}", it.first, it.last), format!("{} of {}", it.used_addresses, it.total_addresses));
             table.row(vec![it.network.clone(), range, it.subnet.to_string(), or_dash(it.gateway), usage]);
         }
-        table.render()
+        table.sorted().render()
     }
 }
 

@@ -35,12 +35,14 @@ pub use backup_recovery::{RestoredSite, site_backup_table, standby_detail};
 pub use events::{EventLines, Names};
 pub use fields::interval;
 pub use host_networks::describe_step;
+pub use hosts::HostFenceDevice;
 pub use load::{HostLoad, Load, VmLoad};
 pub use projects::{with_project_column, with_project_field};
 pub use roles::holder_and_object;
 pub use simulation::Simulation;
 pub use site::{StatusDetails, disagreement};
-pub use table::{Table, pluralize};
+pub use storage::SnapshotList;
+pub use table::{Table, hide_internals, pluralize};
 pub use tasks::{task_state, task_title};
 pub use vms::{VmDetails, exit_line, pending_release};
 
@@ -56,6 +58,17 @@ use crate::exit::Failure;
 /// A value with a human-readable form.
 pub trait Show: Serialize {
     fn table(&self) -> String;
+}
+
+/// A list whose human-readable form is one table, from which `show` can take a row.
+pub trait Tabular: Serialize {
+    fn to_table(&self) -> Table;
+}
+
+impl<T: Tabular> Show for T {
+    fn table(&self) -> String {
+        self.to_table().render()
+    }
 }
 
 /// Finds the output format in an invalid command line. clap cannot, because it stops at the first error.
@@ -105,9 +118,16 @@ pub fn warn(sentence: &str) {
 /// Prints the result of a write: `sentence` for table output, else the response body.
 pub fn done(format: Format, value: &impl Serialize, sentence: &str) -> Result<(), Failure> {
     match format {
-        Format::Table => print(&format!("{sentence}\n")),
+        Format::Table if table::shows_internals() => print(&format!("{sentence}\n")),
+        Format::Table => print(&format!("{}\n", without_seq(sentence))),
         _ => print(&document(format, value)?),
     }
+}
+
+/// Removes the `(seq 12)` or `(seq 12, id ID)` with which a write is confirmed.
+fn without_seq(sentence: &str) -> String {
+    let parts = sentence.rsplit_once(" (seq ").and_then(|(before, rest)| Some([before, rest.split_once(')')?.1]));
+    parts.filter(|_| !sentence.contains('\n')).map_or_else(|| sentence.to_owned(), |parts| parts.concat())
 }
 
 fn document(format: Format, value: &impl Serialize) -> Result<String, Failure> {

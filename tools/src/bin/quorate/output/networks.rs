@@ -70,7 +70,7 @@ impl Show for List<MacPoolView> {
                 (!pool.ranges.is_empty()).then(|| format!("{} of {}", pool.used_addresses, pool.total_addresses));
             table.row(vec![pool.cluster_name.clone(), joined(&pool.ranges), or_dash(usage)]);
         }
-        table.render()
+        table.sorted().render()
     }
 }
 

@@ -18,7 +18,7 @@ impl Show for List<ProjectView> {
             let [vcpus, memory, storage] = usage_cells(&project.usage, &project.limits);
             table.row(vec![project.name.clone(), vcpus, memory, storage, dash_if_empty(&project.description)]);
         }
-        table.render()
+        table.sorted().render()
     }
 }
 

@@ -5,16 +5,16 @@ use hostd_api::read::List;
 use statemachine::quota::{Quota, QuotaUsage};
 use statemachine::storage::{MIB, format_size};
 
-use super::{Show, Table};
+use super::{Table, Tabular};
 
-impl Show for List<QuotaView> {
-    fn table(&self) -> String {
+impl Tabular for List<QuotaView> {
+    fn to_table(&self) -> Table {
         let mut table = Table::with_header(&["CLUSTER", "VCPUS", "MEMORY", "STORAGE"]);
         for QuotaView { cluster_name, limits, usage, .. } in &self.items {
             let [vcpus, memory, storage] = usage_cells(usage, limits);
             table.row(vec![cluster_name.clone(), vcpus, memory, storage]);
         }
-        table.render()
+        table.sorted()
     }
 }
 

@@ -3,8 +3,8 @@
 use hostd_api::read::List;
 use hostd_api::role::{CustomRoleView, PermissionView, RoleAssignment, ScopeKind};
 
-use super::Show;
 use super::table::{Table, or_dash};
+use super::{Show, Tabular};
 
 /// `user alice@corp`, `vm web1`.
 pub fn holder_and_object(assignment: &RoleAssignment) -> [String; 2] {
@@ -36,8 +36,8 @@ impl Show for List<RoleAssignment> {
     }
 }
 
-impl Show for List<CustomRoleView> {
-    fn table(&self) -> String {
+impl Tabular for List<CustomRoleView> {
+    fn to_table(&self) -> Table {
         let mut table = Table::with_header(&["NAME", "PERMISSIONS", "DESCRIPTION"]);
         for CustomRoleView { name, description, permissions } in &self.items {
             let permissions: Vec<String> = permissions.iter().map(ToString::to_string).collect();
@@ -47,7 +47,7 @@ impl Show for List<CustomRoleView> {
                 or_dash(Some(description).filter(|it| !it.is_empty())),
             ]);
         }
-        table.render()
+        table.sorted()
     }
 }
 

@@ -17,10 +17,10 @@ use statemachine::{HostId, Seq};
 
 use super::fields::{moment, relative_time};
 use super::table::{or_dash, pluralize, yes_no};
-use super::{Show, Table, name};
+use super::{Show, Table, Tabular, name};
 
-impl Show for List<WebhookView> {
-    fn table(&self) -> String {
+impl Tabular for List<WebhookView> {
+    fn to_table(&self) -> Table {
         let mut table = Table::with_header(&["NAME", "URL", "KINDS", "DELIVERED SEQ", "STUCK"]);
         for webhook in &self.items {
             let kinds = webhook.kinds.iter().cloned().collect::<Vec<_>>().join(",");
@@ -34,7 +34,7 @@ impl Show for List<WebhookView> {
                 or_dash(stuck),
             ]);
         }
-        table.render()
+        table.internal_column("DELIVERED SEQ").sorted()
     }
 }
 
@@ -75,7 +75,7 @@ impl Show for StatusDetails {
         );
         table.field("voters", hosts(&member.voters));
         table.field("learners", hosts(&member.learners));
-        table.field("applied seq", member.applied_seq);
+        table.internal_field("applied seq", member.applied_seq);
         table.field("hosts", format!("{} of {} up", counts.hosts_up, counts.hosts));
         let unknown = match counts.vms_unknown {
             0 => String::new(),
@@ -90,8 +90,8 @@ impl Show for StatusDetails {
     }
 }
 
-impl Show for List<ClusterView> {
-    fn table(&self) -> String {
+impl Tabular for List<ClusterView> {
+    fn to_table(&self) -> Table {
         let mut table = Table::with_header(&[
             "NAME",
             "ID",
@@ -127,7 +127,7 @@ impl Show for List<ClusterView> {
                 cluster.settings.description.clone(),
             ]);
         }
-        table.render()
+        table.internal_column("ID").sorted()
     }
 }
 
@@ -157,13 +157,13 @@ impl Show for SignInLink {
     }
 }
 
-impl Show for List<TokenDetails> {
-    fn table(&self) -> String {
+impl Tabular for List<TokenDetails> {
+    fn to_table(&self) -> Table {
         tokens(&self.items, Timestamp::now())
     }
 }
 
-pub(super) fn tokens(tokens: &[TokenDetails], now: Timestamp) -> String {
+pub(super) fn tokens(tokens: &[TokenDetails], now: Timestamp) -> Table {
     let mut table = Table::with_header(&["ID", "PURPOSE", "STATUS", "EXPIRES", "CREATED", "CREATOR", "NOTE"]);
     for TokenDetails { token, created_by } in tokens {
         let status = match (token.status, token.used_by) {
@@ -181,7 +181,7 @@ pub(super) fn tokens(tokens: &[TokenDetails], now: Timestamp) -> String {
             token.note.clone(),
         ]);
     }
-    table.render()
+    table
 }
 
 impl Show for List<SpmView> {
@@ -194,7 +194,7 @@ impl Show for List<SpmView> {
             };
             table.row(vec![spm.data_center_name.clone(), host, or_dash(spm.token)]);
         }
-        table.render()
+        table.internal_column("TOKEN").sorted().render()
     }
 }
 

@@ -2,23 +2,23 @@
 
 use hostd_api::read::{Item, List};
 use hostd_api::storage::{
-    DiskDetails, DiskView, DomainFound, DomainView, JobView, PoolView, TemplateView, VmSnapshots,
+    DiskDetails, DiskView, DomainFound, DomainView, JobView, PoolView, SnapshotView, TemplateView, VmSnapshots,
 };
 use statemachine::storage::{DomainPlace, SpaceLevel, format_size};
 
 use super::fields::moment;
 use super::table::{memory, or_dash, yes_no};
-use super::{Show, Table, name};
+use super::{Show, Table, Tabular, name};
 
 fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
     or_dash((!names.is_empty()).then(|| names.join(", ")))
 }
 
-fn rows<T>(header: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> String {
+fn rows<T>(header: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> Table {
     let mut table = Table::with_header(header);
     items.iter().for_each(|item| table.row(row(item)));
-    table.render()
+    table
 }
 
 fn free(domain: &DomainView) -> String {
@@ -27,8 +27,8 @@ fn free(domain: &DomainView) -> String {
     or_dash(domain.space.map(|space| format_size(space.free_bytes) + &level.unwrap_or_default()))
 }
 
-impl Show for List<DomainView> {
-    fn table(&self) -> String {
+impl Tabular for List<DomainView> {
+    fn to_table(&self) -> Table {
         rows(&["NAME", "TYPE", "STATUS", "SIZE", "FREE", "DISKS", "PLACE"], &self.items, |it| {
             let size = or_dash(it.space.map(|space| format_size(space.total_bytes)));
             vec![
@@ -41,6 +41,7 @@ impl Show for List<DomainView> {
                 it.location.clone(),
             ]
         })
+        .sorted()
     }
 }
 
@@ -88,8 +89,8 @@ fn owner(disk: &DiskView) -> String {
     disk.template.as_ref().map_or_else(|| listed(&disk.vms), |template| format!("template {template}"))
 }
 
-impl Show for List<DiskView> {
-    fn table(&self) -> String {
+impl Tabular for List<DiskView> {
+    fn to_table(&self) -> Table {
         rows(&["NAME", "CONTENT", "SIZE", "ALLOCATION", "STORAGE", "STATUS", "ATTACHED TO"], &self.items, |it| {
             let allocation = or_dash(it.layers.last().map(|base| name(&base.allocation)));
             vec![
@@ -133,13 +134,9 @@ impl Show for Item<DiskDetails> {
     }
 }
 
-impl Show for Item<VmSnapshots> {
-    fn table(&self) -> String {
-        let schedule = self
-            .item
-            .schedule
-            .map(|it| format!("schedule: every {}, keeping {}\n", super::interval(it.every_minutes), it.keep));
-        let table = rows(&["NAME", "TAKEN", "CONSISTENCY", "MEMORY", "DISKS", "NOTE"], &self.item.snapshots, |it| {
+impl Tabular for List<SnapshotView> {
+    fn to_table(&self) -> Table {
+        rows(&["NAME", "TAKEN", "CONSISTENCY", "MEMORY", "DISKS", "NOTE"], &self.items, |it| {
             vec![
                 it.name.clone(),
                 moment(it.at),
@@ -148,13 +145,36 @@ impl Show for Item<VmSnapshots> {
                 listed(&it.disks),
                 it.note.clone(),
             ]
-        });
-        table + &schedule.unwrap_or_default()
+        })
     }
 }
 
-impl Show for List<TemplateView> {
+/// Has `items` like every list, and `item` as in earlier releases.
+#[derive(serde::Serialize)]
+pub struct SnapshotList {
+    #[serde(flatten)]
+    list: List<SnapshotView>,
+    item: VmSnapshots,
+}
+
+impl From<Item<VmSnapshots>> for SnapshotList {
+    fn from(Item { applied_seq, item }: Item<VmSnapshots>) -> SnapshotList {
+        SnapshotList { list: List { applied_seq, items: item.snapshots.clone() }, item }
+    }
+}
+
+impl Show for SnapshotList {
     fn table(&self) -> String {
+        let schedule = self
+            .item
+            .schedule
+            .map(|it| format!("schedule: every {}, keeping {}\n", super::interval(it.every_minutes), it.keep));
+        self.list.table() + &schedule.unwrap_or_default()
+    }
+}
+
+impl Tabular for List<TemplateView> {
+    fn to_table(&self) -> Table {
         rows(&["NAME", "VERSION", "READY", "VCPUS", "MEMORY", "DISKS", "NOTE"], &self.items, |it| {
             let (version, ready) = (it.version.to_string(), yes_no(it.ready).to_owned());
             vec![
@@ -170,8 +190,8 @@ impl Show for List<TemplateView> {
     }
 }
 
-impl Show for List<PoolView> {
-    fn table(&self) -> String {
+impl Tabular for List<PoolView> {
+    fn to_table(&self) -> Table {
         rows(&["NAME", "TEMPLATE", "VMS", "TAKEN", "PRESTARTED", "STATELESS"], &self.items, |it| {
             let (vms, taken) =
                 (format!("{} of {}", it.vms.len(), it.size), it.vms.values().filter(|taken| **taken).count());
@@ -187,8 +207,8 @@ impl Show for List<PoolView> {
     }
 }
 
-impl Show for List<JobView> {
-    fn table(&self) -> String {
+impl Tabular for List<JobView> {
+    fn to_table(&self) -> Table {
         rows(&["JOB", "CREATED", "WHAT", "STATUS", "HOST", "DETAIL"], &self.items, |it| {
             let percent = it.progress.done_bytes.saturating_mul(100).checked_div(it.progress.total_bytes);
             let status = name(&it.status) + &percent.map(|percent| format!(" {percent} %")).unwrap_or_default();

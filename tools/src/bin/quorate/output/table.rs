@@ -1,41 +1,93 @@
 //! Aligned plain-text tables: no borders, one line per row and no trailing whitespace, so that `grep` works.
 
 use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use comfy_table::ContentArrangement;
 use comfy_table::presets::NOTHING;
+use hostd_api::natural;
 
-pub struct Table(comfy_table::Table);
+static SHOWS_INTERNALS: AtomicBool = AtomicBool::new(true);
+
+/// Omits IDs, log positions and reconciler state from all later output.
+pub fn hide_internals() {
+    SHOWS_INTERNALS.store(false, Ordering::Relaxed);
+}
+
+pub fn shows_internals() -> bool {
+    SHOWS_INTERNALS.load(Ordering::Relaxed)
+}
+
+pub struct Table {
+    header: Vec<String>,
+    rows: Vec<Vec<String>>,
+    hidden_column: Option<usize>,
+}
 
 impl Table {
     pub fn with_header(header: &[&str]) -> Table {
-        let mut table = Table::bare();
-        table.0.set_header(header.to_vec());
-        table
+        Table {
+            header: header.iter().map(|title| (*title).to_owned()).collect(),
+            rows: Vec::new(),
+            hidden_column: None,
+        }
     }
 
     /// Without a header: for `name: value` lines.
     pub fn bare() -> Table {
-        let mut table = comfy_table::Table::new();
-        // Never wrap a row, even on a narrow terminal, so that `grep` matches whole rows.
-        table.load_preset(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-        Table(table)
+        Table::with_header(&[])
     }
 
     pub fn row(&mut self, cells: Vec<String>) {
-        self.0.add_row(cells.into_iter().map(|cell| printable(&cell)).collect::<Vec<_>>());
+        self.rows.push(cells.iter().map(|cell| printable(cell)).collect());
     }
 
     pub fn field(&mut self, name: &str, value: impl Display) {
         self.row(vec![format!("{name}:"), value.to_string()]);
     }
 
-    pub fn render(mut self) -> String {
-        for column in self.0.column_iter_mut() {
+    pub fn internal_field(&mut self, name: &str, value: impl Display) {
+        if shows_internals() {
+            self.field(name, value);
+        }
+    }
+
+    pub fn internal_column(mut self, title: &str) -> Table {
+        self.hidden_column = self.header.iter().position(|it| it == title).filter(|_| !shows_internals());
+        self
+    }
+
+    /// Sorts by the first column, with `web2` before `web10`.
+    pub fn sorted(mut self) -> Table {
+        self.rows.sort_by(|one, other| natural::cmp(&one[0], &other[0]));
+        self
+    }
+
+    /// Turns each cell into a `title: value` line.
+    pub fn into_fields(self) -> Table {
+        let mut fields = Table::bare();
+        for (title, cell) in self.rows.iter().flat_map(|row| self.header.iter().zip(row)) {
+            fields.field(&title.to_lowercase(), or_dash(Some(cell).filter(|cell| !cell.is_empty())));
+        }
+        fields
+    }
+
+    pub fn render(self) -> String {
+        let mut table = comfy_table::Table::new();
+        // Never wrap a row, even on a narrow terminal, so that `grep` matches whole rows.
+        table.load_preset(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+        let header = Some(self.header).filter(|header| !header.is_empty());
+        for mut cells in header.into_iter().chain(self.rows) {
+            if let Some(column) = self.hidden_column {
+                cells.remove(column);
+            }
+            table.add_row(cells);
+        }
+        for column in table.column_iter_mut() {
             column.set_padding((0, 2));
         }
         let mut text = String::new();
-        for line in self.0.lines() {
+        for line in table.lines() {
             text.push_str(line.trim_end());
             text.push('\n');
         }

@@ -6,11 +6,11 @@ use hostd_api::users::{DirectoryDetails, DirectoryUserReport};
 use hostd_api::users::{DirectoryView, PoolRoleView, RoleBinding, UserDetails, UserView};
 use statemachine::state::{Account, DirectoryProtocol};
 
-use super::Show;
 use super::table::{Table, or_dash};
+use super::{Show, Tabular};
 
-impl Show for List<UserDetails> {
-    fn table(&self) -> String {
+impl Tabular for List<UserDetails> {
+    fn to_table(&self) -> Table {
         let mut table = Table::with_header(&["NAME", "FULL NAME", "SIGN-IN", "GROUPS"]);
         for UserDetails { user, renamed_to, has_totp } in &self.items {
             let signs_in = match user {
@@ -28,7 +28,7 @@ impl Show for List<UserDetails> {
             };
             table.row(vec![name, non_empty(&user.full_name), signs_in.to_owned(), non_empty(&groups)]);
         }
-        table.render()
+        table.sorted()
     }
 }
 
@@ -95,8 +95,8 @@ impl Show for DirectoryUserReport {
     }
 }
 
-impl Show for List<DirectoryDetails> {
-    fn table(&self) -> String {
+impl Tabular for List<DirectoryDetails> {
+    fn to_table(&self) -> Table {
         let mut table = Table::with_header(&["NAME", "PROTOCOL", "ADDRESS", "USER FILTER", "GROUP FILTER"]);
         for DirectoryDetails { directory: DirectoryView { name, protocol }, filters, .. } in &self.items {
             let (protocol, address) = match protocol {
@@ -107,6 +107,6 @@ impl Show for List<DirectoryDetails> {
             let (users, groups) = (or_dash(filters.user_filter), or_dash(filters.group_filter));
             table.row(vec![name.clone(), protocol.to_owned(), address, users, groups]);
         }
-        table.render()
+        table.sorted()
     }
 }

@@ -15,7 +15,7 @@ use statemachine::state::{
 use statemachine::storage::DISK_PREFIX;
 
 use super::fields::{clock_offset, moment, relative_time};
-use super::table::{memory, or_dash, yes_no};
+use super::table::{memory, or_dash, shows_internals, yes_no};
 use super::{Show, Table, name, pluralize};
 
 impl Show for List<VmView> {
@@ -26,9 +26,7 @@ impl Show for List<VmView> {
         let header = ["NAME", "STATUS", "HOST", "ADDRESS", "VCPUS", "MEMORY", "RUN", "HA", "ID"].into_iter();
         let header = header.chain(has_clusters.then_some("CLUSTER")).chain(has_tags.then_some("TAGS"));
         let mut table = Table::with_header(&header.collect::<Vec<_>>());
-        let mut vms: Vec<&VmView> = self.items.iter().collect();
-        vms.sort_by(|a, b| a.name.cmp(&b.name));
-        for vm in vms {
+        for vm in &self.items {
             let mut row = vec![
                 vm.name.clone(),
                 vm.status.to_string(),
@@ -51,7 +49,7 @@ impl Show for List<VmView> {
             );
             table.row(row);
         }
-        table.render()
+        table.internal_column("ID").sorted().render()
     }
 }
 
@@ -135,10 +133,13 @@ impl Show for VmDetails {
         if let Some(settings) = &vm.run_once {
             table.field("run once", run_once_line(settings));
         }
-        table.field("desired", format!("{} (run strategy {})", desired(vm), name(&vm.run_strategy)));
+        match shows_internals() {
+            true => table.field("desired", format!("{} (run strategy {})", desired(vm), name(&vm.run_strategy))),
+            false => table.field("run strategy", name(&vm.run_strategy)),
+        }
         table.field("host", or_dash(vm.host_name.as_ref()));
-        table.field("epoch", or_dash(vm.epoch));
-        table.field("observed", or_dash(vm.observed.map(|status| name(&status))));
+        table.internal_field("epoch", or_dash(vm.epoch));
+        table.internal_field("observed", or_dash(vm.observed.map(|status| name(&status))));
         let release_note = pending_release(vm).map(|note| format!(" ({note})")).unwrap_or_default();
         table.field("release class", format!("{}{release_note}", name(&vm.release)));
         table.field("highly available", yes_no(spec.highly_available));

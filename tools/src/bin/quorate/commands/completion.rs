@@ -1,0 +1,89 @@
+//! `quorate completion`, and the hidden `quorate complete` that its scripts call.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap_complete::Shell;
+use hostd_api::read::List;
+use serde::Deserialize;
+use tools::client::Client;
+
+use super::login;
+use crate::exit::Failure;
+use crate::syntax::completion::{Candidates, candidates};
+use crate::{output, syntax};
+
+/// The shell is blocked while the names are read.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// `COMP_WORDS` is not used, because it splits the URL of `--server` at its colons.
+const BASH: &str = r#"_quorate() {
+    local line=${COMP_LINE:0:COMP_POINT} words
+    read -ra words <<<"$line"
+    [[ $line == *' ' ]] && words+=('')
+    mapfile -t COMPREPLY < <("$1" complete -- "${words[@]}" 2>/dev/null)
+}
+complete -o default -F _quorate quorate
+"#;
+
+const ZSH: &str = r#"#compdef quorate
+_quorate() {
+    local -a found
+    found=(${(f)"$(quorate complete -- "${(@)words[1,CURRENT]}" 2>/dev/null)"})
+    compadd -a found || _files
+}
+if [ "$funcstack[1]" = _quorate ]; then _quorate "$@"; else compdef _quorate quorate; fi
+"#;
+
+const FISH: &str = r#"function __quorate_complete
+    set -l current (commandline -ct)
+    quorate complete -- (commandline -opc) "$current" 2>/dev/null | string match -r '.+'
+    or __fish_complete_path "$current"
+end
+complete -c quorate -f -a '(__quorate_complete)'
+"#;
+
+pub fn print_script(shell: Shell) -> Result<(), Failure> {
+    match shell {
+        Shell::Bash => output::print(BASH),
+        Shell::Zsh => output::print(ZSH),
+        Shell::Fish => output::print(FISH),
+        _ => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut syntax::command(), "quorate", &mut script);
+            output::print_bytes(&script)
+        }
+    }
+}
+
+/// Prints the completions of the last of `words`. A site that cannot be read offers no names.
+pub async fn complete(words: &[OsString]) -> Result<(), Failure> {
+    let Some((current, before)) = words.split_last() else { return Ok(()) };
+    let current = current.to_string_lossy();
+    let found = match candidates(&syntax::command(), before, &current) {
+        Candidates::Words(words) => words,
+        Candidates::Names { collection, connection } => {
+            tokio::time::timeout(TIMEOUT, names(collection, connection)).await.ok().flatten().unwrap_or_default()
+        }
+    };
+    // Other users choose the names, and bash inserts them without quotes.
+    let is_plain = |word: &str| word.chars().all(|it| it.is_alphanumeric() || "-_.+@".contains(it));
+    let found: BTreeSet<String> = found.into_iter().filter(|it| it.starts_with(&*current) && is_plain(it)).collect();
+    output::print(&found.into_iter().map(|word| word + "\n").collect::<String>())
+}
+
+#[derive(Deserialize)]
+struct NamedObject {
+    name: String,
+}
+
+async fn names(collection: &str, mut line: Vec<OsString>) -> Option<Vec<String>> {
+    // The global options parse only with a command.
+    line.push("status".into());
+    let (mut cli, matches) = syntax::parse(&mut syntax::command(), &line).ok()?;
+    login::apply_context(&mut cli, &matches).ok()?;
+    let client = Client::new(&cli.connection.options().ok()?).ok()?.in_project(cli.project.as_deref());
+    let list: List<NamedObject> = client.get_once(&["v1", collection], &()).await.ok()?;
+    Some(list.items.into_iter().map(|object| object.name).collect())
+}

@@ -1,0 +1,127 @@
+//! Tests of released spellings, aliases, shortcuts and completion.
+
+use std::ffi::OsString;
+
+use clap::Command;
+use clap::error::ErrorKind;
+
+use super::completion::{Candidates, candidates};
+use super::{command, parse, shortcuts};
+
+fn words(line: &str) -> Vec<OsString> {
+    ["quorate"].into_iter().chain(line.split_whitespace()).map(OsString::from).collect()
+}
+
+fn meaning(root: &mut Command, line: &str) -> String {
+    format!("{:?}", parse(root, &words(line)).unwrap_or_else(|error| panic!("{line}: {error}")).0)
+}
+
+/// The recorded lines combine options that conflict. clap reads up to `--help`, and checks conflicts only later.
+#[test]
+fn every_released_command_option_and_value_parses_unchanged() {
+    let (mut root, mut releases) = (command(), 0);
+    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../jepsen/compat")).unwrap() {
+        let Ok(recorded) = std::fs::read(entry.unwrap().path().join("answers/commands.json")) else { continue };
+        releases += 1;
+        for line in serde_json::from_slice::<Vec<Vec<String>>>(&recorded).unwrap() {
+            let typed = [words(""), line.iter().map(OsString::from).collect(), vec!["--help".into()]].concat();
+            assert_eq!(shortcuts::expand(&root, &typed), typed);
+            if let Err(error) = parse(&mut root, &typed) {
+                assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{line:?}: {error}");
+            }
+        }
+    }
+    assert!(releases >= 3);
+    assert_eq!(parse(&mut root, &words("vm list --wrong --help")).unwrap_err().kind(), ErrorKind::UnknownArgument);
+}
+
+#[test]
+fn released_and_guessed_spellings_mean_the_documented_ones() {
+    let mut root = command();
+    for (other, documented) in [
+        ("why a --at 5", "--at 5 vm why a"),
+        ("spm -o json", "storage -ojson spm"),
+        ("store check", "host store check"),
+        ("fencing arm", "site fencing arm"),
+        ("diff 1 2", "site diff 1 2"),
+        ("state digest", "site state digest"),
+        ("recover", "site recover"),
+        ("mac-pool show", "network mac-pool list"),
+        ("custom-role remove a -y", "role -y custom delete a"),
+        ("--project vm repository list", "--project vm backup repository list"),
+        ("token revoke 1", "token delete 1"),
+        ("standby status", "standby list"),
+        ("standby add a", "standby create a --wait"),
+        ("vm start a", "vm start a --no-wait"),
+        ("host set a --name b", "host set a --rename b"),
+        ("network set a --nat off --required --no-allow", "network set a --nat false --required true --allow none"),
+        ("vm set a --no-nics --no-disks --no-initrd", "vm set a --nic none --disk=none --initrd none"),
+        ("vm set a --migrate-downtime 123", "vm set a --migrate-downtime 123ms"),
+        ("vm set a --migrate-timeout 120", "vm set a --migrate-timeout 2m"),
+        ("vm set a --migrate-bandwidth 2", "vm set a --migrate-bandwidth 2MiB/s"),
+        ("vm set a --migrate-bandwidth 119", "vm set a --migrate-bandwidth 1Gbit"),
+        ("node ls", "host list"),
+        ("list", "vm list"),
+        ("vm rm a", "vm delete a"),
+        ("vm status a", "vm show a"),
+        ("vm shutdown a --force", "vm stop a --power-off"),
+        ("--dry-run vm poweroff a", "vm stop a --power-off --dry-run"),
+        ("vm create --name a --cores 2 --ram 2GB", "vm create a --vcpus 2 --memory 2GiB"),
+        ("vm snapshot a b", "snapshot create a b"),
+        ("vm snapshot ls a", "snapshot list a"),
+        ("vm snapshot revert a b", "snapshot restore a b"),
+        ("snapshot create --name b --memory --vm a", "snapshot create a b --memory"),
+        ("vm backup a", "backup create a"),
+        ("vm rename a b", "vm set a --rename b"),
+        ("vm tag add a b", "vm set a --add-tag b"),
+        ("disk move a --to b", "disk move a b"),
+        ("vm exec --vm a -- ls --vm b", "guest exec a -- ls --vm b"),
+    ] {
+        assert_eq!(meaning(&mut root, other), meaning(&mut root, documented));
+    }
+}
+
+#[test]
+fn ambiguous_lines_are_rejected() {
+    let mut root = command();
+    for line in [
+        "vm snapshot a list",
+        "vm create a --name b",
+        "snapshot create --name b",
+        "snapshot create --vm a --vm b",
+        "vm rename a",
+        "vm set a --nic none --nic id=b,bridge=c",
+        "vm set a --migrate-timeout 1500ms",
+        "vm set a --migrate-bandwidth 1Mbit",
+        "vm start a --wait --no-wait",
+        "disk move a b --wait --no-wait",
+    ] {
+        assert!(parse(&mut root, &words(line)).is_err_and(|error| error.use_stderr()), "{line}");
+    }
+}
+
+#[test]
+fn completion_finds_the_kind_of_the_next_word() {
+    let root = command();
+    let offered = |line: &str, current: &str| match candidates(&root, &words(line), current) {
+        Candidates::Words(words) => words.join(" "),
+        Candidates::Names { collection, .. } => format!("/{collection}"),
+    };
+    for (line, expected) in [
+        ("vm start a --wait", "/vms"),
+        ("vm migrate a --to", "/hosts"),
+        ("network show", "/networks"),
+        ("disk attach a", "/vms"),
+        ("vm snapshot list", "/vms"),
+        ("vm create a --storage", "/storage"),
+        ("--project", "/projects"),
+        ("vm set a --firmware", "uefi bios none"),
+        ("site fencing", "arm disarm"),
+        ("vm create", ""),
+        ("vm set a --rename", ""),
+        ("vm show a", ""),
+    ] {
+        assert_eq!(offered(line, ""), expected, "{line}");
+    }
+    assert!(offered("vm stop a", "--").starts_with("--power-off --wait --timeout --no-wait"));
+}
