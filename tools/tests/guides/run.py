@@ -410,9 +410,9 @@ def high_availability(g: Guide) -> None:
     g.run("simulate host-failure")
     g.parse("host fence", SECOND_HOST)
     g.run("vm start test4", guest=True)
-    g.run("fencing disarm")
+    g.run("site fencing disarm")
     g.check("quorate status", "disarmed")
-    g.run("fencing arm")
+    g.run("site fencing arm")
     g.expect("disarmed" in g.sh("quorate status"), False)
 
 
@@ -434,7 +434,7 @@ def hosts(g: Guide) -> None:
     g.run("fence-device create n2 kdump")
     g.run("host maintenance", "Maintenance")
     g.parse("site upgrade", HOST_ROOT)
-    g.run("host set n2 --name")
+    g.run("host set n2 --rename")
     g.expect(g.names("host"), ["kvm2"])
     g.sh(f"quorate host set kvm2 --name {HOST}")
     g.parse("host set n2 --address", SECOND_HOST)
@@ -551,7 +551,7 @@ def placement(g: Guide) -> None:
     g.diskless_vm("dns2")
     g.run("affinity create")
     g.check("quorate affinity list", r"apart .* dns., dns.")
-    g.run("affinity status")
+    g.run("affinity violations")
 
 
 def memory(g: Guide) -> None:
@@ -576,14 +576,14 @@ def cpu_pinning(g: Guide) -> None:
 def backup(g: Guide) -> None:
     g.site("web1", "db1")
     g.replacements["/mnt/backup/quorate"] = f"{g.dir}/vault"
-    g.run("repository create vault")
-    g.parse("repository create nas", NFS)
-    g.parse("repository create offsite", S3)
-    g.run("repository confirm")
+    g.run("backup repository create vault")
+    g.parse("backup repository create nas", NFS)
+    g.parse("backup repository create offsite", S3)
+    g.run("backup repository confirm")
     g.run("backup create", "is complete")
     g.sh("quorate vm set db1 --add-tag db")
-    g.run("backup schedule set nightly", "2 VMs daily at 02:00 Europe/Berlin")
-    g.run("backup schedule set databases", "1 VM every 1h")
+    g.run("backup schedule create nightly", "2 VMs daily at 02:00 Europe/Berlin")
+    g.run("backup schedule create databases", "1 VM every 1h")
     g.wait_for("quorate backup tasks --all", "expire vault +done")
     g.run("backup status", r"db1 +protected")
     g.sh("dwhd catchup")
@@ -598,19 +598,19 @@ def backup(g: Guide) -> None:
     g.sh("quorate vm delete db1")
     g.parse("backup files", GUESTFS)
     g.parse("backup extract", GUESTFS)
-    g.sh("quorate repository delete vault")
-    g.run("repository import")
+    g.sh("quorate backup repository delete vault")
+    g.run("backup repository import")
     g.run("backup list", "db1")
     g.run("backup restore db1")
     g.sh("quorate disk download db1-root db1.raw; cmp db1.raw boot.raw")
-    g.run("repository set")
-    g.run("repository verify", "no damage")
-    g.run("repository prune")
+    g.run("backup repository set")
+    g.run("backup repository verify", "no damage")
+    g.run("backup repository prune")
 
 
 def restore_drills(g: Guide) -> None:
     g.site("web1")
-    g.sh(f"quorate repository create vault --directory {g.dir}/vault")
+    g.sh(f"quorate backup repository create vault --directory {g.dir}/vault")
     g.parse("backup drill web1", FUSE)
     g.parse("backup drill web1 --console-text", FUSE)
     g.run("backup schedule set")
@@ -623,7 +623,7 @@ def site_restore(g: Guide) -> None:
     g.site("web1")
     g.replacements["/mnt/backup/quorate"] = f"{g.dir}/vault"
     g.env["QUORATE_HOSTD_CONFIG"] = f"{g.dir}/{HOST}/hostd.toml"
-    g.sh("quorate repository create vault --directory ~/vault >sheet.txt")
+    g.sh("quorate backup repository create vault --directory ~/vault >sheet.txt")
     until("the domain metadata lists the disk", lambda: b"web1-root" in domain_metadata(g.dir / "shared"))
     g.run("site backup", "vault +current")
     g.stop_hostd()
@@ -640,12 +640,12 @@ def site_restore(g: Guide) -> None:
 
 def second_site(g: Guide) -> None:
     g.site("web1", "db1")
-    g.sh("quorate repository create vault --directory ~/vault")
+    g.sh("quorate backup repository create vault --directory ~/vault")
     g.run("standby enable", "db1 +primary .* no schedule")
-    g.run("backup schedule set")
-    for example in ("repository import", "standby add", "backup schedule set"):
+    g.run("backup schedule create")
+    for example in ("backup repository import", "standby create", "backup schedule create"):
         g.parse(example, SECOND_SITE)
-    g.run("standby status", "web1 +primary")
+    g.run("standby list", "web1 +primary")
     for example in ("simulate site-failure", "standby failover", "standby failover", "standby failover --all"):
         g.parse(example, SECOND_SITE)
     g.run("standby unblock")
@@ -672,7 +672,7 @@ def projects(g: Guide) -> None:
     g.site()
     g.sh("quorate vm create web1 --size 1MiB --firmware bios --memory 64MiB --storage data")
     g.sh("quorate network create backend --encrypt off; quorate security-group create baseline")
-    g.sh("quorate repository create vault --directory ~/vault")
+    g.sh("quorate backup repository create vault --directory ~/vault")
     g.run("project create")
     g.run("role grant")
     g.run("project show", r"group developers@local \(admin\)")
@@ -717,9 +717,9 @@ def recovery(g: Guide) -> None:
     g.stop_hostd()
     # A child of hostd holds the lock between its fork and its exec.
     g.sh("flock state/hostd.lock true")
-    data_dir = {"quorate recover": "quorate recover --data-dir ~/state"}
-    g.run("recover", "last log entry", status=1, swap=data_dir)
-    g.run("recover --all-other-hosts-are-off", swap=data_dir)
+    data_dir = {"quorate site recover": "quorate site recover --data-dir ~/state"}
+    g.run("site recover", "last log entry", status=1, swap=data_dir)
+    g.run("site recover --all-other-hosts-are-off", swap=data_dir)
     g.start_hostd()
     until("the recovery is in the log", lambda: not (g.dir / "state/identity/recovery").exists())
     g.wait_for("quorate host list", rf"{HOST} .* Up ")
@@ -753,12 +753,12 @@ def security(g: Guide) -> None:
     g.run("user set")
     g.check("quorate user list", "alice@corp.*disabled")
     g.run("token list", "prometheus")
-    g.run("token revoke", "revoked", swap={"17": g.new_token_id()})
+    g.run("token delete", "revoked", swap={"17": g.new_token_id()})
     g.run("events")
     g.sh("dwhd catchup")
     g.run("report changes", "web1")
     g.write("audit.secret", "0123456789abcdef0123\n")
-    g.run("webhook set")
+    g.run("webhook create")
     g.expect(g.names("webhook"), ["audit"])
 
 
@@ -776,7 +776,7 @@ def sign_in(g: Guide) -> None:
     g.parse("user totp reset", "needs a user with an authenticator app")
     token = g.new_token_id()
     g.run("token list", "viewer")
-    g.run("token revoke", "revoked", swap={"41": token})
+    g.run("token delete", "revoked", swap={"41": token})
     g.run("events --kind SignedIn")
     g.parse("directory set-filters", LDAP)
     g.run("role grant")
@@ -871,8 +871,8 @@ def physical_networks(g: Guide) -> None:
     g.run("vm link web1 net1 down")
     g.check("quorate vm show web1", "network office, profile router, link down")
     g.run("vm link web1 net1 up")
-    g.run("mac-pool set")
-    g.run("mac-pool list", "0 of 65536")
+    g.run("network mac-pool set")
+    g.run("network mac-pool list", "0 of 65536")
 
 
 def inbound_access(g: Guide) -> None:
@@ -931,7 +931,7 @@ def security_groups(g: Guide) -> None:
 def troubleshooting(g: Guide) -> None:
     g.site("web1")
     g.run("simulate start", f"start on {HOST}" if HAS_KVM else "web1")
-    g.run("why", "web1")
+    g.run("vm why", "web1")
     g.run("vm show", "Down")
     g.run("host list", rf"{HOST} .* Up ")
     g.run("host show", "fencing")
@@ -957,7 +957,7 @@ def users(g: Guide) -> None:
     g.sh("quorate user create alice")
     g.run("role grant operator --user")
     g.check("quorate role list", r"alice@local +operator")
-    g.run("custom-role create")
+    g.run("role custom create")
     g.run("role grant helpdesk")
     g.check("quorate role list --all", r"support@local +helpdesk +cluster Default")
     g.run("role grant admin --group san-team")
@@ -992,7 +992,7 @@ def users(g: Guide) -> None:
 def webhooks(g: Guide) -> None:
     g.mock_server()
     g.site(domain="")
-    g.run("webhook set")
+    g.run("webhook create")
     g.run("webhook list", "chat")
     g.run("webhook list", "chat")
     g.run("webhook resend", swap={"812": "1"})
