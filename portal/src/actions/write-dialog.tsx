@@ -1,7 +1,7 @@
 // A dialog for one write request. It dry-runs the request, and shows a rejection at the affected field or below the form.
 
 import type { ComponentProps, ReactNode } from "react";
-import { type WriteRequest, write } from "../api.ts";
+import { type WriteRequest, type WriteResult, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { fieldOf, useDryRun } from "./dry-run.tsx";
@@ -15,7 +15,7 @@ interface Props<F> extends Omit<ComponentProps<typeof Dialog>, "isReady" | "subm
   /** Maps field names in validation errors to form fields. */
   fields?: Readonly<Record<string, F>>;
   /** Runs after the write has succeeded. */
-  done?: () => void;
+  done?: (result: WriteResult) => void;
   children: ReactNode | ((errorOf: (field: F) => Error | null) => ReactNode);
 }
 
@@ -24,9 +24,9 @@ export function WriteDialog<F extends string>({ writeRequest, rebase, fields = {
   const rejectedField = fields[fieldOf(error) ?? ""];
   const submit = async () => {
     if (!writeRequest) return;
-    await write(rebase ? await rebase() : writeRequest);
+    const result = await write(rebase ? await rebase() : writeRequest);
     lastCompletedAction.set(dialogProps.title);
-    done?.();
+    done?.(result);
   };
   return (
     <Dialog {...dialogProps} isReady={writeRequest !== null && !error} submit={submit}>

@@ -1,15 +1,12 @@
 // Shared storage dialogs: a button or menu opens a dialog, which dry-runs its request before sending it.
 
 import { type ReactNode, useState } from "react";
-import { read, type WriteRequest, write, lastWriteSeq } from "../api.ts";
+import { read, type WriteRequest, lastWriteSeq } from "../api.ts";
 import type { Availability } from "../actions/actions.ts";
-import { lastCompletedAction } from "../actions/run-action.ts";
 import { ActionButton } from "../actions/action-button.tsx";
 import { type ActionItem, ActionMenuItems, ActionMenu } from "../actions/menu.tsx";
-import { useDryRun } from "../actions/dry-run.tsx";
+import { WriteDialog } from "../actions/write-dialog.tsx";
 import { pointInTime } from "../point-in-time.ts";
-import { Dialog } from "../components/dialog.tsx";
-import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 
 export interface DialogBaseProps {
@@ -56,27 +53,19 @@ interface Props extends DialogBaseProps {
   children?: ReactNode;
 }
 
-export function RequestDialog({ writeRequest, loses, children, ...dialogProps }: Props) {
-  const { error } = useDryRun(writeRequest);
-  const submit = async () => {
-    if (!writeRequest) return;
-    const { seq } = await write(writeRequest);
-    lastCompletedAction.set(dialogProps.title);
-    // Most jobs finish immediately and change no row, so the stream would report them seconds later.
-    setTimeout(
-      () =>
-        void read<{ applied_seq: number }>(`/v1/jobs`).then(
-          (it) => lastWriteSeq.set(Math.max(seq, it.applied_seq)),
-          () => undefined,
-        ),
-      800,
-    );
-  };
+const JOB_REFRESH_DELAY_MS = 800;
+
+/** Most jobs finish immediately and change no row, so the stream would report them seconds later. */
+function refreshAfterJob({ seq }: { seq: number }): void {
+  const refresh = async () => lastWriteSeq.set(Math.max(seq, (await read<{ applied_seq: number }>("/v1/jobs")).applied_seq));
+  setTimeout(() => void refresh().catch(() => undefined), JOB_REFRESH_DELAY_MS);
+}
+
+export function RequestDialog({ loses, children, ...dialogProps }: Props) {
   return (
-    <Dialog {...dialogProps} isLossy={loses !== undefined} isReady={writeRequest !== null && !error} submit={submit}>
+    <WriteDialog {...dialogProps} isLossy={loses !== undefined} done={refreshAfterJob}>
       {loses && <p>{loses}</p>}
       {children}
-      {error && <RequestError error={error} />}
-    </Dialog>
+    </WriteDialog>
   );
 }
