@@ -487,7 +487,8 @@ test("inventory: a cluster is created, gets a host, a VM, policies and a quota t
   await tenant.page.locator("[autocomplete=current-password]").fill(password);
   await tenant.page.keyboard.press("Enter");
   await tenant.page.getByText("512 MiB / 1.5 GiB").waitFor();
-  assert.deepEqual(await tenant.page.getByRole("heading", { level: 2 }).allInnerTexts(), ["guest", "lab 클러스터의 할당량"]);
+  assert.deepEqual(await tenant.page.getByRole("heading", { level: 2 }).allInnerTexts(), ["lab 클러스터의 할당량"]);
+  assert.deepEqual(await rowNames(tenant.page), ["guest"]);
   assert.deepEqual([await axeViolations(tenant.page), await scrollsHorizontally(tenant.page)], [[], false]);
   await sheet.take(tenant.page, "my quotas");
   await tenant.context.close();

@@ -23,6 +23,7 @@ import { noKvm, powerOffAndClose, serialEcho, start } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { type ApiResponse, Site } from "./site.ts";
 import { fillMemory } from "./vm-form.ts";
+import { cellOf, rowNames, rowOf } from "./table.ts";
 
 let site: Site;
 let browser: Browser;
@@ -164,7 +165,7 @@ test("an administrator creates a user and grants a role, and the log records the
 
 test("a local user changes their password, and is signed out when disabled", async () => {
   const { page, context } = await signIn("erin@local", "erin's first password");
-  await heading(page, "web2").waitFor();
+  await rowOf(page, "web2").waitFor();
   await button(page, "Settings and session").click();
   await page.getByRole("menuitem", { name: "Change password" }).click();
   await page.getByLabel("Current password").fill("erin's first password");
@@ -181,13 +182,14 @@ test("a local user changes their password, and is signed out when disabled", asy
 
 test("a user with per-VM roles sees only those VMs as roles are granted and revoked", async () => {
   const { page, context, consoleErrors } = await signIn("bob");
-  await heading(page, "web1").waitFor();
+  await rowOf(page, "web1").waitFor();
   quorate("vm set payroll --vcpus 2");
   quorate("vm set web1 --vcpus 2");
-  await page.getByText("2 vCPUs").waitFor();
-  assert.deepEqual(await page.getByRole("heading").allInnerTexts(), ["My VMs", "web1"]);
+  await cellOf(page, "web1", "vCPUs").getByText("2").waitFor();
+  assert.deepEqual(await page.getByRole("heading").allInnerTexts(), ["My VMs"]);
+  assert.deepEqual(await rowNames(page), ["web1"]);
   quorate("role grant viewer --user bob@corp --vm web2");
-  await heading(page, "web2").waitFor();
+  await rowOf(page, "web2").waitFor();
   await page.getByRole("link", { name: "web1" }).click();
   await openTab(page, "Hardware");
   await button(page, "Add disk").hover();
@@ -211,7 +213,7 @@ test("a console closes when the user loses the required role", { skip: noKvm() }
   await page.getByRole("link", { name: "Serial console", exact: true }).click();
   await page.locator(".xterm-rows").getByText("hello, bob").waitFor();
   assert.deepEqual(consoleErrors(), []);
-  await checkPage("my VMs", await context.cookies(), "/", ".cards .actions a");
+  await checkPage("my VMs", await context.cookies(), "/", ".row-controls a");
   quorate("role grant viewer --user bob@corp --vm build");
   await page
     .getByRole("status")

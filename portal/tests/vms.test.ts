@@ -452,12 +452,12 @@ test("a cluster admin creates VMs from a template and an ISO, and changes a CD o
   await create("fresh", page);
   assert.equal(vm("fresh").spec.machine, "q-uefi-2");
   await page.goto(site.first.url);
-  const card = page.getByRole("region", { name: "fresh" });
-  await card.getByText("Disk: fresh-root, 20 GiB").waitFor();
-  await card.getByRole("button", { name: "Change CD" }).click();
+  const row = rowOf(page, "fresh");
+  await row.getByText("Disk: fresh-root, 20 GiB").waitFor();
+  await row.getByRole("button", { name: "Change CD" }).click();
   await field("ISO image", page).selectOption("None (empty drive)");
   await button(page, "Save").click();
-  await card.getByText("CD-ROM: empty").waitFor();
+  await row.getByText("CD-ROM: empty").waitFor();
   assert.deepEqual(vm("fresh").spec.cdroms, [""]);
   await review("my VMs", page);
   assert.deepEqual(consoleErrors(), []);

@@ -1,10 +1,10 @@
-// The VM portal for users without a site role: one card per VM, or the table if there are many or the URL has a
-// search. The quotas of the user's clusters follow.
+// The VM portal for users without a site role. A few VMs are listed with their disks and buttons, which need requests
+// for each VM; more VMs, or a search, get the usual VM list. The pools and quotas of the user follow.
 
 import { useState } from "react";
-import { Link, useSearchParams } from "wouter";
+import { useSearchParams } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
-import type { Availabilities, Availability } from "../actions/actions.ts";
+import type { Availabilities } from "../actions/actions.ts";
 import { ActionError } from "../actions/action-error.tsx";
 import { VmButtons } from "../actions/vm-actions.tsx";
 import { MyQuotas } from "../clusters/quotas.tsx";
@@ -13,10 +13,11 @@ import { Empty } from "../components/empty.tsx";
 import { HostMessage } from "../components/message.tsx";
 import { Page } from "../components/page.tsx";
 import { VmState } from "../components/status.tsx";
+import { DataTable } from "../components/table/data-table.tsx";
 import { MyPools } from "../pools/cards.tsx";
 import { useItem } from "../item.ts";
 import type { VmRow } from "../rows.ts";
-import { byName } from "../search.ts";
+import { vmPage } from "../page-paths.ts";
 import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
@@ -30,15 +31,16 @@ import { useMayManage } from "../projects/membership.ts";
 import { selectedProject } from "../projects/selection.ts";
 import { BlockedStart } from "../actions/blocked-start.tsx";
 
-const CARDS_MAX = 12;
+const DETAILED_MAX = 12;
 
 export function MyVmsPage() {
-  const texts = useCatalog().users;
+  const catalog = useCatalog();
+  const { users: texts, columns: titles } = catalog;
   const session = useSession();
   const mayManage = useMayManage();
   const vms = useSignal(site, (it) => it.vms);
   const [address] = useSearchParams();
-  if (vms.size > CARDS_MAX || address.has("q") || selectedProject() !== null)
+  if (vms.size > DETAILED_MAX || address.has("q") || selectedProject() !== null)
     return (
       <VmsPage>
         <MyPools />
@@ -56,58 +58,49 @@ export function MyVmsPage() {
         </>
       }
     >
-      {vms.size === 0 && (mayManage ? <NoVms /> : <Empty title={texts.noneOfYours} text={texts.noVmsHint(session.name)} />)}
-      <div className="cards">
-        {[...vms.values()]
-          .sort((a, b) => byName(a.name, b.name))
-          .map((row) => (
-            <Card key={row.id} row={row} />
-          ))}
-      </div>
+      <DataTable
+        id="my-vms"
+        label={texts.myVms}
+        rows={[...vms.values()]}
+        empty={mayManage ? <NoVms /> : <Empty title={texts.noneOfYours} text={texts.noVmsHint(session.name)} />}
+        columns={[
+          { title: titles.name, value: (vm) => vm.name, href: (vm) => vmPage(vm.name) },
+          { title: titles.status, value: (vm) => catalog.vmStatus[vm.status], cell: (vm) => <VmState status={vm.status} /> },
+          { title: titles.address, value: (vm) => vm.addresses[0] },
+          { title: titles.vcpus, value: (vm) => vm.vcpus, format: "number" },
+          { title: titles.memory, value: (vm) => vm.memory_mib, format: "mib" },
+          { title: catalog.storage.disks, cell: (vm) => <Disks vm={vm.id} /> },
+        ]}
+        controls={(vm) => <VmButtons row={vm} />}
+        notice={(vm) => <Notices row={vm} />}
+      />
       <MyPools />
       <MyQuotas />
     </Page>
   );
 }
 
-function Card({ row }: { row: VmRow }) {
-  const catalog = useCatalog();
-  const format = useFormat();
-  const may = useItem<Availabilities<"start" | "resume" | "plug">>(`/v1/vms/${row.id}/actions`).value;
-  const size = [`${row.vcpus} ${catalog.units.vcpus(row.vcpus)}`, format.mib(row.memory_mib)];
+function Notices({ row }: { row: VmRow }) {
+  const may = useItem<Availabilities<"start" | "resume">>(`/v1/vms/${row.id}/actions`).value;
   return (
-    <section className="panel" aria-label={row.name}>
-      <header>
-        <h2>
-          <Link href={`/vms/${encodeURIComponent(row.name)}`}>{row.name}</Link>
-        </h2>
-        <VmState status={row.status} />
-      </header>
-      <p className="aside">{[...size, row.guest_os, row.addresses[0]].filter(Boolean).join(" · ")}</p>
-      <Disks vm={row.id} may={may?.plug} />
+    <>
       <BlockedStart row={row} may={may} />
-      {row.notice && (
-        <p>
-          <HostMessage message={row.notice} />
-        </p>
-      )}
+      {row.notice && <HostMessage message={row.notice} />}
       <ActionError about={`vm/${row.id}`} />
-      <div className="actions">
-        <VmButtons row={row} />
-      </div>
-    </section>
+    </>
   );
 }
 
-function Disks({ vm, may }: { vm: string; may: Availability | undefined }) {
+function Disks({ vm }: { vm: string }) {
   const catalog = useCatalog();
   const format = useFormat();
   const view = useItem<VmDetails>(`/v1/vms/${vm}`).value;
+  const may = useItem<Availabilities<"plug">>(view?.spec.cdroms ? `/v1/vms/${vm}/actions` : null).value?.plug;
   const [changedDrive, setChangedDrive] = useState<number | null>(null);
   if (!view) return null;
   const { disks, cdroms = [] } = view.spec;
   return (
-    <ul className="card-disks">
+    <ul>
       {disks.map(({ id, path }) => (
         <li key={id}>
           {catalog.disk}: {diskLabel(view, path, format)}
