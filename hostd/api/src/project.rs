@@ -1,15 +1,37 @@
 //! `/v1/projects`, and the objects that a project owns.
 
 use serde::{Deserialize, Serialize};
+use statemachine::Seq;
 use statemachine::quota::{Quota, QuotaUsage};
 use statemachine::state::UserRole;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
+use crate::read::{At, Consistency};
 use crate::role::RoleAssignment;
 use crate::update::QuotaPatch;
 
 /// The query parameter that selects the owner of what a request creates, and filters lists.
 pub const PROJECT_PARAMETER: &str = "project";
+
+/// `GET /v1/projects`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ProjectQuery {
+    /// `false` leaves `objects` empty, which can have tens of thousands of entries.
+    pub objects: Option<bool>,
+    /// Only the project that owns this VM, by name or id.
+    pub vm: Option<String>,
+    /// Wait until this seq is applied here: read your own writes.
+    #[param(value_type = Option<u64>)]
+    pub min_seq: Option<Seq>,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    #[param(value_type = Option<String>)]
+    pub consistency: Option<Consistency>,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    #[param(value_type = Option<String>)]
+    pub at: Option<At>,
+}
 
 /// `POST /v1/projects` and `PATCH /v1/projects/{project}`. Omitted fields are unchanged, and a list replaces the old one.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]

@@ -73,6 +73,7 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "get /v1/pools",
         "get /v1/projects",
         "get /v1/projects/{project}",
+        "get /v1/projects/{project}/objects",
         "get /v1/quotas",
         "get /v1/reason",
         "get /v1/search/vms",

@@ -3,6 +3,7 @@
 use hostd_api::backup::{BackupTaskView, BackupView, StandbyView, VmBackupStatus};
 use hostd_api::host::HostView;
 use hostd_api::network::{FloatingIpView, NetworkView, PortForwardView, SecurityGroupView};
+use hostd_api::project::ProjectObjectView;
 use hostd_api::role::RoleAssignment;
 use hostd_api::storage::{DiskView, JobView, TemplateView};
 use hostd_api::task::TaskView;
@@ -40,6 +41,7 @@ pageable! {
     JobView: id, kind, subject, vm, status, host, ordered = |it| json!(it.ordered.as_millisecond());
     NetworkView: name, mtu;
     PortForwardView: port, protocol, vm, vm_name, network, target_port;
+    ProjectObjectView: name, kind, id;
     RoleAssignment: user, group, role, scope, object;
     SecurityGroupView: name, nic_count;
     StandbyView: name, id, state, repository, rpo_minutes, error,

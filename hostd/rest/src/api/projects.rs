@@ -2,7 +2,7 @@
 
 use axum::http::request::Parts;
 use hostd_api::problem::Code;
-use hostd_api::project::{PROJECT_PARAMETER, ProjectAssign, ProjectBody, ProjectView};
+use hostd_api::project::{PROJECT_PARAMETER, ProjectAssign, ProjectBody, ProjectObjectView, ProjectQuery, ProjectView};
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
 use statemachine::ProjectId;
@@ -17,7 +17,7 @@ routes! {
 
     /// The projects that the caller has a role on, without the built-in ones of clusters.
     GET "/v1/projects" [FilteredRead]
-    list(reader, query: Query<ReadQuery>) -> List<ProjectView>
+    list(reader, query: Query<ProjectQuery>) -> List<ProjectView>
         => projects::list(&reader, &query).await?;
 
     /// Creates a project. The response's `seq` is its id.
@@ -39,6 +39,12 @@ routes! {
     DELETE "/v1/projects/{project}" [Administer]
     remove(writer, project: Path) -> WriteResponse
         => projects::remove(&writer, &project).await?;
+
+    /// The objects that a project owns.
+    GET "/v1/projects/{project}/objects" [FilteredRead]
+    list(reader, project: Path, query: Query<ReadQuery>, paging: Paging<ProjectObjectView>)
+        -> DocumentedAs(List<ProjectObjectView>)
+        => paging.respond(projects::objects(&reader, &project, &query).await?).await?;
 
     /// Moves objects into a project.
     POST "/v1/projects/{project}/objects" [Administer]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hostd_api::problem::Code;
-use hostd_api::project::{ProjectAssign, ProjectBody, ProjectObjectKind, ProjectObjectView, ProjectView};
+use hostd_api::project::{ProjectAssign, ProjectBody, ProjectObjectKind, ProjectObjectView, ProjectQuery, ProjectView};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::role::{RoleAssignment, ScopeKind};
 use hostd_api::storage::find as find_stored;
@@ -21,21 +21,36 @@ use super::{FilteredReader, Writer};
 use crate::auth::{Caller, Right};
 
 /// The created projects that the caller has a role on.
-pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<ProjectView>, Problem> {
-    let fold = reader.host.member.read(query).await?;
-    let ids = fold.state.projects.iter().map(|(id, _)| *id).collect();
-    Ok(List { applied_seq: fold.head.seq, items: views(reader, &fold.state, ids) })
+pub async fn list(reader: &FilteredReader, query: &ProjectQuery) -> Result<List<ProjectView>, Problem> {
+    let read = ReadQuery { min_seq: query.min_seq, consistency: query.consistency, at: query.at };
+    let fold = reader.host.member.read(&read).await?;
+    let mut ids: Vec<ProjectId> = fold.state.projects.iter().map(|(id, _)| *id).collect();
+    if let Some(vm) = &query.vm {
+        // An unknown VM gives the same result as one of another project.
+        let owner = find::vm(&fold.state, vm).ok().and_then(|vm| fold.state.project_of_vm(vm));
+        ids.retain(|id| Some(*id) == owner);
+    }
+    Ok(List { applied_seq: fold.head.seq, items: views(reader, &fold.state, ids, query.objects.unwrap_or(true)) })
+}
+
+pub async fn objects(
+    reader: &FilteredReader,
+    name: &str,
+    query: &ReadQuery,
+) -> Result<List<ProjectObjectView>, Problem> {
+    let project = show(reader, name, query).await?;
+    Ok(List { applied_seq: project.applied_seq, items: project.item.objects })
 }
 
 pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<ProjectView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     // `views` checks the caller's current role, which a past state does not have.
     let id = find_project(Caller::Root, &fold.state, name)?;
-    let item = views(reader, &fold.state, vec![id]).pop();
+    let item = views(reader, &fold.state, vec![id], true).pop();
     Ok(Item { applied_seq: fold.head.seq, item: item.ok_or_else(|| find_stored::missing(EntityKind::Project, name))? })
 }
 
-fn views(reader: &FilteredReader, state: &State, mut ids: Vec<ProjectId>) -> Vec<ProjectView> {
+fn views(reader: &FilteredReader, state: &State, mut ids: Vec<ProjectId>, with_objects: bool) -> Vec<ProjectView> {
     let current = reader.host.member.fold();
     let role_on = |id: ProjectId| {
         let caller = reader.caller.on(&current.state, state.project_scope(id));
@@ -56,8 +71,11 @@ fn views(reader: &FilteredReader, state: &State, mut ids: Vec<ProjectId>) -> Vec
     }
     let view = |(id, usage): (ProjectId, QuotaUsage)| {
         let (name, project) = (state.project_name(id)?, state.projects.get(&id).cloned().unwrap_or_default());
-        let mut objects: Vec<_> = state.objects_of(id).filter_map(|object| object_view(state, object)).collect();
-        objects.sort();
+        let mut objects: Vec<ProjectObjectView> = Vec::new();
+        if with_objects {
+            objects.extend(state.objects_of(id).filter_map(|object| object_view(state, object)));
+            objects.sort();
+        }
         let clusters = state.project_clusters(id);
         Some(ProjectView {
             id: id.0,
