@@ -223,6 +223,13 @@ class Projects(unittest.TestCase):
         disks = [it for it in self.zephyr.items("disks") if "zephyr-deleted" in it["vms"]]
         self.assertEqual([it["storage"] for it in disks], ["shared"])
 
+    def test_the_project_of_root_filters_the_backups_but_is_only_the_target_of_a_restore(self) -> None:
+        listed = json.loads(site().cli("--project apollo -o json backup list"))["items"]
+        self.assertEqual([it["vm"] for it in listed], ["apollo", "apollo-deleted"])
+        site().cli("project create heir --cluster Default --domain shared --network default --repository vault")
+        site().cli("--project heir backup restore apollo-deleted --as inherited")
+        self.assertEqual(names_in("vms?project=heir"), {"inherited"})
+
     def test_a_restore_follows_a_renamed_cluster_and_rejects_a_deleted_one(self) -> None:
         for line in (
             "cluster create old --isolated",

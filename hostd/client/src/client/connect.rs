@@ -32,6 +32,7 @@ pub enum Options {
 }
 
 /// One socket or server at which hostd may be reached.
+#[derive(Clone)]
 pub struct Endpoint {
     http: reqwest::Client,
     base: Url,
@@ -87,6 +88,12 @@ impl Endpoint {
 
     pub(super) fn select_project(&mut self, project: &str) {
         self.base.query_pairs_mut().clear().append_pair(hostd_api::project::PROJECT_PARAMETER, project);
+    }
+
+    pub(super) fn without_project(&self) -> Endpoint {
+        let mut endpoint = self.clone();
+        endpoint.base.set_query(None);
+        endpoint
     }
 
     pub(super) fn has_dns_name(&self) -> bool {

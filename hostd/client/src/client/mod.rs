@@ -88,6 +88,11 @@ impl Client {
         self
     }
 
+    /// A copy whose requests select no project.
+    pub fn without_project(&self) -> Client {
+        Client { endpoints: self.endpoints.iter().map(Endpoint::without_project).collect(), ..*self }
+    }
+
     /// Makes reads return the state as of `at`. Only resources with a history can be read.
     pub fn reading_at(self, at: Option<At>) -> Client {
         Client { read_options: ReadOptions { at }, ..self }

@@ -41,7 +41,9 @@ pub async fn find(reader: &Reader, query: &NewestBackupQuery) -> Result<List<Bac
     };
     let (mut backups, mut files, mut conflicts) = (Vec::new(), BTreeSet::new(), Vec::new());
     for repository in &repositories {
-        backups.extend(restore::list(reader, repository, &BackupQuery { vm: Some(vm.to_string()) }).await?.items);
+        backups.extend(
+            restore::list_restorable(reader, repository, &BackupQuery { vm: Some(vm.to_string()) }).await?.items,
+        );
         let (name, access) = worker::open(&reader.host, repository).await?;
         let Response::SiteFiles(names) = worker::call(&access, Operation::SiteList).await? else {
             return Err(worker::unexpected_response());

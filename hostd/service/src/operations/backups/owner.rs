@@ -43,6 +43,12 @@ impl VisibleBackups {
         Ok(VisibleBackups { repository, access, projects })
     }
 
+    /// Also applies the selected project to a caller with a role on the site.
+    pub(super) fn in_selected_project(self, state: &State) -> Self {
+        let projects = self.projects.or_else(|| selected().map(|project| vec![global_id(state, project.0)]));
+        VisibleBackups { projects, ..self }
+    }
+
     pub(super) async fn list(&self) -> Result<Vec<BackupInfo>, Problem> {
         let operation =
             self.projects.clone().map_or(Operation::List, |projects| Operation::ListOfProjects { projects });

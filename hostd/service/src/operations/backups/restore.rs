@@ -26,6 +26,20 @@ use crate::operations::{Reader, Writer};
 
 pub async fn list(reader: &Reader, repository: &str, query: &BackupQuery) -> Result<List<BackupView>, Problem> {
     let visible = VisibleBackups::open(&reader.host, reader.caller, Right::Look, repository).await?;
+    let visible = visible.in_selected_project(&reader.host.member.fold().state);
+    views(reader, visible, query).await
+}
+
+/// For a restore by a site admin, whose selected project is the target and need not own the backup.
+pub(super) async fn list_restorable(
+    reader: &Reader,
+    repository: &str,
+    query: &BackupQuery,
+) -> Result<List<BackupView>, Problem> {
+    views(reader, VisibleBackups::open(&reader.host, reader.caller, Right::Look, repository).await?, query).await
+}
+
+async fn views(reader: &Reader, visible: VisibleBackups, query: &BackupQuery) -> Result<List<BackupView>, Problem> {
     let (mut backups, name) = (visible.list().await?, visible.repository);
     let fold = reader.host.member.fold();
     if let Some(vm) = &query.vm {

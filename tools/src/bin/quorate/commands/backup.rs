@@ -146,7 +146,9 @@ pub async fn list(
 }
 
 async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failure> {
-    let (backups, failure) = list(context, Some(args.vm.clone()), args.repository.clone()).await?;
+    // --project is the target, and the backup may be that of a deleted project.
+    let unscoped = Context { client: context.client.without_project(), project: None, ..*context };
+    let (backups, failure) = list(&unscoped, Some(args.vm.clone()), args.repository.clone()).await?;
     failure.map_or(Ok(()), Err)?;
     let existing = match context.client.get::<Item<VmView>>(&["v1", "vms", &args.vm], &()).await {
         Err(error) if error.is_not_found() => None,
