@@ -3,6 +3,7 @@
 use dwh::database::Database;
 use dwh::report::Period;
 use dwh::tally::DAY_MS;
+use hostd_api::report::ReportKind;
 use serde_json::json;
 use statemachine::HostId;
 use statemachine::command::{Actor, Command, StorageCommand, StorageReport, UserChange};
@@ -12,7 +13,7 @@ use uuid::Uuid;
 
 use super::log::{Log, site};
 use super::postgres::Postgres;
-use super::{block_on, merged, rows_of};
+use super::{block_on, merged, reports, rows_of};
 
 /// `own` fills by 10 GiB in a day. The domain `gone` and the user `bob` are removed again.
 fn changed_site() -> Log {
@@ -69,6 +70,11 @@ fn an_upgraded_warehouse_has_each_existing_domain_and_user_once() {
             let expected =
                 json!([["data", "shared", null, null, null], ["own", "local", "102400 MiB", "50.0 % used", 5.0]]);
             assert_eq!(json!(rows), expected);
+            let storage = reports::report(database, ReportKind::Storage, period.to_ms, None).await;
+            let cells = reports::cells(&storage, &["name", "used_bytes", "growth_bytes_per_day", "full_in_days"]);
+            assert_eq!(cells, json!([["data", null, null, null], ["own", 50 * GIB, 10 * GIB, 5.0]]));
+            let capacity = reports::report(database, ReportKind::Capacity, period.to_ms, None).await;
+            assert_eq!(reports::values(&capacity, "used_percent"), [vec![40.0; 12], vec![50.0; 13]].concat());
             let users = "SELECT account, full_name FROM v1_users WHERE to_ms IS NULL AND removed = 0";
             assert_eq!(lines(database, users).await, ["alice@local Alice O'Hara"]);
         }

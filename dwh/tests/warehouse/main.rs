@@ -6,6 +6,7 @@ mod ovirt;
 mod postgres;
 mod program;
 mod projects;
+mod reports;
 mod statistics;
 mod unknown;
 

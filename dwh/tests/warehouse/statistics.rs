@@ -10,6 +10,7 @@ use dwh::report::Period;
 use dwh::rows::{CompletedPeriods, HostHourRow, HostRow, Rows, VmHourRow, VmRow};
 use dwh::tally::{Class, DAY_MS, HOUR_MS};
 use hostd_api::chart::{ChartSubject, HistoryQuery};
+use hostd_api::report::ReportKind;
 use hostd_api::sample::{CpuTimes, DiskSample, HostSample, SAMPLE_PERIOD_MS, Sample, VcpuSample, VmSample};
 use hostd_api::usage::Span;
 use proptest::prelude::*;
@@ -20,7 +21,7 @@ use statemachine::{BootId, Epoch, VmId};
 use uuid::Uuid;
 
 use super::postgres::Postgres;
-use super::{block_on, open, site};
+use super::{block_on, open, reports, site};
 
 const HOST: u64 = 5;
 const KEEP: Retention = Retention { minutes_ms: 50 * HOUR_MS, hours_ms: 60 * DAY_MS, days_ms: 1826 * DAY_MS };
@@ -380,6 +381,29 @@ fn an_hour_with_two_statuses_counts_once_in_reports() {
             (&capacity[0]["cpu_percent"], percent / 2.0),
         ] {
             assert!((reported.as_f64().expect("a number") - expected).abs() < 0.1, "{reported}, not {expected}");
+        }
+    });
+}
+
+#[test]
+fn usage_is_reported_after_its_hours_have_expired() {
+    let (begin, home) = (20_000 * DAY_MS, tempfile::tempdir().expect("a directory"));
+    let (mut world, mut meter) = (World::new(begin), Meter::new(HOST));
+    let samples: Vec<Sample> = (0..241).map(|_| world.sample()).collect();
+    let (ran_ms, measured_ms) = direct(&samples[..240]);
+    let metered: Vec<MeteredMinute> = samples.into_iter().flat_map(|sample| meter.take(sample)).collect();
+    block_on(async {
+        let database = open(home.path()).await;
+        write(&database, &metered).await;
+        was_up(&database, begin, 1).await;
+        named(&database).await;
+        database.aggregate(begin + 90 * DAY_MS, KEEP).await.expect("aggregated");
+        assert_eq!(database.query("SELECT COUNT(*) FROM vm_hour").await.expect("readable")[1], ["0"]);
+        let usage = reports::report(&database, ReportKind::Usage, begin + 90 * DAY_MS, None).await;
+        for percent in
+            [usage.rows[0]["cpu_percent"].as_f64().expect("a number"), reports::values(&usage, "cpu_percent")[0]]
+        {
+            assert!((percent - 100.0 * ran_ms / measured_ms as f64).abs() < 0.1, "{percent}");
         }
     });
 }

@@ -4,11 +4,15 @@ These tests need a site of their own: tools/tests/admission/run BINARIES project
 """
 
 import contextlib
+import csv
 import functools
 import http.client
 import itertools
 import json
+import os
 import re
+import sqlite3
+import subprocess
 import unittest
 from collections.abc import Iterator
 from typing import Any
@@ -139,6 +143,7 @@ def read_paths(owner: Member) -> Iterator[str]:
                 yield route.format(**dict(zip(keys, values, strict=True)))
     yield from (EVENTS, "/v1/events?from=state", "/v1/vms?search=name=*", "/v1/search/vms?search=name=*")
     yield from (f"/v1/newest-backup?vm_id={vm}" for vm in owner.ids["vm"])
+    yield from (f"/v1/{it}?q={owner.name}&sort=name&limit=9" for it in ("vms", "disks", "backup-coverage"))
     yield f"/v1/vms?project={owner.ids['project'][0]}"
     yield from (link["href"] for link in as_admin(f"GET {OVIRT}")["link"] if "?" not in link["href"])
 
@@ -173,6 +178,53 @@ class Projects(unittest.TestCase):
         self.assertEqual((site().dir / "apollo.copy").read_bytes(), (site().dir / "apollo.raw").read_bytes())
         metric = 'quorate_project_quota{kind="limit",project="apollo",resource="vcpus"} 32'
         self.assertIn(metric, call(site().token, "GET /metrics")[1])
+
+    def test_a_page_and_its_total_have_only_the_objects_of_the_project(self) -> None:
+        for number in (10, 9, 100):
+            self.apollo.cli(f"disk create apollo-page{number} --size 1MiB")
+        self.zephyr.cli("disk create zephyr-page1 --size 1MiB")
+        request = "GET /v1/disks?q=page&filter=content:data,vms:&sort=name&offset=1&limit=1&consistency=linearizable"
+        for page in (json.loads(self.apollo.call(request)[1]), as_admin(f"{request}&project=apollo")):
+            self.assertEqual(([it["name"] for it in page["items"]], page["total"]), (["apollo-page10"], 3))
+        self.assertEqual(as_admin(request)["total"], 4)
+        self.assertNotIn("total", as_admin("GET /v1/disks"))
+        self.assertEqual(self.apollo.call("GET /v1/disks?limit=1&limits=1")[0], 400)
+        summary = json.loads(self.apollo.call("GET /v1/backup-summary")[1])["item"]
+        self.assertEqual(summary["coverage"], [{"coverage": "unscheduled", "vms": len(self.apollo.items("vms"))}])
+
+    def test_the_row_of_a_vm_without_an_agent_has_its_address(self) -> None:
+        (address,) = site().show("vm show apollo")["addresses"]
+        self.assertIn(f'"addresses":["{address["ip"]}"]', self.apollo.call("GET /v1/rows")[1])
+
+    def test_reports_come_from_the_warehouse_of_another_host_and_omit_the_other_project(self) -> None:
+        with self.assertRaisesRegex(AssertionError, "no host has a responding data warehouse"):
+            self.apollo.cli("report uptime")
+        database = site().dir / "dwh.db"
+        options = [f"--database=sqlite:{database}", f"--socket={site().dir}/n1/run/hostd.sock"]
+        dwhd = self.enterContext(subprocess.Popen([f"{os.environ['QUORATE_PROGRAMS']}/dwhd", *options]))
+        self.addCleanup(dwhd.kill)
+        until("dwhd is up to date", lambda: '"lag":null' in self.apollo.call("GET /v1/reports/uptime")[1])
+
+        names = sorted({"apollo-deleted", *names_in("vms?project=apollo")})
+        for rows in (
+            json.loads(self.apollo.cli("-o json report uptime")),
+            json.loads(site().cli("report uptime --project apollo -o json")),
+            csv.DictReader(self.apollo.cli("report uptime --from 1h -o csv").splitlines()),
+            csv.DictReader(self.apollo.call("GET /v1/reports/uptime/csv")[1].splitlines()),
+        ):
+            self.assertEqual([it["name"] for it in rows], names)
+        for report in ("uptime", "changes", "backups", "projects"):
+            self.assertIn("zephyr", json.dumps(as_admin(f"GET /v1/reports/{report}")))
+            text = self.apollo.cli(f"report {report}")
+            self.assertEqual(("apollo" in text, "zephyr" in text), (True, False), text)
+        statuses = {"hosts": 403, "capacity": 403, "storage/csv": 403, "usage": 200, "uptime?project=zephyr": 404}
+        statuses |= {"nosuch": 404, "uptime?from=2999-01-01T00:00:00Z": 400, "uptime?from=yesterday": 400}
+        self.assertEqual({it: self.apollo.call(f"GET /v1/reports/{it}")[0] for it in statuses}, statuses)
+
+        with contextlib.closing(sqlite3.connect(database, timeout=TIMEOUT_S)) as writer:
+            writer.execute("BEGIN IMMEDIATE")
+            self.apollo.cli("security-group create apollo-late")
+            self.assertIn("has not recorded the latest events", self.apollo.cli("report changes 2>&1"))
 
     def test_live_streams_omit_the_other_project(self) -> None:
         for number, path in enumerate(("/v1/rows", "/v1/events?from=state")):

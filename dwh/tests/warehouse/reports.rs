@@ -1,0 +1,95 @@
+//! The reports of the API, against values computed by hand, in SQLite and PostgreSQL.
+
+use dwh::database::Database;
+use dwh::entity;
+use dwh::tally::{HOUR_MS, MINUTE_MS};
+use hostd_api::report::{ReportKind, ReportRequest, ReportView};
+use serde_json::{Value, json};
+use sqlx::AssertSqlSafe;
+use statemachine::ProjectId;
+use statemachine::command::{Command, ProjectChange, ProjectCommand, VmChange};
+use statemachine::project::OwnedObject;
+use statemachine::state::{MachineType, RunStrategy, VmSpec};
+
+use super::block_on;
+use super::inventory::upgraded;
+use super::log::Log;
+use super::postgres::Postgres;
+
+pub async fn report(database: &Database, kind: ReportKind, to_ms: i64, projects: Option<Vec<ProjectId>>) -> ReportView {
+    database.report(&ReportRequest { kind, from_ms: 0, to_ms, count: 10, projects }, None).await.unwrap()
+}
+
+pub fn cells(report: &ReportView, columns: &[&str]) -> Value {
+    report.rows.iter().map(|row| columns.iter().map(|it| row[*it].clone()).collect::<Value>()).collect()
+}
+
+pub fn values(report: &ReportView, metric: &str) -> Vec<f64> {
+    report.series.iter().filter(|it| it.metric == metric).flat_map(|it| &it.points).map(|it| it.value).collect()
+}
+
+/// `blog` owns a stopped VM from 1:00 to 3:00, and `shop` from then on. Each renames it. The host of `db` is lost at
+/// 5:00.
+fn moved_vm() -> Log {
+    let (mut log, machine) = (Log::new(), MachineType::QBios1);
+    let spec = VmSpec { vcpus: 2, memory_mib: 512, machine, cdroms: vec![String::new()], ..VmSpec::default() };
+    log.root(Command::VmDefine { name: "web".to_owned(), cluster: None, spec, run_strategy: RunStrategy::Manual });
+    let vm = log.fold.state.vm_by_name("web").unwrap().0;
+    for (name, hour) in [("blog", 1), ("shop", 3)] {
+        log.now_ms = hour * HOUR_MS.unsigned_abs();
+        let clusters = Some(log.fold.state.clusters.iter().map(|(id, _)| *id).collect());
+        let change = ProjectChange { clusters, ..ProjectChange::default() };
+        log.root(ProjectCommand::Create { name: name.to_owned(), change }.into());
+        let project = log.fold.state.project_by_name(name);
+        log.root(ProjectCommand::Assign { objects: vec![OwnedObject::Vm(vm)], project }.into());
+        log.root(Command::VmChange {
+            vm,
+            change: VmChange { name: Some(format!("{name}-vm")), ..VmChange::default() },
+        });
+    }
+    log.now_ms = 5 * HOUR_MS.unsigned_abs();
+    log.as_leader(Command::HostLost { host: log.hosts()[1] });
+    log
+}
+
+#[test]
+fn a_project_gets_only_the_time_and_the_name_of_its_ownership() {
+    let (log, home, server) = (moved_vm(), tempfile::tempdir().unwrap(), Postgres::start());
+    let (state, end_ms) = (&log.fold.state, 6 * HOUR_MS);
+    let vm = entity::vm(state.vm_by_name("shop-vm").unwrap().0.0);
+    block_on(async {
+        for url in [format!("sqlite:{}/dwh.db", home.path().display()), server.url()] {
+            let database = upgraded(&url, &log).await;
+            let site = report(&database, ReportKind::Uptime, end_ms, None).await;
+            assert_eq!(
+                cells(&site, &["name", "up_s", "missing_s"]),
+                json!([["db", 17_000, 3600.0], ["shop-vm", 0, 0.0]])
+            );
+            assert_eq!(values(&site, "up_percent"), [vec![100.0; 19], vec![0.0; 4]].concat(), "from 0:15 to 6:00");
+
+            let pool = sqlx::AnyPool::connect(&url).await.unwrap();
+            for (minute, cpu) in [(60, 99), (61, 10), (180, 30), (181, 70)] {
+                let row = format!("{}, {vm}, 99, 60000, {cpu}", minute * MINUTE_MS);
+                let insert = format!("INSERT INTO vm_minute (at_ms, vm, epoch, ms, cpu) VALUES ({row})");
+                sqlx::query(AssertSqlSafe(insert)).execute(&pool).await.unwrap();
+            }
+            for (name, other, seconds, mean, points) in
+                [("blog", "shop", 7200, 20.0, vec![10.0, 30.0]), ("shop", "blog", 10_800, 70.0, vec![70.0])]
+            {
+                let of = |kind| report(&database, kind, end_ms, Some(vec![state.project_by_name(name).unwrap()]));
+                let (vm_name, usage) = (format!("{name}-vm"), of(ReportKind::Usage).await);
+                assert_eq!(cells(&of(ReportKind::Uptime).await, &["name", "resting_s"]), json!([[vm_name, seconds]]));
+                assert_eq!(cells(&usage, &["name", "cpu_percent"]), json!([[vm_name, mean]]));
+                assert_eq!(values(&usage, "cpu_percent"), points);
+                assert_eq!(cells(&of(ReportKind::Projects).await, &["project"]), json!([[name]]));
+                let changes = of(ReportKind::Changes).await;
+                let csv = changes.csv();
+                assert!(csv.contains(&vm_name) && !csv.contains(other) && !csv.contains("VmDefined"), "{csv}");
+                assert_eq!(values(&changes, "changes").iter().sum::<f64>() as usize, changes.rows.len());
+            }
+            for (kind, name, _) in ReportKind::ALL.iter().filter(|(kind, ..)| kind.supports_projects()) {
+                assert!(report(&database, *kind, end_ms, Some(Vec::new())).await.rows.is_empty(), "{name}");
+            }
+        }
+    });
+}
