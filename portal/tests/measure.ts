@@ -1,10 +1,11 @@
-// measure PROGRAMS VMS TABS HOSTS: benchmarks a large site in a browser. Prints the cost of the first page load, the search latencies,
-// and the effect of many open tabs on commit latency.
+// measure PROGRAMS VMS TABS HOSTS: benchmarks a large site, with two disks for each VM, in a browser. Prints the cost of the first page
+// load, the search latencies, the time to open each list, and the effect of many open tabs on commit latency.
 
-import { rmSync } from "node:fs";
+import { mkdirSync, rmSync } from "node:fs";
 import type { RequestOptions } from "node:https";
 import { join } from "node:path";
-import type { Page } from "playwright-core";
+import { setTimeout as delay } from "node:timers/promises";
+import type { Page, Request } from "playwright-core";
 import { launch, visit } from "./browser.ts";
 import { Site } from "./site.ts";
 
@@ -14,15 +15,32 @@ const HOSTS = Number(process.argv[4] ?? 500);
 /** The voters and their replacements. One machine cannot run the other hosts, so they join and are then stopped. */
 const HOSTS_UP = 7;
 const CLIENTS = 8;
-const COMMITS = 400;
+/** Longer than the interval at which an open page reads a long list again. */
+const COMMITS_MS = 30_000;
+/** Fewer than the jobs that a site accepts at a time. */
+const DISKS_PER_BATCH = 100;
+const JOB_POLL_MS = 100;
 const ROUNDS = 9;
 const SETTLE_MS = 1_000;
 const SEARCHES = ["name=machine-1* and status=down and tag=prod", "name=*", "memory>1GiB or host=n1", "not name=*7*", "19999"];
+const API_PAGES = [
+  "disks?sort=name",
+  "disks?sort=-bytes&q=disk-19",
+  "disks?filter=content:iso",
+  "vms?sort=name",
+  "backup-coverage?sort=name",
+];
+const LISTS = [
+  ...["/vms", "/templates", "/pools", "/instance-types", "/affinity-groups", "/disks", "/images", "/storage", "/storage/data/disks"],
+  ...["/backups", "/networks", "/security-groups", "/inbound-access", "/hosts", "/clusters", "/clusters/Default/vms"],
+  ...["/tasks", "/events", "/people", "/projects"],
+];
 
 const site = await Site.create();
 const browser = await launch();
 try {
   const token = site.first.quorate("token", "create", "--purpose", "admin").trim();
+  await createDisks(token);
   let joined = site.hosts.length;
   const joinUpTo = async (last: number) => {
     while (joined < last) {
@@ -38,13 +56,16 @@ try {
   };
   await joinUpTo(Math.min(HOSTS, HOSTS_UP));
   await Promise.all(Array.from({ length: CLIENTS }, () => joinUpTo(HOSTS)));
-  const create = (name: string) => post("/v1/vms", token, { name, spec: { kernel: site.image("kernel"), vcpus: 2, memory_mib: 2048 } });
+  const create = (number: number) => {
+    const disks = ["root", "data"].map((id, index) => ({ id, path: `disk:disk-${2 * number - index}` }));
+    return post("/v1/vms", token, { name: `machine-${number}`, spec: { kernel: site.image("kernel"), vcpus: 2, memory_mib: 2048, disks } });
+  };
   let next = 0;
   await Promise.all(
     Array.from({ length: CLIENTS }, async () => {
       while (next < VMS) {
         const number = (next += 1);
-        await create(`machine-${number}`);
+        await create(number);
         if (number % 10 === 0) await post(`/v1/vms/machine-${number}/metadata`, token, { add_tags: ["prod"] }, "PATCH");
       }
     }),
@@ -61,6 +82,9 @@ try {
     const { items } = (await site.first.request("GET", path, {}, bearer(token))) as unknown as { items: unknown[] };
     const times = await repeat(() => timed(() => site.first.request("GET", path, {}, bearer(token))));
     console.log(`API search "${search}", ${items.length} matches: ${times}`);
+  }
+  for (const query of API_PAGES) {
+    console.log(`API page ${query}: ${await repeat(() => timed(() => totalOf(`/v1/${query}&limit=50`, token)))}`);
   }
 
   const open = async (page: Page) => {
@@ -91,24 +115,66 @@ try {
   await page.getByRole("navigation").getByText("Hosts").click();
   await painted(page, "/hosts/n2");
   console.log(`host list: ${ms(performance.now() - clicked)}`);
-  await page.goBack();
-
-  const baseline = await commits(token);
-  // Open the tabs sequentially, because the browser shares the CPUs with the hosts.
-  for (let tabs = 0; tabs < TABS; tabs += 1) {
-    await open(await page.context().newPage());
+  for (const path of LISTS) {
+    const times = await repeat(() => timed(() => openList(page, path)));
+    console.log(`${path}, ${await page.locator("main tbody tr").count()} rows: ${times}`);
   }
+  await page.goto("about:blank");
+
+  const before = await commits(token);
+  // Open the tabs sequentially, because the browser shares the CPUs with the hosts.
+  const paths = ["/", ...LISTS];
+  for (let tab = 0; tab < TABS; tab += 1) await openList(await page.context().newPage(), paths[tab % paths.length] ?? "/");
   const loaded = await commits(token);
-  console.log(`commits, p50 and p99: ${baseline.map(ms).join(" and ")}; with ${TABS} open pages ${loaded.map(ms).join(" and ")}`);
+  await page.context().close();
+  // The second baseline shows how much of the difference is noise.
+  const after = await commits(token);
+  const show = (times: number[]) => times.map((time) => `${time.toFixed(2)} ms`).join(" and ");
+  const slowdown = (200 * (loaded[0] ?? 0)) / ((before[0] ?? 0) + (after[0] ?? 0)) - 100;
+  console.log(`commits, p50 and p99: ${show(before)}; with ${TABS} open pages ${show(loaded)}; after closing them ${show(after)}`);
+  console.log(`slowdown of p50: ${slowdown.toFixed(0)} %`);
 } finally {
   await browser.close();
   await site.close();
 }
 
+async function createDisks(token: string): Promise<void> {
+  const path = join(site.dir, "data");
+  mkdirSync(path);
+  await post("/v1/storage", token, { name: "data", place: { shared: { path } } });
+  for (let number = 1; number <= 2 * VMS; number += 1) {
+    await post("/v1/disks", token, { name: `disk-${number}`, storage: "data", bytes: 2 ** 20, allocation: "sparse" });
+    if (number % DISKS_PER_BATCH !== 0 && number < 2 * VMS) continue;
+    while ((await totalOf("/v1/disks?filter=status:Locked&limit=0&consistency=linearizable", token)) > 0) await delay(JOB_POLL_MS);
+    if (number % (50 * DISKS_PER_BATCH) === 0) console.log(`${number} disks`);
+  }
+}
+
+async function totalOf(path: string, token: string): Promise<number> {
+  const { total, detail } = (await site.first.request("GET", path, {}, bearer(token))) as unknown as { total?: number; detail?: string };
+  if (total === undefined) throw new Error(`${path}: ${detail}`);
+  return total;
+}
+
+/** Loads a page, and waits until it has painted its heading and every response that it has requested, except streams. */
+async function openList(page: Page, path: string): Promise<void> {
+  const pending = new Set<Request>();
+  const add = (request: Request) => /\/v1\/(?!rows|events(?!.*follow=false))/.test(request.url()) && pending.add(request);
+  const remove = (request: Request) => pending.delete(request);
+  await page.goto(site.first.url + path, { waitUntil: "commit" });
+  page.on("request", add).on("requestfinished", remove).on("requestfailed", remove);
+  do {
+    await page.waitForFunction(() => document.querySelector("main h1") && !document.querySelector("main")?.innerText.includes("Loading"));
+    await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => setTimeout(done))));
+  } while (pending.size > 0);
+  page.off("request", add).off("requestfinished", remove).off("requestfailed", remove);
+}
+
 /** Returns the p50 and p99 commit latency in ms. */
 async function commits(token: string): Promise<number[]> {
   const latencies: number[] = [];
-  for (let commit = 0; commit < COMMITS; commit += 1) {
+  const end = performance.now() + COMMITS_MS;
+  for (let commit = 0; performance.now() < end; commit += 1) {
     const started = performance.now();
     await post("/v1/vms/machine-1", token, { spec: { vcpus: 1 + (commit % 4) } }, "PATCH");
     latencies.push(performance.now() - started);
