@@ -10,6 +10,7 @@ import { button, visit } from "./browser.ts";
 import { BASE, certify, CLIENT, Provider, READER, Slapd } from "./directories.ts";
 import { noKvm, start, typewriter } from "./guest.ts";
 import { Site, until } from "./site.ts";
+import { cellOf, enabledActions, rowNames, rowOf } from "./table.ts";
 
 type Row = Record<string, unknown>;
 
@@ -21,7 +22,6 @@ before(async () => {
 
 after(() => admin.close("admin-objects"));
 
-const card = (name: string) => admin.page.getByRole("region", { name, exact: true });
 const named = (command: string, name: string) => admin.json<Row[]>(command).find((it) => it.name === name);
 const pick = (row: Row | undefined, ...keys: string[]) => keys.map((key) => row?.[key]);
 /** The kernel does not exist, so the VM never runs. */
@@ -53,7 +53,7 @@ test("an affinity group is created, edited and deleted", async () => {
   await admin.submit();
   const edited = ["Default", "together", "prefer-together", 20, ["n1"], ["dns2", "dns3"]];
   assert.deepEqual(definition("resolvers"), edited, "a concurrent change of another field is kept");
-  await card("resolvers").getByText("Satisfied").waitFor();
+  await rowOf(admin.page, "resolvers").getByText("Satisfied").waitFor();
   await admin.choose("resolvers", "Delete");
   await admin.submit();
   assert.deepEqual(admin.json("affinity list"), []);
@@ -63,11 +63,11 @@ test("a violated affinity rule is shown with its VM", { skip: noKvm() }, async (
   start(admin.site, admin.site.first, "web1", typewriter());
   admin.cli("affinity create avoid --hosts prefer-apart --vm web1 --host n1");
   await admin.open("/affinity-groups");
-  await card("avoid").getByText("Violated").waitFor();
-  await card("avoid").getByText("web1 runs on n1, but the host is in the group.").waitFor();
+  await rowOf(admin.page, "avoid").getByText("Violated").waitFor();
+  await rowOf(admin.page, "avoid").getByText("web1 runs on n1, but the host is in the group.").waitFor();
   await admin.inspectPage("affinity groups");
   admin.cli("vm stop web1 --power-off --wait");
-  await card("avoid").getByText("Satisfied").waitFor();
+  await rowOf(admin.page, "avoid").getByText("Satisfied").waitFor();
 });
 
 test("a pool is created, edited and deleted, and a user with a role on it takes a VM", async () => {
@@ -88,7 +88,7 @@ test("a pool is created, edited and deleted, and a user with a role on it takes 
   await admin.fill({ "Number of VMs": "2", Stateless: false });
   await admin.submit();
   assert.deepEqual(definition(), ["gold@1", 2, 0, false]);
-  await until("the pool is filled", async () => assert.equal(await card("lab").getByRole("link").count(), 2));
+  await until("the pool is filled", async () => assert.equal(await cellOf(admin.page, "lab", "Available").getByRole("link").count(), 2));
   await admin.inspectPage("pools");
 
   admin.cli("user create student");
@@ -104,9 +104,7 @@ test("a pool is created, edited and deleted, and a user with a role on it takes 
   await student.context.close();
 
   admin.cli("pool take lab");
-  await card("lab")
-    .getByText(/^Available\s*None$/)
-    .waitFor();
+  await cellOf(admin.page, "lab", "Available").getByText("None").waitFor();
   await admin.click("Allocate VM");
   await admin.expectError(null, /all its VMs are taken; an admin can raise/);
   await admin.inspect("take");
@@ -219,13 +217,13 @@ test("API tokens are shown once, have the chosen rights and lifetime, and are re
 
   await page.getByText("Acts as robot@local").waitFor();
   assert.ok(!(await page.content()).includes(grafana));
-  await admin.choose(`Token ${String(id)}`, "Revoke");
+  await admin.choose(`Token ${String(id)} (grafana)`, "Revoke");
   await admin.submit();
   assert.equal(listed().status, "revoked");
   assert.match((await sessionOf(grafana)).type ?? "", /unauthenticated/);
-  await page.getByText("grafana").waitFor({ state: "detached" });
+  await rowOf(page, /grafana/).waitFor({ state: "detached" });
   await page.getByLabel("Show sessions and invalid tokens").check();
-  await page.getByText("Operator · revoked").waitFor();
+  await rowOf(page, /Operator.*Revoked/).waitFor();
 });
 
 test("an LDAP directory and an OpenID Connect provider are added, filtered, tested and deleted", async (t) => {
@@ -314,8 +312,8 @@ test("a viewer reads the administration pages, and is offered no change", async 
   for (const [name, control] of Object.entries(pages)) {
     await page.getByRole("navigation").getByRole("link", { name }).click();
     assert.ok(await button(page, control).isDisabled(), control);
-    if (name === "Affinity groups") await page.getByRole("region", { name: "viewed" }).waitFor();
-    assert.equal(await page.getByRole("button", { name: /^Actions for/ }).count(), 0, name);
+    if (name === "Affinity groups") await rowOf(page, "viewed").waitFor();
+    for (const row of await rowNames(page)) assert.deepEqual(await enabledActions(page, row), [], row);
   }
   assert.deepEqual(consoleErrors(), []);
   await context.close();

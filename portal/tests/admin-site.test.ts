@@ -16,6 +16,7 @@ import { Admin } from "./admin.ts";
 import { Bmc, BMC_PASSWORD } from "./bmc.ts";
 import { button } from "./browser.ts";
 import { until } from "./site.ts";
+import { cellOf, rowOf } from "./table.ts";
 
 let admin: Admin;
 /** The upgrade command of each host waits for the file `result`, and exits with its content. */
@@ -144,7 +145,7 @@ test("a webhook is created with a secret that is shown once, resends events, and
   const [webhook] = admin.json<Record<string, unknown>[]>("webhook list");
   assert.deepEqual([webhook?.name, webhook?.url, webhook?.kinds], ["chat", `${origin}/...`, ["ClusterCreated"]]);
 
-  await admin.page.getByText(/^next delivery starts after seq \d+$/).waitFor();
+  await cellOf(admin.page, "chat", "Resumes after seq").getByText(/^\d+$/).waitFor();
 
   admin.cli("cluster create later");
   const { path, body, signature } = await until("the event arrives", () => received[0] ?? assert.fail());
@@ -247,7 +248,7 @@ test("a fence device is created, tested, edited and deleted, and switches the ho
   await admin.submit();
   assert.deepEqual(devices(), [{ ...device, order: 2 }]);
   await admin.click("Test fence devices");
-  await admin.dialog.getByText("bmc Passed").waitFor();
+  await rowOf(admin.dialog, "bmc").getByText("Passed").waitFor();
   await admin.inspect("fence test");
   await admin.dismiss("Done");
   assert.ok(!(await page.content()).includes(BMC_PASSWORD));

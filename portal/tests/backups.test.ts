@@ -9,7 +9,7 @@ import { Admin } from "./admin.ts";
 import { button, visit } from "./browser.ts";
 import { noKvm } from "./guest.ts";
 import { until } from "./site.ts";
-import { rowOf } from "./table.ts";
+import { enabledActions, rowAction, rowOf } from "./table.ts";
 
 let admin: Admin;
 
@@ -26,7 +26,7 @@ after(() => admin.close("backups"));
 const backups = () => admin.json<Schema<"BackupView">[]>("backup list");
 const repositories = () => admin.json<Schema<"RepositoryView">[]>("repository list");
 const schedules = () => admin.json<Schema<"BackupScheduleView">[]>("backup schedule list");
-const row = (text: string | RegExp) => admin.page.locator(".entries > li").filter({ hasText: text });
+const row = (text: string | RegExp) => rowOf(admin.page, new RegExp(text));
 const openTab = (name: string) => admin.page.getByRole("navigation", { name: "Backups" }).getByRole("link", { name }).click();
 
 let backupName = "";
@@ -168,10 +168,8 @@ test("a drill of an empty disk fails with a screenshot, and drills are scheduled
 test("a viewer reads the backups, and can change nothing", async () => {
   const { page, context, consoleErrors } = await visit(admin.browser);
   await page.goto(`${admin.site.first.url}/backups/list#signin=${admin.cli("token create --purpose viewer").trim()}`);
-  await button(page, `Actions for ${backupName}`).click();
-  await page.getByRole("menuitem").first().waitFor();
-  assert.deepEqual(await page.getByRole("menuitem").allInnerTexts(), ["Show details"]);
-  await page.getByRole("menuitem").click();
+  assert.deepEqual(await enabledActions(page, backupName), ["Show details"]);
+  await rowAction(page, backupName, "Show details");
   await page
     .getByRole("dialog")
     .getByText(/^\/disks\//)

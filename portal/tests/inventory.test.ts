@@ -94,7 +94,7 @@ test("a custom role is created, granted on a data center, revoked and deleted", 
   assert.deepEqual(admin.json("role list --all"), [granted]);
   await admin.page.getByText("Data center Default").first().waitFor();
   await admin.inspectPage("users with a custom role");
-  await admin.click("Remove: Group support@local · helpdesk · Data center Default");
+  await admin.choose("Group support@local · helpdesk · Data center Default", "Remove");
   await admin.submit();
   await admin.choose("helpdesk", "Delete");
   await admin.submit();

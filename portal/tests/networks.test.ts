@@ -40,7 +40,7 @@ import { HEADER_BLOCKS, PACKET_BLOCK } from "./pcapng.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 import { bootFromFile, nameField } from "./vm-form.ts";
-import { rowOf, tableOf } from "./table.ts";
+import { cellOf, enabledActions, rowAction, rowNames, rowOf, tableOf } from "./table.ts";
 
 const PASSWORD = "a long test password";
 const PHONE = { width: 320, height: 640 };
@@ -73,7 +73,6 @@ const select = (within: Page | Locator, name: string) => within.getByRole("combo
 const checkbox = (within: Page | Locator, name: string) => within.getByRole("checkbox", { name, exact: true });
 const link = (within: Page | Locator, name: string) => within.getByRole("link", { name, exact: true });
 const heading = (page: Page, name: string) => page.getByRole("heading", { name, exact: true, level: 1 });
-const entry = (page: Page, name: string) => page.locator(".entries > li").filter({ has: link(page, name) });
 
 before(async () => {
   assert.deepEqual(Object.keys(networkInterfaces()), ["lo"], "run this file with portal/test, which creates a network namespace");
@@ -197,19 +196,21 @@ test("a network is created and edited, and the list shows other users' networks 
     encrypted: false,
     allow: ["192.0.2.0/28", "198.51.100.0/28"],
   });
-  await entry(page, "lab").getByText("10.231.1.0/24 · NAT · not encrypted").waitFor();
+  await rowOf(page, /^lab.*10\.231\.1\.0\/24/)
+    .getByText("NAT, not encrypted", { exact: true })
+    .waitFor();
 
-  await button(page, "Edit lab").click();
+  await rowAction(page, "lab", "Edit");
   assert.ok(await dialog.locator("[type=submit]").isDisabled(), "an unchanged form cannot be saved");
   await select(dialog, "Outbound NAT").selectOption("off");
   await select(dialog, "IPv6").selectOption("on");
   await textbox(dialog, "Allowed destinations").fill("");
   await submit(page, "quorate network set lab --nat off --ipv6 on --no-allow");
   assert.deepEqual(settings(), { subnet: "10.231.1.0/24", mtu: 1400, nat: false, encrypted: false, allow: [] });
-  await entry(page, "lab").getByText("10.231.1.0/24 · IPv6 · not encrypted").waitFor();
+  await rowOf(page, "lab").getByText("IPv6, not encrypted", { exact: true }).waitFor();
 
   quorate("network create default --subnet 10.231.2.0/24 --encrypt off");
-  await entry(page, "default")
+  await rowOf(page, "default")
     .getByText(`0 of ${showOverlay("default").total_addresses} addresses`)
     .waitFor();
   assert.deepEqual(consoleErrors(), []);
@@ -297,7 +298,7 @@ test("a VLAN network is created and edited, and shows its problem", async () => 
   await select(dialog, "Required").selectOption("on");
   await submit(page, "quorate network create lan20 --vlan 20 --uplink absent0 --uplink n1=absent1 --mtu 9000 --required on");
   assert.deepEqual(settings(), { vlan: 20, uplink: "absent0", host_uplinks: { n1: "absent1" }, mtu: 9000, required: true });
-  await entry(page, "lan20").getByText("Physical · VLAN 20 · absent0 · required").waitFor();
+  await rowOf(page, /^lan20.*Physical.*VLAN 20.*absent0.*required/).waitFor();
 
   await link(page, "lan20").click();
   await page.locator(".network-problem", { hasText: "absent1" }).waitFor();
@@ -314,7 +315,7 @@ test("a VLAN network is created and edited, and shows its problem", async () => 
 test("a bridge is adopted and checked, and its profiles and the MAC pool are edited", async () => {
   const { page, context, dialog, consoleErrors } = await open("/networks");
   const range = { first: "56:6f:00:00:00:00", last: "56:6f:00:00:00:0f" };
-  await button(page, "Edit MAC pool of Default").click();
+  await rowAction(page, "Default", "Edit");
   await textbox(dialog, "Address ranges").fill(`${range.first} - ${range.last}`);
   await submit(page, `quorate mac-pool set ${range.first}-${range.last} --cluster Default`);
   assert.deepEqual(showMacPool()?.ranges, [range]);
@@ -341,10 +342,10 @@ test("a bridge is adopted and checked, and its profiles and the MAC pool are edi
   await textbox(dialog, "Trunk").fill("10, 20-29");
   await textbox(dialog, "Name").fill("router");
   await submit(page, "quorate network profile set office router --filter vlan --trunk 10,20-29");
-  await button(page, "Edit default").click();
+  await rowAction(page, "default", "Edit");
   await select(dialog, "Filter").selectOption("mac");
   await submit(page, "quorate network profile set office default --filter mac");
-  await button(page, "Delete unused").click();
+  await rowAction(page, "unused", "Delete");
   await submit(page, "quorate network profile delete office unused");
   const trunk = [
     { first: 10, last: 10 },
@@ -352,7 +353,7 @@ test("a bridge is adopted and checked, and its profiles and the MAC pool are edi
   ];
   assert.deepEqual(showPhysical("office").profiles, { default: { filter: "mac", trunk: [] }, router: { filter: "vlan", trunk } });
 
-  const results = page.getByLabel("Check results").locator("tbody");
+  const results = tableOf(page, "Check results").locator("tbody").first();
   const { hosts } = (await (await response).json()) as NetworkCheck;
   assert.deepEqual(hosts, [{ host_name: "n1", peers: 0, problem: null }]);
   assert.match(await results.innerText(), /n1\s+0 hosts\s+No problem found/);
@@ -399,13 +400,13 @@ test("global search finds a network, whose addresses link to their VMs", async (
   await page.getByRole("combobox").fill("lab");
   await page.getByRole("option", { name: "Network lab" }).click();
   await heading(page, "lab").waitFor();
-  const rows = page.locator(".addresses tbody tr");
+  const rows = tableOf(page, "Addresses").locator("tbody");
   await link(rows, "db2").waitFor();
   await page.getByText(showOverlay("lab").ipv6_subnet ?? assert.fail("IPv6 is off"), { exact: true }).waitFor();
   await page.getByText("Address 10.231.1.50 on network lab assigned to NIC net0 of VM db1").waitFor();
   await page.getByLabel("VM, IP address, MAC address, host").fill("10.231.1.50");
   await link(rows, "db2").waitFor({ state: "detached" });
-  assert.match(await rows.innerText(), /db1\s+10\.231\.1\.50\s+fd[0-9a-f:]+\s+net0, (?:[0-9a-f]{2}:){5}[0-9a-f]{2}\s+db1\.lab\.internal/);
+  assert.match(await rows.innerText(), /db1\s+10\.231\.1\.50\s+fd[0-9a-f:]+\s+net0\s+(?:[0-9a-f]{2}:){5}[0-9a-f]{2}\s+db1\.lab\.internal/);
   await link(rows, "db1").click();
   await heading(page, "db1").waitFor();
   await openTab(page, "Hardware");
@@ -427,7 +428,7 @@ test("a security group is created, its rules are added and revoked, and its page
   await submit(page, "quorate security-group create web --no-outbound");
   assert.deepEqual(showGroup("web").rules, []);
   quorate("security-group create db");
-  await entry(page, "db").getByText("1 rule", { exact: true }).waitFor();
+  await cellOf(page, "db", "Rules").getByText("1", { exact: true }).waitFor();
   await assertAccessibleAndFits(page, "security groups");
 
   await link(page, "web").click();
@@ -444,7 +445,7 @@ test("a security group is created, its rules are added and revoked, and its page
   await select(dialog, "Protocol").selectOption("any");
   await select(dialog, "Destination").selectOption("group:db");
   await submit(page, "quorate security-group allow web out any to group db");
-  await button(page, "Revoke in tcp 8000-8099 from 192.0.2.0/24").click();
+  await rowAction(page, "in tcp 8000-8099 from 192.0.2.0/24", "Revoke");
   await submit(page, "quorate security-group revoke web in tcp 8000-8099 from 192.0.2.0/24");
   assert.deepEqual(showGroup("web").rules, [
     { direction: "in", protocol: "tcp", ports: { first: 443, last: 443 }, cidr: "192.0.2.0/24", group: null },
@@ -452,7 +453,7 @@ test("a security group is created, its rules are added and revoked, and its page
   ]);
 
   quorate("security-group allow web in udp");
-  await button(page, "Revoke in udp").waitFor();
+  await rowOf(page, "in udp").waitFor();
   const rows = await page.getByLabel("Rules", { exact: true }).locator("tbody tr").allInnerTexts();
   assert.deepEqual(
     rows.map((row) => row.replace(/\s+/g, " ").trim()),
@@ -608,7 +609,7 @@ test("the API address is set, a floating IP address is allocated and moved, and 
   await select(dialog, "VM").selectOption("db1");
   await select(dialog, "NIC").selectOption("net1");
   await submit(page, "quorate network floating create db1/net1 --network office");
-  await button(page, "Move 192.0.2.100").click();
+  await rowAction(page, "192.0.2.100", "Move");
   await select(dialog, "VM").selectOption("web1");
   await confirm(page, "quorate network floating attach 192.0.2.100 web1/net0");
   assert.deepEqual(listFloatingIps(), [["192.0.2.100", "web1", "net0"]]);
@@ -633,16 +634,47 @@ test("the API address is set, a floating IP address is allocated and moved, and 
   await context.close();
 });
 
+test("a project member allocates and deletes a floating IP address, and sees no others", async () => {
+  quorate("project create team --cluster Default --network office");
+  const { page, context, consoleErrors } = await signIn("tina", "admin --project team");
+  await link(page, "Inbound access").click();
+  await button(page, "Allocate floating IP").click();
+  await confirm(page, "quorate network floating create --network office");
+  await rowOf(page, "192.0.2.101").waitFor();
+  assert.deepEqual(await rowNames(page), ["192.0.2.101"]);
+  await rowAction(page, "192.0.2.101", "Delete");
+  await confirm(page, "quorate network floating delete 192.0.2.101");
+  assert.deepEqual([listFloatingIps(), consoleErrors()], [[["192.0.2.100", "web1", "net0"]], []]);
+  await context.close();
+  quorate("project delete team");
+});
+
+test("a bulk deletion names its security groups, and reports the one that is in use", async () => {
+  for (const name of ["old-10", "old-2"]) quorate(`security-group create ${name}`);
+  const { page, context, dialog } = await open("/security-groups");
+  for (const name of ["web", "old-10", "old-2"]) await rowOf(page, name).getByRole("checkbox").check();
+  await button(page, "Delete").click();
+  await dialog.waitFor();
+  assert.deepEqual(await dialog.getByRole("listitem").allInnerTexts(), ["old-2", "old-10", "web"]);
+  await dialog.locator("[type=submit]").click();
+  await page
+    .getByRole("status")
+    .getByText(/^web: .*in use/)
+    .waitFor();
+  await until("the unused groups are deleted", () => assert.deepEqual(listNames("security-group"), ["db", "web"]));
+  await context.close();
+});
+
 test("network pages are accessible and fit a phone", async () => {
   for (const options of [{}, { theme: "dark" }, { width: 320 }, { theme: "dark", language: "ko", width: 320 }] as const) {
     const { page, context, consoleErrors } = await visit(browser, { ...options, as: root });
     for (const [path, loaded] of [
-      ["/networks", ".entries li"],
+      ["/networks", "[data-row]"],
       ["/networks/lab", ".log li"],
       ["/networks/office", ".log li"],
-      ["/security-groups", ".entries li"],
+      ["/security-groups", "[data-row]"],
       ["/security-groups/web", ".log li"],
-      ["/inbound-access", ".row-actions"],
+      ["/inbound-access", "[data-table=floating-ips] [data-row]"],
       ["/vms/isolated/hardware", "[data-table=vm-nics] [data-row]"],
       ["/new-vm", "option[value='network:lab']"],
     ] as const) {
@@ -662,8 +694,8 @@ test("a network's problems are listed as plain text", async () => {
   // The response is mocked, because the test cannot make a network fail on a host.
   await page.route("**/v1/networks", (route) => route.fulfill({ json: { applied_seq: 1, items } }));
   await page.goto(`${site.first.url}/networks`);
-  await entry(page, "lab").getByText(message).waitFor();
-  assert.equal(await link(entry(page, "lab"), "n1").getAttribute("href"), "/hosts/n1");
+  await rowOf(page, "lab").getByText(message).waitFor();
+  assert.equal(await link(rowOf(page, "lab"), "n1").getAttribute("href"), "/hosts/n1");
   assert.equal(await page.locator("img").count(), 0);
   assert.deepEqual(await axeViolations(page), []);
   await sheet.take(page, "problems");
@@ -673,26 +705,34 @@ test("a network's problems are listed as plain text", async () => {
 test("a site viewer can read networks and security groups but not change them", async () => {
   const { page, context, consoleErrors } = await signIn("vera", "viewer");
   await page.goto(`${site.first.url}/networks`);
-  for (const name of ["Create network", "Edit lab", "Delete lab"]) assert.ok(await button(page, name).isDisabled(), name);
+  const assertBlocked = async (buttons: string[], rows: string[]) => {
+    for (const name of buttons) assert.ok(await button(page, name).isDisabled(), name);
+    for (const name of rows) assert.deepEqual(await enabledActions(page, name), [], name);
+    assert.equal(await page.getByRole("checkbox").count(), 0, "no row can be selected");
+  };
+  await assertBlocked(["Create network"], ["lab"]);
   await link(page, "lab").click();
-  await link(page.locator(".addresses"), "db1").waitFor();
+  await link(tableOf(page, "Addresses"), "db1").waitFor();
   for (const name of ["Edit", "Delete"]) assert.ok(await button(page, name).isDisabled(), name);
   await link(page.getByRole("navigation"), "Networks").click();
   await page.getByText("2 of 16 addresses").waitFor();
-  assert.equal(await page.getByRole("button", { name: /^(Adopt bridge|Edit MAC pool.*|Set role)$/ }).count(), 0);
+  await assertBlocked(["Adopt bridge", "Set role"], ["Default"]);
   await link(page, "office").click();
-  await link(page.locator(".addresses"), "isolated").waitFor();
-  assert.equal(await page.getByRole("button", { name: /^(Check|Create profile|(Edit|Delete) router)$/ }).count(), 0);
+  await link(tableOf(page, "NICs"), "isolated").waitFor();
+  await assertBlocked(["Check", "Create profile"], ["router"]);
   await link(page, "Floating IP addresses").click();
   for (const text of ["udp/5300", "192.0.2.100", "1 of 10 addresses", "Eligible hosts"])
     await page.getByText(text, { exact: true }).waitFor();
-  assert.equal(await page.locator(".inbound-access button").count(), 0);
+  await assertBlocked(
+    ["Add port forward", "Allocate floating IP", "Edit API address", "Delete API address"],
+    ["udp/5300", "192.0.2.100", "floating IP range of office"],
+  );
   await link(page.getByRole("navigation"), "Networks").click();
   await link(page, "Security groups").click();
-  for (const name of ["Create security group", "Delete web"]) assert.ok(await button(page, name).isDisabled(), name);
+  await assertBlocked(["Create security group"], ["web"]);
   await link(page, "web").click();
   await link(page, "Group db").waitFor();
-  assert.equal(await page.getByRole("button", { name: /^(Add rule|Revoke .*)$/ }).count(), 0);
+  await assertBlocked(["Add rule"], ["in udp"]);
   assert.deepEqual(consoleErrors(), []);
   await context.close();
 });
@@ -741,13 +781,16 @@ test("inbound access is deleted, with a warning on a page that uses the API addr
   const dialog = page.getByRole("dialog");
   const warning = dialog.getByRole("alert").filter({ hasText: "This page was loaded through the API address" });
   await page.goto(`${url}/inbound-access${new URL(linkOf(site.first)).hash}`);
-  await button(page, "Delete port forward udp/5300").click();
+  await rowAction(page, "udp/5300", "Delete");
   await confirm(page, "quorate network forward delete udp/5300");
-  await button(page, "Detach 192.0.2.100").click();
+  await button(page, "Actions for 192.0.2.100").click();
+  await page.getByRole("menuitem", { name: "Delete", disabled: true }).hover();
+  await page.getByRole("tooltip").getByText("Detach it first.").waitFor();
+  await page.getByRole("menuitem", { name: "Detach" }).click();
   await confirm(page, "quorate network floating detach 192.0.2.100");
-  await button(page, "Delete 192.0.2.100").click();
+  await rowAction(page, "192.0.2.100", "Delete");
   await confirm(page, "quorate network floating delete 192.0.2.100");
-  await button(page, "Delete floating IP range of office").click();
+  await rowAction(page, "floating IP range of office", "Delete");
   await confirm(page, "quorate network floating range delete office");
   assert.deepEqual([listForwards(), listFloatingIps(), listItems("network floating range")], [[], [], []]);
 
@@ -779,8 +822,8 @@ test("a network can be deleted only after its NICs", async () => {
   await page.getByText("No NIC has an address on this network.").waitFor();
   await button(page, "Delete").click();
   await submit(page, "quorate network delete lab");
-  await entry(page, "default").waitFor();
-  assert.equal(await entry(page, "lab").count(), 0);
+  await rowOf(page, "default").waitFor();
+  assert.equal(await rowOf(page, "lab").count(), 0);
   assert.deepEqual(listNames("network"), ["default", "office"]);
 
   await page.goto(`${site.first.url}/networks/lab`);
@@ -819,7 +862,7 @@ test("a security group can be deleted only after its NICs", async () => {
   await page.getByText("No NIC has this group.").waitFor();
   await button(page, "Delete").click();
   await submit(page, "quorate security-group delete web");
-  await entry(page, "db").waitFor();
+  await rowOf(page, "db").waitFor();
   assert.deepEqual(listNames("security-group"), ["db"]);
   await page.goto(`${site.first.url}/security-groups/web`);
   await page.getByText("Security group not found.", { exact: true }).waitFor();
@@ -867,6 +910,7 @@ test("a host's network is changed in one trial and released, and network roles a
     if (method === "GET" && path.endsWith("/network-roles")) return route.fulfill({ json: { applied_seq: seq, items } });
     if (method === "GET") return failingReads-- > 0 ? route.abort() : route.fulfill({ json: { applied_seq: seq, item } });
     const body: unknown = route.request().postDataJSON();
+    if ((body as { dry_run?: true }).dry_run) return route.fulfill({ json: { seq, id: null } });
     writes.push([method, path, body]);
     // The first trial interrupts the connection, and the site does not change afterward.
     if (seq++ === FIRST_SEQ) failingReads = 1;
@@ -944,7 +988,7 @@ test("a host's network is changed in one trial and released, and network roles a
   await save("set role");
   await page.getByText("Hosts without an address in this subnet: n2").waitFor();
   await assertAccessibleAndFits(page, "network roles");
-  await button(page, "Delete storage role of Default").click();
+  await rowAction(page, "storage role of Default", "Delete");
   await save("delete role");
   assert.deepEqual(writes, [
     ["PUT", "/v1/clusters/1/network-roles/storage", { subnet: "198.51.100.0/24" }],
@@ -961,7 +1005,7 @@ test("a host's network is changed in one trial and released, and network roles a
   await viewer.page.goto(`${site.first.url}/hosts/n1/network`);
   for (const text of ["10-quorate-br0.network", "did not work after a reboot", "Confirm the change"])
     await viewer.page.getByText(text).waitFor();
-  assert.equal(await viewer.page.locator(".host-network button").count(), 0);
+  assert.equal(await viewer.page.locator(".host-network button:not(th *, [aria-disabled=true])").count(), 0);
   await assertAccessibleAndFits(viewer.page, "host network of a viewer");
   assert.deepEqual(viewer.consoleErrors(), []);
   await viewer.context.close();

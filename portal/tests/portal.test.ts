@@ -23,7 +23,7 @@ const PAGES = [
   { path: "/rehearse", en: "Simulate host failure", ko: "호스트 장애 시뮬레이션", loaded: ".racks label" },
   { path: "/networks", en: "Networks", ko: "네트워크", loaded: ".empty" },
   { path: "/storage", en: "Storage", ko: "스토리지", loaded: ".aside" },
-  { path: "/backups", en: "Backups", ko: "백업", loaded: ".entries li" },
+  { path: "/backups", en: "Backups", ko: "백업", loaded: "[data-row]" },
   { path: "/events", en: "Events", ko: "이벤트", loaded: ".log li" },
   { path: "/people", en: "Users", ko: "사용자", loaded: ".checkbox" },
   { path: "/pools", en: "Pools", ko: "풀", loaded: ".empty" },

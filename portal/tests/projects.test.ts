@@ -8,6 +8,7 @@ import type { Schema } from "../src/schemas.ts";
 import { Admin } from "./admin.ts";
 import { noKvm, serialEcho } from "./guest.ts";
 import { until } from "./site.ts";
+import { enabledActions } from "./table.ts";
 import { nameField } from "./vm-form.ts";
 import { openTab } from "./browser.ts";
 
@@ -126,7 +127,7 @@ for (const project of PROJECTS) {
   });
 }
 
-test("a member exports a VM, imports it again and schedules backups", async () => {
+test("a member exports a VM, imports it again, schedules backups and creates a pool", async () => {
   const member = await admin.signInAs("mango-admin");
   const ova = admin.site.image("export.ova");
   await member.choose("mango-db", "Export…");
@@ -143,8 +144,13 @@ test("a member exports a VM, imports it again and schedules backups", async () =
   await member.click("Create schedule");
   await member.fill({ Name: "mango-nightly" });
   await member.submit();
+  await member.open("/pools");
+  await member.click("Create pool");
+  await member.fill({ Name: "mango-pool", Template: ["mango-gold@1"], "Number of VMs": "0" });
+  await member.submit();
+  assert.deepEqual(await enabledActions(member.page, "mango-pool"), ["Edit", "Delete"]);
   const owned = admin.json<Schema<"ProjectView">>("project show mango").objects.map(({ name }) => name);
-  for (const name of ["mango-imported", "mango-nightly"]) assert.ok(owned.includes(name), name);
+  for (const name of ["mango-imported", "mango-nightly", "mango-pool"]) assert.ok(owned.includes(name), name);
   await member.page.context().close();
 });
 

@@ -7,12 +7,13 @@ import { after, before, test } from "node:test";
 import type { Schema } from "../src/schemas.ts";
 import { Admin } from "./admin.ts";
 import { Site, until } from "./site.ts";
+import { cellOf, rowOf } from "./table.ts";
 
 let admin: Admin;
 let other: Site;
 
 const onOther = (line: string) => other.first.quorate(...line.split(" "));
-const row = (text: string | RegExp) => admin.page.locator(".entries > li").filter({ hasText: text });
+const row = (text: string | RegExp) => rowOf(admin.page, new RegExp(text));
 
 before(async () => {
   process.env.QUORATE_TEST_SYNC_MS = "4000";
@@ -53,7 +54,7 @@ test("standbys: a VM of another site is copied, rehearsed and taken over", async
   await admin.fill({ "RPO in minutes": "45" });
   await admin.inspect("add standby VMs");
   await admin.submit();
-  await row(/db.*Data of/).waitFor();
+  await cellOf(admin.page, "db", "Recovery point").locator("time").waitFor();
   await admin.inspectPage("second site");
   await admin.click("Simulate site failure");
   await admin.dialog.getByText(/Stays stopped. Loses all writes after/).waitFor();

@@ -26,3 +26,14 @@ export async function rowAction(scope: Scope, name: string | RegExp, item: strin
   await row.getByRole("button", { name: /^Actions for/ }).click();
   await row.page().getByRole("menuitem", { name: item, exact: true }).click();
 }
+
+/** Returns the items of the row's menu that are not blocked. */
+export async function enabledActions(scope: Scope, name: string | RegExp): Promise<string[]> {
+  const toggle = rowOf(scope, name).getByRole("button", { name: /^Actions for/ });
+  await toggle.click();
+  await toggle.page().getByRole("menuitem").first().waitFor();
+  const enabled = await toggle.page().getByRole("menuitem", { disabled: false }).allInnerTexts();
+  await toggle.click();
+  await toggle.page().getByRole("menu").waitFor({ state: "detached" });
+  return enabled;
+}

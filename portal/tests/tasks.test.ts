@@ -12,6 +12,7 @@ import { axeViolations, button, clippedText, type Cookies, launch, rootOn, scrol
 import { noKvm, powerOffAndClose, serialEcho, start } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { noMigration, Site, until } from "./site.ts";
+import { rowAction } from "./table.ts";
 
 let site: Site;
 let browser: Browser;
@@ -123,7 +124,7 @@ test("each storage job is one line, which stays with its result, and a running o
   assert.equal((await cells(6))[1]?.[5], "root on n1");
   await review("/tasks", "tbody tr");
 
-  await button(page, "Cancel task: Upload image image").click();
+  await rowAction(page, "Upload image image", "Cancel task");
   await page.getByText(`quorate task cancel job-${waiting.id}`).waitFor();
   await button(page, "Cancel task").click();
   await until("the job is canceled", () => assert.equal(jobs().find(({ id }) => id === waiting.id)?.detail, "it was cancelled"));
@@ -154,7 +155,7 @@ test("a migration shows its progress and can be canceled; its retry and a suspen
   cli(`vm migrate web1 --to ${to}`);
   await page.locator('[role=meter]:not([aria-valuenow="0"])').waitFor();
   await sheet.take(page, "migration");
-  await button(page, "Cancel task: Migrate VM web1").click();
+  await rowAction(page, "Migrate VM web1", "Cancel task");
   await button(page, "Cancel task").click();
   await expectRows([["Migrate VM", `web1 ${from} → ${to}`, "Canceled"]]);
   assert.equal(hostOfVm(), from);

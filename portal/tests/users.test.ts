@@ -257,7 +257,7 @@ test("every kind of invalid ID token is rejected", async () => {
 
 test("the sign-in and Users pages are accessible", async () => {
   await checkPage("sign-in", [], "/", "form");
-  await checkPage("people", root, "/people", ".entries .directory");
+  await checkPage("people", root, "/people", "[data-table=directories] [data-row]");
 });
 
 test("sign-in fails over to the second LDAP server, and the error names both if both are down", async () => {

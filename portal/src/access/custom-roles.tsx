@@ -1,58 +1,37 @@
 // The roles that the site has defined from named permissions.
 
-import { AdminMenu } from "../admin/admin-menu.tsx";
+import { TableSection } from "../admin/admin-table.tsx";
 import { useDraft } from "../admin/draft.ts";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import { latestItem, write, type WriteRequest } from "../api.ts";
-import { Entries } from "../components/entries.tsx";
 import { Checkbox, Field } from "../components/field.tsx";
-import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { type DialogBaseProps, DialogButton, type RowAction } from "../storage/dialogs.tsx";
+import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import type { CustomRoleView, Permission } from "../users.ts";
 
 const FIELDS = { name: ["role name", "name-taken"], description: ["description"] };
 
 const pathOf = (name: string) => `/v1/custom-roles/${encodeURIComponent(name)}`;
 
-export function CustomRoles({ query }: { query: string }) {
+export function CustomRoles() {
   const catalog = useCatalog();
   const texts = catalog.inventory;
-  const actionsOf = (role: CustomRoleView): RowAction[] => [
-    { text: catalog.actions.change, dialog: (props) => <RoleDialog {...props} role={role} /> },
-    {
-      text: catalog.actions.vm.delete,
-      dialog: (props) => (
-        <FormDialog {...props} isLossy request={{ method: "DELETE", path: pathOf(role.name) }}>
-          <p>{texts.deleteRole}</p>
-        </FormDialog>
-      ),
-    },
-  ];
   return (
-    <Section
-      title={texts.customRoles}
+    <TableSection
+      id="custom-roles"
+      label={texts.customRoles}
       beside={<DialogButton text={texts.createRole} dialog={(props) => <RoleDialog {...props} role={null} />} />}
-    >
-      <Entries
-        of={useItem<CustomRoleView[]>("/v1/custom-roles")}
-        query={query}
-        none={texts.noCustomRoles}
-        text={(it) => `${it.name} ${it.description}`}
-      >
-        {(role) => (
-          <li key={role.name} className="record">
-            <p>
-              <strong>{role.name}</strong>
-              <span className="aside">{role.description}</span>
-            </p>
-            <AdminMenu name={role.name} rowActions={actionsOf(role)} />
-            <p className="aside">{role.permissions.map((it) => texts.permissions[it]).join(" · ")}</p>
-          </li>
-        )}
-      </Entries>
-    </Section>
+      rows={useItem<CustomRoleView[]>("/v1/custom-roles")}
+      empty={texts.noCustomRoles}
+      columns={[
+        { title: catalog.columns.name, value: (it) => it.name },
+        { title: catalog.metadata.description, value: (it) => it.description },
+        { title: texts.allows, cell: (role) => role.permissions.map((it) => <p key={it}>{texts.permissions[it]}</p>) },
+      ]}
+      edit={(it, props) => <RoleDialog {...props} role={it} />}
+      deletion={{ warning: texts.deleteRole, request: (it) => ({ method: "DELETE", path: pathOf(it.name) }) }}
+    />
   );
 }
 

@@ -1,19 +1,18 @@
 // The LDAP directories and OpenID Connect providers, their filters, and the lookup of a user.
 
 import { useState } from "react";
-import { AdminMenu } from "../admin/admin-menu.tsx";
+import { confirmedAction, TableSection } from "../admin/admin-table.tsx";
 import { useDraft } from "../admin/draft.ts";
 import { ErrorText, reasonText } from "../admin/error-text.tsx";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import { read } from "../api.ts";
 import { Dialog, STAY_OPEN } from "../components/dialog.tsx";
-import { Entries } from "../components/entries.tsx";
 import { Field } from "../components/field.tsx";
-import { Facts, Section } from "../components/page.tsx";
-import { type Catalog, useCatalog } from "../i18n/index.ts";
+import { Facts } from "../components/page.tsx";
+import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import type { Schema } from "../schemas.ts";
-import { type DialogBaseProps, DialogButton, type RowAction } from "../storage/dialogs.tsx";
+import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { directoryPath, type DirectoryView } from "../users.ts";
 import { DirectoryDialog } from "./directory-dialog.tsx";
 
@@ -28,47 +27,33 @@ export function Directories() {
     <DialogButton text={texts.addDirectory} dialog={(props) => <DirectoryDialog {...props} directory={null} known={known} />} />
   );
   return (
-    <Section title={catalog.users.directories} beside={add}>
-      <Entries of={directories} none={catalog.users.noDirectories} text={({ name }) => name}>
-        {(directory) => {
-          const { name, protocol, filters, case_insensitive_groups: oldGroups = [] } = directory;
-          return (
-            <li key={name} className="record directory">
-              <p>
-                <strong>{name}</strong>
-                <span className="aside">{protocol.ldap ? "LDAP" : "OpenID Connect"}</span>
-              </p>
-              <AdminMenu name={name} rowActions={actionsOf(directory, catalog)} />
-              <code>{protocol.ldap?.urls.join(" ") ?? protocol.oidc?.issuer}</code>
-              {filters?.user_filter && <p className="aside">{`${texts.userFilter}: ${filters.user_filter}`}</p>}
-              {filters?.group_filter && <p className="aside">{`${texts.groupFilter}: ${filters.group_filter}`}</p>}
-              {oldGroups.length > 0 && <p className="aside">{texts.caseInsensitive(oldGroups.join(", "))}</p>}
-            </li>
-          );
-        }}
-      </Entries>
-    </Section>
+    <TableSection
+      id="directories"
+      label={catalog.users.directories}
+      beside={add}
+      rows={directories}
+      empty={catalog.users.noDirectories}
+      columns={[
+        { title: catalog.columns.name, value: (it) => it.name },
+        { title: catalog.traffic.protocol, value: (it) => (it.protocol.ldap ? "LDAP" : "OpenID Connect") },
+        { title: "URL", value: (it) => it.protocol.ldap?.urls.join(" ") ?? it.protocol.oidc?.issuer },
+        { title: texts.userFilter, value: (it) => it.filters?.user_filter },
+        { title: texts.groupFilter, value: (it) => it.filters?.group_filter },
+      ]}
+      notice={({ case_insensitive_groups: groups = [] }) => groups.length > 0 && texts.caseInsensitive(groups.join(", "))}
+      edit={(it, props) => <DirectoryDialog {...props} directory={it} known={[]} />}
+      actions={(it) => [
+        it.protocol.ldap && { text: texts.editFilters, dialog: (props) => <FiltersDialog {...props} directory={it} /> },
+        it.protocol.ldap && { text: texts.testUser, dialog: (props) => <TestUserDialog {...props} directory={it} /> },
+        confirmedAction(
+          catalog.actions.vm.delete,
+          texts.deleteDirectoryWarning,
+          { method: "DELETE", path: directoryPath(it.name) },
+          { isLossy: true },
+        ),
+      ]}
+    />
   );
-}
-
-function actionsOf(directory: DirectoryView, catalog: Catalog): RowAction[] {
-  const texts = catalog.access;
-  const ldapActions: RowAction[] = [
-    { text: texts.editFilters, dialog: (props) => <FiltersDialog {...props} directory={directory} /> },
-    { text: texts.testUser, dialog: (props) => <TestUserDialog {...props} directory={directory} /> },
-  ];
-  return [
-    { text: catalog.actions.change, dialog: (props) => <DirectoryDialog {...props} directory={directory} known={[]} /> },
-    ...(directory.protocol.ldap ? ldapActions : []),
-    {
-      text: catalog.actions.vm.delete,
-      dialog: (props) => (
-        <FormDialog {...props} isLossy request={{ method: "DELETE", path: directoryPath(directory.name) }}>
-          <p>{texts.deleteDirectoryWarning}</p>
-        </FormDialog>
-      ),
-    },
-  ];
 }
 
 function FiltersDialog({ directory, ...dialogProps }: Props) {

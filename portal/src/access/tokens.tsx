@@ -1,16 +1,14 @@
 // API tokens, join tokens and browser sessions.
 
 import { useState } from "react";
-import { AdminMenu } from "../admin/admin-menu.tsx";
+import { TableSection } from "../admin/admin-table.tsx";
+import { statusColumn } from "../admin/columns.tsx";
 import { useDraft } from "../admin/draft.ts";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import { SecretDialog } from "../admin/result-dialog.tsx";
 import { write, type WriteRequest } from "../api.ts";
 import { STAY_OPEN } from "../components/dialog.tsx";
-import { Entries } from "../components/entries.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
-import { Section } from "../components/page.tsx";
-import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import type { Schema } from "../schemas.ts";
@@ -23,9 +21,8 @@ type TokenView = Schema<"TokenView"> & { purpose: Role | "join" | "user"; create
 const DAY_MS = 86_400_000;
 const LIFETIME_DAYS = [1, 7, 30, 90, 365, 1095];
 
-export function Tokens({ query }: { query: string }) {
+export function Tokens() {
   const catalog = useCatalog();
-  const format = useFormat();
   const texts = catalog.access;
   const { value, error } = useItem<TokenView[]>("/v1/tokens");
   const [showsAll, setShowsAll] = useState(false);
@@ -33,38 +30,31 @@ export function Tokens({ query }: { query: string }) {
   const nameOf = ({ id, signed_in_by }: TokenView) => (signed_in_by === undefined ? texts.token(id) : texts.session(id));
   const rightsOf = ({ purpose, user }: TokenView) =>
     purpose === "user" ? texts.actsAs(user ?? "") : purpose === "join" ? texts.joinToken : catalog.users.roleNames[purpose];
-  const detailsOf = (token: TokenView) => [
-    rightsOf(token),
-    token.status === "valid" ? texts.expires(format.moment(Date.parse(token.expires))) : texts.statuses[token.status],
-    ...(token.created_by === undefined ? [] : [texts.createdBy(token.created_by)]),
-  ];
-  const revoke = (token: TokenView) => (props: DialogBaseProps) => (
-    <FormDialog {...props} isLossy request={{ method: "DELETE", path: `/v1/tokens/${token.id}` }}>
-      <p>{[token.note, rightsOf(token)].filter(Boolean).join(" · ")}</p>
-      <p>{texts.revokeWarning}</p>
-    </FormDialog>
-  );
   return (
-    <Section title={texts.tokens} beside={<DialogButton text={texts.createToken} dialog={(props) => <TokenDialog {...props} />} />}>
-      <Entries
-        of={{ value: tokens ?? null, error }}
-        query={query}
-        none={texts.noTokens}
-        text={(it) => [nameOf(it), it.note, ...detailsOf(it)].join(" ")}
-      >
-        {(token) => (
-          <li key={token.id} className="record">
-            <p>
-              <strong>{token.note || nameOf(token)}</strong>
-              {token.note && <span className="aside">{nameOf(token)}</span>}
-            </p>
-            {token.status === "valid" && <AdminMenu name={nameOf(token)} rowActions={[{ text: texts.revoke, dialog: revoke(token) }]} />}
-            <p className="aside">{detailsOf(token).join(" · ")}</p>
-          </li>
-        )}
-      </Entries>
-      <Checkbox label={texts.showAll} value={showsAll} change={setShowsAll} />
-    </Section>
+    <TableSection<TokenView>
+      id="tokens"
+      label={texts.tokens}
+      beside={<DialogButton text={texts.createToken} dialog={(props) => <TokenDialog {...props} />} />}
+      toolbar={<Checkbox label={texts.showAll} value={showsAll} change={setShowsAll} />}
+      rows={{ value: tokens ?? null, error }}
+      empty={texts.noTokens}
+      sort="none"
+      nameOf={(it) => (it.note ? `${nameOf(it)} (${it.note})` : nameOf(it))}
+      columns={[
+        { title: catalog.columns.name, value: nameOf, noWrap: true },
+        { title: catalog.metadata.description, value: (it) => it.note },
+        { title: catalog.users.role, value: rightsOf, filter: true },
+        showsAll && statusColumn(catalog.columns.status, (it) => [it.status === "valid" ? "good" : "idle", texts.statuses[it.status]]),
+        { title: texts.expires, value: (it) => it.expires, format: "time" },
+        { title: texts.createdBy, value: (it) => it.created_by },
+      ]}
+      deletion={{
+        text: texts.revoke,
+        warning: texts.revokeWarning,
+        refused: (it) => it.status !== "valid" && texts.alreadyInvalid,
+        request: (it) => ({ method: "DELETE", path: `/v1/tokens/${it.id}` }),
+      }}
+    />
   );
 }
 

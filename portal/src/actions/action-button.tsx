@@ -2,29 +2,38 @@
 
 import { Button, type ButtonProps } from "@patternfly/react-core/dist/esm/components/Button";
 import { Tooltip } from "@patternfly/react-core/dist/esm/components/Tooltip";
+import type { Problem } from "../api.ts";
 import { pointInTime } from "../point-in-time.ts";
 import { useSession } from "../session.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { type Availability, rejectionOf } from "./actions.ts";
-import { hint } from "./menu.tsx";
+import { type ActionItem, hint } from "./menu.tsx";
 
 interface Props extends ButtonProps {
   /** The action's availability according to the cluster. If omitted, the site admin role is required. */
   may?: Availability | undefined;
   /** Omits the button for users without permission, instead of disabling it. */
   hideIfDenied?: boolean;
+  /** Why the action is unavailable even with the permission. */
+  refused?: ActionItem["refused"];
 }
 
-export function ActionButton({ may, hideIfDenied = false, ...props }: Props) {
+/** Returns why the user may not run an action, or `undefined` if they may. */
+export function useDenial(): (may: Availability | undefined) => Problem | string | undefined {
   const catalog = useCatalog();
   const { purpose } = useSession();
+  return (may) => rejectionOf(may) ?? (purpose === "admin" || may === "possible" ? undefined : catalog.actions.forbidden[purpose]);
+}
+
+export function ActionButton({ may, hideIfDenied = false, refused, ...props }: Props) {
+  const catalog = useCatalog();
+  const denial = useDenial()(may);
   // A historical view is read-only.
-  if (pointInTime !== null) return null;
-  const refused = rejectionOf(may) ?? (purpose === "admin" || may === "possible" ? undefined : catalog.actions.forbidden[purpose]);
-  if (refused === undefined) return <Button size="sm" {...props} />;
-  if (hideIfDenied) return null;
+  if (pointInTime !== null || (denial && hideIfDenied)) return null;
+  const reason = denial ?? refused;
+  if (!reason) return <Button size="sm" {...props} />;
   return (
-    <Tooltip content={hint(refused, catalog)}>
+    <Tooltip content={hint(reason, catalog)}>
       <Button size="sm" {...props} isAriaDisabled />
     </Tooltip>
   );

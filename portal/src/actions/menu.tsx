@@ -17,7 +17,7 @@ export interface ActionItem {
   id: string;
   text: string;
   /** The server's rejection, or a translated sentence. */
-  refused?: Problem | string | undefined;
+  refused?: Problem | string | false | undefined;
   isLossy?: boolean;
   /** Set if the item links to another page instead of running an action. */
   href?: string;
@@ -34,7 +34,7 @@ function ActionItemButton({ offer, isFirst }: { offer: ActionItem; isFirst: bool
     <Button
       variant={offer.isLossy ? "danger" : isFirst ? "primary" : "secondary"}
       size="sm"
-      isAriaDisabled={offer.refused !== undefined}
+      isAriaDisabled={Boolean(offer.refused)}
       {...(offer.href === undefined || offer.refused ? { onClick: offer.choose } : { component: "a", href: offer.href })}
     >
       {offer.text}

@@ -29,7 +29,7 @@ const CUSTOM_ROLE_SCOPES: readonly ScopeKind[] = ["site", "data_center", "cluste
 
 const grantRequest = (body: RoleAssignment): WriteRequest => ({ method: "POST", path: "/v1/role-assignments", body });
 
-function argumentsOf({ role, user, group, scope, object }: RoleAssignment): string {
+export function argumentsOf({ role, user, group, scope, object }: RoleAssignment): string {
   const holder = user ? `--user ${shellQuote(user)}` : `--group ${shellQuote(group ?? "")}`;
   return [shellQuote(role ?? ""), holder, ...(object ? [`--${scope.replace("_", "-")} ${shellQuote(object)}`] : [])].join(" ");
 }

@@ -1,8 +1,7 @@
-// Dialogs for creating, editing and deleting a user, and for changing the current user's password.
+// Dialogs for creating and editing a user, and for changing the current user's password.
 
 import { useState } from "react";
 import { session, write } from "../api.ts";
-import { shellQuote } from "../sanitize.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { CodeField } from "../two-factor/code-field.tsx";
@@ -11,7 +10,7 @@ import { isLocal, LOCAL, type UserView } from "../users.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { lastCompletedAction } from "./run-action.ts";
 
-const pathOf = (name: string) => `/v1/users/${encodeURIComponent(name.trim())}`;
+export const userPath = (name: string) => `/v1/users/${encodeURIComponent(name.trim())}`;
 
 /** Without `user`, creates a user whose name must not be in `known`. */
 export function UserDialog({ user, known, close }: { user: UserView | null; known: readonly UserView[]; close: () => void }) {
@@ -38,7 +37,7 @@ export function UserDialog({ user, known, close }: { user: UserView | null; know
       title={title}
       does={user ? catalog.actions.save : catalog.actions.create}
       isReady={typed !== "" && !isTaken}
-      submit={() => write({ method: "PATCH", path: pathOf(name), body }).then(() => lastCompletedAction.set(title))}
+      submit={() => write({ method: "PATCH", path: userPath(name), body }).then(() => lastCompletedAction.set(title))}
       close={close}
     >
       {!user && <Field label={texts.userName} value={name} change={setName} {...(isTaken && { means: texts.nameTaken })} autoFocus />}
@@ -67,25 +66,6 @@ export function UserDialog({ user, known, close }: { user: UserView | null; know
           ]}
         />
       )}
-    </Dialog>
-  );
-}
-
-export function RemoveUserDialog({ name, close }: { name: string; close: () => void }) {
-  const catalog = useCatalog();
-  const title = catalog.users.removeUser(name);
-  return (
-    <Dialog
-      title={title}
-      does={catalog.actions.vm.delete}
-      isLossy
-      command={`quorate user delete ${shellQuote(name)}`}
-      submit={() => write({ method: "DELETE", path: pathOf(name) }).then(() => lastCompletedAction.set(title))}
-      close={close}
-    >
-      <p>
-        {catalog.users.removeMeans} {!isLocal(name) && catalog.users.mayComeBack}
-      </p>
     </Dialog>
   );
 }

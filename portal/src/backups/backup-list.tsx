@@ -1,32 +1,29 @@
 // A list of backups, with their details, restore and deletion.
 
+import { AdminTable } from "../admin/admin-table.tsx";
+import { ErrorNotice } from "../admin/columns.tsx";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import { QueryDialog } from "../admin/result-dialog.tsx";
-import { item, write, type WriteRequest } from "../api.ts";
-import { Entries } from "../components/entries.tsx";
+import { item, write } from "../api.ts";
 import { Facts } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
-import { StatusIcon } from "../components/status.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { vmPage } from "../page-paths.ts";
 import { useSignal } from "../signal.ts";
-import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialogs.tsx";
+import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import { type Backup, type BackupDetails, backupPath, completedDeletions, shortId, useBackups } from "./backups.ts";
 import { FilesDialog } from "./files-dialog.tsx";
 import { RestoreDialog } from "./restore-dialog.tsx";
 import { useMayManage } from "../projects/membership.ts";
-import { useSession } from "../session.ts";
-
-const SHOWN_OF_VM = 10;
 
 interface Props {
   repositories: readonly string[];
   vm?: { id: string; name: string };
-  query?: string;
 }
 
-export function BackupList({ repositories, vm, query = "" }: Props) {
+export function BackupList({ repositories, vm }: Props) {
   const catalog = useCatalog();
   const texts = catalog.backups;
   const { backups, errors, reload } = useBackups(repositories, vm);
@@ -39,65 +36,59 @@ export function BackupList({ repositories, vm, query = "" }: Props) {
           <RequestError error={error} again={reload} />
         </div>
       ))}
-      {errors.length < repositories.length && (
-        <Entries
-          of={{ value: backups, error: null }}
-          query={query}
-          none={texts.noBackups}
-          text={(it) => [it.vm, shortId(it.id), it.schedule, it.damaged ? texts.damaged : ""].join(" ")}
-          isExpandable
-          {...(vm && { limit: SHOWN_OF_VM })}
-        >
-          {(backup) => <Row key={`${backup.repository}/${backup.id}`} backup={backup} pageVm={vm?.id} />}
-        </Entries>
-      )}
+      {errors.length < repositories.length && <BackupTable backups={backups} pageVm={vm?.id} />}
     </>
   );
 }
 
-/** `pageVm` is the ID of the VM whose page shows the row. */
-function Row({ backup, pageVm }: { backup: Backup; pageVm: string | undefined }) {
+async function deleteBackup(backup: Backup): Promise<void> {
+  await write({ method: "DELETE", path: backupPath(backup) });
+  completedDeletions.set(completedDeletions.value + 1);
+}
+
+/** `pageVm` is the ID of the VM whose page shows the table. */
+function BackupTable({ backups, pageVm }: { backups: Backup[]; pageVm: string | undefined }) {
   const catalog = useCatalog();
-  const format = useFormat();
   const texts = catalog.backups;
-  const isAdmin = useSession().purpose === "admin";
   const mayRestore = useMayManage();
-  const vmExists = useSignal(site, (it) => it.vms.has(backup.vm_id));
-  const isOfThisSite = useSignal(site, (it) => it.site.id === backup.site);
-  const isOnVmPage = pageVm !== undefined;
-  const source = isOfThisSite ? !vmExists && texts.deletedVm : texts.otherSite;
-  const origin = isOnVmPage && pageVm !== backup.vm_id ? texts.otherVm : source;
-  const details: RowAction = { text: texts.showDetails, dialog: (props) => <DetailsDialog {...props} backup={backup} /> };
-  const restore: RowAction = { text: catalog.storage.restore, dialog: (props) => <RestoreDialog {...props} backup={backup} /> };
-  const changes: RowAction[] = [
-    { text: catalog.recovery.browse, dialog: (props) => <FilesDialog {...props} backup={backup} /> },
-    { text: catalog.actions.vm.delete, dialog: (props) => <DeleteDialog {...props} backup={backup} /> },
-  ];
-  const notes = [
-    shortId(backup.id),
-    backup.schedule ?? texts.manual,
-    !isOnVmPage && texts.sizes(format.bytes(backup.size_bytes), format.bytes(backup.added_bytes)),
-    backup.consistency === "crash" && catalog.vmSnapshots.crashConsistent,
-  ];
+  const vms = useSignal(site, (it) => it.vms);
+  const siteId = useSignal(site, (it) => it.site.id);
+  const consistencies: Partial<Record<string, string>> = texts.consistencies;
+  const originOf = (it: Backup) => {
+    if (pageVm !== undefined && pageVm !== it.vm_id) return texts.otherVm;
+    return it.site === siteId ? !vms.has(it.vm_id) && texts.deletedVm : texts.otherSite;
+  };
   return (
-    <li className="backup">
-      <span className="backup-subject">
-        <strong>{isOnVmPage ? backup.repository : backup.vm}</strong>
-        {origin && <span className="aside">{origin}</span>}
-        {backup.damaged && (
-          <span className="state">
-            <StatusIcon tone="bad" />
-            {texts.damaged}
-          </span>
-        )}
-      </span>
-      <time dateTime={backup.at}>{format.exact(Date.parse(backup.at))}</time>
-      <span className="aside">{notes.filter(Boolean).join(" · ")}</span>
-      <RowMenu
-        name={`${backup.vm} (${shortId(backup.id)})`}
-        rowActions={[details, ...(mayRestore ? [restore] : []), ...(isAdmin ? changes : [])]}
-      />
-    </li>
+    <AdminTable
+      id="backups"
+      label={texts.title}
+      rows={backups}
+      empty={texts.noBackups}
+      sort="-time"
+      {...(!pageVm && { searchLabel: texts.searchBackups })}
+      searchText={(it) => (it.damaged ? texts.damaged : "")}
+      keyOf={backupPath}
+      nameOf={(it) => `${it.vm} (${shortId(it.id)})`}
+      columns={[
+        !pageVm && { title: catalog.vm, value: (it) => it.vm, href: (it) => vms.has(it.vm_id) && vmPage(it.vm_id) },
+        { title: texts.time, key: "time", value: (it) => it.at, format: "time" },
+        { title: texts.id, value: (it) => shortId(it.id) },
+        pageVm !== undefined && { title: texts.repository, value: (it) => it.repository, filter: true },
+        { title: texts.schedule, value: (it) => it.schedule ?? texts.manual, filter: true },
+        { title: catalog.storage.size, value: (it) => it.size_bytes, format: "bytes" },
+        { title: texts.added, value: (it) => it.added_bytes, format: "bytes", isSecondary: true },
+        { title: texts.consistency, value: (it) => consistencies[it.consistency] ?? it.consistency },
+        backups.some(originOf) && { title: texts.origin, value: originOf },
+      ]}
+      notice={(it) => it.damaged && <ErrorNotice reason={`${texts.damaged}: ${texts.damagedHelp}`} />}
+      actions={(backup) => [
+        { text: texts.showDetails, may: "possible", dialog: (props) => <DetailsDialog {...props} backup={backup} /> },
+        { text: catalog.storage.restore, may: mayRestore, dialog: (props) => <RestoreDialog {...props} backup={backup} /> },
+        { text: catalog.recovery.browse, dialog: (props) => <FilesDialog {...props} backup={backup} /> },
+        { text: catalog.actions.vm.delete, dialog: (props) => <DeleteDialog {...props} backup={backup} /> },
+      ]}
+      bulk={[{ text: catalog.actions.vm.delete, warning: texts.deleteBackupsHelp, run: deleteBackup }]}
+    />
   );
 }
 
@@ -144,12 +135,14 @@ function DetailsDialog({ backup, title, close }: DialogBaseProps & { backup: Bac
 function DeleteDialog({ backup, ...dialogProps }: DialogBaseProps & { backup: Backup }) {
   const texts = useCatalog().backups;
   const format = useFormat();
-  const send = async (request: WriteRequest) => {
-    await write(request);
-    completedDeletions.set(completedDeletions.value + 1);
-  };
   return (
-    <FormDialog {...dialogProps} isLossy skipDryRun request={{ method: "DELETE", path: backupPath(backup) }} send={send}>
+    <FormDialog
+      {...dialogProps}
+      isLossy
+      skipDryRun
+      request={{ method: "DELETE", path: backupPath(backup) }}
+      send={() => deleteBackup(backup)}
+    >
       <p>{texts.deleteBackupHelp(backup.vm, format.exact(Date.parse(backup.at)))}</p>
     </FormDialog>
   );

@@ -1,10 +1,11 @@
 // Restore drills and unfinished live restores, in the backup status of a VM.
 
 import { useEffect, useRef, useState } from "react";
+import { confirmedAction } from "../admin/admin-table.tsx";
 import { parseWhole } from "../admin/draft.ts";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import { QueryDialog } from "../admin/result-dialog.tsx";
-import { item, type WriteRequest } from "../api.ts";
+import { item } from "../api.ts";
 import { capitalize, Sentence } from "../components/command.tsx";
 import { Field } from "../components/field.tsx";
 import { StatusIcon } from "../components/status.tsx";
@@ -65,19 +66,15 @@ async function loadScreenshot(vm: string): Promise<ImageBitmap> {
 }
 
 export function restoreActions({ id, last, drill, live_restore }: VmStatus, { drills: texts }: Catalog): RowAction[] {
-  const confirmed = (text: string, help: string, request: WriteRequest): RowAction => ({
-    text,
-    dialog: (props) => (
-      <FormDialog {...props} request={request}>
-        <p>{help}</p>
-      </FormDialog>
-    ),
-  });
   const actions: (RowAction | false)[] = [
-    last !== null && drill.phase === null && { text: texts.run, dialog: (props) => <DrillDialog {...props} vm={id} /> },
+    drill.phase === null && {
+      text: texts.run,
+      refused: last === null && texts.needsBackup,
+      dialog: (props) => <DrillDialog {...props} vm={id} />,
+    },
     drill.phase !== null &&
       drill.phase !== "cleanup" &&
-      confirmed(texts.cancel, texts.cancelHelp, { method: "POST", path: `/v1/drills/${id}/cancel` }),
+      confirmedAction(texts.cancel, texts.cancelHelp, { method: "POST", path: `/v1/drills/${id}/cancel` }),
     Boolean(drill.last?.has_screenshot) && {
       text: texts.showScreenshot,
       dialog: ({ title, close }) => (
@@ -86,8 +83,8 @@ export function restoreActions({ id, last, drill, live_restore }: VmStatus, { dr
         </QueryDialog>
       ),
     },
-    Boolean(drill.last?.failure) && confirmed(texts.dismiss, texts.dismissHelp, { method: "DELETE", path: `/v1/drills/${id}` }),
-    live_restore === "stopped" && confirmed(texts.resume, texts.resumeHelp, { method: "POST", path: `/v1/vms/${id}/resume-restore` }),
+    Boolean(drill.last?.failure) && confirmedAction(texts.dismiss, texts.dismissHelp, { method: "DELETE", path: `/v1/drills/${id}` }),
+    live_restore === "stopped" && confirmedAction(texts.resume, texts.resumeHelp, { method: "POST", path: `/v1/vms/${id}/resume-restore` }),
   ];
   return actions.filter((action) => action !== false);
 }
@@ -100,22 +97,22 @@ export function RestoreNotes({ vm: { drill, live_restore } }: { vm: VmStatus }) 
   return (
     <>
       {live_restore && (
-        <small className="full-row">
+        <p>
           <StatusIcon tone={live_restore === "stopped" ? "bad" : "busy"} /> {texts.liveRestores[live_restore]}
-        </small>
+        </p>
       )}
       {phase && (
-        <small className="full-row">
+        <p>
           <StatusIcon tone="busy" /> {texts.phases[phase]}
-        </small>
+        </p>
       )}
       {last && (
-        <small className="full-row">
+        <p>
           <StatusIcon tone={last.failure === null ? "good" : "bad"} />{" "}
           <strong>{last.failure === null ? texts.passed : texts.failed}</strong>{" "}
           {texts.result(format.moment(Date.parse(last.ordered)), shortId(last.backup), Math.ceil(last.duration_ms / 1000))}{" "}
           {last.failure !== null && <Sentence text={capitalize(catalog.reason(last.failure))} />}
-        </small>
+        </p>
       )}
     </>
   );

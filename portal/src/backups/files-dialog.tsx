@@ -2,13 +2,13 @@
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useEffect, useState } from "react";
+import { ActionButton } from "../actions/action-button.tsx";
 import { ErrorText } from "../admin/error-text.tsx";
 import { ResultDialog } from "../admin/result-dialog.tsx";
 import { call } from "../api.ts";
-import { Entries } from "../components/entries.tsx";
 import { Choice, Field } from "../components/field.tsx";
+import { DataTable } from "../components/table/data-table.tsx";
 import { download } from "../download.ts";
-import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import type { Schema } from "../schemas.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
@@ -21,7 +21,6 @@ const shown = (name: string) => name.replace(/[\p{Cc}\p{Cf}]/gu, "\uFFFD");
 
 export function FilesDialog({ backup, title, close }: DialogBaseProps & { backup: Backup }) {
   const catalog = useCatalog();
-  const format = useFormat();
   const texts = catalog.recovery;
   const [{ path, filesystem }, setPlace] = useState({ path: "/", filesystem: "" });
   const [typed, setTyped] = useState(path);
@@ -58,6 +57,8 @@ export function FilesDialog({ backup, title, close }: DialogBaseProps & { backup
       })
       .catch((error: unknown) => setTransfer({ error: error as Error }));
   };
+  const nameCell = ({ name, kind }: { name: string; kind: string }) =>
+    kind === "directory" ? <Button variant="link" isInline onClick={() => open(child(name))}>{`${shown(name)}/`}</Button> : shown(name);
   const { directory, error } = listing.url === url ? listing : { directory: undefined, error: undefined };
   return (
     <ResultDialog title={title} close={close} isWide>
@@ -88,28 +89,29 @@ export function FilesDialog({ backup, title, close }: DialogBaseProps & { backup
       {[error, transfer.error].map((it, index) => it && <ErrorText key={index} error={it} />)}
       {directory?.entries === null && <p>{texts.chooseFilesystem}</p>}
       {directory?.entries && (
-        <Entries of={{ value: directory.entries, error: null }} none={texts.emptyDirectory} text={({ name }) => name} isExpandable>
-          {({ name, kind, size_bytes, modified }) => (
-            <li key={name} className="guest-file">
-              {kind === "directory" ? (
-                <Button variant="link" isInline onClick={() => open(child(name))}>{`${shown(name)}/`}</Button>
-              ) : (
-                <span>{shown(name)}</span>
-              )}
-              <span className="aside">{kind === "file" && format.bytes(size_bytes)}</span>
-              <span className="aside">{format.exact(Date.parse(modified))}</span>
-              <Button
-                variant="link"
-                isInline
-                aria-label={`${texts.download}: ${shown(name)}`}
-                isAriaDisabled={kind === "other" || transfer.isRunning === true}
-                onClick={() => save(name)}
-              >
-                {texts.download}
-              </Button>
-            </li>
+        <DataTable
+          id="backup-files"
+          label={texts.directory}
+          rows={directory.entries}
+          empty={texts.emptyDirectory}
+          columns={[
+            { title: catalog.columns.name, value: (it) => shown(it.name), cell: nameCell },
+            { title: catalog.storage.size, value: (it) => it.kind === "file" && it.size_bytes, format: "bytes" },
+            { title: catalog.columns.since, value: (it) => it.modified, format: "time" },
+          ]}
+          controls={({ name, kind }) => (
+            <ActionButton
+              variant="link"
+              isInline
+              aria-label={`${texts.download}: ${shown(name)}`}
+              refused={kind === "other" && texts.specialFile}
+              isAriaDisabled={transfer.isRunning === true}
+              onClick={() => save(name)}
+            >
+              {texts.download}
+            </ActionButton>
           )}
-        </Entries>
+        />
       )}
     </ResultDialog>
   );

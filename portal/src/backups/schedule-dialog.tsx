@@ -15,6 +15,7 @@ import { DEFAULT_TIMEOUT_S, drillCheck, DrillCheckFields } from "./drills.tsx";
 
 export const RETENTION_UNITS = ["last", "daily", "weekly", "monthly", "yearly"] as const;
 
+const DEFAULT_NAME = "daily";
 const FIELDS = { name: ["backup schedule name", "name"], tags: ["tag", "tags"], interval: ["interval"], zone: ["time zone"], rpo: ["RPO"] };
 /** The largest number that the request can carry. The host enforces the real limits. */
 const U32_MAX = 2 ** 32 - 1;
@@ -95,7 +96,10 @@ interface Props extends DialogBaseProps {
 export function ScheduleDialog({ repositories, schedule, others, ...dialogProps }: Props) {
   const catalog = useCatalog();
   const texts = catalog.backups;
-  const [initial] = useState(() => draftOf(schedule, repositories[0]));
+  const [initial] = useState(() => ({
+    ...draftOf(schedule, repositories[0]),
+    ...(!schedule && !isNameTaken(DEFAULT_NAME, others) && { name: DEFAULT_NAME }),
+  }));
   const [draft, bind] = useDraft(initial);
   // The pickers sort on each render, which is fast for 20,000 names only if they are in order.
   const [vmNames] = useState(() => [...site.value.vms.values()].map(({ name }) => name).sort(byName));

@@ -1,18 +1,12 @@
 // The VMs that can fail over to or from this site.
 
-import { Button } from "@patternfly/react-core/dist/esm/components/Button";
-import { useState } from "react";
-import { Link } from "wouter";
-import { AdminMenu } from "../admin/admin-menu.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
-import { capitalize, Sentence } from "../components/command.tsx";
-import { Entries } from "../components/entries.tsx";
-import { Section } from "../components/page.tsx";
-import { SearchBox } from "../components/search-box.tsx";
-import { StatusIcon } from "../components/status.tsx";
-import { useFormat } from "../format.ts";
-import { useCatalog } from "../i18n/index.ts";
+import { confirmedAction, TableSection } from "../admin/admin-table.tsx";
+import { ErrorNotice, linkColumn, statusColumn } from "../admin/columns.tsx";
+import { capitalize } from "../components/command.tsx";
+import type { Column } from "../components/table/columns.ts";
+import { type Catalog, useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import { vmPage } from "../page-paths.ts";
 import { DialogButton, type RowAction } from "../storage/dialogs.tsx";
 import { AddStandbyDialog, EnableDialog, FailoverDialog, RehearsalDialog, type Standby } from "./standby-dialogs.tsx";
 
@@ -21,59 +15,65 @@ const TONES = { primary: "good", handing_over: "busy", copying: "busy", standby:
 const isFollowing = ({ state }: Standby) => state !== "primary" && state !== "handing_over";
 
 export function Standbys({ repositories }: { repositories: string[] }) {
-  const texts = useCatalog().recovery;
+  const catalog = useCatalog();
+  const texts = catalog.recovery;
   const { value, error } = useItem<Standby[]>("/v1/standbys");
-  const [query, setQuery] = useState("");
-  const [isRehearsing, setRehearsing] = useState(false);
   const [standbys, own] = [value?.filter(isFollowing) ?? null, value?.filter((it) => !isFollowing(it)) ?? null];
-  const list = (vms: Standby[] | null, none: string) => (
-    <Entries of={{ value: vms, error }} query={query} none={none} text={({ name }) => name} isExpandable>
-      {(vm) => <Row key={vm.id} vm={vm} />}
-    </Entries>
+  const noRepository = repositories.length === 0 && catalog.backups.needsRepository;
+  const noStandby = !standbys?.length && texts.noStandbys;
+  const ready = standbys?.filter((it) => it.has_copy && !it.has_ended) ?? [];
+  const columns: Column<Standby>[] = [
+    linkColumn(catalog.vm, (it) => it.name, vmPage),
+    statusColumn(catalog.columns.status, (it) => [TONES[it.state], texts.states[it.state]]),
+    { title: catalog.backups.repository, value: (it) => it.repository, filter: true },
+    { title: texts.recoveryPoint, value: (it) => it.recovery_point, format: "time" },
+  ];
+  const notice = (vm: Standby) => (
+    <>
+      {vm.detail !== null && capitalize(catalog.reason(vm.detail))}
+      {vm.error !== null && <ErrorNotice reason={vm.error} />}
+    </>
   );
-  const standbyActions = (
-    <span className="backup-subject standby-actions">
-      <DialogButton text={texts.add} dialog={(props) => <AddStandbyDialog {...props} repositories={repositories} />} />
-      {standbys && standbys.length > 0 && (
-        <>
-          <Button variant="link" isInline onClick={() => setRehearsing(true)}>
-            {texts.rehearse}
-          </Button>
-          <DialogButton
-            text={texts.failOverAll}
-            dialog={(props) => <FailoverDialog {...props} vms={standbys.filter((it) => it.has_copy && !it.has_ended)} />}
-          />
-        </>
-      )}
+  const table = { columns, notice, actions: (vm: Standby) => actionsOf(vm, catalog) };
+  const buttons = (
+    <span className="beside">
+      <DialogButton
+        text={texts.add}
+        refused={noRepository}
+        dialog={(props) => <AddStandbyDialog {...props} repositories={repositories} />}
+      />
+      <DialogButton text={texts.rehearse} may="possible" refused={noStandby} dialog={(props) => <RehearsalDialog {...props} />} />
+      <DialogButton text={texts.failOverAll} refused={noStandby} dialog={(props) => <FailoverDialog {...props} vms={ready} />} />
     </span>
   );
-  const enable = <DialogButton text={texts.enable} dialog={(props) => <EnableDialog {...props} repositories={repositories} />} />;
+  const enable = (
+    <DialogButton text={texts.enable} refused={noRepository} dialog={(props) => <EnableDialog {...props} repositories={repositories} />} />
+  );
   return (
     <>
-      <div className="filters">
-        <SearchBox label={texts.search} query={query} change={setQuery} />
-      </div>
-      <Section title={texts.standbys} beside={repositories.length > 0 && standbyActions}>
-        {list(standbys, texts.noStandbys)}
-      </Section>
-      <Section title={texts.primaries} beside={repositories.length > 0 && enable}>
-        {list(own, texts.noPrimaries)}
-      </Section>
-      {isRehearsing && <RehearsalDialog title={texts.rehearse} close={() => setRehearsing(false)} />}
+      <TableSection
+        {...table}
+        id="standbys"
+        label={texts.standbys}
+        beside={buttons}
+        rows={{ value: standbys, error }}
+        empty={texts.noStandbys}
+      />
+      <TableSection
+        {...table}
+        id="primaries"
+        label={texts.primaries}
+        beside={enable}
+        rows={{ value: own, error }}
+        empty={texts.noPrimaries}
+      />
     </>
   );
 }
 
-function useActions(vm: Standby): RowAction[] {
-  const texts = useCatalog().recovery;
-  const confirmed = (text: string, help: string, action: string, body: object = { vms: [vm.id] }): RowAction => ({
-    text,
-    dialog: (props) => (
-      <FormDialog {...props} request={{ method: "POST", path: `/v1/standbys/${action}`, body }}>
-        <p>{help}</p>
-      </FormDialog>
-    ),
-  });
+function actionsOf(vm: Standby, { recovery: texts }: Catalog): RowAction[] {
+  const confirmed = (text: string, help: string, action: string, body: object = { vms: [vm.id] }) =>
+    confirmedAction(text, help, { method: "POST", path: `/v1/standbys/${action}`, body });
   const failOver: RowAction = { text: texts.failOver, dialog: (props) => <FailoverDialog {...props} vms={[vm]} /> };
   const edit: RowAction = { text: texts.edit, dialog: (props) => <AddStandbyDialog {...props} repositories={[vm.repository]} vm={vm} /> };
   const [cancel, disable] = [confirmed(texts.cancel, texts.cancelHelp, "cancel"), confirmed(texts.disable, texts.disableHelp, "disable")];
@@ -81,29 +81,4 @@ function useActions(vm: Standby): RowAction[] {
   if (vm.state === "handing_over") return [cancel];
   if (vm.state === "taking_over") return [failOver, edit, cancel];
   return vm.backup === null ? [failOver, edit, disable] : [failOver, edit];
-}
-
-function Row({ vm }: { vm: Standby }) {
-  const catalog = useCatalog();
-  const format = useFormat();
-  const texts = catalog.recovery;
-  const point = vm.recovery_point === null ? [] : [texts.dataOf(format.exact(Date.parse(vm.recovery_point)))];
-  return (
-    <li>
-      <Link href={`/vms/${encodeURIComponent(vm.name)}`}>{vm.name}</Link>
-      <span className="state">
-        <StatusIcon tone={TONES[vm.state]} />
-        {texts.states[vm.state]}
-      </span>
-      <span className="aside">{[vm.repository, ...point].join(" · ")}</span>
-      <AdminMenu name={vm.name} rowActions={useActions(vm)} />
-      {vm.detail !== null && <small className="full-row">{capitalize(catalog.reason(vm.detail))}</small>}
-      {vm.error !== null && (
-        <small className="full-row">
-          <strong>{catalog.severity.error}: </strong>
-          <Sentence text={capitalize(catalog.reason(vm.error))} />
-        </small>
-      )}
-    </li>
-  );
 }

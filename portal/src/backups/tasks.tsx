@@ -1,16 +1,17 @@
 // Backup tasks: backups and repository maintenance, with their progress or result.
 
-import { AdminMenu } from "../admin/admin-menu.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { AdminTable, confirmedAction } from "../admin/admin-table.tsx";
+import { linkColumn, statusColumn } from "../admin/columns.tsx";
 import { capitalize, Sentence } from "../components/command.tsx";
-import { Entries } from "../components/entries.tsx";
 import { Meter } from "../components/meter.tsx";
 import { Section } from "../components/page.tsx";
-import { StatusIcon } from "../components/status.tsx";
+import type { DataTableProps } from "../components/table/data-table.tsx";
 import { type Format, useFormat } from "../format.ts";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import type { RowAction } from "../storage/dialogs.tsx";
+import { hostPage } from "../page-paths.ts";
+import { useMayManage } from "../projects/membership.ts";
+import { useSeesSite } from "../session.ts";
 import { type BackupTask, shortId } from "./backups.ts";
 
 const TONES = { waiting: "idle", running: "busy", done: "good", failed: "bad" } as const;
@@ -23,9 +24,7 @@ export function BackupTasks() {
   const tasks = value?.toSorted((a, b) => Number(isActive(b)) - Number(isActive(a)) || b.id - a.id) ?? null;
   return (
     <Section title={texts.backupTasks}>
-      <Entries of={{ value: tasks, error }} none={texts.noTasks} text={() => ""} isExpandable>
-        {(task) => <TaskRow key={task.id} task={task} />}
-      </Entries>
+      <BackupTaskTable rows={{ value: tasks, error }} />
     </Section>
   );
 }
@@ -48,46 +47,46 @@ function resultOf({ work, stored, maintained }: BackupTask, catalog: Catalog, { 
     work.maintain.expire && texts.expired(maintained.expired_backups),
     work.maintain.prune && texts.freed(bytes(maintained.freed_bytes)),
   ];
-  return results.filter(Boolean).join(" · ");
+  return results.filter(Boolean).join(", ");
 }
 
-export function TaskRow({ task }: { task: BackupTask }) {
+export function BackupTaskTable({ rows }: Pick<DataTableProps<BackupTask>, "rows">) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.backups;
-  const { id, status, host, progress, detail } = task;
-  const title = titleOf(task, texts);
-  const note = detail === null ? resultOf(task, catalog, format) : capitalize(catalog.reason(detail));
-  const cancel: RowAction = {
-    text: catalog.tasks.cancel,
-    dialog: (props) => (
-      <FormDialog {...props} isLossy request={{ method: "POST", path: `/v1/backup-tasks/${id}/cancel` }}>
-        <p>{texts.cancelHelp}</p>
-      </FormDialog>
-    ),
-  };
-  return (
-    <li>
-      <strong>{title}</strong>
-      <span className="backup-subject">
-        <span className="state">
-          <StatusIcon tone={TONES[status]} />
-          {texts.taskStatuses[status]}
-        </span>
-        {progress.total_bytes > 0 && (
-          <span>
-            <Meter used={progress.done_bytes} all={progress.total_bytes} label={title} />{" "}
-            {Math.floor((100 * progress.done_bytes) / progress.total_bytes)}%
-          </span>
+  const [may, seesSite] = [useMayManage(), useSeesSite()];
+  const resultCell = (task: BackupTask) => {
+    const { done_bytes, total_bytes } = task.progress;
+    return (
+      <>
+        {total_bytes > 0 && (
+          <p className="progress">
+            <Meter used={done_bytes} all={total_bytes} label={titleOf(task, texts)} /> {Math.floor((100 * done_bytes) / total_bytes)} %
+          </p>
         )}
-      </span>
-      <span className="aside">{[`#${id}`, format.moment(Date.parse(task.ordered)), host].filter(Boolean).join(" · ")}</span>
-      {isActive(task) && <AdminMenu name={`${title} #${id}`} rowActions={[cancel]} />}
-      {note && (
-        <small className="full-row">
-          <Sentence text={note} />
-        </small>
-      )}
-    </li>
+        <Sentence text={task.detail === null ? resultOf(task, catalog, format) : capitalize(catalog.reason(task.detail))} />
+      </>
+    );
+  };
+  const cancel = ({ id }: BackupTask) =>
+    confirmedAction(catalog.tasks.cancel, texts.cancelHelp, { method: "POST", path: `/v1/backup-tasks/${id}/cancel` }, { isLossy: true });
+  return (
+    <AdminTable<BackupTask>
+      id="backup-tasks"
+      label={texts.backupTasks}
+      rows={rows}
+      empty={texts.noTasks}
+      sort="none"
+      may={may}
+      columns={[
+        { title: catalog.tasks.task, value: (it) => titleOf(it, texts) },
+        { title: texts.id, value: (it) => it.id, isSecondary: true },
+        statusColumn(catalog.columns.status, (it) => [TONES[it.status], texts.taskStatuses[it.status]]),
+        { title: catalog.tasks.started, value: (it) => it.ordered, format: "time" },
+        seesSite && linkColumn(catalog.host, (it) => it.host, hostPage),
+        { title: catalog.networks.result, cell: resultCell },
+      ]}
+      actions={(it) => [isActive(it) && cancel(it)]}
+    />
   );
 }

@@ -1,10 +1,14 @@
 // Explains a VM's placement or why it is waiting: the reasons first, then the host ranking.
 
 import { ExpandableSection } from "@patternfly/react-core/dist/esm/components/ExpandableSection";
-import { Fragment } from "react";
+import { linkColumn } from "../admin/columns.tsx";
+import { hostPage } from "../page-paths.ts";
+import { useSeesSite } from "../session.ts";
 import type { Explanation } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { STORED_REASONS } from "../i18n/reason.ts";
+import type { Column } from "./table/columns.ts";
+import { DataTable } from "./table/data-table.tsx";
 
 /** The scheduler's reason for excluding the source of a migration. It reads as false once the VM has left that host. */
 const SOURCE_REASON = STORED_REASONS["host-is-source"];
@@ -34,41 +38,28 @@ export function Placement({ explanation, isWaiting }: { explanation: Explanation
   );
 }
 
-function Ranks({ explanation: { best, chosen } }: { explanation: Explanation }) {
+type RankedHost = Explanation["best"][number];
+
+function Ranks({ explanation: { best } }: { explanation: Explanation }) {
   const catalog = useCatalog();
-  const units = best[0]?.units ?? [];
+  const seesSite = useSeesSite();
+  const unitColumns = (best[0]?.units ?? []).map(({ unit }, index): Column<RankedHost> => ({
+    // These names are long, so allow line breaks between their parts.
+    title: unit.replace(/(?<=[a-z])(?=[A-Z])/g, "\u200B"),
+    value: ({ units: { [index]: it } }) => it && `${it.score} → ${it.rank} × ${it.factor}`,
+    noWrap: true,
+  }));
   return (
-    <div className="sideways" tabIndex={0} role="region" aria-label={catalog.ranks}>
-      <table>
-        <thead>
-          <tr>
-            <th scope="col">{catalog.host}</th>
-            <th scope="col">{catalog.sum}</th>
-            {units.map(({ unit }) => (
-              <th key={unit} scope="col">
-                {/* These names are long, so allow line breaks between their parts. */}
-                {unit.split(/(?=[A-Z])/).map((part, index) => (
-                  <Fragment key={index}>
-                    {part}
-                    <wbr />
-                  </Fragment>
-                ))}
-              </th>
-            ))}
-          </tr>
-        </thead>
-        <tbody>
-          {best.map((ranked) => (
-            <tr key={ranked.host} aria-current={ranked.host === chosen || undefined}>
-              <th scope="row">{ranked.name}</th>
-              <td>{ranked.total}</td>
-              {ranked.units.map(({ unit, score, rank, factor }) => (
-                <td key={unit}>{`${score} → ${rank} × ${factor}`}</td>
-              ))}
-            </tr>
-          ))}
-        </tbody>
-      </table>
-    </div>
+    <DataTable<RankedHost>
+      id="host-ranking"
+      label={catalog.ranks}
+      rows={best}
+      sort="none"
+      columns={[
+        linkColumn(catalog.host, (it) => it.name, seesSite && hostPage),
+        { title: catalog.sum, value: (it) => it.total },
+        ...unitColumns,
+      ]}
+    />
   );
 }

@@ -1,22 +1,28 @@
 // Role bindings: all on the site, or those that apply to one VM.
 
-import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
-import { useState } from "react";
-import { Link } from "wouter";
-import { ActionButton } from "../actions/action-button.tsx";
-import { GrantDialog, RevokeDialog } from "../actions/role.tsx";
+import { argumentsOf, GrantDialog } from "../actions/role.tsx";
+import { TableSection } from "../admin/admin-table.tsx";
 import { useItem } from "../item.ts";
 import type { DataCenterView } from "../clusters/clusters.ts";
+import { networkPage } from "../networks/networks.ts";
+import { clusterPage, domainPage, projectPage, vmPage } from "../page-paths.ts";
 import { useSignal } from "../signal.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import { bindingOf, type RoleAssignment, type ScopeKind } from "../users.ts";
 import type { VmRow } from "../rows.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { Entries } from "./entries.tsx";
-import { Section } from "./page.tsx";
 import { useProjectOfVm } from "../projects/membership.ts";
 
-export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
+const PAGES: Partial<Record<ScopeKind, (name: string) => string>> = {
+  vm: vmPage,
+  cluster: clusterPage,
+  project: projectPage,
+  storage: domainPage,
+  network: networkPage,
+};
+
+export function Roles({ vm }: { vm?: VmRow }) {
   const texts = useCatalog().users;
   const { value, error } = useItem<RoleAssignment[]>("/v1/role-assignments");
   const cluster = useSignal(site, (it) => vm && it.clusters.get(vm.cluster)?.name);
@@ -30,40 +36,25 @@ export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
   };
   const applies = ({ scope, object }: RoleAssignment) => !vm || scope === "site" || parents[scope] === object;
   const bindings = { value: value?.filter(applies).map((it) => ({ ...bindingOf(it), assignment: it })) ?? null, error };
-  const [dialogFor, setDialogFor] = useState<RoleAssignment | "new" | null>(null);
-  const close = () => setDialogFor(null);
   return (
-    <Section
-      title={texts.roles}
-      beside={
-        <ActionButton variant="link" isInline onClick={() => setDialogFor("new")}>
-          {texts.grantTitle}
-        </ActionButton>
-      }
-    >
-      <Entries of={bindings} query={query} none={texts.noRoles} text={texts.binding}>
-        {(binding) => (
-          <li key={texts.binding(binding)}>
-            <span>{texts.who(binding)}</span>
-            <span>{texts.roleName(binding.role)}</span>
-            {binding.vm && !vm ? (
-              <Link href={`/vms/${encodeURIComponent(binding.vm)}`}>{texts.what(binding)}</Link>
-            ) : (
-              <span>{texts.what(binding)}</span>
-            )}
-            <div>
-              <ActionButton
-                variant="plain"
-                icon={<RemoveIcon />}
-                aria-label={`${texts.revoke}: ${texts.binding(binding)}`}
-                onClick={() => setDialogFor(binding.assignment)}
-              />
-            </div>
-          </li>
-        )}
-      </Entries>
-      {dialogFor &&
-        (dialogFor === "new" ? <GrantDialog vm={vm?.name} close={close} /> : <RevokeDialog assignment={dialogFor} close={close} />)}
-    </Section>
+    <TableSection
+      id="permissions"
+      label={texts.roles}
+      beside={<DialogButton text={texts.grantTitle} dialog={({ close }) => <GrantDialog vm={vm?.name} close={close} />} />}
+      rows={bindings}
+      empty={texts.noRoles}
+      nameOf={(it) => texts.binding(it)}
+      columns={[
+        { title: texts.holder, value: (it) => texts.who(it) },
+        { title: texts.role, value: (it) => texts.roleName(it.role), filter: true },
+        { title: texts.on, value: (it) => texts.what(it), href: ({ assignment: { scope, object } }) => object && PAGES[scope]?.(object) },
+      ]}
+      deletion={{
+        text: texts.revoke,
+        warning: texts.revokeHelp,
+        request: (it) => ({ method: "POST", path: "/v1/role-assignments/revoke", body: it.assignment }),
+        command: (it) => `quorate role revoke ${argumentsOf(it.assignment)}`,
+      }}
+    />
   );
 }

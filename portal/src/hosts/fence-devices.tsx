@@ -1,13 +1,11 @@
 // The fence devices of a host, and their test.
 
-import { AdminMenu } from "../admin/admin-menu.tsx";
+import { TableSection } from "../admin/admin-table.tsx";
+import { statusColumn } from "../admin/columns.tsx";
 import { reasonText } from "../admin/error-text.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
 import { QueryDialog } from "../admin/result-dialog.tsx";
 import { postJson } from "../api.ts";
-import { Entries } from "../components/entries.tsx";
-import { Section } from "../components/page.tsx";
-import { StatusIcon } from "../components/status.tsx";
+import { DataTable } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { Schema } from "../schemas.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
@@ -22,51 +20,41 @@ export function FenceDevices({ host }: { host: HostView }) {
   const path = `/v1/hosts/${host.id}/fence-devices`;
   const buttons = (
     <div className="beside">
-      {host.fence_devices.length > 0 && (
-        <DialogButton
-          text={texts.testDevices}
-          dialog={({ title, close }) => (
-            <QueryDialog title={title} close={close} query={() => postJson<TestResult[]>(`${path}/test`, {})}>
-              {(results) => <TestResults results={results} />}
-            </QueryDialog>
-          )}
-        />
-      )}
+      <DialogButton
+        text={texts.testDevices}
+        refused={host.fence_devices.length === 0 && texts.needsDevice}
+        dialog={({ title, close }) => (
+          <QueryDialog title={title} close={close} query={() => postJson<TestResult[]>(`${path}/test`, {})}>
+            {(results) => <TestResults results={results} />}
+          </QueryDialog>
+        )}
+      />
       <DialogButton text={texts.addDevice} dialog={(props) => <FenceDeviceDialog {...props} host={host} device={null} />} />
     </div>
   );
   return (
-    <Section title={catalog.fenceDevices} beside={buttons}>
-      <Entries of={{ value: host.fence_devices, error: null }} none={texts.noDevices} text={({ name }) => name}>
-        {(device) => (
-          <li key={device.name} className="record">
-            <p>
-              <strong>{device.name}</strong>
-              <span className="aside">
-                {device.agent} · {texts.orderOf(device.order)}
-              </span>
-            </p>
-            <AdminMenu
-              name={device.name}
-              rowActions={[
-                { text: catalog.actions.change, dialog: (props) => <FenceDeviceDialog {...props} host={host} device={device} /> },
-                {
-                  text: catalog.actions.vm.delete,
-                  dialog: (props) => (
-                    <FormDialog {...props} isLossy request={{ method: "DELETE", path: `${path}/${encodeURIComponent(device.name)}` }}>
-                      <p>{texts.deleteDeviceWarning}</p>
-                    </FormDialog>
-                  ),
-                },
-              ]}
-            />
-            <code>
-              {[...Object.entries(device.options), ...device.secrets.map((key) => [key, "•••"])].map((pair) => pair.join("=")).join(" ")}
-            </code>
-          </li>
-        )}
-      </Entries>
-    </Section>
+    <TableSection
+      id="fence-devices"
+      label={catalog.fenceDevices}
+      beside={buttons}
+      rows={host.fence_devices}
+      empty={texts.noDevices}
+      sort="order"
+      columns={[
+        { title: catalog.columns.name, value: (it) => it.name },
+        { title: texts.agent, value: (it) => it.agent },
+        { title: texts.order, key: "order", value: (it) => it.order },
+        {
+          title: catalog.networks.options,
+          value: (it) => [...Object.entries(it.options), ...it.secrets.map((key) => [key, "•••"])].map((pair) => pair.join("=")).join(" "),
+        },
+      ]}
+      edit={(it, props) => <FenceDeviceDialog {...props} host={host} device={it} />}
+      deletion={{
+        warning: texts.deleteDeviceWarning,
+        request: (it) => ({ method: "DELETE", path: `${path}/${encodeURIComponent(it.name)}` }),
+      }}
+    />
   );
 }
 
@@ -74,17 +62,15 @@ function TestResults({ results }: { results: TestResult[] }) {
   const catalog = useCatalog();
   const texts = catalog.hostAdmin;
   return (
-    <ul className="entries" aria-live="polite">
-      {results.map(({ device, power, error = null }) => (
-        <li key={device} className="record">
-          <p className="state">
-            <StatusIcon tone={error === null ? "good" : "bad"} />
-            <strong>{device}</strong> {error === null ? texts.testPassed : texts.testFailed}
-          </p>
-          {power && <p>{texts.reportsPower[power]}</p>}
-          {error !== null && <p className="refused">{reasonText(error, catalog)}</p>}
-        </li>
-      ))}
-    </ul>
+    <DataTable<TestResult>
+      id="fence-test"
+      label={texts.testDevices}
+      rows={results}
+      columns={[
+        { title: catalog.columns.name, value: (it) => it.device },
+        statusColumn(catalog.networks.result, (it) => (it.error ? ["bad", texts.testFailed] : ["good", texts.testPassed])),
+      ]}
+      notice={({ power, error }) => (error ? reasonText(error, catalog) : power && texts.reportsPower[power])}
+    />
   );
 }

@@ -4,6 +4,7 @@ export const drillsInEnglish = {
   title: "Restore drills",
   run: "Run restore drill",
   runHelp: "Boots the last backup as a temporary VM without a network. The VM itself is not affected.",
+  needsBackup: "The VM has no backup to test. Back it up first.",
   consoleText: "Console text",
   consoleTextHelp: "The drill passes when the serial console shows this text. Leave empty to wait for the guest agent.",
   timeout: "Boot timeout in seconds",

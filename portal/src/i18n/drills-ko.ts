@@ -6,6 +6,7 @@ export const drillsInKorean: typeof drillsInEnglish = {
   title: "복원 훈련",
   run: "복원 훈련 실행",
   runHelp: "마지막 백업을 네트워크가 없는 임시 가상 머신으로 부팅합니다. 원본 가상 머신에는 영향이 없습니다.",
+  needsBackup: "테스트할 백업이 없습니다. 먼저 VM을 백업하십시오.",
   consoleText: "콘솔 텍스트",
   consoleTextHelp: "직렬 콘솔에 이 텍스트가 나타나면 훈련에 성공합니다. 비워 두면 게스트 에이전트의 응답을 기다립니다.",
   timeout: "부팅 제한 시간(초)",

@@ -2,8 +2,6 @@
 
 export const inboundInEnglish = {
   title: "Inbound access",
-  search: "Port, IP address, VM, network",
-  noneOnVm: "This VM has no port forwards or floating IP addresses.",
   add: "Add",
   target: "Target",
   selectVm: "Select a VM",
@@ -16,7 +14,6 @@ export const inboundInEnglish = {
   vmNotRunning: "VM not running",
 
   forwards: "Port forwards",
-  forwardOf: (name: string) => `port forward ${name}`,
   listForwards: "List port forwards",
   noForwards: "No port forwards. A port forward leads from a port on every host to a guest on an overlay network.",
   addForward: "Add port forward",
@@ -29,7 +26,9 @@ export const inboundInEnglish = {
   floatingIps: "Floating IP addresses",
   listFloatingIps: "List floating IP addresses",
   noFloatingIps: "No floating IP addresses. A floating IP address makes a guest on an overlay network reachable from a physical network.",
-  addRangeFirst: "No floating IP addresses. To allocate one, first add a floating IP range to a physical network.",
+  needsRange: "No floating IP range is available. A site admin can add one to a physical network.",
+  noneUnattached: "There is no unattached address. Allocate one instead.",
+  detachFirst: "The address is attached to a VM. Detach it first.",
   floatingIpHelp: "The address is mapped 1:1 to the NIC, and follows the guest to other hosts. The NIC’s security groups still apply.",
   allocate: "Allocate",
   allocateFloatingIp: "Allocate floating IP",
@@ -46,7 +45,7 @@ export const inboundInEnglish = {
   range: "Floating IP range",
   ranges: "Floating IP ranges",
   rangeOf: (network: string) => `floating IP range of ${network}`,
-  rangeSubnet: (subnet: string, gateway: string | null) => `${subnet}, ${gateway === null ? "no gateway" : `gateway ${gateway}`}`,
+  needsNetwork: "A range needs a physical network that has none yet. Create one under Networks.",
   noRanges: "No range. Floating IP addresses are allocated from the range of a physical network.",
   addRange: "Add floating IP range",
   rangeHelp: "Floating IP addresses are allocated from this range. Do not include addresses that a DHCP server or another system assigns.",

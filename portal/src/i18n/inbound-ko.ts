@@ -4,8 +4,6 @@ import type { inboundInEnglish } from "./inbound-en.ts";
 
 export const inboundInKorean: typeof inboundInEnglish = {
   title: "인바운드 접속",
-  search: "포트, IP 주소, 가상 머신, 네트워크",
-  noneOnVm: "이 가상 머신에는 포트 포워딩이나 플로팅 IP 주소가 없습니다.",
   add: "추가",
   target: "대상",
   selectVm: "가상 머신 선택",
@@ -18,7 +16,6 @@ export const inboundInKorean: typeof inboundInEnglish = {
   vmNotRunning: "VM이 실행 중이 아님",
 
   forwards: "포트 포워딩",
-  forwardOf: (name) => `${name} 포트 포워딩`,
   listForwards: "포트 포워딩 목록",
   noForwards: "포트 포워딩이 없습니다. 포트 포워딩은 모든 호스트의 포트를 오버레이 네트워크의 게스트에 연결합니다.",
   addForward: "포트 포워딩 추가",
@@ -31,7 +28,9 @@ export const inboundInKorean: typeof inboundInEnglish = {
   floatingIps: "플로팅 IP 주소",
   listFloatingIps: "플로팅 IP 주소 목록",
   noFloatingIps: "플로팅 IP 주소가 없습니다. 플로팅 IP 주소를 사용하면 물리 네트워크에서 오버레이 네트워크의 게스트에 접속할 수 있습니다.",
-  addRangeFirst: "플로팅 IP 주소가 없습니다. 할당하려면 먼저 물리 네트워크에 플로팅 IP 범위를 추가하십시오.",
+  needsRange: "사용할 수 있는 플로팅 IP 범위가 없습니다. 사이트 관리자가 물리 네트워크에 추가할 수 있습니다.",
+  noneUnattached: "연결되지 않은 주소가 없습니다. 새 주소를 할당하십시오.",
+  detachFirst: "주소가 VM에 연결되어 있습니다. 먼저 분리하십시오.",
   floatingIpHelp: "주소는 NIC에 1:1로 매핑되며 게스트를 따라 다른 호스트로 이동합니다. NIC의 보안 그룹은 그대로 적용됩니다.",
   allocate: "할당",
   allocateFloatingIp: "플로팅 IP 할당",
@@ -48,7 +47,7 @@ export const inboundInKorean: typeof inboundInEnglish = {
   range: "플로팅 IP 범위",
   ranges: "플로팅 IP 범위",
   rangeOf: (network) => `${network} 플로팅 IP 범위`,
-  rangeSubnet: (subnet, gateway) => `${subnet}, 게이트웨이 ${gateway ?? "없음"}`,
+  needsNetwork: "아직 범위가 없는 물리 네트워크가 필요합니다. 네트워크 페이지에서 만드십시오.",
   noRanges: "범위가 없습니다. 플로팅 IP 주소는 물리 네트워크의 범위에서 할당됩니다.",
   addRange: "플로팅 IP 범위 추가",
   rangeHelp: "플로팅 IP 주소는 이 범위에서 할당됩니다. DHCP 서버나 다른 시스템이 할당하는 주소는 포함하지 마십시오.",

@@ -21,6 +21,8 @@ export const networksInEnglish = {
       "The MTU can change only while no guest is running or suspended on the network. Running guests move to a new VLAN or uplink immediately.",
   },
   subnet: "Subnet",
+  segment: "Subnet or VLAN",
+  options: "Options",
   ipv6Subnet: "IPv6 subnet",
   ipv6Help:
     "IPv6 is for traffic between guests only. It can be turned on at any time, and off only while no guest is running on the network.",
@@ -42,6 +44,7 @@ export const networksInEnglish = {
   searchAddresses: "VM, IP address, MAC address, host",
   noAddresses: "No NIC has an address on this network.",
   ip: "IP address",
+  mac: "MAC address",
   dnsName: "DNS name",
   hostBridge: "Host bridge",
   pinned: "pinned address",
@@ -80,6 +83,7 @@ export const networksInEnglish = {
   profileExists: "This profile already exists. Edit it, or enter another name.",
   appliesImmediately: "Changes apply to running guests immediately.",
   deleteProfileWarning: "A profile can be deleted only while no NIC uses it.",
+  defaultProfileStays: "The default profile cannot be deleted.",
   filter: "Filter",
   filters: { mac: "MAC and VLAN filter", vlan: "VLAN filter", none: "No filter" },
   filterHelp: {
@@ -103,7 +107,6 @@ export const networksInEnglish = {
   result: "Result",
   noProblem: "No problem found",
   macPools: "MAC pools",
-  cluster: (name: string) => `Cluster ${name}`,
   noMacPool: "No pool: addresses are derived from IDs",
   editMacPool: (cluster: string) => `Edit MAC pool of ${cluster}`,
   macPoolHelp:

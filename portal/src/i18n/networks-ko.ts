@@ -23,6 +23,8 @@ export const networksInKorean: typeof networksInEnglish = {
       "MTU는 이 네트워크에서 실행 중이거나 일시 중단된 게스트가 없을 때만 변경할 수 있습니다. VLAN과 업링크 변경은 실행 중인 게스트에 즉시 적용됩니다.",
   },
   subnet: "서브넷",
+  segment: "서브넷 또는 VLAN",
+  options: "옵션",
   ipv6Subnet: "IPv6 서브넷",
   ipv6Help: "IPv6는 게스트 사이의 통신에만 사용됩니다. 언제든지 켤 수 있으며, 이 네트워크에서 실행 중인 게스트가 없을 때만 끌 수 있습니다.",
   gateway: "게이트웨이",
@@ -44,6 +46,7 @@ export const networksInKorean: typeof networksInEnglish = {
   searchAddresses: "가상 머신, IP 주소, MAC 주소, 호스트",
   noAddresses: "이 네트워크에서 주소가 할당된 NIC가 없습니다.",
   ip: "IP 주소",
+  mac: "MAC 주소",
   dnsName: "DNS 이름",
   hostBridge: "호스트 브리지",
   pinned: "고정 주소",
@@ -82,6 +85,7 @@ export const networksInKorean: typeof networksInEnglish = {
   profileExists: "이미 있는 프로파일입니다. 기존 프로파일을 편집하거나 다른 이름을 입력하십시오.",
   appliesImmediately: "변경 사항은 실행 중인 게스트에 즉시 적용됩니다.",
   deleteProfileWarning: "프로파일은 사용하는 NIC가 없을 때만 삭제할 수 있습니다.",
+  defaultProfileStays: "기본 프로파일은 삭제할 수 없습니다.",
   filter: "필터",
   filters: { mac: "MAC 및 VLAN 필터", vlan: "VLAN 필터", none: "필터 없음" },
   filterHelp: {
@@ -105,7 +109,6 @@ export const networksInKorean: typeof networksInEnglish = {
   result: "결과",
   noProblem: "발견된 문제 없음",
   macPools: "MAC 풀",
-  cluster: (name) => `${name} 클러스터`,
   noMacPool: "풀 없음: ID에서 주소 생성",
   editMacPool: (cluster) => `${cluster} MAC 풀 편집`,
   macPoolHelp:

@@ -13,7 +13,6 @@ export const recoveryInEnglish = {
   resume: "Resume site",
   resumeHelp: "Turns on schedules, retention, pools, webhooks and the site's backup. Import or restore the disks first.",
   secondSite: "Second site",
-  search: "VM name",
   standbys: "Standby VMs",
   noStandbys: "This site has no copies of another site's VMs.",
   primaries: "Replicated VMs of this site",
@@ -26,7 +25,7 @@ export const recoveryInEnglish = {
     overdue: "Overdue",
     taking_over: "Taking over",
   },
-  dataOf: (time: string) => `Data of ${time}`,
+  recoveryPoint: "Recovery point",
   vms: "VMs",
   enable: "Enable replication",
   enableHelp:
@@ -71,4 +70,5 @@ export const recoveryInEnglish = {
   open: "Open",
   up: "Up",
   download: "Download",
+  specialFile: "Only regular files and directories can be downloaded.",
 };

@@ -15,13 +15,12 @@ export const recoveryInKorean: typeof recoveryInEnglish = {
   resume: "사이트 재개",
   resumeHelp: "일정, 보존 정책, 풀, 웹훅, 사이트 백업을 켭니다. 먼저 디스크를 가져오거나 복원하십시오.",
   secondSite: "보조 사이트",
-  search: "가상 머신 이름",
   standbys: "대기 가상 머신",
   noStandbys: "이 사이트에는 다른 사이트 가상 머신의 복사본이 없습니다.",
   primaries: "이 사이트의 복제 대상 가상 머신",
   noPrimaries: "다른 사이트로 장애 조치할 수 있는 가상 머신이 없습니다.",
   states: { primary: "기본", handing_over: "인계 중", copying: "복사 중", standby: "대기", overdue: "기한 초과", taking_over: "인수 중" },
-  dataOf: (time: string) => `${time} 데이터`,
+  recoveryPoint: "복구 시점",
   vms: "가상 머신",
   enable: "복제 사용",
   enableHelp:
@@ -66,4 +65,5 @@ export const recoveryInKorean: typeof recoveryInEnglish = {
   open: "열기",
   up: "상위로",
   download: "다운로드",
+  specialFile: "일반 파일과 디렉터리만 다운로드할 수 있습니다.",
 };

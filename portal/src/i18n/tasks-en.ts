@@ -55,7 +55,6 @@ export const tasksInEnglish = {
   search: "Task, VM, disk, host, user",
   filters: { all: "All", active: "Running", failed: "Failed" },
   none: "No recent tasks. Storage jobs, backups, restore drills, migrations, suspends and host operations appear here.",
-  older: "Load older tasks",
   rejectedAreNoTasks: "A rejected request, such as a start for which no host has capacity, creates no task.",
   failedRequests: "Show failed requests",
   wait: "Wait for a task",
@@ -73,6 +72,7 @@ export const tasksInEnglish = {
     "abort-source-lost": "The VM’s host was lost.",
   },
   cancel: "Cancel task",
+  notCancelable: "This task cannot be canceled at its current step.",
   cancelEffects: {
     migration: "The VM keeps running on its current host.",
     drill: "The temporary VM is deleted, and the drill counts as failed.",

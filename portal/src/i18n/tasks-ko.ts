@@ -10,7 +10,6 @@ export const tasksInKorean: typeof tasksInEnglish = {
   none: "최근 작업이 없습니다. 스토리지 작업, 백업, 복원 훈련, 마이그레이션, 절전, 호스트 작업이 여기에 표시됩니다.",
   rejectedAreNoTasks: "용량이 있는 호스트가 없어 실패한 시작처럼 거부된 요청은 작업을 만들지 않습니다.",
   failedRequests: "실패한 요청 보기",
-  older: "이전 작업 불러오기",
   wait: "작업 완료 대기",
   task: "작업",
   object: "대상",
@@ -54,6 +53,7 @@ export const tasksInKorean: typeof tasksInEnglish = {
     "abort-source-lost": "가상 머신의 호스트에 장애가 발생했습니다.",
   },
   cancel: "작업 취소",
+  notCancelable: "현재 단계에서는 이 작업을 취소할 수 없습니다.",
   cancelEffects: {
     migration: "가상 머신은 현재 호스트에서 계속 실행됩니다.",
     drill: "임시 가상 머신이 삭제되고 훈련은 실패로 기록됩니다.",

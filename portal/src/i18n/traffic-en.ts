@@ -15,9 +15,6 @@ export const trafficInEnglish = {
   allowNone: "Allow none",
   deleteGroupWarning: "A security group can be deleted only while no NIC has it and no rule of another group refers to it.",
   setGroups: "Replace the groups of a NIC",
-  ruleCount: (count: number) => (count === 1 ? "1 rule" : `${count} rules`),
-  nicCount: (count: number) => (count === 1 ? "1 NIC" : `${count.toLocaleString("en")} NICs`),
-  searchMembers: "VM, NIC, network",
   noMembers: "No NIC has this group. To assign it, edit a NIC on the page of its VM.",
 
   rules: "Rules",

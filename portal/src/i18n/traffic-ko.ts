@@ -17,9 +17,6 @@ export const trafficInKorean: typeof trafficInEnglish = {
   allowNone: "허용 안 함",
   deleteGroupWarning: "보안 그룹은 사용하는 NIC가 없고 다른 그룹의 규칙에서 참조하지 않을 때만 삭제할 수 있습니다.",
   setGroups: "NIC의 그룹 교체",
-  ruleCount: (count) => `규칙 ${count}개`,
-  nicCount: (count) => `NIC ${count.toLocaleString("ko")}개`,
-  searchMembers: "가상 머신, NIC, 네트워크",
   noMembers: "이 그룹을 사용하는 NIC가 없습니다. 지정하려면 가상 머신 페이지에서 NIC를 편집하십시오.",
 
   rules: "규칙",

@@ -25,10 +25,10 @@ export const usersInEnglish = {
   roleMeans: { viewer: "read-only access", operator: "start, stop, migrate, use consoles", admin: "also edit and delete" },
 
   title: "Users",
-  search: "User, group, role, VM",
   users: "Accounts",
   user: "User",
   group: "Group",
+  holder: "User or group",
   noUsers: "No users. Directory users appear here after their first sign-in.",
   addUser: "Create user",
   userName: "User name",
@@ -39,9 +39,8 @@ export const usersInEnglish = {
   maySignIn: "Enabled",
   mayNotSignIn: "No (revoke sessions and tokens)",
   disabled: "Disabled",
-  removeUser: (name: string) => `Delete ${name}`,
   removeMeans: "This also deletes the user’s permissions, sessions and tokens. Their events stay in the log.",
-  mayComeBack: "The user can sign in again if one of their groups has a role. To prevent that, disable the user instead.",
+  mayComeBack: "A directory user can sign in again if one of their groups has a role. To prevent that, disable the user instead.",
   eventsOf: (name: string) => `Activity of ${name}`,
 
   roles: "Permissions",

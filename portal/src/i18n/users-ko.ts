@@ -26,10 +26,10 @@ export const usersInKorean: typeof usersInEnglish = {
   roleMeans: { viewer: "읽기 전용", operator: "시작, 종료, 마이그레이션, 콘솔", admin: "편집 및 삭제 포함" },
 
   title: "사용자",
-  search: "사용자, 그룹, 역할, 가상 머신",
   users: "계정",
   user: "사용자",
   group: "그룹",
+  holder: "사용자 또는 그룹",
   noUsers: "사용자가 없습니다. 디렉터리 사용자는 처음 로그인한 후 표시됩니다.",
   addUser: "사용자 생성",
   userName: "사용자 이름",
@@ -40,9 +40,8 @@ export const usersInKorean: typeof usersInEnglish = {
   maySignIn: "활성화",
   mayNotSignIn: "아니요(세션 및 토큰 폐기)",
   disabled: "비활성화됨",
-  removeUser: (name) => `${name} 사용자 삭제`,
   removeMeans: "사용자의 권한, 세션, 토큰도 함께 삭제됩니다. 이벤트는 로그에 유지됩니다.",
-  mayComeBack: "소속 그룹에 역할이 있으면 다시 로그인할 수 있습니다. 로그인을 차단하려면 사용자를 비활성화하십시오.",
+  mayComeBack: "디렉터리 사용자는 소속 그룹에 역할이 있으면 다시 로그인할 수 있습니다. 로그인을 차단하려면 사용자를 비활성화하십시오.",
   eventsOf: (name) => `${name} 사용자의 활동`,
 
   roles: "권한",

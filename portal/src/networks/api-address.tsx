@@ -33,7 +33,7 @@ export function SiteApiAddress() {
   const [dialog, setDialog] = useState<"set" | "delete" | null>(null);
   const close = () => setDialog(null);
   const button = (opens: "set" | "delete", text: string, label: string) => (
-    <ActionButton hideIfDenied variant="link" isInline aria-label={label} onClick={() => setDialog(opens)}>
+    <ActionButton variant="link" isInline aria-label={label} onClick={() => setDialog(opens)}>
       {text}
     </ActionButton>
   );

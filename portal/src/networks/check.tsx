@@ -1,24 +1,22 @@
 // The connectivity check of a physical network, with the result of each host.
 
 import { useState } from "react";
-import { Link } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
+import { ErrorNotice, linkColumn } from "../admin/columns.tsx";
 import { postJson } from "../api.ts";
-import { capitalize, Sentence } from "../components/command.tsx";
 import { Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
-import { StatusIcon } from "../components/status.tsx";
+import { DataTable } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import { hostPage } from "../page-paths.ts";
 import { pointInTime } from "../point-in-time.ts";
-import { useSession } from "../session.ts";
 import { type HostCheck, networkApiPath, type NetworkCheck } from "./networks.ts";
-import { DetailsTable } from "./tables.tsx";
 
 export function ConnectivityCheck({ network }: { network: string }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   const [result, setResult] = useState<HostCheck[] | Error | "running" | null>(null);
-  if (useSession().purpose !== "admin" || pointInTime !== null) return null;
+  if (pointInTime !== null) return null;
   const run = () => {
     setResult("running");
     // A check changes no state, so its response lacks the seq that `write` expects.
@@ -57,23 +55,15 @@ export function ConnectivityCheck({ network }: { network: string }) {
       </p>
       {result instanceof Error && <RequestError error={result} />}
       {hosts && (
-        <DetailsTable
+        <DataTable<HostCheck>
+          id="network-check"
           label={texts.checkResults}
           rows={[...failed, ...passed]}
-          keyOf={({ host_name }) => host_name}
+          sort="none"
           columns={[
-            ["col-check-host", catalog.host, ({ host_name }) => <Link href={`/hosts/${encodeURIComponent(host_name)}`}>{host_name}</Link>],
-            ["col-peers", texts.peers, ({ peers }) => texts.peerCount(peers)],
-            [
-              "col-result",
-              texts.result,
-              ({ problem }) => (
-                <span className="check-result">
-                  <StatusIcon tone={problem === null ? "good" : "bad"} />
-                  <span>{problem === null ? texts.noProblem : <Sentence text={capitalize(catalog.reason(problem))} />}</span>
-                </span>
-              ),
-            ],
+            linkColumn(catalog.host, (it) => it.host_name, hostPage),
+            { title: texts.peers, value: (it) => texts.peerCount(it.peers), noWrap: true },
+            { title: texts.result, cell: (it) => (it.problem === null ? texts.noProblem : <ErrorNotice reason={it.problem} />) },
           ]}
         />
       )}

@@ -153,8 +153,6 @@ export function AdoptBridgeDialog({ close }: { close: () => void }) {
 
 interface DeleteProps {
   name: string;
-  /** The label of the submit button. Default: Delete. */
-  does?: string;
   writeRequest: WriteRequest;
   command: string;
   warning: string;
@@ -177,9 +175,9 @@ export function DeleteNetworkDialog(props: Pick<DeleteProps, "name" | "onDeleted
 }
 
 /** Confirms a deletion. A dry run shows in advance why it would be rejected. */
-export function DeleteDialog({ name, does, writeRequest, command, warning, onDeleted, close, children }: DeleteProps) {
+export function DeleteDialog({ name, writeRequest, command, warning, onDeleted, close, children }: DeleteProps) {
   const catalog = useCatalog();
-  const action = does ?? catalog.networks.delete;
+  const action = catalog.networks.delete;
   const { error } = useDryRun(writeRequest);
   const submit = async () => {
     await write(writeRequest);

@@ -1,85 +1,97 @@
 // The table of floating IP addresses, and the dialogs that allocate, attach, detach and delete one.
 
 import { useState } from "react";
-import { Link } from "wouter";
-import { ActionButton } from "../actions/action-button.tsx";
 import { DryRunPreview, useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
+import { confirmedAction, TableSection } from "../admin/admin-table.tsx";
+import { linkColumn } from "../admin/columns.tsx";
 import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { hostPage, vmPage } from "../page-paths.ts";
+import { useMayManage } from "../projects/membership.ts";
 import { shellQuote } from "../sanitize.ts";
-import { DeleteDialog } from "./dialogs.tsx";
-import { FLOATING_IPS_API_PATH, type FloatingIp, floatingIpApiPath, type FloatingRange } from "./inbound.ts";
+import { useSeesSite } from "../session.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
+import {
+  FLOATING_IPS_API_PATH,
+  FLOATING_RANGES_API_PATH,
+  type FloatingIp,
+  floatingIpApiPath,
+  type FloatingRange,
+  type InboundListProps,
+} from "./inbound.ts";
 import { networkPage } from "./networks.ts";
 import { InboundStatus } from "./status.tsx";
 import { parseIpv4 } from "./syntax.ts";
-import { hostCell, LimitedTable, vmCell } from "./tables.tsx";
 import { targetArgument, TargetFields, useTargetSelection } from "./target.tsx";
 
-type RowAction = "attach" | "detach" | "delete";
-
-export function FloatingIpTable({ addresses, hasVmColumn = true }: { addresses: readonly FloatingIp[]; hasVmColumn?: boolean }) {
+export function FloatingIps({ vm = null, hideIfEmpty }: InboundListProps) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
-  const [dialog, setDialog] = useState<{ action: RowAction; address: FloatingIp } | null>(null);
-  const button = (address: FloatingIp, action: RowAction, text: string) => (
-    <ActionButton
-      hideIfDenied
-      variant="link"
-      isInline
-      aria-label={catalog.actions.did(text, address.ip)}
-      onClick={() => setDialog({ action, address })}
-    >
-      {text}
-    </ActionButton>
-  );
-  // Only a detached address can be deleted.
-  const actionsCell = (address: FloatingIp) => (
-    <span className="row-actions">
-      {button(address, "attach", address.vm === null ? texts.attach : texts.move)}
-      {address.vm === null ? button(address, "delete", catalog.networks.delete) : button(address, "detach", texts.detach)}
+  const [may, seesSite] = [useMayManage(), useSeesSite()];
+  const { value, error } = useItem<FloatingIp[]>(FLOATING_IPS_API_PATH);
+  const ranges = useItem<FloatingRange[]>(FLOATING_RANGES_API_PATH).value;
+  const unattached = value?.filter((it) => it.vm === null) ?? [];
+  const buttons = ranges && (
+    <span className="beside">
+      <DialogButton
+        text={texts.allocateFloatingIp}
+        may={may}
+        refused={ranges.length === 0 && texts.needsRange}
+        dialog={({ close }) => <AllocateFloatingIpDialog ranges={ranges} vm={vm} close={close} />}
+      />
+      {vm !== null && (
+        <DialogButton
+          text={texts.attachFloatingIp}
+          may={may}
+          refused={unattached.length === 0 && texts.noneUnattached}
+          dialog={({ close }) => <AttachFloatingIpDialog addresses={unattached} vm={vm} close={close} />}
+        />
+      )}
     </span>
   );
+  const detach = ({ ip, vm_name }: FloatingIp) =>
+    confirmedAction(
+      texts.detach,
+      `${texts.disconnectWarning(vm_name ?? "")} ${texts.staysAllocated}`,
+      { method: "DELETE", path: `${floatingIpApiPath(ip)}/attachment` },
+      { isLossy: true, command: `quorate network floating detach ${ip}` },
+    );
+  const rows = value?.filter((it) => vm === null || it.vm === vm) ?? null;
+  if (hideIfEmpty && !rows?.length) return null;
   return (
-    <>
-      <LimitedTable
-        label={texts.floatingIps}
-        rows={addresses}
-        keyOf={({ ip }) => ip}
-        columns={[
-          ["col-name", texts.floatingIp, ({ ip }) => ip],
-          ...(hasVmColumn
-            ? ([
-                ["col-network", catalog.networks.network, ({ network }: FloatingIp) => <Link href={networkPage(network)}>{network}</Link>],
-                ["col-vm", catalog.vm, vmCell],
-                ["col-host", catalog.host, hostCell],
-              ] as const)
-            : []),
-          ["col-target", texts.target, ({ nic, target_ip }) => [nic, target_ip].filter(Boolean).join(", ")],
-          ["col-problems", catalog.columns.status, (address) => <InboundStatus of={address} />],
-          ["col-row-actions", catalog.actions.actions, actionsCell],
-        ]}
-      />
-      {dialog && <RowDialog {...dialog} close={() => setDialog(null)} />}
-    </>
-  );
-}
-
-function RowDialog({ action, address, close }: { action: RowAction; address: FloatingIp; close: () => void }) {
-  const texts = useCatalog().inbound;
-  const { ip, vm_name } = address;
-  if (action === "attach") return <AttachFloatingIpDialog addresses={[address]} close={close} />;
-  const isDetach = action === "detach";
-  return (
-    <DeleteDialog
-      name={ip}
-      {...(isDetach && { does: texts.detach })}
-      writeRequest={{ method: "DELETE", path: `${floatingIpApiPath(ip)}${isDetach ? "/attachment" : ""}` }}
-      command={`quorate network floating ${action} ${ip}`}
-      warning={isDetach ? `${texts.disconnectWarning(vm_name ?? "")} ${texts.staysAllocated}` : texts.returnsToRange}
-      close={close}
+    <TableSection<FloatingIp>
+      id="floating-ips"
+      label={texts.floatingIps}
+      beside={buttons}
+      rows={{ value: rows, error }}
+      empty={texts.noFloatingIps}
+      may={may}
+      columns={[
+        { title: texts.floatingIp, value: (it) => it.ip },
+        linkColumn(catalog.networks.network, (it) => it.network, seesSite && networkPage),
+        vm === null && linkColumn(catalog.vm, (it) => it.vm_name, vmPage),
+        { title: catalog.nic, value: (it) => it.nic },
+        { title: texts.target, value: (it) => it.target_ip },
+        vm === null && seesSite && linkColumn(catalog.host, (it) => it.host_name, hostPage),
+        { title: catalog.columns.status, cell: (it) => <InboundStatus of={it} /> },
+      ]}
+      actions={(it) => [
+        {
+          text: it.vm === null ? texts.attach : texts.move,
+          dialog: ({ close }) => <AttachFloatingIpDialog addresses={[it]} close={close} />,
+        },
+        it.vm !== null && detach(it),
+      ]}
+      deletion={{
+        warning: texts.returnsToRange,
+        refused: (it) => it.vm !== null && texts.detachFirst,
+        request: (it) => ({ method: "DELETE", path: floatingIpApiPath(it.ip) }),
+        command: (it) => `quorate network floating delete ${it.ip}`,
+      }}
     />
   );
 }
@@ -90,7 +102,7 @@ interface DialogProps {
   close: () => void;
 }
 
-export function AllocateFloatingIpDialog({ ranges, vm = null, close }: DialogProps & { ranges: readonly FloatingRange[] }) {
+function AllocateFloatingIpDialog({ ranges, vm = null, close }: DialogProps & { ranges: readonly FloatingRange[] }) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
   const [selectedNetwork, setNetwork] = useState("");
@@ -140,7 +152,7 @@ export function AllocateFloatingIpDialog({ ranges, vm = null, close }: DialogPro
 }
 
 /** Attaches or moves one of `addresses`. */
-export function AttachFloatingIpDialog({ addresses, vm = null, close }: DialogProps & { addresses: readonly FloatingIp[] }) {
+function AttachFloatingIpDialog({ addresses, vm = null, close }: DialogProps & { addresses: readonly FloatingIp[] }) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
   const [selectedIp, setIp] = useState("");

@@ -1,104 +1,64 @@
 // The ranges from which floating IP addresses are allocated, at most one for each physical network.
 
-import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
-import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
 import { Link } from "wouter";
-import { ActionButton } from "../actions/action-button.tsx";
 import { DryRunPreview, useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
+import { TableSection } from "../admin/admin-table.tsx";
+import { linkColumn } from "../admin/columns.tsx";
 import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
-import { Entries } from "../components/entries.tsx";
 import { Choice, Field } from "../components/field.tsx";
-import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
-import { DeleteDialog } from "./dialogs.tsx";
+import { DialogButton } from "../storage/dialogs.tsx";
 import { FLOATING_RANGES_API_PATH, type FloatingRange, floatingRangeApiPath, INBOUND_PAGE } from "./inbound.ts";
 import { networkPage } from "./networks.ts";
 import { AddressUsage } from "./status.tsx";
 import { parseIpv4, parseIpv4Subnet } from "./syntax.ts";
 
-/** The range on the page of a physical network. */
-export function NetworkFloatingRange({ network }: { network: string }) {
-  const { value, error } = useItem<FloatingRange[]>(FLOATING_RANGES_API_PATH);
-  const ranges = { value: value?.filter((range) => range.network === network) ?? null, error };
-  return <FloatingRanges ranges={ranges} networks={[network]} isOnNetworkPage />;
-}
-
 interface Props {
-  ranges: { value: FloatingRange[] | null; error: Error | null };
   /** The names of the physical networks. */
   networks: readonly string[];
   isOnNetworkPage?: boolean;
 }
 
-export function FloatingRanges({ ranges, networks, isOnNetworkPage = false }: Props) {
+export function FloatingRanges({ networks, isOnNetworkPage = false }: Props) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
-  const [dialogFor, setDialogFor] = useState<{ set: FloatingRange | null } | { remove: string } | null>(null);
-  const close = () => setDialogFor(null);
-  const withoutRange = networks.filter((name) => ranges.value?.every(({ network }) => network !== name));
+  const { value, error } = useItem<FloatingRange[]>(FLOATING_RANGES_API_PATH);
+  const ranges = value?.filter((it) => !isOnNetworkPage || networks.includes(it.network)) ?? null;
+  const withoutRange = networks.filter((name) => ranges?.every(({ network }) => network !== name));
+  const add = (
+    <DialogButton
+      text={texts.addRange}
+      refused={withoutRange.length === 0 && texts.needsNetwork}
+      dialog={({ close }) => <RangeDialog edited={null} networks={withoutRange} close={close} />}
+    />
+  );
   return (
-    <Section
-      title={isOnNetworkPage ? texts.range : texts.ranges}
-      beside={
-        withoutRange.length > 0 && (
-          <ActionButton hideIfDenied variant="link" isInline onClick={() => setDialogFor({ set: null })}>
-            {texts.addRange}
-          </ActionButton>
-        )
-      }
-    >
-      <div className="floating-ranges">
-        <Entries of={ranges} none={texts.noRanges} text={({ network }) => network}>
-          {(range) => (
-            <li key={range.network}>
-              {isOnNetworkPage ? (
-                <Link href={INBOUND_PAGE}>{texts.floatingIps}</Link>
-              ) : (
-                <Link href={networkPage(range.network)}>{range.network}</Link>
-              )}
-              <span>
-                {range.first}-{range.last}
-                <small>{texts.rangeSubnet(range.subnet, range.gateway)}</small>
-              </span>
-              <AddressUsage of={range} />
-              <div>
-                <ActionButton
-                  hideIfDenied
-                  variant="plain"
-                  icon={<EditIcon />}
-                  aria-label={catalog.actions.changeOf(texts.rangeOf(range.network))}
-                  onClick={() => setDialogFor({ set: range })}
-                />
-                <ActionButton
-                  hideIfDenied
-                  variant="plain"
-                  icon={<RemoveIcon />}
-                  aria-label={catalog.actions.did(catalog.networks.delete, texts.rangeOf(range.network))}
-                  onClick={() => setDialogFor({ remove: range.network })}
-                />
-              </div>
-            </li>
-          )}
-        </Entries>
-      </div>
-      {dialogFor &&
-        ("set" in dialogFor ? (
-          <RangeDialog edited={dialogFor.set} networks={withoutRange} close={close} />
-        ) : (
-          <DeleteDialog
-            name={texts.rangeOf(dialogFor.remove)}
-            writeRequest={{ method: "DELETE", path: floatingRangeApiPath(dialogFor.remove) }}
-            command={`quorate network floating range delete ${shellQuote(dialogFor.remove)}`}
-            warning={texts.deleteRangeWarning}
-            close={close}
-          />
-        ))}
-    </Section>
+    <TableSection<FloatingRange>
+      id="floating-ranges"
+      label={isOnNetworkPage ? texts.range : texts.ranges}
+      beside={isOnNetworkPage && ranges?.length ? <Link href={INBOUND_PAGE}>{texts.floatingIps}</Link> : add}
+      rows={{ value: ranges, error }}
+      empty={texts.noRanges}
+      nameOf={(it) => texts.rangeOf(it.network)}
+      columns={[
+        !isOnNetworkPage && linkColumn(catalog.networks.network, (it) => it.network, networkPage),
+        { title: catalog.networks.addresses, value: (it) => `${it.first}-${it.last}` },
+        { title: catalog.networks.subnet, value: (it) => it.subnet },
+        { title: catalog.networks.gateway, value: (it) => it.gateway ?? catalog.none },
+        { title: catalog.networks.usage, value: (it) => it.used_addresses, cell: (it) => <AddressUsage of={it} /> },
+      ]}
+      edit={(it, { close }) => <RangeDialog edited={it} networks={[]} close={close} />}
+      deletion={{
+        warning: texts.deleteRangeWarning,
+        request: (it) => ({ method: "DELETE", path: floatingRangeApiPath(it.network) }),
+        command: (it) => `quorate network floating range delete ${shellQuote(it.network)}`,
+      }}
+    />
   );
 }
 

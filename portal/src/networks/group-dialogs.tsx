@@ -18,7 +18,6 @@ import {
   GROUPS_API_PATH,
   hasPorts,
   PROTOCOLS,
-  type Rule,
   type RuleDraft,
   rulesOf,
   type SecurityGroupView,
@@ -137,20 +136,5 @@ export function AddRuleDialog({ group, close }: GroupProps) {
       {draft.peer.startsWith("group:") && <p className="aside">{texts.peerGroupHelp}</p>}
       {error && <RequestError error={error} />}
     </Dialog>
-  );
-}
-
-export function RevokeRuleDialog({ group, rule, close }: GroupProps & { rule: Rule }) {
-  const texts = useCatalog().traffic;
-  const text = formatRules([rule]);
-  return (
-    <DeleteDialog
-      name={text}
-      does={texts.revoke}
-      writeRequest={{ method: "PATCH", path: groupApiPath(group), body: { revoke: [rule] } }}
-      command={`quorate security-group revoke ${shellQuote(group)} ${text}`}
-      warning={texts.revokeWarning}
-      close={close}
-    />
   );
 }

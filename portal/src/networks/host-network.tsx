@@ -12,6 +12,7 @@ import { Sentence } from "../components/command.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import { Checkbox, Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
+import { DataTable } from "../components/table/data-table.tsx";
 import { UnsavedInput } from "../components/unsaved-input.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { StatusIcon } from "../components/status.tsx";
@@ -19,7 +20,6 @@ import { type Catalog, useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { pointInTime } from "../point-in-time.ts";
 import type { HostRow } from "../rows.ts";
-import { useSession } from "../session.ts";
 import {
   type HostInterface,
   hostNetworkPath,
@@ -34,14 +34,12 @@ import {
 import { compare, type HostDraft, isRemovable, withoutInterface } from "./host-draft.ts";
 import { InterfaceDialog } from "./interface-dialog.tsx";
 import { formatRate, formatRoute, parseCount } from "./syntax.ts";
-import { DetailsTable } from "./tables.tsx";
 
 const TIMEOUT_S = { min: 10, default: 90, max: 600 };
 
 export function HostNetwork({ row }: { row: HostRow }) {
   const catalog = useCatalog();
   const texts = catalog.hostNetwork;
-  const isAdmin = useSession().purpose === "admin" && pointInTime === null;
   const { value: view, error } = useItem<HostNetworkView>(hostNetworkPath(row.id));
   return (
     <Section title={catalog.networks.network}>
@@ -56,7 +54,11 @@ export function HostNetwork({ row }: { row: HostRow }) {
           <h3>{texts.configuration}</h3>
           <div role="status">{view.pending ? <Pending row={row} pending={view.pending} /> : <LastResult view={view} />}</div>
           {view.pending && <Interfaces draft={{ base: view.config, config: view.pending.change.config }} />}
-          {isAdmin ? <Editor row={row} view={view} /> : !view.pending && <Interfaces draft={{ base: view.config, config: view.config }} />}
+          {pointInTime === null ? (
+            <Editor row={row} view={view} />
+          ) : (
+            !view.pending && <Interfaces draft={{ base: view.config, config: view.config }} />
+          )}
         </div>
       )}
     </Section>
@@ -75,20 +77,24 @@ function Warning({ children }: { children: ReactNode }) {
 function ReportedNics({ nics }: { nics: readonly ReportedNic[] }) {
   const catalog = useCatalog();
   const texts = catalog.hostNetwork;
-  if (nics.length === 0) return <p className="aside">{texts.noReport}</p>;
-  const linkOf = ({ mac, speed_mbps, master }: ReportedNic) =>
-    [mac, speed_mbps && `${formatRate(speed_mbps * 1000)}/s`, master && texts.memberOf(master)].filter(Boolean).join(" · ");
   const roleNames: Record<string, string | undefined> = texts.roleNames;
   return (
-    <DetailsTable
+    <DataTable
+      id="reported-interfaces"
       label={texts.reported}
       rows={nics}
-      keyOf={({ name }) => name}
+      empty={texts.noReport}
       columns={[
-        ["col-name", texts.interface, ({ name }) => name],
-        ["col-interface-link", catalog.networks.link, linkOf],
-        ["col-dns", catalog.networks.addresses, ({ addresses }) => addresses.join(", ")],
-        ["col-profile", texts.roles, ({ roles }) => roles.map((role) => roleNames[role] ?? role).join(", ")],
+        { title: texts.interface, value: (it) => it.name },
+        { title: catalog.networks.mac, value: (it) => it.mac },
+        {
+          title: texts.speed,
+          value: (it) => it.speed_mbps,
+          cell: (it) => (it.speed_mbps ? `${formatRate(it.speed_mbps * 1000)}/s` : null),
+        },
+        { title: texts.memberOf, value: (it) => it.master },
+        { title: catalog.networks.addresses, value: (it) => it.addresses.join(", ") },
+        { title: texts.roles, value: (it) => it.roles.map((role) => roleNames[role] ?? role).join(", ") },
       ]}
     />
   );
@@ -104,13 +110,9 @@ function Pending({ row, pending: { step, change } }: { row: HostRow; pending: Pe
       <div className="host-network">
         <p>{texts.steps[step](change.timeout_s)}</p>
         <div className="beside">
-          {step === "awaits_confirmation" && (
-            <ActionButton hideIfDenied onClick={() => send("confirm")}>
-              {texts.confirm}
-            </ActionButton>
-          )}
+          {step === "awaits_confirmation" && <ActionButton onClick={() => send("confirm")}>{texts.confirm}</ActionButton>}
           {/* Cancel stays in every step, because it also ends the change of a host that no longer responds. */}
-          <ActionButton hideIfDenied variant="secondary" onClick={() => send("cancel")}>
+          <ActionButton variant="secondary" onClick={() => send("cancel")}>
             {texts.cancel}
           </ActionButton>
         </div>
@@ -130,10 +132,10 @@ function LastResult({ view: { last, is_restored } }: { view: HostNetworkView }) 
   );
 }
 
-function describeKind({ kind, mtu }: HostInterface, texts: Catalog["hostNetwork"]): string {
+function describeKind({ kind }: HostInterface, texts: Catalog["hostNetwork"]): string {
   const detail = kind === "nic" ? "" : "bond" in kind ? ` (${kind.bond.mode})` : "vlan" in kind ? ` ${kind.vlan.id}` : "";
   const title = texts.kinds[kindName(kind)] + detail;
-  return [kind === "nic" ? title : texts.on(title, lowerOf(kind).join(", ")), mtu && `MTU ${mtu}`].filter(Boolean).join(" · ");
+  return kind === "nic" ? title : texts.on(title, lowerOf(kind).join(", "));
 }
 
 function describeAddresses({ addresses, dhcp, autoconf, gateways, routes, dns }: HostInterface, texts: Catalog["hostNetwork"]): string {
@@ -150,22 +152,31 @@ function describeAddresses({ addresses, dhcp, autoconf, gateways, routes, dns }:
 
 /** Lists a configuration, and marks how it differs from the draft's base. */
 function Interfaces({ draft, actions }: { draft: HostDraft; actions?: (name: string) => ReactNode }) {
-  const texts = useCatalog().hostNetwork;
+  const catalog = useCatalog();
+  const texts = catalog.hostNetwork;
   const entries = compare(draft);
-  if (entries.length === 0) return <p className="aside">{texts.unmanaged}</p>;
   return (
-    <ul className="entries interfaces">
-      {entries.map(({ name, definition, difference }) => (
-        <li key={name} className={difference ?? undefined}>
-          <span>
-            <strong>{name}</strong> {difference && <small>{texts.differences[difference]}</small>}
-          </span>
-          <span>{describeKind(definition, texts)}</span>
-          <span className="lines">{describeAddresses(definition, texts)}</span>
-          <div>{difference !== "removed" && actions?.(name)}</div>
-        </li>
-      ))}
-    </ul>
+    <DataTable
+      id="managed-interfaces"
+      label={texts.configuration}
+      rows={entries}
+      empty={texts.unmanaged}
+      sort="none"
+      columns={[
+        { title: texts.interface, value: (it) => it.name, cell: (it) => (it.difference === "removed" ? <del>{it.name}</del> : it.name) },
+        entries.some((it) => it.difference) && {
+          title: catalog.tasks.changes.change,
+          value: (it) => it.difference && texts.differences[it.difference],
+        },
+        { title: catalog.networks.kind, value: (it) => describeKind(it.definition, texts) },
+        { title: catalog.networks.mtu, value: (it) => it.definition.mtu },
+        {
+          title: catalog.networks.addresses,
+          cell: (it) => <span className="interface-addresses">{describeAddresses(it.definition, texts)}</span>,
+        },
+      ]}
+      controls={actions && ((it) => it.difference !== "removed" && actions(it.name))}
+    />
   );
 }
 
@@ -196,7 +207,7 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
         variant="plain"
         icon={<RemoveIcon />}
         aria-label={catalog.actions.did(catalog.actions.devices.remove, name)}
-        isDisabled={!isRemovable(draft.config, name)}
+        refused={!isRemovable(draft.config, name) && texts.inUse}
         onClick={() => setEdits({ draft: { ...draft, config: withoutInterface(draft.config, name) } })}
       />
     </>
@@ -208,7 +219,7 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
       <UnsavedInput when={isChanged} />
       <div className="beside">
         {(isChanged || view.edited.length > 0) && (
-          <ActionButton isDisabled={!isInMaintenance} onClick={() => setDialogFor({ apply: draft })}>
+          <ActionButton refused={!isInMaintenance && texts.needsMaintenance} onClick={() => setDialogFor({ apply: draft })}>
             {texts.review}
           </ActionButton>
         )}
@@ -223,7 +234,7 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
         {!isChanged && isManaged(config) && (
           <ActionButton
             variant="secondary"
-            isDisabled={!isInMaintenance}
+            refused={!isInMaintenance && texts.needsMaintenance}
             onClick={() => setDialogFor({ apply: { base: config, config: UNMANAGED } })}
           >
             {texts.release}
@@ -234,9 +245,9 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
         <p className="aside">
           {texts.needsMaintenance}{" "}
           {["Up", "NonOperational"].includes(row.status) && (
-            <button type="button" className="plain-link" onClick={() => setDialogFor("maintenance")}>
+            <ActionButton variant="link" isInline onClick={() => setDialogFor("maintenance")}>
               {catalog.does.maintenance}
-            </button>
+            </ActionButton>
           )}
         </p>
       )}

@@ -13,6 +13,12 @@ export type FloatingIp = Schema<"FloatingIpView">;
 
 export type ApiAddress = Schema<"ApiAddressView">;
 
+export interface InboundListProps {
+  /** The ID of the VM whose page shows the list. */
+  vm?: string | null;
+  hideIfEmpty?: boolean;
+}
+
 export const INBOUND_PAGE = "/inbound-access";
 
 export const FORWARDS_API_PATH = "/v1/port-forwards";

@@ -1,18 +1,17 @@
 // The MAC pool of each cluster, and the dialog that edits its ranges.
 
-import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import { useState } from "react";
-import { ActionButton } from "../actions/action-button.tsx";
 import { useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
+import { TableSection } from "../admin/admin-table.tsx";
+import { linkColumn } from "../admin/columns.tsx";
 import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
-import { Entries } from "../components/entries.tsx";
 import { Field } from "../components/field.tsx";
-import { Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import { clusterPage } from "../page-paths.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { MacPoolView } from "./networks.ts";
 import { AddressUsage } from "./status.tsx";
@@ -22,29 +21,18 @@ import { formatMacRange, parseMacRanges } from "./syntax.ts";
 export function MacPools() {
   const catalog = useCatalog();
   const texts = catalog.networks;
-  const [edited, setEdited] = useState<MacPoolView | null>(null);
   return (
-    <Section title={texts.macPools}>
-      <Entries of={useItem<MacPoolView[]>("/v1/mac-pools")} none={catalog.none} text={({ cluster_name }) => cluster_name}>
-        {(pool) => (
-          <li key={pool.cluster}>
-            <span>{texts.cluster(pool.cluster_name)}</span>
-            <span>{pool.ranges.map(formatMacRange).join(", ") || texts.noMacPool}</span>
-            {pool.ranges.length > 0 ? <AddressUsage of={pool} /> : <span />}
-            <div>
-              <ActionButton
-                hideIfDenied
-                variant="plain"
-                icon={<EditIcon />}
-                aria-label={texts.editMacPool(pool.cluster_name)}
-                onClick={() => setEdited(pool)}
-              />
-            </div>
-          </li>
-        )}
-      </Entries>
-      {edited && <MacPoolDialog pool={edited} close={() => setEdited(null)} />}
-    </Section>
+    <TableSection<MacPoolView>
+      id="mac-pools"
+      label={texts.macPools}
+      rows={useItem<MacPoolView[]>("/v1/mac-pools")}
+      columns={[
+        linkColumn(catalog.cluster, (it) => it.cluster_name, clusterPage),
+        { title: texts.macRanges, value: (it) => it.ranges.map(formatMacRange).join(", ") || texts.noMacPool },
+        { title: texts.usage, value: (it) => it.used_addresses, cell: (it) => it.ranges.length > 0 && <AddressUsage of={it} /> },
+      ]}
+      edit={(it, { close }) => <MacPoolDialog pool={it} close={close} />}
+    />
   );
 }
 

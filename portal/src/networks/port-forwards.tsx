@@ -1,76 +1,56 @@
 // The table of port forwards, and the dialogs that create and delete one.
 
-import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
-import { Link } from "wouter";
-import { ActionButton } from "../actions/action-button.tsx";
 import { DryRunPreview, useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
+import { TableSection } from "../admin/admin-table.tsx";
+import { linkColumn } from "../admin/columns.tsx";
 import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { DeleteDialog } from "./dialogs.tsx";
-import { FORWARD_PROTOCOLS, forwardName, FORWARDS_API_PATH, type PortForward } from "./inbound.ts";
+import { useItem } from "../item.ts";
+import { vmPage } from "../page-paths.ts";
+import { useSeesSite } from "../session.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
+import { FORWARD_PROTOCOLS, forwardName, FORWARDS_API_PATH, type PortForward, type InboundListProps } from "./inbound.ts";
 import { networkPage } from "./networks.ts";
 import { InboundStatus } from "./status.tsx";
 import { MAX_PORT, parseCount } from "./syntax.ts";
-import { LimitedTable, vmCell } from "./tables.tsx";
 import { targetArgument, TargetFields, useTargetSelection } from "./target.tsx";
 
-export function PortForwardTable({ forwards, hasVmColumn = true }: { forwards: readonly PortForward[]; hasVmColumn?: boolean }) {
+export function PortForwards({ vm = null, hideIfEmpty }: InboundListProps) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
-  const [deleted, setDeleted] = useState<string | null>(null);
-  const nicCell = ({ nic, network }: PortForward) => (
-    <>
-      {nic}
-      {network !== null && (
-        <>
-          , <Link href={networkPage(network)}>{network}</Link>
-        </>
-      )}
-    </>
-  );
-  const deleteCell = (forward: PortForward) => (
-    <ActionButton
-      hideIfDenied
-      variant="plain"
-      icon={<RemoveIcon />}
-      aria-label={catalog.actions.did(catalog.networks.delete, texts.forwardOf(forwardName(forward)))}
-      onClick={() => setDeleted(forwardName(forward))}
-    />
-  );
+  const seesSite = useSeesSite();
+  const { value, error } = useItem<PortForward[]>(FORWARDS_API_PATH);
+  const rows = value?.filter((it) => vm === null || it.vm === vm) ?? null;
+  if (hideIfEmpty && !rows?.length) return null;
   return (
-    <>
-      <LimitedTable
-        label={texts.forwards}
-        rows={forwards}
-        keyOf={forwardName}
-        columns={[
-          ["col-name", texts.hostPort, forwardName],
-          ...(hasVmColumn ? [["col-vm", catalog.vm, vmCell] as const] : []),
-          ["col-target-nic", catalog.nic, nicCell],
-          ["col-target", texts.target, ({ target_ip, target_port }) => `${target_ip ?? ""}:${target_port}`],
-          ["col-problems", catalog.columns.status, (forward) => <InboundStatus of={forward} />],
-          ["col-actions", catalog.actions.actions, deleteCell],
-        ]}
-      />
-      {deleted !== null && (
-        <DeleteDialog
-          name={texts.forwardOf(deleted)}
-          writeRequest={{ method: "DELETE", path: `${FORWARDS_API_PATH}/${deleted}` }}
-          command={`quorate network forward delete ${deleted}`}
-          warning={texts.deleteForwardWarning}
-          close={() => setDeleted(null)}
-        />
-      )}
-    </>
+    <TableSection<PortForward>
+      id="port-forwards"
+      label={texts.forwards}
+      beside={<DialogButton text={texts.addForward} dialog={({ close }) => <PortForwardDialog vm={vm} close={close} />} />}
+      rows={{ value: rows, error }}
+      empty={texts.noForwards}
+      columns={[
+        { title: texts.hostPort, value: (it) => forwardName(it) },
+        vm === null && linkColumn(catalog.vm, (it) => it.vm_name, vmPage),
+        { title: catalog.nic, value: (it) => it.nic },
+        linkColumn(catalog.networks.network, (it) => it.network, seesSite && networkPage),
+        { title: texts.target, value: (it) => `${it.target_ip ?? ""}:${it.target_port}` },
+        { title: catalog.columns.status, cell: (it) => <InboundStatus of={it} /> },
+      ]}
+      deletion={{
+        warning: texts.deleteForwardWarning,
+        request: (it) => ({ method: "DELETE", path: `${FORWARDS_API_PATH}/${forwardName(it)}` }),
+        command: (it) => `quorate network forward delete ${forwardName(it)}`,
+      }}
+    />
   );
 }
 
-/** `vm` is the ID of the VM whose page shows the dialog. */
-export function PortForwardDialog({ vm = null, close }: { vm?: string | null; close: () => void }) {
+function PortForwardDialog({ vm, close }: { vm: string | null; close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
   const [protocol, setProtocol] = useState<PortForward["protocol"]>("tcp");

@@ -1,19 +1,16 @@
 // The NIC profiles of a physical network, and the dialog that creates and edits them.
 
-import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
-import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
-import { ActionButton } from "../actions/action-button.tsx";
 import { useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
+import { TableSection } from "../admin/admin-table.tsx";
 import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
-import { Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { shellQuote } from "../sanitize.ts";
-import { DeleteDialog } from "./dialogs.tsx";
+import { DialogButton } from "../storage/dialogs.tsx";
 import { DEFAULT_PROFILE, networkApiPath, NIC_FILTERS, type NicProfile, type PhysicalNetwork } from "./networks.ts";
 import { formatRanges, parseTrunk } from "./syntax.ts";
 
@@ -25,57 +22,27 @@ const profileApiPath = (network: string, profile: string) => `${networkApiPath(n
 export function Profiles({ network }: { network: PhysicalNetwork }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
-  const [dialogFor, setDialogFor] = useState<{ set: string | null } | { remove: string } | null>(null);
-  const close = () => setDialogFor(null);
   return (
-    <Section
-      title={texts.profiles}
+    <TableSection
+      id="nic-profiles"
+      label={texts.profiles}
       beside={
-        <ActionButton hideIfDenied variant="link" isInline onClick={() => setDialogFor({ set: null })}>
-          {texts.createProfile}
-        </ActionButton>
+        <DialogButton text={texts.createProfile} dialog={({ close }) => <ProfileDialog network={network} profile={null} close={close} />} />
       }
-    >
-      <ul className="entries profiles">
-        {Object.entries(network.profiles).map(([name, { filter, trunk }]) => (
-          <li key={name}>
-            <strong>{name}</strong>
-            <span>{texts.filters[filter]}</span>
-            <span>{trunk.length > 0 && `${texts.trunk}: ${formatRanges(trunk)}`}</span>
-            <div>
-              <ActionButton
-                hideIfDenied
-                variant="plain"
-                icon={<EditIcon />}
-                aria-label={catalog.actions.changeOf(name)}
-                onClick={() => setDialogFor({ set: name })}
-              />
-              {name !== DEFAULT_PROFILE && (
-                <ActionButton
-                  hideIfDenied
-                  variant="plain"
-                  icon={<RemoveIcon />}
-                  aria-label={catalog.actions.did(texts.delete, name)}
-                  onClick={() => setDialogFor({ remove: name })}
-                />
-              )}
-            </div>
-          </li>
-        ))}
-      </ul>
-      {dialogFor &&
-        ("set" in dialogFor ? (
-          <ProfileDialog network={network} profile={dialogFor.set} close={close} />
-        ) : (
-          <DeleteDialog
-            name={dialogFor.remove}
-            writeRequest={{ method: "DELETE", path: profileApiPath(network.name, dialogFor.remove) }}
-            command={`quorate network profile delete ${shellQuote(network.name)} ${shellQuote(dialogFor.remove)}`}
-            warning={texts.deleteProfileWarning}
-            close={close}
-          />
-        ))}
-    </Section>
+      rows={Object.entries(network.profiles).map(([name, profile]) => ({ name, ...profile }))}
+      columns={[
+        { title: catalog.columns.name, value: (it) => it.name },
+        { title: texts.filter, value: (it) => texts.filters[it.filter] },
+        { title: texts.trunk, value: (it) => formatRanges(it.trunk) },
+      ]}
+      edit={(it, { close }) => <ProfileDialog network={network} profile={it.name} close={close} />}
+      deletion={{
+        warning: texts.deleteProfileWarning,
+        refused: (it) => it.name === DEFAULT_PROFILE && texts.defaultProfileStays,
+        request: (it) => ({ method: "DELETE", path: profileApiPath(network.name, it.name) }),
+        command: (it) => `quorate network profile delete ${shellQuote(network.name)} ${shellQuote(it.name)}`,
+      }}
+    />
   );
 }
 

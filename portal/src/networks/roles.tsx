@@ -1,19 +1,17 @@
 // The subnets that each cluster uses for migration, display and storage traffic.
 
-import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
-import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
-import { ActionButton } from "../actions/action-button.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
+import { TableSection } from "../admin/admin-table.tsx";
+import { ErrorNotice, linkColumn } from "../admin/columns.tsx";
 import { write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
-import { Entries } from "../components/entries.tsx";
 import { Choice, Field } from "../components/field.tsx";
-import { Section } from "../components/page.tsx";
-import { StatusIcon } from "../components/status.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import { clusterPage } from "../page-paths.ts";
 import { useSignal } from "../signal.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import { NETWORK_ROLES, type NetworkRole, type NetworkRoleView } from "./host-config.ts";
 import { parseHostAddresses } from "./syntax.ts";
@@ -24,71 +22,28 @@ const rolePath = (cluster: number | string, role: NetworkRole) => `/v1/clusters/
 export function NetworkRoles() {
   const catalog = useCatalog();
   const texts = catalog.hostNetwork;
-  const roles = useItem<NetworkRoleView[]>("/v1/network-roles");
-  const [dialogFor, setDialogFor] = useState<{ set: NetworkRoleView | null } | { remove: NetworkRoleView } | null>(null);
-  const close = () => setDialogFor(null);
-  const nameOf = ({ role, cluster_name }: NetworkRoleView) => texts.roleOf(texts.roleNames[role], cluster_name);
-  const remove = async (removed: NetworkRoleView) => {
-    await write({ method: "DELETE", path: rolePath(removed.cluster, removed.role) });
-    lastCompletedAction.set(catalog.actions.did(catalog.networks.delete, nameOf(removed)));
-  };
   return (
-    <Section
-      title={texts.networkRoles}
-      beside={
-        <ActionButton hideIfDenied variant="link" isInline onClick={() => setDialogFor({ set: null })}>
-          {texts.setRole}
-        </ActionButton>
+    <TableSection<NetworkRoleView>
+      id="network-roles"
+      label={texts.networkRoles}
+      beside={<DialogButton text={texts.setRole} dialog={({ close }) => <RoleDialog edited={null} close={close} />} />}
+      rows={useItem<NetworkRoleView[]>("/v1/network-roles")}
+      empty={texts.noRoles}
+      nameOf={(it) => texts.roleOf(texts.roleNames[it.role], it.cluster_name)}
+      columns={[
+        linkColumn(catalog.cluster, (it) => it.cluster_name, clusterPage),
+        { title: texts.role, value: (it) => texts.roleNames[it.role] },
+        { title: catalog.networks.subnet, value: (it) => it.subnet },
+      ]}
+      notice={({ hosts_without_address: hosts }) =>
+        hosts.length > 0 && <ErrorNotice reason={texts.hostsWithoutAddress(hosts.join(", "))} />
       }
-    >
-      <div className="network-roles">
-        <Entries of={roles} none={texts.noRoles} text={nameOf}>
-          {(entry) => (
-            <li key={`${entry.cluster} ${entry.role}`}>
-              <span>{catalog.networks.cluster(entry.cluster_name)}</span>
-              <span>{texts.roleNames[entry.role]}</span>
-              <span>{entry.subnet}</span>
-              <div>
-                <ActionButton
-                  hideIfDenied
-                  variant="plain"
-                  icon={<EditIcon />}
-                  aria-label={catalog.actions.changeOf(nameOf(entry))}
-                  onClick={() => setDialogFor({ set: entry })}
-                />
-                <ActionButton
-                  hideIfDenied
-                  variant="plain"
-                  icon={<RemoveIcon />}
-                  aria-label={catalog.actions.did(catalog.networks.delete, nameOf(entry))}
-                  onClick={() => setDialogFor({ remove: entry })}
-                />
-              </div>
-              {entry.hosts_without_address.length > 0 && (
-                <p className="banner network-problem">
-                  <StatusIcon tone="bad" />
-                  <span>{texts.hostsWithoutAddress(entry.hosts_without_address.join(", "))}</span>
-                </p>
-              )}
-            </li>
-          )}
-        </Entries>
-      </div>
-      {dialogFor &&
-        ("set" in dialogFor ? (
-          <RoleDialog edited={dialogFor.set} close={close} />
-        ) : (
-          <Dialog
-            title={catalog.actions.confirm(catalog.networks.delete, nameOf(dialogFor.remove))}
-            does={catalog.networks.delete}
-            isLossy
-            submit={() => remove(dialogFor.remove)}
-            close={close}
-          >
-            <p>{texts.deleteRoleWarning[dialogFor.remove.role]}</p>
-          </Dialog>
-        ))}
-    </Section>
+      edit={(it, { close }) => <RoleDialog edited={it} close={close} />}
+      deletion={{
+        warning: (it) => texts.deleteRoleWarning[it.role],
+        request: (it) => ({ method: "DELETE", path: rolePath(it.cluster, it.role) }),
+      }}
+    />
   );
 }
 

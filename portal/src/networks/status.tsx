@@ -1,7 +1,8 @@
 // Address usage, the link state of a NIC, and the problems of networks, port forwards and floating IP addresses.
 
 import { Link } from "wouter";
-import { capitalize, Sentence } from "../components/command.tsx";
+import { ErrorNotice } from "../admin/columns.tsx";
+import { Sentence } from "../components/command.tsx";
 import { Meter } from "../components/meter.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useFormat } from "../format.ts";
@@ -44,14 +45,7 @@ export function InboundStatus({ of: { vm, problems } }: { of: { vm: string | nul
       </span>
     );
   }
-  return problems.map((problem, index) => (
-    <span key={index} className="inbound-problem">
-      <StatusIcon tone="bad" />
-      <span>
-        <Sentence text={capitalize(catalog.reason(problem))} />
-      </span>
-    </span>
-  ));
+  return problems.map((problem, index) => <ErrorNotice key={index} reason={problem} />);
 }
 
 export function NetworkProblems({ network }: { network: NetworkView }) {

@@ -14,7 +14,6 @@ import { Choice } from "../components/field.tsx";
 import { Page, Section } from "../components/page.tsx";
 import { PageTabs } from "../components/page-tabs.tsx";
 import { RequestError } from "../components/request-error.tsx";
-import { SearchBox } from "../components/search-box.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { pointInTime } from "../point-in-time.ts";
 import { useSeesSite } from "../session.ts";
@@ -84,22 +83,14 @@ function Layout({ children }: { children: (repositories: Repository[]) => ReactN
 
 function RepositoryBackups({ repositories }: { repositories: string[] }) {
   const texts = useCatalog().backups;
-  const [query, setQuery] = useState("");
   const [selected, select] = useState("");
   const repository = repositories.includes(selected) ? selected : repositories[0];
   if (pointInTime !== null) return <p className="aside">{texts.noPastList}</p>;
   if (repository === undefined) return null;
+  const choice = <Choice label={texts.repository} value={repository} change={select} of={repositories.map((name) => [name, name])} />;
   return (
-    <>
-      <div className="filters">
-        <SearchBox label={texts.searchBackups} query={query} change={setQuery} />
-        {repositories.length > 1 && (
-          <Choice label={texts.repository} value={repository} change={select} of={repositories.map((name) => [name, name])} />
-        )}
-      </div>
-      <Section title={texts.backupsIn(repository)}>
-        <BackupList key={repository} repositories={[repository]} query={query} />
-      </Section>
-    </>
+    <Section title={texts.backupsIn(repository)} beside={repositories.length > 1 && choice}>
+      <BackupList key={repository} repositories={[repository]} />
+    </Section>
   );
 }

@@ -7,10 +7,9 @@ import { read } from "../api.ts";
 import { Commands } from "../components/commands.tsx";
 import { Page } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
-import { SearchBox } from "../components/search-box.tsx";
+import { DataTable } from "../components/table/data-table.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { LimitedTable, searchRows } from "../networks/tables.tsx";
 import { pointInTime } from "../point-in-time.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { Schema } from "../schemas.ts";
@@ -89,7 +88,6 @@ function Differences({ view: { from, to, items } }: { view: DiffView }) {
   const catalog = useCatalog();
   const texts = catalog.tasks.changes;
   const format = useFormat();
-  const [query, setQuery] = useState("");
   const nouns: Record<string, string | undefined> = {
     vm: catalog.vm,
     host: catalog.host,
@@ -102,24 +100,25 @@ function Differences({ view: { from, to, items } }: { view: DiffView }) {
     if (what !== "changed") return [{ ...object, field: texts[what], before: "", after: "" }];
     return fields.map(({ field, before, after }) => ({ ...object, field, before: textOf(before), after: textOf(after) }));
   });
-  const found = searchRows(rows, query, ({ name, field, before, after }) => [name, field, before, after]);
   const momentOf = ({ seq, time }: DiffView["from"]) => catalog.batch(seq, format.exact(Date.parse(time)), null);
   return (
     <div className="panel changes">
       <p role="status">
         {momentOf(from)} → {momentOf(to)}
       </p>
-      {rows.length > 0 && <SearchBox label={texts.search} query={query} change={setQuery} />}
-      {found.length === 0 && <p className="aside">{rows.length === 0 ? texts.none : catalog.nothingFound}</p>}
-      <LimitedTable
+      <DataTable
+        id="changes"
         label={texts.title}
-        rows={found}
+        searchLabel={texts.search}
+        rows={rows}
+        empty={texts.none}
+        sort="none"
         keyOf={({ entity, field }) => `${entity} ${field}`}
         columns={[
-          ["col-name", catalog.tasks.object, ({ name }) => name],
-          ["col-field", texts.change, ({ field }) => field],
-          ["col-before", texts.before, ({ before }) => before],
-          ["col-after", texts.after, ({ after }) => after],
+          { title: catalog.tasks.object, value: (it) => it.name },
+          { title: texts.change, value: (it) => it.field, filter: true },
+          { title: texts.before, value: (it) => it.before },
+          { title: texts.after, value: (it) => it.after },
         ]}
       />
     </div>

@@ -1,19 +1,17 @@
 // The instance types: named sizes that the VM forms offer.
 
-import { AdminMenu } from "../admin/admin-menu.tsx";
+import { AdminTable } from "../admin/admin-table.tsx";
 import { parseWhole, useDraft } from "../admin/draft.ts";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import type { WriteRequest } from "../api.ts";
 import { changedFields } from "../clusters/clusters.ts";
 import { formatLimit, parseLimit } from "../clusters/limits.ts";
-import { Entries } from "../components/entries.tsx";
 import { Field } from "../components/field.tsx";
-import { Page, Section } from "../components/page.tsx";
-import { useFormat } from "../format.ts";
+import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import type { Schema } from "../schemas.ts";
-import { type DialogBaseProps, DialogButton, type RowAction } from "../storage/dialogs.tsx";
+import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { MemoryWarning } from "../vms/memory-warning.tsx";
 import { MemoryField } from "../vms/memory-field.tsx";
 
@@ -27,38 +25,27 @@ const pathOf = (name: string) => `/v1/instance-types/${encodeURIComponent(name)}
 
 export function InstanceTypesPage() {
   const catalog = useCatalog();
-  const format = useFormat();
   const texts = catalog.inventory;
-  const actionsOf = (type: InstanceType): RowAction[] => [
-    { text: catalog.actions.change, dialog: (props) => <TypeDialog {...props} type={type} /> },
-    {
-      text: catalog.actions.vm.delete,
-      dialog: (props) => (
-        <FormDialog {...props} isLossy request={{ method: "DELETE", path: pathOf(type.name) }}>
-          <p>{texts.deleteInstanceType}</p>
-        </FormDialog>
-      ),
-    },
-  ];
+  const create = (
+    <DialogButton variant="primary" text={texts.createInstanceType} dialog={(props) => <TypeDialog {...props} type={null} />} />
+  );
+  const refused = (it: InstanceType) => it.built_in && texts.builtInIsFixed;
   return (
-    <Page title={texts.instanceTypes} lead={texts.instanceTypesLead}>
-      <Section
-        title={texts.sizes}
-        beside={<DialogButton text={texts.createInstanceType} dialog={(props) => <TypeDialog {...props} type={null} />} />}
-      >
-        <Entries of={useItem<InstanceType[]>("/v1/instance-types")} none="" text={({ name }) => name}>
-          {(it) => (
-            <li key={it.name} className="record">
-              <p>
-                <strong>{it.name}</strong>
-                <span className="aside">{it.built_in ? texts.builtIn : it.description}</span>
-              </p>
-              {!it.built_in && <AdminMenu name={it.name} rowActions={actionsOf(it)} />}
-              <p className="aside">{`${it.vcpus} ${catalog.units.vcpus(it.vcpus)} · ${format.mib(it.memory_mib)}`}</p>
-            </li>
-          )}
-        </Entries>
-      </Section>
+    <Page title={texts.instanceTypes} lead={texts.instanceTypesLead} actions={create}>
+      <AdminTable
+        id="instance-types"
+        label={texts.instanceTypes}
+        rows={useItem<InstanceType[]>("/v1/instance-types")}
+        sort="size"
+        columns={[
+          { title: catalog.columns.name, value: (it) => it.name },
+          { title: catalog.metadata.description, value: (it) => (it.built_in ? texts.builtIn : it.description) },
+          { title: catalog.columns.vcpus, value: (it) => it.vcpus, format: "number" },
+          { title: catalog.columns.memory, key: "size", value: (it) => it.memory_mib, format: "mib" },
+        ]}
+        actions={(it) => [{ text: catalog.actions.change, refused: refused(it), dialog: (props) => <TypeDialog {...props} type={it} /> }]}
+        deletion={{ warning: texts.deleteInstanceType, refused, request: (it) => ({ method: "DELETE", path: pathOf(it.name) }) }}
+      />
     </Page>
   );
 }

@@ -14,7 +14,7 @@ import { HostMessage } from "../components/message.tsx";
 import { Page } from "../components/page.tsx";
 import { VmState } from "../components/status.tsx";
 import { DataTable } from "../components/table/data-table.tsx";
-import { MyPools } from "../pools/cards.tsx";
+import { MyPools } from "../pools/table.tsx";
 import { useItem } from "../item.ts";
 import type { VmRow } from "../rows.ts";
 import { vmPage } from "../page-paths.ts";

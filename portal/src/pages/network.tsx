@@ -12,7 +12,7 @@ import { useItem } from "../item.ts";
 import { ConnectivityCheck } from "../networks/check.tsx";
 import { DetailsPage } from "../networks/details-page.tsx";
 import { DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
-import { NetworkFloatingRange } from "../networks/floating-ranges.tsx";
+import { FloatingRanges } from "../networks/floating-ranges.tsx";
 import { networkApiPath, type NetworkDetails, type NetworkView, type OverlayNetwork, type PhysicalNetwork } from "../networks/networks.ts";
 import { Profiles } from "../networks/profiles.tsx";
 import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
@@ -34,15 +34,13 @@ export function NetworkPage({ name }: { name: string }) {
       {(network) => (
         <>
           <NetworkProblems network={network} />
+          {network.kind === "overlay" ? <Addresses addresses={network.addresses} /> : <Nics nics={network.nics} />}
           <div className="columns">
             <div>
-              {network.kind === "overlay" ? (
-                <Addresses addresses={network.addresses} />
-              ) : (
+              {network.kind === "physical" && (
                 <>
                   <Profiles network={network} />
-                  <Nics nics={network.nics} />
-                  <NetworkFloatingRange network={network.name} />
+                  <FloatingRanges networks={[network.name]} isOnNetworkPage />
                   <ConnectivityCheck network={network.name} />
                 </>
               )}

@@ -1,105 +1,73 @@
 // The networks of both kinds, with address usage and problems, the MAC pools, the network roles, and the explanation of a
 // connection.
 
-import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
-import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
-import { useState } from "react";
-import { Link } from "wouter";
-import { ActionButton } from "../actions/action-button.tsx";
+import { AdminTable } from "../admin/admin-table.tsx";
+import { linkColumn } from "../admin/columns.tsx";
 import { Commands } from "../components/commands.tsx";
 import { Empty } from "../components/empty.tsx";
-import { Entries } from "../components/entries.tsx";
 import { Page } from "../components/page.tsx";
-import { SearchBox } from "../components/search-box.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { AdoptBridgeDialog, DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
+import { AdoptBridgeDialog, NetworkDialog } from "../networks/dialogs.tsx";
 import { ExplainConnection } from "../networks/explain.tsx";
-import { INBOUND_PAGE } from "../networks/inbound.ts";
 import { MacPools } from "../networks/mac-pools.tsx";
-import { DEFAULT_NETWORK, networkPage, type NetworkView, segmentOf } from "../networks/networks.ts";
+import { DEFAULT_NETWORK, networkApiPath, networkPage, type NetworkView, segmentOf } from "../networks/networks.ts";
 import { NetworkRoles } from "../networks/roles.tsx";
-import { GROUPS_PAGE } from "../networks/security-groups.ts";
 import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
 import { pointInTime } from "../point-in-time.ts";
-import { useSeesSite } from "../session.ts";
+import { shellQuote } from "../sanitize.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
 
 export function NetworksPage() {
   const catalog = useCatalog();
   const texts = catalog.networks;
-  const networks = useItem<NetworkView[]>("/v1/networks");
-  const [query, setQuery] = useState("");
-  const [dialogFor, setDialogFor] = useState<{ set: NetworkView | null } | { remove: string } | null>(null);
-  const [isAdopting, setAdopting] = useState(false);
-  const seesSite = useSeesSite();
-  const close = () => setDialogFor(null);
   const commands = [
     [texts.list, "quorate network list"],
     [texts.create, "quorate network create NAME"],
   ] as const;
   const actions = (
     <>
-      <Link href={GROUPS_PAGE}>{catalog.traffic.groups}</Link>
-      <Link href={INBOUND_PAGE}>{catalog.inbound.title}</Link>
       <Commands of={commands} />
-      <ActionButton hideIfDenied variant="secondary" onClick={() => setAdopting(true)}>
-        {texts.adoptBridge}
-      </ActionButton>
-      <ActionButton onClick={() => setDialogFor({ set: null })}>{texts.create}</ActionButton>
+      <DialogButton variant="secondary" text={texts.adoptBridge} dialog={({ close }) => <AdoptBridgeDialog close={close} />} />
+      <DialogButton variant="primary" text={texts.create} dialog={({ close }) => <NetworkDialog network={null} close={close} />} />
     </>
   );
-  const summaryOf = (network: NetworkView) => {
-    const details =
-      network.kind === "overlay"
-        ? [network.ipv6_subnet && "IPv6", network.nat && "NAT", network.encrypted ? texts.encrypted : texts.unencrypted]
-        : [network.uplink, network.required && texts.isRequired];
-    return [texts.kinds[network.kind], segmentOf(network, texts), ...details].filter(Boolean).join(" · ");
-  };
+  const optionsOf = (it: NetworkView) =>
+    it.kind === "overlay"
+      ? [it.ipv6_subnet && "IPv6", it.nat && "NAT", it.encrypted ? texts.encrypted : texts.unencrypted]
+      : [it.required && texts.isRequired];
   return (
     <Page title={texts.title} actions={actions}>
-      {networks.value?.length === 0 ? (
-        <Empty title={texts.noNetworks} text={texts.firstNetwork} command={`quorate network create ${DEFAULT_NETWORK}`} />
-      ) : (
-        <>
-          <SearchBox label={texts.search} query={query} change={setQuery} />
-          <div className="panel">
-            <Entries of={networks} query={query} none={texts.noNetworks} text={(network) => `${network.name} ${summaryOf(network)}`}>
-              {(network) => (
-                <li key={network.name}>
-                  <Link href={networkPage(network.name)}>{network.name}</Link>
-                  <span>{summaryOf(network)}</span>
-                  {network.kind === "overlay" ? <AddressUsage of={network} /> : <span />}
-                  <div>
-                    <ActionButton
-                      variant="plain"
-                      icon={<EditIcon />}
-                      aria-label={catalog.actions.changeOf(network.name)}
-                      onClick={() => setDialogFor({ set: network })}
-                    />
-                    <ActionButton
-                      variant="plain"
-                      icon={<RemoveIcon />}
-                      aria-label={catalog.actions.did(texts.delete, network.name)}
-                      onClick={() => setDialogFor({ remove: network.name })}
-                    />
-                  </div>
-                  <NetworkProblems network={network} />
-                </li>
-              )}
-            </Entries>
-          </div>
-        </>
-      )}
-      {seesSite && <MacPools />}
-      {seesSite && <NetworkRoles />}
+      <AdminTable<NetworkView>
+        id="networks"
+        label={texts.title}
+        searchLabel={texts.search}
+        rows={useItem<NetworkView[]>("/v1/networks")}
+        empty={<Empty title={texts.noNetworks} text={texts.firstNetwork} command={`quorate network create ${DEFAULT_NETWORK}`} />}
+        columns={[
+          linkColumn(catalog.columns.name, (it) => it.name, networkPage),
+          { title: texts.kind, value: (it) => texts.kinds[it.kind], filter: true },
+          { title: texts.segment, value: (it) => segmentOf(it, texts) },
+          { title: texts.uplink, value: (it) => it.kind === "physical" && it.uplink },
+          { title: texts.mtu, value: (it) => it.mtu, isSecondary: true },
+          { title: texts.options, value: (it) => optionsOf(it).filter(Boolean).join(", ") },
+          {
+            title: texts.usage,
+            value: (it) => it.kind === "overlay" && it.used_addresses,
+            cell: (it) => it.kind === "overlay" && <AddressUsage of={it} />,
+          },
+        ]}
+        notice={(it) => it.problems.length > 0 && <NetworkProblems network={it} />}
+        edit={(it, { close }) => <NetworkDialog network={it} close={close} />}
+        deletion={{
+          warning: texts.deleteWarning,
+          request: (it) => ({ method: "DELETE", path: networkApiPath(it.name) }),
+          command: (it) => `quorate network delete ${shellQuote(it.name)}`,
+        }}
+      />
+      <MacPools />
+      <NetworkRoles />
       {pointInTime === null && <ExplainConnection />}
-      {isAdopting && <AdoptBridgeDialog close={() => setAdopting(false)} />}
-      {dialogFor &&
-        ("set" in dialogFor ? (
-          <NetworkDialog network={dialogFor.set} close={close} />
-        ) : (
-          <DeleteNetworkDialog name={dialogFor.remove} close={close} />
-        ))}
     </Page>
   );
 }

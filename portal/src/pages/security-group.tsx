@@ -1,16 +1,15 @@
 // The security group page: rules, member NICs and history.
 
-import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
-import { Link, useLocation } from "wouter";
+import { useLocation } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
+import { TableSection } from "../admin/admin-table.tsx";
 import { Commands } from "../components/commands.tsx";
 import { History } from "../components/log.tsx";
-import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { DetailsPage } from "../networks/details-page.tsx";
-import { AddRuleDialog, DeleteGroupDialog, RevokeRuleDialog } from "../networks/group-dialogs.tsx";
+import { AddRuleDialog, DeleteGroupDialog } from "../networks/group-dialogs.tsx";
 import {
   formatRules,
   groupApiPath,
@@ -21,9 +20,10 @@ import {
   type SecurityGroupDetails,
 } from "../networks/security-groups.ts";
 import { formatRanges } from "../networks/syntax.ts";
-import { DetailsTable, GroupMembers } from "../networks/tables.tsx";
+import { GroupMembers } from "../networks/tables.tsx";
 import { shellQuote } from "../sanitize.ts";
 import { useMayManage } from "../projects/membership.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
 
 export function SecurityGroupPage({ name }: { name: string }) {
   const texts = useCatalog().traffic;
@@ -76,47 +76,29 @@ function Rules({ group, rules }: { group: string; rules: readonly Rule[] }) {
   const catalog = useCatalog();
   const may = useMayManage();
   const texts = catalog.traffic;
-  const [isAdding, setAdding] = useState(false);
-  const [revoked, setRevoked] = useState<Rule | null>(null);
-  const peerCell = ({ cidr, group }: Rule) =>
-    group === null ? (cidr ?? texts.anyAddress) : <Link href={groupPage(group)}>{texts.groupOf(group)}</Link>;
-  const revokeCell = (rule: Rule) => (
-    <ActionButton
-      may={may}
-      hideIfDenied
-      variant="plain"
-      icon={<RemoveIcon />}
-      aria-label={catalog.actions.did(texts.revoke, formatRules([rule]))}
-      onClick={() => setRevoked(rule)}
-    />
-  );
+  const peerOf = ({ cidr, group }: Rule) => (group === null ? (cidr ?? texts.anyAddress) : texts.groupOf(group));
   return (
-    <Section
-      title={texts.rules}
-      beside={
-        <ActionButton may={may} hideIfDenied variant="link" isInline onClick={() => setAdding(true)}>
-          {texts.addRule}
-        </ActionButton>
-      }
-    >
-      {rules.length === 0 ? (
-        <p className="aside">{texts.noRules}</p>
-      ) : (
-        <DetailsTable
-          label={texts.rules}
-          rows={rules}
-          keyOf={(rule) => formatRules([rule])}
-          columns={[
-            ["col-name", texts.direction, ({ direction }) => texts.directions[direction]],
-            ["col-protocol", texts.protocol, ({ protocol }) => texts.protocols[protocol]],
-            ["col-ports", texts.ports, ({ protocol, ports }) => (ports ? formatRanges([ports]) : hasPorts(protocol) && texts.allPorts)],
-            ["col-peer", texts.peer, peerCell],
-            ["col-actions", catalog.actions.actions, revokeCell],
-          ]}
-        />
-      )}
-      {isAdding && <AddRuleDialog group={group} close={() => setAdding(false)} />}
-      {revoked && <RevokeRuleDialog group={group} rule={revoked} close={() => setRevoked(null)} />}
-    </Section>
+    <TableSection
+      id="security-rules"
+      label={texts.rules}
+      beside={<DialogButton may={may} text={texts.addRule} dialog={({ close }) => <AddRuleDialog group={group} close={close} />} />}
+      rows={rules}
+      empty={texts.noRules}
+      sort="none"
+      may={may}
+      nameOf={(it) => formatRules([it])}
+      columns={[
+        { title: texts.direction, value: (it) => texts.directions[it.direction], filter: true },
+        { title: texts.protocol, value: (it) => texts.protocols[it.protocol], filter: true },
+        { title: texts.ports, value: (it) => (it.ports ? formatRanges([it.ports]) : hasPorts(it.protocol) && texts.allPorts) },
+        { title: texts.peer, value: peerOf, href: (it) => it.group && groupPage(it.group) },
+      ]}
+      deletion={{
+        text: texts.revoke,
+        warning: texts.revokeWarning,
+        request: (it) => ({ method: "PATCH", path: groupApiPath(group), body: { revoke: [it] } }),
+        command: (it) => `quorate security-group revoke ${shellQuote(group)} ${formatRules([it])}`,
+      }}
+    />
   );
 }

@@ -28,14 +28,14 @@ export function SiteSettingsPage() {
         <div>
           <Quorum />
           <Upgrade />
-          {pointInTime === null && <Webhooks />}
+          <Fencing />{" "}
         </div>
         <div>
-          <Fencing />
           <SiteCertificate />
           {pointInTime === null && <Diagnostics />}
         </div>
       </div>
+      {pointInTime === null && <Webhooks />}
     </Page>
   );
 }

@@ -1,22 +1,19 @@
 // The page for users, roles, directories and API tokens.
 
-import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
-import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
-import { useState } from "react";
-import { Link } from "wouter";
 import { Directories } from "../access/directories.tsx";
 import { Tokens } from "../access/tokens.tsx";
 import { CustomRoles } from "../access/custom-roles.tsx";
-import { ActionButton } from "../actions/action-button.tsx";
-import { RemoveUserDialog, UserDialog } from "../actions/user.tsx";
+import { UserDialog, userPath } from "../actions/user.tsx";
+import { TableSection } from "../admin/admin-table.tsx";
+import { linkColumn, statusColumn } from "../admin/columns.tsx";
 import { useItem } from "../item.ts";
 import { Commands } from "../components/commands.tsx";
-import { Entries } from "../components/entries.tsx";
-import { Page, Section } from "../components/page.tsx";
-import { SearchBox } from "../components/search-box.tsx";
+import { Page } from "../components/page.tsx";
 import { Roles } from "../components/roles.tsx";
+import { shellQuote } from "../sanitize.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
 import { TwoFactorBadge } from "../two-factor/badge.tsx";
-import type { UserView } from "../users.ts";
+import { isLocal, type UserView } from "../users.ts";
 import { useCatalog } from "../i18n/index.ts";
 
 const GROUPS_SHOWN = 3;
@@ -24,7 +21,6 @@ const GROUPS_SHOWN = 3;
 export function UsersPage() {
   const catalog = useCatalog();
   const texts = catalog.users;
-  const [query, setQuery] = useState("");
   const commands = [
     [texts.addUser, "quorate user create alice --password"],
     [texts.grantTitle, "quorate role grant operator --user alice --vm web1"],
@@ -34,75 +30,53 @@ export function UsersPage() {
   ] as const;
   return (
     <Page title={texts.title} actions={<Commands of={commands} />}>
-      <SearchBox label={texts.search} query={query} change={setQuery} />
-      <div className="columns">
-        <div>
-          <Users query={query} />
-          <Roles query={query} />
-          <CustomRoles query={query} />
-        </div>
-        <div>
-          <Directories />
-          <Tokens query={query} />
-        </div>
-      </div>
+      <Users />
+      <Roles />
+      <Tokens />
+      <CustomRoles />
+      <Directories />
     </Page>
   );
 }
 
-function Users({ query }: { query: string }) {
+function Users() {
   const catalog = useCatalog();
   const texts = catalog.users;
   const users = useItem<UserView[]>("/v1/users");
-  const [dialogFor, setDialogFor] = useState<{ set: UserView | null } | { remove: string } | null>(null);
-  const close = () => setDialogFor(null);
   const groupsOf = ({ groups }: UserView) => [
     ...groups.slice(0, GROUPS_SHOWN),
     ...(groups.length > GROUPS_SHOWN ? [catalog.more(groups.length - GROUPS_SHOWN)] : []),
   ];
   return (
-    <Section
-      title={texts.users}
+    <TableSection<UserView>
+      id="users"
+      label={texts.users}
       beside={
-        <ActionButton variant="link" isInline onClick={() => setDialogFor({ set: null })}>
-          {texts.addUser}
-        </ActionButton>
+        <DialogButton text={texts.addUser} dialog={({ close }) => <UserDialog user={null} known={users.value ?? []} close={close} />} />
       }
-    >
-      <Entries of={users} query={query} none={texts.noUsers} text={(user) => [user.name, user.full_name, ...user.groups].join(" ")}>
-        {(user) => (
-          <li key={user.name}>
-            <Link href={`/events?by=${encodeURIComponent(user.name)}`} title={texts.eventsOf(user.name)}>
-              {user.name}
-            </Link>
-            <span>
-              {user.full_name}
-              {user.has_totp && <TwoFactorBadge user={user.name} />}
-            </span>
-            <span className="aside">{user.disabled ? <strong>{texts.disabled}</strong> : groupsOf(user).join(", ")}</span>
-            <div>
-              <ActionButton
-                variant="plain"
-                icon={<EditIcon />}
-                aria-label={catalog.actions.changeOf(user.name)}
-                onClick={() => setDialogFor({ set: user })}
-              />
-              <ActionButton
-                variant="plain"
-                icon={<RemoveIcon />}
-                aria-label={texts.removeUser(user.name)}
-                onClick={() => setDialogFor({ remove: user.name })}
-              />
-            </div>
-          </li>
-        )}
-      </Entries>
-      {dialogFor &&
-        ("set" in dialogFor ? (
-          <UserDialog user={dialogFor.set} known={users.value ?? []} close={close} />
-        ) : (
-          <RemoveUserDialog name={dialogFor.remove} close={close} />
-        ))}
-    </Section>
+      rows={users}
+      empty={texts.noUsers}
+      columns={[
+        linkColumn(
+          texts.user,
+          (it) => it.name,
+          (name) => `/events?by=${encodeURIComponent(name)}`,
+        ),
+        { title: texts.fullName, value: (it) => it.full_name },
+        { title: catalog.access.groups, value: (it) => it.groups.join(", "), cell: (it) => groupsOf(it).join(", ") },
+        statusColumn(catalog.columns.status, (it) => (it.disabled ? ["idle", texts.disabled] : ["good", texts.maySignIn])),
+        {
+          title: catalog.twoFactor.title,
+          value: (it) => it.has_totp && catalog.twoFactor.badge,
+          cell: (it) => it.has_totp && <TwoFactorBadge user={it.name} />,
+        },
+      ]}
+      edit={(it, { close }) => <UserDialog user={it} known={[]} close={close} />}
+      deletion={{
+        warning: users.value?.every((it) => isLocal(it.name)) ? texts.removeMeans : `${texts.removeMeans} ${texts.mayComeBack}`,
+        request: (it) => ({ method: "DELETE", path: userPath(it.name) }),
+        command: (it) => `quorate user delete ${shellQuote(it.name)}`,
+      }}
+    />
   );
 }

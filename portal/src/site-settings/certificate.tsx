@@ -32,7 +32,7 @@ export function SiteCertificate() {
   const close = () => setDialog(null);
   const uploadTitle = certificate ? texts.replace : texts.upload;
   const button = (opens: "upload" | "delete", text: string) => (
-    <ActionButton hideIfDenied variant="link" isInline onClick={() => setDialog(opens)}>
+    <ActionButton variant="link" isInline onClick={() => setDialog(opens)}>
       {text}
     </ActionButton>
   );

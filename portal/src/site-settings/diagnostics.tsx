@@ -7,6 +7,7 @@ import { Dialog, STAY_OPEN } from "../components/dialog.tsx";
 import { Choice } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
 import { StatusIcon } from "../components/status.tsx";
+import { DataTable } from "../components/table/data-table.tsx";
 import { download } from "../download.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
@@ -19,7 +20,7 @@ const EVENT_DAYS = [1, 7, 30];
 export function Diagnostics() {
   const texts = useCatalog().site;
   const digests = ({ title, close }: DialogBaseProps) => (
-    <QueryDialog title={title} close={close} query={() => read<{ hosts: HostDigest[] }>("/v1/state/digest")}>
+    <QueryDialog title={title} close={close} isWide query={() => read<{ hosts: HostDigest[] }>("/v1/state/digest")}>
       {({ hosts }) => <Digests hosts={hosts} />}
     </QueryDialog>
   );
@@ -44,17 +45,19 @@ function Digests({ hosts }: { hosts: HostDigest[] }) {
       <p role="status">
         <StatusIcon tone={({ equal: "good", incomplete: "held", different: "bad" } as const)[verdict]} /> {texts.verdicts[verdict]}
       </p>
-      <ul className="entries">
-        {hosts.map(({ name, digest, unreachable }) => (
-          <li key={name} className="record">
-            <p>
-              <strong>{name}</strong>
-              <span className="aside">{digest ? texts.digestAt(digest.seq, digest.feature_level) : unreachable}</span>
-            </p>
-            {digest && <code>{texts.hashes(digest.digest.slice(0, DIGEST_CHARS), digest.head_hash.slice(0, DIGEST_CHARS))}</code>}
-          </li>
-        ))}
-      </ul>
+      <DataTable
+        id="digests"
+        label={texts.digests}
+        rows={hosts}
+        columns={[
+          { title: catalog.host, value: (it) => it.name },
+          { title: "Seq", value: (it) => it.digest?.seq },
+          { title: texts.featureLevel, value: (it) => it.digest?.feature_level },
+          { title: texts.stateDigest, cell: ({ digest }) => digest && <code>{digest.digest.slice(0, DIGEST_CHARS)}</code> },
+          { title: texts.logHash, cell: ({ digest }) => digest && <code>{digest.head_hash.slice(0, DIGEST_CHARS)}</code> },
+        ]}
+        notice={(it) => it.unreachable}
+      />
     </>
   );
 }

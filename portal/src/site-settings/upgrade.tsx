@@ -1,22 +1,22 @@
 // The rolling upgrade of the site: the versions of the hosts, and their progress.
 
-import { Link } from "wouter";
+import { linkColumn, statusColumn } from "../admin/columns.tsx";
 import { useDraft } from "../admin/draft.ts";
 import { reasonText } from "../admin/error-text.tsx";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
-import { Entries } from "../components/entries.tsx";
 import { Checkbox } from "../components/field.tsx";
 import { Facts, Section } from "../components/page.tsx";
-import { StatusIcon } from "../components/status.tsx";
+import { DataTable } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import { hostPage } from "../page-paths.ts";
 import { byName } from "../search.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import type { HostView } from "../views.ts";
 
 const PATH = "/v1/site/upgrade";
-/** In the order of the list, which shows only its first entries. */
+/** In the order of the list. */
 const STEPS = ["failed", "under_way", "waits", "done"] as const;
 const TONES = { failed: "bad", under_way: "busy", waits: "idle", done: "good" } as const;
 
@@ -26,6 +26,8 @@ function progressOf({ name, version, upgrade }: HostView) {
   const step: (typeof STEPS)[number] = typeof upgrade === "string" ? upgrade : error === null ? "under_way" : "failed";
   return [{ name, version, step, error }];
 }
+
+type HostProgress = ReturnType<typeof progressOf>[number];
 
 export function Upgrade() {
   const catalog = useCatalog();
@@ -53,21 +55,22 @@ export function Upgrade() {
   return (
     <Section title={texts.upgrade} beside={value && button}>
       <Facts of={[[catalog.version, versions.map(countOf).join(", ")]]} />
-      <Entries of={{ value: value && progress, error }} none={texts.noUpgrade} text={({ name }) => name}>
-        {({ name, version, step, error }) => (
-          <li key={name} className="record">
-            <Link href={`/hosts/${encodeURIComponent(name)}`}>{name}</Link>
-            <div>
-              <span className="aside">{version}</span>
-              <span className="state">
-                <StatusIcon tone={TONES[step]} />
-                {step === "waits" && has("failed") ? texts.notUpgraded : texts.steps[step]}
-              </span>
-            </div>
-            {error !== null && <p className="refused">{reasonText(error, catalog)}</p>}
-          </li>
-        )}
-      </Entries>
+      <DataTable<HostProgress>
+        id="upgrade"
+        label={texts.upgrade}
+        rows={{ value: value && progress, error }}
+        empty={texts.noUpgrade}
+        sort="none"
+        columns={[
+          linkColumn(catalog.host, (it) => it.name, hostPage),
+          { title: catalog.version, value: (it) => it.version },
+          statusColumn(catalog.columns.status, ({ step }) => [
+            TONES[step],
+            step === "waits" && has("failed") ? texts.notUpgraded : texts.steps[step],
+          ]),
+        ]}
+        notice={(it) => it.error !== null && <p className="refused">{reasonText(it.error, catalog)}</p>}
+      />
     </Section>
   );
 }

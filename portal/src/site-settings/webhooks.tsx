@@ -1,9 +1,6 @@
 // The site's webhooks and their delivery status.
 
-import { AdminMenu } from "../admin/admin-menu.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
-import { Entries } from "../components/entries.tsx";
-import { Section } from "../components/page.tsx";
+import { TableSection } from "../admin/admin-table.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
@@ -18,37 +15,23 @@ export function Webhooks() {
   const known = webhooks.value ?? [];
   const create = <DialogButton text={texts.create} dialog={(props) => <WebhookDialog {...props} webhook={null} known={known} />} />;
   return (
-    <Section title={texts.title} beside={webhooks.value && create}>
-      <Entries of={webhooks} none={texts.none} text={({ name }) => name}>
-        {(webhook) => (
-          <li key={webhook.name} className="record">
-            <p>
-              <strong>{webhook.name}</strong>
-              <span className="aside">{texts.delivered(webhook.delivered_seq)}</span>
-            </p>
-            <AdminMenu
-              name={webhook.name}
-              rowActions={[
-                { text: catalog.actions.change, dialog: (props) => <WebhookDialog {...props} webhook={webhook} known={known} /> },
-                { text: texts.resend, dialog: (props) => <ResendDialog {...props} webhook={webhook} /> },
-                {
-                  text: catalog.actions.vm.delete,
-                  dialog: (props) => (
-                    <FormDialog {...props} isLossy request={{ method: "DELETE", path: webhookPath(webhook.name) }}>
-                      <p>{texts.deleteWarning}</p>
-                    </FormDialog>
-                  ),
-                },
-              ]}
-            />
-            <code>{webhook.url}</code>
-            <p className="aside">
-              {[webhook.kinds.join(", ") || texts.allEvents, webhook.cloud_events && "CloudEvents"].filter(Boolean).join(" · ")}
-            </p>
-            {webhook.stuck && <p className="refused">{texts.stuck(format.moment(Date.parse(webhook.stuck.since)), webhook.stuck.why)}</p>}
-          </li>
-        )}
-      </Entries>
-    </Section>
+    <TableSection
+      id="webhooks"
+      label={texts.title}
+      beside={webhooks.value && create}
+      rows={webhooks}
+      empty={texts.none}
+      columns={[
+        { title: catalog.columns.name, value: (it) => it.name },
+        { title: "URL", value: (it) => it.url },
+        { title: texts.kinds, value: (it) => it.kinds.join(", ") || texts.allEvents },
+        { title: "CloudEvents", value: (it) => (it.cloud_events ? catalog.yes : catalog.no) },
+        { title: texts.delivered, value: (it) => it.delivered_seq },
+      ]}
+      notice={({ stuck }) => stuck && <p className="refused">{texts.stuck(format.moment(Date.parse(stuck.since)), stuck.why)}</p>}
+      edit={(it, props) => <WebhookDialog {...props} webhook={it} known={known} />}
+      actions={(it) => [{ text: texts.resend, dialog: (props) => <ResendDialog {...props} webhook={it} /> }]}
+      deletion={{ warning: texts.deleteWarning, request: (it) => ({ method: "DELETE", path: webhookPath(it.name) }) }}
+    />
   );
 }

@@ -22,11 +22,16 @@ export interface RowAction {
   dialog: (dialogProps: DialogBaseProps) => ReactNode;
 }
 
-export function DialogButton({ text, dialog, may }: RowAction & { may?: Availability | undefined }) {
+interface ButtonProps extends RowAction {
+  may?: Availability | undefined;
+  variant?: "link" | "primary" | "secondary";
+}
+
+export function DialogButton({ text, dialog, may, refused, variant = "link" }: ButtonProps) {
   const [isOpen, setOpen] = useState(false);
   return (
     <>
-      <ActionButton may={may} variant="link" isInline onClick={() => setOpen(true)}>
+      <ActionButton may={may} refused={refused} variant={variant} isInline={variant === "link"} onClick={() => setOpen(true)}>
         {text}
       </ActionButton>
       {isOpen && dialog({ title: text, does: text, close: () => setOpen(false) })}

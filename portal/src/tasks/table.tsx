@@ -1,74 +1,70 @@
 // The table of tasks, and the dialog that cancels one.
 
-import { useState } from "react";
-import { ActionButton } from "../actions/action-button.tsx";
 import { WriteDialog } from "../actions/write-dialog.tsx";
+import { AdminTable } from "../admin/admin-table.tsx";
 import { capitalize, Sentence } from "../components/command.tsx";
-import type { LogFormatter } from "../components/log.tsx";
+import { type LogFormatter, useLogFormatter } from "../components/log.tsx";
 import { Meter } from "../components/meter.tsx";
 import { StatusIcon } from "../components/status.tsx";
-import { useFormat } from "../format.ts";
+import type { DataTableProps } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { STORED_REASONS } from "../i18n/reason.ts";
-import { DetailsTable } from "../networks/tables.tsx";
 import { useSeesSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
-import { operationOf, type Task } from "./tasks.ts";
+import { isActive, operationOf, type Task } from "./tasks.ts";
 import { useMayManage } from "../projects/membership.ts";
 
 const TONES = { queued: "held", running: "busy", completed: "good", failed: "bad", canceled: "idle", unknown: "idle" } as const;
 
-export function TaskTable({ tasks, formatter }: { tasks: readonly Task[]; formatter: LogFormatter }) {
+export function TaskTable(table: Pick<DataTableProps<Task>, "rows" | "toolbar" | "empty">) {
   const catalog = useCatalog();
   const texts = catalog.tasks;
-  const format = useFormat();
   const { purpose } = useSession();
   const mayManage = useMayManage();
-  const [canceledId, setCanceledId] = useState<string | null>(null);
-  const cancelTitle = (task: Task) => `${texts.cancel}: ${texts.kinds[operationOf(task)]} ${task.subject ?? ""}`.trim();
-  const cancelButton = (task: Task) =>
-    task.is_cancelable && (
-      <ActionButton
-        may={task.kind === "migration" && purpose === "operator" ? "possible" : mayManage}
-        variant="link"
-        isInline
-        aria-label={cancelTitle(task)}
-        onClick={() => setCanceledId(task.id)}
-      >
-        {catalog.actions.cancel}
-      </ActionButton>
-    );
-  const started = ({ started }: Task) =>
-    started !== null && (
-      <time dateTime={new Date(started).toISOString()} title={format.exact(Date.parse(started))}>
-        {format.moment(Date.parse(started))}
-      </time>
-    );
-  const canceled = tasks.find((task) => task.id === canceledId && task.is_cancelable);
-  if (tasks.length === 0) return null;
+  const { vms, hosts } = useSignal(site);
+  const formatter = useLogFormatter(catalog);
+  const namesOf = ({ subject, vm, host, target_host }: Task) => [
+    subject,
+    vm && vms.get(vm)?.name,
+    ...[host, target_host].map((id) => hosts.get(id ?? -1)?.name),
+  ];
+  const durationOf = ({ started, ended }: Task) => (started && ended ? Date.parse(ended) - Date.parse(started) : null);
   return (
-    <div className="tasks">
-      <DetailsTable
-        label={texts.title}
-        rows={tasks}
-        keyOf={({ id }) => id}
-        columns={[
-          ["col-name", texts.task, (task) => texts.kinds[operationOf(task)]],
-          ["col-object", texts.object, (task) => <Subject task={task} formatter={formatter} />],
-          ["col-result", catalog.columns.status, (task) => <Result task={task} />],
-          ["col-started", texts.started, started],
-          [
-            "col-duration",
-            texts.duration,
-            ({ started, ended }) => started && ended && texts.durationOf(Date.parse(ended) - Date.parse(started)),
-          ],
-          ["col-actor", catalog.users.user, ({ actor }) => actor && formatter.actor(actor)],
-          ["col-cancel", catalog.actions.actions, cancelButton],
-        ]}
-      />
-      {canceled && <CancelDialog task={canceled} title={cancelTitle(canceled)} close={() => setCanceledId(null)} />}
-    </div>
+    <AdminTable
+      {...table}
+      id="tasks"
+      label={texts.title}
+      sort="none"
+      searchLabel={texts.search}
+      searchText={(it) => `${it.id} ${it.detail ?? ""}`}
+      nameOf={(it) => `${texts.kinds[operationOf(it)]} ${it.subject ?? ""}`.trim()}
+      columns={[
+        { title: texts.task, value: (it) => texts.kinds[operationOf(it)], filter: true },
+        {
+          title: texts.object,
+          value: (it) => namesOf(it).filter(Boolean).join(" "),
+          cell: (it) => <Subject task={it} formatter={formatter} />,
+        },
+        { title: catalog.columns.status, value: (it) => texts.statuses[it.state], cell: (it) => <Result task={it} /> },
+        { title: texts.started, value: (it) => it.started, format: "time" },
+        {
+          title: texts.duration,
+          value: durationOf,
+          cell: (it) => it.started && it.ended && texts.durationOf(durationOf(it) ?? 0),
+          noWrap: true,
+        },
+        { title: catalog.users.user, value: (it) => it.actor, cell: (it) => it.actor && formatter.actor(it.actor) },
+      ]}
+      actions={(task) => [
+        isActive(task) && {
+          text: texts.cancel,
+          may: task.kind === "migration" && purpose === "operator" ? "possible" : mayManage,
+          refused: !task.is_cancelable && texts.notCancelable,
+          dialog: (props) => <CancelDialog {...props} task={task} />,
+        },
+      ]}
+    />
   );
 }
 

@@ -11,7 +11,7 @@ export function TwoFactorBadge({ user }: { user: string }) {
   return (
     <span className="two-factor-badge">
       <abbr title={texts.title}>{texts.badge}</abbr>
-      <ActionButton hideIfDenied variant="link" isInline aria-label={texts.resetOf(user)} onClick={() => setResetting(true)}>
+      <ActionButton variant="link" isInline aria-label={texts.resetOf(user)} onClick={() => setResetting(true)}>
         {texts.reset}
       </ActionButton>
       {isResetting && <ResetTwoFactorDialog user={user} close={() => setResetting(false)} />}
