@@ -222,9 +222,10 @@ export const en = {
       {since !== null && ` since ${since}`}
     </>
   ),
-  moving: (host: ReactNode, percent: number) => (
+  moving: (from: ReactNode, to: ReactNode, percent: number) => (
     <>
-      to {host}, {percent} %
+      Migrating{from && <> from {from}</>}
+      {to && <> to {to}</>}, {percent} %
     </>
   ),
   rebooting: "Rebooting",

@@ -196,9 +196,10 @@ export const ko: Catalog = {
       {status}
     </>
   ),
-  moving: (host, percent) => (
+  moving: (from, to, percent) => (
     <>
-      → {host}, {percent} %
+      {from && <>{from} 호스트에서 </>}
+      {to && <>{to} 호스트로 </>}마이그레이션 중, {percent} %
     </>
   ),
   rebooting: "재부팅 중",

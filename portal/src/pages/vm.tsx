@@ -204,8 +204,9 @@ function Lead({ row, isRebooting }: { row: VmRow; isRebooting: boolean }) {
     <span className="state">
       <StatusIcon tone={toneOf(row.status)} />
       <span>
-        {catalog.vmNow(status, link(row.host), row.since_ms === undefined ? null : format.moment(row.since_ms))}
-        {row.progress && <> {catalog.moving(link(row.progress.to), row.progress.percent)}</>}
+        {row.progress && row.status.startsWith("Migrating")
+          ? catalog.moving(row.host !== row.progress.to && link(row.host), link(row.progress.to), row.progress.percent)
+          : catalog.vmNow(status, link(row.host), row.since_ms === undefined ? null : format.moment(row.since_ms))}
       </span>
     </span>
   );
