@@ -162,14 +162,14 @@ function Summary({ row, view }: { row: VmRow; view: VmDetails | null }) {
 }
 
 function Hardware({ row, view, may }: { row: VmRow; view: VmDetails; may: Availability | undefined }) {
-  const seesSite = useSeesSite();
+  const seesInventory = useSeesInventory();
   return (
     <>
       <Machine row={row} view={view} isHardwareOnly />
       <VmDisks view={view} may={may} />
       {view.stored_disks && <Jobs vm={row.id} />}
       <VmNics view={view} may={may} />
-      {seesSite && <VmInboundAccess view={view} />}
+      {seesInventory && <VmInboundAccess view={view} />}
     </>
   );
 }
