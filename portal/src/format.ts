@@ -6,6 +6,8 @@ import { scaled } from "./units.ts";
 
 export interface Format {
   number: (value: number) => string;
+  /** Shows 100 % only for the whole. */
+  percent: (value: number) => string;
   /** `512 MiB`, `1.5 GiB`, `2 TiB`. */
   mib: (mib: number) => string;
   /** `0 B`, `12 KiB`, `1.5 MiB`. */
@@ -17,7 +19,11 @@ export interface Format {
   /** The time to the second, for comparison with other clocks. */
   exact: (ms: number) => string;
   clock: (ms: number) => string;
+  /** A short label on a time axis of the length `spanMs`. */
+  tick: (ms: number, spanMs: number) => string;
 }
+
+const YEAR_MS = 366 * 86_400_000;
 
 function of(language: Language): Format {
   const decimal = new Intl.NumberFormat(language, { maximumFractionDigits: 1 });
@@ -28,9 +34,11 @@ function of(language: Language): Format {
   const dated = new Intl.DateTimeFormat(language, { ...day, ...time });
   const full = new Intl.DateTimeFormat(language, { year: "numeric", ...day, ...second });
   const withYear = new Intl.DateTimeFormat(language, { year: "numeric", ...day });
+  const [date, month] = [new Intl.DateTimeFormat(language, day), new Intl.DateTimeFormat(language, { year: "numeric", month: "short" })];
   const sized = ([size, unit]: [number, string]) => `${decimal.format(size)} ${unit}`;
   return {
     number: (value) => decimal.format(value),
+    percent: (value) => `${decimal.format(value < 100 ? Math.min(value, 99.9) : value)} %`,
     mib: (mib) => sized(scaled(mib)),
     bytes: (bytes) => sized(scaled(Math.round(bytes), 0)),
     mibOf: (part, all) => {
@@ -44,6 +52,7 @@ function of(language: Language): Format {
     },
     exact: (ms) => full.format(ms),
     clock: (ms) => clock.format(ms),
+    tick: (ms, spanMs) => (spanMs > YEAR_MS ? month : new Date(ms).setHours(0, 0, 0, 0) === ms ? date : short).format(ms),
   };
 }
 

@@ -4,6 +4,8 @@
 import "@patternfly/react-core/dist/styles/base.css";
 import "./styles/shell.css";
 import "./styles/components.css";
+import "./styles/charts.css";
+import "./styles/overview.css";
 import "./styles/pages.css";
 import "./styles/tables.css";
 import "./styles/data-table.css";

@@ -28,6 +28,7 @@ import { NotFoundPage } from "./pages/not-found.tsx";
 import { Overview } from "./pages/overview.tsx";
 import { InstanceTypesPage } from "./pages/instance-types.tsx";
 import { PoolsPage } from "./pages/pools.tsx";
+import { ReportsPage } from "./pages/reports.tsx";
 import { SecurityGroupPage } from "./pages/security-group.tsx";
 import { SecurityGroupsPage } from "./pages/security-groups.tsx";
 import { UsersPage } from "./pages/users.tsx";
@@ -118,6 +119,7 @@ function Pages() {
       <Route path="/storage" component={StoragePage} />
       <Route path="/backups/list" component={BackupListPage} />
       <Route path="/events" component={EventsPage} />
+      <Route path="/reports/:tab?">{({ tab }) => <ReportsPage tab={tab} />}</Route>
       <Route path="/more" component={MorePage} />
       {!seesSite && <Route component={MyVmsPage} />}
       <Route path="/" component={Overview} />

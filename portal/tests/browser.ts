@@ -55,6 +55,8 @@ export async function visit(
   const page = await context.newPage();
   const messages: string[] = [];
   page.on("console", (message) => {
+    // The overview requests the storage trend, and most test sites run no data warehouse.
+    if (message.location().url.includes("/v1/reports/storage") && message.text().includes("status of 409")) return;
     if (["error", "warning"].includes(message.type())) messages.push(message.text());
   });
   page.on("pageerror", (error) => messages.push(error.message));

@@ -2,17 +2,18 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { statSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
 import { button, type Cookies, clippedText, axeViolations, scrollsHorizontally, launch, linkOf, rootOn, visit } from "./browser.ts";
 import { Sheet } from "./sheet.ts";
 import { PROGRAMS, Site, until } from "./site.ts";
+import { rowOf } from "./table.ts";
 
 /** Each page with its heading in both languages, and a selector that matches once it has fully loaded. */
 const PAGES = [
-  { path: "/", en: "Overview", ko: "개요", loaded: ".log li" },
+  { path: "/", en: "Overview", ko: "개요", loaded: ".dashboard:has(.next-steps) .log li" },
   { path: "/vms", en: "VMs", ko: "가상 머신", loaded: ".data-table .notice" },
   { path: "/vms/web1", en: "web1", ko: "web1", loaded: ".facts dd div" },
   { path: "/vms/web1/hardware", en: "web1", ko: "web1", loaded: "[data-row]" },
@@ -136,6 +137,41 @@ test("a new VM appears without a reload and shifts no row under the pointer", as
   await context.close();
 });
 
+test("the overview merges an alert of both hosts, dates it and fixes it, and lists the next steps", async () => {
+  const { page, context } = await visit(browser, { as: cookies });
+  const before = Date.now();
+  site.first.quorate("fencing", "disarm");
+  await page.goto(site.first.url);
+  const alert = page.locator(".alerts > li", { hasText: "Fencing is disarmed" });
+  await alert.getByText("reported by every host").waitFor();
+  assert.match(await alert.innerText(), /^Warning/);
+  assert.doesNotMatch(await alert.innerText(), /quorate|more like this/);
+  const since = () => alert.locator("time").getAttribute("datetime");
+  const raised = await since();
+  assert.ok(Date.parse(raised ?? "") >= before);
+  await page.reload();
+  assert.equal(await since(), raised);
+  await page.getByRole("link", { name: "VMs backed up 0 of 3 3 without a schedule" }).waitFor();
+  assert.deepEqual(await page.locator(".next-steps a").allInnerTexts(), [
+    "Add hosts",
+    "Add shared storage",
+    "Create a network",
+    "Schedule backups",
+  ]);
+  await sheet.take(page, "alerts");
+  await alert.getByRole("button", { name: "Arm fencing" }).press("Enter");
+  await page.getByRole("dialog").getByRole("button", { name: "Arm fencing" }).click();
+  await alert.waitFor({ state: "detached" });
+
+  await page.route("**/v1/health", (route) => route.abort());
+  await page.reload();
+  await page.getByText("The current health is unknown").waitFor();
+  await page.getByRole("link", { name: "VMs backed up Unknown" }).waitFor();
+  await page.goto(`${site.first.url}/reports`);
+  await page.getByText("systemctl status dwhd").waitFor();
+  await context.close();
+});
+
 test("monthly charts come from dwhd on another host, and without dwhd the page names the service", async () => {
   const { page, context } = await visit(browser, { as: cookies });
   await page.goto(`${site.first.url}/hosts/n1`);
@@ -153,12 +189,51 @@ test("monthly charts come from dwhd on another host, and without dwhd the page n
   site.run("dwhd", ...options);
   await until("dwhd listens", () => statSync(site.second.socket.replace("hostd.sock", "dwhd.sock")));
   await button(page, "Month").click();
-  const line = await page.locator(".charts path").first().getAttribute("d");
+  const line = await page.locator(".plot .line-0").first().getAttribute("d");
   assert.ok((line ?? "").split("L").length > 230, "a point for every three hours");
-  await page.locator(".charts").hover();
-  await page.locator(".charts").getByText("42 %").waitFor();
+  await page.getByRole("slider", { name: "Memory chart" }).hover();
+  await page.locator(".readout").getByText("42 %").waitFor();
+  const cpu = page.getByRole("slider", { name: "CPU chart" });
+  await cpu.press("Home");
+  await cpu.press("ArrowRight");
+  assert.equal(await cpu.getAttribute("aria-valuenow"), "1");
+  assert.match((await cpu.getAttribute("aria-valuetext")) ?? "", /:00: [\d.]+ %$/);
+  assert.deepEqual(await page.locator(".value-axis").first().locator("span").allInnerTexts(), ["100 %", "50 %", "0 %"]);
   await sheet.take(page, "a month");
   assert.deepEqual(await axeViolations(page), []);
+  await context.close();
+});
+
+// Uses the data warehouse of the previous test.
+test("reports have charts, rows and CSV for the period in the URL", async () => {
+  const { page, context, consoleErrors } = await visit(browser, { as: cookies });
+  const tab = (name: string) => page.locator("nav.tabs").getByRole("link", { name, exact: true }).click();
+  await page.goto(`${site.first.url}/reports`);
+  await rowOf(page, "web1").waitFor();
+  await sheet.take(page, "uptime report");
+  await button(page, "30 days").click();
+  await tab("Capacity");
+  await page.getByRole("slider", { name: "Memory chart" }).hover();
+  await page.locator(".readout").getByText("42 %").waitFor();
+  assert.equal(new URL(page.url()).search, "?days=30");
+  await sheet.take(page, "capacity report");
+  assert.deepEqual(await axeViolations(page), []);
+  await tab("Changes");
+  await rowOf(page, /web1/).first().waitFor();
+  await sheet.take(page, "changes report");
+  const [file] = await Promise.all([page.waitForEvent("download"), page.getByRole("link", { name: "Download CSV" }).click()]);
+  assert.match(readFileSync(await file.path(), "utf8"), /^at,who,.*web1/s);
+  await page.setViewportSize({ width: 320, height: 640 });
+  await until("the page fits", async () => assert.equal(await scrollsHorizontally(page), false));
+
+  await page.getByLabel("From", { exact: true }).fill("2020-01-01T00:00");
+  await page.getByLabel("To", { exact: true }).fill("2020-02-01T00:00");
+  await button(page, "Show").click();
+  await page.getByText("No data for this period.").waitFor();
+  assert.deepEqual(consoleErrors(), []);
+  await page.getByLabel("To", { exact: true }).fill("2019-01-01T00:00");
+  await button(page, "Show").click();
+  await page.getByRole("main").getByRole("alert").waitFor();
   await context.close();
 });
 

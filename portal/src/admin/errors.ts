@@ -42,7 +42,7 @@ export function withPortalSteps(error: Error, { remedies }: AdminCatalog): Error
 }
 
 /** A command with the words that introduce it, up to the end of its clause. */
-const COMMAND = /[;,:]? *(?:\b(?:or |then )?(?:run|see|use|try|with) )?`quorate [^`]*`[^;]*/g;
+const COMMAND = /[;,:]? *(?:\b(?:add one |or |then )?(?:run|see|use|try|with) )?`quorate [^`]*`[^;]*/g;
 
 export function withoutCli(text: string, { remedies, flags }: AdminCatalog): string {
   const names = Object.keys(REMEDIES) as (keyof typeof REMEDIES)[];

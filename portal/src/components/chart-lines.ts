@@ -1,40 +1,55 @@
-// Converts chart points to an SVG path.
+// The geometry of a line chart: its axes and SVG paths.
 
-import type { Schema } from "../schemas.ts";
-
-/** The response of `GET /v1/vms/{vm}/usage` and the equivalent host route. */
-export type Chart = Schema<"Chart">;
-
-export type ChartPoint = Schema<"ChartPoint">;
-
-interface Frame {
-  from: number;
-  end: number;
-  /** The value at the upper edge. */
-  top: number;
-  width: number;
-  height: number;
+export interface Point {
+  at: number;
+  value: number;
 }
 
-/** Missing samples leave a gap in the line. */
-export function lineOf({ points, step_ms }: Chart, of: (point: ChartPoint) => number | undefined, frame: Frame): string {
-  const { from, end, top, width, height } = frame;
+export type Unit = "percent" | "bytes" | "bytesPerSecond" | "count";
+
+const MINUTE_MS = 60_000;
+export const HOUR_MS = 60 * MINUTE_MS;
+export const DAY_MS = 24 * HOUR_MS;
+
+const TICKS_MAX = 4;
+const TICK_STEPS_MS = [1, 5, 15, 30, 60, 180, 360, 720].map((minutes) => minutes * MINUTE_MS);
+
+/** A path in a square of 100 units, whose upper edge is the value `top`. Missing samples leave a gap, and a single one is a dot. */
+export function pathOf(points: readonly Point[], { from, to, stepMs, top }: Record<"from" | "to" | "stepMs" | "top", number>): string {
   let [path, last] = ["", -Infinity];
-  for (const point of points) {
-    const value = of(point);
-    if (value === undefined || point.at < from) continue;
-    const x = ((point.at - from) / Math.max(1, end - from)) * width;
-    // Inset by half a pixel so that a line at the edge is not clipped.
-    const y = height - 0.5 - (Math.min(value, top) / top) * (height - 1);
-    path += `${point.at - last > 1.5 * step_ms ? "M" : "L"}${x.toFixed(1)} ${y.toFixed(1)}`;
-    last = point.at;
+  for (const { at, value } of points) {
+    const place = `${positionOf(at, from, to).toFixed(1)} ${(100 - (100 * Math.min(value, top)) / top).toFixed(1)}`;
+    path += at - last > 1.5 * stepMs ? `M${place}h0` : `L${place}`;
+    last = at;
   }
   return path;
 }
 
-export function nearest(points: readonly ChartPoint[], at: number): ChartPoint | undefined {
-  return points.reduce<ChartPoint | undefined>(
-    (best, point) => (best && Math.abs(best.at - at) <= Math.abs(point.at - at) ? best : point),
-    undefined,
-  );
+/** In percent of the time axis. The last step of a series may end after the period. */
+export const positionOf = (at: number, from: number, to: number) =>
+  Math.max(0, Math.min(100, (100 * (at - from)) / Math.max(1, to - from)));
+
+/** The end of the value axis: a round number in the displayed unit, whose half is round too. */
+export function axisTop(highest: number, unit: Unit): number {
+  if (unit === "percent") return 100;
+  const least = Math.max(2, highest);
+  if (unit !== "count") return 2 ** Math.ceil(Math.log2(least));
+  const magnitude = 10 ** Math.floor(Math.log10(least));
+  return 2 * magnitude * Math.ceil(least / magnitude / 2);
+}
+
+/** Round local times between `from` and `to`. */
+export function timeTicks(from: number, to: number): number[] {
+  const least = (to - from) / TICKS_MAX;
+  const step = TICK_STEPS_MS.find((it) => it >= least) ?? Math.ceil(least / DAY_MS) * DAY_MS;
+  const offset = (at: number) => new Date(at).getTimezoneOffset() * MINUTE_MS;
+  const first = Math.ceil((from - offset(from)) / step) * step;
+  const local = Array.from({ length: TICKS_MAX + 1 }, (_, index) => first + index * step);
+  return [...new Set(local.map((at) => at + offset(at + offset(at))))].filter((at) => at >= from && at <= to);
+}
+
+/** The index of the time that is nearest to `at`. */
+export function nearest(times: readonly number[], at: number): number {
+  const distances = times.map((time) => Math.abs(time - at));
+  return distances.indexOf(Math.min(...distances));
 }

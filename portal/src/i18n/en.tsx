@@ -10,6 +10,8 @@ import { backupsInEnglish } from "./backups-en.ts";
 import { clustersInEnglish } from "./clusters-en.ts";
 import { drillsInEnglish } from "./drills-en.ts";
 import { domainsInEnglish } from "./domains-en.ts";
+import { healthInEnglish } from "./health-en.ts";
+import { reportsInEnglish } from "./reports-en.ts";
 import { hostAdminInEnglish } from "./host-admin-en.ts";
 import { hostNetworkInEnglish } from "./host-network-en.ts";
 import { inboundInEnglish } from "./inbound-en.ts";
@@ -145,7 +147,10 @@ export const en = {
     means: "Select hosts that could fail together. The simulation changes nothing.",
     lose: (hosts: number) => (hosts === 0 ? "Select hosts" : `Simulate failure of ${plural(hosts, "host", "hosts")}`),
   },
+  health: healthInEnglish,
+  reports: reportsInEnglish,
   charts: {
+    chartOf: (title: string) => `${title} chart`,
     title: "Usage",
     hour: "Hour",
     day: "Day",

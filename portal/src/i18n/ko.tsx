@@ -12,6 +12,8 @@ import { drillsInKorean } from "./drills-ko.ts";
 import { domainsInKorean } from "./domains-ko.ts";
 import { eventsInKorean, EXITS } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
+import { healthInKorean } from "./health-ko.ts";
+import { reportsInKorean } from "./reports-ko.ts";
 import { hostAdminInKorean } from "./host-admin-ko.ts";
 import { hostNetworkInKorean } from "./host-network-ko.ts";
 import { inboundInKorean } from "./inbound-ko.ts";
@@ -96,7 +98,10 @@ export const ko: Catalog = {
     means: "동시에 장애가 발생할 수 있는 호스트를 선택하십시오. 실제로 변경되는 것은 없습니다.",
     lose: (hosts) => (hosts === 0 ? "호스트 선택" : `호스트 ${count(hosts)}대 장애 시뮬레이션`),
   },
+  health: healthInKorean,
+  reports: reportsInKorean,
   charts: {
+    chartOf: (title) => `${title} 차트`,
     title: "사용량",
     hour: "1시간",
     day: "1일",

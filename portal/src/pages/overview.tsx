@@ -1,4 +1,4 @@
-// The overview page: alerts with next steps, operations in progress, inventory and recent events.
+// The overview page: whether the site is healthy, and what runs out first.
 
 import { useMemo } from "react";
 import { Link } from "wouter";
@@ -7,92 +7,82 @@ import { isUserCommand, useLog } from "../events.ts";
 import { useFormat } from "../format.ts";
 import { pointInTime } from "../point-in-time.ts";
 import { Log } from "../components/log.tsx";
-import { HostMessage } from "../components/message.tsx";
-import { Meter } from "../components/meter.tsx";
-import { NoVms } from "../components/no-vms.tsx";
+import { RequestError } from "../components/request-error.tsx";
 import { Page, Section } from "../components/page.tsx";
 import { StatusIcon, toneOf, VmState } from "../components/status.tsx";
-import type { HostRow, VmRow } from "../rows.ts";
+import { groupAlerts } from "../overview/alert-groups.ts";
+import { Alerts } from "../overview/alerts.tsx";
+import { HostCapacity, StorageCapacity } from "../overview/capacity.tsx";
+import { type Figure, healthFigures, inventoryFigures, verdict } from "../overview/figures.ts";
+import { forecasts, type SiteHealth } from "../overview/health.ts";
+import { NextSteps } from "../overview/next-steps.tsx";
+import { usePoll } from "../poll.ts";
+import { selectedProject } from "../projects/selection.ts";
+import type { Report } from "../reports/reports.ts";
+import type { VmRow } from "../rows.ts";
+import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
-import { site } from "../stream.ts";
+import { site, streamState } from "../stream.ts";
 import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
 
 const TASKS_SHOWN = 8;
-const HOSTS_SHOWN = 8;
 const EVENTS_SHOWN = 8;
+const HEALTH_INTERVAL_MS = 5_000;
+const TREND_INTERVAL_MS = 600_000;
 
 export function Overview() {
   const catalog = useCatalog();
-  const { alarms, hosts, vms } = useSignal(site);
+  const format = useFormat();
+  const { purpose } = useSession();
+  const { alarms, hosts: hostsById, vms } = useSignal(site);
+  const isStale = useSignal(streamState, ({ freshness }) => freshness === "old");
+  const isPresent = pointInTime === null;
+  const polled = usePoll<SiteHealth>(isPresent ? "/v1/health" : null, HEALTH_INTERVAL_MS);
+  const health = isStale ? null : polled.value;
+  const trend = usePoll<Report>(health?.domains.length ? "/v1/reports/storage" : null, TREND_INTERVAL_MS);
+  const hosts = useMemo(() => [...hostsById.values()], [hostsById]);
   const underWay = useMemo(() => [...vms.values()].filter(({ status }) => toneOf(status) === "busy"), [vms]);
+  const inventory = useMemo(() => inventoryFigures(hosts, vms.values(), catalog, format), [hosts, vms, catalog, format]);
+  const domains = health ? forecasts(health, trend.value) : [];
+  const figures = isPresent ? [...inventory, ...healthFigures(health, hosts, domains, catalog, format)] : inventory;
+  const alerts = groupAlerts(polled.value?.alarms ?? [], alarms);
+  const { tone, text } = verdict(health, hosts, alerts, figures, catalog);
+  const lead = isPresent && (
+    <>
+      <StatusIcon tone={tone} /> {(polled.value ?? polled.error) ? text : catalog.health.checking}
+    </>
+  );
   return (
-    <Page
-      title={catalog.overview}
-      lead={
-        pointInTime === null && (
-          <span className="state">
-            <StatusIcon tone={alarms.length > 0 ? "bad" : "good"} />
-            <span>{alarms.length > 0 ? catalog.alarms(alarms.length) : catalog.noAlerts}</span>
-          </span>
-        )
-      }
-    >
-      {alarms.length > 0 && (
-        <ul className="alarms" aria-label={catalog.alarms(alarms.length)}>
-          {alarms.map(({ id, message }) => (
-            <li key={id}>
-              <HostMessage message={message} />
-            </li>
-          ))}
-        </ul>
-      )}
-      <Figures hosts={[...hosts.values()]} vms={[...vms.values()]} />
-      <div className="columns">
-        <div>
-          {vms.size === 0 && <NoVms />}
-          {underWay.length > 0 && <RunningTasks vms={underWay} />}
-          <RecentEvents />
+    <Page title={catalog.overview} lead={lead}>
+      <div className="dashboard">
+        {selectedProject() !== null && <p className="aside">{catalog.health.siteWide}</p>}
+        {polled.error && <RequestError error={polled.error} />}
+        <Figures figures={figures} />
+        <Alerts groups={alerts} />
+        {health && purpose === "admin" && <NextSteps health={health} />}
+        <div className="halves">
+          {domains.length > 0 && <StorageCapacity domains={domains} trend={trend} />}
+          <HostCapacity hosts={hosts} loads={health?.loads ?? []} />
         </div>
-        <div>
-          <MemoryByHost hosts={[...hosts.values()]} />
-        </div>
+        {underWay.length > 0 && <RunningTasks vms={underWay} />}
+        <RecentEvents />
       </div>
     </Page>
   );
 }
 
-function Figures({ hosts, vms }: { hosts: HostRow[]; vms: VmRow[] }) {
-  const catalog = useCatalog();
-  const format = useFormat();
-  const sum = (of: (host: HostRow) => number) => hosts.reduce((all, host) => all + of(host), 0);
-  const up = { hosts: hosts.filter(({ status }) => status === "Up").length, vms: vms.filter(({ status }) => status === "Up").length };
-  const figures = [
-    { to: "/hosts", name: catalog.hostsUp, text: catalog.usedOf(format.number(up.hosts), format.number(hosts.length)) },
-    { to: "/vms?q=status%3Dup", name: catalog.vmsUp, text: catalog.usedOf(format.number(up.vms), format.number(vms.length)) },
-    {
-      to: "/hosts",
-      name: catalog.memoryTaken,
-      text: catalog.usedOf(
-        ...format.mibOf(
-          sum((host) => host.used_memory_mib),
-          sum((host) => host.memory_mib),
-        ),
-      ),
-    },
-    {
-      to: "/hosts",
-      name: catalog.vcpusTaken,
-      text: catalog.usedOf(format.number(sum((host) => host.used_vcpus)), catalog.threads(sum((host) => host.vcpus))),
-    },
-  ];
+function Figures({ figures }: { figures: readonly Figure[] }) {
   return (
     <ul className="figures">
-      {figures.map(({ to, name, text }) => (
+      {figures.map(({ to, name, tone, value, note }) => (
         <li key={name}>
           <Link href={to}>
             <span>{name}</span>
-            <strong>{text}</strong>
+            <strong>
+              <StatusIcon tone={tone} /> {value}
+            </strong>
+            <small>{note}</small>
           </Link>
         </li>
       ))}
@@ -120,35 +110,14 @@ function RunningTasks({ vms }: { vms: VmRow[] }) {
   );
 }
 
-/** Host capacity, fullest host first. */
-function MemoryByHost({ hosts }: { hosts: HostRow[] }) {
-  const catalog = useCatalog();
-  const format = useFormat();
-  const taken = ({ used_memory_mib, memory_mib }: HostRow) => used_memory_mib / Math.max(1, memory_mib);
-  const fullest = hosts.sort((a, b) => taken(b) - taken(a)).slice(0, HOSTS_SHOWN);
-  return (
-    <Section
-      title={catalog.memoryByHost}
-      beside={hosts.length > HOSTS_SHOWN && <Link href="/hosts">{catalog.more(hosts.length - HOSTS_SHOWN)}</Link>}
-    >
-      <ul className="rooms">
-        {fullest.map((host) => (
-          <li key={host.id}>
-            <Link href={`/hosts/${encodeURIComponent(host.name)}`}>{host.name}</Link>
-            <Meter used={host.used_memory_mib} all={host.memory_mib} label={catalog.columns.memory} />
-            <span>{catalog.free(format.mib(host.memory_mib - host.used_memory_mib))}</span>
-          </li>
-        ))}
-      </ul>
-    </Section>
-  );
-}
-
 function RecentEvents() {
   const catalog = useCatalog();
   const { commands } = useLog();
   return (
-    <Section title={catalog.latest} beside={<Link href="/events">{catalog.allEvents}</Link>}>
+    <Section
+      title={[catalog.latest, selectedProject()].filter(Boolean).join(": ")}
+      beside={<Link href="/events">{catalog.allEvents}</Link>}
+    >
       <Log commands={commands?.filter(isUserCommand).slice(0, EVENTS_SHOWN)} />
     </Section>
   );

@@ -1,7 +1,5 @@
 // The Resource usage page: the current load of the hosts and of the busiest VMs, as `quorate top`.
 
-import { useEffect, useState } from "react";
-import { read } from "../api.ts";
 import { Commands } from "../components/commands.tsx";
 import { Meter } from "../components/meter.tsx";
 import { Page, Section } from "../components/page.tsx";
@@ -12,42 +10,20 @@ import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { hostPage, vmPage } from "../page-paths.ts";
 import { pointInTime } from "../point-in-time.ts";
+import { usePoll } from "../poll.ts";
 import type { Schema } from "../schemas.ts";
 import { useSignal } from "../signal.ts";
-import { site, sleep, streamState } from "../stream.ts";
+import { site } from "../stream.ts";
 
 type TopView = Schema<"TopView">;
 
 /** Hosts take a sample every 15 s. */
 const REFRESH_INTERVAL_MS = 5_000;
 
-/** After an error there is no view, so that old values never look current. */
-function useTop(): { view?: TopView; error?: Error } {
-  const isLive = useSignal(streamState, ({ freshness }) => freshness === "live");
-  const [result, setResult] = useState<{ view?: TopView; error?: Error }>({});
-  useEffect(() => {
-    if (!isLive) return undefined;
-    const stop = new AbortController();
-    const { signal } = stop;
-    const poll = async () => {
-      while (!signal.aborted) {
-        await read<TopView>("/v1/top", signal).then(
-          (view) => setResult({ view }),
-          (error: unknown) => signal.aborted || setResult({ error: error as Error }),
-        );
-        await sleep(REFRESH_INTERVAL_MS, signal);
-      }
-    };
-    void poll();
-    return () => stop.abort();
-  }, [isLive]);
-  return result;
-}
-
 export function TopPage() {
   const catalog = useCatalog();
   const texts = catalog.tasks.top;
-  const { view, error } = useTop();
+  const { value: view, error } = usePoll<TopView>(pointInTime === null ? "/v1/top" : null, REFRESH_INTERVAL_MS);
   return (
     <Page
       title={texts.title}

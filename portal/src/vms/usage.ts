@@ -3,7 +3,7 @@
 
 import { type RefObject, useEffect, useState } from "react";
 import { read } from "../api.ts";
-import type { Chart } from "../components/chart-lines.ts";
+import type { Chart } from "../components/charts.tsx";
 
 export interface Usage {
   cpu_percent: number;

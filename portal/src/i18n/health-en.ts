@@ -1,0 +1,82 @@
+// The overview, in English.
+
+export const healthInEnglish = {
+  siteWide: "This page covers the whole site, not only the selected project.",
+  unknown: "Unknown",
+  checking: "Checking…",
+  statusUnknown: "The current health is unknown",
+  unchecked: (count: number, first: string) => `The alerts of ${count === 1 ? first : `${count} hosts`} are unknown`,
+  needsAttention: (names: string) => `Check: ${names}`,
+  noData: (names: string) => `Data missing: ${names}`,
+
+  alerts: "Alerts",
+  critical: "Critical",
+  since: (time: string) => `Since ${time}`,
+  sinceOrEarlier: (time: string) => `Since ${time} or earlier`,
+  timeUnknown: "Start time unknown",
+  reportedBy: (hosts: string) => `reported by ${hosts}`,
+  reportedByAll: "reported by every host",
+  similar: (count: number, names: string) => `${count} more like this${names && `: ${names}`}`,
+  open: (name: string) => `Open ${name}`,
+  pages: {
+    backups: "backups",
+    standbys: "standbys",
+    repositories: "repositories",
+    settings: "settings",
+    inbound: "inbound access",
+    hosts: "hosts",
+    disks: "disks",
+    pools: "pools",
+    networks: "networks",
+    events: "events",
+  },
+
+  withProblems: (count: number) => `${count} with a problem`,
+  cpuLoad: "CPU load",
+  memoryUsed: (percent: string) => `${percent} of memory in use`,
+  notMeasured: (count: number) => `${count} ${count === 1 ? "host" : "hosts"} not measured`,
+  storageUsed: "Storage used",
+  noDomains: "No active domain",
+  backedUp: "VMs backed up",
+  overdue: (count: number) => `${count} overdue`,
+  unscheduled: (count: number) => `${count} without a schedule`,
+  pending: (count: number) => `${count} awaiting a first backup`,
+  haProtected: "HA protection",
+  noHaVms: "No HA VM is running",
+  wouldNotRestart: (count: number) => `${count} would not restart`,
+  withoutCapacity: (count: number) => `No spare capacity for ${count}`,
+
+  storageForecast: "Storage forecast",
+  history: "History",
+  noTrend: "trend unknown",
+  notGrowing: "not growing",
+  fullAfterYear: "lasts over a year",
+  fullWithinDay: "full within a day",
+  fullIn: (days: number) => `full in ${days} ${days === 1 ? "day" : "days"}`,
+
+  nextSteps: "Next steps",
+  hide: "Hide",
+  done: "Done",
+  steps: {
+    hosts: {
+      title: "Add hosts",
+      why: "With three, the site survives the loss of one.",
+    },
+    storage: {
+      title: "Add shared storage",
+      why: "VMs need it to restart on another host.",
+    },
+    network: {
+      title: "Create a network",
+      why: "It connects VMs to each other and to the outside.",
+    },
+    vm: {
+      title: "Create the first VM",
+      why: "Start from an ISO or a cloud image.",
+    },
+    backups: {
+      title: "Schedule backups",
+      why: "Add a repository, then a schedule.",
+    },
+  },
+};

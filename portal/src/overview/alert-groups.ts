@@ -1,0 +1,98 @@
+// Merges equal alerts, and gives each a severity and the place of its fix.
+
+import { clusterPage, domainPage, hostPage, vmPage } from "../page-paths.ts";
+import type { AlarmRow, Message } from "../rows.ts";
+import type { Schema } from "../schemas.ts";
+
+/** An alarm that only the row stream has reported so far has no time. */
+export type Alert = Partial<Schema<"ActiveAlarm">> & { message: Message };
+
+export interface AlertGroup {
+  key: string;
+  isCritical: boolean;
+  /** The oldest alert. */
+  first: Alert;
+  others: Alert[];
+}
+
+/** Something is down, or data is at risk now. All other alerts are warnings. */
+const CRITICAL = new Set([
+  "api-address-down",
+  "backups-damaged",
+  "certificate-not-good",
+  "consensus-stopped",
+  "disk-nearly-full",
+  "host-lost",
+  "host-memory-short",
+  "inbound-failed",
+  "leader-hangs",
+  "network-failed",
+  "network-no-link",
+  "network-required",
+  "no-leader",
+  "overlay-unreachable",
+  "site-certificate-expired",
+  "storage-queueing",
+  "storage-unreached",
+  "storage-volume-missing",
+  "vm-ends-again",
+  "vm-waits",
+  "vm-waits-for-spm",
+  "voter-lost",
+]);
+
+const SUBJECTS = ["host", "vm", "storage", "network", "repository", "cluster", "pool", "disk", "webhook", "object"];
+
+export const subjectOf = ({ params }: Message) => SUBJECTS.map((name) => params[name]).find(Boolean);
+
+/** Alerts are equal if they have the same code and cause, apart from their object and numbers. */
+function groupKey(message: Message): string {
+  const subject = subjectOf(message);
+  const words = (message.params.why ?? "").split(/[\s:;,`()]+/);
+  return [message.code, ...words.filter((word) => word !== subject && !/^\d/.test(word))].join(" ");
+}
+
+/** Critical alerts come first, then the newest. */
+export function groupAlerts(polled: readonly Alert[], streamed: readonly AlarmRow[]): AlertGroup[] {
+  const identity = ({ message }: Alert) => [message.code, subjectOf(message)].join();
+  const known = new Set(polled.map(identity));
+  const since = ({ since_ms }: Alert) => since_ms ?? Number.MAX_VALUE;
+  const groups = new Map<string, AlertGroup>();
+  for (const alert of [...polled, ...streamed.filter((it) => !known.has(identity(it)))].sort((a, b) => since(a) - since(b))) {
+    const key = groupKey(alert.message);
+    const group = groups.get(key);
+    if (group) group.others.push(alert);
+    else groups.set(key, { key, isCritical: CRITICAL.has(alert.message.code), first: alert, others: [] });
+  }
+  return [...groups.values()].sort((a, b) => Number(b.isCritical) - Number(a.isCritical) || since(b.first) - since(a.first));
+}
+
+const LIST_PAGES = [
+  [/^(backups-overdue|drills-|live-restores-|site-backup-|site-on-hold)/, "backups", "/backups"],
+  [/^backups-damaged/, "backups", "/backups/list"],
+  [/^(standbys-|claims-)/, "standbys", "/backups/standbys"],
+  [/^repository-/, "repositories", "/backups/repositories"],
+  [/^(site-certificate-|webhook-|fencing-|watchdog-)/, "settings", "/site"],
+  [/^(api-address-|inbound-)/, "inbound", "/inbound-access"],
+  [/^(single-voter|no-leader|vm-waits-for-spm)/, "hosts", "/hosts"],
+  [/^(disk-merge-|disk-split|storage-volume-)/, "disks", "/disks"],
+  [/^pool-/, "pools", "/pools"],
+  [/^mac-pool-/, "networks", "/networks"],
+  [/^dangling-/, "events", "/events"],
+] as const;
+
+type FixPage = { to: string } & ({ list: (typeof LIST_PAGES)[number][1] } | { name: string });
+
+/** The page with the controls that fix an alert. `reporter` is the host that raised it. */
+export function fixPage({ code, params }: Message, reporter?: string): FixPage {
+  const page = LIST_PAGES.find(([codes]) => codes.test(code));
+  if (page) return { list: page[1], to: page[2] };
+  const { storage, cluster, network, vm, host = reporter } = params;
+  if (host && /^(ha-|fence-)/.test(code)) return { name: host, to: `${hostPage(host)}/fencing` };
+  if (storage) return { name: storage, to: domainPage(storage) };
+  if (cluster) return { name: cluster, to: clusterPage(cluster) };
+  if (vm) return { name: vm, to: vmPage(vm) };
+  if (network) return { name: network, to: `/networks/${encodeURIComponent(network)}` };
+  if (host) return { name: host, to: hostPage(host) + (/network-|overlay-/.test(code) ? "/network" : "") };
+  return { list: "hosts", to: "/hosts" };
+}

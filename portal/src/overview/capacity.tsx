@@ -1,0 +1,75 @@
+// What runs out first: storage domains with their trend, and the fullest hosts.
+
+import { Link } from "wouter";
+import { Meter } from "../components/meter.tsx";
+import { Section } from "../components/page.tsx";
+import { useFormat } from "../format.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { domainPage, hostPage } from "../page-paths.ts";
+import type { PollResult } from "../poll.ts";
+import { ReportChart, ReportNotice } from "../reports/report-chart.tsx";
+import type { Report } from "../reports/reports.ts";
+import type { HostRow } from "../rows.ts";
+import { forecastText } from "./figures.ts";
+import { type DomainForecast, type SiteHealth, sum } from "./health.ts";
+
+const ROWS_SHOWN = 5;
+
+export function StorageCapacity({ domains, trend }: { domains: readonly DomainForecast[]; trend: PollResult<Report> }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const texts = catalog.health;
+  const shown = domains.slice(0, ROWS_SHOWN);
+  return (
+    <Section title={texts.storageForecast} beside={<Link href="/reports/storage">{texts.history}</Link>}>
+      <ul className="capacities">
+        {shown.map(({ name, usedPercent, freeBytes, fullInDays }) => (
+          <li key={name}>
+            <Link href={domainPage(name)}>{name}</Link>
+            {usedPercent === null ? <span /> : <Meter used={usedPercent} all={100} label={texts.storageUsed} />}
+            <span>{freeBytes === null ? texts.unknown : catalog.free(format.bytes(freeBytes))}</span>
+            <span>{forecastText(fullInDays, texts)}</span>
+          </li>
+        ))}
+      </ul>
+      {domains.length > ROWS_SHOWN && <Link href="/storage">{catalog.more(domains.length - ROWS_SHOWN)}</Link>}
+      {trend.value && <ReportChart report={trend.value} metric="used_percent" objects={shown.map(({ name }) => name)} />}
+      <ReportNotice {...trend} />
+    </Section>
+  );
+}
+
+export function HostCapacity({ hosts, loads }: { hosts: readonly HostRow[]; loads: SiteHealth["loads"] }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const texts = catalog.health;
+  const allocated = ({ used_memory_mib, memory_mib }: HostRow) => used_memory_mib / memory_mib;
+  const fullest = hosts.filter(({ memory_mib }) => memory_mib > 0).sort((a, b) => allocated(b) - allocated(a));
+  const total = (key: "used_memory_mib" | "memory_mib" | "used_vcpus" | "vcpus") => sum(hosts, (host) => host[key]);
+  return (
+    <Section title={catalog.memoryByHost} beside={<Link href="/reports/capacity">{texts.history}</Link>}>
+      <ul className="capacities">
+        {fullest.slice(0, ROWS_SHOWN).map(({ id, name, status, used_memory_mib, memory_mib }) => {
+          const load = loads.find(({ host }) => host === id);
+          return (
+            <li key={id}>
+              <Link href={hostPage(name)}>{name}</Link>
+              <Meter used={used_memory_mib} all={memory_mib} label={catalog.memoryTaken} />
+              <span>{catalog.usedOf(...format.mibOf(used_memory_mib, memory_mib))}</span>
+              <span>
+                {status === "Up"
+                  ? `${catalog.charts.cpu} ${load ? format.percent(Math.round(load.cpu_percent)) : "–"}`
+                  : catalog.hostStatus[status]}
+              </span>
+            </li>
+          );
+        })}
+      </ul>
+      {fullest.length > ROWS_SHOWN && <Link href="/hosts">{catalog.more(fullest.length - ROWS_SHOWN)}</Link>}
+      <p className="aside">
+        {catalog.memoryTaken}: {catalog.usedOf(...format.mibOf(total("used_memory_mib"), total("memory_mib")))} · {catalog.vcpusTaken}:{" "}
+        {catalog.usedOf(format.number(total("used_vcpus")), catalog.threads(total("vcpus")))}
+      </p>
+    </Section>
+  );
+}

@@ -1,0 +1,110 @@
+// The key figures of the overview, and the verdict that sums them up.
+
+import type { Tone } from "../components/status.tsx";
+import type { Format } from "../format.ts";
+import type { Catalog } from "../i18n/index.ts";
+import type { HostRow, VmRow } from "../rows.ts";
+import type { AlertGroup } from "./alert-groups.ts";
+import { type DomainForecast, isFailing, isStuck, type SiteHealth, siteLoad, uncheckedHosts, worst } from "./health.ts";
+
+interface Rating {
+  tone: Tone;
+  value: string;
+  note?: string;
+}
+
+export type Figure = Rating & { name: string; to: string };
+
+export function inventoryFigures(hosts: readonly HostRow[], vms: Iterable<VmRow>, catalog: Catalog, format: Format): Figure[] {
+  const rate = <T extends HostRow | VmRow>(rows: readonly T[], hasProblem: (row: T) => boolean): Rating => {
+    const [up, problems] = [rows.filter(({ status }) => status === "Up").length, rows.filter(hasProblem).length];
+    const value = catalog.usedOf(format.number(up), format.number(rows.length));
+    return problems > 0 ? { value, tone: "bad", note: catalog.health.withProblems(problems) } : { value, tone: up > 0 ? "good" : "idle" };
+  };
+  return [
+    { name: catalog.hostsUp, to: "/hosts", ...rate(hosts, isFailing) },
+    { name: catalog.vmsUp, to: "/vms", ...rate([...vms], isStuck) },
+  ];
+}
+
+export function healthFigures(
+  health: SiteHealth | null,
+  hosts: readonly HostRow[],
+  domains: readonly DomainForecast[],
+  catalog: Catalog,
+  format: Format,
+): Figure[] {
+  const texts = catalog.health;
+  const figure = (name: string, to: string, rating: Rating | null): Figure => ({
+    name,
+    to,
+    tone: "unknown",
+    value: texts.unknown,
+    ...rating,
+  });
+  return [
+    figure(texts.cpuLoad, "/top", health && rateLoad(health, hosts, catalog, format)),
+    figure(texts.storageUsed, "/storage", health && rateStorage(domains, catalog, format)),
+    figure(texts.backedUp, "/backups", health && rateBackups(health, catalog, format)),
+    figure(texts.haProtected, "/rehearse", health && rateHa(health, catalog, format)),
+  ];
+}
+
+function rateLoad({ loads }: SiteHealth, hosts: readonly HostRow[], { health: texts }: Catalog, format: Format): Rating | null {
+  const load = siteLoad(loads, hosts);
+  if (!load) return null;
+  const note = load.missing > 0 ? texts.notMeasured(load.missing) : texts.memoryUsed(format.percent(Math.round(load.memory)));
+  return { tone: load.tone, value: format.percent(Math.round(load.cpu)), note };
+}
+
+/** A sum of all domains would hide the one that is full. */
+function rateStorage([first]: readonly DomainForecast[], { health: texts }: Catalog, format: Format): Rating {
+  if (!first) return { tone: "idle", value: "–", note: texts.noDomains };
+  const value = first.usedPercent === null ? texts.unknown : format.percent(Math.round(first.usedPercent));
+  return { tone: first.tone, value, note: `${first.name}: ${forecastText(first.fullInDays, texts)}` };
+}
+
+export function forecastText(days: number | null, texts: Catalog["health"]): string {
+  if (days === null) return texts.noTrend;
+  if (days === Infinity) return texts.notGrowing;
+  return days > 365 ? texts.fullAfterYear : days < 1 ? texts.fullWithinDay : texts.fullIn(Math.floor(days));
+}
+
+function rateBackups({ backups }: SiteHealth, { health: texts, usedOf }: Catalog, format: Format): Rating {
+  const all = backups.protected + backups.pending + backups.unscheduled + backups.overdue;
+  const value = usedOf(format.number(backups.protected), format.number(all));
+  if (backups.overdue > 0) return { value, tone: "warning", note: texts.overdue(backups.overdue) };
+  if (backups.unscheduled > 0) return { value, tone: "warning", note: texts.unscheduled(backups.unscheduled) };
+  if (backups.pending > 0) return { value, tone: "busy", note: texts.pending(backups.pending) };
+  return { value, tone: all > 0 ? "good" : "idle" };
+}
+
+function rateHa({ ha }: SiteHealth, { health: texts, usedOf }: Catalog, format: Format): Rating {
+  if (ha.vms === 0) return { tone: "idle", value: "–", note: texts.noHaVms };
+  const value = usedOf(format.number(Math.min(ha.protected, ha.vms - ha.without_capacity)), format.number(ha.vms));
+  if (ha.protected < ha.vms) return { value, tone: "warning", note: texts.wouldNotRestart(ha.vms - ha.protected) };
+  if (ha.without_capacity > 0) return { value, tone: "warning", note: texts.withoutCapacity(ha.without_capacity) };
+  return { value, tone: "good" };
+}
+
+export function verdict(
+  health: SiteHealth | null,
+  hosts: readonly HostRow[],
+  alerts: readonly AlertGroup[],
+  figures: readonly Figure[],
+  catalog: Catalog,
+): { tone: Tone; text: string } {
+  const texts = catalog.health;
+  const unchecked = health ? uncheckedHosts(health, hosts).map(({ name }) => name) : [];
+  const isComplete = health !== null && unchecked.length === 0;
+  const names = (...tones: Tone[]) => figures.flatMap(({ tone, name }) => (tones.includes(tone) ? name : [])).join(", ");
+  const [problems, unknown] = [names("bad", "warning"), names("unknown")];
+  const parts = [
+    alerts.length > 0 ? catalog.alarms(alerts.length) : isComplete && catalog.noAlerts,
+    unchecked.length > 0 && texts.unchecked(unchecked.length, unchecked[0] ?? ""),
+    problems && texts.needsAttention(problems),
+    health ? unknown && texts.noData(unknown) : texts.statusUnknown,
+  ];
+  const tones = [...alerts.map(({ isCritical }): Tone => (isCritical ? "bad" : "warning")), ...figures.map(({ tone }) => tone)];
+  return { tone: worst([...tones, isComplete ? "good" : "unknown"]), text: parts.filter(Boolean).join(" · ") };
+}

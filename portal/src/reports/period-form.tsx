@@ -1,0 +1,58 @@
+// Selects the period of a report: the last days, or any two local times.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { TextInput } from "@patternfly/react-core/dist/esm/components/TextInput";
+import { ToggleGroup, ToggleGroupItem } from "@patternfly/react-core/dist/esm/components/ToggleGroup";
+import { type SyntheticEvent, useState } from "react";
+import { useCatalog } from "../i18n/index.ts";
+import { type Period, PRESET_DAYS } from "./reports.ts";
+
+/** The value of a `datetime-local` input. */
+function localTime(text: string): string {
+  const at = new Date(text);
+  return Number.isNaN(at.getTime()) ? "" : new Date(at.getTime() - at.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+}
+
+export function PeriodForm({ period, select }: { period: Period; select: (query: Record<string, string>) => void }) {
+  const texts = useCatalog().reports;
+  const [edits, setEdits] = useState<{ from?: string; to?: string }>({});
+  const times = { from: localTime(period.from), to: localTime(period.to), ...edits };
+  const apply = (query: Record<string, string>) => {
+    setEdits({});
+    select(query);
+  };
+  const submit = (event: SyntheticEvent) => {
+    event.preventDefault();
+    apply({ from: new Date(times.from).toISOString(), to: new Date(times.to).toISOString() });
+  };
+  return (
+    <form className="report-period" onSubmit={submit}>
+      <ToggleGroup aria-label={texts.period} isCompact>
+        {PRESET_DAYS.map((days) => (
+          <ToggleGroupItem
+            key={days}
+            text={texts.days(days)}
+            isSelected={period.days === days}
+            onChange={() => apply({ days: String(days) })}
+          />
+        ))}
+      </ToggleGroup>
+      {(["from", "to"] as const).map((end) => (
+        <label key={end}>
+          {texts[end]}
+          <TextInput
+            type="datetime-local"
+            aria-label={texts[end]}
+            isRequired
+            max="9999-01-01T00:00"
+            value={times[end]}
+            onChange={(_, value) => setEdits({ ...edits, [end]: value })}
+          />
+        </label>
+      ))}
+      <Button type="submit" variant="secondary" size="sm">
+        {texts.show}
+      </Button>
+    </form>
+  );
+}

@@ -1,0 +1,49 @@
+// The rows of a report. The name of a column ends in its unit.
+
+import { useMemo } from "react";
+import { type Column, DataTable } from "../components/table/data-table.tsx";
+import { type Format, useFormat } from "../format.ts";
+import { type Catalog, useCatalog } from "../i18n/index.ts";
+import type { Report } from "./reports.ts";
+
+interface Row {
+  id: number;
+  cells: Record<string, unknown>;
+}
+
+/** For terminals. The charts replace them. */
+const SPARKLINES = ["timeline", "bars"];
+const FILTERED = ["who", "what", "result", "repository", "storage_type"];
+
+function numberText(key: string, value: number, { reports: texts }: Catalog, format: Format): string {
+  // Rounded down, so that an outage never shows as 100 %.
+  if (key === "up_percent") return `${Math.floor(value * 1000) / 1000} %`;
+  if (key.includes("percent")) return format.percent(value);
+  if (key.includes("bytes")) return (value < 0 ? "−" : "") + format.bytes(Math.abs(value)) + (key.endsWith("_per_s") ? "/s" : "");
+  if (key.endsWith("_mib")) return format.mib(value);
+  if (!key.endsWith("_s")) return format.number(value);
+  const [seconds, unit] = texts.timeUnits.findLast(([length]) => value >= length) ?? [1, texts.seconds];
+  return format.number(value / seconds) + unit;
+}
+
+export function ReportTable({ kind, label, report }: { kind: string; label: string; report: Report }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const rows = useMemo(() => report.rows.map((cells, id): Row => ({ id, cells })), [report]);
+  const titles: Partial<Record<string, string>> = catalog.reports.columns;
+  const column = (key: string): Column<Row> => {
+    const value = ({ cells }: Row) => cells[key] as string | number | null;
+    const common = { key, title: titles[key] ?? key, value };
+    if (key === "at") return { ...common, noWrap: true, cell: (row) => format.exact(new Date(value(row) ?? 0).getTime()) };
+    if (FILTERED.includes(key)) return { ...common, filter: true };
+    if (!rows.some((row) => typeof value(row) === "number")) return common;
+    return {
+      ...common,
+      format: "number",
+      cell: (row) => (value(row) === null ? "–" : numberText(key, Number(value(row)), catalog, format)),
+    };
+  };
+  const columns = report.columns.filter((key) => !SPARKLINES.includes(key)).map(column);
+  const sort = kind === "usage" ? "-cpu_percent" : report.columns.includes("at") ? "-at" : (report.columns[0] ?? "none");
+  return <DataTable id={`report-${kind}`} label={label} rows={rows} columns={columns} sort={sort} empty={catalog.charts.nothing} />;
+}
