@@ -342,7 +342,8 @@ test("a disk is added, edited, resized, moved, detached and attached, and a CD i
   await submit("change CD");
   assert.deepEqual(vm("win1").spec.cdroms, [`disk:${disk("rescue.iso").id}`]);
 
-  await open("/vms/web2/hardware");
+  await open("/vms");
+  await choose("web2", "Hardware");
   await button(page, "Add disk").click();
   await field("Source").selectOption("Existing disk");
   await pick("Disk", "win1-disk1");

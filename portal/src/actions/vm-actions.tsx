@@ -24,6 +24,7 @@ import { MigrateDialog } from "./migrate.tsx";
 import { RunOnceDialog } from "./run-once.tsx";
 import { useMayManage } from "../projects/membership.ts";
 import { CreateSnapshot } from "../storage/snapshot-dialogs.tsx";
+import { vmPage } from "../page-paths.ts";
 
 type DialogAction = VmAction | "snapshot" | "run_once" | "clone" | "export" | "change_cluster";
 
@@ -172,5 +173,12 @@ export function VmMenu({ row }: { row: VmRow }) {
 }
 
 function RowItems({ row, setDialogFor, close }: { row: VmRow; setDialogFor: (dialogFor: DialogAction) => void; close: () => void }) {
-  return <ActionMenuItems offers={useActionItems(row, setDialogFor)} close={close} />;
+  const catalog = useCatalog();
+  const [, go] = useLocation();
+  const offers = useActionItems(row, setDialogFor);
+  const tabs = Object.entries({ hardware: catalog.vmPage.hardware, snapshots: catalog.storage.snapshots });
+  const links = tabs.map(([id, text]) => ({ id, text, choose: () => go(`${vmPage(row.name)}/${id}`) }));
+  // The row has its own buttons for the consoles of a running VM.
+  const others = offers?.filter(({ href }) => href === undefined || row.status !== "Up");
+  return <ActionMenuItems offers={others ? [...links, ...others] : null} close={close} />;
 }
