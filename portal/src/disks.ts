@@ -9,3 +9,11 @@ export type DiskView = Schema<"DiskView">;
 export const isStored = (path: string) => path.startsWith(PREFIX);
 
 export const diskApiPath = (path: string) => `/v1/disks/${encodeURIComponent(path.slice(PREFIX.length))}`;
+
+/** Values of the parameter `filter` of `/v1/disks`. Any disk that nothing uses can serve as an image. */
+export const DISK_FILTERS = {
+  disk: "!content:iso",
+  iso: "content:iso",
+  image: "content:data,vms:,template:",
+  shared: "content:data,shareable:true,!vms:",
+};

@@ -1,7 +1,7 @@
 // The application shell and URL routing.
 
 import { useEffect } from "react";
-import { Link, Route, Router, Switch, useLocation } from "wouter";
+import { Link, Redirect, Route, Router, Switch, useLocation } from "wouter";
 import type { Session } from "./api.ts";
 import { CLUSTERS_PAGE } from "./clusters/clusters.ts";
 import { AffinityGroupsPage } from "./pages/affinity-groups.tsx";
@@ -35,7 +35,7 @@ import { UsersPage } from "./pages/users.tsx";
 import { SimulatePage } from "./pages/simulate.tsx";
 import { SignIn } from "./pages/sign-in.tsx";
 import { SiteSettingsPage } from "./pages/site-settings.tsx";
-import { StoragePage } from "./pages/storage.tsx";
+import { DisksPage, DomainsPage, ImagesPage, TemplatesPage } from "./pages/storage.tsx";
 import { TasksPage } from "./pages/tasks.tsx";
 import { TopPage } from "./pages/top.tsx";
 import { VmPage } from "./pages/vm.tsx";
@@ -56,6 +56,9 @@ import { ProjectsPage } from "./pages/projects.tsx";
 import { useSeesInventory } from "./projects/membership.ts";
 import { PROJECTS_PAGE } from "./projects/selection.ts";
 import { ProjectSelector } from "./projects/selector.tsx";
+import { ClusterPage } from "./pages/cluster.tsx";
+import { DomainPage } from "./pages/domain.tsx";
+import { ProjectPage } from "./pages/project.tsx";
 
 export function Portal() {
   const now = useSignal(authState);
@@ -114,9 +117,15 @@ function Pages() {
       <Route path={TASKS_PAGE} component={TasksPage} />
       {!seesInventory && <Route component={MyVmsPage} />}
       <Route path={PROJECTS_PAGE} component={ProjectsPage} />
+      <Route path="/projects/:name/:tab?">{({ name }) => <ProjectPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/security-groups" component={SecurityGroupsPage} />
       <Route path="/security-groups/:name">{({ name }) => <SecurityGroupPage key={name} name={decodeURIComponent(name)} />}</Route>
-      <Route path="/storage" component={StoragePage} />
+      <Route path="/inbound-access" component={InboundAccessPage} />
+      <Route path="/pools" component={PoolsPage} />
+      <Route path="/templates" component={TemplatesPage} />
+      <Route path="/disks" component={DisksPage} />
+      <Route path="/images" component={ImagesPage} />
+      <Route path="/storage">{seesSite ? <DomainsPage /> : <Redirect to="/disks" replace />}</Route>
       <Route path="/backups/list" component={BackupListPage} />
       <Route path="/events" component={EventsPage} />
       <Route path="/reports/:tab?">{({ tab }) => <ReportsPage tab={tab} />}</Route>
@@ -129,13 +138,13 @@ function Pages() {
       <Route path="/hosts" component={HostsPage} />
       <Route path="/hosts/:host/:tab?">{({ host, tab }) => <HostPage tab={tab} key={host} host={decodeURIComponent(host)} />}</Route>
       <Route path={CLUSTERS_PAGE} component={ClustersPage} />
-      <Route path="/pools" component={PoolsPage} />
+      <Route path="/clusters/:name/:tab?">{({ name }) => <ClusterPage key={name} name={decodeURIComponent(name)} />}</Route>
+      <Route path="/storage/:name/:tab?">{({ name }) => <DomainPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/instance-types" component={InstanceTypesPage} />
       <Route path="/affinity-groups" component={AffinityGroupsPage} />
       <Route path="/rehearse" component={SimulatePage} />
       <Route path="/networks" component={NetworksPage} />
       <Route path="/networks/:name">{({ name }) => <NetworkPage key={name} name={decodeURIComponent(name)} />}</Route>
-      <Route path="/inbound-access" component={InboundAccessPage} />
       <Route path="/backups" component={BackupStatusPage} />
       <Route path="/backups/schedules" component={BackupSchedulesPage} />
       <Route path="/backups/repositories" component={RepositoriesPage} />

@@ -403,7 +403,7 @@ test("inventory: pending changes offer a reboot", { skip }, async () => {
 test("inventory: a cluster is created, gets a host, a VM, policies and a quota that its tenant sees, and is deleted", async () => {
   const { first } = site;
   const { page, context } = await on("/clusters");
-  const [dialog, card] = [page.getByRole("dialog"), page.getByRole("region", { name: "lab", exact: true })];
+  const [dialog, row] = [page.getByRole("dialog"), page.locator("[data-row=lab]")];
   const textbox = (name: string) => dialog.getByRole("textbox", { name });
   await button(page, "Create cluster").click();
   await textbox("Name").fill("default");
@@ -415,14 +415,14 @@ test("inventory: a cluster is created, gets a host, a VM, policies and a quota t
   await dialog.getByLabel("CPU model").selectOption("x86-64-v2");
   await dialog.getByText("quorate cluster set lbb --rename lab --cpu x86-64-v2").waitFor();
   await submitDialog(page);
-  await card.getByText("x86-64-v2").waitFor();
+  await row.getByText("x86-64-v2").waitFor();
   // A host can join only if it supports the model, which depends on the KVM that runs the test.
   first.quorate("cluster", "set", "lab", "--cpu", "auto");
   await chooseAction(page, "lab", "Scheduling policy");
   await dialog.getByLabel("Policy", { exact: true }).selectOption("Power saving");
   assert.deepEqual(await axeViolations(page), []);
   await submitDialog(page);
-  await card.getByText("Power saving").waitFor();
+  await row.getByText("Power saving").waitFor();
   await chooseAction(page, "lab", "Memory policy");
   await dialog.getByLabel("Ballooning").check();
   await dialog.getByLabel("KSM").check();
@@ -430,7 +430,7 @@ test("inventory: a cluster is created, gets a host, a VM, policies and a quota t
   assert.deepEqual(await axeViolations(page), []);
   await sheet.take(page, "memory-policy");
   await submitDialog(page);
-  await card.getByText("100%, Ballooning, KSM").waitFor();
+  await row.getByText("100%, Ballooning, KSM").waitFor();
   assert.match(first.quorate("cluster", "list"), /^lab .* 100%\+ballooning\+ksm/m);
   await chooseAction(page, "lab", "Migration policy");
   await dialog.getByLabel("Bandwidth limit").fill("200");
@@ -454,12 +454,15 @@ test("inventory: a cluster is created, gets a host, a VM, policies and a quota t
     await submitDialog(page);
     await page.getByText(`${name} moved from cluster Default to lab`).waitFor();
   }
-  await page.goto(`${first.url}/clusters`);
-  await card.getByRole("link", { name: "n2" }).waitFor();
-  await card.getByText("512 MiB of 1.5 GiB").waitFor();
+  await page.goto(`${first.url}/clusters/lab/hosts`);
+  await page.getByRole("link", { name: "n2" }).waitFor();
+  await page.getByRole("link", { name: "Summary" }).click();
+  await page.getByText("512 MiB of 1.5 GiB").waitFor();
   assert.deepEqual(await axeViolations(page), []);
   await sheet.take(page, "clusters");
-  await card.getByRole("link", { name: "1 VM" }).click();
+  await page.locator("nav.tabs").getByRole("link", { name: "VMs 1" }).click();
+  await listed(page, "guest");
+  await page.goto(`${first.url}/vms?q=cluster%3Dlab`);
   await listed(page, "guest");
   assert.equal(await page.locator("td.col-cluster").innerText(), "lab");
   await sheet.take(page, "cluster column");
@@ -499,7 +502,7 @@ test("inventory: a cluster is created, gets a host, a VM, policies and a quota t
   first.quorate("vm", "delete", "guest");
   first.quorate("host", "set", "n2", "--cluster", "Default");
   await submitDialog(page);
-  await card.waitFor({ state: "detached" });
+  await row.waitFor({ state: "detached" });
   await context.close();
 });
 

@@ -132,10 +132,10 @@ test("a storage domain is edited, detached, deleted, scanned and imported with i
   await admin.inspect("edit domain");
   await admin.submit();
   assert.deepEqual(pick(admin.json("storage show archive"), "warning_percent", "critical_bytes", "required"), [1, 512 << 20, false]);
-  await admin.choose("archive", "Show details");
-  await dialog.getByText("512 MiB").waitFor();
-  await admin.inspect("domain details");
-  await admin.dismiss("Done");
+  await page.getByRole("link", { name: "archive" }).click();
+  await page.getByText("512 MiB").waitFor();
+  await admin.inspectPage("domain");
+  await page.goBack();
 
   await admin.choose("archive", "Delete");
   await admin.expectError(null, /detach it first, or select “Force”/);

@@ -27,7 +27,7 @@ test("a site without VMs links to the form and to Storage", async () => {
     const empty = admin.page.locator(".empty");
     await empty.waitFor();
     const links = await empty.getByRole("link").evaluateAll((all) => all.map((link) => link.getAttribute("href")));
-    assert.deepEqual(links, ["/new-vm", "/storage"]);
+    assert.deepEqual(links, ["/new-vm", "/images"]);
     assert.doesNotMatch(await empty.innerText(), /quorate|root/);
   }
   await admin.inspectPage("no VMs");
@@ -92,8 +92,8 @@ test("editing a custom role does not restore a permission that was removed meanw
 
 test("editing a quota keeps another limit that was set meanwhile", async () => {
   admin.cli("cluster create lab");
-  await admin.open("/clusters");
-  await admin.page.getByRole("region", { name: "lab", exact: true }).getByRole("heading", { name: "Quota" }).waitFor();
+  await admin.open("/clusters/lab");
+  await admin.page.getByText("0 (no limit)").waitFor();
   await admin.choose("lab", "Quota");
   await admin.fill({ vCPUs: "8" });
   admin.cli("quota set lab --memory 4GiB");

@@ -11,6 +11,7 @@ import { until } from "./site.ts";
 import { enabledActions } from "./table.ts";
 import { nameField } from "./vm-form.ts";
 import { openTab } from "./browser.ts";
+import { cellOf } from "./table.ts";
 
 /** Each name is the prefix of all that its project has, and occurs nowhere else. */
 const PROJECTS = ["mango", "lychee"] as const;
@@ -55,7 +56,7 @@ test("an admin creates projects with a quota and members", async () => {
     await admin.fill({ Name: `${project}-admin` });
     await admin.field("Role").selectOption("admin");
     await admin.submit();
-    await textOn(admin, `${project}-admin`);
+    await cellOf(admin.page, project, "Members").getByText("1").waitFor();
     const { limits, clusters, domains, repositories } = admin.json<Schema<"ProjectView">>(`project show ${project}`);
     assert.deepEqual(limits, { vcpus: 16, memory_mib: null, storage_bytes: 1 << 30 });
     assert.deepEqual([clusters, domains, repositories], [["Default"], ["data"], ["vault"]]);
@@ -67,7 +68,7 @@ for (const project of PROJECTS) {
   test(`a member of project ${project} does the daily jobs`, async () => {
     const member = await admin.signInAs(`${project}-admin`);
     const { page } = member;
-    await page.getByRole("navigation").getByRole("link", { name: "Storage" }).click();
+    await page.getByRole("navigation").getByRole("link", { name: "Images" }).click();
     await member.click("Upload image");
     await member.fill({ Name: `${project}-image` });
     await member.dialog.getByLabel("File").setInputFiles(admin.site.image("os.raw"));
@@ -120,7 +121,7 @@ for (const project of PROJECTS) {
     await member.submit();
     await textOn(member, "8443");
 
-    await member.open("/projects");
+    await member.open(`/projects/${project}`);
     await textOn(member, "2 of 16");
     await member.inspectPage(`project of ${project}`);
     await page.context().close();
@@ -167,12 +168,15 @@ test("no page or response shows another project, and no request is denied", asyn
       [`/vms/${own}-db/backups`]: "vault",
       [`/vms/${own}-db/events`]: "created",
       "/new-vm": "Source",
-      "/storage": `${own}-gold@1`,
+      "/templates": `${own}-gold@1`,
+      "/images": `${own}-image`,
+      "/storage": `${own}-db-root`,
       "/security-groups": `${own}-web`,
       "/backups/list": `${own}-db`,
       "/tasks": `${own}-copy`,
       "/events": `${own}-web`,
-      "/projects": `${own}-admin`,
+      [`/projects/${own}/members`]: `${own}-admin`,
+      [`/projects/${own}/objects`]: `${own}-web`,
     };
     for (const [path, text] of Object.entries(pages)) {
       await member.open(path);
@@ -197,6 +201,7 @@ test("a member of two projects selects one, and an admin moves an object to the 
   await Promise.all([member.page.waitForEvent("load"), member.page.getByLabel("Current project").selectOption("lychee")]);
   await textOn(member, "lychee-db");
   assert.doesNotMatch(await member.page.locator("main").innerText(), /mango/);
+  await member.page.getByRole("link", { name: "VMs 2", exact: true }).waitFor();
   await member.open("/security-groups");
   await member.click("Create security group");
   await member.fill({ Name: "extra" });

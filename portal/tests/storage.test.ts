@@ -8,6 +8,7 @@ import { gzipSync } from "node:zlib";
 import { button, clippedText, axeViolations, scrollsHorizontally, launch, rootOn, visit, openTab } from "./browser.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
+import { rowOf } from "./table.ts";
 
 test("an upload is resumed, snapshotted, restored, and becomes a template, a VM and a clone", async (t) => {
   const [site, browser, sheet] = [await Site.create(), await launch(), new Sheet()];
@@ -45,7 +46,7 @@ test("an upload is resumed, snapshotted, restored, and becomes a template, a VM 
   await page.route("**/content", (route) =>
     ranges.push(route.request().headers()["content-range"]) === 2 ? route.abort() : route.continue(),
   );
-  await page.goto(`${first.url}/storage`);
+  await page.goto(`${first.url}/images`);
   await button(page, "Upload image").click();
   await assertRejected(gzipSync("an image"), "Unsupported image format");
   await sheet.take(page, "an archive");
@@ -96,17 +97,19 @@ test("an upload is resumed, snapshotted, restored, and becomes a template, a VM 
   await button(page, "Create template").click();
   await finish("gold");
 
-  await page.goto(`${first.url}/storage`);
-  await choose("gold@1", "Create VM");
+  await page.goto(`${first.url}/templates`);
+  await rowOf(page, "gold@1").waitFor();
+  await sheet.take(page, "templates");
+  await page.getByRole("link", { name: "Create VM: gold@1" }).click();
   await page.getByRole("textbox", { name: "Name", exact: true }).fill("web2");
   await page.getByLabel("Start after creation").selectOption("No");
   await button(page, "Create").click();
   await page.getByRole("heading", { name: "web2", level: 1 }).waitFor();
-  await page.goto(`${first.url}/storage`);
+  await page.goto(`${first.url}/disks`);
   assert.match(first.quorate("vm", "list"), /web2/);
   await button(page, "Create disk").click();
   const sent: string[] = [];
-  await page.route("**/v1/disks", async (route) => {
+  await page.route(/\/v1\/disks(\?|$)/, async (route) => {
     const body = route.request().postData();
     if (body) sent.push(body.includes("dry_run") ? "dry-run" : "write");
     if (body?.includes("dry_run")) return route.continue();
@@ -140,13 +143,14 @@ test("an upload is resumed, snapshotted, restored, and becomes a template, a VM 
   // The open dialog notices that the cause of the rejection is gone.
   first.quorate("vm", "delete", "user");
   await finish();
+  await page.getByRole("link", { name: "Storage domains" }).click();
   await button(page, "Create storage domain").click();
   await dialog.getByLabel("Path").fill(mkdtempSync(site.image("more")));
   await sheet.take(page, "domain");
   await finish("more");
   await choose("more", "Maintenance");
   await finish();
-  await page.locator(".entries span", { hasText: /^Maintenance/ }).waitFor();
+  await rowOf(page, "more").getByText("Maintenance").waitFor();
   await sheet.take(page, "storage");
   assert.deepEqual(await axeViolations(page), []);
   await page.setViewportSize({ width: 320, height: 640 });

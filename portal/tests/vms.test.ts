@@ -246,7 +246,7 @@ test("a creation whose result is unknown is not rolled back, and nothing is offe
 });
 
 test("an ISO image in use names the VM's page, not a command", async () => {
-  await open("/storage");
+  await open("/images");
   await choose("rescue.iso", "Delete");
   assert.match(await dialog.getByRole("alert").innerText(), /attached to VM rescue; detach or eject it on that VM’s page first$/);
 });
@@ -351,8 +351,8 @@ test("a disk is added, edited, resized, moved, detached and attached, and a CD i
   assert.deepEqual(disk("win1-disk1").vms, ["web2"]);
 });
 
-test("the storage page copies, edits, downloads and adopts disks", async () => {
-  await open("/storage");
+test("the Disks page copies, edits, downloads and adopts disks", async () => {
+  await open("/disks");
   await choose("os", "Copy");
   await pick("Storage domain", "slow");
   await submit("copy");

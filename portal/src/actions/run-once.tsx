@@ -9,7 +9,7 @@ import { useItem } from "../item.ts";
 import type { VmRow } from "../rows.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { VmView } from "../views.ts";
-import { isIso, MediumField, mediumFields, pathOf, useDisks } from "../vms/fields.tsx";
+import { MediumField, mediumFields, pathOf } from "../vms/fields.tsx";
 import { FormError, useDraft, useForm } from "../vms/form.tsx";
 import { useDryRun } from "./dry-run.tsx";
 import { lastCompletedAction } from "./run-action.ts";
@@ -26,7 +26,6 @@ export function RunOnceDialog({ row, close }: { row: VmRow; close: () => void })
   const catalog = useCatalog();
   const texts = catalog.actions.runOnce;
   const spec = useItem<VmView>(`/v1/vms/${row.id}`).value?.spec;
-  const images = useDisks()?.filter(isIso) ?? [];
   const [first, setFirst] = useState(FIRST_DRIVE);
   const [draft, change] = useDraft({ medium: "", path: "" });
   const [image, inserted] = [pathOf(draft), spec?.cdroms?.[0] ?? ""];
@@ -58,7 +57,7 @@ export function RunOnceDialog({ row, close }: { row: VmRow; close: () => void })
       <MediumField
         form={form}
         label={catalog.actions.devices.isoPath}
-        disks={images}
+        kind="iso"
         none={inserted ? catalog.vmDisks.insertedCd : catalog.none}
       />
       <p>{texts.means}</p>

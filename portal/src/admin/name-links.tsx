@@ -1,4 +1,4 @@
-// Links to the pages of the first few VMs or hosts of a list.
+// Links to the pages of the first few objects of a list.
 
 import { Link } from "wouter";
 import { useCatalog } from "../i18n/index.ts";
@@ -6,7 +6,7 @@ import { byName } from "../search.ts";
 
 const SHOWN = 12;
 
-export function NameLinks({ page, names }: { page: "/vms" | "/hosts"; names: readonly string[] }) {
+export function NameLinks({ page, names }: { page: "/vms" | "/hosts" | "/clusters" | "/storage"; names: readonly string[] }) {
   const catalog = useCatalog();
   if (names.length === 0) return catalog.none;
   return (

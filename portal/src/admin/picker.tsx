@@ -14,9 +14,11 @@ interface Props {
   value: readonly string[];
   change: (value: string[]) => void;
   means?: string;
+  /** Reports the filter, for a list that the host searches. */
+  search?: (filter: string) => void;
 }
 
-export function Picker({ label, of, value, change, means }: Props) {
+export function Picker({ label, of, value, change, means, search }: Props) {
   const catalog = useCatalog();
   const [filter, setFilter] = useState("");
   // An item stays in the list after it is cleared, so that the focus is not lost.
@@ -27,6 +29,10 @@ export function Picker({ label, of, value, change, means }: Props) {
     if (value.includes(name)) setCleared([...cleared, name]);
     change(value.includes(name) ? value.filter((it) => it !== name) : [...value, name]);
   };
+  const changeFilter = (text: string) => {
+    setFilter(text);
+    search?.(text);
+  };
   const notes = [
     value.length > 0 && catalog.actions.chosen(value.length),
     matches.length > MATCHES_SHOWN && catalog.admin.narrowFilter,
@@ -36,7 +42,7 @@ export function Picker({ label, of, value, change, means }: Props) {
   return (
     <fieldset className="picker">
       <legend>{label}</legend>
-      {of.length > FILTER_ABOVE && <Field label={catalog.admin.filter} value={filter} change={setFilter} />}
+      {(search !== undefined || of.length > FILTER_ABOVE) && <Field label={catalog.admin.filter} value={filter} change={changeFilter} />}
       <div className="picker-items">
         {shown.map((name) => (
           <label key={name}>

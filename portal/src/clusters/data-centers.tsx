@@ -1,10 +1,8 @@
 // The data centers, each with its clusters, storage domains and SPM.
 
 import { useState } from "react";
-import { AdminMenu } from "../admin/admin-menu.tsx";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import type { WriteRequest } from "../api.ts";
-import { Entries } from "../components/entries.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
@@ -12,6 +10,9 @@ import { useItem } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton, type RowAction } from "../storage/dialogs.tsx";
 import type { DataCenterView } from "./clusters.ts";
+import { NameLinks } from "../admin/name-links.tsx";
+import { hostPage } from "../page-paths.ts";
+import { AdminTable } from "../admin/admin-table.tsx";
 
 const FIELDS = { name: ["data center name", "name-taken"] };
 
@@ -21,31 +22,34 @@ export function DataCenters({ list }: { list: { value: DataCenterView[] | null; 
   const actionsOf = (dataCenter: DataCenterView): RowAction[] => [
     { text: texts.rename, dialog: (props) => <NameDialog {...props} dataCenter={dataCenter} /> },
     { text: texts.addStorage, dialog: (props) => <StorageDialog {...props} dataCenter={dataCenter} /> },
-    {
-      text: catalog.actions.vm.delete,
-      dialog: (props) => (
-        <FormDialog {...props} isLossy request={{ method: "DELETE", path: `/v1/data-centers/${dataCenter.id}` }}>
-          <p>{texts.deleteDataCenter}</p>
-        </FormDialog>
-      ),
-    },
   ];
   return (
     <Section
       title={texts.dataCenters}
       beside={<DialogButton text={texts.createDataCenter} dialog={(props) => <NameDialog {...props} dataCenter={null} />} />}
     >
-      <Entries of={list} none="" text={({ name }) => name}>
-        {(it) => (
-          <li key={it.id} className="record">
-            <p>
-              <strong>{it.name}</strong>
-            </p>
-            <AdminMenu name={catalog.users.what({ role: "", data_center: it.name })} rowActions={actionsOf(it)} />
-            <p className="aside">{texts.contents(it.clusters.join(", "), it.storage.join(", "), it.spm ?? null)}</p>
-          </li>
-        )}
-      </Entries>
+      <AdminTable
+        id="data-centers"
+        label={texts.dataCenters}
+        rows={list}
+        nameOf={(it) => catalog.users.what({ role: "", data_center: it.name })}
+        columns={[
+          { title: catalog.columns.name, value: (it) => it.name },
+          {
+            title: catalog.clusters.title,
+            value: (it) => it.clusters.join(", "),
+            cell: (it) => <NameLinks page="/clusters" names={it.clusters} />,
+          },
+          {
+            title: catalog.storage.domains,
+            value: (it) => it.storage.join(", "),
+            cell: (it) => <NameLinks page="/storage" names={it.storage} />,
+          },
+          { title: catalog.spm, value: (it) => it.spm ?? catalog.none, href: (it) => it.spm && hostPage(it.spm) },
+        ]}
+        actions={actionsOf}
+        deletion={{ warning: texts.deleteDataCenter, request: ({ id }) => ({ method: "DELETE", path: `/v1/data-centers/${id}` }) }}
+      />
     </Section>
   );
 }

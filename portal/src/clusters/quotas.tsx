@@ -19,21 +19,27 @@ function useAmountFormats(): Record<Resource, (amount: number) => string> {
   return { vcpus: format.number, memory_mib: format.mib, storage_bytes: (bytes) => format.mib(bytes / BYTES_PER_MIB) };
 }
 
-export function QuotaUsage({ quota: { limits, usage } }: { quota: Quota }) {
+export function QuotaAmount({ quota: { limits, usage }, resource }: { quota: Quota; resource: Resource }) {
   const catalog = useCatalog();
   const texts = catalog.clusters;
   const formats = useAmountFormats();
-  const amount = (resource: Resource) => {
-    const [limit, used] = [limits[resource], formats[resource](usage[resource])];
-    if (limit === null) return texts.usedWithoutLimit(used);
-    return (
-      <span className="taken">
-        <Meter used={usage[resource]} all={limit} label={texts.resources[resource]} />
-        <span className="quota-amount">{catalog.usedOf(used, formats[resource](limit))}</span>
-      </span>
-    );
-  };
-  return <Facts of={RESOURCES.map((resource) => [texts.resources[resource], amount(resource)])} />;
+  const [limit, used] = [limits[resource], formats[resource](usage[resource])];
+  if (limit === null) return texts.usedWithoutLimit(used);
+  return (
+    <span className="taken">
+      <Meter used={usage[resource]} all={limit} label={texts.resources[resource]} />
+      <span className="quota-amount">{catalog.usedOf(used, formats[resource](limit))}</span>
+    </span>
+  );
+}
+
+export function QuotaUsage({ quota }: { quota: Quota }) {
+  const texts = useCatalog().clusters;
+  return (
+    <Facts
+      of={RESOURCES.map((resource) => [texts.resources[resource], <QuotaAmount key={resource} quota={quota} resource={resource} />])}
+    />
+  );
 }
 
 /** For a user without a site role: the quotas of the clusters that they have a role on. */

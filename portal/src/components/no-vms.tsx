@@ -15,7 +15,7 @@ export function NoVms() {
     <Empty title={catalog.noVms} text={catalog.firstVm}>
       <p className="first-steps">
         {mayCreate && <Link href="/new-vm">{catalog.actions.createVm}</Link>}
-        {seesSite && <Link href="/storage">{catalog.goToStorage}</Link>}
+        {seesSite && <Link href="/images">{catalog.goToImages}</Link>}
       </p>
     </Empty>
   );

@@ -3,7 +3,7 @@
 import type { ReactNode } from "react";
 import { PageTabs } from "./page-tabs.tsx";
 
-interface ContentTab {
+export interface ContentTab {
   /** The last segment of the URL. The first tab has none. */
   id?: string;
   text: string;

@@ -3,7 +3,13 @@
 const count = (value: number, unit: string) => `${value} ${unit}${value === 1 ? "" : "s"}`;
 
 export const adminInEnglish = {
-  groups: { compute: "Workloads", infrastructure: "Infrastructure", activity: "Activity", administration: "Administration" },
+  groups: {
+    compute: "Compute",
+    network: "Networking",
+    infrastructure: "Infrastructure",
+    activity: "Activity",
+    administration: "Administration",
+  },
   more: "More",
 
   done: "Done",

@@ -3,7 +3,7 @@
 import type { adminInEnglish } from "./admin-en.ts";
 
 export const adminInKorean: typeof adminInEnglish = {
-  groups: { compute: "워크로드", infrastructure: "인프라", activity: "활동", administration: "관리" },
+  groups: { compute: "컴퓨팅", network: "네트워킹", infrastructure: "인프라", activity: "활동", administration: "관리" },
   more: "더 보기",
 
   done: "완료",

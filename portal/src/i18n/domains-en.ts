@@ -26,7 +26,6 @@ export const domainsInEnglish = {
   forceImportHelp: "Only if the previous site or engine is permanently gone, and none of its VMs runs. Otherwise disks are corrupted.",
   forceOvirtHelp: "This also merges the snapshots that no OVF describes.",
 
-  showDetails: "Show details",
   location: "Location",
   warning: "Low space warning",
   warningHelp: "An alert appears below this share of free space.",

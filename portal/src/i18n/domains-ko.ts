@@ -28,7 +28,6 @@ export const domainsInKorean: typeof domainsInEnglish = {
     "이전 사이트나 엔진이 영구적으로 사라졌고 그 가상 머신이 실행 중이 아닐 때만 선택하십시오. 그렇지 않으면 디스크가 손상됩니다.",
   forceOvirtHelp: "OVF에 없는 스냅샷도 병합됩니다.",
 
-  showDetails: "세부 정보 보기",
   location: "위치",
   warning: "공간 부족 경고",
   warningHelp: "여유 공간이 이 비율 미만이면 알림을 표시합니다.",

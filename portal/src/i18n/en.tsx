@@ -25,6 +25,7 @@ import { tasksInEnglish } from "./tasks-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
 import { transferInEnglish } from "./transfer-en.ts";
 import { usersInEnglish } from "./users-en.ts";
+import { objectsInEnglish } from "./objects-en.ts";
 import { projectsInEnglish } from "./projects-en.ts";
 import { inventoryInEnglish } from "./inventory-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
@@ -216,7 +217,7 @@ export const en = {
   moreVms: (shown: string, more: string) => `Showing the first ${shown}; ${more} more match.`,
   noVms: "No VMs",
   firstVm: "Create a VM from an ISO image, a disk image or a template. Storage has the images, and the storage domains that hold disks.",
-  goToStorage: "Go to Storage",
+  goToImages: "Go to Images",
   noSuchVm: "VM not found.",
 
   // VM page.
@@ -399,6 +400,7 @@ export const en = {
   recovery: recoveryInEnglish,
   backups: backupsInEnglish,
   drills: drillsInEnglish,
+  objects: objectsInEnglish,
   projects: projectsInEnglish,
   inventory: inventoryInEnglish,
   transfer: transferInEnglish,

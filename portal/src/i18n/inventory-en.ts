@@ -13,8 +13,6 @@ export const inventoryInEnglish = {
   selectDomain: "Select a detached domain",
   addStorageHelp: "Detach the domain first, and activate it afterward. Its VMs can start once they are in a cluster of this data center.",
   deleteDataCenter: "This also deletes its permissions. The data center must have no clusters or storage domains.",
-  contents: (clusters: string, storage: string, spm: string | null) =>
-    `Clusters: ${clusters || "none"} · Storage domains: ${storage || "none"} · SPM: ${spm ?? "none"}`,
   isolated: "Isolated",
   isolatedHelp: "Its admins use only the networks, storage domains and templates that they have a permission on, and no host files.",
   yes: "Yes",

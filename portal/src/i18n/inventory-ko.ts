@@ -13,7 +13,6 @@ export const inventoryInKorean: typeof inventoryInEnglish = {
   selectDomain: "분리된 도메인 선택",
   addStorageHelp: "먼저 도메인을 분리하고, 이동한 뒤 활성화하십시오. 가상 머신은 이 데이터 센터의 클러스터로 옮긴 뒤에 시작할 수 있습니다.",
   deleteDataCenter: "데이터 센터의 권한도 삭제됩니다. 클러스터와 스토리지 도메인이 없어야 합니다.",
-  contents: (clusters, storage, spm) => `클러스터: ${clusters || "없음"} · 스토리지 도메인: ${storage || "없음"} · SPM: ${spm ?? "없음"}`,
   isolated: "격리",
   isolatedHelp: "이 클러스터의 관리자는 권한이 있는 네트워크, 스토리지 도메인, 템플릿만 사용하며 호스트의 파일은 사용할 수 없습니다.",
   yes: "예",

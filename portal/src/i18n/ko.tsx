@@ -27,6 +27,7 @@ import { tasksInKorean } from "./tasks-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
 import { transferInKorean } from "./transfer-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
+import { objectsInKorean } from "./objects-ko.ts";
 import { projectsInKorean } from "./projects-ko.ts";
 import { inventoryInKorean } from "./inventory-ko.ts";
 import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
@@ -191,7 +192,7 @@ export const ko: Catalog = {
   noVms: "가상 머신이 없습니다",
   firstVm:
     "ISO 이미지, 디스크 이미지 또는 템플릿으로 가상 머신을 생성하십시오. 이미지와 디스크를 보관하는 스토리지 도메인은 스토리지 페이지에 있습니다.",
-  goToStorage: "스토리지로 이동",
+  goToImages: "이미지로 이동",
   noSuchVm: "가상 머신을 찾을 수 없습니다.",
 
   vmNow: (status: string, host: ReactNode, since: string | null) => (
@@ -361,6 +362,7 @@ export const ko: Catalog = {
   recovery: recoveryInKorean,
   backups: backupsInKorean,
   drills: drillsInKorean,
+  objects: objectsInKorean,
   projects: projectsInKorean,
   inventory: inventoryInKorean,
   transfer: transferInKorean,

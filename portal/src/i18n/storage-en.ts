@@ -49,6 +49,6 @@ export const storageInEnglish = {
   take: "Create snapshot",
   restore: "Restore",
   restoreMeans: "Data written since the VM’s last snapshot is lost. All snapshots are kept.",
-  status: (status: string) => (status === "waiting" ? "Queued" : capitalize(status)),
+  status: (status: string) => (status === "waiting" ? "Queued" : status === "Ok" ? "OK" : capitalize(status)),
   job: (kind: string) => capitalize(kind.replaceAll("_", " ")),
 };

@@ -1,34 +1,21 @@
-// The clusters: one card each, with its hosts, VMs, CPU model, scheduling policy and quota.
+// The lists of clusters and data centers.
 
-import { useState } from "react";
-import { Link } from "wouter";
-import { ActionButton } from "../actions/action-button.tsx";
-import { AUTOMATIC_CPU, type ClusterView, type DataCenterView, memoryPolicyOf, type QuotaView } from "../clusters/clusters.ts";
+import { write } from "../api.ts";
+import { clusterActions } from "../clusters/actions.tsx";
 import { DataCenters } from "../clusters/data-centers.tsx";
-import { ClusterDialog, DeleteClusterDialog, MigrationDialog, SchedulingDialog } from "../clusters/dialogs.tsx";
-import { MemoryDialog } from "../clusters/memory-dialog.tsx";
-import { QuotaDialog, QuotaUsage } from "../clusters/quotas.tsx";
+import { cpuModelText, memoryPolicyText, useClusterDetails } from "../clusters/details.ts";
+import { ClusterDialog } from "../clusters/dialogs.tsx";
 import { Commands } from "../components/commands.tsx";
-import { Facts, Page } from "../components/page.tsx";
-import { RequestError } from "../components/request-error.tsx";
+import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
-import { byName, searchPage } from "../search.ts";
-import { useSession } from "../session.ts";
-import { useSignal } from "../signal.ts";
-import { type RowAction, RowMenu } from "../storage/dialogs.tsx";
-import { site } from "../stream.ts";
-
-const HOSTS_SHOWN = 8;
+import { clusterPage } from "../page-paths.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
+import { AdminTable } from "../admin/admin-table.tsx";
 
 export function ClustersPage() {
   const catalog = useCatalog();
   const texts = catalog.clusters;
-  const clusters = useItem<ClusterView[]>("/v1/clusters");
-  const quotas = useItem<QuotaView[]>("/v1/quotas");
-  const dataCenters = useItem<DataCenterView[]>("/v1/data-centers");
-  const error = clusters.error ?? quotas.error;
-  const [isCreating, setCreating] = useState(false);
+  const { clusters, dataCenters } = useClusterDetails();
   const commands = [
     [texts.list, "quorate cluster list"],
     [texts.create, "quorate cluster create NAME"],
@@ -40,98 +27,37 @@ export function ClustersPage() {
   const actions = (
     <>
       <Commands of={commands} />
-      <ActionButton onClick={() => setCreating(true)}>{texts.create}</ActionButton>
+      <DialogButton variant="primary" text={texts.create} dialog={({ close }) => <ClusterDialog cluster={null} close={close} />} />
     </>
   );
   return (
     <Page title={texts.title} lead={texts.lead} actions={actions}>
-      {error && <RequestError error={error} />}
-      <div className="cards clusters">
-        {clusters.value
-          ?.toSorted((a, b) => byName(a.name, b.name))
-          .map((cluster) => (
-            <Card
-              key={cluster.id}
-              cluster={cluster}
-              dataCenter={dataCenters.value?.find((it) => it.clusters.includes(cluster.name))?.name}
-              quota={quotas.value?.find((it) => it.cluster === cluster.id)}
-            />
-          ))}
+      <div className="sections">
+        <AdminTable
+          id="clusters"
+          label={texts.title}
+          rows={clusters}
+          columns={[
+            { title: catalog.columns.name, value: (it) => it.name, href: (it) => clusterPage(it.name) },
+            { title: catalog.hosts, value: (it) => it.hosts, format: "number" },
+            { title: catalog.vms, value: (it) => it.vms, format: "number" },
+            { title: catalog.cpuModel, value: (it) => cpuModelText(it, texts) },
+            { title: texts.scheduling, value: (it) => texts.policies[it.scheduling.policy] },
+            { title: texts.memory, value: (it) => memoryPolicyText(it, texts) },
+            { title: catalog.inventory.dataCenter, value: (it) => it.dataCenter, filter: true },
+            { title: catalog.projects.description, value: (it) => it.settings.description },
+          ]}
+          actions={(it) => clusterActions(it, catalog)}
+          bulk={[
+            {
+              text: catalog.actions.vm.delete,
+              warning: texts.deleteWarning,
+              run: ({ id }) => write({ method: "DELETE", path: `/v1/clusters/${id}` }),
+            },
+          ]}
+        />
+        <DataCenters list={dataCenters} />
       </div>
-      <DataCenters list={dataCenters} />
-      {isCreating && <ClusterDialog cluster={null} close={() => setCreating(false)} />}
     </Page>
-  );
-}
-
-function Card({ cluster, dataCenter, quota }: { cluster: ClusterView; dataCenter: string | undefined; quota: QuotaView | undefined }) {
-  const catalog = useCatalog();
-  const texts = catalog.clusters;
-  const { purpose } = useSession();
-  const { description, cpu_model } = cluster.settings;
-  const quotaAction: RowAction | undefined = quota && {
-    text: texts.quota,
-    dialog: ({ close }) => <QuotaDialog quota={quota} close={close} />,
-  };
-  const rowActions: RowAction[] = [
-    { text: catalog.actions.change, dialog: ({ close }) => <ClusterDialog cluster={cluster} close={close} /> },
-    { text: texts.scheduling, dialog: ({ close }) => <SchedulingDialog cluster={cluster} close={close} /> },
-    { text: texts.memory, dialog: ({ close }) => <MemoryDialog cluster={cluster} close={close} /> },
-    { text: texts.migration, dialog: ({ close }) => <MigrationDialog cluster={cluster} close={close} /> },
-    ...(quotaAction ? [quotaAction] : []),
-    { text: catalog.actions.vm.delete, dialog: ({ close }) => <DeleteClusterDialog cluster={cluster} close={close} /> },
-  ];
-  const { ballooning, ksm } = memoryPolicyOf(cluster);
-  const overcommit = [`${cluster.scheduling.memory_overcommit_percent}%`, ballooning && texts.ballooning, ksm && texts.ksm];
-  return (
-    <section className="panel" aria-label={cluster.name}>
-      <header>
-        <h2>{cluster.name}</h2>
-        {purpose === "admin" && <RowMenu name={cluster.name} rowActions={rowActions} />}
-      </header>
-      {description && <p>{description}</p>}
-      <Facts
-        of={[
-          [catalog.hosts, <Hosts key="hosts" cluster={cluster.id} />],
-          [
-            catalog.vms,
-            <Link key="vms" href={searchPage("cluster", cluster.name)}>
-              {catalog.guests(cluster.vms)}
-            </Link>,
-          ],
-          [
-            catalog.cpuModel,
-            cpu_model === AUTOMATIC_CPU ? texts.automaticCpu(cluster.cpu === AUTOMATIC_CPU ? null : cluster.cpu) : cpu_model,
-          ],
-          [texts.scheduling, texts.policies[cluster.scheduling.policy]],
-          [texts.memory, overcommit.filter(Boolean).join(", ")],
-          [catalog.inventory.dataCenter, dataCenter],
-          [catalog.inventory.isolated, cluster.settings.isolated ? catalog.inventory.yes : catalog.inventory.no],
-        ]}
-      />
-      {quota && (
-        <>
-          <h3>{texts.quota}</h3>
-          <QuotaUsage quota={quota} />
-        </>
-      )}
-    </section>
-  );
-}
-
-function Hosts({ cluster }: { cluster: number }) {
-  const catalog = useCatalog();
-  const hosts = useSignal(site, (it) => it.hosts);
-  const members = [...hosts.values()].filter((host) => host.cluster === cluster).sort((a, b) => byName(a.name, b.name));
-  if (members.length === 0) return catalog.clusters.noHosts;
-  return (
-    <span className="links">
-      {members.slice(0, HOSTS_SHOWN).map(({ id, name }) => (
-        <Link key={id} href={`/hosts/${encodeURIComponent(name)}`}>
-          {name}
-        </Link>
-      ))}
-      {members.length > HOSTS_SHOWN && <Link href="/hosts">{catalog.more(members.length - HOSTS_SHOWN)}</Link>}
-    </span>
   );
 }

@@ -24,7 +24,7 @@ import { UploadDialog } from "../storage/upload.tsx";
 import { site } from "../stream.ts";
 import { CloudInitFields } from "../vms/cloud-init-fields.tsx";
 import type { VmDetails } from "../vms/details.ts";
-import { defaultDomain, FirmwareFields, isIso, isUnattached, SizeFields, useActiveDomains, useDisks } from "../vms/fields.tsx";
+import { defaultDomain, FirmwareFields, SizeFields, useActiveDomains, useFirstDisks } from "../vms/fields.tsx";
 import { Check, type Form, FormError, Group, Select, Slot, Text, useDraft, useForm } from "../vms/form.tsx";
 import type { JobProgress } from "../vms/jobs.ts";
 import { EMPTY, fieldsOf, missingField, type NewVmDraft, planOf, settingsOf } from "../vms/new-vm.ts";
@@ -41,9 +41,10 @@ const MODELS_MAX = 200;
 export function CreatePage() {
   const catalog = useCatalog();
   const { value, error } = useItem<TemplateView[]>("/v1/templates");
-  const [templates, disks, domains, networks] = [value ?? (error && []), useDisks(), useActiveDomains(), useNetworkChoices()];
+  const [templates, domains, networks] = [value ?? (error && []), useActiveDomains(), useNetworkChoices()];
+  const [iso, image] = [useFirstDisks("iso"), useFirstDisks("image")];
   // The defaults depend on these lists.
-  const inventory = templates && disks && domains && { templates, disks, defaultStorage: defaultDomain(domains) };
+  const inventory = templates && iso && image && domains && { templates, media: { iso, image }, defaultStorage: defaultDomain(domains) };
   return (
     <Page title={catalog.actions.newVm}>
       {inventory && networks ? <CreateForm inventory={inventory} networks={networks} /> : <p>{catalog.actions.loadingText}</p>}
@@ -51,10 +52,12 @@ export function CreatePage() {
   );
 }
 
-function initialDraft(inventory: Inventory, templateId: string | undefined, mayCopy: boolean): NewVmDraft {
-  const hasOnlyImages = mayCopy && inventory.disks.some(isUnattached) && !inventory.disks.some(isIso);
+function initialDraft(inventory: Inventory, address: URLSearchParams, mayCopy: boolean): NewVmDraft {
+  const linked = (["iso", "image"] as const).find((source) => address.has(source));
+  if (linked) return { ...EMPTY, ...selectSource(linked, inventory), medium: `disk:${address.get(linked) ?? ""}` };
+  const hasOnlyImages = mayCopy && inventory.media.image.length > 0 && inventory.media.iso.length === 0;
   const source = inventory.templates.length > 0 ? "template" : hasOnlyImages ? "image" : "iso";
-  return { ...EMPTY, ...selectSource(source, inventory, templateId) };
+  return { ...EMPTY, ...selectSource(source, inventory, address.get("template") ?? undefined) };
 }
 
 function CreateForm({ inventory, networks }: { inventory: Inventory; networks: readonly NetworkView[] }) {
@@ -63,7 +66,7 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   const [, go] = useLocation();
   const [address] = useSearchParams();
   const mayCopy = useMayManage() === "possible";
-  const [draft, changeDraft] = useDraft(() => initialDraft(inventory, address.get("template") ?? undefined, mayCopy));
+  const [draft, changeDraft] = useDraft(() => initialDraft(inventory, address, mayCopy));
   const [isUploading, setUploading] = useState(false);
   const [isEdited, setEdited] = useState(false);
   const creation = useCreation();

@@ -1,28 +1,93 @@
-// The Storage page.
+// The list pages of storage domains, disks, images and templates.
 
-import { Page } from "../components/page.tsx";
+import type { ComponentProps } from "react";
+import { useLocation } from "wouter";
+import { Page, Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { Disks } from "../storage/disks.tsx";
-import { Domains } from "../storage/domains.tsx";
-import { Jobs } from "../storage/jobs.tsx";
-import { Templates } from "../storage/templates.tsx";
+import { useMayManage } from "../projects/membership.ts";
 import { useSeesSite } from "../session.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
+import { CreateDisk } from "../storage/disk-dialogs.tsx";
+import { DiskTable } from "../storage/disks.tsx";
+import { DomainTable } from "../storage/domains.tsx";
+import { Jobs } from "../storage/jobs.tsx";
+import { CreateDomainDialog, ImportDomainDialog } from "../storage/new-domain.tsx";
+import { TemplateTable } from "../storage/templates.tsx";
+import { UploadDialog } from "../storage/upload.tsx";
+import { AdoptDialog } from "../vms/disk-device.tsx";
 
-export function StoragePage() {
-  const catalog = useCatalog();
-  const seesSite = useSeesSite();
+function PageWithJobs({ children, ...props }: ComponentProps<typeof Page>) {
   return (
-    <Page title={catalog.storage.title}>
-      <div className="columns">
-        <div>
-          {seesSite && <Domains />}
-          <Disks />
-        </div>
-        <div>
-          <Jobs />
-          <Templates />
-        </div>
+    <Page {...props}>
+      <div className="sections">
+        {children}
+        <Jobs />
       </div>
     </Page>
+  );
+}
+
+export function DomainsPage() {
+  const catalog = useCatalog();
+  const actions = (
+    <>
+      <DialogButton variant="secondary" text={catalog.domains.import} dialog={(props) => <ImportDomainDialog {...props} />} />
+      <DialogButton variant="primary" text={catalog.storage.addDomain} dialog={(props) => <CreateDomainDialog {...props} />} />
+    </>
+  );
+  return (
+    <PageWithJobs title={catalog.storage.domains} actions={actions}>
+      <DomainTable />
+    </PageWithJobs>
+  );
+}
+
+export function DisksPage() {
+  const catalog = useCatalog();
+  const [may, seesSite] = [useMayManage(), useSeesSite()];
+  const [, go] = useLocation();
+  const showIso = (_: string, format: string) => {
+    if (format === "iso") go("/images");
+  };
+  const actions = (
+    <>
+      {seesSite && <DialogButton variant="secondary" text={catalog.vmDisks.adopt} dialog={(props) => <AdoptDialog {...props} />} />}
+      <DialogButton
+        variant="secondary"
+        may={may}
+        text={catalog.storage.upload}
+        dialog={(props) => <UploadDialog {...props} done={showIso} />}
+      />
+      <DialogButton variant="primary" may={may} text={catalog.storage.createDisk} dialog={(props) => <CreateDisk {...props} />} />
+    </>
+  );
+  return (
+    <PageWithJobs title={catalog.storage.disks} actions={actions}>
+      <DiskTable kind="disk" />
+    </PageWithJobs>
+  );
+}
+
+export function ImagesPage() {
+  const catalog = useCatalog();
+  const may = useMayManage();
+  const upload = <DialogButton variant="primary" may={may} text={catalog.storage.upload} dialog={(props) => <UploadDialog {...props} />} />;
+  return (
+    <PageWithJobs title={catalog.objects.images} actions={upload}>
+      <Section title={catalog.objects.isoImages}>
+        <DiskTable kind="iso" />
+      </Section>
+      <Section title={catalog.objects.diskImages}>
+        <DiskTable kind="image" />
+      </Section>
+    </PageWithJobs>
+  );
+}
+
+export function TemplatesPage() {
+  return (
+    <PageWithJobs title={useCatalog().storage.templates}>
+      <TemplateTable />
+    </PageWithJobs>
   );
 }

@@ -15,7 +15,7 @@ type Kind = ProjectView["objects"][number]["kind"];
 /** VMs are in the stream of rows. */
 const LISTS: Record<Kind, string | null> = {
   vm: null,
-  disk: "/v1/disks",
+  disk: "/v1/disks?sort=name&limit=200",
   template: "/v1/templates",
   pool: "/v1/pools",
   network: "/v1/networks",
@@ -34,7 +34,10 @@ export function AssignDialog({
   const [kind, setKind] = useState<Kind>("vm");
   const [selected, setSelected] = useState<Partial<Record<Kind, string[]>>>({});
   const vms = useSignal(site, (it) => it.vms);
-  const listed = useItem<({ name: string } | { ip: string })[]>(isRelease ? null : LISTS[kind]).value ?? [];
+  const [query, setQuery] = useState("");
+  const search = kind === "disk" ? `&q=${encodeURIComponent(query)}` : "";
+  const list = isRelease ? null : LISTS[kind];
+  const listed = useItem<({ name: string } | { ip: string })[]>(list && list + search).value ?? [];
   const names = kind === "vm" ? [...vms.values()].map(({ name }) => name) : listed.map((it) => ("ip" in it ? it.ip : it.name));
   const owned = new Set(project.objects.filter((it) => it.kind === kind).map(({ name }) => name));
   const objects = KINDS.flatMap((kind) => (selected[kind] ?? []).map((name) => ({ kind, name })));
@@ -42,7 +45,15 @@ export function AssignDialog({
   const path = `${projectPath(project)}/objects${isRelease ? "/release" : ""}`;
   return (
     <RequestDialog {...dialogProps} writeRequest={first ? { method: "POST", path, body: { ...first, with: others } } : null}>
-      <Choice label={texts.kind} value={kind} change={setKind} of={KINDS.map((it) => [it, texts.kinds[it]])} />
+      <Choice
+        label={texts.kind}
+        value={kind}
+        change={(kind) => {
+          setKind(kind);
+          setQuery("");
+        }}
+        of={KINDS.map((it) => [it, texts.kinds[it]])}
+      />
       <Picker
         key={kind}
         label={texts.objects}
@@ -50,6 +61,7 @@ export function AssignDialog({
         value={selected[kind] ?? []}
         change={(names) => setSelected({ ...selected, [kind]: names })}
         means={texts.assignHelp}
+        {...(kind === "disk" && { search: setQuery })}
       />
       <p>{objects.map(({ kind, name }) => `${texts.kinds[kind]} ${name}`).join(", ")}</p>
     </RequestDialog>

@@ -1,14 +1,24 @@
 // Which pages and controls the members of a project get. Hosts still check each request.
 
+import { useEffect } from "react";
 import type { Availability } from "../actions/actions.ts";
 import { useSeesSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { useItem } from "../item.ts";
-import { countObjects, type ProjectView, visibleProjects } from "./projects.ts";
+import { countObjects, type ProjectView, setVisibleProjects, visibleProjects } from "./projects.ts";
 import { selectedProject } from "./selection.ts";
 import { pointInTime } from "../point-in-time.ts";
 
 export const useHasProjects = () => useSignal(visibleProjects, (it) => it.length > 0);
+
+/** Follows the list of projects, and updates the project selector with it. */
+export function useProjects() {
+  const projects = useItem<ProjectView[]>("/v1/projects", countObjects);
+  useEffect(() => {
+    if (projects.value && pointInTime === null) setVisibleProjects(projects.value);
+  }, [projects.value]);
+  return projects;
+}
 
 /** The name of the project that owns a VM. The ownership of a past state is not read. */
 export function useProjectOfVm(vm: string | undefined): string | undefined {

@@ -29,7 +29,8 @@ export function selectProject(name: string | null): void {
 /** Adds the selected project to an API path. */
 export function withProject(path: string): string {
   const name = selectedProject();
-  // The forms of the Projects page offer what a project does not have yet.
-  if (name === null || UNSCOPED.test(path) || location.pathname === PROJECTS_PAGE) return path;
+  // The forms of the project pages offer what a project does not have yet. The navigation counts VMs with a search.
+  const isProjectForm = () => location.pathname.startsWith(PROJECTS_PAGE) && !path.startsWith("/v1/search/vms");
+  if (name === null || UNSCOPED.test(path) || isProjectForm()) return path;
   return `${path}${path.includes("?") ? "&" : "?"}project=${encodeURIComponent(name)}`;
 }

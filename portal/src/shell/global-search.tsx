@@ -1,9 +1,8 @@
-// Global search (Ctrl+K) for VMs, hosts, networks and pages. Actions are not included yet.
+// Global search (Ctrl+K) for VMs, hosts, networks, storage domains, clusters, projects and pages.
 
 import { Modal, ModalBody, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { type KeyboardEvent, useEffect, useId, useState } from "react";
 import { useLocation } from "wouter";
-import { CLUSTERS_PAGE } from "../clusters/clusters.ts";
 import { SearchError } from "../components/search-error.tsx";
 import { useVmSearch } from "../live-search.ts";
 import { networkPage, segmentOf, useNetworkChoices } from "../networks/networks.ts";
@@ -11,8 +10,11 @@ import { firstOf, rowsOf } from "../search.ts";
 import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
-import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { clusterPage, domainPage, projectPage } from "../page-paths.ts";
+import { visibleProjects } from "../projects/projects.ts";
+import { usePageGroups } from "./navigation.tsx";
 
 interface SearchResult {
   path: string;
@@ -23,7 +25,7 @@ interface SearchResult {
 
 const VMS_SHOWN = 8;
 const HOSTS_SHOWN = 4;
-const NETWORKS_SHOWN = 4;
+const OTHERS_SHOWN = 4;
 
 export function GlobalSearch({ close }: { close: () => void }) {
   const catalog = useCatalog();
@@ -92,31 +94,22 @@ export function GlobalSearch({ close }: { close: () => void }) {
 
 function useSearchResults(query: string, vmIds: readonly string[]): SearchResult[] {
   const catalog = useCatalog();
-  const { vms, hosts } = useSignal(site);
+  const { vms, hosts, clusters } = useSignal(site);
   const seesSite = useSeesSite();
   const networks = useNetworkChoices(seesSite) ?? [];
   const text = query.trim().toLowerCase();
-  const { forwards, floatingIps, apiAddress } = catalog.inbound;
-  const pages: [path: string, name: string, sections?: string][] = [
-    ["/", catalog.overview],
-    ["/vms", catalog.vms],
-    ["/hosts", catalog.hosts],
-    [CLUSTERS_PAGE, catalog.clusters.title, catalog.clusters.quota],
-    [TASKS_PAGE, catalog.tasks.title, catalog.storage.jobs],
-    ["/events", catalog.events],
-    ["/top", catalog.tasks.top.title],
-    ["/changes", catalog.tasks.changes.title],
-    ["/networks", catalog.networks.title],
-    ["/security-groups", catalog.traffic.groups],
-    ["/inbound-access", catalog.inbound.title, [forwards, floatingIps, apiAddress].join(", ")],
-    ["/storage", catalog.storage.title],
-    ["/backups", catalog.backups.title],
-    ["/pools", catalog.pools.title],
-    ["/affinity-groups", catalog.affinity.title],
-    ["/people", catalog.users.title, [catalog.users.directories, catalog.access.tokens].join(", ")],
-    ["/site", catalog.site.title, [catalog.ifLost, catalog.site.upgrade, catalog.site.webhooks.title, catalog.site.bundle].join(", ")],
+  const domains = useItem<{ name: string }[]>(seesSite ? "/v1/storage" : null).value ?? [];
+  const projects = useSignal(visibleProjects);
+  const pages = [
+    ...usePageGroups().flatMap(({ entries }) => entries),
+    ...(seesSite ? [{ to: "/changes", text: catalog.tasks.changes.title, sections: [] }] : []),
   ];
   const has = (name: string) => name.toLowerCase().includes(text);
+  const named = (objects: readonly { name: string }[], kind: string, pageOf: (name: string) => string) =>
+    objects
+      .filter(({ name }) => text !== "" && has(name))
+      .slice(0, OTHERS_SHOWN)
+      .map(({ name }) => ({ path: pageOf(name), kind, name, beside: "" }));
   // A word also matches tags and descriptions, so VMs that have it in their name come first.
   const found = firstOf(
     rowsOf(vms, vmIds),
@@ -142,10 +135,13 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
     ...networks
       .map((network) => ({ name: network.name, segment: segmentOf(network, catalog.networks) }))
       .filter(({ name, segment }) => text !== "" && (has(name) || segment.toLowerCase().startsWith(text)))
-      .slice(0, NETWORKS_SHOWN)
+      .slice(0, OTHERS_SHOWN)
       .map(({ name, segment }) => ({ path: networkPage(name), kind: catalog.networks.network, name, beside: segment })),
+    ...named(domains, catalog.storage.domain, domainPage),
+    ...named(seesSite ? [...clusters.values()] : [], catalog.cluster, clusterPage),
+    ...named(projects, catalog.projects.project, projectPage),
     ...pages
-      .filter(([, name, sections = ""]) => seesSite && (has(name) || has(sections)))
-      .map(([path, name, sections = ""]) => ({ path, kind: catalog.page, name, beside: sections })),
+      .map((page) => ({ path: page.to, kind: catalog.page, name: page.text, beside: page.sections?.join(", ") ?? "" }))
+      .filter(({ name, beside }) => has(name) || has(beside)),
   ];
 }

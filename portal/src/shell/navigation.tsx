@@ -17,6 +17,12 @@ import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import TachometerIcon from "@patternfly/react-icons/dist/esm/icons/tachometer-alt-icon";
 import TasksIcon from "@patternfly/react-icons/dist/esm/icons/clipboard-check-icon";
 import UsersIcon from "@patternfly/react-icons/dist/esm/icons/users-icon";
+import DiscIcon from "@patternfly/react-icons/dist/esm/icons/compact-disc-icon";
+import DriveIcon from "@patternfly/react-icons/dist/esm/icons/hdd-icon";
+import GlobeIcon from "@patternfly/react-icons/dist/esm/icons/globe-icon";
+import LayersIcon from "@patternfly/react-icons/dist/esm/icons/layer-group-icon";
+import ReportIcon from "@patternfly/react-icons/dist/esm/icons/file-alt-icon";
+import ShieldIcon from "@patternfly/react-icons/dist/esm/icons/shield-alt-icon";
 import type { ComponentType } from "react";
 import { Link, useLocation } from "wouter";
 import { CLUSTERS_PAGE } from "../clusters/clusters.ts";
@@ -28,6 +34,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { useHasProjects } from "../projects/membership.ts";
 import { PROJECTS_PAGE } from "../projects/selection.ts";
 import { useSession } from "../session.ts";
+import { useVmSearch } from "../live-search.ts";
 
 interface PageEntry {
   to: string;
@@ -35,68 +42,126 @@ interface PageEntry {
   also?: readonly string[];
   Icon: ComponentType;
   text: string;
-  count?: string;
+  /** What else the page has, for global search. */
+  sections?: readonly string[];
+  Count?: ComponentType;
+  /** Whether project members without a role on the site get the page. */
+  isForMembers?: true;
   /** The bottom bar has room for six entries and "More". */
   isInBar?: true;
 }
 
-export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
-  const catalog = useCatalog();
+/** The rows include all projects, so a search finds the VMs of the selected one. */
+function VmCount() {
   const format = useFormat();
-  const [vms, hosts] = [useSignal(site, (it) => it.vms.size), useSignal(site, (it) => it.hosts.size)];
-  const { groups } = catalog.admin;
+  const all = useSignal(site, (it) => it.vms.size);
+  const { matches } = useVmSearch("");
+  return matches && format.number(matches.ids?.length ?? all);
+}
+
+function HostCount() {
+  return useFormat().number(useSignal(site, (it) => it.hosts.size));
+}
+
+interface PageGroup {
+  title?: string;
+  entries: PageEntry[];
+}
+
+export function usePageGroups(): PageGroup[] {
+  const catalog = useCatalog();
+  const { admin, backups, inbound, objects, storage } = catalog;
   const [{ purpose }, hasProjects] = [useSession(), useHasProjects()];
-  const projects: PageEntry = { to: PROJECTS_PAGE, Icon: FolderIcon, text: catalog.projects.title };
-  if (purpose === "user") {
-    const entries: PageEntry[] = [
-      { to: "/vms", also: ["/", "/new-vm"], Icon: DesktopIcon, text: catalog.vms, count: format.number(vms), isInBar: true },
-      { to: "/storage", Icon: DatabaseIcon, text: catalog.storage.title, isInBar: true },
-      { to: "/security-groups", Icon: NetworkIcon, text: catalog.traffic.groups },
-      { to: "/backups/list", Icon: ArchiveIcon, text: catalog.backups.title, isInBar: true },
-      { to: TASKS_PAGE, Icon: TasksIcon, text: catalog.tasks.title },
-      { to: "/events", Icon: BellIcon, text: catalog.events, isInBar: true },
-      projects,
-    ];
-    return [{ entries }];
-  }
-  return [
-    { entries: [{ to: "/", Icon: TachometerIcon, text: catalog.overview, isInBar: true }] },
+  const isMember = purpose === "user";
+  const [isInBar, isForMembers] = [true, true] as const;
+  const projects: PageEntry = { to: PROJECTS_PAGE, Icon: FolderIcon, text: catalog.projects.title, isForMembers };
+  const groups: PageGroup[] = [
+    { entries: [{ to: "/", Icon: TachometerIcon, text: catalog.overview, isInBar }] },
     {
-      title: groups.compute,
+      title: admin.groups.compute,
       entries: [
-        { to: "/vms", also: ["/new-vm"], Icon: DesktopIcon, text: catalog.vms, count: format.number(vms), isInBar: true },
-        { to: "/pools", Icon: CloneIcon, text: catalog.pools.title },
-        { to: "/affinity-groups", Icon: LinkIcon, text: catalog.affinity.title },
+        {
+          to: "/vms",
+          also: isMember ? ["/", "/new-vm"] : ["/new-vm"],
+          Icon: DesktopIcon,
+          text: catalog.vms,
+          Count: VmCount,
+          isInBar,
+          isForMembers,
+        },
+        { to: "/templates", Icon: LayersIcon, text: storage.templates, isForMembers },
+        { to: "/pools", Icon: CloneIcon, text: catalog.pools.title, isForMembers },
         { to: "/instance-types", Icon: MicrochipIcon, text: catalog.inventory.instanceTypes },
+        { to: "/affinity-groups", Icon: LinkIcon, text: catalog.affinity.title },
       ],
     },
     {
-      title: groups.infrastructure,
+      title: storage.title,
       entries: [
-        { to: "/hosts", also: ["/rehearse"], Icon: ServerIcon, text: catalog.hosts, count: format.number(hosts), isInBar: true },
-        { to: CLUSTERS_PAGE, Icon: ClusterIcon, text: catalog.clusters.title },
-        { to: "/networks", also: ["/security-groups", "/inbound-access"], Icon: NetworkIcon, text: catalog.networks.title, isInBar: true },
-        { to: "/storage", Icon: DatabaseIcon, text: catalog.storage.title, isInBar: true },
-        { to: "/backups", Icon: ArchiveIcon, text: catalog.backups.title },
+        { to: "/disks", Icon: DriveIcon, text: storage.disks, isInBar, isForMembers },
+        { to: "/images", Icon: DiscIcon, text: objects.images, sections: [objects.isoImages, storage.upload], isForMembers },
+        { to: "/storage", Icon: DatabaseIcon, text: storage.domains },
+        {
+          to: isMember ? "/backups/list" : "/backups",
+          Icon: ArchiveIcon,
+          text: backups.title,
+          sections: [backups.schedules, storage.restore],
+          isForMembers,
+        },
       ],
     },
     {
-      title: groups.activity,
+      title: admin.groups.network,
       entries: [
+        { to: "/networks", Icon: NetworkIcon, text: catalog.networks.title, isInBar },
+        { to: "/security-groups", Icon: ShieldIcon, text: catalog.traffic.groups, isForMembers },
+        {
+          to: "/inbound-access",
+          Icon: GlobeIcon,
+          text: inbound.title,
+          sections: [inbound.forwards, inbound.floatingIps, inbound.apiAddress],
+          isForMembers,
+        },
+      ],
+    },
+    {
+      title: admin.groups.infrastructure,
+      entries: [
+        { to: "/hosts", also: ["/rehearse"], Icon: ServerIcon, text: catalog.hosts, Count: HostCount, isInBar },
+        {
+          to: CLUSTERS_PAGE,
+          Icon: ClusterIcon,
+          text: catalog.clusters.title,
+          sections: [catalog.clusters.quota, catalog.inventory.dataCenters],
+        },
+      ],
+    },
+    {
+      title: admin.groups.activity,
+      entries: [
+        { to: TASKS_PAGE, Icon: TasksIcon, text: catalog.tasks.title, sections: [storage.jobs], isForMembers },
+        { to: "/events", also: ["/changes"], Icon: BellIcon, text: catalog.events, isInBar, isForMembers },
         { to: "/top", Icon: ChartIcon, text: catalog.tasks.top.title },
-        { to: TASKS_PAGE, Icon: TasksIcon, text: catalog.tasks.title },
-        { to: "/events", also: ["/changes"], Icon: BellIcon, text: catalog.events, isInBar: true },
+        { to: "/reports", Icon: ReportIcon, text: catalog.reports.title, isForMembers },
       ],
     },
     {
-      title: groups.administration,
+      title: admin.groups.administration,
       entries: [
-        { to: "/people", Icon: UsersIcon, text: catalog.users.title },
+        { to: "/people", Icon: UsersIcon, text: catalog.users.title, sections: [catalog.users.directories, catalog.access.tokens] },
         ...(purpose === "admin" || hasProjects ? [projects] : []),
-        { to: "/site", Icon: CogIcon, text: catalog.site.title },
+        {
+          to: "/site",
+          Icon: CogIcon,
+          text: catalog.site.title,
+          sections: [catalog.ifLost, catalog.site.upgrade, catalog.site.webhooks.title, catalog.site.bundle],
+        },
       ],
     },
   ];
+  return groups
+    .map((group) => ({ ...group, entries: group.entries.filter((entry) => !isMember || (hasProjects && entry.isForMembers)) }))
+    .filter(({ entries }) => entries.length > 0);
 }
 
 export function Navigation() {
@@ -118,14 +183,18 @@ export function Navigation() {
   );
 }
 
-function Entry({ to, also = [], Icon, text, count, className }: PageEntry & { className: string }) {
+function Entry({ to, also = [], Icon, text, Count, className }: PageEntry & { className: string }) {
   const [path] = useLocation();
   const isHere = to === "/" ? path === to : [to, ...also].some((prefix) => path === prefix || path.startsWith(`${prefix}/`));
   return (
-    <Link href={to} className={className} aria-current={isHere ? "page" : undefined}>
+    <Link href={to} title={text} className={className} aria-current={isHere ? "page" : undefined}>
       <Icon />
       <span>{text}</span>
-      {count !== undefined && <span className="count">{count}</span>}
+      {Count && (
+        <span className="count">
+          <Count />
+        </span>
+      )}
     </Link>
   );
 }

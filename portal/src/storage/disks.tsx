@@ -1,87 +1,105 @@
-// The first disks that match a search.
+// The table of disks or images. A site can have 40,000, so the host searches, sorts and pages them.
 
 import { useState } from "react";
-import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
-import type { DiskView } from "../disks.ts";
-import { useFormat } from "../format.ts";
-import { useSeesSite } from "../session.ts";
-import { SEARCH_ID } from "../shell/shortcuts.ts";
+import { Link } from "wouter";
+import { NameLinks } from "../admin/name-links.tsx";
+import { write } from "../api.ts";
+import { Choice } from "../components/field.tsx";
+import { DataTable } from "../components/table/data-table.tsx";
+import { useServerList } from "../components/table/server-list.ts";
+import { DISK_FILTERS, type DiskView } from "../disks.ts";
+import { type Catalog, useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { Entries } from "../components/entries.tsx";
-import { Section } from "../components/page.tsx";
-import { useCatalog } from "../i18n/index.ts";
-import { AdoptDialog } from "../vms/disk-device.tsx";
-import { DialogButton, type RowAction, RowMenu, RequestDialog } from "./dialogs.tsx";
-import { CopyDisk, CreateDisk, DiskDetails, DownloadDisk, EditDisk, MoveDisk, ResizeDisk } from "./disk-dialogs.tsx";
-import { UploadDialog } from "./upload.tsx";
+import { domainPage } from "../page-paths.ts";
 import { useMayManage } from "../projects/membership.ts";
+import { useSeesSite } from "../session.ts";
+import { CreateVmLink } from "./create-vm-link.tsx";
+import { type RowAction, RequestDialog } from "./dialogs.tsx";
+import { CopyDisk, DiskDetails, DownloadDisk, EditDisk, MoveDisk, ResizeDisk } from "./disk-dialogs.tsx";
+import type { DomainView } from "./domain-view.ts";
+import { UploadDialog } from "./upload.tsx";
 
-export function Disks() {
+const STATUSES: DiskView["status"][] = ["Ok", "Locked", "Illegal"];
+
+const deletion = ({ id }: DiskView) => ({ method: "DELETE" as const, path: `/v1/disks/${id}` });
+
+export function DiskTable({ kind, domain }: { kind: "disk" | "iso" | "image"; domain?: string }) {
   const catalog = useCatalog();
-  const may = useMayManage();
-  const seesSite = useSeesSite();
-  const format = useFormat();
-  const [query, setQuery] = useState("");
-  const whose = (disk: DiskView) => [disk.storage, disk.template, ...disk.vms].filter(Boolean).join(" · ");
-  const actionsOf = (disk: DiskView): RowAction[] =>
-    disk.upload
-      ? [{ text: catalog.storage.resume, dialog: (dialogProps) => <UploadDialog {...dialogProps} disk={disk} /> }]
-      : [
-          { text: catalog.vmDisks.details, dialog: (dialogProps) => <DiskDetails {...dialogProps} disk={disk} /> },
-          { text: catalog.actions.change, dialog: (dialogProps) => <EditDisk {...dialogProps} disk={disk} /> },
-          { text: catalog.storage.resize, dialog: (dialogProps) => <ResizeDisk {...dialogProps} disk={disk} /> },
-          { text: catalog.vmDisks.copy, dialog: (dialogProps) => <CopyDisk {...dialogProps} disk={disk} /> },
-          { text: catalog.vmDisks.move, dialog: (dialogProps) => <MoveDisk {...dialogProps} disk={disk} /> },
-          { text: catalog.vmDisks.download, dialog: (dialogProps) => <DownloadDisk {...dialogProps} disk={disk} /> },
-        ];
+  const texts = catalog.objects;
+  const [mayManage, seesSite] = [useMayManage() === "possible", useSeesSite()];
+  const filter = DISK_FILTERS[kind] + (domain === undefined ? "" : `,storage:${domain}`);
+  const disks = useServerList<DiskView>(`/v1/disks?${new URLSearchParams({ filter })}`);
+  const domains = (useItem<DomainView[]>("/v1/storage").value ?? []).map(({ name }): [string, string] => [name, name]);
+  const [destination, setDestination] = useState("");
   return (
-    <Section
-      title={catalog.storage.disks}
-      beside={
-        <span className="beside">
-          <DialogButton may={may} text={catalog.storage.createDisk} dialog={(dialogProps) => <CreateDisk {...dialogProps} />} />
-          <DialogButton may={may} text={catalog.storage.upload} dialog={(dialogProps) => <UploadDialog {...dialogProps} />} />
-          {seesSite && <DialogButton text={catalog.vmDisks.adopt} dialog={(dialogProps) => <AdoptDialog {...dialogProps} />} />}
-        </span>
+    <DataTable
+      id={`${kind}s`}
+      label={{ disk: catalog.storage.disks, iso: texts.isoImages, image: texts.diskImages }[kind]}
+      empty={{ disk: texts.noDisks, iso: texts.noIsoImages, image: texts.noDiskImages }[kind]}
+      {...(kind === "disk" && { searchLabel: catalog.storage.search })}
+      rows={disks}
+      columns={[
+        { key: "name", title: catalog.columns.name, value: (disk) => disk.name },
+        {
+          key: "status",
+          title: catalog.columns.status,
+          value: (disk) => (disk.upload ? texts.uploadIncomplete : catalog.storage.status(disk.status)),
+          filter: STATUSES.map((status) => [status, catalog.storage.status(status)]),
+        },
+        { key: "bytes", title: catalog.storage.size, value: (disk) => disk.bytes, format: "bytes" },
+        domain === undefined && {
+          key: "storage",
+          title: catalog.storage.domain,
+          value: (disk) => disk.storage,
+          href: (disk) => seesSite && domainPage(disk.storage),
+          filter: domains,
+        },
+        kind !== "image" && {
+          key: "vms",
+          title: texts.usedBy,
+          value: (disk) => disk.template ?? disk.vms.join(", "),
+          cell: ({ template, vms }) =>
+            template === null ? <NameLinks page="/vms" names={vms} /> : <Link href="/templates">{template}</Link>,
+        },
+        kind === "disk" && { key: "id", title: "ID", value: (disk) => disk.id, isHidden: true },
+      ]}
+      controls={({ id, name, status }) =>
+        status === "Ok" && (kind === "iso" || (kind === "image" && mayManage)) && <CreateVmLink source={kind} id={id} name={name} />
       }
-    >
-      <div className="search">
-        <SearchInput
-          searchInputId={SEARCH_ID}
-          aria-label={catalog.storage.search}
-          placeholder={catalog.storage.search}
-          value={query}
-          onChange={(_, value) => setQuery(value)}
-        />
-      </div>
-      <Entries of={useItem<DiskView[]>("/v1/disks")} query={query} none={catalog.none} text={(disk) => `${disk.name} ${whose(disk)}`}>
-        {(disk) => (
-          <li key={disk.id}>
-            <strong>{disk.name}</strong>
-            <span>
-              {format.bytes(disk.bytes)}
-              {disk.status !== "Ok" && ` · ${catalog.storage.status(disk.status)}`}
-            </span>
-            <span className="aside">{whose(disk)}</span>
-            <RowMenu
-              name={disk.name}
-              rowActions={[
-                ...actionsOf(disk),
-                {
-                  text: catalog.actions.vm.delete,
-                  dialog: (dialogProps) => (
-                    <RequestDialog
-                      {...dialogProps}
-                      loses={catalog.storage.lost}
-                      writeRequest={{ method: "DELETE", path: `/v1/disks/${disk.id}` }}
-                    />
-                  ),
-                },
-              ]}
+      actions={(disk) => actionsOf(disk, catalog)}
+      bulk={[
+        mayManage && {
+          text: catalog.vmDisks.move,
+          fields: (
+            <Choice
+              label={catalog.storage.domain}
+              value={destination}
+              change={setDestination}
+              of={[["", catalog.vmForm.select], ...domains]}
             />
-          </li>
-        )}
-      </Entries>
-    </Section>
+          ),
+          isReady: destination !== "",
+          run: ({ id }) => write({ method: "POST", path: `/v1/disks/${id}/move`, body: { storage: destination } }),
+        },
+        mayManage && { text: catalog.actions.vm.delete, warning: catalog.storage.lost, run: (disk) => write(deletion(disk)) },
+      ]}
+    />
   );
+}
+
+function actionsOf(disk: DiskView, catalog: Catalog): RowAction[] {
+  const remove: RowAction = {
+    text: catalog.actions.vm.delete,
+    dialog: (props) => <RequestDialog {...props} loses={catalog.storage.lost} writeRequest={deletion(disk)} />,
+  };
+  if (disk.upload) return [{ text: catalog.storage.resume, dialog: (props) => <UploadDialog {...props} disk={disk} /> }, remove];
+  return [
+    { text: catalog.vmDisks.details, dialog: (props) => <DiskDetails {...props} disk={disk} /> },
+    { text: catalog.actions.change, dialog: (props) => <EditDisk {...props} disk={disk} /> },
+    { text: catalog.storage.resize, dialog: (props) => <ResizeDisk {...props} disk={disk} /> },
+    { text: catalog.vmDisks.copy, dialog: (props) => <CopyDisk {...props} disk={disk} /> },
+    { text: catalog.vmDisks.move, dialog: (props) => <MoveDisk {...props} disk={disk} /> },
+    { text: catalog.vmDisks.download, dialog: (props) => <DownloadDisk {...props} disk={disk} /> },
+    remove,
+  ];
 }

@@ -2,13 +2,9 @@
 
 import { useState } from "react";
 import { parseWhole, splitList, useDraft } from "../admin/draft.ts";
-import { reasonText } from "../admin/error-text.tsx";
 import { FormDialog } from "../admin/form-dialog.tsx";
-import { ResultDialog } from "../admin/result-dialog.tsx";
 import { changedFields } from "../clusters/clusters.ts";
 import { Checkbox, Field } from "../components/field.tsx";
-import { Facts } from "../components/page.tsx";
-import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
 import { domainPath, type DomainView, iscsiOf } from "./domain-view.ts";
@@ -17,36 +13,6 @@ import { parsePortals, PortalsField } from "./iscsi.tsx";
 type Props = DialogBaseProps & { domain: DomainView };
 
 const GIB = 2 ** 30;
-
-export function DomainDetails({ domain, close }: { domain: DomainView; close: () => void }) {
-  const catalog = useCatalog();
-  const format = useFormat();
-  const texts = catalog.domains;
-  const { space, critical_bytes } = domain;
-  const iscsi = iscsiOf(domain);
-  return (
-    <ResultDialog title={domain.name} close={close}>
-      <Facts
-        of={[
-          [catalog.columns.status, catalog.storage.status(domain.status)],
-          [texts.location, domain.location],
-          iscsi ? [catalog.storage.portals, splitList(iscsi.portal).join(", ")] : null,
-          space && [catalog.storage.size, `${format.bytes(space.total_bytes)}, ${catalog.free(format.bytes(space.free_bytes))}`],
-          [catalog.storage.disks, format.number(domain.disks)],
-          [texts.warning, `${domain.warning_percent} %`],
-          critical_bytes === null ? null : [texts.critical, format.bytes(critical_bytes)],
-          [texts.required, domain.required ? catalog.yes : catalog.no],
-          ["ID", domain.id],
-        ]}
-      />
-      {Object.entries(domain.troubles).map(([host, why]) => (
-        <p key={host} className="refused">
-          {host}: {reasonText(why, catalog)}
-        </p>
-      ))}
-    </ResultDialog>
-  );
-}
 
 export function EditDomainDialog({ domain, ...dialogProps }: Props) {
   const catalog = useCatalog();

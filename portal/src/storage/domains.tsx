@@ -4,68 +4,101 @@ import { reasonText } from "../admin/error-text.tsx";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
-import { Entries } from "../components/entries.tsx";
 import { Choice } from "../components/field.tsx";
 import { Meter } from "../components/meter.tsx";
-import { Section } from "../components/page.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
-import { DialogButton, type RowAction, RowMenu } from "./dialogs.tsx";
-import { AddLunsDialog, DeleteDomainDialog, DomainDetails, EditDomainDialog, PortalsDialog } from "./domain-dialogs.tsx";
+import type { RowAction } from "./dialogs.tsx";
+import { AddLunsDialog, DeleteDomainDialog, EditDomainDialog, PortalsDialog } from "./domain-dialogs.tsx";
 import { domainPath, type DomainView, iscsiOf } from "./domain-view.ts";
-import { CreateDomainDialog, ImportDomainDialog } from "./new-domain.tsx";
+import { write } from "../api.ts";
+import { StatusIcon } from "../components/status.tsx";
+import { domainPage, hostPage } from "../page-paths.ts";
+import { AdminTable } from "../admin/admin-table.tsx";
 
-export function Domains() {
+const TONES = { Uninitialized: "busy", Active: "good", Inactive: "bad", Maintenance: "idle", Detaching: "busy", Detached: "idle" } as const;
+
+const phaseChange = (domain: DomainView, phase: string) => ({ method: "PATCH" as const, path: domainPath(domain), body: { phase } });
+
+export function DomainTable() {
   const catalog = useCatalog();
-  const format = useFormat();
-  const buttons = (
-    <div className="beside">
-      <DialogButton text={catalog.domains.import} dialog={(props) => <ImportDomainDialog {...props} />} />
-      <DialogButton text={catalog.storage.addDomain} dialog={(props) => <CreateDomainDialog {...props} />} />
-    </div>
-  );
+  const errorsOf = ({ troubles }: DomainView) => {
+    const [first, ...others] = Object.entries(troubles);
+    return (
+      first && (
+        <span className="refused">
+          {first[0]}: {reasonText(first[1], catalog)} {others.length > 0 && `(${catalog.more(others.length)})`}
+        </span>
+      )
+    );
+  };
   return (
-    <Section title={catalog.storage.domains} beside={buttons}>
-      <Entries of={useItem<DomainView[]>("/v1/storage")} none={catalog.storage.noDomains} text={(it) => it.name}>
-        {(domain) => {
-          const { id, name, kind, location, status, keeper, space, troubles } = domain;
-          const [firstError, ...otherErrors] = Object.entries(troubles);
-          return (
-            <li key={id}>
-              <strong>{name}</strong>
-              <span>
-                {catalog.storage.status(status)}
-                {keeper && ` · ${kind === "local" ? catalog.host : catalog.spm} ${keeper}`}
-              </span>
-              <span>
-                {space && (
-                  <>
-                    <Meter used={space.total_bytes - space.free_bytes} all={space.total_bytes} label={name} />{" "}
-                    {catalog.free(format.bytes(space.free_bytes))}
-                  </>
-                )}
-              </span>
-              <RowMenu name={name} rowActions={actionsOf(domain, catalog)} />
-              <code>{location}</code>
-              {firstError && (
-                <p className="refused full-row">
-                  {firstError[0]}: {reasonText(firstError[1], catalog)} {otherErrors.length > 0 && `(${catalog.more(otherErrors.length)})`}
-                </p>
-              )}
-            </li>
-          );
-        }}
-      </Entries>
-    </Section>
+    <AdminTable
+      id="domains"
+      label={catalog.storage.domains}
+      empty={catalog.storage.noDomains}
+      rows={useItem<DomainView[]>("/v1/storage")}
+      columns={[
+        { title: catalog.columns.name, value: (it) => it.name, href: (it) => domainPage(it.name) },
+        {
+          title: catalog.columns.status,
+          value: (it) => catalog.storage.status(it.status),
+          cell: (it) => <DomainState status={it.status} />,
+          filter: true,
+        },
+        {
+          title: catalog.objects.used,
+          value: ({ space }) => space && 1 - space.free_bytes / space.total_bytes,
+          cell: (it) => <DomainUsage domain={it} />,
+          noWrap: true,
+        },
+        { title: catalog.objects.free, value: (it) => it.space?.free_bytes, format: "bytes" },
+        { title: catalog.storage.disks, value: (it) => it.disks, format: "number" },
+        { title: `${catalog.host} / ${catalog.spm}`, value: (it) => it.keeper, href: (it) => it.keeper && hostPage(it.keeper) },
+        { title: catalog.domains.location, value: (it) => it.location },
+      ]}
+      notice={errorsOf}
+      actions={(it) => domainActions(it, catalog)}
+      bulk={[
+        { text: catalog.actions.host.activate, run: (it) => write(phaseChange(it, "active")) },
+        {
+          text: catalog.actions.host.maintenance,
+          warning: catalog.storage.maintenanceMeans,
+          run: (it) => write(phaseChange(it, "maintenance")),
+        },
+      ]}
+    />
   );
 }
 
-function actionsOf(domain: DomainView, catalog: Catalog): RowAction[] {
+export function DomainState({ status }: Pick<DomainView, "status">) {
+  return (
+    <span className="state">
+      <StatusIcon tone={TONES[status]} />
+      {useCatalog().storage.status(status)}
+    </span>
+  );
+}
+
+export function DomainUsage({ domain: { name, space } }: { domain: DomainView }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  if (!space) return null;
+  const used = space.total_bytes - space.free_bytes;
+  return (
+    <span className="taken">
+      <Meter used={used} all={space.total_bytes} label={name} />
+      <span className="quota-amount">{catalog.usedOf(format.bytes(used), format.bytes(space.total_bytes))}</span>
+    </span>
+  );
+}
+
+export function domainActions(domain: DomainView, catalog: Catalog): RowAction[] {
   const texts = catalog.domains;
   const { status, place } = domain;
   const enter = (text: string, phase: string, help: string): RowAction => ({
     text,
     dialog: (props) => (
-      <FormDialog {...props} isLossy={phase === "detached"} request={{ method: "PATCH", path: domainPath(domain), body: { phase } }}>
+      <FormDialog {...props} isLossy={phase === "detached"} request={phaseChange(domain, phase)}>
         <p>{help}</p>
       </FormDialog>
     ),
@@ -79,7 +112,6 @@ function actionsOf(domain: DomainView, catalog: Catalog): RowAction[] {
     ),
   };
   const actions: (RowAction | false)[] = [
-    { text: texts.showDetails, dialog: ({ close }) => <DomainDetails domain={domain} close={close} /> },
     { text: catalog.actions.change, dialog: (props) => <EditDomainDialog {...props} domain={domain} /> },
     "block" in place && { text: texts.addLuns, dialog: (props) => <AddLunsDialog {...props} domain={domain} /> },
     "block" in place && grow,

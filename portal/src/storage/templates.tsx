@@ -1,54 +1,42 @@
-// Templates, and creating VMs from them.
+// The table of templates.
 
-import { Redirect } from "wouter";
-import { useFormat } from "../format.ts";
-import { useItem } from "../item.ts";
-import { Entries } from "../components/entries.tsx";
-import { Section } from "../components/page.tsx";
+import { write } from "../api.ts";
+import { DataTable } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { RowMenu, RequestDialog } from "./dialogs.tsx";
+import { useItem } from "../item.ts";
+import { useMayManage } from "../projects/membership.ts";
 import type { Schema } from "../schemas.ts";
+import { CreateVmLink } from "./create-vm-link.tsx";
+import { RequestDialog } from "./dialogs.tsx";
 
 export type TemplateView = Schema<"TemplateView">;
 
-export function Templates() {
+const nameOf = ({ name, version }: TemplateView) => `${name}@${version}`;
+const deletion = ({ id }: TemplateView) => ({ method: "DELETE" as const, path: `/v1/templates/${id}` });
+
+export function TemplateTable() {
   const catalog = useCatalog();
-  const format = useFormat();
+  const texts = catalog.storage;
+  const mayManage = useMayManage() === "possible";
   return (
-    <Section title={catalog.storage.templates}>
-      <Entries of={useItem<TemplateView[]>("/v1/templates")} none={catalog.none} text={(it) => it.name}>
-        {(it) => (
-          <li key={it.id}>
-            <strong>
-              {it.name}@{it.version}
-            </strong>
-            <span>
-              {it.vcpus} {catalog.units.vcpus(it.vcpus)}
-            </span>
-            <span>{it.ready ? format.mib(it.memory_mib) : catalog.storage.status("Locked")}</span>
-            <RowMenu
-              name={`${it.name}@${it.version}`}
-              rowActions={[
-                {
-                  text: catalog.actions.createVm,
-                  dialog: () => <Redirect to={`/new-vm?template=${it.id}`} />,
-                },
-                {
-                  text: catalog.actions.vm.delete,
-                  dialog: (dialogProps) => (
-                    <RequestDialog
-                      {...dialogProps}
-                      loses={catalog.storage.lost}
-                      writeRequest={{ method: "DELETE", path: `/v1/templates/${it.id}` }}
-                    />
-                  ),
-                },
-              ]}
-            />
-            {it.note && <small className="aside entry-note">{it.note}</small>}
-          </li>
-        )}
-      </Entries>
-    </Section>
+    <DataTable
+      id="templates"
+      label={texts.templates}
+      empty={catalog.objects.noTemplates}
+      rows={useItem<TemplateView[]>("/v1/templates")}
+      columns={[
+        { title: catalog.columns.name, value: nameOf },
+        { title: catalog.columns.status, value: (it) => texts.status(it.ready ? "Ok" : "Locked") },
+        { title: catalog.columns.vcpus, value: (it) => it.vcpus, format: "number" },
+        { title: catalog.columns.memory, value: (it) => it.memory_mib, format: "mib" },
+        { title: texts.disks, value: (it) => it.disks.length, format: "number" },
+        { title: catalog.projects.description, value: (it) => it.note },
+      ]}
+      controls={(it) => it.ready && <CreateVmLink source="template" id={it.id} name={nameOf(it)} />}
+      actions={(it) => [
+        { text: catalog.actions.vm.delete, dialog: (props) => <RequestDialog {...props} loses={texts.lost} writeRequest={deletion(it)} /> },
+      ]}
+      bulk={[mayManage && { text: catalog.actions.vm.delete, warning: texts.lost, run: (it) => write(deletion(it)) }]}
+    />
   );
 }

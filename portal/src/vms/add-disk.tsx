@@ -7,7 +7,7 @@ import { lastCompletedAction } from "../actions/run-action.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { VmDetails } from "./details.ts";
-import { BusField, formatField, isAttachable, MediumField, mediumFields, pathOf, StorageField, useDisks } from "./fields.tsx";
+import { BusField, formatField, MediumField, mediumFields, pathOf, StorageField } from "./fields.tsx";
 import { Check, type Form, FormError, Select, Text, useDraft, useForm } from "./form.tsx";
 import type { JobProgress } from "./jobs.ts";
 import { DEFAULT_DISK_GIB } from "./new-vm.ts";
@@ -93,10 +93,9 @@ export function AddDiskDialog({ vm, close }: { vm: VmDetails; close: () => void 
 
 function ExistingDisk({ form, vm }: { form: Form<Draft>; vm: VmDetails }) {
   const catalog = useCatalog();
-  const disks = (useDisks() ?? []).filter((disk) => isAttachable(disk) && !disk.vms.includes(vm.name));
   return (
     <>
-      <MediumField form={form} label={catalog.disk} disks={disks} none={catalog.vmForm.select} />
+      <MediumField form={form} label={catalog.disk} kind="attachable" vm={vm.name} none={catalog.vmForm.select} />
       <Check form={form} name="isReadOnly" label={catalog.vmDisks.readOnly} />
     </>
   );

@@ -12,7 +12,7 @@ import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialog
 import { DownloadDisk, MoveDisk, ResizeDisk } from "../storage/disk-dialogs.tsx";
 import { site } from "../stream.ts";
 import type { DiskDevice, VmDetails } from "./details.ts";
-import { BusField, HOST_PATH, isIso, MediumField, mediumFields, pathOf, StorageField, useDisks } from "./fields.tsx";
+import { BusField, HOST_PATH, MediumField, mediumFields, pathOf, StorageField } from "./fields.tsx";
 import { FormDialog } from "./form-dialog.tsx";
 import { Check, type Form, LongSelect, Select, Text } from "./form.tsx";
 import { optionalInteger } from "./syntax.ts";
@@ -122,7 +122,6 @@ function EditDevice({ vm, device, ...props }: DialogBaseProps & { vm: VmDetails;
 /** A VM without the drive gets one. */
 export function ChangeCdDialog({ vm, drive, close }: { vm: VmDetails; drive: number; close: () => void }) {
   const catalog = useCatalog();
-  const disks = useDisks();
   const { cdroms = [] } = vm.spec;
   const current = cdroms[drive] ?? "";
   const initial = current === "" || isStored(current) ? { medium: current, path: "" } : { medium: HOST_PATH, path: current };
@@ -131,13 +130,12 @@ export function ChangeCdDialog({ vm, drive, close }: { vm: VmDetails; drive: num
     if (path === current || (draft.medium === HOST_PATH && path === "")) return null;
     return patch(vm, { spec: { cdroms: [...cdroms.slice(0, drive), path, ...cdroms.slice(drive + 1)] } });
   };
-  if (!disks) return null;
   const title = `${catalog.actions.devices.changeMedium}: ${vm.name}`;
   return (
     <FormDialog title={title} does={catalog.actions.save} close={close} initial={initial} request={request} fields={mediumFields(initial)}>
       {(form) => (
         <>
-          <MediumField form={form} label={catalog.vmForm.iso} disks={disks.filter(isIso)} none={catalog.vmDisks.emptyDrive} />
+          <MediumField form={form} label={catalog.vmForm.iso} kind="iso" none={catalog.vmDisks.emptyDrive} />
           {drive >= cdroms.length && <p className="aside">{catalog.vmDisks.newDriveHelp}</p>}
         </>
       )}

@@ -1,11 +1,13 @@
 // Fields that several VM and disk forms share.
 
-import type { DiskView } from "../disks.ts";
+import { useState } from "react";
+import { Field } from "../components/field.tsx";
+import { DISK_FILTERS, diskApiPath, type DiskView, isStored } from "../disks.ts";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import type { Firmware } from "./details.ts";
-import { Check, type Form, LongSelect, Memory, Select, Text } from "./form.tsx";
+import { Check, type Form, Memory, Select, Text } from "./form.tsx";
 import { InstanceTypeChoice, type SizeDraft } from "./instance-type.tsx";
 import { MemoryWarning } from "./memory-warning.tsx";
 import { useMayUseHostResources } from "../projects/membership.ts";
@@ -83,15 +85,15 @@ export function StorageField({ form, none, without }: { form: Form<{ storage: st
   );
 }
 
-/** Returns the disks that the user may see, or `null` while they load. */
-export function useDisks(): DiskView[] | null {
-  const { value, error } = useItem<DiskView[]>("/v1/disks");
+/** A site can have 40,000 disks. A search finds those that are not listed. */
+const DISKS_LISTED = 100;
+
+/** Returns the first disks of a kind that match `query`, or `null` while they load. */
+export function useFirstDisks(kind: keyof typeof DISK_FILTERS | null, query = ""): DiskView[] | null {
+  const search = new URLSearchParams({ sort: "name", limit: String(DISKS_LISTED), q: query.trim().normalize("NFC") });
+  const { value, error } = useItem<DiskView[]>(kind && `/v1/disks?filter=${DISK_FILTERS[kind]}&${search}`);
   return value ?? (error && []);
 }
-
-export const isIso = (disk: DiskView) => disk.content === "iso";
-export const isUnattached = (disk: DiskView) => disk.content === "data" && disk.template === null && disk.vms.length === 0;
-export const isAttachable = (disk: DiskView) => isUnattached(disk) || (disk.content === "data" && disk.shareable);
 
 /** The option that reveals a field for a path. */
 export const HOST_PATH = "path";
@@ -107,22 +109,41 @@ export const pathOf = ({ medium, path }: MediumDraft) => (medium === HOST_PATH ?
 interface MediumProps {
   form: Form<MediumDraft>;
   label: string;
-  disks: readonly DiskView[];
+  /** `attachable` means unused and shareable disks. */
+  kind: "iso" | "image" | "attachable";
+  /** Omits the disks that this VM already has. */
+  vm?: string;
   /** The text of the option that selects nothing. */
   none: string;
   hasHostPath?: boolean;
 }
 
 /** Selects a disk or an ISO image on a storage domain, or a file on the hosts. */
-export function MediumField({ form, label, disks, none, hasHostPath = true }: MediumProps) {
-  const texts = useCatalog().vmForm;
+export function MediumField({ form, label, kind, vm = "", none, hasHostPath = true }: MediumProps) {
+  const catalog = useCatalog();
+  const texts = catalog.vmForm;
   const format = useFormat();
+  const [query, setQuery] = useState<string | null>(null);
+  const first = useFirstDisks(kind === "iso" ? "iso" : "image", query ?? "") ?? [];
+  const shared = useFirstDisks(kind === "attachable" ? "shared" : null, query ?? "") ?? [];
+  const isPartial = Math.max(first.length, shared.length) === DISKS_LISTED;
+  const listed = [...first, ...shared.filter(({ vms }) => !vms.includes(vm))];
+  const selected = useItem<DiskView>(isStored(form.draft.medium) ? diskApiPath(form.draft.medium) : null).value;
+  const disks = selected && !listed.some(({ id }) => id === selected.id) ? [selected, ...listed] : listed;
   const options = disks.map(({ id, name, bytes, storage }) => [`disk:${id}`, `${name} (${format.bytes(bytes)}, ${storage})`] as const);
   const isPathAllowed = useMayUseHostResources() || form.draft.medium === HOST_PATH;
   const fixed = [["", none] as const, ...(hasHostPath && isPathAllowed ? [[HOST_PATH, texts.hostFile] as const] : [])];
   return (
     <>
-      <LongSelect form={form} name="medium" label={label} fixed={fixed} of={options} />
+      {(isPartial || query !== null) && (
+        <Field
+          label={texts.filter(label)}
+          value={query ?? ""}
+          change={setQuery}
+          {...(isPartial && { means: catalog.admin.narrowFilter })}
+        />
+      )}
+      <Select form={form} name="medium" label={label} of={[...fixed, ...options]} />
       {form.draft.medium === HOST_PATH && <Text form={form} name="path" label={texts.hostPath} />}
     </>
   );

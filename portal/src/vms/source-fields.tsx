@@ -2,19 +2,21 @@
 
 import { ActionButton } from "../actions/action-button.tsx";
 import { Choice } from "../components/field.tsx";
-import type { DiskView } from "../disks.ts";
+import { diskApiPath, type DiskView, isStored } from "../disks.ts";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import type { TemplateView } from "../storage/templates.tsx";
-import { BusField, isAttachable, isIso, isUnattached, MediumField, StorageField } from "./fields.tsx";
+import { BusField, MediumField, StorageField } from "./fields.tsx";
 import { Check, type Form, Select, Slot, Text } from "./form.tsx";
 import { DEFAULT_DISK_GIB, type NewVmDraft, type Source } from "./new-vm.ts";
 import { gibOfBytes, gibOfMib } from "./syntax.ts";
 import { useMayManage } from "../projects/membership.ts";
+import { useItem } from "../item.ts";
 
 export interface Inventory {
   templates: readonly TemplateView[];
-  disks: readonly DiskView[];
+  /** The first ones of each kind, which decide the defaults. */
+  media: Record<"iso" | "image", readonly DiskView[]>;
   defaultStorage: string;
 }
 
@@ -25,13 +27,13 @@ const templateSettings = ({ id, vcpus, memory_mib }: TemplateView) => ({
 });
 
 /** Returns the changes that select `source`. The only candidate is preselected, except for a disk that the VM would take. */
-export function selectSource(source: Source, { templates, disks, defaultStorage }: Inventory, templateId?: string): Partial<NewVmDraft> {
+export function selectSource(source: Source, { templates, media, defaultStorage }: Inventory, templateId?: string): Partial<NewVmDraft> {
   if (source === "template") {
     const template = templates.find(({ id }) => id === templateId) ?? (templates.length === 1 ? templates[0] : undefined);
     // A thin clone is possible only on the template's own domain.
     return { source, storage: "", ha: "", template: "", ...(template && templateSettings(template)) };
   }
-  const [only, ...others] = source === "iso" ? disks.filter(isIso) : source === "image" ? disks.filter(isUnattached) : [];
+  const [only, ...others] = source === "iso" || source === "image" ? media[source] : [];
   const medium = only && others.length === 0 ? `disk:${only.id}` : "";
   return { source, medium, storage: defaultStorage, sizeGib: source === "iso" ? DEFAULT_DISK_GIB : "" };
 }
@@ -61,7 +63,7 @@ export function SourceFields(props: Props) {
       {source === "url" && <UrlFields {...props} />}
       {source === "disk" && (
         <>
-          <MediumField form={form} label={texts.bootDisk} disks={inventory.disks.filter(isAttachable)} none={texts.select} />
+          <MediumField form={form} label={texts.bootDisk} kind="attachable" none={texts.select} />
           <BusField form={form} />
         </>
       )}
@@ -91,21 +93,21 @@ function TemplateFields({ form, inventory: { templates } }: Props) {
   );
 }
 
-function NewDiskFields({ form, inventory: { disks }, upload }: Props) {
+function NewDiskFields({ form, upload }: Props) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.vmForm;
   const may = useMayManage();
   const isImage = form.draft.source === "image";
-  const image = isImage ? disks.find(({ id }) => `disk:${id}` === form.draft.medium) : undefined;
+  const image = useItem<DiskView>(isImage && isStored(form.draft.medium) ? diskApiPath(form.draft.medium) : null).value;
   const minimum = String(gibOfBytes(image?.bytes ?? 0));
   const isTooSmall = image && form.draft.sizeGib !== "" && Number(form.draft.sizeGib) < Number(minimum);
   return (
     <>
       {isImage ? (
-        <MediumField form={form} label={texts.image} disks={disks.filter(isUnattached)} none={texts.select} hasHostPath={false} />
+        <MediumField key="image" form={form} label={texts.image} kind="image" none={texts.select} hasHostPath={false} />
       ) : (
-        <MediumField form={form} label={texts.iso} disks={disks.filter(isIso)} none={texts.noIso} />
+        <MediumField form={form} label={texts.iso} kind="iso" none={texts.noIso} />
       )}
       <p className="aside field-note">
         {isImage && `${texts.imageHelp} `}

@@ -1,0 +1,24 @@
+// The actions of a project, in its row and on its page.
+
+import { GrantDialog } from "../actions/role.tsx";
+import type { Catalog } from "../i18n/index.ts";
+import { RequestDialog, type RowAction } from "../storage/dialogs.tsx";
+import { AssignDialog } from "./assign-dialog.tsx";
+import { ProjectDialog } from "./dialog.tsx";
+import { projectPath, type ProjectView } from "./projects.ts";
+
+export function projectActions(project: ProjectView, catalog: Catalog): RowAction[] {
+  const texts = catalog.projects;
+  return [
+    { text: catalog.actions.change, dialog: (props) => <ProjectDialog {...props} does={catalog.actions.save} project={project} /> },
+    { text: texts.addMember, dialog: ({ close }) => <GrantDialog project={project.name} close={close} /> },
+    { text: texts.assign, dialog: (props) => <AssignDialog {...props} project={project} /> },
+    { text: texts.release, dialog: (props) => <AssignDialog {...props} project={project} isRelease /> },
+    {
+      text: catalog.actions.vm.delete,
+      dialog: (props) => (
+        <RequestDialog {...props} loses={texts.deleteHelp} writeRequest={{ method: "DELETE", path: projectPath(project) }} />
+      ),
+    },
+  ];
+}
