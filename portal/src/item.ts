@@ -50,12 +50,16 @@ export function useItem<T>(
           if (isTransient(error)) seen = -1;
           if (!stop.signal.aborted) setReading((before) => ({ ...(before.path === path ? before : LOADING), path, error: error as Error }));
         })
-        .finally(() =>
-          setTimeout(() => {
-            isWaiting = false;
-            if (!stop.signal.aborted) read();
-          }, rest),
-        );
+        .finally(() => pause(rest));
+    };
+    // The user's own write ends the pause of a long list early.
+    const pause = (remainingMs: number) => {
+      setTimeout(() => {
+        if (stop.signal.aborted) return;
+        isWaiting = remainingMs > READ_INTERVAL_MS && lastWriteSeq.value <= seen;
+        if (isWaiting) pause(remainingMs - READ_INTERVAL_MS);
+        else read();
+      }, READ_INTERVAL_MS);
     };
     read();
     const ends = [site.subscribe(read), streamState.subscribe(read), lastWriteSeq.subscribe(read)];

@@ -22,6 +22,9 @@ interface PageResponse<T> {
   total: number;
 }
 
+/** The host sorts all matches for each page, so a long list is refreshed less often. */
+const countMatches = ({ total }: { total: number }) => total;
+
 function pagePath(path: string, { search, sort, filters, page }: ListQuery): string {
   const parameters = new URLSearchParams({ limit: String(PAGE_SIZE), offset: String(page * PAGE_SIZE) });
   if (sort !== "" && sort !== "none") parameters.set("sort", sort);
@@ -38,7 +41,7 @@ export function useServerList<T>(path: string | null, initialSort = "name"): Ser
     const timer = setTimeout(() => setSearch(query.search.trim()), SEARCH_DEBOUNCE_MS);
     return () => clearTimeout(timer);
   }, [query.search]);
-  const { value, error } = useItem<PageResponse<T>>(path && pagePath(path, { ...query, search }), undefined, read);
+  const { value, error } = useItem<PageResponse<T>>(path && pagePath(path, { ...query, search }), countMatches, read);
 
   // The previous page stays until the next one arrives, so that the table does not flicker or lose the focus.
   const [previous, setPrevious] = useState({ path, value });
