@@ -18,6 +18,7 @@ import { nicApiPath } from "./networks.ts";
 import { groupPage, GROUPS_API_PATH, type SecurityGroupView } from "./security-groups.ts";
 import { formatRate, parseRate } from "./syntax.ts";
 import { useSeesInventory } from "../projects/membership.ts";
+import { byName } from "../search.ts";
 
 export function PolicySummary({ security_groups = [], rate_in_kbps = 0, rate_out_kbps = 0, mirror = false }: NicPolicy) {
   const texts = useCatalog().traffic;
@@ -54,7 +55,7 @@ export function GroupChoice({ selected, change }: { selected: readonly string[];
   const id = useId();
   const { value: groups, error } = useItem<SecurityGroupView[]>(GROUPS_API_PATH);
   // A selected group stays visible even if the list is unavailable or the group was deleted.
-  const names = [...new Set([...selected, ...(groups ?? []).map(({ name }) => name)])].sort();
+  const names = [...new Set([...selected, ...(groups ?? []).map(({ name }) => name)])].sort(byName);
   const toggle = (toggled: string) => change(names.filter((name) => selected.includes(name) !== (name === toggled)));
   if (names.length === 0 && !error) return null;
   return (

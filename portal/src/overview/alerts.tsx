@@ -20,6 +20,7 @@ import type { DialogBaseProps, RowAction } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import type { HostView } from "../views.ts";
 import { type Alert, type AlertGroup, fixPage, subjectOf } from "./alert-groups.ts";
+import { byName } from "../search.ts";
 
 /** These commands run on the host itself, so no button replaces them. */
 const HOST_COMMAND = /`(?:quorate (?:leave|recover|join)|du|timedatectl|multipath|journalctl)\b/;
@@ -65,7 +66,7 @@ function AlertLine({ alert, open }: { alert: Alert; open: (fix: RowAction) => vo
   const texts = catalog.health;
   const hosts = useSignal(site, (it) => it.hosts);
   const { message, since_ms } = alert;
-  const reporters = (alert.hosts ?? []).flatMap((id) => hosts.get(id)?.name ?? []).sort();
+  const reporters = (alert.hosts ?? []).flatMap((id) => hosts.get(id)?.name ?? []).sort(byName);
   const [text, dialog, page] = [localizeMessage(message, catalog), fixDialog(message, catalog), fixPage(message, reporters[0])];
   return (
     <div className="alert-line">
