@@ -194,3 +194,23 @@ test("a repository is verified, and the backup of a deleted VM is listed and del
   await admin.page.getByText("No backups.").waitFor();
   assert.deepEqual(backups(), []);
 });
+
+test("selected VMs are snapshotted and backed up in bulk", async () => {
+  const names = ["bulk1", "bulk2"];
+  for (const name of names) admin.cli(`vm create ${name} --memory 64MiB --size 1MiB --firmware bios`);
+  await admin.open("/vms?q=bulk");
+  const selectAll = admin.page.getByRole("checkbox", { name: "Select all shown" });
+  await selectAll.check();
+  await admin.click("Snapshot");
+  await admin.fill({ Name: "before-update" });
+  await admin.submit();
+  for (const name of names)
+    await until(`${name} has its snapshot`, () => assert.match(admin.cli(`snapshot list ${name}`), /before-update/));
+  await until("the disks are unlocked", () =>
+    assert.ok(admin.json<Schema<"DiskView">[]>("disk list").every(({ status }) => status === "Ok")),
+  );
+  await selectAll.check();
+  await admin.click("Back up");
+  await admin.submit();
+  await until("both VMs have a backup", () => assert.deepEqual(new Set(backups().map(({ vm }) => vm)), new Set(names)));
+});
