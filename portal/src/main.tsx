@@ -7,7 +7,6 @@ import "./styles/components.css";
 import "./styles/charts.css";
 import "./styles/overview.css";
 import "./styles/pages.css";
-import "./styles/tables.css";
 import "./styles/data-table.css";
 import "./styles/actions.css";
 import "./styles/tasks.css";

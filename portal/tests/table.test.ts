@@ -1,6 +1,7 @@
 // The order, search, filters and pages of the table component.
 
 import assert from "node:assert/strict";
+import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import type { Column } from "../src/components/table/columns.ts";
 import { changeQuery, firstPage, type ListQuery, pageOf } from "../src/components/table/list-query.ts";
@@ -40,4 +41,12 @@ test("every row is on one page, and no page is empty", () => {
   assert.equal(listed({ page: 1 }, 2), "Db of 3");
   assert.equal(listed({ page: 7 }, 2), "Db of 3");
   assert.equal(changeQuery({ ...firstPage("name"), page: 1 }, { search: "ci" }).page, 0);
+});
+
+test("no other component renders a table", () => {
+  const files = readdirSync("src", { recursive: true, encoding: "utf8" }).filter((file) => file.endsWith(".tsx"));
+  const withTables = files.filter((file) =>
+    /<table\b|@patternfly\/react-table|role="(table|grid)"/.test(readFileSync(`src/${file}`, "utf8")),
+  );
+  assert.deepEqual(withTables.sort(), ["components/table/grid.tsx", "components/table/row.tsx"]);
 });

@@ -214,7 +214,6 @@ export const en = {
   searchHelp:
     "A word matches part of a name, address, host, tag, description or guest agent data. A field matches exactly, with * as a wildcard: name=web* and status=up and not tag=test.",
   previousResults: "The list shows the previous results.",
-  moreVms: (shown: string, more: string) => `Showing the first ${shown}; ${more} more match.`,
   noVms: "No VMs",
   firstVm: "Create a VM from an ISO image, a disk image or a template. Storage has the images, and the storage domains that hold disks.",
   goToImages: "Go to Images",

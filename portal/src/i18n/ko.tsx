@@ -188,7 +188,6 @@ export const ko: Catalog = {
   searchHelp:
     "단어는 이름, 주소, 호스트, 태그, 설명, 게스트 에이전트 정보의 일부와 비교합니다. 필드는 값 전체가 일치해야 하며 *를 와일드카드로 사용할 수 있습니다: name=web* and status=up and not tag=test",
   previousResults: "목록에는 이전 검색 결과가 표시됩니다.",
-  moreVms: (shown, more) => `처음 ${shown}개를 표시합니다. 일치하는 항목이 ${more}개 더 있습니다.`,
   noVms: "가상 머신이 없습니다",
   firstVm:
     "ISO 이미지, 디스크 이미지 또는 템플릿으로 가상 머신을 생성하십시오. 이미지와 디스크를 보관하는 스토리지 도메인은 스토리지 페이지에 있습니다.",

@@ -58,10 +58,7 @@ export interface DataTableProps<T> extends GridOptions<T> {
 }
 
 /** Returns the current page of the list, from the server or computed here. */
-function useList<T>(
-  { rows, sort, onSort, search, searchText, group, pageSize = PAGE_SIZE }: DataTableProps<T>,
-  columns: readonly Column<T>[],
-) {
+function useList<T>({ rows, sort, onSort, search, searchText, pageSize = PAGE_SIZE }: DataTableProps<T>, columns: readonly Column<T>[]) {
   const { value, error } = rows && "error" in rows ? rows : { value: rows ?? null, error: null };
   const server = rows && "change" in rows ? rows : null;
   const [own, setOwn] = useState(firstPage(""));
@@ -70,8 +67,8 @@ function useList<T>(
   const isSearched = search !== undefined;
   const all = server ? NO_ROWS : (value ?? NO_ROWS);
   const page = useMemo(
-    () => pageOf(all, columns, { ...own, sort: order, ...(isSearched && { search: "" }) }, { pageSize, searchText, group }),
-    [all, columns, own, order, isSearched, pageSize, searchText, group],
+    () => pageOf(all, columns, { ...own, sort: order, ...(isSearched && { search: "" }) }, { pageSize, searchText }),
+    [all, columns, own, order, isSearched, pageSize, searchText],
   );
   const common = { all, error, isLoaded: value !== null, isAtServer: server !== null };
   if (server) return { ...server, ...common, rows: value ?? NO_ROWS, page: server.query.page, pageSize: PAGE_SIZE };
@@ -158,7 +155,6 @@ export function DataTable<T>(props: DataTableProps<T>) {
           controls={props.controls}
           details={props.details}
           notice={props.notice}
-          group={props.group}
           findRow={props.findRow}
         />
       ) : (

@@ -1,7 +1,7 @@
 // The headers and rows of one page of a table.
 
 import { Table, Tbody, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
-import { Fragment, useRef } from "react";
+import { useRef } from "react";
 import { useCatalog } from "../../i18n/index.ts";
 import { useArrowKeys } from "../arrow-keys.ts";
 import type { useSelection } from "../selection.ts";
@@ -13,8 +13,6 @@ import { hasControls, Row, type RowParts } from "./row.tsx";
 
 export interface GridOptions<T> extends RowParts<T> {
   label: string;
-  /** The heading of the row's group. */
-  group?: ((row: T) => string) | undefined;
   /**
    * For live data: rows keep their positions while the pointer or the focus is in the table. Returns a row that has
    * left the page meanwhile, unless it was deleted.
@@ -33,7 +31,7 @@ interface Props<T> extends GridOptions<T> {
   selection: ReturnType<typeof useSelection> | null;
 }
 
-export function Grid<T>({ label, group, findRow, rows, columns, nameOf, query, isSortable, sortBy, selection, ...parts }: Props<T>) {
+export function Grid<T>({ label, findRow, rows, columns, nameOf, query, isSortable, sortBy, selection, ...parts }: Props<T>) {
   const catalog = useCatalog();
   const frame = useRef<HTMLDivElement>(null);
   useFit(frame, columns.length);
@@ -41,7 +39,6 @@ export function Grid<T>({ label, group, findRow, rows, columns, nameOf, query, i
   const current = new Map(rows.map(({ id, row }) => [id, row]));
   const stableIds = useStableOrder(findRow ? rows : [], JSON.stringify(query), frame);
   const shown = findRow ? stableIds.map((id) => ({ id, row: current.get(id) ?? findRow(id) })) : rows;
-  const headings = shown.map(({ row }) => row !== undefined && group?.(row));
   const span = columns.length + Number(selection !== null) + Number(hasControls(parts));
   const sorted = {
     index: columns.findIndex((column) => columnId(column) === query.sort.replace(/^-/, "")),
@@ -79,36 +76,28 @@ export function Grid<T>({ label, group, findRow, rows, columns, nameOf, query, i
             {hasControls(parts) && <Th className="row-controls" screenReaderText={catalog.actions.actions} />}
           </Tr>
         </Thead>
-        {shown.map(({ id, row }, index) => (
-          <Fragment key={id}>
-            {headings[index] && headings[index] !== headings[index - 1] && (
-              <Tbody className="row-group">
-                <Tr>
-                  <th colSpan={span}>{headings[index]}</th>
-                </Tr>
-              </Tbody>
-            )}
-            {row === undefined ? (
-              <Tbody className="gone">
-                <Tr>
-                  <td colSpan={span}>{catalog.deleted}</td>
-                </Tr>
-              </Tbody>
-            ) : (
-              <Row
-                {...parts}
-                row={row}
-                id={id}
-                name={nameOf(row)}
-                columns={columns}
-                span={span}
-                isSelected={selection?.selected.has(id) === true}
-                isSelectable={current.has(id)}
-                select={selection?.select}
-              />
-            )}
-          </Fragment>
-        ))}
+        {shown.map(({ id, row }) =>
+          row === undefined ? (
+            <Tbody key={id} className="gone">
+              <Tr>
+                <td colSpan={span}>{catalog.deleted}</td>
+              </Tr>
+            </Tbody>
+          ) : (
+            <Row
+              key={id}
+              {...parts}
+              row={row}
+              id={id}
+              name={nameOf(row)}
+              columns={columns}
+              span={span}
+              isSelected={selection?.selected.has(id) === true}
+              isSelectable={current.has(id)}
+              select={selection?.select}
+            />
+          ),
+        )}
       </Table>
     </div>
   );

@@ -25,7 +25,6 @@ export interface ListPage<T> {
 interface Options<T> {
   pageSize: number;
   searchText?: ((row: T) => string) | undefined;
-  group?: ((row: T) => string) | undefined;
 }
 
 export const firstPage = (sort: string): ListQuery => ({ search: "", sort, filters: {}, page: 0 });
@@ -36,12 +35,11 @@ export const isFiltered = ({ search, filters }: ListQuery) => search !== "" || O
 export const changeQuery = (query: ListQuery, change: Partial<ListQuery>): ListQuery => ({ ...query, page: 0, ...change });
 
 export function pageOf<T>(all: readonly T[], columns: readonly Column<T>[], query: ListQuery, options: Options<T>): ListPage<T> {
-  const { pageSize, searchText, group } = options;
+  const { pageSize, searchText } = options;
   const matches = isFiltered(query) ? all.filter(matcherOf(columns, query, searchText)) : all;
   const page = Math.min(query.page, lastPageOf(matches.length, pageSize));
   const order = orderOf(columns, query.sort);
-  const grouped = group ? (a: T, b: T) => byName(group(a), group(b)) || order(a, b) : order;
-  return { rows: firstOf(matches, grouped, (page + 1) * pageSize).rows.slice(page * pageSize), total: matches.length, page };
+  return { rows: firstOf(matches, order, (page + 1) * pageSize).rows.slice(page * pageSize), total: matches.length, page };
 }
 
 function matcherOf<T>(columns: readonly Column<T>[], { search, filters }: ListQuery, searchText: Options<T>["searchText"]) {
