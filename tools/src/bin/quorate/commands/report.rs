@@ -4,16 +4,17 @@
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 
+use clap::Parser;
 use clap::parser::ValueSource;
-use clap::{CommandFactory, FromArgMatches, Parser};
 use hostd_api::report::{ReportQuery, ReportView};
 use hostd_client::report::{ReportArgs, ReportFormat};
 use tools::client::Client;
 
 use super::login;
-use crate::args::{Cli, Format};
+use crate::args::Format;
 use crate::exit::Failure;
 use crate::output::{self, Table};
+use crate::syntax;
 
 const CONNECTION_OPTIONS: [&str; 6] = ["--server", "--socket", "--ca", "--token-file", "--context", "--project"];
 
@@ -31,8 +32,7 @@ pub async fn run(words: &[OsString]) -> Result<(), Failure> {
     let mut line: Vec<OsString> = std::env::args_os().collect();
     line.truncate(line.len() - words.len());
     line.splice(1..1, connection_options);
-    let matches = Cli::command().get_matches_from(line);
-    let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let (mut cli, matches) = syntax::parse(&mut syntax::command(), &line).unwrap_or_else(|error| error.exit());
 
     let is_option = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
     let selects_site = ["server", "context", "project"].into_iter().any(is_option);
