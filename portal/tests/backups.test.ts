@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Schema } from "../src/schemas.ts";
 import { Admin } from "./admin.ts";
-import { button, visit } from "./browser.ts";
+import { button, openTab, visit } from "./browser.ts";
 import { noKvm } from "./guest.ts";
 import { until } from "./site.ts";
 import { enabledActions, rowAction, rowOf } from "./table.ts";
@@ -27,7 +27,6 @@ const backups = () => admin.json<Schema<"BackupView">[]>("backup list");
 const repositories = () => admin.json<Schema<"RepositoryView">[]>("repository list");
 const schedules = () => admin.json<Schema<"BackupScheduleView">[]>("backup schedule list");
 const row = (text: string | RegExp) => rowOf(admin.page, new RegExp(text));
-const openTab = (name: string) => admin.page.getByRole("navigation", { name: "Backups" }).getByRole("link", { name }).click();
 
 let backupName = "";
 
@@ -123,13 +122,17 @@ test("a schedule is created, edited and deleted, and the status follows it", asy
   await admin.submit();
   assert.deepEqual(schedules(), [{ ...expected, keep: { ...expected.keep, yearly: 2 } }]);
 
-  await openTab("Status");
+  await openTab(admin.page, "Status");
   await row(/Protected.*nightly.*not backed up: quorum/).waitFor();
   assert.match(await row("db").first().innerText(), /db-copy\s+No schedule/);
-  await admin.page.getByText("spare").waitFor();
+  await admin.click("Protected 1");
+  await rowOf(admin.page, "db-copy").waitFor({ state: "detached" });
+  await admin.click("Show details");
+  await rowOf(admin.dialog, "spare").waitFor();
+  await admin.dismiss("Done");
   await admin.inspectPage("status");
 
-  await openTab("Schedules");
+  await openTab(admin.page, "Schedules");
   await admin.choose("nightly", "Delete");
   await admin.submit();
   assert.deepEqual(schedules(), []);
@@ -138,7 +141,7 @@ test("a schedule is created, edited and deleted, and the status follows it", asy
 const noDrills = noKvm() || (!existsSync("/dev/fuse") && "needs FUSE");
 
 test("a drill of an empty disk fails with a screenshot, and drills are scheduled", { skip: noDrills }, async () => {
-  await openTab("Status");
+  await openTab(admin.page, "Status");
   await admin.choose("db", "Run restore drill");
   await admin.fill({ "Boot timeout in seconds": "2" });
   await admin.inspect("run drill");
@@ -150,7 +153,7 @@ test("a drill of an empty disk fails with a screenshot, and drills are scheduled
   await admin.inspect("drill screenshot");
   await admin.dismiss("Done");
 
-  await openTab("Schedules");
+  await openTab(admin.page, "Schedules");
   await admin.click("Create schedule");
   await admin.fill({ Name: "tested", Time: `${(new Date().getUTCHours() + 12) % 24}:30`, "Time zone": "UTC" });
   await admin.fill({ "Restore drills": true, "Console text": "login:" });
@@ -159,7 +162,7 @@ test("a drill of an empty disk fails with a screenshot, and drills are scheduled
   assert.deepEqual(schedules()[0]?.drill, { interval_minutes: 7 * 24 * 60, check: { console_text: "login:", timeout_s: 600 } });
   admin.cli("backup schedule delete tested");
 
-  await openTab("Status");
+  await openTab(admin.page, "Status");
   await admin.choose("db", "Dismiss drill result");
   await admin.submit();
   await row(/drill/i).waitFor({ state: "detached" });
@@ -179,14 +182,14 @@ test("a viewer reads the backups, and can change nothing", async () => {
 });
 
 test("a repository is verified, and the backup of a deleted VM is listed and deleted", async () => {
-  await openTab("Repositories");
+  await openTab(admin.page, "Repositories");
   await admin.choose("vault", "Verify");
   await admin.submit();
   await row(/Verify vault.*Completed.*no damage/).waitFor();
   assert.notEqual(repositories()[0]?.verified, null);
 
   admin.cli("vm delete db");
-  await openTab("Backups");
+  await openTab(admin.page, "Backups");
   await row("deleted VM").waitFor();
   await admin.inspectPage("backups");
   await admin.choose(backupName, "Delete");

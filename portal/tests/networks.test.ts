@@ -629,6 +629,7 @@ test("the API address is set, a floating IP address is allocated and moved, and 
 
   await link(page.getByLabel("Port forwards", { exact: true }), "db1").click();
   await heading(page, "db1").waitFor();
+  await openTab(page, "Hardware");
   await page.getByText("10.231.2.60:53", { exact: true }).waitFor();
   assert.equal(await page.getByLabel("Floating IP addresses").count(), 0, "the page omits the addresses of other VMs");
   await context.close();

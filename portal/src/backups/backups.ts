@@ -16,6 +16,7 @@ export type Repository = Schema<"RepositoryView">;
 export const repositoryPath = (name: string) => `/v1/repositories/${encodeURIComponent(name)}`;
 export const backupPath = ({ repository, id }: Backup) => `${repositoryPath(repository)}/backups/${id}`;
 
+export const useSchedules = () => useItem<BackupSchedule[]>("/v1/backup-schedules");
 export const useRepositories = () => useItem<Repository[]>("/v1/repositories");
 
 /** As restic shortens it. */

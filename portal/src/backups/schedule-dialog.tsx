@@ -7,8 +7,9 @@ import { Picker } from "../admin/picker.tsx";
 import { latestItem, write, type WriteRequest } from "../api.ts";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import { useMayManage } from "../projects/membership.ts";
 import { byName } from "../search.ts";
-import type { DialogBaseProps } from "../storage/dialogs.tsx";
+import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import type { BackupSchedule } from "./backups.ts";
 import { DEFAULT_TIMEOUT_S, drillCheck, DrillCheckFields } from "./drills.tsx";
@@ -177,5 +178,19 @@ export function ScheduleDialog({ repositories, schedule, others, ...dialogProps 
         </>
       )}
     </FormDialog>
+  );
+}
+
+export function CreateScheduleButton({ repositories, schedules }: { repositories: string[]; schedules: BackupSchedule[] | null }) {
+  const texts = useCatalog().backups;
+  const may = useMayManage();
+  if (!schedules) return null;
+  return (
+    <DialogButton
+      may={may}
+      refused={repositories.length === 0 && texts.needsRepository}
+      text={texts.createSchedule}
+      dialog={(props) => <ScheduleDialog {...props} repositories={repositories} schedule={null} others={schedules} />}
+    />
   );
 }

@@ -2,26 +2,16 @@
 
 import { TableSection } from "../admin/admin-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { useItem } from "../item.ts";
-import { DialogButton } from "../storage/dialogs.tsx";
-import type { BackupSchedule } from "./backups.ts";
-import { clockTime, RETENTION_UNITS, ScheduleDialog, schedulePath } from "./schedule-dialog.tsx";
+import { type BackupSchedule, useSchedules } from "./backups.ts";
+import { clockTime, CreateScheduleButton, RETENTION_UNITS, ScheduleDialog, schedulePath } from "./schedule-dialog.tsx";
 import { someNames } from "./status.tsx";
 import { useMayManage } from "../projects/membership.ts";
 
 export function Schedules({ repositories }: { repositories: string[] }) {
   const catalog = useCatalog();
   const texts = catalog.backups;
-  const schedules = useItem<BackupSchedule[]>("/v1/backup-schedules");
+  const schedules = useSchedules();
   const may = useMayManage();
-  const create = schedules.value && (
-    <DialogButton
-      may={may}
-      refused={repositories.length === 0 && texts.needsRepository}
-      text={texts.createSchedule}
-      dialog={(props) => <ScheduleDialog {...props} repositories={repositories} schedule={null} others={schedules.value ?? []} />}
-    />
-  );
   const frequencyOf = ({ timing, zone }: BackupSchedule) =>
     "daily" in timing ? texts.dailyAt(clockTime(timing.daily), zone) : catalog.vmSnapshots.every(timing.every.minutes);
   const selectionOf = ({ all, tags, vms, selected }: BackupSchedule) =>
@@ -32,7 +22,7 @@ export function Schedules({ repositories }: { repositories: string[] }) {
     <TableSection
       id="backup-schedules"
       label={texts.schedules}
-      beside={create}
+      beside={<CreateScheduleButton repositories={repositories} schedules={schedules.value} />}
       rows={schedules}
       empty={texts.noSchedules}
       may={may}
