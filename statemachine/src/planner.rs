@@ -9,6 +9,7 @@ use crate::fencing;
 use crate::ids::{HostId, Seq, VmId};
 use crate::scheduler;
 use crate::state::{AdministrativeState, Desired, Liveness, PowerOrder, PowerOutcome, RestartBackoff, State};
+use crate::storage::background_tasks;
 use crate::{upgrade, view};
 
 /// Commands that are due when `leader` leads.
@@ -63,6 +64,7 @@ pub fn wait_ms(state: &State, command: &Command) -> u64 {
     match command {
         Command::VmPlace { vm } => state.setbacks.get(vm).map_or(0, RestartBackoff::wait_ms),
         Command::HostPower { host, .. } => state.power_orders.get(host).map_or(0, power_wait_ms),
+        Command::Storage(command) => background_tasks::wait_ms(state, command),
         _ => 0,
     }
 }

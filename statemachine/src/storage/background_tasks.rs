@@ -7,10 +7,12 @@ use super::usage::Usage;
 use super::{DomainId, DomainPhase, JobKind, SnapshotKind, SnapshotSchedule, VmPool};
 use crate::command::{Command, StorageCommand};
 use crate::ids::VmId;
-use crate::state::{Desired, State};
+use crate::state::{Desired, ExitReason, State, Vm};
 
 /// An abandoned upload is canceled this long after it was ordered.
 pub const UPLOAD_LIFETIME_MS: u64 = 7 * 24 * 3_600_000;
+/// Pool VMs have no restart backoff, because a crash leaves them stopped.
+const PRESTART_RETRY_MS: u64 = 60_000;
 
 pub fn due(state: &State, now_ms: u64) -> Vec<Command> {
     let mut due = cleanup_commands(state);
@@ -78,8 +80,21 @@ pub(crate) fn to_prestart(state: &State, name: &str) -> Option<VmId> {
     let free = state.members_of(name).filter(|(_, member)| !member.taken);
     let free = free.filter_map(|(id, _)| Some((id, state.vms.get(&id)?)));
     let (running, down): (Vec<_>, Vec<_>) = free.partition(|(_, vm)| vm.desired == Desired::Running);
-    let next = down.into_iter().find(|(id, vm)| vm.permit.is_none() && !state.waits_for_storage(*id, vm))?;
+    let startable = down.into_iter().filter(|(id, vm)| vm.permit.is_none() && !state.waits_for_storage(*id, vm));
+    let next = startable.min_by_key(|(_, vm)| has_crashed(vm))?;
     (running.len() < state.pools.get(name)?.prestarted as usize).then_some(next.0)
+}
+
+fn has_crashed(vm: &Vm) -> bool {
+    let reason = vm.last_exit.as_ref().map(|exit| exit.reason);
+    matches!(reason, Some(ExitReason::GuestFault | ExitReason::StartFailed | ExitReason::Lost))
+}
+
+/// The delay before the first attempt of a due command.
+pub(crate) fn wait_ms(state: &State, command: &StorageCommand) -> u64 {
+    let StorageCommand::PoolFill { name } = command else { return 0 };
+    let next = to_prestart(state, name).and_then(|vm| state.vms.get(&vm));
+    if next.is_some_and(has_crashed) { PRESTART_RETRY_MS } else { 0 }
 }
 
 #[doc(hidden)]

@@ -36,6 +36,7 @@ mod permit_change_rules;
 mod physical_network_rules;
 mod pinning_rules;
 mod placement_rules;
+mod pool_rules;
 mod project_rules;
 mod quota_rules;
 mod random_commands;

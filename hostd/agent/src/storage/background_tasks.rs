@@ -11,7 +11,7 @@ use hostd_node::leader_tasks::backoff::Backoff;
 use hostd_node::leader_tasks::proposer::{Proposal, Proposer};
 use statemachine::command::{Command, StorageCommand};
 use statemachine::storage::{EndedJob, JobId, background_tasks};
-use statemachine::{State, codec};
+use statemachine::{State, codec, planner};
 use tokio::time::Instant;
 
 use crate::background::{Pass, PassResult, Task, TaskDriver};
@@ -100,7 +100,8 @@ impl Planner {
             self.remove_delayed_jobs(&fold.state, &mut due);
         }
         let count = due.len();
-        let ready = self.proposer.select(due.into_iter().map(|command| (Duration::ZERO, command)).collect(), count);
+        let with_delay = |command: Command| (Duration::from_millis(planner::wait_ms(&fold.state, &command)), command);
+        let ready = self.proposer.select(due.into_iter().map(with_delay).collect(), count);
         let mut outcome = Ok(if ready.len() == count { Pass::Done } else { Pass::Skipped });
         let proposals = self.proposer.propose(ready).await;
         for Proposal { command, result } in proposals {
