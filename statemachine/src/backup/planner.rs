@@ -45,7 +45,7 @@ fn can_advance(state: &State, id: Seq, task: &BackupTask, now_ms: u64) -> bool {
     match &task.phase {
         BackupPhase::Waiting => {
             let is_busy = |vm: VmId| state.vms.contains(&vm) && !state.is_ready_for_job(vm);
-            !task.work.vm().is_some_and(is_busy) || task.has_waited_too_long(now_ms)
+            !task.work.vm().is_some_and(is_busy) || task.has_waited_too_long(state, now_ms)
         }
         BackupPhase::Queued { .. } => true,
         BackupPhase::Checkpoint { job } => !state.jobs.contains(job),

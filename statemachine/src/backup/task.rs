@@ -115,9 +115,11 @@ impl BackupTask {
     /// Tasks of one repository that a host runs at once. A stalled repository therefore delays no other.
     pub(crate) const PER_HOST: usize = 2;
 
-    /// Whether a backup should stop waiting for its VM to finish a migration or a job.
-    pub(crate) fn has_waited_too_long(&self, now_ms: u64) -> bool {
-        now_ms.saturating_sub(self.ordered_ms) > 6 * 60 * super::MINUTE_MS
+    /// Whether a backup should stop waiting for its VM to finish a migration or a job. A hot-plug ends within seconds,
+    /// or the guest ignores it.
+    pub(crate) fn has_waited_too_long(&self, state: &State, now_ms: u64) -> bool {
+        let minutes = if self.work.vm().is_some_and(|vm| state.has_pending_disk_hot_plug(vm)) { 1 } else { 6 * 60 };
+        now_ms.saturating_sub(self.ordered_ms) > minutes * super::MINUTE_MS
     }
 
     pub fn attempt(&self) -> Option<&BackupAttempt> {

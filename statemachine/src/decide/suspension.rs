@@ -39,7 +39,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
     if context.state.migrations.contains(&vm) {
         return Err(migration_in_progress(known));
     }
-    if context.state.plugs.get(&vm).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty()) {
+    if context.state.has_pending_hot_plug(vm) {
         return Err(wrong_state(known, reasons::hot_plug_in_progress(&known.name)));
     }
     super::context::check_no_disk_error(known)?;

@@ -463,10 +463,10 @@ impl State {
         self.job_of_vm(id, vm).is_none() && is_settled && !self.migrations.contains(&id) && self.is_up_or_down(id, vm)
     }
 
-    /// False while the guest starts or stops, is paused on an error, or has a hot-plug in progress.
+    /// False while the guest starts or stops, is paused on an error, or has a disk hot-plug in progress.
     pub(crate) fn is_up_or_down(&self, id: VmId, vm: &Vm) -> bool {
         let is_up = vm.observed.is_some_and(|seen| matches!(seen.status, GuestStatus::Up | GuestStatus::PausedUser));
-        vm.permit.is_none() || is_up && !self.has_pending_hot_plug(id)
+        vm.permit.is_none() || is_up && !self.has_pending_disk_hot_plug(id)
     }
 
     /// Whether the guest is paused because its storage is full, and has no hot-plug in progress. Each retry clears the
@@ -474,10 +474,17 @@ impl State {
     pub(crate) fn is_paused_for_space(&self, id: VmId, vm: &Vm) -> bool {
         vm.observed.is_some_and(|seen| seen.status == GuestStatus::PausedIo)
             && self.disk_faults.get(&id).is_none_or(|fault| fault.no_space)
-            && !self.has_pending_hot_plug(id)
+            && !self.has_pending_disk_hot_plug(id)
     }
 
-    fn has_pending_hot_plug(&self, id: VmId) -> bool {
+    /// A guest may ignore an unplug request forever, so a NIC must not block its snapshots and backups.
+    pub(crate) fn has_pending_disk_hot_plug(&self, id: VmId) -> bool {
+        let (Some(plugs), Some(vm)) = (self.plugs.get(&id), self.vms.get(&id)) else { return false };
+        let mut disks = vm.granted_spec.iter().flat_map(|spec| &spec.disks);
+        disks.any(|disk| plugs.coming.contains(&disk.id) || plugs.leaving.contains(&disk.id))
+    }
+
+    pub(crate) fn has_pending_hot_plug(&self, id: VmId) -> bool {
         self.plugs.get(&id).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty())
     }
 

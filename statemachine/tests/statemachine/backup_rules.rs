@@ -4,12 +4,13 @@ use statemachine::backup::{
     self, BackupAttempt, BackupOutcome, BackupSchedule, BackupTiming, BackupWork, Coverage, Maintenance,
     MaintenanceResult, VerifyScope,
 };
-use statemachine::command::{Actor, BackupCommand, BackupReport, Command, StorageCommand, StorageReport};
+use statemachine::command::{Actor, BackupCommand, BackupReport, Command, StorageCommand, StorageReport, VmSpecChange};
 use statemachine::ids::{HostId, Seq, VmId};
 use statemachine::rejection::Rejection;
-use statemachine::storage::{DomainPhase, JobId, Outcome};
+use statemachine::state::Nic;
+use statemachine::storage::{DomainPhase, JobId, MIB, Outcome};
 
-use crate::escalation::site::{NAS, SAN, Site, set_phase};
+use crate::escalation::site::{NAS, SAN, Site, blank_disk, change, plug, set_phase};
 use crate::world::backup::{repository, schedule, stored};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -310,4 +311,29 @@ fn a_repository_stays_while_it_is_used_or_holds_the_only_copy_of_its_key() {
     remove(&mut site).unwrap();
     plan(&mut site);
     assert_eq!((checkpoints(&site, db), site.state().protections.len()), (0, 0));
+}
+
+#[test]
+fn a_guest_that_keeps_an_unplugged_device_leaves_no_backup_waiting() {
+    let mut site = site();
+    let db = site.cluster.vm("db");
+    let unplug = |id: &str| change(db, VmSpecChange { unplug: vec![id.to_owned()], ..VmSpecChange::default() });
+    site.set_up(change(db, crate::tenant_rules::nics(Nic::new("net0", "br0"))));
+    site.set_up(blank_disk("logs", MIB, NAS));
+    site.set_up(change(db, plug("logs", false)));
+    site.set_up(Command::VmStart { vm: db, host: None });
+
+    site.set_up(unplug("net0"));
+    start(&mut site, db);
+    assert_eq!(backups_of(&finish_all(&mut site, false), db), 1);
+    let with_memory = StorageCommand::SnapshotCreate { vm: db, name: None, note: String::new(), memory: true };
+    assert!(site.root(with_memory.into()).unwrap_err().to_string().contains("hot-unplug"));
+
+    site.set_up(unplug("root"));
+    let task = start(&mut site, db);
+    assert!(site.state().backup_tasks.contains(&task));
+    site.cluster.clock_ms += 120_000;
+    plan(&mut site);
+    let outcome = site.state().ended_backup_tasks.get(&task).unwrap().outcome.clone();
+    assert!(matches!(&outcome, BackupOutcome::Failed(why) if why.contains("hot-unplug")), "{outcome:?}");
 }

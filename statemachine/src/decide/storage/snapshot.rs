@@ -54,6 +54,9 @@ fn take(
     let mut volumes =
         disks.iter().map(|disk| from(draft, *disk, draft.top(*disk)?.0)).collect::<RuleResult<Vec<_>>>()?;
     if memory {
+        if draft.state.has_pending_hot_plug(id) {
+            return Err(wrong_state(&vm, reasons::hot_plug_in_progress(&vm.name)));
+        }
         // A restore makes the running configuration the definition.
         if draft.state.run_once.contains(&id) {
             let why = reasons::MEMORY_SNAPSHOT_IN_RUN_ONCE;

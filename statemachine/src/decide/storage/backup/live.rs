@@ -92,8 +92,7 @@ pub(super) fn resume(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     if bases.is_empty() {
         return Err(wrong_state(&known, reasons::NO_LIVE_RESTORE));
     }
-    let is_plugging = state.plugs.get(&vm).is_some_and(|it| !it.coming.is_empty() || !it.leaving.is_empty());
-    if is_plugging {
+    if state.has_pending_disk_hot_plug(vm) {
         return Err(wrong_state(&known, reasons::LIVE_RESTORE_DURING_HOT_PLUG));
     }
     crate::decide::suspension::check_not_suspending(&draft.context(), vm, &known)?;

@@ -78,8 +78,12 @@ fn take_checkpoint(draft: &mut Draft<'_>, task: Seq, vm: VmId) -> RuleResult {
 pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
     let Some(task) = draft.state.backup_tasks.get(&id).cloned() else { return Ok(()) };
     match (&task.phase, task.work.vm()) {
-        (BackupPhase::Waiting, _) if task.has_waited_too_long(draft.base.clock_ms()) => {
-            fail(draft, id, &task, reasons::BACKUP_VM_BUSY.to_owned());
+        (BackupPhase::Waiting, vm) if task.has_waited_too_long(&draft.state, draft.base.clock_ms()) => {
+            let why = match vm.filter(|vm| draft.state.has_pending_disk_hot_plug(*vm)) {
+                Some(vm) => reasons::hot_plug_in_progress(&draft.vm(vm)?.name),
+                None => reasons::BACKUP_VM_BUSY.to_owned(),
+            };
+            fail(draft, id, &task, why);
         }
         (BackupPhase::Waiting, Some(vm)) => {
             if let Err(why) = take_checkpoint(draft, id, vm) {
