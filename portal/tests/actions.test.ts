@@ -9,7 +9,7 @@ import { button, type Cookies, axeViolations, scrollsHorizontally, launch, rootO
 import { noKvm, powerOffAndClose, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
-import { cellOf, rowNames, rowOf } from "./table.ts";
+import { cellOf, rowAction, rowNames, rowOf } from "./table.ts";
 import { bootFromFile, nameField, fillMemory } from "./vm-form.ts";
 
 const skip = noKvm();
@@ -272,6 +272,16 @@ for (const [purpose, mayStart, why] of [
     await context.close();
   });
 }
+
+test("the host list starts and ends maintenance", async () => {
+  const { page, context } = await on("/hosts");
+  for (const [action, status] of Object.entries({ Maintenance: "Maintenance", Activate: "Up" })) {
+    await rowAction(page, "n2", action);
+    await submitDialog(page);
+    await cellOf(page, "n2", "Status").getByText(status, { exact: true }).waitFor();
+  }
+  await context.close();
+});
 
 test("the view of a past time shows a since-deleted VM and is read-only", async () => {
   site.first.quorate("vm", "create", "gone", "--kernel", site.image("kernel"));

@@ -3,6 +3,8 @@
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Link, useLocation } from "wouter";
 import { useFormat } from "../format.ts";
+import { ActionError } from "../actions/action-error.tsx";
+import { HostDialog } from "../actions/host-actions.tsx";
 import { AddHost } from "../actions/add-host.tsx";
 import { CLUSTERS_PAGE } from "../clusters/clusters.ts";
 import { pointInTime } from "../point-in-time.ts";
@@ -18,6 +20,7 @@ import { site } from "../stream.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 import { DataTable } from "../components/table/data-table.tsx";
 import { clusterPage, hostPage } from "../page-paths.ts";
+import { useSession } from "../session.ts";
 
 export function HostsPage() {
   const catalog = useCatalog();
@@ -60,6 +63,8 @@ export function HostTable({ rows }: { rows: readonly HostRow[] }) {
   const titles = catalog.columns;
   const format = useFormat();
   const clusters = useSignal(site, (it) => it.clusters);
+  const { purpose } = useSession();
+  const refused = purpose === "admin" ? undefined : catalog.actions.forbidden[purpose];
   const clusterOf = (host: HostRow) => clusters.get(host.cluster)?.name ?? "";
   const hasDomains = rows.some((host) => host.failure_domain !== "");
   const status = (host: HostRow) => (
@@ -90,7 +95,22 @@ export function HostTable({ rows }: { rows: readonly HostRow[] }) {
         { title: titles.address, value: (host) => host.address, isSecondary: true },
         { title: catalog.duties, value: (host) => clusterRolesOf(host, catalog).join(", ") },
       ]}
-      notice={(host) => host.notice && <HostMessage message={host.notice} />}
+      actions={(host) => {
+        const action = host.status === "Maintenance" || host.status === "PreparingForMaintenance" ? "activate" : "maintenance";
+        return [
+          {
+            text: catalog.actions.host[action],
+            refused,
+            dialog: ({ close }) => <HostDialog row={host} dialogFor={action} close={close} />,
+          },
+        ];
+      }}
+      notice={(host) => (
+        <>
+          <ActionError about={`host/${host.id}`} />
+          {host.notice && <HostMessage message={host.notice} />}
+        </>
+      )}
     />
   );
 }
