@@ -58,6 +58,16 @@ BODIES: dict[str, list[dict[str, Any]]] = {
 # The items of these lists are compared too.
 LISTS = ["vms", "disks", "templates", "pools", "storage", "clusters", "data-centers", "networks", "security-groups"]
 
+# Wrong results of release 0.3 that were corrected: the user and request, the former outcome, and the present one.
+CORRECTIONS = [
+    # A tenant could not show a network that it could list.
+    (r"\w+-4@local: GET /v1/networks/front ", "denied", "permitted"),
+    # A tenant could read the security groups of others.
+    (r"admin-4@local: GET /v1/security-groups ", "db web", ""),
+    # This backup does not exist, which had another status than 404.
+    (r".* /v1/repositories/vault/backups/1(/restore)? .*", "permitted", "hidden"),
+]
+
 
 def quorate(line: str) -> str:
     done = subprocess.run(["quorate", *line.split()], capture_output=True, text=True, check=False)
@@ -111,6 +121,10 @@ def outcomes(pack: Path, tokens: dict[str, str]) -> dict[str, str]:
     return found
 
 
+def is_correction(key: str, before: str, after: str) -> bool:
+    return any(re.fullmatch(pattern, key) and (old, new) == (before, after) for pattern, old, new in CORRECTIONS)
+
+
 def main() -> None:
     step, pack = sys.argv[1], Path(sys.argv[2])
     if step == "record":
@@ -119,7 +133,11 @@ def main() -> None:
         return
     tokens, before = json.loads(RECORD.read_text())
     after = outcomes(pack, tokens)
-    changed = [f"FAIL {key}: was {was!r}, is {after[key]!r}" for key, was in before.items() if was != after[key]]
+    differences = [(key, was, after[key]) for key, was in before.items() if was != after[key]]
+    changed = [
+        f"FAIL {key}: was {was!r}, is {now!r}" for key, was, now in differences if not is_correction(key, was, now)
+    ]
+    print(f"{len(differences) - len(changed)} corrected results")
     denied = list(before.values()).count("denied")
     print(*changed, f"{len(tokens)} users, {len(before)} requests, {denied} denied, {len(changed)} changed", sep="\n")
     sys.exit(bool(changed) or not denied)
