@@ -10,10 +10,11 @@ import { useCatalog } from "../i18n/index.ts";
 import { vmPage } from "../page-paths.ts";
 import { projectActions } from "../projects/actions.tsx";
 import { useProjects } from "../projects/membership.ts";
-import { GRANTS, type ProjectView } from "../projects/projects.ts";
+import { GRANTS, type ProjectObject, projectPath, type ProjectView } from "../projects/projects.ts";
 import { PROJECTS_PAGE } from "../projects/selection.ts";
 import { bindingOf } from "../users.ts";
 import { AdminTable } from "../admin/admin-table.tsx";
+import { useServerList } from "../components/table/server-list.ts";
 
 export function ProjectPage({ name }: { name: string }) {
   const catalog = useCatalog();
@@ -82,11 +83,11 @@ function Objects({ project }: { project: ProjectView }) {
     <DataTable
       id="project-objects"
       label={texts.objects}
-      rows={project.objects}
+      rows={useServerList<ProjectObject>(`${projectPath(project)}/objects`)}
       keyOf={({ kind, id }) => `${kind}/${id}`}
       columns={[
-        { title: catalog.columns.name, value: (it) => it.name, href: (it) => it.kind === "vm" && vmPage(it.name) },
-        { title: texts.kind, value: (it) => texts.kinds[it.kind], filter: true },
+        { key: "name", title: catalog.columns.name, value: (it) => it.name, href: (it) => it.kind === "vm" && vmPage(it.name) },
+        { key: "kind", title: texts.kind, value: (it) => texts.kinds[it.kind], filter: Object.entries(texts.kinds) },
       ]}
     />
   );

@@ -8,14 +8,14 @@ import { useItem } from "../item.ts";
 import { useSignal } from "../signal.ts";
 import { type DialogBaseProps, RequestDialog } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
-import { projectPath, type ProjectView } from "./projects.ts";
+import { type ProjectObject, projectPath, type ProjectView } from "./projects.ts";
 
-type Kind = ProjectView["objects"][number]["kind"];
+type Kind = ProjectObject["kind"];
 
 /** VMs are in the stream of rows. */
 const LISTS: Record<Kind, string | null> = {
   vm: null,
-  disk: "/v1/disks?sort=name&limit=200",
+  disk: "/v1/disks",
   template: "/v1/templates",
   pool: "/v1/pools",
   network: "/v1/networks",
@@ -24,6 +24,8 @@ const LISTS: Record<Kind, string | null> = {
   backup_schedule: "/v1/backup-schedules",
 };
 const KINDS = Object.keys(LISTS) as Kind[];
+/** The filter finds the others. */
+const NAMES_READ = 500;
 
 export function AssignDialog({
   project,
@@ -35,11 +37,12 @@ export function AssignDialog({
   const [selected, setSelected] = useState<Partial<Record<Kind, string[]>>>({});
   const vms = useSignal(site, (it) => it.vms);
   const [query, setQuery] = useState("");
-  const search = kind === "disk" ? `&q=${encodeURIComponent(query)}` : "";
+  const search = `?sort=name&limit=${NAMES_READ}&q=${encodeURIComponent(query)}`;
   const list = isRelease ? null : LISTS[kind];
-  const listed = useItem<({ name: string } | { ip: string })[]>(list && list + search).value ?? [];
+  const listed = useItem<({ name: string } | { ip: string })[]>(list && (kind === "disk" ? list + search : list)).value ?? [];
   const names = kind === "vm" ? [...vms.values()].map(({ name }) => name) : listed.map((it) => ("ip" in it ? it.ip : it.name));
-  const owned = new Set(project.objects.filter((it) => it.kind === kind).map(({ name }) => name));
+  const ownedObjects = useItem<ProjectObject[]>(`${projectPath(project)}/objects${search}&filter=kind:${kind}`).value;
+  const owned = new Set(ownedObjects?.map(({ name }) => name));
   const objects = KINDS.flatMap((kind) => (selected[kind] ?? []).map((name) => ({ kind, name })));
   const [first, ...others] = objects;
   const path = `${projectPath(project)}/objects${isRelease ? "/release" : ""}`;
@@ -61,7 +64,7 @@ export function AssignDialog({
         value={selected[kind] ?? []}
         change={(names) => setSelected({ ...selected, [kind]: names })}
         means={texts.assignHelp}
-        {...(kind === "disk" && { search: setQuery })}
+        search={setQuery}
       />
       <p>{objects.map(({ kind, name }) => `${texts.kinds[kind]} ${name}`).join(", ")}</p>
     </RequestDialog>

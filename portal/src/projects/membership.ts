@@ -5,7 +5,7 @@ import type { Availability } from "../actions/actions.ts";
 import { useSeesSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { useItem } from "../item.ts";
-import { countObjects, type ProjectView, setVisibleProjects, visibleProjects } from "./projects.ts";
+import { PROJECT_LIST, type ProjectView, setVisibleProjects, visibleProjects } from "./projects.ts";
 import { selectedProject } from "./selection.ts";
 import { pointInTime } from "../point-in-time.ts";
 
@@ -13,7 +13,7 @@ export const useHasProjects = () => useSignal(visibleProjects, (it) => it.length
 
 /** Follows the list of projects, and updates the project selector with it. */
 export function useProjects() {
-  const projects = useItem<ProjectView[]>("/v1/projects", countObjects);
+  const projects = useItem<ProjectView[]>(PROJECT_LIST);
   useEffect(() => {
     if (projects.value && pointInTime === null) setVisibleProjects(projects.value);
   }, [projects.value]);
@@ -23,8 +23,7 @@ export function useProjects() {
 /** The name of the project that owns a VM. The ownership of a past state is not read. */
 export function useProjectOfVm(vm: string | undefined): string | undefined {
   const isRead = useHasProjects() && vm !== undefined && pointInTime === null;
-  const projects = useItem<ProjectView[]>(isRead ? "/v1/projects" : null, countObjects).value;
-  return projects?.find(({ objects }) => objects.some(({ kind, id }) => kind === "vm" && id === vm))?.name;
+  return useItem<ProjectView[]>(isRead ? `${PROJECT_LIST}&vm=${vm}` : null).value?.[0]?.name;
 }
 
 /** Whether the user can list disks, security groups, backups and events: of the site, or of their projects. */

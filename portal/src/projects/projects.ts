@@ -10,8 +10,10 @@ export const GRANTS = ["clusters", "domains", "networks", "repositories"] as con
 export type Grant = (typeof GRANTS)[number];
 
 export type ProjectView = Schema<"ProjectView">;
+export type ProjectObject = ProjectView["objects"][number];
 
-export const countObjects = (projects: ProjectView[]) => projects.reduce((sum, { objects }) => sum + objects.length, 0);
+/** Omits the objects, of which there can be 60,000. */
+export const PROJECT_LIST = "/v1/projects?objects=false";
 
 export const projectPath = ({ id }: ProjectView) => `/v1/projects/${id}`;
 
@@ -25,4 +27,4 @@ export function setVisibleProjects(projects: readonly ProjectView[]): void {
 }
 
 /** A failure keeps the previous list; the next connection of the stream reads it again. */
-export const loadProjects = () => item<ProjectView[]>("/v1/projects").then(setVisibleProjects, () => undefined);
+export const loadProjects = () => item<ProjectView[]>(PROJECT_LIST).then(setVisibleProjects, () => undefined);

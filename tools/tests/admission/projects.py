@@ -175,6 +175,10 @@ class Projects(unittest.TestCase):
             self.assertIn(word, self.apollo.call(f"GET {EVENTS}")[1])
         (project,) = self.apollo.items("projects")
         self.assertEqual(project["usage"]["vcpus"], len(self.apollo.items("vms")))
+        self.assertEqual(self.apollo.items("projects/apollo/objects"), project["objects"])
+        (owner,) = self.apollo.items(f"projects?objects=false&vm={self.apollo.items('vms')[0]['id']}")
+        self.assertEqual((owner["name"], owner["objects"]), ("apollo", []))
+        self.assertEqual(self.apollo.items("projects?vm=nosuch"), [])
         self.assertEqual((site().dir / "apollo.copy").read_bytes(), (site().dir / "apollo.raw").read_bytes())
         metric = 'quorate_project_quota{kind="limit",project="apollo",resource="vcpus"} 32'
         self.assertIn(metric, call(site().token, "GET /metrics")[1])
