@@ -3,6 +3,28 @@
 use crate::macros::*;
 
 operation! {
+    /// The backup coverage of the VMs, worst first.
+    BackupCoverageListOperation: GET "/v1/backup-coverage";
+    backup_coverage_list() -> List<VmBackupStatus>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: name, id, coverage, schedules, error, has_lost_disks,
+    /// live_restore, excluded_disks, last.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
+}
+operation! {
     /// The backup schedules.
     BackupSchedulesListOperation: GET "/v1/backup-schedules";
     backup_schedules_list() -> List<BackupScheduleView>;
@@ -35,6 +57,17 @@ operation! {
     at: &str,
 }
 operation! {
+    /// The backup status, with counts instead of lists.
+    BackupSummaryShowOperation: GET "/v1/backup-summary";
+    backup_summary_show() -> Item<BackupSummary>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
     /// The backups and repository maintenance in progress, after the latest ones that have ended.
     BackupTasksListOperation: GET "/v1/backup-tasks";
     backup_tasks_list() -> List<BackupTaskView>;
@@ -44,6 +77,16 @@ operation! {
     consistency: &str,
     /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
     at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: id, repository, status, host, detail, ordered.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// One backup task.
@@ -134,6 +177,17 @@ operation! {
     repositories_backups_list(path repository: &str) -> List<BackupView>;
     /// Only the backups of the VM with this id, or of all VMs that have or had this name.
     vm: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: at, id, vm, vm_id, consistency, schedule, size_bytes,
+    /// added_bytes, damaged.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// Deletes a backup. Later prunes free its space.
@@ -210,6 +264,17 @@ operation! {
     consistency: &str,
     /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
     at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: name, id, state, repository, rpo_minutes, error,
+    /// recovery_point.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// Keeps standby copies of VMs of another site, or changes their settings.

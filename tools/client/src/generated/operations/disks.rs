@@ -12,6 +12,17 @@ operation! {
     consistency: &str,
     /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
     at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: name, id, content, storage, status, bytes, shareable,
+    /// with_vm, vms, template, job.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// Creates an empty disk, a copy, or a disk for an upload. The response's `seq` is the job id.

@@ -19,6 +19,17 @@ operation! {
     consistency: &str,
     /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
     at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: name, address, status, cluster_name, failure_domain,
+    /// version, labels.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// Admits a machine that presents a join token, a signing request and its facts. Needs no other credentials.

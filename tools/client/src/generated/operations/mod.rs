@@ -18,6 +18,8 @@ mod people;
 pub use people::*;
 mod projects;
 pub use projects::*;
+mod reports;
+pub use reports::*;
 mod session;
 pub use session::*;
 mod site;

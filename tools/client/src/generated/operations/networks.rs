@@ -22,6 +22,16 @@ operation! {
     consistency: &str,
     /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
     at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: ip, network, vm, vm_name, host_name.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// Allocates a floating IP address. In the list, its `created_seq` is the `seq` of the response.
@@ -100,6 +110,16 @@ operation! {
     consistency: &str,
     /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
     at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: name, mtu.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// Creates an overlay or a physical network.
@@ -184,6 +204,16 @@ operation! {
     consistency: &str,
     /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
     at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: port, protocol, vm, vm_name, network, target_port.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// Forwards a port of every host to a guest on an overlay network.
@@ -205,6 +235,16 @@ operation! {
     consistency: &str,
     /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
     at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: name, nic_count.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// Creates a security group.

@@ -6,6 +6,10 @@ operation! {
     /// The projects that the caller has a role on, without the built-in ones of clusters.
     ProjectsListOperation: GET "/v1/projects";
     projects_list() -> List<ProjectView>;
+    /// `false` leaves `objects` empty, which can have tens of thousands of entries.
+    objects: bool,
+    /// Only the project that owns this VM, by name or id.
+    vm: &str,
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -38,6 +42,27 @@ operation! {
     /// Changes the name or the limits of a project, or what it may use.
     ProjectsChangeOperation: PATCH "/v1/projects/{project}" idempotency_key;
     projects_change(path project: &str, json body: &ProjectBody) -> WriteResponse;
+}
+operation! {
+    /// The objects that a project owns.
+    ProjectsObjectsListOperation: GET "/v1/projects/{project}/objects";
+    projects_objects_list(path project: &str) -> List<ProjectObjectView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: name, kind, id.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// Moves objects into a project.

@@ -118,6 +118,17 @@ operation! {
     data_centers_rename(path data_center: &str, json body: &DataCenterBody) -> WriteResponse;
 }
 operation! {
+    /// The alarms and load of all hosts, free storage, backup coverage and HA protection. The summary covers all
+    /// projects. It is cached for 2 s, and for about 30 s on the largest sites.
+    HealthSummaryOperation: GET "/v1/health";
+    health_summary() -> SiteHealth;
+}
+operation! {
+    /// The alarms and load of this host.
+    HealthLocalOperation: GET "/v1/health/local";
+    health_local() -> HostHealth;
+}
+operation! {
     /// This host becomes the first of a new site.
     InitOperation: POST "/v1/init";
     init(json body: &InitRequest) -> Membership;

@@ -13,6 +13,17 @@ operation! {
     consistency: &str,
     /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
     at: &str,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: started, id, kind, state, subject, vm, host, actor,
+    /// detail, ended.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
 }
 operation! {
     /// One task. To wait for it, poll until its state is neither `queued` nor `running`.

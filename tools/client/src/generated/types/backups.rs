@@ -130,6 +130,15 @@ object! {
     other_disks: required Vec<String>,
 }
 object! {
+    /// The backup status with counts instead of lists.
+    BackupSummary;
+    site: required SiteBackupStatus,
+    /// Worst first. A coverage that no VM has is omitted.
+    coverage: required Vec<CoverageCount>,
+    templates: required u64,
+    other_disks: required u64,
+}
+object! {
     BackupTaskView;
     id: required u64,
     repository: required String,
@@ -197,6 +206,11 @@ enumeration! {
     Stopped = "stopped",
     Frozen = "frozen",
     Crash = "crash",
+}
+object! {
+    CoverageCount;
+    coverage: required BackupCoverage,
+    vms: required u64,
 }
 object! {
     /// The condition on which a drill passes.

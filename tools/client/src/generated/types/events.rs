@@ -151,7 +151,7 @@ object! {
     /// For a running guest, the values that it was started with.
     vcpus: required u32,
     memory_mib: required u64,
-    /// IP addresses reported by the guest agent, without prefix lengths and link-local addresses.
+    /// The IP addresses that the site has assigned, then those that the guest agent reports, except link-local ones.
     addresses: required Vec<String>,
     guest_host_name: optional String,
     guest_os: optional String,

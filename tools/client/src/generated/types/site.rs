@@ -2,6 +2,16 @@
 
 use crate::macros::*;
 
+object! {
+    ActiveAlarm;
+    message: required Message,
+    /// The hosts that raise the alarm.
+    hosts: required Vec<HostId>,
+    /// When the first of them raised it, Unix time in ms.
+    since_ms: required u64,
+    /// That host had just started, so the cause may be older than `since_ms`.
+    may_be_older: required bool,
+}
 enumeration! {
     /// The rule of a group. A soft rule (`prefer-`) may be violated; a VM that would violate a hard rule does not
     /// start.
@@ -99,6 +109,15 @@ object! {
     problem: nullable String,
     /// The hosts that are up and have an interface in its subnet.
     eligible_hosts: required Vec<String>,
+}
+object! {
+    /// The number of VMs with each coverage of `/v1/backup-status`, and the number of schedules.
+    BackupCounts;
+    protected: required u64,
+    pending: required u64,
+    unscheduled: required u64,
+    overdue: required u64,
+    schedules: required u64,
 }
 object! {
     /// `POST /v1/clusters` and `PATCH /v1/clusters/{cluster}/settings`. Omitted fields are unchanged.
@@ -233,6 +252,31 @@ object! {
     hosts: required u64,
     /// The name of the host that is its storage pool manager.
     spm: optional_nullable String,
+}
+object! {
+    /// The sizes are `null` until a host has reported them.
+    DomainFreeSpace;
+    name: required String,
+    /// False for the local storage of one host.
+    shared: required bool,
+    total_bytes: nullable u64,
+    free_bytes: nullable u64,
+}
+object! {
+    HaCounts;
+    /// The highly available VMs that are assigned to a host.
+    vms: required u64,
+    /// Those that would restart after the loss of their host, if another host has the capacity.
+    protected: required u64,
+    /// Those for which no other host has the capacity.
+    without_capacity: required u64,
+}
+object! {
+    /// The part of the summary that only one host knows.
+    HostHealth;
+    alarms: required Vec<ActiveAlarm>,
+    /// `null` without two recent samples.
+    load: nullable HostLoad,
 }
 object! {
     /// `POST /v1/init`, Unix socket only: this host becomes the first of a new site.
@@ -376,6 +420,23 @@ object! {
     expires: required String,
     /// PEM: the server certificate, then its issuers.
     chain: required String,
+}
+object! {
+    SiteHealth;
+    /// When the summary was computed, Unix time in ms.
+    at: required u64,
+    /// The alarms of all hosts that responded. Equal alarms are listed once.
+    alarms: required Vec<ActiveAlarm>,
+    /// The hosts that did not respond, so that their alarms and load are unknown. Witnesses are not queried.
+    unchecked_hosts: required Vec<HostId>,
+    /// A host is absent if it has no two recent samples.
+    loads: required Vec<HostLoad>,
+    /// The active storage domains.
+    domains: required Vec<DomainFreeSpace>,
+    backups: required BackupCounts,
+    ha: required HaCounts,
+    /// The number of networks.
+    networks: required u64,
 }
 object! {
     /// `PATCH /v1/site`. Omitted fields are unchanged.

@@ -222,6 +222,18 @@ object! {
     EmptyResponse;
 }
 object! {
+    /// An event as one English sentence, whose wording may change. Sent with the header `Quorate-Describe: true`.
+    EventDescription;
+    /// The sentence, without control characters.
+    text: required String,
+    /// The same text, split at the names of objects.
+    parts: required Vec<SentencePart>,
+    /// Whether the event created its object or updated it. Null if that is unknown or does not apply.
+    is_new: nullable bool,
+    /// What a failed request tried to do, such as `start VM web1`.
+    action: optional String,
+}
+object! {
     /// One event of one batch.
     EventView;
     /// Pass this as `after` to resume after this event.
@@ -241,6 +253,7 @@ object! {
     data: by_kind EventData,
     /// The client address of a request that was authenticated with a token.
     address: optional String,
+    description: optional EventDescription,
     /// The request's idempotency key, chosen by the client or by the receiving host.
     request: optional String,
 }
@@ -813,6 +826,13 @@ object! {
     boot_order: optional_nullable Vec<String>,
     /// The images in the CD-ROM drives, from `CD1` on; an empty string for no medium.
     cdroms: optional_nullable Vec<String>,
+}
+object! {
+    /// A name in a sentence, or the text between two names.
+    SentencePart;
+    text: required String,
+    /// The object that had this name at the time of the event, such as `vm/<id>`.
+    entity: optional String,
 }
 /// Position of a batch in the log as users see it: previous plus one, from 1.
 pub type Seq = u64;
