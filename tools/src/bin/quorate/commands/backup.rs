@@ -158,7 +158,8 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         let why = "restore a copy with --as NAME, or replace its disk contents with --overwrite";
         return Err(Failure::OperationFailed(format!("VM {} exists; {why}", args.vm)));
     }
-    let (mut backup, notes) = backup_choice::choose(backups.items.clone(), existing.as_deref(), &args)?;
+    let candidates = backup_choice::candidates(context, &backups.items, existing.as_deref(), &args).await?;
+    let (mut backup, notes) = backup_choice::choose(candidates, existing.as_deref(), &args)?;
     if args.backup.is_none() {
         backup = backup_choice::newest(context, &backups.items, &backup, args.repository.clone()).await?;
     }

@@ -1,7 +1,9 @@
 //! Chooses the backup that `quorate backup restore` uses. A VM can have had several names, and a name can have belonged
 //! to several VMs: earlier ones, and those of other sites.
 
-use hostd_api::backup::{BackupView, NewestBackupQuery};
+use std::collections::BTreeSet;
+
+use hostd_api::backup::{BackupQuery, BackupView, NewestBackupQuery};
 use hostd_api::display::{moment, printable};
 use statemachine::names;
 
@@ -9,6 +11,29 @@ use super::Context;
 use crate::args::BackupRestoreArgs;
 use crate::exit::Failure;
 use crate::output;
+
+/// Prefers the VMs that have a backup in the selected project, because another project may have reused the name.
+pub async fn candidates(
+    context: &Context,
+    listed: &[BackupView],
+    existing: Option<&str>,
+    args: &BackupRestoreArgs,
+) -> Result<Vec<BackupView>, Failure> {
+    let mut of_project = BTreeSet::new();
+    if context.project.is_some() && args.backup.is_none() && listed.iter().any(|it| it.vm_id != listed[0].vm_id) {
+        let query = BackupQuery { vm: Some(args.vm.clone()) };
+        for repository in listed.iter().map(|it| &it.repository).collect::<BTreeSet<_>>() {
+            of_project.extend(context.client.backups(repository, &query).await?.items.into_iter().map(|it| it.vm_id));
+        }
+    }
+    Ok(prefer_vms(listed, &of_project, existing.filter(|_| args.overwrite)))
+}
+
+/// The VM that is `overwritten` keeps its own backups, which may predate its move into the project.
+fn prefer_vms(listed: &[BackupView], vms: &BTreeSet<String>, overwritten: Option<&str>) -> Vec<BackupView> {
+    let is_kept = |id: &str| vms.is_empty() || vms.contains(id) || overwritten == Some(id);
+    listed.iter().filter(|it| is_kept(&it.vm_id)).cloned().collect()
+}
 
 /// `backups` are those of all VMs that had the name, oldest first. `existing` is the id of the VM that has it now.
 /// Returns warnings too. Without `--backup`, the result is the VM's last backup by time, which [`newest`] must confirm.
@@ -103,7 +128,7 @@ mod tests {
     use crate::args::{BackupCommand, Cli, Command};
 
     /// VM 1 was `web` and then `old`. VM 2 was `web` later, and VM 1 has the newest backup.
-    fn chosen(line: &str, existing: Option<&str>) -> Result<(String, usize), String> {
+    fn backups() -> Vec<BackupView> {
         let backup = |(second, (id, vm, vm_id)): (i64, (&str, &str, &str))| BackupView {
             id: id.to_owned(),
             repository: String::new(),
@@ -118,11 +143,26 @@ mod tests {
             damaged: false,
         };
         let all = [("a0", "first", "1"), ("a1", "web", "1"), ("b2", "web", "2"), ("a3", "old", "1")];
+        (0..).zip(all).map(backup).collect()
+    }
+
+    fn chosen(line: &str, existing: Option<&str>) -> Result<(String, usize), String> {
         let cli = Cli::parse_from(format!("quorate backup restore {line}").split(' '));
         let Command::Backup(BackupCommand::Restore(args)) = cli.command else { panic!("{line}") };
         let is_listed = |it: &BackupView| args.vm == "web" || it.vm_id == "1";
-        let result = choose((0..).zip(all).map(backup).filter(is_listed).collect(), existing, &args);
+        let result = choose(backups().into_iter().filter(is_listed).collect(), existing, &args);
         result.map(|(backup, warnings)| (backup.id, warnings.len())).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_name_that_another_project_reused_means_the_vm_of_the_selected_project() {
+        let ids = |vms: &BTreeSet<String>, overwritten: Option<&str>| -> Vec<String> {
+            prefer_vms(&backups(), vms, overwritten).into_iter().map(|it| it.id).collect()
+        };
+        let of_project = BTreeSet::from(["1".to_owned()]);
+        assert_eq!(ids(&of_project, None), ["a0", "a1", "a3"]);
+        assert_eq!(ids(&of_project, Some("2")), ["a0", "a1", "b2", "a3"]);
+        assert_eq!(ids(&BTreeSet::new(), None), ["a0", "a1", "b2", "a3"]);
     }
 
     #[test]
