@@ -48,6 +48,19 @@ impl Names {
             false => format!("{role}{}", named.strip_prefix("host/").unwrap_or(named)),
         }
     }
+
+    /// Records the name from an event that creates or renames an entity.
+    fn learn_from(&mut self, event: &EventView) {
+        let name = match event.kind.as_str() {
+            "SiteInitialised" | "DataCenterCreated" | "DataCenterChanged" | "ClusterCreated" | "ClusterChanged"
+            | "VmDefined" | "VmRenamed" => event.data.get("name"),
+            "HostJoined" => event.data.get("candidate").and_then(|candidate| candidate.get("name")),
+            _ => None,
+        };
+        if let (Some(Value::String(name)), Some(entity)) = (name, event.entities.first()) {
+            self.learn(entity.clone(), name);
+        }
+    }
 }
 
 /// Formats the items of an event stream.
@@ -83,15 +96,15 @@ impl EventLines {
     pub fn described_event(&mut self, event: &EventView, sentence: Option<&str>) -> Result<String, Failure> {
         match self.format {
             Format::Table => {
-                if let Some(name) = event.data["candidate"]["name"].as_str() {
-                    self.names.learn(format!("host/{}", event.data["host"]), name);
-                }
+                self.names.learn_from(event);
                 let sentence = sentence.map(str::to_owned).unwrap_or_else(|| {
                     self.history.record(event);
                     EventDescription::of(event, &self.history).text
                 });
                 let actor = self.names.actor(&event.actor);
-                Ok(self.with_header(line(&event.seq.to_string(), &moment(event.at), &event.kind, &actor, &sentence)))
+                let entities = event.entities.iter().map(|entity| self.names.of(entity)).collect::<Vec<_>>().join(",");
+                let line = line(&event.seq.to_string(), &moment(event.at), &event.kind, &entities, &actor, &sentence);
+                Ok(self.with_header(line))
             }
             format => record(format, event),
         }
@@ -103,7 +116,8 @@ impl EventLines {
         }
         match self.format {
             Format::Table => {
-                let line = line(&item.seq.to_string(), "state", &item.kind, "-", &state_sentence(item));
+                let entity = self.names.of(&item.entity);
+                let line = line(&item.seq.to_string(), "state", &item.kind, entity, "-", &state_sentence(item));
                 Ok(self.with_header(line))
             }
             format => record(format, item),
@@ -112,7 +126,7 @@ impl EventLines {
 
     fn with_header(&mut self, text: String) -> String {
         match std::mem::take(&mut self.header_due) {
-            true => line("SEQ", "TIME", "KIND", "ACTOR", "WHAT") + &text,
+            true => line("SEQ", "TIME", "KIND", "ABOUT", "ACTOR", "WHAT") + &text,
             false => text,
         }
     }
@@ -130,8 +144,11 @@ fn state_sentence(item: &StateItem) -> String {
     }
 }
 
-fn line(seq: &str, at: &str, kind: &str, actor: &str, what: &str) -> String {
-    let line = format!("{seq:<7} {at:<19} {kind:<24} {actor:<16} {what}");
+fn line(seq: &str, at: &str, kind: &str, entities: &str, actor: &str, what: &str) -> String {
+    let line = match super::table::shows_internals() {
+        true => format!("{seq:<7} {at:<19} {kind:<22} {entities:<24} {actor:<14} {what}"),
+        false => format!("{seq:<7} {at:<19} {actor:<16} {what}"),
+    };
     format!("{}\n", printable(line.trim_end()))
 }
 

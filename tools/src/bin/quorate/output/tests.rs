@@ -136,7 +136,7 @@ fn event_line_uses_names_from_earlier_events() {
     let vm = "vm/00000000-0000-0000-0000-000000000001";
     lines.event(&event("VmDefined", vm, json!({"vm": &vm[3..], "name": "web1"}))).unwrap();
     let line = lines.event(&event("VmDesiredChanged", vm, json!({"vm": &vm[3..], "desired": "Running"}))).unwrap();
-    assert!(line.ends_with("Start of VM web1 requested\n"), "{line}");
+    assert!(line.contains(" vm/web1 ") && line.ends_with("Start of VM web1 requested\n"), "{line}");
     assert!(!line.contains(&vm[3..]), "{line}");
 }
 
