@@ -458,7 +458,7 @@ test("inventory: a cluster is created, gets a host, a VM, policies and a quota t
     ["hosts", "n2"],
     ["vms", "guest"],
   ] as const) {
-    await page.goto(`${first.url}/${path}/${name}`);
+    await page.goto(`${first.url}/${path}/${name}/events`);
     await chooseAction(page, name, "Move to cluster…");
     await dialog.getByRole("combobox").selectOption("lab");
     await submitDialog(page);

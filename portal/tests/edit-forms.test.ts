@@ -21,13 +21,16 @@ const named = (command: string, name: string) => admin.json<Row[]>(command).find
 const specOf = (vm: string) => admin.json<VmDetails>(`vm show ${vm}`).spec;
 const disk = (vm: string, id: string) => `--disk id=${id},path=/srv/${vm}-${id}`;
 
-test("a site without VMs links to the form and to Storage", async () => {
-  for (const path of ["/", "/vms"]) {
+test("a site without VMs links to the first steps", async () => {
+  for (const [path, selector, expected] of [
+    ["/", ".next-steps", ["/hosts", "/storage", "/networks", "/new-vm", "/backups/schedules"]],
+    ["/vms", ".empty", ["/new-vm", "/images"]],
+  ] as const) {
     await admin.open(path);
-    const empty = admin.page.locator(".empty");
+    const empty = admin.page.locator(selector);
     await empty.waitFor();
     const links = await empty.getByRole("link").evaluateAll((all) => all.map((link) => link.getAttribute("href")));
-    assert.deepEqual(links, ["/new-vm", "/images"]);
+    assert.deepEqual(links, expected);
     assert.doesNotMatch(await empty.innerText(), /quorate|root/);
   }
   await admin.inspectPage("no VMs");
