@@ -271,7 +271,7 @@ test("a fence device is created, tested, edited and deleted, and switches the ho
   await admin.submit();
   assert.deepEqual(devices(), []);
   await admin.choose("n2", "Power on");
-  await admin.expectError(null, /no fence device; add one$/);
+  await admin.expectError(null, /no fence device$/);
   await admin.dismiss("Cancel");
   await admin.choose("n2", "Delete");
   await admin.submit();
