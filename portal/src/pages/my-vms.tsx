@@ -99,6 +99,7 @@ function Disks({ vm }: { vm: string }) {
   const [changedDrive, setChangedDrive] = useState<number | null>(null);
   if (!view) return null;
   const { disks, cdroms = [] } = view.spec;
+  if (disks.length + cdroms.length === 0) return null;
   return (
     <ul>
       {disks.map(({ id, path }) => (
