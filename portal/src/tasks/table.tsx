@@ -54,7 +54,11 @@ export function TaskTable(table: Pick<DataTableProps<Task>, "rows" | "toolbar" |
           cell: (it) => it.started && it.ended && texts.durationOf(durationOf(it) ?? 0),
           noWrap: true,
         },
-        { title: catalog.users.user, value: (it) => it.actor, cell: (it) => it.actor && formatter.actor(it.actor) },
+        {
+          title: catalog.users.user,
+          value: (it) => it.actor,
+          cell: (it) => it.actor && <span className="actor">{formatter.actor(it.actor)}</span>,
+        },
       ]}
       actions={(task) => [
         isActive(task) && {
