@@ -50,7 +50,7 @@ nothing can be restored after the site is lost. To rebuild the site, save this s
 
 To restore single VMs on another site:
 
-  quorate repository import ${shellQuote(name)} ${options} --key-file SHEET_FILE
+  quorate backup repository import ${shellQuote(name)} ${options} --key-file SHEET_FILE
   quorate backup list
   quorate backup restore VM
 
