@@ -4,19 +4,23 @@
 //! The mix is 100 power cycles (start, report up, stop, report exit) and 100 renames for every 4 edits, deletions and
 //! creations. Each figure is the fastest of several rounds.
 //!
-//! `cargo run --release -p statemachine --example commit_cost`
+//! `cargo run --release -p statemachine --example commit_cost [projects]`
+//!
+//! With `projects`, the VMs belong to 100 projects with quotas.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use statemachine::command::{
-    Actor, HostCandidate, HostFacts, NetworkSettings, ReportId, Request, StorageCommand, VmChange, VmSpecChange,
+    Actor, HostCandidate, HostFacts, NetworkSettings, ProjectChange, ProjectCommand, QuotaChange, ReportId, Request,
+    StorageCommand, VmChange, VmSpecChange,
 };
 use statemachine::decide::FEATURE_LEVEL;
-use statemachine::event::{AddressAssigned, DiskDefined, VmDefined, VolumeDefined};
+use statemachine::event::{AddressAssigned, DiskDefined, OwnerChanged, VmDefined, VolumeDefined};
 use statemachine::evolve::{At, evolve};
 use statemachine::fold::Decision;
+use statemachine::project::OwnedObject;
 use statemachine::state::{
     Capacity, Disk, ExitReason, Fingerprint, GuestStatus, Nic, RunStrategy, StopMode, TokenPurpose, VmSpec,
 };
@@ -28,6 +32,7 @@ use uuid::Uuid;
 
 const VMS: u32 = 20_000;
 const HOSTS: u8 = 20;
+const PROJECTS: u32 = 100;
 const ROUNDS: usize = 15;
 const ROOT: Actor = Actor::Root(HostId(1));
 const BOOT: BootId = BootId(Uuid::from_u128(1));
@@ -56,16 +61,25 @@ const MIX: [(&str, u32, CommandFor); 8] = [
         Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } }
     }),
     ("delete", 4, |_, vm| Command::VmDelete { vm }),
-    ("create", 4, |_, vm| Command::VmDefine {
-        name: format!("new-{vm}"),
-        cluster: None,
-        spec: spec(Vec::new()),
-        run_strategy: RunStrategy::Manual,
+    ("create", 4, |fold, vm| {
+        let define = Command::VmDefine {
+            name: format!("new-{vm}"),
+            cluster: None,
+            spec: spec(Vec::new()),
+            run_strategy: RunStrategy::Manual,
+        };
+        match fold.state.project_by_name("project0") {
+            Some(project) => define.in_project(project),
+            None => define,
+        }
     }),
 ];
 
 fn main() {
-    let site = site();
+    let mut site = site();
+    if std::env::args().any(|argument| argument == "projects") {
+        (0..PROJECTS).for_each(|number| add_project(&mut site, number));
+    }
     let mut fastest_ns = BTreeMap::new();
     for _ in 0..ROUNDS {
         let mut fold = site.clone();
@@ -160,6 +174,23 @@ fn site() -> Fold {
     let at = At { seq: fold.head.seq, at_ms: fold.stamp.at_ms };
     (0..VMS).flat_map(vm_events).for_each(|event| evolve(&mut fold.state, &event, at));
     fold
+}
+
+fn add_project(fold: &mut Fold, number: u32) {
+    let name = format!("project{number}");
+    let change = ProjectChange {
+        clusters: Some([ClusterId(1)].into()),
+        domains: Some([DOMAIN].into()),
+        networks: Some(["lan".to_owned()].into()),
+        quota: QuotaChange { vcpus: Some(Some(VMS.into())), ..QuotaChange::default() },
+        ..ProjectChange::default()
+    };
+    commit(fold, ProjectCommand::Create { name: name.clone(), change }.into());
+    let (to, at) = (fold.state.project_by_name(&name), At { seq: fold.head.seq, at_ms: fold.stamp.at_ms });
+    let ids = (number..VMS).step_by(PROJECTS as usize).map(id);
+    for object in ids.flat_map(|id| [OwnedObject::Vm(VmId(id)), OwnedObject::Disk(DiskId(id))]) {
+        evolve(&mut fold.state, &OwnerChanged { object, from: None, to }.into(), at);
+    }
 }
 
 fn vm_events(number: u32) -> [Event; 4] {
