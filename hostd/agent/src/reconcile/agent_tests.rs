@@ -314,6 +314,22 @@ async fn the_files_of_a_deleted_vm_are_removed_even_if_hostd_was_down() {
     assert_eq!(exist(vms[0]), [true; 2]);
 }
 
+#[tokio::test]
+async fn an_empty_marks_directory_is_removed_after_a_reboot() {
+    let mut host = Host::new().await;
+    let [interrupted, finished, next] =
+        ["interrupted", "finished", "next"].map(|name| host.site.define(name, host.spec(ReleaseClass::Operator)));
+    host.stop_hostd().await;
+    let dir = host.dir.path().join("marks");
+    let marks = super::marks::EpochMarks::at(&dir);
+    marks.prepare(interrupted).unwrap();
+    marks.burn(finished, Epoch(1)).unwrap();
+    host.start_hostd().await;
+    let epoch = host.site.start(next, host.id());
+    host.until_up(next, epoch).await;
+    assert_eq!([interrupted, finished].map(|vm| dir.join(vm.to_string()).exists()), [false, true]);
+}
+
 /// R1 on one host: whenever hostd dies, no epoch and no VM has two processes.
 #[tokio::test]
 async fn hostd_may_die_at_any_moment_of_a_start() {

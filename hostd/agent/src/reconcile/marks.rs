@@ -101,6 +101,15 @@ impl EpochMarks {
         }
     }
 
+    /// Removes the empty directories that a power loss during a start leaves. The VMMs of `in_use` may still need theirs.
+    pub(super) fn remove_empty(&self, in_use: impl Fn(VmId) -> bool) -> Result<(), MarkError> {
+        for vm in names::<VmId>(&self.dir)?.into_iter().filter(|vm| !in_use(*vm)) {
+            // This fails for a directory with marks.
+            let _ = fs::remove_dir(self.dir.join(vm.to_string()));
+        }
+        Ok(())
+    }
+
     /// Marks an epoch as used. Durable when this returns.
     pub fn burn(&self, vm: VmId, epoch: Epoch) -> Result<(), MarkError> {
         self.prepare(vm)?;

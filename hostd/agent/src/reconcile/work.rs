@@ -177,6 +177,7 @@ impl Processes for Launcher {
         let task = blocking(move || -> Result<Discovered, AgentError> {
             let marked = launcher.marks.load()?;
             let vms = RunDir::list(&launcher.vms_dir)?;
+            launcher.marks.remove_empty(|vm| vms.contains(&vm))?;
             let found = vms.into_iter().map(|vm| (vm, adopt::inspect(&launcher, vm))).collect();
             let suspended = launcher.suspended.look().map_err(AgentError::Suspended)?;
             Ok(Discovered { marked, suspended, found })
