@@ -15,6 +15,9 @@ const LIMIT_MAX: usize = 1000;
 const TERMS_MAX: usize = 32;
 /// A shorter word would match ids by chance.
 const ID_PREFIX_MIN: usize = 8;
+/// Their values are keywords, which some views capitalize. Names that differ in case are different objects.
+const KEYWORD_FIELDS: [&str; 8] =
+    ["consistency", "content", "coverage", "kind", "protocol", "scope", "state", "status"];
 
 pub(super) struct Paging<T> {
     /// Without any parameter, the response is the whole list without a total.
@@ -36,6 +39,7 @@ struct Condition<T> {
     get: Getter<T>,
     values: Vec<String>,
     is_negated: bool,
+    ignores_case: bool,
 }
 
 impl<T: Pageable> Paging<T> {
@@ -109,12 +113,21 @@ impl<T: Pageable> Condition<T> {
             return Err(invalid(format!("the filter {term:?} is not of the form FIELD:VALUE")));
         };
         let values = values.split('|').map(str::to_owned).collect();
-        Ok(Condition { get: field::<T>(name)?, values, is_negated: term.starts_with('!') })
+        Ok(Condition {
+            get: field::<T>(name)?,
+            values,
+            is_negated: term.starts_with('!'),
+            ignores_case: KEYWORD_FIELDS.contains(&name),
+        })
     }
 
     fn matches(&self, item: &T) -> bool {
         let actual = (self.get)(item);
-        self.values.iter().any(|expected| equals(&actual, expected)) != self.is_negated
+        let is_equal = |expected: &String| match &actual {
+            Value::String(keyword) if self.ignores_case => keyword.eq_ignore_ascii_case(expected),
+            _ => equals(&actual, expected),
+        };
+        self.values.iter().any(is_equal) != self.is_negated
     }
 }
 

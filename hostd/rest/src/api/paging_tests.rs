@@ -8,6 +8,7 @@ impl Pageable for u32 {
         ("bytes", |it| json!(it % 3 * 5)),
         ("vms", |it| if *it < 3 { json!(["db", "web"]) } else { json!([]) }),
         ("template", |it| json!((*it == 4).then_some("base"))),
+        ("status", |it| json!(if *it == 6 { "Locked" } else { "Ok" })),
     ];
 }
 
@@ -28,6 +29,8 @@ fn a_page_is_filtered_then_sorted_then_cut() {
         ("sort=-template,-vms&limit=4", vec![4, 1, 2, 3], 12),
         ("filter=vms:web", vec![2, 1], 2),
         ("filter=vms:,template:&filter=!bytes:0|10&limit=1", vec![10], 2),
+        ("filter=status:locked", vec![6], 1),
+        ("filter=template:BASE", vec![], 0),
         ("q=dISK-1 WEB", vec![1], 1),
         ("q=7", vec![7], 1),
         ("q=00000005", vec![5], 1),
