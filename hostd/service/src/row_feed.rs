@@ -20,8 +20,13 @@ use crate::rows::{LatestRows, RowSubscription, batch_times, waits};
 
 /// Changes within this interval are sent together. The first change after an idle period is sent immediately.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(100);
+/// Each update is written to every subscriber, so many subscribers get fewer updates.
+const COALESCE_INTERVAL_PER_SUBSCRIBER: Duration = Duration::from_millis(20);
+const COALESCE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// Alarms are polled, because they depend on time and on host-local state.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A poll scans every VM.
+const POLL_INTERVAL_PER_VM: Duration = Duration::from_micros(500);
 /// How long the first subscriber waits for the times at which VMs entered their status. Times that arrive later make the
 /// stream send every row again.
 const TIMES_TIMEOUT: Duration = Duration::from_millis(200);
@@ -110,6 +115,7 @@ struct RowFeed {
     latest: Arc<watch::Sender<LatestRows>>,
     polled: PolledRowInputs,
     polled_at: Instant,
+    next_update_at: Instant,
     waits: watch::Receiver<BTreeMap<VmId, Message>>,
     known: Arc<Fold>,
     times: StatusChangeTimes,
@@ -134,6 +140,7 @@ impl RowFeed {
             latest,
             polled,
             polled_at: Instant::now(),
+            next_update_at: Instant::now(),
             waits: waits.clone(),
             known,
             times,
@@ -153,7 +160,11 @@ impl RowFeed {
             self.stop.cancel();
             return Ok(Pass::Done);
         };
-        if self.polled_at.elapsed() >= POLL_INTERVAL {
+        if Instant::now() < self.next_update_at {
+            return Ok(Pass::Again(Duration::ZERO));
+        }
+        let poll_interval = POLL_INTERVAL.max(POLL_INTERVAL_PER_VM * self.known.state.vms.len() as u32);
+        if self.polled_at.elapsed() >= poll_interval {
             (self.polled, self.polled_at) = (PolledRowInputs::at(&host), Instant::now());
         }
         let past_times = self.past_times.borrow_and_update();
@@ -167,7 +178,9 @@ impl RowFeed {
         let scene = scene(&host, now, &self.polled, &self.waits.borrow(), self.times.clone());
         if self.latest.send_if_modified(|latest| latest.go_on(scene)) {
             host.member.metrics.rows_changes.inc();
+            let interval = COALESCE_INTERVAL_PER_SUBSCRIBER * self.latest.receiver_count() as u32;
+            self.next_update_at = Instant::now() + interval.min(COALESCE_INTERVAL_MAX);
         }
-        Ok(Pass::Again(POLL_INTERVAL.saturating_sub(self.polled_at.elapsed())))
+        Ok(Pass::Again(poll_interval.saturating_sub(self.polled_at.elapsed())))
     }
 }
