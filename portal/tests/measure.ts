@@ -1,25 +1,16 @@
 // measure PROGRAMS VMS TABS HOSTS: benchmarks a large site, with two disks for each VM, in a browser. Prints the cost of the first page
 // load, the search latencies, the time to open each list, and the effect of many open tabs on commit latency.
 
-import { mkdirSync, rmSync } from "node:fs";
-import type { RequestOptions } from "node:https";
-import { join } from "node:path";
-import { setTimeout as delay } from "node:timers/promises";
 import type { Page, Request } from "playwright-core";
 import { launch, visit } from "./browser.ts";
+import { bearer, populate, post, totalOf } from "./large-site.ts";
 import { Site } from "./site.ts";
 
 const VMS = Number(process.argv[2] ?? 20_000);
 const TABS = Number(process.argv[3] ?? 50);
 const HOSTS = Number(process.argv[4] ?? 500);
-/** The voters and their replacements. One machine cannot run the other hosts, so they join and are then stopped. */
-const HOSTS_UP = 7;
-const CLIENTS = 8;
 /** Longer than the interval at which an open page reads a long list again. */
 const COMMITS_MS = 30_000;
-/** Fewer than the jobs that a site accepts at a time. */
-const DISKS_PER_BATCH = 100;
-const JOB_POLL_MS = 100;
 const ROUNDS = 9;
 const SETTLE_MS = 1_000;
 const SEARCHES = ["name=machine-1* and status=down and tag=prod", "name=*", "memory>1GiB or host=n1", "not name=*7*", "19999"];
@@ -36,41 +27,11 @@ const LISTS = [
   ...["/tasks", "/events", "/people", "/projects"],
 ];
 
-const site = await Site.create();
+const site = await Site.create([], { single: true });
 const browser = await launch();
 try {
   const token = site.first.quorate("token", "create", "--purpose", "admin").trim();
-  await createDisks(token);
-  let joined = site.hosts.length;
-  const joinUpTo = async (last: number) => {
-    while (joined < last) {
-      const number = (joined += 1);
-      const host = await site.add(`n${number}`);
-      await host.quorateAsync("join", (await site.first.quorateAsync("token", "create")).trim());
-      if (number > HOSTS_UP) {
-        await host.stop();
-        rmSync(join(site.dir, host.name), { recursive: true });
-      }
-      if (number % 100 === 0) console.log(`${number} hosts`);
-    }
-  };
-  await joinUpTo(Math.min(HOSTS, HOSTS_UP));
-  await Promise.all(Array.from({ length: CLIENTS }, () => joinUpTo(HOSTS)));
-  const create = (number: number) => {
-    const disks = ["root", "data"].map((id, index) => ({ id, path: `disk:disk-${2 * number - index}` }));
-    return post("/v1/vms", token, { name: `machine-${number}`, spec: { kernel: site.image("kernel"), vcpus: 2, memory_mib: 2048, disks } });
-  };
-  let next = 0;
-  await Promise.all(
-    Array.from({ length: CLIENTS }, async () => {
-      while (next < VMS) {
-        const number = (next += 1);
-        await create(number);
-        if (number % 10 === 0) await post(`/v1/vms/machine-${number}/metadata`, token, { add_tags: ["prod"] }, "PATCH");
-      }
-    }),
-  );
-  console.log(`${VMS} VMs`);
+  await populate(site, token, VMS, HOSTS);
 
   const signIn = async () => {
     const { page, context } = await visit(browser);
@@ -84,7 +45,7 @@ try {
     console.log(`API search "${search}", ${items.length} matches: ${times}`);
   }
   for (const query of API_PAGES) {
-    console.log(`API page ${query}: ${await repeat(() => timed(() => totalOf(`/v1/${query}&limit=50`, token)))}`);
+    console.log(`API page ${query}: ${await repeat(() => timed(() => totalOf(site, `/v1/${query}&limit=50`, token)))}`);
   }
 
   const open = async (page: Page) => {
@@ -138,24 +99,6 @@ try {
   await site.close();
 }
 
-async function createDisks(token: string): Promise<void> {
-  const path = join(site.dir, "data");
-  mkdirSync(path);
-  await post("/v1/storage", token, { name: "data", place: { shared: { path } } });
-  for (let number = 1; number <= 2 * VMS; number += 1) {
-    await post("/v1/disks", token, { name: `disk-${number}`, storage: "data", bytes: 2 ** 20, allocation: "sparse" });
-    if (number % DISKS_PER_BATCH !== 0 && number < 2 * VMS) continue;
-    while ((await totalOf("/v1/disks?filter=status:Locked&limit=0&consistency=linearizable", token)) > 0) await delay(JOB_POLL_MS);
-    if (number % (50 * DISKS_PER_BATCH) === 0) console.log(`${number} disks`);
-  }
-}
-
-async function totalOf(path: string, token: string): Promise<number> {
-  const { total, detail } = (await site.first.request("GET", path, {}, bearer(token))) as unknown as { total?: number; detail?: string };
-  if (total === undefined) throw new Error(`${path}: ${detail}`);
-  return total;
-}
-
 /** Loads a page, and waits until it has painted its heading and every response that it has requested, except streams. */
 async function openList(page: Page, path: string): Promise<void> {
   const pending = new Set<Request>();
@@ -176,7 +119,7 @@ async function commits(token: string): Promise<number[]> {
   const end = performance.now() + COMMITS_MS;
   for (let commit = 0; performance.now() < end; commit += 1) {
     const started = performance.now();
-    await post("/v1/vms/machine-1", token, { spec: { vcpus: 1 + (commit % 4) } }, "PATCH");
+    await post(site, "/v1/vms/machine-1", token, { spec: { vcpus: 1 + (commit % 4) } }, "PATCH");
     latencies.push(performance.now() - started);
   }
   latencies.sort((a, b) => a - b);
@@ -195,10 +138,6 @@ function painted(page: Page, href: string): Promise<void> {
   );
 }
 
-function bearer(token: string): RequestOptions {
-  return { headers: { authorization: `Bearer ${token}` } };
-}
-
 async function timed(action: () => Promise<unknown>): Promise<number> {
   const started = performance.now();
   await action();
@@ -211,11 +150,6 @@ async function repeat(measure: () => Promise<number>): Promise<string> {
   for (let round = 0; round < ROUNDS; round += 1) times.push(await measure());
   times.sort((a, b) => a - b);
   return `${ms(times[ROUNDS >> 1] ?? 0)} (${ms(Math.min(...times))} to ${ms(Math.max(...times))})`;
-}
-
-async function post(path: string, token: string, body: object, method = "POST"): Promise<void> {
-  const { detail } = await site.first.request(method, path, body, bearer(token));
-  if (detail !== undefined) throw new Error(`${path}: ${detail}`);
 }
 
 async function bytesOf(page: Page): Promise<() => number> {
