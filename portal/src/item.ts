@@ -3,6 +3,7 @@
 import { useEffect, useState } from "react";
 import { isTransient, item, lastWriteSeq } from "./api.ts";
 import { withPointInTime } from "./point-in-time.ts";
+import { waitForRefresh } from "./refresh.ts";
 import { isReadable, streamState, site } from "./stream.ts";
 
 interface Reading<T> {
@@ -15,12 +16,7 @@ interface Reading<T> {
 
 const LOADING = { value: null, isLoaded: false, error: null };
 
-/** The minimum interval between reads on a busy site. */
-const READ_INTERVAL_MS = 1_000;
-/** Long lists are read less often: every 10 s for 20,000 disks. */
-const DELAY_PER_ENTRY_MS = 0.5;
-
-const lengthOf = (value: unknown) => (Array.isArray(value) ? value.length : 0);
+const lengthOf = (value: unknown) => (Array.isArray(value) ? value.length : null);
 
 /**
  * Without a `path` nothing is read. `countEntries` is for an item that contains a long list, and `load` for a response
@@ -28,21 +24,24 @@ const lengthOf = (value: unknown) => (Array.isArray(value) ? value.length : 0);
  */
 export function useItem<T>(
   path: string | null,
-  countEntries: (value: T) => number = lengthOf,
+  countEntries: (value: T) => number | null = lengthOf,
   load: (path: string, signal: AbortSignal) => Promise<T> = item,
 ): Reading<T> {
   const [reading, setReading] = useState<Reading<T>>({ path, ...LOADING });
   useEffect(() => {
     if (path === null) return undefined;
     const stop = new AbortController();
-    let [seen, isWaiting, rest] = [-1, false, READ_INTERVAL_MS];
+    let [seen, isWaiting] = [-1, false];
     const read = () => {
       const seq = Math.max(site.value.seq, lastWriteSeq.value);
       if (isWaiting || seq === seen || !isReadable(streamState.value)) return;
       [seen, isWaiting] = [seq, true];
-      load(withPointInTime(path), stop.signal)
+      let scannedEntries = 0;
+      void load(withPointInTime(path), stop.signal)
         .then((value) => {
-          rest = Math.max(READ_INTERVAL_MS, countEntries(value) * DELAY_PER_ENTRY_MS);
+          const entries = countEntries(value);
+          // Even a short list is a selection or a count of the VMs or their disks.
+          if (entries !== null) scannedEntries = entries + site.value.vms.size;
           setReading({ path, value, isLoaded: true, error: null });
         })
         .catch((error: unknown) => {
@@ -50,16 +49,11 @@ export function useItem<T>(
           if (isTransient(error)) seen = -1;
           if (!stop.signal.aborted) setReading((before) => ({ ...(before.path === path ? before : LOADING), path, error: error as Error }));
         })
-        .finally(() => pause(rest));
-    };
-    // The user's own write ends the pause of a long list early.
-    const pause = (remainingMs: number) => {
-      setTimeout(() => {
-        if (stop.signal.aborted) return;
-        isWaiting = remainingMs > READ_INTERVAL_MS && lastWriteSeq.value <= seen;
-        if (isWaiting) pause(remainingMs - READ_INTERVAL_MS);
-        else read();
-      }, READ_INTERVAL_MS);
+        .then(async () => {
+          await waitForRefresh(scannedEntries, stop.signal);
+          isWaiting = false;
+          if (!stop.signal.aborted) read();
+        });
     };
     read();
     const ends = [site.subscribe(read), streamState.subscribe(read), lastWriteSeq.subscribe(read)];

@@ -3,6 +3,7 @@
 import { useEffect, useState } from "react";
 import { isTransient, item } from "./api.ts";
 import { withPointInTime } from "./point-in-time.ts";
+import { waitForRefresh } from "./refresh.ts";
 import { Signal, useSignal } from "./signal.ts";
 import { site, sleep, streamState } from "./stream.ts";
 import { selectedProject } from "./projects/selection.ts";
@@ -23,10 +24,11 @@ interface SearchSource {
   find: (query: string, signal: AbortSignal) => Promise<string[]>;
   /** Changes whenever the results may have changed. */
   version: () => number;
+  waitForRefresh: (signal: AbortSignal) => Promise<void>;
 }
 
 /** `error`: an incomplete query such as `tag=` is invalid, so its error waits until the user has stopped typing. */
-const DELAYS_MS = { debounce: 120, error: 700, refresh: 1_000 };
+const DELAYS_MS = { debounce: 120, error: 700 };
 
 const ALL_VMS: SearchState = { matches: { query: "", ids: null }, failure: null };
 
@@ -68,10 +70,13 @@ export class LiveSearch {
         publish({ failure: { query, error: error as Error } });
         if (!isTransient(error)) return;
       }
-      await sleep(this.delaysMs.refresh, signal);
+      await this.source.waitForRefresh(signal);
     }
   }
 }
+
+/** A search builds no views, so it scans this many VMs in the time that a list takes for one entry. */
+const VMS_PER_LIST_ENTRY = 4;
 
 const HOST: SearchSource = {
   find: (search, signal) => {
@@ -81,6 +86,7 @@ const HOST: SearchSource = {
   },
   // The seq also covers fields that no row has, such as the description.
   version: () => site.value.seq,
+  waitForRefresh: (signal) => waitForRefresh(site.value.vms.size / VMS_PER_LIST_ENTRY, signal),
 };
 
 /** `isPending`: the state still belongs to an earlier query. */

@@ -46,9 +46,10 @@ function mockSearch() {
   const host = {
     seq: 1,
     version: () => host.seq,
+    waitForRefresh: () => new Promise<void>((done) => setTimeout(done, 1)),
     find: (query: string) => new Promise<string[]>((resolve, reject) => requests.push({ query, resolve, reject })),
   };
-  const search = new LiveSearch("", host, { debounce: 1, error: 20, refresh: 1 });
+  const search = new LiveSearch("", host, { debounce: 1, error: 20 });
   const states: unknown[] = [];
   search.state.subscribe(() => states.push(search.state.value.failure?.error.message ?? search.state.value.matches?.ids));
   let stop: (() => void) | undefined;

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { refreshIntervalMs } from "../src/refresh-interval.ts";
 import { shellQuote, sanitizeJson } from "../src/sanitize.ts";
 import { SseParser } from "../src/sse.ts";
 import type { Rows, VmRow } from "../src/rows.ts";
@@ -42,4 +43,15 @@ test("bidi and invisible characters are replaced", () => {
 test("a name is quoted as one shell argument", () => {
   assert.equal(shellQuote("web-1.büro"), "web-1.büro");
   assert.equal(shellQuote("a'; rm b"), "'a'\\''; rm b'");
+});
+
+test("a long list is refreshed less often, except after the user's own write", () => {
+  assert.deepEqual(
+    [0, 1_000, 20_000, 60_000].map((entries) => refreshIntervalMs(entries, Infinity)),
+    [1_000, 1_000, 20_000, 30_000],
+  );
+  assert.deepEqual(
+    [0, 6_000, 600_000].map((sinceWriteMs) => refreshIntervalMs(20_000, sinceWriteMs)),
+    [1_000, 3_000, 20_000],
+  );
 });
