@@ -3,7 +3,7 @@
 import { item } from "../api.ts";
 import type { Schema } from "../schemas.ts";
 import { Signal } from "../signal.ts";
-import { selectedProject, selectProject } from "./selection.ts";
+import { clearProject, selectedProject } from "./selection.ts";
 
 /** The parts of the site that a project may use. */
 export const GRANTS = ["clusters", "domains", "networks", "repositories"] as const;
@@ -23,7 +23,9 @@ export const visibleProjects = new Signal<readonly ProjectView[]>([]);
 export function setVisibleProjects(projects: readonly ProjectView[]): void {
   visibleProjects.set(projects);
   const selected = selectedProject();
-  if (selected !== null && !projects.some(({ name }) => name === selected)) selectProject(null);
+  if (selected === null || projects.some(({ name }) => name === selected)) return;
+  clearProject();
+  location.reload();
 }
 
 /** A failure keeps the previous list; the next connection of the stream reads it again. */

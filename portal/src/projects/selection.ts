@@ -6,8 +6,12 @@ const STORAGE_KEY = "quorate-project";
 /** These routes do not filter by project, and must work even if the selected one was deleted. */
 const UNSCOPED = /^\/v1\/(session|projects|rows)\b/;
 
+/** The project that this page shows, once another one is stored for the next load. */
+let shownUntilReload: string | null | undefined;
+
 /** `null` means all that the user can see. */
 export function selectedProject(): string | null {
+  if (shownUntilReload !== undefined) return shownUntilReload;
   try {
     return sessionStorage.getItem(STORAGE_KEY);
   } catch {
@@ -16,12 +20,15 @@ export function selectedProject(): string | null {
 }
 
 export function clearProject(): void {
+  shownUntilReload = undefined;
   if (selectedProject() !== null) sessionStorage.removeItem(STORAGE_KEY);
 }
 
 /** Reloads the page, so that no list or form keeps data of the previous project. */
 export function selectProject(name: string | null): void {
-  if (name === null) clearProject();
+  // The user can cancel the reload to keep a form, which must not then write to another project.
+  shownUntilReload = selectedProject();
+  if (name === null) sessionStorage.removeItem(STORAGE_KEY);
   else sessionStorage.setItem(STORAGE_KEY, name);
   location.reload();
 }
