@@ -179,3 +179,16 @@ test("a custom role is created, granted on a data center, revoked and deleted", 
   await admin.submit();
   assert.deepEqual([admin.json("role list --all"), admin.json("custom-role list")], [[], []]);
 });
+
+test("the bulk removal of a project's members names each role", async () => {
+  admin.cli("project create shop");
+  admin.cli("role grant viewer --group support --project shop");
+  await admin.open("/projects/shop/members");
+  await rowOf(admin.page, /support/)
+    .getByRole("checkbox")
+    .check();
+  await admin.click("Remove");
+  await admin.dialog.getByText("Group support@local · Viewer · Project shop").waitFor();
+  await admin.submit();
+  await until("the role is revoked", () => assert.deepEqual(admin.json("role list --all"), []));
+});

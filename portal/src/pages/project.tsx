@@ -59,7 +59,7 @@ function Members({ project }: { project: ProjectView }) {
       id="project-members"
       label={catalog.projects.members}
       rows={project.members}
-      keyOf={(it) => texts.binding(bindingOf(it))}
+      nameOf={(it) => texts.binding(bindingOf(it))}
       columns={[
         { title: catalog.columns.name, value: (it) => texts.who(bindingOf(it)) },
         { title: texts.role, value: (it) => texts.roleName(bindingOf(it).role), filter: true },
