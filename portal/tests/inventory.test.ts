@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { Admin } from "./admin.ts";
+import { button } from "./browser.ts";
 import { until } from "./site.ts";
 import { cellOf, rowNames, rowOf, tableOf } from "./table.ts";
 
@@ -191,4 +192,15 @@ test("the bulk removal of a project's members names each role", async () => {
   await admin.dialog.getByText("Group support@local · Viewer · Project shop").waitFor();
   await admin.submit();
   await until("the role is revoked", () => assert.deepEqual(admin.json("role list --all"), []));
+});
+
+test("the keyboard focus returns to a row's menu after its dialog", async () => {
+  const { page } = admin;
+  admin.cli("instance-type create keyed --vcpus 1 --memory 1GiB");
+  await admin.open("/instance-types");
+  const toggle = button(page, "Actions for keyed");
+  await toggle.press("Enter");
+  await page.getByRole("menuitem", { name: "Edit", exact: true }).press("Enter");
+  await admin.field("Description").press("Escape");
+  await toggle.and(page.locator(":focus")).waitFor();
 });

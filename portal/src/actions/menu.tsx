@@ -88,8 +88,11 @@ export function ActionButtons({ name, offers, inFront, hasFirst = false, childre
 /** `children` is rendered only while the menu is open, so availability is fetched on opening. */
 export function ActionMenu({ label, children }: { label: string; children: (close: () => void) => ReactNode }) {
   const [isOpen, setOpen] = useState(false);
+  // A dialog returns the focus to the toggle only if it came from there. After a click, that would freeze the table's order.
+  const [isOpenedByKey, setOpenedByKey] = useState(false);
   return (
     <Dropdown
+      shouldFocusToggleOnSelect={isOpenedByKey}
       isOpen={isOpen}
       onOpenChange={setOpen}
       popperProps={{ position: "right" }}
@@ -100,7 +103,10 @@ export function ActionMenu({ label, children }: { label: string; children: (clos
           size="sm"
           icon={<EllipsisIcon />}
           isExpanded={isOpen}
-          onClick={() => setOpen(!isOpen)}
+          onClick={(event) => {
+            setOpenedByKey(event.detail === 0);
+            setOpen(!isOpen);
+          }}
           aria-label={label}
         />
       )}
