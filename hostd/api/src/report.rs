@@ -192,6 +192,8 @@ pub fn text(cell: &Value) -> String {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
         Value::Number(number) => match number.as_f64().filter(|_| number.is_f64()) {
+            // Rounding up would hide a short outage in an uptime of 100.00 percent.
+            Some(number) if (99.99..100.0).contains(&number) => "99.99".to_owned(),
             Some(number) => format!("{number:.2}"),
             None => number.to_string(),
         },
@@ -211,6 +213,11 @@ fn quoted(cell: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_whole_hundred_is_shown_as_100() {
+        assert_eq!([99.984_f64, 99.999, 100.0].map(|it| text(&Value::from(it))), ["99.98", "99.99", "100.00"]);
+    }
 
     #[test]
     fn no_csv_cell_is_a_formula() {
