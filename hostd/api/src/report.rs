@@ -201,12 +201,19 @@ pub fn text(cell: &Value) -> String {
     }
 }
 
+/// Some East Asian locales also evaluate the full-width forms (OWASP, "CSV Injection").
+const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+
 /// Quotes a CSV cell (RFC 4180). Prefixes an apostrophe to text that a spreadsheet would evaluate as a formula.
 fn quoted(cell: &str) -> String {
     let is_number = cell.starts_with('-') && cell.parse::<f64>().is_ok_and(f64::is_finite);
-    let is_formula =
-        cell.starts_with(['\t', '\r']) || cell.trim_start().starts_with(['=', '+', '-', '@']) && !is_number;
-    let cell = if is_formula { format!("'{cell}") } else { cell.to_owned() };
+    let escape = |part: &str| {
+        let content = part.trim_start_matches(|it: char| it.is_whitespace() || it == '"');
+        let is_formula = part.starts_with(['\t', '\r', '\n']) || content.starts_with(FORMULA_STARTS) && !is_number;
+        if is_formula { format!("'{part}") } else { part.to_owned() }
+    };
+    // Where the list separator is a semicolon, a spreadsheet starts a new cell after each.
+    let cell: String = cell.split_inclusive(';').map(escape).collect();
     if cell.contains(['"', ',', '\n', '\r']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell }
 }
 
@@ -223,6 +230,11 @@ mod tests {
     fn no_csv_cell_is_a_formula() {
         let cells = ["=A1", " =A1", "+1", "@a", "-A1", "-inf", "\ra", "-1.50", "a-b"].map(str::to_owned);
         assert_eq!(csv([cells.to_vec()].into_iter()), "'=A1,' =A1,'+1,'@a,'-A1,'-inf,\"'\ra\",-1.50,a-b\r\n");
+    }
+
+    #[test]
+    fn no_csv_cell_is_a_formula_in_another_locale() {
+        assert_eq!(["a;=A1", "a;\"=A1", "＝A1", "a; b"].map(quoted), ["a;'=A1", "\"a;'\"\"=A1\"", "'＝A1", "a; b"]);
     }
 
     #[test]
