@@ -16,7 +16,7 @@
 //! - [`database`]: SQLite or PostgreSQL. Also stores the events, so that the derived tables can be rebuilt.
 //!   [`aggregate`]: hours and days. [`ovirt`]: oVirt-compatible views.
 //! - [`follow`], [`pull`]: continuously copy events and samples from the hosts. [`report`], [`chart`]: output for
-//!   users. `report_request` runs a report with its `series`, within a `scope`; `server` serves both to hostd.
+//!   users. A report has `series` and a `scope`; `server` serves both to hostd.
 //!
 //! Every history row is derived from the log alone and keyed by its log position (invariant W1). So writes are
 //! idempotent, and several `dwhd` may write at once. The same holds for the minutes, which are derived from the
@@ -25,7 +25,6 @@
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod aggregate;
-mod backup_report;
 pub mod chart;
 pub mod database;
 pub mod entity;
@@ -38,7 +37,6 @@ pub mod ovirt;
 mod projects;
 pub mod pull;
 pub mod report;
-mod report_request;
 pub mod rows;
 mod scope;
 mod series;

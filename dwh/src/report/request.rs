@@ -3,8 +3,9 @@
 use hostd_api::report::{ReportKind, ReportRequest, ReportView};
 use jiff::Timestamp;
 
+use super::uptime::uptime;
+use super::{Period, Report};
 use crate::database::Database;
-use crate::report::{Period, Report, uptime};
 use crate::scope::ReportScope;
 use crate::series;
 

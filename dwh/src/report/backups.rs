@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use sqlx::query_as;
 
+use super::{Period, Report};
 use crate::database::Database;
-use crate::report::{Period, Report};
 use crate::scope::ReportScope;
 
 impl Database {
