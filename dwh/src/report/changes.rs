@@ -6,14 +6,18 @@ use futures::{StreamExt, TryStreamExt, future};
 use hostd_api::report::ReportSeries;
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use sqlx::query_as;
+use sqlx::{AssertSqlSafe, query_as};
 use statemachine::state::{PoolKey, TemplateKey};
 
+use super::sentences::Sentences;
 use super::{Period, Report};
 use crate::database::Database;
 use crate::scope::ReportScope;
 use crate::series;
 use crate::table::from_columns;
+
+/// The SQL condition for the events that users caused.
+pub(super) const BY_USER: &str = "(actor LIKE 'root@%' OR actor LIKE 'token/%' OR actor LIKE 'user/%')";
 
 /// Details that the kind and the entities of an event do not show. `names` has the templates and pools by their keys.
 fn change_detail(kind: &str, data: &str, names: &BTreeMap<String, String>) -> Option<String> {
@@ -60,6 +64,7 @@ impl Database {
         from_columns! {
             struct Event {
                 seq: i64,
+                position: i64,
                 at_ms: i64,
                 kind: String,
                 actor: String,
@@ -72,12 +77,12 @@ impl Database {
         // These can name another tenant, as the caller or as the subject of a job.
         let is_for_site = |event: &Event| matches!(event.kind.as_str(), "RequestFailed" | "JobOrdered");
         let is_shown = |it: &Event| scope.is_site() || !is_for_site(it) && scope.has_event(&it.entities, it.seq);
-        let events: Vec<Event> = query_as::<_, Event>(
-            "SELECT seq, at_ms, kind, actor, address, entities, \
+        let events: Vec<Event> = query_as::<_, Event>(AssertSqlSafe(format!(
+            "SELECT seq, position, at_ms, kind, actor, address, entities, \
                     CASE WHEN kind IN ('RoleGranted', 'RoleRevoked', 'UserDefined', 'JobOrdered') THEN data ELSE '' END AS data \
-             FROM event WHERE at_ms >= $1 AND at_ms < $2 AND (actor LIKE 'root@%' OR actor LIKE 'token/%' OR actor LIKE 'user/%') \
-             ORDER BY seq, position",
-        )
+             FROM event WHERE at_ms >= $1 AND at_ms < $2 AND {BY_USER} \
+             ORDER BY seq, position"
+        )))
         .bind(period.from_ms)
         .bind(period.to_ms)
         .fetch(self.pool())
@@ -85,6 +90,8 @@ impl Database {
         .take(scope.row_limit())
         .try_collect()
         .await?;
+        let mut sentences: Sentences = events.iter().map(|event| ((event.seq, event.position), None)).collect();
+        self.describe(scope, &mut sentences).await?;
         let counts = series::changes(events.iter().map(|event| event.at_ms), period);
         let named = "SELECT 'host/' || host_id AS id, name FROM v1_host_names \
                      UNION ALL SELECT 'project/' || project_id, name FROM v1_projects WHERE to_ms IS NULL";
@@ -99,15 +106,24 @@ impl Database {
             (Some(name), Some((kind, _))) => format!("{kind} {name}"),
             _ => entity.replace('/', " "),
         };
-        let rows = events.into_iter().map(|event| {
+        let rows = events.into_iter().zip(sentences.into_values()).map(|(event, sentence)| {
             let at = Timestamp::from_millisecond(event.at_ms).map(|at| at.to_string()).unwrap_or_default();
             let mut entities = crate::entity_list::split(&event.entities);
             entities.retain(|entity| scope.has_entity(entity, event.seq));
             let about: Vec<String> = entities.iter().map(String::as_str).map(name).collect();
             let (about, detail) = (about.join(", "), change_detail(&event.kind, &event.data, &scopes));
-            vec![json!(at), json!(event.actor), json!(event.kind), json!(about), json!(event.address), json!(detail)]
+            vec![
+                json!(at),
+                json!(event.actor),
+                json!(event.kind),
+                json!(about),
+                json!(event.address),
+                json!(detail),
+                json!(sentence),
+            ]
         });
-        Ok((Report { titles: vec!["at", "who", "what", "about", "address", "detail"], rows: rows.collect() }, counts))
+        let titles = vec!["at", "who", "what", "about", "address", "detail", "description"];
+        Ok((Report { titles, rows: rows.collect() }, counts))
     }
 }
 

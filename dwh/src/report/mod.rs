@@ -4,6 +4,7 @@ mod backups;
 mod capacity;
 mod changes;
 mod request;
+mod sentences;
 mod storage;
 mod uptime;
 mod usage;

@@ -83,7 +83,19 @@ fn a_project_gets_only_the_time_and_the_name_of_its_ownership() {
                 assert_eq!(values(&usage, "cpu_percent"), points);
                 assert_eq!(cells(&of(ReportKind::Projects).await, &["project"]), json!([[name]]));
                 let changes = of(ReportKind::Changes).await;
-                let csv = changes.csv();
+                let expected = match name {
+                    "blog" => [
+                        "VM web added to project blog",
+                        "VM web renamed to blog-vm",
+                        "VM blog-vm removed from project blog",
+                    ],
+                    _ => ["Project shop created", "VM blog-vm added to project shop", "VM blog-vm renamed to shop-vm"],
+                };
+                for sentence in expected {
+                    assert!(changes.rows.iter().any(|row| row["description"] == sentence), "{}", changes.csv());
+                }
+                // The VM still had this name when `shop` got it.
+                let csv = changes.csv().replace("VM blog-vm ", "");
                 assert!(csv.contains(&vm_name) && !csv.contains(other) && !csv.contains("VmDefined"), "{csv}");
                 assert_eq!(values(&changes, "changes").iter().sum::<f64>() as usize, changes.rows.len());
             }

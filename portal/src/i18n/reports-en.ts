@@ -70,6 +70,7 @@ export const reportsInEnglish = {
     about: "Object",
     address: "Address",
     detail: "Details",
+    description: "Description",
     repository: "Repository",
     vm: "VM",
     result: "Result",

@@ -72,6 +72,7 @@ export const reportsInKorean: typeof reportsInEnglish = {
     about: "대상",
     address: "주소",
     detail: "세부 정보",
+    description: "설명",
     repository: "저장소",
     vm: "가상 머신",
     result: "결과",

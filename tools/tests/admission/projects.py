@@ -221,6 +221,8 @@ class Projects(unittest.TestCase):
             self.assertIn("zephyr", json.dumps(as_admin(f"GET /v1/reports/{report}")))
             text = self.apollo.cli(f"report {report}")
             self.assertEqual(("apollo" in text, "zephyr" in text), (True, False), text)
+        sentences = [it["description"] for it in json.loads(self.apollo.cli("report changes -o json"))]
+        self.assertIn("Disk apollo-upload added to project apollo", sentences)
         statuses = {"hosts": 403, "capacity": 403, "storage/csv": 403, "usage": 200, "uptime?project=zephyr": 404}
         statuses |= {"nosuch": 404, "uptime?from=2999-01-01T00:00:00Z": 400, "uptime?from=yesterday": 400}
         self.assertEqual({it: self.apollo.call(f"GET /v1/reports/{it}")[0] for it in statuses}, statuses)
