@@ -88,9 +88,12 @@ impl WarehouseDigest {
 }
 
 impl Database {
-    /// Opens `sqlite:/var/lib/quorate/dwh.db` or `postgres://user@host/database`. With `is_new`, a missing file is
-    /// created.
-    pub async fn open(url: &str, is_new: bool) -> anyhow::Result<Database> {
+    /// Connects without migrating the schema. Only PostgreSQL has a `statement_timeout`.
+    pub(crate) async fn connect(
+        url: &str,
+        is_new: bool,
+        statement_timeout: Option<Duration>,
+    ) -> anyhow::Result<Database> {
         install_default_drivers();
         let file = url.strip_prefix("sqlite:");
         let mode = if is_new { "rwc" } else { "rw" };
@@ -109,6 +112,10 @@ impl Database {
                 } else {
                     // Reports compare dates with timestamps.
                     sqlx::query("SET TIME ZONE 'UTC'").execute(&mut *connection).await?;
+                    if let Some(timeout) = statement_timeout {
+                        let sql = format!("SET statement_timeout = {}", timeout.as_millis());
+                        sqlx::query(AssertSqlSafe(sql)).execute(&mut *connection).await?;
+                    }
                 }
                 Ok(())
             })
@@ -118,9 +125,15 @@ impl Database {
             format!("{file}; dwhd creates it, see `systemctl status dwhd`")
         });
         let pool = options.connect(&address).await.with_context(|| format!("cannot open {what}"))?;
-        migrate(&pool, is_file).await?;
-        let database = Database { pool, is_file, checked_until_ms: AtomicI64::new(0) };
-        if !is_file {
+        Ok(Database { pool, is_file, checked_until_ms: AtomicI64::new(0) })
+    }
+
+    /// Opens `sqlite:/var/lib/quorate/dwh.db` or `postgres://user@host/database`. With `is_new`, a missing file is
+    /// created.
+    pub async fn open(url: &str, is_new: bool) -> anyhow::Result<Database> {
+        let database = Database::connect(url, is_new, None).await?;
+        migrate(&database.pool, database.is_file).await?;
+        if !database.is_file {
             database.create_ovirt_views().await.context("cannot create the oVirt-compatible views")?;
         }
         let derived: Option<(i64,)> =

@@ -40,7 +40,7 @@ pub mod report;
 pub mod rows;
 mod scope;
 mod series;
-mod server;
+pub mod server;
 pub mod table;
 pub mod tally;
 mod unknown_periods;

@@ -12,10 +12,10 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use common::causes::in_full;
 use dwh::aggregate::Retention;
-use dwh::chart;
 use dwh::database::Database;
 use dwh::follow::{follow, now_ms};
 use dwh::pull::{PULL_INTERVAL, Pull};
+use dwh::server::serve_with_reports;
 use hostd_api::chart::HistoryQuery;
 use hostd_api::report::{ReportKind, ReportRequest};
 use hostd_client::client::Client;
@@ -94,6 +94,9 @@ enum Command {
     /// Print the manual page and exit
     #[command(hide = true)]
     Manual,
+    /// Compute one report for the API
+    #[command(hide = true)]
+    ReportWorker,
 }
 
 #[tokio::main]
@@ -186,13 +189,20 @@ async fn statistics_loop(database: &Database, client: &Client, keep: Retention, 
 }
 
 /// Serves charts and reports to hostd, if this machine is a host.
-async fn serve_charts_loop(database: &Database, connection: &Connection) {
+async fn serve_charts_loop(database: &Database, database_url: &str, connection: &Connection) {
     let socket = connection.socket.with_file_name(HistoryQuery::SOCKET);
     if !connection.server.is_empty() {
         return;
     }
+    let worker = || {
+        // This path still leads to the running release after a package upgrade.
+        let mut command = tokio::process::Command::new("/proc/self/exe");
+        // The URL is not an argument, because it may contain a password.
+        command.arg0("dwhd").arg("report-worker").env("QUORATE_DATABASE", database_url);
+        command
+    };
     loop {
-        if let Err(error) = chart::serve(database, &socket).await {
+        if let Err(error) = serve_with_reports(database, &socket, Some(&worker)).await {
             tracing::warn!("cannot serve charts and reports on {}: {error}", socket.display());
         }
         tokio::time::sleep(RETRY_DELAY).await;
@@ -202,6 +212,12 @@ async fn serve_charts_loop(database: &Database, connection: &Connection) {
 async fn run(args: Args) -> anyhow::Result<bool> {
     if let Some(Command::Manual) = args.command {
         clap_mangen::Man::new(Args::command()).section("8").render(&mut std::io::stdout())?;
+        return Ok(true);
+    }
+    if let Some(Command::ReportWorker) = args.command {
+        let request: ReportRequest = serde_json::from_reader(io::stdin())?;
+        write_stdout(&dwh::report::worker::respond(&args.database, &request).await?)?;
+        io::stdout().flush()?;
         return Ok(true);
     }
     let command = args.command.unwrap_or(Command::Run);
@@ -214,7 +230,7 @@ async fn run(args: Args) -> anyhow::Result<bool> {
             tokio::join!(
                 follow_loop(&database, &client, keep),
                 statistics_loop(&database, &client, keep, args.database.strip_prefix("sqlite:").map(Path::new)),
-                serve_charts_loop(&database, &args.connection)
+                serve_charts_loop(&database, &args.database, &args.connection)
             );
             Ok(true)
         }
@@ -268,6 +284,6 @@ async fn run(args: Args) -> anyhow::Result<bool> {
             }
             Ok(true)
         }
-        Command::Manual => Ok(true),
+        Command::Manual | Command::ReportWorker => Ok(true),
     }
 }

@@ -4,26 +4,26 @@
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::Context;
 use futures::{TryStreamExt, stream};
-use hostd_api::Problem;
 use hostd_api::chart::HistoryQuery;
-use hostd_api::problem::Code;
 use hostd_api::report::{ReportRequest, ReportView, WarehouseRequest, WarehouseStatus};
 use serde::Deserialize;
 use sqlx::query_as;
 use statemachine::Seq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::process::Command;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use crate::database::Database;
 use crate::follow::now_ms;
+use crate::report::queue::ReportQueue;
 
 const CONNECTIONS_MAX: usize = 64;
 const REQUEST_MAX_BYTES: u64 = 64 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const REPORT_ROWS_MAX: usize = 50_000;
 /// A commit that takes longer to reach the database counts as lag.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,22 +35,35 @@ enum Request {
     Warehouse(WarehouseRequest),
 }
 
-/// Runs one chart and one report at a time, which leaves database connections for the writers.
+/// Builds the command of a [report worker](crate::report::worker), which reads its request from standard input.
+pub type WorkerCommand<'a> = &'a (dyn Fn() -> Command + Sync);
+
+/// Runs one chart at a time, which leaves database connections for the writers.
 struct Server<'a> {
     database: &'a Database,
     chart_slot: Mutex<()>,
-    report_slot: Mutex<()>,
+    reports: ReportQueue,
+    worker: Option<WorkerCommand<'a>>,
+}
+
+/// Like [`serve_with_reports`], for charts only.
+pub async fn serve(database: &Database, socket: &Path) -> std::io::Result<()> {
+    serve_with_reports(database, socket, None).await
 }
 
 /// Returns immediately if another `dwhd` already listens on the socket.
-pub async fn serve(database: &Database, socket: &Path) -> std::io::Result<()> {
+pub async fn serve_with_reports(
+    database: &Database,
+    socket: &Path,
+    worker: Option<WorkerCommand<'_>>,
+) -> std::io::Result<()> {
     if UnixStream::connect(socket).await.is_ok() {
         return Ok(());
     }
     // Remove the stale socket of a previous `dwhd`.
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket)?;
-    let server = &Server { database, chart_slot: Mutex::new(()), report_slot: Mutex::new(()) };
+    let server = &Server { database, chart_slot: Mutex::new(()), reports: ReportQueue::new(), worker };
     let connections = stream::poll_fn(move |context| listener.poll_accept(context).map(Some));
     let served = connections.try_for_each_concurrent(CONNECTIONS_MAX, |(hostd, _)| async move {
         if let Err(error) = server.handle(hostd).await {
@@ -76,7 +89,11 @@ impl Server<'_> {
             Request::Warehouse(WarehouseRequest::Status { min_seq }) => {
                 serde_json::to_vec(&timeout(REQUEST_TIMEOUT, self.status(min_seq)).await??)?
             }
-            Request::Warehouse(WarehouseRequest::Report(request)) => return self.report(hostd, &request).await,
+            Request::Warehouse(WarehouseRequest::Report(request)) => {
+                let worker = self.worker.context("this server has no report worker")?;
+                let response = self.reports.run(worker(), &request, ReportRequest::TIMEOUT).await;
+                response.or_else(|problem| serde_json::to_vec(&Err::<ReportView, _>(problem)))?
+            }
         };
         send(hostd, &response).await
     }
@@ -95,42 +112,6 @@ impl Server<'_> {
             tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
         }
     }
-
-    async fn report(&self, hostd: UnixStream, request: &ReportRequest) -> anyhow::Result<()> {
-        let deadline = Instant::now() + ReportRequest::TIMEOUT;
-        let Ok(_slot) = timeout(REQUEST_TIMEOUT, self.report_slot.lock()).await else {
-            let problem = Problem::new(Code::Busy, "the data warehouse is running other reports");
-            return reject(hostd, problem.action("try again in a moment")).await;
-        };
-        let mut running = Box::pin(self.database.report(request, Some(REPORT_ROWS_MAX + 1)));
-        let Ok(result) = timeout_at(deadline, &mut running).await else {
-            let sent = reject(hostd, over_limit("takes too long")).await;
-            // Dropping the future would not stop its query, so it keeps the slot.
-            return running.await.and(sent);
-        };
-        match result {
-            Ok(report) => {
-                let json = serde_json::to_vec(&Ok::<_, ()>(&report))?;
-                if report.rows.len() > REPORT_ROWS_MAX || json.len() > ReportRequest::RESPONSE_MAX_BYTES {
-                    return reject(hostd, over_limit("has too many rows")).await;
-                }
-                send(hostd, &json).await
-            }
-            Err(error) => {
-                let problem = Problem::new(Code::Internal, "the data warehouse cannot read its database");
-                reject(hostd, problem.action("see `journalctl -u dwhd` on the hosts")).await.and(Err(error))
-            }
-        }
-    }
-}
-
-fn over_limit(cause: &str) -> Problem {
-    Problem::new(Code::BadRequest, format!("the report {cause}"))
-        .action("choose a shorter period, or run `dwhd report` on a host")
-}
-
-async fn reject(hostd: UnixStream, problem: Problem) -> anyhow::Result<()> {
-    send(hostd, &serde_json::to_vec(&Err::<ReportView, _>(problem))?).await
 }
 
 async fn send(mut hostd: UnixStream, json: &[u8]) -> anyhow::Result<()> {

@@ -3,11 +3,13 @@
 mod backups;
 mod capacity;
 mod changes;
+pub(crate) mod queue;
 mod request;
 mod sentences;
 mod storage;
 mod uptime;
 mod usage;
+pub mod worker;
 
 use hostd_api::report::csv;
 pub use hostd_api::report::text;

@@ -67,6 +67,11 @@ fn a_project_gets_only_the_time_and_the_name_of_its_ownership() {
             );
             assert_eq!(values(&site, "up_percent"), [vec![100.0; 19], vec![0.0; 4]].concat(), "from 0:15 to 6:00");
 
+            let request =
+                ReportRequest { kind: ReportKind::Uptime, from_ms: 0, to_ms: end_ms, count: 10, projects: None };
+            let response = dwh::report::worker::respond(&url, &request).await.unwrap();
+            assert_eq!(response, serde_json::to_string(&Ok::<_, ()>(&site)).unwrap());
+
             let pool = sqlx::AnyPool::connect(&url).await.unwrap();
             for (minute, cpu) in [(60, 99), (61, 10), (180, 30), (181, 70)] {
                 let row = format!("{}, {vm}, 99, 60000, {cpu}", minute * MINUTE_MS);

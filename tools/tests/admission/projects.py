@@ -201,7 +201,7 @@ class Projects(unittest.TestCase):
         self.assertIn(f'"addresses":["{address["ip"]}"]', self.apollo.call("GET /v1/rows")[1])
 
     def test_reports_come_from_the_warehouse_of_another_host_and_omit_the_other_project(self) -> None:
-        with self.assertRaisesRegex(AssertionError, "no host has a responding data warehouse"):
+        with self.assertRaisesRegex(AssertionError, "no host has a responding data warehouse.*upgrade"):
             self.apollo.cli("report uptime")
         database = site().dir / "dwh.db"
         options = [f"--database=sqlite:{database}", f"--socket={site().dir}/n1/run/hostd.sock"]

@@ -1,5 +1,7 @@
 //! Reports from the data warehouse.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hostd_api::Problem;
@@ -15,9 +17,10 @@ use crate::auth::Right;
 use crate::work_limit::WorkLimit;
 
 const DEFAULT_PERIOD_MS: i64 = 7 * 24 * 3_600_000;
-static SITE_REPORTS: WorkLimit = WorkLimit::new("reports", 3, Duration::from_secs(20));
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
+static SITE_REPORTS: WorkLimit = WorkLimit::new("reports", 3, QUEUE_TIMEOUT);
 /// Separate, so that tenants cannot take the slots of the site's administrators.
-static PROJECT_REPORTS: WorkLimit = WorkLimit::new("reports of projects", 1, Duration::from_secs(20));
+static PROJECT_REPORTS: WorkLimit = WorkLimit::new("reports of projects", 3, QUEUE_TIMEOUT);
 
 pub async fn show(reader: &Reader, name: &str, query: ReportQuery) -> Result<ReportView, Problem> {
     deny_on_witness(&reader.host)?;
@@ -35,10 +38,30 @@ pub async fn show(reader: &Reader, name: &str, query: ReportQuery) -> Result<Rep
             "the period of a report must start before its end, and in the past",
         ));
     }
+    let tenant = projects.as_deref().map(tenant_limit);
+    let _tenant_slot = match &tenant {
+        Some(limit) => Some(limit.acquire().await?),
+        None => None,
+    };
     let slots = if projects.is_some() { &PROJECT_REPORTS } else { &SITE_REPORTS };
     let _slot = slots.acquire().await?;
     let count = query.count.unwrap_or(ReportRequest::DEFAULT_COUNT);
-    reader.host.warehouse.report(member, ReportRequest { kind, from_ms, to_ms, count, projects }).await
+    let report = reader.host.warehouse.report(member, ReportRequest { kind, from_ms, to_ms, count, projects }).await;
+    // An older dwhd closes the connection, which looks the same as a failure.
+    report.map_err(|problem| match problem.is(Code::NoWarehouse) {
+        true => problem
+            .action("see `systemctl status dwhd` on the hosts; upgrade and restart a dwhd of release 0.3 or older"),
+        false => problem,
+    })
+}
+
+/// One slot for the reports of the same projects, so that one tenant cannot take all of [`PROJECT_REPORTS`].
+fn tenant_limit(projects: &[ProjectId]) -> Arc<WorkLimit> {
+    static LIMITS: Mutex<BTreeMap<Vec<ProjectId>, Arc<WorkLimit>>> = Mutex::new(BTreeMap::new());
+    let mut limits = LIMITS.lock().unwrap_or_else(PoisonError::into_inner);
+    limits.retain(|_, limit| Arc::strong_count(limit) > 1);
+    let new = || Arc::new(WorkLimit::new("reports of this project", 1, QUEUE_TIMEOUT));
+    limits.entry(projects.to_vec()).or_insert_with(new).clone()
 }
 
 /// `None` for the whole site.
@@ -58,4 +81,19 @@ fn covered_projects(reader: &Reader, kind: ReportKind) -> Result<Option<Vec<Proj
     let mut projects = memberships(reader.caller, &fold.state, UserRole::Viewer);
     projects.retain(|project| selected().is_none_or(|it| it == *project));
     Ok(Some(projects))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_tenant_waits_only_for_its_own_reports() {
+        let [first, second, other] = [1, 1, 2].map(|id| tenant_limit(&[ProjectId(id)]));
+        let _slot = first.acquire().await.unwrap();
+        assert!(second.acquire().now_or_never().is_none());
+        assert!(other.acquire().await.is_ok());
+    }
 }
