@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use common::causes::in_full;
 use dwh::aggregate::Retention;
 use dwh::database::Database;
@@ -21,7 +21,7 @@ use hostd_api::report::{ReportKind, ReportRequest};
 use hostd_client::client::Client;
 use hostd_client::connection::Connection;
 use hostd_client::duration::parse_duration;
-use hostd_client::report::{ReportArgs, ReportFormat};
+use hostd_client::report::{ReportArgs, missing_rows_note, table_rows};
 
 /// The delay before retrying after a failure, such as a host restart or an unavailable database.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -85,7 +85,13 @@ enum Command {
     #[command(
         after_help = "Examples:\n  quorate report uptime --from 30d\n  quorate report changes --from 2026-12-01 --to 2026-12-08 -o csv"
     )]
-    Report(ReportArgs),
+    Report {
+        #[command(flatten)]
+        args: ReportArgs,
+        /// Output format
+        #[arg(long, short, value_enum, default_value = "table")]
+        output: ReportFormat,
+    },
     /// Run an SQL query
     #[command(
         after_help = "Example:\n  dwhd query \"SELECT name, status, host_name, (to_ms - from_ms) / 1000 AS seconds FROM v1_vm_statuses\""
@@ -97,6 +103,13 @@ enum Command {
     /// Compute one report for the API
     #[command(hide = true)]
     ReportWorker,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum ReportFormat {
+    Table,
+    Csv,
+    Json,
 }
 
 #[tokio::main]
@@ -119,7 +132,7 @@ async fn main() -> ExitCode {
 fn parse_args() -> Args {
     let matches = Args::command().get_matches();
     let mut args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let only_reads = matches!(args.command, Some(Command::Report(_) | Command::Query { .. }));
+    let only_reads = matches!(args.command, Some(Command::Report { .. } | Command::Query { .. }));
     if only_reads
         && matches.value_source("database") == Some(ValueSource::DefaultValue)
         && let Some(database) = settings::service_database()
@@ -267,19 +280,22 @@ async fn run(args: Args) -> anyhow::Result<bool> {
             print_line(table)?;
             Ok(true)
         }
-        Command::Report(ReportArgs { about, from, to, count, output, .. }) => {
+        Command::Report { args: ReportArgs { about, from, to, count, .. }, output } => {
             let (from_ms, to_ms) = (from.as_millisecond(), to.map_or_else(now_ms, |to| to.as_millisecond()));
             anyhow::ensure!(from_ms < to_ms, "--from must be before --to");
             let kind = ReportKind::named(&about).expect("clap accepts only the names of reports");
             let report = database.report(&ReportRequest { kind, from_ms, to_ms, count, projects: None }, None).await?;
-            match output.unwrap_or(ReportFormat::Table) {
+            match output {
                 ReportFormat::Csv => write_stdout(&report.csv())?,
                 ReportFormat::Json => print_line(serde_json::to_string_pretty(&report.rows)?)?,
                 ReportFormat::Table => {
                     let mut table = comfy_table::Table::new();
                     let titles = report.columns.iter().map(|title| title.replace('_', " ").to_uppercase());
-                    table.load_preset(comfy_table::presets::NOTHING).set_header(titles).add_rows(report.texts());
+                    table.load_preset(comfy_table::presets::NOTHING).set_header(titles).add_rows(table_rows(&report));
                     print_line(table)?;
+                    if let Some(note) = missing_rows_note(&report) {
+                        eprintln!("{note}");
+                    }
                 }
             }
             Ok(true)

@@ -227,10 +227,37 @@ class Projects(unittest.TestCase):
         statuses |= {"nosuch": 404, "uptime?from=2999-01-01T00:00:00Z": 400, "uptime?from=yesterday": 400}
         self.assertEqual({it: self.apollo.call(f"GET /v1/reports/{it}")[0] for it in statuses}, statuses)
 
+        self.check_local_and_remote_reports(f"sqlite:{database}")
+
         with contextlib.closing(sqlite3.connect(database, timeout=TIMEOUT_S)) as writer:
             writer.execute("BEGIN IMMEDIATE")
             self.apollo.cli("security-group create apollo-late")
             self.assertIn("has not recorded the latest events", self.apollo.cli("report changes 2>&1"))
+
+    def check_local_and_remote_reports(self, database: str) -> None:
+        rows = as_admin("GET /v1/reports/backups")["rows"]
+        for line in ("-o json report backups", "report backups -o json --keep-hours 1d --keep-days 2d"):
+            self.assertEqual(json.loads(site().cli(f"{line} --database {database}")), rows)
+        for source in (f"--database {database}", "--project apollo"):
+            self.assertIn("repository: vault", site().cli(f"report backups -o yaml {source}"))
+        self.assertRegex(site().cli("report --help"), "Usage: quorate report")
+        with self.assertRaisesRegex(AssertionError, "covers the whole site; omit --project"):
+            site().cli("--project apollo report capacity")
+        quorate = f'env XDG_CONFIG_HOME={site().dir}/config "$QUORATE_PROGRAMS/quorate"'
+        with self.assertRaisesRegex(AssertionError, "--project conflicts with --database"):
+            sh(f"QUORATE_PROJECT=apollo QUORATE_DATABASE={database} {quorate} report uptime")
+
+        server = f"--server https://{N2}:{V1_PORT} --ca n1/data/identity/ca.pem --token-file apollo.token"
+        sh(f"cd {site().dir}; {quorate} login apollo {server}")
+        # Only the local warehouse shows the other project.
+        for url, option, is_local in (
+            (database, "", True),
+            (database, "--context apollo", False),
+            (f"{database}.missing", "", False),
+        ):
+            settings = f"mount -t tmpfs none /etc/default; echo QUORATE_DATABASE={url} >/etc/default/dwhd"
+            text = sh(f"unshare --mount sh -ec '{settings}; {quorate} report uptime {option}'")
+            self.assertEqual(("apollo" in text, "zephyr" in text), (True, is_local), text)
 
     def test_live_streams_omit_the_other_project(self) -> None:
         for number, path in enumerate(("/v1/rows", "/v1/events?from=state")):

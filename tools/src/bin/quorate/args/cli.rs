@@ -259,8 +259,7 @@ pub enum Command {
     /// Report uptime, usage, capacity and changes
     ///
     /// The reports are `uptime`, `hosts`, `capacity`, `storage`, `usage`, `top`, `changes`, `backups` and `projects`.
-    /// With a server, a context or a project, the command uses the API. Otherwise, or with --database, it runs
-    /// `dwhd report`.
+    /// With --server, --context or --project, or without a local data warehouse, the command uses the API.
     #[command(
         disable_help_flag = true,
         after_help = "Examples:

@@ -1,13 +1,13 @@
-//! `quorate report`. On a host it runs `dwhd report`, which needs no running service and has no size limit. With a
-//! server, a context or a project, it uses the API.
+//! `quorate report`. On a host it runs `dwhd report`, which needs no running service and has no size limit. It uses
+//! the API for `--server`, `--context` or a project, and where there is no local warehouse.
 
 use std::ffi::OsString;
-use std::os::unix::process::CommandExt;
+use std::process::Command;
 
-use clap::Parser;
 use clap::parser::ValueSource;
-use hostd_api::report::{ReportQuery, ReportView};
-use hostd_client::report::{ReportArgs, ReportFormat};
+use clap::{Parser, ValueEnum};
+use hostd_api::report::{ReportKind, ReportQuery, ReportView};
+use hostd_client::report::{ReportArgs, missing_rows_note, table_rows};
 use tools::client::Client;
 
 use super::login;
@@ -18,12 +18,35 @@ use crate::syntax;
 
 const CONNECTION_OPTIONS: [&str; 6] = ["--server", "--socket", "--ca", "--token-file", "--context", "--project"];
 
-/// Print a report
+/// Report uptime, usage, capacity and changes
 #[derive(Parser)]
 #[command(bin_name = "quorate report", no_binary_name = true, max_term_width = 110)]
-struct RemoteReport {
+#[command(after_help = "With --server, --context or --project, or without a local data warehouse, it uses the API.
+
+Examples:
+  quorate report uptime --from 30d
+  quorate report changes --project shop -o csv")]
+struct ReportOptions {
     #[command(flatten)]
     args: ReportArgs,
+    /// Output format [default: table]
+    #[arg(long, short, value_enum)]
+    output: Option<ReportFormat>,
+    /// Read this database: sqlite:PATH, or postgres://USER:PASSWORD@HOST/DATABASE [env: QUORATE_DATABASE]
+    #[arg(long)]
+    database: Option<String>,
+    /// Earlier releases accepted these options of dwhd, which have no effect on a report.
+    #[arg(long = "keep-minutes", aliases = ["keep-hours", "keep-days"], hide = true)]
+    _retention: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum ReportFormat {
+    #[value(alias = "wide")]
+    Table,
+    Csv,
+    Json,
+    Yaml,
 }
 
 /// `words` is the end of the command line. clap leaves it unparsed, because its `-o` also accepts `csv`.
@@ -33,36 +56,66 @@ pub async fn run(words: &[OsString]) -> Result<(), Failure> {
     line.truncate(line.len() - words.len());
     line.splice(1..1, connection_options);
     let (mut cli, matches) = syntax::parse(&mut syntax::command(), &line).unwrap_or_else(|error| error.exit());
+    let ReportOptions { args, output: format, database, .. } = ReportOptions::parse_from(report_options);
+    let format = format.unwrap_or(match cli.output {
+        Format::Table => ReportFormat::Table,
+        Format::Json => ReportFormat::Json,
+        Format::Yaml => ReportFormat::Yaml,
+    });
 
     let is_option = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
-    let selects_site = ["server", "context", "project"].into_iter().any(is_option);
-    if words.iter().any(|word| option_name(word) == "--database")
-        || !selects_site && std::env::var_os("QUORATE_DATABASE").is_some()
-    {
+    if cli.project.is_some() && !ReportKind::named(&args.about).is_some_and(ReportKind::supports_projects) {
+        let why = format!("report {} covers the whole site", args.about);
         if is_option("project") {
-            return Err(Failure::Usage("--project conflicts with --database; specify only one".to_owned()));
+            return Err(Failure::Usage(format!("{why}; omit --project, or run `quorate report projects`")));
         }
-        return exec_dwhd(&report_options);
+        output::warn(&format!("warning: {why}, not only the project of QUORATE_PROJECT"));
+    }
+    let selects_site = ["server", "context", "project"].into_iter().any(is_option);
+    if database.is_some() || !selects_site && std::env::var_os("QUORATE_DATABASE").is_some() {
+        if cli.project.is_some() {
+            let why =
+                "--project conflicts with --database, also as QUORATE_PROJECT and QUORATE_DATABASE; specify only one";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+        return output::print(&from_dwhd(&args, database.as_deref(), format)?);
     }
     login::apply_context(&mut cli, &matches)?;
-    if cli.connection.server.is_empty() && cli.project.is_none() {
-        return exec_dwhd(&report_options);
+    let has_server = !cli.connection.server.is_empty();
+    let requires_api = cli.project.is_some() || selects_site && has_server;
+    if !requires_api {
+        // Scripts for release 0.3 read the local warehouse regardless of the current context and the environment.
+        match from_dwhd(&args, None, format) {
+            Err(_) if has_server => {
+                let servers = cli.connection.server.join(", ");
+                output::warn(&format!("using {servers}, because this machine has no readable data warehouse"));
+            }
+            Ok(text) if has_server && format == ReportFormat::Table => {
+                output::warn("using this machine's data warehouse; for another site, add --context or --server");
+                return output::print(&text);
+            }
+            text => return output::print(&text?),
+        }
     }
-
-    let args = RemoteReport::parse_from(report_options).args;
     let client = Client::new(&cli.connection.options().map_err(Failure::Usage)?)?.in_project(cli.project.as_deref());
+    print_from_api(&client, &args, format).await
+}
+
+async fn print_from_api(client: &Client, args: &ReportArgs, format: ReportFormat) -> Result<(), Failure> {
     let query = ReportQuery { from: Some(args.from), to: args.to, count: Some(args.count) };
     let report: ReportView = client.get(&["v1", "reports", &args.about], &query).await?;
     if let Some(lag) = &report.lag {
         output::warn(&format!("warning: {}", lag.message));
     }
-    let format = match args.output {
-        Some(ReportFormat::Csv) => return output::print(&report.csv()),
-        Some(ReportFormat::Json) => Format::Json,
-        Some(ReportFormat::Table) => Format::Table,
-        None => cli.output,
-    };
-    output::done(format, &report.rows, table(&report).trim_end())
+    if let Some(note) = missing_rows_note(&report).filter(|_| format == ReportFormat::Table) {
+        output::warn(note);
+    }
+    output::print(&match format {
+        ReportFormat::Table => table(&report),
+        ReportFormat::Csv => report.csv(),
+        ReportFormat::Json => output::document(Format::Json, &report.rows)?,
+        ReportFormat::Yaml => output::document(Format::Yaml, &report.rows)?,
+    })
 }
 
 fn option_name(word: &OsString) -> &str {
@@ -88,14 +141,37 @@ fn split_options(words: &[OsString]) -> (Vec<OsString>, Vec<OsString>) {
 fn table(report: &ReportView) -> String {
     let titles: Vec<String> = report.columns.iter().map(|column| column.replace('_', " ").to_uppercase()).collect();
     let mut table = Table::with_header(&titles.iter().map(String::as_str).collect::<Vec<_>>());
-    report.texts().for_each(|cells| table.row(cells));
+    table_rows(report).for_each(|cells| table.row(cells));
     table.render()
 }
 
 /// Prefers the `dwhd` next to this binary.
-fn exec_dwhd(options: &[OsString]) -> Result<(), Failure> {
+fn from_dwhd(args: &ReportArgs, database: Option<&str>, format: ReportFormat) -> Result<String, Failure> {
     let beside = std::env::current_exe().ok().map(|own| own.with_file_name("dwhd")).filter(|path| path.exists());
     let program = beside.unwrap_or_else(|| "dwhd".into());
-    let error = std::process::Command::new(&program).arg("report").args(options).exec();
-    Err(Failure::Local(format!("cannot run {}: {error}; it is in the package `quorate`", program.display())))
+    let mut dwhd = Command::new(&program);
+    dwhd.arg("report").arg(&args.about).args([format!("--from={}", args.from), format!("--count={}", args.count)]);
+    dwhd.args(args.to.map(|to| format!("--to={to}"))).envs(database.map(|url| ("QUORATE_DATABASE", url)));
+    dwhd.arg(match format {
+        ReportFormat::Table => "--output=table",
+        ReportFormat::Csv => "--output=csv",
+        ReportFormat::Json | ReportFormat::Yaml => "--output=json",
+    });
+    let result = dwhd.output().map_err(|error| {
+        Failure::Local(format!("cannot run {}: {error}; it is in the package `quorate`", program.display()))
+    })?;
+    let stderr = String::from_utf8_lossy(&result.stderr);
+    if !result.status.success() {
+        return Err(Failure::Local(match stderr.trim() {
+            "" => format!("dwhd failed ({})", result.status),
+            message => message.to_owned(),
+        }));
+    }
+    eprint!("{stderr}");
+    if format != ReportFormat::Yaml {
+        return Ok(String::from_utf8_lossy(&result.stdout).into_owned());
+    }
+    let rows: serde_json::Value = serde_json::from_slice(&result.stdout)
+        .map_err(|error| Failure::Local(format!("dwhd printed invalid JSON: {error}")))?;
+    output::document(Format::Yaml, &rows)
 }

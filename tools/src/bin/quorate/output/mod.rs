@@ -130,7 +130,7 @@ fn without_seq(sentence: &str) -> String {
     parts.filter(|_| !sentence.contains('\n')).map_or_else(|| sentence.to_owned(), |parts| parts.concat())
 }
 
-fn document(format: Format, value: &impl Serialize) -> Result<String, Failure> {
+pub fn document(format: Format, value: &impl Serialize) -> Result<String, Failure> {
     let text = match format {
         Format::Yaml => yaml::to_string(value).map_err(|error| error.to_string()),
         _ => serde_json::to_string_pretty(value).map(|text| text + "\n").map_err(|error| error.to_string()),
