@@ -259,6 +259,23 @@ class Projects(unittest.TestCase):
             text = sh(f"unshare --mount sh -ec '{settings}; {quorate} report uptime {option}'")
             self.assertEqual(("apollo" in text, "zephyr" in text), (True, is_local), text)
 
+    def test_event_filters_find_objects_by_name_or_explain_why_not(self) -> None:
+        for cli in (site().cli, self.apollo.cli):
+            for entity, kind in (("vm/apollo-deleted", "VmDeleted"), ("disk/apollo-upload", "DiskDefined")):
+                self.assertIn(kind, cli(f"events --entity {entity}"))
+        for options, text in (
+            ("--entity domain/shared", "DomainDefined"),
+            ("--entity template/apollo", "TemplateDefined"),
+            ("--entity data_center/Default", "DataCenterCreated"),
+            ("--actor root@host/n1 -o json", "ProjectDefined"),
+            ("--entity vm/nosuch -o json", "cannot find vm/nosuch"),
+            ("--actor user/nosuch", "user nosuch@local does not exist"),
+            ("--entity network/nosuch", "no retained event matches"),
+        ):
+            self.assertIn(text, site().cli(f"events {options} 2>&1"))
+        self.assertEqual(site().cli("events --actor user/apollo -o json 2>&1 >/dev/null"), "")
+        self.assertIn("cannot find", self.apollo.cli("events --entity vm/zephyr-deleted 2>&1"))
+
     def test_live_streams_omit_the_other_project(self) -> None:
         for number, path in enumerate(("/v1/rows", "/v1/events?from=state")):
             with send(self.apollo.token, f"GET {path}") as stream:

@@ -43,10 +43,10 @@ pub struct EventsArgs {
     /// Filter by event kind, such as VmPermitGranted
     #[arg(long, value_delimiter = ',')]
     pub kind: Vec<String>,
-    /// Filter by entity: vm/NAME, host/NAME, or with IDs
+    /// Filter by entity: vm/NAME, disk/NAME, host/NAME, or with IDs
     #[arg(long, value_delimiter = ',')]
     pub entity: Vec<String>,
-    /// Filter by actor: user/NAME, root@host/ID, token/ID, host/ID, duty@host/ID, joiner
+    /// Filter by actor: user/NAME, root@host/NAME, token/ID, host/NAME, duty@host/NAME, joiner
     #[arg(long, value_delimiter = ',')]
     pub actor: Vec<String>,
 }

@@ -1,5 +1,7 @@
 //! `quorate events`: prints the event stream, and exports and verifies the log.
 
+mod filter;
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -17,23 +19,27 @@ use crate::args::{EventsArgs, EventsCommand, Format};
 use crate::exit::Failure;
 use crate::output::{self, EventLines, Names};
 
-pub async fn run(context: &Context, args: EventsArgs) -> Result<(), Failure> {
+pub async fn run(context: &Context, mut args: EventsArgs) -> Result<(), Failure> {
     match &args.command {
         Some(EventsCommand::Export { file }) => return export(context, file).await,
         Some(EventsCommand::Verify { file }) => return verify(context, file),
         None => {}
     }
+    let has_names = !args.entity.is_empty() || !args.actor.is_empty();
     let names = match context.format {
         Format::Table => names(context).await?,
-        _ if args.entity.is_empty() => Names::default(),
+        _ if !has_names => Names::default(),
         _ => names(context).await?,
     };
-    let query = query(&args, &names);
+    args.entity = filter::resolve(&context.client, &names, &args.entity).await;
+    args.actor = filter::resolve(&context.client, &names, &args.actor).await;
+    let query = query(&args);
     let mut lines = EventLines::new(context.format, names);
     let mut stream = match context.format {
         Format::Table => context.client.described_events(query).await?,
         _ => context.client.events(query).await?,
     };
+    let mut is_empty = true;
     loop {
         let item = tokio::select! {
             item = stream.next() => item?,
@@ -42,9 +48,14 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<(), Failure> {
         match item {
             Some(StreamItem::Event(event)) => output::print(&lines.described_event(&event, stream.sentence())?)?,
             Some(StreamItem::State(state)) => output::print(&lines.state(&state)?)?,
-            Some(StreamItem::Synced(_) | StreamItem::Bookmark(_)) => {}
+            Some(StreamItem::Synced(_) | StreamItem::Bookmark(_)) => continue,
             Some(StreamItem::End(_)) | None => break,
         }
+        is_empty = false;
+    }
+    // An empty result is normal for a script that polls with a cursor.
+    if is_empty && !args.follow && args.after.is_none() {
+        output::warn("no retained event matches; `quorate report changes` also has older changes");
     }
     if let Some(cursor) = stream.cursor() {
         output::advise(context.format, &format!("to resume from here: quorate events --follow --after {cursor}"));
@@ -150,7 +161,7 @@ pub async fn print_dry_run(context: &Context, response: &WriteResponse) -> Resul
     events.iter().try_for_each(|event| output::print(&lines.event(event)?))
 }
 
-fn query(args: &EventsArgs, names: &Names) -> EventsQuery {
+fn query(args: &EventsArgs) -> EventsQuery {
     let begin = match (args.from, &args.after) {
         (Some(begin), _) => Some(begin.into()),
         (None, Some(_)) => None,
@@ -163,7 +174,7 @@ fn query(args: &EventsArgs, names: &Names) -> EventsQuery {
         after_seq: None,
         from: begin,
         kind: list(args.kind.iter().map(String::as_str).collect()),
-        entity: list(args.entity.iter().map(|typed| names.entity(typed)).collect()),
+        entity: list(args.entity.iter().map(String::as_str).collect()),
         actor: list(args.actor.iter().map(String::as_str).collect()),
         follow: Some(args.follow),
     }
@@ -202,9 +213,7 @@ mod tests {
 
     fn parse_query(line: &str) -> EventsQuery {
         let Command::Events(args) = Cli::try_parse_from(line.split(' ')).unwrap().command else { panic!() };
-        let mut names = Names::default();
-        names.learn("vm/77".into(), "web1");
-        query(&args, &names)
+        query(&args)
     }
 
     #[test]
@@ -217,8 +226,8 @@ mod tests {
     }
 
     #[test]
-    fn filters_name_entities_by_id() {
-        let query = parse_query("quorate events --entity vm/web1,host/3 --kind VmDefined --kind VmDeleted");
+    fn the_terms_of_a_filter_are_joined() {
+        let query = parse_query("quorate events --entity vm/77,host/3 --kind VmDefined --kind VmDeleted");
         assert_eq!(query.entity.as_deref(), Some("vm/77,host/3"));
         assert_eq!(query.kind.as_deref(), Some("VmDefined,VmDeleted"));
     }

@@ -1,0 +1,103 @@
+//! Resolves the names in `--entity` and `--actor` to IDs, also those of deleted and renamed objects.
+//!
+//! An unknown name is only a warning, because scripts rely on exit code 0.
+
+use std::collections::BTreeSet;
+
+use hostd_api::describe::NameHistory;
+use hostd_api::event::{EventsQuery, FILTER_TERMS_MAX, StartFrom};
+use serde_json::Value;
+use statemachine::state::Account;
+use statemachine::{VmId, names};
+use tools::client::events::StreamItem;
+use tools::client::{Client, ClientError};
+
+use crate::output::{self, Names};
+
+/// The entities that events identify by ID: the noun, its list unless [`Names`] has it, and the events with its names.
+const NOUNS: [(&str, Option<&str>, &str); 8] = [
+    ("vm", None, "VmDefined,VmRenamed,VmDeleted"),
+    ("host", None, "HostJoined,HostRenamed,HostRemoved"),
+    ("cluster", None, "ClusterCreated,ClusterChanged,ClusterRemoved"),
+    ("project", None, "ProjectDefined,ProjectRemoved"),
+    ("data_center", Some("data-centers"), "DataCenterCreated,DataCenterChanged,DataCenterRemoved"),
+    ("disk", Some("disks"), "DiskDefined,DiskRemoved"),
+    ("domain", Some("storage"), "DomainDefined,DomainRemoved"),
+    ("template", Some("templates"), "TemplateDefined,TemplateRemoved"),
+];
+
+pub(super) async fn resolve(client: &Client, names: &Names, typed: &[String]) -> Vec<String> {
+    let mut terms = Vec::new();
+    for term in typed {
+        let role = ["root@", "duty@"].into_iter().find(|role| term.starts_with(*role)).unwrap_or_default();
+        let entity = &term[role.len()..];
+        let mut found = match names.entity(entity) {
+            current if current != entity => vec![current.to_owned()],
+            _ => find(client, entity).await.unwrap_or_else(|| vec![entity.to_owned()]),
+        };
+        let limit = (FILTER_TERMS_MAX / typed.len()).max(1);
+        if found.len() > limit {
+            output::warn(&format!("warning: {term} matches {} objects; showing the last {limit}", found.len()));
+            found = found.split_off(found.len() - limit);
+        }
+        terms.extend(found.iter().map(|entity| format!("{role}{entity}")));
+    }
+    terms
+}
+
+/// The existing objects with this name, or else those that once had it. `None` leaves the term as it was typed.
+async fn find(client: &Client, entity: &str) -> Option<Vec<String>> {
+    let (noun, name) = entity.split_once('/')?;
+    if noun == "user" {
+        let user = Account::user(name).ok()?.to_string();
+        if listed(client, "users", &user).await?.is_empty() {
+            output::warn(&format!("warning: user {user} does not exist now; see `quorate user list`"));
+        }
+        return None;
+    }
+    let (_, list, kinds) = NOUNS.into_iter().find(|row| row.0 == noun)?;
+    let is_id = match noun {
+        "vm" | "disk" | "domain" | "template" => name.parse::<VmId>().is_ok(),
+        _ => name.parse::<u64>().is_ok(),
+    };
+    if is_id {
+        return None;
+    }
+    let name = names::normal(name);
+    if let Some(list) = list
+        && let Some(items) = listed(client, list, &name).await.filter(|items| !items.is_empty())
+    {
+        return Some(items.iter().map(|item| format!("{noun}/{}", hostd_api::report::text(&item["id"]))).collect());
+    }
+    let why = match formerly_named(client, noun, &name, kinds).await {
+        Ok(found) if !found.is_empty() => return Some(found),
+        Ok(_) => "no object that you can see has this name, or had it in the retained events".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    output::warn(&format!("warning: cannot find {entity}: {why}"));
+    None
+}
+
+/// `None` if the caller cannot read the list.
+async fn listed(client: &Client, list: &str, name: &str) -> Option<Vec<Value>> {
+    let list: Value = client.get(&["v1", list], &()).await.ok()?;
+    Some(list["items"].as_array()?.iter().filter(|item| item["name"] == name).cloned().collect())
+}
+
+/// Oldest first.
+async fn formerly_named(client: &Client, noun: &str, name: &str, kinds: &str) -> Result<Vec<String>, ClientError> {
+    let (from, kind) = (Some(StartFrom::Oldest), Some(kinds.to_owned()));
+    let mut stream = client.events(EventsQuery { from, kind, follow: Some(false), ..EventsQuery::default() }).await?;
+    let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+    while let Some(item) = stream.next().await? {
+        let StreamItem::Event(event) = item else { continue };
+        let mut history = NameHistory::default();
+        history.record(&event);
+        for entity in event.entities.iter().filter(|entity| entity.starts_with(noun)) {
+            if history.known_name(entity, event.seq) == Some(name) && seen.insert(entity.clone()) {
+                found.push(entity.clone());
+            }
+        }
+    }
+    Ok(found)
+}
