@@ -276,6 +276,17 @@ class Projects(unittest.TestCase):
         self.assertEqual(site().cli("events --actor user/apollo -o json 2>&1 >/dev/null"), "")
         self.assertIn("cannot find", self.apollo.cli("events --entity vm/zephyr-deleted 2>&1"))
 
+    def test_events_since_a_time_are_the_end_of_the_log(self) -> None:
+        for cli in (site().cli, self.apollo.cli):
+            lines = cli("events -o json").splitlines()
+            times = [json.loads(it)["at"] for it in lines]
+            starts = {it: times.index(it) for it in (times[len(times) * 3 // 4], times[-1])} | {"1d": 0}
+            for since, start in starts.items():
+                # The log may have grown.
+                found = cli(f"event list --since {since} -o json").splitlines()
+                self.assertEqual(found[: len(lines) - start], lines[start:])
+            self.assertEqual(cli("events --since 2999-01-01"), "")
+
     def test_live_streams_omit_the_other_project(self) -> None:
         for number, path in enumerate(("/v1/rows", "/v1/events?from=state")):
             with send(self.apollo.token, f"GET {path}") as stream:

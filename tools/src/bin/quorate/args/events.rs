@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use hostd_client::duration::moment;
+use jiff::Timestamp;
 
 use super::StreamStart;
 
@@ -35,6 +37,9 @@ pub struct EventsArgs {
     /// Where to start [default: `oldest`, or `now` with --follow]
     #[arg(long, value_enum)]
     pub from: Option<StreamStart>,
+    /// Start at a time such as "2026-12-01 08:30", or a duration ago such as 1h
+    #[arg(long, value_name = "WHEN", value_parser = moment, conflicts_with_all = ["after", "from"])]
+    pub since: Option<Timestamp>,
     /// Stream new events until interrupted
     ///
     /// After a lost connection, the stream resumes without a gap.

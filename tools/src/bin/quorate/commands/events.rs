@@ -1,6 +1,7 @@
 //! `quorate events`: prints the event stream, and exports and verifies the log.
 
 mod filter;
+mod since;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -33,7 +34,11 @@ pub async fn run(context: &Context, mut args: EventsArgs) -> Result<(), Failure>
     };
     args.entity = filter::resolve(&context.client, &names, &args.entity).await;
     args.actor = filter::resolve(&context.client, &names, &args.actor).await;
-    let query = query(&args);
+    let mut query = query(&args);
+    if let Some(time) = args.since {
+        query.after = since::cursor_before(&context.client, time).await?.map(|cursor| cursor.to_string());
+        query.from = query.after.is_none().then_some(StartFrom::Oldest);
+    }
     let mut lines = EventLines::new(context.format, names);
     let mut stream = match context.format {
         Format::Table => context.client.described_events(query).await?,
@@ -46,6 +51,7 @@ pub async fn run(context: &Context, mut args: EventsArgs) -> Result<(), Failure>
             _ = tokio::signal::ctrl_c(), if args.follow => None,
         };
         match item {
+            Some(StreamItem::Event(event)) if args.since.is_some_and(|since| event.at < since) => continue,
             Some(StreamItem::Event(event)) => output::print(&lines.described_event(&event, stream.sentence())?)?,
             Some(StreamItem::State(state)) => output::print(&lines.state(&state)?)?,
             Some(StreamItem::Synced(_) | StreamItem::Bookmark(_)) => continue,
