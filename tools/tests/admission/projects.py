@@ -287,6 +287,27 @@ class Projects(unittest.TestCase):
                 self.assertEqual(found[: len(lines) - start], lines[start:])
             self.assertEqual(cli("events --since 2999-01-01"), "")
 
+    def test_health_counts_running_ha_vms_and_has_the_size_of_each_domain(self) -> None:
+        def health() -> Any:
+            return as_admin("GET /v1/health")
+
+        self.assertEqual(health()["ha"], {"vms": 0, "protected": 0, "without_capacity": 0})
+        site().cli(f"vm create stopped-ha {HARDWARE} --storage shared --ha")
+        self.addCleanup(site().cli, "vm delete stopped-ha")
+        site().cli("vm set apollo --ha")
+        self.addCleanup(site().cli, "vm set apollo --ha false")
+        until("the running VM is counted", lambda: health()["ha"]["vms"])
+        # The VM was started without HA.
+        self.assertEqual(health()["ha"], {"vms": 1, "protected": 0, "without_capacity": 0})
+
+        until("the space is reported", lambda: all(it["total_bytes"] for it in health()["domains"]))
+        domains, stats = {it["name"]: it for it in health()["domains"]}, os.statvfs(site().dir)
+        total, free = stats.f_blocks * stats.f_frsize, stats.f_bavail * stats.f_frsize
+        for name, is_shared in (("data", False), ("shared", True)):
+            self.assertEqual((domains[name]["shared"], domains[name]["total_bytes"]), (is_shared, total))
+            # Other programs share the file system.
+            self.assertAlmostEqual(domains[name]["free_bytes"], free, delta=total / 10)
+
     def test_live_streams_omit_the_other_project(self) -> None:
         for number, path in enumerate(("/v1/rows", "/v1/events?from=state")):
             with send(self.apollo.token, f"GET {path}") as stream:
