@@ -2,7 +2,7 @@
 
 import { TableSection } from "../admin/admin-table.tsx";
 import { useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { latestItem, write, type WriteRequest } from "../api.ts";
 import { Checkbox, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";

@@ -4,7 +4,7 @@ import { useState } from "react";
 import { confirmedAction, TableSection } from "../admin/admin-table.tsx";
 import { useDraft } from "../admin/draft.ts";
 import { ErrorText, reasonText } from "../admin/error-text.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { read } from "../api.ts";
 import { Dialog, STAY_OPEN } from "../components/dialog.tsx";
 import { Field } from "../components/field.tsx";

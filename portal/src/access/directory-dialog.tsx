@@ -1,7 +1,7 @@
 // The dialog that adds or replaces a directory. The leader tests the directory before it is saved.
 
 import { isNameTaken, splitList, useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Command } from "../components/command.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";

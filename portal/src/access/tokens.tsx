@@ -4,7 +4,7 @@ import { useState } from "react";
 import { TableSection } from "../admin/admin-table.tsx";
 import { statusColumn } from "../admin/columns.tsx";
 import { useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { SecretDialog } from "../admin/result-dialog.tsx";
 import { write, type WriteRequest } from "../api.ts";
 import { STAY_OPEN } from "../components/dialog.tsx";

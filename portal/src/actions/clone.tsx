@@ -2,6 +2,7 @@
 
 import { useState } from "react";
 import { useLocation } from "wouter";
+import { write } from "../api.ts";
 import { ClusterChoice } from "../clusters/choice.tsx";
 import { clonesPath } from "../clusters/clusters.ts";
 import { Checkbox, Field } from "../components/field.tsx";
@@ -10,9 +11,9 @@ import type { VmRow } from "../rows.ts";
 import { shellQuote } from "../sanitize.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
-import { WriteDialog } from "./write-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 
-const FIELDS = { "vm name": "name" } as const;
+const FIELDS = { name: ["vm name", "name-taken"] };
 
 export function CloneDialog({ row, close }: { row: VmRow; close: () => void }) {
   const catalog = useCatalog();
@@ -26,23 +27,23 @@ export function CloneDialog({ row, close }: { row: VmRow; close: () => void }) {
   const other = cluster === row.cluster ? undefined : clusters.get(cluster);
   const body = { name, from: { vm: row.id }, keep_tpm: keepsTpm };
   return (
-    <WriteDialog
+    <FormDialog
       title={texts.title(row.name)}
       does={texts.submit}
       command={`quorate vm clone ${shellQuote(row.name)} ${shellQuote(name || "NAME")}${other ? ` --cluster ${shellQuote(other.name)}` : ""}${keepsTpm ? " --keep-tpm" : ""}`}
-      writeRequest={name ? { method: "POST", path: clonesPath(other?.id ?? null), body } : null}
+      request={name ? { method: "POST", path: clonesPath(other?.id ?? null), body } : null}
       fields={FIELDS}
-      done={() => go(`/vms/${encodeURIComponent(name)}`)}
+      send={(request) => write(request).then(() => go(`/vms/${encodeURIComponent(name)}`))}
       close={close}
     >
       {(errorOf) => (
         <>
-          <Field label={catalog.columns.name} value={typedName} change={setName} error={errorOf("name")} isRequired autoFocus />
+          <Field label={catalog.columns.name} value={typedName} change={setName} syntaxError={errorOf("name")} isRequired autoFocus />
           {clusters.size > 1 && <ClusterChoice value={cluster} change={(id) => setCluster(id ?? row.cluster)} />}
           <Checkbox label={catalog.vmForm.keepTpm} means={catalog.vmForm.keepTpmHelp} value={keepsTpm} change={setKeepsTpm} />
           <p className="aside">{texts.help}</p>
         </>
       )}
-    </WriteDialog>
+    </FormDialog>
   );
 }

@@ -8,7 +8,7 @@ import { EMPTY_NIC, nicArgument, nicFields, withDefaultSource } from "../network
 import { NicForm } from "../networks/nic-form.tsx";
 import type { VmView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { WriteDialog } from "./write-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 
 interface Props {
   view: VmView;
@@ -32,11 +32,11 @@ export function AddNicDialog({ view, close }: Props) {
   const [id, fields, isDefaultModel] = [freeDeviceId("net", view.spec), nicFields(nic), model === "virtio"];
   const body = { plug: { nics: [{ id, ...fields, ...(!isDefaultModel && { model }) }] } };
   return (
-    <WriteDialog
+    <FormDialog
       title={texts.addNic}
       does={texts.add}
       command={`quorate vm hotplug ${shellQuote(view.name)} --nic id=${id},${nicArgument(nic)}${isDefaultModel ? "" : `,model=${model}`}`}
-      writeRequest={fields && { method: "PATCH", path: `/v1/vms/${view.id}`, body }}
+      request={fields && { method: "PATCH", path: `/v1/vms/${view.id}`, body }}
       close={close}
     >
       {networks && <NicForm networks={networks} nic={nic} change={setDraft} autoFocus />}
@@ -49,22 +49,22 @@ export function AddNicDialog({ view, close }: Props) {
           ["e1000e", texts.withoutVirtio("e1000e")],
         ]}
       />
-    </WriteDialog>
+    </FormDialog>
   );
 }
 
 export function RemoveNicDialog({ view, nic, close }: Props & { nic: string }) {
   const texts = useCatalog().actions.devices;
   return (
-    <WriteDialog
+    <FormDialog
       title={texts.removeOf(nic)}
       does={texts.remove}
       isLossy
       command={`quorate vm hotunplug ${shellQuote(view.name)} ${shellQuote(nic)}`}
-      writeRequest={{ method: "PATCH", path: `/v1/vms/${view.id}`, body: { unplug: [nic] } }}
+      request={{ method: "PATCH", path: `/v1/vms/${view.id}`, body: { unplug: [nic] } }}
       close={close}
     >
       <p>{texts.removeMeans}</p>
-    </WriteDialog>
+    </FormDialog>
   );
 }

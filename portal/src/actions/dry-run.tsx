@@ -82,6 +82,5 @@ export function DryRunPreview({ events, error }: DryRunResult) {
 /** Returns the field that a validation error refers to, by its server-side name. */
 export function fieldOf(error: Error | null): string | null {
   if (!(error instanceof ApiError)) return null;
-  if (error.code === "name-taken") return "vm name";
   return error.problem.params?.field ?? null;
 }

@@ -15,7 +15,7 @@ import { CloudInitFields } from "../vms/cloud-init-fields.tsx";
 import type { VmDetails } from "../vms/details.ts";
 import { type EditDraft, editDraft, machineOf, metadataPatchOf, patchOf } from "../vms/edit-vm.ts";
 import { FirmwareFields, SizeFields } from "../vms/fields.tsx";
-import { FormDialog } from "../vms/form-dialog.tsx";
+import { DraftDialog } from "../vms/draft-dialog.tsx";
 import { Check, type Form, Group, Memory, Select, Slot, Text } from "../vms/form.tsx";
 import { VM_FIELDS } from "../vms/new-vm.ts";
 import { dismissError } from "./run-action.ts";
@@ -82,7 +82,14 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
     if (draft.name !== view.name) go(`/vms/${encodeURIComponent(draft.name.trim())}`, { replace: true });
   };
   return (
-    <FormDialog {...dialogProps} initial={initial} request={(draft) => requestFor(view, draft)} rebase={rebase} fields={FIELDS} done={done}>
+    <DraftDialog
+      {...dialogProps}
+      initial={initial}
+      request={(draft) => requestFor(view, draft)}
+      rebase={rebase}
+      fields={FIELDS}
+      done={done}
+    >
       {(form) => (
         <>
           <Text form={form} name="name" label={catalog.columns.name} />
@@ -107,7 +114,7 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
           <SmbiosGroup form={form} view={view} />
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 

@@ -9,7 +9,7 @@ import { type BulkAction, DataTable, type DataTableProps } from "../components/t
 import type { Availability } from "../actions/actions.ts";
 import { useCatalog } from "../i18n/index.ts";
 import type { DialogBaseProps, RowAction } from "../storage/dialogs.tsx";
-import { FormDialog } from "./form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 
 /** Keeps the next section of a page within reach. */
 const SECTION_PAGE_SIZE = 20;

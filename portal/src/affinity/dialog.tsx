@@ -1,7 +1,7 @@
 // The dialog that creates or edits an affinity group. An edit sends only what the user has changed.
 
 import { parseWhole, useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
 import type { WriteRequest } from "../api.ts";
 import { changedFields } from "../clusters/clusters.ts";

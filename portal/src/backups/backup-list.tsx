@@ -2,7 +2,7 @@
 
 import { AdminTable } from "../admin/admin-table.tsx";
 import { ErrorNotice } from "../admin/columns.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { QueryDialog } from "../admin/result-dialog.tsx";
 import { item, write } from "../api.ts";
 import { Facts } from "../components/page.tsx";

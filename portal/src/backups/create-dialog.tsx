@@ -1,7 +1,7 @@
 // The dialog that backs up a VM now.
 
 import { useState } from "react";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Choice } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";

@@ -3,7 +3,7 @@
 import { useEffect, useRef, useState } from "react";
 import { confirmedAction } from "../admin/admin-table.tsx";
 import { parseWhole } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { QueryDialog } from "../admin/result-dialog.tsx";
 import { item } from "../api.ts";
 import { capitalize, Sentence } from "../components/command.tsx";

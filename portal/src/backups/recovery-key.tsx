@@ -3,7 +3,7 @@
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useEffect, useState } from "react";
 import { ErrorText } from "../admin/error-text.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { ResultDialog } from "../admin/result-dialog.tsx";
 import { call } from "../api.ts";
 import { Command } from "../components/command.tsx";

@@ -4,7 +4,7 @@ import { useEffect, useState } from "react";
 import { Link } from "wouter";
 import { useDraft } from "../admin/draft.ts";
 import { ErrorText, reasonText } from "../admin/error-text.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
 import { ResultDialog } from "../admin/result-dialog.tsx";
 import { item, write, type WriteRequest } from "../api.ts";

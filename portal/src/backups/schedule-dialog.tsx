@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { isNameTaken, parseWhole, rebaseDraft, splitList, useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
 import { latestItem, write, type WriteRequest } from "../api.ts";
 import { Checkbox, Choice, Field } from "../components/field.tsx";

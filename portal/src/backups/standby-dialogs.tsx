@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
 import { QueryDialog } from "../admin/result-dialog.tsx";
 import { item } from "../api.ts";

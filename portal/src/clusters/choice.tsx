@@ -1,7 +1,7 @@
 // The form fields that select a cluster, and the dialog that moves a host or VM to another one.
 
 import { useState } from "react";
-import { WriteDialog } from "../actions/write-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Choice } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { HostRow, VmRow } from "../rows.ts";
@@ -51,15 +51,15 @@ export function MoveToClusterDialog({ noun, row, close }: { noun: "vm" | "host";
   const [selected, select] = useState<number | null>(null);
   const target = selected === null ? undefined : clusters.get(selected);
   return (
-    <WriteDialog
+    <FormDialog
       title={texts.moveTitle(row.name)}
       does={texts.move}
       command={`quorate ${noun} set ${shellQuote(row.name)} --cluster ${shellQuote(target?.name ?? "NAME")}`}
-      writeRequest={target ? { method: "PUT", path: `/v1/${noun}s/${row.id}/cluster`, body: { cluster: String(target.id) } } : null}
+      request={target ? { method: "PUT", path: `/v1/${noun}s/${row.id}/cluster`, body: { cluster: String(target.id) } } : null}
       close={close}
     >
       <ClusterChoice value={selected} change={select} none={texts.select} without={source} />
       <p className="aside">{texts.moveHelp[noun]}</p>
-    </WriteDialog>
+    </FormDialog>
   );
 }

@@ -1,7 +1,7 @@
 // The data centers, each with its clusters, storage domains and SPM.
 
 import { useState } from "react";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import type { WriteRequest } from "../api.ts";
 import { Choice, Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";

@@ -1,7 +1,7 @@
 // The dialogs that create, edit and delete a cluster. Each sends only the fields that the user has changed.
 
 import { useState } from "react";
-import { WriteDialog } from "../actions/write-dialog.tsx";
+import { type ErrorOf, FormDialog } from "../components/form-dialog.tsx";
 import { parseWhole } from "../admin/draft.ts";
 import type { WriteRequest } from "../api.ts";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
@@ -15,10 +15,13 @@ interface Props {
   close: () => void;
 }
 
-/** `fieldOf` reports every name that is taken as `vm name`. */
-const SETTINGS_FIELDS = { "cluster name": "name", "vm name": "name", description: "description" } as const;
-const SCHEDULING_FIELDS = { "cpu overcommit": "cpu" } as const;
-const MIGRATION_FIELDS = { "migration downtime": "downtime", "migration bandwidth": "bandwidth", "migration time": "timeout" } as const;
+const SETTINGS_FIELDS = { name: ["cluster name", "name-taken"], description: ["description"] };
+const SCHEDULING_FIELDS = { cpu: ["cpu overcommit"] };
+const MIGRATION_FIELDS = {
+  downtime_ms: ["migration downtime"],
+  mib_per_second: ["migration bandwidth"],
+  seconds_per_gib: ["migration time"],
+};
 
 /** The API cannot unset a migration limit, so clearing a field sends a value with the same effect. */
 const MIGRATION_DEFAULTS = { downtime_ms: 300, mib_per_second: 100_000, seconds_per_gib: 800 };
@@ -64,18 +67,18 @@ export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null;
     dataCenter && `--data-center ${shellQuote(dataCenter)}`,
   ];
   return (
-    <WriteDialog
+    <FormDialog
       title={cluster ? catalog.actions.changeOf(cluster.name) : texts.create}
       does={cluster ? catalog.actions.save : catalog.actions.create}
       command={command.filter(Boolean).join(" ")}
-      writeRequest={cluster ? patchRequest(`${cluster.id}/settings`, body) : body && { method: "POST", path: "/v1/clusters", body }}
+      request={cluster ? patchRequest(`${cluster.id}/settings`, body) : body && { method: "POST", path: "/v1/clusters", body }}
       fields={SETTINGS_FIELDS}
       close={close}
     >
       {(errorOf) => (
         <>
-          <Field label={catalog.columns.name} value={name} change={setName} error={errorOf("name")} isRequired autoFocus />
-          <Field label={catalog.metadata.description} value={description} change={setDescription} error={errorOf("description")} />
+          <Field label={catalog.columns.name} value={name} change={setName} syntaxError={errorOf("name")} isRequired autoFocus />
+          <Field label={catalog.metadata.description} value={description} change={setDescription} syntaxError={errorOf("description")} />
           <Choice
             label={catalog.cpuModel}
             value={cpuModel}
@@ -94,7 +97,7 @@ export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null;
           <Checkbox label={catalog.inventory.isolated} value={isolated} change={setIsolated} means={catalog.inventory.isolatedHelp} />
         </>
       )}
-    </WriteDialog>
+    </FormDialog>
   );
 }
 
@@ -117,10 +120,10 @@ export function SchedulingDialog({ cluster, close }: Props) {
           ha_reservation: haReservation,
         });
   return (
-    <WriteDialog
+    <FormDialog
       title={texts.schedulingOf(cluster.name)}
       does={catalog.actions.save}
-      writeRequest={patchRequest(String(cluster.id), scheduling && { scheduling })}
+      request={patchRequest(String(cluster.id), scheduling && { scheduling })}
       fields={SCHEDULING_FIELDS}
       close={close}
     >
@@ -134,14 +137,13 @@ export function SchedulingDialog({ cluster, close }: Props) {
             unit="%"
             value={cpu}
             change={setCpu}
-            error={errorOf("cpu")}
-            syntaxError={cpuPercent === null && catalog.inventory.wholeNumber}
+            syntaxError={cpuPercent === null ? catalog.inventory.wholeNumber : errorOf("cpu")}
           />
           <Checkbox label={texts.balance} value={balance} change={setBalance} means={texts.balanceHelp} />
           <Checkbox label={texts.haReservation} value={haReservation} change={setHaReservation} means={texts.haReservationHelp} />
         </>
       )}
-    </WriteDialog>
+    </FormDialog>
   );
 }
 
@@ -165,17 +167,17 @@ export function MigrationDialog({ cluster, close }: Props) {
   const isMistyped = (name: string) => name in typed && limits[name as keyof typeof limits] === undefined;
   const migration = Object.keys(limits).some(isMistyped) ? null : changedFields<object>(before, { automatic, ...limits });
   // These are text inputs, because a number input reports a typing mistake as an empty text, which would reset the limit.
-  const bind = (name: keyof typeof MIGRATION_DEFAULTS) => ({
-    syntaxError: isMistyped(name) && catalog.inventory.wholeNumber,
+  const bind = (name: keyof typeof MIGRATION_DEFAULTS, errorOf: ErrorOf<typeof name>) => ({
+    syntaxError: isMistyped(name) ? catalog.inventory.wholeNumber : errorOf(name),
     value: typed[name] ?? String(before[name] ?? ""),
     change: (text: string) => setTyped({ ...typed, [name]: text }),
     placeholder: name === "mib_per_second" ? texts.unlimited : String(MIGRATION_DEFAULTS[name]),
   });
   return (
-    <WriteDialog
+    <FormDialog
       title={texts.migrationOf(cluster.name)}
       does={catalog.actions.save}
-      writeRequest={patchRequest(String(cluster.id), migration && { migration })}
+      request={patchRequest(String(cluster.id), migration && { migration })}
       fields={MIGRATION_FIELDS}
       close={close}
     >
@@ -187,13 +189,13 @@ export function MigrationDialog({ cluster, close }: Props) {
             change={setAutomatic}
             means={texts.automaticMigrationHelp}
           />
-          <Field label={texts.downtime} unit="ms" {...bind("downtime_ms")} error={errorOf("downtime")} />
-          <Field label={texts.bandwidth} unit="MiB/s" {...bind("mib_per_second")} error={errorOf("bandwidth")} />
-          <Field label={texts.timeout} unit="s" {...bind("seconds_per_gib")} error={errorOf("timeout")} />
+          <Field label={texts.downtime} unit="ms" {...bind("downtime_ms", errorOf)} />
+          <Field label={texts.bandwidth} unit="MiB/s" {...bind("mib_per_second", errorOf)} />
+          <Field label={texts.timeout} unit="s" {...bind("seconds_per_gib", errorOf)} />
           <p className="aside">{texts.migrationHelp}</p>
         </>
       )}
-    </WriteDialog>
+    </FormDialog>
   );
 }
 
@@ -201,15 +203,15 @@ export function DeleteClusterDialog({ cluster, close }: Props) {
   const catalog = useCatalog();
   const action = catalog.actions.vm.delete;
   return (
-    <WriteDialog
+    <FormDialog
       title={catalog.actions.confirm(action, cluster.name)}
       does={action}
       isLossy
       command={`quorate cluster delete ${shellQuote(cluster.name)}`}
-      writeRequest={{ method: "DELETE", path: `/v1/clusters/${cluster.id}` }}
+      request={{ method: "DELETE", path: `/v1/clusters/${cluster.id}` }}
       close={close}
     >
       <p>{catalog.clusters.deleteWarning}</p>
-    </WriteDialog>
+    </FormDialog>
   );
 }

@@ -1,7 +1,7 @@
 // The usage and the limits of a cluster or a project, and the dialog that sets a cluster's quota.
 
 import { useState } from "react";
-import { WriteDialog } from "../actions/write-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Field } from "../components/field.tsx";
 import { Meter } from "../components/meter.tsx";
 import { Facts, Section } from "../components/page.tsx";
@@ -92,15 +92,15 @@ export function QuotaDialog({ quota, close }: { quota: QuotaView; close: () => v
   const options = RESOURCES.flatMap((resource) => (changed && resource in changed ? limitOption(resource, body[resource] ?? null) : []));
   const request = { method: "PATCH" as const, path: `/v1/clusters/${quota.cluster}/quota`, body: { ...changed } };
   return (
-    <WriteDialog
+    <FormDialog
       title={texts.quotaOf(quota.cluster_name)}
       does={catalog.actions.save}
       {...(changed && { command: `quorate quota set ${shellQuote(quota.cluster_name)} ${options.join(" ")}` })}
-      writeRequest={changed && request}
+      request={changed && request}
       close={close}
     >
       <p className="aside">{texts.quotaHelp}</p>
       {fields}
-    </WriteDialog>
+    </FormDialog>
   );
 }

@@ -2,7 +2,7 @@
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { isNameTaken, parseWhole, useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";

@@ -3,7 +3,7 @@
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useEffect, useRef, useState } from "react";
 import { useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { QueryDialog } from "../admin/result-dialog.tsx";
 import { post, read } from "../api.ts";
 import { Choice, Field } from "../components/field.tsx";

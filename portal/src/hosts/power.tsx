@@ -1,7 +1,7 @@
 // Powers a host off or on through its fence devices, and shows the result.
 
 import { withoutCli } from "../admin/errors.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { rewriteReason } from "../i18n/reason.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";

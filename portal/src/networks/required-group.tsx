@@ -6,7 +6,8 @@ import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import type { Schema } from "../schemas.ts";
-import { type DialogBaseProps, DialogButton, RequestDialog } from "../storage/dialogs.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
+import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { networkApiPath } from "./networks.ts";
 import { GROUPS_API_PATH, type SecurityGroupView } from "./security-groups.ts";
 
@@ -33,13 +34,13 @@ function GroupDialog({ path, current, ...dialogProps }: DialogBaseProps & { path
   const groups = useItem<SecurityGroupView[]>(GROUPS_API_PATH).value ?? [];
   const [group, setGroup] = useState(current);
   return (
-    <RequestDialog {...dialogProps} writeRequest={group === current ? null : { method: "PUT", path, body: { group: group || null } }}>
+    <FormDialog {...dialogProps} request={group === current ? null : { method: "PUT", path, body: { group: group || null } }}>
       <Choice
         label={catalog.traffic.requiredGroup}
         value={group}
         change={setGroup}
         of={[["", catalog.none], ...groups.map(({ name }) => [name, name] as const)]}
       />
-    </RequestDialog>
+    </FormDialog>
   );
 }

@@ -4,7 +4,7 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
 import { withoutCli } from "../admin/errors.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { someNames } from "../backups/status.tsx";
 import { Sentence } from "../components/command.tsx";
 import { localizeMessage } from "../components/message.tsx";

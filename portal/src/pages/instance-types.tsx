@@ -2,7 +2,7 @@
 
 import { AdminTable } from "../admin/admin-table.tsx";
 import { parseWhole, useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import type { WriteRequest } from "../api.ts";
 import { changedFields } from "../clusters/clusters.ts";
 import { formatLimit, parseLimit } from "../clusters/limits.ts";

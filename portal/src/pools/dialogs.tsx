@@ -2,7 +2,7 @@
 
 import { useLocation } from "wouter";
 import { isNameTaken, parseWhole, useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { write, type WriteRequest } from "../api.ts";
 import { changedFields } from "../clusters/clusters.ts";
 import { Checkbox, Choice, Field } from "../components/field.tsx";

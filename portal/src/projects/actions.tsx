@@ -2,7 +2,8 @@
 
 import { GrantDialog } from "../actions/role.tsx";
 import type { Catalog } from "../i18n/index.ts";
-import { RequestDialog, type RowAction } from "../storage/dialogs.tsx";
+import { confirmedAction } from "../admin/admin-table.tsx";
+import type { RowAction } from "../storage/dialogs.tsx";
 import { AssignDialog } from "./assign-dialog.tsx";
 import { ProjectDialog } from "./dialog.tsx";
 import { projectPath, type ProjectView } from "./projects.ts";
@@ -14,11 +15,6 @@ export function projectActions(project: ProjectView, catalog: Catalog): RowActio
     { text: texts.addMember, dialog: ({ close }) => <GrantDialog project={project.name} close={close} /> },
     { text: texts.assign, dialog: (props) => <AssignDialog {...props} project={project} /> },
     { text: texts.release, dialog: (props) => <AssignDialog {...props} project={project} isRelease /> },
-    {
-      text: catalog.actions.vm.delete,
-      dialog: (props) => (
-        <RequestDialog {...props} loses={texts.deleteHelp} writeRequest={{ method: "DELETE", path: projectPath(project) }} />
-      ),
-    },
+    confirmedAction(catalog.actions.vm.delete, texts.deleteHelp, { method: "DELETE", path: projectPath(project) }, { isLossy: true }),
   ];
 }

@@ -6,7 +6,8 @@ import { Choice } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { useSignal } from "../signal.ts";
-import { type DialogBaseProps, RequestDialog } from "../storage/dialogs.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
+import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import { type ProjectObject, projectPath, type ProjectView } from "./projects.ts";
 
@@ -47,7 +48,7 @@ export function AssignDialog({
   const [first, ...others] = objects;
   const path = `${projectPath(project)}/objects${isRelease ? "/release" : ""}`;
   return (
-    <RequestDialog {...dialogProps} writeRequest={first ? { method: "POST", path, body: { ...first, with: others } } : null}>
+    <FormDialog {...dialogProps} request={first ? { method: "POST", path, body: { ...first, with: others } } : null}>
       <Choice
         label={texts.kind}
         value={kind}
@@ -67,6 +68,6 @@ export function AssignDialog({
         search={setQuery}
       />
       <p>{objects.map(({ kind, name }) => `${texts.kinds[kind]} ${name}`).join(", ")}</p>
-    </RequestDialog>
+    </FormDialog>
   );
 }

@@ -1,7 +1,7 @@
 // The dialog that creates or edits a project.
 
 import { useState } from "react";
-import { WriteDialog } from "../actions/write-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { useDraft } from "../admin/draft.ts";
 import { Picker } from "../admin/picker.tsx";
 import type { WriteRequest } from "../api.ts";
@@ -13,6 +13,7 @@ import { useItem } from "../item.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { type Grant, GRANTS, projectPath, type ProjectView } from "./projects.ts";
 
+const FIELDS = { name: ["project name", "name-taken"], description: ["description"] };
 const LISTS = { clusters: "/v1/clusters", domains: "/v1/storage", networks: "/v1/networks", repositories: "/v1/repositories" };
 const NO_QUOTA = { limits: { vcpus: null, memory_mib: null, storage_bytes: null }, usage: { vcpus: 0, memory_mib: 0, storage_bytes: 0 } };
 
@@ -34,15 +35,19 @@ export function ProjectDialog({ project, ...dialogProps }: DialogBaseProps & { p
     : { method: "POST", path: "/v1/projects", body };
   const isReady = name !== "" && quota.isValid && Object.keys(body).length > 0;
   return (
-    <WriteDialog {...dialogProps} writeRequest={isReady ? request : null}>
-      <Field label={catalog.columns.name} {...bind("name")} isRequired autoFocus />
-      <Field label={texts.description} {...bind("description")} />
-      <p className="aside">{texts.grantsHelp}</p>
-      {GRANTS.map((grant) => (
-        <GrantPicker key={grant} grant={grant} {...bind(grant)} />
-      ))}
-      {quota.fields}
-    </WriteDialog>
+    <FormDialog {...dialogProps} request={isReady ? request : null} fields={FIELDS}>
+      {(errorOf) => (
+        <>
+          <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
+          <Field label={texts.description} {...bind("description")} syntaxError={errorOf("description")} />
+          <p className="aside">{texts.grantsHelp}</p>
+          {GRANTS.map((grant) => (
+            <GrantPicker key={grant} grant={grant} {...bind(grant)} />
+          ))}
+          {quota.fields}
+        </>
+      )}
+    </FormDialog>
   );
 }
 

@@ -1,6 +1,6 @@
 // Arms and disarms automatic fencing for the whole site.
 
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Section } from "../components/page.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useCatalog } from "../i18n/index.ts";

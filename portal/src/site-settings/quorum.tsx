@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { useDryRun } from "../actions/dry-run.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import type { WriteRequest } from "../api.ts";
 import { Choice } from "../components/field.tsx";
 import { Facts, Section } from "../components/page.tsx";

@@ -3,7 +3,7 @@
 import { linkColumn, statusColumn } from "../admin/columns.tsx";
 import { useDraft } from "../admin/draft.ts";
 import { reasonText } from "../admin/error-text.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
 import { Checkbox } from "../components/field.tsx";
 import { Facts, Section } from "../components/page.tsx";

@@ -3,7 +3,7 @@
 import { useEffect, useState } from "react";
 import { isNameTaken, parseWhole, useDraft } from "../admin/draft.ts";
 import { ErrorText } from "../admin/error-text.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
 import { SecretDialog } from "../admin/result-dialog.tsx";
 import { latestSeq, seqAt } from "../admin/seq.ts";

@@ -10,7 +10,7 @@ import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { StorageField } from "../vms/fields.tsx";
-import { FormDialog } from "../vms/form-dialog.tsx";
+import { DraftDialog } from "../vms/draft-dialog.tsx";
 import { Check, Select, Text } from "../vms/form.tsx";
 import { forForm } from "../vms/rejection.ts";
 import { diskBytes, gibOfBytes } from "../vms/syntax.ts";
@@ -64,7 +64,7 @@ export function CreateDisk(dialogProps: DialogBaseProps) {
   const request = ({ name, sizeGib, storage, ...options }: typeof initial) =>
     name ? post("/v1/disks", { name, bytes: diskBytes("sizeGib", sizeGib), ...(storage && { storage }), ...options }) : null;
   return (
-    <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
+    <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
           <Text form={form} name="name" label={catalog.columns.name} autoFocus />
@@ -75,7 +75,7 @@ export function CreateDisk(dialogProps: DialogBaseProps) {
           <Check form={form} name="wipe" label={texts.wipe} />
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -85,14 +85,14 @@ export function CopyDisk({ disk, ...dialogProps }: Props) {
   const request = ({ name, storage }: typeof initial) =>
     name ? post("/v1/disks", { name, copy_of: disk.id, ...(storage && { storage }) }) : null;
   return (
-    <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
+    <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
           <Text form={form} name="name" label={catalog.columns.name} autoFocus />
           <StorageField form={form} none={catalog.vmDisks.sameDomain} />
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -104,14 +104,14 @@ export function EditDisk({ disk, ...dialogProps }: Props) {
     return Object.keys(body).length > 0 ? { method: "PATCH" as const, path: `/v1/disks/${disk.id}`, body } : null;
   };
   return (
-    <FormDialog {...dialogProps} does={catalog.actions.save} initial={initial} request={request} fields={FIELDS}>
+    <DraftDialog {...dialogProps} does={catalog.actions.save} initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
           <Text form={form} name="name" label={catalog.columns.name} autoFocus />
           <Check form={form} name="wipe" label={catalog.vmDisks.wipe} />
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -125,7 +125,7 @@ export function ResizeDisk({ disk, ...dialogProps }: Props) {
     post(`/v1/disks/${disk.id}/resize`, { bytes: diskBytes("sizeGib", withSize(draft).sizeGib) });
   const larger = String(gibOfBytes(bytes + 1));
   return (
-    <FormDialog<{ sizeGib: string | null }>
+    <DraftDialog<{ sizeGib: string | null }>
       {...dialogProps}
       isJob
       initial={{ sizeGib: null }}
@@ -148,7 +148,7 @@ export function ResizeDisk({ disk, ...dialogProps }: Props) {
           autoFocus
         />
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -156,14 +156,14 @@ export function MoveDisk({ disk, ...dialogProps }: Props) {
   const catalog = useCatalog();
   const request = ({ storage }: { storage: string }) => (storage ? post(`/v1/disks/${disk.id}/move`, { storage }) : null);
   return (
-    <FormDialog {...dialogProps} isJob initial={{ storage: "" }} request={request} fields={FIELDS}>
+    <DraftDialog {...dialogProps} isJob initial={{ storage: "" }} request={request} fields={FIELDS}>
       {(form) => (
         <>
           <StorageField form={form} none={catalog.vmForm.select} />
           <p className="aside">{catalog.vmDisks.moveHelp(disk.storage)}</p>
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 

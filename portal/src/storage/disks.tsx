@@ -14,7 +14,9 @@ import { domainPage } from "../page-paths.ts";
 import { useMayManage } from "../projects/membership.ts";
 import { useSeesSite } from "../session.ts";
 import { CreateVmLink } from "./create-vm-link.tsx";
-import { type RowAction, RequestDialog } from "./dialogs.tsx";
+import { confirmedAction } from "../admin/admin-table.tsx";
+import { writeJob } from "../vms/jobs.ts";
+import type { RowAction } from "./dialogs.tsx";
 import { CopyDisk, DiskDetails, DownloadDisk, EditDisk, MoveDisk, ResizeDisk } from "./disk-dialogs.tsx";
 import type { DomainView } from "./domain-view.ts";
 import { UploadDialog } from "./upload.tsx";
@@ -88,10 +90,10 @@ export function DiskTable({ kind, domain }: { kind: "disk" | "iso" | "image"; do
 }
 
 function actionsOf(disk: DiskView, catalog: Catalog): RowAction[] {
-  const remove: RowAction = {
-    text: catalog.actions.vm.delete,
-    dialog: (props) => <RequestDialog {...props} loses={catalog.storage.lost} writeRequest={deletion(disk)} />,
-  };
+  const remove = confirmedAction(catalog.actions.vm.delete, catalog.storage.lost, deletion(disk), {
+    isLossy: true,
+    send: writeJob,
+  });
   if (disk.upload) return [{ text: catalog.storage.resume, dialog: (props) => <UploadDialog {...props} disk={disk} /> }, remove];
   return [
     { text: catalog.vmDisks.details, dialog: (props) => <DiskDetails {...props} disk={disk} /> },

@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { parseWhole, splitList, useDraft } from "../admin/draft.ts";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { changedFields } from "../clusters/clusters.ts";
 import { Checkbox, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";

@@ -1,7 +1,7 @@
 // The list of storage domains, with their status, capacity and actions.
 
 import { reasonText } from "../admin/error-text.tsx";
-import { FormDialog } from "../admin/form-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
 import { Choice } from "../components/field.tsx";

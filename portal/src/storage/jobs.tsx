@@ -8,7 +8,8 @@ import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useSeesSite } from "../session.ts";
 import { TASKS_PAGE } from "../tasks/tasks.ts";
-import { RequestDialog } from "./dialogs.tsx";
+import { confirmedAction } from "../admin/admin-table.tsx";
+import { writeJob } from "../vms/jobs.ts";
 import type { Schema } from "../schemas.ts";
 import { DataTable } from "../components/table/data-table.tsx";
 
@@ -43,16 +44,13 @@ export function Jobs({ vm }: { vm?: string }) {
         ]}
         notice={({ detail }) => detail && <Sentence text={catalog.reason(detail)} />}
         actions={({ id, status }) => [
-          status !== "failed" && {
-            text: catalog.storage.cancelJob,
-            dialog: (props) => (
-              <RequestDialog
-                {...props}
-                loses={catalog.storage.cancelMeans}
-                writeRequest={{ method: "POST", path: `/v1/jobs/${id}/cancel` }}
-              />
+          status !== "failed" &&
+            confirmedAction(
+              catalog.storage.cancelJob,
+              catalog.storage.cancelMeans,
+              { method: "POST", path: `/v1/jobs/${id}/cancel` },
+              { isLossy: true, send: writeJob },
             ),
-          },
         ]}
       />
     </Section>

@@ -3,7 +3,7 @@
 import { useEffect, useRef, useState } from "react";
 import { splitList, useDraft } from "../admin/draft.ts";
 import { reasonText } from "../admin/error-text.tsx";
-import { type ErrorOf, FormDialog } from "../admin/form-dialog.tsx";
+import { type ErrorOf, FormDialog } from "../components/form-dialog.tsx";
 import { refreshLists } from "../admin/seq.ts";
 import { postJson, type WriteRequest } from "../api.ts";
 import { STAY_OPEN } from "../components/dialog.tsx";

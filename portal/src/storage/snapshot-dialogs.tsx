@@ -3,7 +3,7 @@
 import { useLocation } from "wouter";
 import { useCatalog } from "../i18n/index.ts";
 import { StorageField } from "../vms/fields.tsx";
-import { FormDialog } from "../vms/form-dialog.tsx";
+import { DraftDialog } from "../vms/draft-dialog.tsx";
 import { Check, Select, Text } from "../vms/form.tsx";
 import { integer } from "../vms/syntax.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
@@ -32,7 +32,7 @@ export function CreateSnapshot({ vm, isRunning, ...dialogProps }: DialogBaseProp
   const initial = { name: "", note: "", memory: false };
   const request = ({ name, note, memory }: typeof initial) => post(`/v1/vms/${vm}/snapshots`, { ...(name && { name }), note, memory });
   return (
-    <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
+    <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
           <Text form={form} name="name" label={catalog.columns.name} means={texts.nameHelp} autoFocus />
@@ -40,7 +40,7 @@ export function CreateSnapshot({ vm, isRunning, ...dialogProps }: DialogBaseProp
           {(isRunning || form.draft.memory) && <Check form={form} name="memory" label={texts.saveMemory} means={texts.saveMemoryHelp} />}
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -57,14 +57,14 @@ export function RestoreSnapshot({ vm, snapshot, isPreview = false, ...dialogProp
     post(`/v1/vms/${vm}/snapshots/${snapshot.id}/restore`, { preview: isPreview, without_memory: !withMemory });
   const help = snapshot.kind === "before_preview" ? texts.undoHelp : isPreview ? texts.previewHelp : catalog.storage.restoreMeans;
   return (
-    <FormDialog {...dialogProps} isJob isLossy={!isPreview} initial={{ withMemory: true }} request={request}>
+    <DraftDialog {...dialogProps} isJob isLossy={!isPreview} initial={{ withMemory: true }} request={request}>
       {(form) => (
         <>
           <p>{help}</p>
           {snapshot.memory && <Check form={form} name="withMemory" label={texts.restoreMemory} means={texts.restoreMemoryHelp} />}
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -76,9 +76,9 @@ export function DeleteSnapshot({ vm, snapshot, ...dialogProps }: Omit<RestorePro
     checkpoint: catalog.backups.deleteCheckpointHelp,
   };
   return (
-    <FormDialog {...dialogProps} isJob isLossy initial={{}} request={request}>
+    <DraftDialog {...dialogProps} isJob isLossy initial={{}} request={request}>
       {() => <p>{helpByKind[snapshot.kind] ?? catalog.vmSnapshots.deleteHelp}</p>}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -94,7 +94,7 @@ export function ScheduleSnapshots({ vm, schedule, ...dialogProps }: DialogBasePr
   const intervals = [...new Set([...INTERVALS, Number(initial.every)])].sort((a, b) => a - b);
   const options = intervals.map((minutes) => [String(minutes), texts.every(minutes)] as const);
   return (
-    <FormDialog {...dialogProps} does={catalog.actions.save} initial={initial} request={request} fields={{ keep: "keep" }}>
+    <DraftDialog {...dialogProps} does={catalog.actions.save} initial={initial} request={request} fields={{ keep: "keep" }}>
       {(form) => (
         <>
           <Select form={form} name="every" label={texts.interval} of={[["", texts.noSchedule], ...options]} />
@@ -102,7 +102,7 @@ export function ScheduleSnapshots({ vm, schedule, ...dialogProps }: DialogBasePr
           {form.draft.every !== "" && <p className="aside">{texts.scheduleHelp}</p>}
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -113,7 +113,7 @@ export function CreateTemplate({ from, ...dialogProps }: DialogBaseProps & { fro
   const request = ({ storage, ...body }: typeof initial) =>
     body.name ? post("/v1/templates", { ...body, from, ...(storage && { storage }) }) : null;
   return (
-    <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
+    <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
       {(form) => (
         <>
           <Text form={form} name="name" label={catalog.columns.name} means={texts.templateNameHelp} autoFocus />
@@ -123,7 +123,7 @@ export function CreateTemplate({ from, ...dialogProps }: DialogBaseProps & { fro
           <Check form={form} name="seal" label={texts.seal} means={texts.sealHelp} />
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -135,7 +135,7 @@ export function CloneSnapshot({ from, ...dialogProps }: DialogBaseProps & { from
     body.name ? post("/v1/clones", { ...body, from, ...(storage && { storage }) }) : null;
   const done = ({ name }: typeof initial) => go(`/vms/${encodeURIComponent(name.trim().normalize("NFC"))}`);
   return (
-    <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS} done={done}>
+    <DraftDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS} done={done}>
       {(form) => (
         <>
           <Text form={form} name="name" label={catalog.columns.name} autoFocus />
@@ -143,6 +143,6 @@ export function CloneSnapshot({ from, ...dialogProps }: DialogBaseProps & { from
           <Check form={form} name="keep_tpm" label={catalog.vmForm.keepTpm} means={catalog.vmForm.keepTpmHelp} />
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }

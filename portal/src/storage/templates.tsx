@@ -7,7 +7,8 @@ import { useItem } from "../item.ts";
 import { useMayManage } from "../projects/membership.ts";
 import type { Schema } from "../schemas.ts";
 import { CreateVmLink } from "./create-vm-link.tsx";
-import { RequestDialog } from "./dialogs.tsx";
+import { confirmedAction } from "../admin/admin-table.tsx";
+import { writeJob } from "../vms/jobs.ts";
 
 export type TemplateView = Schema<"TemplateView">;
 
@@ -33,9 +34,7 @@ export function TemplateTable() {
         { title: catalog.projects.description, value: (it) => it.note },
       ]}
       controls={(it) => it.ready && <CreateVmLink source="template" id={it.id} name={nameOf(it)} />}
-      actions={(it) => [
-        { text: catalog.actions.vm.delete, dialog: (props) => <RequestDialog {...props} loses={texts.lost} writeRequest={deletion(it)} /> },
-      ]}
+      actions={(it) => [confirmedAction(catalog.actions.vm.delete, texts.lost, deletion(it), { isLossy: true, send: writeJob })]}
       bulk={[mayManage && { text: catalog.actions.vm.delete, warning: texts.lost, run: (it) => write(deletion(it)) }]}
     />
   );

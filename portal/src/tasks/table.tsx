@@ -1,6 +1,6 @@
 // The table of tasks, and the dialog that cancels one.
 
-import { WriteDialog } from "../actions/write-dialog.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { AdminTable } from "../admin/admin-table.tsx";
 import { capitalize, Sentence } from "../components/command.tsx";
 import { type LogFormatter, useLogFormatter } from "../components/log.tsx";
@@ -126,15 +126,15 @@ function CancelDialog({ task: { id, kind }, title, close }: { task: Task; title:
     maintenance: catalog.backups.cancelHelp,
   };
   return (
-    <WriteDialog
+    <FormDialog
       title={title}
       does={texts.cancel}
       isLossy={kind !== "migration"}
       command={`quorate task cancel ${id}`}
-      writeRequest={{ method: "POST", path: `/v1/tasks/${id}/cancel` }}
+      request={{ method: "POST", path: `/v1/tasks/${id}/cancel` }}
       close={close}
     >
       <p>{effects[kind]}</p>
-    </WriteDialog>
+    </FormDialog>
   );
 }

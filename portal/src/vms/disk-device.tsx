@@ -13,7 +13,7 @@ import { DownloadDisk, MoveDisk, ResizeDisk } from "../storage/disk-dialogs.tsx"
 import { site } from "../stream.ts";
 import type { DiskDevice, VmDetails } from "./details.ts";
 import { BusField, HOST_PATH, MediumField, mediumFields, pathOf, StorageField } from "./fields.tsx";
-import { FormDialog } from "./form-dialog.tsx";
+import { DraftDialog } from "./draft-dialog.tsx";
 import { Check, type Form, LongSelect, Select, Text } from "./form.tsx";
 import { optionalInteger } from "./syntax.ts";
 import { type Availability, rejectionOf } from "../actions/actions.ts";
@@ -35,9 +35,9 @@ export function DiskMenu({ vm, device, may }: { vm: VmDetails; device: DiskDevic
     {
       text: texts.detach,
       dialog: (props) => (
-        <FormDialog {...props} isLossy initial={{}} request={() => patch(vm, { unplug: [device.id] })}>
+        <DraftDialog {...props} isLossy initial={{}} request={() => patch(vm, { unplug: [device.id] })}>
           {() => <p>{texts.detachHelp}</p>}
-        </FormDialog>
+        </DraftDialog>
       ),
     },
   ];
@@ -49,9 +49,9 @@ function WithDisk({ path, Dialog, ...props }: DialogBaseProps & { path: string; 
   if (disk) return <Dialog {...props} disk={disk} />;
   return (
     error && (
-      <FormDialog {...props} initial={{}} request={() => null}>
+      <DraftDialog {...props} initial={{}} request={() => null}>
         {() => <p className="refused">{error.message}</p>}
-      </FormDialog>
+      </DraftDialog>
     )
   );
 }
@@ -101,7 +101,7 @@ function EditDevice({ vm, device, ...props }: DialogBaseProps & { vm: VmDetails;
   // The request replaces all disks, so an outdated list would detach those that were attached since.
   const rebase = async (draft: DeviceDraft) => requestFor(await latestItem<VmDetails>(`/v1/vms/${vm.id}`), draft);
   return (
-    <FormDialog {...props} initial={initial} request={request} rebase={rebase} fields={{ "disk bus": "bus", "disk serial": "serial" }}>
+    <DraftDialog {...props} initial={initial} request={request} rebase={rebase} fields={{ "disk bus": "bus", "disk serial": "serial" }}>
       {(form) => (
         <>
           <BusField form={form} />
@@ -115,7 +115,7 @@ function EditDevice({ vm, device, ...props }: DialogBaseProps & { vm: VmDetails;
           <Text form={form} name="serial" label={texts.serial} />
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -132,14 +132,14 @@ export function ChangeCdDialog({ vm, drive, close }: { vm: VmDetails; drive: num
   };
   const title = `${catalog.actions.devices.changeMedium}: ${vm.name}`;
   return (
-    <FormDialog title={title} does={catalog.actions.save} close={close} initial={initial} request={request} fields={mediumFields(initial)}>
+    <DraftDialog title={title} does={catalog.actions.save} close={close} initial={initial} request={request} fields={mediumFields(initial)}>
       {(form) => (
         <>
           <MediumField form={form} label={catalog.vmForm.iso} kind="iso" none={catalog.vmDisks.emptyDrive} />
           {drive >= cdroms.length && <p className="aside">{catalog.vmDisks.newDriveHelp}</p>}
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 
@@ -151,7 +151,7 @@ export function AdoptDialog({ vm, ...props }: DialogBaseProps & { vm?: string })
       ? null
       : { method: "POST" as const, path: `/v1/vms/${draft.vm}/adopt`, body: draft.storage ? { storage: draft.storage } : {} };
   return (
-    <FormDialog {...props} isJob initial={{ vm: vm ?? "", storage: "" }} request={request} fields={{ Domain: "storage" }}>
+    <DraftDialog {...props} isJob initial={{ vm: vm ?? "", storage: "" }} request={request} fields={{ Domain: "storage" }}>
       {(form) => (
         <>
           {vm === undefined && <VmField form={form} />}
@@ -160,7 +160,7 @@ export function AdoptDialog({ vm, ...props }: DialogBaseProps & { vm?: string })
           <p className="aside">{catalog.vmDisks.adoptWarning}</p>
         </>
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 

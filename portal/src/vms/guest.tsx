@@ -10,7 +10,7 @@ import { useCatalog } from "../i18n/index.ts";
 import type { VmRow } from "../rows.ts";
 import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialogs.tsx";
 import type { VmDetails } from "./details.ts";
-import { FormDialog } from "./form-dialog.tsx";
+import { DraftDialog } from "./draft-dialog.tsx";
 import { errorText, Select, Memory, Text, useDraft, useForm } from "./form.tsx";
 import { forForm } from "./rejection.ts";
 import { gibOfMib, integer, memoryMib, parsed } from "./syntax.ts";
@@ -71,7 +71,7 @@ function Balloon({ vm, maxMib, ...props }: Props & { maxMib: number }) {
   });
   const initial = { memoryGib: gibOfMib(vm.memory_target_mib ?? maxMib) };
   return (
-    <FormDialog {...props} does={catalog.actions.save} initial={initial} request={request} fields={{ memory: "memoryGib" }}>
+    <DraftDialog {...props} does={catalog.actions.save} initial={initial} request={request} fields={{ memory: "memoryGib" }}>
       {(form) => (
         <Memory
           form={form}
@@ -83,7 +83,7 @@ function Balloon({ vm, maxMib, ...props }: Props & { maxMib: number }) {
           autoFocus
         />
       )}
-    </FormDialog>
+    </DraftDialog>
   );
 }
 

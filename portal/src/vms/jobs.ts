@@ -1,6 +1,6 @@
 // Waits for storage jobs. A job's ID is the seq of the write that started it.
 
-import { ApiError, isTransient, lastWriteSeq, read } from "../api.ts";
+import { ApiError, isTransient, lastWriteSeq, read, write, type WriteRequest } from "../api.ts";
 
 interface Job {
   id: number;
@@ -32,6 +32,12 @@ export async function waitForJobs(seqs: readonly number[], report?: (job: JobPro
     if (!unfinished) return;
     report?.(unfinished);
   }
+}
+
+/** Sends a request that starts a job, and refreshes the page when the job ends. The list of jobs shows a failure. */
+export async function writeJob(request: WriteRequest): Promise<void> {
+  const { seq } = await write(request);
+  waitForJobs([seq]).catch(() => undefined);
 }
 
 export class JobError extends ApiError {

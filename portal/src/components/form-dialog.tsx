@@ -1,13 +1,13 @@
-// The dialog of an administration form. Errors of the dry run and of the write itself appear at the affected field.
+// The dialog of a form that sends one request. Errors of the dry run and of the write itself appear at the affected field.
 
 import { type ComponentProps, type ReactNode, useEffect, useState } from "react";
 import { useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
 import { write, type WriteRequest } from "../api.ts";
-import { Dialog, STAY_OPEN } from "../components/dialog.tsx";
+import { Dialog, STAY_OPEN } from "./dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { ErrorText, errorText } from "./error-text.tsx";
-import { fieldOfError, type FieldErrorKeys } from "./errors.ts";
+import { ErrorText, errorText } from "../admin/error-text.tsx";
+import { fieldOfError, type FieldErrorKeys } from "../admin/errors.ts";
 
 /** Returns the error of a field, in the form that `syntaxError` of `Field` takes. */
 export type ErrorOf<F> = (field: F) => string | false;
@@ -20,10 +20,13 @@ interface Props<F extends string> extends Omit<ComponentProps<typeof Dialog>, "i
   fields?: FieldErrorKeys<F>;
   /** Replaces the plain write. It may return `STAY_OPEN`. */
   send?: (request: WriteRequest) => Promise<unknown>;
-  children?: ReactNode | ((errorOf: ErrorOf<F>) => ReactNode);
+  /** `children` shows every error itself. */
+  hasOwnErrors?: boolean;
+  children?: ReactNode | ((errorOf: ErrorOf<F>, error: Error | null) => ReactNode);
 }
 
-export function FormDialog<F extends string>({ request, skipDryRun = false, fields, send = write, children, ...dialogProps }: Props<F>) {
+export function FormDialog<F extends string>(props: Props<F>) {
+  const { request, skipDryRun = false, fields, send = write, hasOwnErrors = false, children, ...dialogProps } = props;
   const catalog = useCatalog();
   const dryRun = useDryRun(skipDryRun ? null : request);
   const [failure, setFailure] = useState<{ request: string; error: Error } | null>(null);
@@ -39,7 +42,7 @@ export function FormDialog<F extends string>({ request, skipDryRun = false, fiel
     shown.add(field);
     return error !== null && field === rejected && errorText(error, catalog);
   };
-  const form = typeof children === "function" ? children(errorOf) : children;
+  const form = typeof children === "function" ? children(errorOf, error) : children;
 
   const submit = async () => {
     if (!request) return STAY_OPEN;
@@ -56,7 +59,7 @@ export function FormDialog<F extends string>({ request, skipDryRun = false, fiel
   return (
     <Dialog {...dialogProps} isReady={request !== null && !dryRun.error} submit={submit}>
       {form}
-      {error && !(rejected && shown.has(rejected)) && (
+      {error && !hasOwnErrors && !(rejected && shown.has(rejected)) && (
         <div className="form-error">
           <ErrorText error={error} />
         </div>
