@@ -192,7 +192,7 @@ test("table: a long list is paged and sorted, remembers its columns, and is tagg
   await context.close();
 });
 
-test("unsaved input: Escape, Close, Back, a link and a reload ask before they discard it", async () => {
+test("unsaved input: Escape, Close, Cancel, Back, a link and a reload ask before they discard it", async () => {
   const { page, context } = await on("/vms");
   const question = page.getByRole("dialog", { name: "Discard changes?" });
   const choose = (name: string) => question.getByRole("button", { name }).click();
@@ -207,6 +207,7 @@ test("unsaved input: Escape, Close, Back, a link and a reload ask before they di
   for (const leave of [
     () => page.keyboard.press("Escape"),
     () => button(page, "Close").click(),
+    () => button(page, "Cancel").click(),
     () => page.evaluate(() => history.back()),
   ]) {
     await leave();

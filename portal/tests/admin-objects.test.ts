@@ -269,7 +269,7 @@ test("an LDAP directory and an OpenID Connect provider are added, filtered, test
   await dialog.getByText(`uid=bob,${BASE}`).waitFor();
   assert.match(await dialog.innerText(), /Bob Park[^]*web\S* \(has a role\)[^]*Role on the site\s+Operator/);
   await admin.inspect("test user");
-  await admin.dismiss("Cancel");
+  await admin.discard();
 
   await admin.click("Add directory");
   await admin.fill({ Name: "sso", Type: ["OpenID Connect"], "Issuer URL": provider.issuer, "Client ID": CLIENT.id });

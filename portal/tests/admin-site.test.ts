@@ -163,7 +163,7 @@ test("a webhook is created with a secret that is shown once, resends events, and
   await admin.fill({ Name: "chat", URL: origin });
   await admin.expectError("Name", /already in use/);
   assert.ok(await admin.submitButton.isDisabled(), "creating does not replace a webhook");
-  await admin.dismiss("Cancel");
+  await admin.discard();
   assert.doesNotMatch(await admin.page.content(), new RegExp(`${secret}|private-path`));
 
   await admin.choose("chat", "Edit");

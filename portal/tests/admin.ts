@@ -106,6 +106,14 @@ export class Admin {
     await this.dialog.waitFor({ state: "detached" });
   }
 
+  /** Cancels a dialog that has unsaved input. */
+  async discard(): Promise<void> {
+    await this.checkDialog(false);
+    await this.click("Cancel");
+    await this.click("Discard");
+    await this.dialog.waitFor({ state: "detached" });
+  }
+
   /** Waits for an error at the field, or below the form, and checks that it does not refer to the CLI. */
   async expectError(label: string | null, expected: RegExp): Promise<void> {
     const id = label === null ? null : await this.field(label).and(this.page.locator("[aria-invalid=true]")).getAttribute("id");

@@ -5,6 +5,7 @@ import { writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { VmDetails } from "../src/vms/details.ts";
 import { Admin } from "./admin.ts";
+import { rowOf } from "./table.ts";
 import { bootFromFile, nameField } from "./vm-form.ts";
 
 type Row = Record<string, unknown>;
@@ -129,7 +130,7 @@ test("a mistyped cluster limit is an error, and is neither rounded nor removed",
     await admin.expectError(label, /whole number/);
     assert.equal(await admin.submitButton.getAttribute("aria-disabled"), "true");
     await admin.inspect(action);
-    await admin.dismiss("Cancel");
+    await admin.discard();
   }
 });
 
@@ -180,6 +181,29 @@ test("a dialog stays open until its write has a response", async (t) => {
   assert.equal((await admin.site.first.request("GET", "/v1/session", {}, { headers })).detail, undefined);
   await page.unrouteAll();
   await admin.dismiss("Done");
+});
+
+test("unsaved input: an edit made only with a button needs a confirmation to be discarded", async () => {
+  await admin.open("/hosts/n1/fencing");
+  await admin.click("Add fence device");
+  await admin.dismiss("Cancel");
+  await admin.click("Add fence device");
+  await admin.click("Add secret option");
+  await admin.discard();
+});
+
+test("unsaved input: a row's dialog stays open after the row has left the list", async () => {
+  admin.cli("instance-type create outgoing --vcpus 2 --memory 2GiB");
+  await admin.open("/instance-types");
+  await admin.choose("outgoing", "Edit");
+  await admin.fill({ Description: "unsaved" });
+  admin.cli("instance-type delete outgoing");
+  // This row shows that the page has read the list after the deletion.
+  admin.cli("instance-type create incoming --vcpus 2 --memory 2GiB");
+  await rowOf(admin.page, "incoming").waitFor();
+  assert.equal(await admin.field("Description").inputValue(), "unsaved");
+  await admin.discard();
+  await rowOf(admin.page, "outgoing").waitFor({ state: "detached" });
 });
 
 test("memory that no host has gets a warning", async () => {

@@ -288,6 +288,7 @@ test("a libvirt definition is imported with its images, and a failure or a cance
   assert.deepEqual(inventory(), [...existing, "db", "db-vda", "db-vdb"].sort());
   await sheet.take(page, "an upload");
   await button(page, "Cancel").click();
+  await button(page, "Discard").click();
   await dialog.waitFor({ state: "detached" });
   await isRolledBack();
 });

@@ -4,6 +4,7 @@ import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { type ReactNode, useEffect, useId, useState } from "react";
 import { Command } from "../components/command.tsx";
+import { useRowPin } from "../components/table/pinned-row.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { ErrorText } from "./error-text.tsx";
 
@@ -16,6 +17,7 @@ interface Props {
 export function ResultDialog({ title, close, isWide = false, buttons, children }: Props & { buttons?: ReactNode; children: ReactNode }) {
   const catalog = useCatalog();
   const id = useId();
+  useRowPin();
   return (
     <Modal isOpen onClose={close} variant={isWide ? ModalVariant.large : ModalVariant.small} aria-labelledby={id} className="dialog">
       <ModalHeader title={title} labelId={id} />

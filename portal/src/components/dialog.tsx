@@ -2,14 +2,15 @@
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
-import { type SubmitEvent, type ReactNode, useId, useState } from "react";
+import { type SubmitEvent, type ReactNode, useEffect, useId, useState } from "react";
 import { flushSync } from "react-dom";
 import { writesInFlight } from "../api.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useSignal } from "../signal.ts";
 import { Command } from "./command.tsx";
 import { RequestError } from "./request-error.tsx";
-import { confirmDiscard, UnsavedInput } from "./unsaved-input.tsx";
+import { useRowPin } from "./table/pinned-row.ts";
+import { closeDiscardDialog, confirmDiscard, UnsavedInput, useEditTracking } from "./unsaved-input.tsx";
 
 /** The result of a `submit` after which the dialog stays open. */
 export const STAY_OPEN = Symbol("stay open");
@@ -39,11 +40,13 @@ export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignor
   const [isBusy, setBusy] = useState(false);
   // Closing cannot stop a write, and would lose its error or a secret that is shown only once.
   const isLocked = useSignal(writesInFlight, (count) => count > 0) && isBusy;
-  const [isEdited, setEdited] = useState(false);
-  // Only the Cancel button discards input without a confirmation.
+  const { isEdited, listeners } = useEditTracking();
+  useRowPin();
+  // Long work can finish while the user is being asked whether to discard it.
+  useEffect(() => closeDiscardDialog, []);
   const dismiss = () => {
     if (isLocked) return;
-    if (isEdited) confirmDiscard(close);
+    if (isEdited()) confirmDiscard(close);
     else close();
   };
   const send = (event: SubmitEvent) => {
@@ -72,7 +75,7 @@ export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignor
       <ModalHeader title={title} labelId={`${id}-title`} />
       <ModalBody tabIndex={0} aria-label={title}>
         <UnsavedInput when={isEdited} isSaving={isBusy} />
-        <form id={id} onSubmit={send} onChange={() => setEdited(!isReadOnly)} noValidate>
+        <form id={id} onSubmit={send} {...(!isReadOnly && listeners)} noValidate>
           {children}
         </form>
         {command !== undefined && (
@@ -87,7 +90,7 @@ export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignor
           {does}
         </Button>
         {!isReadOnly && (
-          <Button variant="link" isAriaDisabled={isLocked} onClick={close}>
+          <Button variant="link" isAriaDisabled={isLocked} onClick={dismiss}>
             {catalog.actions.cancel}
           </Button>
         )}

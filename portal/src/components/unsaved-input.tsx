@@ -2,34 +2,56 @@
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
-import { useId, useLayoutEffect } from "react";
+import { type MouseEvent, useId, useLayoutEffect, useState } from "react";
 import type { AroundNavHandler } from "wouter";
 import { useCatalog } from "../i18n/index.ts";
 import { Signal, useSignal } from "../signal.ts";
 
-const editedForms = new Set<{ isSaving: boolean }>();
+const forms = new Set<{ isEdited: () => boolean; isSaving: boolean }>();
 /** What continues if the user discards the input. */
 const pendingDiscard = new Signal<(() => void) | null>(null);
 
 /** A form that is being saved may itself open the page of its result. */
-const blocksNavigation = () => [...editedForms].some(({ isSaving }) => !isSaving);
+const blocksNavigation = () => [...forms].some(({ isEdited, isSaving }) => !isSaving && isEdited());
 
 export const confirmDiscard = (proceed: () => void) => pendingDiscard.set(proceed);
+export const closeDiscardDialog = () => pendingDiscard.set(null);
 
-/** Guards the page while `when` is true. */
-export function UnsavedInput({ when, isSaving = false }: { when: boolean; isSaving?: boolean }) {
+/** Runs `proceed` at once if the page has no unsaved input. */
+export const leaveForms = (proceed: () => void) => (blocksNavigation() ? confirmDiscard(proceed) : proceed());
+
+const valuesOf = (form: HTMLFormElement) =>
+  JSON.stringify([...form.querySelectorAll<HTMLInputElement>("input, select, textarea")].map(({ value, checked }) => [value, checked]));
+
+/**
+ * Detects edits of the form that gets `listeners`. A button changes fields without a change event, so their values are
+ * compared with those before the first click. The values at opening would not do, because defaults can load later.
+ */
+export function useEditTracking() {
+  const [hasChanged, setChanged] = useState(false);
+  const [before, setBefore] = useState<{ form: HTMLFormElement; values: string } | null>(null);
+  const onClickCapture = ({ target, currentTarget: form }: MouseEvent<HTMLFormElement>) => {
+    if (!before && target instanceof Element && target.closest("button")) setBefore({ form, values: valuesOf(form) });
+  };
+  return {
+    isEdited: () => hasChanged || (before !== null && valuesOf(before.form) !== before.values),
+    listeners: { onChange: () => setChanged(true), onClickCapture },
+  };
+}
+
+/** Guards the page while `when` returns true. */
+export function UnsavedInput({ when, isSaving = false }: { when: () => boolean; isSaving?: boolean }) {
   useLayoutEffect(() => {
-    if (!when) return undefined;
-    const form = { isSaving };
-    editedForms.add(form);
-    return () => void editedForms.delete(form);
+    const form = { isEdited: when, isSaving };
+    forms.add(form);
+    return () => void forms.delete(form);
   }, [when, isSaving]);
   return null;
 }
 
 /** For the router. A change of the query alone keeps the page and its forms. */
 export const guardNavigation: AroundNavHandler = (navigate, to, options) => {
-  if (blocksNavigation() && new URL(to, location.href).pathname !== location.pathname) confirmDiscard(() => navigate(to, options));
+  if (new URL(to, location.href).pathname !== location.pathname) leaveForms(() => navigate(to, options));
   else navigate(to, options);
 };
 
@@ -39,7 +61,7 @@ export function guardBrowserNavigation(): void {
   // The router dispatches these two events.
   for (const type of ["pushState", "replaceState"]) addEventListener(type, () => (shown = location.href));
   addEventListener("popstate", (event) => {
-    if (isConfirmed || editedForms.size === 0) {
+    if (isConfirmed || ![...forms].some(({ isEdited }) => isEdited())) {
       [shown, isConfirmed] = [location.href, false];
       return;
     }
@@ -61,17 +83,16 @@ export function DiscardDialog() {
   const id = useId();
   const proceed = useSignal(pendingDiscard);
   if (!proceed) return null;
-  const close = () => pendingDiscard.set(null);
   const discard = () => {
-    close();
+    closeDiscardDialog();
     proceed();
   };
   return (
-    <Modal isOpen onEscapePress={close} variant={ModalVariant.small} aria-labelledby={id} className="dialog">
+    <Modal isOpen onEscapePress={closeDiscardDialog} variant={ModalVariant.small} aria-labelledby={id} className="dialog">
       <ModalHeader title={texts.title} labelId={id} />
       <ModalBody>{texts.warning}</ModalBody>
       <ModalFooter>
-        <Button onClick={close}>{texts.keep}</Button>
+        <Button onClick={closeDiscardDialog}>{texts.keep}</Button>
         <Button variant="secondary" isDanger onClick={discard}>
           {texts.discard}
         </Button>

@@ -216,7 +216,7 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
     <>
       <Interfaces draft={draft} actions={actions} />
       {isChanged && <p className="aside">{texts.notApplied}</p>}
-      <UnsavedInput when={isChanged} />
+      <UnsavedInput when={() => isChanged} />
       <div className="beside">
         {(isChanged || view.edited.length > 0) && (
           <ActionButton refused={!isInMaintenance && texts.needsMaintenance} onClick={() => setDialogFor({ apply: draft })}>

@@ -10,7 +10,7 @@ import { item, type WriteRequest } from "../api.ts";
 import { NewVmCluster } from "../clusters/choice.tsx";
 import { Checkbox, Choice } from "../components/field.tsx";
 import { Page } from "../components/page.tsx";
-import { UnsavedInput } from "../components/unsaved-input.tsx";
+import { UnsavedInput, useEditTracking } from "../components/unsaved-input.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { lacksVersion2 } from "../machine-type.ts";
@@ -68,7 +68,7 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   const mayCopy = useMayManage() === "possible";
   const [draft, changeDraft] = useDraft(() => initialDraft(inventory, address, mayCopy));
   const [isUploading, setUploading] = useState(false);
-  const [isEdited, setEdited] = useState(false);
+  const { isEdited, listeners } = useEditTracking();
   const creation = useCreation();
   const change = (changes: Partial<NewVmDraft>) => {
     changeDraft(changes);
@@ -99,8 +99,8 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   const isFromTemplate = draft.source === "template";
   return (
     <>
-      <UnsavedInput when={isEdited && !creation.isBusy} />
-      <form ref={element} className="panel create" onSubmit={submit} onChange={() => setEdited(true)} noValidate>
+      <UnsavedInput when={() => isEdited() && !creation.isBusy} />
+      <form ref={element} className="panel create" onSubmit={submit} {...listeners} noValidate>
         <Text form={form} name="name" label={catalog.columns.name} isRequired autoFocus />
         <Slot form={form} name="cluster">
           <NewVmCluster value={draft.cluster} change={(cluster) => change({ cluster })} />

@@ -15,6 +15,7 @@ import { type Column, columnId, filterId, isPresent, type Optional, textOf } fro
 import { Grid, type GridOptions } from "./grid.tsx";
 import { changeQuery, firstPage, isFiltered, type ListQuery, PAGE_SIZE, pageOf } from "./list-query.ts";
 import { Pager } from "./pager.tsx";
+import { usePinnedRow } from "./pinned-row.ts";
 import type { ServerList } from "./server-list.ts";
 import { ValueFilter } from "./value-filter.tsx";
 
@@ -90,7 +91,7 @@ export function DataTable<T>(props: DataTableProps<T>) {
 
   const nameOf = props.nameOf ?? ((row: T) => textOf(columns[0], row));
   const keyOf = props.keyOf ?? ((row: T) => (row as { id?: string | number }).id ?? (row as { name?: string }).name ?? nameOf(row));
-  const rows = list.rows.map((row) => ({ id: String(keyOf(row)), row }));
+  const [rows, pin] = usePinnedRow(list.rows.map((row) => ({ id: String(keyOf(row)), row })));
   const selection = useSelection(rows.map((it) => it.id));
   // A historical view is read-only.
   const bulkActions = bulk && pointInTime === null ? bulk.filter(isPresent) : [];
@@ -145,6 +146,7 @@ export function DataTable<T>(props: DataTableProps<T>) {
         <Grid
           label={label}
           rows={rows}
+          pin={pin}
           columns={choice.shown}
           nameOf={nameOf}
           query={query}

@@ -9,6 +9,7 @@ import { useStableOrder } from "../stable-order.ts";
 import { classOf, type Column, columnId } from "./columns.ts";
 import { useFit } from "./fit.ts";
 import type { ListQuery } from "./list-query.ts";
+import type { PinRow } from "./pinned-row.ts";
 import { hasControls, Row, type RowParts } from "./row.tsx";
 
 export interface GridOptions<T> extends RowParts<T> {
@@ -22,6 +23,7 @@ export interface GridOptions<T> extends RowParts<T> {
 
 interface Props<T> extends GridOptions<T> {
   rows: readonly { id: string; row: T }[];
+  pin: PinRow<T>;
   columns: readonly Column<T>[];
   nameOf: (row: T) => string;
   /** The query that produced `rows`. */

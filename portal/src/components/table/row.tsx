@@ -5,12 +5,13 @@ import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import CollapseIcon from "@patternfly/react-icons/dist/esm/icons/angle-up-icon";
 import ExpandIcon from "@patternfly/react-icons/dist/esm/icons/angle-down-icon";
 import { Tbody, Tr } from "@patternfly/react-table/dist/esm/components/Table";
-import { memo, type ReactNode, useState } from "react";
+import { memo, type ReactNode, useCallback, useState } from "react";
 import { Link } from "wouter";
 import { type Format, useFormat } from "../../format.ts";
 import { useCatalog } from "../../i18n/index.ts";
 import { type RowAction, RowMenu } from "../../storage/dialogs.tsx";
 import { classOf, type Column, columnId, isPresent, type Optional, valueOf } from "./columns.ts";
+import { type PinRow, RowPinContext } from "./pinned-row.ts";
 
 export interface RowParts<T> {
   /** The items of the row's menu. */
@@ -29,6 +30,7 @@ interface Props<T> extends RowParts<T> {
   row: T;
   id: string;
   name: string;
+  pin: PinRow<T>;
   columns: readonly Column<T>[];
   /** The number of cells, including those of the checkbox and the controls. */
   span: number;
@@ -38,14 +40,15 @@ interface Props<T> extends RowParts<T> {
   select: ((ids: readonly string[], isSelected: boolean) => void) | undefined;
 }
 
-function TableRow<T>({ row, id, name, columns, span, isSelected, isSelectable, select, ...parts }: Props<T>) {
+function TableRow<T>({ row, id, name, pin, columns, span, isSelected, isSelectable, select, ...parts }: Props<T>) {
   const catalog = useCatalog();
   const format = useFormat();
   const [isExpanded, setExpanded] = useState(false);
   const offered = parts.actions?.(row);
   const actions = isPresent(offered) ? offered.filter(isPresent) : [];
   const [details, notice] = [parts.details?.(row), parts.notice?.(row)];
-  return (
+  const pinThisRow = useCallback(() => pin({ id, row }), [pin, id, row]);
+  const body = (
     <Tbody data-row={name}>
       <Tr className="cells">
         {select && (
@@ -95,6 +98,7 @@ function TableRow<T>({ row, id, name, columns, span, isSelected, isSelectable, s
       )}
     </Tbody>
   );
+  return <RowPinContext value={pinThisRow}>{body}</RowPinContext>;
 }
 
 /** In a live list with memoized columns, a commit renders only the rows that it changes. */
