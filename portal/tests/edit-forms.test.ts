@@ -206,6 +206,19 @@ test("unsaved input: a row's dialog stays open after the row has left the list",
   await rowOf(admin.page, "outgoing").waitFor({ state: "detached" });
 });
 
+test("the VM editor leads to the disks, CDs and NICs, and asks only if it has unsaved input", async () => {
+  admin.cli(`vm create devices --firmware bios ${disk("devices", "root")}`);
+  for (const isEdited of [false, true]) {
+    await admin.open("/vms/devices");
+    await admin.click("Edit");
+    if (isEdited) await admin.fill({ Tags: "unsaved" });
+    await admin.click("Go to disks, CDs and NICs");
+    if (isEdited) await admin.click("Discard");
+    for (const name of ["Add disk", "Insert CD", "Add NIC"]) await admin.page.getByRole("button", { name }).waitFor();
+    assert.equal(await admin.dialog.count(), 0);
+  }
+});
+
 test("memory that no host has gets a warning", async () => {
   const warning = admin.page.getByText(/^2 TiB is more than the largest host has/);
   await admin.open("/instance-types");

@@ -1,6 +1,8 @@
 // The dialog for editing a VM's definition, notes and tags. A running guest gets new hardware at its next start.
 
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useEffect, useState } from "react";
+import { flushSync } from "react-dom";
 import { useLocation } from "wouter";
 import { rebaseDraft } from "../admin/draft.ts";
 import { call, latestItem } from "../api.ts";
@@ -8,9 +10,11 @@ import { CPU_MODELS } from "../clusters/clusters.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
+import { leaveForms } from "../components/unsaved-input.tsx";
 import { isStored } from "../disks.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useUpgrade } from "../machine-type.ts";
+import { vmPage } from "../page-paths.ts";
 import { CloudInitFields } from "../vms/cloud-init-fields.tsx";
 import type { VmDetails } from "../vms/details.ts";
 import { type EditDraft, editDraft, machineOf, metadataPatchOf, patchOf } from "../vms/edit-vm.ts";
@@ -81,6 +85,11 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
     dismissError(`vm/${id}`);
     if (draft.name !== view.name) go(`/vms/${encodeURIComponent(draft.name.trim())}`, { replace: true });
   };
+  const openDevices = () => {
+    // The form must be unmounted first, or the router would ask about its input again.
+    flushSync(close);
+    go(`${vmPage(name)}/hardware`);
+  };
   return (
     <DraftDialog
       {...dialogProps}
@@ -94,6 +103,9 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
         <>
           <Text form={form} name="name" label={catalog.columns.name} />
           <SizeFields form={form} />
+          <Button variant="link" isInline className="own-width" onClick={() => leaveForms(openDevices)}>
+            {catalog.vmPage.goToDevices}
+          </Button>
           <Select
             form={form}
             name="runStrategy"

@@ -291,6 +291,7 @@ export const en = {
   vmPage: {
     summary: "Summary",
     hardware: "Hardware",
+    goToDevices: "Go to disks, CDs and NICs",
     device: "Device",
     source: "Source",
     options: "Options",

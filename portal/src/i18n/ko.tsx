@@ -263,6 +263,7 @@ export const ko: Catalog = {
   vmPage: {
     summary: "요약",
     hardware: "하드웨어",
+    goToDevices: "디스크, CD, NIC로 이동",
     device: "장치",
     source: "소스",
     options: "옵션",
