@@ -125,14 +125,24 @@ export function ChangeCdDialog({ vm, drive, close }: { vm: VmDetails; drive: num
   const { cdroms = [] } = vm.spec;
   const current = cdroms[drive] ?? "";
   const initial = current === "" || isStored(current) ? { medium: current, path: "" } : { medium: HOST_PATH, path: current };
-  const request = (draft: typeof initial) => {
+  const request = (draft: typeof initial, drives = cdroms) => {
     const path = pathOf(draft);
     if (path === current || (draft.medium === HOST_PATH && path === "")) return null;
-    return patch(vm, { spec: { cdroms: [...cdroms.slice(0, drive), path, ...cdroms.slice(drive + 1)] } });
+    return patch(vm, { spec: { cdroms: [...drives.slice(0, drive), path, ...drives.slice(drive + 1)] } });
   };
+  // The request replaces all drives, and another user may have changed one meanwhile.
+  const rebase = async (draft: typeof initial) => request(draft, (await latestItem<VmDetails>(`/v1/vms/${vm.id}`)).spec.cdroms ?? []);
   const title = `${catalog.actions.devices.changeMedium}: ${vm.name}`;
   return (
-    <DraftDialog title={title} does={catalog.actions.save} close={close} initial={initial} request={request} fields={mediumFields(initial)}>
+    <DraftDialog
+      title={title}
+      does={catalog.actions.save}
+      close={close}
+      initial={initial}
+      request={request}
+      rebase={rebase}
+      fields={mediumFields(initial)}
+    >
       {(form) => (
         <>
           <MediumField form={form} label={catalog.vmForm.iso} kind="iso" none={catalog.vmDisks.emptyDrive} />
