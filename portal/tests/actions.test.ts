@@ -69,6 +69,34 @@ test("powering off a VM needs confirmation", { skip }, async () => {
   await context.close();
 });
 
+test("a bulk power off warns, and stops only the selected VMs", { skip }, async () => {
+  const names = ["batch1", "batch2", "batch3"];
+  for (const name of names) start(site, site.first, name, typewriter());
+  const statusOf = (name: string) =>
+    (JSON.parse(site.first.quorate("-o", "json", "vm", "show", name)) as { item: { status: string } }).item.status;
+  const { page, context } = await on("/vms?q=batch");
+  for (const [selected, expected] of [
+    [
+      ["batch1", "batch3"],
+      ["Down", "Up", "Down"],
+    ],
+    [["batch2"], ["Down", "Down", "Down"]],
+  ] as const) {
+    for (const name of selected) await page.getByRole("checkbox", { name: `Select ${name}` }).check();
+    await page
+      .getByRole("group", { name: /selected/ })
+      .getByRole("button", { name: "Power off" })
+      .click();
+    await page.getByRole("dialog").getByText("stops without a guest shutdown").waitFor();
+    assert.deepEqual(await page.getByRole("dialog").getByRole("listitem").allInnerTexts(), selected);
+    await submitDialog(page);
+    await page.getByRole("main").getByText(`Power off: ${selected.length} of ${selected.length}`).waitFor();
+    await until("the selected VMs are down", () => assert.deepEqual(names.map(statusOf), expected));
+  }
+  for (const name of names) site.first.quorate("vm", "delete", name);
+  await context.close();
+});
+
 test("a firmware mismatch of the boot disk is shown until it is fixed", async () => {
   writeFileSync(site.image("legacy.raw"), typewriter());
   site.first.quorate("vm", "create", "legacy", "--disk", `id=root,path=${site.image("legacy.raw")}`);
