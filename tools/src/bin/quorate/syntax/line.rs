@@ -10,6 +10,8 @@ pub struct CommandLine<'a> {
     pub prefix: Vec<OsString>,
     /// The names of the subcommands, without aliases.
     pub path: Vec<&'a str>,
+    /// The last subcommand as it was typed.
+    pub typed_name: &'a str,
     pub command: &'a Command,
     pub rest: &'a [OsString],
 }
@@ -26,10 +28,12 @@ pub struct Argument<'a> {
 impl<'a> CommandLine<'a> {
     pub fn new(root: &'a Command, words: &'a [OsString]) -> CommandLine<'a> {
         let (program, rest) = words.split_at(words.len().min(1));
-        let mut line = CommandLine { root, prefix: program.to_vec(), path: Vec::new(), command: root, rest };
+        let mut line =
+            CommandLine { root, prefix: program.to_vec(), path: Vec::new(), typed_name: "", command: root, rest };
         while let Some(next) = line.first_argument(line.rest).filter(|_| line.command.has_subcommands()) {
             if let Some(child) = line.command.find_subcommand(&next.words[0]) {
                 line.path.push(child.get_name());
+                line.typed_name = next.words[0].to_str().unwrap_or_default();
                 line.command = child;
             } else if next.definition.is_some_and(Arg::is_global_set) && next.words.len() < line.rest.len() {
                 line.prefix.extend_from_slice(next.words);
@@ -76,6 +80,10 @@ impl<'a> CommandLine<'a> {
         let value = attached.map(OsString::from).or_else(|| next.cloned());
         Some(Argument { words: &words[..=usize::from(next.is_some())], option: Some(name), definition, value })
     }
+}
+
+pub fn is_value(word: &OsString) -> bool {
+    !word.as_encoded_bytes().starts_with(b"-")
 }
 
 /// `name` includes its hyphens.

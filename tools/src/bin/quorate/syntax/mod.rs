@@ -6,6 +6,7 @@ mod aliases;
 pub mod completion;
 pub mod help;
 mod line;
+mod phrases;
 mod shortcuts;
 mod tips;
 mod tree;
@@ -22,11 +23,13 @@ use clap::{ArgMatches, FromArgMatches};
 
 use crate::args::Cli;
 pub use tree::{command, visible_subcommands};
-pub use waiting::WaitOptions;
+pub use waiting::{WaitOptions, ignores_timeout};
 
 /// Also returns the matches, which distinguish options from default values and environment variables.
 pub fn parse(root: &mut clap::Command, typed: &[OsString]) -> Result<(Cli, ArgMatches), clap::Error> {
     let words = shortcuts::expand(root, typed);
+    let listing = shortcuts::list_without_name(&line::CommandLine::new(root, &words));
+    let words = listing.unwrap_or(words);
     // Errors and help come from this pass, so that they name the command as the user knows it.
     let mut matches = root.try_get_matches_from_mut(&words).map_err(|error| tips::add(error, root, &words))?;
     if let Some(defined) = tree::as_defined(root, &words) {

@@ -4,34 +4,22 @@ use std::ffi::OsString;
 
 use clap::Command;
 
-use super::line::{Argument, CommandLine, find_option};
+use super::line::{Argument, CommandLine, find_option, is_value};
+use super::phrases;
 
-/// What is typed, and what it stands for. `_` takes the next argument. The first match wins.
-const COMMANDS: &[(&str, &str)] = &[
-    ("list", "vm list"),
-    ("ls", "vm list"),
-    ("start", "vm start"),
-    ("console", "vm console"),
-    ("migrate", "vm migrate"),
-    ("version", "--version"),
-    ("vm snapshot", "snapshot"),
-    ("vm snapshots", "snapshot list"),
-    ("vm listsnapshot", "snapshot list"),
-    ("vm rollback", "snapshot restore"),
-    ("vm revert", "snapshot restore"),
-    ("vm backup", "backup"),
-    ("vm template", "template"),
-    ("vm import", "import"),
-    ("vm exec", "guest exec"),
-    ("vm poweroff", "vm stop --power-off"),
-    ("vm power-off", "vm stop --power-off"),
-    ("vm tag add", "vm set _ --add-tag"),
-    ("vm tag remove", "vm set _ --remove-tag"),
-    ("vm untag", "vm set _ --remove-tag"),
-    ("user passwd", "user set --password"),
-    ("site show", "status"),
-    ("site status", "status"),
-    ("events list", "events"),
+/// Verbs that may precede their noun. `start` is not one, because `start backup` means the VM with that name.
+const LEADING_VERBS: [&str; 7] = ["get", "describe", "show", "list", "ls", "create", "delete"];
+
+/// The command or `*` for any, flags that it lacks, and what they stand for. That is nothing for its default behavior.
+const FLAGS: [(&str, &str, &str); 8] = [
+    ("*", "--json", "--output=json"),
+    ("vm list", "--all -a", ""),
+    ("vm list", "--running", "--status=up"),
+    ("vm list", "--stopped", "--status=down"),
+    ("vm stop", "-f", "--power-off"),
+    ("vm set", "--no-ha", "--ha=false"),
+    ("vm migrate", "--live --online", ""),
+    ("vm clone", "--full", ""),
 ];
 
 /// Options whose value `none` stands for a hidden flag.
@@ -39,59 +27,101 @@ const CLEARING_FLAGS: [(&str, &str); 4] =
     [("--nic", "--no-nics"), ("--disk", "--no-disks"), ("--initrd", "--no-initrd"), ("--allow", "--no-allow")];
 
 /// Options that name a positional argument with another ID.
-const POSITIONAL_SYNONYMS: [(&str, &str); 3] = [("to", "domain"), ("storage", "domain"), ("from", "vm")];
+const POSITIONAL_SYNONYMS: [(&str, &str); 6] = [
+    ("to", "domain"),
+    ("storage", "domain"),
+    ("from", "vm"),
+    ("from-vm", "vm"),
+    ("name", "snapshot"),
+    ("node", "host"),
+];
 
 /// Returns the new line, if the rule applies.
 type RewriteRule = fn(&CommandLine) -> Option<Vec<OsString>>;
 
 pub fn expand(root: &Command, typed: &[OsString]) -> Vec<OsString> {
-    let rules: [RewriteRule; 4] = [command, rename, none_values, named_positionals];
+    // One phrase can lead to another: `security group rule list`.
+    let rules: [RewriteRule; 8] =
+        [noun_and_verb, phrases::rewrite, phrases::rewrite, rename, flags, devices, none_values, named_positionals];
     rules.iter().fold(typed.to_vec(), |words, rule| {
         let rewritten = rule(&CommandLine::new(root, &words));
         rewritten.unwrap_or(words)
     })
 }
 
-fn command(line: &CommandLine) -> Option<Vec<OsString>> {
-    COMMANDS.iter().find_map(|&(typed, meant)| {
-        let typed: Vec<&str> = typed.split(' ').collect();
-        let unknown: Vec<OsString> = typed.strip_prefix(line.path.as_slice())?.iter().map(OsString::from).collect();
-        let rest = line.rest.strip_prefix(unknown.as_slice())?;
-        // `vm snapshot web1 monday` has no verb, but `vm snapshot web1 list` has one in the wrong place.
-        let lacks_verb = line.root.find_subcommand(meant).is_some_and(|noun| {
-            noun.is_subcommand_required_set()
-                && rest.first().is_some_and(is_value)
-                && rest.iter().all(|word| word != "help" && noun.find_subcommand(word).is_none())
-        });
-        Some(substitute(line, &format!("{meant}{}", if lacks_verb { " create" } else { "" }), rest))
-    })
+/// `vm get` and `storage status`. Not a rule of [`expand`], because a line that is being completed lacks its name too.
+pub fn list_without_name(line: &CommandLine) -> Option<Vec<OsString>> {
+    let [noun, "show"] = line.path[..] else { return None };
+    line.root.find_subcommand(noun)?.find_subcommand("list")?;
+    let is_bare = line.arguments().iter().all(|it| it.definition.is_some_and(clap::Arg::is_global_set));
+    (is_bare && ["get", "status", "info"].contains(&line.typed_name)).then(|| line.with(&[noun, "list"], line.rest))
+}
+
+/// `describe vm` of kubectl, `vm.info` of govc and `net-list` of virsh.
+fn noun_and_verb(line: &CommandLine) -> Option<Vec<OsString>> {
+    let first = line.rest.first().filter(|_| line.path.is_empty())?.to_str()?;
+    let (noun, verb, rest) = match first.rsplit_once(['.', '-']) {
+        // A pool of virsh is a storage domain, and one of govc is a resource pool.
+        Some(("pool", _)) => return None,
+        Some((noun, verb)) => (noun, verb, &line.rest[1..]),
+        None if LEADING_VERBS.contains(&first) => (line.rest.get(1)?.to_str()?, first, &line.rest[2..]),
+        None => return None,
+    };
+    let command = line.root.find_subcommand(noun)?;
+    (command.find_subcommand(verb).is_some() || noun == "events").then(|| line.with(&[noun, verb], rest))
 }
 
 /// `NOUN rename OLD NEW`.
 fn rename(line: &CommandLine) -> Option<Vec<OsString>> {
-    let (verb, rest) = line.rest.split_first()?;
     find_option(line.command.find_subcommand("set")?, "--rename")?;
-    (verb == "rename").then(|| substitute(line, &format!("{} set _ --rename", line.path.join(" ")), rest))
+    let noun = line.path.join(" ");
+    ["OLD NEW", "OLD --to|--name|--new-name NEW"].into_iter().find_map(|arguments| {
+        phrases::substitute(line, &format!("{noun} rename {arguments}"), &format!("{noun} set OLD --rename NEW"))
+    })
 }
 
-fn substitute(line: &CommandLine, pattern: &str, mut rest: &[OsString]) -> Vec<OsString> {
-    let mut words = line.prefix.clone();
-    for word in pattern.split(' ') {
-        match (word, rest) {
-            ("_", [next, later @ ..]) if is_value(next) => {
-                words.push(next.clone());
-                rest = later;
+fn flags(line: &CommandLine) -> Option<Vec<OsString>> {
+    // `report` has a parser of its own.
+    let path = Some(line.path.join(" ")).filter(|path| path != "report")?;
+    let mut rest: Vec<OsString> = Vec::new();
+    for argument in line.arguments() {
+        let mut rows = FLAGS.into_iter().filter(|row| row.0 == "*" || row.0 == path);
+        let row = rows.find(|row| row.1.split(' ').any(|flag| argument.words[0] == flag));
+        let value = argument.value.as_ref().and_then(|value| value.to_str());
+        match (argument.definition, row, value) {
+            (None, Some((_, _, meant)), _) => {
+                rest.extend(meant.split_whitespace().map(OsString::from));
+                rest.extend_from_slice(&argument.words[1..]);
             }
-            ("_", _) => break,
-            _ => words.push(word.into()),
+            (None, None, Some(name @ ("json" | "yaml" | "table"))) if argument.option == Some("--format") => {
+                rest.push(format!("--output={name}").into());
+            }
+            _ => rest.extend_from_slice(argument.words),
         }
     }
-    words.extend_from_slice(rest);
-    words
+    (rest != line.rest).then(|| line.with(&line.path, &rest))
 }
 
-fn is_value(word: &OsString) -> bool {
-    !word.as_encoded_bytes().starts_with(b"-")
+/// `--disk 20G` and `--network lan`. `vm set` rejects `--size`, and its `--nic` would replace all NICs.
+fn devices(line: &CommandLine) -> Option<Vec<OsString>> {
+    let ["vm", verb @ ("create" | "set")] = line.path[..] else { return None };
+    let (mut rest, mut nics) = (Vec::<OsString>::new(), 0);
+    for argument in line.arguments() {
+        let value = argument.value.as_ref().and_then(|value| value.to_str()).unwrap_or_default();
+        let size = value.strip_prefix("size=").unwrap_or(value);
+        let names_new_nic = verb == "create" && !value.is_empty() && !value.contains([',', '=']);
+        match argument.option {
+            Some("--disk") if size.starts_with(char::is_numeric) => rest.push(format!("--size={size}").into()),
+            Some("--network" | "--net") if names_new_nic && value == "none" => rest.push("--nic=none".into()),
+            Some(option @ ("--network" | "--net" | "--bridge")) if names_new_nic => {
+                let key = if option == "--bridge" { "bridge" } else { "network" };
+                rest.push(format!("--nic=id=net{nics},{key}={value}").into());
+                nics += 1;
+            }
+            _ => rest.extend_from_slice(argument.words),
+        }
+    }
+    (rest != line.rest).then(|| line.with(&line.path, &rest))
 }
 
 fn none_values(line: &CommandLine) -> Option<Vec<OsString>> {

@@ -82,6 +82,35 @@ fn released_and_guessed_spellings_mean_the_documented_ones() {
 }
 
 #[test]
+fn a_guess_works_or_its_error_names_the_command() {
+    let (mut root, mut failures) = (command(), Vec::new());
+    for row in include_str!("guesses.txt").lines().filter(|row| !row.is_empty() && !row.starts_with('#')) {
+        let (guess, expected) = row.split_once(" => ").or_else(|| row.split_once(" !! ")).unwrap();
+        match parse(&mut root, &words(guess)) {
+            Ok((cli, _)) if row.contains(" => ") && format!("{cli:?}") == meaning(&mut root, expected) => {}
+            Ok((cli, _)) => failures.push(format!("{row}\n{:?}", cli.command)),
+            Err(error) if row.contains(" !! ") && error.use_stderr() && error.to_string().contains(expected) => {}
+            Err(error) => failures.push(format!("{row}\n{error}")),
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn a_valid_line_that_resembles_a_shortcut_is_unchanged() {
+    let root = command();
+    for line in [
+        "host maintenance off --wait",
+        "snapshot create a lsit",
+        "vm create a --disk id=a,path=1G --description 1G",
+        "guest exec a -- ls --json",
+        "report uptime --format json",
+    ] {
+        assert_eq!(shortcuts::expand(&root, &words(line)), words(line));
+    }
+}
+
+#[test]
 fn ambiguous_lines_are_rejected() {
     let mut root = command();
     for line in [

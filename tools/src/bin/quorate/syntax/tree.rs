@@ -52,7 +52,7 @@ pub fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> 
 }
 
 fn with_conventions(command: Command, path: &str) -> Command {
-    let command = waiting::add_options(command.mut_args(with_boolean_syntax), path);
+    let command = waiting::add_options(command.mut_args(with_boolean_syntax), path).mut_args(waiting::with_seconds);
     aliases::add(command, path).mut_subcommands(|child| {
         let path = format!("{path} {}", child.get_name());
         with_conventions(child, path.trim_start())

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::line::find_option;
@@ -22,6 +23,9 @@ const WAITING: [(&str, &str); 8] = [
 /// Commands whose purpose is to wait, so that they take only a timeout.
 const ALWAYS_WAITING: [(&str, &str); 3] = [("backup wait", "none"), ("host drain", "30m"), ("job wait", "none")];
 
+/// Commands that remove data, and so look like long ones. The deletion is one commit, and the space is freed later.
+const DELETING: [&str; 4] = ["backup delete", "disk delete", "template delete", "vm delete"];
+
 const NO_WAIT: &str = "no_wait";
 /// Differs from the ID of a command's own `--timeout`, which must not limit its storage jobs.
 const TIMEOUT: &str = "wait_timeout";
@@ -33,22 +37,53 @@ pub fn add_options(command: Command, path: &str) -> Command {
     }
     let has = |name: &str| find_option(&command, name).is_some();
     let (has_wait, has_no_wait, has_timeout) = (has("--wait"), has("--no-wait"), has("--timeout"));
-    let Some(default) = timeout_in(&WAITING).or((has_wait || has_no_wait).then_some("none")) else { return command };
+    let is_deleting = DELETING.contains(&path);
+    let Some(default) = timeout_in(&WAITING).or((has_wait || has_no_wait || is_deleting).then_some("none")) else {
+        return command;
+    };
     let flag = |id: &'static str, long: &'static str| Arg::new(id).long(long).action(ArgAction::SetTrue);
     let wait = flag("wait", "wait").conflicts_with(NO_WAIT).help("Wait for the operation to complete [default]");
     let no_wait = flag(NO_WAIT, "no-wait")
         .conflicts_with("wait")
+        .conflicts_with_all(has_timeout.then_some("timeout"))
         .help(format!("Return once the operation has begun{}", if has_wait { " [default]" } else { "" }));
+    let limit = timeout(default).conflicts_with(NO_WAIT);
+    let limit = if has_wait { limit.requires("wait") } else { limit };
+    if is_deleting {
+        let wait = wait.help("Return once the object is deleted, as always; its space is freed later");
+        return command.args([wait, no_wait.hide(true), limit.hide(true)]);
+    }
     command
         .next_help_heading(None::<&str>)
         .args((!has_wait).then_some(wait))
         .args((!has_no_wait).then_some(no_wait))
-        .args((!has_timeout).then(|| timeout(default)))
+        .args((!has_timeout).then_some(limit))
 }
 
 fn timeout(default: &str) -> Arg {
     let help = format!("Stop waiting after this time, with exit code 5 [default: {default}]");
     Arg::new(TIMEOUT).long("timeout").value_name("DURATION").value_parser(parse_duration).help(help)
+}
+
+/// A timeout without a unit is in seconds, as in `qm`, `virsh` and `timeout`. Other durations have no customary unit.
+pub fn with_seconds(option: Arg) -> Arg {
+    if !matches!(option.get_long(), Some("timeout" | "boot-timeout")) {
+        return option;
+    }
+    option.value_parser(|text: &str| match text.parse::<u32>() {
+        Ok(seconds) => parse_duration(&format!("{seconds}s")),
+        Err(_) => parse_duration(text),
+    })
+}
+
+/// Whether the command has a `--timeout`, but does not wait. Releases accept that, so it cannot be an error.
+pub fn ignores_timeout(matches: &ArgMatches) -> bool {
+    if let Some((_, child)) = matches.subcommand() {
+        return ignores_timeout(child);
+    }
+    matches!(matches.try_get_one::<bool>("wait"), Ok(Some(false)))
+        && matches!(matches.try_contains_id("timeout"), Ok(true))
+        && matches.value_source("timeout") == Some(ValueSource::CommandLine)
 }
 
 /// The values of the options that [`add_options`] has added.
