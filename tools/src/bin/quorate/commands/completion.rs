@@ -23,6 +23,7 @@ const BASH: &str = r#"_quorate() {
     read -ra words <<<"$line"
     [[ $line == *' ' ]] && words+=('')
     mapfile -t COMPREPLY < <("$1" complete -- "${words[@]}" 2>/dev/null)
+    COMPREPLY=("${COMPREPLY[@]#*=}")
 }
 complete -o default -F _quorate quorate
 "#;
@@ -30,7 +31,7 @@ complete -o default -F _quorate quorate
 const ZSH: &str = r#"#compdef quorate
 _quorate() {
     local -a found
-    found=(${(f)"$(quorate complete -- "${(@)words[1,CURRENT]}" 2>/dev/null)"})
+    found=(${(f)"$(quorate complete -- "${(@Q)words[1,CURRENT]}" 2>/dev/null)"})
     compadd -a found || _files
 }
 if [ "$funcstack[1]" = _quorate ]; then _quorate "$@"; else compdef _quorate quorate; fi
@@ -59,9 +60,13 @@ pub fn print_script(shell: Shell) -> Result<(), Failure> {
 
 /// Prints the completions of the last of `words`. A site that cannot be read offers no names.
 pub async fn complete(words: &[OsString]) -> Result<(), Failure> {
-    let Some((current, before)) = words.split_last() else { return Ok(()) };
-    let current = current.to_string_lossy();
-    let found = match candidates(&syntax::command(), before, &current) {
+    let mut before: Vec<OsString> = words.iter().map(|word| expand_word(&word.to_string_lossy())).collect();
+    let Some(last) = before.pop() else { return Ok(()) };
+    let last = last.to_string_lossy();
+    let value_start = last.find('=').filter(|_| last.starts_with("--")).map_or(0, |index| index + 1);
+    let (option, current) = last.split_at(value_start);
+    before.extend(option.strip_suffix('=').map(OsString::from));
+    let found = match candidates(&syntax::command(), &before, current) {
         Candidates::Words(words) => words,
         Candidates::Names { collection, connection } => {
             tokio::time::timeout(TIMEOUT, names(collection, connection)).await.ok().flatten().unwrap_or_default()
@@ -69,8 +74,16 @@ pub async fn complete(words: &[OsString]) -> Result<(), Failure> {
     };
     // Other users choose the names, and bash inserts them without quotes.
     let is_plain = |word: &str| word.chars().all(|it| it.is_alphanumeric() || "-_.+@".contains(it));
-    let found: BTreeSet<String> = found.into_iter().filter(|it| it.starts_with(&*current) && is_plain(it)).collect();
-    output::print(&found.into_iter().map(|word| word + "\n").collect::<String>())
+    let found: BTreeSet<String> = found.into_iter().filter(|it| it.starts_with(current) && is_plain(it)).collect();
+    output::print(&found.into_iter().map(|word| [option, word.as_str(), "\n"].concat()).collect::<String>())
+}
+
+/// The shells pass words as they are typed, such as `"web` or the `~/token` of `--token-file`.
+fn expand_word(word: &str) -> OsString {
+    match (word.strip_prefix("~/"), std::env::var_os("HOME")) {
+        (Some(path), Some(home)) => std::path::Path::new(&home).join(path).into_os_string(),
+        _ => word.trim_matches(['"', '\'']).into(),
+    }
 }
 
 #[derive(Deserialize)]
