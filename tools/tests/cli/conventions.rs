@@ -54,6 +54,8 @@ fn objects_are_created_once_and_shown_and_a_missing_one_exits_with_3() {
     let mut lines: Vec<String> = lines.chain(others.split(',').map(str::to_owned)).collect();
     lines.retain(|line| exit_code(&host, &format!("{line} nosuch")) != 3);
     assert!(lines.is_empty(), "{lines:?}");
+    assert!(host.warnings("vm stop web --timeout 120").contains("no effect without --wait"));
+    assert!(!host.warnings("vm stop web --timeout 120 --wait").contains("no effect"));
 
     for line in ["backup list web", "affinity violations", "fence-device list"] {
         assert_eq!(host.json(line)["items"], serde_json::json!([]), "{line}");
@@ -66,6 +68,8 @@ fn objects_are_created_once_and_shown_and_a_missing_one_exits_with_3() {
     // Only the first poll fits in this timeout, and the worker has not even started by then.
     assert_eq!(exit_code(&host, "backup create web --timeout 1ms"), 5);
     until("the backup has continued", || host.json("backup list web")["items"][0].is_object());
+    let table = host.ok("backup list").split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(table.starts_with("ID VM VM ID TIME REPOSITORY SCHEDULE CONSISTENCY SIZE ADDED STATUS"), "{table}");
 }
 
 #[test]
@@ -100,11 +104,17 @@ fn bash_completes_commands_options_and_names() {
     host.ok("vm create db --kernel ~/images/k");
     let call = format!("COMP_LINE=$1 COMP_POINT=${{#1}} _quorate {QUORATE}; echo \"${{COMPREPLY[*]}}\"");
     std::fs::write(dir.path("complete"), format!("{}\n{call}", host.ok("completion bash"))).unwrap();
-    for (line, expected) in
-        [("vm sta", "start"), ("vm stop ", "db web"), ("vm stop w", "web"), ("vm migrate web --to ", "n1")]
-    {
+    for (line, expected) in [
+        ("vm sta", "start"),
+        ("vm stop ", "db web"),
+        ("vm stop w", "web"),
+        ("vm migrate web --to ", "n1"),
+        ("vm migrate web --to=", "n1"),
+        ("vm stop \"w", "web"),
+    ] {
         assert_eq!(dir.sh(&format!("bash complete 'quorate --socket {} {line}'", host.socket().display())), expected);
     }
+    assert_eq!(dir.sh("HOME=$PWD bash complete 'quorate --socket ~/n1/run/hostd.sock vm stop w'"), "web");
     assert_eq!(dir.sh("bash complete 'quorate --socket missing vm stop '"), "");
     assert_eq!(dir.sh("bash complete 'quorate --socket missing vm stop --pow'"), "--power-off");
 }

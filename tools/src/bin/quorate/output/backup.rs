@@ -100,14 +100,13 @@ The file /README in each backup has the commands that restore a disk.
 impl Show for List<BackupView> {
     fn table(&self) -> String {
         let header =
-            ["ID", "VM", "VM ID", "SITE", "TIME", "REPOSITORY", "SCHEDULE", "CONSISTENCY", "SIZE", "ADDED", "STATUS"];
+            ["ID", "VM", "VM ID", "TIME", "REPOSITORY", "SCHEDULE", "CONSISTENCY", "SIZE", "ADDED", "STATUS", "SITE"];
         let mut table = Table::with_header(&header);
         for it in &self.items {
             table.row(vec![
                 short_backup_id(&it.id).to_owned(),
                 it.vm.clone(),
                 it.vm_id.clone(),
-                it.site.chars().take(8).collect(),
                 moment(it.at),
                 it.repository.clone(),
                 or_dash(it.schedule.as_ref()),
@@ -115,6 +114,7 @@ impl Show for List<BackupView> {
                 format_size(it.size_bytes),
                 format_size(it.added_bytes),
                 if it.damaged { "DAMAGED" } else { "complete" }.to_owned(),
+                it.site.chars().take(8).collect(),
             ]);
         }
         table.render()
