@@ -361,7 +361,7 @@ class Projects(unittest.TestCase):
         listed = json.loads(site().cli("--project apollo -o json backup list"))["items"]
         self.assertEqual([it["vm"] for it in listed], ["apollo", "apollo-deleted"])
         site().cli("project create heir --cluster Default --domain shared --network default --repository vault")
-        site().cli("--project heir backup restore apollo-deleted --as inherited")
+        site().cli(f"--project heir backup restore apollo-deleted --as inherited --backup {listed[1]['id']}")
         self.assertEqual(names_in("vms?project=heir"), {"inherited"})
 
     def test_a_restore_follows_a_renamed_cluster_and_rejects_a_deleted_one(self) -> None:

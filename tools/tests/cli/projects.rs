@@ -116,3 +116,25 @@ fn a_pool_that_cannot_refill_raises_an_alarm() {
     host.ok("role grant operator --user ann --template base");
     host.rejects(&format!("{ann} vm create own --template base"), "the copy would be on storage domain one");
 }
+
+#[test]
+fn a_restore_in_a_project_chooses_only_backups_of_its_vms() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    crate::backup::add_repository(&dir, &host);
+    for domain in ["one", "two"] {
+        host.ok(&format!("storage create {domain} --shared ~/{domain}"));
+    }
+    for name in ["shop", "blog"] {
+        host.ok(&format!("project create {name} --cluster Default --domain one --domain two --repository vault"));
+    }
+    host.ok("--project blog vm create web --firmware bios --disk 1MiB --storage one");
+    host.when_idle("backup create web");
+    host.rejects("--project shop backup restore web --as copy", "does not belong to project shop");
+
+    host.when_idle("project assign shop vm/web");
+    host.when_idle("storage maintenance one");
+    host.when_idle("storage delete one --force");
+    host.when_idle("--project shop backup restore-lost web --storage two");
+    assert_eq!(host.json("disk show web-root")["item"]["storage"], "two");
+}

@@ -145,11 +145,19 @@ pub async fn list(
     Ok((all, failure))
 }
 
-async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failure> {
-    // --project is the target, and the backup may be that of a deleted project.
+/// Ignores --project, because a backup may be that of a deleted project, or predate the assignment of its VM.
+pub async fn list_restorable(
+    context: &Context,
+    vm: Option<String>,
+    repository: Option<String>,
+) -> Result<List<BackupView>, Failure> {
     let unscoped = Context { client: context.client.without_project(), project: None, ..*context };
-    let (backups, failure) = list(&unscoped, Some(args.vm.clone()), args.repository.clone()).await?;
-    failure.map_or(Ok(()), Err)?;
+    let (backups, failure) = list(&unscoped, vm, repository).await?;
+    failure.map_or(Ok(backups), Err)
+}
+
+async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failure> {
+    let backups = list_restorable(context, Some(args.vm.clone()), args.repository.clone()).await?;
     let existing = match context.client.get::<Item<VmView>>(&["v1", "vms", &args.vm], &()).await {
         Err(error) if error.is_not_found() => None,
         found => Some(found?.item.id.to_string()),
@@ -162,6 +170,7 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     let (mut backup, notes) = backup_choice::choose(candidates, existing.as_deref(), &args)?;
     if args.backup.is_none() {
         backup = backup_choice::newest(context, &backups.items, &backup, args.repository.clone()).await?;
+        backup_choice::check_project(context, &backup).await?;
     }
     notes.iter().for_each(|note| output::warn(&format!("warning: {}", printable(note))));
     let BackupRestoreArgs { vm, copy, keep_tpm, overwrite, disk, storage, cluster, network, live, follow, .. } = args;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use hostd_api::backup::{BackupQuery, BackupView, NewestBackupQuery};
 use hostd_api::display::{moment, printable};
+use hostd_api::project::ProjectObjectKind;
 use statemachine::names;
 
 use super::Context;
@@ -27,6 +28,23 @@ pub async fn candidates(
         }
     }
     Ok(prefer_vms(listed, &of_project, existing.filter(|_| args.overwrite)))
+}
+
+/// A name alone must not hand another tenant's data to the selected project.
+pub async fn check_project(context: &Context, chosen: &BackupView) -> Result<(), Failure> {
+    let Some(project) = &context.project else { return Ok(()) };
+    let query = BackupQuery { vm: Some(chosen.vm_id.clone()) };
+    if project.objects.iter().any(|it| it.kind == ProjectObjectKind::Vm && it.id == chosen.vm_id)
+        || context.client.backups(&chosen.repository, &query).await?.items.iter().any(|it| it.id == chosen.id)
+    {
+        return Ok(());
+    }
+    Err(Failure::Usage(format!(
+        "the newest backup of VM {} does not belong to project {}; to restore it there, add --backup {}",
+        printable(&chosen.vm),
+        project.name,
+        output::short_backup_id(&chosen.id)
+    )))
 }
 
 /// The VM that is `overwritten` keeps its own backups, which may predate its move into the project.

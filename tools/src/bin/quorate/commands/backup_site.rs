@@ -62,8 +62,7 @@ pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<()
     if named.is_empty() {
         output::advise(context.format, "no VM has lost disks");
     }
-    let (backups, failure) = backup::list(context, None, args.repository.clone()).await?;
-    failure.map_or(Ok(()), Err)?;
+    let backups = backup::list_restorable(context, None, args.repository.clone()).await?;
     let (mut failed, mut timeout) = (Vec::new(), None);
     for (id, name) in named {
         let of_vm = backups.items.iter().filter(|it| it.vm_id == id).cloned().collect();
@@ -95,7 +94,9 @@ async fn restore_one(
             let until = args.before.map(|time| format!(" up to {}", moment(time))).unwrap_or_default();
             let last = backups.iter().rfind(|it| args.before.is_none_or(|time| it.at <= time));
             let last = last.ok_or_else(|| Failure::NotFound(format!("it has no backup{until}")))?;
-            backup_choice::newest(context, &backups, last, args.repository.clone()).await?
+            let newest = backup_choice::newest(context, &backups, last, args.repository.clone()).await?;
+            backup_choice::check_project(context, &newest).await?;
+            newest
         }
     };
     let (mode, storage) = (RestoreMode::Lost, args.storage.clone());
