@@ -134,6 +134,11 @@ def main() -> None:
     tokens, before = json.loads(RECORD.read_text())
     after = outcomes(pack, tokens)
     differences = [(key, was, after[key]) for key, was in before.items() if was != after[key]]
+    if step == "record-latest":
+        lost = [key for key, _, now in differences if now == "denied"]
+        print(f"the latest release changed {len(differences)} results, {len(lost)} of them to denied", *lost, sep="\n")
+        RECORD.write_text(json.dumps([tokens, after]))
+        return
     changed = [
         f"FAIL {key}: was {was!r}, is {now!r}" for key, was, now in differences if not is_correction(key, was, now)
     ]
