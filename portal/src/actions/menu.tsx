@@ -95,7 +95,7 @@ export function ActionMenu({ label, children }: { label: string; children: (clos
       shouldFocusToggleOnSelect={isOpenedByKey}
       isOpen={isOpen}
       onOpenChange={setOpen}
-      popperProps={{ position: "right" }}
+      popperProps={{ position: "right", preventOverflow: true }}
       toggle={(toggle) => (
         <MenuToggle
           ref={toggle}
