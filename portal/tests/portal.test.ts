@@ -9,7 +9,7 @@ import type { Browser, Page } from "playwright-core";
 import { button, type Cookies, clippedText, axeViolations, scrollsHorizontally, launch, linkOf, rootOn, visit } from "./browser.ts";
 import { Sheet } from "./sheet.ts";
 import { PROGRAMS, Site, until } from "./site.ts";
-import { rowOf } from "./table.ts";
+import { cellOf, rowOf } from "./table.ts";
 
 /** Each page with its heading in both languages, and a selector that matches once it has fully loaded. */
 const PAGES = [
@@ -217,10 +217,12 @@ test("reports have charts, rows and CSV for the period in the URL", async () => 
   await page.getByRole("slider", { name: "Memory chart" }).hover();
   await page.locator(".readout").getByText("42 %").waitFor();
   assert.equal(new URL(page.url()).search, "?days=30");
+  assert.match(await cellOf(page, "n1", "Capacity").innerText(), /threads, [\d.]+ [GT]iB$/);
   await sheet.take(page, "capacity report");
   assert.deepEqual(await axeViolations(page), []);
   await tab("Changes");
   await rowOf(page, /web1/).first().waitFor();
+  assert.equal(await cellOf(page, /web1/, "User").last().innerText(), "root on n1");
   await sheet.take(page, "changes report");
   const [file] = await Promise.all([page.waitForEvent("download"), page.getByRole("link", { name: "Download CSV" }).click()]);
   assert.match(readFileSync(await file.path(), "utf8"), /^at,who,.*web1/s);

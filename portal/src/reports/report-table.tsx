@@ -1,6 +1,8 @@
 // The rows of a report. The name of a column ends in its unit.
 
 import { useMemo } from "react";
+import { shortId } from "../backups/backups.ts";
+import { useLogFormatter } from "../components/log.tsx";
 import { type Column, DataTable } from "../components/table/data-table.tsx";
 import { type Format, useFormat } from "../format.ts";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
@@ -13,7 +15,15 @@ interface Row {
 
 /** For terminals. The charts replace them. */
 const SPARKLINES = ["timeline", "bars"];
-const FILTERED = ["who", "what", "result", "repository", "storage_type"];
+const FILTERED = ["what", "result", "repository", "storage_type"];
+/** The description of a change says the same with names instead of IDs. */
+const DESCRIBED = ["what", "about", "detail"];
+/** Identifies a numeric column that has no values. */
+const UNIT_SUFFIX = /_(percent|percent_max|bytes|mib|s|day|days)$/;
+
+function Actor({ actor }: { actor: string }) {
+  return <span className="actor">{useLogFormatter(useCatalog()).actor(actor)}</span>;
+}
 
 function numberText(key: string, value: number, { reports: texts }: Catalog, format: Format): string {
   // Rounded down, so that an outage never shows as 100 %.
@@ -33,10 +43,16 @@ export function ReportTable({ kind, label, report }: { kind: string; label: stri
   const titles: Partial<Record<string, string>> = catalog.reports.columns;
   const column = (key: string): Column<Row> => {
     const value = ({ cells }: Row) => cells[key] as string | number | null;
-    const common = { key, title: titles[key] ?? key, value };
+    const text = (row: Row) => String(value(row) ?? "");
+    const common = { key, title: titles[key] ?? key, value, isHidden: DESCRIBED.includes(key) && report.columns.includes("description") };
+    if (key === "description")
+      return { ...common, cell: (row) => value(row) ?? DESCRIBED.map((it) => row.cells[it] as string | null).join(" ") };
+    if (key === "who") return { ...common, filter: true, cell: (row) => <Actor actor={text(row)} /> };
+    if (key === "backup") return { ...common, cell: (row) => shortId(text(row)) };
+    if (key === "capacity") return { ...common, cell: (row) => text(row).replace(/\d+ MiB$/, (size) => format.mib(parseInt(size))) };
     if (key === "at") return { ...common, noWrap: true, cell: (row) => format.exact(new Date(value(row) ?? 0).getTime()) };
     if (FILTERED.includes(key)) return { ...common, filter: true };
-    if (!rows.some((row) => typeof value(row) === "number")) return common;
+    if (!UNIT_SUFFIX.test(key) && !rows.some((row) => typeof value(row) === "number")) return common;
     return {
       ...common,
       format: "number",
