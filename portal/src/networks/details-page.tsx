@@ -24,7 +24,7 @@ export function DetailsPage<T>({ name, of: { value, error }, notFound, list: [li
     );
   }
   return (
-    <Page title={name} actions={value !== null && actions(value)}>
+    <Page title={name} lead={<Link href={listPath}>‹ {listTitle}</Link>} actions={value !== null && actions(value)}>
       {error && <RequestError error={error} />}
       {value !== null && children(value)}
     </Page>

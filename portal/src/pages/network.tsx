@@ -34,22 +34,22 @@ export function NetworkPage({ name }: { name: string }) {
       {(network) => (
         <>
           <NetworkProblems network={network} />
-          {network.kind === "overlay" ? <Addresses addresses={network.addresses} /> : <Nics nics={network.nics} />}
-          <div className="columns">
-            <div>
-              {network.kind === "physical" && (
-                <>
-                  <Profiles network={network} />
-                  <FloatingRanges networks={[network.name]} isOnNetworkPage />
-                  <ConnectivityCheck network={network.name} />
-                </>
-              )}
-              <History entity={`network/${network.name}`} />
-            </div>
-            <div>
+          <div className="sections">
+            <div className="columns">
               {network.kind === "overlay" ? <OverlaySettings network={network} /> : <PhysicalSettings network={network} />}
               <RequiredGroup network={network.name} />
             </div>
+            {network.kind === "overlay" ? (
+              <Addresses addresses={network.addresses} />
+            ) : (
+              <>
+                <Nics nics={network.nics} />
+                <Profiles network={network} />
+                <FloatingRanges networks={[network.name]} isOnNetworkPage />
+                <ConnectivityCheck network={network.name} />
+              </>
+            )}
+            <History entity={`network/${network.name}`} />
           </div>
         </>
       )}
