@@ -64,7 +64,7 @@ export function Machine({ row, view, isHardwareOnly = false }: { row: VmRow; vie
       : null,
     spec ? [catalog.machineType, marked(spec.machine, "machine")] : null,
     spec?.boot_order ? [catalog.bootOrder, marked(spec.boot_order.join(", "), "boot_order")] : null,
-    spec ? [catalog.cpuModel, marked(spec.cpu.model, "cpu")] : null,
+    spec ? [catalog.cpuModel, marked(spec.cpu.model === "cluster" ? catalog.vmForm.asInCluster : spec.cpu.model, "cpu")] : null,
     spec?.cpu_policy ? [catalog.vmForm.cpuPolicy, marked(catalog.vmForm.cpuPolicies[spec.cpu_policy], "cpu_policy")] : null,
     view?.pinning?.cpus.length ? [catalog.vmForm.hostCpus, view.pinning.cpus.join(", ")] : null,
     spec?.numa_nodes ? [catalog.vmForm.numaNodes, marked(format.number(spec.numa_nodes), "numa_nodes")] : null,

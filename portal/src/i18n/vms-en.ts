@@ -108,7 +108,7 @@ const vmForm = {
   hostNodes: "On host NUMA nodes",
   numaNode: (id: number) => `NUMA node ${id}`,
   nodeCpus: (cpus: string, dedicated: string) => (cpus ? `CPUs ${cpus}${dedicated && ` (dedicated: ${dedicated})`}` : "No CPUs"),
-  nodeMemory: (pages: string, booked: string, total: string) => `${pages}: ${booked} of ${total} booked`,
+  nodeMemory: (pages: string, reserved: string, total: string) => `${pages}: ${reserved} of ${total} reserved`,
   guaranteedMemory: "Guaranteed memory",
   guaranteedMemoryHelp:
     "Ballooning leaves at least this much to the guest. The default is its memory divided by the cluster's overcommit ratio.",

@@ -52,7 +52,7 @@ function Summary({ domain }: { domain: DomainView }) {
               ? null
               : [domain.kind === "local" ? catalog.host : catalog.spm, <NameLinks key="host" page="/hosts" names={[keeper]} />],
             [texts.required, domain.required ? catalog.yes : catalog.no],
-            ["ID", domain.id],
+            ["ID", <code key="id">{domain.id}</code>],
           ]}
         />
         {Object.entries(domain.troubles).map(([host, reason]) => (
@@ -67,7 +67,7 @@ function Summary({ domain }: { domain: DomainView }) {
             space && [catalog.objects.used, <DomainUsage key="used" domain={domain} />],
             space && [catalog.objects.free, format.bytes(space.free_bytes)],
             [catalog.storage.disks, format.number(domain.disks)],
-            [texts.warning, `${domain.warning_percent}%`],
+            [texts.warning, format.percent(domain.warning_percent)],
             critical_bytes === null ? null : [texts.critical, format.bytes(critical_bytes)],
           ]}
         />
