@@ -55,7 +55,6 @@ import { useCatalog } from "./i18n/index.ts";
 import { ProjectsPage } from "./pages/projects.tsx";
 import { useSeesInventory } from "./projects/membership.ts";
 import { PROJECTS_PAGE } from "./projects/selection.ts";
-import { ProjectSelector } from "./projects/selector.tsx";
 import { ClusterPage } from "./pages/cluster.tsx";
 import { DomainPage } from "./pages/domain.tsx";
 import { ProjectPage } from "./pages/project.tsx";
@@ -83,7 +82,6 @@ function Shell({ session, place }: { session: Session; place: string }) {
       {hasNavigation && <Navigation />}
       <div className="content">
         <Banners />
-        <ProjectSelector />
         {!hasNavigation && place !== "/" && place !== "/vms" && (
           <Link href="/" className="back">
             ‹ {catalog.users.myVms}

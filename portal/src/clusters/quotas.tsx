@@ -28,7 +28,7 @@ export function QuotaAmount({ quota: { limits, usage }, resource }: { quota: Quo
   return (
     <span className="taken">
       <Meter used={usage[resource]} all={limit} label={texts.resources[resource]} />
-      <span className="quota-amount">{catalog.usedOf(used, formats[resource](limit))}</span>
+      {catalog.usedOf(used, formats[resource](limit))}
     </span>
   );
 }

@@ -5,6 +5,7 @@ export const tableInEnglish = {
   searchIn: (list: string) => `Search: ${list}`,
   filterBy: (column: string) => `Filter: ${column}`,
   anyValue: (column: string) => `${column}: all`,
+  sortBy: "Sort by",
   columns: "Columns",
   detailsOf: (name: string) => `Details of ${name}`,
   range: (first: string, last: string, total: string) => `${first}–${last} of ${total}`,

@@ -7,6 +7,7 @@ export const tableInKorean: TableCatalog = {
   searchIn: (list) => `검색: ${list}`,
   filterBy: (column) => `필터: ${column}`,
   anyValue: (column) => `${column}: 전체`,
+  sortBy: "정렬 기준",
   columns: "열",
   detailsOf: (name) => `${name} 세부 정보`,
   range: (first, last, total) => `${total}개 중 ${first}–${last}`,

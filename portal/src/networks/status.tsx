@@ -15,8 +15,8 @@ export function AddressUsage({ of: { used_addresses, total_addresses } }: { of: 
   const texts = useCatalog().networks;
   const format = useFormat();
   return (
-    <span>
-      <Meter used={used_addresses} all={total_addresses} label={texts.usage} />{" "}
+    <span className="taken">
+      <Meter used={used_addresses} all={total_addresses} label={texts.usage} />
       {texts.addressesUsed(format.number(used_addresses), format.number(total_addresses))}
     </span>
   );

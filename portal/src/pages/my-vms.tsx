@@ -53,8 +53,8 @@ export function MyVmsPage() {
       actions={
         <>
           <TasksLink />
-          {session.can_create_vms && <CreateButton />}
           {mayManage && <ImportVmButton />}
+          {session.can_create_vms && <CreateButton />}
         </>
       }
     >

@@ -42,8 +42,8 @@ export function VmsPage({ children }: { children?: ReactNode }) {
   const create = (
     <>
       <TasksLink />
-      <CreateButton />
       <ImportVmButton />
+      <CreateButton />
     </>
   );
   const toolbar = (

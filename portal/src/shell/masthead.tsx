@@ -1,10 +1,11 @@
-// The masthead: site name, search, connection status and user settings.
+// The masthead: site name, project, search, connection status and user settings.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import SearchIcon from "@patternfly/react-icons/dist/esm/icons/search-icon";
 import { useState } from "react";
 import { Link } from "wouter";
 import type { Session } from "../api.ts";
+import { ProjectSelector } from "../projects/selector.tsx";
 import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
@@ -29,6 +30,7 @@ export function Masthead({ session }: { session: Session }) {
         <span className="product">Quorate</span>
         <span className="site">{name}</span>
       </Link>
+      <ProjectSelector />
       <Button
         variant="plain"
         className="everywhere"

@@ -87,7 +87,7 @@ export function DomainUsage({ domain: { name, space } }: { domain: DomainView })
   return (
     <span className="taken">
       <Meter used={used} all={space.total_bytes} label={name} />
-      <span className="quota-amount">{catalog.usedOf(format.bytes(used), format.bytes(space.total_bytes))}</span>
+      {catalog.usedOf(format.bytes(used), format.bytes(space.total_bytes))}
     </span>
   );
 }

@@ -55,7 +55,7 @@ export function Grid<T>({ label, findRow, rows, columns, nameOf, query, isSortab
     <div ref={frame} className="table-frame" onKeyDown={arrows}>
       <Table variant="compact" role="table" aria-label={label} gridBreakPoint="">
         <Thead>
-          <Tr>
+          <Tr data-sort-label={catalog.table.sortBy}>
             {selection && (
               <td className="row-select">
                 <input
