@@ -624,6 +624,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "kdump-with-secrets": "fence_kdump에는 비밀 값을 지정할 수 없습니다; `--option`",
   "kvm-unavailable": "{device} 장치를 열 수 없습니다: {why}. 펌웨어에서 가상화를 켜고 kvm_intel 또는 kvm_amd를 로드하십시오",
   "nic-report-too-large": "보고에 NIC 또는 NIC당 주소가 너무 많습니다",
+  "no-eligible-failover-host": "선호도 그룹, 레이블, 네트워크, CPU 모델 조건을 만족하는 다른 호스트가 없습니다",
   "no-failover": "어떤 게스트도 다른 호스트에서 다시 시작되지 않습니다: {why}",
   "no-failover-host": "클러스터에 가상 머신을 실행할 수 있는 다른 호스트가 없습니다",
   "no-fence-device": "펜스 장치가 없습니다. 먼저 추가하십시오: `quorate fence-device create {host} NAME --agent fence_ipmilan ...`",

@@ -3,14 +3,15 @@
 //! Warnings, alarms, metrics and the simulation of a host loss all use [`Protection`], so they cannot disagree. Free
 //! capacity is not part of it: that depends on the other guests of the host, and [`crate::simulation`] computes it.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::verification::{failing_devices, no_verified_device, working_devices};
 use super::{disarmed, hardware_obstacle, proxies};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
+use crate::scheduler::has_eligible_host;
 use crate::state::{Liveness, ReleaseClass, RunStrategy, State, Vm};
 use crate::storage::disks_of;
 
@@ -44,6 +45,8 @@ pub enum ProtectionGap {
         host: String,
         why: String,
     },
+    /// Hard affinity, labels, networks or the CPU model exclude every other host that reaches the storage.
+    NoEligibleHost,
 }
 
 impl fmt::Display for ProtectionGap {
@@ -56,6 +59,7 @@ impl fmt::Display for ProtectionGap {
                 write!(f, "disk {disk} is on the local storage of host {host}; run `quorate disk move {disk} DOMAIN`")
             }
             ProtectionGap::NoOtherHost => f.write_str(reasons::NO_FAILOVER_HOST),
+            ProtectionGap::NoEligibleHost => f.write_str(reasons::NO_ELIGIBLE_FAILOVER_HOST),
             ProtectionGap::StorageUnreachable => {
                 f.write_str("no other host reaches its storage; see `quorate storage list`")
             }
@@ -87,12 +91,19 @@ pub struct Protection<'a> {
     disconnected: Vec<HostId>,
     /// By host, and by whether the guest has a lease. Each entry takes a pass over all hosts.
     host_gaps: RefCell<BTreeMap<(HostId, bool), Vec<ProtectionGap>>>,
+    vms_in_hard_groups: OnceCell<BTreeSet<VmId>>,
 }
 
 impl<'a> Protection<'a> {
     /// The Raft membership is not part of the state. With no `voters`, the quorum is not checked.
     pub fn new(state: &'a State, voters: &'a [HostId]) -> Protection<'a> {
-        Protection { state, voters, disconnected: Vec::new(), host_gaps: RefCell::default() }
+        Protection {
+            state,
+            voters,
+            disconnected: Vec::new(),
+            host_gaps: RefCell::default(),
+            vms_in_hard_groups: OnceCell::new(),
+        }
     }
 
     /// Does not count the votes of these hosts, such as those that run under another address than the log has.
@@ -114,7 +125,7 @@ impl<'a> Protection<'a> {
             ReleaseClass::Operator => vec![ProtectionGap::StartedWithoutHa],
             ReleaseClass::Lease | ReleaseClass::Power => Vec::new(),
         };
-        gaps.extend(self.local_disk(vm).or_else(|| self.unreachable_storage(vm)));
+        gaps.extend(self.local_disk(vm).or_else(|| self.missing_target(vm)));
         let has_lease = if class == ReleaseClass::Operator { defined } else { class } != ReleaseClass::Power;
         gaps.extend(match vm.permit {
             Some(permit) => self.host_gaps(permit.host, has_lease),
@@ -190,15 +201,23 @@ impl<'a> Protection<'a> {
         })
     }
 
-    fn unreachable_storage(&self, vm: &Vm) -> Option<ProtectionGap> {
+    fn missing_target(&self, vm: &Vm) -> Option<ProtectionGap> {
         let (state, own) = (self.state, vm.permit?.host);
         let domains = state.domains_under(disks_of(&vm.spec));
         let others = state.hosts.iter().filter(|(id, host)| **id != own && host.cluster == vm.cluster);
         let mut others = others.map(|(id, _)| *id).filter(|id| state.takes_guests(*id)).peekable();
         others.peek()?;
-        let is_reached =
-            others.any(|host| domains.iter().all(|domain| state.domain_access_error(*domain, host).is_none()));
-        (!is_reached).then_some(ProtectionGap::StorageUnreachable)
+        let reaches_storage = |host: &HostId| domains.iter().all(|it| state.domain_access_error(*it, *host).is_none());
+        let mut others = others.filter(reaches_storage).peekable();
+        if others.peek().is_none() {
+            return Some(ProtectionGap::StorageUnreachable);
+        }
+        let id = *state.vm_names.get(&vm.name)?;
+        let grouped = self.vms_in_hard_groups.get_or_init(|| {
+            let hard = state.affinity_groups.values().filter(|it| it.among_vms.is_hard() || it.with_hosts.is_hard());
+            hard.flat_map(|group| group.vms.iter().copied()).collect()
+        });
+        (!has_eligible_host(state, (id, vm), grouped.contains(&id), others)).then_some(ProtectionGap::NoEligibleHost)
     }
 
     fn host_gaps(&self, host: HostId, has_lease: bool) -> Vec<ProtectionGap> {

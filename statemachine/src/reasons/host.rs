@@ -101,6 +101,7 @@ reasons! {
     kvm_unavailable(device: Word, why: Cause) =
         "cannot open {device}: {why}; enable virtualization in the firmware, and load kvm_intel or kvm_amd";
     NIC_REPORT_TOO_LARGE = "the report has too many NICs, or too many addresses on one NIC";
+    NO_ELIGIBLE_FAILOVER_HOST = "no other host satisfies its affinity groups, labels, networks and CPU model";
     no_failover(why: Cause) = "if it fails, no guest restarts elsewhere: {why}";
     NO_FAILOVER_HOST = "no other host of the cluster is up and accepts guests";
     no_fence_device(host: Word) =

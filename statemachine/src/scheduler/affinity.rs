@@ -109,6 +109,10 @@ impl<'a> Rules<'a> {
         })
     }
 
+    pub fn must_avoid(&self, host: HostId) -> bool {
+        self.rules.iter().any(|rule| rule.affinity == Affinity::Apart && !rule.is_satisfied_on(host))
+    }
+
     pub fn have_preferences(&self) -> bool {
         self.to_follow != Resources::default() || self.rules.iter().any(|rule| !rule.affinity.is_hard())
     }

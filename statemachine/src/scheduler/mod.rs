@@ -8,6 +8,7 @@
 mod affinity;
 mod balance;
 mod explanation;
+mod failover;
 mod filters;
 mod pinning;
 mod reservation;
@@ -21,6 +22,7 @@ pub use reservation::{Shortage, shortage};
 pub use weights::WeightName;
 
 pub(crate) use balance::{is_better, is_misplaced};
+pub(crate) use failover::has_eligible_host;
 pub(crate) use filters::within_limits;
 pub(crate) use pinning::FreeTopology;
 

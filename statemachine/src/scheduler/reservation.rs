@@ -36,7 +36,8 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
         .vms
         .iter()
         .filter(|(_, vm)| vm.cluster == cluster)
-        .filter_map(|(id, vm)| Some((vm.permit?.host, vm.granted_spec.as_deref()?, *id)))
+        // A restart applies the pending changes.
+        .filter_map(|(id, vm)| Some((vm.permit?.host, &*vm.spec, *id)))
         .filter(|(_, spec, _)| spec.highly_available)
         .map(|(host, spec, vm)| (host, Resources::of(state, policy, spec), vm, spec))
         .collect();

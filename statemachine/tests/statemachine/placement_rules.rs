@@ -8,6 +8,7 @@ use statemachine::command::{
     Actor, AffinityGroupChange, ClusterSchedulingChange, Command, HostChange, VmChange, VmSchedulingChange,
     VmSpecChange, VmSubject,
 };
+use statemachine::fencing::protection::{Protection, ProtectionGap};
 use statemachine::ids::{ClusterId, HostId, VmId};
 use statemachine::rejection::Rejection;
 use statemachine::scheduler::{self, FilterName, breaches};
@@ -484,6 +485,57 @@ fn a_vm_that_fails_on_a_calm_host_is_tried_on_a_busy_one() {
     cluster.exit("web", ExitReason::StartFailed);
     cluster.run_duties();
     assert_eq!(cluster.permit("web").host, busy);
+}
+
+#[test]
+fn a_vm_counts_as_protected_only_if_the_simulation_restarts_it() {
+    for (case, restarts) in [
+        ("plain", true),
+        ("together", true),
+        ("preference", true),
+        ("pinned", false),
+        ("apart", false),
+        ("label", false),
+        ("grown", false),
+    ] {
+        let mut cluster = site(2, 1000);
+        let [n1, n2] = [0, 1].map(|index| cluster.host(index));
+        let [db, mate, other] = [("db", n1), ("mate", n1), ("other", n2)].map(|(name, host)| {
+            cluster.root(Cluster::define_ha(name, 1, 64)).expect("a definition");
+            let vm = cluster.vm(name);
+            start(&mut cluster, vm, Some(host)).expect("capacity");
+            vm
+        });
+        match case {
+            "together" => group(&mut cluster, case, vms(Affinity::Together, &[db, mate])).map(drop),
+            "preference" => group(&mut cluster, case, vms(Affinity::PreferApart, &[db, other])).map(drop),
+            "pinned" => group(&mut cluster, case, hosts(Affinity::Together, &[db], &[n1])).map(drop),
+            "apart" => group(&mut cluster, case, vms(Affinity::Apart, &[db, other])).map(drop),
+            "label" => {
+                let labels: BTreeSet<String> = ["ssd".to_owned()].into();
+                cluster.root(Command::HostLabels { host: n1, labels: labels.clone() }).expect("a host");
+                let scheduling = VmSchedulingChange { labels: Some(labels), ..VmSchedulingChange::default() };
+                let subject = VmSubject::Change { vm: db, change: Box::default() };
+                cluster.root(Command::VmSchedule { subject, scheduling }).map(drop)
+            }
+            "grown" => {
+                let spec = VmSpecChange { memory_mib: Some(4096), ..VmSpecChange::default() };
+                cluster.root(Command::VmChange { vm: db, change: VmChange { spec, ..VmChange::default() } }).map(drop)
+            }
+            _ => Ok(()),
+        }
+        .expect(case);
+
+        let mut simulation = Rehearsal::host_loss(&cluster.fold, cluster.clock_ms, &[n1]).expect("n2 remains");
+        while let Some(command) = simulation.upcoming() {
+            simulation.give(command);
+        }
+        assert_eq!(simulation.fates()[&db] == PredictedOutcome::Starts(n2), restarts, "{case}");
+        let state = &cluster.fold.state;
+        let gaps = Protection::new(state, &[]).gaps(state.vms.get(&db).expect("defined"));
+        assert!(gaps.iter().all(|gap| *gap == ProtectionGap::NoEligibleHost), "{case}: {gaps:?}");
+        assert_eq!(gaps.is_empty() && scheduler::shortage(state, ClusterId(1)).is_none(), restarts, "{case}");
+    }
 }
 
 #[test]
