@@ -161,7 +161,7 @@ fn consensus_alarms(raft: &NodeMetrics) -> Vec<Message> {
         let p99 = raft.guard.round_trip_p99.as_millis();
         let least = 3 * p99;
         let text = format!(
-            "round trips between hosts reach {p99} ms; set timers.heartbeat_ms to at least {least} on every host"
+            "round trips between hosts reach {p99} ms; set timers.heartbeat_ms to at least {least} in hostd.toml on every host"
         );
         let params = [("round_trip_ms", p99.to_string()), ("heartbeat_ms", least.to_string())];
         alarms.push(Message::new("heartbeat-too-short", params, text));

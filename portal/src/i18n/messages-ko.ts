@@ -85,7 +85,7 @@ export const messagesInKorean: MessageCatalog = {
   "log-restored": () =>
     "이 호스트의 데이터 디렉터리가 복사 또는 복원되어 로그를 따라잡을 때까지 쿼럼에 포함되지 않습니다. 다른 투표 호스트를 시작하십시오. 그 데이터가 유실되었다면 로그가 가장 최신인 호스트에서 `quorate recover`를 실행하고 나머지 호스트를 다시 가입시키십시오.",
   "heartbeat-too-short": ({ round_trip_ms, heartbeat_ms }) =>
-    `호스트 사이의 왕복 시간이 ${round_trip_ms} ms에 이릅니다. 모든 호스트에서 timers.heartbeat_ms를 ${heartbeat_ms} 이상으로 설정하십시오.`,
+    `호스트 사이의 왕복 시간이 ${round_trip_ms} ms에 이릅니다. 모든 호스트의 hostd.toml에서 timers.heartbeat_ms를 ${heartbeat_ms} 이상으로 설정하십시오.`,
   "site-certificate-expires": ({ name, at }) => `${name}의 포털 인증서가 ${at}에 만료됩니다. 사이트 설정에서 교체하십시오.`,
   "site-certificate-expired": ({ name, at }) => `${name}의 포털 인증서가 ${at}에 만료되었습니다. 사이트 설정에서 교체하십시오.`,
   "site-certificate-not-loaded": ({ why }) => `이 호스트가 포털 인증서를 불러올 수 없습니다${detail(why)}.`,
