@@ -55,7 +55,7 @@ screenReader.ariaPressed = "false";
 const keys = keysControl(SERIAL_KEYS, (text) => terminal.input(text));
 const bar = new Toolbar("console", line, [keys, copy, smaller, larger, screenReader], catalog.silent);
 document.body.prepend(bar.element);
-addEscapeKey(place, copy);
+addEscapeKey(place, bar.vmLink);
 
 function showStatus(text: string): void {
   copy.textContent = text;

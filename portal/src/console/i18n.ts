@@ -18,6 +18,7 @@ export interface Catalog {
   /** Connected, but the guest has produced no output yet. */
   silent: string;
   lost: string;
+  releaseHint: string;
   /** Followed by host names. */
   elsewhere: string;
   toConsole: string;
@@ -82,6 +83,7 @@ const en: Catalog = {
   textToType: "Text to type (US keyboard layout)",
   typeIt: "Send",
   noKey: (letters) => `Text not sent: the US keyboard layout has no key for ${letters}`,
+  releaseHint: "Ctrl+] releases the keyboard",
   terminal: "Serial console. Press Ctrl+] to release the keyboard",
   screen: "Console. Press Ctrl+] to release the keyboard",
 };
@@ -121,6 +123,7 @@ const ko: Catalog = {
   textToType: "입력할 텍스트(US 키보드 레이아웃)",
   typeIt: "전송",
   noKey: (letters) => `전송하지 않았습니다. US 키보드 레이아웃에 없는 문자: ${letters}`,
+  releaseHint: "Ctrl+]: 키보드 해제",
   terminal: "직렬 콘솔. Ctrl+] 키를 누르면 키보드가 해제됩니다",
   screen: "콘솔. Ctrl+] 키를 누르면 키보드가 해제됩니다",
 };

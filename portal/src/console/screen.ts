@@ -49,5 +49,5 @@ fullScreen.hidden = !document.fullscreenEnabled;
 
 const bar = new Toolbar("screen", line, [ctrlAltDel, keys, typing.button, fit, fullScreen]);
 document.body.append(bar.element, typing.form, place);
-addEscapeKey(place, ctrlAltDel);
+addEscapeKey(place, bar.vmLink);
 void line.run();

@@ -10,6 +10,8 @@ import { powerControl } from "./power.ts";
 
 export class Toolbar {
   readonly element: HTMLElement;
+  /** Gets the focus when the keyboard is released, because Enter on it does not affect the guest. */
+  readonly vmLink = createElement("a");
   private readonly statusElement = createElement("span", { className: "status-text", role: "status" });
   /** Links to other hosts, fetched while a host still responds. */
   private elsewhere: HTMLAnchorElement[] = [];
@@ -21,11 +23,10 @@ export class Toolbar {
     tools: readonly HTMLElement[],
     private connected = catalog.connected,
   ) {
-    const toVm = createElement("a");
     const call = () => {
       const name = line.name.value;
-      toVm.textContent = name;
-      toVm.href = this.pageOf("vms");
+      this.vmLink.textContent = name;
+      this.vmLink.href = this.pageOf("vms");
       document.title = catalog.title[part](name);
     };
     call();
@@ -38,7 +39,8 @@ export class Toolbar {
     const toolbar = createElement("div", { role: "toolbar", ariaLabel: catalog.tools }, powerControl(line), cdControl(line), ...tools);
     // Keep the keyboard focus on the guest when a button is clicked.
     toolbar.addEventListener("mousedown", (event) => event.preventDefault());
-    this.element = createElement("header", { className: "bar" }, createElement("h1", {}, toVm), this.statusElement, toolbar);
+    const hint = createElement("span", { className: "release-hint" }, catalog.releaseHint);
+    this.element = createElement("header", { className: "bar" }, createElement("h1", {}, this.vmLink), this.statusElement, hint, toolbar);
   }
 
   /** Replaces the status text shown while connected. */
