@@ -1,7 +1,8 @@
 // The application shell and URL routing.
 
-import { useEffect } from "react";
+import { useEffect, useLayoutEffect } from "react";
 import { Link, Redirect, Route, Router, Switch, useLocation } from "wouter";
+import { forgetActions } from "./actions/run-action.ts";
 import type { Session } from "./api.ts";
 import { CLUSTERS_PAGE } from "./clusters/clusters.ts";
 import { AffinityGroupsPage } from "./pages/affinity-groups.tsx";
@@ -63,6 +64,7 @@ export function Portal() {
   const now = useSignal(authState);
   const [place] = useLocation();
   useEffect(() => void initSession(), []);
+  useLayoutEffect(() => forgetActions(), [now.state]);
   if (now.state === "asking") return null;
   if (now.state === "out") return <SignIn error={now.error} hasEnded={now.hasEnded === true} />;
   return (

@@ -90,6 +90,8 @@ test("a user enables two-factor authentication, needs a code with the password, 
   await button(page, "Save").click();
   await page.getByRole("dialog").waitFor({ state: "detached" });
 
+  const announcement = page.getByText(/password: accepted/i);
+  await announcement.waitFor();
   await selectInMenu(page, "Sign out");
   await enterPassword(page, `${PASSWORD} staple`);
   await code.waitFor();
@@ -101,6 +103,7 @@ test("a user enables two-factor authentication, needs a code with the password, 
   await code.fill(sh(`oathtool --totp -b ${secret} --now '30 seconds'`));
   await page.keyboard.press("Enter");
   await overview(page);
+  assert.equal(await announcement.count(), 0, "the last action survived the sign-out");
 
   await selectInMenu(page, "Two-factor authentication");
   await page.getByText("Unused recovery codes: 9").waitFor();

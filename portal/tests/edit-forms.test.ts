@@ -287,6 +287,7 @@ test("the registers of a crashed guest are collapsed", async () => {
   await admin.open("/vms/crashed");
   const fact = page.locator(".facts > div", { hasText: "Last exit" }).locator("dd");
   assert.deepEqual((await fact.innerText()).trim().split(/\n+/), ["The guest crashed: vCPU 0: triple fault", "Details"]);
+  await page.locator(".lead").getByText("(the guest crashed)").waitFor();
   await fact.getByText("Details").click();
   await fact.getByText("rip=000000000000fff0").waitFor();
   await admin.inspectPage("last exit");

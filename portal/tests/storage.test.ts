@@ -89,6 +89,7 @@ test("an upload is resumed, snapshotted, restored, and becomes a template, a VM 
   await page.getByText("3 GiB").waitFor();
   await openTab(page, "Snapshots");
   await button(page, "Restore").click();
+  await page.getByText(/hardware configuration of web1, .* revert to .*\d/).waitFor();
   await finish();
   await openTab(page, "Summary");
   await page.getByText("512 MiB").waitFor();

@@ -182,7 +182,7 @@ test("the Changes page lists what `quorate diff` does, from an event or a time",
   cli("vm delete removed");
   create("added");
   await page.goto(`${site.first.url}/events`);
-  await button(page, `Details of seq ${seq}`).click();
+  await button(page, `Details of log entry ${seq}`).click();
   await page.getByRole("link", { name: "Changes since this event" }).click();
   await page.getByLabel("Object, field, value").fill("ed (VM)");
   const { items } = json(`diff ${seq}`) as Schema<"DiffView">;

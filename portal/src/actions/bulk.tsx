@@ -32,7 +32,7 @@ export function useVmBulkActions(): (BulkAction<VmRow> | false)[] {
   });
   const verb = (name: VmAction) => ({
     ...action(catalog.actions.vm[name], (vm) => vmRequest(vm, name)),
-    warning: catalog.actions.vmWarnings[name],
+    warning: catalog.actions.bulkWarnings[name],
   });
   const tags = { add_tags: tagsOf(draft.added), remove_tags: tagsOf(draft.removed) };
   const snapshot = draft.snapshot ? { name: draft.snapshot } : {};
@@ -61,8 +61,8 @@ export function useVmBulkActions(): (BulkAction<VmRow> | false)[] {
       isReady: repository !== "",
       fields: <RepositoryChoice value={repository} change={setRepository} />,
     },
-    verb("power_off"),
-    verb("delete"),
+    { ...verb("power_off"), noteOf: ({ status }) => status === "Down" && catalog.actions.alreadyDown },
+    { ...verb("delete"), noteOf: ({ host }) => host !== null && catalog.actions.stillRunning },
   ];
 }
 

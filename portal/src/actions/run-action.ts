@@ -13,8 +13,14 @@ export interface ActionFailure {
 
 /** Errors by entity, such as `vm/<id>`. */
 export const actionFailures = new Signal<ReadonlyMap<string, ActionFailure>>(new Map());
-/** For screen readers: the last completed action. */
-export const lastCompletedAction = new Signal("");
+/** For screen readers: the label of the last accepted action, or a text that states its result. */
+export const lastCompletedAction = new Signal<string | { result: string }>({ result: "" });
+
+/** The next user of this tab must not see the objects of the previous one. */
+export function forgetActions(): void {
+  lastCompletedAction.set({ result: "" });
+  actionFailures.set(new Map());
+}
 
 export function dismissError(about: string): void {
   const others = new Map(actionFailures.value);

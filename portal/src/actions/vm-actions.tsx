@@ -23,10 +23,10 @@ import { type ActionItem, ActionMenuItems, ActionMenu, ActionButtons, actionItem
 import { MigrateDialog } from "./migrate.tsx";
 import { RunOnceDialog } from "./run-once.tsx";
 import { useMayManage } from "../projects/membership.ts";
-import { CreateSnapshot } from "../storage/snapshot-dialogs.tsx";
+import { CreateSnapshot, CreateTemplate } from "../storage/snapshot-dialogs.tsx";
 import { vmPage } from "../page-paths.ts";
 
-type DialogAction = VmAction | "snapshot" | "run_once" | "clone" | "export" | "change_cluster";
+type DialogAction = VmAction | "snapshot" | "run_once" | "clone" | "template" | "export" | "change_cluster";
 
 /** The buttons of a VM in each status, in order. The other actions appear in the menu. */
 const BUTTONS: Partial<Record<VmStatus, readonly string[]>> = {
@@ -54,7 +54,7 @@ function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => v
   const catalog = useCatalog();
   const { value } = useItem<Availabilities<VmAction | "console" | "change" | "plug">>(`/v1/vms/${row.id}/actions`);
   const seesSite = useSeesSite();
-  const mayExport = useMayManage();
+  const mayManage = useMayManage();
   const hasClusters = useSignal(site, (it) => it.clusters.size > 1);
   if (!value) return null;
   const choose = (action: VmAction) =>
@@ -78,7 +78,8 @@ function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => v
     0,
     dialogItem("snapshot", `${catalog.storage.take}…`, rejectionOf(value.change)),
     dialogItem("clone", catalog.actions.clone.open, denial),
-    dialogItem("export", catalog.transfer.export.open, mayExport ? denial : catalog.actions.exportDenied),
+    dialogItem("template", `${catalog.storage.makeTemplate}…`, mayManage ? denial : catalog.actions.forbidden.user),
+    dialogItem("export", catalog.transfer.export.open, mayManage ? denial : catalog.actions.exportDenied),
     ...(hasClusters ? [dialogItem("change_cluster", catalog.clusters.moveToCluster, denial)] : []),
   );
   if (row.host !== null && buttonsOf(row).includes("console")) {
@@ -98,6 +99,10 @@ function VmDialog({ row, dialogFor, close }: { row: VmRow; dialogFor: DialogActi
   if (dialogFor === "snapshot") {
     const { take } = catalog.storage;
     return <CreateSnapshot title={`${take}: ${row.name}`} does={take} vm={row.id} isRunning={row.host !== null} close={close} />;
+  }
+  if (dialogFor === "template") {
+    const { makeTemplate } = catalog.storage;
+    return <CreateTemplate title={`${makeTemplate}: ${row.name}`} does={makeTemplate} from={{ vm: row.id }} close={close} />;
   }
   if (dialogFor === "migrate") return <MigrateDialog row={row} close={close} />;
   if (dialogFor === "run_once") return <RunOnceDialog row={row} close={close} />;

@@ -15,6 +15,7 @@ const REMEDIES: Record<keyof AdminCatalog["remedies"], RegExp> = {
   stopVm: /run `quorate vm stop [^`]*`/,
   detachDisk: /run `quorate disk detach [^`]*`/,
   leaveGroup: /remove it with `quorate affinity set [^`]*`/,
+  createUser: /see `quorate user list`/,
   moveDisk: /run `quorate disk move [^`]*`/,
   detachOrForce: /run `quorate storage detach [^`]*`, or add --force if it is permanently lost/,
   deleteDomain: /run `quorate storage delete [^`]*`/,
@@ -32,7 +33,7 @@ const REMEDIES: Record<keyof AdminCatalog["remedies"], RegExp> = {
 };
 
 /** The remedies that name no control of one particular form. */
-const GENERAL_REMEDIES = ["stopVm", "detachDisk", "leaveGroup"] as const;
+const GENERAL_REMEDIES = ["stopVm", "detachDisk", "leaveGroup", "createUser"] as const;
 
 /** Replaces the commands for which the portal has a step, and keeps the others. */
 export function withPortalSteps(error: Error, { remedies }: AdminCatalog): Error {

@@ -30,6 +30,11 @@ const vmWarnings: Partial<Record<VmAction, string>> = {
   delete: "This deletes the VM’s definition, history and snapshots, and the disks created for it. Other disks and files are kept.",
 };
 
+const bulkWarnings: Partial<Record<VmAction, string>> = {
+  power_off: "Each VM stops without a guest shutdown. Data that is not yet written to disk is lost.",
+  delete: "This deletes each VM’s definition, history and snapshots, and the disks created for it. Other disks and files are kept.",
+};
+
 const hostWarnings: Partial<Record<HostAction, string>> = {
   confirm_off:
     "The host’s VMs restart on other hosts. If the host is still running, they run twice and corrupt their disks. Check the machine or its power state before you confirm.",
@@ -40,6 +45,10 @@ export const actionsInEnglish = {
   vm,
   host,
   vmWarnings,
+  bulkWarnings,
+  alreadyDown: "already down",
+  stillRunning: "running, cannot be deleted",
+  skipToContent: "Skip to content",
   hostWarnings,
   actions: "Actions",
   forbidden: {
@@ -57,6 +66,7 @@ export const actionsInEnglish = {
   onHost: (what: string, name: string) => `${what} (${name})`,
   confirmOffOf: (name: string) => `Confirm that ${name} is powered off`,
   maintenanceOf: (name: string) => `Evacuate ${name} for maintenance?`,
+  accepted: (what: string) => `${what}: accepted`,
   refused: (what: string) => `${what}: failed`,
   dismiss: "Dismiss",
   choose: (name: string) => `Select ${name}`,

@@ -28,6 +28,13 @@ export const actionsInKorean: ActionCatalog = {
     power_off: "게스트를 정상 종료하지 않고 전원을 끕니다. 디스크에 기록되지 않은 데이터는 손실됩니다.",
     delete: "가상 머신의 정의, 기록, 스냅샷 및 함께 생성된 디스크가 삭제됩니다. 그 밖의 디스크와 파일은 유지됩니다.",
   },
+  bulkWarnings: {
+    power_off: "게스트를 정상 종료하지 않고 전원을 끕니다. 디스크에 기록되지 않은 데이터는 손실됩니다.",
+    delete: "각 가상 머신의 정의, 기록, 스냅샷 및 함께 생성된 디스크가 삭제됩니다. 그 밖의 디스크와 파일은 유지됩니다.",
+  },
+  alreadyDown: "이미 꺼져 있음",
+  stillRunning: "실행 중이므로 삭제할 수 없음",
+  skipToContent: "본문으로 건너뛰기",
   hostWarnings: {
     confirm_off:
       "이 호스트의 가상 머신이 다른 호스트에서 다시 시작됩니다. 호스트가 아직 켜져 있으면 가상 머신이 중복 실행되어 디스크가 손상됩니다. 먼저 장비나 전원 상태를 직접 확인하십시오.",
@@ -48,6 +55,7 @@ export const actionsInKorean: ActionCatalog = {
   onHost: (what, name) => `${what}(${name})`,
   confirmOffOf: (name) => `${name} 호스트 전원 꺼짐 확인`,
   maintenanceOf: (name) => `${name} 호스트를 유지 보수 모드로 전환하시겠습니까?`,
+  accepted: (what) => `${what}: 접수됨`,
   refused: (what) => `${what}: 실패`,
   dismiss: "닫기",
   choose: (name) => `${name} 선택`,

@@ -33,6 +33,7 @@ export const adminInEnglish = {
     stopVm: "shut that VM down first",
     detachDisk: "detach or eject it on that VM’s page first",
     leaveGroup: "remove it from the group on the “Affinity groups” page first",
+    createUser: "check the name, or create the user on the Users page",
     moveDisk: "move the disk again",
     detachOrForce: "detach it first, or select “Force” if it is permanently lost",
     deleteDomain: "delete the storage domain",

@@ -26,6 +26,7 @@ export const adminInKorean: typeof adminInEnglish = {
     stopVm: "먼저 해당 가상 머신을 종료하십시오",
     detachDisk: "먼저 해당 가상 머신의 페이지에서 분리하거나 꺼내십시오",
     leaveGroup: "먼저 “선호도 그룹” 페이지에서 그룹에서 제거하십시오",
+    createUser: "이름을 확인하거나 사용자 페이지에서 사용자를 생성하십시오",
     moveDisk: "디스크를 다시 이동하십시오",
     detachOrForce: "먼저 분리하거나, 영구적으로 손실된 경우 “강제”를 선택하십시오",
     deleteDomain: "스토리지 도메인을 삭제하십시오",

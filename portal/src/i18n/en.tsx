@@ -369,7 +369,7 @@ export const en = {
   allSources: "All",
   onlyUsers: "User actions",
   older: "Load older events",
-  allOf: (seq: number) => `Details of seq ${seq}`,
+  allOf: (seq: number) => `Details of log entry ${seq}`,
   batch: (seq: number, time: string, address: string | null) => `Seq ${seq}, ${time}${address === null ? "" : `, from ${address}`}`,
   actor: (kind: string, host: ReactNode, id: string): ReactNode => {
     switch (kind) {

@@ -333,7 +333,7 @@ export const ko: Catalog = {
   allSources: "전체",
   onlyUsers: "사용자 작업",
   older: "이전 이벤트 더 보기",
-  allOf: (seq) => `seq ${seq} 세부 정보`,
+  allOf: (seq) => `로그 항목 ${seq} 세부 정보`,
   batch: (seq, time, address) => `seq ${seq}, ${time}${address === null ? "" : `, 요청 주소 ${address}`}`,
   actor: (kind, host, id) => {
     switch (kind) {

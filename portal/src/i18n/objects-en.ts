@@ -15,7 +15,7 @@ export const objectsInEnglish = {
   noDisks: "No disks. A new VM gets one automatically.",
   noIsoImages: "No ISO images. Upload one to install a VM from it.",
   noDiskImages: "No disk images. Upload a cloud image to create VMs from it.",
-  noTemplates: "No templates. Select “Create template” on a VM’s page.",
+  noTemplates: "No templates. Select “Create template” in a VM’s menu.",
   uploadIncomplete: "Upload incomplete",
   notFound: (name: string) => `${name} was not found. It may have been renamed or deleted.`,
   deleted: (name: string) => `${name} was deleted.`,

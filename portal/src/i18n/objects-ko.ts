@@ -17,7 +17,7 @@ export const objectsInKorean: typeof objectsInEnglish = {
   noDisks: "디스크가 없습니다. 가상 머신을 생성하면 자동으로 만들어집니다.",
   noIsoImages: "ISO 이미지가 없습니다. 가상 머신을 설치하려면 이미지를 업로드하세요.",
   noDiskImages: "디스크 이미지가 없습니다. 클라우드 이미지를 업로드하면 가상 머신을 생성할 수 있습니다.",
-  noTemplates: "템플릿이 없습니다. 가상 머신 페이지에서 “템플릿 생성”을 선택하세요.",
+  noTemplates: "템플릿이 없습니다. 가상 머신 메뉴에서 “템플릿 생성”을 선택하세요.",
   uploadIncomplete: "업로드 미완료",
   notFound: (name) => `${name} 항목을 찾을 수 없습니다. 이름이 바뀌었거나 삭제되었을 수 있습니다.`,
   deleted: (name) => `${name} 항목이 삭제되었습니다.`,

@@ -30,6 +30,7 @@ export const storageInEnglish = {
   createDisk: "Create disk",
   size: "Size",
   resize: "Resize",
+  templateLost: "Deleting a template is permanent. VMs created from it keep working, including thin clones.",
   lost: "The data is deleted permanently.",
   upload: "Upload image",
   resume: "Resume upload",
@@ -48,6 +49,8 @@ export const storageInEnglish = {
   snapshots: "Snapshots",
   take: "Create snapshot",
   restore: "Restore",
+  restoreScope: (vm: string, time: string) =>
+    `The disks and the hardware configuration of ${vm}, such as its memory size, revert to ${time}. Disks added since then are detached.`,
   restoreMeans: "Data written since the VM’s last snapshot is lost. All snapshots are kept.",
   status: (status: string) => (status === "waiting" ? "Queued" : status === "Ok" ? "OK" : capitalize(status)),
   job: (kind: string) => capitalize(kind.replaceAll("_", " ")),

@@ -45,6 +45,7 @@ export const storageInKorean: typeof storageInEnglish = {
   createDisk: "디스크 생성",
   size: "크기",
   resize: "크기 변경",
+  templateLost: "템플릿은 영구적으로 삭제됩니다. 템플릿으로 만든 가상 머신은 씬 클론을 포함하여 계속 작동합니다.",
   lost: "데이터가 영구적으로 삭제됩니다.",
   upload: "이미지 업로드",
   resume: "업로드 재개",
@@ -64,6 +65,8 @@ export const storageInKorean: typeof storageInEnglish = {
   snapshots: "스냅샷",
   take: "스냅샷 생성",
   restore: "복원",
+  restoreScope: (vm, time) =>
+    `${vm}의 디스크와 메모리 크기 등의 하드웨어 구성이 ${time} 시점으로 돌아갑니다. 이후에 추가된 디스크는 분리됩니다.`,
   restoreMeans: "마지막 스냅샷 이후에 기록된 데이터는 손실됩니다. 스냅샷은 모두 유지됩니다.",
   status: (status) => STATUSES[status] ?? status,
   job,

@@ -288,7 +288,7 @@ function ApplyDialog({ row, draft, onSubmitted, close }: ApplyProps) {
   const submit = async () => {
     const body = { config: draft.config, expected: draft.base, timeout_s: seconds, discard, skip_checks: skipChecks };
     const { seq } = await write({ method: "PUT", path: hostNetworkPath(row.id), body });
-    lastCompletedAction.set(texts.requested(row.name));
+    lastCompletedAction.set({ result: texts.requested(row.name) });
     onSubmitted(seq);
   };
   return (

@@ -69,11 +69,7 @@ function VmContent({ row, tab }: { row: VmRow; tab: string | undefined }) {
   const seesInventory = useSeesInventory();
   const hasStoredDisk = view?.spec.disks.some(({ path }) => isStored(path));
   return (
-    <Page
-      title={row.name}
-      lead={<Lead row={row} isRebooting={view?.rebooting === true} />}
-      actions={pointInTime === null && <Actions row={row} may={may?.change} />}
-    >
+    <Page title={row.name} lead={<Lead row={row} view={view} />} actions={pointInTime === null && <Actions row={row} may={may?.change} />}>
       <ActionError about={`vm/${row.id}`} />
       <BlockedStart row={row} may={may} />
       {row.notice && (
@@ -191,11 +187,13 @@ function Actions({ row, may }: { row: VmRow; may: Availability | undefined }) {
 }
 
 /** The status summary, such as *Up on n2 since 10:04*. */
-function Lead({ row, isRebooting }: { row: VmRow; isRebooting: boolean }) {
+function Lead({ row, view }: { row: VmRow; view: VmDetails | null }) {
   const catalog = useCatalog();
   const format = useFormat();
   const hosts = useSignal(site, (it) => it.hosts);
-  const status = isRebooting && row.status === "PoweringDown" ? catalog.rebooting : catalog.vmStatus[row.status];
+  const exit = row.status === "Down" ? view?.last_exit?.reason : undefined;
+  const failure = exit && exit !== "powered_off" && exit !== "guest_powered_off" && catalog.exits[exit];
+  const status = view?.rebooting && row.status === "PoweringDown" ? catalog.rebooting : catalog.vmStatus[row.status];
   const link = (id: number | null | undefined) => {
     const host = id == null ? undefined : hosts.get(id);
     return host && <Link href={`/hosts/${encodeURIComponent(host.name)}`}>{host.name}</Link>;
@@ -207,6 +205,7 @@ function Lead({ row, isRebooting }: { row: VmRow; isRebooting: boolean }) {
         {row.progress && row.status.startsWith("Migrating")
           ? catalog.moving(row.host !== row.progress.to && link(row.host), link(row.progress.to), row.progress.percent)
           : catalog.vmNow(status, link(row.host), row.since_ms === undefined ? null : format.moment(row.since_ms))}
+        {failure && ` (${failure})`}
       </span>
     </span>
   );

@@ -79,9 +79,11 @@ function StaleBanner() {
 
 /** Announces a completed action to screen readers. Sighted users see the row change. */
 function ActionAnnouncer() {
+  const catalog = useCatalog();
+  const action = useSignal(lastCompletedAction);
   return (
     <div className="pf-v6-screen-reader" aria-live="polite">
-      {useSignal(lastCompletedAction)}
+      {typeof action === "string" ? catalog.actions.accepted(action) : action.result}
     </div>
   );
 }

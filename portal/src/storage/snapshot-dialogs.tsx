@@ -8,6 +8,9 @@ import { Check, Select, Text } from "../vms/form.tsx";
 import { integer } from "../vms/syntax.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
 import type { Schema } from "../schemas.ts";
+import { useFormat } from "../format.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
 
 export type SnapshotView = Schema<"SnapshotView">;
 
@@ -55,11 +58,14 @@ export function RestoreSnapshot({ vm, snapshot, isPreview = false, ...dialogProp
   const texts = catalog.vmSnapshots;
   const request = ({ withMemory }: { withMemory: boolean }) =>
     post(`/v1/vms/${vm}/snapshots/${snapshot.id}/restore`, { preview: isPreview, without_memory: !withMemory });
+  const format = useFormat();
+  const vmName = useSignal(site, (it) => it.vms.get(vm)?.name ?? vm);
   const help = snapshot.kind === "before_preview" ? texts.undoHelp : isPreview ? texts.previewHelp : catalog.storage.restoreMeans;
   return (
     <DraftDialog {...dialogProps} isJob isLossy={!isPreview} initial={{ withMemory: true }} request={request}>
       {(form) => (
         <>
+          <p>{catalog.storage.restoreScope(vmName, format.exact(Date.parse(snapshot.at)))}</p>
           <p>{help}</p>
           {snapshot.memory && <Check form={form} name="withMemory" label={texts.restoreMemory} means={texts.restoreMemoryHelp} />}
         </>

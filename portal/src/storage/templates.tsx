@@ -34,8 +34,8 @@ export function TemplateTable() {
         { title: catalog.projects.description, value: (it) => it.note },
       ]}
       controls={(it) => it.ready && <CreateVmLink source="template" id={it.id} name={nameOf(it)} />}
-      actions={(it) => [confirmedAction(catalog.actions.vm.delete, texts.lost, deletion(it), { isLossy: true, send: writeJob })]}
-      bulk={[mayManage && { text: catalog.actions.vm.delete, warning: texts.lost, run: (it) => write(deletion(it)) }]}
+      actions={(it) => [confirmedAction(catalog.actions.vm.delete, texts.templateLost, deletion(it), { isLossy: true, send: writeJob })]}
+      bulk={[mayManage && { text: catalog.actions.vm.delete, warning: texts.templateLost, run: (it) => write(deletion(it)) }]}
     />
   );
 }

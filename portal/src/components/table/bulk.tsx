@@ -19,6 +19,8 @@ export interface BulkAction<T> {
   title?: (count: number) => string;
   /** What a destructive action loses. */
   warning?: string | undefined;
+  /** Marks a row of the confirmation that the action will not change. */
+  noteOf?: (row: T) => string | false;
   /** The form in the confirmation. */
   fields?: ReactNode;
   isReady?: boolean;
@@ -84,7 +86,9 @@ export function BulkActions<T>({ actions, selected, nameOf, clear }: Props<T>) {
           submit={() => {
             clear();
             // The dialog closes at once, because the page shows the progress and the rejections.
-            void runAll(action, unconfirmed.targets, nameOf, setOutcome).then((result) => lastCompletedAction.set(summaryOf(result)));
+            void runAll(action, unconfirmed.targets, nameOf, setOutcome).then((result) =>
+              lastCompletedAction.set({ result: summaryOf(result) }),
+            );
             return Promise.resolve();
           }}
           close={() => setUnconfirmed(null)}
@@ -93,7 +97,7 @@ export function BulkActions<T>({ actions, selected, nameOf, clear }: Props<T>) {
           {action.fields}
           <ul className="bulk-targets">
             {unconfirmed.targets.map((row, index) => (
-              <li key={index}>{nameOf(row)}</li>
+              <li key={index}>{[nameOf(row), action.noteOf?.(row)].filter(Boolean).join(": ")}</li>
             ))}
           </ul>
         </Dialog>
