@@ -10,7 +10,7 @@ import { NoVms } from "../components/no-vms.tsx";
 import { Page } from "../components/page.tsx";
 import { SearchError } from "../components/search-error.tsx";
 import { VmTable } from "../components/vm-table.tsx";
-import { VM_STATUSES, type VmStatus } from "../rows.ts";
+import { VM_STATUSES, type VmRow, type VmStatus } from "../rows.ts";
 import { rowsOf, splitStatus } from "../search.ts";
 import { useSeesInventory } from "../projects/membership.ts";
 import { selectedProject } from "../projects/selection.ts";
@@ -48,7 +48,7 @@ export function VmsPage({ children }: { children?: ReactNode }) {
   );
   const toolbar = (
     <>
-      <Statuses vms={vms} query={query} choose={(value) => change("q", value)} />
+      <Statuses vms={vms} rows={rows} query={query} choose={(value) => change("q", value)} />
       {failure && (
         <div className="search-error">
           <SearchError error={failure.error} />
@@ -98,20 +98,31 @@ export function CreateButton() {
   );
 }
 
+function countByStatus(rows: Iterable<VmRow>): Map<VmStatus, number> {
+  const counts = new Map<VmStatus, number>();
+  for (const { status } of rows) counts.set(status, (counts.get(status) ?? 0) + 1);
+  return counts;
+}
+
+interface StatusesProps {
+  vms: Site["vms"];
+  /** The results of `query`. */
+  rows: readonly VmRow[] | null;
+  query: string;
+  choose: (query: string) => void;
+}
+
 /** VM counts by status; each count applies a search filter. */
-function Statuses({ vms, query, choose }: { vms: Site["vms"]; query: string; choose: (query: string) => void }) {
+function Statuses({ vms, rows, query, choose }: StatusesProps) {
   const catalog = useCatalog();
   const format = useFormat();
-  const counts = useMemo(() => {
-    const counts = new Map<VmStatus, number>();
-    for (const { status } of vms.values()) counts.set(status, (counts.get(status) ?? 0) + 1);
-    return counts;
-  }, [vms]);
-  const present = VM_STATUSES.filter((status) => counts.has(status));
+  const all = useMemo(() => countByStatus(vms.values()), [vms]);
+  const found = useMemo(() => rows && countByStatus(rows), [rows]);
+  const present = VM_STATUSES.filter((status) => all.has(status));
   if (present.length < 2) return null;
   const { status: selected, rest } = splitStatus(query);
-  // The rows include all projects.
-  const hasCounts = selectedProject() === null;
+  // Results with one status do not show how many VMs of another status match the search or the project.
+  const counts = selected === null ? found : rest === "" && selectedProject() === null && all;
   return (
     <div className="statuses" role="group" aria-label={catalog.columns.status}>
       {present.map((status) => {
@@ -123,7 +134,7 @@ function Statuses({ vms, query, choose }: { vms: Site["vms"]; query: string; cho
             aria-pressed={isChosen}
             onClick={() => choose(isChosen ? rest : `${rest} status=${status.toLowerCase()}`.trim())}
           >
-            {catalog.vmStatus[status]} {hasCounts && <span>{format.number(counts.get(status) ?? 0)}</span>}
+            {catalog.vmStatus[status]} {counts && <span>{format.number(counts.get(status) ?? 0)}</span>}
           </button>
         );
       })}

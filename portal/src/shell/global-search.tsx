@@ -1,6 +1,6 @@
 // Global search (Ctrl+K) for VMs, hosts, networks, storage domains, clusters, projects and pages.
 
-import { Modal, ModalBody, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
+import { ModalBody, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { type KeyboardEvent, useEffect, useId, useState } from "react";
 import { useLocation } from "wouter";
 import { SearchError } from "../components/search-error.tsx";
@@ -15,6 +15,7 @@ import { useItem } from "../item.ts";
 import { clusterPage, domainPage, projectPage } from "../page-paths.ts";
 import { visibleProjects } from "../projects/projects.ts";
 import { usePageGroups } from "./navigation.tsx";
+import { Modal } from "../components/modal.tsx";
 
 interface SearchResult {
   path: string;
@@ -105,9 +106,12 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
     ...(seesSite ? [{ to: "/changes", text: catalog.tasks.changes.title, sections: [] }] : []),
   ];
   const has = (name: string) => name.toLowerCase().includes(text);
+  const exactFirst = (a: { name: string }, b: { name: string }) =>
+    Number(b.name.toLowerCase() === text) - Number(a.name.toLowerCase() === text);
   const named = (objects: readonly { name: string }[], kind: string, pageOf: (name: string) => string) =>
     objects
       .filter(({ name }) => text !== "" && has(name))
+      .sort(exactFirst)
       .slice(0, OTHERS_SHOWN)
       .map(({ name }) => ({ path: pageOf(name), kind, name, beside: "" }));
   // A word also matches tags and descriptions, so VMs that have it in their name come first.
@@ -125,6 +129,7 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
     })),
     ...[...hosts.values()]
       .filter((host) => has(host.name) || host.address.startsWith(text))
+      .sort(exactFirst)
       .slice(0, HOSTS_SHOWN)
       .map((host) => ({
         path: `/hosts/${encodeURIComponent(host.name)}`,
@@ -135,6 +140,7 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
     ...networks
       .map((network) => ({ name: network.name, segment: segmentOf(network, catalog.networks) }))
       .filter(({ name, segment }) => text !== "" && (has(name) || segment.toLowerCase().startsWith(text)))
+      .sort(exactFirst)
       .slice(0, OTHERS_SHOWN)
       .map(({ name, segment }) => ({ path: networkPage(name), kind: catalog.networks.network, name, beside: segment })),
     ...named(domains, catalog.storage.domain, domainPage),
@@ -143,5 +149,5 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
     ...pages
       .map((page) => ({ path: page.to, kind: catalog.page, name: page.text, beside: page.sections?.join(", ") ?? "" }))
       .filter(({ name, beside }) => has(name) || has(beside)),
-  ];
+  ].sort(exactFirst);
 }
