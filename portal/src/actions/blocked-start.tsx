@@ -6,6 +6,8 @@ import { useCatalog } from "../i18n/index.ts";
 import type { VmRow, VmStatus } from "../rows.ts";
 import { errorText } from "../vms/form.tsx";
 import { type Availabilities, rejectionOf } from "./actions.ts";
+import { actionFailures } from "./run-action.ts";
+import { useSignal } from "../signal.ts";
 
 const ACTIONS: Partial<Record<VmStatus, "start" | "resume">> = { Down: "start", Suspended: "start", Paused: "resume" };
 
@@ -13,10 +15,13 @@ export function BlockedStart({ row, may }: { row: VmRow; may: Availabilities<"st
   const catalog = useCatalog();
   const action = ACTIONS[row.status];
   const problem = action && rejectionOf(may?.[action]);
+  const failure = useSignal(actionFailures, (it) => it.get(`vm/${row.id}`))?.error;
   if (!problem) return null;
   const error = new ApiError(problem);
   // A missing role is no fault of the VM, and the button names it.
   if (error.code === "forbidden") return null;
+  // The banner of the failed attempt already has the reason.
+  if (failure instanceof ApiError && failure.code === error.code) return null;
   return (
     <p className="banner blocked-start">
       <StatusIcon tone="held" />

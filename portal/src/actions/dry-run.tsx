@@ -21,7 +21,7 @@ const DEBOUNCE_MS = 250;
 
 /** Pass `null` while there is no request to check. */
 export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
-  const [outlook, setOutlook] = useState<DryRunResult & { seq?: number }>(NOTHING);
+  const [outlook, setOutlook] = useState<DryRunResult & { seq?: number; text?: string }>(NOTHING);
   const [retriedAt, setRetriedAt] = useState(0);
   const text = writeRequest && JSON.stringify(writeRequest);
   // The cause of a rejection can go away, for example when a job ends. The next change of the site repeats the dry run once.
@@ -52,7 +52,8 @@ export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
       dryRun(request, stop.signal).then(
         ({ events = [] }) => setOutlook({ events, error: null }),
         (error: unknown) => {
-          if (!stop.signal.aborted) setOutlook(rejectsPlaceholder(request, error) ? NOTHING : { events: null, error: error as Error, seq });
+          if (!stop.signal.aborted)
+            setOutlook(rejectsPlaceholder(request, error) ? NOTHING : { events: null, error: error as Error, seq, text });
         },
       );
     }, DEBOUNCE_MS);
@@ -61,7 +62,8 @@ export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
       stop.abort();
     };
   }, [text, retriedAt]);
-  return text === null ? NOTHING : outlook;
+  // The rejection of earlier input must not block the corrected one.
+  return text === null || (outlook.error && outlook.text !== text) ? NOTHING : outlook;
 }
 
 export function DryRunPreview({ events, error }: DryRunResult) {

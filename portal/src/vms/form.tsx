@@ -9,6 +9,7 @@ import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { localizeProblem } from "../components/message.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
 import { validationReason } from "../i18n/reason.ts";
+import { site } from "../stream.ts";
 import { forForm, nextName, subjectOf, suggestionsOf } from "./rejection.ts";
 import { FieldSyntaxError } from "./syntax.ts";
 import { MemoryField } from "./memory-field.tsx";
@@ -60,7 +61,9 @@ export function useForm<D extends object>(draft: D, change: Form<D>["change"], e
     Object.keys(changes).every((key) => key in draft) ? [{ text, apply: () => change(changes) }] : [];
   const fixes = suggestionsOf(error).flatMap(([name, , changes]) => fix(catalog.vmForm.fixes[name], changes));
   if (error instanceof ApiError && error.code === "name-taken" && field === "name") {
-    const name = nextName(error.problem.params?.name ?? "");
+    const taken = new Set(subjectOf(error) === "Vm name" ? [...site.value.vms.values()].map((vm) => vm.name) : []);
+    let name = nextName(error.problem.params?.name ?? "");
+    while (taken.has(name)) name = nextName(name);
     fixes.push(...fix(catalog.vmForm.use(name), { name }));
   }
   return { ...form, rejection: { field, text: errorText(error, catalog, isAtField), fixes } };
