@@ -22,10 +22,12 @@ import { createRoot } from "react-dom/client";
 import { guardBrowserNavigation } from "./components/unsaved-input.tsx";
 import { Portal } from "./portal.tsx";
 import { applySettings } from "./settings.ts";
+import { recoverLostFocus } from "./shell/focus.ts";
 import { watchVersion } from "./version.ts";
 
 applySettings();
 watchVersion();
 guardBrowserNavigation();
+recoverLostFocus();
 const place = document.getElementById("portal");
 if (place) createRoot(place).render(<Portal />);

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import type { Browser, Page } from "playwright-core";
+import type { Browser, Locator, Page } from "playwright-core";
 import { button, type Cookies, axeViolations, scrollsHorizontally, launch, rootOn, visit, type Visitor, openTab } from "./browser.ts";
 import { noKvm, powerOffAndClose, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
@@ -212,7 +212,7 @@ test("table: a long list is paged and sorted, remembers its columns, and is tagg
 
   await selectAll.check();
   await button(page, "Delete").click();
-  await dialog.getByText("This deletes the VM’s definition").waitFor();
+  await dialog.getByText("This deletes each VM’s definition").waitFor();
   await submitDialog(page);
   await page.getByRole("main").getByText("Delete: 50 of 50").waitFor();
   await listed(page, "ci-runner-2", "ci-runner-1");
@@ -261,6 +261,134 @@ test("unsaved input: Escape, Close, Cancel, Back, a link and a reload ask before
   await choose("Discard");
   await rowOf(page, "n1").waitFor();
   await sheet.take(page, "hosts");
+  await context.close();
+});
+
+const focusIsOn = (element: Locator) => element.and(element.page().locator(":focus")).waitFor();
+
+test("unsaved input: Enter at the question keeps editing and saves nothing", async () => {
+  createVm("asked");
+  const { page, context } = await on("/vms/asked");
+  const question = page.getByRole("dialog", { name: "Discard changes?" });
+  const name = page.locator(".dialog input").first();
+  await page.evaluate(() => addEventListener("submit", () => (document.body.dataset.submitted = "yes"), true));
+  await button(page, "Edit").press("Enter");
+  await name.fill("unsaved");
+  for (const answer of ["Enter", "Escape", "Enter"]) {
+    await page.keyboard.press("Escape");
+    await question.waitFor();
+    await page.keyboard.press(answer);
+    assert.equal(await page.locator("body").getAttribute("data-submitted"), null, "the form was submitted");
+    await question.waitFor({ state: "detached" });
+    await focusIsOn(name);
+  }
+  await button(page, "Cancel").press("Tab");
+  await focusIsOn(button(page, "Close"));
+  await page.keyboard.press("Escape");
+  for (const next of ["Discard", "Keep editing", "Discard"]) {
+    await page.keyboard.press("Tab");
+    await focusIsOn(question.getByRole("button", { name: next }));
+  }
+  await page.keyboard.press("Enter");
+  await focusIsOn(button(page, "Edit"));
+  site.first.quorate("vm", "delete", "asked");
+  await context.close();
+});
+
+async function chooseByKey(page: Page, vm: string, name: string): Promise<void> {
+  await button(page, `Actions for ${vm}`).press("Enter");
+  await page.getByRole("menuitem", { name }).press("Enter");
+  await page.locator(".dialog :focus").waitFor();
+}
+
+test("focus: it returns to a menu, and stays on the page when its button is removed", async () => {
+  createVm("focused");
+  const { page, context, consoleErrors } = await on("/vms/focused");
+  await page.keyboard.press("Tab");
+  await focusIsOn(button(page, "Skip to content"));
+  await page.keyboard.press("Enter");
+  await focusIsOn(page.getByRole("heading", { level: 1 }));
+  for (const item of ["Clone…", "Create template…", "Delete"]) {
+    await chooseByKey(page, "focused", item);
+    await page.keyboard.press("Escape");
+    await focusIsOn(button(page, "Actions for focused"));
+  }
+
+  await page.goto(`${site.first.url}/hosts/n2`);
+  for (const name of ["Maintenance", "Activate"]) {
+    await button(page, name).press("Enter");
+    await button(page, name).waitFor({ state: "detached" });
+    await focusIsOn(page.locator(".page-head .actions"));
+  }
+
+  await page.goto(`${site.first.url}/vms?q=focused`);
+  await page.getByRole("checkbox", { name: "Select focused" }).press("Space");
+  await button(page, "Power off").press("Enter");
+  await page.getByRole("dialog").getByText("focused: already down").waitFor();
+  await page.getByRole("dialog").getByRole("button", { name: "Power off" }).press("Enter");
+  await focusIsOn(page.locator(".bulk"));
+  await chooseByKey(page, "focused", "Delete");
+  await page.getByRole("dialog").getByRole("button", { name: "Delete", exact: true }).press("Enter");
+  await page.getByText("Delete focused: accepted").waitFor();
+  await button(page, "Actions for focused").waitFor({ state: "detached" });
+  await page.locator("main :focus").waitFor();
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("focus: the keyboard leads from a console through the search to a power off", { skip }, async () => {
+  start(site, site.first, "captive", typewriter());
+  const { page, context } = await on("/console/captive");
+  await page.getByText("Ctrl+] releases the keyboard").waitFor();
+  await page.locator(".place :focus").press("Control+BracketRight");
+  await focusIsOn(page.getByRole("link", { name: "captive" }));
+
+  await page.goto(`${site.first.url}/vms?q=captive`);
+  await button(page, "Down 0").waitFor();
+  const host = (await cellOf(page, "captive", "Host").innerText()).trim();
+  await page.keyboard.press("Control+k");
+  await page.getByRole("dialog").getByRole("combobox").fill(host);
+  await page.keyboard.press("Enter");
+  await page.getByRole("heading", { name: host, level: 1 }).waitFor();
+
+  await page.goto(`${site.first.url}/vms/captive`);
+  await chooseByKey(page, "captive", "Power off");
+  await submitDialog(page);
+  await page.getByText("Down since").waitFor();
+  await focusIsOn(button(page, "Actions for captive"));
+  site.first.quorate("vm", "delete", "captive");
+  await context.close();
+});
+
+test("dialog errors: a rejection appears once, suggests a free name, and ends with its input", async () => {
+  const names = ["taken1", "taken2"];
+  for (const name of names) createVm(name);
+  const { page, context } = await on("/vms/taken1/permissions");
+  const dialog = page.getByRole("dialog");
+  await button(page, "Edit").click();
+  await dialog.locator("input").first().fill("old");
+  await dialog.getByText("already exists").waitFor();
+  await dialog.locator("input").first().fill("taken0");
+  assert.equal(await dialog.getByText("already exists").count(), 0);
+  await page.keyboard.press("Escape");
+  await button(page, "Discard").click();
+
+  await button(page, "Add permission").click();
+  await dialog.getByLabel("Name").fill("nobody@local");
+  await dialog.getByText("on the Users page").waitFor();
+  await page.keyboard.press("Enter");
+  await dialog.locator("form ~ [role=alert]").waitFor();
+  assert.equal(await dialog.getByRole("alert").count(), 1);
+  await dialog.getByLabel("Name").fill("");
+  assert.equal(await dialog.getByRole("alert").count(), 0);
+  await page.keyboard.press("Escape");
+  await button(page, "Discard").click();
+
+  await page.goto(`${site.first.url}/new-vm`);
+  await nameField(page).fill("taken1");
+  await bootFromFile(page, site.image("taken.raw"));
+  await button(page, "Use taken3").waitFor();
+  for (const name of names) site.first.quorate("vm", "delete", name);
   await context.close();
 });
 

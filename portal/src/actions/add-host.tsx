@@ -1,12 +1,13 @@
 // The dialog for adding a host: one command to paste on it. The join token is valid for one host and three hours.
 
-import { Modal, ModalBody, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
+import { ModalBody, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { useState } from "react";
 import { write } from "../api.ts";
 import { Command, Sentence } from "../components/command.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { ActionButton } from "./action-button.tsx";
+import { Modal } from "../components/modal.tsx";
 
 const TTL_MS = 3 * 60 * 60 * 1000;
 

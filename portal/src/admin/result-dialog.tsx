@@ -1,12 +1,13 @@
 // Dialogs that only show something: the result of a query, or a secret that cannot be read again.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
-import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
+import { ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { type ReactNode, useEffect, useId, useState } from "react";
 import { Command } from "../components/command.tsx";
 import { useRowPin } from "../components/table/pinned-row.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { ErrorText } from "./error-text.tsx";
+import { Modal } from "../components/modal.tsx";
 
 interface Props {
   title: string;

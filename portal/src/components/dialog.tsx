@@ -1,16 +1,17 @@
 // A confirmation or form dialog. The submit button names the action, and errors appear inside the dialog.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
-import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
+import { ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { type SubmitEvent, type ReactNode, useEffect, useId, useState } from "react";
 import { flushSync } from "react-dom";
 import { writesInFlight } from "../api.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useSignal } from "../signal.ts";
 import { Command } from "./command.tsx";
-import { RequestError } from "./request-error.tsx";
+import { RequestError, SubmitError } from "./request-error.tsx";
 import { useRowPin } from "./table/pinned-row.ts";
-import { closeDiscardDialog, confirmDiscard, UnsavedInput, useEditTracking } from "./unsaved-input.tsx";
+import { closeDiscardDialog, confirmDiscard, isConfirmingDiscard, UnsavedInput, useEditTracking } from "./unsaved-input.tsx";
+import { Modal } from "./modal.tsx";
 
 /** The result of a `submit` after which the dialog stays open. */
 export const STAY_OPEN = Symbol("stay open");
@@ -51,7 +52,7 @@ export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignor
   };
   const send = (event: SubmitEvent) => {
     event.preventDefault();
-    if (isBusy || !isReady) return;
+    if (isBusy || !isReady || isConfirmingDiscard()) return;
     // `submit` may navigate at once, which `UnsavedInput` must already allow.
     flushSync(() => setBusy(true));
     setError(null);
@@ -73,10 +74,10 @@ export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignor
       className="dialog"
     >
       <ModalHeader title={title} labelId={`${id}-title`} />
-      <ModalBody tabIndex={0} aria-label={title}>
+      <ModalBody onChange={() => setError(null)} tabIndex={0} aria-label={title}>
         <UnsavedInput when={isEdited} isSaving={isBusy} />
         <form id={id} onSubmit={send} {...(!isReadOnly && listeners)} noValidate>
-          {children}
+          <SubmitError.Provider value={error}>{children}</SubmitError.Provider>
         </form>
         {command !== undefined && (
           <p className="same">

@@ -1,11 +1,12 @@
 // Asks before unsaved input is lost: when a dialog closes, and on a link, Back, Forward, a reload or closing the tab.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
-import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
-import { type MouseEvent, useId, useLayoutEffect, useState } from "react";
+import { ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
+import { type MouseEvent, useEffect, useId, useLayoutEffect, useRef, useState } from "react";
 import type { AroundNavHandler } from "wouter";
 import { useCatalog } from "../i18n/index.ts";
 import { Signal, useSignal } from "../signal.ts";
+import { Modal } from "./modal.tsx";
 
 const forms = new Set<{ isEdited: () => boolean; isSaving: boolean }>();
 /** What continues if the user discards the input. */
@@ -15,6 +16,7 @@ const pendingDiscard = new Signal<(() => void) | null>(null);
 const blocksNavigation = () => [...forms].some(({ isEdited, isSaving }) => !isSaving && isEdited());
 
 export const confirmDiscard = (proceed: () => void) => pendingDiscard.set(proceed);
+export const isConfirmingDiscard = () => pendingDiscard.value !== null;
 export const closeDiscardDialog = () => pendingDiscard.set(null);
 
 /** Runs `proceed` at once if the page has no unsaved input. */
@@ -78,6 +80,17 @@ export function guardBrowserNavigation(): void {
   });
 }
 
+function KeepButton({ text }: { text: string }) {
+  const button = useRef<HTMLButtonElement>(null);
+  // The form's focus trap would undo `autoFocus`, and the new trap sets the focus with a timer, which a key can overtake.
+  useEffect(() => queueMicrotask(() => button.current?.focus()), []);
+  return (
+    <Button ref={button} onClick={closeDiscardDialog}>
+      {text}
+    </Button>
+  );
+}
+
 export function DiscardDialog() {
   const texts = useCatalog().actions.unsaved;
   const id = useId();
@@ -92,7 +105,7 @@ export function DiscardDialog() {
       <ModalHeader title={texts.title} labelId={id} />
       <ModalBody>{texts.warning}</ModalBody>
       <ModalFooter>
-        <Button onClick={closeDiscardDialog}>{texts.keep}</Button>
+        <KeepButton text={texts.keep} />
         <Button variant="secondary" isDanger onClick={discard}>
           {texts.discard}
         </Button>

@@ -15,6 +15,7 @@ import { GlobalSearch } from "./global-search.tsx";
 import { ConnectionStatus } from "./connection-status.tsx";
 import { useShortcuts } from "./shortcuts.ts";
 import { UserMenu } from "./user-menu.tsx";
+import { focusHeading } from "./focus.ts";
 
 export function Masthead({ session }: { session: Session }) {
   const catalog = useCatalog();
@@ -25,6 +26,9 @@ export function Masthead({ session }: { session: Session }) {
   useShortcuts(() => setSearching(true));
   return (
     <header className="masthead">
+      <button type="button" className="skip-link" onClick={() => focusHeading()}>
+        {catalog.actions.skipToContent}
+      </button>
       <Link href="/" className="brand">
         <Logo />
         <span className="product">Quorate</span>

@@ -24,6 +24,7 @@ export function UserMenu({ session }: { session: Session }) {
   return (
     <>
       <Dropdown
+        shouldFocusToggleOnSelect
         isOpen={isOpen}
         onOpenChange={setOpen}
         onSelect={() => setOpen(false)}

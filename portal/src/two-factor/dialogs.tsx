@@ -1,7 +1,7 @@
 // Dialogs in which users enable and disable two-factor authentication, and an administrator resets it.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
-import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
+import { ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { useId, useState } from "react";
 import { lastCompletedAction } from "../actions/run-action.ts";
 import { write } from "../api.ts";
@@ -15,6 +15,7 @@ import { shellQuote } from "../sanitize.ts";
 import { CodeField } from "./code-field.tsx";
 import { QrCode } from "./qr-code.tsx";
 import { totp, useResponse } from "./totp.ts";
+import { Modal } from "../components/modal.tsx";
 
 interface StepProps {
   showCodes: (response: { recovery_codes: string[] }) => typeof STAY_OPEN;
@@ -83,7 +84,7 @@ function ManageDialog({ codesLeft, showCodes, close }: StepProps & { codesLeft: 
   const [action, setAction] = useState<"replace" | "disable">("replace");
   const [password, setPassword] = useState("");
   const [code, setCode] = useState("");
-  const disable = () => totp.disable({ password, code }).then(() => lastCompletedAction.set(texts.disabled));
+  const disable = () => totp.disable({ password, code }).then(() => lastCompletedAction.set({ result: texts.disabled }));
   return (
     <Dialog
       title={texts.title}
