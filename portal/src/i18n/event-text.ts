@@ -61,6 +61,7 @@ type ParamName =
   | "here"
   | "holder"
   | "host"
+  | "labels"
   | "hosts"
   | "job"
   | "key"

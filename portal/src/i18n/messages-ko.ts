@@ -27,6 +27,8 @@ export const messagesInKorean: MessageCatalog = {
     `${path} 디스크는 다른 펌웨어용으로 보입니다. 바꾼 뒤 전원을 껐다 켜십시오: \`quorate vm set ${vm} --firmware ${name}\``,
   "no-boot-loader": ({ vm, path }) =>
     `${path} 디스크에 부트 로더가 없어 이 디스크로는 부팅할 수 없습니다. 디스크 전체의 이미지를 쓰거나 운영 체제를 설치하십시오: \`quorate vm set ${vm} --cdrom PATH\``,
+  "labels-on-no-host": ({ labels }) =>
+    `필수 레이블(${labels})이 있는 호스트가 클러스터에 없어 시작할 수 없습니다. 호스트에 레이블을 추가하거나, 레이블을 지우고 태그를 쓰십시오.`,
   "ha-on-local-disk": ({ disk, host }) =>
     `${disk} 디스크가 ${host} 호스트의 로컬 스토리지에 있어, 그 호스트에 장애가 나도 다른 곳에서 시작하지 못합니다. 공유 스토리지 도메인으로 이동하십시오: \`quorate disk move ${disk} DOMAIN\``,
   "ha-unprotected": ({ vm, why }) => `호스트에 장애가 나도 ${vm} 가상 머신은 다시 시작되지 않습니다${detail(why)}.`,

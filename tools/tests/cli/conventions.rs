@@ -97,6 +97,16 @@ fn lists_are_in_natural_order_and_only_a_terminal_omits_internals() {
 }
 
 #[test]
+fn a_label_that_no_host_has_gets_a_warning() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("vm create web --kernel ~/images/k");
+    assert!(host.warnings("vm set web --label prod").contains("required labels (prod)"));
+    host.ok("host set n1 --label prod");
+    assert!(!host.warnings("vm set web --vcpus 2").contains("required labels"));
+}
+
+#[test]
 fn bash_completes_commands_options_and_names() {
     let dir = TestDir::new();
     let host = dir.site("n1");

@@ -8,6 +8,7 @@ use hostd_api::read::{List, ReadQuery};
 use hostd_api::rows::Message;
 use statemachine::state::{ReleaseClass, Vm};
 use statemachine::storage::disks_of;
+use statemachine::{State, VmId};
 
 use super::Reader;
 use crate::auth::Caller;
@@ -29,6 +30,7 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     let own = host.member.own();
     let mut ha_warnings = protection::warnings(&host.member, &fold.state, vm);
     ha_warnings.extend(waits_for_operator(vm));
+    ha_warnings.extend(missing_labels(&fold.state, id, vm));
     ha_warnings.extend(network_alarms::of_vm(&fold.state, id, vm));
     ha_warnings.extend(network_alarms::blocked_probes(&fold.state, id, vm));
     let dangling = statemachine::references::dangling_of_vm(&fold.state, id);
@@ -60,6 +62,22 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     let late =
         |_| Problem::new(Code::HostUnreachable, "the boot check timed out: the VM's host or storage is not responding");
     tokio::time::timeout(CHECK_TIMEOUT, check).await.map_err(late)?
+}
+
+/// Users of Kubernetes set a label where they mean a tag.
+fn missing_labels(state: &State, id: VmId, vm: &Vm) -> Option<Message> {
+    let required = &state.vm_scheduling.get(&id)?.labels;
+    let hosts = state.hosts.iter().filter(|(_, host)| host.cluster == vm.cluster);
+    let mut offered = hosts.filter_map(|(host, _)| state.host_labels.get(host));
+    if required.is_empty() || offered.any(|labels| required.is_subset(labels)) {
+        return None;
+    }
+    let (name, labels) = (&vm.name, Vec::from_iter(required.iter().cloned()).join(", "));
+    let text = format!(
+        "VM {name} cannot start, because no host of its cluster has the required labels ({labels}); label a host, or \
+         remove them and use tags"
+    );
+    Some(Message::new("labels-on-no-host", [("vm", name.clone()), ("labels", labels)], text))
 }
 
 /// The release class `storage` is accepted for compatibility, but nothing produces evidence for it.

@@ -124,7 +124,10 @@ async fn create(context: &Context, mut args: CreateArgs) -> Result<(), Failure> 
     }
     start_blockers::warn_of_paths(context, &id, &body.spec).await;
     // A VM from a template may inherit HA and the release class.
-    if body.spec.highly_available == Some(true) || body.spec.release == Some(ReleaseClass::Storage) || is_from_template
+    if body.spec.highly_available == Some(true)
+        || body.spec.release == Some(ReleaseClass::Storage)
+        || is_from_template
+        || body.scheduling.is_some()
     {
         warn_of_boot(context, &body.name, response.seq).await;
     }
@@ -243,7 +246,9 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
     }
     if let Some(spec) = &patch.spec {
         start_blockers::warn_of_paths(context, vm, spec).await;
-        warn_of_boot(context, &args.vm, response.seq).await;
+    }
+    if patch.spec.is_some() || patch.scheduling.is_some() {
+        warn_of_boot(context, vm, response.seq).await;
     }
     warn_of_pending_changes(context, patch.name.as_deref().unwrap_or(&args.vm), &patch, response.seq).await;
     output::done(context.format, &response, &format!("VM {} updated (seq {})", args.vm, response.seq))
