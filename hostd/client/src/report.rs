@@ -14,10 +14,10 @@ pub struct ReportArgs {
     #[arg(value_name = "REPORT", value_parser = report_names())]
     pub about: String,
     /// Start of the period: a time such as 2026-12-01 or "2026-12-01 08:30", or an age such as 90m or 30d
-    #[arg(long, value_name = "WHEN", default_value = "7d", value_parser = moment)]
+    #[arg(long, alias = "since", value_name = "WHEN", default_value = "7d", value_parser = moment)]
     pub from: Timestamp,
     /// End of the period (default: now)
-    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    #[arg(long, alias = "until", value_name = "WHEN", value_parser = moment)]
     pub to: Option<Timestamp>,
     /// Number of VMs in `top`
     #[arg(long, default_value_t = ReportRequest::DEFAULT_COUNT)]

@@ -25,6 +25,11 @@ pub fn add(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::
     let rename =
         (can_rename && typed == "rename").then(|| format!("use 'quorate {command} set NAME --rename NEW_NAME'"));
     let Some(tip) = rename.or_else(|| tip(&command, typed)) else {
+        // clap lists every similar name and alias, with the closest one last.
+        if let Some(ContextValue::Strings(similar)) = error.get(ContextKind::SuggestedSubcommand) {
+            let closest = similar.last().cloned().into_iter().collect();
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(closest));
+        }
         if error.kind() == ErrorKind::InvalidSubcommand && !command.is_empty() {
             let verbs: Vec<&str> = visible_subcommands(line.command).map(Command::get_name).collect();
             let tip = format!("'quorate {command}' is followed by one of: {}", verbs.join(", "));
@@ -154,6 +159,7 @@ mod tests {
             ("rollback a b", "quorate snapshot restore"),
             ("node add n4", "quorate join"),
             ("netwrok list", "similar"),
+            ("stauts", "exists: 'status'"),
         ] {
             let words: Vec<OsString> = format!("quorate {line}").split(' ').map(OsString::from).collect();
             let text = syntax::parse(&mut root, &words).unwrap_err().to_string();
