@@ -460,6 +460,8 @@ test("a cluster admin creates VMs from a template and an ISO, and changes a CD o
   await button(page, "Save").click();
   await row.getByText("CD-ROM: empty").waitFor();
   assert.deepEqual(vm("fresh").spec.cdroms, [""]);
+  // axe reports a link that has scrolled partly under the masthead as too small.
+  await page.evaluate(() => scrollTo(0, 0));
   await review("my VMs", page);
   assert.deepEqual(consoleErrors(), []);
   await context.close();
