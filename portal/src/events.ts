@@ -5,6 +5,7 @@ import { call, DESCRIBE_EVENTS } from "./api.ts";
 import { sanitizeJson } from "./sanitize.ts";
 import { SseParser } from "./sse.ts";
 import { pointInTime } from "./point-in-time.ts";
+import { waitForRefresh } from "./refresh.ts";
 import { isReadable, streamState, site } from "./stream.ts";
 import type { Schema } from "./schemas.ts";
 
@@ -31,7 +32,8 @@ type Filter = "entity" | "actor" | "kind";
 
 /** The number of batches in the first read and in each "older" page. Few batches match a filter, so it covers more. */
 const PAGE_SIZES = { none: 200, kind: 10_000, entity: Infinity, actor: Infinity };
-const READ_INTERVAL_MS = 1_000;
+/** Describing and rendering a command costs about as much as this many entries of a list. */
+const ENTRIES_PER_COMMAND = 50;
 /** New commands displace the oldest ones beyond this limit. */
 const SHOWN_MAX = 2_000;
 
@@ -44,26 +46,29 @@ export function useLog(term?: string, by: Filter = "entity"): Log & { hasMore: b
   const pageSize = PAGE_SIZES[term ? by : "none"];
   useEffect(() => {
     const stop = new AbortController();
-    let [newest, isWaiting] = [-1, false];
+    let [newest, isWaiting, readAt] = [-1, false, 0];
     const follow = () => {
       const { seq } = site.value;
       if (isWaiting || seq === newest || !isReadable(streamState.value)) return;
       isWaiting = true;
-      const after = newest >= 0 ? newest : Math.max(0, seq - pageSize);
-      readAfter(after, term ? { [by]: term } : {}, stop.signal, pointInTime === null ? Infinity : seq)
+      const commandsPerSecond = newest < 0 || term ? 0 : (1000 * (seq - newest)) / (performance.now() - readAt);
+      readAt = performance.now();
+      // That many commands would displace all that are shown.
+      const startsOver = newest < 0 || (!term && seq - newest > SHOWN_MAX);
+      const after = startsOver ? Math.max(0, seq - pageSize) : newest;
+      void readAfter(after, term ? { [by]: term } : {}, stop.signal, pointInTime === null ? Infinity : seq)
         .then((commands) => {
           newest = Math.max(seq, commands.at(-1)?.seq ?? 0);
-          setLog((before) => withNewer(before.commands ? before : { ...before, after }, commands));
+          setLog((before) => withNewer(startsOver ? { ...before, commands: null, after } : before, commands));
         })
         .catch((error: unknown) => {
           if (!stop.signal.aborted) setLog((before) => ({ ...before, error: error as Error }));
         })
-        .finally(() =>
-          setTimeout(() => {
-            isWaiting = false;
-            if (!stop.signal.aborted) follow();
-          }, READ_INTERVAL_MS),
-        );
+        .then(async () => {
+          await waitForRefresh(commandsPerSecond * ENTRIES_PER_COMMAND, stop.signal);
+          isWaiting = false;
+          if (!stop.signal.aborted) follow();
+        });
     };
     follow();
     const ends = [site.subscribe(follow), streamState.subscribe(follow)];
