@@ -48,6 +48,8 @@ export async function populate(site: Site, token: string, vms: number, hosts: nu
     }),
   );
   console.log(`${vms} VMs`);
+  // Without a repository, the backup page lists no VMs.
+  await site.first.quorateAsync("repository", "create", "vault", "--directory", join(site.dir, "vault"));
 }
 
 async function createDisks(site: Site, token: string, count: number): Promise<void> {

@@ -1,17 +1,20 @@
 // measure PROGRAMS VMS TABS HOSTS: benchmarks a large site, with two disks for each VM, in a browser. Prints the cost of the first page
 // load, the search latencies, the time to open each list, and the effect of many open tabs on commit latency.
 
+import { execFileSync } from "node:child_process";
 import type { Page, Request } from "playwright-core";
-import { launch, visit } from "./browser.ts";
+import { type Cookies, launch, visit } from "./browser.ts";
 import { bearer, populate, post, totalOf } from "./large-site.ts";
 import { Site } from "./site.ts";
 
 const VMS = Number(process.argv[2] ?? 20_000);
 const TABS = Number(process.argv[3] ?? 50);
 const HOSTS = Number(process.argv[4] ?? 500);
-/** Longer than the interval at which an open page reads a long list again. */
+/** The longest interval at which an open page reads a long list again. */
 const COMMITS_MS = 30_000;
 const ROUNDS = 9;
+/** A page that sends no further request in this time is complete. */
+const QUIET_MS = 200;
 const SETTLE_MS = 1_000;
 const SEARCHES = ["name=machine-1* and status=down and tag=prod", "name=*", "memory>1GiB or host=n1", "not name=*7*", "19999"];
 const API_PAGES = [
@@ -77,43 +80,66 @@ try {
   await painted(page, "/hosts/n2");
   console.log(`host list: ${ms(performance.now() - clicked)}`);
   for (const path of LISTS) {
-    const times = await repeat(() => timed(() => openList(page, path)));
+    const times = await repeat(() => openList(page, path));
     console.log(`${path}, ${await page.locator("main tbody tr").count()} rows: ${times}`);
   }
-  await page.goto("about:blank");
-
-  const before = await commits(token);
-  // Open the tabs sequentially, because the browser shares the CPUs with the hosts.
-  const paths = ["/", ...LISTS];
-  for (let tab = 0; tab < TABS; tab += 1) await openList(await page.context().newPage(), paths[tab % paths.length] ?? "/");
-  const loaded = await commits(token);
+  const cookies = await page.context().cookies();
   await page.context().close();
-  // The second baseline shows how much of the difference is noise.
-  const after = await commits(token);
-  const show = (times: number[]) => times.map((time) => `${time.toFixed(2)} ms`).join(" and ");
-  const slowdown = (200 * (loaded[0] ?? 0)) / ((before[0] ?? 0) + (after[0] ?? 0)) - 100;
-  console.log(`commits, p50 and p99: ${show(before)}; with ${TABS} open pages ${show(loaded)}; after closing them ${show(after)}`);
-  console.log(`slowdown of p50: ${slowdown.toFixed(0)} %`);
+  await measureOpenPages(token, cookies);
 } finally {
   await browser.close();
   await site.close();
 }
 
-/** Loads a page, and waits until it has painted its heading and every response that it has requested, except streams. */
-async function openList(page: Page, path: string): Promise<void> {
+/** Loads a page. Returns the time until it has painted its heading and every response that it requests, except streams. */
+async function openList(page: Page, path: string): Promise<number> {
   const pending = new Set<Request>();
   const add = (request: Request) => /\/v1\/(?!rows|events(?!.*follow=false))/.test(request.url()) && pending.add(request);
   const remove = (request: Request) => pending.delete(request);
+  const started = performance.now();
   await page.goto(site.first.url + path, { waitUntil: "commit" });
   page.on("request", add).on("requestfinished", remove).on("requestfailed", remove);
-  do {
+  for (;;) {
     await page.waitForFunction(() => document.querySelector("main h1") && !document.querySelector("main")?.innerText.includes("Loading"));
+    const wasPending = pending.size > 0;
     await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => setTimeout(done))));
-  } while (pending.size > 0);
-  page.off("request", add).off("requestfinished", remove).off("requestfailed", remove);
+    const paintedMs = performance.now() - started;
+    if (wasPending || pending.size > 0 || (await page.waitForRequest(/\/v1\//, { timeout: QUIET_MS }).catch(() => null))) continue;
+    page.off("request", add).off("requestfinished", remove).off("requestfailed", remove);
+    return paintedMs;
+  }
 }
 
-/** Returns the p50 and p99 commit latency in ms. */
+/** Browsers run on other machines than hosts, so they get one CPU, and the hosts and the committing client another. */
+async function measureOpenPages(token: string, cookies: Cookies): Promise<void> {
+  const pin = (pid: string | number, cpu: number) => execFileSync("taskset", ["-apc", String(cpu), String(pid)]);
+  pin(process.pid, 1);
+  const pinnedBrowser = await launch();
+  try {
+    const hosts = execFileSync("pgrep", ["-f", `hostd --config ${site.dir}`], { encoding: "utf8" });
+    for (const pid of [process.pid, ...hosts.trim().split("\n")]) pin(pid, 0);
+    const before = await commits(token);
+    const { context } = await visit(pinnedBrowser, { as: cookies });
+    const paths = ["/", ...LISTS];
+    for (let tab = 0; tab < TABS; tab += 1) await openList(await context.newPage(), paths[tab % paths.length] ?? "/");
+    let requests = 0;
+    context.on("requestfinished", () => (requests += 1));
+    const loaded = await commits(token);
+    await context.close();
+    // The second baseline shows how much of the difference is noise.
+    const after = await commits(token);
+    console.log(`commits before, with ${TABS} open pages (${requests} requests), and after:`);
+    for (const [index, name] of ["p50", "p99", "mean"].entries()) {
+      const [first = 0, second = 0, third = 0] = [before, loaded, after].map((times) => times[index]);
+      const ratio = (2 * second) / (first + third);
+      console.log(`${name}: ${first.toFixed(2)}, ${second.toFixed(2)} and ${third.toFixed(2)} ms; ratio ${ratio.toFixed(2)}`);
+    }
+  } finally {
+    await pinnedBrowser.close();
+  }
+}
+
+/** Returns the p50, p99 and mean commit latency in ms. */
 async function commits(token: string): Promise<number[]> {
   const latencies: number[] = [];
   const end = performance.now() + COMMITS_MS;
@@ -123,7 +149,7 @@ async function commits(token: string): Promise<number[]> {
     latencies.push(performance.now() - started);
   }
   latencies.sort((a, b) => a - b);
-  return [0.5, 0.99].map((part) => latencies[Math.floor(latencies.length * part)] ?? 0);
+  return [...[0.5, 0.99].map((part) => latencies[Math.floor(latencies.length * part)] ?? 0), COMMITS_MS / latencies.length];
 }
 
 /** Waits until a frame with this link is painted. A locator would add up to 500 ms, the interval of its polls. */
