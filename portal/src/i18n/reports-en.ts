@@ -13,7 +13,7 @@ export const reportsInEnglish = {
     projects: "Projects",
   },
   leads: {
-    uptime: "A planned stop does not lower the availability. Time without measurements does.",
+    uptime: "Time in the status Down does not lower the availability, even after a crash. Time without measurements does.",
     hosts: "Maintenance does not lower the availability. Time without measurements does.",
     usage: "The resource usage of each VM. The charts show the mean of all VMs.",
     capacity: "The size and load of hosts and storage. The charts show the mean of all hosts.",
@@ -45,7 +45,7 @@ export const reportsInEnglish = {
     missing_s: "Downtime",
     outages: "Outages",
     longest_s: "Longest outage",
-    resting_s: "Planned stop",
+    resting_s: "Stopped",
     unknown_s: "Not measured",
     cpu_percent: "CPU",
     cpu_percent_max: "Peak CPU",

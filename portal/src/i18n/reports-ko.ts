@@ -15,7 +15,7 @@ export const reportsInKorean: typeof reportsInEnglish = {
     projects: "프로젝트",
   },
   leads: {
-    uptime: "계획된 중지는 가용성을 낮추지 않지만, 측정되지 않은 시간은 낮춥니다.",
+    uptime: "비정상 종료 후를 포함해 꺼져 있던 시간은 가용성을 낮추지 않지만, 측정되지 않은 시간은 낮춥니다.",
     hosts: "유지 보수는 가용성을 낮추지 않지만, 측정되지 않은 시간은 낮춥니다.",
     usage: "가상 머신별 리소스 사용량입니다. 차트는 전체 평균입니다.",
     capacity: "호스트와 스토리지의 크기와 부하입니다. 차트는 모든 호스트의 평균입니다.",
@@ -47,7 +47,7 @@ export const reportsInKorean: typeof reportsInEnglish = {
     missing_s: "장애 시간",
     outages: "장애 횟수",
     longest_s: "최장 장애",
-    resting_s: "계획된 중지",
+    resting_s: "중지",
     unknown_s: "측정 안 됨",
     cpu_percent: "CPU",
     cpu_percent_max: "최대 CPU",
