@@ -14,6 +14,8 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::clock;
+
 /// The result of a command, as `lab exec` reports it.
 #[derive(Debug)]
 pub struct ExecResult {
@@ -62,23 +64,21 @@ impl Agent {
         if !input.is_empty() {
             request["input-data"] = BASE64.encode(input).into();
         }
-        let deadline = Instant::now() + timeout;
+        let begun = Instant::now();
         let started = self.call(json!({"execute": "guest-exec", "arguments": request})).await?;
         let pid = started["pid"].as_i64().context("guest-exec returned no pid")?;
-        let mut pause = Duration::from_millis(5);
         loop {
+            tokio::time::sleep(clock::poll_delay(begun.elapsed())).await;
             let status = self.call(json!({"execute": "guest-exec-status", "arguments": {"pid": pid}})).await?;
             if status["exited"] == true {
                 return finished(&status);
             }
-            if Instant::now() >= deadline {
+            if begun.elapsed() >= timeout {
                 bail!(
                     "{program} is still running after {} s (pid {pid} on the host); see --timeout",
                     timeout.as_secs()
                 );
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(Duration::from_millis(100));
         }
     }
 

@@ -4,17 +4,19 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
-/// Line timestamps are used to detect pauses of a second. 20 ms is short enough for that, and each poll costs a few
-/// system calls.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The directory is scanned for new guests once per this many polls.
-const POLLS_PER_RESCAN: u32 = 10;
+/// A serial console writes single bytes. Line timestamps detect pauses of a second, so this delay does not matter.
+const COALESCE_DELAY: Duration = Duration::from_millis(20);
+/// Between two scans for new guests. Each wakeup interrupts a nested guest, which is slow to emulate.
+const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer lines are split, because a guest may never write a newline.
 const MAX_LINE: usize = 8 << 10;
 /// Maximum read from one guest per poll.
@@ -23,17 +25,22 @@ const MAX_READ: usize = 64 << 10;
 pub fn follow_consoles(root: &Path, port: &Path) -> Result<()> {
     let mut port = File::options().write(true).open(port).with_context(|| format!("open {}", port.display()))?;
     let mut followed: BTreeMap<PathBuf, Followed> = BTreeMap::new();
+    let writes = WriteWatch::new()?;
     // Skip existing content, which the previous process has already forwarded.
-    scan(root, &mut followed, true);
-    for poll in 0u32.. {
-        if poll % POLLS_PER_RESCAN == 0 {
-            scan(root, &mut followed, false);
+    scan(root, &mut followed, &writes, true);
+    let mut scanned = Instant::now();
+    loop {
+        if writes.wait(SCAN_INTERVAL)? {
+            std::thread::sleep(COALESCE_DELAY);
+            writes.clear();
         }
         let mut gone = Vec::new();
-        for (path, file) in &mut followed {
-            if poll % POLLS_PER_RESCAN == 0 && !path.exists() {
-                gone.push(path.clone());
-            }
+        if scanned.elapsed() >= SCAN_INTERVAL {
+            scanned = Instant::now();
+            scan(root, &mut followed, &writes, false);
+            gone.extend(followed.keys().filter(|path| !path.exists()).cloned());
+        }
+        for file in followed.values_mut() {
             for line in file.new_lines() {
                 let mut record = format!("{}\t", file.vm).into_bytes();
                 record.extend_from_slice(&line);
@@ -44,9 +51,31 @@ pub fn follow_consoles(root: &Path, port: &Path) -> Result<()> {
         for path in gone {
             followed.remove(&path);
         }
-        std::thread::sleep(POLL_INTERVAL);
     }
-    Ok(())
+}
+
+struct WriteWatch(OwnedFd);
+
+impl WriteWatch {
+    fn new() -> Result<Self> {
+        inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).map(Self).context("create an inotify instance")
+    }
+
+    fn add(&self, path: &Path) -> rustix::io::Result<()> {
+        inotify::add_watch(&self.0, path, WatchFlags::MODIFY).map(drop)
+    }
+
+    /// Whether a file was written since the last [`Self::clear`].
+    fn wait(&self, timeout: Duration) -> Result<bool> {
+        let timeout = Timespec::try_from(timeout)?;
+        let ready = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&self.0, PollFlags::IN)], Some(&timeout)));
+        Ok(ready.context("wait for console output")? > 0)
+    }
+
+    fn clear(&self) {
+        let mut events = [0u8; 4096];
+        while rustix::io::read(&self.0, &mut events[..]).is_ok() {}
+    }
 }
 
 /// CLOCK_BOOTTIME, the clock of leases.
@@ -127,14 +156,14 @@ struct Followed {
     lines: Lines,
 }
 
-fn scan(root: &Path, followed: &mut BTreeMap<PathBuf, Followed>, from_the_end: bool) {
+fn scan(root: &Path, followed: &mut BTreeMap<PathBuf, Followed>, writes: &WriteWatch, from_the_end: bool) {
     let Ok(entries) = std::fs::read_dir(root) else { return };
     for entry in entries.filter_map(|entry| entry.ok()) {
         let path = entry.path().join("vmm/console.log");
         if followed.contains_key(&path) {
             continue;
         }
-        let Ok(mut file) = File::open(&path) else { continue };
+        let (Ok(()), Ok(mut file)) = (writes.add(&path), File::open(&path)) else { continue };
         let position = if from_the_end { file.seek(SeekFrom::End(0)).unwrap_or(0) } else { 0 };
         let vm = entry.file_name().to_string_lossy().replace(['\t', '\n'], "?");
         followed.insert(path, Followed { vm, file, position, lines: Lines::default() });
@@ -205,10 +234,14 @@ mod tests {
         };
         console("old").write_all(b"before\n").expect("write");
         let mut followed = BTreeMap::new();
-        scan(root.path(), &mut followed, true);
+        let writes = WriteWatch::new().expect("inotify");
+        scan(root.path(), &mut followed, &writes, true);
         console("old").write_all(b"after\n").expect("write");
+        assert!(writes.wait(Duration::ZERO).expect("poll"));
+        writes.clear();
+        assert!(!writes.wait(Duration::ZERO).expect("poll"));
         console("new").write_all(b"first\n").expect("write");
-        scan(root.path(), &mut followed, false);
+        scan(root.path(), &mut followed, &writes, false);
         let seen: Vec<_> = followed
             .values_mut()
             .flat_map(|file| {

@@ -55,6 +55,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use clap::builder::PossibleValuesParser;
+use futures::future::try_join_all;
 
 use self::install::Extra;
 use crate::machine::AcceleratorChoice;
@@ -326,9 +327,7 @@ pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions
 async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &ScenarioOptions) -> Result<()> {
     let runs = |default: u32| options.runs.unwrap_or(default);
     if scenario.needs_short_timers() {
-        for host in stage.hosts() {
-            stage.set_timers(host, SHORT_TIMERS).await?;
-        }
+        try_join_all(stage.hosts().map(|host| stage.set_timers(host, SHORT_TIMERS))).await?;
     }
     let result = match scenario {
         Scenario::Demo => demo::run(stage).await,

@@ -352,8 +352,9 @@ impl Stage {
         limit: Duration,
         mut poll: impl AsyncFnMut() -> Result<Option<T>>,
     ) -> Result<T> {
-        let deadline = Instant::now() + limit;
+        let begun = Instant::now();
         loop {
+            let polled = Instant::now();
             let last = match poll().await {
                 Ok(Some(found)) => return Ok(found),
                 Ok(None) => None,
@@ -362,11 +363,13 @@ impl Stage {
             if let Some(host) = self.hosts().find(|host| machine::emulator_crashed(&self.dir, *host)) {
                 bail!("{what}: the emulator of {host} crashed (docs/development/lab.md, Limits of the emulator)");
             }
-            if Instant::now() > deadline {
+            if begun.elapsed() > limit {
                 let why = last.map(|error| format!(" ({error:#})")).unwrap_or_default();
                 bail!("{what}: timed out after {:.0} s{why}", limit.as_secs_f64());
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            // A poll that only reads a witness file is cheap, and its caller may have to react quickly.
+            let delay = clock::poll_delay(begun.elapsed()).min(POLL_INTERVAL.max(2 * polled.elapsed()));
+            tokio::time::sleep(delay).await;
         }
     }
 
@@ -379,11 +382,8 @@ impl Stage {
 
     /// Gives each host its watchdog, now and at every boot.
     pub async fn hosts_are_watched(&self) -> Result<()> {
-        for host in self.hosts() {
-            self.sh(host, "touch /var/lib/quorate/watched; service quorate-watchdog start; service hostd restart")
-                .await?;
-        }
-        Ok(())
+        let start = "touch /var/lib/quorate/watched; service quorate-watchdog start; service hostd restart";
+        try_join_all(self.hosts().map(|host| self.sh(host, start))).await.map(drop)
     }
 
     /// Lets the cluster of small hosts have the network `default`. Other scenarios go without it, because loading its
@@ -403,9 +403,7 @@ impl Stage {
 
     /// Forms the cluster: `init` on the first host, one token and one `join` for each other. Seconds each join took.
     pub async fn form_cluster(&self) -> Result<Vec<f64>> {
-        for host in self.hosts() {
-            self.wait_for_hostd(host).await?;
-        }
+        try_join_all(self.hosts().map(|host| self.wait_for_hostd(host))).await?;
         if self.is_formed.replace(true) {
             return Ok(Vec::new());
         }
