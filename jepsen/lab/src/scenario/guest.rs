@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::memory::{MAX_OVERHEAD_MIB, beyond_ram};
-use super::stage::{CommandOutput, ConsoleLine, Stage};
+use super::stage::{CommandOutput, ConsoleLine, Counter, Stage};
 use crate::state::HostId;
 
 pub const KERNEL: &str = "/usr/share/quorate/images/guest-vmlinuz";
@@ -94,6 +94,12 @@ impl Guest {
             .await?;
         self.measure_vmm_overhead(stage, host).await?;
         Ok(up)
+    }
+
+    /// Waits for a counter line at or after `since_ns`, and returns the first. Unlike a query, this costs no host time.
+    pub async fn counts(&self, stage: &Stage, host: HostId, since_ns: u64) -> Result<Counter> {
+        let first = async || Ok(stage.counters(host, &self.id, since_ns)?.into_iter().next());
+        stage.until(&format!("{} counts on {host}", self.name), BOOT_LIMIT, first).await
     }
 
     /// Returns the VMM's memory overhead in MiB, after it has released its boot-only memory. Runs for all remaining

@@ -95,7 +95,7 @@ impl Fault {
 /// `only` restricts the run to one fault.
 pub async fn run(stage: &mut Stage, runs: u32, fence_devices: bool, only: Option<Fault>) -> Result<()> {
     stage.hosts_are_watched().await?;
-    stage.form_cluster().await?;
+    stage.form_ready_cluster().await?;
     let first = HostId(1);
     let devices = match fence_devices {
         true => Some(FenceDevices::install(stage, first, stage.hosts()).await?),

@@ -44,7 +44,7 @@ impl Fault {
 }
 
 pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
-    stage.form_cluster().await?;
+    stage.form_ready_cluster().await?;
     let leases = Guest::define(
         stage,
         CLIENT_HOST,

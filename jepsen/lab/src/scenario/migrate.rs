@@ -31,7 +31,7 @@ const HOMES: [HostId; 2] = [HostId(2), HostId(3)];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
-    stage.form_cluster().await?;
+    stage.form_ready_cluster().await?;
     let shape =
         GuestSpec { vcpus: stage.cpus.min(2), disks: &[DISK], address: Some(ADDRESS), agent: false, lease: true };
     let guest = Guest::define(stage, CLIENT_HOST, "web1", &shape).await?;

@@ -59,13 +59,14 @@ impl fmt::Display for Outcome {
 }
 
 pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
-    stage.form_cluster().await?;
+    stage.form_ready_cluster().await?;
     let shape = GuestSpec { vcpus: 1, disks: &[DISK], address: None, agent: false, lease: true };
     let first = HostId(1);
     let guest = Guest::define(stage, first, "web1", &shape).await?;
     // Slow enough to inject a fault during the copy.
     stage.quorate(first, &["vm", "change", &guest.name, "--migrate-bandwidth", "12"]).await?;
     guest.start(stage, first, HostId(2)).await?;
+    settle(stage, &guest).await?;
     stage.echo = false;
     let since_ns = stage.now_ns();
     let (mut silent, mut restarts, mut stops, mut done) = (Vec::new(), 0, 0, 0);
@@ -139,6 +140,9 @@ async fn inject_fault(stage: &Stage, guest: &Guest, victim: Victim, moment: Fail
 
 /// Waits until the migration reaches `moment` or ends. The exact point of the fault varies between runs.
 async fn wait_for(stage: &Stage, guest: &Guest, via: HostId, moment: FailurePoint, source: HostId, target: HostId) {
+    if moment == FailurePoint::Begun {
+        return;
+    }
     let begun = Instant::now();
     let sent = "grep -c 'sent the whole guest state' /var/log/hostd.log; true";
     let before = stage.sh(source, sent).await.unwrap_or_default();

@@ -14,7 +14,7 @@ use crate::state::HostId;
 const PARTITION_DURATION: Duration = Duration::from_secs(60);
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
-    stage.form_cluster().await?;
+    stage.form_ready_cluster().await?;
     let via = HostId(1);
     let leader = stage.leader(via).await?;
     let others: Vec<HostId> = stage.hosts().filter(|host| *host != leader).collect();

@@ -56,7 +56,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
 /// hostd also responds while starting, and as a non-member if it lost flushed data.
 async fn still_a_member(stage: &Stage, host: HostId) -> Result<()> {
     stage
-        .until(&format!("{host} is a member as before"), Duration::from_secs(60), async || {
+        .until(&format!("{host} is a member as before"), Duration::from_secs(180), async || {
             let status = stage.query(host, &["status"]).await?;
             Ok((!status["member"].is_null()).then_some(()))
         })

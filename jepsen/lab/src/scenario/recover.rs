@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
-    stage.form_cluster().await?;
+    stage.form_ready_cluster().await?;
     let guest = Guest::define(
         stage,
         SURVIVOR,
@@ -58,8 +58,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.sh(SURVIVOR, "service hostd start").await?;
     stage.wait_for_hostd(SURVIVOR).await?;
     let since_ns = stage.now_ns();
+    guest.counts(stage, SURVIVOR, since_ns).await?;
     guest.reaches(stage, SURVIVOR, "Up", TIMEOUT).await?;
-    stage.wait_for_console(SURVIVOR, "counter", since_ns, TIMEOUT).await?;
     table.seconds("first command -> the lost host's guest runs here", begun.elapsed().as_secs_f64());
     ensure!(guest.epoch(stage, SURVIVOR).await? > epoch, "the guest has no new permit");
     let shown = stage.query(SURVIVOR, &["host", "show", "host1"]).await?;
@@ -80,8 +80,13 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     ensure!(knocked.contains("no connection"), "a host of the old generation was accepted: {knocked}");
     let logged = stage.sh(SURVIVOR, "grep -m1 'another cluster' /var/log/hostd.log").await?;
     println!("{SURVIVOR}'s log | {}", logged.trim());
-    let status = stage.query(LOST[0], &["status"]).await?;
-    ensure!(status["member"]["leader"].is_null(), "the old host has a leader: {status}");
+    // A restarted follower may report its former leader until its election timeout.
+    stage
+        .until("the old host has no leader", TIMEOUT, async || {
+            let status = stage.query(LOST[0], &["status"]).await?;
+            Ok(status["member"]["leader"].is_null().then_some(()))
+        })
+        .await?;
     ensure!(stage.counters(LOST[0], &guest.id, back_ns)?.is_empty(), "its guest runs a second time");
 
     stage.log_step("wipe both hosts and join them again");
@@ -93,7 +98,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
             .await?;
         stage.wait_for_hostd(host).await?;
         let token = stage.new_token(SURVIVOR).await?;
-        stage.quorate(host, &["join", &token]).await?;
+        stage.join(host, &token).await?;
     }
     stage.voters_reach(stage.host_count()).await?;
     ensure!(guest.epoch(stage, LOST[1]).await? > epoch, "the new hosts do not see the guest's new permit");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Error, Result, ensure};
 use rand::Rng;
 
-use super::guest::{Guest, GuestSpec};
+use super::guest::{BOOT_LIMIT, Guest, GuestSpec};
 use super::stage::{Counter, Stage, first_line, largest_gap};
 use super::table::Table;
 use crate::state::HostId;
@@ -16,7 +16,7 @@ const GAP_MAX_S: f64 = 1.5;
 
 pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let mut table = Table::default();
-    stage.form_cluster().await?;
+    stage.form_ready_cluster().await?;
     let (via, runner) = (HostId(1), HostId(2));
     let guest = Guest::define(
         stage,
@@ -108,7 +108,8 @@ async fn under_a_guest(
     runner: HostId,
     fault: &str,
 ) -> Result<(f64, u64, u64)> {
-    guest.start(stage, via, runner).await?;
+    let up = guest.start(stage, via, runner).await?;
+    guest.counts(stage, runner, up.t_ns).await?;
     let epoch = guest.epoch(stage, via).await?;
     let since_ns = stage.now_ns();
     let before = hostd_pid(stage, runner).await?;
@@ -122,6 +123,8 @@ async fn under_a_guest(
     guest.reaches(stage, runner, "Up", Duration::from_secs(60)).await?;
     // Long enough for an unrenewed lease to expire.
     tokio::time::sleep(Duration::from_secs(16)).await;
+    // A pause is a gap only once another line follows it.
+    guest.counts(stage, runner, stage.now_ns()).await?;
     let counters = stage.counters(runner, &guest.id, since_ns)?;
     ensure!(same_boot(&counters), "the guest rebooted: {counters:?}");
     ensure!(guest.epoch(stage, via).await? == epoch, "a new permit was granted");
@@ -156,7 +159,7 @@ async fn kill_during_start(stage: &Stage, guest: &Guest, via: HostId, runner: Ho
     if settled == "Up" {
         ensure!(guest.epoch(stage, via).await? >= first, "the epoch decreased");
         stage
-            .until("its disk is written", Duration::from_secs(90), async || {
+            .until("its disk is written", BOOT_LIMIT, async || {
                 let writes = stage.writes("shared1")?;
                 Ok(writes.iter().any(|it| it.t_ns > since_ns && it.stamp().is_some()).then_some(()))
             })
@@ -164,7 +167,8 @@ async fn kill_during_start(stage: &Stage, guest: &Guest, via: HostId, runner: Ho
     }
     stage.quorate(via, &["vm", "stop", &guest.name, "--power-off"]).await?;
     guest.reaches(stage, via, "Down", Duration::from_secs(90)).await?;
-    let seen = stage.sh(runner, "touch /tmp/enough; sleep 1; cat /tmp/most-vmm").await?;
+    let read_peak = "touch /tmp/enough; until [ -s /tmp/most-vmm ]; do usleep 100000; done; cat /tmp/most-vmm";
+    let seen = stage.sh(runner, read_peak).await?;
     let vmms = seen.trim().parse().with_context(|| format!("unexpected watcher output {seen:?}"))?;
     Ok(Killed { settled, vmms })
 }

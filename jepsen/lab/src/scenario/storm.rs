@@ -18,7 +18,7 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.hosts_are_watched().await?;
-    stage.form_cluster().await?;
+    stage.form_ready_cluster().await?;
     let via = stage.leader(HostId(1)).await?;
     let voters = voters(stage, via).await?;
     ensure!(voters.len() == 3, "{voters:?} vote, not three hosts");
@@ -64,6 +64,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let before = stage.counters(waits, &kept.id, 0)?;
     ensure!(before.first().is_some_and(|first| first.boot == resumed.boot), "{} rebooted", kept.name);
     table.row("lease only: the guest waits, and resumes when the network is back", "same boot".to_owned(), "same boot");
+    // Its fence device has power-cycled it, so it may still be booting.
+    stage.wait_for_hostd(switched).await?;
     stage.hosts_are_up().await?;
 
     stage.log_step("fencing is disarmed, and a host loses its power");

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::guest::{Guest, GuestSpec};
-use super::stage::{Counter, Stage};
+use super::stage::Stage;
 use super::table::Table;
 use crate::control::PowerAction;
 use crate::state::HostId;
@@ -20,12 +20,12 @@ const FILES: &str = "ls /var/lib/quorate/asleep";
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
-    stage.form_cluster().await?;
+    stage.form_ready_cluster().await?;
     let shape = GuestSpec { vcpus: stage.cpus.min(2), disks: &[DISK], address: None, agent: false, lease: true };
     let guest = Guest::define(stage, CLIENT_HOST, "web1", &shape).await?;
     guest.start(stage, CLIENT_HOST, HOME).await?;
     guest.reaches(stage, CLIENT_HOST, "Up", TIMEOUT).await?;
-    let before = counts(stage, &guest, 0).await?;
+    let before = guest.counts(stage, HOME, 0).await?;
 
     stage.log_step("it is suspended");
     let begun = Instant::now();
@@ -55,7 +55,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let begun = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "start", &guest.name, "--wait"]).await?;
     table.seconds("vm start --wait of a guest that is suspended", begun.elapsed().as_secs_f64());
-    let after = counts(stage, &guest, slept_ns).await?;
+    let after = guest.counts(stage, HOME, slept_ns).await?;
     ensure!(after.boot == before.boot, "it has booted: {} is not {}", after.boot, before.boot);
     table.row("it counts on in the same boot, through a loss of power of its host", "yes", "yes");
     let cleared = async || Ok(stage.sh(HOME, FILES).await?.trim().is_empty().then_some(()));
@@ -70,18 +70,12 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.until("its file is gone", TIMEOUT, cleared).await?;
     let since_ns = stage.now_ns();
     guest.start(stage, CLIENT_HOST, HOME).await?;
-    let cold = counts(stage, &guest, since_ns).await?;
+    let cold = guest.counts(stage, HOME, since_ns).await?;
     ensure!(cold.boot != after.boot, "the guest did not reboot");
     guest.stop(stage, CLIENT_HOST).await?;
     table.row("after a power-off it boots from its disk", "yes", "yes");
     table.print();
     Ok(())
-}
-
-/// A number of the guest since then.
-async fn counts(stage: &Stage, guest: &Guest, since_ns: u64) -> Result<Counter> {
-    let number = async || Ok(stage.counters(HOME, &guest.id, since_ns)?.into_iter().next_back());
-    stage.until("the guest counts", TIMEOUT, number).await
 }
 
 /// No process, and one file.
