@@ -16,7 +16,6 @@ use crate::state::HostId;
 const LEASE_S: f64 = 12.0;
 /// Issue: *at most 12.1 s after the last grant's send time*.
 const LAST_WRITE_MAX_S: f64 = 12.1;
-const RUNNER: HostId = HostId(3);
 const CLIENT_HOST: HostId = HostId(1);
 /// The guest stamps this one every second.
 const DISK: &str = "shared1";
@@ -60,9 +59,10 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     )
     .await?;
     // Only the guest's host is partitioned, never the leader.
-    ensure!(stage.leader(CLIENT_HOST).await? != RUNNER, "the guest's host must not be the leader in this scenario");
-    leases.start(stage, CLIENT_HOST, RUNNER).await?;
-    plain.start(stage, CLIENT_HOST, RUNNER).await?;
+    let runner = if stage.leader(CLIENT_HOST).await? == HostId(3) { HostId(2) } else { HostId(3) };
+    leases.start(stage, CLIENT_HOST, runner).await?;
+    plain.start(stage, CLIENT_HOST, runner).await?;
+    plain.counts(stage, runner, 0).await?;
     stage.echo = false;
     let mut table = Table::default();
     let mut faults = vec![Fault::Nothing; runs as usize];
@@ -70,7 +70,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let mut worst: Vec<(Fault, f64, f64)> = Vec::new();
     for (run, fault) in faults.into_iter().enumerate() {
         stage.log_step(&format!("run {}: {}", run + 1, fault.name()));
-        let cut = cut_off(stage, &leases, &plain, fault).await?;
+        let cut = cut_off(stage, runner, &leases, &plain, fault).await?;
         println!(
             "  last write {:.3} s after the last grant was requested (clock error {:.3} s); resumed {:.1} s after \
              the network",
@@ -110,16 +110,16 @@ struct CutOff {
     resumed_s: f64,
 }
 
-async fn cut_off(stage: &Stage, leases: &Guest, plain: &Guest, fault: Fault) -> Result<CutOff> {
+async fn cut_off(stage: &Stage, runner: HostId, leases: &Guest, plain: &Guest, fault: Fault) -> Result<CutOff> {
     let epoch = leases.epoch(stage, CLIENT_HOST).await?;
     if fault == Fault::DiskHangs {
         let flood = "sh (while :; do dd if=/dev/zero of=/dev/vdb bs=4096 count=8 oflag=direct conv=notrunc; done) >/dev/null 2>&1 &";
         leases.console(stage, CLIENT_HOST, &[flood]).await?;
-        stage.hang_disk(RUNNER, OTHER_DISK, true).await?;
+        stage.hang_disk(runner, OTHER_DISK, true).await?;
     }
     let begun_ns = stage.now_ns();
-    stage.sh(RUNNER, "for i in 1 2; do setsid timeout 17 sh -c 'while :; do :; done' >/dev/null 2>&1 & done").await?;
-    stage.link(RUNNER, LinkChange::Cut).await?;
+    stage.sh(runner, "for i in 1 2; do setsid timeout 17 sh -c 'while :; do :; done' >/dev/null 2>&1 & done").await?;
+    stage.link(runner, LinkChange::Cut).await?;
     let cut_ns = stage.now_ns();
     let (inject, repair) = match fault {
         Fault::Nothing | Fault::DiskHangs => ("true", "true"),
@@ -128,50 +128,57 @@ async fn cut_off(stage: &Stage, leases: &Guest, plain: &Guest, fault: Fault) -> 
             ("rm /run/service/hostd/wanted; kill -9 $(cat /run/service/hostd/pid)", "service hostd start")
         }
     };
-    stage.sh(RUNNER, inject).await?;
+    stage.sh(runner, inject).await?;
     tokio::time::sleep(Duration::from_secs(18)).await;
-    let status = stage.sh(RUNNER, &format!("lab in-host vmm-status --vm {}", leases.id)).await?;
+    let status = stage.sh(runner, &format!("lab in-host vmm-status --vm {}", leases.id)).await?;
     let status: serde_json::Value = serde_json::from_str(&status).context("the vmm's status is JSON")?;
     let deadline_ns = status["deadline_ns"].as_u64().context("a lease guest has a deadline")?;
     ensure!(status["state"] == "paused", "the lease ended and the guest runs: {status}");
     // I/O in flight on a hung disk cannot be canceled, so the guest is paused but not quiesced.
     ensure!(status["quiesced"] == (fault != Fault::DiskHangs), "{}: {status}", fault.name());
     if fault == Fault::DiskHangs {
-        stage.hang_disk(RUNNER, OTHER_DISK, false).await?;
+        stage.hang_disk(runner, OTHER_DISK, false).await?;
     }
     // The load has ended by now, and both clocks have the same source.
-    let clocks = compare_clocks(stage).await?;
-    let last_write_s = last_write(stage, epoch, begun_ns, &clocks, deadline_ns)?;
-    stage.link(RUNNER, LinkChange::Heal).await?;
+    let clocks = compare_clocks(stage, runner).await?;
+    let last_write_s = last_write(stage, runner, epoch, begun_ns, &clocks, deadline_ns)?;
+    stage.link(runner, LinkChange::Heal).await?;
     let healed_ns = stage.now_ns();
-    stage.sh(RUNNER, repair).await?;
-    let boot_before = boot_of(stage, leases, begun_ns, cut_ns)?;
+    stage.sh(runner, repair).await?;
+    let boot_before = boot_of(stage, runner, leases, begun_ns, cut_ns)?;
     let resumed = stage
         .until("the guest resumes", Duration::from_secs(90), async || {
-            Ok(stage.counters(RUNNER, &leases.id, healed_ns)?.first().cloned())
+            Ok(stage.counters(runner, &leases.id, healed_ns)?.first().cloned())
         })
         .await?;
     ensure!(resumed.boot == boot_before, "the guest rebooted: {} -> {}", boot_before, resumed.boot);
     leases.reaches(stage, CLIENT_HOST, "Up", Duration::from_secs(60)).await?;
     ensure!(leases.epoch(stage, CLIENT_HOST).await? == epoch, "the epoch changed: the permit was not kept");
-    let counters = stage.counters(RUNNER, &plain.id, begun_ns)?;
+    let counters = stage.counters(runner, &plain.id, begun_ns)?;
     let widest = super::stage::largest_gap(&counters).context("no counter output from the operator guest")?;
     ensure!(widest.0 < 5.0, "the operator guest stalled for {:.1} s", widest.0);
     Ok(CutOff { last_write_s, uncertainty_s: clocks.uncertainty_s, resumed_s: (resumed.t_ns - healed_ns) as f64 / 1e9 })
 }
 
 /// Seconds from the send time of the last grant to the guest's last write that reached the storage.
-fn last_write(stage: &Stage, epoch: u64, since_ns: u64, clocks: &Clocks, deadline_ns: u64) -> Result<f64> {
+fn last_write(
+    stage: &Stage,
+    runner: HostId,
+    epoch: u64,
+    since_ns: u64,
+    clocks: &Clocks,
+    deadline_ns: u64,
+) -> Result<f64> {
     let writes = stage.writes(DISK)?;
-    let mut mine = writes.iter().filter(|it| it.t_ns >= since_ns && it.host == RUNNER.0);
+    let mut mine = writes.iter().filter(|it| it.t_ns >= since_ns && it.host == runner.0);
     let last = mine.rfind(|it| it.stamp().is_some_and(|(by, ..)| by == epoch));
     let last = last.context("the guest never wrote in this run")?;
     let deadline_lab_s = deadline_ns as f64 / 1e9 + clocks.host_to_lab_s;
     Ok(last.t_ns as f64 / 1e9 - (deadline_lab_s - LEASE_S))
 }
 
-fn boot_of(stage: &Stage, guest: &Guest, since_ns: u64, until_ns: u64) -> Result<String> {
-    let counters = stage.counters(RUNNER, &guest.id, 0)?;
+fn boot_of(stage: &Stage, runner: HostId, guest: &Guest, since_ns: u64, until_ns: u64) -> Result<String> {
+    let counters = stage.counters(runner, &guest.id, 0)?;
     let last = counters.iter().rfind(|counter| counter.t_ns < until_ns);
     match last {
         Some(counter) => Ok(counter.boot.clone()),
@@ -186,11 +193,11 @@ struct Clocks {
 }
 
 /// Reads the host's clock between two readings of ours, and keeps the tightest of twenty samples.
-async fn compare_clocks(stage: &Stage) -> Result<Clocks> {
+async fn compare_clocks(stage: &Stage, runner: HostId) -> Result<Clocks> {
     let mut best: Option<Clocks> = None;
     for _ in 0..20 {
         let before_ns = stage.now_ns();
-        let output = stage.sh(RUNNER, "lab in-host clock").await?;
+        let output = stage.sh(runner, "lab in-host clock").await?;
         let after_ns = stage.now_ns();
         let host_ns: u64 = output.trim().parse().context("the host's clock is a number")?;
         let middle_s = (before_ns + after_ns) as f64 / 2e9;

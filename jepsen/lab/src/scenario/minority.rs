@@ -35,6 +35,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     .await?;
     lease.start(stage, via, cut[1]).await?;
     plain.start(stage, via, cut[1]).await?;
+    plain.counts(stage, cut[1], 0).await?;
     let (lease_epoch, plain_epoch) = (lease.epoch(stage, via).await?, plain.epoch(stage, via).await?);
 
     stage.log_step(&format!("{} and {} are cut off for a minute", cut[0], cut[1]));
@@ -64,9 +65,10 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let (plain_gap, ..) = largest_gap(&stage.counters(cut[1], &plain.id, begun_ns)?).context("silence")?;
     ensure!(lease_gap > 30.0, "the lease guest did not pause: largest gap {lease_gap:.1} s");
     ensure!(plain_gap < 5.0, "the operator guest stalled for {plain_gap:.1} s");
-    let events = stage.quorate(via, &["events", "--from", "oldest"]).await?;
+    let events = stage.sh(via, "quorate -o json events --from oldest --kind HostFenced,VmPermitGranted").await?;
     ensure!(!events.contains("HostFenced"), "a host was fenced");
-    let grants = events.lines().filter(|line| line.contains("VmPermitGranted")).count();
+    // The log also has the permits of earlier scenarios in this lab.
+    let grants = events.lines().filter(|line| line.contains(&lease.id) || line.contains(&plain.id)).count();
     ensure!(grants == 2, "{grants} permits were granted for two starts");
     check_one_boot_per_epoch(stage)?;
 
