@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
 use serde_json::Value;
 
 use super::stage::Stage;
@@ -23,9 +24,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     for step in 1..=STEPS {
         day += STEP_DAYS;
         stage.log_step(&format!("day {day}"));
-        for host in stage.hosts() {
-            advance_clock(stage, host, STEP_DAYS).await?;
-        }
+        advance_clocks(stage, STEP_DAYS).await?;
         // A restart forces new TLS handshakes with all peers.
         let restarted = HostId((step % 3 + 1) as u8);
         stage.sh(restarted, "service hostd stop; service hostd start").await?;
@@ -34,13 +33,9 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     table.row("days with rotating hostd restarts", day.to_string(), "400");
 
     stage.log_step("hostd is off on all hosts, for two years");
-    for host in stage.hosts() {
-        stage.sh(host, "service hostd stop").await?;
-    }
-    for host in stage.hosts() {
-        advance_clock(stage, host, OFF_DAYS).await?;
-        stage.sh(host, "service hostd start").await?;
-    }
+    try_join_all(stage.hosts().map(|host| stage.sh(host, "service hostd stop"))).await?;
+    advance_clocks(stage, OFF_DAYS).await?;
+    try_join_all(stage.hosts().map(|host| stage.sh(host, "service hostd start"))).await?;
     verify_site(stage, HostId(2), day + OFF_DAYS).await?;
     let log = stage.quorate(HostId(1), &["events", "--from", "oldest"]).await?;
     let issued = log.lines().filter(|line| line.contains("CertificateIssued")).count();
@@ -53,8 +48,9 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-async fn advance_clock(stage: &Stage, host: HostId, days: u32) -> Result<()> {
-    stage.sh(host, &format!("date -s @$(($(date +%s) + {days} * 86400))")).await?;
+async fn advance_clocks(stage: &Stage, days: u32) -> Result<()> {
+    let advance = format!("date -s @$(($(date +%s) + {days} * 86400))");
+    try_join_all(stage.hosts().map(|host| stage.sh(host, &advance))).await?;
     Ok(())
 }
 

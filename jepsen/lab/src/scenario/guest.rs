@@ -177,8 +177,7 @@ impl Guest {
     }
 
     pub async fn stop(&self, stage: &Stage, via: HostId) -> Result<()> {
-        stage.quorate(via, &["vm", "stop", &self.name]).await?;
-        self.reaches(stage, via, "Down", Duration::from_secs(90)).await
+        stage.quorate(via, &["vm", "stop", &self.name, "--wait", "--timeout=3m"]).await.map(drop)
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::fence_device::{self, Behavior, FenceDevices};
-use super::guest::{Guest, GuestSpec};
+use super::guest::{BOOT_LIMIT, Guest, GuestSpec};
 use super::migrate_failures::one_writer;
 use super::stage::{DiskWrite, Stage};
 use super::table::Table;
@@ -18,8 +18,7 @@ use crate::state::HostId;
 const DISKS: [&str; 4] = ["shared1", "shared2", "shared3", "shared4"];
 /// Limit from the loss of a host until its guests start elsewhere.
 const PROMISED_S: f64 = 40.0;
-/// Also covers all guests booting at once on two CPUs shared by three hosts.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(240);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(240);
 /// Minimum duration of a stall.
 const STALLED: Duration = Duration::from_secs(60);
 
@@ -159,10 +158,7 @@ fn name((blow, behavior): Case) -> String {
 /// write there, then restores the host.
 async fn lose(stage: &Stage, guests: &[Guest], case: Case) -> Result<f64> {
     let (blow, behavior) = case;
-    let mut homes = Vec::new();
-    for guest in guests {
-        homes.push(guest.home(stage, HostId(1)).await?);
-    }
+    let homes = homes_of(stage, HostId(1), guests).await?;
     let lost = stage.hosts().max_by_key(|host| homes.iter().filter(|home| *home == host).count());
     let lost = lost.context("a lab has hosts")?;
     let via = stage.hosts().find(|host| *host != lost).context("a lab has three hosts")?;
@@ -170,13 +166,9 @@ async fn lose(stage: &Stage, guests: &[Guest], case: Case) -> Result<f64> {
     stage.log_step(&format!("{lost} is lost under {} guests: {}", moved.len(), name(case)));
     blow.inject(stage, lost).await?;
     let lost_ns = stage.now_ns();
-    let mut last_ns = lost_ns;
-    for ((guest, _), _) in &moved {
-        let what = format!("{} has another host", guest.name);
-        let placed = async || Ok(guest.home(stage, via).await.ok().filter(|home| *home != lost));
-        stage.until(&what, WRITE_TIMEOUT, placed).await?;
-        last_ns = last_ns.max(stage.now_ns());
-    }
+    let placed = async || Ok((!homes_of(stage, via, guests).await?.contains(&lost)).then_some(()));
+    stage.until(&format!("the guests of {lost} have other hosts"), PLACEMENT_TIMEOUT, placed).await?;
+    let last_ns = stage.now_ns();
     if behavior.is_some() {
         let shown = stage.query(via, &["host", "show", &lost.to_string()]).await?;
         println!("  `quorate host show {lost}`: {}; {}", shown["item"]["fencing"], shown["item"]["power_order"]);
@@ -184,7 +176,7 @@ async fn lose(stage: &Stage, guests: &[Guest], case: Case) -> Result<f64> {
     for ((guest, _), disk) in &moved {
         let elsewhere = |write: &DiskWrite| write.t_ns > lost_ns && write.host != lost.0;
         let writes = async || Ok(stage.writes(disk)?.into_iter().find(elsewhere));
-        let write = stage.until(&format!("{} writes elsewhere", guest.name), WRITE_TIMEOUT, writes).await?;
+        let write = stage.until(&format!("{} writes elsewhere", guest.name), BOOT_LIMIT, writes).await?;
         println!("  {} writes on host{} after {:.1} s", guest.name, write.host, (write.t_ns - lost_ns) as f64 / 1e9);
     }
     if blow == Fault::Stalled {
@@ -192,6 +184,17 @@ async fn lose(stage: &Stage, guests: &[Guest], case: Case) -> Result<f64> {
     }
     blow.repair(stage, lost, behavior.is_some()).await?;
     Ok((last_ns - lost_ns) as f64 / 1e9)
+}
+
+/// The host of each guest. A query for each would add seconds to the measured time, because `via` is booting guests.
+async fn homes_of(stage: &Stage, via: HostId, guests: &[Guest]) -> Result<Vec<HostId>> {
+    let listed = stage.query(via, &["vm", "list"]).await?;
+    let vms = listed["items"].as_array().context("`vm list` lists nothing")?;
+    let home = |guest: &Guest| -> Result<HostId> {
+        let name = vms.iter().find(|vm| vm["id"] == guest.id).and_then(|vm| vm["host_name"].as_str());
+        name.with_context(|| format!("{} has no host", guest.name))?.parse().map_err(anyhow::Error::msg)
+    };
+    guests.iter().map(home).collect()
 }
 
 /// Waits until all hosts and guests are up.

@@ -94,8 +94,7 @@ async fn recover_from_emulator_hang(
         return Err(error);
     }
     println!("  this does not count: {}", first_line(&error));
-    stage.quorate(via, &["vm", "stop", &guest.name, "--power-off"]).await?;
-    guest.reaches(stage, via, "Down", Duration::from_secs(90)).await?;
+    stage.quorate(via, &["vm", "stop", &guest.name, "--power-off", "--wait"]).await?;
     Ok(1)
 }
 
@@ -165,8 +164,7 @@ async fn kill_during_start(stage: &Stage, guest: &Guest, via: HostId, runner: Ho
             })
             .await?;
     }
-    stage.quorate(via, &["vm", "stop", &guest.name, "--power-off"]).await?;
-    guest.reaches(stage, via, "Down", Duration::from_secs(90)).await?;
+    stage.quorate(via, &["vm", "stop", &guest.name, "--power-off", "--wait"]).await?;
     let read_peak = "touch /tmp/enough; until [ -s /tmp/most-vmm ]; do usleep 100000; done; cat /tmp/most-vmm";
     let seen = stage.sh(runner, read_peak).await?;
     let vmms = seen.trim().parse().with_context(|| format!("unexpected watcher output {seen:?}"))?;
