@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use hostd_api::IDEMPOTENCY_KEY_HEADER;
@@ -20,9 +20,11 @@ use super::stage::Stage;
 use crate::state::{HostId, LabState};
 use crate::{clock, net};
 
-/// Timeout per attempt. Slow links add `CROSSINGS` one-way delays.
+/// The shortest timeout of an attempt. Slow links add `CROSSINGS` one-way delays.
 const ATTEMPT_MS: u64 = 400;
 const CROSSINGS: u64 = 10;
+/// The timeout without a recent commit. On a slow machine the short one would end every attempt in its TLS handshake.
+const LONG_ATTEMPT: Duration = Duration::from_secs(10);
 /// Between two attempts through one host.
 const PAUSE: Duration = Duration::from_millis(10);
 /// The VM whose definition is changed to make commits.
@@ -46,20 +48,23 @@ pub async fn run(options: ProbeOptions) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let pem = std::fs::read(&options.ca).context("read the CA")?;
     let token = std::fs::read_to_string(&options.token_file).context("read the token")?;
-    let builder = reqwest::Client::builder()
-        .tls_built_in_root_certs(false)
-        .no_proxy()
-        .timeout(Duration::from_millis(options.attempt_ms));
+    let builder = reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy();
+    let shortest = Duration::from_millis(options.attempt_ms);
     let http = builder.add_root_certificate(Certificate::from_pem(&pem)?).build()?;
     // Makes the values unique per process, because a no-op write produces no batch.
     let run = clock::now_ns();
     let tasks = options.servers.into_iter().map(|server| {
         let (http, token) = (http.clone(), token.trim().to_owned());
         tokio::spawn(async move {
+            let mut last_commit: Option<(Instant, Duration)> = None;
             for n in 0u64.. {
+                let recent = last_commit.filter(|(at, _)| at.elapsed() < LONG_ATTEMPT);
+                let timeout = recent.map_or(LONG_ATTEMPT, |(_, latency)| (latency * 2).min(LONG_ATTEMPT).max(shortest));
+                let begun = Instant::now();
                 let wrote = format!("n={n} run={run} by={server}");
                 let attempt = http
                     .patch(format!("{server}/v1/vms/{SUBJECT}"))
+                    .timeout(timeout)
                     .bearer_auth(&token)
                     .header(IDEMPOTENCY_KEY_HEADER, Uuid::new_v4().to_string())
                     .json(&json!({"spec": {"cmdline": wrote}}));
@@ -67,6 +72,7 @@ pub async fn run(options: ProbeOptions) -> Result<()> {
                     && let Ok(WriteResponse { seq, .. }) = response.json().await
                 {
                     println!("{} {seq} {wrote}", clock::now_ns());
+                    last_commit = Some((Instant::now(), begun.elapsed()));
                 }
                 tokio::time::sleep(PAUSE).await;
             }
