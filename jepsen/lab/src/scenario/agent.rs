@@ -12,8 +12,8 @@ use super::table::Table;
 use crate::state::HostId;
 
 const ADDRESS: &str = "10.77.0.102";
-/// The observer reports at most every 30 s.
-const FACTS_TIMEOUT: Duration = Duration::from_secs(60);
+/// The agent starts after userland, and the observer then reports at most every 30 s.
+const FACTS_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();

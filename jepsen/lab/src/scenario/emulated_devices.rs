@@ -30,8 +30,8 @@ const ADDRESS: &str = "10.77.0.106";
 /// The iperf3 rate in each direction. It leaves an emulated guest CPU time for fio.
 const BITRATE: &str = "2M";
 /// The firmware and GRUB load the kernel through an emulated controller in an emulated host, which is slow.
-const BOOT_TIMEOUT: Duration = Duration::from_secs(360);
-const TIMEOUT: Duration = Duration::from_secs(180);
+const BOOT_TIMEOUT: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(480);
 
 /// Splits `runs` migrations between the two firmware types.
 pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {

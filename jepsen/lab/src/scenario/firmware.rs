@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::json;
 
+use super::guest::BOOT_LIMIT;
 use super::stage::{Stage, first_line};
 use super::table::{Table, spread};
 use crate::control::PowerAction;
@@ -16,7 +17,6 @@ use crate::state::HostId;
 
 const HOST: HostId = HostId(1);
 const MEMORY_MIB: u64 = 256;
-const BOOT_TIMEOUT: Duration = Duration::from_secs(240);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The emulator occasionally hangs a host.
 const TRIES: u32 = 4;
@@ -130,7 +130,7 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
         }
     };
     let marks = firmware.marks().map(|mark| format!("'{mark}'")).join(" ");
-    let polls = BOOT_TIMEOUT.as_secs();
+    let polls = BOOT_LIMIT.as_secs();
     // Firmware moves the cursor in the middle of words.
     let output = r#"matches() { sed "s/$(printf '\033')\[[0-9;?]*[a-zA-Z]//g" /tmp/run/console.log 2>/dev/null | grep -c "$mark"; }"#;
     let script = format!(
@@ -144,7 +144,7 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
     stage.push(HOST, script_file.path(), "/tmp/boot").await?;
     stage.sh(HOST, "setsid sh /tmp/boot </dev/null >/dev/null 2>&1 &").await?;
     // Poll rarely: each poll takes time from the host's only CPU.
-    let deadline = Instant::now() + BOOT_TIMEOUT + POLL_INTERVAL;
+    let deadline = Instant::now() + BOOT_LIMIT + POLL_INTERVAL;
     let output = loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let output = stage.sh(HOST, "cat /tmp/times 2>/dev/null || true").await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::guest::{Guest, GuestSpec, INITRD, KERNEL};
+use super::guest::{BOOT_LIMIT, Guest, GuestSpec, INITRD, KERNEL};
 use super::stage::Stage;
 use super::table::Table;
 use crate::state::HostId;
@@ -50,7 +50,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.quorate(SOURCE, &[&["vm", "set", "db"][..], &pinned].concat()).await?;
     let since_ns = stage.now_ns();
     stage.quorate(SOURCE, &["vm", "start", "db", "--host", &SOURCE.to_string()]).await?;
-    stage.wait_for_console(SOURCE, "quorate-guest up", since_ns, TIMEOUT).await?;
+    stage.wait_for_console(SOURCE, "quorate-guest up", since_ns, BOOT_LIMIT).await?;
     check(stage, &mut table, SOURCE, &db).await?;
 
     stage.quorate(SOURCE, &["vm", "create", "late", "--cpu-policy", "dedicated", "--kernel", KERNEL]).await?;
@@ -70,7 +70,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("a reset creates new vCPU threads and zeroes the huge pages");
     let since_ns = stage.now_ns();
     stage.quorate(SOURCE, &["vm", "reset", "db"]).await?;
-    stage.wait_for_console(TARGET, "quorate-guest up", since_ns, TIMEOUT).await?;
+    stage.wait_for_console(TARGET, "quorate-guest up", since_ns, BOOT_LIMIT).await?;
     check(stage, &mut table, TARGET, &db).await?;
 
     stage.quorate(SOURCE, &["vm", "stop", "db", "--power-off", "--wait"]).await?;

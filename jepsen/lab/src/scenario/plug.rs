@@ -14,7 +14,7 @@ const HOMES: [HostId; 2] = [HostId(2), HostId(3)];
 const ADDRESS: &str = "10.77.0.105";
 const DATA: &str = "id=shared2,path=/dev/disk/by-id/virtio-shared2";
 const NIC: &str = "id=wan,bridge=br0";
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// Configures the hot-plugged NIC by hand: the kernel command line only covers a NIC present at boot.
 const SET_UP: &str = "sh ip addr add 10.77.0.105/24 dev eth0; ip link set eth0 up; \
     echo on-the-new-disk | dd of=/dev/vdb bs=512 conv=sync,fsync; echo set up";

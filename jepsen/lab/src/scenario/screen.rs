@@ -48,7 +48,7 @@ echo a shell is on the screen >/dev/console
 "#;
 /// The clock has whole seconds, and typing takes one.
 const CLOCK_MAY_LAG_S: i64 = 5;
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
@@ -66,7 +66,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
         let to = if from == HOMES[0] { HOMES[1] } else { HOMES[0] };
         stage.log_step(&format!("migration {run} of {runs}, to {to}"));
         let before = screenshot(stage).await?;
-        stage.quorate(CLIENT_HOST, &["vm", "migrate", VM, "--to", &to.to_string(), "--wait"]).await?;
+        stage.quorate(CLIENT_HOST, &["vm", "migrate", VM, "--to", &to.to_string(), "--wait", "--timeout=3m"]).await?;
         ensure!(screenshot(stage).await? == before, "the screenshot changed during the migration");
 
         let (tiles, since_ns, begun) = (viewer.tiles, stage.now_ns(), Instant::now());

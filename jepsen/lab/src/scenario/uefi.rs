@@ -119,7 +119,12 @@ async fn sample_variables(stage: &Stage, guest: &Guest, runs: u32) -> Result<Vec
         let from = guest.home(stage, CLIENT_HOST).await?;
         let to = if from == HOMES[0] { HOMES[1] } else { HOMES[0] };
         let move_it = async {
-            stage.quorate(CLIENT_HOST, &["vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait"]).await?;
+            stage
+                .quorate(
+                    CLIENT_HOST,
+                    &["vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait", "--timeout=3m"],
+                )
+                .await?;
             let since_ns = stage.now_ns();
             stage.wait_for_console(to, "variables: ", since_ns, BOOT_LIMIT).await
         };

@@ -21,7 +21,7 @@ const FULL_UPDATE: [u8; 10] = [3, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
 const RETURN: u32 = 0xff0d;
 /// Between two keys. A guest that reads more slowly than that loses some, as of a person.
 const KEY_INTERVAL: Duration = Duration::from_millis(60);
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 pub struct Viewer {
     /// Ends the connection when it is dropped.

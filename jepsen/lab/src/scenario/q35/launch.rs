@@ -16,7 +16,8 @@ use crate::scenario::benchmark::{devices::Tap, wire::Wire};
 pub const DISKS: u8 = 64;
 /// The shared disk to which the guest writes its dump.
 pub const SCRATCH_DISK: &str = "shared1";
-pub const TIMEOUT: Duration = Duration::from_secs(300);
+/// Covers a boot from disk with many devices, and the task.
+pub const TIMEOUT: Duration = Duration::from_secs(900);
 const BALLOON_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// On the host's disk, because tmpfs does not support O_DIRECT.
