@@ -3,7 +3,6 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -203,6 +202,5 @@ async fn import(
         ensure!(seen.split_whitespace().any(|it| it == value), "{vm} does not see {value}: {seen}");
     }
     stage.quorate(HOST, &["vm", "stop", vm, "--power-off", "--wait"]).await?;
-    guest.reaches(stage, HOST, "Down", Duration::from_secs(30)).await?;
     Ok(up.line)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::guest::{BOOT_LIMIT, Guest, GuestSpec, INITRD, KERNEL};
+use super::guest::{BOOT_LIMIT, COMMAND_LINE, Guest, GuestSpec, INITRD, KERNEL};
 use super::stage::Stage;
 use super::table::Table;
 use crate::state::HostId;
@@ -35,7 +35,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("a shared guest runs on the second host");
     let create = ["vm", "create", "web", "--memory", "128MiB", "--kernel", KERNEL, "--initrd", INITRD];
-    stage.quorate(SOURCE, &[&create[..], &["--cmdline", "console=ttyS0 quiet disk=none"]].concat()).await?;
+    let cmdline: &str = &format!("{COMMAND_LINE} disk=none");
+    stage.quorate(SOURCE, &[&create[..], &["--cmdline", cmdline]].concat()).await?;
     let web = Guest::defined(stage, SOURCE, "web").await?;
     stage.quorate(SOURCE, &["vm", "start", "web", "--host", &TARGET.to_string(), "--wait"]).await?;
     stage.quorate(SOURCE, &["vm", "pause", "web"]).await?;
@@ -45,7 +46,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let shape = GuestSpec { vcpus: 2, disks: &[], address: None, agent: false, lease: false };
     let db = Guest::define(stage, SOURCE, "db", &shape).await?;
     // The second vCPU stays offline, because starting it stalls under emulated SVM (docs/development/lab.md).
-    let cmdline = "console=ttyS0 quiet maxcpus=1";
+    let cmdline: &str = &format!("{COMMAND_LINE} maxcpus=1");
     let pinned = ["--cpu-policy", "dedicated", "--numa-nodes", "2", "--pages", "2MiB", "--cmdline", cmdline];
     stage.quorate(SOURCE, &[&["vm", "set", "db"][..], &pinned].concat()).await?;
     let since_ns = stage.now_ns();
@@ -59,10 +60,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     table.row("a second guest on the booked cores", "rejected", "rejected");
 
     stage.log_step("the pinned guest migrates next to the shared guest");
-    stage.quorate(SOURCE, &["vm", "migrate", "db", "--to", &TARGET.to_string()]).await?;
-    stage
-        .until("db has migrated", TIMEOUT, async || Ok((db.home(stage, SOURCE).await? == TARGET).then_some(())))
-        .await?;
+    stage.quorate(SOURCE, &["vm", "migrate", "db", "--to", &TARGET.to_string(), "--wait", "--timeout=3m"]).await?;
+    ensure!(db.home(stage, SOURCE).await? == TARGET, "db is not on {TARGET} after its migration");
     db.reaches(stage, SOURCE, "Up", TIMEOUT).await?;
     check(stage, &mut table, TARGET, &db).await?;
     table.row("shared vCPU, beside the pinned guest", await_affinities(stage, TARGET, &web, "0,2").await?, "0,2");

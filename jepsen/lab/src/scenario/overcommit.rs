@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::guest::{BOOT_LIMIT, Guest, INITRD, KERNEL};
+use super::guest::{BOOT_LIMIT, COMMAND_LINE, Guest, INITRD, KERNEL};
 use super::stage::Stage;
 use super::table::Table;
 use crate::state::HostId;
@@ -114,9 +114,10 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 async fn define(stage: &Stage, name: &str, memory_mib: u64) -> Result<Guest> {
     let (memory, guaranteed) = (format!("{memory_mib}MiB"), format!("{GUARANTEED_MIB}MiB"));
     let disk = format!("id=data,path={DISK},ro,mib-per-second={READ_MIB_PER_SECOND}");
+    let command_line = format!("{COMMAND_LINE} disk=none");
     let mut arguments = vec!["vm", "create", name, "--memory", &memory, "--guaranteed-memory", &guaranteed];
     arguments.extend(["--kernel", KERNEL, "--initrd", INITRD, "--disk", &disk]);
-    arguments.extend(["--cmdline", "console=ttyS0 quiet disk=none"]);
+    arguments.extend(["--cmdline", &command_line]);
     stage.quorate(HOST, &arguments).await?;
     Guest::defined(stage, HOST, name).await
 }

@@ -133,11 +133,10 @@ fn to_disk(mib: u32, at: u32) -> String {
 /// Makes the guest write random bytes to a file in memory, then to the disk in the background.
 async fn write(stage: &Stage, guest: &Guest, mib: u32, at: u32) -> Result<()> {
     let make = format!("sh dd if=/dev/urandom of=/run/blob.{at} bs=64k count={} 2>/dev/null; echo made", mib * 16);
-    guest.console(stage, CLIENT_HOST, &[&make]).await?;
     let write = format!(
         "sh (dd if=/run/blob.{at} of=/dev/vda bs=64k seek={at} oflag=direct conv=notrunc,fsync) >/dev/null 2>&1 &"
     );
-    guest.console(stage, CLIENT_HOST, &[&write]).await?;
+    guest.console(stage, CLIENT_HOST, &[&make, &write]).await?;
     Ok(())
 }
 

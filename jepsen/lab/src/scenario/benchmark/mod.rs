@@ -34,6 +34,8 @@ const TURN_LIMIT: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The emulator stops a host now and then in the boot of a nested guest, or the guest itself (docs/development/lab.md).
 const TRIES: u32 = 4;
+/// A failed turn of QEMU only leaves a gap in the table, and `microvm` with two vCPUs may never finish.
+const QEMU_TRIES: u32 = 2;
 
 /// Failed turns per program.
 type FailedTurns = BTreeMap<&'static str, u32>;
@@ -75,9 +77,10 @@ async fn take_turns(stage: &Stage, rounds: u32, turns: &mut Vec<Turn>, broken: &
 }
 
 /// Reboots the host for each turn, because earlier guests slow a start by a third. Failed turns are counted and
-/// retried. Returns `None` after [`TRIES`].
+/// retried. Returns `None` if all attempts failed.
 async fn take_turn(stage: &Stage, peer: Peer, vcpus: u32, broken: &mut FailedTurns) -> Result<Option<Figures>> {
-    for _ in 0..TRIES {
+    let tries = if peer == Peer::Vmm { TRIES } else { QEMU_TRIES };
+    for _ in 0..tries {
         stage.power(HOST, PowerAction::Off).await?;
         stage.power(HOST, PowerAction::On).await?;
         let boot = boot_id(stage).await?;
