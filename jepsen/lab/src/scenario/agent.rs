@@ -28,7 +28,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     facts(stage, &guest, ADDRESS).await?;
     table.seconds("userland -> facts in the log", up.elapsed().as_secs_f64());
     print!("{}", stage.quorate(HostId(3), &["vm", "list"]).await?);
-    let events = stage.sh(HostId(3), "quorate events --entity vm/web1 --from oldest | grep VmObservedGuest").await?;
+    let script = format!("quorate events --entity vm/{} --from oldest | grep VmObservedGuest", guest.id);
+    let events = stage.sh(HostId(3), &script).await?;
     println!("  {}", events.trim());
     table.row("events needed", events.lines().count().to_string(), "1");
 

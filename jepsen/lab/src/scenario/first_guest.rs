@@ -46,7 +46,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     guest.stop(stage, via).await?;
     table.seconds("vm stop -> Down", begun.elapsed().as_secs_f64());
     let lines = stage.console(runner)?;
-    ensure!(lines.iter().any(|line| line.line.contains("power button")), "the guest saw no power button");
+    let saw_button = lines.iter().any(|line| line.vm == guest.id && line.line.contains("power button"));
+    ensure!(saw_button, "the guest saw no power button");
 
     stage.log_step("restart on another host and verify the disk");
     let again = guest.start(stage, via, HostId(3)).await?;
