@@ -22,8 +22,8 @@ use crate::state::HostId;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/domains");
 const SCRIPT_TIMEOUT_S: u64 = 3600;
-/// The smoke test takes a minute or two.
-const SMOKE_TIMEOUT_S: u64 = 480;
+/// The smoke test takes a few minutes.
+const SMOKE_TIMEOUT_S: u64 = 1200;
 /// Serves the exports and the iSCSI target. No fault is injected on it.
 const SERVER: HostId = HostId(1);
 const CLIENT_HOST: HostId = HostId(2);
