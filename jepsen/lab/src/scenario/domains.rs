@@ -22,6 +22,8 @@ use crate::state::HostId;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/domains");
 const SCRIPT_TIMEOUT_S: u64 = 3600;
+/// Added for each backup, because the default of 50 can take over an hour.
+const BACKUP_TIMEOUT_S: u64 = 120;
 /// The smoke test takes a few minutes.
 const SMOKE_TIMEOUT_S: u64 = 1200;
 /// Serves the exports and the iSCSI target. No fault is injected on it.
@@ -95,7 +97,8 @@ pub async fn smoke_test(stage: &Stage, vm: &str, runner: HostId, target: HostId,
 
 async fn backup(stage: &Stage, count: u32) -> Result<()> {
     script(stage, CLIENT_HOST, "restore").await?;
-    script(stage, CLIENT_HOST, &format!("backup {count}")).await
+    let timeout_s = SCRIPT_TIMEOUT_S + u64::from(count) * BACKUP_TIMEOUT_S;
+    script_within(stage, CLIENT_HOST, &format!("backup {count}"), timeout_s).await
 }
 
 async fn import(stage: &Stage) -> Result<()> {
