@@ -60,8 +60,12 @@ pub enum Part {
 /// Runs all parts if `parts` is empty.
 pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()> {
     prepare(stage, "").await?;
-    if parts != [Part::Multipath] {
+    // Each domain costs every host its setup and its probes, so a run gets only those that it needs.
+    let has_any = |wanted: &[Part]| parts.is_empty() || wanted.iter().any(|part| parts.contains(part));
+    if has_any(&[Part::Types, Part::Spm, Part::Import]) {
         script(stage, CLIENT_HOST, "add").await?;
+    } else if has_any(&[Part::Leases, Part::Snapshots, Part::Backup]) {
+        script(stage, CLIENT_HOST, "add basic").await?;
     }
     for part in Part::value_variants().iter().filter(|part| parts.is_empty() || parts.contains(part)) {
         stage.hosts_are_up().await?;
