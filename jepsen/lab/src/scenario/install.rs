@@ -31,20 +31,24 @@ pub enum Extra {
 }
 
 /// Installs the package and runs the README's first cluster. Returns the path of the package on the hosts.
-pub async fn first_cluster(stage: &Stage, extra: Extra) -> Result<String> {
+async fn first_cluster(stage: &Stage, extra: Extra) -> Result<String> {
     let there = copy_package(stage, extra).await?;
-    // With the default timers, the README's migration starves three emulated hosts into repeated elections.
-    let settings = if extra == Extra::SharedStorage { domains::SLOW_TIMERS } else { "" };
+    // With the default timers, the README's migration starves three emulated hosts into repeated elections. Only the
+    // shortest scenario tests them.
+    let settings = if extra == Extra::None { "" } else { domains::SLOW_TIMERS };
     stage.log_step("run the README's commands");
     readme::run_while(stage, SECTION, settings, |_| true).await?;
     Ok(there)
 }
 
-/// Like [`first_cluster`] on hosts with storage, but stops before the README's first guest.
-pub async fn empty_cluster(stage: &Stage) -> Result<()> {
-    copy_package(stage, Extra::SharedStorage).await?;
-    stage.log_step("run the README's commands that form the cluster");
-    readme::run_while(stage, SECTION, "", |command| !command.contains("/boot/")).await
+/// Sets up another scenario: runs the README's first cluster with slow timers, and stops before the first command that
+/// contains `end`.
+pub async fn first_cluster_until(stage: &Stage, extra: Extra, end: &str) -> Result<()> {
+    copy_package(stage, extra).await?;
+    stage.log_step("run the README's first commands");
+    readme::run_while(stage, SECTION, domains::SLOW_TIMERS, |command| !command.contains(end)).await?;
+    stage.voters_reach(stage.host_count()).await?;
+    stage.hosts_are_up().await
 }
 
 async fn copy_package(stage: &Stage, extra: Extra) -> Result<String> {

@@ -13,10 +13,10 @@ use tokio::net::TcpStream;
 use super::download::Download;
 use super::migration::pause_s;
 use super::server::{LAB_ADDRESS, Server};
-use super::{CLIENT_HOST, MTU, TIMEOUT, lengthen_election_timeout, listed_address};
+use super::{CLIENT_HOST, MTU, TIMEOUT, listed_address};
 use crate::image;
 use crate::scenario::guest::Guest;
-use crate::scenario::install;
+use crate::scenario::install::{self, Extra};
 use crate::scenario::migrate::seq_of;
 use crate::scenario::stage::Stage;
 use crate::scenario::table::{Table, spread};
@@ -43,8 +43,7 @@ pub async fn run(stage: &Stage, image: Option<&Path>, runs: u32) -> Result<()> {
     let bytes = image.metadata().with_context(|| format!("read the image {}", image.display()))?.len();
     ensure!(bytes <= IMAGE_BYTES_MAX, "the image {} is larger than 1 GiB; compress it with qemu-img", image.display());
     stage.fill_shared_disk(TRANSFER_DISK, &image)?;
-    install::empty_cluster(stage).await?;
-    lengthen_election_timeout(stage).await?;
+    install::first_cluster_until(stage, Extra::SharedStorage, "/boot/").await?;
 
     let guest = create(stage, bytes).await?;
     check_guest(stage, &mut table).await?;

@@ -22,7 +22,6 @@ use hostd_api::PORT;
 
 use self::capture::{Capture, MARKER_BYTE};
 use self::server::{LAB_ADDRESS, Server};
-use super::domains::SLOW_TIMERS;
 use super::guest::{AGENT_INITRD, BOOT_LIMIT, COMMAND_LINE, Guest, KERNEL};
 use super::install::{self, Extra};
 use super::migrate::value_of;
@@ -103,7 +102,8 @@ pub async fn run(stage: &mut Stage, system: System, runs: u32) -> Result<()> {
 }
 
 async fn prepare_debian(stage: &Stage, table: &mut Table) -> Result<()> {
-    install::first_cluster(stage, Extra::None).await?;
+    // `lab show install` covers the boot and the migration of the README's VM, which take minutes.
+    install::first_cluster_until(stage, Extra::None, " vm console ").await?;
     table.row("address of the README's VM", listed_address(stage, readme::VM).await?, "any");
     stage.clear().await?;
     stage.log_step("copy the lab's guest to each host");
@@ -113,17 +113,7 @@ async fn prepare_debian(stage: &Stage, table: &mut Table) -> Result<()> {
         stage.push(host, &images.guest_agent_initrd, DEBIAN_INITRD).await
     }))
     .await?;
-    lengthen_election_timeout(stage).await
-}
-
-async fn lengthen_election_timeout(stage: &Stage) -> Result<()> {
-    stage.log_step("lengthen the election timeout for emulated hosts");
-    try_join_all(stage.hosts().map(async |host| {
-        stage.sh(host, &format!("echo '{SLOW_TIMERS}' >>/etc/quorate/hostd.toml && systemctl restart hostd")).await?;
-        stage.wait_for_hostd(host).await
-    }))
-    .await?;
-    stage.hosts_are_up().await
+    Ok(())
 }
 
 async fn start(stage: &Stage, name: &str, host: HostId, kernel: &str, initrd: &str) -> Result<NetworkGuest> {
