@@ -21,6 +21,7 @@ use crate::state::HostId;
 
 const SECTION: &str = "## A first cluster";
 const PACKAGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hostd/packaging/package");
+const TRANSFER_DISK: &str = "shared";
 
 /// What else runs on the installed hosts, whose boot takes longer than most scenarios.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,9 +66,27 @@ async fn copy_package(stage: &Stage, extra: Extra) -> Result<String> {
         let unpack = format!("{} && mv /root/domains/quorate.deb {there}", domains::UNPACK_BUNDLE);
         try_join_all(stage.hosts().map(|host| stage.sh(host, &unpack))).await?;
     } else {
-        try_join_all(stage.hosts().map(|host| stage.push(host, &package, &there))).await?;
+        transfer(stage, stage.hosts(), &package, &there).await?;
     }
     Ok(there)
+}
+
+/// Copies a file to Debian hosts through a shared disk, because their agents would take minutes.
+pub async fn transfer(
+    stage: &Stage,
+    hosts: impl IntoIterator<Item = HostId>,
+    source: &Path,
+    target: &str,
+) -> Result<()> {
+    stage.fill_shared_disk(TRANSFER_DISK, source)?;
+    let bytes = source.metadata().with_context(|| format!("read the size of {}", source.display()))?.len();
+    let blocks = bytes.div_ceil(1 << 20);
+    // A host's page cache may still have the previous file.
+    let copy = format!(
+        "dd if=/dev/disk/by-id/virtio-{TRANSFER_DISK} iflag=direct of={target} bs=1M count={blocks} \
+         && truncate -s {bytes} {target} && chmod 644 {target}"
+    );
+    try_join_all(hosts.into_iter().map(|host| stage.sh(host, &copy))).await.map(drop)
 }
 
 pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 
 use super::first_boot::DARK_PNG_BYTES;
 use super::guest::Guest;
+use super::install;
 use super::readme::{self, RESPONSE_TIMEOUT};
 use super::stage::Stage;
 use super::table::Table;
@@ -51,7 +52,7 @@ pub async fn boots_once(stage: &Stage, host: HostId, vm: &str) -> Result<f64> {
 pub async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.log_step("copy an installer ISO to a host and boot it");
     let image = installer::build(&stage.dir, &mut |text| println!("{text}"))?;
-    stage.push(HOST, &image, IMAGE).await?;
+    install::transfer(stage, [HOST], &image, IMAGE).await?;
     let begun = Instant::now();
     readme::run(stage, SECTION).await?;
     let shows_prompt = async || {

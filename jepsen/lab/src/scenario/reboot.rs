@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+use super::install;
 use super::stage::Stage;
 use super::table::Table;
 use crate::image::Images;
@@ -41,10 +42,8 @@ const GUESTS: [(&str, ExpectedOutcome); 5] = [
 pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, table: &mut Table) -> Result<()> {
     stage.log_step(&format!("{host} is rebooted under five guests"));
     let images = Images::current(&stage.dir)?;
-    for host in stage.hosts() {
-        stage.push(host, &images.guest_kernel, KERNEL).await?;
-        stage.push(host, &images.guest_initrd, INITRD).await?;
-    }
+    install::transfer(stage, stage.hosts(), &images.guest_kernel, KERNEL).await?;
+    install::transfer(stage, stage.hosts(), &images.guest_initrd, INITRD).await?;
     stage.sh(host, &format!("cp {INITRD} {OWN_INITRD}")).await?;
     for (name, fate) in GUESTS {
         let initrd = if fate == ExpectedOutcome::StartsHereAgain { OWN_INITRD } else { INITRD };

@@ -17,7 +17,6 @@ pub mod vlan;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use futures::future::try_join_all;
 use hostd_api::PORT;
 
 use self::capture::{Capture, MARKER_BYTE};
@@ -108,12 +107,8 @@ async fn prepare_debian(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.clear().await?;
     stage.log_step("copy the lab's guest to each host");
     let images = Images::current(&stage.dir)?;
-    try_join_all(stage.hosts().map(async |host| {
-        stage.push(host, &images.guest_kernel, DEBIAN_KERNEL).await?;
-        stage.push(host, &images.guest_agent_initrd, DEBIAN_INITRD).await
-    }))
-    .await?;
-    Ok(())
+    install::transfer(stage, stage.hosts(), &images.guest_kernel, DEBIAN_KERNEL).await?;
+    install::transfer(stage, stage.hosts(), &images.guest_agent_initrd, DEBIAN_INITRD).await
 }
 
 async fn start(stage: &Stage, name: &str, host: HostId, kernel: &str, initrd: &str) -> Result<NetworkGuest> {
