@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 
-use super::readme::{self, RESPONSE_TIMEOUT, VM, wait_for_shell};
+use super::readme::{self, MIGRATION_TIMEOUT, RESPONSE_TIMEOUT, VM, wait_for_shell};
 use super::stage::Stage;
 use super::table::Table;
 use super::{domains, installer, reboot};
@@ -130,10 +130,11 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
         let listed = stage.query(via, &["host", "list"]).await?;
         let hosts = listed["items"].as_array().context("`host list` lists nothing")?;
         let failed = hosts.iter().find_map(|host| host["upgrade"]["failed"].as_str());
-        ensure!(failed.is_none(), "an upgrade failed: {failed:?}");
-        Ok(hosts.iter().all(|host| host["upgrade"] == "done").then_some(()))
+        let has_ended = failed.is_some() || hosts.iter().all(|host| host["upgrade"] == "done");
+        Ok(has_ended.then(|| failed.map(str::to_owned)))
     };
-    stage.until("all hosts are upgraded", RESPONSE_TIMEOUT, upgraded).await?;
+    let failed = stage.until("all hosts are upgraded", RESPONSE_TIMEOUT, upgraded).await?;
+    ensure!(failed.is_none(), "an upgrade failed: {failed:?}");
     table.seconds("`quorate site upgrade` of three hosts", begun.elapsed().as_secs_f64());
     let after = stage.sh(runner, processes).await?;
     let (before, after): (Vec<_>, Vec<_>) = (before.lines().collect(), after.lines().collect());
@@ -148,7 +149,7 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
     stage.log_step("power off the leader");
     let leader = stage.leader(via).await?;
     if leader == runner {
-        stage.quorate(runner, &["vm", "migrate", VM, "--wait"]).await?;
+        stage.quorate(runner, &["vm", "migrate", VM, "--wait", "--timeout", MIGRATION_TIMEOUT]).await?;
     }
     let runner = self::runner(stage, runner).await?;
     let lost = Instant::now();

@@ -19,6 +19,8 @@ const TOKEN: &str = "qrt1.…";
 pub const VM: &str = "web1";
 /// A guest on an emulated host is slow.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Three emulated hosts on two cores copy about 1 MiB/s.
+pub const MIGRATION_TIMEOUT: &str = "230s";
 
 /// Types the lines of a section, in order.
 pub async fn run(stage: &Stage, section: &str) -> Result<()> {
@@ -97,9 +99,8 @@ fn typed(command: &str, host: HostId, token: &str) -> String {
     if command.contains(" --follow") {
         return format!("timeout 5 {command}; test $? = 124");
     }
-    // Three emulated hosts on two cores copy about 1 MiB/s.
     if command.contains(" vm migrate ") {
-        return format!("{command} --timeout 230s");
+        return format!("{command} --timeout {MIGRATION_TIMEOUT}");
     }
     // UEFI occasionally crashes the emulator (docs/development/lab.md). `lab show first-boot` and `uefi` cover it.
     command.replace(TOKEN, token).replace(" --cdrom ", " --firmware bios --cdrom ")

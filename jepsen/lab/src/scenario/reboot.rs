@@ -19,9 +19,9 @@ const INITRD: &str = "/var/lib/quorate/images/guest-initrd.gz";
 const OWN_INITRD: &str = "/var/lib/quorate/images/own-initrd.gz";
 
 /// Five guests that boot at once share one emulated processor.
-const UP_TIMEOUT: Duration = Duration::from_secs(400);
+const UP_TIMEOUT: Duration = Duration::from_secs(900);
 /// To empty the host, to shut it down, and to boot it.
-const REBOOT_TIMEOUT: Duration = Duration::from_secs(600);
+const REBOOT_TIMEOUT: Duration = Duration::from_secs(1200);
 
 /// What a guest is expected to do when its host shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -32,7 +32,7 @@ const IMAGE_BYTES_MAX: u64 = 1 << 30;
 const NFS_SERVER: HostId = HostId(1);
 const NFS_PORT: u16 = 2049;
 /// For the upload, the boot and each migration, which take minutes in an emulator.
-const LONG_TIMEOUT_S: u64 = 1200;
+const LONG_TIMEOUT_S: u64 = 2400;
 /// Each login attempt takes CPU time from the booting guest.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(20);
 const SSH_OUTPUT: &str = "/root/download.out";
