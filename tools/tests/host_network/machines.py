@@ -165,6 +165,8 @@ class Emulated:
     is_emulated = True
 
     def __init__(self, programs, directory):
+        # Emulated hosts are slow to receive and unpack the symbols.
+        os.environ["STRIP_OPTION"] = "--strip-all"
         self.lab, self.package = programs / "lab", build_package(programs, directory)
         run(self.lab, "up", "--system", "debian-with-network-managers", "--cpus", "1", "--timeout", "480")
         # With br_netfilter, the bridge would fragment packets that a switch drops.

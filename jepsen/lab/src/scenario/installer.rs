@@ -56,7 +56,8 @@ pub async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
     let begun = Instant::now();
     readme::run(stage, SECTION).await?;
     let shows_prompt = async || {
-        let output = stage.sh(HOST, &format!("timeout 20 quorate vm console {VM} --for 1s </dev/null; true")).await?;
+        // Each session starts the CLI on the only CPU of the host that boots the installer.
+        let output = stage.sh(HOST, &format!("timeout 60 quorate vm console {VM} --for 10s </dev/null; true")).await?;
         Ok(output.contains(FIRST_PROMPT).then_some(()))
     };
     stage.until("the installer shows its first prompt", RESPONSE_TIMEOUT, shows_prompt).await?;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+use super::guest::COMMAND_LINE;
 use super::install;
 use super::stage::Stage;
 use super::table::Table;
@@ -45,10 +46,12 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, tab
     install::transfer(stage, stage.hosts(), &images.guest_kernel, KERNEL).await?;
     install::transfer(stage, stage.hosts(), &images.guest_initrd, INITRD).await?;
     stage.sh(host, &format!("cp {INITRD} {OWN_INITRD}")).await?;
+    // `init_on_free` zeroes freed memory, which makes it cheap to migrate.
+    let command_line = format!("{COMMAND_LINE} init_on_free=1");
     for (name, fate) in GUESTS {
         let initrd = if fate == ExpectedOutcome::StartsHereAgain { OWN_INITRD } else { INITRD };
         let mut words = vec!["vm", "create", name, "--vcpus", "1", "--memory", "128MiB", "--kernel", KERNEL];
-        words.extend(["--initrd", initrd, "--cmdline", "console=ttyS0 quiet", "--no-nics"]);
+        words.extend(["--initrd", initrd, "--cmdline", &command_line, "--no-nics"]);
         if fate == ExpectedOutcome::StartsElsewhere {
             words.extend(["--migrate-automatically", "false"]);
         }

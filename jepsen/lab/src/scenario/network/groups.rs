@@ -75,9 +75,7 @@ async fn check_silent_connection(
     let receive = "dd bs=1 count=1 >/dev/null; cut -d. -f1 /proc/uptime >/run/begin; wc -c >/run/bytes; cut -d. -f1 /proc/uptime >/run/end";
     web.spawn(stage, &format!("nc -p 700 {} 5433 -e sh -c '{receive}'", db.ip)).await?;
     db.sh(stage, "until [ -e /run/open ]; do sleep 0.2; done").await?;
-    quorate(stage, &format!("vm migrate web1 --host {CLIENT_HOST}")).await?;
-    let has_moved = async || Ok((web.vm.home(stage, CLIENT_HOST).await? == CLIENT_HOST).then_some(()));
-    stage.until("web1 has migrated", 2 * TIMEOUT, has_moved).await?;
+    web.migrate_to_client_host(stage).await?;
     db.sh(stage, "touch /run/go").await?;
     let read = async || {
         web.sh(stage, "test -s /run/end && echo $(($(cat /run/bytes) + 1)) $(($(cat /run/end) - $(cat /run/begin)))")
@@ -99,9 +97,7 @@ async fn check_mirror_and_capture(
     table: &mut Table,
 ) -> Result<()> {
     stage.log_step("db1 becomes a mirror port beside web1, and another host captures what it receives");
-    quorate(stage, &format!("vm migrate db1 --host {CLIENT_HOST}")).await?;
-    let has_moved = async || Ok((db.vm.home(stage, CLIENT_HOST).await? == CLIENT_HOST).then_some(()));
-    stage.until("db1 has migrated", 2 * TIMEOUT, has_moved).await?;
+    db.migrate_to_client_host(stage).await?;
     quorate(stage, "vm nic db1 net0 --groups none --mirror on").await?;
     // Each request and each reply has 1000 bytes `Q`.
     web.spawn(stage, "ping -s 1004 -p 51 $(ip route | awk '/default/ { print $3 }')").await?;

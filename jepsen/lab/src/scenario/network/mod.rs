@@ -23,7 +23,7 @@ use self::capture::{Capture, MARKER_BYTE};
 use self::server::{LAB_ADDRESS, Server};
 use super::guest::{AGENT_INITRD, BOOT_LIMIT, COMMAND_LINE, Guest, KERNEL};
 use super::install::{self, Extra};
-use super::migrate::value_of;
+use super::migrate::{migrate_to, value_of};
 use super::readme;
 use super::stage::Stage;
 use super::table::Table;
@@ -58,6 +58,13 @@ impl NetworkGuest {
     /// Starts a command in the background. The agent would wait for a process that keeps its output open.
     async fn spawn(&self, stage: &Stage, command: &str) -> Result<()> {
         self.sh(stage, &format!("({command}) </dev/null >/dev/null 2>>/run/background.log &")).await.map(drop)
+    }
+
+    async fn migrate_to_client_host(&self, stage: &Stage) -> Result<()> {
+        migrate_to(stage, &self.vm, CLIENT_HOST).await?;
+        let host = self.vm.home(stage, CLIENT_HOST).await?;
+        ensure!(host == CLIENT_HOST, "{} is on {host} after its migration to {CLIENT_HOST}", self.vm.name);
+        Ok(())
     }
 
     /// Sends full-size pings with the marker as their payload, and requires all replies.

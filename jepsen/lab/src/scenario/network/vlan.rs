@@ -5,7 +5,7 @@
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 
-use super::{CLIENT_HOST, NetworkGuest, TIMEOUT, lab_netns};
+use super::{CLIENT_HOST, NetworkGuest, lab_netns};
 use crate::net;
 use crate::scenario::guest::{AGENT_INITRD, BOOT_LIMIT, COMMAND_LINE, Guest, KERNEL};
 use crate::scenario::stage::Stage;
@@ -110,6 +110,10 @@ async fn check_guests(stage: &Stage, table: &mut Table) -> Result<()> {
     );
     nft(stage, &count)?;
     let (web1, web2) = (start(stage, "web1", BARE).await?, start(stage, "web2", VLAN_AWARE).await?);
+    // Unlike polling the agents, watching the consoles takes no CPU time from the booting guests.
+    for guest in [&web1, &web2] {
+        stage.wait_for_console(guest.first_host, &format!("address={}/24", guest.ip), 0, BOOT_LIMIT).await?;
+    }
     let carrier = async |guest: &NetworkGuest, expected: &str| {
         let read = async || {
             let shown = guest.sh(stage, "cat /sys/class/net/eth0/carrier").await?;
@@ -136,9 +140,7 @@ async fn check_guests(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.log_step("a link stays down across a migration");
     stage.quorate(CLIENT_HOST, &["vm", "link", "web2", "net0", "down"]).await?;
     carrier(&web2, "0").await?;
-    stage.quorate(CLIENT_HOST, &["vm", "migrate", "web2", "--host", &CLIENT_HOST.to_string()]).await?;
-    let has_moved = async || Ok((web2.vm.home(stage, CLIENT_HOST).await? == CLIENT_HOST).then_some(()));
-    stage.until("web2 has migrated", 2 * TIMEOUT, has_moved).await?;
+    web2.migrate_to_client_host(stage).await?;
     carrier(&web2, "0").await?;
     replies(table, "link down", "0").await?;
     stage.quorate(CLIENT_HOST, &["vm", "link", "web2", "net0", "up"]).await?;
