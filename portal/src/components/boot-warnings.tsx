@@ -34,7 +34,7 @@ export function BootWarnings({ row: { id, status }, view, may }: { row: VmRow; v
 /** Applies the change of firmware that a warning suggests, and keeps the version of the machine type. */
 function FirmwareFix({ warning, view, may }: { warning: Message; view: VmView; may: Availability | undefined }) {
   const { fixes } = useCatalog().vmForm;
-  const firmware = /--firmware (uefi|bios)`/.exec(warning.text)?.[1];
+  const firmware = warning.code === "other-firmware" ? warning.params.name : undefined;
   if (firmware === undefined) return null;
   const text = firmware === "uefi" ? fixes.useUefi : fixes.useBios;
   const body = { spec: { machine: view.spec.machine.replace(/uefi|bios/, firmware) } };
