@@ -8,6 +8,7 @@ import { ApiError, type Problem } from "../src/api.ts";
 import { ko } from "../src/i18n/ko.tsx";
 import { PLACEHOLDER, resolvedReasons, rewriteReason, STORED_REASONS } from "../src/i18n/reason.ts";
 import { reasonsInKorean } from "../src/i18n/reasons-ko.ts";
+import { FENCE_DEVICE_REASONS, needsFenceDevice } from "../src/overview/alert-groups.ts";
 import type { Language } from "../src/settings.ts";
 import { SUGGESTIONS } from "../src/vms/rejection.ts";
 
@@ -73,4 +74,14 @@ test("the code of a text is requested once", async (context) => {
   assert.deepEqual(["text", "text"].map(ko.reason), ["text", "text"]);
   await new Promise<void>((resolve) => resolvedReasons.subscribe(resolve));
   assert.deepEqual([ko.reason("text"), fetched.mock.callCount()], ["유지 보수 중", 1]);
+});
+
+test("an alert offers a fence device by the code of its reason", async () => {
+  for (const code of FENCE_DEVICE_REASONS) assert.ok(code in english, code);
+  const body = JSON.stringify({ params: { "why.code": "list", "why.1.code": "add-fence-device" } });
+  globalThis.fetch = () => Promise.resolve(new Response(body));
+  const alert = { code: "ha-unprotected-on-host", params: { host: "n1", why: "any wording" }, text: "" };
+  assert.equal(needsFenceDevice(alert), false);
+  await new Promise<void>((resolve) => resolvedReasons.subscribe(resolve));
+  assert.equal(needsFenceDevice(alert), true);
 });

@@ -29,7 +29,12 @@ export function validationReason(error: unknown): ReasonParams | undefined {
 
 /** The codes of an error's reason and of the reasons nested in it. */
 export function reasonCodes(error: Error): string[] {
-  const params: ReasonParams = error instanceof ApiError ? (error.problem.params ?? {}) : {};
+  return error instanceof ApiError ? codesOf(error.problem.params ?? {}) : [];
+}
+
+/** A plain text has no codes until the host has responded. */
+export function codesOf(reason: Reason): string[] {
+  const params = typeof reason === "string" ? lookUp(reason) : reason;
   return Object.entries(params).flatMap(([key, code]) => (key.endsWith(".code") ? [code] : []));
 }
 

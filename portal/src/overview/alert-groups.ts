@@ -1,5 +1,6 @@
 // Merges equal alerts, and gives each a severity and the place of its fix.
 
+import { codesOf } from "../i18n/reason.ts";
 import { clusterPage, domainPage, hostPage, vmPage } from "../page-paths.ts";
 import type { AlarmRow, Message } from "../rows.ts";
 import type { Schema } from "../schemas.ts";
@@ -65,6 +66,14 @@ export function groupAlerts(polled: readonly Alert[], streamed: readonly AlarmRo
     else groups.set(key, { key, isCritical: CRITICAL.has(alert.message.code), first: alert, others: [] });
   }
   return [...groups.values()].sort((a, b) => Number(b.isCritical) - Number(a.isCritical) || since(b.first) - since(a.first));
+}
+
+export const FENCE_DEVICE_REASONS = ["add-fence-device", "no-power-fence-device"];
+
+export function needsFenceDevice({ code, params }: Message): boolean {
+  // Each distinct text costs a request, so other alerts are not looked up.
+  if (code !== "ha-unprotected-on-host" && code !== "host-lost") return false;
+  return codesOf(params.why ?? params.outlook ?? "").some((it) => FENCE_DEVICE_REASONS.includes(it));
 }
 
 const LIST_PAGES = [

@@ -19,7 +19,7 @@ import { useSignal } from "../signal.ts";
 import type { DialogBaseProps, RowAction } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import type { HostView } from "../views.ts";
-import { type Alert, type AlertGroup, fixPage, subjectOf } from "./alert-groups.ts";
+import { type Alert, type AlertGroup, fixPage, needsFenceDevice, subjectOf } from "./alert-groups.ts";
 import { byName } from "../search.ts";
 
 /** These commands run on the host itself, so no button replaces them. */
@@ -97,11 +97,12 @@ function AlertLine({ alert, open }: { alert: Alert; open: (fix: RowAction) => vo
   );
 }
 
-function fixDialog({ code, params: { host }, text }: Message, catalog: Catalog): RowAction | null {
-  if (host && text.includes("`quorate fence-device create")) {
+function fixDialog(message: Message, catalog: Catalog): RowAction | null {
+  const { host } = message.params;
+  if (host && needsFenceDevice(message)) {
     return { text: catalog.hostAdmin.addDevice, dialog: (props) => <AddFenceDevice {...props} name={host} /> };
   }
-  if (code !== "fencing-disarmed") return null;
+  if (message.code !== "fencing-disarmed") return null;
   const dialog = (props: DialogBaseProps) => (
     <FormDialog {...props} request={{ method: "PATCH", path: "/v1/site", body: { fencing_armed: true } }}>
       <p>{catalog.site.armWarning}</p>
