@@ -32,9 +32,7 @@ test("no error of an administration form names a CLI command or flag", () => {
   const namesCli = (text: string) => /quorate [a-z]|[ (]--[a-z]/.test(text);
   assert.ok(sentences.filter(namesCli).length > 15, "too few matches in the sources");
   assert.deepEqual(sentences.map((text) => withoutCli(text, adminInEnglish)).filter(namesCli), []);
-  assert.equal(
-    withoutCli("VM web1 is using it; run `quorate vm stop web1`", adminInEnglish),
-    "VM web1 is using it; shut that VM down first",
-  );
+  const reason = { why: "VM web1 is using it; run `quorate vm stop web1`", "why.code": "domain-used-by-vm" };
+  assert.equal(withoutCli(reason.why, adminInEnglish, reason), "VM web1 is using it; shut that VM down first");
   assert.equal(withoutCli("no domain is active; see `quorate storage list`; retry", adminInEnglish), "no domain is active; retry");
 });

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
-import { fieldOfError, withoutCli } from "../src/admin/errors.ts";
+import { fieldOfError, REMEDY_BY_CODE, withoutCli } from "../src/admin/errors.ts";
 import { ApiError, type Problem } from "../src/api.ts";
 import { ko } from "../src/i18n/ko.tsx";
 import { PLACEHOLDER, resolvedReasons, rewriteReason, STORED_REASONS } from "../src/i18n/reason.ts";
@@ -41,6 +41,13 @@ test("the codes that forms act on are those of the server", () => {
   for (const [, codes] of SUGGESTIONS) for (const code of codes) assert.ok(code in english, code);
 });
 
+test("a step of the portal replaces the advice of a reason, whatever its wording", () => {
+  for (const code of Object.keys(REMEDY_BY_CODE)) assert.match(english[code] ?? "", /; /, code);
+  const why = "it runs; reworded; EIO";
+  const params = { why, "why.code": "list", "why.0": "it runs; reworded", "why.0.code": "vm-not-stopped", "why.1": "EIO" };
+  assert.equal(withoutCli(why, ko.admin, params), `it runs; ${ko.admin.remedies.stopVm}; EIO`);
+});
+
 test("an error goes to a form field by its field or its codes", () => {
   const fields = { ca: ["CA certificate"], password: ["why:ldap-bind-rejected"], address: ["directory-failed"] };
   const fieldOf = (params: Record<string, string>) => {
@@ -63,7 +70,7 @@ test("a reason with an unknown code or a missing parameter stays in English", ()
 
 test("a form replaces the command in a translated reason with its own step", () => {
   const reason = { why: "it runs; run `quorate vm stop web`", "why.code": "vm-not-stopped", "why.vm": "web" };
-  const shown = ko.reason(rewriteReason(reason, (text) => withoutCli(text, ko.admin)));
+  const shown = ko.reason(rewriteReason(reason, (text) => withoutCli(text, ko.admin, reason)));
   assert.equal(shown, `이 작업을 하려면 중지되어 있어야 합니다. ${ko.admin.remedies.stopVm}`);
 });
 

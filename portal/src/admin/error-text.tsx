@@ -9,7 +9,7 @@ import { problemWithoutCli, withoutCli } from "./errors.ts";
 
 /** Capitalizes the reason only if it starts with a plain word, and not with a name such as `fence_apc` or a URL. */
 export function reasonText(why: Reason, catalog: Catalog): string {
-  const text = catalog.reason(rewriteReason(why, (english) => withoutCli(english, catalog.admin)));
+  const text = catalog.reason(rewriteReason(why, (english) => withoutCli(english, catalog.admin, typeof why === "string" ? {} : why)));
   return /^[a-z]+ /.test(text) ? capitalize(text) : text;
 }
 

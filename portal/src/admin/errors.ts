@@ -2,60 +2,85 @@
 
 import { ApiError, type Problem } from "../api.ts";
 import type { Catalog } from "../i18n/index.ts";
-import { reasonCodes, rewriteReason } from "../i18n/reason.ts";
+import { type ReasonParams, reasonCodes, rewriteReason } from "../i18n/reason.ts";
 
 type AdminCatalog = Catalog["admin"];
+type Remedy = keyof AdminCatalog["remedies"];
 
-/** Advice whose meaning would be lost without its command or flag. */
-const REMEDIES: Record<keyof AdminCatalog["remedies"], RegExp> = {
+/** The portal's step that replaces the last clause of a reason. */
+export const REMEDY_BY_CODE: Partial<Record<string, Remedy>> = {
+  "cluster-change-vm-in-group": "leaveGroup",
+  "cluster-change-vm-running": "stopVm",
+  "disk-attached": "detachDisk",
+  "disk-shared-with-running-vm": "stopVm",
+  "disk-used-by-run-once": "stopVm",
+  "domain-attached": "detachOrForce",
+  "domain-used-by-vm": "stopVm",
+  "evacuation-nested": "stopVm",
+  "host-upgrade-queued": "stopUpgrade",
+  "ldap-bind-rejected": "correctCredentials",
+  "pool-exhausted": "enlargePool",
+  "power-off-host-has-guests": "maintenance",
+  "recovery-key-unconfirmed": "saveRecoveryKey",
+  "restore-disk-not-in-vm": "chooseDisks",
+  "run-once-vm-not-stopped": "stopVm",
+  "vm-not-stopped": "stopVm",
+};
+
+/** Advice that has no code, or that is only a part of a clause. */
+const REMEDY_PATTERNS: Partial<Record<Remedy, RegExp>> = {
   deleteDevice: /run `quorate fence-device delete [^`]*` first/,
   useOptions: /use --option/,
-  maintenance: /evacuate it first with `quorate host maintenance [^`]*`/,
-  stopUpgrade: /to cancel that, run `quorate site upgrade --stop`/,
-  stopVm: /run `quorate vm stop [^`]*`/,
-  detachDisk: /run `quorate disk detach [^`]*`/,
-  leaveGroup: /remove it with `quorate affinity set [^`]*`/,
   createUser: /see `quorate user list`/,
   moveDisk: /run `quorate disk move [^`]*`/,
-  detachOrForce: /run `quorate storage detach [^`]*`, or add --force if it is permanently lost/,
   deleteDomain: /run `quorate storage delete [^`]*`/,
   refreshLuns: /run `quorate storage grow [^`]*`/,
   discover: /`quorate storage discover PORTAL` lists the targets/,
   scanListsAll: /--dry-run lists all/,
   force: /add --force/,
-  enlargePool: /enlarge it with `quorate pool set [^`]*`/,
-  saveRecoveryKey: /save the key \(`quorate repository key [^`]*`\) and confirm it/,
   addExisting: /use `quorate repository import` with its recovery key/,
   createRepository: /use `quorate repository create`/,
   nameDisks: /name the devices to overwrite with --disk/,
-  chooseDisks: /choose disks with --disk, or restore a copy with --as NAME/,
-  correctCredentials: /set the directory with the correct credentials/,
 };
 
 /** The remedies that name no control of one particular form. */
 const GENERAL_REMEDIES = ["stopVm", "detachDisk", "leaveGroup", "createUser"] as const;
 
+function withRemedies(text: string, params: ReasonParams, names: readonly Remedy[], remedies: AdminCatalog["remedies"]): string {
+  let result = text;
+  // A form may have removed the last clause from `why` already.
+  for (const [key, reason] of Object.entries({ ...params, why: params.original ?? params.why ?? "" })) {
+    const name = REMEDY_BY_CODE[params[`${key}.code`] ?? ""];
+    const advice = reason.split("; ").slice(1).at(-1);
+    if (name && advice && names.includes(name)) result = result.replace(advice, remedies[name]);
+  }
+  for (const name of names) {
+    const pattern = REMEDY_PATTERNS[name];
+    if (pattern) result = result.replace(pattern, remedies[name]);
+  }
+  return result;
+}
+
 /** Replaces the commands for which the portal has a step, and keeps the others. */
 export function withPortalSteps(error: Error, { remedies }: AdminCatalog): Error {
   if (!(error instanceof ApiError)) return error;
-  const rewrite = (text: string) => GENERAL_REMEDIES.reduce((rest, name) => rest.replace(REMEDIES[name], remedies[name]), text);
+  const rewrite = (text: string) => withRemedies(text, error.problem.params ?? {}, GENERAL_REMEDIES, remedies);
   return new ApiError(rewriteProblem(error.problem, rewrite));
 }
 
 /** A command with the words that introduce it, up to the end of its clause. */
 const COMMAND = /[;,:]? *(?:\b(?:add one |or |then )?(?:run|see|use|try|with) )?`quorate [^`]*`[^;]*/g;
 
-export function withoutCli(text: string, { remedies, flags }: AdminCatalog): string {
-  const names = Object.keys(REMEDIES) as (keyof typeof REMEDIES)[];
+export function withoutCli(text: string, { remedies, flags }: AdminCatalog, params: ReasonParams = {}): string {
   const labels: Partial<Record<string, string>> = flags;
-  return names
-    .reduce((rest, name) => rest.replace(REMEDIES[name], remedies[name]), text)
+  return withRemedies(text, params, Object.keys(remedies) as Remedy[], remedies)
     .replace(COMMAND, "")
     .replaceAll("`", "")
     .replace(/(?<=^|[ (])--([a-z-]+)/g, (flag, name: string) => (labels[name] ? `“${labels[name]}”` : flag));
 }
 
-export const problemWithoutCli = (problem: Problem, texts: AdminCatalog) => rewriteProblem(problem, (text) => withoutCli(text, texts));
+export const problemWithoutCli = (problem: Problem, texts: AdminCatalog) =>
+  rewriteProblem(problem, (text) => withoutCli(text, texts, problem.params));
 
 function rewriteProblem({ detail, action, params = {}, ...problem }: Problem, rewrite: (text: string) => string): Problem {
   return {
