@@ -7,15 +7,6 @@ import { powerOffAndClose } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { Site } from "./site.ts";
 
-/** During a color transition, a contrast check or a screenshot would be wrong. */
-async function disableTransitions(page: Page): Promise<void> {
-  await page.addInitScript(() => {
-    const styles = new CSSStyleSheet();
-    styles.replaceSync("*, ::before, ::after { transition: none !important }");
-    document.adoptedStyleSheets = [styles];
-  });
-}
-
 export class Admin {
   readonly dialog: Locator;
 
@@ -32,14 +23,12 @@ export class Admin {
   static async start(...args: Parameters<typeof Site.create>): Promise<Admin> {
     const [site, browser] = await Promise.all([Site.create(...args), launch()]);
     const { page } = await visit(browser, { as: await rootOn(browser, site.first) });
-    await disableTransitions(page);
     return new Admin(site, browser, page);
   }
 
   /** Returns the same steps in another browser session, of this user. Its CLI commands still run as root. */
   async signInAs(user: string): Promise<Admin> {
     const { page } = await visit(this.browser);
-    await disableTransitions(page);
     await page.goto(`${this.site.first.url}/#signin=${this.cli(`user token ${user}`).trim()}`);
     await page.locator(".masthead").waitFor();
     return new Admin(this.site, this.browser, page, this.sheet, this.checked);

@@ -6,7 +6,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { axeViolations, button, clippedText, finishTransitions, launch, rootOn, scrollsHorizontally, visit } from "./browser.ts";
+import { axeViolations, button, clippedText, launch, rootOn, scrollsHorizontally, visit } from "./browser.ts";
 import { certify, CLIENT, Provider } from "./directories.ts";
 import { noKvm, powerOffAndClose, serialEcho, start } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
@@ -41,7 +41,6 @@ async function checkPage(page: Page, name: string): Promise<void> {
   for (const colorScheme of ["light", "dark"] as const) {
     await page.emulateMedia({ colorScheme });
     await page.waitForFunction((isDark) => document.documentElement.className.includes("dark") === isDark, colorScheme === "dark");
-    await finishTransitions(page);
     await sheet.take(page, `${name}, ${colorScheme}`);
   }
   assert.deepEqual([await axeViolations(page), await clippedText(page), await scrollsHorizontally(page)], [[], [], false], name);

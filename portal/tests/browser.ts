@@ -76,6 +76,12 @@ export async function visit(
   });
   context.setDefaultTimeout(WAIT_SECONDS * 1000);
   await context.addCookies(as);
+  // A transition is painted in software, frame by frame, and a contrast check during it would be wrong.
+  await context.addInitScript(() => {
+    const styles = new CSSStyleSheet();
+    styles.replaceSync("*, ::before, ::after { transition: none !important }");
+    document.adoptedStyleSheets = [styles];
+  });
   const page = await context.newPage();
   const messages: string[] = [];
   page.on("console", (message) => {
@@ -143,17 +149,5 @@ export function clippedText(page: Page): Promise<string[]> {
       return (isWide || isHigh) && isVisible(element);
     });
     return clipped.map((element) => element.innerText);
-  });
-}
-
-/** Ends the color transitions after a change of the theme, during which a screenshot or a contrast check would be wrong. */
-export async function finishTransitions(page: Page): Promise<void> {
-  await page.evaluate(() => {
-    // An inherited color starts the transition of a child only when that of its parent ends.
-    for (let depth = 0; depth < 32; depth++) {
-      const running = document.getAnimations().filter((it) => it instanceof CSSTransition);
-      if (running.length === 0) return;
-      for (const transition of running) transition.finish();
-    }
   });
 }

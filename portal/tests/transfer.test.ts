@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { after, before, test, type TestContext } from "node:test";
 import type { Browser, Page } from "playwright-core";
 import { crc32c } from "../src/transfer/crc32c.ts";
-import { axeViolations, button, type Cookies, finishTransitions, launch, rootOn, visit } from "./browser.ts";
+import { axeViolations, button, type Cookies, launch, rootOn, visit } from "./browser.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 
@@ -67,7 +67,6 @@ async function checkAppearance(page: Page, name: string): Promise<void> {
   for (const colorScheme of ["dark", "light"] as const) {
     await page.emulateMedia({ colorScheme });
     await page.waitForFunction((isDark) => document.documentElement.className.includes("dark") === isDark, colorScheme === "dark");
-    await finishTransitions(page);
     await sheet.take(page, `${name}, ${colorScheme}`);
   }
   assert.deepEqual(await axeViolations(page, "[role=dialog]"), []);
