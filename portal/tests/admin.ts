@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import type { Browser, Locator, Page } from "playwright-core";
 import { axeViolations, button, clippedText, launch, rootOn, scrollsHorizontally, visit } from "./browser.ts";
 import { powerOffAndClose } from "./guest.ts";
-import { Sheet } from "./sheet.ts";
+import { Sheet, TAKES_SCREENSHOTS } from "./sheet.ts";
 import { Site } from "./site.ts";
 
 export class Admin {
@@ -127,9 +127,11 @@ export class Admin {
   async inspectPage(name: string): Promise<void> {
     assert.deepEqual(await axeViolations(this.page), [], name);
     await this.sheet.take(this.page, name);
-    await this.setTheme("dark");
-    await this.sheet.take(this.page, `${name}, dark`);
-    await this.setTheme("light");
+    if (TAKES_SCREENSHOTS) {
+      await this.setTheme("dark");
+      await this.sheet.take(this.page, `${name}, dark`);
+      await this.setTheme("light");
+    }
     await this.page.setViewportSize({ width: 320, height: 640 });
     await this.sheet.take(this.page, `${name}, 320`);
     assert.equal(await scrollsHorizontally(this.page), false, name);
