@@ -20,7 +20,7 @@ let cookies: Cookies;
 
 before(async () => {
   site = await Site.create();
-  browser = await launch();
+  browser = await launch(site.first);
   site.first.quorate("vm", "create", "old", "--kernel", site.image("kernel"));
   cookies = await rootOn(browser, site.first);
 });

@@ -21,7 +21,8 @@ export class Admin {
   }
 
   static async start(...args: Parameters<typeof Site.create>): Promise<Admin> {
-    const [site, browser] = await Promise.all([Site.create(...args), launch()]);
+    const site = await Site.create(...args);
+    const browser = await launch(site.first);
     const { page } = await visit(browser, { as: await rootOn(browser, site.first) });
     return new Admin(site, browser, page);
   }

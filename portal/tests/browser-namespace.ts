@@ -5,8 +5,6 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
-import type { Browser } from "playwright-core";
-import { launch } from "./browser.ts";
 import { until } from "./site.ts";
 
 /** The address of this process's namespace on the link to the browser. */
@@ -14,8 +12,8 @@ export const HOST_ADDRESS = "203.0.113.1";
 /** An unused address on that link. */
 export const SPARE_ADDRESS = "203.0.113.3";
 
-/** The caller must have network and mount namespaces of its own. */
-export async function launchInNamespace(): Promise<Browser> {
+/** Returns the program that starts Chromium there. The caller must have network and mount namespaces of its own. */
+export async function createBrowserNamespace(): Promise<string> {
   const pin = fileURLToPath(new URL("browser.net", import.meta.url));
   const wrapper = `${pin}.sh`;
   const inside = (script: string) => execFileSync("nsenter", [`--net=${pin}`, "sh", "-ec", script], { encoding: "utf8" });
@@ -28,5 +26,5 @@ export async function launchInNamespace(): Promise<Browser> {
           ip address add 203.0.113.2/29 dev eth0; ip link set lo up; ip link set eth0 up`);
   await until("the browser's interface is up", () => assert.match(inside("ip link show eth0"), /state UP/));
   writeFileSync(wrapper, '#!/bin/sh\nexec nsenter --net="${0%.sh}" chromium "$@"\n', { mode: 0o755 });
-  return launch(wrapper);
+  return wrapper;
 }

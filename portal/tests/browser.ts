@@ -1,6 +1,7 @@
 // Launches Chromium, collects console errors (including content security policy violations), and checks layout and accessibility.
 
 import { execFileSync } from "node:child_process";
+import { createHash, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
@@ -42,8 +43,16 @@ const RULES = ["wcag2a", "wcag2aa", "wcag21aa", "wcag22aa"];
 
 const findChromium = () => execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
 
-export function launch(executablePath = findChromium()): Promise<Browser> {
-  return chromium.launch({ executablePath, args: FLAGS });
+/** Chromium caches no response with a certificate error, even an ignored one, so each page would download the bundle again. */
+function trustFlag({ dir }: Host): string {
+  const { publicKey } = new X509Certificate(readFileSync(`${dir}/data/identity/ca.pem`));
+  const spki = publicKey.export({ type: "spki", format: "der" });
+  return `--ignore-certificate-errors-spki-list=${createHash("sha256").update(spki).digest("base64")}`;
+}
+
+/** The browser trusts the CA of the site that `host` belongs to. */
+export function launch(host?: Host, executablePath = findChromium()): Promise<Browser> {
+  return chromium.launch({ executablePath, args: host ? [...FLAGS, trustFlag(host)] : FLAGS });
 }
 
 export interface Visitor {

@@ -27,7 +27,7 @@ type SignedIn = Awaited<ReturnType<Visitor["context"]["cookies"]>>;
 before(async () => {
   if (skip) return;
   site = await Site.create();
-  browser = await launch();
+  browser = await launch(site.first);
   const { first } = site;
   start(site, first, "말하는-서버", serialEcho(`${HOSTILE}\r\n${GREETING}\r\n$ `));
   start(site, first, "typewriter", typewriter());

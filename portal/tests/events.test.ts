@@ -32,7 +32,7 @@ test("an overlay status is a warning only if it has errors or unreachable hosts"
 test("a rejected start is a warning that the search, the VM's history and the overview show", async (context) => {
   const site = await Site.create();
   context.after(() => site.close());
-  const browser = await launch();
+  const browser = await launch(site.first);
   context.after(() => browser.close());
   for (const name of ["huge1", "huge2"]) {
     site.first.quorate("vm", "create", name, "--kernel", site.image("kernel"), "--memory", "4TiB");

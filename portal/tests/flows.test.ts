@@ -18,7 +18,7 @@ const sheet = new Sheet();
 
 before(async () => {
   site = await Site.create();
-  browser = await launch();
+  browser = await launch(site.first);
   root = await rootOn(browser, site.first);
   for (const name of ["web1", "data"]) {
     writeFileSync(site.image(`${name}.raw`), serialEcho(`${name} is here`));

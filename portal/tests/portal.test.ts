@@ -42,7 +42,7 @@ const sheet = new Sheet();
 
 before(async () => {
   site = await Site.create();
-  browser = await launch();
+  browser = await launch(site.first);
   const { first } = site;
   const kernel = site.image("kernel");
   first.quorate("vm", "create", "web1", "--kernel", kernel, "--disk", `id=root,path=${site.image(HOSTILE)}`);

@@ -22,7 +22,8 @@ let api: (method: string, path: string, body: object) => Promise<unknown>;
 const sheet = new Sheet();
 
 before(async () => {
-  [site, browser] = await Promise.all([Site.create(), launch()]);
+  site = await Site.create();
+  browser = await launch(site.first);
   cookies = await rootOn(browser, site.first);
   ({ page } = await visit(browser, { as: cookies }));
   // The guest starts now, so that its first samples exist by the time that a test needs them.

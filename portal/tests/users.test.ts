@@ -39,7 +39,7 @@ const setLdap = (name: string, url: string, more: string) =>
 
 before(async () => {
   site = await Site.create();
-  browser = await launch();
+  browser = await launch(site.first);
   certify(site.dir);
   servers = [await Slapd.start(site.dir, "ldap1"), await Slapd.start(site.dir, "ldap2")];
   provider = await Provider.start(site.dir);

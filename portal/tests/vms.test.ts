@@ -95,7 +95,8 @@ async function create(name: string, on = page): Promise<void> {
 }
 
 before(async () => {
-  [site, browser] = await Promise.all([Site.create([], { single: true }), launch()]);
+  site = await Site.create([], { single: true });
+  browser = await launch(site.first);
   for (const name of ["fast", "slow"]) {
     mkdirSync(site.image(name));
     quorate(`storage create ${name} --path ${site.image(name)}`);

@@ -11,8 +11,19 @@ import type { ApiAddress, FloatingIp, PortForward } from "../../src/networks/inb
 import type { MacPoolView, NetworkDetails, OverlayNetwork, PhysicalNetwork } from "../../src/networks/networks.ts";
 import type { SecurityGroupDetails } from "../../src/networks/security-groups.ts";
 import type { VmView } from "../../src/views.ts";
-import { axeViolations, button, clippedText, type Cookies, rootOn, scrollsHorizontally, visit, type Visitor, openTab } from "../browser.ts";
-import { HOST_ADDRESS, launchInNamespace } from "../browser-namespace.ts";
+import {
+  axeViolations,
+  button,
+  clippedText,
+  type Cookies,
+  launch,
+  rootOn,
+  scrollsHorizontally,
+  visit,
+  type Visitor,
+  openTab,
+} from "../browser.ts";
+import { HOST_ADDRESS, createBrowserNamespace } from "../browser-namespace.ts";
 import { Sheet } from "../sheet.ts";
 import { Site } from "../site.ts";
 import { bootFromFile, nameField } from "../vm-form.ts";
@@ -55,8 +66,9 @@ before(async () => {
   // The veth pair gives the bridge a carrier.
   const links = ["add br7 up type bridge", "add port7 up master br7 type veth peer name switch7", "set switch7 up"];
   for (const line of links) execFileSync("ip", ["link", ...line.split(" ")]);
-  browser = await launchInNamespace();
+  const executable = await createBrowserNamespace();
   site = await Site.create([], { single: true, ip: HOST_ADDRESS });
+  browser = await launch(site.first, executable);
   root = await rootOn(browser, site.first);
 });
 
