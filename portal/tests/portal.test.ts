@@ -81,13 +81,19 @@ test("the link of `quorate web` signs in, once", async () => {
   await late.context.close();
 });
 
+async function assertFits(page: Page, path: string, width: number): Promise<void> {
+  assert.equal(await scrollsHorizontally(page), false, `${path} scrolls sideways at ${width} px`);
+  assert.deepEqual(await clippedText(page), [], `${path} at ${width} px`);
+}
+
 for (const theme of ["light", "dark"] as const) {
-  test(`pages are accessible, ${theme}`, async () => {
+  test(`pages are accessible and fit the desktop width, ${theme}`, async () => {
     const { page, context, consoleErrors } = await visit(browser, { theme, as: cookies });
     for (const entry of PAGES) {
       await open(page, entry);
       await sheet.take(page, `${entry.path} ${theme}`);
       assert.deepEqual(await axeViolations(page), [], entry.path);
+      await assertFits(page, entry.path, 1280);
       assert.deepEqual(consoleErrors(), [], entry.path);
     }
     await context.close();
@@ -95,14 +101,15 @@ for (const theme of ["light", "dark"] as const) {
 }
 
 for (const language of ["en", "ko"] as const) {
-  test(`pages fit phone and desktop widths, ${language}`, async () => {
-    for (const width of [320, 1280]) {
+  // The tests above cover English at the desktop width.
+  const widths = language === "en" ? [320] : [320, 1280];
+  test(`pages fit ${widths.join(" and ")} px, ${language}`, async () => {
+    for (const width of widths) {
       const { page, context, consoleErrors } = await visit(browser, { language, width, as: cookies });
       for (const entry of PAGES) {
         await open(page, entry, language);
-        if (width === 320 || language === "ko") await sheet.take(page, `${entry.path} ${language} ${width}`);
-        assert.equal(await scrollsHorizontally(page), false, `${entry.path} scrolls sideways at ${width} px`);
-        assert.deepEqual(await clippedText(page), [], `${entry.path} at ${width} px`);
+        await sheet.take(page, `${entry.path} ${language} ${width}`);
+        await assertFits(page, entry.path, width);
         assert.deepEqual(consoleErrors(), [], entry.path);
       }
       await context.close();
