@@ -182,13 +182,14 @@ export const WAIT_SECONDS = 120;
 /** Polls until `check` does not throw. */
 export async function until<T>(what: string, check: () => T | Promise<T>): Promise<T> {
   const deadline = Date.now() + WAIT_SECONDS * 1000;
-  for (;;) {
+  // Most checks start a CLI process, which competes with the work that they wait for.
+  for (let delayMs = 100; ; delayMs = Math.min(delayMs * 1.2, 500)) {
     try {
       return await check();
     } catch (error) {
       if (Date.now() > deadline) throw new Error(`timed out after ${WAIT_SECONDS} s waiting until: ${what}`, { cause: error });
     }
-    await new Promise((done) => setTimeout(done, 100));
+    await new Promise((done) => setTimeout(done, delayMs));
   }
 }
 
