@@ -3,6 +3,8 @@
 use std::fs;
 use std::net::TcpListener;
 
+use serde_json::json;
+
 use crate::site::{TestDir, until};
 
 #[test]
@@ -139,4 +141,15 @@ fn a_mistyped_name_gets_a_suggestion() {
     host.ok("user create alice --password-file password");
     let warnings = host.warnings("user set alcie --password-file password");
     assert!(warnings.contains("did not exist; if you meant alice"), "{warnings}");
+}
+
+#[test]
+fn the_api_names_the_vm_of_a_missing_snapshot() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("vm create web --kernel ~/images/missing");
+    let expected = "snapshot old does not exist; see `quorate snapshot list web`";
+    let problem = host.problem("POST", "/v1/vms/web/snapshots/old/restore", &json!({}));
+    assert_eq!(json!([problem["status"], problem["detail"]]), json!([404, expected]));
+    host.rejects("vm clone web copy --snapshot old", expected);
 }

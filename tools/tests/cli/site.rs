@@ -252,6 +252,17 @@ impl Host {
         until("the host has caught up", || run(&mut curl).is_ok());
     }
 
+    /// The problem with which the API rejects a request.
+    #[track_caller]
+    pub fn problem(&self, method: &str, path: &str, body: &Value) -> Value {
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "-X", method, "--json", &body.to_string(), "--unix-socket"]).arg(self.socket());
+        let response = run(curl.arg(format!("http://hostd{path}"))).unwrap();
+        let problem: Value = serde_json::from_str(&response).unwrap();
+        assert!(problem["detail"].is_string(), "{method} {path}: {problem}");
+        problem
+    }
+
     /// Detaches and removes a domain.
     #[track_caller]
     pub fn release_domain(&self, domain: &str) {

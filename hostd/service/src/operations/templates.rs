@@ -38,7 +38,7 @@ async fn original(writer: &Writer, from: &OriginalBody) -> Result<CloneSource, P
         OriginalBody::Template(name) => template(writer, name).await.map(CloneSource::Template),
         OriginalBody::Snapshot { vm, snapshot } => {
             let vm = writer.vm(vm).await?;
-            Ok(CloneSource::Snapshot(vm, writer.named(|state| find::snapshot(state, vm, snapshot)).await?))
+            Ok(CloneSource::Snapshot(vm, writer.snapshot(vm, snapshot).await?))
         }
     }
 }

@@ -4,7 +4,6 @@ use hostd_api::read::Item;
 use hostd_api::storage::{SnapshotCreate, SnapshotRestore, VmSnapshots};
 use hostd_api::write::WriteResponse;
 use statemachine::storage::{Consistency, Snapshot, SnapshotSchedule};
-use tools::client::ClientError;
 
 use super::Context;
 use super::job::{self, confirm, finish};
@@ -13,26 +12,6 @@ use crate::exit::Failure;
 use crate::output;
 
 pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
-    let vm = match &command {
-        SnapshotCommand::Restore(RestoreArgs { vm, .. })
-        | SnapshotCommand::Preview(RestoreArgs { vm, .. })
-        | SnapshotCommand::Delete { vm, .. }
-        | SnapshotCommand::Commit { vm }
-        | SnapshotCommand::Undo { vm } => vm.clone(),
-        _ => return execute(context, command).await,
-    };
-    let mut result = execute(context, command).await;
-    // The rejection for a missing snapshot does not know the VM, so its hint has a placeholder.
-    if let Err(Failure::Client(ClientError::Problem(problem))) = &mut result
-        && problem.code() == "not-found"
-        && problem.param("noun") == Some("Snapshot")
-    {
-        problem.detail = problem.detail.replace("snapshot list VM`", &format!("snapshot list {vm}`"));
-    }
-    result
-}
-
-async fn execute(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
     match command {
         SnapshotCommand::List { vm } => {
             output::show(context.format, &output::SnapshotList::from(list(context, &vm).await?))
