@@ -153,3 +153,20 @@ fn the_api_names_the_vm_of_a_missing_snapshot() {
     assert_eq!(json!([problem["status"], problem["detail"]]), json!([404, expected]));
     host.rejects("vm clone web copy --snapshot old", expected);
 }
+
+#[test]
+fn the_api_names_the_device_that_has_a_plugged_id() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("vm create web --size 1MiB --firmware bios --nic id=lan,bridge=br0");
+    for (ids, expected) in [
+        (["wan", "lan"], "VM web already has a NIC with the ID lan"),
+        (["wan", "root"], "VM web already has a disk with the ID root"),
+        (["wan", "wan"], "wan is listed twice"),
+    ] {
+        let nics = ids.map(|id| json!({"id": id, "bridge": "br1"}));
+        let problem = host.problem("PATCH", "/v1/vms/web", &json!({"plug": {"nics": nics}}));
+        assert_eq!(problem["status"], 422, "{problem}");
+        assert!(problem["detail"].as_str().unwrap().contains(expected), "{problem}");
+    }
+}

@@ -6,14 +6,19 @@ use hostd_api::host::HostPatch;
 use hostd_api::inventory::ClusterBody;
 use hostd_api::problem::Code;
 use hostd_api::update::{ClusterUpdate, HostUpdate, VmUpdate};
+use hostd_api::vm::VmPatch;
 use hostd_api::write::WriteResponse;
 use statemachine::command::{AtomicPart, Command, HostChange};
+use statemachine::state::Vm;
 
 use super::{Writer, image_check, vms};
+
+const PARTLY_APPLIED: &str = "; other changes of this request were applied";
 
 pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<WriteResponse, Problem> {
     let vm = writer.vm(name).await?;
     let (mut parts, mut paths) = (Vec::new(), Vec::new());
+    let plugged = update.definition.as_ref().map(plugged_ids).unwrap_or_default();
     if let Some(mut patch) = update.definition {
         let mut disks = patch.spec.as_ref().and_then(|spec| spec.disks.clone()).unwrap_or_default();
         paths.extend(patch.spec.iter().flat_map(vms::paths_of));
@@ -33,7 +38,32 @@ pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<WriteRe
     if let Some(cluster) = update.cluster {
         parts.push(AtomicPart::VmCluster { vm, cluster: writer.cluster(&cluster).await? });
     }
-    writer.hiding_disks(paths, write(writer, parts)).await
+    let result = writer.hiding_disks(paths, write(writer, parts)).await;
+    result.map_err(|problem| match writer.host.member.fold().state.vms.get(&vm) {
+        Some(known) => with_plug_advice(problem, known, &plugged),
+        None => problem,
+    })
+}
+
+/// The IDs of the devices that `patch` adds, unless it may also free those IDs.
+fn plugged_ids(patch: &VmPatch) -> Vec<String> {
+    let Some(plug) = patch.plug.as_ref().filter(|_| patch.spec.is_none()) else { return Vec::new() };
+    let ids = plug.disks.iter().map(|disk| &disk.id).chain(plug.nics.iter().map(|nic| &nic.id));
+    ids.filter(|id| !patch.unplug.contains(id)).cloned().collect()
+}
+
+/// The state machine validates the combined device list, so it reports an existing ID as listed twice.
+fn with_plug_advice(mut problem: Problem, vm: &Vm, plugged: &[String]) -> Problem {
+    if matches!(problem.param("why.code"), Some("disk-listed-twice" | "nic-listed-twice" | "device-name-duplicate"))
+        && !problem.detail.ends_with(PARTLY_APPLIED)
+        && let Some(id) = plugged.iter().find(|id| vm.spec.has_device(id))
+    {
+        let name = &vm.name;
+        let kind = if vm.spec.disks.iter().any(|disk| disk.id == *id) { "disk" } else { "NIC" };
+        problem.detail = format!("cannot add {id}: VM {name} already has a {kind} with the ID {id}");
+        problem.action = Some(format!("choose another ID, or first remove it with `quorate vm hotunplug {name} {id}`"));
+    }
+    problem
 }
 
 pub async fn host(writer: &Writer, name: &str, update: HostUpdate) -> Result<WriteResponse, Problem> {
@@ -84,7 +114,7 @@ async fn write(writer: &Writer, mut parts: Vec<AtomicPart>) -> Result<WriteRespo
         parts.pop().ok_or_else(|| Problem::new(Code::BadRequest, "the request body specifies nothing to change"))?;
     let after = |applied: usize, mut problem: Problem| {
         if applied > 0 {
-            problem.detail += "; other changes of this request were applied";
+            problem.detail += PARTLY_APPLIED;
         }
         problem
     };

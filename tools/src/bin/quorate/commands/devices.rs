@@ -19,17 +19,7 @@ pub async fn plug(context: &Context, vm: &str, plug: PlugBody, wait: Wait) -> Re
         plug.disks.iter().map(|disk| disk.id.clone()).chain(plug.nics.iter().map(|nic| nic.id.clone())).collect();
     let added = VmSpecBody { disks: Some(plug.disks.clone()), nics: Some(plug.nics.clone()), ..VmSpecBody::default() };
     let patch = VmPatch { plug: Some(plug), ..VmPatch::default() };
-    let mut result = context.client.vm_change(vm, &patch).await;
-    // hostd validates the combined device list, so it reports an existing ID as listed twice.
-    if let Err(ClientError::Problem(problem)) = &mut result
-        && problem.status == 422
-        && let Ok(current) = context.client.vm(vm, None).await
-        && let Some(id) = ids.iter().find(|id| current.item.spec.has_device(id))
-    {
-        let kind = if current.item.spec.disks.iter().any(|disk| disk.id == *id) { "disk" } else { "NIC" };
-        problem.detail = format!("cannot add {id}: VM {vm} already has a {kind} with the ID {id}");
-        problem.action = Some(format!("choose another ID, or first remove it with `quorate vm hotunplug {vm} {id}`"));
-    }
+    let result = context.client.vm_change(vm, &patch).await;
     let response = device_notes::annotate(context, &added, result.map_err(Failure::from)).await?;
     super::start_blockers::warn_of_paths(context, vm, &added).await;
     let names = ids.join(", ");
