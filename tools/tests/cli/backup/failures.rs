@@ -140,6 +140,12 @@ fn a_restore_with_a_taken_mac_address_names_an_option_that_works() {
     until("the VM is deleted", || host.names("vm").is_empty());
     create("second");
     host.rejects("backup restore first", "in use by VM second; change that VM's NIC, or restore with --as NAME");
+    let listed = host.json("backup list first");
+    let [repository, id] = ["repository", "id"].map(|field| listed["items"][0][field].as_str().unwrap());
+    let path = format!("/v1/repositories/{repository}/backups/{id}/restore");
+    let problem = host.problem("POST", &path, &serde_json::json!({}));
+    assert_eq!(problem["type"], "urn:quorate:problem:mac-in-use");
+    assert!(problem["detail"].as_str().unwrap().contains("change that VM's NIC"), "{problem}");
     host.when_idle("backup restore first --as third");
     assert_eq!(host.names("vm"), ["second", "third"]);
 }

@@ -236,7 +236,20 @@ pub async fn restore_with(
             None => command,
         }
     };
-    Ok(RestoreResponse { write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?, warnings })
+    let write = writer.write_on_domain(body.storage.as_deref(), on_domain).await.map_err(with_restore_advice)?;
+    Ok(RestoreResponse { write, warnings })
+}
+
+/// The general advice is to choose another MAC address, for which a restore has no option.
+fn with_restore_advice(mut problem: Problem) -> Problem {
+    if problem.code() == "mac-in-use"
+        && let (Some(mac), Some(holder)) = (problem.params.get("mac"), problem.params.get("holder"))
+    {
+        problem.detail = format!(
+            "MAC address {mac} of the backup is in use by VM {holder}; change that VM's NIC, or restore with --as NAME"
+        );
+    }
+    problem
 }
 
 pub async fn resume(writer: &Writer, vm: &str) -> Result<WriteResponse, Problem> {

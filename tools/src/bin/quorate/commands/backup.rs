@@ -12,7 +12,6 @@ use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::write::WriteResponse;
 use statemachine::Seq;
 use statemachine::backup::BackupTiming;
-use tools::client::ClientError;
 
 use super::job::{self, JobSummary, confirm};
 use super::{Context, backup_choice, repository};
@@ -184,8 +183,7 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     let body = BackupRestore { mode, name: Some(name.clone()), cluster, storage, networks, disks: disk, live };
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
     let request = super::tpm::CopyBody { body: &body, keep_tpm };
-    let RestoreResponse { write, warnings } =
-        context.client.post(&path, &request).await.map_err(with_restore_advice)?;
+    let RestoreResponse { write, warnings } = context.client.post(&path, &request).await?;
     if body.mode == RestoreMode::Copy && !keep_tpm {
         super::tpm::warn_of_keys(context, &name, write.seq).await;
     }
@@ -197,19 +195,6 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     let state = if live { "it no longer depends on the repository" } else { "it is stopped" };
     job::finish(context, &write, follow, &printable(&format!("VM {name} restored from backup {id} of {at}; {state}")))
         .await
-}
-
-/// The general advice is to choose another MAC address, for which a restore has no option.
-fn with_restore_advice(mut error: ClientError) -> ClientError {
-    if let ClientError::Problem(problem) = &mut error
-        && problem.code() == "mac-in-use"
-        && let (Some(mac), Some(holder)) = (problem.params.get("mac"), problem.params.get("holder"))
-    {
-        problem.detail = format!(
-            "MAC address {mac} of the backup is in use by VM {holder}; change that VM's NIC, or restore with --as NAME"
-        );
-    }
-    error
 }
 
 async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(), Failure> {
