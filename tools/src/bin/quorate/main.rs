@@ -28,10 +28,9 @@ use args::Format;
 use exit::Failure;
 
 fn main() -> ExitCode {
-    let (mut root, typed) = (syntax::command(), Vec::from_iter(std::env::args_os()));
-    let (cli, matches) = match syntax::parse(&mut root, &typed) {
+    let (cli, matches) = match parse(&Vec::from_iter(std::env::args_os())) {
         Ok(parsed) => parsed,
-        Err(error) => return report_usage(&root, &error, &typed),
+        Err(code) => return code,
     };
     // Scripts find columns by position, so a pipe gets all of them.
     let is_wide = matches.get_raw("output").into_iter().flatten().any(|format| format == "wide");
@@ -50,6 +49,14 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(format),
     }
+}
+
+fn parse(typed: &[OsString]) -> Result<(args::Cli, clap::ArgMatches), ExitCode> {
+    if let Some(parsed) = syntax::parse_plain(typed) {
+        return Ok(parsed);
+    }
+    let mut root = syntax::command();
+    syntax::parse(&mut root, typed).map_err(|error| report_usage(&root, &error, typed))
 }
 
 /// Prints a usage error, or the help or version, which are plain text in every output format.

@@ -37,3 +37,14 @@ pub fn parse(root: &mut clap::Command, typed: &[OsString]) -> Result<(Cli, ArgMa
     }
     Ok((Cli::from_arg_matches(&matches)?, matches))
 }
+
+/// Like [`parse`], without the time to build the whole tree. `None` for a line that needs it: one with an error, a
+/// request for help, a shortcut or a moved command.
+pub fn parse_plain(typed: &[OsString]) -> Option<(Cli, ArgMatches)> {
+    let root = tree::partial(typed);
+    let is_plain = shortcuts::expand(&root, typed) == typed
+        && shortcuts::list_without_name(&line::CommandLine::new(&root, typed)).is_none()
+        && tree::as_defined(&root, typed).is_none();
+    let matches = is_plain.then(|| root.try_get_matches_from(typed))?.ok()?;
+    Some((Cli::from_arg_matches(&matches).ok()?, matches))
+}

@@ -6,14 +6,28 @@ use clap::Command;
 use clap::error::ErrorKind;
 
 use super::completion::{Candidates, candidates};
-use super::{command, parse, shortcuts};
+use super::{command, parse, parse_plain, shortcuts};
 
 fn words(line: &str) -> Vec<OsString> {
     ["quorate"].into_iter().chain(line.split_whitespace()).map(OsString::from).collect()
 }
 
 fn meaning(root: &mut Command, line: &str) -> String {
-    format!("{:?}", parse(root, &words(line)).unwrap_or_else(|error| panic!("{line}: {error}")).0)
+    let meaning = format!("{:?}", parse(root, &words(line)).unwrap_or_else(|error| panic!("{line}: {error}")).0);
+    if let Some((cli, _)) = parse_plain(&words(line)) {
+        assert_eq!(format!("{cli:?}"), meaning, "{line}");
+    }
+    meaning
+}
+
+#[test]
+fn only_a_plain_line_is_parsed_without_the_whole_tree() {
+    for line in ["-o json status", "vms ls", "vm stop a --force --wait --timeout 5", "vm set a --ha on"] {
+        assert!(parse_plain(&words(line)).is_some(), "{line}");
+    }
+    for line in ["vm set a --initrd none", "site fencing arm", "vm get", "vm list --wrong", "vm -h", "--version"] {
+        assert!(parse_plain(&words(line)).is_none(), "{line}");
+    }
 }
 
 /// The recorded lines combine options that conflict. clap reads up to `--help`, and checks conflicts only later.

@@ -25,6 +25,15 @@ const MOVED: [(&str, &str, &str); 10] = [
 ];
 
 pub fn command() -> Command {
+    build(&|_| true)
+}
+
+/// A tree that is complete only for the commands whose names or aliases are among `words`.
+pub fn partial(words: &[OsString]) -> Command {
+    build(&|name| words.iter().any(|word| word == name))
+}
+
+fn build(is_needed: &dyn Fn(&str) -> bool) -> Command {
     let mut root = Cli::command();
     for (defined, noun, name) in MOVED {
         let copy = root.find_subcommand_mut(defined).map(|original| {
@@ -37,7 +46,7 @@ pub fn command() -> Command {
             *parent = std::mem::take(parent).subcommands(copy.map(|copy| copy.display_order(order)));
         }
     }
-    with_conventions(root, "")
+    with_conventions(root, "", is_needed)
 }
 
 /// The line of a moved command, with the name that `args` defines.
@@ -51,11 +60,14 @@ pub fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> 
     command.get_subcommands().filter(|child| !child.is_hide_set() && child.get_name() != "help")
 }
 
-fn with_conventions(command: Command, path: &str) -> Command {
+fn with_conventions(command: Command, path: &str, is_needed: &dyn Fn(&str) -> bool) -> Command {
     let command = waiting::add_options(command.mut_args(with_boolean_syntax), path).mut_args(waiting::with_seconds);
     aliases::add(command, path).mut_subcommands(|child| {
+        if !is_needed(child.get_name()) && !child.get_all_aliases().any(is_needed) {
+            return child;
+        }
         let path = format!("{path} {}", child.get_name());
-        with_conventions(child, path.trim_start())
+        with_conventions(child, path.trim_start(), is_needed)
     })
 }
 
