@@ -368,7 +368,7 @@ impl Stage {
                 bail!("{what}: timed out after {:.0} s{why}", limit.as_secs_f64());
             }
             // A poll that only reads a witness file is cheap, and its caller may have to react quickly.
-            let delay = clock::poll_delay(begun.elapsed()).min(POLL_INTERVAL.max(2 * polled.elapsed()));
+            let delay = clock::poll_delay(begun.elapsed()).min(2 * polled.elapsed()).max(POLL_INTERVAL);
             tokio::time::sleep(delay).await;
         }
     }
