@@ -155,8 +155,7 @@ const SHORT_TIMERS: [(&str, u32); 3] = [("heartbeat_ms", 200), ("election_min_ms
 impl Scenario {
     /// Whether the duration of an election is part of a result.
     fn needs_short_timers(self) -> bool {
-        use Scenario::{Failover, HostLoss, Lease, Minority, Poweroff, Restart, Storm};
-        matches!(self, Failover | HostLoss | Lease | Minority | Poweroff | Restart | Storm)
+        matches!(self, Scenario::Failover | Scenario::HostLoss)
     }
 
     fn hosts(self) -> u8 {

@@ -27,8 +27,10 @@ use crate::{clock, lifecycle, machine};
 const VOTERS: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A host boots in 15 to 20 s on two cores; a boot that takes longer than this has been stopped by the emulator.
-const BOOT_TIMEOUT_S: u64 = 90;
+/// A Debian host can take two minutes beside others. A boot that takes this long has been stopped by the emulator.
+const BOOT_TIMEOUT_S: u64 = 240;
+/// For hostd to start, and for hosts to see each other.
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
 /// All hosts at once; three that run Debian take 130 to 200 s on two cores.
 const FIRST_BOOT_TIMEOUT_S: u64 = 480;
 /// Three emulated hosts that install the package at once can take over 90 s on two cores.
@@ -376,7 +378,7 @@ impl Stage {
     /// Waits until hostd responds on this host.
     pub async fn wait_for_hostd(&self, host: HostId) -> Result<()> {
         let what = format!("hostd on {host} responds");
-        self.until(&what, Duration::from_secs(60), async || self.query(host, &["status"]).await.map(Some)).await?;
+        self.until(&what, READY_TIMEOUT, async || self.query(host, &["status"]).await.map(Some)).await?;
         Ok(())
     }
 
@@ -458,7 +460,7 @@ impl Stage {
 
     pub async fn voters_reach(&self, voters: usize) -> Result<()> {
         let what = format!("{voters} hosts vote");
-        self.until(&what, Duration::from_secs(60), async || {
+        self.until(&what, READY_TIMEOUT, async || {
             let status = self.query(HostId(1), &["status"]).await?;
             Ok((status["member"]["voters"].as_array().map_or(0, Vec::len) == voters).then_some(()))
         })
@@ -467,7 +469,7 @@ impl Stage {
 
     /// Waits until the leader sees all hosts as up.
     pub async fn hosts_are_up(&self) -> Result<()> {
-        self.until("all hosts are up", Duration::from_secs(60), async || {
+        self.until("all hosts are up", READY_TIMEOUT, async || {
             let listed = self.query(HostId(1), &["host", "list"]).await?;
             let hosts = listed["items"].as_array().context("`host list` lists nothing")?;
             Ok(hosts.iter().all(|host| host["status"] == "Up").then_some(()))
