@@ -72,7 +72,8 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let (mut silent, mut restarts, mut stops, mut done) = (Vec::new(), 0, 0, 0);
     while done < runs {
         let victim = VICTIMS[done as usize % VICTIMS.len()];
-        let moment = MOMENTS[done as usize / VICTIMS.len() % MOMENTS.len()];
+        // The two lengths are coprime, so twelve runs cover all pairs.
+        let moment = MOMENTS[done as usize % MOMENTS.len()];
         match inject_fault(stage, &guest, victim, moment).await {
             Ok(outcome) => {
                 done += 1;
