@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::guest::{BOOT_LIMIT, Guest};
+use super::install::transfer;
 use super::installer;
 use super::stage::Stage;
 use super::table::Table;
@@ -15,7 +16,6 @@ use crate::image::root_disk::Kind;
 use crate::image::{self, Images};
 use crate::state::HostId;
 
-const TRANSFER_DISK: &str = "shared";
 const HOST: HostId = HostId(1);
 const IMAGES: &str = "/var/lib/quorate/images";
 const HOST_CHECK_TIMEOUT_S: u64 = 180;
@@ -150,15 +150,6 @@ fn pack_ova(directory: &Path, file: &str, descriptor: &str) -> Result<()> {
     image::run(Command::new("bash").args(["-ec", &script]).current_dir(directory)).map(drop)
 }
 
-/// The guest agent would take minutes to transfer an image. The host drops its cache when it closes the disk.
-async fn transfer(stage: &Stage, source: &Path, target: &str) -> Result<()> {
-    stage.fill_shared_disk(TRANSFER_DISK, source)?;
-    let bytes = source.metadata().with_context(|| format!("read the size of {}", source.display()))?.len();
-    let blocks = bytes.div_ceil(1 << 20);
-    let copy = format!("dd if=/dev/disk/by-id/virtio-{TRANSFER_DISK} of={target} bs=1M count={blocks}");
-    stage.sh(HOST, &format!("{copy} && truncate -s {bytes} {target}")).await.map(drop)
-}
-
 /// Imports a definition, converts `disk` as instructed, boots the VM and checks the identity that the guest sees.
 /// Returns its userland console line.
 async fn import(
@@ -174,7 +165,7 @@ async fn import(
         true => pack_ova(old, file, text)?,
         false => std::fs::write(old.join(file), text).context("write a definition")?,
     }
-    transfer(stage, &old.join(file), &format!("/tmp/{file}")).await?;
+    transfer(stage, [HOST], &old.join(file), &format!("/tmp/{file}")).await?;
     // A mapping that the file does not need is rejected.
     let networks = ["virbr0", "vmbr0"].into_iter().filter(|network| text.contains(network));
     let bridges = networks.map(|network| format!("--bridge {network}=br0")).collect::<Vec<_>>().join(" ");
@@ -191,7 +182,7 @@ async fn import(
         let old_host =
             format!("pvesm() {{ echo {}; }}\n{}", disk.display(), line.replace(target, &made.display().to_string()));
         image::run(Command::new("bash").args(["-ec", &old_host]).current_dir(old))?;
-        transfer(stage, &made, target).await?;
+        transfer(stage, [HOST], &made, target).await?;
     }
     let guest = Guest::defined(stage, HOST, vm).await?;
     let since_ns = stage.now_ns();

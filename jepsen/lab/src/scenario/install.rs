@@ -71,7 +71,7 @@ async fn copy_package(stage: &Stage, extra: Extra) -> Result<String> {
     Ok(there)
 }
 
-/// Copies a file to Debian hosts through a shared disk, because their agents would take minutes.
+/// Copies a file to hosts through a shared disk, because their agents would take minutes.
 pub async fn transfer(
     stage: &Stage,
     hosts: impl IntoIterator<Item = HostId>,
