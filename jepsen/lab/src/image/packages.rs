@@ -208,7 +208,11 @@ fn unpack(dir: &LabDir, packages: &[String], root: &Path, on_progress: &mut dyn 
     }
     std::fs::create_dir_all(files.join("etc")).context("create etc in the tree of files")?;
     std::fs::write(files.join(LIST), list).with_context(|| format!("write {LIST} in the tree of files"))?;
-    std::fs::rename(&files, root).with_context(|| format!("move files to {}", root.display()))
+    match std::fs::rename(&files, root) {
+        // Another process has unpacked the same packages meanwhile.
+        Err(_) if root.join(LIST).exists() => Ok(()),
+        result => result.with_context(|| format!("move files to {}", root.display())),
+    }
 }
 
 /// Runs a command and returns its stdout. On failure, its stderr becomes the error.
