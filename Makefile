@@ -147,7 +147,8 @@ bench: ## Disks, NICs and migration beside their peers, without KVM; ARGS=--help
 	$(SUDO) target/release/vmm-bench $(ARGS)
 
 storage-model: setup ## Random storage commands against a content model, for SEEDS (0..100) but at most MINUTES
-	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long -E 'test(/^storage::model::/)'
+	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long \
+		-E "test(/^storage::model::/) and $$(.config/test-filter)"
 
 block-model: setup ## Random disk requests against a byte array, for SEEDS (0..100) but at most MINUTES
 	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long --no-capture \
@@ -171,9 +172,10 @@ fuzz-check: fuzz-lock
 
 cargo-fuzz:
 	$(SETUP) build fuzz
-	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz
+	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked --debug cargo-fuzz
 
 fuzz: cargo-fuzz fuzz-lock ## Every fuzz target for SECONDS (60)
+	RUSTC_BOOTSTRAP=1 RUSTFLAGS= cargo fuzz build --fuzz-dir jepsen/fuzz
 	for target in $$(cargo fuzz list --fuzz-dir jepsen/fuzz); do \
 		RUSTC_BOOTSTRAP=1 RUSTFLAGS= cargo fuzz run --fuzz-dir jepsen/fuzz $$target -- -max_total_time=$(SECONDS) -print_final_stats=1 || exit 1; \
 	done
