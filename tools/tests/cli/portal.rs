@@ -17,5 +17,5 @@ fn portal_browser_tests_pass() {
         println!("{line}");
     }
     println!("{}", String::from_utf8_lossy(&tested.stderr));
-    assert!(tested.status.success(), "the portal tests failed; see the screenshots in target/portal-sheet.png");
+    assert!(tested.status.success(), "the portal tests failed; QUORATE_TEST_SCREENSHOTS=1 saves screenshots");
 }
