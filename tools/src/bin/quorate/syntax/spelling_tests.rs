@@ -100,7 +100,7 @@ fn a_guess_works_or_its_error_names_the_command() {
     let (mut root, mut failures) = (command(), Vec::new());
     for row in include_str!("guesses.txt").lines().filter(|row| !row.is_empty() && !row.starts_with('#')) {
         let (guess, expected) = row.split_once(" => ").or_else(|| row.split_once(" !! ")).unwrap();
-        match parse(&mut root, &words(guess)) {
+        match parse_plain(&words(guess)).map_or_else(|| parse(&mut root, &words(guess)), Ok) {
             Ok((cli, _)) if row.contains(" => ") && format!("{cli:?}") == meaning(&mut root, expected) => {}
             Ok((cli, _)) => failures.push(format!("{row}\n{:?}", cli.command)),
             Err(error) if row.contains(" !! ") && error.use_stderr() && error.to_string().contains(expected) => {}
