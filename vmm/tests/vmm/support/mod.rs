@@ -24,10 +24,12 @@ use vmm_control::open::{Access, open_files};
 use vmm_control::{Call, DiskConfig, ExitReport, Message, Notice, Reply, Request, Status};
 
 /// Timeout for every wait. It only ends a hung test and measures nothing.
-pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+fn test_timeout() -> Duration {
+    Duration::from_secs(if std::env::var_os("QUORATE_TEST_EMULATED").is_some() { 600 } else { 60 })
+}
 
 pub fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + TEST_TIMEOUT;
+    let until = Instant::now() + test_timeout();
     loop {
         if let Some(found) = probe() {
             return found;
@@ -136,7 +138,7 @@ impl TestVm {
 
     pub fn client(&self) -> TestClient {
         let stream = wait_for("the control socket", || UnixStream::connect(self.path("control")).ok());
-        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        stream.set_read_timeout(Some(test_timeout())).unwrap();
         TestClient { reader: BufReader::new(stream), next_id: 1, notices: Vec::new() }
     }
 }
