@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::image::Images;
 use crate::nbd::{OWN_DISK, SHARED};
 use crate::paths::LabDir;
+use crate::process::ProcessId;
 use crate::state::{Accelerator, HostId, LabConfig, System};
 
 pub const EMULATOR: &str = "qemu-system-x86_64";
@@ -139,7 +140,7 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
 /// Disables hardening and self-tests that take a fifth of an emulated host's CPU time. Keeps the Debian LSMs that can
 /// affect hostd or the VMM.
 const FASTER_EMULATION: &str = " mitigations=off init_on_alloc=0 randomize_kstack_offset=off cryptomgr.notests norandmaps \
-                                audit=0 lsm=landlock,lockdown,yama,apparmor";
+                                no_timer_check audit=0 lsm=landlock,lockdown,yama,apparmor";
 
 /// Uses the TSC clock source, because the clock must keep running while the emulator is stopped, as on bare metal.
 fn kernel_command_line(host: HostId, system: System, accelerator: Accelerator) -> String {
@@ -159,6 +160,18 @@ fn credentials(host: HostId) -> [String; 2] {
     let network = format!("[Match]\nName=en*\n[Network]\nAddress={}/24\n", host.address());
     [("system.hostname", host.to_string()), ("network.network.10-lab", network)]
         .map(|(name, value)| format!("{name}={}", BASE64.encode(value)))
+}
+
+/// How late an emulated host's timers may fire. Each interrupt of a nested guest empties the emulator's TLB, so merging
+/// four ticks into one saves a sixth of the CPU time of a guest's boot, and a third of that of an idle host.
+const TIMER_SLACK_NS: u64 = 16_000_000;
+
+/// QEMU sets its own slack when it starts, so this must come later. Comparisons with QEMU keep exact timers.
+pub fn coalesce_timers(config: &LabConfig, qemu: ProcessId) -> std::io::Result<()> {
+    if config.accelerator == Accelerator::Kvm || config.system == System::SmallWithQemu {
+        return Ok(());
+    }
+    std::fs::write(format!("/proc/{}/timerslack_ns", qemu.pid), TIMER_SLACK_NS.to_string())
 }
 
 /// Whether the most recent emulator exited with a QEMU assertion failure.

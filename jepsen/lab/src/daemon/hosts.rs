@@ -244,6 +244,9 @@ impl Hosts {
             }
             let open = state.power == Power::On && qmp::frontend_is_open(&socket, "agent").await.unwrap_or(false);
             if open && host.agent.is_responsive(Duration::from_secs(2)).await {
+                if let Some(Err(error)) = state.qemu.map(|qemu| machine::coalesce_timers(&self.state().config, qemu)) {
+                    tracing::warn!(host = %id, %error, "cannot set the emulator's timer slack, so it runs more slowly");
+                }
                 let text = format!("{id} responds after {:.1} s", start.elapsed().as_secs_f64());
                 let _ = progress.try_send(Reply::Progress { text });
                 return Ok(());
