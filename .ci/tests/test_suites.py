@@ -96,6 +96,12 @@ class Runner(unittest.TestCase):
         self.suites("run")
         self.assertEqual((self.root / "target/ran").read_text(), "abbab")
 
+    def test_concurrent_runs_keep_each_others_results(self):
+        self.table(a=".ci/suites run b", b="printf b >>target/ran")
+        self.assertEqual(self.suites("run", "a")[0], 0)
+        self.assertIn("2 passed", self.suites("run")[1])
+        self.assertEqual((self.root / "target/ran").read_text(), "b")
+
     def test_a_skipped_suite_has_a_reason_and_is_no_pass(self):
         self.table(a="echo skipped: no history; exit 77", b="false", more="needs = ['with_kvm']")
         code, output = self.suites("run")

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::kernel;
-use super::packages::{program, run};
+use super::packages::{move_into_cache, program, run};
 use crate::nbd::OWN_DISK_BYTES;
 use crate::paths::LabDir;
 use crate::state::System;
@@ -86,7 +86,7 @@ fn make(dir: &LabDir, packages: &str, home: &Path) -> Result<()> {
     let disk = files.join("disk");
     std::fs::File::create(&disk).and_then(|file| file.set_len(OWN_DISK_BYTES)).context("create a host's disk")?;
     run(Command::new(program("mke2fs")?).args(["-q", "-t", "ext4", "-L", "root", "-d"]).arg(&root).arg(&disk))?;
-    std::fs::rename(&files, home).with_context(|| format!("move a host's files to {}", home.display()))
+    move_into_cache(&files, home)
 }
 
 fn newest(directory: &Path, prefix: &str) -> Result<PathBuf> {

@@ -208,10 +208,14 @@ fn unpack(dir: &LabDir, packages: &[String], root: &Path, on_progress: &mut dyn 
     }
     std::fs::create_dir_all(files.join("etc")).context("create etc in the tree of files")?;
     std::fs::write(files.join(LIST), list).with_context(|| format!("write {LIST} in the tree of files"))?;
-    match std::fs::rename(&files, root) {
-        // Another process has unpacked the same packages meanwhile.
-        Err(_) if root.join(LIST).exists() => Ok(()),
-        result => result.with_context(|| format!("move files to {}", root.display())),
+    move_into_cache(&files, root)
+}
+
+/// Succeeds also if another lab has cached the same directory meanwhile.
+pub(super) fn move_into_cache(files: &Path, cached: &Path) -> Result<()> {
+    match std::fs::rename(files, cached) {
+        Err(error) if error.kind() == std::io::ErrorKind::DirectoryNotEmpty => Ok(()),
+        result => result.with_context(|| format!("move files to {}", cached.display())),
     }
 }
 
