@@ -4,7 +4,7 @@ import { execFileSync } from "node:child_process";
 import { createHash, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
-import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
+import { type Browser, type BrowserContext, chromium, type Page, type Response } from "playwright-core";
 import { type Host, WAIT_SECONDS } from "./site.ts";
 
 const DISABLED_FEATURES = [
@@ -96,10 +96,20 @@ export async function visit(
   page.on("console", (message) => {
     // The overview requests the storage trend, and most test sites run no data warehouse.
     if (message.location().url.includes("/v1/reports/storage") && message.text().includes("status of 409")) return;
-    if (["error", "warning"].includes(message.type())) messages.push(message.text());
+    if (["error", "warning"].includes(message.type())) messages.push(`${message.text()} at ${message.location().url}`);
   });
+  // A form sends a dry run after a pause in typing, and on a slow machine that pause can come between two fields.
+  const rejectedDryRuns: Response[] = [];
+  page.on("response", (response) => {
+    if (response.status() === 422 && response.request().postData()?.includes('"dry_run":true')) rejectedDryRuns.push(response);
+  });
+  const isUnexpected = (message: string): boolean => {
+    const index = rejectedDryRuns.findIndex((it) => message.includes("status of 422") && message.endsWith(it.url()));
+    if (index >= 0) rejectedDryRuns.splice(index, 1);
+    return index < 0;
+  };
   page.on("pageerror", (error) => messages.push(error.message));
-  return { context, page, consoleErrors: () => messages.splice(0) };
+  return { context, page, consoleErrors: () => messages.splice(0).filter(isUnexpected) };
 }
 
 export const linkOf = (host: Host) => /https:\S+#signin=\S+/.exec(host.quorate("web"))?.[0] ?? "";

@@ -195,6 +195,7 @@ test("a user with per-VM roles sees only those VMs as roles are granted and revo
   await button(page, "Add disk").hover();
   await page.getByText("It needs the role admin on the cluster").waitFor();
   await button(page, "Edit").click();
+  await Promise.all([page.waitForResponse((it) => it.status() === 422), fillMemory(page, "3", "MiB")]);
   await fillMemory(page, "3", "GiB");
   await button(page, "Save").click();
   await page.getByText("3 GiB").waitFor();
