@@ -81,6 +81,13 @@ test("the link of `quorate web` signs in, once", async () => {
   await late.context.close();
 });
 
+test("a browser may cache the portal's files, but no response of the API", async () => {
+  const { context } = await visit(browser, { as: cookies });
+  const caching = async (path: string) => (await context.request.get(site.first.url + path)).headers()["cache-control"];
+  assert.deepEqual(await Promise.all(["/", "/v1/vms/web1", "/v1/vms/none"].map(caching)), ["no-cache", "no-store", "no-store"]);
+  await context.close();
+});
+
 async function assertFits(page: Page, path: string, width: number): Promise<void> {
   assert.equal(await scrollsHorizontally(page), false, `${path} scrolls sideways at ${width} px`);
   assert.deepEqual(await clippedText(page), [], `${path} at ${width} px`);

@@ -87,6 +87,7 @@ use std::time::Instant;
 use axum::Router;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::HeaderValue;
+use axum::http::header::CACHE_CONTROL;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
@@ -253,6 +254,8 @@ async fn account(State(api): State<Api>, request: Request, next: Next) -> Respon
     let started = Instant::now();
     let (method, route) = (request.method().clone(), request.extensions().get::<MatchedPath>().cloned());
     let mut response = next.run(request).await;
+    // A browser would keep user data, keys and disk contents in its cache after the session has ended.
+    response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     let Some(host) = api.process.host() else { return response };
     let member = &host.member;
     response.headers_mut().insert(APPLIED_SEQ_HEADER, HeaderValue::from(member.fold().head.seq.0));
