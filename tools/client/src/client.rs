@@ -47,6 +47,9 @@ impl Client {
         if servers.is_empty() || servers.len() < urls.len() {
             return Err(Error::InvalidArgument("a server URL is missing or invalid; use https://HOST:PORT".into()));
         }
+        if let Some(url) = servers.iter().find(|url| url.path().trim_end_matches('/').ends_with("/v1")) {
+            return Err(Error::InvalidArgument(format!("the server URL {url} includes the API's path; remove /v1")));
+        }
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca_pem).map_while(Result::ok));
         if roots.is_empty() {
@@ -86,6 +89,16 @@ impl Client {
             .map_err(|_| Error::InvalidArgument("the token has a control character; pass only the token".into()))?;
         value.set_sensitive(true);
         Ok(Client { authorization: Some(value), ..self })
+    }
+
+    /// Creates objects in this project, and lists only its objects. A member of one project needs no selection.
+    #[must_use]
+    pub fn with_project(self, name: &str) -> Client {
+        let mut servers = self.servers.to_vec();
+        for server in &mut servers {
+            server.query_pairs_mut().clear().append_pair("project", name);
+        }
+        Client { servers: servers.into(), ..self }
     }
 
     /// How long a request is retried, and a stream reconnects, after its first failure. The default is 60 s.

@@ -12,7 +12,7 @@ pub enum Error {
     #[error("the server returned HTTP status {0} without problem details; check the URL and any proxy")]
     Status(u16),
     /// A write may or may not have been committed.
-    #[error("the connection to hostd failed; check the address, the CA and that hostd is running")]
+    #[error("{}; check the address, the CA and that hostd is running", describe_transport(.0.as_ref()))]
     Transport(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the response does not match the API's schema; check that the host is not older than this client")]
     Decode(#[from] DecodeError),
@@ -23,6 +23,14 @@ pub enum Error {
     InvalidArgument(String),
     #[error("the event stream ended within its snapshot; discard the received state and open a new stream")]
     SnapshotInterrupted,
+}
+
+/// Many programs print an error without its sources, and only the last of those names the cause.
+fn describe_transport(error: &(dyn std::error::Error + 'static)) -> String {
+    let url = error.downcast_ref().and_then(reqwest::Error::url).filter(|url| url.scheme() == "https");
+    let server = url.map_or_else(|| "hostd".to_owned(), |url| url.origin().ascii_serialization());
+    let cause = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
+    format!("the connection to {server} failed: {cause}")
 }
 
 impl Error {

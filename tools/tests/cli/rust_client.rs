@@ -71,6 +71,37 @@ fn a_program_creates_a_vm_and_follows_events_on_both_transports() {
 }
 
 #[test]
+fn a_client_creates_and_lists_in_its_project() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("project create shop --cluster Default");
+    host.ok("project create lab --cluster Default");
+    host.ok("vm create other --kernel ~/images/missing");
+    let client = Client::unix(host.socket()).unwrap().with_project("lab").with_project("shop");
+    Runtime::new().unwrap().block_on(async {
+        let disk = DiskBody::new("root", dir.path("images/web").display().to_string());
+        let spec = VmSpecBody::new().machine("q-bios-2").disks(vec![disk]);
+        client.vms_create(&VmCreate::new("web", spec)).send().await.unwrap();
+        let listed = client.vms_list().search("status=down").send().await.unwrap();
+        assert_eq!(Vec::from_iter(listed.items.into_iter().map(|vm| vm.name)), ["web"]);
+    });
+    assert_eq!(host.json("--project shop vm list")["items"][0]["name"], "web");
+}
+
+#[test]
+fn connection_errors_name_the_server_and_the_cause() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    let ca = std::fs::read(dir.path("n1/data/identity/ca.pem")).unwrap();
+    let error = Client::https(&[&format!("{}/v1/", https_url(&host))], &ca).unwrap_err().to_string();
+    assert!(error.ends_with("remove /v1"), "{error}");
+    let down = format!("https://127.0.0.1:{}", reserve_port());
+    let request = Client::https(&[&down], &ca).unwrap().vms_list();
+    let error = Runtime::new().unwrap().block_on(request.send()).unwrap_err().to_string();
+    assert!(error.contains(&format!("{down} failed: Connection refused")), "{error}");
+}
+
+#[test]
 fn responses_and_events_round_trip_without_unknown_values() {
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
     let dir = TestDir::new();
