@@ -17,6 +17,7 @@ pub const AGENT_INITRD: &str = "/usr/share/quorate/images/guest-agent-initrd.gz"
 pub const COMMAND_LINE: &str = "console=ttyS0 quiet mitigations=off cryptomgr.notests";
 /// A boot from disk takes two minutes on two idle cores, and over five beside a compiler.
 pub const BOOT_LIMIT: Duration = Duration::from_secs(600);
+const CONSOLE_TRIES: u32 = 4;
 
 /// Time for the VMM to release its boot-only memory, which it does after hostd's first metrics request.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -161,10 +162,19 @@ impl Guest {
         let script = format!(
             "rm -f /tmp/console-output; (sleep 1; printf '%s\\n' 'sh echo {mark} begins'{typed} 'sh echo {mark} ends') \
              | timeout 80 quorate vm console {} >/tmp/console-output 2>&1 & \
-             for i in $(seq 75); do grep -q '^{mark} ends' /tmp/console-output && break; sleep 1; done; kill $!; wait; \
+             for i in $(seq 75); do grep -qE '^({mark} ends|quorate: )' /tmp/console-output && break; sleep 1; done; \
+             kill $!; wait; head -n 1 /tmp/console-output | grep '^quorate: ' && exit 1; \
              sed -n '/^{mark} begins/,/^{mark} ends/p' /tmp/console-output | grep -v '^{mark} '; true",
             self.name
         );
+        // A starved host can miss the timeout of a connection from its peer. Nothing was typed then.
+        for _ in 1..CONSOLE_TRIES {
+            let done = stage.run(host, &["/bin/sh", "-c", &script]).await?;
+            if done.code == 0 {
+                return Ok(done.stdout);
+            }
+            print!("  {}", done.stdout);
+        }
         stage.sh(host, &script).await
     }
 
