@@ -87,7 +87,9 @@ export class Admin {
   async submit(): Promise<void> {
     await this.checkDialog(false);
     await this.submitButton.click();
-    await this.dialog.waitFor({ state: "detached" });
+    await this.dialog.waitFor({ state: "detached" }).catch(async (cause: unknown) => {
+      throw new Error(`the dialog stays open: ${await this.dialog.innerText()}`, { cause });
+    });
   }
 
   async dismiss(name: "Cancel" | "Done"): Promise<void> {
