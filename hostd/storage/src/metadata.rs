@@ -243,11 +243,12 @@ fn write(store: &Store, head: Head, description: &Description, leases: &Leases) 
     if head.number == 0 {
         store::create_directory(&directory)?;
     }
-    let (part, published) =
-        (directory.join(format!("{:08x}.part", head.number)), directory.join(format!("{:08x}", head.number)));
+    let published = directory.join(format!("{:08x}", head.number));
+    // An import takes the next generation, in which the former site may have left an unfinished record.
+    let part = published.with_extension(format!("{}.part", head.site));
     let written = store::create_file(&part)
         .and_then(|mut file| file.write_all(&record).and_then(|()| file.sync_all()).at("write", &part));
-    // Only this owner uses the name, so an existing link comes from a request whose response was lost.
+    // An existing link comes from a request whose response was lost, or from another site, which `guarded` detects.
     let linked = written.and_then(|()| {
         ignore_kind(ErrorKind::AlreadyExists, fs::hard_link(&part, &published).at("publish", &published))
     });
@@ -322,6 +323,23 @@ mod tests {
             assert_eq!(read(&store).unwrap(), Some(record(2, 0)));
             assert_eq!(leases_after(&store, Position::default()).unwrap().unwrap().1, leases(2));
         }
+    }
+
+    #[test]
+    fn a_claim_succeeds_after_the_former_site_crashed_while_writing_that_generation() {
+        let dir = tempfile::tempdir().unwrap();
+        let [store, _] = stores(dir.path());
+        put(publish, &store, 1, 0).unwrap();
+        let (theirs, description) = record(2, 0);
+        let directory = generation_dir(&store.root().unwrap(), theirs);
+        fs::create_dir(&directory).unwrap();
+        for name in ["00000000.part".to_owned(), format!("00000000.{}.part", theirs.site)] {
+            fs::write(directory.join(name), MAGIC).unwrap();
+        }
+        let ours = Head { site: SiteId(uuid::Uuid::from_u128(7)), ..theirs };
+        claim(&store, ours, &description).unwrap();
+        assert!(matches!(put(publish, &store, 2, 0), Err(Error::Stale)));
+        assert_eq!(read(&store).unwrap(), Some((ours, description)));
     }
 
     /// The fixture is a domain with a VM, its snapshot and a template. Never change it: existing domains have this
