@@ -71,12 +71,12 @@ pub enum AuthError {
     NotRoot { uid: u32 },
     #[error(
         "authentication required; send an API token as `Authorization: Bearer TOKEN` (create one with `quorate token \
-         create`)"
+         create --purpose admin`)"
     )]
     Unnamed,
     #[error("the Authorization header contains no bearer token; send `Authorization: Bearer TOKEN`")]
     NotBearer,
-    #[error("invalid API token: {why}; create a new one with `quorate token create`")]
+    #[error("invalid API token: {why}; create a new one with `quorate token create --purpose admin`")]
     Token { why: &'static str },
     #[error(transparent)]
     TokenText(#[from] TokenTextError),
