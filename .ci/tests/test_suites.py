@@ -20,7 +20,7 @@ SUITES = parse((ROOT / ".ci/suites.toml").read_text())
 
 class Table(unittest.TestCase):
     def test_every_lab_scenario_and_part_runs_somewhere(self):
-        listed = {word for it in SUITES if "lab/run-scenario" in it.command for word in it.command.split()}
+        listed = {word for it in SUITES if "lab/run-scenario" in it.command for word in re.split("[ ,]", it.command)}
         listed.update(re.findall(r'run_scenario\("(.*)"\)', (ROOT / "jepsen/lab/tests/lab/scenarios.rs").read_text()))
         for arguments in (["?"], ["demo", "--parts", "?"]):
             command = [ROOT / "target/debug/lab", "show", *arguments]
