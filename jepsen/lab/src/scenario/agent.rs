@@ -31,6 +31,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let script = format!("quorate events --entity vm/{} --from oldest | grep VmObservedGuest", guest.id);
     let events = stage.sh(HostId(3), &script).await?;
     println!("  {}", events.trim());
+    ensure!(events.lines().count() == 1, "the guest's facts took more than one event");
     table.row("events needed", events.lines().count().to_string(), "1");
 
     stage.log_step("query the agent through another host");
@@ -41,13 +42,14 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let failed = stage.try_quorate(via, &["guest", "exec", &guest.name, "--", "/bin/false"]).await?;
     ensure!(failed.code == 1, "expected exit code 1, got {}", failed.code);
     stage.quorate(via, &["guest", "set-time", &guest.name]).await?;
-    table.row("programs run in the guest", "2", "");
 
     stage.log_step("kill hostd; it reconnects to the agent without a new event");
     stage.sh(runner, "kill -9 $(cat /run/service/hostd/pid)").await?;
     let begun = Instant::now();
     wait_for_agent(stage, via, &guest, "up").await?;
     table.seconds("hostd killed -> agent responds", begun.elapsed().as_secs_f64());
+    let after_restart = stage.sh(runner, &script).await?;
+    ensure!(after_restart.lines().count() == 1, "hostd reported the same facts again: {after_restart}");
 
     stage.log_step("reboot the guest");
     let since_ns = stage.now_ns();
