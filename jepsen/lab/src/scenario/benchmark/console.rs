@@ -14,7 +14,8 @@ use super::wire;
 
 /// The time of a line is known this well.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-const TIMEOUT: Duration = Duration::from_secs(120);
+/// A nested guest needs minutes to boot on two vCPUs.
+const TIMEOUT: Duration = Duration::from_secs(400);
 
 /// Typed as two words, so that only the answer is one.
 const TYPED_END: &str = "all-''done";

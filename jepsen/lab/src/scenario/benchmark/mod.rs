@@ -27,7 +27,7 @@ use peer::Peer;
 
 const HOST: HostId = HostId(1);
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-const VCPUS: [u32; 2] = [1, 2];
+const MAX_VCPUS: u32 = 2;
 /// A turn takes half a minute on a quiet machine, and several beside other work.
 const TURN_LIMIT: Duration = Duration::from_secs(900);
 /// Each poll runs a program on the host, which disturbs the measurement.
@@ -57,8 +57,9 @@ pub async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
 
 /// Rotates the order each round, so that varying machine load favors no program.
 async fn take_turns(stage: &Stage, rounds: u32, turns: &mut Vec<Turn>, broken: &mut FailedTurns) -> Result<()> {
+    let host_cpus: u32 = stage.sh(HOST, "nproc").await?.trim().parse().context("read the host's number of CPUs")?;
     for round in 0..rounds {
-        for vcpus in VCPUS {
+        for vcpus in 1..=MAX_VCPUS.min(host_cpus) {
             let mut order = Peer::ALL;
             order.rotate_left(round as usize % Peer::ALL.len());
             for peer in order {
