@@ -33,7 +33,8 @@ use crate::storage::{READ_BY_ALL, apart};
 
 /// Approximate size limit of the imported items in one command.
 const ITEMS_PER_COMMAND_BYTES: usize = 64 << 10;
-const REMOVAL_TRIES: u32 = 6;
+/// Storage work often delays the leader too, so a step outlasts an election.
+const STEP_TRIES: u32 = 6;
 /// A domain that does not respond in this time is activated unchecked, and its probes report it.
 const ACTIVATION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -55,10 +56,17 @@ impl Writer {
         self.domain(name).await.map(Some)
     }
 
-    /// Proposes one command of a multi-step request. Steps depend on the storage contents and differ on a retry, so
-    /// they have no idempotency key.
+    /// Proposes one command of a multi-step request. Steps depend on the storage contents, so a client cannot replay
+    /// them. Each is retried here instead, with an idempotency key of its own.
     async fn step(&self, command: StorageCommand) -> Result<WriteResponse, Problem> {
-        self.propose(None, command.into()).await.map(WriteResponse::from)
+        let (key, mut tries_left) = (uuid::Uuid::new_v4().to_string(), STEP_TRIES);
+        loop {
+            tries_left -= 1;
+            match self.propose(Some(key.clone()), command.clone().into()).await {
+                Err(problem) if problem.is_transient() && tries_left > 0 => {}
+                result => return result.map(WriteResponse::from),
+            }
+        }
     }
 
     async fn encrypt_password(
@@ -149,24 +157,13 @@ async fn establish(
             Ok::<(), Problem>(())
         };
         let populated = populated.await;
-        if populated.is_err() && remove_unfinished(&writer, domain).await {
+        if populated.is_err() && writer.step(StorageCommand::DomainRemove { domain, force: false }).await.is_ok() {
             writer.host.storage.volumes.dismiss(domain);
             writer.disconnect(&body.place, Access::Use).await;
         }
         populated.map(|()| response)
     };
     tokio::spawn(all).await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?
-}
-
-/// Storage that has just failed often delays the leader too, so this outlasts an election.
-async fn remove_unfinished(writer: &Writer, domain: DomainId) -> bool {
-    for _ in 0..REMOVAL_TRIES {
-        match writer.step(StorageCommand::DomainRemove { domain, force: false }).await {
-            Err(problem) if problem.is_transient() => {}
-            result => return result.is_ok(),
-        }
-    }
-    false
 }
 
 pub async fn add(writer: Writer, body: DomainAdd) -> Result<WriteResponse, Problem> {
