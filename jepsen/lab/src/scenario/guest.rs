@@ -114,8 +114,12 @@ impl Guest {
             .context("`vm show` has no memory size")?;
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
-            let beyond_mib = beyond_ram(&stage.sh(host, &mine).await?, ram_mib)?.pss_mib();
+            let smaps = stage.sh(host, &mine).await?;
+            let beyond_mib = beyond_ram(&smaps, ram_mib)?.pss_mib();
             if beyond_mib <= MAX_OVERHEAD_MIB || Instant::now() > deadline {
+                // The hosts are gone when someone looks for the cause of an excess.
+                let saved = stage.dir.logs().join(format!("{}.smaps", self.name));
+                std::fs::write(&saved, smaps).with_context(|| format!("write {}", saved.display()))?;
                 stage.record_vmm_overhead(beyond_mib);
                 return Ok(beyond_mib);
             }
