@@ -98,17 +98,18 @@ async fn a_puller_becomes_a_voter_and_loses_nothing() {
     let outside = site.join().await;
     until_it_pulls(&site, outside).await;
     accept_many(&site, "pulled", 10).await;
-    site.agree().await;
-    let pulled = site.node(outside).fold().head;
-    let installed = site.node(outside).metrics().disk.snapshots_installed;
     let leader = site.leader().await;
     let gone = site.nodes().map(|node| node.host()).find(|host| *host != leader && *host != outside).unwrap();
     site.accept(root(Command::HostMaintenance { host: gone })).await;
     site.accept(root(Command::HostRemove { host: gone })).await;
     site.stop(gone).await;
     site.forget(gone);
+    // The leader's next snapshot may include the removal, so the host must have pulled that too.
+    site.agree().await;
+    let pulled = site.node(outside).fold().head;
+    let installed = site.node(outside).metrics().disk.snapshots_installed;
     site.until("the host that pulled votes", async || {
-        let _ = site.node(leader).reconcile_membership().await;
+        let _ = site.node(site.leader().await).reconcile_membership().await;
         assert!(site.node(outside).fold().head.seq >= pulled.seq, "the applied seq never decreases");
         site.node(outside).status().voters.contains(&outside)
     })
