@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 
 const SCREEN_KIB: u64 = 16 << 10;
-/// The VMM's maximum memory overhead.
+/// The maximum memory overhead of an idle VMM.
 pub const MAX_OVERHEAD_MIB: f64 = 5.0;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

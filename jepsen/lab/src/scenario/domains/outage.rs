@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 
 use super::{SERVER, prepare, script};
 use crate::control::LinkChange;
+use crate::scenario::guest::Guest;
 use crate::scenario::stage::Stage;
 use crate::scenario::table::Table;
 use crate::state::HostId;
@@ -46,6 +47,11 @@ pub async fn run(stage: &Stage) -> Result<()> {
     }
     table.print();
     ensure!(failures == 0, "the outage reset a host or ended a guest");
+    // The memory limit is for an idle VMM, and these guests never stop writing.
+    for (name, .., host) in GUESTS {
+        stage.quorate(host, &["vm", "pause", name]).await?;
+        Guest::defined(stage, host, name).await?.measure_vmm_overhead(stage, host).await?;
+    }
     Ok(())
 }
 
