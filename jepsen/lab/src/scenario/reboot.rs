@@ -52,6 +52,8 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, tab
         let initrd = if fate == ExpectedOutcome::StartsHereAgain { OWN_INITRD } else { INITRD };
         let mut words = vec!["vm", "create", name, "--vcpus", "1", "--memory", "128MiB", "--kernel", KERNEL];
         words.extend(["--initrd", initrd, "--cmdline", &command_line, "--no-nics"]);
+        // Emulated hosts copy about 1 MiB/s, which is too slow for the default limits.
+        words.extend(["--migrate-downtime", "3s", "--migrate-timeout", "3000s"]);
         if fate == ExpectedOutcome::StartsElsewhere {
             words.extend(["--migrate-automatically", "false"]);
         }
