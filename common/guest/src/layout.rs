@@ -20,7 +20,7 @@ pub(crate) enum Layout {
     /// Level 8.
     Third(Box<FirmwareSpec>),
     /// The last layout: every later field is a tagged one (ADR 0031).
-    Tagged(Box<FirmwareSpec>, VmFields),
+    Tagged(Box<FirmwareSpec>, Box<VmFields>),
 }
 
 /// `q-direct-1` without NICs.
@@ -219,7 +219,7 @@ impl Layout {
     pub(crate) fn of(spec: &VmSpec) -> Layout {
         let fields = VmFields::of(spec);
         if !fields.is_empty() {
-            return Layout::Tagged(Box::new(FirmwareSpec::of(Level3Spec::of(spec.clone()), spec)), fields);
+            return Layout::Tagged(Box::new(FirmwareSpec::of(Level3Spec::of(spec.clone()), spec)), Box::new(fields));
         }
         if let Some(first) = Level1Spec::of(spec).filter(|first| VmSpec::from(first) == *spec) {
             return Layout::First(first);

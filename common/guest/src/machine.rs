@@ -23,6 +23,12 @@ pub enum MachineType {
     /// The UEFI counterpart of `q-bios-2`.
     #[serde(rename = "q-uefi-2")]
     QUefi2,
+    /// Like `q-bios-2`, with vCPU and memory hot plug, host devices and the clipboard.
+    #[serde(rename = "q-bios-3")]
+    QBios3,
+    /// The UEFI counterpart of `q-bios-3`.
+    #[serde(rename = "q-uefi-3")]
+    QUefi3,
 }
 
 impl MachineType {
@@ -30,6 +36,8 @@ impl MachineType {
     pub const FIRMWARE_LEVEL: u32 = 8;
     /// The feature level that a site needs for `q-bios-2` and `q-uefi-2`.
     pub const VERSION_2_LEVEL: u32 = 12;
+    /// The feature level that a site needs for `q-bios-3` and `q-uefi-3`.
+    pub const VERSION_3_LEVEL: u32 = 13;
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -38,6 +46,8 @@ impl MachineType {
             MachineType::QUefi1 => "q-uefi-1",
             MachineType::QBios2 => "q-bios-2",
             MachineType::QUefi2 => "q-uefi-2",
+            MachineType::QBios3 => "q-bios-3",
+            MachineType::QUefi3 => "q-uefi-3",
         }
     }
 
@@ -48,23 +58,38 @@ impl MachineType {
 
     /// Whether the firmware stores UEFI variables, such as the boot order.
     pub fn has_variables(self) -> bool {
-        matches!(self, MachineType::QUefi1 | MachineType::QUefi2)
+        matches!(self, MachineType::QUefi1 | MachineType::QUefi2 | MachineType::QUefi3)
     }
 
     pub fn is_bios(self) -> bool {
-        matches!(self, MachineType::QBios1 | MachineType::QBios2)
+        matches!(self, MachineType::QBios1 | MachineType::QBios2 | MachineType::QBios3)
     }
 
+    /// Also true for version 3, which only adds to the hardware of version 2.
     pub fn is_version_2(self) -> bool {
-        matches!(self, MachineType::QBios2 | MachineType::QUefi2)
+        matches!(self, MachineType::QBios2 | MachineType::QUefi2) || self.is_version_3()
+    }
+
+    pub fn is_version_3(self) -> bool {
+        matches!(self, MachineType::QBios3 | MachineType::QUefi3)
+    }
+
+    /// The newest type with the same firmware that a site at this feature level supports.
+    pub fn newest_at(self, feature_level: u32) -> MachineType {
+        let versions = match self {
+            MachineType::QDirect1 => return self,
+            _ if self.is_bios() => [MachineType::QBios3, MachineType::QBios2, MachineType::QBios1],
+            _ => [MachineType::QUefi3, MachineType::QUefi2, MachineType::QUefi1],
+        };
+        versions.into_iter().find(|version| version.feature_level() <= feature_level).unwrap_or(versions[2])
     }
 
     /// The version 2 type with the same firmware. Direct kernel boot has none.
     pub fn version_2(self) -> Option<MachineType> {
         match self {
             MachineType::QDirect1 => None,
-            MachineType::QBios1 | MachineType::QBios2 => Some(MachineType::QBios2),
-            MachineType::QUefi1 | MachineType::QUefi2 => Some(MachineType::QUefi2),
+            MachineType::QBios1 | MachineType::QBios2 | MachineType::QBios3 => Some(MachineType::QBios2),
+            MachineType::QUefi1 | MachineType::QUefi2 | MachineType::QUefi3 => Some(MachineType::QUefi2),
         }
     }
 
@@ -98,6 +123,7 @@ impl MachineType {
             MachineType::QDirect1 => 1,
             MachineType::QBios1 | MachineType::QUefi1 => Self::FIRMWARE_LEVEL,
             MachineType::QBios2 | MachineType::QUefi2 => Self::VERSION_2_LEVEL,
+            MachineType::QBios3 | MachineType::QUefi3 => Self::VERSION_3_LEVEL,
         }
     }
 }

@@ -6,8 +6,8 @@ use utoipa::ToSchema;
 use crate::layout::Layout;
 use crate::tagged::tagged_fields;
 use crate::{
-    Cpu, CpuPolicy, Disk, FirstBoot, MachineType, MemoryPages, MigrationPolicy, Nic, OnPanic, OnWatchdog, OsKind,
-    ReleaseClass, Smbios, Volume, is_default,
+    Cpu, CpuPolicy, Disk, FirstBoot, HostDeviceRequest, HotplugResources, MachineType, MemoryPages, MigrationPolicy,
+    Nic, OnPanic, OnWatchdog, OsKind, ReleaseClass, Smbios, Volume, is_default,
 };
 
 /// The definition of a VM. It is copied into the permit when the VM starts. The default is empty and not valid for a
@@ -93,6 +93,24 @@ pub struct VmSpec {
     /// and omitted from JSON: the guest has no NUMA topology.
     #[serde(default, skip_serializing_if = "is_default")]
     pub numa_nodes: u32,
+    /// The number of vCPUs to which the running guest can grow. 0, and omitted from JSON: the default.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub max_vcpus: u32,
+    /// The memory size to which the running guest can grow. 0, and omitted from JSON: the default.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub max_memory_mib: u64,
+    /// The part of `vcpus` and `memory_mib` that was added since the start. Never set in a definition.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hotplugged: HotplugResources,
+    /// PCI functions and mediated devices of the host. Omitted from JSON if there are none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub pci_devices: Vec<HostDeviceRequest>,
+    /// USB devices of the host. Omitted from JSON if there are none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub usb_devices: Vec<HostDeviceRequest>,
+    /// Shares the clipboard between the guest and its graphical console. Omitted from JSON if false.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub clipboard: bool,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) test_flag: bool,
@@ -113,6 +131,12 @@ tagged_fields! {
     3 => guaranteed_memory_mib: u64, level 12;
     4 => cpu_policy: CpuPolicy, level 12;
     5 => numa_nodes: u32, level 12;
+    6 => max_vcpus: u32, level 13;
+    7 => max_memory_mib: u64, level 13;
+    8 => hotplugged: HotplugResources, level 13;
+    9 => pci_devices: Vec<HostDeviceRequest>, level 13;
+    10 => usb_devices: Vec<HostDeviceRequest>, level 13;
+    11 => clipboard: bool, level 13;
     #[cfg(test)] 200 => test_flag: bool, level 104;
     #[cfg(test)] 201 => test_text: String, level 103;
 }

@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 use statemachine::command::{Level8Change, MachineChange, VmSpecChange};
 use statemachine::state::{
-    BackingImage, BlockSize, Cpu, CpuPolicy, Discard, Disk, DiskBus, DiskFormat, FirstBoot, MachineType, MemoryPages,
-    MigrationPolicy, Nic, OnError, OnPanic, OnWatchdog, OsKind, RateLimit, ReleaseClass, Smbios, VmFields, VmSpec,
+    BackingImage, BlockSize, Cpu, CpuPolicy, Discard, Disk, DiskBus, DiskFormat, FirstBoot, HostDeviceRequest,
+    MachineType, MemoryPages, MigrationPolicy, Nic, OnError, OnPanic, OnWatchdog, OsKind, RateLimit, ReleaseClass,
+    Smbios, VmFields, VmSpec,
 };
 use utoipa::ToSchema;
 
@@ -95,6 +96,21 @@ pub struct VmSpecBody {
     /// each on one host node. 0 (default): the guest has no NUMA topology.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub numa_nodes: Option<u32>,
+    /// The number of vCPUs to which the running guest can grow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_vcpus: Option<u32>,
+    /// The memory size to which the running guest can grow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_memory_mib: Option<u64>,
+    /// PCI functions and mediated devices of the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pci_devices: Option<Vec<HostDeviceRequest>>,
+    /// USB devices of the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usb_devices: Option<Vec<HostDeviceRequest>>,
+    /// Shares the clipboard between the guest and its graphical console.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clipboard: Option<bool>,
     /// Backing of guest memory: `any` (default), or huge pages reserved on the host, `2MiB` or `1GiB`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "any")]
@@ -312,6 +328,12 @@ impl From<VmSpecBody> for VmSpecChange {
                 guaranteed_memory_mib: body.guaranteed_memory_mib,
                 cpu_policy: body.cpu_policy,
                 numa_nodes: body.numa_nodes,
+                max_vcpus: body.max_vcpus,
+                max_memory_mib: body.max_memory_mib,
+                pci_devices: body.pci_devices,
+                usb_devices: body.usb_devices,
+                clipboard: body.clipboard,
+                hotplugged: None,
             },
             ..VmSpecChange::default()
         }

@@ -163,7 +163,7 @@ impl From<MachineType> for MachineChange {
             MachineType::QDirect1 => MachineChange::QDirect1,
             MachineType::QBios1 => MachineChange::QBios1,
             MachineType::QUefi1 => MachineChange::QUefi1,
-            MachineType::QBios2 | MachineType::QUefi2 => {
+            MachineType::QBios2 | MachineType::QUefi2 | MachineType::QBios3 | MachineType::QUefi3 => {
                 MachineChange::Later(Box::new(Level8Change { machine: Some(machine), ..Level8Change::default() }))
             }
         }

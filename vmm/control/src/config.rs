@@ -16,6 +16,7 @@ use uuid::Uuid;
 use crate::cpu::{CpuConfig, CpuModel};
 use crate::disk::{DiskConfig, is_default};
 use crate::host::HugePages;
+use crate::host_device::PciDeviceConfig;
 
 /// Configuration limits. They are far above normal use and guard against a corrupt file.
 pub const MAX_CONFIG_BYTES: u64 = 4 << 20;
@@ -31,6 +32,10 @@ pub const MAX_CMDLINE_BYTES: usize = 2047;
 /// Each disk needs one root port. This is the limit of version 1 machine types for a guest without NICs.
 pub const MAX_DISKS: usize = MAX_DISKS_AND_NICS;
 pub const MAX_NICS: usize = 8;
+pub const MAX_PCI_DEVICES: usize = VmSpec::MAX_PCI_DEVICES;
+pub const USB_PORTS: u8 = VmSpec::USB_PORTS;
+pub const DIMM_SLOTS: u8 = VmSpec::DIMM_SLOTS;
+pub const DIMM_GRANULE_BYTES: u64 = VmSpec::DIMM_GRANULE_MIB << 20;
 /// The most queue pairs of a virtio NIC. Part of the machine type.
 pub const MAX_NIC_QUEUE_PAIRS: u16 = 8;
 /// Number of ports on the CD-ROM controller.
@@ -288,6 +293,14 @@ pub struct VmmConfig {
     /// The host node from which each NUMA node takes its memory, or empty for any. A per-host setting.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_nodes: Vec<u16>,
+    /// The number of vCPUs to which the guest can grow. The topology in `cpu` describes this many. Defaults to `vcpus`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_vcpus: Option<u16>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pci_devices: Vec<PciDeviceConfig>,
+    /// Connects the clipboard of VNC clients to the guest's `spice-vdagent`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub clipboard: bool,
 }
 
 #[derive(Debug, thiserror::Error)]

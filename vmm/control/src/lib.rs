@@ -21,6 +21,7 @@ pub mod disk;
 pub mod exit;
 pub mod firmware;
 pub mod host;
+mod host_device;
 pub mod image;
 pub mod lock;
 pub mod open;
@@ -39,6 +40,7 @@ pub use disk::{BackingImage, BlockSize, Discard, DiskBus, DiskConfig, DiskFormat
 pub use exit::{ExitError, ExitReason, ExitReport};
 pub use guest::MigrationPolicy;
 pub use host::{HostProcessor, HugePages};
+pub use host_device::{PciDeviceConfig, UsbDeviceStatus};
 pub use protocol::{
     Call, DiskFault, ErrorCode, Fault, Hello, IncomingState, IncomingStatus, LiveLimits, Message, Notice, PanicKind,
     PauseReason, ProtocolError, Reply, Request, RunState, SaveState, SaveStatus, Status, SwitchState, SwitchStatus,

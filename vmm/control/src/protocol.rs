@@ -75,7 +75,7 @@ use uuid::Uuid;
 
 use crate::channel::{ChannelKey, Compression, MAX_CHANNELS};
 use crate::config::check_path;
-use crate::{DeviceStatus, DiskConfig, NicConfig};
+use crate::{DeviceStatus, DiskConfig, NicConfig, UsbDeviceStatus};
 
 /// Incremented when a method or field is added that an older VMM does not know. A VMM lives as long as its guest, so
 /// hostd talks to older VMMs after each upgrade.
@@ -92,7 +92,10 @@ use crate::{DeviceStatus, DiskConfig, NicConfig};
 /// - 9: `arm_lease`.
 /// - 10: `channel_key`, `add_channel`, `save_over_channels`.
 /// - 11: `plug_nic` with the descriptors of a multiqueue tap.
-pub const PROTOCOL_VERSION: u32 = 11;
+/// - 12: `resize`, `memory_bytes`, `attach_usb`, `detach_usb`, `usb_devices`, `dump_attach`.
+pub const PROTOCOL_VERSION: u32 = 12;
+/// The first version with `dump_attach`.
+pub const MEMORY_DUMP_VERSION: u32 = 12;
 /// The first protocol version that accepts several descriptors with [`Call::PlugNic`].
 pub const MULTIQUEUE_TAP_VERSION: u32 = 11;
 /// The first protocol version with [`Call::ArmLease`].
@@ -277,6 +280,24 @@ pub enum Call {
         peer_key: ChannelKey,
         compression: Compression,
     },
+    /// Adds vCPUs and one DIMM, so that the guest has at least these totals. Nothing is ever removed.
+    Resize {
+        vcpus: u16,
+        memory_bytes: u64,
+    },
+    /// Connects a USB device of the host to a port of the guest, from 1, and replaces any other device there. Carries
+    /// the descriptor of its usbfs node. Does nothing if the port has a device of this name.
+    AttachUsb {
+        port: u8,
+        name: String,
+    },
+    /// Disconnects the port's device, if it has one.
+    DetachUsb {
+        port: u8,
+    },
+    /// After the reply, the connection carries guest memory as an ELF core file, and then closes. The guest is paused
+    /// meanwhile.
+    DumpAttach,
 }
 
 impl Call {
@@ -696,6 +717,12 @@ pub struct Status {
     /// devices in time.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub written: BTreeMap<String, u64>,
+    /// Guest RAM, including hot-plugged memory. Absent before protocol version 12.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// A device leaves this list when it is unplugged from the host, and when the lease expires.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub usb_devices: Vec<UsbDeviceStatus>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -403,6 +403,11 @@ impl Control {
                 Ok(()) => devices::handle_request(&running.devices, id, call, descriptors),
                 Err(error_text) => Reply::error(id, ErrorCode::NotNow, error_text),
             },
+            Call::Resize { .. } => Reply::error(id, ErrorCode::NotNow, "this VMM cannot resize a guest"),
+            Call::AttachUsb { .. } | Call::DetachUsb { .. } => {
+                Reply::error(id, ErrorCode::NotNow, "this VMM has no USB ports")
+            }
+            Call::DumpAttach => Reply::error(id, ErrorCode::NotNow, "this VMM cannot dump memory"),
         };
         Response::Reply(reply)
     }
@@ -559,6 +564,8 @@ impl Control {
             devices: running.devices.status(),
             switch: running.devices.switch_status(),
             written: running.devices.written(),
+            memory_bytes: None,
+            usb_devices: Vec::new(),
             files_wanted: running.devices.files_wanted(),
             media: running.cdroms.media(),
             ejected: running.cdroms.ejected(),

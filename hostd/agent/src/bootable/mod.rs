@@ -103,7 +103,7 @@ fn disk_warning(vm: &str, machine: MachineType, path: &str, head: &[u8]) -> Opti
     let unpartitioned = [54, 82].iter().any(|at| head[*at..].starts_with(b"FAT"));
     let by_uefi = is_marked && (in_gpt || in_mbr || unpartitioned);
     let (fits, other_fits, lacks, other) = match machine {
-        MachineType::QBios1 | MachineType::QBios2 => (by_bios, by_uefi, "boot sector", "uefi"),
+        MachineType::QBios1 | MachineType::QBios2 | MachineType::QBios3 => (by_bios, by_uefi, "boot sector", "uefi"),
         _ => (by_uefi, by_bios, "EFI system partition", "bios"),
     };
     match (fits, other_fits) {

@@ -118,6 +118,8 @@ fn status(config: &VmmConfig) -> Status {
         files_wanted: Vec::new(),
         switch: None,
         written: Default::default(),
+        memory_bytes: None,
+        usb_devices: Vec::new(),
         media: Default::default(),
         ejected: Default::default(),
     }

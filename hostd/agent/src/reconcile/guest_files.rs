@@ -168,6 +168,9 @@ pub fn vmm_config(
         mergeable_memory: false,
         numa_nodes: u16::try_from(spec.numa_nodes).unwrap_or(u16::MAX),
         host_nodes: Vec::new(),
+        max_vcpus: None,
+        pci_devices: Vec::new(),
+        clipboard: spec.clipboard,
         huge_pages: match spec.pages {
             MemoryPages::Any => None,
             MemoryPages::Mib2 => Some(HugePages::Mib2),
@@ -222,7 +225,7 @@ fn firmware(
     };
     Ok(match spec.machine {
         MachineType::QDirect1 => None,
-        MachineType::QBios1 | MachineType::QBios2 => {
+        MachineType::QBios1 | MachineType::QBios2 | MachineType::QBios3 => {
             let code = installed(SEABIOS, "seabios")?;
             let vga_bios = Some(PathBuf::from(VGA_BIOS)).filter(|path| path.exists());
             if vga_bios.is_none() {
@@ -235,7 +238,7 @@ fn firmware(
             let (variables, first_variables, tpm, secure_boot) = (None, None, None, false);
             Some(FirmwareConfig { code, vga_bios, network_boot, variables, first_variables, tpm, secure_boot })
         }
-        MachineType::QUefi1 | MachineType::QUefi2 => {
+        MachineType::QUefi1 | MachineType::QUefi2 | MachineType::QUefi3 => {
             let [code, first_variables] = if spec.secure_boot { OVMF_SECURE_BOOT } else { OVMF };
             let (code, first_variables) = (installed(code, "ovmf")?, Some(installed(first_variables, "ovmf")?));
             let path = Path::new(spec.uefi_variables.as_deref().unwrap_or_default());

@@ -56,6 +56,9 @@ impl SettingFilter<'_> {
             cpu,
             cpu_policy,
             pages,
+            pci_devices,
+            usb_devices,
+            clipboard: _,
             machine: _,
             os: _,
             clock_offset_minutes: _,
@@ -72,6 +75,8 @@ impl SettingFilter<'_> {
             vcpus: _,
             memory_mib: _,
             numa_nodes: _,
+            max_vcpus: _,
+            max_memory_mib: _,
             // Losing these would harm the VM, and its size bounds their cost.
             guaranteed_memory_mib: _,
             highly_available: _,
@@ -92,6 +97,8 @@ impl SettingFilter<'_> {
         }
         self.resource(cpu_policy, |_| "its dedicated CPUs: it shares cores with other guests".to_owned());
         self.resource(pages, |_| "its reserved huge pages".to_owned());
+        self.resource(pci_devices, |_| "its PCI devices".to_owned());
+        self.resource(usb_devices, |_| "its USB devices".to_owned());
     }
 
     fn cpu(&mut self, cpu: &mut Cpu) {

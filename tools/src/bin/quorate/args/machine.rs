@@ -33,8 +33,8 @@ impl From<Firmware> for MachineType {
 }
 
 fn parse_machine_type(text: &str) -> Result<MachineType, String> {
-    use MachineType::{QBios1, QBios2, QDirect1, QUefi1, QUefi2};
-    let all = [QUefi2, QBios2, QUefi1, QBios1, QDirect1];
+    use MachineType::{QBios1, QBios2, QBios3, QDirect1, QUefi1, QUefi2, QUefi3};
+    let all = [QUefi3, QBios3, QUefi2, QBios2, QUefi1, QBios1, QDirect1];
     let found = all.into_iter().find(|machine| machine.as_str() == text);
     found.ok_or_else(|| format!("expected one of {}", all.map(MachineType::as_str).join(", ")))
 }

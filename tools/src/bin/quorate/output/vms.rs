@@ -173,8 +173,8 @@ impl Show for VmDetails {
             table.field("huge pages", name(&spec.pages));
         }
         match spec.machine {
-            MachineType::QUefi1 | MachineType::QUefi2 => table.field("firmware", "UEFI"),
-            MachineType::QBios1 | MachineType::QBios2 => table.field("firmware", "BIOS"),
+            MachineType::QUefi1 | MachineType::QUefi2 | MachineType::QUefi3 => table.field("firmware", "UEFI"),
+            MachineType::QBios1 | MachineType::QBios2 | MachineType::QBios3 => table.field("firmware", "BIOS"),
             MachineType::QDirect1 => {
                 table.field("kernel", &spec.kernel);
                 table.field("initrd", or_dash(spec.initrd.as_ref()));
