@@ -6,6 +6,7 @@
 mod channels;
 pub mod client;
 mod devices;
+mod dump;
 pub mod server;
 
 #[cfg(test)]
@@ -128,6 +129,7 @@ pub(crate) enum Stream {
     Restore,
     Screen(ConnectionOrigin),
     Picture,
+    Dump,
 }
 
 impl Stream {
@@ -139,6 +141,7 @@ impl Stream {
             Self::Restore => "restore",
             Self::Screen(_) => "screen",
             Self::Picture => "screenshot",
+            Self::Dump => "dump",
         }
     }
 }
@@ -407,7 +410,7 @@ impl Control {
             Call::AttachUsb { .. } | Call::DetachUsb { .. } => {
                 Reply::error(id, ErrorCode::NotNow, "this VMM has no USB ports")
             }
-            Call::DumpAttach => Reply::error(id, ErrorCode::NotNow, "this VMM cannot dump memory"),
+            Call::DumpAttach => return Response::Stream(Stream::Dump, Reply::ok(id, json!({}))),
         };
         Response::Reply(reply)
     }
@@ -540,7 +543,8 @@ impl Control {
             paused(PauseReason::Incoming)
         } else if let Some(reason) = running.incidents.paused() {
             paused(reason)
-        } else if running.gate.holds(StopReason::Requested) {
+        } else if running.gate.holds(StopReason::Requested) || running.saves.dumps().is_active() {
+            // With `Saved`, hostd would keep probing the guest, and reset it during a long dump.
             paused(PauseReason::Requested)
         } else {
             RunState::Running

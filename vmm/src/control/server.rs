@@ -18,6 +18,7 @@ use vmm_control::protocol::{MAX_CLIENTS, MAX_STREAMS, ProtocolError};
 use vmm_control::{ErrorCode, Message, Notice, Reply, Request};
 
 use super::client::{Client, ClientError};
+use super::dump::DumpStream;
 use super::{Control, Response, Stream};
 use crate::agent_channel::{self, AgentChannelError, AgentClient};
 use crate::console_hub::{self, ConsoleClient, ConsoleSource};
@@ -132,6 +133,7 @@ enum GuestEnd {
     Restore(IncomingSlot),
     Screen(Box<Viewer>),
     Picture(Arc<Screen>),
+    Dump(DumpStream),
 }
 
 /// The incoming guest's slot, reserved for a connection. Released if the connection is lost before the stream starts.
@@ -378,6 +380,7 @@ impl Loop {
                 viewer.map(Box::new).map(GuestEnd::Screen).map_err(|error| (ErrorCode::Taken, error.to_string()))
             }
             Stream::Picture => self.control.screen().map(Arc::clone).map(GuestEnd::Picture),
+            Stream::Dump => DumpStream::begin(&self.control).map(GuestEnd::Dump),
             Stream::Save { migration, live, channels } => {
                 let (mut session, parts) = self.control.begin_save(migration, live)?;
                 session.set_channels(channels);
@@ -406,6 +409,7 @@ impl GuestEnd {
                 served.map(|()| "client disconnected".to_owned()).map_err(io::Error::other)
             }
             GuestEnd::Picture(screen) => (&socket).write_all(&screen.picture()).map(|()| "screenshot sent".to_owned()),
+            GuestEnd::Dump(dump) => dump.serve(&socket),
             // A save stream carries only guest state, so `received` is ignored.
             GuestEnd::Save(session, parts, control) => {
                 match session.run(&parts, &socket, || control.notify_paused_for_save()) {

@@ -57,6 +57,9 @@ impl StopReason {
     }
 }
 
+/// The stop reason of a memory dump. [`StopReason`] is released, and cannot get a variant.
+const DUMP_BIT: u32 = 1 << 31;
+
 /// What a vCPU may do next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GateDecision {
@@ -170,7 +173,15 @@ impl RunGate {
 
     /// Sets a stop reason and kicks the vCPUs. Does not block.
     pub fn shut(&self, reason: StopReason) {
-        self.reasons.fetch_or(reason.bit(), Ordering::SeqCst);
+        self.set_reason(reason.bit());
+    }
+
+    pub(crate) fn shut_for_dump(&self) {
+        self.set_reason(DUMP_BIT);
+    }
+
+    fn set_reason(&self, bit: u32) {
+        self.reasons.fetch_or(bit, Ordering::SeqCst);
         let mut threads = self.threads();
         threads.clock.set_open(self.is_open());
         for thread in &threads.running {
@@ -181,7 +192,15 @@ impl RunGate {
 
     /// Clears a stop reason.
     pub fn open(&self, reason: StopReason) {
-        self.reasons.fetch_and(!reason.bit(), Ordering::SeqCst);
+        self.clear_reason(reason.bit());
+    }
+
+    pub(crate) fn open_after_dump(&self) {
+        self.clear_reason(DUMP_BIT);
+    }
+
+    fn clear_reason(&self, bit: u32) {
+        self.reasons.fetch_and(!bit, Ordering::SeqCst);
         // Under the lock, so that a vCPU that is about to park sees the change or the wake-up.
         let mut threads = self.threads();
         threads.clock.set_open(self.is_open());

@@ -25,6 +25,7 @@
 pub mod channel;
 pub mod cpu_model;
 pub mod dirty;
+pub(crate) mod dump;
 pub mod frame;
 pub mod header;
 pub mod incoming;

@@ -20,8 +20,8 @@ const PRESENT_OR_SWAPPED: u64 = 0b11 << 62;
 const ENTRY_BYTES: usize = 8;
 /// One read covers one page table. The kernel walks the tables one at a time, so a table that the balloon removes
 /// during a read cannot affect the entries of another.
-const TABLE_PAGES: usize = 512;
-const PAGES_PER_WORD: usize = u64::BITS as usize;
+pub(super) const TABLE_PAGES: usize = 512;
+pub(super) const PAGES_PER_WORD: usize = u64::BITS as usize;
 
 static PAGEMAP: OnceLock<Option<File>> = OnceLock::new();
 

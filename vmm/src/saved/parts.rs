@@ -193,7 +193,7 @@ impl Parts {
     }
 
     /// Runs `work` on every vCPU thread and returns the results in vCPU order.
-    fn on_vcpus<T: Send + 'static>(
+    pub(super) fn on_vcpus<T: Send + 'static>(
         &self,
         work: impl Fn(u16, &VcpuFd, &CpuId) -> T + Clone + Send + 'static,
     ) -> Result<Vec<T>, PartsError> {
@@ -219,12 +219,14 @@ impl Parts {
         (0u16..).zip(found).map(|(index, result)| result.ok_or(PartsError::NoVcpu { index })).collect()
     }
 
+    pub(super) fn wait_parked(&self) -> Result<(), PartsError> {
+        self.shared.gate.wait_parked(Instant::now() + VCPU_TIMEOUT).then_some(()).ok_or(PartsError::NotParked)
+    }
+
     /// Waits until all vCPUs are parked at an instruction boundary and no disk request is in the kernel. The run gate
     /// must be closed and `disk_gate` held.
     pub fn settle(&self) -> Result<(), PartsError> {
-        if !self.shared.gate.wait_parked(Instant::now() + VCPU_TIMEOUT) {
-            return Err(PartsError::NotParked);
-        }
+        self.wait_parked()?;
         self.on_vcpus(|_, _, _| ())?;
         let until = Instant::now() + DRAIN_TIMEOUT;
         while self.disk_gate.submitters() > 0 {

@@ -24,6 +24,7 @@ use vmm_control::{LiveLimits, SaveState, SaveStatus};
 
 use super::channel::{ChannelError, Outgoing, SendTotals, Senders};
 use super::dirty::DirtyLog;
+use super::dump::DumpManager;
 use super::frame::PAGE_BYTES;
 use super::header::Header;
 use super::live;
@@ -140,6 +141,7 @@ pub struct SaveManager {
     state: Mutex<SaveManagerState>,
     changed: Condvar,
     progress: Progress,
+    dumps: Arc<DumpManager>,
 }
 
 #[doc(hidden)]
@@ -158,7 +160,11 @@ impl SaveManager {
         let state =
             SaveManagerState { phase: Phase::Idle, migration: None, aborted: false, paused_since: None, stream: None };
         let (state, changed, progress) = (Mutex::new(state), Condvar::new(), Progress::default());
-        Arc::new(Self { gate, disk_gate, state, changed, progress })
+        Arc::new(Self { dumps: DumpManager::new(Arc::clone(&gate)), gate, disk_gate, state, changed, progress })
+    }
+
+    pub(crate) fn dumps(&self) -> &Arc<DumpManager> {
+        &self.dumps
     }
 
     fn state(&self) -> MutexGuard<'_, SaveManagerState> {
@@ -206,8 +212,9 @@ impl SaveManager {
         }
     }
 
-    /// Aborts any save for machine teardown, and waits briefly for it to finish.
+    /// Aborts any save or dump for machine teardown, and waits briefly for it to finish.
     pub fn give_up(&self) {
+        self.dumps.abort();
         let mut state = self.state();
         state.aborted = true;
         if let Some(stream) = &state.stream {
@@ -283,6 +290,8 @@ impl Session {
 
     /// Sends the guest and records the result. For a live save, `stopped` is called when the guest is paused.
     pub fn run(mut self, parts: &Parts, socket: &UnixStream, stopped: impl FnOnce()) -> Result<(), SaveError> {
+        // A migration may be evacuating the host, so it does not wait for a dump.
+        self.saves.dumps.abort();
         let channels = self.channels.take();
         let result = self.send(parts, socket, channels, stopped);
         match &result {
