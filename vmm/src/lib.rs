@@ -51,8 +51,12 @@ pub mod state;
 pub mod sync;
 pub mod sys;
 pub mod token_bucket;
+mod vdagent;
 pub mod virtio;
 pub mod vnc;
+
+#[cfg(feature = "fuzzing")]
+pub use vdagent::exercise::exercise_vdagent;
 
 #[doc(hidden)]
 #[deprecated(note = "use `event_notifier`")]

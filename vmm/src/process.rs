@@ -270,7 +270,7 @@ fn prepare(
 ) -> Result<Prepared, PrepareError> {
     let PreopenedResources { taps, kvm, reserved, boot, mut disks, media, tpm } = opened;
     let cdroms = Cdroms::new(&config.cdroms, media)?;
-    let screen = Screen::new(&config.name);
+    let screen = Screen::for_guest(config)?;
     let console = ConsoleHub::with_log(&config.run_dir.join("console.log"))?;
     let gate = RunGate::new();
     let disk_gate = DiskGate::new();

@@ -392,7 +392,8 @@ fn add_pci(
     if console_hub::keyboard_is_virtio(&context.config.cmdline) {
         context.console.focus(&keyboard);
     }
-    let console = Console::open(keyboard, Arc::clone(&context.agent), Arc::clone(&context.gate))?;
+    let (agent, vdagent) = (Arc::clone(&context.agent), context.screen.vdagent());
+    let console = Console::with_vdagent(keyboard, agent, vdagent, Arc::clone(&context.gate))?;
     for (slot, device) in [(CONSOLE_SLOT, Frontend::Virtio(console))].into_iter().chain(devices) {
         topology.add_root_port_device(slot, device.connect(&connections, profile, slot)?)?;
     }

@@ -16,6 +16,7 @@ use super::saved_framebuffer::{CompressedPieces, PIECE_BYTES, SavedPicture};
 use crate::bus::{MmioBus, PioBus, PioDevice};
 use crate::devices::legacy::PowerControl;
 use crate::devices::ps2::{self, Ps2, SavedPs2};
+use crate::devices::vga::edid::MonitorSize;
 use crate::devices::vga::{self, FRAMEBUFFER_BYTES, FramebufferSlot, Vga};
 use crate::devices::xhci::Xhci;
 use crate::pci::Topology;
@@ -39,6 +40,9 @@ pub struct SavedGraphics {
     version: Version<1>,
     keyboard: SavedPs2,
     picture: SavedPicture,
+    /// Only on version 3 machine types, after a viewer has requested a size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    monitor_size: Option<MonitorSize>,
 }
 
 pub struct Graphics {
@@ -110,11 +114,17 @@ impl Graphics {
     pub fn save(&self) -> SavedGraphics {
         self.prepare_save();
         let picture = std::mem::take(&mut *locked(&self.framebuffer.packed)).into_saved();
-        SavedGraphics { version: Version, keyboard: self.ps2.save(), picture }
+        SavedGraphics {
+            version: Version,
+            keyboard: self.ps2.save(),
+            picture,
+            monitor_size: self.vga.display().monitor_size(),
+        }
     }
 
     pub fn restore(&self, saved: SavedGraphics) -> Result<(), GraphicsError> {
         self.ps2.restore(saved.keyboard)?;
+        self.vga.display().set_monitor_size(saved.monitor_size);
         for piece in saved.picture.pieces(PIECES) {
             let (number, piece) = piece.ok_or(GraphicsError::Picture)?;
             let place = self.framebuffer.memory.get_slice(number * PIECE_BYTES, PIECE_BYTES);

@@ -3,8 +3,11 @@
 //! It outlives machines, so viewers stay connected across a reset. All viewers share the console, and none waits for
 //! another: each has a separate thread, session and set of dirty pages.
 
+use std::io;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use vmm_control::VmmConfig;
 
 use super::ConnectionOrigin;
 use super::input::{Buttons, Input, Key, PointerEvent};
@@ -14,7 +17,9 @@ use super::screenshot;
 use super::session::{Event, Session};
 use super::tiles::Pages;
 use crate::devices::vga::Display;
+use crate::devices::vga::edid::MonitorSize;
 use crate::sync::locked;
+use crate::vdagent::{Bridge, VdagentChannel};
 
 /// Maximum of concurrent viewers.
 pub const MAX_VIEWERS: usize = 8;
@@ -60,6 +65,9 @@ pub struct Screen {
     state: Mutex<ScreenState>,
     /// Signaled when a viewer has received a complete update.
     sent: Condvar,
+    is_resizable: bool,
+    /// Set if the guest shares its clipboard.
+    vdagent: Option<Arc<VdagentChannel>>,
 }
 
 /// Per-viewer state kept by the screen.
@@ -80,6 +88,8 @@ struct ScreenState {
     is_over: bool,
     next_viewer: u64,
     last_scan: Option<Instant>,
+    /// Kept across resets, because most guests read the EDID only at boot.
+    monitor_size: Option<MonitorSize>,
 }
 
 impl ScreenState {
@@ -93,7 +103,34 @@ impl ScreenState {
 impl Screen {
     /// `name` is the desktop name, which viewers show as their window title.
     pub fn new(name: &str) -> Arc<Self> {
-        Arc::new(Self { name: name.into(), state: Mutex::default(), sent: Condvar::new() })
+        Self::with_features(name, false, None)
+    }
+
+    pub(crate) fn for_guest(config: &VmmConfig) -> io::Result<Arc<Self>> {
+        let is_version_3 = config.machine.is_version_3();
+        if config.clipboard && !is_version_3 {
+            return Err(io::Error::other("this machine type has no clipboard; use q-bios-3 or q-uefi-3"));
+        }
+        Ok(Self::with_features(&config.name, is_version_3, config.clipboard.then(VdagentChannel::new).transpose()?))
+    }
+
+    pub(super) fn with_features(name: &str, is_resizable: bool, vdagent: Option<Arc<VdagentChannel>>) -> Arc<Self> {
+        Arc::new(Self { name: name.into(), state: Mutex::default(), sent: Condvar::new(), is_resizable, vdagent })
+    }
+
+    pub(crate) fn vdagent(&self) -> Option<Arc<VdagentChannel>> {
+        self.vdagent.clone()
+    }
+
+    fn offer_size(&self, size: MonitorSize) {
+        let mut state = locked(&self.state);
+        state.monitor_size = Some(size);
+        if let Some(machine) = &state.machine {
+            machine.display.set_monitor_size(Some(size));
+        }
+        if let Some(vdagent) = &self.vdagent {
+            vdagent.update(|bridge| bridge.set_monitor_size(size));
+        }
     }
 
     /// Switches to this machine, or to a blank display. Releases the previous machine and its memory.
@@ -102,6 +139,11 @@ impl Screen {
         let is_watched = !state.viewers.is_empty();
         if is_watched {
             state.watch(false);
+        }
+        if let Some(DisplayHandles { display, .. }) = &machine {
+            // A restored machine has the size from its previous host.
+            state.monitor_size = state.monitor_size.or(display.monitor_size());
+            display.set_monitor_size(state.monitor_size);
         }
         state.machine = machine;
         state.machines += 1;
@@ -139,7 +181,9 @@ impl Screen {
         if state.viewers.len() == 1 {
             state.watch(true);
         }
-        let session = Session::new(since);
+        let session = Session::with_features(since, self.is_resizable, self.vdagent.is_some());
+        let clipboard_serial =
+            self.vdagent.as_ref().map_or(0, |vdagent| vdagent.update(|bridge| bridge.attach_viewer(since)));
         Ok(Viewer {
             screen: Arc::clone(self),
             number,
@@ -149,6 +193,7 @@ impl Screen {
             held: Vec::new(),
             pressed: None,
             next_scan: None,
+            clipboard_serial,
         })
     }
 
@@ -209,6 +254,8 @@ pub struct Viewer {
     /// The last pointer event, while a button is pressed.
     pressed: Option<PointerEvent>,
     next_scan: Option<Instant>,
+    /// Identifies the last guest text that this viewer has seen.
+    clipboard_serial: u64,
 }
 
 impl Viewer {
@@ -220,7 +267,19 @@ impl Viewer {
                 Event::Pointer(event) => self.pointer(event),
             }
         }
+        if let Some(size) = self.session.requested_size.take() {
+            self.screen.offer_size(size);
+        }
+        self.synchronize_clipboard();
         Ok(())
+    }
+
+    fn synchronize_clipboard(&mut self) {
+        if let Some(vdagent) = &self.screen.vdagent
+            && vdagent.with(|bridge| self.session.clipboard.synchronize(bridge, &mut self.clipboard_serial))
+        {
+            vdagent.wake_device();
+        }
     }
 
     fn key(&mut self, key: Key, down: bool) {
@@ -244,8 +303,13 @@ impl Viewer {
     }
 
     /// Produces the next output. Returns how long the caller may sleep without viewer input, or `None` if no update
-    /// request is pending.
+    /// request is pending and there is no clipboard to poll.
     pub fn advance(&mut self, now: Instant) -> Option<Duration> {
+        self.synchronize_clipboard();
+        if self.session.can_send_clipboard() && self.screen.may_begin(self.number, self.since) {
+            self.is_sending = true;
+            self.session.send_clipboard();
+        }
         let wants_news = self.session.wants_update();
         if wants_news && self.next_scan.is_none_or(|next| now >= next) && self.screen.may_begin(self.number, self.since)
         {
@@ -258,7 +322,7 @@ impl Viewer {
         self.session.advance(&self.screen.scene());
         self.report_sending();
         // If no update may start now, poll again after the interval.
-        self.session.wants_update().then(|| match self.next_scan {
+        (self.session.wants_update() || self.screen.vdagent.is_some()).then(|| match self.next_scan {
             Some(next) if next > now => next - now,
             _ => SCAN_INTERVAL,
         })
@@ -317,6 +381,9 @@ impl Drop for Viewer {
         self.screen.sent.notify_all();
         if state.viewers.is_empty() {
             state.watch(false);
+            if let Some(vdagent) = &self.screen.vdagent {
+                vdagent.update(Bridge::detach_last_viewer);
+            }
         }
     }
 }

@@ -11,10 +11,12 @@
 //! - [`scene`]: the display at one moment; [`screenshot`] encodes it as PNG.
 //! - [`serve`]: the socket loop, with one thread per viewer.
 //! - [`input`]: key and pointer events for the input devices.
+//! - `cut_text`: the clipboard messages of a viewer.
 //!
 //! hostd authenticates the viewer and proxies the bytes, so this server uses no password. A viewer is still untrusted:
 //! it can slow down only its thread, and use no more memory than its session.
 
+pub(crate) mod cut_text;
 pub mod hub;
 pub mod input;
 pub mod pixels;
@@ -26,6 +28,8 @@ pub mod session;
 pub mod tiles;
 pub mod zrle;
 
+#[cfg(test)]
+mod desktop_tests;
 #[cfg(test)]
 mod screenshot_tests;
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Incremental parser for RFB client messages (RFC 6143, and the community's `rfbproto.rst` for extensions). Lengths
-//! are untrusted, so it buffers no more than the longest message header.
+//! are untrusted, so it buffers no more than the longest message header, or one bounded clipboard message.
 
+use super::cut_text::{self, CutText};
 use super::input::{Key, Scancode};
 use super::pixels::{PixelLayout, UnusableLayout};
 
@@ -13,6 +14,7 @@ pub mod encoding {
     pub const QEMU_KEY_EVENT: i32 = -258;
     pub const QEMU_LED_STATE: i32 = -261;
     pub const EXTENDED_DESKTOP_SIZE: i32 = -308;
+    pub(crate) const EXTENDED_CLIPBOARD: i32 = 0xc0a1_e5ce_u32 as i32;
 }
 
 mod kind {
@@ -74,6 +76,13 @@ pub enum Message {
     SetDesktopSize,
 }
 
+/// Extends [`Message`], which is released and cannot get variants.
+pub(super) enum ClientMessage {
+    Basic(Message),
+    CutText(CutText),
+    SetDesktopSize(u16, u16),
+}
+
 /// Accumulates a fixed-length header across reads.
 #[derive(Default)]
 pub struct Head {
@@ -100,8 +109,10 @@ impl Head {
 #[derive(Default)]
 pub struct MessageReader {
     head: Head,
-    /// Remaining bytes of an ignored message.
+    /// Remaining bytes of a message's body, which is skipped unless `cut_text` collects it.
     to_skip: u64,
+    pub(super) accepts_cut_text: bool,
+    cut_text: Option<CutText>,
     encodings_to_come: u16,
 }
 
@@ -117,11 +128,28 @@ impl MessageReader {
     /// Parses the next message and advances `input`. Returns `None` if more bytes are needed.
     pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<Message>, RfbError> {
         loop {
+            return Ok(match self.read(input)? {
+                Some(ClientMessage::Basic(message)) => Some(message),
+                Some(ClientMessage::SetDesktopSize(..)) => Some(Message::SetDesktopSize),
+                Some(ClientMessage::CutText(_)) => continue,
+                None => None,
+            });
+        }
+    }
+
+    pub(super) fn read(&mut self, input: &mut &[u8]) -> Result<Option<ClientMessage>, RfbError> {
+        loop {
             let skipped = usize::try_from(self.to_skip).unwrap_or(usize::MAX).min(input.len());
+            if let Some(CutText::Latin1(body) | CutText::Extended(body)) = &mut self.cut_text {
+                body.extend(&input[..skipped]);
+            }
             *input = &input[skipped..];
             self.to_skip -= skipped as u64;
             if self.to_skip > 0 {
                 return Ok(None);
+            }
+            if let Some(text) = self.cut_text.take() {
+                return Ok(Some(ClientMessage::CutText(text)));
             }
             let len = match self.encodings_to_come {
                 0 => match self.head.collect(input, 1) {
@@ -137,7 +165,7 @@ impl MessageReader {
             self.head.clear();
             if self.encodings_to_come > 0 {
                 self.encodings_to_come -= 1;
-                return Ok(Some(Message::Encoding(u32_at(&head, 0) as i32)));
+                return Ok(Some(ClientMessage::Basic(Message::Encoding(u32_at(&head, 0) as i32))));
             }
             if let Some(message) = self.message(&head)? {
                 return Ok(Some(message));
@@ -145,7 +173,7 @@ impl MessageReader {
         }
     }
 
-    fn message(&mut self, head: &[u8; LONGEST_HEAD]) -> Result<Option<Message>, RfbError> {
+    fn message(&mut self, head: &[u8; LONGEST_HEAD]) -> Result<Option<ClientMessage>, RfbError> {
         let message = match head[0] {
             kind::SET_PIXEL_FORMAT => {
                 let layout = head.last_chunk::<16>().ok_or(RfbError::Message(head[0]))?;
@@ -163,12 +191,19 @@ impl MessageReader {
             kind::POINTER => Message::Pointer { buttons: head[1], x: u16_at(head, 2), y: u16_at(head, 4) },
             kind::CUT_TEXT => {
                 // A negative length indicates the extended clipboard format.
-                self.to_skip = u64::from((u32_at(head, 4) as i32).unsigned_abs());
+                let len = u32_at(head, 4) as i32;
+                self.to_skip = u64::from(len.unsigned_abs());
+                self.cut_text = match len {
+                    _ if !self.accepts_cut_text => None,
+                    _ if self.to_skip > cut_text::MAX_MESSAGE_BYTES as u64 => Some(CutText::Oversized),
+                    ..0 => Some(CutText::Extended(Vec::new())),
+                    0.. => Some(CutText::Latin1(Vec::new())),
+                };
                 return Ok(None);
             }
             kind::SET_DESKTOP_SIZE => {
                 self.to_skip = u64::from(head[6]) * SCREEN_BYTES;
-                Message::SetDesktopSize
+                return Ok(Some(ClientMessage::SetDesktopSize(u16_at(head, 2), u16_at(head, 4))));
             }
             kind::QEMU if head[1] == kind::QEMU_KEY => {
                 let scancode = Scancode::from_viewer(u32_at(head, 8)).map(Key::Place);
@@ -176,7 +211,7 @@ impl MessageReader {
             }
             other => return Err(RfbError::Message(other)),
         };
-        Ok(Some(message))
+        Ok(Some(ClientMessage::Basic(message)))
     }
 }
 

@@ -6,12 +6,14 @@
 use std::collections::VecDeque;
 
 use super::ConnectionOrigin;
+use super::cut_text::ViewerClipboard;
 use super::input::{Buttons, Key, Leds, PointerEvent};
 use super::pixels::{PixelLayout, PixelWriter};
-use super::protocol::{Head, Message, MessageReader, Region, RfbError, encoding};
+use super::protocol::{ClientMessage, Head, Message, MessageReader, Region, RfbError, encoding};
 use super::scene::Scene;
 use super::tiles::{Pages, SIDE, Tiles};
 use super::zrle::Zrle;
+use crate::devices::vga::edid::MonitorSize;
 
 const VERSION: &[u8; 12] = b"RFB 003.008\n";
 const SECURITY_NONE: u8 = 1;
@@ -19,9 +21,12 @@ const SECURITY_NONE: u8 = 1;
 const OUTPUT_BYTES: usize = 64 << 10;
 /// The rectangle count of an update that ends with a LastRect marker.
 const UNTIL_LAST: u16 = u16::MAX;
-/// ExtendedDesktopSize reason and status for denying a viewer's resize request; the guest controls the size.
+/// ExtendedDesktopSize reason and statuses for a viewer's resize request. It never succeeds at once, because the
+/// guest controls the size.
 const REASON_CLIENT_REQUEST: u16 = 1;
 const PROHIBITED: u16 = 1;
+const INVALID_LAYOUT: u16 = 3;
+const FORWARDED: u16 = 4;
 
 /// Minor protocol versions that differ in their handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +56,7 @@ struct Capabilities {
     last_rect: bool,
     scancodes: bool,
     leds: bool,
+    extended_clipboard: bool,
 }
 
 /// State other than pixels that has been sent to the viewer.
@@ -76,8 +82,12 @@ pub struct Session {
     reader: MessageReader,
     capabilities: Capabilities,
     announced: Announced,
-    /// Whether a resize request is waiting for its denial.
-    resize_requested: bool,
+    is_resizable: bool,
+    /// The status for a resize request that is waiting for its response.
+    resize_status: Option<u16>,
+    /// The last accepted size, until the guest is offered it.
+    pub(super) requested_size: Option<MonitorSize>,
+    pub(super) clipboard: ViewerClipboard,
     /// The region of the pending update request.
     request: Option<Region>,
     writer: PixelWriter,
@@ -106,7 +116,10 @@ impl Session {
             reader: MessageReader::default(),
             capabilities: Capabilities::default(),
             announced: Announced::default(),
-            resize_requested: false,
+            is_resizable: false,
+            resize_status: None,
+            requested_size: None,
+            clipboard: ViewerClipboard::default(),
             request: None,
             writer: PixelWriter::new(PixelLayout::default()),
             zrle: None,
@@ -119,6 +132,12 @@ impl Session {
         }
     }
 
+    pub(super) fn with_features(since: ConnectionOrigin, is_resizable: bool, has_clipboard: bool) -> Self {
+        let mut session = Self { is_resizable, ..Self::new(since) };
+        session.reader.accepts_cut_text = has_clipboard;
+        session
+    }
+
     /// Consumes `input` up to the next event. Returns `None` when all input is consumed.
     pub fn receive(&mut self, input: &mut &[u8]) -> Result<Option<Event>, RfbError> {
         while !input.is_empty() {
@@ -126,11 +145,17 @@ impl Session {
                 self.handshake(input)?;
                 continue;
             }
-            let Some(message) = self.reader.next(input)? else {
-                break;
-            };
-            if let Some(event) = self.handle_message(message) {
-                return Ok(Some(event));
+            match self.reader.read(input)? {
+                Some(ClientMessage::Basic(message)) => {
+                    if let Some(event) = self.handle_message(message) {
+                        return Ok(Some(event));
+                    }
+                }
+                Some(ClientMessage::CutText(text)) => self.clipboard.receive(text),
+                Some(ClientMessage::SetDesktopSize(width, height)) => {
+                    self.request_size((width, height).try_into().ok())
+                }
+                None => break,
             }
         }
         Ok(None)
@@ -180,7 +205,7 @@ impl Session {
                 }
                 self.request = Some(self.request.map_or(region, |earlier| bounding_box(earlier, region)));
             }
-            Message::SetDesktopSize => self.resize_requested = true,
+            Message::SetDesktopSize => self.request_size(None),
             Message::Key(key, down) => return Some(Event::Key(key, down)),
             Message::Pointer { buttons, x, y } => {
                 let (width, height) = self.announced.size;
@@ -188,6 +213,28 @@ impl Session {
             }
         }
         None
+    }
+
+    fn request_size(&mut self, size: Option<MonitorSize>) {
+        self.resize_status = Some(match size {
+            _ if !self.is_resizable => PROHIBITED,
+            None => INVALID_LAYOUT,
+            Some(_) => {
+                self.requested_size = size;
+                FORWARDED
+            }
+        });
+    }
+
+    /// Whether clipboard messages are pending and would not interrupt another message.
+    pub(super) fn can_send_clipboard(&self) -> bool {
+        self.phase == Phase::Running
+            && !self.is_sending()
+            && self.clipboard.has_pending(self.capabilities.extended_clipboard)
+    }
+
+    pub(super) fn send_clipboard(&mut self) {
+        self.clipboard.write_pending(self.capabilities.extended_clipboard, &mut self.output);
     }
 
     fn add_encoding(&mut self, encoding: i32) {
@@ -198,6 +245,7 @@ impl Session {
             encoding::LAST_RECT => self.capabilities.last_rect = true,
             encoding::QEMU_KEY_EVENT => self.capabilities.scancodes = true,
             encoding::QEMU_LED_STATE => self.capabilities.leds = true,
+            encoding::EXTENDED_CLIPBOARD => self.capabilities.extended_clipboard = self.reader.accepts_cut_text,
             _ => {}
         }
     }
@@ -267,7 +315,7 @@ impl Session {
 
     /// Sends the display size if it has changed or a resize was requested. Returns the number of rectangles written.
     fn send_size(&mut self, scene: &Scene, is_resized: bool) -> u16 {
-        let was_requested = std::mem::take(&mut self.resize_requested);
+        let response = self.resize_status.take();
         if is_resized {
             self.announced.size = scene.size();
         }
@@ -280,10 +328,8 @@ impl Session {
         }
         let mut rectangles = 0;
         let is_first = !std::mem::replace(&mut self.announced.extended_resize, true);
-        for (is_due, why, status) in
-            [(was_requested, REASON_CLIENT_REQUEST, PROHIBITED), (is_resized || is_first, 0, 0)]
-        {
-            if is_due {
+        for (why, status) in [(REASON_CLIENT_REQUEST, response), (0, (is_resized || is_first).then_some(0))] {
+            if let Some(status) = status {
                 self.rectangle([why, status, width, height], encoding::EXTENDED_DESKTOP_SIZE);
                 // One screen with id 0 at the origin.
                 self.output.extend([1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);

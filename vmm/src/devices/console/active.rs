@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::config::{CONTROL_RECEIVE, CONTROL_TRANSMIT, MAX_BUFFERS, MULTIPORT, PORTS, QUEUE_SIZES, queues_of};
+use super::config::{CONTROL_RECEIVE, CONTROL_TRANSMIT, MAX_BUFFERS, MULTIPORT, queues_of};
 use super::control::{Control, MAX_MESSAGE_BYTES};
 use super::metrics::ConsoleMetrics;
 use super::port::{CHAINS_PER_PASS, PortQueues};
@@ -14,7 +14,7 @@ use crate::virtio::{Activation, DeviceQueue, QueueError, VirtioInterrupt};
 /// The queues that the driver configured at DRIVER_OK. A queue pair is served only if both queues are enabled.
 pub struct Active {
     /// By index.
-    pub ports: [Option<PortQueues>; PORTS],
+    pub ports: Vec<Option<PortQueues>>,
     pub control: Option<ControlQueues>,
     kicks: Vec<Arc<EventNotifier>>,
     interrupt: Arc<dyn VirtioInterrupt>,
@@ -34,7 +34,7 @@ pub struct ControlReadResult {
 }
 
 impl Active {
-    pub fn new(mut activation: Activation) -> Self {
+    pub fn new(mut activation: Activation, port_count: usize) -> Self {
         let multiport = activation.features & MULTIPORT != 0;
         let mut kicks = Vec::new();
         let mut take_pair = |receive: u16, transmit: u16| {
@@ -44,13 +44,13 @@ impl Active {
                 queue
             }))
         };
-        let mut take_port = |port: usize| {
+        let take_port = |port: usize| {
             // A driver without MULTIPORT has the first port only.
             let (receive, transmit) = Some(queues_of(port)).filter(|_| port == 0 || multiport)?;
             let [receive, transmit] = take_pair(receive, transmit)?;
             Some(PortQueues { receive, transmit })
         };
-        let ports = std::array::from_fn(&mut take_port);
+        let ports = (0..port_count).map(take_port).collect();
         let control = if multiport { take_pair(CONTROL_RECEIVE, CONTROL_TRANSMIT) } else { None };
         let control = control.map(|[receive, transmit]| ControlQueues { receive, transmit });
         Self { ports, control, kicks, interrupt: activation.interrupt }
@@ -67,7 +67,7 @@ impl Active {
 
     /// The positions by queue index. An unserved queue is at position zero.
     pub fn positions(&self) -> Vec<QueuePosition> {
-        let mut positions = vec![QueuePosition::default(); QUEUE_SIZES.len()];
+        let mut positions = vec![QueuePosition::default(); 2 * (self.ports.len() + 1)];
         let mut record = |index: u16, queue: &DeviceQueue| positions[usize::from(index)] = queue.position();
         for (port, queues) in self.ports.iter().enumerate() {
             if let Some(queues) = queues {

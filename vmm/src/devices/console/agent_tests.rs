@@ -360,3 +360,58 @@ fn the_ports_are_part_of_the_saved_state() {
         VirtioPci::new(other.console.clone(), guest.driver.memory.clone(), &*FakeMsi::new(), FakeIoEvents::new());
     assert!(function.unwrap().restore(old).is_err());
 }
+
+#[test]
+fn the_clipboard_port_continues_partial_messages_after_a_migration() {
+    use crate::vdagent::VdagentChannel;
+    use crate::vdagent::tests::{CAPABILITIES, CLIPBOARD, GRAB, LINUX, REQUEST, le, message, utf8};
+    use crate::virtio::VirtioDevice;
+
+    let (hub, channel) = (ConsoleHub::new(), AgentChannel::new().unwrap());
+    let open = |vdagent| {
+        Console::with_vdagent(Arc::new(hub.device().unwrap()), channel.clone(), vdagent, RunGate::new()).unwrap()
+    };
+    let write = |driver: &mut FakeDriver, bytes: &[u8]| {
+        let at = driver.buffer(bytes);
+        driver.submit(7, &[Buffer::Out(at, bytes.len() as u32)]);
+        driver.used(7);
+    };
+    let expect = |driver: &mut FakeDriver, bytes: &[u8]| {
+        let at = driver.buffer(&[0; BUFFER_BYTES as usize]);
+        driver.submit(6, &[Buffer::In(at, bytes.len() as u32)]);
+        let (_, len) = driver.used(6);
+        assert_eq!(driver.bytes(at, len as usize), bytes);
+    };
+    let vdagent = VdagentChannel::new().unwrap();
+    let console = open(Some(vdagent.clone()));
+    let mut guest = Guest { driver: attach(console.clone()), console, channel: channel.clone(), hub: hub.clone() };
+    guest.driver.start();
+    guest.send_control(u32::MAX, DEVICE_READY, 1);
+    assert_eq!([(); 3].map(|()| guest.receive_control().0), [0, 1, 2]);
+    guest.send_control(2, PORT_READY, 1);
+    assert_eq!(guest.receive_control(), (2, 7, 1, b"com.redhat.spice.0".to_vec()));
+    assert_eq!(guest.receive_control(), (2, PORT_OPEN, 1, vec![]));
+    guest.send_control(2, PORT_OPEN, 1);
+    write(&mut guest.driver, &message(CAPABILITIES, &le(&[1, LINUX])));
+    expect(&mut guest.driver, &message(CAPABILITIES, &le(&[0, 0x26])));
+    vdagent.update(|bridge| bridge.set_viewer_text(Ok(Some("한글".into()))));
+    let (grab, request) = (message(GRAB, &utf8("")), message(REQUEST, &utf8("")));
+    expect(&mut guest.driver, &grab[..11]);
+    write(&mut guest.driver, &request[..11]);
+
+    let saved = guest.driver.function.save().unwrap();
+    guest.console.begin_reset();
+    assert!(open(None).restore(saved["device"].clone()).is_err());
+    guest.console = open(Some(VdagentChannel::new().unwrap()));
+    let memory = guest.driver.memory.clone();
+    guest.driver.function =
+        VirtioPci::new(guest.console.clone(), memory, &*FakeMsi::new(), FakeIoEvents::new()).unwrap();
+    guest.driver.function.restore(saved).unwrap();
+    expect(&mut guest.driver, &grab[11..]);
+    write(&mut guest.driver, &request[11..]);
+    expect(&mut guest.driver, &message(CLIPBOARD, &utf8("한글")));
+    let at = guest.driver.buffer(&[0; BUFFER_BYTES as usize]);
+    guest.driver.submit(CONTROL_RX, &[Buffer::In(at, BUFFER_BYTES)]);
+    guest.console.wake_here();
+    assert_eq!(guest.driver.try_used(CONTROL_RX), None, "the port stays open");
+}

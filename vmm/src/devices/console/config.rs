@@ -11,6 +11,9 @@ pub const CONSOLE: usize = 0;
 pub const AGENT: usize = 1;
 /// The name that the QEMU guest agent expects under `/dev/virtio-ports`.
 pub const AGENT_NAME: &str = "org.qemu.guest_agent.0";
+/// The additional port of a guest with a shared clipboard.
+pub(super) const VDAGENT: usize = PORTS;
+pub(super) const VDAGENT_NAME: &str = "com.redhat.spice.0";
 
 /// The queue for console input to the guest.
 pub const RECEIVE: u16 = 0;
@@ -25,6 +28,7 @@ pub const AGENT_RECEIVE: u16 = 4;
 pub const AGENT_TRANSMIT: u16 = 5;
 /// Part of the machine type. A control queue can hold all messages that can be pending at once.
 pub const QUEUE_SIZES: &[u16] = &[128, 128, 32, 32, 128, 128];
+pub(super) const QUEUE_SIZES_WITH_VDAGENT: &[u16] = &[128, 128, 32, 32, 128, 128, 128, 128];
 
 /// Maximum buffers per chain. Linux uses one.
 pub const MAX_BUFFERS: usize = 64;
@@ -37,5 +41,5 @@ pub const MAX_NR_PORTS_OFFSET: usize = 4;
 
 /// The queues of a port: to the guest, from the guest.
 pub fn queues_of(port: usize) -> (u16, u16) {
-    if port == CONSOLE { (RECEIVE, TRANSMIT) } else { (AGENT_RECEIVE, AGENT_TRANSMIT) }
+    if port == CONSOLE { (RECEIVE, TRANSMIT) } else { (2 * port as u16 + 2, 2 * port as u16 + 3) }
 }

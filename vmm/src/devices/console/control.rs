@@ -14,7 +14,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::config::{AGENT, AGENT_NAME, CONSOLE, PORTS};
+use super::config::{AGENT, AGENT_NAME, CONSOLE, PORTS, VDAGENT, VDAGENT_NAME};
 
 /// id, event, value; all little-endian.
 pub const HEADER_BYTES: usize = 8;
@@ -82,7 +82,7 @@ pub use self::ControlEffect as Heard;
 /// The ports as the driver knows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Control {
-    ports: [PortControl; PORTS],
+    ports: Vec<PortControl>,
 }
 
 /// One port. Saved with the device.
@@ -105,7 +105,7 @@ pub struct PortControl {
 
 impl Default for Control {
     fn default() -> Self {
-        let mut control = Self { ports: Default::default() };
+        let mut control = Self { ports: vec![PortControl::default(); PORTS] };
         control.ports[CONSOLE].host = Some(HUB);
         control
     }
@@ -115,6 +115,15 @@ impl Control {
     /// Sets the current host client of the agent port. Returns whether it changed.
     pub fn agent_host_is(&mut self, host: Option<HostEnd>) -> bool {
         std::mem::replace(&mut self.ports[AGENT].host, host) != host
+    }
+
+    /// Adds the clipboard's port, new or restored. Its host side is always attached, like the hub.
+    pub(super) fn add_vdagent_port(&mut self, port: PortControl) {
+        self.ports.push(PortControl { host: Some(HUB), reported_host: port.reported_host.map(|_| HUB), ..port });
+    }
+
+    pub(super) fn save_port(&self, port: usize) -> PortControl {
+        self.ports[port].clone()
     }
 
     pub fn guest_open(&self, port: usize) -> bool {
@@ -186,11 +195,11 @@ impl Control {
     }
 
     pub fn save(&self) -> [PortControl; PORTS] {
-        self.ports.clone()
+        std::array::from_fn(|port| self.ports[port].clone())
     }
 
     pub fn restore(ports: [PortControl; PORTS]) -> Self {
-        let mut control = Self { ports };
+        let mut control = Self { ports: ports.into() };
         // The new hub is also always attached, so nothing changes for the guest.
         let console = &mut control.ports[CONSOLE];
         console.host = Some(HUB);
@@ -210,6 +219,7 @@ impl PortControl {
         if self.describe {
             return Some(match port {
                 CONSOLE => Message::ConsolePort { port },
+                VDAGENT => Message::PortName { port, name: VDAGENT_NAME },
                 _ => Message::PortName { port, name: AGENT_NAME },
             });
         }

@@ -5,17 +5,20 @@ use std::time::Duration;
 
 use super::ConsoleDeviceError;
 use super::active::Active;
-use super::config::{AGENT, CONFIG_BYTES, CONSOLE, MAX_NR_PORTS_OFFSET, MULTIPORT, PORTS, QUEUE_SIZES};
-use super::control::{Control, ControlEffect};
+use super::config::{
+    AGENT, CONFIG_BYTES, CONSOLE, MAX_NR_PORTS_OFFSET, MULTIPORT, PORTS, QUEUE_SIZES, QUEUE_SIZES_WITH_VDAGENT, VDAGENT,
+};
+use super::control::{Control, ControlEffect, PortControl};
 use super::metrics::ConsoleMetrics;
 use super::port::Port;
-use super::state::{SavedConsole, SavedPort};
+use super::state::{SavedConsole, SavedDevice, SavedPort, SavedVdagent};
 use crate::agent_channel::AgentChannel;
 use crate::bus::read_registers;
 use crate::console_hub::{ConsoleSink, ConsoleSource};
 use crate::cpu::gate::RunGate;
 use crate::event_notifier::EventNotifier;
 use crate::state::Version;
+use crate::vdagent::VdagentChannel;
 use crate::virtio::device::{DeviceError, QueuePosition, decode_state, encode_state};
 use crate::virtio::worker::{PassOutcome, Work, WorkError, Worker};
 use crate::virtio::{Activation, DeviceKind, QueueError, VirtioDevice, VirtioInterrupt};
@@ -25,13 +28,15 @@ const NAME: &str = "console";
 /// A virtio console device.
 pub struct Console {
     worker: Worker<Engine>,
+    has_vdagent: bool,
     metrics: Arc<ConsoleMetrics>,
 }
 
 struct Engine {
-    ports: [Port; PORTS],
+    ports: Vec<Port>,
     control: Control,
     agent: Arc<AgentChannel>,
+    vdagent: Option<Arc<VdagentChannel>>,
     active: Option<Active>,
     /// Input and port state were restored, so the next activation must keep them.
     restored: bool,
@@ -49,10 +54,21 @@ impl Console {
     where
         D: ConsoleSink + ConsoleSource + 'static,
     {
-        let engine = Engine::new(hub_device, agent);
+        Self::with_vdagent(hub_device, agent, None, gate)
+    }
+
+    /// Like [`open`](Self::open), with a third port if `vdagent` is set.
+    pub(crate) fn with_vdagent(
+        hub_device: Arc<impl ConsoleSink + ConsoleSource + 'static>,
+        agent: Arc<AgentChannel>,
+        vdagent: Option<Arc<VdagentChannel>>,
+        gate: Arc<RunGate>,
+    ) -> Result<Arc<Self>, ConsoleDeviceError> {
+        let has_vdagent = vdagent.is_some();
+        let engine = Engine::new(hub_device, agent, vdagent);
         let metrics = Arc::clone(&engine.metrics);
         let worker = Worker::start(NAME, gate, engine).map_err(ConsoleDeviceError)?;
-        Ok(Arc::new(Self { worker, metrics }))
+        Ok(Arc::new(Self { worker, has_vdagent, metrics }))
     }
 
     /// Creates a console without a thread. The caller serves it with [`wake_here`](Self::wake_here).
@@ -65,10 +81,10 @@ impl Console {
     where
         D: ConsoleSink + ConsoleSource + 'static,
     {
-        let engine = Engine::new(hub_device, agent);
+        let engine = Engine::new(hub_device, agent, None);
         let metrics = Arc::clone(&engine.metrics);
         let worker = Worker::without_thread(NAME, gate, engine).map_err(ConsoleDeviceError)?;
-        Ok(Arc::new(Self { worker, metrics }))
+        Ok(Arc::new(Self { worker, has_vdagent: false, metrics }))
     }
 
     pub fn metrics(&self) -> &ConsoleMetrics {
@@ -83,29 +99,53 @@ impl Console {
 }
 
 impl Engine {
-    fn new<D>(hub_device: Arc<D>, agent: Arc<AgentChannel>) -> Self
+    fn new<D>(hub_device: Arc<D>, agent: Arc<AgentChannel>, vdagent: Option<Arc<VdagentChannel>>) -> Self
     where
         D: ConsoleSink + ConsoleSource + 'static,
     {
         let metrics = Arc::new(ConsoleMetrics::default());
-        let ports = [
+        let mut ports = vec![
             Port::new(hub_device, CONSOLE, Arc::clone(&metrics)),
             Port::new(Arc::clone(&agent), AGENT, Arc::clone(&metrics)),
         ];
-        Self { ports, control: Control::default(), agent, active: None, restored: false, metrics }
+        // The device's metrics cover only the ports that every guest has.
+        ports.extend(vdagent.clone().map(|channel| Port::new(channel, 0, Arc::default())));
+        let control = Control::default();
+        let mut engine = Self { ports, control, agent, vdagent, active: None, restored: false, metrics };
+        engine.reset_control();
+        engine
+    }
+
+    fn reset_control(&mut self) {
+        self.control = Control::default();
+        if self.vdagent.is_some() {
+            self.control.add_vdagent_port(PortControl::default());
+        }
+    }
+
+    fn save(&self) -> SavedDevice {
+        let port = |index: usize| SavedPort {
+            unread: self.ports[index].unread().to_vec(),
+            control: self.control.save_port(index),
+        };
+        let bridge = self.vdagent.as_ref().map(|channel| channel.with(|bridge| bridge.clone()));
+        SavedDevice {
+            console: SavedConsole { version: Version, ports: (0..PORTS).map(port).collect() },
+            vdagent: bridge.map(|bridge| SavedVdagent { port: port(VDAGENT), bridge }),
+        }
     }
 
     fn activate(&mut self, activation: Activation) {
         if !std::mem::take(&mut self.restored) {
             self.ports[CONSOLE].discard_input();
-            self.control = Control::default();
+            self.reset_control();
         }
         self.agent.set_guest_open(self.control.guest_open(AGENT));
-        self.active = Some(Active::new(activation));
+        self.active = Some(Active::new(activation, self.ports.len()));
     }
 
     fn try_serve(&mut self) -> Result<PassOutcome, QueueError> {
-        let Self { ports, control, agent, active, metrics, .. } = self;
+        let Self { ports, control, agent, vdagent, active, metrics, .. } = self;
         let Some(active) = active.as_mut() else {
             return Ok(PassOutcome::Idle);
         };
@@ -129,6 +169,10 @@ impl Engine {
                     agent.set_guest_open(open);
                     true
                 }
+                ControlEffect::Opened { port: VDAGENT, open } => {
+                    set_vdagent_open(vdagent.as_deref(), ports, open);
+                    true
+                }
                 ControlEffect::Opened { .. } => true,
                 ControlEffect::Ignored => false,
             };
@@ -141,6 +185,14 @@ impl Engine {
         }
         Ok(pass)
     }
+}
+
+fn set_vdagent_open(channel: Option<&VdagentChannel>, ports: &mut [Port], open: bool) {
+    let Some(channel) = channel else { return };
+    if !open {
+        ports[VDAGENT].forget_carry();
+    }
+    channel.with(|bridge| bridge.set_port_open(open));
 }
 
 impl Work for Engine {
@@ -160,6 +212,7 @@ impl Work for Engine {
     fn stop(&mut self) -> Option<Arc<dyn VirtioInterrupt>> {
         self.ports[AGENT].forget_carry();
         self.agent.set_guest_open(false);
+        set_vdagent_open(self.vdagent.as_deref(), &mut self.ports, false);
         self.active.take().map(Active::into_interrupt)
     }
 }
@@ -174,12 +227,12 @@ impl VirtioDevice for Console {
     }
 
     fn queue_sizes(&self) -> &'static [u16] {
-        QUEUE_SIZES
+        if self.has_vdagent { QUEUE_SIZES_WITH_VDAGENT } else { QUEUE_SIZES }
     }
 
     fn read_config(&self, offset: u64, data: &mut [u8]) {
         let mut config = [0; CONFIG_BYTES];
-        config[MAX_NR_PORTS_OFFSET] = PORTS as u8;
+        config[MAX_NR_PORTS_OFFSET] = PORTS as u8 + u8::from(self.has_vdagent);
         read_registers(&config, offset, data);
     }
 
@@ -197,19 +250,22 @@ impl VirtioDevice for Console {
     }
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
-        let ports = self.worker.look(|engine| {
-            let ports = engine.ports.iter().zip(engine.control.save());
-            ports.map(|(port, control)| SavedPort { unread: port.unread().to_vec(), control }).collect()
-        });
-        encode_state(NAME, &SavedConsole { version: Version, ports })
+        encode_state(NAME, &self.worker.look(Engine::save))
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
-        let [console, agent] = decode_state::<SavedConsole>(NAME, saved)?.into_ports()?;
+        let saved: SavedDevice = decode_state(NAME, saved)?;
+        saved.check_vdagent(self.has_vdagent)?;
+        let [console, agent] = saved.console.into_ports()?;
         self.worker.with(|engine| {
             engine.control = Control::restore([console.control, agent.control]);
             engine.ports[CONSOLE].restore(console.unread);
             engine.ports[AGENT].restore(agent.unread);
+            if let (Some(channel), Some(saved)) = (&engine.vdagent, saved.vdagent) {
+                engine.control.add_vdagent_port(saved.port.control);
+                engine.ports[VDAGENT].restore(saved.port.unread);
+                channel.with(|bridge| bridge.restore(saved.bridge));
+            }
             engine.restored = true;
         });
         Ok(())

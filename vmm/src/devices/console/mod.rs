@@ -1,6 +1,7 @@
 //! virtio-console with two ports: the guest's `hvc0`, connected to the same
 //! [`ConsoleHub`](crate::console_hub::ConsoleHub) as the serial port, and `org.qemu.guest_agent.0`, connected to the
-//! [`AgentChannel`](crate::agent_channel::AgentChannel).
+//! [`AgentChannel`](crate::agent_channel::AgentChannel). A guest with a shared clipboard has a third port,
+//! `com.redhat.spice.0`.
 //!
 //! - [`port`] transfers bytes between a queue pair and the host side, independently of the port number and queue
 //!   indexes.

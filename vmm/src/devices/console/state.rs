@@ -6,6 +6,7 @@ use super::config::PORTS;
 use super::control::PortControl;
 use super::port::CARRY_BYTES;
 use crate::state::Version;
+use crate::vdagent::Bridge;
 use crate::virtio::device::DeviceError;
 
 const DEVICE: &str = "console";
@@ -33,5 +34,33 @@ impl SavedConsole {
         }
         let count = self.ports.len();
         self.ports.try_into().map_err(|_| unfit(format!("the saved state has {count} ports, expected {PORTS}")))
+    }
+}
+
+/// Encoded like [`SavedConsole`] for a guest without a shared clipboard.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SavedDevice {
+    #[serde(flatten)]
+    pub console: SavedConsole,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vdagent: Option<SavedVdagent>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct SavedVdagent {
+    pub port: SavedPort,
+    pub bridge: Bridge,
+}
+
+impl SavedDevice {
+    pub fn check_vdagent(&self, is_expected: bool) -> Result<(), DeviceError> {
+        let what = match &self.vdagent {
+            saved if saved.is_some() != is_expected => "the saved guest has another clipboard setting",
+            Some(saved) if saved.port.unread.len() > CARRY_BYTES || !saved.bridge.is_within_bounds() => {
+                "the saved clipboard exceeds its limits"
+            }
+            _ => return Ok(()),
+        };
+        Err(DeviceError::Unfit { device: DEVICE, what: what.to_owned() })
     }
 }

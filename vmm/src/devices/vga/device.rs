@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use vm_memory::{MmapRegion, VolatileMemory};
 
 use super::display::{Display, Registers, Shared};
-use super::edid::edid;
 use super::modes::ModeRegisters;
 use super::registers::VgaRegisters;
 use super::{FRAMEBUFFER_BYTES, REGISTER_BYTES, VgaError};
@@ -145,7 +144,7 @@ impl Shared {
                 }
             }
             EXTENSION.. => read_registers(&EXTENSION_REGISTERS, offset - EXTENSION, data),
-            _ => read_registers(&edid(), offset, data),
+            _ => locked(&self.monitor).read_edid(offset, data),
         }
     }
 

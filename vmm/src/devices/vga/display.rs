@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use vm_memory::{MmapRegion, VolatileMemory};
 
 use super::bitmap::Bitmap;
+use super::edid::{Monitor, MonitorSize};
 use super::modes::{ModeRegisters, Window};
 use super::registers::{VgaRegisters, graphics, sequencer};
 use super::text::Text;
@@ -110,12 +111,18 @@ pub struct Display {
 pub(super) struct Shared {
     pub memory: Arc<MmapRegion>,
     pub registers: Mutex<Registers>,
+    pub monitor: Mutex<Monitor>,
     own_writes: AtomicU64,
 }
 
 impl Shared {
     pub fn new(memory: Arc<MmapRegion>, space: ConfigSpace) -> Self {
-        Self { memory, registers: Mutex::new(Registers::new(space)), own_writes: AtomicU64::new(0) }
+        Self {
+            memory,
+            registers: Mutex::new(Registers::new(space)),
+            monitor: Mutex::default(),
+            own_writes: AtomicU64::new(0),
+        }
     }
 
     /// Writes to the framebuffer on the guest's behalf.
@@ -194,6 +201,15 @@ fn current_mode(modes: &ModeRegisters, vga: &VgaRegisters, generation: u64) -> M
 impl Display {
     pub fn mode(&self) -> Mode {
         locked(&self.shared.registers).mode
+    }
+
+    pub(crate) fn monitor_size(&self) -> Option<MonitorSize> {
+        locked(&self.shared.monitor).size
+    }
+
+    /// Sets the EDID's preferred mode. `None` selects the default.
+    pub(crate) fn set_monitor_size(&self, size: Option<MonitorSize>) {
+        locked(&self.shared.monitor).size = size;
     }
 
     /// The framebuffer.

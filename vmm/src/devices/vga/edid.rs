@@ -3,6 +3,11 @@
 //! OVMF and Linux choose the preferred mode by default. Users can select the others in the guest; all fit in the
 //! framebuffer.
 
+use serde::{Deserialize, Serialize};
+
+use super::FRAMEBUFFER_BYTES;
+use crate::bus::read_registers;
+
 pub const EDID_BYTES: usize = 128;
 
 /// "QRT": three letters of five bits each.
@@ -76,9 +81,80 @@ pub fn edid() -> [u8; EDID_BYTES] {
     for (n, descriptor) in [&PREFERRED, NAME, RANGES, EMPTY].into_iter().enumerate() {
         put(54 + 18 * n, descriptor);
     }
-    let sum = block.iter().fold(0u8, |sum, byte| sum.wrapping_add(*byte));
+    with_checksum(block)
+}
+
+fn with_checksum(mut block: [u8; EDID_BYTES]) -> [u8; EDID_BYTES] {
+    let sum = block[..EDID_BYTES - 1].iter().fold(0u8, |sum, byte| sum.wrapping_add(*byte));
     block[EDID_BYTES - 1] = sum.wrapping_neg();
     block
+}
+
+/// A resolution that an EDID can describe and the framebuffer can hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "(u16, u16)", into = "(u16, u16)")]
+pub(crate) struct MonitorSize {
+    width: u16,
+    height: u16,
+}
+
+impl TryFrom<(u16, u16)> for MonitorSize {
+    type Error = &'static str;
+
+    fn try_from((width, height): (u16, u16)) -> Result<Self, Self::Error> {
+        // Drivers expect the VGA's character clock of 8 pixels.
+        let width = width / 8 * 8;
+        let fits = usize::from(width) * usize::from(height) * size_of::<u32>() <= FRAMEBUFFER_BYTES;
+        let is_valid = fits && (640..4096).contains(&width) && (480..4096).contains(&height);
+        is_valid.then_some(Self { width, height }).ok_or("the monitor size is out of range")
+    }
+}
+
+impl From<MonitorSize> for (u16, u16) {
+    fn from(size: MonitorSize) -> Self {
+        (size.width, size.height)
+    }
+}
+
+impl MonitorSize {
+    /// The default EDID with this preferred mode, at 60 Hz and 96 DPI.
+    fn edid(self) -> [u8; EDID_BYTES] {
+        // The blanking of `PREFERRED`, whose sync pulses stay.
+        const BLANK_PIXELS: u32 = 400;
+        const BLANK_LINES: u32 = 31;
+        let (width, height) = (u32::from(self.width), u32::from(self.height));
+        let [width_mm, height_mm] = [width, height].map(|pixels| pixels * 254 / 960);
+        let clock_10_khz = ((width + BLANK_PIXELS) * (height + BLANK_LINES) * 60).div_ceil(10_000);
+        let twelve_bit_pair = |a: u32, b: u32| [a as u8, b as u8, (a >> 8 << 4 | b >> 8) as u8];
+        let mut block = edid();
+        let mut put = |offset: usize, bytes: &[u8]| block[offset..][..bytes.len()].copy_from_slice(bytes);
+        put(21, &[width_mm, height_mm].map(|mm| mm.div_ceil(10) as u8));
+        put(54, &(clock_10_khz as u16).to_le_bytes());
+        put(56, &twelve_bit_pair(width, BLANK_PIXELS));
+        put(59, &twelve_bit_pair(height, BLANK_LINES));
+        put(66, &twelve_bit_pair(width_mm, height_mm));
+        // The range limits must include every size: 250 kHz and 360 MHz.
+        put(98, &[250, 36]);
+        with_checksum(block)
+    }
+}
+
+/// The monitor, whose preferred mode follows a viewer's window.
+#[derive(Default)]
+pub(super) struct Monitor {
+    pub size: Option<MonitorSize>,
+    /// Copied when the guest reads the first byte, so that a resize cannot break the checksum.
+    latched_edid: Option<[u8; EDID_BYTES]>,
+}
+
+impl Monitor {
+    pub fn read_edid(&mut self, offset: u64, data: &mut [u8]) {
+        if offset == 0 {
+            self.latched_edid = None;
+        }
+        let block = self.latched_edid.get_or_insert_with(|| self.size.map_or_else(edid, MonitorSize::edid));
+        read_registers(block, offset, data);
+    }
 }
 
 #[cfg(test)]
