@@ -7,6 +7,7 @@ mod audit;
 mod auth;
 mod backup;
 mod composite;
+mod host_device;
 mod host_network;
 mod inbound;
 mod inventory;
@@ -42,6 +43,7 @@ pub use backup::{
     BackupCommand, BackupReport, DrillReport, RepositoryChange, RestoreOrder, RestoreTarget, SavedDisk, SavedVm,
 };
 pub use composite::{AtomicPart, VmCopy};
+pub use host_device::{DeviceMappingChange, HostDeviceCommand};
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, QuotaChange, VmMetadataChange};
@@ -660,6 +662,7 @@ pub enum Command {
     KeepTpm {
         copy: VmCopy,
     },
+    HostDevice(Box<HostDeviceCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -26,6 +26,7 @@ pub fn departure(state: &State, id: VmId, vm: &Vm) -> EvacuationAction {
             return EvacuationAction::Stays(reasons::evacuation_local_disk(&vm.name));
         }
         None | Some(GuestStatus::PoweringUp) => return EvacuationAction::Stays(reasons::VM_STARTING.to_owned()),
+        _ if let Some(device) = state.held_host_device(vm) => Some(reasons::evacuation_host_device(&device, &vm.name)),
         Some(GuestStatus::Up | GuestStatus::PausedUser) => None,
         Some(_) => Some(reasons::evacuation_paused_on_error(&vm.name)),
     };

@@ -560,6 +560,18 @@ events! {
     370 TpmResetOrdered level 13 { job: JobId }
     /// Whether VMs that the pool creates or resets keep the TPM keys of its template.
     371 PoolTpmPolicyChanged level 13 { name: String, keep_tpm: bool }
+    /// The PCI and USB devices of a host have changed.
+    376 HostDevicesReported level 13 { host: HostId, devices: crate::state::HostDevices }
+    /// The host should create this number of VFs on the physical function.
+    377 HostVfCountChanged level 13 { host: HostId, address: String, count: u16 }
+    /// A device mapping was created or changed.
+    378 DeviceMappingDefined level 13 { name: String, definition: crate::state::DeviceMapping }
+    /// A device mapping was deleted.
+    379 DeviceMappingRemoved level 13 { name: String }
+    /// The NICs with this profile are VFs from the device mapping.
+    380 VfProfileDefined level 13 { network: String, profile: String, mapping: String }
+    /// All host devices that the guest has from now on. The bookings end with its permit.
+    381 VmHostDevicesBooked level 13 { vm: VmId, host: HostId, bookings: Vec<crate::state::DeviceBooking> }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -713,6 +725,12 @@ impl Event {
             Event::HostMachineReported(e) => vec![host(&e.host)],
             Event::HostTopologyReported(e) => vec![host(&e.host)],
             Event::VmPinned(e) => vec![vm(&e.vm), host(&e.host)],
+            Event::HostDevicesReported(e) => vec![host(&e.host)],
+            Event::HostVfCountChanged(e) => vec![host(&e.host)],
+            Event::DeviceMappingDefined(e) => vec![format!("device_mapping/{}", e.name)],
+            Event::DeviceMappingRemoved(e) => vec![format!("device_mapping/{}", e.name)],
+            Event::VfProfileDefined(e) => vec![network(&e.network)],
+            Event::VmHostDevicesBooked(e) => vec![vm(&e.vm), host(&e.host)],
             Event::LeaderChanged(e) => vec![host(&e.host)],
             Event::WebhookDefined(e) => vec![format!("webhook/{}", e.name)],
             Event::WebhookRemoved(e) => vec![format!("webhook/{}", e.name)],

@@ -59,6 +59,7 @@ pub fn check(state: &State) -> Vec<Violation> {
     let mut found = Vec::new();
     check_capacity(state, &mut found);
     check_pinnings(state, &mut found);
+    check_host_devices(state, &mut found);
     check_volumes(state, &mut found);
     check_storage(state, &mut found);
     let index = |(key, remembered): (_, &IdempotencyRecord)| state.remembered_order.get(&remembered.seq) == Some(key);
@@ -243,6 +244,33 @@ fn check_pinnings(state: &State, found: &mut Vec<Violation>) {
     let held: BTreeSet<(HostId, VmId)> = state.pinnings.iter().map(|(key, _)| *key).collect();
     for (host, vm) in needed.symmetric_difference(&held) {
         found.push(violation("R3", format!("the booking of vm {vm} on host {host} is missing or left behind")));
+    }
+}
+
+/// R3: two VMs never hold one host device. A guest has exactly the bookings that it needs, and stays on their host.
+fn check_host_devices(state: &State, found: &mut Vec<Violation>) {
+    for (host, _) in state.hosts.iter().filter(|_| !state.device_bookings.is_empty()) {
+        let all: Vec<_> = state.device_bookings_on(*host).map(|(vm, booking)| (vm, &booking.device)).collect();
+        for (index, (vm, device)) in all.iter().enumerate() {
+            for (other, held) in &all[..index] {
+                if device.excludes(held) || vm != other && device.conflicts_with(held) {
+                    found.push(violation(
+                        "R3",
+                        format!("vm {vm} has {device} of host {host}, and vm {other} has {held}"),
+                    ));
+                }
+            }
+        }
+    }
+    for (id, spec) in state.vms.iter().filter_map(|(id, vm)| Some((id, vm.granted_spec.as_ref()?))) {
+        let bookings = state.device_bookings_of(*id);
+        let needed = scheduler::device_requests(state, spec).map(|it| (it.id, it.mapping));
+        if !needed.eq(bookings.iter().map(|it| (it.id.as_str(), it.mapping.as_str()))) {
+            found.push(violation("R3", format!("the host devices of vm {id} differ from its bookings {bookings:?}")));
+        }
+        if !bookings.is_empty() && (state.migrations.contains(id) || state.suspensions.contains(id)) {
+            found.push(violation("R3", format!("vm {id} migrates or suspends with a host device")));
+        }
     }
 }
 

@@ -36,6 +36,7 @@ pub enum EntityKind {
     BackupSchedule,
     BackupTask,
     Project,
+    DeviceMapping,
 }
 
 impl EntityKind {
@@ -76,6 +77,7 @@ impl fmt::Display for EntityKind {
             EntityKind::BackupSchedule => "backup schedule",
             EntityKind::BackupTask => "backup task",
             EntityKind::Project => "project",
+            EntityKind::DeviceMapping => "device mapping",
         })
     }
 }
@@ -206,6 +208,7 @@ fn list_command(noun: &EntityKind) -> String {
     match noun {
         EntityKind::DataCenter => "data-center list".to_owned(),
         EntityKind::InstanceType => "instance-type list".to_owned(),
+        EntityKind::DeviceMapping => "device-mapping list".to_owned(),
         EntityKind::CustomRole => "custom-role list".to_owned(),
         EntityKind::AffinityGroup => "affinity list".to_owned(),
         EntityKind::SecurityGroup => "security-group list".to_owned(),

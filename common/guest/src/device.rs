@@ -70,7 +70,8 @@ impl VmSpec {
 
     /// The slots that the definition assigns explicitly.
     pub fn named_slots(&self) -> impl Iterator<Item = u8> {
-        self.disks.iter().filter_map(|disk| disk.slot).chain(self.nics.iter().filter_map(|nic| nic.slot))
+        let emulated = self.disks.iter().map(|disk| disk.slot).chain(self.nics.iter().map(|nic| nic.slot));
+        emulated.chain(self.pci_devices.iter().map(|device| device.slot)).flatten()
     }
 
     /// The devices whose IDs match the predicate.

@@ -14,7 +14,7 @@ pub struct HostDeviceRequest {
     pub id: String,
     /// The name of the device mapping.
     pub mapping: String,
-    /// The slot of a PCI device, or the port of a USB device, from 1. `None`: the first free one.
+    /// The slot of a PCI device, or the port of a USB device, from 1. `None`: its former one, or a free one.
     #[serde(default)]
     pub slot: Option<u8>,
 }
@@ -23,4 +23,9 @@ impl VmSpec {
     pub const MAX_PCI_DEVICES: usize = 16;
     /// The number of USB ports for host devices. Part of the version 3 machine types.
     pub const USB_PORTS: u8 = 4;
+
+    /// The PCI and USB devices. [`VmSpec::device_ids`] omits them, because they are not hot-plugged as disks are.
+    pub fn host_devices(&self) -> impl Iterator<Item = &HostDeviceRequest> {
+        self.pci_devices.iter().chain(&self.usb_devices)
+    }
 }

@@ -217,6 +217,7 @@ command_table! {
     ..Auth => auth::dispatch;
     ..Inventory => dispatch_inventory;
     ..HostNetwork => network::hosts::dispatch;
+    ..HostDevice => super::host_device::dispatch;
     ..Inbound => network::inbound::dispatch;
     ..Traffic => network::policies::dispatch;
     ..Storage => storage::dispatch;

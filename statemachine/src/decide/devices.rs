@@ -71,7 +71,11 @@ fn assign_slots(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> 
     let machine = granted.machine;
     // The guest's seed disk occupies its slot even if the definition has none.
     let first_boot = granted.first_boot.clone().or_else(|| wanted.first_boot.clone());
-    let all = VmSpec { machine, first_boot, ..wanted.clone() }.with(&leaving).with_slots();
+    // The guest also keeps the PCI devices that have left the definition.
+    let mut pci_devices = wanted.pci_devices.clone();
+    pci_devices.retain(|new| granted.pci_devices.iter().all(|old| old.id != new.id && old.slot != new.slot));
+    pci_devices.extend_from_slice(&granted.pci_devices);
+    let all = VmSpec { machine, first_boot, pci_devices, ..wanted.clone() }.with(&leaving).with_slots();
     let is_too_large = wanted.disks.len() > machine.max_disks()
         || all.is_none()
         || wanted.named_slots().any(|slot| slot > machine.slots());
@@ -133,6 +137,9 @@ pub(super) fn memory(context: &Context<'_>, vm: VmId, mib: u64) -> Result<Decide
     let min = VmSpec::MIN_MEMORY_TARGET_MIB.min(max);
     if granted.pages != MemoryPages::Any && mib != max {
         return Err(validate::invalid("memory", reasons::HUGE_PAGES_NOT_RECLAIMABLE));
+    }
+    if context.state.has_pci_passthrough(granted) && mib < max {
+        return Err(validate::invalid("memory", reasons::PASSTHROUGH_LOCKS_MEMORY));
     }
     if !(min..=max).contains(&mib) {
         return Err(validate::invalid("memory", reasons::mib_out_of_range(&mib, &min, &max)));

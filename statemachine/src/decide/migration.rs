@@ -40,6 +40,9 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
     if known.granted_spec.as_ref().is_some_and(|spec| spec.cpu.model == CpuModel::HostNested) {
         return Err(wrong_state(known, reasons::MIGRATION_NESTED));
     }
+    if let Some(device) = context.state.held_host_device(known) {
+        return Err(wrong_state(known, reasons::host_device_blocks_migration(&device)));
+    }
     match context.state.migrations.get(&vm) {
         // A repeated request for a migration that is already in progress.
         Some(moving) if moving.is_moving() && pinned.is_none_or(|host| host == moving.to) => {

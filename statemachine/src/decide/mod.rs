@@ -20,6 +20,7 @@ mod devices;
 mod directory_sync;
 mod fencing;
 mod host;
+mod host_device;
 mod instance_type;
 mod metadata;
 mod migration;
@@ -117,6 +118,7 @@ fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
     project::ownership::record(&context, &mut decided.events);
     project::placement::check(&context, &decided.events)?;
     network::addresses::reconcile(&context, &mut decided.events)?;
+    host_device::check::result(&context, &decided.events)?;
     storage::backup::standby::check_events(&context, &decided.events)?;
     size_limit::check(state, &request.command, &decided.events)?;
     quota::check(&context, &decided.events)?;

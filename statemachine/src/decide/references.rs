@@ -35,6 +35,7 @@ pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Checked {
             Event::SecurityGroupRemoved(e) => deleted(Target::SecurityGroup(&e.name)),
             Event::RepositoryRemoved(e) => deleted(Target::Repository(&e.name)),
             Event::CustomRoleRemoved(e) => deleted(Target::CustomRole(&e.name)),
+            Event::DeviceMappingRemoved(e) => deleted(Target::DeviceMapping(&e.name)),
             // A recovery removes hosts that are already lost.
             Event::HostRemoved(e) if !matches!(context.request.command, Command::SiteRecover { .. }) => {
                 deleted(Target::Host(e.host))
@@ -213,6 +214,7 @@ fn rejection(state: &State, subject: Target<'_>, why: String) -> Rejection {
         Target::Template(_) => EntityKind::Template,
         Target::Project(_) => EntityKind::Project,
         Target::Pool(_) => EntityKind::Pool,
+        Target::DeviceMapping(_) => EntityKind::DeviceMapping,
         Target::Repository(_) => EntityKind::Repository,
     };
     Rejection::StorageState { noun, name, why }

@@ -35,6 +35,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
         };
     }
     let permit = running(known, "suspended")?;
+    super::host_device::booking::check_can_save(context.state, known)?;
     super::storage::attach::check_idle(context.state, vm, known)?;
     if context.state.migrations.contains(&vm) {
         return Err(migration_in_progress(known));

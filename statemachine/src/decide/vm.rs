@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use super::chosen_id::ChosenId;
 use super::context::{migration_in_progress, running, wrong_state};
+use super::host_device::booking;
 use super::storage::attach;
 use super::{Context, Decided, affinity, devices, migration, network, pinning, run_once, suspension, validate};
 use crate::command::{ReportId, VmChange, VmSchedulingChange, VmSubject};
@@ -115,6 +116,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         events.extend(desired);
         events.extend(network::links::follow(context, vm, known, &spec));
         events.extend(network::policies::follow(context, vm, known, &spec));
+        events.extend(booking::follow_usb(context, vm, known, &spec)?);
         events.extend(wants_media_again.then(|| VmSpecChanged { vm, spec }.into()));
     } else if wants_media_again {
         events.push(VmSpecChanged { vm, spec: known.spec.clone() }.into());
@@ -335,6 +337,7 @@ pub(super) fn permit(
     let release = known.spec.release_class();
     let mut events = vec![VmPlaced { vm, explanation }.into(), VmPermitGranted { vm, host, boot, release }.into()];
     events.extend(pinning::book(context, vm, &known, host)?);
+    events.extend(booking::book(context, vm, &known, host)?);
     Ok(events)
 }
 

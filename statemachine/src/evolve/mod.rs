@@ -8,6 +8,7 @@ mod backup;
 mod devices;
 mod drill;
 mod host;
+mod host_device;
 mod host_network;
 mod inbound;
 mod inventory;
@@ -160,6 +161,12 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmPlaced(e) => state.vms.update(&e.vm, |vm| vm.placement = Some(e.explanation.clone())),
         Event::VmPermitGranted(e) => vm::permit_granted(state, e, at),
         Event::VmPinned(e) => state.pinnings.insert((e.host, e.vm), e.pinning.clone()),
+        Event::HostDevicesReported(e) => state.host_devices.insert(e.host, e.devices.clone()),
+        Event::HostVfCountChanged(e) => state.vf_counts.insert((e.host, e.address.clone()), e.count),
+        Event::DeviceMappingDefined(e) => state.device_mappings.insert(e.name.clone(), e.definition.clone()),
+        Event::DeviceMappingRemoved(e) => drop(state.device_mappings.remove(&e.name)),
+        Event::VfProfileDefined(e) => host_device::vf_profile_defined(state, e),
+        Event::VmHostDevicesBooked(e) => host_device::booked(state, e),
         Event::VmPermitReleased(e) => vm::permit_released(state, e),
         Event::VmObservedStatus(e) => vm::observed_status(state, e, at),
         Event::VmObservedExit(e) => vm::observed_exit(state, e, at),
@@ -322,4 +329,5 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::DrillDismissed(e) => drop(state.last_drills.remove(&e.vm)),
     }
     project::cascade(state, event);
+    host_device::cascade(state, event);
 }

@@ -11,7 +11,7 @@ use super::verification::{failing_devices, no_verified_device, working_devices};
 use super::{disarmed, hardware_obstacle, proxies};
 use crate::ids::{HostId, VmId};
 use crate::reasons;
-use crate::scheduler::has_eligible_host;
+use crate::scheduler::{FreeDevices, has_eligible_host};
 use crate::state::{Liveness, ReleaseClass, RunStrategy, State, Vm};
 use crate::storage::disks_of;
 
@@ -47,6 +47,8 @@ pub enum ProtectionGap {
     },
     /// Hard affinity, labels, networks or the CPU model exclude every other host that reaches the storage.
     NoEligibleHost,
+    /// No other host has a free device for each of the VM's host devices.
+    NoHostDevice,
 }
 
 impl fmt::Display for ProtectionGap {
@@ -60,6 +62,7 @@ impl fmt::Display for ProtectionGap {
             }
             ProtectionGap::NoOtherHost => f.write_str(reasons::NO_FAILOVER_HOST),
             ProtectionGap::NoEligibleHost => f.write_str(reasons::NO_ELIGIBLE_FAILOVER_HOST),
+            ProtectionGap::NoHostDevice => f.write_str(reasons::NO_FAILOVER_DEVICE),
             ProtectionGap::StorageUnreachable => {
                 f.write_str("no other host reaches its storage; see `quorate storage list`")
             }
@@ -213,6 +216,12 @@ impl<'a> Protection<'a> {
             return Some(ProtectionGap::StorageUnreachable);
         }
         let id = *state.vm_names.get(&vm.name)?;
+        let needs_devices = state.first_host_device(&vm.spec).is_some();
+        let has_devices = |host: &HostId| !needs_devices || FreeDevices::of(state, *host).fit(id, &vm.spec).is_ok();
+        let mut others = others.filter(has_devices).peekable();
+        if others.peek().is_none() {
+            return Some(ProtectionGap::NoHostDevice);
+        }
         let grouped = self.vms_in_hard_groups.get_or_init(|| {
             let hard = state.affinity_groups.values().filter(|it| it.among_vms.is_hard() || it.with_hosts.is_hard());
             hard.flat_map(|group| group.vms.iter().copied()).collect()

@@ -28,6 +28,7 @@ macro_rules! reasons {
 
 mod backup;
 mod host;
+mod host_device;
 mod network;
 mod parse;
 mod placement;
@@ -41,6 +42,7 @@ mod vm;
 
 pub use self::backup::*;
 pub use self::host::*;
+pub use self::host_device::*;
 pub use self::network::*;
 pub use self::parse::params;
 pub use self::placement::*;
@@ -78,6 +80,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
     [
         backup::TABLE,
         host::TABLE,
+        host_device::TABLE,
         network::TABLE,
         placement::TABLE,
         project::TABLE,

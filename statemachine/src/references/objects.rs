@@ -29,6 +29,7 @@ pub(crate) enum Referrer<'a> {
     Project(&'a ProjectId),
     Owned(&'a OwnedObject),
     Grant(&'a (Principal, Scope, String)),
+    DeviceMapping(&'a String),
 }
 
 /// An object that others refer to. Those that are identified by name cannot be renamed.
@@ -49,6 +50,7 @@ pub(crate) enum Target<'a> {
     Repository(&'a String),
     Project(ProjectId),
     CustomRole(&'a String),
+    DeviceMapping(&'a String),
 }
 
 fn name_or_id(name: Option<&String>, id: impl ToString) -> String {
@@ -65,6 +67,7 @@ impl Referrer<'_> {
             Self::Disk(id) => Target::Disk(*id).kind_and_name(state),
             Self::Template(id) => Target::Template(*id).kind_and_name(state),
             Self::Pool(name) => Target::Pool(name).kind_and_name(state),
+            Self::DeviceMapping(name) => Target::DeviceMapping(name).kind_and_name(state),
             Self::Network(name) => Target::Network(name).kind_and_name(state),
             Self::SecurityGroup(name) => Target::SecurityGroup(name).kind_and_name(state),
             Self::AffinityGroup(id) => {
@@ -144,6 +147,7 @@ impl Target<'_> {
             Self::Repository(name) => state.repositories.contains(name),
             Self::Project(id) => state.project_name(id).is_some(),
             Self::CustomRole(name) => state.custom_roles.contains(name),
+            Self::DeviceMapping(name) => state.device_mappings.contains(name),
         }
     }
 
@@ -167,6 +171,7 @@ impl Target<'_> {
             Self::Repository(name) => ("repository", name.clone()),
             Self::Project(id) => ("project", state.project_name(id).map_or_else(|| id.to_string(), str::to_owned)),
             Self::CustomRole(name) => ("custom role", name.clone()),
+            Self::DeviceMapping(name) => ("device mapping", name.clone()),
         }
     }
 

@@ -86,20 +86,20 @@ relations! {
         RejectOrWarn(|it| reasons::disk_in_template(&it.name(), &it.qualifier())), Allow;
     Pool in pools => Disk, |state, _, pool| spec_of(state, pool).flat_map(required_disks), Warn, Allow;
 
-    Vm in vms => Network, |state, id, vm| state.specs_of(id, vm).flat_map(networks), RejectOrWarn(used_by_nics), Allow;
-    Template in templates => Network, |_, _, it| networks(&it.spec), RejectOrWarn(used_by_nics), Allow;
-    Snapshot in snapshots => Network, |_, _, it| networks(&it.spec), RejectOrWarn(used_by_nics), Allow;
+    Vm in vms => Network, |state, id, vm| state.specs_of(id, vm).flat_map(networks), RejectOrWarn(used_by_spec), Allow;
+    Template in templates => Network, |_, _, it| networks(&it.spec), RejectOrWarn(used_by_spec), Allow;
+    Snapshot in snapshots => Network, |_, _, it| networks(&it.spec), RejectOrWarn(used_by_spec), Allow;
     FloatingIp in floating_ips => Network, |_, _, floating| [&floating.network],
         Reject(|it| reasons::network_has_floating_ips(&it.name())), Allow;
 
-    Vm in vms => Profile, |state, id, vm| state.specs_of(id, vm).flat_map(profiles), RejectOrWarn(used_by_nics), Allow;
-    Template in templates => Profile, |_, _, it| profiles(&it.spec), RejectOrWarn(used_by_nics), Allow;
-    Snapshot in snapshots => Profile, |_, _, it| profiles(&it.spec), RejectOrWarn(used_by_nics), Allow;
+    Vm in vms => Profile, |state, id, vm| state.specs_of(id, vm).flat_map(profiles), RejectOrWarn(used_by_spec), Allow;
+    Template in templates => Profile, |_, _, it| profiles(&it.spec), RejectOrWarn(used_by_spec), Allow;
+    Snapshot in snapshots => Profile, |_, _, it| profiles(&it.spec), RejectOrWarn(used_by_spec), Allow;
 
     Vm in vms => SecurityGroup, |state, id, vm| state.specs_of(id, vm).flat_map(groups),
-        RejectOrWarn(used_by_nics), Allow;
-    Template in templates => SecurityGroup, |_, _, it| groups(&it.spec), RejectOrWarn(used_by_nics), Allow;
-    Snapshot in snapshots => SecurityGroup, |_, _, it| groups(&it.spec), RejectOrWarn(used_by_nics), Allow;
+        RejectOrWarn(used_by_spec), Allow;
+    Template in templates => SecurityGroup, |_, _, it| groups(&it.spec), RejectOrWarn(used_by_spec), Allow;
+    Snapshot in snapshots => SecurityGroup, |_, _, it| groups(&it.spec), RejectOrWarn(used_by_spec), Allow;
     SecurityGroup in security_groups => SecurityGroup,
         |_, name, group| group.rules.iter().filter_map(|rule| rule.group.as_ref()).filter(|peer| *peer != name),
         RejectOrWarn(used_by_rule), Allow;
@@ -126,6 +126,15 @@ relations! {
     Network in required_groups => SecurityGroup, |_, _, group| [group],
         Reject(|it| reasons::group_still_required(&it.name())), Allow;
 
+    Vm in vms => DeviceMapping, |state, id, vm| state.specs_of(id, vm).flat_map(mappings),
+        RejectOrWarn(used_by_spec), Allow;
+    Template in templates => DeviceMapping, |_, _, it| mappings(&it.spec), RejectOrWarn(used_by_spec), Allow;
+    Snapshot in snapshots => DeviceMapping, |_, _, it| mappings(&it.spec), RejectOrWarn(used_by_spec), Allow;
+    Network in vf_profiles => DeviceMapping, |_, _, profiles| profiles.values(),
+        Reject(|it| reasons::mapping_used_by_profile(&it.name())), Allow;
+    DeviceMapping in device_mappings => Host, |_, _, it| it.devices.iter().map(|entry| entry.host), Cascade, Allow;
+    DeviceMapping in device_mappings => Project, |_, _, it| it.projects.iter().copied(), Cascade, Allow;
+
     Grant in custom_grants => CustomRole, |_, key, _| [&key.2],
         Reject(|it| reasons::role_in_use(&it.name(), &it.target.name(it.state))), Allow;
 }
@@ -140,6 +149,10 @@ fn profiles(spec: &VmSpec) -> impl Iterator<Item = (&String, &String)> {
 
 fn groups(spec: &VmSpec) -> impl Iterator<Item = &String> {
     spec.nics.iter().flat_map(|nic| &nic.security_groups)
+}
+
+fn mappings(spec: &VmSpec) -> impl Iterator<Item = &String> {
+    spec.host_devices().map(|device| &device.mapping)
 }
 
 /// Omits ISO images, because a restore or a clone leaves the drive of a deleted image empty.
@@ -228,7 +241,7 @@ fn disk_attached(conflict: &Conflict<'_>) -> String {
     }
 }
 
-fn used_by_nics(conflict: &Conflict<'_>) -> String {
+fn used_by_spec(conflict: &Conflict<'_>) -> String {
     let usage = |advice: &str| match conflict.first {
         Referrer::Template(_) => reasons::used_by_template(&conflict.name(), &conflict.qualifier()),
         Referrer::Snapshot(_) => reasons::used_by_snapshot(&conflict.qualifier(), &snapshot_argument(&conflict.name())),
@@ -240,6 +253,7 @@ fn used_by_nics(conflict: &Conflict<'_>) -> String {
     match conflict.target {
         Target::Profile((_, name)) => reasons::profile_in_use(name, &usage(reasons::MOVE_NICS_TO_PROFILE)),
         Target::SecurityGroup(_) => reasons::object_in_use(&usage(reasons::REMOVE_GROUP_FROM_NICS)),
+        Target::DeviceMapping(_) => reasons::object_in_use(&usage(reasons::REMOVE_HOST_DEVICES)),
         _ => reasons::object_in_use(&usage(reasons::MOVE_NICS_TO_NETWORK)),
     }
 }

@@ -94,6 +94,7 @@ fn is_movable(state: &State, vm: VmId, known: &Vm) -> bool {
         && host.is_some_and(|host| host.liveness == Liveness::Alive)
         && up
         && !nested
+        && state.held_host_device(known).is_none()
         && !state.migrations.contains(&vm)
         && state.migration_policy(known).automatic == Some(true)
 }

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use super::affinity::RuleKind;
 use super::pinning::{FreeTopology, extra_vcpus_on, shared_threads_on};
 use super::reservation::Resources;
-use super::{Candidate, PlacementQuery};
+use super::{Candidate, FreeDevices, PlacementQuery};
 use crate::ids::HostId;
 use crate::mutant::{self, Mutant};
 use crate::reasons;
@@ -50,6 +50,8 @@ pub enum FilterName {
     Network,
     /// Level 12: the host lacks free cores for dedicated vCPUs, or capacity on its NUMA nodes.
     CpuPinning,
+    /// Level 13: the host has no free device of a mapping that the VM requests.
+    HostDevice,
 }
 
 impl fmt::Display for FilterName {
@@ -73,6 +75,7 @@ impl fmt::Display for FilterName {
             FilterName::Storage => "Storage",
             FilterName::Network => "Network",
             FilterName::CpuPinning => "CpuPinning",
+            FilterName::HostDevice => "HostDevice",
         })
     }
 }
@@ -88,6 +91,7 @@ const FILTERS: &[(FilterName, Filter)] = &[
     (FilterName::Storage, storage),
     (FilterName::Network, network),
     (FilterName::Labels, labels),
+    (FilterName::HostDevice, host_device),
     (FilterName::VmToHostAffinity, vm_to_host_affinity),
     (FilterName::VmAffinity, vm_affinity),
     (FilterName::Processor, cpu_model),
@@ -209,6 +213,14 @@ fn labels(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailur
     let there = query.state.host_labels.get(&candidate.id);
     let missing = wanted.iter().find(|label| there.is_none_or(|there| !there.contains(**label)))?;
     Some(reasons::host_lacks_label(&missing))
+}
+
+fn host_device(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let device = query.state.first_host_device(query.spec())?;
+    match query.vm.permit {
+        Some(_) => Some(reasons::host_device_blocks_migration(&device)),
+        None => FreeDevices::of(query.state, candidate.id).fit(query.id, query.spec()).err(),
+    }
 }
 
 fn vm_to_host_affinity(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {

@@ -10,6 +10,7 @@ mod balance;
 mod explanation;
 mod failover;
 mod filters;
+mod host_devices;
 mod pinning;
 mod reservation;
 mod weights;
@@ -24,6 +25,7 @@ pub use weights::WeightName;
 pub(crate) use balance::{is_better, is_misplaced};
 pub(crate) use failover::has_eligible_host;
 pub(crate) use filters::within_limits;
+pub(crate) use host_devices::{FreeDevices, device_problems, device_requests};
 pub(crate) use pinning::FreeTopology;
 
 use crate::command::PreflightFailure;

@@ -6,7 +6,7 @@ use std::iter::Sum;
 
 use super::filters::{memory_limit_mib, vcpu_limit};
 use super::pinning::{FreeTopology, extra_vcpus_on, shared_threads_on};
-use super::{PlacementQuery, RankedHost};
+use super::{FreeDevices, PlacementQuery, RankedHost};
 use crate::ids::{ClusterId, HostId, VmId};
 use crate::state::{CpuPolicy, ExplicitGuarantees, Host, Pinning, SchedulingPolicy, State, VmSpec};
 
@@ -42,6 +42,7 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
         .map(|(host, spec, vm)| (host, Resources::of(state, policy, spec), vm, spec))
         .collect();
     let mut topologies = Topologies::new();
+    let mut devices = BTreeMap::new();
     if let Some((host, spec)) = more {
         let resources = Resources::of(state, policy, spec);
         let mut pinning = Pinning::default();
@@ -50,6 +51,7 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
             pinning = topology.fit(spec).unwrap_or_default();
             topology.take(spec, &pinning);
         }
+        devices.extend(devices_after(state, &devices, host, VmId::default(), spec).map(|left| (host, left)));
         let taken = resources.with_pinning(&pinning, policy);
         free.iter_mut().filter(|free| free.host == host).for_each(|free| free.take(taken, spec, &pinning));
         if spec.highly_available {
@@ -61,8 +63,9 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
     let shortages = guests.chunk_by(|a, b| a.0 == b.0).filter_map(|lost| {
         let host = lost[0].0;
         let left = free.iter().filter(|free| free.host != host).copied().collect();
-        let mut failover = Failover { state, policy, left, topologies: &mut topologies, changed: BTreeMap::new() };
-        let waiting = lost.iter().filter(|(_, wanted, _, spec)| !failover.restart(*wanted, spec));
+        let (changed, devices) = (BTreeMap::new(), devices.clone());
+        let mut failover = Failover { state, policy, left, topologies: &mut topologies, changed, devices };
+        let waiting = lost.iter().filter(|(_, wanted, vm, spec)| !failover.restart(*wanted, *vm, spec));
         let vms = waiting.count() as u32;
         (vms > 0).then_some(Shortage { host, vms, all: vms })
     });
@@ -73,6 +76,19 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
 }
 
 type Topologies<'a> = BTreeMap<HostId, FreeTopology<'a>>;
+
+/// The free devices of a host once it also has this guest. `None` if it lacks one of the guest's devices.
+fn devices_after<'a>(
+    state: &'a State,
+    changed: &BTreeMap<HostId, FreeDevices<'a>>,
+    host: HostId,
+    vm: VmId,
+    spec: &VmSpec,
+) -> Option<FreeDevices<'a>> {
+    let mut free = changed.get(&host).cloned().unwrap_or_else(|| FreeDevices::of(state, host));
+    free.take(free.fit(vm, spec).ok()?);
+    Some(free)
+}
 
 /// What one host can still take during a simulation.
 #[derive(Clone, Copy)]
@@ -114,14 +130,22 @@ struct Failover<'a, 'b> {
     topologies: &'b mut Topologies<'a>,
     /// Replaces the entries of `topologies` for the hosts that got a pinned guest.
     changed: Topologies<'a>,
+    /// The hosts that got a guest with host devices.
+    devices: BTreeMap<HostId, FreeDevices<'a>>,
 }
 
 impl Failover<'_, '_> {
     /// Places a guest on the first host that fits. Returns whether there is one.
-    fn restart(&mut self, wanted: Resources, spec: &VmSpec) -> bool {
+    fn restart(&mut self, wanted: Resources, vm: VmId, spec: &VmSpec) -> bool {
         let unpinned = Pinning::default();
         for left in self.left.iter_mut().filter(|left| left.has(wanted, spec, &unpinned)) {
+            let mut devices = None;
+            if self.state.first_host_device(spec).is_some() {
+                let Some(free) = devices_after(self.state, &self.devices, left.host, vm, spec) else { continue };
+                devices = Some((left.host, free));
+            }
             if !spec.needs_pinning() {
+                self.devices.extend(devices);
                 left.take(wanted, spec, &unpinned);
                 return true;
             }
@@ -135,6 +159,7 @@ impl Failover<'_, '_> {
                 let mut topology = topology.clone();
                 topology.take(spec, &pinning);
                 self.changed.insert(host, topology);
+                self.devices.extend(devices);
                 left.take(wanted, spec, &pinning);
                 return true;
             }

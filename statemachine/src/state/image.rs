@@ -367,4 +367,13 @@ maps! {
     /// The pools whose VMs get new TPM keys. A pool from before level 13 has no entry, so its guests still unlock their
     /// disks.
     PoolTpmReset: pool_tpm_resets as "pool_tpm_reset", String => () [cascade Pool];
+    /// The devices that each host has reported since its boot. Level 13, like the four maps below.
+    HostDevices: host_devices as "host_devices", HostId => super::HostDevices [cascade Host];
+    /// The desired number of VFs, by host and address of the physical function.
+    VfCount: vf_counts as "vf_count", (HostId, String) => u16 [cascade Host(|(host, _), _| host)];
+    DeviceMapping: device_mappings as "device_mapping", String => super::DeviceMapping [];
+    /// For each physical network, the device mappings of the NIC profiles that use VFs.
+    VfProfiles: vf_profiles as "vf_profiles", String => std::collections::BTreeMap<String, String>
+        [cascade PhysicalNetwork];
+    DeviceBookings: device_bookings as "device_bookings", VmId => Vec<super::DeviceBooking> [cascade Permit];
 }

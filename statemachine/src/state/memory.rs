@@ -25,8 +25,9 @@ pub struct ExplicitGuarantees {
 impl ExplicitGuarantees {
     /// The contribution of one guest. Huge pages are not part of a host's capacity, and so contribute nothing.
     pub(crate) fn of(state: &State, spec: &VmSpec) -> ExplicitGuarantees {
-        let memory_mib = if spec.guaranteed_memory_mib == 0 { 0 } else { state.booked_mib(spec) };
-        ExplicitGuarantees { memory_mib, guaranteed_mib: spec.guaranteed_memory_mib.min(memory_mib) }
+        let guaranteed = state.explicit_guarantee_mib(spec);
+        let memory_mib = if guaranteed == 0 { 0 } else { state.booked_mib(spec) };
+        ExplicitGuarantees { memory_mib, guaranteed_mib: guaranteed.min(memory_mib) }
     }
 
     /// The guaranteed memory of guests with `booked_mib` in total, in MiB times the overcommit percentage. In this unit
@@ -45,12 +46,17 @@ impl SchedulingPolicy {
 }
 
 impl State {
+    /// 0 for a guest with the default. Memory that is mapped for DMA can be neither reclaimed nor swapped.
+    fn explicit_guarantee_mib(&self, spec: &VmSpec) -> u64 {
+        if self.has_pci_passthrough(spec) { spec.memory_mib } else { spec.guaranteed_memory_mib }
+    }
+
     /// The memory below which automatic ballooning does not shrink a guest on this host, in MiB. As in oVirt, the
     /// default is the guest's memory divided by the overcommit ratio. If the host no longer has that much for all its
     /// guests, as after the ratio was lowered, the default shrinks: deflating their balloons would get one killed.
     pub fn guaranteed_mib(&self, id: HostId, spec: &VmSpec) -> Option<u64> {
-        if spec.guaranteed_memory_mib != 0 {
-            return Some(spec.guaranteed_memory_mib);
+        if let guaranteed @ 1.. = self.explicit_guarantee_mib(spec) {
+            return Some(guaranteed);
         }
         let (host, explicit) = (self.hosts.get(&id)?, self.explicit_guarantees_on(id));
         let by_ratio = self.clusters.get(&host.cluster)?.scheduling.unscaled_mib(spec.memory_mib * 100);

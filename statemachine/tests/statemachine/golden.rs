@@ -555,6 +555,7 @@ fn samples() -> Vec<Event> {
     .chain(world::storage::events())
     .chain(world::projects::events(vm))
     .chain(world::backup::events(vm))
+    .chain(world::host_devices::events(vm))
     .collect()
 }
 

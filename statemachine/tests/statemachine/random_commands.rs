@@ -112,6 +112,32 @@ proptest! {
 }
 
 #[test]
+fn random_sequences_never_give_two_vms_one_host_device() {
+    let mut runner = proptest::test_runner::TestRunner::deterministic();
+    let strategy = prop::collection::vec(world::host_devices::step(), 250);
+    let mut bookings = 0;
+    for _ in 0..60 {
+        let steps = strategy.new_tree(&mut runner).expect("a strategy without filters").current();
+        let mut fold = Fold::default();
+        for sealed in run(&steps).log {
+            let before = fold.state.device_bookings.len();
+            fold.apply_sealed(&sealed).expect("what was decided applies");
+            bookings += usize::from(fold.state.device_bookings.len() > before);
+            // Unlike the invariant, this does not use the scheduler's definition of a conflict.
+            let mut holders = BTreeMap::new();
+            for (host, devices) in fold.state.host_devices.iter() {
+                for (vm, booking) in fold.state.device_bookings_on(*host) {
+                    let group = devices.pci_at(&booking.device.to_string()).and_then(|it| it.iommu_group);
+                    let unit = group.map_or_else(|| format!("{:?}", booking.device), |group| group.to_string());
+                    assert_eq!(*holders.entry((host, unit)).or_insert(vm), vm, "{booking:?}");
+                }
+            }
+        }
+    }
+    assert!(bookings > 30, "only {bookings} guests got a device");
+}
+
+#[test]
 fn random_sequences_reach_permits_exits_and_reboots() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let strategy = prop::collection::vec(world::step(), 150);
@@ -130,11 +156,12 @@ fn random_sequences_reach_permits_exits_and_reboots() {
     // a completed evacuation first, which `placement_rules.rs` tests.
     let tested_elsewhere = ["FeatureLevelActivated", "HostGuestsCalledBack"];
     // `storage_simulation/` tests storage events, with hosts that run the jobs, and `backup_rules.rs` those of backups.
-    // Projects need storage too, and have `project_rules/`.
+    // Projects need storage too, and have `project_rules/`. Host devices have their own steps.
     let storage = [
         world::storage::events(),
         world::backup::events(Default::default()),
         world::projects::events(Default::default()),
+        world::host_devices::events(Default::default()),
     ]
     .concat();
     let storage: Vec<_> = storage.iter().map(statemachine::Event::kind).collect();

@@ -274,6 +274,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     .into_iter()
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))
     .chain(world::projects::commands(vm))
+    .chain(world::host_devices::commands(host, boot))
     .chain(world::backup::commands(host, vm).into_iter().map(Command::from))
     .collect()
 }
@@ -386,6 +387,7 @@ fn permissions_match_the_golden_table() {
                 command => format!("Auth {}", variant(command)),
             },
             Command::HostNetwork(command) => format!("HostNetwork {}", variant(command)),
+            Command::HostDevice(command) => format!("HostDevice {}", variant(command)),
             _ => variant(command),
         };
         let cell = |(_, actor, origin): &(_, _, _)| if may(&cluster, actor, *origin, command) { "yes" } else { "-" };

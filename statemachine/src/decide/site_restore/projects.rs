@@ -1,6 +1,6 @@
 //! Keeps the grants and the objects that a project lost after the restore point from returning to it.
 
-use crate::event::{Event, OwnerChanged, ProjectDefined, RequiredGroupChanged};
+use crate::event::{DeviceMappingDefined, Event, OwnerChanged, ProjectDefined, RequiredGroupChanged};
 use crate::project::{OwnedObject, Project};
 use crate::state::State;
 
@@ -15,6 +15,15 @@ pub(super) fn grants(state: &State, newest: &State) -> Vec<Event> {
             ..known.clone()
         };
         (definition != *known).then(|| ProjectDefined { project, definition }.into())
+    });
+    limited.collect()
+}
+
+pub(super) fn device_grants(state: &State, newest: &State) -> Vec<Event> {
+    let limited = state.device_mappings.iter().filter_map(|(name, known)| {
+        let (mut definition, later) = (known.clone(), newest.device_mappings.get(name));
+        definition.projects.retain(|project| later.is_some_and(|it| it.projects.contains(project)));
+        (definition != *known).then(|| DeviceMappingDefined { name: name.clone(), definition }.into())
     });
     limited.collect()
 }

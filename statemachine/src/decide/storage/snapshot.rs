@@ -54,6 +54,7 @@ fn take(
     let mut volumes =
         disks.iter().map(|disk| from(draft, *disk, draft.top(*disk)?.0)).collect::<RuleResult<Vec<_>>>()?;
     if memory {
+        crate::decide::host_device::booking::check_can_save(&draft.state, &vm)?;
         if draft.state.has_pending_hot_plug(id) {
             return Err(wrong_state(&vm, reasons::hot_plug_in_progress(&vm.name)));
         }

@@ -68,7 +68,8 @@ pub(super) fn disk_count(machine: MachineType, count: usize) -> Result<(), Rejec
 /// Checks that device ids and explicit slots are unique, and that there are enough slots.
 pub(in crate::decide) fn slots(spec: &VmSpec) -> Result<(), Rejection> {
     let mut ids = BTreeSet::new();
-    if let Some(twice) = spec.device_ids().find(|id| !ids.insert(*id)) {
+    let host_devices = spec.host_devices().map(|device| device.id.as_str());
+    if let Some(twice) = spec.device_ids().chain(host_devices).find(|id| !ids.insert(*id)) {
         return Err(invalid("devices", reasons::device_name_duplicate(&twice)));
     }
     let last = spec.machine.slots();
@@ -80,7 +81,7 @@ pub(in crate::decide) fn slots(spec: &VmSpec) -> Result<(), Rejection> {
         }
     }
     let usable = |machine: MachineType| usize::from(machine.slots()) - usize::from(spec.first_boot.is_some());
-    let (count, max) = (ids.len(), usable(spec.machine));
+    let (count, max) = (ids.len() - spec.usb_devices.len(), usable(spec.machine));
     if count > max {
         let advice = upgrade_advice(spec.machine, true, usable);
         let why = format!("{}{advice}", reasons::too_many_devices(&count, &max));

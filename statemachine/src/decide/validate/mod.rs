@@ -1,10 +1,12 @@
 //! Validation of user input: names, addresses, paths and sizes. Every length is bounded here, so that the log and the
 //! hosts never see an unexpected one.
 
+mod host_devices;
 mod identity;
 mod limits;
 mod spec;
 
+pub(in crate::decide) use host_devices::mapping_name;
 pub(in crate::decide) use limits::slots;
 pub(in crate::decide) use spec::{interface, migration_policy, retained_variables, vm_spec};
 

@@ -35,6 +35,7 @@ pub(in crate::decide) fn vm_spec(
     variables(&mut spec, known.and_then(|known| retained_variables(context, known)))?;
     first_boot(context, name, &mut spec, known)?;
     unattend(&mut spec, known)?;
+    super::host_devices::normalize(&mut spec, known)?;
     for nic in spec.nics.iter_mut().filter(|nic| nic.profile == Nic::DEFAULT_PROFILE) {
         nic.profile.clear();
     }

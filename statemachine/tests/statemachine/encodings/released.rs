@@ -26,6 +26,11 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::LostTemplateDomain", "Event::TemplateDomainLost"),
     ("StateEntry::TpmReset", "Event::TpmResetOrdered"),
     ("StateEntry::PoolTpmReset", "Event::PoolTpmPolicyChanged"),
+    ("StateEntry::HostDevices", "Event::HostDevicesReported"),
+    ("StateEntry::VfCount", "Event::HostVfCountChanged"),
+    ("StateEntry::DeviceMapping", "Event::DeviceMappingDefined"),
+    ("StateEntry::VfProfiles", "Event::VfProfileDefined"),
+    ("StateEntry::DeviceBookings", "Event::VmHostDevicesBooked"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

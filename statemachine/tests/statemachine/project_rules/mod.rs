@@ -1,5 +1,6 @@
 //! Projects: owners, members, placement, quotas, and the filters of tenants' NICs.
 
+mod host_devices;
 mod members;
 mod nics;
 mod placement;

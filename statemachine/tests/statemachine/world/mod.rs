@@ -3,6 +3,7 @@
 #[allow(dead_code, reason = "samples for the golden files")]
 pub mod backup;
 mod devices;
+pub mod host_devices;
 mod placement;
 #[allow(dead_code, reason = "samples for the golden files")]
 pub mod projects;
@@ -252,6 +253,7 @@ impl World {
             73..=77 => fencing_step(state, step, any_host),
             78..=81 => placement::step(state, step, vm, any_host, report),
             82..=87 => users::step(state, step, vm, leader),
+            host_devices::FIRST_ACTION.. => host_devices::resolve(state, step, vm, report),
             17 if b.is_multiple_of(3) => webhook_step(state, step, leader),
             17 => (Actor::Duty(leader), leader, Command::HostSuspect { host: any_host }),
             18 => (Actor::Duty(leader), leader, Command::HostLost { host: any_host }),

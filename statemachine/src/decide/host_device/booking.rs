@@ -1,0 +1,81 @@
+//! Books host devices with a permit, and USB devices also while it lasts.
+
+use crate::decide::context::{migration_in_progress, wrong_state};
+use crate::decide::storage::attach;
+use crate::decide::{Context, suspension, validate};
+use crate::event::{Event, VmHostDevicesBooked};
+use crate::evolve::{At, evolve};
+use crate::ids::{HostId, VmId};
+use crate::reasons;
+use crate::rejection::Rejection;
+use crate::scheduler::FreeDevices;
+use crate::state::{DeviceBooking, HostDevices, State, Vm, VmSpec};
+
+/// The bookings on the host that the scheduler has chosen. `None` for a guest that needs none.
+pub(in crate::decide) fn book(
+    context: &Context<'_>,
+    vm: VmId,
+    known: &Vm,
+    host: HostId,
+) -> Result<Option<Event>, Rejection> {
+    // Only a guest that resumes has a granted spec here, and its memory was saved without host devices.
+    check_can_save(context.state, known)?;
+    if known.granted_spec.is_some() || context.state.first_host_device(&known.spec).is_none() {
+        return Ok(None);
+    }
+    let bookings = FreeDevices::of(context.state, host).fit(vm, &known.spec).map_err(|why| wrong_state(known, why))?;
+    Ok(Some(VmHostDevicesBooked { vm, host, bookings }.into()))
+}
+
+pub(in crate::decide) fn check_can_save(state: &State, vm: &Vm) -> Result<(), Rejection> {
+    state.held_host_device(vm).map_or(Ok(()), |id| Err(wrong_state(vm, reasons::host_device_blocks_saving(&id))))
+}
+
+/// Applies a change of the USB devices to the running guest. An older machine type gets them at its next start.
+pub(in crate::decide) fn follow_usb(
+    context: &Context<'_>,
+    vm: VmId,
+    known: &Vm,
+    wanted: &VmSpec,
+) -> Result<Option<Event>, Rejection> {
+    let (state, usb_devices) = (context.state, &wanted.usb_devices);
+    let (Some(permit), Some(granted)) = (known.permit, &known.granted_spec) else { return Ok(None) };
+    if !granted.machine.is_version_3() || [&known.spec, granted].iter().any(|it| it.usb_devices == *usb_devices) {
+        return Ok(None);
+    }
+    if usb_devices.iter().any(|device| !granted.usb_devices.contains(device)) {
+        if state.migrations.contains(&vm) {
+            return Err(migration_in_progress(known));
+        }
+        suspension::check_not_suspending(context, vm, known)?;
+        if state.suspensions.contains(&vm) {
+            return Err(wrong_state(known, reasons::VM_STARTING));
+        }
+        // The job may be saving the guest's memory.
+        attach::check_idle(state, vm, known)?;
+    }
+    let spec = VmSpec { usb_devices: usb_devices.clone(), ..VmSpec::clone(granted) };
+    validate::slots(&spec)?;
+    let mut kept = state.device_bookings_of(vm).to_vec();
+    kept.retain(|booking| booking.usb_request().is_none_or(|request| usb_devices.contains(&request)));
+    let (host, name) = (permit.host, &context.host(permit.host)?.name);
+    let bookings = FreeDevices::apart_from(state, host, Some(vm)).complete(vm, &spec, kept);
+    let bookings = bookings.map_err(|why| wrong_state(known, reasons::with_subject(name, &why)))?;
+    Ok(Some(VmHostDevicesBooked { vm, host, bookings }.into()))
+}
+
+/// Moves the booking of each USB device that has left its port to a free device of its mapping, if there is one.
+pub(super) fn follow_replugged(context: &Context<'_>, host: HostId, devices: &HostDevices, events: &mut Vec<Event>) {
+    let is_unplugged = |booking: &DeviceBooking| {
+        booking.usb_request().is_some() && devices.usb.iter().all(|it| it.as_booked() != booking.device)
+    };
+    let mut state = context.state_after(events);
+    for (vm, unplugged) in context.state.device_bookings_on(host).filter(|(_, booking)| is_unplugged(booking)) {
+        let Some(spec) = context.state.vms.get(&vm).and_then(|it| it.granted_spec.as_ref()) else { continue };
+        let kept = state.device_bookings_of(vm).iter().filter(|it| it.id != unplugged.id).cloned().collect();
+        let Ok(bookings) = FreeDevices::apart_from(&state, host, Some(vm)).complete(vm, spec, kept) else { continue };
+        let event = VmHostDevicesBooked { vm, host, bookings }.into();
+        evolve(&mut state, &event, At { seq: context.seq, at_ms: context.stamp.at_ms });
+        events.push(event);
+    }
+}

@@ -1,0 +1,85 @@
+//! Rejects a result that host devices cannot honor. It runs after every rule, so that no way of changing a VM or a
+//! network can miss it.
+
+use std::cell::LazyCell;
+
+use crate::command::{Actor, Command, StorageCommand};
+use crate::decide::Context;
+use crate::decide::context::wrong_state;
+use crate::event::Event;
+use crate::ids::VmId;
+use crate::network::NicProfile;
+use crate::reasons;
+use crate::rejection::Rejection;
+use crate::scheduler::device_problems;
+use crate::state::{Nic, State, Vm, VmSpec};
+
+type Checked = Result<(), Rejection>;
+
+pub(in crate::decide) fn result(context: &Context<'_>, events: &[Event]) -> Checked {
+    let state = context.state;
+    let after = LazyCell::new(|| context.state_after(events));
+    let has_devices = |spec: &VmSpec| state.first_host_device(spec).is_some();
+    events.iter().try_for_each(|event| match event {
+        Event::VmDefined(e) if has_devices(&e.spec) => check_vm(context, &after, e.vm),
+        Event::VmSpecChanged(e) if has_devices(&e.spec) => check_vm(context, &after, e.vm),
+        Event::NicPolicyChanged(e) if state.device_bookings.contains(&e.vm) => check_vm(context, &after, e.vm),
+        Event::VmLinkChanged(e) if state.device_bookings.contains(&e.vm) => check_vm(context, &after, e.vm),
+        Event::VmDesiredDevices(e) => {
+            let vm = context.vm(e.vm)?;
+            let mut nics = running_nics(vm).filter(|nic| e.unplug.contains(&nic.id)).chain(&e.plug.nics);
+            let vf = nics.find(|nic| state.vf_mapping_of(nic).is_some());
+            vf.map_or(Ok(()), |nic| Err(wrong_state(vm, reasons::vf_nic_hot_plug(&nic.id))))
+        }
+        Event::NicCaptureStarted(e) if state.device_bookings_of(e.vm).iter().any(|it| it.id == e.nic) => {
+            Err(wrong_state(context.vm(e.vm)?, reasons::vf_nic_capture(&e.nic)))
+        }
+        Event::PhysicalNetworkDefined(e) if state.vf_profiles.contains(&e.name) => {
+            check_network(state, &after, &e.name)
+        }
+        Event::VfProfileDefined(e) => check_network(state, &after, &e.network),
+        _ => Ok(()),
+    })
+}
+
+fn running_nics(vm: &Vm) -> impl Iterator<Item = &Nic> {
+    vm.granted_spec.iter().flat_map(|spec| &spec.nics)
+}
+
+/// Rejects only new problems, so that a VM with several can be repaired step by step.
+fn check_vm(context: &Context<'_>, after: &State, id: VmId) -> Checked {
+    let Some(vm) = after.vms.get(&id) else { return Ok(()) };
+    let before = context.state.vms.get(&id);
+    let first_new = |old: Option<&VmSpec>, new: &VmSpec| {
+        let known = old.map(|spec| device_problems(context.state, id, spec)).unwrap_or_default();
+        device_problems(after, id, new).into_iter().find(|problem| !known.contains(problem))
+    };
+    let defined = first_new(before.map(|it| &*it.spec), &vm.spec).filter(|_| !recovers_definition(context));
+    let running = || first_new(before?.granted_spec.as_deref(), vm.granted_spec.as_ref()?);
+    defined.or_else(running).map_or(Ok(()), |why| Err(wrong_state(vm, why)))
+}
+
+/// A finished job, a restored backup or an imported domain must be recorded even if a mapping or its grant is missing.
+/// The scheduler then rejects the start of that VM.
+fn recovers_definition(context: &Context<'_>) -> bool {
+    match &context.request.command {
+        Command::Backup(_) => true,
+        Command::Storage(command) if matches!(**command, StorageCommand::DomainStock { .. }) => true,
+        _ => matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_)),
+    }
+}
+
+fn check_network(before: &State, after: &State, name: &str) -> Checked {
+    let reject = |why| Err(Rejection::NetworkState { name: name.to_owned(), why });
+    let Some((network, profiles)) = after.physical_networks.get(name).zip(after.vf_profiles.get(name)) else {
+        return Ok(());
+    };
+    if let Some(profile) = profiles.keys().find(|it| network.profiles.get(*it) != Some(&NicProfile::default())) {
+        return reject(reasons::vf_profile_filter(profile));
+    }
+    if before.physical_networks.get(name).is_some_and(|it| it.vlan == network.vlan) {
+        return Ok(());
+    }
+    let has_vf = |vm: &&Vm| running_nics(vm).any(|nic| nic.network == name && after.vf_mapping_of(nic).is_some());
+    after.vms.values().find(has_vf).map_or(Ok(()), |vm| reject(reasons::vf_vlan_in_use(&vm.name)))
+}

@@ -1,0 +1,157 @@
+//! Which devices a host offers to guests, and which bookings exclude each other (ADR 70).
+
+use super::{BookedDevice, DeviceSelector, HostPciDevice, HostUsbDevice, MappedDevice, State};
+use crate::ids::{HostId, ProjectId};
+use crate::reasons;
+
+/// The base class of host, ISA and PCI-to-PCI bridges.
+const BRIDGE_CLASS: u32 = 0x06;
+
+impl BookedDevice {
+    /// The PCI functions that are taken from the host.
+    pub fn group(&self) -> &[String] {
+        if let Self::Pci { group, .. } = self { group } else { &[] }
+    }
+
+    /// The device whose host driver provides this one.
+    pub(crate) fn parent(&self) -> Option<&String> {
+        match self {
+            Self::Pci { vf, .. } => vf.as_ref().map(|vf| &vf.pf),
+            Self::Mdev { parent, .. } => Some(parent),
+            Self::Usb { controller, .. } => controller.as_ref(),
+        }
+    }
+
+    /// Whether two bookings on one host cannot both exist, even for one VM.
+    pub(crate) fn excludes(&self, other: &BookedDevice) -> bool {
+        let takes_parent = |a: &Self, b: &Self| b.parent().is_some_and(|parent| a.group().contains(parent));
+        let overlaps = match (self, other) {
+            (Self::Pci { address, .. }, Self::Pci { address: other, .. }) => address == other,
+            // The types of a parent share its resources in a way that only the driver knows.
+            (
+                Self::Mdev { parent, mdev_type, instance },
+                Self::Mdev { parent: other, mdev_type: other_type, instance: other_instance },
+            ) => parent == other && (mdev_type != other_type || instance == other_instance),
+            // The booking of an unplugged device does not block its port, so that two devices can swap ports.
+            (Self::Usb { port, hardware_id, .. }, Self::Usb { port: other, hardware_id: other_id, .. }) => {
+                port == other && hardware_id == other_id
+            }
+            _ => false,
+        };
+        overlaps || takes_parent(self, other) || takes_parent(other, self)
+    }
+
+    /// Whether two VMs on one host cannot have these bookings.
+    pub fn conflicts_with(&self, other: &BookedDevice) -> bool {
+        self.excludes(other) || self.group().iter().any(|address| other.group().contains(address))
+    }
+}
+
+impl HostUsbDevice {
+    pub fn as_booked(&self) -> BookedDevice {
+        BookedDevice::Usb {
+            port: self.port.clone(),
+            hardware_id: self.hardware_id,
+            controller: self.controller.clone(),
+        }
+    }
+
+    /// Why no guest can get the device.
+    pub fn obstacle(&self) -> Option<String> {
+        self.host_use.as_ref().map(|why| reasons::device_used_by_host(why))
+    }
+}
+
+/// Each device that an entry of a mapping selects, or the reason why it is not offered.
+pub type DeviceOffers<'a> = Box<dyn Iterator<Item = Result<BookedDevice, String>> + 'a>;
+
+impl State {
+    /// Why no guest can get this PCI function, regardless of bookings.
+    pub fn pci_obstacle(&self, host: HostId, device: &HostPciDevice) -> Option<String> {
+        let devices = self.host_devices.get(&host)?;
+        let wanted_vfs = |pf: &String| self.vf_counts.get(&(host, pf.clone())).copied();
+        let needed_by_host = |it: &HostPciDevice| {
+            let mut attached = devices.usb.iter().filter(|usb| usb.controller.as_ref() == Some(&it.address));
+            if let Some(why) = it.host_use.as_ref().or_else(|| attached.find_map(|usb| usb.host_use.as_ref())) {
+                Some(reasons::device_used_by_host(why))
+            } else if it.class >> 16 == BRIDGE_CLASS {
+                Some(reasons::DEVICE_IS_BRIDGE.to_owned())
+            } else {
+                let has_vfs = it.pf.as_ref().is_some_and(|pf| pf.enabled_vfs > 0 || wanted_vfs(&it.address) > Some(0));
+                has_vfs.then(|| reasons::DEVICE_HAS_VFS.to_owned())
+            }
+        };
+        needed_by_host(device)
+            .or_else(|| device.iommu_group.is_none().then(|| reasons::DEVICE_LACKS_IOMMU.to_owned()))
+            .or_else(|| self.pending_vf_count(host, device))
+            .or_else(|| {
+                let other = devices.group_of(device).find(|it| needed_by_host(it).is_some())?;
+                Some(reasons::iommu_group_shared(&other.address))
+            })
+    }
+
+    /// Linux removes all VFs of a function to change their number.
+    fn pending_vf_count(&self, host: HostId, device: &HostPciDevice) -> Option<String> {
+        let address = &device.vf.as_ref()?.pf;
+        let wanted = *self.vf_counts.get(&(host, address.clone()))?;
+        let enabled = self.host_devices.get(&host)?.pci_at(address)?.pf.as_ref()?.enabled_vfs;
+        (wanted != enabled).then(|| reasons::VF_COUNT_PENDING.to_owned())
+    }
+
+    /// Never empty, and independent of bookings.
+    pub fn device_offers<'a>(&'a self, entry: &'a MappedDevice) -> DeviceOffers<'a> {
+        let mut offers = match self.selected_devices(entry) {
+            Ok(offers) => offers.peekable(),
+            Err(why) => return Box::new([Err(why)].into_iter()),
+        };
+        let absent = offers.peek().is_none().then(|| Err(reasons::DEVICE_ABSENT.to_owned()));
+        Box::new(offers.chain(absent))
+    }
+
+    fn selected_devices<'a>(&'a self, entry: &'a MappedDevice) -> Result<DeviceOffers<'a>, String> {
+        let devices = self.host_devices.get(&entry.host).ok_or(reasons::DEVICE_ABSENT)?;
+        let card = entry.selector.pci_address().and_then(|address| devices.pci_at(address));
+        if let Some((card, expected)) = card.zip(entry.hardware_id).filter(|(card, id)| card.hardware_id != *id) {
+            return Err(reasons::device_replaced(&card.hardware_id, &expected));
+        }
+        let pci = move |device: &HostPciDevice| match self.pci_obstacle(entry.host, device) {
+            Some(why) => Err(why),
+            None => Ok(BookedDevice::Pci {
+                address: device.address.clone(),
+                hardware_id: device.hardware_id,
+                group: devices.group_of(device).map(|it| it.address.clone()).collect(),
+                vf: device.vf.clone(),
+                nic: None,
+            }),
+        };
+        let usb = |device: &HostUsbDevice| device.obstacle().map_or_else(|| Ok(device.as_booked()), Err);
+        Ok(match &entry.selector {
+            DeviceSelector::Pci(_) => Box::new(card.into_iter().map(pci)),
+            DeviceSelector::Vfs(address) => {
+                let pf = card.ok_or(reasons::DEVICE_ABSENT)?.pf.as_ref().ok_or(reasons::DEVICE_LACKS_SRIOV)?;
+                if pf.enabled_vfs == 0 {
+                    return Err(reasons::VFS_DISABLED.to_owned());
+                }
+                let vfs = devices.pci.iter().filter(move |it| it.vf.as_ref().is_some_and(|vf| vf.pf == *address));
+                Box::new(vfs.map(pci))
+            }
+            DeviceSelector::Mdev { parent, mdev_type } => {
+                if let Some(why) = card.and_then(|card| self.pending_vf_count(entry.host, card)) {
+                    return Err(why);
+                }
+                let known = devices.mdev_types.iter().find(|it| it.parent == *parent && it.name == *mdev_type);
+                Box::new((0..known.map_or(0, |it| it.capacity)).map(move |instance| {
+                    Ok(BookedDevice::Mdev { parent: parent.clone(), mdev_type: mdev_type.clone(), instance })
+                }))
+            }
+            DeviceSelector::UsbPort(port) => Box::new(devices.usb.iter().filter(move |it| it.port == *port).map(usb)),
+            DeviceSelector::UsbId(id) => Box::new(devices.usb.iter().filter(move |it| it.hardware_id == *id).map(usb)),
+        })
+    }
+
+    /// A cluster that is not isolated may use every mapping, as it may use the files and bridges of its hosts.
+    pub fn project_may_use_mapping(&self, project: ProjectId, mapping: &str) -> bool {
+        !self.is_isolated_project(project)
+            || self.device_mappings.get(mapping).is_some_and(|it| it.projects.contains(&project))
+    }
+}

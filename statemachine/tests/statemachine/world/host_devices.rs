@@ -1,0 +1,164 @@
+//! Sample hardware, and the commands, events and random steps of host devices.
+
+use proptest::prelude::*;
+use statemachine::Event;
+use statemachine::command::{Actor, Command, DeviceMappingChange, HostDeviceCommand, ReportId, VmChange};
+use statemachine::event::{
+    DeviceMappingDefined, DeviceMappingRemoved, HostDevicesReported, HostVfCountChanged, VfProfileDefined,
+    VmHostDevicesBooked,
+};
+use statemachine::ids::{BootId, HostId, ProjectId, VmId};
+use statemachine::state::*;
+
+use super::ModelAction;
+
+pub const GPU: &str = "0000:01:00.0";
+/// In the IOMMU group of [`GPU`].
+pub const AUDIO: &str = "0000:01:00.1";
+/// The host's uplink, with two VFs.
+pub const PF: &str = "0000:03:00.0";
+pub const XHCI: &str = "0000:04:00.0";
+pub const STICK: HardwareId = HardwareId { vendor: 0x0781, product: 0x5583 };
+
+pub fn hardware() -> HostDevices {
+    let function = |address: &str, group| HostPciDevice {
+        address: address.to_owned(),
+        hardware_id: HardwareId { vendor: 0x8086, product: 1 },
+        iommu_group: Some(group),
+        ..Default::default()
+    };
+    let pf = Some(PhysicalFunction { interface: Some("eth0".to_owned()), total_vfs: 7, enabled_vfs: 2 });
+    let vf = |index| Some(VirtualFunction { pf: PF.to_owned(), index });
+    let mdev_type = |name: &str, capacity| MdevType {
+        parent: GPU.to_owned(),
+        name: name.to_owned(),
+        description: String::new(),
+        capacity,
+    };
+    let stick = HostUsbDevice {
+        port: "1-1".to_owned(),
+        hardware_id: STICK,
+        controller: Some(XHCI.to_owned()),
+        ..Default::default()
+    };
+    HostDevices {
+        pci: vec![
+            function(GPU, 1),
+            function(AUDIO, 1),
+            HostPciDevice { class: 0x06_04_00, ..function("0000:00:01.0", 1) },
+            HostPciDevice { host_use: Some("it has the root file system".to_owned()), ..function("0000:02:00.0", 2) },
+            function("0000:02:00.1", 2),
+            HostPciDevice { pf, host_use: Some("eth0 is up".to_owned()), ..function(PF, 3) },
+            HostPciDevice { vf: vf(0), ..function("0000:03:10.0", 4) },
+            HostPciDevice { vf: vf(1), ..function("0000:03:10.1", 5) },
+            function(XHCI, 6),
+            HostPciDevice { iommu_group: None, ..function("0000:05:00.0", 0) },
+        ],
+        mdev_types: vec![mdev_type("small", 2), mdev_type("large", 1)],
+        usb: vec![stick],
+    }
+}
+
+pub fn mappings() -> [(&'static str, DeviceSelector); 9] {
+    let mdev = |name: &str| DeviceSelector::Mdev { parent: GPU.to_owned(), mdev_type: name.to_owned() };
+    [
+        ("gpu", DeviceSelector::Pci(GPU.to_owned())),
+        ("audio", DeviceSelector::Pci(AUDIO.to_owned())),
+        ("small", mdev("small")),
+        ("large", mdev("large")),
+        ("vfs", DeviceSelector::Vfs(PF.to_owned())),
+        ("vf0", DeviceSelector::Pci("0000:03:10.0".to_owned())),
+        ("xhci", DeviceSelector::Pci(XHCI.to_owned())),
+        ("usb-stick", DeviceSelector::UsbId(STICK)),
+        ("usb-port", DeviceSelector::UsbPort("1-1".to_owned())),
+    ]
+}
+
+/// Has one device of each mapping, with the mapping's name as its ID.
+pub fn spec(mappings: &[&str]) -> VmSpec {
+    let requests =
+        mappings.iter().map(|it| HostDeviceRequest { id: it.to_string(), mapping: it.to_string(), slot: None });
+    let (usb_devices, pci_devices) = requests.partition(|it| it.mapping.starts_with("usb"));
+    let (machine, cdroms) = (MachineType::QBios3, vec!["/srv/live.iso".to_owned()]);
+    VmSpec { machine, vcpus: 1, memory_mib: 256, cdroms, pci_devices, usb_devices, ..VmSpec::default() }
+}
+
+pub fn set_devices(vm: VmId, mappings: &[&str]) -> Command {
+    let (wanted, mut change) = (spec(mappings), VmChange::default());
+    change.spec.machine = Some(wanted.machine.into());
+    change.spec.fields.pci_devices = Some(wanted.pci_devices);
+    change.spec.fields.usb_devices = Some(wanted.usb_devices);
+    Command::VmChange { vm, change }
+}
+
+/// The first action of [`resolve`]. [`super::step`] never draws it.
+pub(super) const FIRST_ACTION: u8 = 200;
+
+/// Mixes the steps of host devices with all others.
+pub fn step() -> impl Strategy<Value = ModelAction> {
+    (super::step(), 0..20u8).prop_map(|(step, own)| match own {
+        0..10 => ModelAction { action: FIRST_ACTION + own, keyed: false, ..step },
+        _ => step,
+    })
+}
+
+pub(super) fn resolve(state: &State, step: &ModelAction, vm: VmId, report: ReportId) -> (Actor, HostId, Command) {
+    let (ModelAction { a, b, .. }, ReportId { host, boot, .. }) = (step, report);
+    let (name, selector) = mappings()[usize::from(b % 9)].clone();
+    let existing: Vec<&str> = state.device_mappings.iter().map(|(name, _)| name.as_str()).collect();
+    let chosen: Vec<&str> =
+        [b, a].into_iter().take(usize::from(b % 2) + 1).filter_map(|n| super::pick(&existing, *n / 2)).collect();
+    let command = match step.action - FIRST_ACTION {
+        0 | 1 => {
+            let mut devices = hardware();
+            devices.usb[0].port = format!("1-{}", b % 2 + 1);
+            devices.usb.truncate(usize::from(b % 5));
+            return (Actor::Host(host), host, HostDeviceCommand::Report { host, boot, devices }.into());
+        }
+        2 | 3 => {
+            let change = DeviceMappingChange { add: vec![(host, selector)], ..Default::default() };
+            match existing.contains(&name) {
+                true => HostDeviceCommand::ChangeMapping { name: name.to_owned(), change }.into(),
+                false => HostDeviceCommand::CreateMapping { name: name.to_owned(), change }.into(),
+            }
+        }
+        4 if a.is_multiple_of(2) => HostDeviceCommand::DeleteMapping { name: name.to_owned() }.into(),
+        4 => HostDeviceCommand::SetVfCount { host, address: PF.to_owned(), count: 1 + b % 2 }.into(),
+        5 => {
+            let (name, run_strategy) = (format!("vm{}", a % 20), RunStrategy::Always);
+            Command::VmDefine { name, cluster: None, spec: spec(&chosen), run_strategy }
+        }
+        6 | 7 => set_devices(vm, &chosen),
+        _ => Command::VmStart { vm, host: None },
+    };
+    (Actor::Root(host), host, command)
+}
+
+pub fn commands(host: HostId, boot: BootId) -> Vec<Command> {
+    let name = || "gpu".to_owned();
+    vec![
+        HostDeviceCommand::Report { host, boot, devices: hardware() }.into(),
+        HostDeviceCommand::SetVfCount { host, address: PF.to_owned(), count: 1 }.into(),
+        HostDeviceCommand::CreateMapping { name: name(), change: Default::default() }.into(),
+        HostDeviceCommand::ChangeMapping { name: name(), change: Default::default() }.into(),
+        HostDeviceCommand::DeleteMapping { name: name() }.into(),
+        HostDeviceCommand::SetVfProfile { network: name(), profile: name(), mapping: name() }.into(),
+    ]
+}
+
+pub fn events(vm: VmId) -> Vec<Event> {
+    let (host, name) = (HostId(3), || "stick".to_owned());
+    let devices = vec![MappedDevice { host, selector: DeviceSelector::UsbId(STICK), hardware_id: None }];
+    let definition =
+        DeviceMapping { bus: DeviceBus::Usb, description: name(), devices, projects: [ProjectId(7)].into() };
+    let usb = vec![HostUsbDevice { port: "1-1".to_owned(), hardware_id: STICK, ..Default::default() }];
+    let bookings = vec![DeviceBooking { id: name(), mapping: name(), slot: 1, device: usb[0].as_booked() }];
+    vec![
+        HostDevicesReported { host, devices: HostDevices { usb, ..Default::default() } }.into(),
+        HostVfCountChanged { host, address: PF.to_owned(), count: 4 }.into(),
+        DeviceMappingDefined { name: name(), definition }.into(),
+        DeviceMappingRemoved { name: name() }.into(),
+        VfProfileDefined { network: "lan".to_owned(), profile: "sriov".to_owned(), mapping: name() }.into(),
+        VmHostDevicesBooked { vm, host, bookings }.into(),
+    ]
+}
