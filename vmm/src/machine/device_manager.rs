@@ -28,7 +28,7 @@ use super::build::StartMode;
 use super::inventory::{DeviceRejection, Inventory, Plug, SlotAssignment, Unplug};
 pub use super::open_device::OpenFiles;
 use super::open_device::{
-    Backend, Connections, Frontend, Handle, Host, OpenDevice, PlugError, Storage, close_with_retry,
+    Backend, Connections, Frontend, Handle, Host, NicHardware, OpenDevice, PlugError, Storage, close_with_retry,
 };
 use crate::devices::block::BlockHandle;
 use crate::devices::net::{KernelTap, NetHandle};
@@ -72,8 +72,7 @@ struct DeviceManagerState {
 
 pub struct DeviceManager {
     host: Host,
-    /// The queue pairs wanted for each virtio NIC, if the machine type has multiqueue NICs.
-    nic_queue_pairs: Option<u16>,
+    nics: NicHardware,
     inventory: Mutex<Inventory>,
     state: Mutex<DeviceManagerState>,
     machine_attached: Condvar,
@@ -106,7 +105,7 @@ impl DeviceManager {
         let (events, received) = channel();
         let manager = Arc::new(Self {
             host,
-            nic_queue_pairs: config.nic_queue_pairs(),
+            nics: NicHardware { queue_pairs: config.nic_queue_pairs(), is_version_3: config.machine.is_version_3() },
             inventory: Mutex::new(inventory),
             state: Mutex::new(state),
             machine_attached: Condvar::new(),
@@ -280,7 +279,7 @@ impl DeviceManager {
         let mut devices = Vec::with_capacity(present.len());
         for (place, device) in present {
             let backend = locked(&self.state).backends.remove(&place);
-            let opened = self.host.open(&device, backend, beginning, self.nic_queue_pairs)?;
+            let opened = self.host.open(&device, backend, beginning, self.nics)?;
             self.publish_handle(place, opened.handle);
             devices.push((place.slot, opened.device));
         }
@@ -400,7 +399,7 @@ impl DeviceManager {
     /// Body of the thread that hot-plugs one device.
     fn open_and_connect(&self, place: SlotAssignment, device: &DeviceConfig, backend: Backend) {
         let id = device.id().to_owned();
-        let opened = self.host.open(device, Some(backend), StartMode::Boot, self.nic_queue_pairs);
+        let opened = self.host.open(device, Some(backend), StartMode::Boot, self.nics);
         let connected = opened.and_then(|opened| self.connect(place, opened));
         let wanted = locked(&self.inventory).is_wanted(place);
         match connected {

@@ -68,6 +68,14 @@ pub(super) enum Backend {
     NewTap(Vec<OwnedFd>),
 }
 
+/// The properties of a NIC that depend on the machine.
+#[derive(Clone, Copy)]
+pub(super) struct NicHardware {
+    /// The queue pairs wanted for each virtio NIC, if the machine type has multiqueue NICs.
+    pub queue_pairs: Option<u16>,
+    pub is_version_3: bool,
+}
+
 /// Anything whose files hostd passes to the VMM: disks and the UEFI variable store.
 pub trait Storage: Quiesce {
     fn name(&self) -> &str;
@@ -161,14 +169,14 @@ impl Host {
         device: &DeviceConfig,
         backend: Option<Backend>,
         beginning: StartMode,
-        nic_queue_pairs: Option<u16>,
+        nics: NicHardware,
     ) -> Result<OpenDevice, PlugError> {
         match (device, backend) {
             (DeviceConfig::Disk(disk), Some(Backend::Files(files))) => self.open_disk(disk, files, beginning),
             (DeviceConfig::Disk(disk), _) => self.open_disk(disk, DiskFiles::by_path(), beginning),
-            (DeviceConfig::Nic(nic), Some(Backend::Tap(tap))) => self.open_nic(nic, tap, nic_queue_pairs),
+            (DeviceConfig::Nic(nic), Some(Backend::Tap(tap))) => self.open_nic(nic, tap, nics),
             (DeviceConfig::Nic(nic), Some(Backend::NewTap(tap))) => {
-                self.open_nic(nic, Arc::new(KernelTap::adopt_queues(&nic.id, tap)?), nic_queue_pairs)
+                self.open_nic(nic, Arc::new(KernelTap::adopt_queues(&nic.id, tap)?), nics)
             }
             (DeviceConfig::Nic(nic), _) => Err(TapError::NotHandedOver { nic: nic.id.clone() }.into()),
         }
@@ -190,14 +198,14 @@ impl Host {
         Ok(OpenDevice { device, handle: Handle::Disk { disk: handle, shared: disk.shared } })
     }
 
-    fn open_nic(&self, nic: &NicConfig, tap: Arc<KernelTap>, pairs: Option<u16>) -> Result<OpenDevice, PlugError> {
+    fn open_nic(&self, nic: &NicConfig, tap: Arc<KernelTap>, hardware: NicHardware) -> Result<OpenDevice, PlugError> {
         let config = NetConfig { name: nic.id.clone(), mac: nic.mac, mtu: nic.mtu };
         tracing::info!(nic = %nic.id, mac = %nic.mac, mtu = nic.mtu, tap = tap.interface(), "NIC connected");
         let (device, handle) = if nic.model == NicModel::E1000e {
             tap.check_queue_count(1)?;
-            e1000e::open(self, config, &tap)?
+            e1000e::open(self, config, &tap, hardware.is_version_3)?
         } else {
-            let (device, handle) = Net::open_on_tap(config, pairs, &tap, Arc::clone(&self.gate))?;
+            let (device, handle) = Net::open_on_tap(config, hardware.queue_pairs, &tap, Arc::clone(&self.gate))?;
             (Frontend::Virtio(device), handle)
         };
         Ok(OpenDevice { device, handle: Handle::Nic { nic: handle, mac: nic.mac, tap } })

@@ -135,7 +135,7 @@ pub(super) fn convert(
         if let Some(old) = emulated_model.filter(|old| !old.eq_ignore_ascii_case(model.as_str())) {
             notice(format!(
                 "the model of {title}: {old} becomes {}, so the guest needs {driver}, and the interface may get a new \
-                 name",
+                 name and lose its static addresses",
                 model.as_str()
             ));
         }

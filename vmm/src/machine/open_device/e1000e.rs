@@ -5,10 +5,15 @@ use std::sync::Arc;
 use super::{Connections, Frontend, Host, KernelTap, NetConfig, NetHandle, Pin, PlugError, SharedFunction};
 use crate::devices::net::e1000e::Unconnected;
 
-pub(super) fn open(host: &Host, config: NetConfig, tap: &KernelTap) -> Result<(Frontend, Arc<NetHandle>), PlugError> {
+pub(super) fn open(
+    host: &Host,
+    config: NetConfig,
+    tap: &KernelTap,
+    is_version_3: bool,
+) -> Result<(Frontend, Arc<NetHandle>), PlugError> {
     let (nic, handle) = Unconnected::open(config, Box::new(tap.try_clone()?), Arc::clone(&host.gate))?;
     let connect = move |connections: &Connections, pin: Option<Pin>| -> Result<SharedFunction, PlugError> {
-        Ok(nic.connect(connections.memory.clone(), &*connections.msi, pin)?)
+        Ok(nic.connect(is_version_3, connections.memory.clone(), &*connections.msi, pin)?)
     };
     Ok((Frontend::Emulated(Box::new(connect)), handle))
 }

@@ -4,7 +4,7 @@ use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 
 use super::interrupts::{Interrupts, LSC, MDAC, OTHER};
-use super::offload::Context;
+use super::offload::{Context, ContextsByKind};
 use super::phy::{self, Phy};
 use super::registers::*;
 use super::{nvm, statistics};
@@ -57,8 +57,12 @@ const DEFAULTS: [(u32, u32); 11] = [
 pub struct Controller {
     pub registers: Registers,
     pub interrupts: Interrupts,
-    /// The offload context of each transmit queue.
+    /// The latest offload context of each transmit queue.
     pub contexts: [Context; 2],
+    #[serde(default, skip_serializing_if = "has_no_context")]
+    pub contexts_by_kind: [ContextsByKind; 2],
+    #[serde(skip)]
+    pub is_version_3: bool,
     /// The address in the NVM.
     pub mac: MacAddr,
     /// The link state that the driver sees.
@@ -68,8 +72,12 @@ pub struct Controller {
     renegotiated: bool,
 }
 
+fn has_no_context(queues: &[ContextsByKind; 2]) -> bool {
+    *queues == [ContextsByKind::default(); 2]
+}
+
 impl Controller {
-    pub fn new(mac: MacAddr, link_up: bool) -> Self {
+    pub fn new(mac: MacAddr, is_version_3: bool, link_up: bool) -> Self {
         let mut registers = Registers::default();
         for (offset, value) in DEFAULTS {
             registers.set(offset, value);
@@ -77,8 +85,8 @@ impl Controller {
         let [a, b, c, d, e, f] = mac.octets();
         registers.set(RAL, u32::from_le_bytes([a, b, c, d]));
         registers.set(RAH, u32::from_le_bytes([e, f, 0, 0]) | RAH_AV);
-        let (interrupts, contexts, phy) = Default::default();
-        Self { registers, interrupts, contexts, mac, link_up, phy, renegotiated: false }
+        let (interrupts, contexts, contexts_by_kind, phy) = Default::default();
+        Self { registers, interrupts, contexts, contexts_by_kind, is_version_3, mac, link_up, phy, renegotiated: false }
     }
 
     pub fn set_link(&mut self, up: bool) {
@@ -146,14 +154,14 @@ impl Controller {
             return self.registers.set(CTRL, value & !CTRL_PHY_RST);
         }
         // A software reset keeps the PHY and the division of the packet buffer.
-        let old = std::mem::replace(self, Self::new(self.mac, self.link_up));
+        let old = std::mem::replace(self, Self::new(self.mac, self.is_version_3, self.link_up));
         self.registers.set(PBA, old.registers.get(PBA));
         (self.phy, self.renegotiated) = (old.phy, old.renegotiated);
     }
 
     fn read_nvm(&mut self, request: u32) {
         let address = request & EERD_ADDRESS;
-        let word = u32::from(nvm::word(self.mac, address as usize >> 2));
+        let word = u32::from(nvm::word(self.mac, self.is_version_3, address as usize >> 2));
         let result = if request & EERD_START != 0 { word << 16 | EERD_DONE } else { 0 };
         self.registers.set(EERD, address | result);
     }

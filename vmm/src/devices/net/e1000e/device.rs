@@ -53,8 +53,14 @@ impl Unconnected {
     }
 
     /// Creates the PCI function. `pin` is its INTx line, if the machine has any.
-    pub fn connect(self, memory: GuestMemory, sink: &dyn MsiSink, pin: Option<Pin>) -> Result<Arc<E1000e>, PciError> {
-        let (nic, datapath) = E1000e::without_thread(self.config, memory, sink, pin)?;
+    pub fn connect(
+        self,
+        is_version_3: bool,
+        memory: GuestMemory,
+        sink: &dyn MsiSink,
+        pin: Option<Pin>,
+    ) -> Result<Arc<E1000e>, PciError> {
+        let (nic, datapath) = E1000e::without_thread(self.config, is_version_3, memory, sink, pin)?;
         self.link.send(Command::Attach(Box::new(datapath))).map_err(|error| PciError::Refused(chain(&error)))?;
         Ok(Arc::new(E1000e { link: Some(self.link), ..nic }))
     }
@@ -63,11 +69,12 @@ impl Unconnected {
 impl E1000e {
     pub(super) fn without_thread(
         config: NetConfig,
+        is_version_3: bool,
         memory: GuestMemory,
         sink: &dyn MsiSink,
         pin: Option<Pin>,
     ) -> Result<(Self, Datapath), PciError> {
-        let function = Arc::new(Mutex::new(Function::new(config.mac, sink, pin)?));
+        let function = Arc::new(Mutex::new(Function::new(config.mac, is_version_3, sink, pin)?));
         let datapath = Datapath::new(Arc::downgrade(&function), memory);
         Ok((Self { config, function, link: None }, datapath))
     }
@@ -81,7 +88,7 @@ impl E1000e {
 
 impl PciFunction for E1000e {
     fn config_read(&self, register: u16, data: &mut [u8]) {
-        locked(&self.function).space.read(register, data);
+        locked(&self.function).config_read(register, data);
     }
 
     fn config_write(&self, register: u16, data: &[u8]) {

@@ -5,19 +5,18 @@ use serde::{Deserialize, Serialize};
 
 use super::controller::Controller;
 use super::interrupts::{self, MSIX_VECTORS};
-use super::nvm::{DEVICE_ID, VENDOR_ID};
+use super::nvm::{self, DEVICE_ID, VENDOR_ID};
 use super::registers::{CTRL, CTRL_GIO_MASTER_DISABLE};
 use crate::bus::read_registers;
 use crate::interrupt::MsiSink;
-use crate::pci::config_space::{ConfigSpace, Identity, SavedConfigSpace, command, register};
+use crate::pci::config_space::{CONFIG_BYTES, ConfigSpace, Identity, SavedConfigSpace, command, register};
 use crate::pci::intx::{PIN_A, Pin};
 use crate::pci::msi::{Msi, MsiError};
 use crate::pci::msix::{self, Msix, SavedMsix};
 use crate::pci::{Bar, BarKind, PciError, express};
 
-/// The subsystem is that of QEMU's model, so that an imported guest finds the hardware ID that it knows.
 const IDENTITY: Identity =
-    Identity { vendor: VENDOR_ID, device: DEVICE_ID, revision: 0, class: [2, 0, 0], subsystem: Some((VENDOR_ID, 0)) };
+    Identity { vendor: VENDOR_ID, device: DEVICE_ID, revision: 0, class: [2, 0, 0], subsystem: None };
 pub const REGISTER_BAR: Bar = Bar { index: 0, kind: BarKind::Memory32, size: 128 << 10 };
 /// FreeBSD expects the MSI-X table in this BAR.
 pub const MSIX_BAR: Bar = Bar { index: 3, kind: BarKind::Memory32, size: 16 << 10 };
@@ -28,6 +27,8 @@ const POWER_CAPABILITY_ID: u8 = 0x01;
 const POWER_CAPABILITY: [u8; 6] = [0x03, 0, 0x08, 0, 0, 0];
 const POWER_CONTROL: u16 = 4;
 const POWER_STATE: u16 = 0b11;
+/// Device Serial Number, version 1, as the only extended capability.
+const SERIAL_NUMBER_HEADER: [u8; 4] = [0x03, 0, 0x01, 0];
 
 pub struct Function {
     pub space: ConfigSpace,
@@ -52,8 +53,9 @@ pub struct SavedFunction {
 }
 
 impl Function {
-    pub fn new(mac: MacAddr, sink: &dyn MsiSink, pin: Option<Pin>) -> Result<Self, PciError> {
-        let mut space = ConfigSpace::endpoint(IDENTITY);
+    pub fn new(mac: MacAddr, is_version_3: bool, sink: &dyn MsiSink, pin: Option<Pin>) -> Result<Self, PciError> {
+        let mut space =
+            ConfigSpace::endpoint(Identity { subsystem: Some(nvm::subsystem(mac, is_version_3)), ..IDENTITY });
         space.add_bar(REGISTER_BAR);
         space.add_bar(MSIX_BAR);
         if pin.is_some() {
@@ -70,7 +72,7 @@ impl Function {
         let msix_at = Msix::add_capability(&mut space, MSIX_VECTORS, MSIX_BAR.index, 0, MSIX_PENDING as u32)?;
         Ok(Self {
             space,
-            controller: Controller::new(mac, true),
+            controller: Controller::new(mac, is_version_3, true),
             msi,
             msix: Msix::new(sink.allocate(MSIX_VECTORS)?, MSIX_VECTORS),
             pin,
@@ -88,6 +90,18 @@ impl Function {
 
     pub fn allows_dma(&self) -> bool {
         self.is_bus_master() && !self.controller.registers.has(CTRL, CTRL_GIO_MASTER_DISABLE)
+    }
+
+    pub fn config_read(&self, register: u16, data: &mut [u8]) {
+        match register.checked_sub(CONFIG_BYTES as u16).filter(|_| self.controller.is_version_3) {
+            // Windows identifies the adapter, and so its static addresses, by this serial number.
+            Some(offset) => {
+                let [a, b, c, d, e, f] = self.controller.mac.octets();
+                let capability = [SERIAL_NUMBER_HEADER, [f, e, d, 0xff], [0xff, c, b, a]];
+                read_registers(capability.as_flattened(), offset.into(), data);
+            }
+            None => self.space.read(register, data),
+        }
     }
 
     pub fn config_write(&mut self, register: u16, data: &[u8]) {
@@ -160,21 +174,27 @@ impl Function {
         self.space.reset();
         self.msi.follow(&self.space);
         self.msix.reset();
-        self.controller = Controller::new(self.controller.mac, self.controller.link_up);
+        self.controller = Controller::new(self.controller.mac, self.controller.is_version_3, self.controller.link_up);
         self.update_line();
     }
 
     pub fn save(&self) -> SavedFunction {
-        SavedFunction { config: self.space.save(), msix: self.msix.save(), controller: self.controller.clone() }
+        let mut controller = self.controller.clone();
+        if !controller.is_version_3 {
+            // Released VMMs, to which such a guest may migrate, reject this field.
+            controller.contexts_by_kind = Default::default();
+        }
+        SavedFunction { config: self.space.save(), msix: self.msix.save(), controller }
     }
 
-    pub fn restore(&mut self, saved: SavedFunction) -> Result<(), PciError> {
+    pub fn restore(&mut self, mut saved: SavedFunction) -> Result<(), PciError> {
         if let Some(offset) = saved.controller.registers.unknown_offset() {
             return Err(PciError::Device(format!("an e1000e NIC has no register at offset {offset:#x}")));
         }
         self.space.restore(&saved.config)?;
         self.msi.follow(&self.space);
         self.msix.restore(&saved.msix)?;
+        saved.controller.is_version_3 = self.controller.is_version_3;
         self.controller = saved.controller;
         self.must_resend = true;
         self.update_line();

@@ -10,8 +10,18 @@ const WORDS: usize = 64;
 const CHECKSUM: u16 = 0xbaba;
 const ERASED: u16 = 0xffff;
 
+const VMWARE_MAC_PREFIXES: [[u8; 3]; 4] = [[0, 0x50, 0x56], [0, 0x0c, 0x29], [0, 0x05, 0x69], [0, 0x1c, 0x14]];
+const VMWARE_SUBSYSTEM: (u16, u16) = (0x15ad, 0x07d0);
+const QEMU_SUBSYSTEM: (u16, u16) = (VENDOR_ID, 0);
+
+/// The subsystem vendor and ID that an imported guest knows. Its MAC address shows which hypervisor it came from.
+pub fn subsystem(mac: MacAddr, is_version_3: bool) -> (u16, u16) {
+    let is_from_vmware = VMWARE_MAC_PREFIXES.iter().any(|prefix| mac.octets().starts_with(prefix));
+    if is_version_3 && is_from_vmware { VMWARE_SUBSYSTEM } else { QEMU_SUBSYSTEM }
+}
+
 /// Returns the word at `address`.
-pub fn word(mac: MacAddr, address: usize) -> u16 {
+pub fn word(mac: MacAddr, is_version_3: bool, address: usize) -> u16 {
     let mut words = [0; WORDS];
     for (word, bytes) in words.iter_mut().zip(mac.octets().as_chunks::<2>().0) {
         *word = u16::from_le_bytes(*bytes);
@@ -24,10 +34,14 @@ pub fn word(mac: MacAddr, address: usize) -> u16 {
     words[0x05] = 0x2010;
     // Initialization control 1: full duplex, and the IDs that follow are valid.
     words[0x0a] = 0x026b;
-    words[0x0c] = VENDOR_ID;
+    (words[0x0c], words[0x0b]) = subsystem(mac, is_version_3);
     words[0x0d] = DEVICE_ID;
     // Word 0x0f stays zero: no manageability firmware shares the port. No alternate MAC address either.
     words[0x37] = ERASED;
+    if is_version_3 {
+        // PCI Express control: five MSI-X vectors.
+        words[0x1b] = 0x460b;
+    }
     words[WORDS - 1] = words.iter().fold(CHECKSUM, |rest, word| rest.wrapping_sub(*word));
     words.get(address).copied().unwrap_or(ERASED)
 }

@@ -18,12 +18,15 @@ const ETHERTYPE_IPV6: u16 = 0x86dd;
 const ETHERTYPES_VLAN: [u16; 2] = [0x8100, 0x88a8];
 const IPV4_HEADER_BYTES: usize = 20;
 const IPV4_LENGTH: usize = 2;
+const IPV4_PROTOCOL: usize = 9;
 const IPV4_CHECKSUM: usize = 10;
 const IPV6_HEADER_BYTES: usize = 40;
 const IPV6_LENGTH: usize = 4;
+const IPV6_NEXT_HEADER: usize = 6;
 const TCP_HEADER_BYTES: usize = 20;
 const TCP_CHECKSUM: usize = 16;
 const TCP_FLAG_CWR: u8 = 1 << 7;
+const PROTOCOL_TCP: u8 = 6;
 const TUCMD_TCP: u8 = 1 << 0;
 
 /// The fields of a context descriptor that cannot be derived from the frame. Offsets are from the start of the frame.
@@ -39,7 +42,27 @@ pub struct Context {
     mss: u16,
 }
 
+/// A queue's last context of each kind. FreeBSD reuses its checksum context after a segmentation context.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ContextsByKind {
+    pub checksum: Option<Context>,
+    pub segmentation: Option<Context>,
+}
+
 impl Context {
+    /// Whether the frame has a TCP header exactly where this context expects one.
+    pub fn matches_tcp(&self, frame: &[u8]) -> bool {
+        let Some((ethertype, ip_start)) = network_header(frame) else { return false };
+        let ip = frame.get(ip_start..self.transport_start.into()).unwrap_or_default();
+        let protocol = match (ethertype, ip.first()) {
+            (ETHERTYPE_IPV4, Some(first)) if usize::from(first & 0xf) * 4 == ip.len() => ip.get(IPV4_PROTOCOL),
+            (ETHERTYPE_IPV6, _) if ip.len() == IPV6_HEADER_BYTES => ip.get(IPV6_NEXT_HEADER),
+            _ => None,
+        };
+        self.is_tcp && protocol == Some(&PROTOCOL_TCP)
+    }
+
     pub fn decode(entry: &Entry) -> Self {
         Self {
             ip_start: entry[0],

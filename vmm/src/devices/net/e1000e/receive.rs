@@ -144,10 +144,12 @@ fn fill_buffers(
     let mut lengths = [0; 4];
     for ((address, size), length) in [a, b, c, d].into_iter().zip(sizes).zip(&mut lengths) {
         let (part, rest) = bytes.split_at(size.min(bytes.len()));
-        if !part.is_empty() {
+        // A null address means that there is no buffer. As in QEMU, its part of the frame is discarded.
+        if !part.is_empty() && address != 0 {
             memory.write_slice(part, GuestAddress(address)).map_err(|_| DmaError)?;
+            *length = part.len() as u16;
         }
-        (*length, bytes) = (part.len() as u16, rest);
+        bytes = rest;
     }
     Ok(lengths)
 }

@@ -234,15 +234,23 @@ pub struct Bench {
     pub msi: Arc<FakeMsi>,
     pub line: Arc<FakeLine>,
     datapath: Datapath,
+    mac: MacAddr,
+    is_version_3: bool,
 }
 
 impl Bench {
     pub fn new(memory: GuestMemory) -> Self {
+        Self::with(memory, MAC, false)
+    }
+
+    pub fn with(memory: GuestMemory, mac: MacAddr, is_version_3: bool) -> Self {
+        let config = NetConfig { mac, ..config() };
         let (msi, line) = (FakeMsi::new(), Arc::new(FakeLine::default()));
         let pin = Lines::new(|_| line.clone()).pin(3);
-        let (nic, datapath) = E1000e::without_thread(config(), memory.clone(), &*msi, Some(pin)).unwrap();
+        let (nic, datapath) = E1000e::without_thread(config, is_version_3, memory.clone(), &*msi, Some(pin)).unwrap();
         let (tap, metrics) = Default::default();
-        Self { driver: Driver::new(Arc::new(nic), memory), tap, link_up: true, metrics, msi, line, datapath }
+        let driver = Driver::new(Arc::new(nic), memory);
+        Self { driver, tap, link_up: true, metrics, msi, line, datapath, mac, is_version_3 }
     }
 
     pub fn opened() -> Self {
@@ -270,7 +278,7 @@ impl Bench {
     /// Restores the NIC in a new machine with the same memory.
     pub fn migrate(&self) -> Self {
         let saved = self.driver.nic.save().unwrap();
-        let mut new = Self::new(self.driver.memory.clone());
+        let mut new = Self::with(self.driver.memory.clone(), self.mac, self.is_version_3);
         new.driver.nic.restore(serde_json::from_str(&saved.to_string()).unwrap()).unwrap();
         assert_eq!(new.driver.nic.save().unwrap(), saved);
         (new.driver.next_rx, new.link_up) = (self.driver.next_rx, self.link_up);

@@ -7,7 +7,7 @@ use vm_memory::{Bytes, GuestAddress};
 use super::controller::Controller;
 use super::filter::{TAG_BYTES, TYPE_OFFSET};
 use super::interrupts::{TXDW, TXQ, TXQE};
-use super::offload::{self, Context, PADDED_BYTES};
+use super::offload::{self, Context, ContextsByKind, PADDED_BYTES};
 use super::registers::*;
 use super::ring::{DmaError, Entry, Ring, addresses};
 use super::statistics;
@@ -66,20 +66,23 @@ pub fn take(
     queue: usize,
     frame: &mut Vec<u8>,
 ) -> Result<TransmitItem, DmaError> {
-    let Controller { registers, interrupts, contexts, .. } = controller;
+    let Controller { registers, interrupts, contexts, contexts_by_kind, .. } = controller;
     let mut ring = Ring::new(registers, TX_RINGS[queue]);
     let descriptors = if registers.has(TCTL, TCTL_EN) { next_descriptors(&ring, memory)? } else { Vec::new() };
     if descriptors.is_empty() {
         return Ok(TransmitItem::Nothing);
     }
-    if let Some(context) = descriptors.iter().rfind(|descriptor| descriptor.is_context()) {
-        contexts[queue] = Context::decode(&context.0);
+    let (latest, by_kind) = (&mut contexts[queue], &mut contexts_by_kind[queue]);
+    for descriptor in descriptors.iter().filter(|descriptor| descriptor.is_context()) {
+        *latest = Context::decode(&descriptor.0);
+        let kind = if descriptor.has(COMMAND_IC_OR_TSE) { &mut by_kind.segmentation } else { &mut by_kind.checksum };
+        *kind = Some(*latest);
     }
     let data: Vec<&Descriptor> = descriptors.iter().filter(|descriptor| !descriptor.is_context()).collect();
     let taken = if data.is_empty() {
         TransmitItem::Context
     } else {
-        assemble(registers, &contexts[queue], memory, &data, frame).map_or(TransmitItem::Invalid, TransmitItem::Frame)
+        assemble(registers, *latest, by_kind, memory, &data, frame).map_or(TransmitItem::Invalid, TransmitItem::Frame)
     };
     for (nth, descriptor) in (0..).zip(&descriptors) {
         if descriptor.has(COMMAND_RS) || registers.has(IVAR, IVAR_EVERY_WRITE_BACK) {
@@ -114,7 +117,8 @@ fn next_descriptors(ring: &Ring, memory: &GuestMemory) -> Result<Vec<Descriptor>
 /// Gathers a frame and applies its offloads. Returns `None` if it is invalid.
 fn assemble(
     registers: &Registers,
-    context: &Context,
+    latest: Context,
+    by_kind: &ContextsByKind,
     memory: &GuestMemory,
     data: &[&Descriptor],
     frame: &mut Vec<u8>,
@@ -136,8 +140,10 @@ fn assemble(
             offload::insert_checksum(frame, last.0[13], last.0[10], 0)?;
         }
     } else if first.has(COMMAND_IC_OR_TSE) {
-        header = context.prepare_segmentation(frame)?;
+        header = by_kind.segmentation.unwrap_or(latest).prepare_segmentation(frame)?;
     } else {
+        // A driver that assumes a single context may also use a segmentation context for small TCP segments.
+        let context = by_kind.checksum.filter(|_| !latest.matches_tcp(frame)).unwrap_or(latest);
         if first.0[13] & OPTION_IXSM != 0 {
             context.insert_ip_checksum(frame);
         }

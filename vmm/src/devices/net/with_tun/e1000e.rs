@@ -12,7 +12,7 @@ const SIOCBRADDIF: c_ulong = 0x89a2;
 fn open(tap: OwnedFd, gate: Arc<RunGate>) -> (Driver, Arc<NetHandle>) {
     let (nic, handle) = Unconnected::open(config(), Box::new(KernelTap::adopt("lan", tap).unwrap()), gate).unwrap();
     let memory = guest_memory();
-    let mut driver = Driver::new(nic.connect(memory.clone(), &*FakeMsi::new(), None).unwrap(), memory);
+    let mut driver = Driver::new(nic.connect(true, memory.clone(), &*FakeMsi::new(), None).unwrap(), memory);
     driver.open();
     (driver, handle)
 }

@@ -146,3 +146,13 @@ fn a_buffer_outside_guest_memory_drops_only_its_frame() {
     assert_eq!(bench.sent(), [(Default::default(), frame(70))]);
     assert_eq!((bench.driver.get(descriptor + 12, 1), bench.metrics.tx_dropped.get()), (vec![1], 1));
 }
+
+#[test]
+fn a_null_receive_descriptor_gets_no_data() {
+    let mut bench = Bench::opened();
+    bench.driver.put(RX_RING, &[0; 16]);
+    bench.arrive(&frame(60));
+    assert_eq!((bench.driver.get(0, 60), bench.driver.receive()), (vec![0; 60], Some((3, 0, vec![]))));
+    bench.arrive(&frame(61));
+    assert_eq!(bench.driver.receive(), Some((3, 0, frame(61))));
+}

@@ -1,8 +1,10 @@
 //! Tests the NIC through its PCI function, as a driver sees it.
 
 mod frames;
+mod freebsd;
 mod lifecycle;
 mod linux;
+mod windows;
 
 use super::testing::*;
 
