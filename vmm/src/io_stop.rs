@@ -1,9 +1,11 @@
-//! Pauses a guest on a disk I/O error, and retries the failed requests when it is resumed.
+//! Pauses a guest on a disk I/O error, and retries the failed requests when it is resumed. Also pauses it while its
+//! reset of a disk waits for storage.
 //!
 //! This is one stop reason at the run gate, besides the lease and a requested pause. All must be cleared before a vCPU
 //! runs.
 
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use vmm_control::DiskFault;
 
@@ -11,24 +13,54 @@ use crate::cpu::gate::{RunGate, StopReason};
 use crate::devices::block::{BlockHandle, DiskFaults};
 use crate::sync::locked;
 
+/// Shorter waits are normal on healthy storage, and are not reported as a pause.
+const REPORTED_RESET_WAIT: Duration = Duration::from_secs(1);
+
 /// Called from a disk's thread; must not block.
 pub type IoStopListener = Box<dyn Fn() + Send + Sync>;
 
 pub struct IoStop {
     gate: Arc<RunGate>,
-    /// The first error since the guest last ran.
-    fault: Mutex<Option<DiskFault>>,
+    causes: Mutex<PauseCauses>,
     listener: IoStopListener,
+}
+
+#[derive(Default)]
+struct PauseCauses {
+    /// The first error since the guest last ran.
+    fault: Option<DiskFault>,
+    /// The disks whose reset waits for storage, and since when, oldest first.
+    resets: Vec<(String, Instant)>,
 }
 
 impl IoStop {
     pub fn new(gate: Arc<RunGate>, listener: IoStopListener) -> Arc<Self> {
-        Arc::new(Self { gate, fault: Mutex::default(), listener })
+        Arc::new(Self { gate, causes: Mutex::default(), listener })
     }
 
     /// The error that paused the guest, if any.
     pub fn fault(&self) -> Option<DiskFault> {
-        locked(&self.fault).clone()
+        self.fault_at(Instant::now())
+    }
+
+    fn fault_at(&self, now: Instant) -> Option<DiskFault> {
+        let causes = locked(&self.causes);
+        causes.fault.clone().or_else(|| {
+            let (disk, _) = causes.resets.first().filter(|(_, since)| *since + REPORTED_RESET_WAIT <= now)?;
+            let what = "reset by the guest: the storage does not respond".to_owned();
+            Some(DiskFault { disk: disk.clone(), what, no_space: false })
+        })
+    }
+
+    /// Changes the gate under the lock, so that a concurrent resume either sees a new cause or precedes it.
+    fn update(&self, change: impl FnOnce(&mut PauseCauses)) {
+        let mut causes = locked(&self.causes);
+        change(&mut causes);
+        if causes.fault.is_none() && causes.resets.is_empty() {
+            self.gate.open(StopReason::IoError);
+        } else {
+            self.gate.shut(StopReason::IoError);
+        }
     }
 
     /// Resumes the guest, then retries the failed requests, which pause it again if they fail. In the opposite order an
@@ -40,23 +72,26 @@ impl IoStop {
         }
     }
 
-    /// Clears the error and its stop reason, as when the machine is replaced.
+    /// Clears the error, as when the machine is replaced. Only its disk can end the wait of a reset.
     pub fn forget(&self) {
-        let mut fault = locked(&self.fault);
-        *fault = None;
-        self.gate.open(StopReason::IoError);
+        self.update(|causes| causes.fault = None);
     }
 }
 
 impl DiskFaults for IoStop {
     fn stopped(&self, fault: DiskFault) {
-        {
-            let mut first = locked(&self.fault);
-            first.get_or_insert(fault);
-            // Close the gate under the lock, so that a concurrent resume either sees this error or precedes it.
-            self.gate.shut(StopReason::IoError);
-        }
+        self.update(|causes| _ = causes.fault.get_or_insert(fault));
         (self.listener)();
+    }
+
+    fn set_reset_waiting(&self, disk: &str, is_waiting: bool) {
+        self.update(|causes| {
+            if is_waiting {
+                causes.resets.push((disk.to_owned(), Instant::now()));
+            } else if let Some(index) = causes.resets.iter().position(|(name, _)| name == disk) {
+                causes.resets.remove(index);
+            }
+        });
     }
 }
 
@@ -68,6 +103,23 @@ mod tests {
 
     fn fault(disk: &str) -> DiskFault {
         DiskFault { disk: disk.into(), what: "write of 512 bytes at 0".into(), no_space: false }
+    }
+
+    #[test]
+    fn waiting_resets_and_an_error_pause_the_guest_independently() {
+        let (gate, start) = (RunGate::new(), Instant::now());
+        let stop = IoStop::new(gate.clone(), Box::new(|| ()));
+        stop.set_reset_waiting("sda", true);
+        stop.set_reset_waiting("sdb", true);
+        stop.resume(&[]);
+        stop.set_reset_waiting("sda", false);
+        assert_eq!((gate.is_open(), stop.fault_at(start)), (false, None));
+        assert_eq!(stop.fault_at(Instant::now() + REPORTED_RESET_WAIT).unwrap().disk, "sdb");
+        stop.stopped(fault("vda"));
+        stop.set_reset_waiting("sdb", false);
+        assert!(!gate.is_open());
+        stop.resume(&[]);
+        assert!(gate.is_open());
     }
 
     #[test]

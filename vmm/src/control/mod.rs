@@ -531,11 +531,12 @@ impl Control {
         let phase = running.lease.phase();
         let paused = |reason| RunState::Paused { reason };
         let incoming = running.incoming.as_ref().and_then(|incoming| incoming.status());
+        let io_error = running.io_stop.fault();
         let run = if self.ending.load(Ordering::SeqCst) {
             RunState::ShuttingDown
         } else if phase != Phase::Valid {
             paused(PauseReason::LeaseExpired)
-        } else if running.gate.holds(StopReason::IoError) {
+        } else if io_error.is_some() {
             paused(PauseReason::IoError)
         } else if running.gate.holds(StopReason::Saved) {
             paused(PauseReason::Saved)
@@ -559,7 +560,7 @@ impl Control {
             resets: self.resets.load(Ordering::Relaxed),
             starting: !self.ran.load(Ordering::SeqCst),
             agent_open: self.agent.guest_open(),
-            io_error: running.io_stop.fault(),
+            io_error,
             saving: running.saves.status(),
             incoming,
             panic: running.incidents.panic(),

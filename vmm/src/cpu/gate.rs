@@ -25,7 +25,7 @@ pub enum StopReason {
     Lease,
     /// The machine is being torn down for a reset or power-off; vCPU threads exit.
     End,
-    /// A disk I/O error paused the guest.
+    /// A disk I/O error paused the guest, or a disk reset waits for storage.
     IoError,
     /// The guest is saved or being saved.
     Saved,

@@ -1,14 +1,15 @@
 //! The locked controller of the CD-ROM drives, and the thread that executes the issued commands.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::Drives;
 use super::execution::{AtapiCdrom, PIECE_BYTES};
 use super::function::{AhciFunction, GuestResources};
 use super::hba::Hba;
 use super::port::Port;
+use super::{Drives, Medium, SLOTS};
 use crate::lease::quiesce::{DiskGate, SubmitGuard};
 use crate::memory::GuestMemory;
 use crate::pci::config_space::ConfigSpace;
@@ -28,6 +29,8 @@ pub struct Controller {
     work: Condvar,
     /// The port that was served last.
     last_port: AtomicUsize,
+    /// The thread is reading a medium, whose storage may hang.
+    is_reading: AtomicBool,
 }
 
 impl Controller {
@@ -40,7 +43,8 @@ impl Controller {
     ) -> Self {
         let hba = Hba::new(drives.each_ref().map(Option::is_some));
         let function = Mutex::new(AhciFunction::new(space, hba, GuestResources { memory, msi, pin }));
-        Self { drives, gate, function, work: Condvar::new(), last_port: AtomicUsize::new(0) }
+        let (work, last_port, is_reading) = Default::default();
+        Self { drives, gate, function, work, last_port, is_reading }
     }
 
     pub(super) fn with_state<R>(&self, read: impl FnOnce(&CdromFunction) -> R) -> R {
@@ -51,11 +55,30 @@ impl Controller {
     pub(super) fn with_state_mut<R>(&self, action: impl FnOnce(&mut CdromFunction) -> R) -> R {
         let mut function = locked(&self.function);
         let result = action(&mut function);
+        if self.is_reading.load(Ordering::SeqCst) {
+            self.execute_until_read(&mut function);
+        }
         function.update_interrupt();
         if function.hba.next_with_work(0).is_some() {
             self.work.notify_one();
         }
         result
+    }
+
+    /// Executes the commands that need no storage on the caller's thread. A driver whose read has timed out resets the
+    /// port, and removes the drive unless it then responds.
+    fn execute_until_read(&self, function: &mut CdromFunction) {
+        let Some(_pass) = self.gate.try_enter() else { return };
+        for (number, drive) in self.drives.iter().enumerate() {
+            let Some(drive) = drive else { continue };
+            function.with_port(number, |port, memory| {
+                for _ in 0..SLOTS {
+                    if !port.has_work() || port.advance(memory, drive).is_some() {
+                        break;
+                    }
+                }
+            });
+        }
     }
 
     /// Stops executing commands and releases guest memory. Does not wait for a read in progress.
@@ -69,7 +92,7 @@ impl Controller {
     pub fn run(&self) {
         let mut buffer = vec![0; PIECE_BYTES];
         while let Some((port, pass)) = self.wait_for_work() {
-            self.step(port, &mut buffer, pass);
+            self.step(port, &mut buffer, pass, Medium::read);
         }
     }
 
@@ -118,7 +141,13 @@ impl Controller {
 
     /// Executes a command, or reads one chunk for it. The pass is dropped during the read, which does not access the
     /// guest, so that hung storage cannot delay lease expiry or a save.
-    fn step(&self, number: usize, buffer: &mut [u8], pass: SubmitGuard<'_>) {
+    fn step(
+        &self,
+        number: usize,
+        buffer: &mut [u8],
+        pass: SubmitGuard<'_>,
+        read: impl FnOnce(&Medium, u64, &mut [u8]) -> io::Result<()>,
+    ) {
         self.last_port.store(number, Ordering::Relaxed);
         let Some(drive) = &self.drives[number] else {
             return;
@@ -126,11 +155,13 @@ impl Controller {
         if let Some(piece) = self.with_port(number, |port, memory| port.advance(memory, drive)).flatten() {
             let bytes = &mut buffer[..piece.len];
             drop(pass);
-            let read = piece.medium.read(piece.offset, bytes).map(|()| &*bytes);
+            self.is_reading.store(true, Ordering::SeqCst);
+            let read = read(&piece.medium, piece.offset, bytes).map(|()| &*bytes);
+            self.is_reading.store(false, Ordering::SeqCst);
             let Some(_pass) = self.reenter_gate() else { return };
             self.with_port(number, |port, memory| port.take(memory, drive, &piece, read));
         }
-        drive.close_ejected();
+        self.drives.iter().flatten().for_each(|drive| drive.close_ejected());
     }
 
     /// `None` after shutdown.
@@ -144,11 +175,16 @@ impl Controller {
     /// Runs one step on the calling thread. Returns false if no step is possible now.
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn step_here(&self) -> bool {
+        self.step_here_with(Medium::read)
+    }
+
+    #[cfg(any(test, feature = "fuzzing"))]
+    pub(super) fn step_here_with(&self, read: impl FnOnce(&Medium, u64, &mut [u8]) -> io::Result<()>) -> bool {
         let port = self.with_state(|function| self.next_port(function));
         let Some((port, pass)) = port.zip(self.gate.try_enter()) else {
             return false;
         };
-        self.step(port, &mut vec![0; PIECE_BYTES], pass);
+        self.step(port, &mut vec![0; PIECE_BYTES], pass, read);
         true
     }
 }

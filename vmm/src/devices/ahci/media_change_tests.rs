@@ -7,6 +7,7 @@ use std::sync::Arc;
 use vm_memory::GuestAddress;
 
 use super::drive::{Content, Occupied};
+use super::driver_profiles::{AhciProfile, PortDriver};
 use super::port::{Port, register};
 use super::testing::*;
 use super::*;
@@ -121,6 +122,28 @@ fn a_read_that_hangs_keeps_no_memory_of_a_guest_that_has_ended() {
     let _thread_that_reads = ahci.controller();
     drop((ahci, memory, region));
     assert!(ram.upgrade().is_none());
+}
+
+/// A driver removes a drive that does not identify itself after a reset.
+#[test]
+fn a_driver_keeps_its_drive_while_a_read_hangs() {
+    for profile in AhciProfile::ALL {
+        let guest = reading();
+        let port = PortDriver { profile, function: &*guest.ahci, delay: &|| () };
+        guest.ahci.controller().step_here_with(|medium, offset, bytes| {
+            port.recover_from_timeout(|| ()).unwrap();
+            for fis in [IDENTIFY_PACKET, SET_FEATURES] {
+                guest.prepare(0, &fis, &[], &[(BUFFER, 512)]);
+                guest.write(PX_CI, 1);
+                port.wait_until_clear(PX_CI, 1, 5000).unwrap();
+            }
+            guest.prepare(0, &PACKET, &read_10(20, 1), &[(BUFFER, 2048)]);
+            guest.write(PX_CI, 1);
+            medium.read(offset, bytes)
+        });
+        guest.run();
+        assert_eq!((guest.read(PX_CI), guest.bytes(BUFFER, SECTOR)), (0, sector(20)));
+    }
 }
 
 #[test]

@@ -36,6 +36,8 @@ pub mod port;
 pub mod request;
 
 #[cfg(test)]
+pub(crate) mod driver_profiles;
+#[cfg(test)]
 mod hostile_driver_tests;
 #[cfg(test)]
 mod media_change_tests;

@@ -197,8 +197,7 @@ impl<D: DriveType> Port<D> {
     }
 
     fn status(&self) -> u8 {
-        // A driver that times out on `PxCMD.CR` resets the link and then waits for BSY to clear, so BSY also keeps it
-        // from reusing the buffers of canceled commands.
+        // After a COMRESET, drivers wait for BSY instead of `PxCMD.CR`.
         let is_busy = self.is_canceling || (!D::LATCHES_BUSY && self.has_work());
         if is_busy { status::IDLE | status::BUSY } else { self.registers.status }
     }

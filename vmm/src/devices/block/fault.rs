@@ -9,6 +9,10 @@ use super::request::Operation;
 /// Notified when an I/O error pauses the guest. Called on the disk thread; must not block.
 pub trait DiskFaults: Send + Sync {
     fn stopped(&self, fault: DiskFault);
+
+    /// A driver's reset of `disk` has begun to wait for requests in flight, or no longer waits. The guest must not run
+    /// in between: after at most a short timeout, drivers reuse the buffers of those requests or remove the disk.
+    fn set_reset_waiting(&self, _disk: &str, _is_waiting: bool) {}
 }
 
 /// How to handle a failed request.

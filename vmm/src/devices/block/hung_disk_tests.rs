@@ -389,12 +389,12 @@ fn a_reset_waits_for_requests_in_flight() {
     let request = guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
     remote.wait_held(1);
     guest.driver.write(20, 1, 0);
-    // The disk thread handles commands in order, so it has begun the reset when it responds.
-    guest.handle.link.queue_state().unwrap();
+    assert_eq!(guest.reset_pauses(), [true], "a legacy driver does not wait for the reset");
     assert_ne!(guest.driver.status(), 0, "the kernel still has the buffer");
     remote.finish();
     guest.driver.wait("the reset", |d| d.status() == 0);
     assert_eq!(guest.status(request), NO_STATUS, "no request completes after a reset");
+    assert_eq!(guest.reset_pauses(), [true, false]);
     guest.driver.start();
     guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
     remote.wait_held(1);

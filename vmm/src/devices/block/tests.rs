@@ -36,13 +36,17 @@ pub(super) struct Guest {
     _dir: tempfile::TempDir,
 }
 
-/// Records the faults that paused the guest.
+/// Records the faults that paused the guest, and each start and end of a pause for a reset.
 #[derive(Default)]
-pub(super) struct Faults(pub(super) Mutex<Vec<DiskFault>>);
+pub(super) struct Faults(pub(super) Mutex<Vec<DiskFault>>, Mutex<Vec<bool>>);
 
 impl DiskFaults for Faults {
     fn stopped(&self, fault: DiskFault) {
         self.0.lock().unwrap().push(fault);
+    }
+
+    fn set_reset_waiting(&self, _disk: &str, is_waiting: bool) {
+        self.1.lock().unwrap().push(is_waiting);
     }
 }
 
@@ -121,6 +125,11 @@ pub(super) struct Submitted {
 pub(super) const NO_STATUS: u8 = 0xee;
 
 impl Guest {
+    pub(super) fn reset_pauses(&self) -> Vec<bool> {
+        self.handle.wait_for_pass();
+        self.faults.1.lock().unwrap().clone()
+    }
+
     pub(super) fn started(change: impl FnOnce(&mut BlockConfig)) -> Self {
         let mut guest = guest_with(change);
         guest.driver.start();

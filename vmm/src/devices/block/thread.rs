@@ -91,6 +91,9 @@ pub(super) enum Command {
     /// Retries the failed requests.
     Retry,
     Wake,
+    /// The response is sent after the thread has next served the disk.
+    #[cfg(test)]
+    AwaitPass(Sender<()>),
     Stop,
     /// The disk is unplugged. The response is sent once all its files are closed.
     End(Sender<()>),
@@ -196,7 +199,10 @@ pub(super) fn start(
         active: None,
         drains: Vec::new(),
         reset: None,
+        is_reset_waiting: false,
         end: None,
+        #[cfg(test)]
+        pass_waiter: None,
         faults,
         started: Instant::now(),
     };
@@ -220,8 +226,12 @@ struct DiskThread {
     drains: Vec<(Instant, Sender<DrainResult>, Purpose)>,
     /// A reset that waits for requests in flight.
     reset: Option<u64>,
+    /// The value last passed to [`DiskFaults::set_reset_waiting`].
+    is_reset_waiting: bool,
     /// The caller waiting for the thread to exit.
     end: Option<Sender<()>>,
+    #[cfg(test)]
+    pass_waiter: Option<Sender<()>>,
     faults: Arc<dyn DiskFaults>,
     /// The origin of the engine's clock.
     started: Instant,
@@ -256,6 +266,11 @@ impl DiskThread {
                 self.faults.stopped(fault);
             }
             self.notify_waiters();
+            self.set_reset_waiting(self.engine.is_reset_waiting());
+            #[cfg(test)]
+            if let Some(waiter) = self.pass_waiter.take() {
+                let _ = waiter.send(());
+            }
         }
         self.shut_down();
     }
@@ -348,6 +363,8 @@ impl DiskThread {
                 }
             }
             Command::Retry => self.engine.retry(),
+            #[cfg(test)]
+            Command::AwaitPass(reply) => self.pass_waiter = Some(reply),
             Command::Wake | Command::Stop | Command::End(_) => {}
         }
     }
@@ -362,6 +379,12 @@ impl DiskThread {
         self.engine.stop_serving();
         if let Some(active) = self.active.take() {
             active.interrupt.needs_reset();
+        }
+    }
+
+    fn set_reset_waiting(&mut self, is_waiting: bool) {
+        if std::mem::replace(&mut self.is_reset_waiting, is_waiting) != is_waiting {
+            self.faults.set_reset_waiting(&self.name, is_waiting);
         }
     }
 
@@ -393,6 +416,7 @@ impl DiskThread {
             let reaped = self.engine.reap(self.started.elapsed());
             self.handle_driver_error(reaped);
         }
+        self.set_reset_waiting(false);
         let clean = self.engine.in_flight() == 0;
         self.engine.abandon();
         if let Some(link) = self.link.upgrade() {
@@ -435,6 +459,13 @@ impl BlockHandle {
     /// Makes the thread check the gate and the ring now, instead of in a few milliseconds.
     pub fn kick(&self) {
         let _ = self.link.send(Command::Wake);
+    }
+
+    #[cfg(test)]
+    pub(super) fn wait_for_pass(&self) {
+        let (reply, served) = channel();
+        self.link.send(Command::AwaitPass(reply)).unwrap();
+        served.recv().unwrap();
     }
 
     /// Retries the failed requests, if any.

@@ -9,7 +9,8 @@ use crate::sync::locked;
 use crate::virtio::DeviceKind;
 use crate::virtio::registers::{legacy_field, status};
 
-/// Timeout of a reset by a legacy driver, which does not poll for completion.
+/// How long a vCPU waits for the reset of a legacy driver, which does not poll. A disk that needs longer has paused the
+/// guest by then.
 const RESET_TIMEOUT: Duration = Duration::from_secs(5);
 const RESET_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
@@ -73,10 +74,9 @@ impl VirtioPci {
         let until = Instant::now() + RESET_TIMEOUT;
         while inner.resetting.is_some() {
             if Instant::now() > until {
-                tracing::error!(
+                tracing::warn!(
                     device = self.device.kind().name,
-                    "the guest reset a device whose storage does not respond; pending reads may overwrite guest \
-                     memory that has been reused; restart the guest"
+                    "the guest reset a device whose storage does not respond; the guest is paused until it does"
                 );
                 return;
             }

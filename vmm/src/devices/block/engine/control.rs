@@ -11,9 +11,10 @@ impl Engine {
     pub(super) fn manage_tasks(&mut self) -> Result<bool, QueueError> {
         let is_busy = self.free.len() < self.slots.len();
         if is_busy && let Some(queue) = self.control.as_mut() {
-            let has_request = queue.enable_doorbell()?;
-            return Ok(!has_request);
+            self.is_task_management_waiting = queue.enable_doorbell()?;
+            return Ok(!self.is_task_management_waiting);
         }
+        self.is_task_management_waiting = false;
         let mut has_completed = false;
         while let Some(chain) = self.control.as_mut().map_or(Ok(None), |queue| queue.pop_or_wait())? {
             self.return_unstarted_requests()?;

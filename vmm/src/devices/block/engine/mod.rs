@@ -94,6 +94,10 @@ pub struct Engine {
     /// The fault that must pause the guest, until the thread collects it.
     fault: Option<DiskFault>,
     in_flight: usize,
+    /// The requests in flight that a reset has canceled.
+    orphans: usize,
+    /// A virtio-scsi task management request waits for the requests in progress.
+    is_task_management_waiting: bool,
     bounce_bytes: u64,
     /// The data buffers of all requests that have a slot.
     pending_buffers: usize,
@@ -150,6 +154,8 @@ impl Engine {
             held: VecDeque::new(),
             fault: None,
             in_flight: 0,
+            orphans: 0,
+            is_task_management_waiting: false,
             bounce_bytes: 0,
             pending_buffers: 0,
             dirty: false,
@@ -208,6 +214,7 @@ impl Engine {
     pub fn reset(&mut self) {
         self.stop_serving();
         for pending in self.slots.iter_mut().flatten() {
+            self.orphans += usize::from(!pending.orphan);
             pending.orphan = true;
         }
         self.cancel();
@@ -218,6 +225,7 @@ impl Engine {
     pub fn stop_serving(&mut self) {
         self.queues = RequestQueues::default();
         self.control = None;
+        self.is_task_management_waiting = false;
         self.events = None;
         self.capacity_change = CapacityChange::default();
         for slot in self.waiting() {
@@ -230,6 +238,13 @@ impl Engine {
 
     pub fn in_flight(&self) -> usize {
         self.in_flight
+    }
+
+    /// Whether the guest must be paused: see [`DiskFaults::set_reset_waiting`](super::DiskFaults::set_reset_waiting).
+    pub(super) fn is_reset_waiting(&self) -> bool {
+        // The guest cannot observe the requests of an unplugged SATA disk, because they use bounce buffers.
+        (self.orphans > 0 && self.sata.as_ref().is_none_or(|controller| controller.is_attached()))
+            || (self.is_task_management_waiting && self.in_flight > 0)
     }
 
     /// The slots of parked and held requests.
@@ -270,6 +285,8 @@ impl Engine {
                 Ok(false) => Ok(None),
                 Err(error) => Err(error),
             };
+        } else if let Err(error) = self.manage_tasks() {
+            outcome = Err(error);
         }
         self.submit_queued();
         self.publish();
@@ -489,6 +506,7 @@ impl Engine {
     fn release(&mut self, slot: usize) -> Option<Box<Pending>> {
         self.drop_bounce(slot);
         let pending = self.slots[slot].take()?;
+        self.orphans -= usize::from(pending.orphan);
         self.pending_buffers -= pending.request.data.count();
         self.free.push(slot);
         Some(pending)

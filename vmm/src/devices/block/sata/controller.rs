@@ -69,6 +69,10 @@ impl Controller {
         self.read(|function| function.port().is_canceling())
     }
 
+    pub fn is_attached(&self) -> bool {
+        self.read(AhciFunction::is_attached)
+    }
+
     /// Runs `access` to a command's buffers unless the command was canceled. The lock holds off a reset meanwhile.
     pub(in crate::devices::block) fn unless_canceling<R>(&self, access: impl FnOnce() -> R) -> Option<R> {
         self.read(|function| (!function.port().is_canceling()).then(access))

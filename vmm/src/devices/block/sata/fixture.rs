@@ -116,6 +116,10 @@ pub struct Storage {
 
 struct StorageBackend(Arc<Mutex<Storage>>, EventFd);
 
+pub fn backend(storage: &Arc<Mutex<Storage>>) -> Box<dyn Backend> {
+    Box::new(StorageBackend(Arc::clone(storage), EventFd::new(EFD_NONBLOCK).expect("an eventfd is available")))
+}
+
 impl Backend for StorageBackend {
     fn name(&self) -> &'static str {
         "memory"
@@ -182,7 +186,7 @@ pub struct Guest {
     pub engine: Engine,
     pub gate: Arc<DiskGate>,
     pub storage: Arc<Mutex<Storage>>,
-    config: BlockConfig,
+    pub config: BlockConfig,
 }
 
 impl Guest {
@@ -204,8 +208,7 @@ impl Guest {
     fn on(config: BlockConfig, memory: GuestMemory, storage: Arc<Mutex<Storage>>) -> Self {
         let (geometry, gate) = (Geometry::new(&config, DISK_BYTES), DiskGate::new());
         let mut engine = Engine::new(&config, geometry.clone(), Arc::clone(&gate), Arc::default());
-        let event = EventFd::new(EFD_NONBLOCK).expect("an eventfd is available");
-        engine.open(Box::new(StorageBackend(Arc::clone(&storage), event)), Some(512));
+        engine.open(backend(&storage), Some(512));
         let sata = Sata::new(Arc::new(geometry), false, memory.clone(), &*FakeMsi::new(), None);
         let sata = sata.expect("the capabilities fit");
         engine.attach_sata(Arc::clone(&sata.controller));

@@ -13,9 +13,9 @@
 //! The saved state lists no requests. An incomplete command keeps its bit in `PxCI` or `PxSACT`, and its command table
 //! stays valid until that bit clears, so the destination executes it again from the start.
 //!
-//! The kernel transfers data directly to guest memory, and a vCPU never waits for it. A port that is stopped with
-//! requests in flight therefore keeps `PxCMD.CR` set until the last one has ended. For the same reason, the PCI
-//! function reports Transactions Pending, which a guest polls before a function level reset.
+//! A port that is stopped with requests in flight keeps `PxCMD.CR` and Transactions Pending set until the last one has
+//! ended, so that a canceled write cannot overwrite a later one. Drivers wait only 500 ms for that, so the disk thread
+//! pauses the guest meanwhile.
 
 mod ata;
 mod controller;
@@ -28,6 +28,8 @@ mod saved;
 pub(super) mod exercise;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fixture;
+#[cfg(test)]
+mod stall_tests;
 #[cfg(test)]
 mod tests;
 

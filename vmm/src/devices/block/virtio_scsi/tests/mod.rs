@@ -249,8 +249,10 @@ fn a_lun_reset_completes_after_the_requests_in_flight() {
     guest.driver.function.save().unwrap_err();
     guest.driver.function.save().unwrap_err();
     assert_eq!((guest.driver.try_used(CONTROL), guest.driver.try_used(REQUESTS)), (None, None));
+    assert_eq!(guest.reset_pauses(), [true], "Windows' vioscsi releases the buffers without waiting for the response");
     remote.finish();
     guest.driver.used(CONTROL);
+    assert_eq!(guest.reset_pauses(), [true, false]);
     for _ in 0..2 {
         guest.driver.used(REQUESTS);
     }
