@@ -419,6 +419,9 @@ impl VmmConfig {
     /// Validates the configuration of an incoming guest.
     pub fn check_incoming(&self) -> Result<(), ConfigError> {
         self.check_guest()?;
+        if !self.pci_devices.is_empty() {
+            return Err(invalid("pci_devices", "not allowed for an incoming guest, because their state is not saved"));
+        }
         match self.lease {
             None => Ok(()),
             Some(_) => Err(invalid(
@@ -451,6 +454,7 @@ impl VmmConfig {
         self.check_disks()?;
         self.check_nics()?;
         self.check_cdroms()?;
+        self.check_pci_devices()?;
         crate::slots::check(self.devices(), self.machine.slots())?;
         if self.firmware.is_some() != self.machine.has_firmware() {
             return Err(invalid("firmware", format!("does not match machine type {}", self.machine.as_str())));
