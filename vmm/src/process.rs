@@ -29,6 +29,7 @@ use crate::devices::legacy::boot_timer::BootTime;
 use crate::devices::legacy::rtc::{self, RealTimeClock};
 use crate::devices::net::{KernelTap, TapFd, tap};
 use crate::devices::tpm::{Emulator, Tpm};
+use crate::devices::vfio::{self, Passthrough};
 use crate::firmware::variables::Variables;
 use crate::incident::{Incident, Incidents};
 use crate::io_stop::IoStop;
@@ -193,6 +194,7 @@ struct PreopenedResources {
     disks: OpenFiles,
     media: Media,
     tpm: Option<Emulator>,
+    passthrough: Option<Arc<Passthrough>>,
 }
 
 /// Opens the resources without parsing their contents, then enters the sandbox if requested. The process must be
@@ -224,6 +226,12 @@ fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<Preopene
     let media = open_media(&config.cdroms)?;
     let tpm = config.tpm().map(|program| Emulator::start(program, options.user)).transpose()?;
     crate::sys::raise_open_file_limit();
+    // After the TPM emulator has started, so that it inherits nothing of the devices.
+    let passthrough = vfio::open(config)?;
+    if let Some(passthrough) = &passthrough {
+        let address_bits = layout.with_high_bars(passthrough.high_bar_bytes()).address_bits();
+        model::leaves(config.cpu().model, &cpuid::supported(&kvm)?, address_bits)?;
+    }
     let mut disks = OpenFiles::new();
     if options.sandbox {
         metrics::open()?;
@@ -240,7 +248,7 @@ fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<Preopene
         }
         sandbox::enter(&sandbox::AllowedPaths::of(config, &options.control), options.user)?;
     }
-    Ok(PreopenedResources { taps, kvm, reserved, boot, disks, media, tpm })
+    Ok(PreopenedResources { taps, kvm, reserved, boot, disks, media, tpm, passthrough })
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -268,7 +276,7 @@ fn prepare(
     opened: PreopenedResources,
     process_start: Instant,
 ) -> Result<Prepared, PrepareError> {
-    let PreopenedResources { taps, kvm, reserved, boot, mut disks, media, tpm } = opened;
+    let PreopenedResources { taps, kvm, reserved, boot, mut disks, media, tpm, passthrough } = opened;
     let cdroms = Cdroms::new(&config.cdroms, media)?;
     let screen = Screen::for_guest(config)?;
     let console = ConsoleHub::with_log(&config.run_dir.join("console.log"))?;
@@ -312,6 +320,9 @@ fn prepare(
         };
         DeviceManager::new(config, taps, disks, host)?
     };
+    if let Some(passthrough) = passthrough {
+        lease.guard_dma(Arc::clone(devices.passthrough.get_or_init(|| passthrough)), Arc::clone(&endings) as _);
+    }
     let boot_time = BootTime::new(process_start);
     let exits = Arc::new(ExitCounters::default());
     let saves = SaveManager::new(Arc::clone(&gate), Arc::clone(&disk_gate));

@@ -7,6 +7,7 @@ mod channels;
 pub mod client;
 mod devices;
 mod dump;
+mod passthrough;
 pub mod server;
 
 #[cfg(test)]
@@ -272,6 +273,10 @@ impl Control {
             let reply = Reply::error(id, ErrorCode::NotNow, "the VMM is still starting");
             return Response::Reply(reply);
         };
+        if let Some(reason) = running.devices.passthrough.get().and_then(|it| passthrough::rejection(it, &request.call))
+        {
+            return Response::Reply(Reply::error(id, ErrorCode::BadRequest, reason));
+        }
         let reply = match request.call {
             Call::Hello => Reply::ok(id, Hello { epoch: running.lease.epoch(), ..self.hello.clone() }),
             Call::Status => Reply::ok(id, self.status(running)),
@@ -615,6 +620,7 @@ impl Control {
             "overhead_bytes": self.overhead(),
             "disks": devices::disk_counters(&running.devices),
             "nics": devices::nic_counters(&running.devices),
+            "pci_devices": running.devices.passthrough.get().map_or_else(|| json!({}), |it| it.metrics()),
             "cdroms": devices::cdrom_counters(&running.cdroms),
             "balloon": self.machine().map(|machine| machine.fixed.balloon.counters()),
             "rng": self.machine().map(|machine| json!(*machine.fixed.rng)),

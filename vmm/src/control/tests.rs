@@ -181,6 +181,22 @@ fn panic_is_reported_and_resume_ends_its_pause() {
 }
 
 #[test]
+fn a_guest_with_a_host_device_is_not_saved_or_ballooned() {
+    let fixture = control();
+    let passthrough = crate::devices::vfio::testing::Bench::new().passthrough;
+    fixture.control.running.get().unwrap().devices.passthrough.get_or_init(|| passthrough);
+    for call in [
+        Call::SaveAttach { migration: None, live: None },
+        Call::ChannelKey { migration: 1 },
+        Call::BalloonSet { bytes: 32 << 20 },
+        Call::Unplug { id: "card".into(), force: true },
+    ] {
+        assert_eq!(fixture.error_code(call), ErrorCode::BadRequest);
+    }
+    assert_eq!(fixture.request(Call::Metrics)["pci_devices"]["card"]["resets"], 1);
+}
+
+#[test]
 fn out_of_range_balloon_target_is_rejected() {
     let stopped = control();
     // Only the full size is valid: this guest is smaller than the minimum balloon target.

@@ -11,6 +11,10 @@ pub mod rng;
 pub mod scsi;
 pub mod tpm;
 pub mod usb;
+pub(crate) mod vfio;
 pub mod vga;
 pub mod watchdog;
 pub mod xhci;
+
+#[cfg(feature = "fuzzing")]
+pub use vfio::exercise::{exercise as exercise_vfio, sample as vfio_sample};

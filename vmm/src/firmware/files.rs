@@ -13,7 +13,7 @@ use super::boot_order::{self, BootDevice};
 use super::fw_cfg::{Content, FwCfg};
 use crate::acpi::{self, CHECKSUM, Machine, RSDP_RSDT, RSDP_SUMS, RSDP_XSDT, Tables, Version};
 use crate::machine::layout::{
-    ECAM_BASE, ECAM_SIZE, IOAPIC_BASE, Layout, PORT_COM1, RAM_BELOW_4G_MAX, RangeKind, Window,
+    ECAM_BASE, ECAM_SIZE, IOAPIC_BASE, Layout, MMIO64_SIZE, PORT_COM1, RAM_BELOW_4G_MAX, RangeKind, Window,
 };
 use crate::memory::GuestMemory;
 use crate::pci::PciBus;
@@ -125,6 +125,10 @@ pub fn fw_cfg(
             files.push((boot_order::FILE, fixed(default_boot_order(devices, profile))));
         }
         files.push(("etc/sercon-port", fixed(PORT_COM1.to_le_bytes().to_vec())));
+    }
+    if layout.mmio64().size > MMIO64_SIZE {
+        // SeaBIOS sizes the window by the BARs that it finds, but OVMF fixes it before it scans the bus.
+        files.push(("opt/ovmf/X-PciMmio64Mb", fixed((layout.mmio64().size >> 20).to_string().into_bytes())));
     }
     let network = roms.network.filter(|_| !devices.nics.is_empty());
     let network_rom = if config.virtio_transitional { TRANSITIONAL_NETWORK_ROM } else { NETWORK_ROM };

@@ -28,7 +28,7 @@ mod tests;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
@@ -37,6 +37,8 @@ use vmm_control::MAX_LEASE_NS;
 
 use self::quiesce::{DiskGate, Quiesce};
 use crate::cpu::gate::{RunGate, StopReason};
+use crate::devices::legacy::PowerControl;
+use crate::devices::vfio::Passthrough;
 use crate::event_notifier::EventNotifier;
 use crate::metrics::LeaseCounters;
 use crate::sync::locked;
@@ -112,6 +114,7 @@ pub struct Lease {
     state: Mutex<LeaseState>,
     gate: Arc<RunGate>,
     disk_gate: Arc<DiskGate>,
+    dma: OnceLock<(Arc<Passthrough>, Arc<dyn PowerControl>)>,
     /// Wakes the lease thread on demand; `timer` wakes it at the deadline.
     wake: EventNotifier,
     timer: OwnedFd,
@@ -152,6 +155,7 @@ impl Lease {
             }),
             gate,
             disk_gate,
+            dma: OnceLock::new(),
             wake: EventNotifier::new()?,
             timer: timerfd_create(TimerfdClockId::Boottime, flags)?,
             listener,
@@ -329,6 +333,11 @@ impl Lease {
             _ => return,
         }
         self.wake.notify();
+    }
+
+    /// Makes an expiry stop the DMA of these devices, and the next renewal reset the guest through `power`.
+    pub(crate) fn guard_dma(&self, passthrough: Arc<Passthrough>, power: Arc<dyn PowerControl>) {
+        self.dma.get_or_init(|| (passthrough, power));
     }
 
     /// Wakes the lease thread after a disk has received its files.

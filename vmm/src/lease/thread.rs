@@ -12,6 +12,7 @@ use nix::poll::{PollTimeout, poll};
 use super::quiesce::Quiesce;
 use super::{Lease, LeaseChange, Phase};
 use crate::cpu::gate::StopReason;
+use crate::devices::legacy::PowerRequest;
 use crate::event_notifier::readable;
 use crate::sandbox::Role;
 use crate::sys::raise_priority;
@@ -109,9 +110,12 @@ impl Lease {
     }
 
     fn drain(&self, disks: &[Arc<dyn Quiesce>], until: Instant) -> Result<(), String> {
+        // Before the wait, so that a hung vCPU cannot delay it, and after it, so that no vCPU can undo it.
+        self.stop_dma()?;
         if !self.gate.wait_parked(until.min(Instant::now() + PARK_TIMEOUT)) {
             return Err("a vCPU has not stopped".to_owned());
         }
+        self.stop_dma()?;
         while self.disk_gate.submitters() > 0 {
             if Instant::now() >= until {
                 return Err("a thread is hung in an I/O submission".to_owned());
@@ -122,6 +126,19 @@ impl Lease {
             disk.drain_at_expiry(until).map_err(|e| e.to_string())?;
         }
         Ok(())
+    }
+
+    fn stop_dma(&self) -> Result<(), String> {
+        let stopped = self.dma.get().map_or(Ok(()), |(passthrough, _)| passthrough.stop_dma());
+        stopped.map_err(|error| format!("cannot stop the DMA of the PCI devices: {error}"))
+    }
+
+    /// A device may have dropped transfers without telling its driver, so the guest must not run another instruction.
+    fn reset_if_dma_was_stopped(&self) {
+        if let Some((_, power)) = self.dma.get().filter(|(passthrough, _)| passthrough.is_dma_stopped()) {
+            tracing::warn!("lease renewed; resetting the guest, because the expiry interrupted its PCI devices");
+            power.request(PowerRequest::Reset);
+        }
     }
 
     /// Reopens the disks and resumes the guest. If a disk fails to open, all are closed again and the next renewal
@@ -160,6 +177,7 @@ impl Lease {
             }
             state.phase = Phase::Valid;
             self.disk_gate.open();
+            self.reset_if_dma_was_stopped();
             self.gate.open(StopReason::Lease);
         }
         self.counters.resumed.add(1);

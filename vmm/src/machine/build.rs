@@ -189,9 +189,11 @@ pub fn build(context: &Context, beginning: StartMode) -> Result<Machine, Machine
     let config = &context.config;
     let layout = Layout::of(config.machine, config.memory_bytes, config.max_memory_bytes());
     let layout = layout.with_smm(config.secure_boot()).with_numa_nodes(config.numa_nodes);
+    let layout = layout.with_high_bars(context.devices.passthrough.get().map_or(0, |it| it.high_bar_bytes()));
     let memory = memory::allocate(&layout, context.reserved.as_ref())?;
     memory::numa::place(&memory, &layout, &config.host_nodes)?;
-    if config.mergeable_memory {
+    // KSM would replace pages that the IOMMU still maps.
+    if config.mergeable_memory && config.pci_devices.is_empty() {
         memory::mark_mergeable(&memory);
     }
     let vm = KvmVm::with(&context.kvm, &memory, layout.holes(), config.secure_boot())?;
@@ -374,8 +376,11 @@ fn add_pci(
     let mut topology = Topology::new(map, msi)?;
     let devices = context.devices.open_frontends(beginning)?;
     if let Some(lines) = connections.lines.as_ref().filter(|_| profile.is_version_2) {
+        let host_slots = context.config.pci_devices.iter().map(|device| device.slot);
         let ports = match beginning {
-            StartMode::Boot => profile.ports_for(&devices.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()),
+            StartMode::Boot => {
+                profile.ports_for(&devices.iter().map(|(slot, _)| *slot).chain(host_slots).collect::<Vec<_>>())
+            }
             // The restore hides the ports that the guest does not have.
             StartMode::Incoming => profile.max_ports(),
         };
@@ -396,6 +401,9 @@ fn add_pci(
     let console = Console::with_vdagent(keyboard, agent, vdagent, Arc::clone(&context.gate))?;
     for (slot, device) in [(CONSOLE_SLOT, Frontend::Virtio(console))].into_iter().chain(devices) {
         topology.add_root_port_device(slot, device.connect(&connections, profile, slot)?)?;
+    }
+    if let Some(passthrough) = context.devices.passthrough.get() {
+        passthrough.attach(&mut topology, vm, &connections.msi, (memory, layout))?;
     }
     topology.add_empty_root_ports()?;
     let fixed = fixed::add(&mut topology, context, layout, &connections)?;

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
 use pnet_base::MacAddr;
@@ -32,6 +32,7 @@ use super::open_device::{
 };
 use crate::devices::block::BlockHandle;
 use crate::devices::net::{KernelTap, NetHandle};
+use crate::devices::vfio::Passthrough;
 use crate::firmware::files::BootDevices;
 use crate::lease::Phase;
 use crate::lease::quiesce::Quiesce;
@@ -73,6 +74,8 @@ struct DeviceManagerState {
 pub struct DeviceManager {
     host: Host,
     nics: NicHardware,
+    /// Set before the first machine is built, if the guest has PCI devices of the host.
+    pub(crate) passthrough: OnceLock<Arc<Passthrough>>,
     inventory: Mutex<Inventory>,
     state: Mutex<DeviceManagerState>,
     machine_attached: Condvar,
@@ -106,6 +109,7 @@ impl DeviceManager {
         let manager = Arc::new(Self {
             host,
             nics: NicHardware { queue_pairs: config.nic_queue_pairs(), is_version_3: config.machine.is_version_3() },
+            passthrough: OnceLock::new(),
             inventory: Mutex::new(inventory),
             state: Mutex::new(state),
             machine_attached: Condvar::new(),

@@ -65,7 +65,8 @@ pub(super) fn add(
     let rng = Rng::open(Arc::clone(&context.gate))?;
     let rng_metrics = rng.metrics();
     topology.add_fixed(RNG_DEVICE, integrate(RNG_DEVICE, rng)?)?;
-    let (device, balloon) = Balloon::open(Ram::of(layout), context.config.memory_bytes, Arc::clone(&context.gate))?;
+    let ram = if context.config.pci_devices.is_empty() { Ram::of(layout) } else { Ram::pinned() };
+    let (device, balloon) = Balloon::open(ram, context.config.memory_bytes, Arc::clone(&context.gate))?;
     topology.add_fixed(BALLOON_DEVICE, integrate(BALLOON_DEVICE, device)?)?;
     let mut cdroms = None;
     if let Some(drives) = context.cdroms.by_port() {

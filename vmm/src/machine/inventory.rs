@@ -176,13 +176,19 @@ impl Inventory {
 
     fn find_slot(&self, device: &DeviceConfig) -> Result<u8, DeviceRejection> {
         let Some(slot) = device.slot() else {
-            let free = device.kind().slots_of(self.bare.machine).find(|slot| !self.entries.contains_key(slot));
+            let free = device.kind().slots_of(self.bare.machine).find(|slot| self.occupant(*slot).is_none());
             return free.ok_or_else(|| DeviceRejection::NoSlot { id: device.id().to_owned() });
         };
-        match self.entries.get(&slot) {
+        match self.occupant(slot) {
             None => Ok(slot),
-            Some(other) => Err(DeviceRejection::SlotTaken { slot, other: other.config.id().to_owned() }),
+            Some(other) => Err(DeviceRejection::SlotTaken { slot, other: other.to_owned() }),
         }
+    }
+
+    /// The ID of the device in a slot, which may be a host device.
+    fn occupant(&self, slot: u8) -> Option<&str> {
+        let host_device = self.bare.pci_devices.iter().find(|device| device.slot == slot);
+        self.entries.get(&slot).map(|entry| entry.config.id()).or(host_device.map(|device| &*device.id))
     }
 
     fn find(&self, id: &str) -> Result<u8, DeviceRejection> {

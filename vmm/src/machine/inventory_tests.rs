@@ -8,7 +8,9 @@ use proptest::prelude::*;
 use serde_json::json;
 use vmm_control::config::{MAX_DISKS, MAX_DISKS_AND_NICS, MAX_NICS};
 use vmm_control::slots::{FIRST_SLOT, LAST_SLOT};
-use vmm_control::{DeviceConfig, DeviceKind, DeviceState, DiskConfig, ErrorCode, NicConfig, VmmConfig};
+use vmm_control::{
+    DeviceConfig, DeviceKind, DeviceState, DiskConfig, ErrorCode, MachineType, NicConfig, PciDeviceConfig, VmmConfig,
+};
 
 use super::inventory::*;
 
@@ -75,6 +77,49 @@ fn default_slots_are_stable() {
     let status = inventory.status();
     assert_eq!((status[0].address.as_str(), status[0].kind, status[0].link_up), ("02:00.0", DeviceKind::Disk, None));
     assert_eq!((status[3].kind, status[3].link_up), (DeviceKind::Nic, Some(true)));
+}
+
+fn with_host_devices(devices: &[(&str, u8, &str)]) -> VmmConfig {
+    let device =
+        |&(id, slot, path): &(&str, u8, &str)| PciDeviceConfig { id: id.into(), slot, sysfs_path: path.into() };
+    VmmConfig {
+        machine: MachineType::QBios3,
+        kernel: Default::default(),
+        firmware: serde_json::from_value(json!({"code": "/bios"})).unwrap(),
+        pci_devices: devices.iter().map(device).collect(),
+        ..config(&[disk("root", None), disk("data", Some(5))], &[])
+    }
+}
+
+#[test]
+fn the_slot_of_a_host_device_is_never_assigned() {
+    let mut inventory = Inventory::new(&with_host_devices(&[("gpu", 1, "/a"), ("vf", 3, "/b")])).unwrap();
+    assert_eq!(slots(&inventory), [("root".into(), 2), ("data".into(), 5)]);
+    assert_eq!(place(inventory.plug(a_disk("new"))).slot, 4);
+    let rejection = inventory.plug(DeviceConfig::Disk(disk("late", Some(3)))).unwrap_err();
+    assert_eq!(rejection.to_string(), "slot 3 is used by vf");
+}
+
+#[test]
+fn invalid_host_devices_are_rejected() {
+    let gpu = ("gpu", 1, "/a");
+    for (second, field) in [
+        (("gpu", 2, "/b"), "id"),
+        (("root", 2, "/b"), "id"),
+        (("vf", 0, "/b"), "slot"),
+        (("vf", 1, "/b"), "slot"),
+        (("vf", 5, "/b"), "slot"),
+        (("vf", 72, "/b"), "slot"),
+        (("vf", 2, "b"), "sysfs_path"),
+        (("vf", 2, "/link/a"), "sysfs_path"),
+    ] {
+        let error = with_host_devices(&[gpu, second]).check().unwrap_err().to_string();
+        assert!(error.contains(&format!("pci_devices[1].{field}")), "{second:?}: {error}");
+    }
+    let valid = with_host_devices(&[gpu]);
+    assert!(valid.check_incoming().unwrap_err().to_string().contains("pci_devices: not allowed"));
+    let older = VmmConfig { machine: MachineType::QBios2, ..valid };
+    assert!(older.check().unwrap_err().to_string().contains("requires machine type"));
 }
 
 #[test]

@@ -106,6 +106,8 @@ const FRAMEBUFFER_SLOT: u32 = 10;
 /// First of the slots for the RAM after each hole in the first region.
 const AFTER_HOLE_SLOT: u32 = 11;
 const SMRAM_SLOT: u32 = 16;
+/// For the BARs of host devices. Linux 5.10 has 509 slots.
+pub(crate) const BAR_SLOTS: Range<u32> = 128..509;
 /// ORed into a slot number to select the SMM address space.
 const SMM_SPACE: u32 = 1 << 16;
 

@@ -111,6 +111,7 @@ pub struct Layout {
     machine: MachineType,
     memory_bytes: u64,
     max_memory_bytes: u64,
+    mmio64_bytes: u64,
     has_smm: bool,
     numa_nodes: u16,
 }
@@ -126,6 +127,7 @@ impl Layout {
             machine,
             memory_bytes,
             max_memory_bytes: max_memory_bytes.max(memory_bytes),
+            mmio64_bytes: MMIO64_SIZE,
             has_smm: false,
             numa_nodes: 0,
         }
@@ -139,6 +141,11 @@ impl Layout {
     /// Divides RAM evenly among NUMA nodes. `VmmConfig::check` ensures that each gets whole pages.
     pub(crate) fn with_numa_nodes(self, numa_nodes: u16) -> Self {
         Self { numa_nodes, ..self }
+    }
+
+    /// Enlarges the 64-bit PCI window for the BARs of host devices, so that half of it remains for other devices.
+    pub(crate) fn with_high_bars(self, bytes: u64) -> Self {
+        Self { mmio64_bytes: (2 * bytes).next_power_of_two().max(MMIO64_SIZE), ..self }
     }
 
     /// The RAM of each NUMA node, in ascending order. A node that spans the gap below 4 GiB has two ranges.
@@ -213,7 +220,7 @@ impl Layout {
     /// has the same map on every host.
     pub fn mmio64(&self) -> Window {
         let high = self.max_memory_bytes.saturating_sub(RAM_BELOW_4G_MAX);
-        Window { base: (FOUR_GIB + high).next_multiple_of(MMIO64_ALIGN), size: MMIO64_SIZE }
+        Window { base: (FOUR_GIB + high).next_multiple_of(self.mmio64_bytes), size: self.mmio64_bytes }
     }
 
     /// The physical address width that the map needs.

@@ -249,6 +249,9 @@ impl Machine {
                 tracing::error!("a vCPU thread panicked");
             }
         }
+        if let Some(passthrough) = self.parts.devices.passthrough.get() {
+            passthrough.detach();
+        }
         if let Some(variables) = &self.parts.variables {
             variables.flush(Instant::now() + DRAIN_TIMEOUT);
         }

@@ -12,12 +12,12 @@ use crate::state::Version;
 pub const CAPABILITY_ID: u8 = 0x11;
 /// Message control, counted from the capability.
 pub const CONTROL: u16 = 2;
-const CONTROL_ENABLE: u16 = 1 << 15;
-const CONTROL_MASK_ALL: u16 = 1 << 14;
+pub(crate) const CONTROL_ENABLE: u16 = 1 << 15;
+pub(crate) const CONTROL_MASK_ALL: u16 = 1 << 14;
 
 /// Bytes of one table entry: address (8), data (4), vector control (4).
-const ENTRY_BYTES: u64 = 16;
-const VECTOR_MASKED: u32 = 1;
+pub(crate) const ENTRY_BYTES: u64 = 16;
+pub(crate) const VECTOR_MASKED: u32 = 1;
 /// The pending bits fit in one `u64`; no function here needs more vectors.
 pub const MAX_VECTORS: u16 = 64;
 
@@ -28,14 +28,14 @@ pub enum MsixError {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Entry {
-    address: u64,
-    data: u32,
-    control: u32,
+pub(crate) struct Entry {
+    pub address: u64,
+    pub data: u32,
+    pub control: u32,
 }
 
 impl Entry {
-    const RESET: Self = Self { address: 0, data: 0, control: VECTOR_MASKED };
+    pub const RESET: Self = Self { address: 0, data: 0, control: VECTOR_MASKED };
 }
 
 /// The MSI-X state of a function.
@@ -197,7 +197,7 @@ impl Msix {
     }
 }
 
-fn encode(entry: &Entry) -> [u8; ENTRY_BYTES as usize] {
+pub(crate) fn encode(entry: &Entry) -> [u8; ENTRY_BYTES as usize] {
     let mut bytes = [0; ENTRY_BYTES as usize];
     bytes[..8].copy_from_slice(&entry.address.to_le_bytes());
     bytes[8..12].copy_from_slice(&entry.data.to_le_bytes());
@@ -205,7 +205,7 @@ fn encode(entry: &Entry) -> [u8; ENTRY_BYTES as usize] {
     bytes
 }
 
-fn decode(bytes: &[u8; ENTRY_BYTES as usize]) -> Entry {
+pub(crate) fn decode(bytes: &[u8; ENTRY_BYTES as usize]) -> Entry {
     let dword = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
     Entry {
         // A message address is a multiple of four; the reserved bits of the control word stay zero.

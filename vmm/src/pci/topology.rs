@@ -105,6 +105,8 @@ pub struct Topology {
     port_lines: Option<Arc<Lines>>,
     events: Arc<dyn SlotEvents>,
     forwards_io_ports: bool,
+    /// The slots that forward I/O ports even if the others do not.
+    io_slots: Vec<u8>,
 }
 
 impl Topology {
@@ -115,7 +117,16 @@ impl Topology {
         root.insert(HOST_BRIDGE, Arc::new(host_bridge(&map)));
         root.insert(LPC_BRIDGE, Arc::new(FixedFunction::lpc_bridge(map.serves_firmware())));
         let events = Arc::new(NoSlotEvents);
-        Ok(Self { map, msi, root, slots: MAX_SLOTS, port_lines: None, events, forwards_io_ports: false })
+        Ok(Self {
+            map,
+            msi,
+            root,
+            slots: MAX_SLOTS,
+            port_lines: None,
+            events,
+            forwards_io_ports: false,
+            io_slots: Vec::new(),
+        })
     }
 
     /// Selects the root ports of a version 2 machine, which only firmware can program. Call it before adding slots.
@@ -123,7 +134,7 @@ impl Topology {
         (self.slots, self.port_lines) = (slots.min(MAX_SLOTS_VERSION_2), Some(lines));
     }
 
-    fn profile(&self) -> Profile {
+    pub(crate) fn profile(&self) -> Profile {
         Profile { is_version_2: self.port_lines.is_some(), is_transitional: self.forwards_io_ports }
     }
 
@@ -136,6 +147,11 @@ impl Topology {
     #[deprecated(note = "use `enable_io_forwarding`")]
     pub fn hand_ports_on(&mut self) {
         self.enable_io_forwarding()
+    }
+
+    /// Enables I/O port forwarding for one slot, before it is added. The I/O space suffices for only a few root ports.
+    pub(crate) fn forward_io_ports_to(&mut self, slot: u8) {
+        self.io_slots.push(slot);
     }
 
     /// Adds the system management mode registers to both bridges.
@@ -199,9 +215,10 @@ impl Topology {
         if self.root.contains_key(&address) {
             return Err(PciError::SlotTaken { slot });
         }
-        let port = RootPort::new(slot, self.forwards_io_ports, child, self.msi.allocate(1)?, Arc::clone(&self.events))?;
+        let has_io_ports = self.forwards_io_ports || self.io_slots.contains(&slot);
+        let port = RootPort::new(slot, has_io_ports, child, self.msi.allocate(1)?, Arc::clone(&self.events))?;
         let port = match &self.port_lines {
-            Some(lines) => port.into_version_2(lines.pin(address.device()), self.forwards_io_ports)?,
+            Some(lines) => port.into_version_2(lines.pin(address.device()), has_io_ports)?,
             None => port,
         };
         self.root.insert(address, Arc::new(port));
@@ -212,6 +229,7 @@ impl Topology {
         Arc::new(PciBus {
             ecam: AtomicU64::new(self.map.ecam_base),
             profile: self.profile(),
+            has_io_slots: !self.io_slots.is_empty(),
             map: self.map,
             root: self.root,
             config: Mutex::new(()),
@@ -247,6 +265,7 @@ pub struct PciBus {
     /// Routes for I/O ports.
     ports: RwLock<Vec<Route>>,
     profile: Profile,
+    has_io_slots: bool,
 }
 
 #[derive(Clone)]
@@ -408,7 +427,7 @@ impl PciBus {
 
     /// Whether functions can have I/O ports.
     pub(super) fn forwards_io_ports(&self) -> bool {
-        self.profile.is_transitional
+        self.profile.is_transitional || self.has_io_slots
     }
 
     pub fn port_read(&self, port: u16, data: &mut [u8]) {

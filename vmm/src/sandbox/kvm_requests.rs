@@ -49,6 +49,8 @@ pub const KVM_GET_PIT2: u32 = read::<kvm_pit_state2>(0x9f);
 pub const KVM_SET_PIT2: u32 = write::<kvm_pit_state2>(0xa0);
 pub const KVM_SIGNAL_MSI: u32 = write::<kvm_msi>(0xa5);
 pub(crate) const KVM_CLEAR_DIRTY_LOG: u32 = both::<kvm_clear_dirty_log>(0xc0);
+pub(crate) const KVM_CREATE_DEVICE: u32 = both::<kvm_create_device>(0xe0);
+pub(crate) const KVM_SET_DEVICE_ATTR: u32 = write::<kvm_device_attr>(0xe1);
 
 // vCPU ioctls.
 pub const KVM_RUN: u32 = none(0x80);

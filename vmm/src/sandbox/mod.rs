@@ -30,6 +30,7 @@ pub mod kvm_requests;
 mod role;
 mod rule;
 pub mod tables;
+pub(crate) mod vfio_requests;
 mod violation;
 
 use crate::sys;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::kvm_requests::*;
 use super::role::Role;
 use super::rule::Rule;
+use super::vfio_requests::*;
 
 macro_rules! call {
     ($call:ident) => {
@@ -134,6 +135,8 @@ const SOCKET_IO: &[Rule] = &[
 /// Calls for rearming the lease's two kinds of timer.
 const SETS_TIMERS: &[Rule] = &[call!(SYS_timerfd_settime), call!(SYS_timer_settime)];
 
+const PASSTHROUGH: &str = "guests with PCI devices of the host";
+
 const MAIN: &[Rule] = &[
     // The start marker, the exit report, and removal of the socket.
     call!(SYS_openat),
@@ -177,6 +180,13 @@ const MAIN: &[Rule] = &[
     ioctl!(KVM_GET_SREGS),
     ioctl!(KVM_SET_SREGS),
     ioctl!(KVM_SET_REGS),
+    ioctl!(KVM_CREATE_DEVICE).unseen(PASSTHROUGH),
+    ioctl!(KVM_SET_DEVICE_ATTR).unseen(PASSTHROUGH),
+    call!(SYS_pwrite64).unseen(PASSTHROUGH),
+    ioctl!(VFIO_DEVICE_SET_IRQS).unseen(PASSTHROUGH),
+    ioctl!(VFIO_DEVICE_RESET).unseen(PASSTHROUGH),
+    ioctl!(VFIO_IOMMU_MAP_DMA).unseen(PASSTHROUGH),
+    ioctl!(VFIO_IOMMU_UNMAP_DMA).unseen(PASSTHROUGH),
     // Restoring an incoming guest.
     ioctl!(KVM_SET_CLOCK),
     ioctl!(KVM_SET_IRQCHIP),
@@ -226,6 +236,13 @@ const VCPU: &[Rule] = &[
     ioctl!(KVM_SET_USER_MEMORY_REGION).unseen("a guest with firmware relocates its framebuffer"),
     call!(SYS_timer_create),
     call!(SYS_timer_delete),
+    call!(SYS_pread64).unseen(PASSTHROUGH),
+    call!(SYS_pwrite64).unseen(PASSTHROUGH),
+    call!(SYS_eventfd2).unseen(PASSTHROUGH),
+    ioctl!(VFIO_DEVICE_SET_IRQS).unseen(PASSTHROUGH),
+    ioctl!(VFIO_DEVICE_RESET).unseen(PASSTHROUGH),
+    ioctl!(VFIO_IOMMU_MAP_DMA).unseen(PASSTHROUGH),
+    ioctl!(VFIO_IOMMU_UNMAP_DMA).unseen(PASSTHROUGH),
     // For a save; the first two also for fault reports.
     ioctl!(KVM_GET_REGS),
     ioctl!(KVM_GET_SREGS),
@@ -281,8 +298,12 @@ const VIRTIO: &[Rule] = &[advice(libc::MADV_COLD).unseen("the test guests have n
 
 const ANNOUNCE: &[Rule] = &[call!(SYS_writev)];
 
-/// Real-time priority, so that the lease thread quiesces the disks in time.
-const LEASE: &[Rule] = &[call!(SYS_sched_setscheduler).is(1, REALTIME_POLICY)];
+/// Real-time priority, so that the lease thread quiesces the disks in time, and the calls that stop DMA.
+const LEASE: &[Rule] = &[
+    call!(SYS_sched_setscheduler).is(1, REALTIME_POLICY),
+    call!(SYS_pwrite64).unseen(PASSTHROUGH),
+    ioctl!(VFIO_IOMMU_UNMAP_DMA).unseen(PASSTHROUGH),
+];
 
 const PLUG_OPEN: &[Rule] = &[ioctl!(libc TUNGETIFF), ioctl!(libc TUNSETVNETHDRSZ), ioctl!(libc TUNSETOFFLOAD)];
 

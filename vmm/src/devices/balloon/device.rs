@@ -6,7 +6,7 @@ use std::time::Instant;
 use vmm_control::balloon::BalloonCounters;
 
 use super::BalloonError;
-use super::config::{FEATURES, PAGE_BYTES, QUEUE_SIZES, Registers};
+use super::config::{FEATURES, PAGE_BYTES, QUEUE_SIZES, REPORTING, Registers};
 use super::engine::{Engine, LastStats};
 use super::metrics::BalloonMetrics;
 use super::ram::Ram;
@@ -22,6 +22,7 @@ const NAME: &str = "balloon";
 /// A virtio balloon device.
 pub struct Balloon {
     worker: Worker<Engine>,
+    features: u64,
     shared: Arc<Shared>,
 }
 
@@ -51,6 +52,7 @@ impl Balloon {
     ) -> Result<(Arc<Self>, Arc<BalloonHandle>), BalloonError> {
         let metrics = Arc::new(BalloonMetrics::default());
         let stats = Arc::new(LastStats::default());
+        let features = if ram.is_pinned() { FEATURES & !REPORTING } else { FEATURES };
         let engine = Engine::new(ram, Arc::clone(&metrics), Arc::clone(&stats));
         let worker = Worker::start(NAME, gate, engine).map_err(BalloonError)?;
         let shared = Arc::new(Shared {
@@ -61,7 +63,7 @@ impl Balloon {
             stats,
             started: Instant::now(),
         });
-        Ok((Arc::new(Self { worker, shared: Arc::clone(&shared) }), Arc::new(BalloonHandle { shared })))
+        Ok((Arc::new(Self { worker, features, shared: Arc::clone(&shared) }), Arc::new(BalloonHandle { shared })))
     }
 }
 
@@ -104,7 +106,7 @@ impl VirtioDevice for Balloon {
     }
 
     fn features(&self) -> u64 {
-        FEATURES
+        self.features
     }
 
     fn queue_sizes(&self) -> &'static [u16] {

@@ -26,6 +26,15 @@ impl Ram {
         Self(layout.memory_map().into_iter().filter(|(_, kind)| *kind == RangeKind::Ram).map(|(w, _)| w).collect())
     }
 
+    /// RAM that is mapped for DMA. No page may be released, because devices would keep using the old one.
+    pub(crate) fn pinned() -> Self {
+        Self(Vec::new())
+    }
+
+    pub(super) fn is_pinned(&self) -> bool {
+        self.0.is_empty()
+    }
+
     #[cfg(test)]
     pub fn of_ranges(ranges: Vec<Window>) -> Self {
         Self(ranges)

@@ -184,6 +184,18 @@ fn free_memory_that_is_reported_is_taken_on_either_queue() {
 }
 
 #[test]
+fn pinned_memory_is_never_released() {
+    let gate = RunGate::new();
+    let (balloon, handle) = Balloon::open(Ram::pinned(), MEMORY_BYTES, Arc::clone(&gate)).unwrap();
+    assert_eq!(balloon.features() & (1 << 5), 0, "free page reporting is offered");
+    let mut guest = Guest { driver: attach(balloon), handle, gate };
+    guest.driver.start();
+    guest.fill(page(0), 0xa5);
+    guest.submit_pages(INFLATE, &[page(0)]);
+    assert!(guest.is_full_of(page(0), 0xa5));
+}
+
+#[test]
 fn a_paused_guest_keeps_its_memory() {
     let mut guest = Guest::new();
     guest.fill(page(0), 0xa5);

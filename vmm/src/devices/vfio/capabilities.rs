@@ -1,0 +1,151 @@
+//! Parses a device's capability lists. A previous guest may have changed the device's firmware, so they are untrusted.
+
+use std::ops::Range;
+
+use crate::bus::read_registers;
+use crate::pci::config_space::{CONFIG_BYTES, register};
+use crate::pci::{express, msix};
+
+pub(super) const HEADER_BYTES: u16 = 0x40;
+pub(super) const EXTENDED_CONFIG_BYTES: u16 = 0x1000;
+pub(super) const MSIX_CAPABILITY_BYTES: u16 = 12;
+
+const STATUS_HAS_CAPABILITIES: u32 = 1 << 4;
+const POWER_ID: u8 = 0x01;
+const POWER_BYTES: u16 = 8;
+const MSI_ID: u8 = 0x05;
+
+/// The ID and size of the extended capabilities that a guest cannot use: ARI, ATS, SR-IOV, PRI, resizable BARs, PASID
+/// and resizable VF BARs.
+const HIDDEN_EXTENDED: [(u16, u16); 7] =
+    [(0x0e, 8), (0x0f, 8), (0x10, 0x40), (0x13, 0x10), (0x15, 0x34), (0x1b, 8), (0x24, 0x34)];
+
+/// Reads 32 bits of a copy of configuration space. Bytes beyond its end are zero.
+pub(super) fn dword(config: &[u8], at: u16) -> u32 {
+    let mut bytes = [0; 4];
+    read_registers(config, at.into(), &mut bytes);
+    u32::from_le_bytes(bytes)
+}
+
+/// The register offsets of an MSI capability, which depend on its features.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MsiLayout {
+    pub control: u16,
+    pub address: u16,
+    pub address_high: Option<u16>,
+    pub data: u16,
+    /// The pending bits follow the mask bits.
+    pub mask: Option<u16>,
+    pub end: u16,
+    pub max_vectors: usize,
+}
+
+impl MsiLayout {
+    fn parse(config: &[u8], at: u16) -> Self {
+        let control = dword(config, at) >> 16;
+        let (is_64_bit, is_maskable) = (control & (1 << 7) != 0, control & (1 << 8) != 0);
+        let data = at + if is_64_bit { 12 } else { 8 };
+        Self {
+            control: at + 2,
+            address: at + 4,
+            address_high: is_64_bit.then_some(at + 8),
+            data,
+            mask: is_maskable.then_some(data + 4),
+            end: data + if is_maskable { 12 } else { 4 },
+            max_vectors: 1 << ((control >> 1) & 7).min(5),
+        }
+    }
+}
+
+/// A part of a BAR.
+#[derive(Debug, Clone)]
+pub(super) struct BarSection {
+    pub bar: u8,
+    pub range: Range<u64>,
+}
+
+impl BarSection {
+    pub fn overlaps(&self, bar: u8, offset: u64, len: usize) -> bool {
+        bar == self.bar && offset < self.range.end && offset.saturating_add(len as u64) > self.range.start
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct MsixLayout {
+    pub at: u16,
+    pub vectors: usize,
+    pub table: BarSection,
+    pub pending: BarSection,
+}
+
+impl MsixLayout {
+    fn parse(config: &[u8], at: u16) -> Self {
+        let vectors = u64::from((dword(config, at) >> 16) & 0x7ff) + 1;
+        let section = |register: u16, bytes: u64| {
+            let value = u64::from(dword(config, register));
+            BarSection { bar: value as u8 & 7, range: value & !7..(value & !7) + bytes }
+        };
+        Self {
+            at,
+            vectors: vectors as usize,
+            table: section(at + 4, vectors * msix::ENTRY_BYTES),
+            pending: section(at + 8, vectors.div_ceil(64) * 8),
+        }
+    }
+}
+
+/// The capabilities that the VMM emulates, observes or hides.
+#[derive(Debug, Default)]
+pub(super) struct Capabilities {
+    /// The offset of the power management control register.
+    pub power_control: Option<u16>,
+    pub express: Option<u16>,
+    pub msi: Option<MsiLayout>,
+    pub msix: Option<MsixLayout>,
+    pub hidden: Vec<Range<u16>>,
+}
+
+impl Capabilities {
+    /// Returns `None` if a capability exceeds conventional configuration space.
+    pub fn parse(config: &[u8]) -> Option<Self> {
+        let mut found = Self::default();
+        let has_list = dword(config, register::STATUS) & STATUS_HAS_CAPABILITIES != 0;
+        let first = if has_list { dword(config, register::CAPABILITIES) as u16 & 0xfc } else { 0 };
+        for at in walk(first, HEADER_BYTES, |at| (dword(config, at) >> 8) as u16 & 0xfc) {
+            let end = match dword(config, at) as u8 {
+                POWER_ID => {
+                    found.power_control = Some(at + 4);
+                    at + POWER_BYTES
+                }
+                MSI_ID => found.msi.insert(MsiLayout::parse(config, at)).end,
+                msix::CAPABILITY_ID => found.msix.insert(MsixLayout::parse(config, at)).at + MSIX_CAPABILITY_BYTES,
+                express::CAPABILITY_ID => *found.express.insert(at) + express::offset::SLOT_CAPABILITIES,
+                _ => at,
+            };
+            if usize::from(end) > CONFIG_BYTES {
+                return None;
+            }
+        }
+
+        let first = CONFIG_BYTES as u16;
+        let extended = walk(first, first, |at| (dword(config, at) >> 20) as u16 & 0xffc);
+        for &at in &extended {
+            if let Some((_, bytes)) = HIDDEN_EXTENDED.iter().find(|(id, _)| *id == dword(config, at) as u16) {
+                // The size of the capabilities for resizable BARs is only an upper bound.
+                let end = extended.iter().copied().filter(|other| *other > at).fold(at + bytes, u16::min);
+                found.hidden.push(at..end);
+            }
+        }
+        Some(found)
+    }
+}
+
+/// The offsets in a linked list, up to its end or its first cycle.
+fn walk(mut at: u16, lowest: u16, next: impl Fn(u16) -> u16) -> Vec<u16> {
+    let mut offsets = Vec::new();
+    while at >= lowest && !offsets.contains(&at) {
+        offsets.push(at);
+        at = next(at);
+    }
+    offsets
+}
