@@ -37,7 +37,7 @@ use crate::state::{
     PowerOutcome, Principal, Probe, RunStrategy, Scope, Sealed, StopMode, TokenPurpose, UserRole, VmSpec, Webhook,
 };
 
-pub use audit::AuditRecord;
+pub use audit::{AuditRecord, GuestOperation};
 pub use auth::{AccountAction, AuthCommand, CodeCheck};
 pub use backup::{
     BackupCommand, BackupReport, DrillReport, RepositoryChange, RestoreOrder, RestoreTarget, SavedDisk, SavedVm,

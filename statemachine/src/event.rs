@@ -26,7 +26,7 @@ use utoipa::{PartialSchema, ToSchema};
 
 use crate::backup::{BackupPhase, BackupSchedule, BackupTask, MaintenanceResult, Repository, StoredBackup};
 use crate::codec::{self, CodecError};
-use crate::command::{HostCandidate, HostFacts};
+use crate::command::{GuestOperation, HostCandidate, HostFacts};
 use crate::ids::{
     AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, MigrationId, Seq, SiteId, TokenId, VmId,
 };
@@ -572,6 +572,8 @@ events! {
     380 VfProfileDefined level 13 { network: String, profile: String, mapping: String }
     /// All host devices that the guest has from now on. The bookings end with its permit.
     381 VmHostDevicesBooked level 13 { vm: VmId, host: HostId, bookings: Vec<crate::state::DeviceBooking> }
+    /// An operation on the guest was authorized. `RequestFailed` follows if the guest agent rejects it.
+    390 GuestAccessRequested level 13 { vm: VmId, operation: GuestOperation, guest_user: Option<String> }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -789,6 +791,7 @@ impl Event {
             Event::SecurityGroupRemoved(e) => vec![format!("security_group/{}", e.name)],
             Event::NicPolicyChanged(e) => vec![vm(&e.vm)],
             Event::NicCaptureStarted(e) => vec![vm(&e.vm)],
+            Event::GuestAccessRequested(e) => vec![vm(&e.vm)],
             Event::HostNetworkChangeRequested(e) => vec![host(&e.host)],
             Event::HostNetworkChangeAdvanced(e) => vec![host(&e.host)],
             Event::HostNetworkChangeEnded(e) => vec![host(&e.host)],

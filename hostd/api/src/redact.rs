@@ -257,6 +257,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::RecoveryCodeUsed(_)
         | Event::RequestFailed(_)
         | Event::SignInFailed(_)
+        | Event::GuestAccessRequested(_)
         | Event::AuditRecordsDropped(_)
         | Event::RoleGranted(_)
         | Event::RoleRevoked(_)

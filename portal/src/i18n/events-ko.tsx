@@ -2,6 +2,14 @@ import type { Sentence } from "./event-text.ts";
 import { networkRoleInKorean } from "./host-network-ko.ts";
 import { projectsInKorean } from "./projects-ko.ts";
 
+const GUEST_OPERATIONS: Readonly<Record<string, string>> = {
+  set_password: "비밀번호 설정",
+  add_ssh_keys: "SSH 키 추가",
+  remove_ssh_keys: "SSH 키 제거",
+  trim: "파일 시스템 트림",
+  memory_dump: "메모리 덤프",
+};
+
 const STATUSES: Record<string, string> = {
   powering_up: "전원 켜는 중",
   up: "실행 중",
@@ -333,6 +341,12 @@ export const eventsInKorean: Record<string, Sentence> = {
   NicPolicyChanged: ({ vm, text }) => (
     <>
       {vm} 가상 머신의 {text("nic")} NIC 보안 그룹, 속도 제한 또는 미러링 변경
+    </>
+  ),
+  GuestAccessRequested: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("guest_user") && `${text("guest_user")} 사용자 `}
+      {GUEST_OPERATIONS[text("operation")]} 요청
     </>
   ),
   NicCaptureStarted: ({ vm, text }) => (

@@ -1,6 +1,7 @@
-//! What a host reports about the requests that it rejected.
+//! Audit records: the requests that a host rejected, and privileged operations on guests.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::event::{RequestFailed, SignInFailed};
 
@@ -17,4 +18,20 @@ impl AuditRecord {
     pub const MAX: usize = 256;
     /// Bytes of each text field.
     pub const MAX_TEXT: usize = 512;
+}
+
+/// An audited operation on a running guest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum GuestOperation {
+    SetPassword,
+    AddSshKeys,
+    RemoveSshKeys,
+    Trim,
+    MemoryDump,
+}
+
+impl GuestOperation {
+    /// Bytes of a user name in the guest.
+    pub const MAX_USER_BYTES: usize = 256;
 }

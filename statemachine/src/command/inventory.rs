@@ -129,6 +129,12 @@ pub enum InventoryCommand {
         cluster: ClusterId,
         change: QuotaChange,
     },
+    /// Authorizes and records an operation on a guest, before hostd attempts it.
+    GuestAccess {
+        vm: VmId,
+        operation: super::GuestOperation,
+        guest_user: Option<String>,
+    },
 }
 
 /// The arguments of the commands that create a VM or a disk.

@@ -29,7 +29,7 @@ impl VmChange {
             first_boot: None,
             on_watchdog: None,
             on_panic: None,
-            fields: VmFields { boot_order: None, unattend: None, ..self.spec.fields.clone() },
+            fields: VmFields { boot_order: None, unattend: None, clipboard: None, ..self.spec.fields.clone() },
             ..self.spec.clone()
         };
         remainder == VmSpecChange::default()

@@ -1,9 +1,9 @@
-//! Audit records of failed requests. They change no state; the host that reports them limits their rate.
+//! Audit records, which change no state. The host that reports failed requests limits their rate.
 
-use super::{Decided, validate};
-use crate::command::AuditRecord;
-use crate::event::{AuditRecordsDropped, Event};
-use crate::ids::HostId;
+use super::{Context, Decided, validate};
+use crate::command::{AuditRecord, GuestOperation};
+use crate::event::{AuditRecordsDropped, Event, GuestAccessRequested};
+use crate::ids::{HostId, VmId};
 use crate::reasons;
 use crate::rejection::Rejection;
 
@@ -31,4 +31,15 @@ fn event_of(record: &AuditRecord) -> Result<Event, Rejection> {
             Ok(e.clone().into())
         }
     }
+}
+
+pub(super) fn guest_access(
+    context: &Context<'_>,
+    vm: VmId,
+    operation: GuestOperation,
+    guest_user: Option<&str>,
+) -> Result<Decided, Rejection> {
+    context.vm(vm)?;
+    validate::text("audit record", guest_user.unwrap_or_default(), GuestOperation::MAX_USER_BYTES)?;
+    Ok(Decided::one(GuestAccessRequested { vm, operation, guest_user: guest_user.map(str::to_owned) }))
 }

@@ -257,6 +257,8 @@ command_table! {
     VmMetadataSet { vm, change }: level 12, role Admin, permission VmEdit, scope lasting_change(*vm)
         => metadata::set(context, *vm, change);
     VmReboot { vm }: level 12, role Operator, permission VmPower, scope vm(*vm) => reboot::request(context, *vm);
+    GuestAccess { vm, operation, guest_user }: level 13, role Admin, permission VmAgent, scope vm(*vm)
+        => audit::guest_access(context, *vm, *operation, guest_user.as_deref());
     VmClone { cluster, name, from, full, domain, change }:
         level 12 max(change.feature_level()), role Admin, permission VmCreate,
         scope clone_vm(Some(*cluster), *from, change), isolation clone_vm(Some(*cluster), *from, *domain, change)

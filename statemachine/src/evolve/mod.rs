@@ -78,6 +78,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::UserAccessRevoked(_)
         | Event::RequestFailed(_)
         | Event::SignInFailed(_)
+        | Event::GuestAccessRequested(_)
         | Event::AuditRecordsDropped(_) => {}
         Event::TokenAssigned(e) => state.token_users.insert(e.token, e.user.clone()),
         Event::RoleGranted(e) => state.roles.insert((e.principal.clone(), e.scope), e.role),

@@ -314,6 +314,12 @@ fn samples() -> Vec<Event> {
         }
         .into(),
         NicCaptureStarted { vm, nic: text() }.into(),
+        GuestAccessRequested {
+            vm,
+            operation: statemachine::command::GuestOperation::SetPassword,
+            guest_user: Some(text()),
+        }
+        .into(),
         HostNetworkChangeRequested { host, change: crate::host_network_rules::change() }.into(),
         HostNetworkChangeAdvanced { host, step: statemachine::network::ChangeStep::Confirmed }.into(),
         HostNetworkChangeEnded { host, order: Seq(7), failure: Some(text()) }.into(),

@@ -176,6 +176,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "RequestFailed",
         "SignInFailed",
         "AuditRecordsDropped",
+        "GuestAccessRequested",
         "SiteCertificateChanged",
         "SiteCertificateRemoved",
         "TotpEnabled",

@@ -234,6 +234,12 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             .into(),
         InventoryCommand::VmMetadataSet { vm, change: VmMetadataChange::default() }.into(),
         InventoryCommand::VmReboot { vm }.into(),
+        InventoryCommand::GuestAccess {
+            vm,
+            operation: statemachine::command::GuestOperation::SetPassword,
+            guest_user: None,
+        }
+        .into(),
         InventoryCommand::VmClone {
             cluster: ClusterId(1),
             name: text(),

@@ -210,6 +210,15 @@ fn each_permission_allows_its_own_commands_on_its_own_scope() {
     let commands = |vm, cluster| {
         [
             (Permission::VmPower, Command::VmStop { vm, mode: StopMode::PowerOff }),
+            (
+                Permission::VmAgent,
+                InventoryCommand::GuestAccess {
+                    vm,
+                    operation: statemachine::command::GuestOperation::SetPassword,
+                    guest_user: None,
+                }
+                .into(),
+            ),
             (Permission::VmMigrate, Command::VmCancelMigration { vm }),
             (Permission::VmSnapshot, snapshot(vm, "new")),
             (Permission::VmEdit, change(vm, VmSpecChange { vcpus: Some(2), ..VmSpecChange::default() })),

@@ -52,6 +52,7 @@ generators! { draw;
     "VmStop" Tenant 12 => {"vm": draw.vm()?, "mode": draw.pick(["shutdown", "power_off"])};
     "VmReset" Tenant 2 => {"vm": draw.guest()?.0};
     "Inventory.VmReboot" Tenant 2 => {"vm": draw.guest()?.0};
+    "Inventory.GuestAccess" Tenant 1 => {"vm": draw.guest()?.0, "operation": "set_password", "guest_user": "root"};
     "VmPause" Tenant 3 => {"vm": draw.guest()?.0, "paused": draw.flag()};
     "VmMemory" Tenant 2 => {"vm": draw.guest()?.0, "mib": 128 + 64 * draw.below(2)};
     "VmSuspend" Tenant 8 => {"vm": draw.guest()?.0};

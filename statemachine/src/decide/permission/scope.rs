@@ -208,6 +208,7 @@ fn restricted_fields(state: &State, cluster: ClusterId, spec: &VmSpec) -> VmSpec
         on_panic: unset.on_panic,
         boot_order: unset.boot_order,
         unattend: unset.unattend,
+        clipboard: unset.clipboard,
         ..spec.clone()
     };
     // A snapshot with memory stores the CPU model that the definition resolved to.
