@@ -282,8 +282,9 @@ impl Daemon {
     fn set_aside(&self, name: &str) -> std::io::Result<()> {
         let aside = self.config.data_dir.join(name);
         std::fs::create_dir_all(&aside)?;
+        let serial_logs = self.config.data_dir.join("serial");
         // Move the identity first, because the other directories are ignored without it.
-        for directory in [self.config.identity_dir(), self.config.raft_dir(), self.config.marks_dir()] {
+        for directory in [self.config.identity_dir(), self.config.raft_dir(), self.config.marks_dir(), serial_logs] {
             let Some(name) = directory.file_name() else { continue };
             match std::fs::rename(&directory, aside.join(name)) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),

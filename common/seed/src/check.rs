@@ -104,12 +104,12 @@ fn ssh_key(key: &str) -> Result<(), KeyFault> {
 
 /// YAML treats some non-ASCII characters as line breaks, and forbids others. All other characters are allowed, because
 /// a key comment may be a user's name.
-fn breaks_a_line(ch: char) -> bool {
+pub(crate) fn breaks_a_line(ch: char) -> bool {
     ch.is_control() || matches!(ch, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
 /// RFC 4253, 6.6: a key is a sequence of strings, each with a four-byte length prefix. The first is the key type.
-fn is_blob_of(kind: &str, mut blob: &[u8]) -> bool {
+pub(crate) fn is_blob_of(kind: &str, mut blob: &[u8]) -> bool {
     let mut strings = Vec::new();
     while let Some((length, rest)) = blob.split_first_chunk::<4>() {
         let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);

@@ -11,6 +11,7 @@
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
+pub mod authorized_keys;
 mod check;
 mod disk;
 mod documents;

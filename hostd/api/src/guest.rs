@@ -1,14 +1,18 @@
 //! `/v1/vms/{vm}/agent`: requests to the guest agent (QEMU's `qemu-ga`).
 //!
-//! These requests are not recorded in the log: they involve only the administrator, the host and the guest. The facts
-//! that a guest reports are in the VM's view. All data from a guest is untrusted.
+//! The log records only password changes, SSH key changes and trims. The facts that a guest reports are in the VM's
+//! view. All data from a guest is untrusted.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::SecretText;
+
 /// Maximum time to wait for an [`Exec`].
 pub const MAX_EXEC_WAIT_S: u32 = 300;
 pub const DEFAULT_EXEC_WAIT_S: u32 = 30;
+/// Maximum time to wait for a trim, which then continues in the guest.
+pub const TRIM_WAIT_S: u64 = 300;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -86,6 +90,51 @@ pub struct Freeze {
 pub struct Frozen {
     /// Number of frozen file systems.
     pub filesystems: u64,
+}
+
+/// `POST /v1/vms/{vm}/agent/set-password`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GuestPasswordBody {
+    /// An existing user of the guest.
+    pub user: String,
+    #[schema(value_type = String)]
+    pub password: SecretText,
+}
+
+/// `POST /v1/vms/{vm}/agent/list-ssh-keys`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GuestUserBody {
+    pub user: String,
+}
+
+/// `POST /v1/vms/{vm}/agent/add-ssh-keys` and `remove-ssh-keys`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GuestSshKeysBody {
+    pub user: String,
+    /// Public keys, or the contents of key files in the format of OpenSSH or RFC 4716.
+    pub keys: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GuestSshKeys {
+    /// The user's authorized keys after the request.
+    pub keys: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TrimResponse {
+    pub filesystems: Vec<TrimmedFilesystem>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TrimmedFilesystem {
+    pub mountpoint: String,
+    /// Windows reports no size.
+    pub trimmed_bytes: Option<u64>,
+    pub error: Option<String>,
 }
 
 /// Empty response to a successful request.

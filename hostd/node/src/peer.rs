@@ -154,8 +154,26 @@ impl PeerClients {
         body: &impl Serialize,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, Problem> {
         let (client, base) = self.client(fold, host)?;
-        let response = client.post(format!("{base}{path}")).json(body).send().await;
-        match response.map_err(|error| unreachable_host(fold, host, &error))? {
+        Self::streamed(fold, host, client.post(format!("{base}{path}")).json(body)).await
+    }
+
+    /// Returns the body of the response while it arrives.
+    pub async fn get_streamed(
+        &self,
+        fold: &Fold,
+        host: HostId,
+        path: &str,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, Problem> {
+        let (client, base) = self.client(fold, host)?;
+        Self::streamed(fold, host, client.get(format!("{base}{path}"))).await
+    }
+
+    async fn streamed(
+        fold: &Fold,
+        host: HostId,
+        request: reqwest::RequestBuilder,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, Problem> {
+        match request.send().await.map_err(|error| unreachable_host(fold, host, &error))? {
             response if response.status().is_success() => Ok(response.bytes_stream().map_err(io::Error::other).boxed()),
             response => Err(problem_of(fold, host, response).await),
         }

@@ -232,6 +232,13 @@ async fn each_permission_opens_only_its_own_routes() {
             let target = fill(path, "x", &[("{host}", "h1".to_owned()), ("{port}", "22".to_owned())]);
             let body = if path.ends_with("/agent/exec") {
                 json!({"path": "/bin/id"})
+            } else if path.ends_with("/agent/set-password") {
+                json!({"user": "root", "password": "secret"})
+            } else if path.ends_with("/list-ssh-keys") {
+                json!({"user": "root"})
+            } else if path.ends_with("-ssh-keys") {
+                let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIEFCQ0RFRkdISUpLTE1OT1BRUlNUVVZXWFlaW1xdXl9g";
+                json!({"user": "root", "keys": [key]})
             } else if path.contains("/agent/") {
                 json!({})
             } else {
@@ -261,9 +268,13 @@ async fn each_permission_opens_only_its_own_routes() {
             "post agent/reboot, post pause, post reboot, post reset, post resume, post start, post stop, post suspend",
         ),
         ("vm.migrate", "post cancel-migration, post migrate"),
-        ("vm.console", "get console, get picture, get screen"),
+        ("vm.console", "get console, get picture, get rdp, get screen, get serial-log"),
         ("vm.connect", "get ports/{port}"),
-        ("vm.agent", "post agent/exec, post agent/freeze, post agent/set-time, post agent/thaw"),
+        (
+            "vm.agent",
+            "get memory-dump, post agent/add-ssh-keys, post agent/exec, post agent/freeze, post agent/list-ssh-keys, \
+             post agent/remove-ssh-keys, post agent/set-password, post agent/set-time, post agent/thaw, post agent/trim",
+        ),
         (
             "vm.snapshot",
             "delete snapshot-schedule, delete snapshots/{snapshot}, post snapshots, post snapshots/{snapshot}/restore, put snapshot-schedule",

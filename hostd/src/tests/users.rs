@@ -164,10 +164,36 @@ async fn a_vm_viewer_has_no_console_or_exec_access() {
         (Method::POST, "start", "", "operator"),
         (Method::POST, "agent/reboot", "{}", "operator"),
         (Method::POST, "agent/exec", r#"{"path":"/bin/id"}"#, "admin"),
+        (Method::POST, "agent/set-password", r#"{"user":"root","password":"secret"}"#, "admin"),
+        (Method::POST, "agent/list-ssh-keys", r#"{"user":"root"}"#, "admin"),
+        (Method::POST, "agent/trim", "{}", "admin"),
+        (Method::GET, "memory-dump", "", "admin"),
+        (Method::GET, "serial-log", "", "operator"),
+        (Method::GET, "rdp", "", "operator"),
     ] {
         let rejected = call_as_ann(&site, method, &format!("/v1/vms/mine/{path}"), body).await;
         assert!(sentence(&rejected).contains(&format!("the role {role} on the VM")), "{path}: {rejected:?}");
     }
+}
+
+#[tokio::test]
+async fn the_serial_log_of_a_former_owner_needs_a_site_role() {
+    let site = site("operator").await;
+    let host = &site.0;
+    host.post("/v1/projects", r#"{"name":"shop","clusters":["Default"]}"#).await;
+    let (status, assigned) = host.post("/v1/projects/shop/objects", r#"{"kind":"vm","name":"mine"}"#).await;
+    assert_eq!(status, StatusCode::OK, "{assigned}");
+    host.request(root(), Method::PUT, "/v1/roles", &[], r#"{"user":"ann","vm":"mine","role":"operator"}"#).await;
+    let (seq, (_, vm)) = (assigned["seq"].as_u64().unwrap(), host.get("/v1/vms/mine").await);
+    let directory = host.daemon.config().data_dir.join("serial").join(vm["item"]["id"].as_str().unwrap());
+    std::fs::create_dir_all(&directory).unwrap();
+    std::fs::write(directory.join((seq - 1).to_string()), "former").unwrap();
+    std::fs::write(directory.join((seq + 1).to_string()), "\x1b[2Jcurrent\r\n").unwrap();
+    let former = json!({"seq": seq - 1, "host_name": "h1", "text": "former"});
+    let current = json!({"seq": seq + 1, "host_name": "h1", "text": "current\n"});
+    let path = "/v1/vms/mine/serial-log";
+    assert_eq!(host.get(path).await.1["segments"], json!([former, current]));
+    assert_eq!(call_as_ann(&site, Method::GET, path, "").await.1["segments"], json!([current]));
 }
 
 #[tokio::test]

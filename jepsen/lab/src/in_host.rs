@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -160,7 +161,8 @@ fn scan(root: &Path, followed: &mut BTreeMap<PathBuf, Followed>, writes: &WriteW
     let Ok(entries) = std::fs::read_dir(root) else { return };
     for entry in entries.filter_map(|entry| entry.ok()) {
         let path = entry.path().join("vmm/console.log");
-        if followed.contains_key(&path) {
+        // hostd deletes the log before each start of a VMM.
+        if followed.get(&path).is_some_and(|it| it.file.metadata().is_ok_and(|metadata| metadata.nlink() > 0)) {
             continue;
         }
         let (Ok(()), Ok(mut file)) = (writes.add(&path), File::open(&path)) else { continue };

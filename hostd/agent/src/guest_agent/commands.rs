@@ -36,10 +36,15 @@ pub enum Command {
     SetTime,
     Exec,
     ExecStatus,
+    SetPassword,
+    SshKeys,
+    AddSshKeys,
+    RemoveSshKeys,
+    Trim,
 }
 
 impl Command {
-    const ALL: [Command; 14] = [
+    const ALL: [Command; 19] = [
         Command::Sync,
         Command::Ping,
         Command::Info,
@@ -54,6 +59,11 @@ impl Command {
         Command::SetTime,
         Command::Exec,
         Command::ExecStatus,
+        Command::SetPassword,
+        Command::SshKeys,
+        Command::AddSshKeys,
+        Command::RemoveSshKeys,
+        Command::Trim,
     ];
 
     pub fn name(self) -> &'static str {
@@ -72,6 +82,11 @@ impl Command {
             Command::SetTime => "guest-set-time",
             Command::Exec => "guest-exec",
             Command::ExecStatus => "guest-exec-status",
+            Command::SetPassword => "guest-set-user-password",
+            Command::SshKeys => "guest-ssh-get-authorized-keys",
+            Command::AddSshKeys => "guest-ssh-add-authorized-keys",
+            Command::RemoveSshKeys => "guest-ssh-remove-authorized-keys",
+            Command::Trim => "guest-fstrim",
         }
     }
 

@@ -13,6 +13,9 @@
 //!
 //! Start reading at [`task::GuestAgentTask`].
 
+pub mod accounts;
+#[cfg(test)]
+mod accounts_tests;
 pub mod agents;
 pub mod client;
 #[cfg(test)]
@@ -29,6 +32,7 @@ pub mod responses;
 pub mod task;
 #[cfg(test)]
 mod task_tests;
+mod trim;
 pub mod wire;
 
 use std::io;
@@ -74,6 +78,10 @@ pub enum AgentError {
     ThawedEarly,
     #[error("{what} is longer than {limit} bytes or contains a NUL; shorten it")]
     BadArgument { what: &'static str, limit: usize },
+    #[error("the guest agent is still trimming the file systems; try again when it has finished")]
+    Trimming,
+    #[error("SSH key {number} is not authorized for this user, so no key was removed; list the user's keys")]
+    UnknownSshKey { number: usize },
 }
 
 impl AgentError {
@@ -93,7 +101,9 @@ impl AgentError {
 impl From<AgentError> for Problem {
     fn from(error: AgentError) -> Problem {
         let code = match &error {
-            AgentError::BadArgument { .. } | AgentError::NotBase64 => Code::BadRequest,
+            AgentError::BadArgument { .. } | AgentError::NotBase64 | AgentError::UnknownSshKey { .. } => {
+                Code::BadRequest
+            }
             AgentError::Absent | AgentError::Closed | AgentError::Io(_) => Code::NotRunning,
             _ => Code::GuestRefused,
         };

@@ -4,12 +4,14 @@
 use std::future::Future;
 use std::time::{Duration, SystemTime};
 
+use hostd_api::guest::TrimmedFilesystem;
 use statemachine::state::GuestFacts;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::AgentError;
+use super::accounts::AccountRequest;
 use super::client::GuestAgent;
 use super::commands::{Command, FREEZE_TIMEOUT, ShutdownMode};
 use super::exec::{ExecRequest, ExecStatus, GuestPid};
@@ -35,6 +37,8 @@ enum AgentRequest {
     Exec(Box<ExecRequest>, ReplyTo<GuestPid>),
     ExecStatus(GuestPid, ReplyTo<ExecStatus>),
     Freeze(Duration, ReplyTo<FrozenGuard>),
+    Account(AccountRequest, ReplyTo<Vec<String>>),
+    Trim(ReplyTo<Vec<TrimmedFilesystem>>),
 }
 
 /// The connection state of the guest agent.
@@ -84,6 +88,15 @@ impl GuestAgentHandle {
     /// Freezes the guest's file systems, for `limit` at most ([`super::freeze::MAX_FROZEN`]).
     pub async fn freeze(&self, limit: Duration) -> Result<FrozenGuard, AgentError> {
         self.order(|reply| AgentRequest::Freeze(limit, reply)).await
+    }
+
+    /// Returns the user's SSH keys after a request about keys.
+    pub async fn account(&self, request: AccountRequest) -> Result<Vec<String>, AgentError> {
+        self.order(|reply| AgentRequest::Account(request, reply)).await
+    }
+
+    pub async fn trim(&self) -> Result<Vec<TrimmedFilesystem>, AgentError> {
+        self.order(AgentRequest::Trim).await
     }
 
     async fn order<T>(&self, order: impl FnOnce(ReplyTo<T>) -> AgentRequest) -> Result<T, AgentError> {
@@ -345,7 +358,7 @@ where
 
     async fn execute(&mut self, agent: &mut GuestAgent<S>, order: AgentRequest) -> Result<(), AgentError> {
         if self.freeze.is_frozen() {
-            order.reject_frozen();
+            order.reject(AgentError::Frozen);
             return Ok(());
         }
         match order {
@@ -354,6 +367,24 @@ where
             AgentRequest::Exec(request, reply) => reply_with(reply, agent.exec(&request).await),
             AgentRequest::ExecStatus(process, reply) => reply_with(reply, agent.exec_status(process).await),
             AgentRequest::Freeze(limit, reply) => self.freeze(agent, limit, reply).await,
+            AgentRequest::Account(request, reply) => reply_with(reply, agent.account(&request).await),
+            AgentRequest::Trim(reply) => reply_with(reply, self.trim(agent).await),
+        }
+    }
+
+    /// Rejects other orders meanwhile, which would otherwise run long after their callers have timed out.
+    async fn trim(&mut self, agent: &mut GuestAgent<S>) -> Result<Vec<TrimmedFilesystem>, AgentError> {
+        let mut trimming = std::pin::pin!(agent.trim());
+        loop {
+            tokio::select! {
+                result = &mut trimming => return result,
+                order = self.orders.recv() => order.ok_or(AgentError::Closed)?.reject(AgentError::Trimming),
+                changed = self.open.changed() => {
+                    if changed.is_err() || !*self.open.borrow() {
+                        return Err(AgentError::Closed);
+                    }
+                }
+            }
         }
     }
 
@@ -413,14 +444,14 @@ where
 }
 
 impl AgentRequest {
-    fn reject_frozen(self) {
+    fn reject(self, error: AgentError) {
         match self {
-            AgentRequest::Shutdown(_, reply) | AgentRequest::SetTime(reply) => {
-                drop(reply.send(Err(AgentError::Frozen)))
-            }
-            AgentRequest::Exec(_, reply) => drop(reply.send(Err(AgentError::Frozen))),
-            AgentRequest::ExecStatus(_, reply) => drop(reply.send(Err(AgentError::Frozen))),
-            AgentRequest::Freeze(_, reply) => drop(reply.send(Err(AgentError::Frozen))),
+            AgentRequest::Shutdown(_, reply) | AgentRequest::SetTime(reply) => drop(reply.send(Err(error))),
+            AgentRequest::Exec(_, reply) => drop(reply.send(Err(error))),
+            AgentRequest::ExecStatus(_, reply) => drop(reply.send(Err(error))),
+            AgentRequest::Freeze(_, reply) => drop(reply.send(Err(error))),
+            AgentRequest::Account(_, reply) => drop(reply.send(Err(error))),
+            AgentRequest::Trim(reply) => drop(reply.send(Err(error))),
         }
     }
 }

@@ -19,7 +19,7 @@ use super::exec::{ExecRequest, ExecStatus};
 use super::fake_guest::{FakeGuest, pair};
 use super::task::{GuestAgentChannels, GuestAgentTask, Health};
 
-const COMMANDS: [&str; 13] = [
+const COMMANDS: [&str; 14] = [
     "guest-ping",
     "guest-info",
     "guest-network-get-interfaces",
@@ -33,6 +33,7 @@ const COMMANDS: [&str; 13] = [
     "guest-set-time",
     "guest-exec",
     "guest-exec-status",
+    "guest-fstrim",
 ];
 /// The commands that a frozen agent still accepts.
 const WHILE_FROZEN: [&str; 4] = ["guest-ping", "guest-info", "guest-fsfreeze-status", "guest-fsfreeze-thaw"];
@@ -106,7 +107,7 @@ impl Guest {
                 return Some(Err("not now"));
             }
             "guest-fsfreeze-thaw" => json!(u64::from(std::mem::take(&mut self.frozen))),
-            "guest-shutdown" => return None,
+            "guest-shutdown" | "guest-fstrim" => return None,
             "guest-exec" => json!({"pid": 5}),
             "guest-exec-status" => json!({"exited": true, "exitcode": 0, "out-data": "aGk="}),
             _ => json!({}),
@@ -336,4 +337,18 @@ async fn the_task_ends_when_its_channels_close() {
     drop(ends);
     drop(open);
     task.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_trim_rejects_other_orders_and_fails_no_liveness_probe() {
+    let world = World::new(None);
+    let orders = &world.ends.orders;
+    let meanwhile = async {
+        sleep(Duration::from_secs(600)).await;
+        assert!(matches!(orders.shutdown(ShutdownMode::Reboot).await, Err(AgentError::Trimming)));
+        assert_eq!(world.ends.view.borrow().health, Health::Up);
+        world.open.send_replace(false);
+    };
+    let (trimmed, ()) = tokio::join!(orders.trim(), meanwhile);
+    assert!(matches!(trimmed, Err(AgentError::Closed)), "{trimmed:?}");
 }

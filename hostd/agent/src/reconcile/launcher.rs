@@ -23,6 +23,7 @@ use super::guest_files::{self, GuestFilesError, GuestIdentity, GuestPaths};
 use super::marks::{EpochMarks, MarkError};
 use super::resolve::Resolver;
 use super::run_dir::{Lock, RunDir, RunDirError};
+use super::serial_log::SerialLogs;
 use super::suspension::SuspendedGuests;
 use super::user::GuestUser;
 use crate::affinity;
@@ -120,6 +121,7 @@ pub struct Launcher {
     pub vms_dir: PathBuf,
     pub marks: EpochMarks,
     pub(super) suspended: SuspendedGuests,
+    pub(super) serial_logs: SerialLogs,
     pub vmm: PathBuf,
     pub allowed_paths: Vec<PathBuf>,
     pub stored: Resolver,
@@ -179,6 +181,9 @@ impl Launcher {
         // Create the taps last, so that an invalid definition does not touch the network.
         let taps = create_taps(&self.networks, &mut config, spec, identity)?;
         run_dir.prepare(&lock, &config, identity.incoming)?;
+        if let Err(error) = self.serial_logs.begin_segment(identity.vm, identity.epoch) {
+            tracing::warn!(vm = %identity.vm, "cannot store the serial log of the previous run: {error}");
+        }
         self.spawn(identity, &run_dir, user, (&group, bounds(spec)?), &lock, &taps)
     }
 

@@ -39,13 +39,15 @@ pub mod probes;
 pub mod reports;
 pub mod resolve;
 pub mod run_dir;
+mod serial_log;
 pub(crate) mod suspension;
 mod user;
 mod vmm_log;
 pub mod work;
 pub(crate) mod write_ahead;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -63,6 +65,7 @@ use self::marks::EpochMarks;
 use self::plan::StopTimers;
 use self::resolve::Resolver;
 use self::run_dir::RunDir;
+use self::serial_log::SerialLogs;
 use self::suspension::SuspendedGuests;
 pub use self::work::AgentError;
 use self::work::Processes;
@@ -110,6 +113,7 @@ pub struct AgentHandle {
     vms_dir: PathBuf,
     guests: watch::Receiver<Arc<Vec<GuestView>>>,
     agents: Agents,
+    serial_logs: Option<SerialLogs>,
     /// For the sizes of stored disks in usage samples.
     pub(crate) stored: Resolver,
     going_down: watch::Sender<Arc<BTreeSet<VmId>>>,
@@ -129,7 +133,10 @@ pub async fn start(
     grant: watch::Receiver<Option<ConfirmedGrant>>,
     publish: watch::Sender<Arc<Vec<GuestView>>>,
 ) -> Result<AgentHandle, AgentError> {
+    let serial_logs = SerialLogs::new(config.vms_dir.clone(), config.marks_dir.with_file_name("serial"));
+    let save_serial_logs = serial_logs.clone().task(cluster.watch_fold(), publish.subscribe());
     let launcher = Launcher {
+        serial_logs: serial_logs.clone(),
         vms_dir: config.vms_dir.clone(),
         marks: EpochMarks::at(config.marks_dir),
         suspended: SuspendedGuests::at(config.suspended_dir),
@@ -147,7 +154,8 @@ pub async fn start(
     let handle = spawn_on(Arc::new(launcher), config.vms_dir, config.stop, cluster, facts, grant, publish).await?;
     driver.until(&handle.shutdown).spawn(probes);
     driver.until(&handle.shutdown).spawn(vmm_log::task(handle.vms_dir.clone()));
-    Ok(AgentHandle { agents, stored, ..handle })
+    driver.until(&handle.shutdown).spawn(save_serial_logs);
+    Ok(AgentHandle { agents, stored, serial_logs: Some(serial_logs), ..handle })
 }
 
 #[doc(hidden)]
@@ -192,6 +200,7 @@ pub async fn spawn_on(
         vms_dir,
         guests,
         agents: Agents::default(),
+        serial_logs: None,
         stored: Default::default(),
         going_down,
         shutdown,
@@ -223,6 +232,12 @@ impl AgentHandle {
     /// The guest agent of a guest on this host.
     pub fn guest_agent(&self, vm: VmId) -> Option<Agent> {
         self.agents.of(vm)
+    }
+
+    /// The raw serial console output that this host has of a VM, by the seq of each segment.
+    pub async fn serial_log(&self, vm: VmId) -> io::Result<BTreeMap<u64, Vec<u8>>> {
+        let Some(logs) = self.serial_logs.clone() else { return Ok(BTreeMap::new()) };
+        tokio::task::spawn_blocking(move || logs.read(vm)).await?
     }
 
     pub fn running(&self) -> Arc<Vec<GuestView>> {

@@ -40,6 +40,19 @@ impl Client {
         Ok(response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error)))
     }
 
+    /// The size and the content of an ELF core file with the guest's memory.
+    pub async fn memory_dump(
+        &self,
+        vm: &str,
+    ) -> Result<(u64, impl Stream<Item = Result<Bytes, ClientError>>), ClientError> {
+        let path = ["v1", "vms", vm, "memory-dump"];
+        let (endpoint, response) = self.send(|endpoint| endpoint.request(Method::GET, &path)).await?;
+        let Some(size_bytes) = response.content_length() else {
+            return Err(ClientError::NotOurs { whom: endpoint.to_string(), status: response.status().as_u16() });
+        };
+        Ok((size_bytes, response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error))))
+    }
+
     async fn open_upgraded(&self, path: &[&str], protocol: &str) -> Result<Upgraded, ClientError> {
         let request = |endpoint: &super::connect::Endpoint| {
             endpoint.request(Method::GET, path).header(header::CONNECTION, "Upgrade").header(header::UPGRADE, protocol)

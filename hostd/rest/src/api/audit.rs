@@ -60,7 +60,7 @@ pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Re
 static AUDITED_READS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let streams =
         super::all_routes().filter(|route| matches!(route.kind(), RequestKind::Tunnel | RequestKind::Transfer));
-    streams.map(|route| route.path).collect()
+    streams.map(|route| route.path).chain(["/v1/vms/{vm}/serial-log"]).collect()
 });
 
 /// Sign-ins have separate audit records, and a simulation or a preview only reads.

@@ -9,6 +9,8 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
+use hostd_api::rdp::RdpFile;
+use hostd_api::serial_log::SerialLog;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -17,8 +19,8 @@ use super::extract::revocation;
 use super::failure::Failure;
 use super::route::routes;
 use super::websocket;
-use crate::operations::Requester;
 use crate::operations::console::{self, CONSOLE, ConsoleKind, Ending, PICTURE, SCREEN};
+use crate::operations::{Requester, serial_log};
 
 const WEBSOCKET: &str = "websocket";
 
@@ -51,6 +53,16 @@ routes! {
     GET "/v1/vms/{vm}/picture" [CheckedByOperation, VmConsole]
     picture(requester, vm: Path, request: Request) -> Upgrade("A PNG file follows")
         => open_connection(requester, vm, request, PICTURE, false).await?;
+
+    /// The stored output of the serial console, from every host that ran the VM.
+    GET "/v1/vms/{vm}/serial-log" [CheckedByOperation, VmConsole]
+    serial_log(requester, vm: Path) -> SerialLog
+        => serial_log::read(&requester, &vm).await?;
+
+    /// A connection file for the guest's own Remote Desktop server.
+    GET "/v1/vms/{vm}/rdp" [CheckedByOperation, VmConsole]
+    rdp(requester, vm: Path) -> RdpFile
+        => console::rdp_file(&requester, &vm)?;
 }
 
 /// The headers of a 101 response, and of a 426, which must name the protocol to upgrade to (RFC 9110, 15.5.22).

@@ -1,10 +1,14 @@
-//! `/v1/vms/{vm}/agent`: guest agent requests. Any host accepts them and forwards them to the host that runs the guest.
+//! Guest agent requests and memory dumps. Any host accepts them and forwards them to the host that runs the guest.
 
-use hostd_api::guest::{AgentView, EmptyResponse, Exec, ExecResponse, Freeze, Frozen};
+use axum::http::header;
+use hostd_api::guest::{
+    AgentView, EmptyResponse, Exec, ExecResponse, Freeze, Frozen, GuestPasswordBody, GuestSshKeys, GuestSshKeysBody,
+    GuestUserBody, TrimResponse,
+};
 use hostd_api::vm::EmptyBody;
 
 use super::route::routes;
-use crate::operations::guests;
+use crate::operations::{guests, memory_dump};
 
 routes! {
     tag: "vms";
@@ -38,4 +42,43 @@ routes! {
     POST "/v1/vms/{vm}/agent/reboot" [CheckedByOperation, VmPower]
     reboot(requester, vm: Path, _: Body<EmptyBody>) -> EmptyResponse
         => guests::reboot(&requester, &vm).await?;
+
+    /// Sets the password of a user of the guest.
+    POST "/v1/vms/{vm}/agent/set-password" [CheckedByOperation, VmAgent]
+    set_password(requester, address: Address, vm: Path, body: Body<GuestPasswordBody>) -> EmptyResponse
+        => guests::set_password(&requester, address, &vm, body).await?;
+
+    /// The authorized SSH keys of a user of the guest.
+    POST "/v1/vms/{vm}/agent/list-ssh-keys" [CheckedByOperation, VmAgent]
+    list_ssh_keys(requester, vm: Path, body: Body<GuestUserBody>) -> GuestSshKeys
+        => guests::list_ssh_keys(&requester, &vm, body).await?;
+
+    /// Authorizes SSH keys for a user of the guest.
+    POST "/v1/vms/{vm}/agent/add-ssh-keys" [CheckedByOperation, VmAgent]
+    add_ssh_keys(requester, address: Address, vm: Path, body: Body<GuestSshKeysBody>) -> GuestSshKeys
+        => guests::add_ssh_keys(&requester, address, &vm, body).await?;
+
+    /// Removes authorized SSH keys, regardless of their options and comments. Fails if the user lacks one of them.
+    POST "/v1/vms/{vm}/agent/remove-ssh-keys" [CheckedByOperation, VmAgent]
+    remove_ssh_keys(requester, address: Address, vm: Path, body: Body<GuestSshKeysBody>) -> GuestSshKeys
+        => guests::remove_ssh_keys(&requester, address, &vm, body).await?;
+
+    /// Discards the unused blocks of the guest's file systems, and waits up to 5 minutes for the result.
+    POST "/v1/vms/{vm}/agent/trim" [CheckedByOperation, VmAgent]
+    trim(requester, address: Address, vm: Path, _: Body<EmptyBody>) -> TrimResponse
+        => guests::trim(&requester, address, &vm).await?;
+
+    /// The guest's memory. The guest is paused during the download, and needs no agent.
+    GET "/v1/vms/{vm}/memory-dump" [CheckedByOperation, VmAgent] {
+        response_note: "An ELF core file, which is complete only if it has the size in `Content-Length`",
+    }
+    memory_dump(requester, address: Address, vm: Path, revocation: Revocation) -> File("application/octet-stream")
+        => {
+            let dump = memory_dump::start(&requester, address, &vm).await?;
+            (
+                [(header::CONTENT_TYPE, "application/octet-stream"), (header::CACHE_CONTROL, "no-store")],
+                [(header::CONTENT_LENGTH, dump.size_bytes)],
+                axum::body::Body::from_stream(revocation.guard_stream(dump.content)),
+            )
+        };
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hostd_api::problem::Code;
+use hostd_api::rdp::RdpFile;
 use hostd_api::{CONSOLE_PROTOCOL, PICTURE_PROTOCOL, Problem, SCREEN_PROTOCOL};
 use statemachine::ids::{HostId, VmId};
 use statemachine::network::NetworkRole;
@@ -69,6 +70,16 @@ impl ConsoleKind {
 pub fn authorize(requester: &Requester) -> Result<(), Problem> {
     requester.require_unless_forwarded(Right::Operate)?;
     Ok(())
+}
+
+pub fn rdp_file(requester: &Requester, name: &str) -> Result<RdpFile, Problem> {
+    authorize(requester)?;
+    let fold = requester.host.member.fold();
+    let (vm, known) = requester.caller.vm(&fold.state, name)?;
+    RdpFile::of(&fold.state, vm, requester.host.member.own()).ok_or_else(|| {
+        Problem::new(Code::BadRequest, format!("VM {} has no known IP address", known.name))
+            .action("start it with a NIC, and install qemu-guest-agent in the guest")
+    })
 }
 
 /// An open connection to a guest.

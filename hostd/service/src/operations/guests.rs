@@ -1,5 +1,6 @@
 //! Requests to the guest agent of a VM. They are forwarded to the host that runs the VM.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use base64::Engine;
@@ -7,17 +8,21 @@ use base64::engine::general_purpose::STANDARD;
 use hostd_api::Problem;
 use hostd_api::guest::{
     AgentHealth, AgentView, DEFAULT_EXEC_WAIT_S, EmptyResponse, Exec, ExecResponse, FilesystemView, Freeze, Frozen,
-    MAX_EXEC_WAIT_S,
+    GuestPasswordBody, GuestSshKeys, GuestSshKeysBody, GuestUserBody, MAX_EXEC_WAIT_S, TRIM_WAIT_S, TrimResponse,
 };
 use hostd_api::problem::Code;
 use hostd_api::vm::EmptyBody;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use statemachine::command::{GuestOperation, InventoryCommand};
+use statemachine::{HostId, VmId};
 use tokio::time::Instant;
 
 use super::Requester;
+use super::access::WriteAccess;
 use crate::auth::Right;
 use crate::guest_agent::AgentError;
+use crate::guest_agent::accounts::AccountRequest;
 use crate::guest_agent::agents::Agent;
 use crate::guest_agent::commands::ShutdownMode;
 use crate::guest_agent::exec::{ExecRequest, ExecStatus};
@@ -96,10 +101,93 @@ pub async fn reboot(requester: &Requester, name: &str) -> Result<EmptyResponse, 
     .await
 }
 
+pub async fn set_password(
+    requester: &Requester,
+    address: Option<IpAddr>,
+    name: &str,
+    body: GuestPasswordBody,
+) -> Result<EmptyResponse, Problem> {
+    let request = AccountRequest::set_password(&body.user, &body.password)?;
+    record_access(requester, address, name, GuestOperation::SetPassword, Some(&body.user)).await?;
+    at_guest(requester, name, "set-password", &body, COMMAND_TIMEOUT, async |agent| {
+        agent.orders.account(request).await?;
+        Ok(EmptyResponse {})
+    })
+    .await
+}
+
+pub async fn list_ssh_keys(requester: &Requester, name: &str, body: GuestUserBody) -> Result<GuestSshKeys, Problem> {
+    ssh_keys(requester, name, "list-ssh-keys", &body, AccountRequest::list_keys(&body.user)?).await
+}
+
+pub async fn add_ssh_keys(
+    requester: &Requester,
+    address: Option<IpAddr>,
+    name: &str,
+    body: GuestSshKeysBody,
+) -> Result<GuestSshKeys, Problem> {
+    let request = AccountRequest::add_keys(&body.user, &body.keys)?;
+    record_access(requester, address, name, GuestOperation::AddSshKeys, Some(&body.user)).await?;
+    ssh_keys(requester, name, "add-ssh-keys", &body, request).await
+}
+
+pub async fn remove_ssh_keys(
+    requester: &Requester,
+    address: Option<IpAddr>,
+    name: &str,
+    body: GuestSshKeysBody,
+) -> Result<GuestSshKeys, Problem> {
+    let request = AccountRequest::remove_keys(&body.user, &body.keys)?;
+    record_access(requester, address, name, GuestOperation::RemoveSshKeys, Some(&body.user)).await?;
+    ssh_keys(requester, name, "remove-ssh-keys", &body, request).await
+}
+
+async fn ssh_keys(
+    requester: &Requester,
+    name: &str,
+    verb: &str,
+    body: &impl Serialize,
+    request: AccountRequest,
+) -> Result<GuestSshKeys, Problem> {
+    at_guest(requester, name, verb, body, COMMAND_TIMEOUT, async |agent| {
+        Ok(GuestSshKeys { keys: agent.orders.account(request).await? })
+    })
+    .await
+}
+
+pub async fn trim(requester: &Requester, address: Option<IpAddr>, name: &str) -> Result<TrimResponse, Problem> {
+    record_access(requester, address, name, GuestOperation::Trim, None).await?;
+    let wait = Duration::from_secs(TRIM_WAIT_S);
+    at_guest(requester, name, "trim", &EmptyBody {}, wait, async |agent| {
+        let result = tokio::time::timeout(wait, agent.orders.trim()).await;
+        Ok(TrimResponse { filesystems: result.unwrap_or(Err(AgentError::Trimming))? })
+    })
+    .await
+}
+
+/// Requires an administrator and a running guest, and commits the audit event, so that no operation goes unrecorded.
+/// Returns the VM and its host.
+pub(super) async fn record_access(
+    requester: &Requester,
+    address: Option<IpAddr>,
+    name: &str,
+    operation: GuestOperation,
+    guest_user: Option<&str>,
+) -> Result<(VmId, HostId), Problem> {
+    requester.require_unless_forwarded(Right::Administer)?;
+    let (vm, host) = locate_guest(requester, name)?;
+    if !requester.is_forwarded() {
+        let command = InventoryCommand::GuestAccess { vm, operation, guest_user: guest_user.map(str::to_owned) };
+        let permit = requester.clone().into_write_permit(WriteAccess::Administer)?;
+        permit.into_writer(address, None, [0; 32], false).write(command.into()).await?;
+    }
+    Ok((vm, host))
+}
+
 /// The host on which the guest agent is reached.
 enum AgentLocation {
     Here(Agent),
-    There { host: statemachine::HostId, path: String },
+    There { host: HostId, path: String },
 }
 
 /// Runs `here` on the host that runs the guest. Requires an administrator.
@@ -132,25 +220,31 @@ async fn at_authorized_guest<B: Serialize, T: Serialize + DeserializeOwned>(
     }
 }
 
-fn locate_agent(requester: &Requester, name: &str) -> Result<AgentLocation, Problem> {
+fn locate_guest(requester: &Requester, name: &str) -> Result<(VmId, HostId), Problem> {
     let fold = requester.host.member.fold();
     let (vm, known) = requester.caller.vm(&fold.state, name)?;
     let permit = known.permit.ok_or_else(|| {
         Problem::new(Code::NotRunning, format!("VM {name} is not running")).action(format!("`quorate vm start {name}`"))
     })?;
-    if permit.host == requester.host.member.own() {
-        let agent = requester.host.agent.guest_agent(vm);
-        let gone = || Problem::new(Code::NotRunning, format!("the VMM of VM {name} is not running"));
-        return Ok(AgentLocation::Here(
-            agent.ok_or_else(|| gone().action("it may be starting or stopping; try again in a second"))?,
-        ));
-    }
-    if requester.is_forwarded() {
+    if requester.is_forwarded() && permit.host != requester.host.member.own() {
         // The VM has migrated since the other host forwarded this request. Forwarding it again could loop.
         let message = format!("VM {name} no longer runs on this host");
         return Err(Problem::new(Code::NotRunning, message).action("try again in a second"));
     }
-    Ok(AgentLocation::There { host: permit.host, path: format!("/v1/vms/{vm}/agent") })
+    Ok((vm, permit.host))
+}
+
+fn locate_agent(requester: &Requester, name: &str) -> Result<AgentLocation, Problem> {
+    let (vm, host) = locate_guest(requester, name)?;
+    if host != requester.host.member.own() {
+        return Ok(AgentLocation::There { host, path: format!("/v1/vms/{vm}/agent") });
+    }
+    requester.host.agent.guest_agent(vm).map(AgentLocation::Here).ok_or_else(|| no_vmm(name))
+}
+
+pub(super) fn no_vmm(name: &str) -> Problem {
+    Problem::new(Code::NotRunning, format!("the VMM of VM {name} is not running"))
+        .action("it may be starting or stopping; try again in a second")
 }
 
 fn view(agent: &Agent) -> AgentView {

@@ -1,0 +1,108 @@
+//! Converts public key files to lines of OpenSSH's `authorized_keys`.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+
+use crate::Seed;
+use crate::check::{breaks_a_line, is_blob_of};
+use crate::error::KeyFault;
+
+const MAX_KEYS: usize = 64;
+
+/// The keys in `.pub` files, `authorized_keys` files, and the RFC 4716 files that PuTTY saves. An error never quotes the
+/// text, which may be a secret.
+pub fn parse(text: &str) -> Result<Vec<String>, String> {
+    if text.contains("PRIVATE KEY") || text.contains("PuTTY-User-Key-File") {
+        return Err(KeyFault::Private.to_string());
+    }
+    let lines = text.split(['\r', '\n']).map(|line| line.trim_start_matches('\u{feff}').trim());
+    let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let mut keys = Vec::new();
+    while let Some(line) = lines.next() {
+        let key = if line.starts_with("---- BEGIN SSH2") { rfc4716(&mut lines) } else { Some(line.replace('\t', " ")) };
+        let key = key.filter(|key| key.len() <= Seed::MAX_SSH_KEY && !key.contains(breaks_a_line));
+        let Some(key) = key.filter(|key| key_data(key).is_some()) else {
+            return Err(format!(
+                "key {} is not a complete public key of up to {} bytes; write it as `ssh-ed25519 AAAA... name` on one line",
+                keys.len() + 1,
+                Seed::MAX_SSH_KEY
+            ));
+        };
+        keys.push(key);
+    }
+    match keys.len() {
+        1..=MAX_KEYS => Ok(keys),
+        count => Err(format!("found {count} keys; specify 1 to {MAX_KEYS}")),
+    }
+}
+
+/// The base64 data of a line's key, which identifies it regardless of options and comment.
+pub fn key_data(line: &str) -> Option<&str> {
+    let (mut is_quoted, mut previous) = (false, ' ');
+    let fields = line.split(|ch: char| {
+        is_quoted ^= ch == '"' && previous != '\\';
+        previous = ch;
+        !is_quoted && ch.is_ascii_whitespace()
+    });
+    // The key type is the first field, or follows the options.
+    let fields: Vec<&str> = fields.filter(|field| !field.is_empty()).take(3).collect();
+    let is_key = |pair: &&[&str]| BASE64.decode(pair[1]).is_ok_and(|blob| is_blob_of(pair[0], &blob));
+    fields.windows(2).find(is_key).map(|pair| pair[1])
+}
+
+/// Consumes the lines up to the end marker.
+fn rfc4716<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Option<String> {
+    let (mut data, mut comment) = (String::new(), String::new());
+    loop {
+        let mut line = lines.next()?.to_owned();
+        while line.ends_with('\\') {
+            line.pop();
+            line.push_str(lines.next()?);
+        }
+        match line.split_once(':') {
+            Some((tag, value)) if tag.eq_ignore_ascii_case("comment") => comment = value.trim().replace('"', ""),
+            Some(_) => {}
+            None if line.starts_with("---- END SSH2") => break,
+            None => data.push_str(&line),
+        }
+    }
+    let blob = BASE64.decode(&data).ok()?;
+    let (length, rest) = blob.split_first_chunk::<4>()?;
+    let kind = std::str::from_utf8(rest.get(..u32::from_be_bytes(*length) as usize)?).ok()?;
+    Some(format!("{kind} {data} {comment}").trim_end().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DATA: &str = "AAAAC3NzaC1lZDI1NTE5AAAAIEFCQ0RFRkdISUpLTE1OT1BRUlNUVVZXWFlaW1xdXl9g";
+
+    #[test]
+    fn key_files_become_authorized_keys_lines() {
+        let (line, (head, tail)) = (format!("ssh-ed25519 {DATA} 김 laptop"), DATA.split_at(64));
+        let putty = format!(
+            "---- BEGIN SSH2 PUBLIC KEY ----\r\nComment: \"김 lap\\\r\ntop\"\r\n{head}\r\n{tail}\r\n---- END SSH2 PUBLIC KEY ----"
+        );
+        let restricted = format!(r#"no-pty,command="echo \" a b" {line}"#);
+        let file = format!("\u{feff}# keys\r\n\r\n {line} \r\n{putty}\n{restricted}");
+        assert_eq!(parse(&file).unwrap(), [line.as_str(), line.as_str(), restricted.as_str()]);
+        assert_eq!(key_data(&restricted), Some(DATA));
+    }
+
+    #[test]
+    fn other_text_is_rejected_without_being_quoted() {
+        for (text, expected) in [
+            (format!("-----BEGIN OPENSSH PRIVATE KEY-----\n{DATA}"), "private key"),
+            (format!("PuTTY-User-Key-File-3: ssh-ed25519\n{DATA}"), "private key"),
+            (format!("ssh-ed25519 {DATA}\nssh-ed25519 {}", &DATA[..64]), "key 2 is not"),
+            (format!("ssh-rsa {DATA}"), "key 1 is not"),
+            (format!("ssh-ed25519 {DATA} \0"), "key 1 is not"),
+            (format!("---- BEGIN SSH2 PUBLIC KEY ----\n{DATA}"), "key 1 is not"),
+            ("# none".to_owned(), "found 0 keys"),
+        ] {
+            let error = parse(&text).unwrap_err();
+            assert!(error.contains(expected) && !error.contains(&DATA[..12]), "{error}");
+        }
+    }
+}
