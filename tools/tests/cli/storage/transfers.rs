@@ -69,6 +69,13 @@ fn an_installer_is_uploaded_once_and_another_of_its_name_is_not_taken_for_it() {
     host.ok("vm create second --image one/setup.iso --firmware bios");
     host.rejects("vm create third --image two/setup.iso", "--name");
     assert_eq!([host.names("disk"), host.names("vm")].concat(), ["setup.iso", "first", "second"]);
+
+    dir.sh("cp two/setup.iso drivers.iso");
+    for (vm, drivers) in [("win1", "drivers.iso"), ("win2", "disk:drivers.iso")] {
+        host.ok(&format!("vm create {vm} --os windows --firmware bios --driver-iso {drivers} --image one/setup.iso"));
+        let shown = host.ok(&format!("vm show {vm}"));
+        assert!(shown.find("disk:setup.iso").unwrap() < shown.find("disk:drivers.iso").unwrap(), "{shown}");
+    }
 }
 
 #[test]

@@ -44,6 +44,47 @@ pub enum GuestCommand {
     /// Reboot the guest gracefully; `vm reset` forces a reset
     #[command(after_help = "Example:\n  quorate guest reboot web1")]
     Reboot { vm: String },
+    /// Set the password of a user of the guest
+    ///
+    /// The user must exist, and on Windows be a local user. No host stores the password.
+    #[command(after_help = "Examples:
+  quorate guest set-password web1 root
+  quorate guest set-password win1 Administrator --password-file secret.txt")]
+    SetPassword {
+        vm: String,
+        user: String,
+        /// Read the password from the first line of this file, or - for standard input [default: prompt]
+        #[arg(long, value_name = "FILE")]
+        password_file: Option<PathBuf>,
+    },
+    /// List the authorized SSH keys of a user of the guest
+    #[command(after_help = "Example:\n  quorate guest list-ssh-keys web1 ann")]
+    ListSshKeys { vm: String, user: String },
+    /// Authorize SSH keys for a user of the guest
+    ///
+    /// On Windows, all administrators share one list of keys.
+    #[command(after_help = "Example:\n  quorate guest add-ssh-keys web1 ann ~/.ssh/id_ed25519.pub")]
+    AddSshKeys(SshKeysArgs),
+    /// Remove authorized SSH keys, regardless of their options and comments
+    ///
+    /// Nothing is removed if the user lacks one of the keys.
+    #[command(after_help = "Example:\n  quorate guest remove-ssh-keys web1 ann old-laptop.pub")]
+    RemoveSshKeys(SshKeysArgs),
+    /// Return the unused blocks of the guest's file systems to the storage
+    ///
+    /// The command waits up to 5 minutes, and fails if no file system was trimmed. The agent accepts no other request
+    /// until the trim ends, including the freeze for a snapshot. A disk with `discard=ignore` keeps its space.
+    #[command(alias = "fstrim", after_help = "Example:\n  quorate guest trim web1")]
+    Trim { vm: String },
+}
+
+#[derive(Debug, Args)]
+pub struct SshKeysArgs {
+    pub vm: String,
+    pub user: String,
+    /// A public key, or a file with public keys from OpenSSH or PuTTY
+    #[arg(required = true, value_name = "KEY")]
+    pub keys: Vec<String>,
 }
 
 #[derive(Debug, Args)]

@@ -109,6 +109,12 @@ pub struct MachineArgs {
     /// `false` keeps the keys.
     #[arg(long)]
     pub secure_boot: Option<bool>,
+    /// Share the clipboard's text between the guest and its graphical console
+    ///
+    /// It needs a version 3 machine type and `spice-vdagent` in the guest, and applies from the next start. The guest
+    /// can then read the text that a connected user copies.
+    #[arg(long)]
+    pub clipboard: Option<bool>,
     /// Use transitional virtio devices, for drivers older than virtio 1.0 (Linux before 4.0) or without
     /// message-signaled interrupts
     ///
@@ -258,6 +264,7 @@ impl MachineArgs {
         over(&mut spec.clock_offset_minutes, self.clock_offset);
         over(&mut spec.tpm, self.tpm);
         over(&mut spec.secure_boot, self.secure_boot);
+        over(&mut spec.clipboard, self.clipboard);
         over(&mut spec.virtio_transitional, self.virtio_transitional);
         over(&mut spec.kernel, self.kernel);
         over(&mut spec.initrd, self.initrd);

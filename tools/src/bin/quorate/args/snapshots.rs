@@ -209,6 +209,11 @@ pub struct OriginArgs {
     /// virtio]
     #[arg(long, value_parser = parse_bus)]
     pub bus: Option<DiskBus>,
+    /// ISO image with drivers, such as virtio-win: a local file, a URL or an existing disk
+    ///
+    /// It gets an additional CD-ROM drive after all others, so that the VM still boots its installer.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["template", "kernel"])]
+    pub driver_iso: Option<PathBuf>,
     /// Create the VM as a thin clone of a template, NAME or NAME@VERSION
     #[arg(long, conflicts_with_all = ["image", "size", "bus", "disk"])]
     pub template: Option<String>,

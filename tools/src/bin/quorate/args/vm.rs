@@ -271,6 +271,28 @@ Examples:
         #[arg(long = "screenshot", alias = "picture", value_name = "FILE")]
         picture: Option<PathBuf>,
     },
+    /// Print the stored output of a VM's serial console, also of earlier runs and hosts
+    ///
+    /// The log has the last 256 KiB after each start or migration, and 1 MiB in total. Terminal escapes are removed.
+    /// Output from a former project or pool user needs the role operator on the site.
+    #[command(aliases = ["log", "logs"], after_help = "Example:\n  quorate vm serial-log web1")]
+    SerialLog { vm: String },
+    /// Save the memory of a running VM to a local ELF core file
+    ///
+    /// It needs the role admin. The guest is paused during the transfer. Only its owner can read the file, which
+    /// contains the guest's passwords and keys. An existing file is never replaced, and an incomplete dump is deleted.
+    #[command(after_help = "Example:\n  quorate vm dump web1 web1.core")]
+    Dump { vm: String, file: PathBuf },
+    /// Print an .rdp file that connects to the guest's own Remote Desktop server
+    ///
+    /// The address is the first that exists of: a floating IP address, a port forward to TCP port 3389, the address
+    /// that the guest agent reports for a NIC on a bridge or a physical network, and the address on an overlay network.
+    #[command(after_help = "Example:\n  quorate vm rdp win1 win1.rdp")]
+    Rdp {
+        vm: String,
+        /// Write to this new file instead of standard output
+        file: Option<PathBuf>,
+    },
     /// Log in to a VM on a network with ssh, from any host or workstation
     ///
     /// The guest's host key is stored in `known_hosts` under the VM's ID. The exit code is that of `ssh`.

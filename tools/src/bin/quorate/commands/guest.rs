@@ -7,12 +7,20 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hostd_api::MAX_BODY_BYTES;
-use hostd_api::guest::{Exec, ExecResponse, Freeze};
+use hostd_api::guest::{
+    EmptyResponse, Exec, ExecResponse, Freeze, GuestPasswordBody, GuestSshKeys, GuestSshKeysBody, GuestUserBody,
+    TRIM_WAIT_S, TrimResponse,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::Context;
-use crate::args::{ExecArgs, Format, GuestCommand};
+use super::{Context, definition};
+use crate::args::{ExecArgs, Format, GuestCommand, SshKeysArgs};
 use crate::exit::Failure;
-use crate::output;
+use crate::{output, password};
+
+/// Longer than the timeouts of hostd, whose errors name the cause.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(TRIM_WAIT_S + 30);
 
 pub async fn run(context: &Context, command: GuestCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
@@ -37,7 +45,57 @@ pub async fn run(context: &Context, command: GuestCommand) -> Result<(), Failure
             let response = client.guest_order(&vm, "reboot").await?;
             output::done(format, &response, &format!("VM {vm} is rebooting"))
         }
+        GuestCommand::SetPassword { vm, user, password_file } => {
+            let password = match password_file {
+                Some(path) => password::read(&path)?,
+                None if std::io::stdin().is_terminal() => password::prompt_new()?,
+                None => return Err(Failure::Usage("the prompt needs a terminal; use --password-file -".to_owned())),
+            };
+            let body = GuestPasswordBody { user, password };
+            let response: EmptyResponse = post(context, &vm, "set-password", &body).await?;
+            output::done(format, &response, &format!("password of user {} in VM {vm} set", body.user))
+        }
+        GuestCommand::ListSshKeys { vm, user } => {
+            let keys: GuestSshKeys = post(context, &vm, "list-ssh-keys", &GuestUserBody { user }).await?;
+            output::show(format, &keys)
+        }
+        GuestCommand::AddSshKeys(args) => change_ssh_keys(context, "add-ssh-keys", args).await,
+        GuestCommand::RemoveSshKeys(args) => change_ssh_keys(context, "remove-ssh-keys", args).await,
+        GuestCommand::Trim { vm } => trim(context, &vm).await,
     }
+}
+
+async fn post<T: DeserializeOwned>(
+    context: &Context,
+    vm: &str,
+    verb: &str,
+    body: &impl Serialize,
+) -> Result<T, Failure> {
+    Ok(context.client.post_once(&["v1", "vms", vm, "agent", verb], body, AGENT_TIMEOUT).await?)
+}
+
+async fn change_ssh_keys(context: &Context, verb: &str, args: SshKeysArgs) -> Result<(), Failure> {
+    let mut keys = Vec::new();
+    for key in &args.keys {
+        // hostd parses the keys too, but a private key must not leave this machine.
+        let parsed = seed::authorized_keys::parse(&definition::ssh_key(key)?);
+        keys.extend(parsed.map_err(|why| Failure::Local(format!("invalid SSH key: {why}")))?);
+    }
+    let body = GuestSshKeysBody { user: args.user, keys };
+    let response: GuestSshKeys = post(context, &args.vm, verb, &body).await?;
+    let count = output::pluralize(response.keys.len() as u64, "SSH key");
+    output::done(context.format, &response, &format!("user {} in VM {} now has {count}", body.user, args.vm))
+}
+
+async fn trim(context: &Context, vm: &str) -> Result<(), Failure> {
+    let response: TrimResponse = post(context, vm, "trim", &hostd_api::vm::EmptyBody {}).await?;
+    output::show(context.format, &response)?;
+    // Most guests have a file system that cannot be trimmed, such as that of a CD-ROM.
+    if response.filesystems.iter().all(|filesystem| filesystem.error.is_some()) {
+        let message = format!("VM {vm} trimmed no file system; check that its disks and drivers support discard");
+        return Err(Failure::OperationFailed(message));
+    }
+    Ok(())
 }
 
 async fn exec(context: &Context, args: ExecArgs) -> Result<(), Failure> {

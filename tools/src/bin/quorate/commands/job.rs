@@ -43,7 +43,7 @@ pub fn bar(context: &Context, what: String, bytes: u64) -> ProgressBar {
     output::progress(context.format, ProgressBar::new(bytes).with_message(what).with_style(bar_style()))
 }
 
-fn bar_style() -> ProgressStyle {
+pub(super) fn bar_style() -> ProgressStyle {
     ProgressStyle::with_template("{msg} {wide_bar} {binary_bytes} of {binary_total_bytes}, {eta} left")
         .unwrap_or_else(|_| ProgressStyle::default_bar())
 }

@@ -78,6 +78,7 @@ mod unpack;
 mod upload;
 mod users;
 mod vm;
+mod vm_downloads;
 mod vm_reboot;
 mod vnc;
 mod web;
@@ -198,7 +199,9 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
 /// Whether hostd can dry-run the command.
 fn supports_dry_run(command: &Command) -> bool {
     use Command::{Affinity, Cluster, Directory, Fencing, Host, Import, Role, Site, Token, User, Vm, Webhook};
-    if matches!(command, Vm(VmCommand::Ssh(_) | VmCommand::Connect { .. } | VmCommand::Capture(_))) {
+    if matches!(command, Vm(VmCommand::Ssh(_) | VmCommand::Connect { .. } | VmCommand::Capture(_)))
+        || matches!(command, Vm(VmCommand::Dump { .. } | VmCommand::Rdp { .. }))
+    {
         return false;
     }
     matches!(

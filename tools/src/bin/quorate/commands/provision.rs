@@ -3,6 +3,8 @@
 
 mod resume;
 
+use std::path::Path;
+
 use hostd_api::inventory::{ChosenId, WithId};
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{DiskCreate, DiskView, OriginalBody, VmClone};
@@ -32,7 +34,7 @@ pub async fn create(
     is_cloud_image: bool,
     id: Option<ChosenId>,
 ) -> Result<WriteResponse, Failure> {
-    let OriginArgs { image, format, checksum, size, bus, template, full, keep_tpm, storage } = origin;
+    let OriginArgs { image, format, checksum, size, bus, driver_iso, template, full, keep_tpm, storage } = origin;
     if let Some(template) = template {
         // Hosts of earlier releases have only one cluster, and no route that names it. The cluster list is complete
         // only with a role on the site, which reading the status also needs.
@@ -68,10 +70,16 @@ pub async fn create(
         }
         return Ok(changed.map(|_| response)?);
     }
-    let storage = match body.cluster.filter(|_| storage.is_none() && (image.is_some() || size.is_some())) {
-        Some(cluster) => super::data_center::default_storage(context, cluster).await?,
-        None => storage,
-    };
+    let storage =
+        match body.cluster.filter(|_| storage.is_none() && (image.is_some() || driver_iso.is_some() || size.is_some()))
+        {
+            Some(cluster) => super::data_center::default_storage(context, cluster).await?,
+            None => storage,
+        };
+    if let Some(path) = driver_iso {
+        let id = ensure_driver_iso(context, &path, storage.clone()).await?;
+        body.spec.cdroms.get_or_insert_default().push(format!("{DISK_PREFIX}{id}"));
+    }
     let mut root =
         NewDisk { body: DiskCreate { bytes: size, storage: storage.clone(), ..DiskCreate::default() }, file: None };
     if let Some(path) = image {
@@ -125,6 +133,19 @@ async fn check_scheduling(context: &Context, body: &VmCreate) -> Result<(), Fail
         Err(ClientError::Problem(problem)) if problem.status == 403 => Err(failure(problem.detail)),
         Ok(()) | Err(ClientError::Problem(_)) => Ok(()),
         Err(error) => Err(error.into()),
+    }
+}
+
+async fn ensure_driver_iso(context: &Context, path: &Path, storage: Option<String>) -> Result<String, Failure> {
+    let name = path.to_string_lossy();
+    let not_iso = || Failure::Usage(format!("--driver-iso needs an ISO image, and {name} is a disk image"));
+    let is_file = path.exists() || fetch::is_url(path);
+    if !is_file && let Some(stored) = disk::find(context, name.trim_start_matches(DISK_PREFIX)).await? {
+        return if stored.content == DiskContent::Iso { Ok(stored.id.to_string()) } else { Err(not_iso()) };
+    }
+    match ImageFile::open(context, path, None, None).await? {
+        iso if iso.format == ImageFormat::Iso => ensure_iso(context, &iso, storage).await,
+        _ => Err(not_iso()),
     }
 }
 

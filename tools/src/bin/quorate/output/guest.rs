@@ -1,8 +1,9 @@
-//! Output of `quorate guest show`.
+//! Output of `quorate guest` and `quorate vm serial-log`.
 
-use hostd_api::guest::{AgentHealth, AgentView};
+use hostd_api::guest::{AgentHealth, AgentView, GuestSshKeys, TrimResponse};
+use hostd_api::serial_log::{SerialLog, plain_text};
 
-use super::table::{or_dash, yes_no};
+use super::table::{or_dash, printable, yes_no};
 use super::{Show, Table};
 
 impl Show for AgentView {
@@ -31,5 +32,32 @@ impl Show for AgentView {
         text.push('\n');
         text.push_str(&table.render());
         text
+    }
+}
+
+impl Show for GuestSshKeys {
+    fn table(&self) -> String {
+        self.keys.iter().map(|key| printable(key) + "\n").collect()
+    }
+}
+
+impl Show for TrimResponse {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["FILE SYSTEM", "TRIMMED MIB", "ERROR"]);
+        for filesystem in &self.filesystems {
+            let trimmed = or_dash(filesystem.trimmed_bytes.map(|bytes| bytes >> 20));
+            table.row(vec![filesystem.mountpoint.clone(), trimmed, or_dash(filesystem.error.as_ref())]);
+        }
+        table.render()
+    }
+}
+
+impl Show for SerialLog {
+    fn table(&self) -> String {
+        let mut text = String::new();
+        for segment in &self.segments {
+            text += &format!("--- host {}, seq {} ---\n{}\n", segment.host_name, segment.seq, segment.text.trim_end());
+        }
+        plain_text(text.as_bytes())
     }
 }

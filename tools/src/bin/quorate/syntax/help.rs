@@ -26,7 +26,7 @@ pub(super) const TOPICS: [(&str, &str, &str); 14] = [
     ("vm", "Power", "start stop reboot reset pause resume suspend"),
     ("vm", "Placement", "migrate cancel-migration why"),
     ("vm", "Device", "hotplug hotunplug link nic memory"),
-    ("vm", "Access", "console vnc ssh connect capture"),
+    ("vm", "Access", "console serial-log vnc rdp ssh connect capture dump"),
 ];
 
 /// The options that `-h` shows of commands that have far too many.

@@ -92,7 +92,6 @@ fn tip(command: &str, typed: &str) -> Option<String> {
         ("vm delete", "--force" | "-f" | "--purge") => {
             "'--yes' skips the prompt; stop a running VM first with 'quorate vm stop VM --power-off --wait'"
         }
-        ("vm", "log" | "logs") => "use 'quorate vm console VM', or 'quorate events --entity vm/VM'",
         ("" | "vm" | "host", "stats" | "metrics" | "top" | "usage") => "use 'quorate top', or 'quorate report usage'",
         ("" | "vm", "cdrom" | "eject" | "insert" | "change-media") | ("vm set", "--iso") => {
             "use 'quorate vm set VM --cdrom disk:NAME', or '--cdrom none' to eject"
