@@ -547,6 +547,22 @@ test("a running VM has named pending changes, a balloon, memory snapshots, guest
   assert.deepEqual(JSON.parse(await dialog.locator("pre").innerText()), { path: "/bin/sh", arguments: ["-c", "echo 안녕"], wait_s: 30 });
   await submit("output");
 
+  await choose("guest of web1", "SSH keys");
+  await page.route("**/agent/*-ssh-keys", (route) => route.fulfill({ json: { keys: ["kept key", "old key"] } }));
+  await dialog.locator("[type=submit]").click();
+  await dialog.getByLabel("old key").uncheck();
+  const removal = page.waitForRequest("**/agent/remove-ssh-keys");
+  await submit();
+  assert.deepEqual(((await removal).postDataJSON() as { keys: string[] }).keys, ["old key"]);
+
+  await page.route("**/serial-log", (route) =>
+    route.fulfill({ json: { segments: [{ seq: 7, host_name: "n1", text: "<b>panic</b>" }], unavailable_hosts: 1 } }),
+  );
+  await choose("guest of web1", "Serial log");
+  await dialog.getByText("<b>panic</b>").waitFor();
+  await dialog.getByText("may be incomplete").waitFor();
+  await submit();
+
   await choose("web1", "Create snapshot…");
   await field("Save memory").check();
   await submit();

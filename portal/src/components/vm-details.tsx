@@ -63,6 +63,7 @@ export function Machine({ row, view, isHardwareOnly = false }: { row: VmRow; vie
         ]
       : null,
     spec ? [catalog.machineType, marked(spec.machine, "machine")] : null,
+    spec?.clipboard ? [catalog.vmForm.clipboard, marked(catalog.yes, "clipboard")] : null,
     spec?.boot_order ? [catalog.bootOrder, marked(spec.boot_order.join(", "), "boot_order")] : null,
     spec ? [catalog.cpuModel, marked(spec.cpu.model === "cluster" ? catalog.vmForm.asInCluster : spec.cpu.model, "cpu")] : null,
     spec?.cpu_policy ? [catalog.vmForm.cpuPolicy, marked(catalog.vmForm.cpuPolicies[spec.cpu_policy], "cpu_policy")] : null,
@@ -121,12 +122,12 @@ function LastExit({ reason, detail }: NonNullable<VmView["last_exit"]>) {
   );
 }
 
-export function Guest({ guest, menu }: { guest: VmView["guest"]; menu: ReactNode }) {
+export function Guest({ guest, isUp, menu }: { guest: VmView["guest"]; isUp: boolean; menu: ReactNode }) {
   const catalog = useCatalog();
   if (!guest)
     return (
       <Section title={catalog.guest} beside={menu}>
-        <p className="aside">{catalog.vmGuest.noAgent}</p>
+        <p className="aside">{isUp ? catalog.vmGuest.noAgent : catalog.vmGuest.notUp}</p>
       </Section>
     );
   return (

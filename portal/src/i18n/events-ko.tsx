@@ -3,7 +3,7 @@ import { networkRoleInKorean } from "./host-network-ko.ts";
 import { projectsInKorean } from "./projects-ko.ts";
 
 const GUEST_OPERATIONS: Readonly<Record<string, string>> = {
-  set_password: "비밀번호 설정",
+  set_password: "암호 설정",
   add_ssh_keys: "SSH 키 추가",
   remove_ssh_keys: "SSH 키 제거",
   trim: "파일 시스템 트림",

@@ -37,7 +37,7 @@ export const inventoryInEnglish = {
     "vm.migrate": "Migrate VMs",
     "vm.console": "Use consoles",
     "vm.connect": "Connect to guest TCP ports",
-    "vm.agent": "Run commands in guests",
+    "vm.agent": "Run commands in guests and dump their memory",
     "vm.snapshot": "Manage snapshots",
     "vm.edit": "Edit VMs",
     "vm.create": "Create and clone VMs",

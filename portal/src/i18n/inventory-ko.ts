@@ -37,7 +37,7 @@ export const inventoryInKorean: typeof inventoryInEnglish = {
     "vm.migrate": "가상 머신 마이그레이션",
     "vm.console": "콘솔 사용",
     "vm.connect": "게스트 TCP 포트 연결",
-    "vm.agent": "게스트에서 명령 실행",
+    "vm.agent": "게스트에서 명령 실행 및 메모리 덤프",
     "vm.snapshot": "스냅샷 관리",
     "vm.edit": "가상 머신 편집",
     "vm.create": "가상 머신 생성 및 복제",

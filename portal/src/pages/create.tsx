@@ -31,7 +31,7 @@ import { EMPTY, fieldsOf, missingField, type NewVmDraft, planOf, settingsOf } fr
 import { PLANNED_DISK } from "../vms/planned-disk.ts";
 import { Leftovers, Progress } from "../vms/progress.tsx";
 import { type Created, createVm, diskDryRun, PartialFailure, type Plan } from "../vms/provision.ts";
-import { type Inventory, selectSource, SourceFields } from "../vms/source-fields.tsx";
+import { DriverIsoField, type Inventory, selectSource, SourceFields } from "../vms/source-fields.tsx";
 import { FieldSyntaxError, parsed } from "../vms/syntax.ts";
 import { useMayManage } from "../projects/membership.ts";
 
@@ -118,6 +118,7 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
         {!isFromTemplate && (
           <Group title={texts.firmwareAndOs}>
             <FirmwareFields form={form} />
+            <DriverIsoField form={form} />
           </Group>
         )}
         <CloudInitFields form={form} nics={isFromTemplate && draft.keepsNics ? [] : ["net0"]} isFromTemplate={isFromTemplate} />

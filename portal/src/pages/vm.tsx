@@ -131,7 +131,7 @@ function Summary({ row, view }: { row: VmRow; view: VmDetails | null }) {
         {view?.stored_disks && <Jobs vm={row.id} />}
         <Machine row={row} view={view} />
         {view && <Metadata view={view} />}
-        {view && (view.guest !== null || isUp) && <Guest guest={view.guest} menu={isUp && <GuestMenu vm={view} row={row} />} />}
+        {view && <Guest guest={view.guest} isUp={isUp} menu={<GuestMenu vm={view} row={row} />} />}
       </div>
       <div>
         {" "}

@@ -31,6 +31,7 @@ export interface FirmwareDraft {
   os: string;
   tpm: boolean;
   secureBoot: boolean;
+  clipboard: boolean;
 }
 
 export function FirmwareFields({ form, hasDirectBoot = false }: { form: Form<FirmwareDraft>; hasDirectBoot?: boolean }) {
@@ -45,6 +46,7 @@ export function FirmwareFields({ form, hasDirectBoot = false }: { form: Form<Fir
       </div>
       <Check form={form} name="tpm" label={texts.tpm} />
       <Check form={form} name="secureBoot" label={texts.secureBoot} />
+      <Check form={form} name="clipboard" label={texts.clipboard} means={texts.clipboardHelp} />
     </>
   );
 }

@@ -1,8 +1,8 @@
-// The actions on a running guest: its balloon, and the requests to its agent, which have no dry run.
+// The actions on a guest: its balloon, its downloads, and the requests to its agent, which have no dry run.
 
-import { useEffect, useState } from "react";
+import { useState } from "react";
 import { lastCompletedAction } from "../actions/run-action.ts";
-import { post, postJson, read } from "../api.ts";
+import { post, postJson } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Facts } from "../components/page.tsx";
 import { useFormat } from "../format.ts";
@@ -11,8 +11,19 @@ import type { VmRow } from "../rows.ts";
 import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialogs.tsx";
 import type { VmDetails } from "./details.ts";
 import { DraftDialog } from "./draft-dialog.tsx";
-import { errorText, Select, Memory, Text, useDraft, useForm } from "./form.tsx";
-import { forForm } from "./rejection.ts";
+import { Select, Memory, Text, useDraft, useForm } from "./form.tsx";
+import {
+  agentPath,
+  LoadingOrError,
+  MemoryDump,
+  RdpFile,
+  rethrow,
+  SerialLog,
+  SetPassword,
+  SshKeys,
+  Trim,
+  useResponse,
+} from "./guest-access.tsx";
 import { gibOfMib, integer, memoryMib, parsed } from "./syntax.ts";
 
 interface Agent {
@@ -36,9 +47,6 @@ type Props = DialogBaseProps & { vm: VmDetails };
 const SHELLS = { sh: ["/bin/sh", "-c"], powershell: ["powershell.exe", "-Command"] } as const;
 const FREEZE_SECONDS = 60;
 
-const agentPath = (vm: VmDetails, operation = "") => `/v1/vms/${vm.id}/agent${operation && `/${operation}`}`;
-const rethrow = (error: unknown) => Promise.reject(forForm(error as Error));
-
 export function GuestMenu({ vm, row }: { vm: VmDetails; row: VmRow }) {
   const texts = useCatalog().vmGuest;
   const simple = (text: string, help: string, operation: string, body = {}): RowAction => ({
@@ -49,15 +57,23 @@ export function GuestMenu({ vm, row }: { vm: VmDetails; row: VmRow }) {
       </Dialog>
     ),
   });
-  const rowActions: RowAction[] = [
+  const whileUp: RowAction[] = [
     { text: texts.status, dialog: (props) => <AgentStatus {...props} vm={vm} /> },
     { text: texts.exec, dialog: (props) => <Exec {...props} vm={vm} /> },
+    { text: texts.setPassword, dialog: (props) => <SetPassword {...props} vm={vm} /> },
+    { text: texts.sshKeys, dialog: (props) => <SshKeys {...props} vm={vm} /> },
+    { text: texts.trim, dialog: (props) => <Trim {...props} vm={vm} /> },
     simple(texts.freeze, texts.freezeHelp(FREEZE_SECONDS), "freeze", { seconds: FREEZE_SECONDS }),
     simple(texts.thaw, texts.thawHelp, "thaw"),
     simple(texts.setTime, texts.setTimeHelp, "set-time"),
     simple(texts.reboot, texts.rebootHelp, "reboot"),
     { text: texts.balloon, dialog: (props) => <Balloon {...props} vm={vm} maxMib={row.memory_mib} /> },
+    { text: texts.rdp, dialog: (props) => <RdpFile {...props} vm={vm} /> },
   ];
+  const rowActions = row.status === "Up" ? whileUp : [];
+  if (row.status === "Up" || row.status === "Paused")
+    rowActions.push({ text: texts.dump, dialog: (props) => <MemoryDump {...props} vm={vm} /> });
+  rowActions.push({ text: texts.serialLog, dialog: (props) => <SerialLog {...props} vm={vm} /> });
   return <RowMenu name={texts.of(vm.name)} rowActions={rowActions} />;
 }
 
@@ -91,21 +107,13 @@ function AgentStatus({ vm, ...props }: Props) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.vmGuest;
-  const [agent, setAgent] = useState<Agent | Error | null>(null);
-  const path = agentPath(vm);
-  useEffect(() => {
-    const stop = new AbortController();
-    read<Agent>(path, stop.signal).then(setAgent, (error: unknown) => stop.signal.aborted || setAgent(error as Error));
-    return () => stop.abort();
-  }, [path]);
+  const agent = useResponse<Agent>(agentPath(vm));
   const usage = ({ used_bytes, total_bytes }: Agent["filesystems"][number]) =>
     used_bytes === null || total_bytes === null ? "" : catalog.usedOf(format.bytes(used_bytes), format.bytes(total_bytes));
   return (
     <Dialog {...props} does={texts.close} isReadOnly submit={() => Promise.resolve()}>
-      {agent === null ? (
-        <p>{catalog.actions.loadingText}</p>
-      ) : agent instanceof Error ? (
-        <p className="refused">{errorText(agent, catalog)}</p>
+      {agent === null || agent instanceof Error ? (
+        <LoadingOrError error={agent} />
       ) : (
         <Facts
           of={[

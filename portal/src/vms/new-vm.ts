@@ -21,6 +21,8 @@ export interface NewVmDraft extends SizeDraft, FirmwareDraft, MediumDraft, Cloud
   keepsTpm: boolean;
   keepsNics: boolean;
   url: string;
+  /** Only for Windows. */
+  drivers: MediumDraft;
   storage: string;
   /** Empty for the size of the image. */
   sizeGib: string;
@@ -44,6 +46,7 @@ export const EMPTY: NewVmDraft = {
   medium: "",
   path: "",
   url: "",
+  drivers: { medium: "", path: "" },
   storage: "",
   sizeGib: DEFAULT_DISK_GIB,
   bus: "virtio",
@@ -56,6 +59,7 @@ export const EMPTY: NewVmDraft = {
   os: "other",
   tpm: false,
   secureBoot: false,
+  clipboard: false,
   ...cloudInitDraft(null),
 };
 
@@ -69,6 +73,7 @@ export function settingsOf({ spec }: VmDetails): Partial<NewVmDraft> {
     os: spec.os ?? "other",
     tpm: spec.tpm === true,
     secureBoot: spec.secure_boot === true,
+    clipboard: spec.clipboard === true,
   };
 }
 
@@ -113,14 +118,18 @@ export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context
   const selected = pathOf(draft);
   const size = source !== "disk" && (source === "iso" || draft.sizeGib !== "") && { bytes: diskBytes("sizeGib", draft.sizeGib) };
   const original = source === "image" && { copy_of: selected.replace(/^disk:/, "") };
+  const drivers = draft.os === "windows" ? pathOf(draft.drivers) : "";
+  // The firmware tries the drives in order, so the installer comes first.
+  const cdroms = [...(source === "iso" ? [selected] : []), ...(drivers === "" ? [] : [drivers])];
   const specWith = (path: string) => ({
     ...common,
     machine,
     os: draft.os,
     tpm: draft.tpm,
     secure_boot: draft.secureBoot,
+    ...(draft.clipboard && { clipboard: true }),
     disks: [{ id: "root", path, bus, ...formatField(path) }],
-    ...(source === "iso" && { cdroms: [selected] }),
+    ...(cdroms.length > 0 && { cdroms }),
     nics,
   });
   return {
@@ -147,6 +156,7 @@ export const VM_FIELDS = {
   "secure boot": "secureBoot",
   "Secure Boot": "secureBoot",
   os: "os",
+  clipboard: "clipboard",
   ...CLOUD_INIT_FIELDS,
 };
 

@@ -6,7 +6,7 @@ import { diskApiPath, type DiskView, isStored } from "../disks.ts";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import type { TemplateView } from "../storage/templates.tsx";
-import { BusField, MediumField, StorageField } from "./fields.tsx";
+import { BusField, type MediumDraft, MediumField, StorageField } from "./fields.tsx";
 import { Check, type Form, Select, Slot, Text } from "./form.tsx";
 import { DEFAULT_DISK_GIB, type NewVmDraft, type Source } from "./new-vm.ts";
 import { gibOfBytes, gibOfMib } from "./syntax.ts";
@@ -68,6 +68,16 @@ export function SourceFields(props: Props) {
         </>
       )}
     </>
+  );
+}
+
+export function DriverIsoField({ form }: { form: Form<NewVmDraft> }) {
+  const texts = useCatalog().vmForm;
+  const { drivers, os } = form.draft;
+  if (os !== "windows") return null;
+  const change = (changes: Partial<MediumDraft>) => form.change({ drivers: { ...drivers, ...changes } });
+  return (
+    <MediumField form={{ ...form, draft: drivers, change, rejection: null }} label={texts.driverIso} kind="iso" none={texts.noDriverIso} />
   );
 }
 
