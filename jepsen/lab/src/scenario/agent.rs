@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+use super::agent_access;
 use super::guest::{BOOT_LIMIT, Guest, GuestSpec, field};
 use super::stage::Stage;
 use super::table::Table;
@@ -42,6 +43,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let failed = stage.try_quorate(via, &["guest", "exec", &guest.name, "--", "/bin/false"]).await?;
     ensure!(failed.code == 1, "expected exit code 1, got {}", failed.code);
     stage.quorate(via, &["guest", "set-time", &guest.name]).await?;
+    agent_access::accounts(stage, via, &guest).await?;
+    agent_access::memory_dump(stage, via, &guest).await?;
 
     stage.log_step("kill hostd; it reconnects to the agent without a new event");
     stage.sh(runner, "kill -9 $(cat /run/service/hostd/pid)").await?;
@@ -57,12 +60,16 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     guest.boots(stage, runner, since_ns).await?;
     wait_for_agent(stage, via, &guest, "up").await?;
 
+    agent_access::print_across_migration(stage, via, HostId(3), &guest).await?;
+
     stage.log_step("a stopped guest has no guest information");
     guest.stop(stage, via).await?;
     let rejected = stage.try_quorate(via, &["guest", "show", &guest.name]).await?;
     ensure!(rejected.code != 0, "querying a stopped guest succeeded");
     let shown = guest.show(stage, via).await?;
     ensure!(field(&shown, "guest").is_none_or(Value::is_null), "stale guest information: {shown}");
+    agent_access::restart_and_trim(stage, via, runner, &guest).await?;
+    agent_access::serial_log_and_history(stage, via, runner, &guest).await?;
     table.print();
     Ok(())
 }
@@ -85,7 +92,7 @@ pub async fn facts(stage: &Stage, guest: &Guest, address: &str) -> Result<()> {
     Ok(())
 }
 
-async fn wait_for_agent(stage: &Stage, via: HostId, guest: &Guest, health: &str) -> Result<()> {
+pub(super) async fn wait_for_agent(stage: &Stage, via: HostId, guest: &Guest, health: &str) -> Result<()> {
     let what = format!("the agent of {} is {health}", guest.name);
     stage
         .until(&what, BOOT_LIMIT, async || {

@@ -7,6 +7,7 @@
 //! [`stage`] is the shared harness.
 
 mod agent;
+mod agent_access;
 pub mod benchmark;
 mod clocks;
 mod demo;
@@ -101,7 +102,7 @@ pub enum Scenario {
     Inbound,
     /// A VNC session survives migrations.
     Screen,
-    /// The QEMU guest agent: guest information, command execution, freezing.
+    /// The QEMU guest agent: guest information, commands, accounts and trim; the serial log and a memory dump.
     Agent,
     /// A guest on a qcow2 image over a base, and one whose storage is full.
     Storage,
