@@ -560,6 +560,8 @@ events! {
     370 TpmResetOrdered level 13 { job: JobId }
     /// Whether VMs that the pool creates or resets keep the TPM keys of its template.
     371 PoolTpmPolicyChanged level 13 { name: String, keep_tpm: bool }
+    /// The running guest may grow to these totals, which are booked on its host. `VmObservedDevice` has the result.
+    372 VmDesiredSize level 13 { vm: VmId, epoch: Epoch, vcpus: u32, memory_mib: u64 }
     /// The PCI and USB devices of a host have changed.
     376 HostDevicesReported level 13 { host: HostId, devices: crate::state::HostDevices }
     /// The host should create this number of VFs on the physical function.
@@ -702,6 +704,7 @@ impl Event {
             Event::VmDesiredPause(e) => vec![vm(&e.vm)],
             Event::VmDesiredDevices(e) => vec![vm(&e.vm)],
             Event::VmObservedDevice(e) => vec![vm(&e.vm), host(&e.host)],
+            Event::VmDesiredSize(e) => vec![vm(&e.vm)],
             Event::VmDesiredMemory(e) => vec![vm(&e.vm)],
             Event::HostProcessorReported(e) => vec![host(&e.host)],
             Event::HostRenamed(e) => vec![host(&e.host)],

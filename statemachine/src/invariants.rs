@@ -58,6 +58,7 @@ fn check_storage(state: &State, found: &mut Vec<Violation>) {
 pub fn check(state: &State) -> Vec<Violation> {
     let mut found = Vec::new();
     check_capacity(state, &mut found);
+    check_hotplugged(state, &mut found);
     check_pinnings(state, &mut found);
     check_host_devices(state, &mut found);
     check_volumes(state, &mut found);
@@ -153,7 +154,9 @@ fn check_users(state: &State, found: &mut Vec<Violation>) {
 fn check_devices(state: &State, found: &mut Vec<Violation>) {
     for (id, plugs) in state.plugs.iter() {
         let granted = state.vms.get(id).and_then(|vm| vm.granted_spec.as_ref());
-        let listed = |device: &String| granted.is_some_and(|spec| spec.has_device(device));
+        let listed = |device: &String| {
+            granted.is_some_and(|spec| spec.has_device(device) || spec.resize_id().as_ref() == Some(device))
+        };
         if !plugs.coming.iter().chain(&plugs.leaving).all(listed) || !plugs.coming.is_disjoint(&plugs.leaving) {
             found.push(violation("S2", format!("vm {id} may have {plugs:?} open, and is granted {granted:?}")));
         }
@@ -229,6 +232,35 @@ fn check_capacity(state: &State, found: &mut Vec<Violation>) {
     }
 }
 
+/// R3: only running and saved guests have hot-plugged resources, within their maxima.
+fn check_hotplugged(state: &State, found: &mut Vec<Violation>) {
+    let vms = state.vms.values().map(|it| (&it.name, &it.spec));
+    let definitions = vms.chain(state.templates.values().map(|it| (&it.name, &it.spec)));
+    for (name, spec) in definitions.filter(|(_, spec)| spec.resize_id().is_some()) {
+        found.push(violation("R3", format!("the definition of {name} has {:?}", spec.hotplugged)));
+    }
+    let held = state.vms.iter().filter_map(|(id, vm)| state.held_spec(id, vm));
+    for spec in held.chain(state.snapshots.values().map(|it| &it.spec)).filter(|spec| !spec.has_valid_hotplugged()) {
+        found.push(violation("R3", format!("no hot plug can result in {spec:?}")));
+    }
+}
+
+/// R3: under one permit a guest keeps its size at the start, and grows only within the limits of its host.
+fn check_growth(after: &State, old: &Vm, new: &Vm) -> Option<Violation> {
+    let permit = new.permit.filter(|permit| old.permit.is_some_and(|it| it.epoch == permit.epoch))?;
+    let (from, to) = (old.granted_spec.as_ref()?, new.granted_spec.as_ref()?);
+    let (host, policy) = (after.hosts.get(&permit.host)?, &after.clusters.get(&new.cluster)?.scheduling);
+    let vcpus_fit = || u64::from(host.usage.vcpus) <= scheduler::vcpu_limit(host, policy);
+    let memory_fits = || {
+        host.usage.memory_mib <= scheduler::memory_limit_mib(host, policy)
+            && after.guaranteed_mib_on(permit.host) <= host.facts.capacity.memory_mib
+    };
+    let is_valid = (from.start_vcpus(), from.start_memory_mib()) == (to.start_vcpus(), to.start_memory_mib())
+        && (to.vcpus == from.vcpus || to.vcpus > from.vcpus && vcpus_fit())
+        && (to.memory_mib == from.memory_mib || to.memory_mib > from.memory_mib && memory_fits());
+    (!is_valid).then(|| violation("R3", format!("vm {} was resized from {from:?} to {to:?}", new.name)))
+}
+
 /// R3: no host CPU is booked twice, and a guest that needs a booking has one exactly where it runs or migrates to.
 fn check_pinnings(state: &State, found: &mut Vec<Violation>) {
     let mut booked = BTreeSet::new();
@@ -294,6 +326,7 @@ pub fn check_step(before: &State, after: &State) -> Vec<Violation> {
         let known = before.vms.get(id);
         let old = known.and_then(|vm| vm.permit);
         check_guest_reports(*id, known, vm, &mut found);
+        found.extend(known.and_then(|known| check_growth(after, known, vm)));
         let Some(new) = vm.permit.filter(|new| old.is_none_or(|old| old.epoch != new.epoch)) else { continue };
         let left = before.moving(*id).filter(|moving| Some(moving.epoch) == old.map(|old| old.epoch));
         let handed_over = left.is_some_and(|moving| moving.to == new.host && moving.to_boot == new.boot);

@@ -57,6 +57,7 @@ pub mod quota;
 pub mod reasons;
 pub mod references;
 pub mod rejection;
+pub mod resize;
 pub mod scheduler;
 pub mod simulation;
 pub mod stamp;

@@ -38,7 +38,7 @@ pub use migration_policy::MigrationPolicy;
 pub use nic::{Nic, NicModel};
 pub use nic_policy::NicPolicy;
 pub use numa::CpuPolicy;
-pub use resize::HotplugResources;
+pub use resize::{HotplugBlocker, HotplugResources};
 pub use smbios::Smbios;
 pub use spec::*;
 pub use tagged::TAGGED_FIELDS_LEVEL;

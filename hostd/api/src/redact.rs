@@ -222,6 +222,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::VmDesiredDevices(_)
         | Event::VmObservedDevice(_)
         | Event::VmDesiredMemory(_)
+        | Event::VmDesiredSize(_)
         | Event::AffinityGroupDefined(_)
         | Event::AffinityGroupRemoved(_)
         | Event::VmSchedulingChanged(_)

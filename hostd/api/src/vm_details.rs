@@ -64,6 +64,7 @@ fn comparable_spec(view: &VmView, running: &VmSpec) -> VmSpec {
         spec.cpu.model = running.cpu.model;
     }
     spec.migration = running.migration;
+    spec.hotplugged = running.hotplugged;
     spec
 }
 

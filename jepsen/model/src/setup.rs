@@ -126,7 +126,8 @@ impl Setup {
         self.run(user, "Storage.DiskCreate", json!({"disk": disk, "from": "Blank"}))?;
         let is_uefi = user == "alpha";
         let spec = with_defaults::<VmSpec>(json!({
-            "machine": if is_uefi { "q-uefi-2" } else { "q-bios-2" }, "tpm": is_uefi, "vcpus": 1, "memory_mib": 256,
+            "machine": if is_uefi { "q-uefi-3" } else { "q-bios-3" }, "tpm": is_uefi, "vcpus": 1, "memory_mib": 256,
+            "max_memory_mib": 512,
             "disks": [{"id": "d0", "path": format!("disk:{user}-disk")}], "nics": [{"id": "n0", "network": "lan"}],
             "smbios": {"serial": self.random.name("serial")},
         }));

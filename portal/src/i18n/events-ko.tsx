@@ -253,6 +253,11 @@ export const eventsInKorean: Record<string, Sentence> = {
       {vm} 가상 머신의 {text("device")} 장치 상태 변경
     </>
   ),
+  VmDesiredSize: ({ vm, text, mib }) => (
+    <>
+      {vm} 가상 머신의 크기 변경 요청: vCPU {text("vcpus")}개, {mib("memory_mib")}
+    </>
+  ),
   VmDesiredMemory: ({ vm, mib }) => (
     <>
       {vm} 가상 머신의 목표 메모리 변경: {mib("mib")}

@@ -14,7 +14,7 @@ use crate::state::{
 pub struct VmChange {
     pub name: Option<String>,
     pub run_strategy: Option<RunStrategy>,
-    /// Takes effect at the next start, except that disks and NICs are hot-plugged and hot-unplugged immediately.
+    /// Takes effect at the next start, except for the hot plug of devices, vCPUs and memory.
     pub spec: VmSpecChange,
 }
 
@@ -29,7 +29,15 @@ impl VmChange {
             first_boot: None,
             on_watchdog: None,
             on_panic: None,
-            fields: VmFields { boot_order: None, unattend: None, clipboard: None, ..self.spec.fields.clone() },
+            fields: VmFields {
+                boot_order: None,
+                unattend: None,
+                max_vcpus: None,
+                max_memory_mib: None,
+                hotplugged: None,
+                clipboard: None,
+                ..self.spec.fields.clone()
+            },
             ..self.spec.clone()
         };
         remainder == VmSpecChange::default()
@@ -179,6 +187,28 @@ impl VmSpecChange {
         disks.chain(nics).fold(machine.max(self.fields.feature_level()), u32::max)
     }
 
+    /// Leaves the vCPUs and the memory of a running guest as they are until its next start. Needs level 13.
+    pub fn defer_resize(&mut self) {
+        self.fields.hotplugged = Some(Default::default());
+    }
+
+    pub(crate) fn defers_resize(&self) -> bool {
+        self.fields.hotplugged.is_some()
+    }
+
+    /// Adapts the settings that must match the size, unless this change specifies them.
+    fn follow_size(&self, spec: &mut VmSpec) {
+        if spec.machine.is_version_3() && self.cpu.is_none() {
+            spec.fit_sockets_to_vcpus();
+        }
+        if spec.max_vcpus != 0 && self.fields.max_vcpus.is_none() {
+            spec.max_vcpus = spec.max_vcpus.max(spec.vcpus);
+        }
+        if spec.max_memory_mib != 0 && self.fields.max_memory_mib.is_none() {
+            spec.max_memory_mib = spec.max_memory_mib.max(spec.memory_mib);
+        }
+    }
+
     pub fn names_media(&self) -> bool {
         matches!(&self.machine, Some(MachineChange::Later(later)) if later.cdroms.is_some())
     }
@@ -205,10 +235,11 @@ impl VmSpecChange {
         set(&mut spec.on_watchdog, changed.on_watchdog);
         set(&mut spec.on_panic, changed.on_panic);
         set(&mut spec.migration, changed.migration);
-        changed.fields.apply_to(&mut spec);
+        VmFields { hotplugged: None, ..changed.fields }.apply_to(&mut spec);
         if let Some(machine) = changed.machine {
             machine.over(&mut spec);
         }
+        self.follow_size(&mut spec);
         // The order is pruned last, so that a device that is replaced under its ID keeps its position.
         let boot_order = std::mem::take(&mut spec.boot_order);
         let mut spec = changed.unplug.iter().fold(spec, |spec, id| spec.without(id)).with(&changed.plug);

@@ -114,7 +114,7 @@ pub(super) fn report(
     let reported = plugs.and_then(|plugs| plugs.reported.get(device));
     let leaves = plugs.is_some_and(|plugs| plugs.leaving.contains(device));
     let granted = known.granted_spec.as_ref();
-    let has = granted.is_some_and(|spec| spec.has_device(device));
+    let has = granted.is_some_and(|spec| spec.has_device(device) || spec.resize_id().as_deref() == Some(device));
     // A drive's medium is inserted and ejected; the drive itself stays attached.
     let has_drive = granted.is_some_and(|spec| spec.drives().any(|(id, _)| id == device));
     let fits = match status {

@@ -34,6 +34,7 @@ mod reboot;
 mod recover;
 mod references;
 mod release;
+mod resize;
 mod run_once;
 mod session;
 mod site;

@@ -137,6 +137,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
             events.push(VmDesiredChanged { vm, desired }.into());
         }
     }
+    events.extend(super::resize::hotplug_event(context, vm, &change.spec, &events));
     Ok(Decided::many(events))
 }
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::host;
 use super::vm::running_spec;
+use super::{host, usage};
 use crate::event;
 use crate::ids::VmId;
 use crate::state::{DeviceReport, PendingHotplugs, State, VmSpec};
@@ -18,6 +18,25 @@ pub(super) fn desired(state: &mut State, e: &event::VmDesiredDevices) {
         plugs.leaving.insert(device.clone());
     }
     state.plugs.insert(e.vm, plugs);
+}
+
+/// Books a resize, which replaces any earlier one that the host has not confirmed.
+pub(super) fn desired_size(state: &mut State, e: &event::VmDesiredSize) {
+    let permit = state.vms.get(&e.vm).and_then(|vm| vm.permit).filter(|permit| permit.epoch == e.epoch);
+    let (Some(permit), Some(before)) = (permit, running_spec(state, e.vm)) else { return };
+    let grown = before.grown_to(e.vcpus, e.memory_mib);
+    usage::release(state, permit.host, &before);
+    usage::allocate(state, permit.host, &grown);
+    // With its old target, the balloon would take the added memory.
+    state.memory_targets.update(&e.vm, |mib| *mib = mib.saturating_add(grown.memory_mib - before.memory_mib));
+    let mut plugs = state.plugs.get(&e.vm).cloned().unwrap_or_default();
+    if let Some(earlier) = before.resize_id() {
+        plugs.coming.remove(&earlier);
+        plugs.reported.remove(&earlier);
+    }
+    plugs.coming.extend(grown.resize_id());
+    state.plugs.insert(e.vm, plugs);
+    change_running_spec(state, e.vm, |_| grown);
 }
 
 pub(super) fn observed(state: &mut State, e: &event::VmObservedDevice) {

@@ -19,7 +19,7 @@ mod site;
 mod storage;
 mod suspension;
 mod totp;
-mod usage;
+pub(crate) mod usage;
 mod users;
 mod vm;
 
@@ -158,6 +158,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmDesiredReset(e) => state.vms.update(&e.vm, |vm| vm.reset_at = Some(at.seq)),
         Event::VmDesiredPause(e) => state.pauses.insert(e.vm, Pause { wanted: e.paused, at: at.seq }),
         Event::VmDesiredMemory(e) => state.memory_targets.insert(e.vm, e.mib),
+        Event::VmDesiredSize(e) => devices::desired_size(state, e),
         Event::VmDesiredDevices(e) => devices::desired(state, e),
         Event::VmPlaced(e) => state.vms.update(&e.vm, |vm| vm.placement = Some(e.explanation.clone())),
         Event::VmPermitGranted(e) => vm::permit_granted(state, e, at),

@@ -3,7 +3,7 @@
 use crate::ids::{HostId, VmId};
 use crate::state::{ExplicitGuarantees, HostUsage, Migration, State, Vm, VmSpec};
 
-pub(super) fn allocate(state: &mut State, host: HostId, spec: &VmSpec) {
+pub(crate) fn allocate(state: &mut State, host: HostId, spec: &VmSpec) {
     let memory_mib = state.booked_mib(spec);
     state.hosts.update(&host, |host| {
         host.usage.vcpus += spec.vcpus;
@@ -13,7 +13,7 @@ pub(super) fn allocate(state: &mut State, host: HostId, spec: &VmSpec) {
     account_guarantee(state, host, spec, u64::saturating_add);
 }
 
-pub(super) fn release(state: &mut State, host: HostId, spec: &VmSpec) {
+pub(crate) fn release(state: &mut State, host: HostId, spec: &VmSpec) {
     let memory_mib = state.booked_mib(spec);
     state.hosts.update(&host, |host| {
         host.usage.vcpus = host.usage.vcpus.saturating_sub(spec.vcpus);

@@ -35,6 +35,7 @@ mod placement;
 mod project;
 mod references;
 mod request;
+mod resize;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,7 @@ pub use self::placement::*;
 pub use self::project::*;
 pub use self::references::*;
 pub use self::request::*;
+pub use self::resize::*;
 pub use self::storage::*;
 pub use self::vm::*;
 
@@ -86,6 +88,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         project::TABLE,
         references::TABLE,
         request::TABLE,
+        resize::TABLE,
         storage::TABLE,
         vm::TABLE,
     ]

@@ -13,7 +13,7 @@ use super::{Candidate, FreeDevices, PlacementQuery};
 use crate::ids::HostId;
 use crate::mutant::{self, Mutant};
 use crate::reasons;
-use crate::state::{AdministrativeState, Host, Liveness, Migration, PolicyName, SchedulingPolicy};
+use crate::state::{AdministrativeState, Host, Liveness, Migration, PolicyName, SchedulingPolicy, VmSpec};
 use crate::storage::disks_of;
 
 /// Append-only: it is stored in explanations.
@@ -108,6 +108,20 @@ pub(super) fn first_failure(query: &PlacementQuery<'_>, candidate: &Candidate<'_
         return None;
     }
     FILTERS.iter().find_map(|(name, filter)| filter(query, candidate).map(|reason| (*name, reason)))
+}
+
+/// Applies the capacity filters of the resources of which the guest needs more than `running` has.
+pub(super) fn first_growth_failure(
+    query: &PlacementQuery<'_>,
+    candidate: &Candidate<'_>,
+    running: &VmSpec,
+) -> FilterFailure {
+    let applies = |name: FilterName| match name {
+        FilterName::Cpu | FilterName::CpuOverload => query.spec().vcpus > running.vcpus,
+        FilterName::Memory => query.spec().memory_mib > running.memory_mib,
+        _ => false,
+    };
+    FILTERS.iter().filter(|(name, _)| applies(*name)).find_map(|(_, filter)| filter(query, candidate))
 }
 
 fn pin_to_host(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {

@@ -10,6 +10,7 @@ mod balance;
 mod explanation;
 mod failover;
 mod filters;
+mod growth;
 mod host_devices;
 mod pinning;
 mod reservation;
@@ -24,7 +25,8 @@ pub use weights::WeightName;
 
 pub(crate) use balance::{is_better, is_misplaced};
 pub(crate) use failover::has_eligible_host;
-pub(crate) use filters::within_limits;
+pub(crate) use filters::{memory_limit_mib, vcpu_limit, within_limits};
+pub(crate) use growth::growth_failure;
 pub(crate) use host_devices::{FreeDevices, device_problems, device_requests};
 pub(crate) use pinning::FreeTopology;
 

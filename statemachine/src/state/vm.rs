@@ -46,6 +46,7 @@ impl Vm {
         }
         // A migration reads its limits from the definition.
         wanted.migration = granted.migration;
+        wanted.hotplugged = granted.hotplugged;
         wanted != **granted
     }
 

@@ -492,6 +492,7 @@ fn samples() -> Vec<Event> {
         VmObservedDevice { vm, epoch: Epoch(40), host, counter: 6, device: text(), word: DeviceReport::Kept(text()) }
             .into(),
         VmDesiredMemory { vm, mib: 512 }.into(),
+        VmDesiredSize { vm, epoch: Epoch(40), vcpus: 2, memory_mib: 1024 }.into(),
         SuspensionStarted { vm, epoch: Epoch(42), host }.into(),
         SuspensionCompleted { vm, suspension: MigrationId(43), host, counter: 14, bytes: 200_000_000 }.into(),
         SuspensionAborted { vm, suspension: MigrationId(43), host, reason: AbortReason::Failed, detail: text() }.into(),

@@ -42,6 +42,7 @@ mod project_rules;
 mod quota_rules;
 mod random_commands;
 mod reference_rules;
+mod resize_rules;
 mod rights;
 mod rules;
 mod run_once_rules;

@@ -103,7 +103,7 @@ fn definition(draw: &Draw<'_>) -> Option<Value> {
     } else if draw.one_in(3) {
         json!({"machine": "q-uefi-2", "tpm": true, "memory_mib": 256})
     } else {
-        json!({"machine": "q-bios-2", "memory_mib": 256, "highly_available": draw.one_in(3)})
+        json!({"machine": "q-bios-3", "memory_mib": 256, "max_memory_mib": 512, "highly_available": draw.one_in(3)})
     };
     let spec = json!({
         "vcpus": 1,
@@ -164,7 +164,8 @@ fn change(draw: &Draw<'_>, vm: VmId) -> Option<Value> {
         7 => {
             json!({"machine": {"Later": {"cdroms": [draw.disk_where(|_, it| it.content == DiskContent::Iso)?.path()]}}})
         }
-        _ => json!({"vcpus": 1 + draw.below(2)}),
+        _ if draw.world.is_real => json!({"vcpus": 1 + draw.below(2)}),
+        _ => json!({"vcpus": 1 + draw.below(3), "memory_mib": draw.maybe(256 + 128 * draw.below(4))}),
     };
     Some(json!({"name": draw.one_in(8).then_some(draw.name("vm")), "spec": with_defaults::<VmSpecChange>(spec)}))
 }

@@ -201,6 +201,9 @@ fn restricted_fields(state: &State, cluster: ClusterId, spec: &VmSpec) -> VmSpec
     let mut restricted = VmSpec {
         vcpus: unset.vcpus,
         memory_mib: unset.memory_mib,
+        max_vcpus: unset.max_vcpus,
+        max_memory_mib: unset.max_memory_mib,
+        hotplugged: unset.hotplugged,
         cmdline: unset.cmdline,
         first_boot: unset.first_boot,
         names_cards: unset.names_cards,
@@ -211,6 +214,9 @@ fn restricted_fields(state: &State, cluster: ClusterId, spec: &VmSpec) -> VmSpec
         clipboard: unset.clipboard,
         ..spec.clone()
     };
+    if spec.machine.is_version_3() {
+        restricted.fit_sockets_to_vcpus();
+    }
     // A snapshot with memory stores the CPU model that the definition resolved to.
     restricted.cpu.model = state.settled_model(cluster, spec.cpu.model);
     restricted

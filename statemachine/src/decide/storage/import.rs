@@ -111,7 +111,11 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
         // The domain may be a replica or a restored copy.
         DomainRecord::Vm { id: vm, .. } => generation::renew(draft, vm),
         DomainRecord::Snapshot(vm, snapshot, found) => {
-            let spec = checked(draft, &draft.vm(vm)?.name, &found.spec)?;
+            let mut spec = checked(draft, &draft.vm(vm)?.name, &found.spec)?;
+            // Saved memory loads only into a guest with the same size at the start.
+            if found.spec.has_valid_hotplugged() {
+                Arc::make_mut(&mut spec).hotplugged = found.spec.hotplugged;
+            }
             validate::text("note", &found.note, validate::NOTE_MAX)?;
             import_snapshots::import(draft, domain, vm, snapshot, Snapshot { spec, ..found })?;
         }

@@ -212,7 +212,7 @@ impl CompletedAttempt<'_> {
 
     fn restored(&self, draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId, with_memory: bool) -> RuleResult {
         let Snapshot { name, kind, spec, memory, .. } = draft.snapshot(vm, snapshot)?;
-        let spec = Arc::new(super::attach::without_lost_media(&draft.state, &spec));
+        let spec = Arc::new(super::attach::without_lost_media(&draft.state, &spec).into_definition());
         let before = draft.vm(vm)?.spec;
         super::attach::disown_replaced(&draft.state, vm, &before, &spec)
             .into_iter()

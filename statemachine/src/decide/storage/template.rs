@@ -191,7 +191,7 @@ impl ClonePlan {
 
 /// `spec` without the settings that two VMs must not share.
 pub(super) fn without_identity(spec: &VmSpec) -> VmSpec {
-    let mut spec = spec.clone();
+    let mut spec = spec.clone().into_definition();
     spec.disks.retain(|disk| !disk.shareable);
     spec.prune_boot_order();
     // Disk serials stay, because the copied system may mount its disks by them.

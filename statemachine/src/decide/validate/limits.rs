@@ -29,6 +29,25 @@ pub(super) fn vcpus(spec: &VmSpec) -> Result<(), Rejection> {
     Ok(())
 }
 
+/// Checks the maxima for hot plug, and the clipboard.
+pub(super) fn version_3_settings(spec: &VmSpec) -> Result<(), Rejection> {
+    let VmSpec { machine, vcpus, memory_mib, max_vcpus, max_memory_mib, clipboard, .. } = *spec;
+    let settings =
+        [("maximum vCPUs", max_vcpus != 0), ("maximum memory", max_memory_mib != 0), ("clipboard", clipboard)];
+    if let Some((field, _)) = settings.into_iter().find(|(_, is_set)| *is_set && !machine.is_version_3()) {
+        let newer = if machine.is_bios() { MachineType::QBios3 } else { MachineType::QUefi3 };
+        return Err(invalid(field, reasons::needs_machine_version_3(&newer.as_str())));
+    }
+    if max_vcpus != 0 && !(vcpus..=machine.max_vcpus()).contains(&max_vcpus) {
+        return Err(invalid("maximum vCPUs", reasons::value_out_of_range(&max_vcpus, &vcpus, &machine.max_vcpus())));
+    }
+    if max_memory_mib != 0 && !(memory_mib..=VmSpec::MAX_MEMORY_MIB).contains(&max_memory_mib) {
+        let why = reasons::mib_out_of_range(&max_memory_mib, &memory_mib, &VmSpec::MAX_MEMORY_MIB);
+        return Err(invalid("maximum memory", why));
+    }
+    Ok(())
+}
+
 pub(super) fn cpu(spec: &VmSpec) -> Result<(), Rejection> {
     let Cpu { topology, weight, cap_percent, .. } = spec.cpu;
     if let Some(topology) = topology

@@ -22,7 +22,7 @@ pub(in crate::decide) fn vm_spec(
     spec: &VmSpec,
     known: Option<&VmSpec>,
 ) -> Result<VmSpec, Rejection> {
-    let mut spec = spec.clone();
+    let mut spec = spec.clone().into_definition();
     if known.is_none() && spec.machine.has_firmware() && spec.disks.is_empty() && spec.cdroms.is_empty() {
         return Err(invalid("disks", reasons::NO_BOOT_DEVICE));
     }
@@ -120,6 +120,7 @@ fn variables(spec: &mut VmSpec, retained: Option<&str>) -> Result<(), Rejection>
 fn check(spec: &VmSpec) -> Result<(), Rejection> {
     limits::vcpus(spec)?;
     memory(spec)?;
+    limits::version_3_settings(spec)?;
     system(spec)?;
     kernel(spec)?;
     cdroms(spec)?;

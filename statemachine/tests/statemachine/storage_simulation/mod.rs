@@ -11,6 +11,7 @@ mod moves;
 mod oracle;
 mod overwrite;
 mod recovery;
+mod resize;
 mod rules;
 mod site;
 

@@ -4,7 +4,7 @@ use pnet_base::MacAddr;
 use statemachine::command::{Command, ReportId, VmChange, VmSpecChange};
 use statemachine::ids::{ClusterId, Epoch, VmId};
 use statemachine::state::{
-    CpuModel, DeviceReport, Devices, Disk, HostMachine, HostProcessor, MigrationPolicy, Nic, State,
+    CpuModel, DeviceReport, Devices, Disk, HostMachine, HostProcessor, MachineType, MigrationPolicy, Nic, State, VmSpec,
 };
 
 use super::ModelAction;
@@ -17,7 +17,13 @@ pub enum SentBy {
 pub fn step(state: &State, step: &ModelAction, vm: VmId, epoch: Epoch, report: ReportId) -> SentBy {
     let ModelAction { action, a, b, .. } = *step;
     let change = |spec| SentBy::User(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
+    let resizable = state.vms.get(&vm).and_then(|vm| vm.granted_spec.as_ref()).filter(|it| it.machine.is_version_3());
     match action {
+        54 if resizable.is_some() => change(VmSpecChange {
+            vcpus: resizable.map(|spec| spec.vcpus + u32::from(a % 3)),
+            memory_mib: resizable.map(|spec| spec.memory_mib + (64 << (b % 6))),
+            ..VmSpecChange::default()
+        }),
         53 | 54 => change(VmSpecChange { plug: plug(a, b), ..VmSpecChange::default() }),
         55 => {
             let spec = state.vms.get(&vm).map(|vm| vm.spec.clone());
@@ -61,6 +67,11 @@ pub fn step(state: &State, step: &ModelAction, vm: VmId, epoch: Epoch, report: R
             SentBy::Host(Command::ReportProcessor { report, processor })
         }
     }
+}
+
+/// The maximum exceeds the memory of a host.
+pub fn resizable(spec: VmSpec) -> VmSpec {
+    VmSpec { machine: MachineType::QBios3, kernel: String::new(), cmdline: String::new(), max_memory_mib: 4096, ..spec }
 }
 
 /// Few disks, so that two VMs request the same one.

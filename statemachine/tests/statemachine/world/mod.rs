@@ -271,7 +271,7 @@ impl World {
             21..=23 => {
                 let strategy = [RunStrategy::Always, RunStrategy::Manual, RunStrategy::Halted][usize::from(b % 3)];
                 let name = format!("vm{}", a % 20);
-                let spec = spec(b);
+                let spec = if b % 4 == 1 { devices::resizable(spec(b)) } else { spec(b) };
                 (root, leader, Command::VmDefine { name, cluster: None, spec, run_strategy: strategy })
             }
             24 => {

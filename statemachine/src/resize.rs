@@ -1,0 +1,125 @@
+//! Whether a running guest can get the vCPUs and the memory of its definition (ADR 69). The rule that books a hot plug
+//! and the views that explain a pending change both use [`grow`].
+
+use std::collections::BTreeMap;
+
+use crate::ids::VmId;
+use crate::state::{Desired, HotplugBlocker, State, Topology, Vm, VmSpec};
+use crate::storage::{JobStep, Source};
+use crate::{reasons, scheduler};
+
+/// From this size on, RAM ends at or above 64 GiB. Linux then uses larger memory blocks, and ignores unaligned DIMMs.
+const LARGE_GUEST_MIB: u64 = 62 << 10;
+const LARGE_GUEST_GRANULE_MIB: u64 = 2 << 10;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Vcpus,
+    Memory,
+}
+
+/// Why a running or suspended guest differs from its definition, by the field of the spec: `vcpus`, `memory_mib`.
+pub fn pending_reasons(state: &State, id: VmId, vm: &Vm) -> BTreeMap<String, String> {
+    let reason = |(field, resource): (&str, Resource)| {
+        let why = grow(state, id, vm, state.held_spec(&id, vm)?, resource)?.err();
+        Some((field.to_owned(), why.unwrap_or_else(|| reasons::RESIZE_POSSIBLE.to_owned())))
+    };
+    [("vcpus", Resource::Vcpus), ("memory_mib", Resource::Memory)].into_iter().filter_map(reason).collect()
+}
+
+/// Returns `running` with as much of `resource` as the definition has, or the obstacle. `None` if the amounts are equal.
+pub(crate) fn grow(
+    state: &State,
+    id: VmId,
+    vm: &Vm,
+    running: &VmSpec,
+    resource: Resource,
+) -> Option<Result<VmSpec, String>> {
+    let grown = match resource {
+        Resource::Vcpus if vm.spec.vcpus != running.vcpus => add_vcpus(running, &vm.spec),
+        Resource::Memory if vm.spec.memory_mib != running.memory_mib => add_memory(state, running, vm.spec.memory_mib),
+        Resource::Vcpus | Resource::Memory => return None,
+    };
+    Some(grown.and_then(|grown| {
+        check_guest_state(state, id, vm)?;
+        match scheduler::growth_failure(state, id, &grown) {
+            Some(why) => Err(reasons::resize_host_full(&why)),
+            None => Ok(grown),
+        }
+    }))
+}
+
+fn add_vcpus(running: &VmSpec, wanted: &VmSpec) -> Result<VmSpec, String> {
+    if wanted.vcpus < running.vcpus {
+        return Err(reasons::RESIZE_DECREASE.to_owned());
+    }
+    check_blocker(running.vcpu_hotplug_blocker())?;
+    // oVirt's clients add sockets also to a guest with the default topology, which gets cores until its next start.
+    let socket = running.cpu.topology.unwrap_or(Topology { sockets: 1, cores: running.start_vcpus(), threads: 1 });
+    let is_default = running.cpu.topology.is_none() && wanted.cpu.topology.is_none();
+    if !is_default && socket.with_vcpus(wanted.vcpus) != Some(wanted.topology()) {
+        return Err(reasons::RESIZE_TOPOLOGY.to_owned());
+    }
+    match running.effective_max_vcpus() {
+        max if wanted.vcpus > max => Err(reasons::resize_above_max_vcpus(&max)),
+        _ => Ok(running.grown_to(wanted.vcpus, running.memory_mib)),
+    }
+}
+
+fn add_memory(state: &State, running: &VmSpec, wanted_mib: u64) -> Result<VmSpec, String> {
+    let added = wanted_mib.checked_sub(running.memory_mib).ok_or(reasons::RESIZE_DECREASE)?;
+    let passthrough = state.has_pci_passthrough(running).then_some(HotplugBlocker::PciDevices);
+    check_blocker(running.memory_hotplug_blocker().or(passthrough))?;
+    let max = running.effective_max_memory_mib();
+    if wanted_mib > max {
+        return Err(reasons::resize_above_max_memory(&max));
+    }
+    if running.hotplugged.dimms >= VmSpec::DIMM_SLOTS {
+        return Err(reasons::resize_no_dimm_slot(&VmSpec::DIMM_SLOTS));
+    }
+    let is_large = running.start_memory_mib() >= LARGE_GUEST_MIB;
+    let granule = if is_large { LARGE_GUEST_GRANULE_MIB } else { VmSpec::DIMM_GRANULE_MIB };
+    if !added.is_multiple_of(granule) {
+        return Err(reasons::resize_not_dimm_multiple(&added, &granule));
+    }
+    Ok(running.grown_to(running.vcpus, wanted_mib))
+}
+
+fn check_blocker(blocker: Option<HotplugBlocker>) -> Result<(), &'static str> {
+    match blocker {
+        None => Ok(()),
+        Some(HotplugBlocker::MachineType) => Err(reasons::RESIZE_MACHINE_TYPE),
+        Some(HotplugBlocker::NumaNodes) => Err(reasons::RESIZE_NUMA_NODES),
+        Some(HotplugBlocker::SecureBoot) => Err(reasons::RESIZE_SECURE_BOOT),
+        Some(HotplugBlocker::DedicatedCpus) => Err(reasons::RESIZE_DEDICATED_CPUS),
+        Some(HotplugBlocker::HugePages) => Err(reasons::RESIZE_HUGE_PAGES),
+        Some(HotplugBlocker::PciDevices) => Err(reasons::RESIZE_PCI_DEVICES),
+    }
+}
+
+/// A migration has booked the current size on its target, and a snapshot has a volume of that size.
+fn check_guest_state(state: &State, id: VmId, vm: &Vm) -> Result<(), &'static str> {
+    let saves_memory = |step: &JobStep| match step {
+        JobStep::Make { volumes, .. } => volumes.iter().any(|volume| volume.source == Source::Memory),
+        _ => false,
+    };
+    if state.suspensions.contains(&id) {
+        Err(reasons::RESIZE_SUSPENDED)
+    } else if vm.desired != Desired::Running {
+        Err(reasons::RESIZE_POWERING_DOWN)
+    } else if state.moving(id).is_some() {
+        Err(reasons::RESIZE_DURING_MIGRATION)
+    } else if state.jobs.values().any(|job| job.vm == Some(id) && job.steps.iter().any(saves_memory)) {
+        Err(reasons::RESIZE_DURING_SNAPSHOT)
+    } else {
+        Ok(())
+    }
+}
+
+impl State {
+    /// Whether the log has booked vCPUs or memory that the host has not reported as added.
+    pub fn is_resizing(&self, vm: VmId) -> bool {
+        let id = self.vms.get(&vm).and_then(|known| known.granted_spec.as_ref()?.resize_id());
+        id.zip(self.plugs.get(&vm)).is_some_and(|(id, plugs)| plugs.coming.contains(&id))
+    }
+}
