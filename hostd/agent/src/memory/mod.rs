@@ -164,13 +164,13 @@ impl MemoryManager {
         Ok(guests.iter().all(|guest| guest.target_mib == guest.ceiling_mib))
     }
 
-    /// `None` for a guest that is paused, migrates, has huge pages, or whose VMM does not respond.
+    /// `None` for a guest that is paused, migrates, grows, has huge pages, or whose VMM does not respond.
     async fn poll(&self, state: &State, guest: &GuestView) -> Option<PolledGuest> {
         let (vm, known) = (guest.vm, state.vms.get(&guest.vm)?);
         let spec = known.granted_spec.as_deref().filter(|spec| spec.pages == MemoryPages::Any)?;
         let has_permit = known.permit.is_some_and(|permit| permit.epoch == guest.epoch);
         let is_up = matches!(guest.phase, Phase::Alive { status: GuestStatus::Up, .. });
-        if !has_permit || !is_up || state.moving(vm).is_some() {
+        if !has_permit || !is_up || state.moving(vm).is_some() || state.is_resizing(vm) {
             return None;
         }
         let socket = self.agent.control_socket(vm)?;

@@ -9,6 +9,7 @@
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use statemachine::ids::VmId;
 use thiserror::Error;
@@ -176,6 +177,29 @@ impl Group {
         Ok(Some(dir.join("cgroup.procs")))
     }
 
+    /// Applies the thread and memory limits to a running guest. Blocking.
+    pub(super) fn resize(&self, limits: ResourceLimits) -> io::Result<()> {
+        let (tasks, memory) = (limits.tasks_max().to_string(), limits.memory_max_bytes().to_string());
+        if self.manager == Manager::Systemd {
+            // systemd would revert a direct write at its next reload. Its D-Bus calls have a timeout.
+            let properties = [format!("TasksMax={tasks}"), format!("MemoryMax={memory}")];
+            let output =
+                Command::new("systemctl").args(["set-property", "--runtime", &self.unit]).args(properties).output()?;
+            return match output.status.success() {
+                true => Ok(()),
+                false => {
+                    Err(io::Error::other(format!("systemctl: {}", String::from_utf8_lossy(&output.stderr).trim())))
+                }
+            };
+        }
+        let Some(dir) = &self.dir else { return Ok(()) };
+        [("pids.max", tasks), ("memory.max", memory)].iter().try_for_each(|(file, value)| match set(dir, file, value) {
+            // Without the controller there is no limit to raise.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        })
+    }
+
     /// Enables the controllers from the cgroup root down to the parent of all guests.
     fn enable_controllers(&self, dir: &Path) -> io::Result<()> {
         let above: Vec<&Path> = dir.ancestors().skip(1).take(2).collect();
@@ -275,12 +299,15 @@ mod tests {
         fs::write(dir.join("cpu.max"), "").unwrap();
         group.share_cpu(CpuShares::new(9999, Some(150)).unwrap()).unwrap();
         assert_eq!((read("cpu.weight"), read("cpu.max")), ("9999".into(), "150000 100000".into()));
+        group.resize(ResourceLimits { vcpus: 5, memory_mib: 8192, ..bounds(100, None) }).unwrap();
+        assert_eq!((read("pids.max"), read("memory.max")), ("1061".into(), ((8192u64 + 256 + 512) << 20).to_string()));
     }
 
     #[test]
     fn a_kernel_without_the_controllers_still_has_a_group() {
         let (root, group) = group(&[]);
         assert!(group.prepare(bounds(100, None)).unwrap().is_some());
+        group.resize(bounds(100, None)).unwrap();
         let error = group.share_cpu(CpuShares::new(100, None).unwrap()).unwrap_err();
         assert!(error.to_string().contains("cpu.weight"), "{error}");
         assert!(!root.path().join("quorate").join("vm").join("cpu.weight").exists());

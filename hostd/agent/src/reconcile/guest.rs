@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use statemachine::ids::{Epoch, MigrationId, VmId};
-use statemachine::state::{DiskFault, GuestFacts, GuestStatus, MigrationProgress, ReleaseClass};
+use statemachine::state::{DiskFault, GuestFacts, GuestStatus, MigrationProgress, ReleaseClass, VmSpec};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use vmm_control::protocol::ARM_LEASE_VERSION;
@@ -132,7 +132,10 @@ impl ObservedStatus {
         let ended = status.saving.as_ref().filter(|saving| saving.state != SaveState::Saving);
         let stands_for = ended.and_then(|saving| saving.migration).map(MigrationId);
         let progress = status.saving.as_ref().map(progress);
-        let devices = status.devices.iter().map(|device| (device.id.clone(), device.state)).collect();
+        // The size counts as a device, so that a resize is confirmed and retried like any other hot plug.
+        let size =
+            status.memory_bytes.map(|bytes| (VmSpec::size_id(status.vcpus.into(), bytes >> 20), DeviceState::Present));
+        let devices = status.devices.iter().map(|device| (device.id.clone(), device.state)).chain(size).collect();
         let links = status.devices.iter().filter_map(|device| Some((device.id.clone(), device.link_up?)));
         let files_wanted = status.files_wanted.iter().cloned().collect();
         ObservedStatus {

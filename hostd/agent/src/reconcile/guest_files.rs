@@ -19,6 +19,7 @@ use vmm_control::{
 };
 
 use super::cpu_model::for_vmm;
+use super::resize;
 use crate::lease::clock::Boottime;
 
 /// The VMM's disk id for the UEFI variables. It cannot collide, because device ids in a definition have no capital
@@ -138,9 +139,10 @@ pub fn vmm_config(
         name: identity.name.clone(),
         epoch: identity.epoch.0,
         machine: spec.machine,
-        vcpus: u16::try_from(spec.vcpus).unwrap_or(u16::MAX),
-        memory_bytes: spec.memory_mib.saturating_mul(1 << 20),
-        max_memory_bytes: None,
+        // The saved state of an incoming guest carries what was hot-plugged.
+        vcpus: resize::vcpu_count(spec.start_vcpus()),
+        memory_bytes: resize::bytes(spec.start_memory_mib()),
+        max_memory_bytes: resize::max_memory_bytes(spec),
         kernel: match spec.machine.has_firmware() {
             true => PathBuf::new(),
             false => resolve("kernel", &spec.kernel, false)?,
@@ -168,7 +170,7 @@ pub fn vmm_config(
         mergeable_memory: false,
         numa_nodes: u16::try_from(spec.numa_nodes).unwrap_or(u16::MAX),
         host_nodes: Vec::new(),
-        max_vcpus: None,
+        max_vcpus: resize::max_vcpus(spec),
         pci_devices: Vec::new(),
         clipboard: spec.clipboard,
         huge_pages: match spec.pages {
@@ -279,10 +281,11 @@ pub fn check(config: &VmmConfig, incoming: Option<MigrationId>) -> Result<(), Gu
     Ok(())
 }
 
+/// The topology includes the vCPUs that can be added.
 fn cpu_config(spec: &VmSpec) -> CpuConfig {
     let model = for_vmm(spec.cpu.model);
     let number = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
-    let Topology { sockets, cores, threads } = spec.topology();
+    let Topology { sockets, cores, threads } = spec.grown_to(spec.effective_max_vcpus(), spec.memory_mib).topology();
     CpuConfig { model, sockets: number(sockets), cores: number(cores), threads: number(threads) }
 }
 
@@ -443,6 +446,19 @@ mod tests {
         spec.kernel = kernel.display().to_string();
         spec.disks.push(disk);
         config_of(images, &spec, identity(release))
+    }
+
+    #[test]
+    fn the_topology_and_the_maxima_stay_the_same_when_a_guest_grows() {
+        let shape = |spec: &VmSpec| {
+            let cpu = cpu_config(spec);
+            (cpu.sockets, cpu.cores, resize::max_vcpus(spec), resize::max_memory_bytes(spec))
+        };
+        let mut spec = VmSpec { machine: MachineType::QBios3, vcpus: 2, memory_mib: 512, ..VmSpec::default() };
+        assert_eq!([shape(&spec), shape(&spec.grown_to(6, 1024))], [(1, 16, Some(16), Some(2 << 30)); 2]);
+        spec.cpu.topology = Some(Topology { sockets: 1, cores: 2, threads: 1 });
+        assert_eq!([shape(&spec), shape(&spec.grown_to(6, 1024))], [(8, 2, Some(16), Some(2 << 30)); 2]);
+        assert_eq!(shape(&VmSpec { machine: MachineType::QBios2, ..spec }), (1, 2, None, None));
     }
 
     fn identity(release: ReleaseClass) -> GuestIdentity {

@@ -104,7 +104,7 @@ fn create_taps(
 }
 
 /// The guest's resource limits.
-fn bounds(spec: &VmSpec) -> Result<ResourceLimits, CpuSharesError> {
+pub(super) fn bounds(spec: &VmSpec) -> Result<ResourceLimits, CpuSharesError> {
     let weight = spec.cpu.weight.map_or(CpuShares::EQUAL_WEIGHT, |weight| u16::try_from(weight).unwrap_or(u16::MAX));
     let cpu = CpuShares::new(weight, spec.cpu.cap_percent)?;
     // The fixed overhead covers the disks of a version 1 machine. Each further disk that a guest can hot-plug may need
@@ -161,6 +161,10 @@ impl Launcher {
         config.mergeable_memory = self.stored.allows_ksm(identity.vm) && spec.numa_nodes == 0;
         if let Some(pinning) = self.cluster.fold().state.pinnings.get(&(self.cluster.host(), identity.vm)) {
             config.host_nodes.clone_from(&pinning.host_nodes);
+        }
+        // The spec does not show a VF, for which memory is mapped only at the start.
+        if self.cluster.fold().state.has_pci_passthrough(spec) {
+            config.max_memory_bytes = None;
         }
         // A medium is identified by its name in the definition, not by the resolved path.
         for (drive, image) in config.cdroms.iter_mut().zip(&spec.cdroms) {

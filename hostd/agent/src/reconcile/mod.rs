@@ -37,6 +37,7 @@ pub mod preflight;
 mod preflight_slots;
 pub mod probes;
 pub mod reports;
+mod resize;
 pub mod resolve;
 pub mod run_dir;
 mod serial_log;

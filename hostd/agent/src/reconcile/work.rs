@@ -143,6 +143,11 @@ pub trait Processes: Send + Sync + 'static {
         async { Err("its NICs have no link state".to_owned()) }.boxed()
     }
 
+    /// Adds vCPUs and memory to a running guest until it has those of the spec.
+    fn resize(&self, _: VmId, _: Epoch, _: Arc<VmSpec>) -> BoxFuture<'static, Result<(), String>> {
+        async { Err("its size is fixed".to_owned()) }.boxed()
+    }
+
     /// Requests that a running guest release a device.
     fn unplug(&self, vm: VmId, epoch: Epoch, device: String) -> BoxFuture<'static, Result<(), String>>;
 
@@ -274,6 +279,12 @@ impl Processes for Launcher {
             move || hotplug::set_medium(&launcher, vm, epoch, &drive, &image).map_err(|error| error.to_string());
         let changing = blocking(changed);
         async move { changing.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
+    }
+
+    fn resize(&self, vm: VmId, epoch: Epoch, spec: Arc<VmSpec>) -> BoxFuture<'static, Result<(), String>> {
+        let launcher = self.clone();
+        let resizing = blocking(move || super::resize::apply(&launcher, vm, epoch, &spec));
+        async move { resizing.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
     }
 
     fn set_link(&self, vm: VmId, epoch: Epoch, nic: String, is_up: bool) -> BoxFuture<'static, Result<(), String>> {

@@ -54,6 +54,7 @@ impl ReconcileLoop {
                 Action::Feed { vm, suspension } => self.load_state_file(vm, suspension),
                 Action::Discard { vm, suspension } => self.delete_state_file(vm, suspension),
                 Action::Plug { vm, epoch, device } => self.plug(vm, epoch, device),
+                Action::Resize { vm, epoch, id } => self.resize(fold, vm, epoch, id),
                 Action::Unplug { vm, epoch, device } => self.unplug(vm, epoch, device),
                 Action::SetMedium { vm, epoch, drive, image } => self.set_medium(vm, epoch, drive, image),
                 Action::SetLink { vm, epoch, nic, is_up } => self.set_link(vm, epoch, nic, is_up),

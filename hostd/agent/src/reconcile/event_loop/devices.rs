@@ -21,6 +21,18 @@ impl ReconcileLoop {
         });
     }
 
+    pub(super) fn resize(&mut self, fold: &Fold, vm: VmId, epoch: Epoch, id: String) {
+        let now = self.now();
+        let spec = fold.state.vms.get(&vm).and_then(|known| known.granted_spec.clone());
+        let (Some(guest), Some(spec)) = (self.guests.get_mut(&vm), spec) else { return };
+        guest.begin_plug(&id, now);
+        let (resized, events) = (self.context.processes.resize(vm, epoch, spec), self.events.clone());
+        tasks::spawn_job("vm-resize", async move {
+            let error = resized.await.err();
+            let _ = events.send((vm, epoch, GuestEvent::PlugAnswered(id, error))).await;
+        });
+    }
+
     pub(super) fn unplug(&mut self, vm: VmId, epoch: Epoch, device: String) {
         let now = self.now();
         let Some(guest) = self.guests.get_mut(&vm) else { return };

@@ -1,7 +1,7 @@
 //! Tests of hot plug and unplug.
 
 use statemachine::command::{VmChange, VmSpecChange};
-use statemachine::state::{DeviceReport, Devices, Disk};
+use statemachine::state::{DeviceReport, Devices, Disk, MachineType, VmSpec};
 use vmm_control::DeviceState;
 
 use super::*;
@@ -48,6 +48,10 @@ fn steps(agent: &mut Agent) -> Vec<DeviceAction> {
         match action {
             Action::Plug { vm, device, .. } => {
                 guest(agent, vm).begin_plug(device.id(), now);
+                steps.push(DeviceAction::Plug);
+            }
+            Action::Resize { vm, id, .. } => {
+                guest(agent, vm).begin_plug(&id, now);
                 steps.push(DeviceAction::Plug);
             }
             Action::Unplug { vm, device, .. } => {
@@ -212,4 +216,37 @@ fn a_link_is_set_until_the_vmm_reports_it() {
     };
     let statuses = [(true, 0), (true, 100), (true, 2000), (false, 9000), (true, 0)];
     assert_eq!(statuses.map(|(is_up, elapsed_ms)| requests_after(&mut agent, is_up, elapsed_ms)), [1, 0, 1, 0, 1]);
+}
+
+#[test]
+fn resizes_run_one_at_a_time_until_the_vmm_reports_the_size_of_the_permit() {
+    let mut agent = Agent::new();
+    let (machine, cdroms) = (MachineType::QBios3, vec![String::new()]);
+    let spec = VmSpec { machine, cdroms, vcpus: 1, memory_mib: 128, max_memory_mib: 512, ..VmSpec::default() };
+    let vm = agent.site.define("web", spec);
+    let epoch = agent.site.start(vm, agent.host());
+    let phase = Phase::Alive { status: GuestStatus::Up, quiesced: false };
+    let adopted = Guest { phase, ..Guest::launching(epoch, ReleaseClass::Operator) };
+    agent.guests.insert(vm, adopted.clone());
+    let memory = |mib| VmSpecChange { memory_mib: Some(mib), ..VmSpecChange::default() };
+    // The first status after a response is ignored.
+    let steps_at = |agent: &mut Agent, mib| {
+        (0..2).for_each(|_| guest(agent, vm).see_devices([(VmSpec::size_id(1, mib), DeviceState::Present)].into()));
+        steps(agent)
+    };
+    agent.site.root(Command::VmMemory { vm, mib: 100 });
+    change(&mut agent, vm, memory(256));
+    assert_eq!(steps_at(&mut agent, 128), [DeviceAction::Plug]);
+    assert_eq!(agent.orders(), [], "the balloon target exceeds the memory of the VMM");
+    change(&mut agent, vm, memory(384));
+    assert_eq!(steps_at(&mut agent, 128), []);
+    guest(&mut agent, vm).plug_answered("1vCPU-256MiB", None);
+    assert_eq!(steps_at(&mut agent, 256), [DeviceAction::Plug]);
+    guest(&mut agent, vm).plug_answered("1vCPU-384MiB", Some("ENOMEM".to_owned()));
+    assert_eq!(steps_at(&mut agent, 256), [DeviceAction::Report(DeviceReport::NotPlugged("ENOMEM".to_owned()))]);
+
+    agent.guests.insert(vm, adopted);
+    assert_eq!(steps_at(&mut agent, 256), [DeviceAction::Plug], "after a restart of hostd");
+    guest(&mut agent, vm).plug_answered("1vCPU-384MiB", None);
+    assert_eq!(steps_at(&mut agent, 384), [DeviceAction::Report(DeviceReport::Plugged)]);
 }

@@ -9,7 +9,7 @@
 //! before the response is ignored ([`Guest::see_devices`]).
 
 use statemachine::ids::{Seq, VmId};
-use statemachine::state::{Desired, DeviceReport, Vm};
+use statemachine::state::{Desired, DeviceReport, GuestStatus, PendingHotplugs, Vm};
 use vmm_control::DeviceState;
 
 use super::guest::{Guest, Phase, VmmCommand};
@@ -25,8 +25,9 @@ pub(super) fn follow(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest, 
     }
     let epoch = guest.epoch;
     // With automatic ballooning the target is only an upper limit, and sending it would deflate the balloon at once.
+    // During a resize it includes memory that the VMM may not have yet.
     let is_automatic = known.permit.and_then(|it| state.memory_policy_on(it.host)).is_some_and(|it| it.ballooning);
-    let target = state.memory_targets.get(&vm).copied().filter(|_| !is_automatic);
+    let target = state.memory_targets.get(&vm).copied().filter(|_| !is_automatic && !state.is_resizing(vm));
     if let Some(mib) = target.filter(|mib| guest.memory_told != Some(*mib)) {
         actions.push(Action::Order { vm, epoch, order: VmmCommand::Memory { mib }, desired_at: known.desired_at });
     }
@@ -38,14 +39,18 @@ pub(super) fn follow(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest, 
         }
     }
     media::follow(view, vm, known, guest, actions);
-    let (Some(plugs), Some(present)) = (state.plugs.get(&vm), &guest.devices) else { return };
+    let Some(present) = &guest.devices else { return };
+    let nothing = PendingHotplugs::default();
+    let plugs = state.plugs.get(&vm).unwrap_or(&nothing);
     let mut report = |id: &str, status: DeviceReport| {
         if plugs.reported.get(id) != Some(&status) {
             actions.push(Action::Report { vm, epoch, news: GuestReport::Device(id.to_owned(), status) });
         }
     };
     let error = |id: &str| guest.device_words.get(id).cloned();
-    for id in &plugs.coming {
+    // Unlike a device, the size is compared with the permit even after it was confirmed.
+    let size = known.granted_spec.as_ref().and_then(|spec| spec.resize_id());
+    for id in plugs.coming.iter().chain(size.iter().filter(|id| !plugs.coming.contains(*id))) {
         match (present.get(id), error(id)) {
             (Some(DeviceState::Present), _) => report(id, DeviceReport::Plugged),
             (None, Some(error)) => report(id, DeviceReport::NotPlugged(error)),
@@ -68,6 +73,13 @@ pub(super) fn follow(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest, 
             epoch,
             device,
         }));
+    }
+    // One resize at a time, or the earlier one could lower the cgroup's limits again.
+    let is_device = |id: &String| known.granted_spec.as_ref().is_some_and(|spec| spec.has_device(id));
+    if guest.plugging.iter().all(is_device)
+        && !matches!(guest.phase, Phase::Alive { status: GuestStatus::PoweringUp, .. })
+    {
+        actions.extend(size.iter().filter(may_plug).map(|id| Action::Resize { vm, epoch, id: id.clone() }));
     }
     for id in plugs.leaving.iter().filter(|id| present.contains_key(*id) && due(id)) {
         actions.push(Action::Unplug { vm, epoch, device: id.clone() });

@@ -211,6 +211,12 @@ pub enum Action {
         nic: String,
         is_up: bool,
     },
+    /// Add vCPUs and memory up to the size of the permit, whose hot plug has this ID.
+    Resize {
+        vm: VmId,
+        epoch: Epoch,
+        id: String,
+    },
 }
 
 /// The complete input of a plan.

@@ -164,6 +164,7 @@ impl World {
             | Action::Send { .. }
             | Action::Plug { .. }
             | Action::Unplug { .. }
+            | Action::Resize { .. }
             | Action::SetLink { .. }
             | Action::SetMedium { .. } => {
                 unreachable!("this test never requests that")
