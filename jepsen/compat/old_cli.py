@@ -28,6 +28,7 @@ security-group create web
 mac-pool set 56:6f:00:00:00:00-56:6f:00:00:00:ff
 vm create modern --machine q-uefi-2 --instance-type db --size 2MiB --storage data --tag prod
 vm create emulated --machine q-bios-2 --cpu x86-64-v4 --size 1MiB --bus sata --nic id=lan,bridge=br0,model=e1000e
+vm create growing --machine q-bios-3 --size 1MiB --max-vcpus 4 --max-memory 1GiB --clipboard true
 vm create networked --kernel /run/site/images/kernel --nic id=net0,network=front,group=web
 network forward create 9080 networked:80
 snapshot create modern first
@@ -94,6 +95,7 @@ standby status
 """
 # A CLI below this feature level does not know the value of this field, and gets the substitute (ADR 55).
 SUBSTITUTES = [
+    (13, "machine", "q-(uefi|bios)-3", r"q-\1-2"),
     (12, "machine", "q-uefi-2", "q-uefi-1"),
     (12, "machine", "q-bios-2", "q-bios-1"),
     (12, "model", "x86-64-v4", "x86-64-v3.4"),

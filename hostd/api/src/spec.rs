@@ -20,8 +20,9 @@ pub use statemachine::state::{
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct VmSpecBody {
-    /// `q-uefi-2`, `q-uefi-1`: UEFI boot with OVMF. `q-bios-2`, `q-bios-1`: legacy boot with SeaBIOS. `q-direct-1`:
-    /// direct boot of a kernel on the hosts. Version 2 has higher limits and needs feature level 12.
+    /// `q-uefi-1` to `q-uefi-3`: UEFI boot with OVMF. `q-bios-1` to `q-bios-3`: legacy boot with SeaBIOS. `q-direct-1`:
+    /// direct boot of a kernel on the hosts. Version 2 has higher limits and needs feature level 12. Version 3 adds
+    /// vCPU and memory hot plug, host devices and the clipboard, and needs feature level 13.
     /// Default: `q-uefi-1`, or `q-direct-1` if `kernel` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "q-uefi-1")]
@@ -96,10 +97,11 @@ pub struct VmSpecBody {
     /// each on one host node. 0 (default): the guest has no NUMA topology.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub numa_nodes: Option<u32>,
-    /// The number of vCPUs to which the running guest can grow.
+    /// The number of vCPUs to which the running guest can grow. 0 (default): 4 times `vcpus`, and at least 16.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_vcpus: Option<u32>,
-    /// The memory size to which the running guest can grow.
+    /// The memory size to which the running guest can grow. 0 (default): 4 times `memory_mib` up to 384 GiB, and no
+    /// growth below 512 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_memory_mib: Option<u64>,
     /// PCI functions and mediated devices of the host.

@@ -1,5 +1,7 @@
 //! Requests that change several parts of one object, all or nothing. Omitted parts and fields are unchanged.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Deserializer, Serialize};
 use statemachine::command::QuotaChange;
 use utoipa::ToSchema;
@@ -8,6 +10,7 @@ use crate::cluster::{ClusterPatch, MemoryPolicyPatch};
 use crate::host::HostPatch;
 use crate::inventory::{ClusterBody, VmMetadataPatch};
 use crate::vm::VmPatch;
+use crate::write::WriteResponse;
 
 /// `POST /v1/vms/{vm}/update`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -20,6 +23,25 @@ pub struct VmUpdate {
     /// The name or id of the cluster to move to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
+    /// Leaves the vCPUs and the memory of a running guest unchanged until its next start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub defer_resize: Option<bool>,
+}
+
+/// The response to a change of a VM.
+#[derive(Debug, Clone, Serialize)]
+pub struct VmUpdateResponse {
+    #[serde(flatten)]
+    pub write: WriteResponse,
+    /// Why `vcpus` or `memory_mib` differs in the running or suspended guest.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pending_reasons: BTreeMap<String, String>,
+}
+
+impl From<VmPatch> for VmUpdate {
+    fn from(patch: VmPatch) -> VmUpdate {
+        VmUpdate { definition: Some(patch), ..VmUpdate::default() }
+    }
 }
 
 /// `POST /v1/hosts/{host}/update`.

@@ -18,6 +18,9 @@ pub struct VmDetails {
     /// The fields of `spec` that differ in the running guest.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pending_changes: BTreeSet<String>,
+    /// Why `vcpus` or `memory_mib` differs in the running or suspended guest.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pending_reasons: BTreeMap<String, String>,
     /// The disks and ISO images on storage domains, by their path in `spec`. A role on the VM alone does not permit
     /// reading them from `/v1/disks`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -43,7 +46,8 @@ impl VmDetails {
         };
         let stored_disks = disks_of(&vm.spec).filter_map(|disk| Some((disk.path(), AttachedDisk::of(state, disk)?)));
         let mac_addresses = vm.spec.nics.iter().map(|nic| (nic.id.clone(), nic.mac_of(id).to_string())).collect();
-        VmDetails { vm: view, pending_changes, stored_disks: stored_disks.collect(), mac_addresses }
+        let pending_reasons = statemachine::resize::pending_reasons(state, id, vm);
+        VmDetails { vm: view, pending_changes, pending_reasons, stored_disks: stored_disks.collect(), mac_addresses }
     }
 }
 

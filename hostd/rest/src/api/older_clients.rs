@@ -35,6 +35,7 @@ const ROUTES: &[(&str, Addition)] = &[
     ("/v1/clusters", Inside("items.*.cpu", CPU_MODEL)),
     ("/v1/hosts", Inside("items.*.status", HOST_STATUS)),
     ("/v1/hosts/{host}", Inside("item.status", HOST_STATUS)),
+    ("/v1/imports/preview", Inside("definition.spec", SPEC)),
     ("/v1/jobs", Inside("items.*.kind", JOB_KIND)),
     ("/v1/jobs/{job}", Inside("item.kind", JOB_KIND)),
     // Projects and clusters share a namespace, so the role never appears to be on an existing cluster.
@@ -50,6 +51,7 @@ const VM: &[Addition] =
     &[Inside("spec", SPEC), Inside("last_exit.reason", &[Values(V0_2, &["host_fenced"], "host_gone")])];
 
 const SPEC: &[Addition] = &[
+    Fields(V0_4, &["max_vcpus", "max_memory_mib", "hotplugged", "pci_devices", "usb_devices", "clipboard"]),
     Fields(V0_3, &["smbios", "boot_order", "unattend", "guaranteed_memory_mib", "cpu_policy", "numa_nodes"]),
     Fields(V0_2, &["uefi_variables", "cdroms", "os", "clock_offset_minutes"]),
     Fields(V0_2, &["tpm", "secure_boot", "virtio_transitional"]),
@@ -60,6 +62,8 @@ const SPEC: &[Addition] = &[
 ];
 
 const MACHINE_TYPE: &[Addition] = &[
+    Values(V0_4, &["q-bios-3"], "q-bios-2"),
+    Values(V0_4, &["q-uefi-3"], "q-uefi-2"),
     Values(V0_3, &["q-bios-2"], "q-bios-1"),
     Values(V0_3, &["q-uefi-2"], "q-uefi-1"),
     Values(V0_2, &["q-bios-1", "q-uefi-1"], "q-direct-1"),

@@ -1,5 +1,6 @@
 //! Changes of several parts of a VM, a host or a cluster in one request.
 
+use axum::Json;
 use hostd_api::update::{ClusterUpdate, HostUpdate, VmUpdate};
 use hostd_api::write::WriteResponse;
 
@@ -10,9 +11,12 @@ routes! {
     tag: "site";
 
     /// Changes the definition, metadata and cluster of a VM, all or nothing.
-    POST "/v1/vms/{vm}/update" [Administer, VmEdit] { tag: "vms" }
-    update(writer, vm: Path, body: Body<VmUpdate>) -> WriteResponse
-        => updates::vm(&writer, &vm, body).await?;
+    POST "/v1/vms/{vm}/update" [Administer, VmEdit] {
+        tag: "vms",
+        response_note: "May also have `pending_reasons`, as `GET /v1/vms/{vm}` does.",
+    }
+    update(writer, vm: Path, body: Body<VmUpdate>) -> DocumentedAs(WriteResponse)
+        => Json(updates::vm(&writer, &vm, body).await?);
 
     /// Changes the settings and cluster of a host, all or nothing.
     POST "/v1/hosts/{host}/update" [Administer] { tag: "hosts" }

@@ -11,7 +11,7 @@ use hostd_api::vm::{
 use hostd_api::write::WriteResponse;
 
 use super::route::routes;
-use crate::operations::vms;
+use crate::operations::{updates, vms};
 
 routes! {
     tag: "vms";
@@ -29,6 +29,7 @@ routes! {
     /// One VM, by name or id.
     GET "/v1/vms/{vm}" [Read] {
         response_note: "Also has `pending_changes`, the fields of `spec` that differ in the running guest, \
+            `pending_reasons`, why `vcpus` or `memory_mib` was not hot-plugged, \
             `stored_disks`, the `name` and `bytes` of each `disk:ID` in `spec`, and `mac_addresses`, the MAC address \
             of each NIC by its id. Each is omitted if empty.",
     }
@@ -43,9 +44,12 @@ routes! {
     /// Changes the given fields of a VM.
     ///
     /// A changed spec takes effect at the next start, but disks and NICs are hot-plugged and unplugged immediately.
-    PATCH "/v1/vms/{vm}" [Administer, VmEdit]
-    change(writer, vm: Path, body: Body<VmPatch>) -> WriteResponse
-        => vms::change(&writer, &vm, body).await?;
+    /// More vCPUs and memory are hot-plugged where possible; `devices` of the VM has the result.
+    PATCH "/v1/vms/{vm}" [Administer, VmEdit] {
+        response_note: "May also have `pending_reasons`, as `GET /v1/vms/{vm}` does.",
+    }
+    change(writer, vm: Path, body: Body<VmPatch>) -> DocumentedAs(WriteResponse)
+        => Json(updates::vm(&writer, &vm, body.into()).await?);
 
     /// Deletes a VM that is not running.
     DELETE "/v1/vms/{vm}" [Administer, VmDelete]

@@ -5,17 +5,17 @@ use hostd_api::cluster::{ClusterPatch, MemoryPolicyPatch};
 use hostd_api::host::HostPatch;
 use hostd_api::inventory::ClusterBody;
 use hostd_api::problem::Code;
-use hostd_api::update::{ClusterUpdate, HostUpdate, VmUpdate};
+use hostd_api::update::{ClusterUpdate, HostUpdate, VmUpdate, VmUpdateResponse};
 use hostd_api::vm::VmPatch;
 use hostd_api::write::WriteResponse;
 use statemachine::command::{AtomicPart, Command, HostChange};
-use statemachine::state::Vm;
+use statemachine::state::{MachineType, Vm};
 
 use super::{Writer, image_check, vms};
 
 const PARTLY_APPLIED: &str = "; other changes of this request were applied";
 
-pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<WriteResponse, Problem> {
+pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<VmUpdateResponse, Problem> {
     let vm = writer.vm(name).await?;
     let (mut parts, mut paths) = (Vec::new(), Vec::new());
     let plugged = update.definition.as_ref().map(plugged_ids).unwrap_or_default();
@@ -28,7 +28,12 @@ pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<WriteRe
         }
         image_check::check(writer, disks.iter()).await?;
         let scheduling = patch.scheduling.take().map(|body| Box::new(body.into()));
-        parts.push(AtomicPart::VmDefinition { vm, change: Box::new(patch.into_change()), scheduling });
+        let mut change = Box::new(patch.into_change());
+        let has_hotplug = writer.host.member.fold().state.feature_level() >= MachineType::VERSION_3_LEVEL;
+        if update.defer_resize == Some(true) && has_hotplug {
+            change.spec.defer_resize();
+        }
+        parts.push(AtomicPart::VmDefinition { vm, change, scheduling });
     }
     if let Some(patch) = update.metadata {
         // One request may turn delete protection off and detach a disk.
@@ -39,10 +44,16 @@ pub async fn vm(writer: &Writer, name: &str, update: VmUpdate) -> Result<WriteRe
         parts.push(AtomicPart::VmCluster { vm, cluster: writer.cluster(&cluster).await? });
     }
     let result = writer.hiding_disks(paths, write(writer, parts)).await;
-    result.map_err(|problem| match writer.host.member.fold().state.vms.get(&vm) {
+    let fold = writer.host.member.fold();
+    let known = fold.state.vms.get(&vm);
+    let response = result.map_err(|problem| match known {
         Some(known) => with_plug_advice(problem, known, &plugged),
         None => problem,
-    })
+    })?;
+    // After a dry run, the state does not have the change.
+    let changed = known.filter(|_| response.events.is_none());
+    let reasons = changed.map(|known| statemachine::resize::pending_reasons(&fold.state, vm, known));
+    Ok(VmUpdateResponse { write: response, pending_reasons: reasons.unwrap_or_default() })
 }
 
 /// The IDs of the devices that `patch` adds, unless it may also free those IDs.

@@ -55,7 +55,7 @@ async fn define(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result
 }
 
 pub async fn change(writer: &Writer, name: &str, patch: VmPatch) -> Result<WriteResponse, Problem> {
-    super::updates::vm(writer, name, VmUpdate { definition: Some(patch), ..VmUpdate::default() }).await
+    super::updates::vm(writer, name, VmUpdate::from(patch)).await.map(|response| response.write)
 }
 
 /// Starts a VM, on `host` if it is given.

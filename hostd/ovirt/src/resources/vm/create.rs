@@ -92,7 +92,7 @@ async fn define(call: &Call, body: Value, cluster: &Value, settings: &Settings) 
     let is_uefi = settings.is_uefi.unwrap_or(false);
     let variables = if is_uefi { Some(create_variables(call, body.text("name"), cluster).await?) } else { None };
     let spec = json!({
-        "machine": settings::machine(is_uefi), "cdroms": [""],
+        "machine": settings::machine(is_uefi, false), "cdroms": [""],
         "memory_mib": settings.memory_mib().unwrap_or(DEFAULT_MEMORY_MIB),
         "uefi_variables": variables.as_ref().map(|id| format!("{DISK_PREFIX}{id}")),
     });

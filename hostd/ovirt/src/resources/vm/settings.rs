@@ -1,7 +1,7 @@
 //! Reads the elements of a new or changed VM, and applies them.
 
 use serde_json::{Value, json};
-use statemachine::state::{Cpu, CpuModel, CpuPolicy, MachineType, Topology};
+use statemachine::state::{Cpu, CpuModel, CpuPolicy, MachineType, Topology, VmSpec};
 
 use super::initialization::{DEFERRED, Initialization};
 use super::{Vm, annotate, boot};
@@ -36,6 +36,9 @@ pub(super) struct Settings {
     /// Sockets, cores and threads.
     topology: [Option<u32>; 3],
     cpu_model: Option<CpuModel>,
+    max_memory_bytes: Option<u64>,
+    /// `next_run`: a running guest keeps its size.
+    defer_resize: bool,
     pub(super) is_uefi: Option<bool>,
     serial: Option<String>,
     priority: Option<u8>,
@@ -77,15 +80,16 @@ impl Settings {
             "os": os.as_ref().map(|name| if name.to_lowercase().starts_with("windows") { "windows" } else { "other" }),
             "highly_available": input.flag("high_availability/enabled")?, "tpm": input.flag("tpm_enabled")?,
             "secure_boot": firmware.map(|it| it.1), "cpu_policy": input.choice("cpu_pinning_policy", CPU_POLICIES)?,
-            "clock_offset_minutes": time_zone.map(|_| 0),
+            "clock_offset_minutes": time_zone.map(|_| 0), "clipboard": input.flag("display/copy_paste_enabled")?,
         });
         let metadata = json!({
             "description": input.text("description")?, "comment": input.text("comment")?,
             "delete_protected": input.flag("delete_protected")?,
         });
+        let max_memory_bytes = input.number::<u64>("memory_policy/max")?;
         let annotations = json!({
             OS_TYPE: os, TYPE: input.choice("type", TYPES)?, TIME_ZONE: time_zone, INSTANCE_TYPE: size["id"],
-            MAX_MEMORY: input.number::<u64>("memory_policy/max")?.map(|bytes| bytes.to_string()),
+            MAX_MEMORY: max_memory_bytes.map(|bytes| bytes.to_string()),
         });
         let initialization = Initialization::read(input, "initialization")?;
         Ok(Settings {
@@ -94,6 +98,8 @@ impl Settings {
             is_uefi: firmware.map(|it| it.0),
             priority: input.number::<u8>("high_availability/priority")?.map(|priority| priority.max(1)),
             boot: boot::read(input, "os/boot")?,
+            max_memory_bytes,
+            defer_resize: false,
             initialization,
             spec,
             serial,
@@ -122,7 +128,12 @@ impl Settings {
         let model = self.cpu_model.filter(|it| is_host(*it) != is_host(vm.spec.cpu.model)).unwrap_or(vm.spec.cpu.model);
         spec["cpu"] = json!(Cpu { model, topology: (!is_implied).then_some(topology), ..vm.spec.cpu });
         spec["vcpus"] = topology.vcpus().unwrap_or(u32::MAX).into();
-        spec["machine"] = json!(self.is_uefi.filter(|it| *it != vm.spec.machine.has_variables()).map(machine));
+        let new_firmware = self.is_uefi.filter(|it| *it != vm.spec.machine.has_variables());
+        spec["machine"] = json!(new_firmware.map(|is_uefi| machine(is_uefi, vm.spec.machine.is_version_3())));
+        if let Some(bytes) = self.max_memory_bytes.filter(|bytes| *bytes != 0 && vm.spec.machine.is_version_3()) {
+            let memory_mib = self.memory_mib().unwrap_or(vm.spec.memory_mib);
+            spec["max_memory_mib"] = (bytes / MIB).min(VmSpec::MAX_MEMORY_MIB).max(memory_mib).into();
+        }
         if let Some(serial) = self.serial.as_ref().filter(|it| **it != vm.spec.smbios.serial) {
             spec["smbios"] = json!(vm.spec.smbios).merged(json!({"serial": serial}));
         }
@@ -131,9 +142,15 @@ impl Settings {
             spec = spec.merged(initialization.spec(vm)?);
         }
         // `/v1` omits these at their defaults.
-        let defaults = json!({"os": "other", "tpm": false, "secure_boot": false, "clock_offset_minutes": 0});
+        let defaults =
+            json!({"os": "other", "tpm": false, "secure_boot": false, "clock_offset_minutes": 0, "clipboard": false});
         let current = defaults.merged(json!(vm.spec));
-        spec.as_object_mut().into_iter().for_each(|spec| spec.retain(|name, value| current[name] != *value));
+        // Repeating a pending size applies it.
+        let is_repeated =
+            |name: &str| vm.spec_pending && (name == "memory_mib" || name == "vcpus" && self.topology != [None; 3]);
+        spec.as_object_mut()
+            .into_iter()
+            .for_each(|spec| spec.retain(|name, value| current[name] != *value || is_repeated(name)));
         Ok(spec)
     }
 
@@ -146,7 +163,11 @@ impl Settings {
             if !is_blank(&self.metadata) {
                 call.patch(&metadata, self.metadata.clone().merged(json!({"dry_run": true}))).await?;
             }
-            call.run_job("PATCH", &vm.path(), patch).await?;
+            let (method, path, body) = match self.defer_resize {
+                true => ("POST", vm.path() + "/update", json!({"definition": patch, "defer_resize": true})),
+                false => ("PATCH", vm.path(), patch),
+            };
+            call.run_job(method, &path, body).await?;
         }
         self.annotations[boot::KINDS] = json!(self.boot.map(|kinds| kinds.join(",")));
         annotate(call, &vm.id.to_string(), self.annotations).await?;
@@ -155,12 +176,14 @@ impl Settings {
     }
 }
 
-pub(super) fn machine(is_uefi: bool) -> MachineType {
-    if is_uefi { MachineType::QUefi2 } else { MachineType::QBios2 }
+pub(super) fn machine(is_uefi: bool, is_version_3: bool) -> MachineType {
+    let version_2 = if is_uefi { MachineType::QUefi2 } else { MachineType::QBios2 };
+    if is_version_3 { version_2.newest_at(MachineType::VERSION_3_LEVEL) } else { version_2 }
 }
 
 pub(super) async fn update(call: Call) -> Result {
-    call.input.accept_hints(&["?next_run"]);
+    // oVirt takes the parameter without a value as true.
+    let defer_resize = call.input.text("?next_run")?.is_some_and(|it| it != "0" && !it.eq_ignore_ascii_case("false"));
     // Read-only, and they may have changed since the client read the VM.
     call.input.accept_hints(&["start_time", "next_run_configuration_exists", "fqdn", "guest_operating_system"]);
     // Ansible and Foreman repeat what they created the VM from.
@@ -179,5 +202,5 @@ pub(super) async fn update(call: Call) -> Result {
     if let Some(cluster) = call.referenced("cluster", "clusters").await?.filter(|it| it.key() != vm.cluster_name) {
         call.write("PUT", &(vm.path() + "/cluster"), json!({"cluster": cluster.key()})).await?;
     }
-    settings.apply(&call, &vm, name).await
+    Settings { defer_resize, ..settings }.apply(&call, &vm, name).await
 }

@@ -59,7 +59,10 @@ fn definition(vm: &Vm) -> Value {
     let spec: &VmSpec = &vm.spec;
     let (memory, is_windows) = (spec.memory_mib * MIB, spec.os == OsKind::Windows);
     let os = vm.annotation(OS_TYPE).filter(|name| name.starts_with("windows") == is_windows);
-    let max = vm.annotation(MAX_MEMORY).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0).max(memory as i64);
+    let max = match spec.machine.is_version_3() {
+        true => (spec.max_memory_mib.max(spec.effective_max_memory_mib()) * MIB) as i64,
+        false => vm.annotation(MAX_MEMORY).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0).max(memory as i64),
+    };
     let guaranteed = if spec.guaranteed_memory_mib == 0 { memory } else { spec.guaranteed_memory_mib * MIB };
     let is_passthrough = matches!(spec.cpu.model, CpuModel::Host | CpuModel::HostNested);
     let serial = Some(&spec.smbios.serial).filter(|serial| !serial.is_empty());
@@ -99,7 +102,8 @@ fn runtime(call: &Call, vm: &Vm) -> Value {
         "host": vm.host.map(|id| call.host_reference(id)), "_host": vm.host_name,
         "start_time": vm.started.filter(|_| vm.host.is_some()).map(time),
         "next_run_configuration_exists": vm.spec_pending,
-        "display": {"address": vnc.map(|it| &it.0), "port": vnc.map(|it| it.1)}, "_has_screen": has_screen,
+        "display": {"address": vnc.map(|it| &it.0), "port": vnc.map(|it| it.1), "copy_paste_enabled": vm.spec.clipboard},
+        "_has_screen": has_screen,
         "fqdn": guest.hostname, "guest_operating_system": system, "_addresses": addresses,
     })
 }

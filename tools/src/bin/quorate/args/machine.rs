@@ -45,8 +45,8 @@ pub struct MachineArgs {
     /// Firmware; none for direct kernel boot [default: uefi without --kernel]
     #[arg(long, value_enum)]
     pub firmware: Option<Firmware>,
-    /// Machine type: q-uefi-2, q-bios-2, q-uefi-1, q-bios-1 or q-direct-1 [default: the newest for the firmware that
-    /// the site supports]
+    /// Machine type: q-uefi-3, q-bios-3, q-uefi-2, q-bios-2, q-uefi-1, q-bios-1 or q-direct-1 [default: the newest for
+    /// the firmware that the site supports]
     ///
     /// It implies the firmware, and conflicts with a different --firmware. `vm set --firmware` keeps the VM's version.
     #[arg(long = "machine", value_name = "TYPE", value_parser = parse_machine_type)]
@@ -141,18 +141,34 @@ pub struct MachineArgs {
     /// Number of virtual CPUs
     ///
     /// A VM has 1 (the default) to 254, and at most 64 with Secure Boot or a version 1 machine type.
+    /// `vm set` adds vCPUs to a running version 3 guest, as whole sockets if it has a --topology.
     #[arg(long, value_name = "N")]
     pub vcpus: Option<u32>,
     /// Memory: 512MiB, 2GiB
     ///
     /// The size is a multiple of 2 MiB, and 512 MiB by default.
+    /// `vm set` adds multiples of 128 MiB to a running version 3 guest, up to 16 times. A guest that started with
+    /// 62 GiB or more needs multiples of 2 GiB.
     #[arg(long, value_name = "SIZE", value_parser = parse_memory_mib)]
     pub memory: Option<u64>,
+    /// Limit for vCPU hot plug, from the next start [default: auto]
+    ///
+    /// `auto` is 4 times the vCPUs at the start, and at least 16. Guests with Secure Boot, dedicated CPUs or NUMA nodes
+    /// have no vCPU hot plug. A larger --vcpus raises the limit.
+    #[arg(long, value_name = "N", value_parser = parse_count_or_auto)]
+    pub max_vcpus: Option<u32>,
+    /// Limit for memory hot plug, from the next start [default: auto]
+    ///
+    /// `auto` is 4 times the memory at the start, up to 384 GiB, and allows no hot plug below 512 MiB. A higher limit
+    /// may need hosts with more than 39 physical address bits. Guests with huge pages, PCI devices, VFs or NUMA nodes
+    /// have no memory hot plug. A larger --memory raises the limit.
+    #[arg(long, value_name = "SIZE", value_parser = parse_mib_or_auto)]
+    pub max_memory: Option<u64>,
     /// Memory that automatic ballooning leaves to the guest; `auto` is its memory divided by the overcommit ratio of
     /// the cluster [default: auto]
     ///
     /// The range is from 64 MiB to --memory.
-    #[arg(long, value_name = "SIZE", value_parser = parse_guaranteed_mib)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_mib_or_auto)]
     pub guaranteed_memory: Option<u64>,
     /// Disk: id=NAME,path=PATH[,OPTION...]; repeatable, replaces all disks. `none` clears them
     ///
@@ -235,8 +251,12 @@ pub struct MachineArgs {
     pub migration: MigrationArgs,
 }
 
-fn parse_guaranteed_mib(text: &str) -> Result<u64, String> {
+fn parse_mib_or_auto(text: &str) -> Result<u64, String> {
     if text == "auto" { Ok(0) } else { parse_memory_mib(text) }
+}
+
+fn parse_count_or_auto(text: &str) -> Result<u32, String> {
+    if text == "auto" { Ok(0) } else { text.parse().map_err(|_| "expected a number or `auto`".to_owned()) }
 }
 
 impl MachineArgs {
@@ -271,6 +291,8 @@ impl MachineArgs {
         over(&mut spec.cmdline, self.cmdline);
         over(&mut spec.vcpus, self.vcpus);
         over(&mut spec.memory_mib, self.memory);
+        over(&mut spec.max_vcpus, self.max_vcpus);
+        over(&mut spec.max_memory_mib, self.max_memory);
         over(&mut spec.guaranteed_memory_mib, self.guaranteed_memory);
         over(&mut spec.disks, (!self.disk.is_empty()).then_some(self.disk));
         over(&mut spec.nics, (!self.nic.is_empty()).then_some(self.nic));

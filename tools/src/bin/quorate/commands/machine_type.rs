@@ -10,16 +10,21 @@ use super::Context;
 use crate::args::{Firmware, MachineArgs, OriginArgs};
 use crate::exit::Failure;
 
-pub(super) fn with_firmware(firmware: Firmware, is_version_2: bool) -> MachineType {
-    let version_1 = MachineType::from(firmware);
-    version_1.version_2().filter(|_| is_version_2).unwrap_or(version_1)
+/// The feature levels of the versions that not every site supports, newest first.
+const VERSION_LEVELS: [u32; 2] = [MachineType::VERSION_3_LEVEL, MachineType::VERSION_2_LEVEL];
+
+pub(super) fn with_firmware(firmware: Firmware, feature_level: u32) -> MachineType {
+    MachineType::from(firmware).newest_at(feature_level)
 }
 
 pub(super) fn check_options(args: &MachineArgs) -> Result<(), Failure> {
     match args.firmware.zip(args.machine_type) {
-        Some((firmware, machine)) if with_firmware(firmware, machine.is_version_2()) != machine => Err(Failure::Usage(
-            format!("--machine {} has other firmware than --firmware specifies; remove one of them", machine.as_str()),
-        )),
+        Some((firmware, machine)) if with_firmware(firmware, machine.feature_level()) != machine => {
+            Err(Failure::Usage(format!(
+                "--machine {} has other firmware than --firmware specifies; remove one of them",
+                machine.as_str()
+            )))
+        }
         _ => Ok(()),
     }
 }
@@ -33,7 +38,7 @@ pub(super) async fn site_has_version_2(context: &Context) -> bool {
         Ok(status) => status.member.is_some_and(|member| member.feature_level >= MachineType::VERSION_2_LEVEL),
         // The admin of a cluster may not read the status, but may try the smallest VM of that version.
         Err(ClientError::Problem(problem)) if problem.status == 403 => {
-            let spec = json!({"machine": with_firmware(Firmware::Bios, true), "memory_mib": 64, "cdroms": [""]});
+            let spec = json!({"machine": with_firmware(Firmware::Bios, MachineType::VERSION_2_LEVEL), "memory_mib": 64, "cdroms": [""]});
             context.client.check_post(&["v1", "vms"], &json!({"name": "quorate-dry-run", "spec": spec})).await.is_ok()
         }
         Err(_) => false,
@@ -49,10 +54,11 @@ pub(super) async fn for_new_vm(
 ) -> Option<MachineType> {
     let is_default = body.spec.machine.is_none() && body.spec.kernel.is_none() && origin.template.is_none();
     let Some(firmware) = firmware.or(is_default.then_some(Firmware::Uefi)) else { return body.spec.machine };
-    let is_version_2 = match (body.spec.machine, &origin.template) {
-        _ if firmware == Firmware::None => false,
-        (Some(machine), _) => machine.is_version_2(),
-        (None, None) => site_has_version_2(context).await,
+    let level = match (body.spec.machine, &origin.template) {
+        _ if firmware == Firmware::None => MachineType::FIRMWARE_LEVEL,
+        (Some(machine), _) => machine.feature_level(),
+        (None, None) if site_has_version_2(context).await => MachineType::VERSION_2_LEVEL,
+        (None, None) => MachineType::FIRMWARE_LEVEL,
         // A clone must keep its template's machine type, so a dry run shows which version that is.
         (None, Some(template)) => {
             let mut clone = VmClone {
@@ -62,9 +68,14 @@ pub(super) async fn for_new_vm(
                 storage: origin.storage.clone(),
                 spec: body.spec.clone(),
             };
-            clone.spec.machine = Some(with_firmware(firmware, true));
-            context.client.check_post(&["v1", "clones"], &clone).await.is_ok()
+            for level in VERSION_LEVELS {
+                clone.spec.machine = Some(with_firmware(firmware, level));
+                if context.client.check_post(&["v1", "clones"], &clone).await.is_ok() {
+                    return clone.spec.machine;
+                }
+            }
+            MachineType::FIRMWARE_LEVEL
         }
     };
-    Some(with_firmware(firmware, is_version_2))
+    Some(with_firmware(firmware, level))
 }

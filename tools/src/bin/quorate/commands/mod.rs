@@ -80,6 +80,7 @@ mod users;
 mod vm;
 mod vm_downloads;
 mod vm_reboot;
+mod vm_resize;
 mod vnc;
 mod web;
 mod webhook;

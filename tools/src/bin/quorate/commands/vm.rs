@@ -202,8 +202,8 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
     {
         let vm = context.client.vm(&args.vm, None).await?.item;
         present_parts(&vm, machine, &mut parts)?;
-        let is_version_2 = vm.spec.machine.is_version_2();
-        parts.machine = machine.firmware.map(|firmware| machine_type::with_firmware(firmware, is_version_2));
+        let level = vm.spec.machine.feature_level();
+        parts.machine = machine.firmware.map(|firmware| machine_type::with_firmware(firmware, level));
         name = vm.name;
     }
     let patch = patch(&args, &name, parts)?;
@@ -232,6 +232,7 @@ async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> 
         definition: None,
         metadata: (metadata != VmMetadataPatch::default()).then(|| metadata.clone()),
         cluster: args.cluster.clone(),
+        defer_resize: None,
     };
     let response = steps.run(send_change(context, &args.vm, &patch, Some(&rest))).await?.ok_or_else(|| {
         Failure::Usage(format!(
@@ -310,6 +311,10 @@ async fn warn_of_pending_changes(context: &Context, vm: &str, patch: &VmPatch, s
     let Some(changed) = current_view(context, vm, seq).await else { return };
     if let Some(note) = output::pending_release(&changed) {
         output::advise(context.format, &note);
+    }
+    if patch.spec.as_ref().is_some_and(|spec| spec.vcpus.is_some() || spec.memory_mib.is_some()) {
+        super::vm_resize::note_incomplete_hotplugs(context, &changed);
+        super::vm_resize::explain_pending(context, &changed, seq).await;
     }
     // HA settings count as pending for a moment, until the running guest has taken them over.
     let without_ha = patch.spec.clone().map(|spec| VmSpecBody { highly_available: None, release: None, ..spec });
@@ -512,6 +517,7 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
         None => (None, None),
     };
     super::owners::show(context, &output::VmDetails { vm: shown.clone(), exit_host, exit_time }, &shown.item).await?;
+    super::vm_resize::explain_pending(context, &shown.item, shown.applied_seq).await;
     let spec = &shown.item.spec;
     let is_held = [spec.release, Some(shown.item.release)].contains(&Some(ReleaseClass::Storage));
     if spec.machine.has_firmware() || spec.highly_available || is_held {

@@ -160,8 +160,8 @@ fn show_has_every_setting_that_is_not_the_default() {
         guaranteed_memory_mib: 1024,
         cpu_policy: from_value(json!("isolate_threads")).unwrap(),
         numa_nodes: 2,
-        max_vcpus: 0,
-        max_memory_mib: 0,
+        max_vcpus: 8,
+        max_memory_mib: 4096,
         hotplugged: Default::default(),
         kernel: "/k".into(),
         initrd: Some("/i".into()),
@@ -174,7 +174,7 @@ fn show_has_every_setting_that_is_not_the_default() {
         os: from_value(json!("windows")).unwrap(),
         clock_offset_minutes: 540,
         tpm: true,
-        clipboard: false,
+        clipboard: true,
         secure_boot: true,
         virtio_transitional: true,
         nics: from_value(json!([{"id": "lan", "bridge": "br0", "mac": "52:54:00:00:00:01", "slot": 4}])).unwrap(),
@@ -213,6 +213,11 @@ fn show_has_every_setting_that_is_not_the_default() {
         assert!(!shown.contains("secret"), "{shown}");
     };
     assert_shows(VmSpec { machine: MachineType::QDirect1, ..spec.clone() }, "kernel: /k | initrd: /i | cmdline: quiet");
+    let (cpu_policy, pages) = Default::default();
+    assert_shows(
+        VmSpec { machine: MachineType::QUefi3, numa_nodes: 0, secure_boot: false, cpu_policy, pages, ..spec.clone() },
+        "hot plug limit: 8 vCPUs, 4 GiB at the next start | clipboard: yes",
+    );
     assert_shows(VmSpec { machine: MachineType::QBios1, ..spec.clone() }, "firmware: BIOS | unattend file: yes");
     assert_shows(
         spec,

@@ -166,6 +166,11 @@ impl Show for VmDetails {
         show_cpu(&mut table, &spec.cpu);
         show_pinning(&mut table, vm);
         table.field("memory", memory(spec.memory_mib));
+        if spec.machine.is_version_3() {
+            // A running guest keeps the limits with which it started.
+            let limits = format!("{} vCPUs, {}", spec.effective_max_vcpus(), memory(spec.effective_max_memory_mib()));
+            table.field("hot plug limit", format!("{limits} at the next start"));
+        }
         if spec.guaranteed_memory_mib != 0 {
             table.field("guaranteed memory", memory(spec.guaranteed_memory_mib));
         }
@@ -219,6 +224,7 @@ impl Show for VmDetails {
         let mut tagged = VmFields::of(spec);
         (tagged.smbios, tagged.boot_order, tagged.guaranteed_memory_mib) = (None, None, None);
         (tagged.cpu_policy, tagged.numa_nodes) = (None, None);
+        (tagged.max_vcpus, tagged.max_memory_mib) = (None, None);
         // The file usually contains passwords, so only its presence is shown.
         if tagged.unattend.take().is_some() {
             table.field("unattend file", "yes");

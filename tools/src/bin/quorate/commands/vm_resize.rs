@@ -1,0 +1,44 @@
+//! Notes about vCPUs and memory that a running guest does not have yet.
+
+use std::collections::BTreeMap;
+
+use hostd_api::read::{Item, ReadQuery};
+use hostd_api::vm::VmView;
+use serde::Deserialize;
+use statemachine::Seq;
+
+use super::Context;
+use crate::args::Format;
+use crate::output;
+
+/// The part of `GET /v1/vms/{vm}` that [`VmView`] lacks.
+#[derive(Deserialize)]
+struct PendingResize {
+    #[serde(default)]
+    pending_reasons: BTreeMap<String, String>,
+}
+
+/// Prints why the guest's size differs from its definition. A failed read does not fail the command.
+pub(super) async fn explain_pending(context: &Context, vm: &VmView, seq: Seq) {
+    if context.format != Format::Table || !vm.spec_pending && vm.suspension.is_none() {
+        return;
+    }
+    let (id, query) = (vm.id.to_string(), ReadQuery { min_seq: Some(seq), ..ReadQuery::default() });
+    let read: Result<Item<PendingResize>, _> = context.client.get(&["v1", "vms", &id], &query).await;
+    for (field, why) in read.map(|shown| shown.item.pending_reasons).unwrap_or_default() {
+        let resource = if field == "vcpus" { "vCPU" } else { "memory" };
+        output::advise(context.format, &format!("the {resource} change of VM {} is pending: {why}", vm.name));
+    }
+}
+
+/// The log has only booked a hot plug; the host reports its result later.
+pub(super) fn note_incomplete_hotplugs(context: &Context, vm: &VmView) {
+    let is_drive = |id: &str| vm.spec.drives().any(|(drive, _)| drive == id);
+    for device in vm.devices.iter().filter(|it| matches!(&*it.state, "plugging" | "not_plugged") && !is_drive(&it.id)) {
+        let state = device.why.as_ref().map_or("is in progress".to_owned(), |why| format!("failed: {why}"));
+        output::advise(
+            context.format,
+            &format!("hot plug of {} {state}; see `quorate vm show {}`", device.id, vm.name),
+        );
+    }
+}
