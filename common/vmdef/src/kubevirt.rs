@@ -25,8 +25,7 @@ const IRRELEVANT: &[Irrelevant] = &[
         reason: "how the source cluster runs the pod",
         patterns: "**/domain/resources/requests/cpu **/domain/resources/requests/memory
             **/domain/resources/limits/memory **/domain/ioThreadsPolicy **/devices/*Multiqueue
-            **/devices/blockMultiQueue **/disks/cache **/disks/io **/disks/dedicatedIOThread **/hotpluggable
-            **/cpu/maxSockets **/memory/maxGuest",
+            **/devices/blockMultiQueue **/disks/cache **/disks/io **/disks/dedicatedIOThread **/hotpluggable",
     },
     Irrelevant {
         reason: "what every Quorate VM has",
@@ -144,6 +143,8 @@ fn cpu_and_memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     }
     let bytes = first(&["memory/guest", "resources/requests/memory", "resources/limits/memory"])?;
     vm.memory_mib = bytes.ok_or_else(|| Error::missing("its memory size"))?.div_ceil(1 << 20);
+    vm.max_vcpus = of("cpu/maxSockets")?.unwrap_or(0).saturating_mul(cores).saturating_mul(threads);
+    vm.max_memory_mib = domain.take("memory/maxGuest", quantity).unwrap_or(0).div_ceil(1 << 20);
     let pages = |size: &str| {
         [MemoryPages::Mib2, MemoryPages::Gib1].into_iter().find(|it| quantity(size) == Some(it.mib() << 20))
     };

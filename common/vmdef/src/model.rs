@@ -13,6 +13,12 @@ pub struct SourceVm {
     /// 0 if the guest has at most one NUMA node.
     pub numa_nodes: u32,
     pub memory_mib: u64,
+    /// The limit for vCPU hot plug. 0 if the source specifies none.
+    pub max_vcpus: u32,
+    /// The limit for memory hot plug. 0 if the source specifies none.
+    pub max_memory_mib: u64,
+    /// The graphical console shares the clipboard in both directions.
+    pub clipboard: bool,
     /// The lowest size to which the source balloons the guest. 0 if it has none.
     pub guaranteed_memory_mib: u64,
     /// The source never balloons the guest.

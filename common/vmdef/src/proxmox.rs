@@ -46,6 +46,10 @@ pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
     values::check_architecture(config.text("arch"))?;
     vm.name = config.text("name").map_or_else(|| format!("vm{file_stem}"), str::to_owned);
     vm.autostart = config.flag("onboot")?.unwrap_or(false);
+    // The SPICE displays always share it.
+    let shares_clipboard =
+        |option: &str| option == "clipboard=vnc" || option.trim_start_matches("type=").starts_with("qxl");
+    vm.clipboard = config.peek("vga").is_some_and(|vga| vga.split(',').any(shares_clipboard));
     cpu_and_memory(&config, &mut vm)?;
     firmware(&config, &mut vm)?;
     smbios(&config, &mut vm)?;
@@ -132,7 +136,7 @@ fn cpu_and_memory(config: &Node, vm: &mut SourceVm) -> Result<()> {
     let maximum = sockets.saturating_mul(cores);
     vm.vcpus = config.count("vcpus")?.unwrap_or(maximum);
     if vm.vcpus < maximum {
-        vm.notice(format!("vCPU hot plug up to {maximum}: it gets the {} that it ran with", vm.vcpus));
+        vm.max_vcpus = maximum;
     }
     vm.cpu.topology = (sockets > 1).then_some(Topology { sockets, cores, threads: 1 });
     // With NUMA enabled, Proxmox VE makes each socket a node, unless `numa0` and the following keys define the nodes.

@@ -377,3 +377,34 @@ fn only_the_capacity_of_an_ovirt_disk_may_be_rounded() {
     assert_eq!(allowed(""), [false, false, true, false, false]);
     assert_eq!(allowed("volume-format='RAW'"), [false, true, true, true, false]);
 }
+
+#[test]
+fn hot_plug_limits_and_the_clipboard_are_imported_or_reported() {
+    let libvirt = |max_gib, graphics| {
+        let size = format!("<vcpu current='1'>4</vcpu><maxMemory slots='16' unit='GiB'>{max_gib}</maxMemory>");
+        let agent = "<channel type='spicevmc'><target type='virtio' name='com.redhat.spice.0'/></channel>";
+        LIBVIRT.replace("<vcpu>1</vcpu>", &size).replace("</devices>", &format!("{agent}{graphics}</devices>"))
+    };
+    let ovirt = "<Envelope><VirtualSystem id='a'><BiosType>1</BiosType><MaxMemorySizeMb>1024</MaxMemorySizeMb>
+        <IsSpiceCopyPasteEnabled>true</IsSpiceCopyPasteEnabled><VirtualHardwareSection><Item>
+        <ResourceType>3</ResourceType><VirtualQuantity>1</VirtualQuantity><max_num_of_vcpus>300</max_num_of_vcpus></Item>
+        <Item><ResourceType>4</ResourceType><VirtualQuantity>64</VirtualQuantity></Item>
+        </VirtualHardwareSection></VirtualSystem></Envelope>";
+    let copy = "isolation.tools.copy.disable = FALSE\n";
+    for (text, version_3, expected, losses) in [
+        (libvirt(1, ""), true, (4, 1024, true), 0),
+        (libvirt(1, ""), false, (0, 0, false), 3),
+        (libvirt(4096, "<graphics><clipboard copypaste='no'/></graphics>"), true, (4, 384 << 10, false), 1),
+        (ovirt.to_owned(), true, (254, 1024, true), 1),
+        (format!("{PROXMOX}cores: 4\nvcpus: 2\nvga: std,clipboard=vnc\n"), true, (4, 0, true), 0),
+        (KUBEVIRT.replace("64Mi}", "64Mi, maxGuest: 1Gi}, cpu: {cores: 2, maxSockets: 3}"), true, (6, 1024, false), 0),
+        (format!("{VMX}{copy}"), true, (0, 0, false), 0),
+        (format!("{VMX}{copy}{}", copy.replace("copy", "paste")), true, (0, 0, true), 0),
+    ] {
+        let source = read(&text, "a", &Selection::default()).unwrap();
+        let Converted { spec, notices, .. } = source.convert(&Options { version_3, ..Options::default() }).unwrap();
+        assert_eq!((spec.max_vcpus, spec.max_memory_mib, spec.clipboard), expected, "{text}");
+        let is_loss = |notice: &&String| notice.contains("hot plug up to") || notice.contains("clipboard");
+        assert_eq!(notices.iter().filter(is_loss).count(), losses, "{notices:?}");
+    }
+}

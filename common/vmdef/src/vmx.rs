@@ -37,8 +37,9 @@ const IRRELEVANT: &[Irrelevant] = &[
         patterns: "sched.*.shares=normal sched.*.min=0 sched.*.minsize=0 sched.cpu.units sched.cpu.affinity=all
             sched.cpu.latencysensitivity=normal sched.*.throughputcap=off memallowautoscaledown **/uptcompatibility
             **/wakeonpcktrcv **/linkstatepropagation.enable **/bsdname **/displayname **/mode=persistent
-            **/sharedbus=none **/sharing=none *.hotadd=false",
+            **/sharedbus=none **/sharing=none",
     },
+    Irrelevant { reason: "hot plug has default limits, and VMware stores none", patterns: "*.hotadd" },
 ];
 
 /// In the order in which VMware's firmware looks for a boot disk.
@@ -68,6 +69,8 @@ pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
     if vmware::is_windows(system) {
         (vm.os, vm.local_time) = (OsKind::Windows, true);
     }
+    let is_allowed = |key| config.peek(key).and_then(values::boolean) == Some(false);
+    vm.clipboard = is_allowed("isolation.tools.copy.disable") && is_allowed("isolation.tools.paste.disable");
     // Version 20 and later write 0 to let the host choose.
     let cores = config.strict("cpuid.corespersocket", "a number", values::number::<u32>)?.filter(|cores| *cores > 0);
     vm.cpu.topology = cores.map(|cores| Topology { sockets: vm.vcpus / cores, cores, threads: 1 });

@@ -4,6 +4,7 @@
 
 mod networks;
 mod nics;
+mod version_3;
 
 pub use networks::{NETWORK_PREFIX, SiteNetwork};
 
@@ -48,6 +49,8 @@ pub struct Options {
     pub new_macs: bool,
     /// Use a version 2 machine type, which needs [`MachineType::VERSION_2_LEVEL`].
     pub version_2: bool,
+    /// Use a version 3 machine type instead, which needs [`MachineType::VERSION_3_LEVEL`].
+    pub version_3: bool,
     /// The UTC offset for a clock that ran in the local time of its host.
     pub local_time_minutes: i32,
 }
@@ -85,6 +88,9 @@ impl SourceVm {
             cpu_policy,
             numa_nodes,
             memory_mib,
+            max_vcpus,
+            max_memory_mib,
+            clipboard,
             guaranteed_memory_mib,
             ballooning_disabled,
             pages,
@@ -115,7 +121,10 @@ impl SourceVm {
         let mut devices = Devices::default();
         let uefi = uefi && !options.force_bios;
         let machine = if uefi { MachineType::QUefi1 } else { MachineType::QBios1 };
-        let machine = machine.version_2().filter(|_| options.version_2).unwrap_or(machine);
+        let machine = match options.version_3 {
+            true => machine.newest_at(MachineType::VERSION_3_LEVEL),
+            false => machine.version_2().filter(|_| options.version_2).unwrap_or(machine),
+        };
         let nics = nics::convert(nics, machine, disks.len().min(machine.max_disks()), options, &mut devices)?;
         let (disks, images): (Vec<Disk>, _) = devices.disks(disks, machine, options).into_iter().unzip();
         let cdroms = devices.cdroms(cdroms, &options.name);
@@ -149,6 +158,9 @@ impl SourceVm {
             cpu_policy,
             numa_nodes,
             memory_mib: fit_memory(memory_mib, pages, &mut notices),
+            max_vcpus,
+            max_memory_mib,
+            clipboard,
             pages,
             tpm: tpm && uefi,
             secure_boot: secure_boot && uefi,
@@ -179,6 +191,7 @@ impl SourceVm {
                 options.name
             ));
         }
+        version_3::fit(&mut spec, &mut notices);
         fit_identity(&mut spec, &mut notices);
         report_ovirt_storage(ovirt, &mut notices);
         notices.extend(unread.iter().map(|notice| notice.replace("vm set NAME", &format!("vm set {}", options.name))));

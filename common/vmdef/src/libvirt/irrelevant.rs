@@ -33,7 +33,7 @@ pub(super) const SETTINGS: &[Irrelevant] = &[
             pm/suspend-to-disk/@enabled=no os/bootmenu/@enable=no os/smbios/@mode=emulate cpu/numa/cell/@id
             cpu/numa/cell/@cpus devices/memballoon devices/rng devices/panic devices/watchdog/@model
             devices/input[@type=mouse,tablet,keyboard] devices/serial[@type=pty,unix] devices/console[@type=pty,unix]
-            devices/channel/@type=unix,spicevmc devices/channel/source devices/channel/target/@type=virtio
+            devices/channel/@type=unix,spicevmc,qemu-vdagent devices/channel/source devices/channel/target/@type=virtio
             devices/channel/target/@state devices/channel/target/@name=org.qemu.guest_agent.0",
     },
     Irrelevant {
@@ -52,7 +52,7 @@ pub(super) const SETTINGS: &[Irrelevant] = &[
             "os/loader/@readonly os/loader/@format os/loader/@type=rom os/nvram/@template os/nvram/@templateFormat
             os/nvram/@type",
     },
-    Irrelevant { reason: "only the limit for memory hot plug; the guest gets its current size", patterns: "maxMemory" },
+    Irrelevant { reason: "the machine type has the number of memory slots", patterns: "maxMemory/@slots" },
     Irrelevant {
         reason: "I/O tuning of the source host, which the guest does not see",
         patterns: "devices/disk/@type devices/disk/@snapshot **/backingStore/@type devices/disk/source/@startupPolicy

@@ -28,6 +28,7 @@ pub(crate) fn read(domain: &Node) -> Result<SourceVm> {
         action.dismiss("no device reports a crash");
     }
     if let Some(devices) = domain.child("devices") {
+        vm.clipboard = shares_clipboard(devices);
         devices::read(devices, &mut vm)?;
     }
     // libvirt rejects a domain that has both kinds of boot order. In that case the classes remain, and are reported.
@@ -98,6 +99,16 @@ fn firmware(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     Ok(())
 }
 
+/// SPICE shares the clipboard through its agent by default, and QEMU's own agent channel only on request.
+fn shares_clipboard(devices: &Node) -> bool {
+    let is_disabled = devices.peek_all("graphics").any(|it| it.peek("clipboard/@copypaste") == Some("no"));
+    let mut agents = devices.peek_all("channel").filter(|it| it.peek("target/@name") == Some("com.redhat.spice.0"));
+    agents.any(|agent| match agent.peek("@type") {
+        Some("spicevmc") => !is_disabled,
+        _ => agent.peek("source/clipboard/@copypaste") == Some("yes"),
+    })
+}
+
 fn cpu(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     let maximum = domain.count("vcpu")?.unwrap_or(1);
     let is_enabled = |vcpu: &&Node| vcpu.peek("@enabled") == Some("yes");
@@ -105,7 +116,7 @@ fn cpu(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     let enabled = u32::try_from(enabled).ok().filter(|count| (1..=maximum).contains(count));
     vm.vcpus = domain.count("vcpu/@current")?.or(enabled).unwrap_or(maximum);
     if vm.vcpus < maximum {
-        vm.notice(format!("vCPU hot plug up to {maximum}: it gets the {} that it ran with", vm.vcpus));
+        vm.max_vcpus = maximum;
     }
     let Some(cpu) = domain.child("cpu") else { return Ok(()) };
     if let Some(topology) = cpu.child("topology") {
@@ -163,6 +174,7 @@ fn memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
         None => Ok(None),
     };
     let (total, current) = (mib("memory")?, mib("currentMemory")?);
+    vm.max_memory_mib = mib("maxMemory")?.unwrap_or(0);
     let in_cells = numa(domain, vm)?;
     vm.memory_mib = total.or(in_cells).or(current).ok_or_else(|| Error::missing("its <memory>"))?;
     if let Some(current) = current.filter(|current| *current < vm.memory_mib) {

@@ -118,6 +118,7 @@ fn cpu(item: &Node, section: &Node, vm: &mut SourceVm) -> Result<()> {
         (None, _, Some((cores, count))) => Some(Topology { sockets: count / cores, cores: cores / threads, threads }),
         _ => None,
     };
+    vm.max_vcpus = item.take("max_num_of_vcpus", values::number).unwrap_or(0);
     let by_topology = vm.cpu.topology.map(|topology| topology.vcpus().unwrap_or(u32::MAX));
     vm.vcpus = count.or(by_topology).ok_or_else(|| Error::missing("the number of vCPUs"))?;
     Ok(())

@@ -35,6 +35,7 @@ pub(super) const STANDARD: &[Irrelevant] = &[
         patterns: "**/Item[ResourceSubType=vmware.vmci] **/config:tools.* **/config:powerOpInfo.*
             **/config:connectable.allowGuestControl",
     },
+    Irrelevant { reason: "hot plug has default limits, and VMware stores none", patterns: "**/config:*HotAddEnabled" },
     Irrelevant { reason: "the conversion reports that the UEFI variables are new", patterns: "**/config:nvram" },
     Irrelevant {
         reason: "a feature that is off, or tuning at its default",
@@ -89,7 +90,7 @@ pub(super) const OVIRT: &[Irrelevant] = &[
             VirtualSystem/UseLatestVersion VirtualSystem/EngineXml VirtualSystem/BiosType/@custom
             **/Item[Type=disk]/Address **/Item/MACAddress= **/ApplicationList **/Item/Template **/Item/Storage*Id
             **/Item/CreationDate **/Item/LastModified **/Item/last_modified_date **/Item/Alias
-            **/Item/Type=disk,interface **/Item/Device=disk,bridge **/Item/speed **/Item/max_num_of_vcpus
+            **/Item/Type=disk,interface **/Item/Device=disk,bridge **/Item/speed
             References/File/@description References/File/@disk_storage_type References/File/@cinder_volume_type
             DiskSection/Disk/@size DiskSection/Disk/@actual_size DiskSection/Disk/@volume-type
             DiskSection/Disk/@disk-type DiskSection/Disk/@*description DiskSection/Disk/@disk_storage_type
@@ -107,8 +108,8 @@ pub(super) const OVIRT: &[Irrelevant] = &[
         patterns: "**/Item[Type=balloon,rng,controller,channel,console,video,graphics]",
     },
     Irrelevant {
-        reason: "tuning of the source hosts, and limits for hot plug",
-        patterns: "VirtualSystem/NumOfIoThreads VirtualSystem/*MultiQueuesEnabled VirtualSystem/MaxMemorySizeMb
+        reason: "tuning of the source hosts",
+        patterns: "VirtualSystem/NumOfIoThreads VirtualSystem/*MultiQueuesEnabled
             VirtualSystem/TunnelMigration VirtualSystem/IsAutoConverge
             VirtualSystem/IsMigrate* VirtualSystem/MigrationPolicyId VirtualSystem/ParallelMigrations
             VirtualSystem/LeaseDomainId",

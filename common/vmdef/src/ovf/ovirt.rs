@@ -28,6 +28,8 @@ pub(super) fn read_settings(system: &Node, vm: &mut SourceVm) {
     (vm.virtio_transitional, vm.uefi, vm.secure_boot) = (chipset == 0, chipset >= 2, chipset == 3);
     let is_set = |name| system.take(name, values::boolean) == Some(true);
     vm.highly_available = is_set("AutoStartup");
+    vm.clipboard = is_set("IsSpiceCopyPasteEnabled");
+    vm.max_memory_mib = system.take("MaxMemorySizeMb", values::number).unwrap_or(0);
     vm.guaranteed_memory_mib = system.take("MinAllocatedMem", values::number).unwrap_or(0);
     vm.ballooning_disabled = system.take("BalloonEnabled", values::boolean) == Some(false);
     // The policies 1 and 2 name host CPUs, and are reported.
