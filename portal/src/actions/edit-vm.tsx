@@ -17,7 +17,7 @@ import { useUpgrade } from "../machine-type.ts";
 import { vmPage } from "../page-paths.ts";
 import { CloudInitFields } from "../vms/cloud-init-fields.tsx";
 import type { VmDetails } from "../vms/details.ts";
-import { type EditDraft, editDraft, machineOf, metadataPatchOf, patchOf } from "../vms/edit-vm.ts";
+import { type EditDraft, editDraft, machineOf, metadataPatchOf, patchOf, repeatedResize } from "../vms/edit-vm.ts";
 import { FirmwareFields, SizeFields } from "../vms/fields.tsx";
 import { DraftDialog } from "../vms/draft-dialog.tsx";
 import { Check, type Form, Group, Memory, Select, Slot, Text } from "../vms/form.tsx";
@@ -45,6 +45,8 @@ const FIELDS = {
   "cpu weight": "cpuWeight",
   "cpu cap": "cpuCap",
   "guaranteed memory": "guaranteedGib",
+  "maximum vCPUs": "maxVcpus",
+  "maximum memory": "maxMemoryGib",
   "numa nodes": "numaNodes",
   priority: "priority",
   label: "labels",
@@ -76,7 +78,8 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
   const requestFor = (base: VmDetails, draft: EditDraft) => {
     const [definition, metadata] = [patchOf(base, rebaseDraft(draft, initial, editDraft(base))), metadataPatchOf(initial, draft)];
     if (metadata) return { method: "POST" as const, path: `${path}/update`, body: { definition, metadata } };
-    return definition && { method: "PATCH" as const, path, body: definition };
+    const body = definition ?? repeatedResize(base);
+    return body && { method: "PATCH" as const, path, body };
   };
   // The API replaces the CPU, migration, SMBIOS and cloud-init settings and the list of CDs as a whole.
   const rebase = async (draft: EditDraft) => requestFor(await latestItem<VmDetails>(path), draft);
@@ -155,6 +158,7 @@ function FirmwareGroup({ form, view }: Props) {
     form.change({
       ...(changes.firmware !== undefined && changes.firmware !== "uefi" && { tpm: false, secureBoot: false }),
       ...(changes.firmware !== undefined && changes.firmware !== "bios" && { transitional: false }),
+      ...(changes.version !== undefined && changes.version !== "3" && { maxVcpus: "", maxMemoryGib: "", clipboard: false }),
       ...changes,
     });
   return (
@@ -169,7 +173,7 @@ function FirmwareGroup({ form, view }: Props) {
           label={catalog.machineType}
           of={[
             [before.version, current],
-            ["2", catalog.machineUpgrade(upgrade)],
+            [upgrade.slice(-1), catalog.machineUpgrade(upgrade)],
           ]}
         />
       )}
@@ -254,6 +258,12 @@ function CpuGroup({ form }: Props) {
       <Select form={form} name="cpuPolicy" label={texts.cpuPolicy} of={Object.entries(texts.cpuPolicies)} />
       <Text form={form} name="numaNodes" label={texts.numaNodes} means={texts.numaNodesHelp} />
       <Memory form={form} name="guaranteedGib" label={texts.guaranteedMemory} means={texts.guaranteedMemoryHelp} />
+      {form.draft.version === "3" && (
+        <>
+          <Text form={form} name="maxVcpus" label={texts.specFields.max_vcpus} means={texts.maxVcpusHelp} />
+          <Memory form={form} name="maxMemoryGib" label={texts.specFields.max_memory_mib} means={texts.maxMemoryHelp} />
+        </>
+      )}
       <Select form={form} name="pages" label={texts.pages} of={Object.entries(texts.pageSizes)} />
     </Group>
   );

@@ -4,7 +4,7 @@ import type { ComponentProps, ReactNode } from "react";
 import { useFormat } from "../format.ts";
 import type { VmRow } from "../rows.ts";
 import type { VmView } from "../views.ts";
-import { diskLabel, type VmDetails } from "../vms/details.ts";
+import { diskLabel, incompleteResize, type VmDetails } from "../vms/details.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { capitalize } from "./command.tsx";
 import { Facts, Section } from "./page.tsx";
@@ -42,10 +42,22 @@ export function Machine({ row, view, isHardwareOnly = false }: { row: VmRow; vie
     ) : (
       value
     );
+  const reasons = view?.pending_reasons;
+  const resize = view && incompleteResize(view);
   const hardware: FactList = [
     pending ? [catalog.vmForm.pendingChanges, <strong key="pending">{pending.join(", ")}</strong>] : null,
     [catalog.columns.vcpus, next(format.number(row.vcpus), spec && format.number(spec.vcpus))],
     [catalog.columns.memory, next(format.mib(row.memory_mib), spec && format.mib(spec.memory_mib))],
+    reasons?.vcpus ? [catalog.vmForm.vcpuChangePending, capitalize(catalog.reason(reasons.vcpus))] : null,
+    reasons?.memory_mib ? [catalog.vmForm.memoryChangePending, capitalize(catalog.reason(reasons.memory_mib))] : null,
+    resize
+      ? [
+          catalog.vmForm.hotPlug,
+          <strong key="resize">{resize.why === null ? catalog.vmForm.resizing : catalog.vmForm.resizeFailed(resize.why)}</strong>,
+        ]
+      : null,
+    spec?.max_vcpus ? [catalog.vmForm.specFields.max_vcpus, marked(format.number(spec.max_vcpus), "max_vcpus")] : null,
+    spec?.max_memory_mib ? [catalog.vmForm.specFields.max_memory_mib, marked(format.mib(spec.max_memory_mib), "max_memory_mib")] : null,
     spec?.guaranteed_memory_mib === undefined
       ? null
       : [catalog.vmForm.guaranteedMemory, marked(format.mib(spec.guaranteed_memory_mib), "guaranteed_memory_mib")],

@@ -13,7 +13,7 @@ import { Page } from "../components/page.tsx";
 import { UnsavedInput, useEditTracking } from "../components/unsaved-input.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { lacksVersion2 } from "../machine-type.ts";
+import { supportedVersion } from "../machine-type.ts";
 import { type NetworkView, useNetworkChoices } from "../networks/networks.ts";
 import { networkOf, withDefaultSource } from "../networks/nic-draft.ts";
 import { NicForm } from "../networks/nic-form.tsx";
@@ -83,7 +83,8 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   const checked = missing === null && !creation.isBusy ? plan : null;
   const vmCheck = useDryRun(checked?.request(PLANNED_DISK) ?? null);
   const diskCheck = useDryRun(checked && diskDryRun(checked));
-  if (version === 2 && [vmCheck.error, creation.error].some(lacksVersion2)) setVersion(1);
+  const supported = Math.min(supportedVersion(vmCheck.error), supportedVersion(creation.error));
+  if (supported < version) setVersion(supported);
   const form = useForm(draft, change, creation.error ?? syntaxError ?? vmCheck.error ?? diskCheck.error, fieldsOf(draft));
   const element = useRef<HTMLFormElement>(null);
   // The button is far below most fields.

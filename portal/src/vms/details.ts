@@ -11,12 +11,16 @@ export type Probe = NonNullable<VmView["scheduling"]["probes"]>[number];
 /** The OpenAPI document mentions these fields only in the description of the response. */
 export type VmDetails = VmView & {
   pending_changes?: string[];
+  pending_reasons?: { vcpus?: string; memory_mib?: string };
   stored_disks?: Record<string, { name: string; bytes: number }>;
   mac_addresses?: Record<string, string>;
 };
 
 export const metadataOf = ({ metadata }: VmView): VmMetadata =>
   metadata ?? { description: "", comment: "", tags: [], delete_protected: false };
+
+/** The hot plug of vCPUs or memory that the host has not completed. Its ID is the new size (`VmSpec::size_id`). */
+export const incompleteResize = ({ devices }: VmView) => devices.find(({ id, state }) => id.includes("vCPU") && state !== "plugged");
 
 export type Firmware = "uefi" | "bios" | "direct";
 

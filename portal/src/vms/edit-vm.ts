@@ -46,6 +46,8 @@ export function editDraft(view: VmDetails) {
     cpuPolicy: textOf(spec.cpu_policy ?? "shared"),
     numaNodes: textOf(spec.numa_nodes),
     pages: textOf(spec.pages),
+    maxVcpus: textOf(spec.max_vcpus),
+    maxMemoryGib: spec.max_memory_mib === undefined ? "" : gibOfMib(spec.max_memory_mib),
     guaranteedGib: spec.guaranteed_memory_mib === undefined ? "" : gibOfMib(spec.guaranteed_memory_mib),
 
     release: textOf(spec.release),
@@ -127,6 +129,8 @@ function specOf(draft: EditDraft, { cdroms = [], first_boot }: Spec) {
     cpu_policy: draft.cpuPolicy,
     numa_nodes: optionalInteger("numaNodes", draft.numaNodes) ?? 0,
     pages: draft.pages,
+    max_vcpus: optionalInteger("maxVcpus", draft.maxVcpus) ?? 0,
+    max_memory_mib: draft.maxMemoryGib.trim() === "" ? 0 : memoryMib("maxMemoryGib", draft.maxMemoryGib),
     guaranteed_memory_mib: draft.guaranteedGib.trim() === "" ? 0 : memoryMib("guaranteedGib", draft.guaranteedGib),
     release: draft.release,
     on_watchdog: draft.onWatchdog,
@@ -170,6 +174,11 @@ export function patchOf(view: VmDetails, draft: EditDraft): object | null {
   const { tpm, secureBoot, transitional } = draft;
   const kept = spec?.machine !== undefined && { tpm, secure_boot: secureBoot, virtio_transitional: transitional };
   return (general ?? spec ?? scheduling) && { ...general, ...(spec && { spec: { ...spec, ...kept } }), ...(scheduling && { scheduling }) };
+}
+
+/** Saving an unchanged form tries the hot plug of a pending size again. */
+export function repeatedResize({ spec: { machine, vcpus, memory_mib }, pending_reasons }: VmDetails): object | null {
+  return pending_reasons && machine.endsWith("-3") ? { spec: { vcpus, memory_mib } } : null;
 }
 
 const notesOf = ({ description, comment, isProtected }: EditDraft) => ({ description, comment, delete_protected: isProtected });
