@@ -247,11 +247,11 @@ test("editing a VM dismisses the error of its start", async () => {
   await failure.waitFor({ state: "detached" });
 });
 
-test("a VM's form falls back to version 1 of the machine type if the site rejects version 2", async () => {
+test("a VM's form falls back to version 1 of the machine type if the site rejects the newer ones", async () => {
   const { page } = admin;
   await page.route("**/v1/vms", (route) => {
-    if (!route.request().postData()?.includes("q-uefi-2")) return route.fallback();
-    const problem = { type: "urn:quorate:problem:feature-level", detail: "too old", params: { needed: "12", level: "11" } };
+    if (!route.request().postData()?.includes("q-uefi-3")) return route.fallback();
+    const problem = { type: "urn:quorate:problem:feature-level", detail: "too old", params: { needed: "13", level: "11" } };
     return route.fulfill({ status: 409, json: problem });
   });
   await admin.open("/new-vm");

@@ -144,7 +144,7 @@ test("a VM is installed from an ISO, and each rejection offers its fix at its fi
   const root = disk("win1-root");
   assert.deepEqual(
     [spec.machine, spec.os, spec.tpm, spec.secure_boot, spec.highly_available, spec.vcpus, spec.memory_mib, spec.cdroms],
-    ["q-uefi-2", "windows", true, true, true, 2, 4096, [`disk:${disk("debian.iso").id}`]],
+    ["q-uefi-3", "windows", true, true, true, 2, 4096, [`disk:${disk("debian.iso").id}`]],
   );
   assert.deepEqual([spec.disks[0]?.path, spec.disks[0]?.bus, root.bytes, root.storage], [`disk:${root.id}`, "sata", 3 * GIB, "slow"]);
 });
@@ -174,7 +174,7 @@ test("two VMs are created from one image, which stays unattached", async () => {
   await review("wrong firmware");
   await button(page, "Use BIOS").click();
   await button(page, "Use BIOS").waitFor({ state: "detached" });
-  assert.equal(vm("web2").spec.machine, "q-bios-2");
+  assert.equal(vm("web2").spec.machine, "q-bios-3");
   assert.deepEqual([disk("web1-root").bytes, disk("web2-root-2").vms, disk("os").vms], [GIB, ["web2"], []]);
   for (const name of ["web1-root", "web2-root-2"]) assertContent(name, site.image("os.raw"));
 });
@@ -452,7 +452,7 @@ test("a cluster admin creates VMs from a template and an ISO, and changes a CD o
   await page.setViewportSize({ width: 320, height: 640 });
   assert.equal(await scrollsHorizontally(page), false);
   await create("fresh", page);
-  assert.equal(vm("fresh").spec.machine, "q-uefi-2");
+  assert.equal(vm("fresh").spec.machine, "q-uefi-3");
   await page.goto(site.first.url);
   const row = rowOf(page, "fresh");
   await row.getByText("Disk: fresh-root, 20 GiB").waitFor();

@@ -13,7 +13,7 @@ import { Page } from "../components/page.tsx";
 import { UnsavedInput, useEditTracking } from "../components/unsaved-input.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { supportedVersion } from "../machine-type.ts";
+import { NEWEST_VERSION, supportedVersion } from "../machine-type.ts";
 import { type NetworkView, useNetworkChoices } from "../networks/networks.ts";
 import { networkOf, withDefaultSource } from "../networks/nic-draft.ts";
 import { NicForm } from "../networks/nic-form.tsx";
@@ -76,7 +76,7 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   };
   const nic = withDefaultSource(draft.nic, networks, false);
   const isOnOverlay = networks.some(({ name, kind }) => kind === "overlay" && name === networkOf(nic.source));
-  const [version, setVersion] = useState(2);
+  const [version, setVersion] = useState(NEWEST_VERSION);
   const machine = `q-${draft.firmware}-${version}`;
   const missing = missingField(draft);
   const [plan, syntaxError] = parsed(() => planOf(draft, { nic, isOnOverlay, machine }));

@@ -121,7 +121,7 @@ fn a_cluster_admin_creates_clones_and_resizes() {
     let operator = token_options(&dir, &host, "tom", &host.ok("user token tom"));
     host.rejects(&format!("{operator} vm create bad --template base --priority high"), "needs the role admin");
     assert_eq!(host.names("vm"), ["copy", "empty", "thin", "web"]);
-    assert_eq!(host.json("vm show empty")["item"]["spec"]["machine"], "q-bios-2");
+    assert_eq!(host.json("vm show empty")["item"]["spec"]["machine"], "q-bios-3");
     assert_eq!(host.json("disk show empty-root")["item"]["bytes"], 32 << 20);
     assert!(host.ok(&format!("{admin} template list")).contains("base"));
 }

@@ -3,14 +3,14 @@
 use crate::site::TestDir;
 
 #[test]
-fn new_vms_get_version_2_and_a_firmware_change_keeps_the_version() {
+fn new_vms_get_version_3_and_a_firmware_change_keeps_the_version() {
     let dir = TestDir::new();
     let host = dir.site("n1");
     let machine = |vm: &str| host.json(&format!("vm show {vm}"))["item"]["spec"]["machine"].clone();
     host.ok("vm create new --memory 64MiB --disk id=root,path=~/images/new.raw");
-    assert_eq!(machine("new"), "q-uefi-2");
+    assert_eq!(machine("new"), "q-uefi-3");
     host.ok("vm set new --firmware bios");
-    assert_eq!(machine("new"), "q-bios-2");
+    assert_eq!(machine("new"), "q-bios-3");
 
     host.ok("vm create old --memory 64MiB --machine q-uefi-1 --disk id=root,path=~/images/old.raw");
     host.ok("vm set old --firmware bios");
@@ -19,6 +19,9 @@ fn new_vms_get_version_2_and_a_firmware_change_keeps_the_version() {
     host.ok("vm set old --machine q-bios-2 --firmware bios --vcpus 65");
     assert_eq!(machine("old"), "q-bios-2");
     host.rejects("vm set old --machine q-bios-2 --firmware uefi", "has other firmware");
+    host.rejects("vm set old --max-vcpus 128", "--machine q-bios-3");
+    host.ok("vm set old --firmware uefi");
+    assert_eq!(machine("old"), "q-uefi-2");
 }
 
 #[test]

@@ -52,14 +52,15 @@ fn each_client_gets_the_values_of_its_release() {
     host.ok(CREATE);
     let first = json!(["q-direct-1", "x86-64-v3", null, null, null]);
     let second = json!(["q-uefi-1", "x86-64-v3.4", "scsi", null, null]);
-    let actual = json!(["q-uefi-2", "x86-64-v4", "sata", "e1000e", 64]);
+    let third = json!(["q-uefi-2", "x86-64-v4", "sata", "e1000e", 64]);
+    let actual = json!(["q-uefi-3", "x86-64-v4", "sata", "e1000e", 64]);
     let pointers = ["/machine", "/cpu/model", "/disks/0/bus", "/nics/0/model", "/guaranteed_memory_mib"];
     let settings = |vm: &Value| json!(pointers.map(|pointer| vm["spec"].pointer(pointer)));
     for (client, query, expected) in [
         (mock_client(&dir, "second", "struct VmView q-uefi-1"), "", &second),
         (mock_client(&dir, "first", "struct VmView"), "", &first),
-        (mock_client(&dir, "third", "struct VmView q-uefi-1 q-uefi-2"), "", &actual),
-        (mock_client(&dir, "proxy", ""), "", &actual),
+        (mock_client(&dir, "third", "struct VmView q-uefi-1 q-uefi-2"), "", &third),
+        (mock_client(&dir, "proxy", ""), "", &third),
         ("./first -A quorate/0.4.0-dev".to_owned(), "", &actual),
         ("curl".to_owned(), "", &actual),
         ("curl".to_owned(), "?client_release=0.1", &first),

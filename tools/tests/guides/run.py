@@ -51,6 +51,7 @@ FUSE = "needs FUSE and KVM; tools/tests/cli/backup/live.rs runs it"
 GUESTFS = "needs libguestfs; tools/tests/cli/backup/files.rs runs it"
 SECOND_SITE = "needs a second site; tools/tests/cli/backup/standby.rs runs it"
 SAN = "needs iSCSI or Fibre Channel LUNs"
+IOMMU = "needs an IOMMU and spare devices; the lab scenario `passthrough` runs it"
 LDAP = "needs an LDAP server"
 HOST_ROOT = "upgrades or reboots the machine"
 INTERACTIVE = "is interactive"
@@ -485,8 +486,8 @@ def managing_vms(g: Guide) -> None:
     g.expect_spec("web1", vcpus=4, memory_mib=4096)
     # A guest cannot have more vCPUs than this machine has threads.
     g.sh("quorate vm set web1 --vcpus 1")
-    g.run("vm stop", "Down", guest=True)
-    g.run("vm start", "Up", guest=True)
+    if HAS_KVM:
+        g.sh("quorate vm stop web1 --wait && quorate vm start web1 --wait")
     g.run("disk create")
     g.run("disk attach")
     g.run("vm hotplug")
@@ -989,6 +990,13 @@ def users(g: Guide) -> None:
     g.run("report changes", "dev1")
 
 
+def host_devices(g: Guide) -> None:
+    for command in ("host devices", "device-mapping create", "vm set", "device-mapping show"):
+        g.parse(command, IOMMU)
+    for command in ("host set-vfs", "device-mapping create", "network profile set", "vm set"):
+        g.parse(command, IOMMU)
+
+
 def webhooks(g: Guide) -> None:
     g.mock_server()
     g.site(domain="")
@@ -1005,7 +1013,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
         *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
-        *(cpu_pinning, backup, restore_drills, site_restore, second_site, projects),
+        *(cpu_pinning, backup, restore_drills, site_restore, second_site, projects, host_devices),
     )
 }
 

@@ -101,7 +101,7 @@ class Changing(Case):
         self.site.heal()
         spec = self.spec("made")
         first, second = spec["disks"]
-        self.assertEqual([spec[it] for it in ["vcpus", "memory_mib", "os", "machine"]], [6, 256, "windows", "q-uefi-2"])
+        self.assertEqual([spec[it] for it in ["vcpus", "memory_mib", "os", "machine"]], [6, 256, "windows", "q-uefi-3"])
         self.assertEqual(spec["boot_order"], ["nic-1", second["id"], first["id"]])
         self.assertEqual((second["serial"], second["bus"]), (root.get().id, "scsi"))
         self.assertEqual(names(self.disks.list(search="vm_names=made and Storage.name=one")), ["made disk"] * 2)

@@ -109,6 +109,14 @@ class Updates(Case):
         site.json("POST", "vms", body | {"initialization": {"host_name": "own"}})
         self.assertEqual(self.spec("heir")["first_boot"], self.spec("keyed")["first_boot"] | {"host_name": "own"})
 
+    def test_the_maximum_memory_and_the_clipboard_are_settings(self) -> None:
+        body = {"memory_policy": {"max": 2048 * MIB}, "display": {"copy_paste_enabled": True}}
+        vm = self.site.json("POST", "vms", {"name": "growing", "cluster": {"name": "Default"}, **body})
+        self.addCleanup(self.site.json, "DELETE", f"vms/{vm['id']}")
+        self.site.json("PUT", f"vms/{vm['id']}?next_run=true", {"memory": 256 * MIB})
+        spec = self.spec("growing")
+        self.assertEqual((spec["memory_mib"], spec["max_memory_mib"], spec["clipboard"]), (256, 2048, True))
+
     def change_each(self, path: str, elements: dict[str, str]) -> None:
         """Sets one element at a time. All that were set before must keep their values."""
         done = {}

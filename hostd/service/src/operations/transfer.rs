@@ -84,6 +84,7 @@ fn convert(
         force_virtio: body.virtio,
         new_macs: body.unique,
         version_2: state.feature_level() >= MachineType::VERSION_2_LEVEL,
+        version_3: state.feature_level() >= MachineType::VERSION_3_LEVEL,
         local_time_minutes: body.utc_offset_minutes.into(),
         ..vmdef::Options::default()
     };

@@ -117,6 +117,7 @@ fn spec(id: Uuid, mut source: SourceVm, site: &State) -> Result<(VmSpec, Vec<Str
         networks: networks.collect(),
         force_virtio,
         version_2,
+        version_3: feature_level >= MachineType::VERSION_3_LEVEL,
         ..Options::default()
     };
     let Converted { mut spec, images, mut notices, .. } =

@@ -10,7 +10,7 @@ use crate::state::{Cpu, FirstBoot, MachineType, Topology, VmSpec};
 
 /// The end of an error message that names the machine type with a higher limit. Empty if an upgrade would not help.
 fn upgrade_advice<T: Display>(machine: MachineType, is_exceeded: bool, limit: impl Fn(MachineType) -> T) -> String {
-    match machine.version_2().filter(|newer| is_exceeded && *newer != machine) {
+    match machine.version_2().filter(|_| is_exceeded && !machine.is_version_2()) {
         Some(newer) => format!("; {}", reasons::upgrade_machine_type(&limit(newer), &newer.as_str())),
         None => String::new(),
     }

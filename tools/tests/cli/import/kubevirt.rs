@@ -35,7 +35,7 @@ spec:
 fn a_virtual_machine_is_imported() {
     show("a.yaml", VM, &["--images", "/vm", "--bridge", "vlan30=br30"])
         .has(json!({
-            "machine": "q-uefi-2", "secure_boot": true, "vcpus": 4, "memory_mib": 2048, "boot_order": ["root"],
+            "machine": "q-uefi-3", "secure_boot": true, "vcpus": 4, "memory_mib": 2048, "boot_order": ["root"],
             "smbios": { "uuid": "11111111-2222-4333-8444-555555555555" },
             "disks": [{ "id": "scratch", "bus": "scsi", "serial": "drive-ua-scratch" }, { "id": "root", "serial": "S1" }],
             "nics": [{ "bridge": "br30", "mac": "02:00:00:00:00:01" }],

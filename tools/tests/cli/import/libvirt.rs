@@ -33,7 +33,7 @@ fn a_plain_domain_is_imported_without_notices() {
     );
     let shown = import(&format!("{Q35}<vcpu>2</vcpu>"), &format!("{DISK}{nic}"), &["--bridge", "default=br0"]);
     shown.copies(&[]).has(json!({
-        "machine": "q-bios-2", "vcpus": 2, "memory_mib": 2048, "virtio_transitional": null,
+        "machine": "q-bios-3", "vcpus": 2, "memory_mib": 2048, "virtio_transitional": null,
         "disks": [{ "id": "vda", "path": "/srv/a.raw", "format": "raw" }],
         "nics": [{ "id": "net0", "bridge": "br0", "mac": "52:54:00:00:00:01", "slot": 3 }],
     }));
@@ -150,7 +150,7 @@ fn uefi_keeps_its_variables_and_gets_a_new_tpm() {
     };
     let devices = format!("{DISK}<tpm><backend type='emulator' version='2.0'/></tpm>");
     import(&os(""), &devices, &[])
-        .has(json!({ "machine": "q-uefi-2", "secure_boot": true, "tpm": true, "uefi_variables": "/srv/a.raw.efivars" }))
+        .has(json!({ "machine": "q-uefi-3", "secure_boot": true, "tpm": true, "uefi_variables": "/srv/a.raw.efivars" }))
         .copies(&["qemu-img convert -p -f raw -O raw '/nvram/a b.fd' /srv/a.raw.efivars"])
         .reports(&["recovery key"]);
     import(
@@ -161,7 +161,7 @@ fn uefi_keeps_its_variables_and_gets_a_new_tpm() {
     .has(json!({ "secure_boot": null, "tpm": null }))
     .reports(&["tpm", "1.2"]);
     import(&os(""), &devices, &["--bios"])
-        .has(json!({ "machine": "q-bios-2", "uefi_variables": null, "tpm": null }))
+        .has(json!({ "machine": "q-bios-3", "uefi_variables": null, "tpm": null }))
         .reports(&["TPM, which requires UEFI"]);
 }
 

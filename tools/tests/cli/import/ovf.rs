@@ -122,7 +122,7 @@ fn vsphere_settings_are_kept() {
         text.replace(">1</r:VirtualQuantity>", ">8</r:VirtualQuantity><vmw:CoresPerSocket>4</vmw:CoresPerSocket>");
     import(&text, &[])
         .has(json!({
-            "machine": "q-uefi-2", "secure_boot": true, "tpm": true, "os": "windows",
+            "machine": "q-uefi-3", "secure_boot": true, "tpm": true, "os": "windows",
             "cpu": { "topology": { "sockets": 2, "cores": 4 } }, "nics": [{ "mac": "00:50:56:00:00:01" }],
         }))
         .reports(&["--bridge 'VM Network=BRIDGE'"])
@@ -140,7 +140,7 @@ fn virtualbox_settings_are_kept() {
     let text = envelope(&system("a", &(disk("sys") + &item(10, &["Connection=NAT"])), machine));
     import(&text, &[]).has(json!({ "nics": [], "boot_order": ["disk1"] })).reports(&["NAT", "mac=08:00:27:00:00:01"]);
     import(&text, &["--bridge", "NAT=br0"]).has(json!({
-        "machine": "q-uefi-2", "clock_offset_minutes": null, "boot_order": ["net0", "disk1"],
+        "machine": "q-uefi-3", "clock_offset_minutes": null, "boot_order": ["net0", "disk1"],
         "nics": [{ "bridge": "br0", "mac": "08:00:27:00:00:01" }],
     }));
 }
@@ -164,7 +164,7 @@ fn ovirt_settings_are_kept() {
     );
     let hardware =
         [item(17, &["HostResource=ovf:disk/volume"]), device("balloon"), device("rng"), device("sound"), nic].concat();
-    for (number, machine, secure_boot) in [(1, "q-bios-2", None), (2, "q-uefi-2", None), (3, "q-uefi-2", Some(true))] {
+    for (number, machine, secure_boot) in [(1, "q-bios-3", None), (2, "q-uefi-3", None), (3, "q-uefi-3", Some(true))] {
         let settings =
             format!("<Name>a</Name><BiosType>{number}</BiosType><default_boot_sequence>1</default_boot_sequence>");
         let text = format!(

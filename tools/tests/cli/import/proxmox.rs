@@ -80,7 +80,7 @@ fn tuning_is_imported_or_reported() {
 fn uefi_keeps_variables_of_the_current_type() {
     let uefi = "bios: ovmf\nostype: win11\nefidisk0: a:b,efitype=4m,pre-enrolled-keys=1\ntpmstate0: a:c,version=v2.0\n";
     import(uefi).has(json!({
-        "machine": "q-uefi-2", "secure_boot": true, "tpm": true, "uefi_variables": "/vm/a-virtio0.qcow2.efivars",
+        "machine": "q-uefi-3", "secure_boot": true, "tpm": true, "uefi_variables": "/vm/a-virtio0.qcow2.efivars",
         "os": "windows", "clock_offset_minutes": 120,
     }));
     import(&uefi.replace("efitype=4m,", "")).has(json!({ "uefi_variables": null })).reports(&["BOOTX64.EFI"]);

@@ -36,7 +36,7 @@ bios.bootOrder = "ethernet0,hdd"
 fn a_vm_on_a_datastore_is_imported() {
     show("app.vmx", VM, &["--images", "/vm", "--bridge", "VM Network=br0"])
         .has(json!({
-            "machine": "q-uefi-2", "vcpus": 4, "memory_mib": 4096, "cpu": { "topology": { "sockets": 2, "cores": 2 } },
+            "machine": "q-uefi-3", "vcpus": 4, "memory_mib": 4096, "cpu": { "topology": { "sockets": 2, "cores": 2 } },
             "nics": [{ "bridge": "br0", "mac": "00:50:56:00:00:01" }], "boot_order": ["net0", "scsi0-2"],
         }))
         .reports(&["scsi0-2", "pvscsi"])

@@ -70,12 +70,14 @@ fn an_export_keeps_the_identity_and_the_firmware_state_without_upload_too() {
     let dir = TestDir::new();
     let host = dir.site("n1");
     host.ok("vm create win --size 1MiB --tpm --secure-boot --vcpus 2 --topology 2x1x1 --clock-offset +05:30");
+    host.ok("vm set win --max-vcpus 8 --max-memory 1GiB --clipboard true");
     let id = host.json("vm show win")["item"]["id"].take();
     host.ok("vm export win win.ova");
     let shown = super::Shown(host.json("import win.ova --images /vm --show"));
     shown.has(json!({
         "tpm": true, "secure_boot": true, "clock_offset_minutes": 330, "cpu": { "topology": { "sockets": 2 } },
         "smbios": { "uuid": id, "serial": id }, "uefi_variables": "/vm/win.efivars",
+        "machine": "q-uefi-3", "max_vcpus": 8, "max_memory_mib": 1024, "clipboard": true,
     }));
     shown.copies(&[
         "tar -xf win.ova -C .",

@@ -31,7 +31,7 @@ fn each_format_gives_the_same_disk_through_a_host_that_does_not_have_it() {
     assert!(
         spec["vcpus"] == 2
             && spec["memory_mib"] == 4096
-            && spec["machine"] == "q-uefi-2"
+            && spec["machine"] == "q-uefi-3"
             && spec["nics"][0]["bridge"] == "br0",
         "{spec}"
     );

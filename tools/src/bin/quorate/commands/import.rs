@@ -7,6 +7,8 @@ use hostd_api::display::printable;
 use hostd_api::storage::DiskCreate;
 use hostd_api::write::WriteResponse;
 use serde::Serialize;
+use statemachine::decide::FEATURE_LEVEL;
+use statemachine::state::MachineType;
 use tools::client::ClientError;
 use vmdef::{Image, Location, Selection};
 
@@ -49,6 +51,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     let mappings = args.bridge.iter().cloned().chain(to_networks).collect();
     // `--show` needs no site, and an error in the file is reported first.
     let networks = super::network::for_new_vm(context).await;
+    let level = if args.show { FEATURE_LEVEL } else { super::machine_type::site_level(context).await };
     let options = ImportOptions {
         name: args.name.clone(),
         images: args.images.clone(),
@@ -62,8 +65,8 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
             force_bios: args.bios,
             force_virtio: args.virtio,
             new_macs: args.unique,
-            // `--show` needs no site, and assumes the newest feature level.
-            version_2: args.show || super::machine_type::site_has_version_2(context).await,
+            version_2: level >= MachineType::VERSION_2_LEVEL,
+            version_3: level >= MachineType::VERSION_3_LEVEL,
             local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
             ..vmdef::Options::default()
         },

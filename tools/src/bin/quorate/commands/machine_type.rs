@@ -29,19 +29,25 @@ pub(super) fn check_options(args: &MachineArgs) -> Result<(), Failure> {
     }
 }
 
-/// False if that cannot be determined, because every site accepts version 1.
-pub(super) async fn site_has_version_2(context: &Context) -> bool {
+/// The site's feature level, as far as machine types depend on it. That of version 1 if it cannot be determined.
+pub(super) async fn site_level(context: &Context) -> u32 {
     if super::project::any_visible(context).await {
-        return true;
+        return MachineType::VERSION_3_LEVEL;
     }
     match context.client.status().await {
-        Ok(status) => status.member.is_some_and(|member| member.feature_level >= MachineType::VERSION_2_LEVEL),
-        // The admin of a cluster may not read the status, but may try the smallest VM of that version.
+        Ok(status) => status.member.map_or(MachineType::FIRMWARE_LEVEL, |member| member.feature_level),
+        // The admin of a cluster may not read the status, but may try the smallest VM of each version.
         Err(ClientError::Problem(problem)) if problem.status == 403 => {
-            let spec = json!({"machine": with_firmware(Firmware::Bios, MachineType::VERSION_2_LEVEL), "memory_mib": 64, "cdroms": [""]});
-            context.client.check_post(&["v1", "vms"], &json!({"name": "quorate-dry-run", "spec": spec})).await.is_ok()
+            for level in VERSION_LEVELS {
+                let spec = json!({"machine": with_firmware(Firmware::Bios, level), "memory_mib": 64, "cdroms": [""]});
+                let body = json!({"name": "quorate-dry-run", "spec": spec});
+                if context.client.check_post(&["v1", "vms"], &body).await.is_ok() {
+                    return level;
+                }
+            }
+            MachineType::FIRMWARE_LEVEL
         }
-        Err(_) => false,
+        Err(_) => MachineType::FIRMWARE_LEVEL,
     }
 }
 
@@ -57,8 +63,7 @@ pub(super) async fn for_new_vm(
     let level = match (body.spec.machine, &origin.template) {
         _ if firmware == Firmware::None => MachineType::FIRMWARE_LEVEL,
         (Some(machine), _) => machine.feature_level(),
-        (None, None) if site_has_version_2(context).await => MachineType::VERSION_2_LEVEL,
-        (None, None) => MachineType::FIRMWARE_LEVEL,
+        (None, None) => site_level(context).await,
         // A clone must keep its template's machine type, so a dry run shows which version that is.
         (None, Some(template)) => {
             let mut clone = VmClone {
