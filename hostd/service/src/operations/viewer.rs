@@ -9,6 +9,8 @@ const HANDSHAKE_BYTES: usize = 14;
 const OLD_VERSION: &[u8] = b"RFB 003.003\n";
 /// More than any viewer supports.
 const MAX_ENCODINGS: usize = 1024;
+/// The VMM drops a longer clipboard message.
+const MAX_CUT_TEXT_BYTES: u32 = 257 << 10;
 /// An update request for the whole framebuffer, whatever its size.
 const FULL_UPDATE: [u8; 10] = [UPDATE_REQUEST, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
 
@@ -29,7 +31,7 @@ pub struct Viewer {
     encodings: Vec<u8>,
     /// The bytes of the current, incomplete message.
     message: Vec<u8>,
-    /// Remaining bytes of a clipboard text, which is never passed to a guest.
+    /// Remaining bytes of an oversized clipboard message, which is not buffered.
     text: u32,
     has_requested_update: bool,
     /// The guest's current host has sent an update.
@@ -74,8 +76,7 @@ impl Viewer {
             SET_PIXEL_FORMAT => self.pixel_format = message,
             SET_ENCODINGS => self.encodings = message,
             UPDATE_REQUEST => self.has_requested_update = true,
-            // A negative length marks the extended clipboard format.
-            CUT_TEXT => self.text = message.last_chunk().map_or(0, |len| i32::from_be_bytes(*len).unsigned_abs()),
+            CUT_TEXT if cut_text_bytes(&message) > MAX_CUT_TEXT_BYTES => self.text = cut_text_bytes(&message),
             _ => {}
         }
     }
@@ -85,7 +86,8 @@ impl Viewer {
     pub fn introduced(&mut self) -> Option<Vec<u8>> {
         let rest = match self.text {
             0 => self.message.clone(),
-            len => [&[CUT_TEXT, 0, 0, 0][..], &len.to_be_bytes()].concat(),
+            // An extended clipboard message without flags, so that the guest does not get the remainder as text.
+            len => [[CUT_TEXT, 0, 0, 0], (-4i32).checked_sub_unsigned(len)?.to_be_bytes(), [0; 4]].concat(),
         };
         let is_known = std::mem::take(&mut self.has_update) && !self.is_unrecognized;
         is_known.then(|| [&self.pixel_format[..], &self.encodings, &FULL_UPDATE, &rest].concat())
@@ -101,12 +103,18 @@ fn message_bytes(start: &[u8]) -> Option<usize> {
         SET_ENCODINGS if byte(2) << 8 | byte(3) > MAX_ENCODINGS => return None,
         SET_ENCODINGS => 4 + 4 * (byte(2) << 8 | byte(3)),
         UPDATE_REQUEST => 10,
+        CUT_TEXT if cut_text_bytes(start) <= MAX_CUT_TEXT_BYTES => 8 + cut_text_bytes(start) as usize,
         KEY | CUT_TEXT => 8,
         POINTER => 6,
         SET_DESKTOP_SIZE => 8 + 16 * byte(6),
         QEMU => 12,
         _ => return None,
     })
+}
+
+/// The length of a clipboard message's body, or 0 while the header is incomplete. It is negated in the extended format.
+fn cut_text_bytes(start: &[u8]) -> u32 {
+    start.first_chunk().map_or(0, |&[_, _, _, _, a, b, c, d]: &[u8; 8]| i32::from_be_bytes([a, b, c, d]).unsigned_abs())
 }
 
 #[cfg(test)]
@@ -145,11 +153,22 @@ mod tests {
         viewer.client_sent(&REQUEST);
         viewer.server_sent();
         viewer.client_sent(&[6, 0, 0, 0, 0, 0, 0, 9, 1, 2, 3]);
-        assert!(viewer.introduced().unwrap().ends_with(&[6, 0, 0, 0, 0, 0, 0, 6]));
+        assert!(viewer.introduced().unwrap().ends_with(&[6, 0, 0, 0, 0, 0, 0, 9, 1, 2, 3]));
         assert_eq!(viewer.introduced(), None, "the next host disconnected the viewer");
         viewer.server_sent();
         viewer.client_sent(&[0; 6]);
         assert!(viewer.introduced().unwrap().ends_with(&FULL_UPDATE));
+    }
+
+    #[test]
+    fn the_rest_of_an_oversized_clipboard_text_is_not_pasted() {
+        let mut viewer = after_handshake();
+        viewer.client_sent(&REQUEST);
+        viewer.server_sent();
+        viewer.client_sent(&[6, 0, 0, 0, 0, 16, 0, 6]);
+        viewer.client_sent(&vec![b'x'; 1 << 20]);
+        let ignored = [6, 0, 0, 0, 255, 255, 255, 246, 0, 0, 0, 0];
+        assert_eq!(viewer.introduced().unwrap(), [&FULL_UPDATE[..], &ignored].concat());
     }
 
     #[test]
