@@ -4,7 +4,7 @@
 import { item, type Problem, ApiError } from "../api.ts";
 import type { VmStatus } from "../rows.ts";
 import { Signal } from "../signal.ts";
-import type { VmView } from "../views.ts";
+import type { VmDetails } from "../vms/details.ts";
 
 export type ConsoleKind = "console" | "screen";
 export type State =
@@ -32,6 +32,8 @@ export class ConsoleConnection {
   readonly state = new Signal<State>({ is: "connecting" });
   /** The VM's name, which may change. */
   readonly name: Signal<string>;
+  /** The VM as it was just before the current connection. */
+  details: VmDetails | null = null;
 
   /** `vm`: name or ID. `join` is called with each new connection before any guest data is delivered. */
   constructor(
@@ -59,7 +61,8 @@ export class ConsoleConnection {
   /** Checks whether the guest is running. Returns `null` if unknown. */
   private async poll(): Promise<boolean | null> {
     try {
-      const vm = await item<VmView>(this.path);
+      const vm = await item<VmDetails>(this.path);
+      this.details = vm;
       this.vm = vm.id;
       this.name.set(vm.name);
       const rest = AT_REST[vm.status];

@@ -37,6 +37,21 @@ export interface Catalog {
   readAloud: string;
   ctrlAltDel: string;
   fit: string;
+  resize: string;
+  resizeHelp: string;
+  clipboard: {
+    title: string;
+    toGuest: string;
+    fromGuest: string;
+    send: string;
+    sent: string;
+    received: string;
+    needsAgent: string;
+    off: string;
+    disconnected: string;
+    denied: string;
+    tooLong: (kib: number) => string;
+  };
   fullScreen: string;
   type: string;
   textToType: string;
@@ -78,6 +93,21 @@ const en: Catalog = {
   readAloud: "Screen reader mode",
   ctrlAltDel: "Ctrl+Alt+Del",
   fit: "Fit to window",
+  resize: "Resize guest",
+  resizeHelp: "Offers this window’s size to the guest. Without spice-vdagent, it applies at the guest’s next boot.",
+  clipboard: {
+    title: "Clipboard",
+    toGuest: "Text for the guest",
+    fromGuest: "Text from the guest",
+    send: "Send to guest",
+    sent: "Sent. Paste it in the guest, which must run spice-vdagent.",
+    received: "The guest copied new text.",
+    needsAgent: "The guest must run spice-vdagent.",
+    off: "Clipboard sharing is off. Run quorate vm set with --clipboard and reboot the VM, or use Type text.",
+    disconnected: "Text not sent: the console is disconnected.",
+    denied: "The browser denied access to the clipboard. Select the text and copy it.",
+    tooLong: (kib) => `Text not sent: it exceeds ${kib} KiB.`,
+  },
   fullScreen: "Full screen",
   type: "Type text",
   textToType: "Text to type (US keyboard layout)",
@@ -118,6 +148,21 @@ const ko: Catalog = {
   readAloud: "스크린 리더 모드",
   ctrlAltDel: "Ctrl+Alt+Del",
   fit: "창에 맞추기",
+  resize: "게스트 해상도 조정",
+  resizeHelp: "이 창의 크기를 게스트에 전달합니다. spice-vdagent가 없으면 게스트를 다음에 부팅할 때 적용됩니다.",
+  clipboard: {
+    title: "클립보드",
+    toGuest: "게스트로 보낼 텍스트",
+    fromGuest: "게스트에서 받은 텍스트",
+    send: "게스트로 전송",
+    sent: "전송했습니다. spice-vdagent가 실행 중인 게스트에서 붙여넣으십시오.",
+    received: "게스트에서 새 텍스트를 복사했습니다.",
+    needsAgent: "게스트에서 spice-vdagent가 실행 중이어야 합니다.",
+    off: "클립보드 공유가 꺼져 있습니다. quorate vm set 명령에 --clipboard 옵션을 지정한 후 재부팅하거나 텍스트 입력을 사용하십시오.",
+    disconnected: "전송하지 않았습니다. 콘솔 연결이 끊어졌습니다.",
+    denied: "브라우저가 클립보드 접근을 거부했습니다. 텍스트를 선택하여 복사하십시오.",
+    tooLong: (kib) => `전송하지 않았습니다. 텍스트가 ${kib} KiB를 초과합니다.`,
+  },
   fullScreen: "전체 화면",
   type: "텍스트 입력",
   textToType: "입력할 텍스트(US 키보드 레이아웃)",

@@ -9,6 +9,9 @@ declare module "@novnc/novnc" {
     scaleViewport: boolean;
     /** Shows a dot cursor while the guest draws no cursor. */
     showDotCursor: boolean;
+    /** Requests the container's size from the server, when this is set and whenever the size changes. */
+    resizeSession: boolean;
+    clipboardPasteFrom(text: string): void;
     disconnect(): void;
     focus(): void;
     sendCtrlAltDel(): void;

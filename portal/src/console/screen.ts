@@ -9,11 +9,16 @@ import { addEscapeKey, vmOfPage } from "./page.ts";
 import { typeTextControl } from "./type-text.ts";
 import { catalog } from "./i18n.ts";
 import { keysControl, SCREEN_KEYS } from "./keys.ts";
+import { ClipboardPanel } from "./clipboard.ts";
+import type { VmDetails } from "../vms/details.ts";
+
+const RESIZE_SETTLE_MS = 500;
 
 applySettings();
 const place = createElement("main", { className: "place", ariaLabel: catalog.screen });
 let rfb: RFB | null = null;
 let isFitted = true;
+let resizesGuest = false;
 
 const line = new ConsoleConnection("screen", vmOfPage(), (socket) => {
   // An unresponsive host leaves the previous connection open.
@@ -21,6 +26,7 @@ const line = new ConsoleConnection("screen", vmOfPage(), (socket) => {
   const next = new RFB(place, socket);
   next.background = "transparent";
   next.scaleViewport = isFitted;
+  next.resizeSession = resizesGuest;
   next.showDotCursor = true;
   next.addEventListener("connect", () => {
     if (document.activeElement === document.body) next.focus();
@@ -28,8 +34,40 @@ const line = new ConsoleConnection("screen", vmOfPage(), (socket) => {
   next.addEventListener("disconnect", () => {
     if (rfb === next) rfb = null;
   });
+  next.addEventListener("clipboard", (event) => clipboard.showGuestText((event as CustomEvent<{ text: string }>).detail.text));
   rfb = next;
+  if (line.details) showFeatures(line.details);
 });
+
+function showFeatures({ spec, pending_changes = [] }: VmDetails): void {
+  // The running guest has the opposite of a pending setting.
+  clipboard.setShared(("clipboard" in spec && spec.clipboard === true) !== pending_changes.includes("clipboard"));
+  resize.hidden = /-[12]$/.test(spec.machine);
+}
+
+const clipboard = new ClipboardPanel((text) => {
+  if (!rfb || line.state.value.is !== "connected") return false;
+  rfb.clipboardPasteFrom(text);
+  rfb.focus();
+  return true;
+});
+
+function requestSize(): void {
+  if (rfb) rfb.resizeSession = resizesGuest;
+}
+
+const resize = button(catalog.resize, () => {
+  resizesGuest = !resizesGuest;
+  resize.ariaPressed = String(resizesGuest);
+  requestSize();
+});
+Object.assign(resize, { ariaPressed: "false", title: catalog.resizeHelp, hidden: true });
+// noVNC drops size changes while a request is pending, and does not catch up after the VMM's "request forwarded".
+let settleTimer = 0;
+new ResizeObserver(() => {
+  clearTimeout(settleTimer);
+  settleTimer = window.setTimeout(requestSize, RESIZE_SETTLE_MS);
+}).observe(place);
 
 const fit = button(catalog.fit, () => {
   isFitted = !isFitted;
@@ -47,7 +85,7 @@ const fullScreen = button(catalog.fullScreen, () => void place.requestFullscreen
 // Phones may not support full-screen mode.
 fullScreen.hidden = !document.fullscreenEnabled;
 
-const bar = new Toolbar("screen", line, [ctrlAltDel, keys, typing.button, fit, fullScreen]);
-document.body.append(bar.element, typing.form, place);
+const bar = new Toolbar("screen", line, [ctrlAltDel, keys, typing.button, clipboard.button, fit, resize, fullScreen]);
+document.body.append(bar.element, typing.form, clipboard.element, place);
 addEscapeKey(place, bar.vmLink);
 void line.run();
