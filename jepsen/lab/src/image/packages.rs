@@ -18,6 +18,11 @@ const WORKLOAD_PACKAGES: &[&str] = &["fio", "iperf3"];
 /// Additional packages of the root disk that inspects its virtual hardware.
 const PROBE_PACKAGES: &[&str] = &["cpuid", "dmidecode", "ethtool", "sg3-utils"];
 
+/// Additional packages of the root disk that shares its clipboard.
+const CLIPBOARD_PACKAGES: &[&str] = &["spice-vdagent", "xvfb", "xclip"];
+/// Name prefixes of their large dependencies that only OpenGL and desktop sessions need.
+const CLIPBOARD_LEFT_OUT: &[&str] = &["adwaita-", "libgl1-mesa-dri", "libllvm", "libz3", "mesa-", "systemd"];
+
 /// Name prefixes of packages that apt adds only for installing and configuring, which is skipped here. Perl is omitted
 /// too.
 const LEFT_OUT: &[&str] =
@@ -148,6 +153,23 @@ pub fn probe_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Pa
 
 pub fn probe_files_of(dir: &LabDir) -> PathBuf {
     tree_path(dir, "probe-files", PROBE_PACKAGES)
+}
+
+/// Like [`Packages::root_files`], plus an X server and `spice-vdagent`.
+pub fn clipboard_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let root = clipboard_files_of(dir);
+    if !root.exists() {
+        let mut packages = with_dependencies(&[ROOT_PACKAGES, CLIPBOARD_PACKAGES].concat())?;
+        packages.retain(|name| !CLIPBOARD_LEFT_OUT.iter().any(|prefix| name.starts_with(prefix)));
+        // The prefix `libdb` in `LEFT_OUT` also matches this library, which the agent links.
+        packages.push("libdbus-1-3".to_owned());
+        unpack(dir, &packages, &root, on_progress)?;
+    }
+    Ok(root)
+}
+
+pub fn clipboard_files_of(dir: &LabDir) -> PathBuf {
+    tree_path(dir, "clipboard-files", &[CLIPBOARD_PACKAGES, CLIPBOARD_LEFT_OUT].concat())
 }
 
 /// The packages that apt would install on an empty system, without those that only maintainer scripts need.

@@ -16,7 +16,7 @@ use crate::paths::LabDir;
 
 /// Debian's files take 25 MiB, its kernel 10.
 pub const ROOT_DISK_BYTES: u64 = 128 << 20;
-/// The libraries of fio take another 100 MiB.
+/// The libraries of fio or GTK take another 100 MiB.
 const WORKLOAD_DISK_BYTES: u64 = 256 << 20;
 const SECTOR: u64 = 512;
 /// Start of the Linux partition. GRUB for BIOS precedes it.
@@ -50,6 +50,8 @@ pub enum Kind {
     Scsi,
     /// An installed system, whose kernel also has keyboard and display drivers.
     Desktop,
+    /// A cloud image that runs an X server and `spice-vdagent`.
+    Clipboard,
     /// A system from another hypervisor, with drivers only for AHCI and e1000e. It runs `jepsen/lab/guest-disk/load` at boot.
     WithoutVirtio,
     /// A system with a driver for every device, whose init process is `jepsen/lab/guest-disk/probe`. Without `msi`, it boots
@@ -60,7 +62,7 @@ pub enum Kind {
 impl Kind {
     fn modules(self) -> Vec<&'static str> {
         match self {
-            Kind::Cloud => [&["virtio_blk"], VIRTIO_MODULES, MODULES].concat(),
+            Kind::Cloud | Kind::Clipboard => [&["virtio_blk"], VIRTIO_MODULES, MODULES].concat(),
             Kind::Desktop => [&["virtio_blk", "bochs"], VIRTIO_MODULES, MODULES].concat(),
             Kind::Scsi => [&["virtio_scsi", "sd_mod"], VIRTIO_MODULES, MODULES].concat(),
             Kind::WithoutVirtio => [&["sd_mod", "ahci", "e1000e"], MODULES].concat(),
@@ -69,7 +71,7 @@ impl Kind {
     }
 
     fn disk_bytes(self) -> u64 {
-        if self == Kind::WithoutVirtio { WORKLOAD_DISK_BYTES } else { ROOT_DISK_BYTES }
+        if matches!(self, Kind::WithoutVirtio | Kind::Clipboard) { WORKLOAD_DISK_BYTES } else { ROOT_DISK_BYTES }
     }
 
     /// The offset of the EFI system partition.
@@ -80,6 +82,7 @@ impl Kind {
     fn files(self) -> Vec<(&'static str, u32, &'static str)> {
         match self {
             Kind::Cloud | Kind::Scsi | Kind::Desktop => FILES.to_vec(),
+            Kind::Clipboard => [FILES, &[(WORKLOAD.0, 0o755, script!("clipboard"))]].concat(),
             Kind::WithoutVirtio => [FILES, &[WORKLOAD]].concat(),
             Kind::Probe { .. } => vec![("sbin/init", 0o755, script!("probe"))],
         }
@@ -96,7 +99,7 @@ impl Kind {
 
     fn kernel(self, packages: &Packages) -> &Kernel {
         match self {
-            Kind::Cloud | Kind::Scsi => &packages.guest_kernel,
+            Kind::Cloud | Kind::Scsi | Kind::Clipboard => &packages.guest_kernel,
             Kind::Desktop | Kind::WithoutVirtio | Kind::Probe { .. } => &packages.host_kernel,
         }
     }
@@ -151,6 +154,7 @@ pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dy
     let initrd = packed(dir, "guest-root-initrd.gz", &initrd(packages, kind)?, GZIP)?;
     let boot = [("vmlinuz", kind.kernel(packages).image.as_path()), ("initrd.gz", &initrd)];
     let root_files = match kind {
+        Kind::Clipboard => packages::clipboard_files(dir, on_progress)?,
         Kind::WithoutVirtio => packages::workload_files(dir, on_progress)?,
         Kind::Probe { .. } => packages::probe_files(dir, on_progress)?,
         Kind::Cloud | Kind::Scsi | Kind::Desktop => packages.root_files.clone(),
@@ -166,6 +170,7 @@ pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dy
 /// The command line that runs one of the disk's binaries on this machine, with the disk's libraries.
 pub fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
     let root = match kind {
+        Kind::Clipboard => packages::clipboard_files_of(dir),
         Kind::WithoutVirtio => packages::workload_files_of(dir),
         Kind::Probe { .. } => packages::probe_files_of(dir),
         Kind::Cloud | Kind::Scsi | Kind::Desktop => packages::root_files_of(dir),

@@ -9,6 +9,7 @@
 mod agent;
 mod agent_access;
 pub mod benchmark;
+mod clipboard;
 mod clocks;
 mod demo;
 mod domains;
@@ -102,6 +103,8 @@ pub enum Scenario {
     Inbound,
     /// A VNC session survives migrations.
     Screen,
+    /// TigerVNC and the portal exchange Korean text with a guest's clipboard, also after a migration and a reset.
+    Clipboard,
     /// The QEMU guest agent: guest information, commands, accounts and trim; the serial log and a memory dump.
     Agent,
     /// A guest on a qcow2 image over a base, and one whose storage is full.
@@ -164,6 +167,7 @@ impl Scenario {
             // The fourth host forms a second cluster.
             Scenario::Join => 4,
             Scenario::Storm => 5,
+            Scenario::Clipboard => 2,
             // A third host would take CPU time from a guest that needs all of it.
             Scenario::EmulatedDevices | Scenario::Numa | Scenario::Q35 => 2,
             Scenario::Beside
@@ -199,6 +203,7 @@ impl Scenario {
             | Scenario::UefiBoot
             | Scenario::Uefi
             | Scenario::Screen
+            | Scenario::Clipboard
             | Scenario::Import
             | Scenario::Netboot
             | Scenario::Network
@@ -347,6 +352,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Network | Scenario::NetworkDebian => network::run(stage, scenario.system(), runs(20)).await,
         Scenario::CloudImage => network::cloud_image::run(stage, options.image.as_deref(), runs(20)).await,
         Scenario::Screen => screen::run(stage, runs(20)).await,
+        Scenario::Clipboard => clipboard::run(stage).await,
         Scenario::Agent => agent::run(stage).await,
         Scenario::Migrate => migrate::run(stage, runs(10)).await,
         Scenario::MigrateFailures => migrate_failures::run(stage, runs(12)).await,

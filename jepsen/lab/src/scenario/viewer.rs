@@ -1,5 +1,6 @@
 //! A minimal RFB (RFC 6143) client behind `quorate vm vnc`. It types keys and checks that updates keep arriving.
 
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -33,9 +34,19 @@ pub struct Viewer {
     pub tiles: usize,
 }
 
-impl Viewer {
+/// `quorate vm vnc`, listening on a loopback port in the lab's network namespace.
+pub struct VncProxy {
+    process: Child,
+    pub netns: String,
+    pub port: String,
+    /// The URL of the host, and a file with an admin token for it.
+    pub server: String,
+    pub token: PathBuf,
+}
+
+impl VncProxy {
     /// Connects from outside the hosts, through the given host.
-    pub async fn open(stage: &Stage, via: HostId, vm: &str) -> Result<Viewer> {
+    pub async fn start(stage: &Stage, via: HostId, vm: &str) -> Result<Self> {
         let LabState { config, .. } = LabState::load(&stage.dir)?.context("the lab is gone")?;
         let files = stage.dir.root().join("viewer");
         std::fs::create_dir_all(&files).context("make a directory for a viewer")?;
@@ -44,11 +55,10 @@ impl Viewer {
         std::fs::write(&token, stage.sh(via, "quorate token create --purpose admin --ttl 3h").await?)?;
 
         let quorate = lifecycle::own_directory()?.join("quorate").display().to_string();
+        let server = format!("https://{}:7443", via.address());
         // No window opens where `remote-viewer` is installed.
         let mut screen = Command::from(net::inside(&config.netns, "env"));
-        screen
-            .args(["PATH=/nonexistent", &quorate, "--server", &format!("https://{}:7443", via.address()), "--ca"])
-            .arg(&authority);
+        screen.args(["PATH=/nonexistent", &quorate, "--server", &server, "--ca"]).arg(&authority);
         screen.arg("--token-file").arg(&token).args(["vm", "screen", vm]).kill_on_drop(true);
         let mut screen = screen.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().context("start quorate")?;
         let mut stderr_lines = BufReader::new(screen.stderr.take().context("no pipe")?).lines();
@@ -63,8 +73,14 @@ impl Viewer {
                 println!("  viewer | {line}")
             }
         });
+        Ok(Self { process: screen, netns: config.netns, port, server, token })
+    }
+}
 
-        let mut join = Command::from(net::inside(&config.netns, "busybox"));
+impl Viewer {
+    pub async fn open(stage: &Stage, via: HostId, vm: &str) -> Result<Viewer> {
+        let VncProxy { process: screen, netns, port, .. } = VncProxy::start(stage, via, vm).await?;
+        let mut join = Command::from(net::inside(&netns, "busybox"));
         join.args(["nc", "127.0.0.1", &port]).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut join = join.spawn().context("start nc")?;
         let (to_screen, from_screen) = join.stdin.take().zip(join.stdout.take()).context("no pipes")?;
