@@ -27,6 +27,11 @@ fn the_corpus_and_twenty_seeds_violate_no_invariant() {
 }
 
 #[test]
+fn guests_fail_over_to_host_devices_and_never_share_one() {
+    assert_ends_with(&["sim", "--seed", "48", "--seeds", "1", "--no-shrink"], "sim: ok");
+}
+
+#[test]
 fn mutants_that_are_caught_soon_are_caught() {
     for mutant in [
         Mutant::VoteNotSynced,

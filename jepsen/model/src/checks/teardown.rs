@@ -134,6 +134,7 @@ fn infrastructure(state: &State) -> Commands {
         (name, _) in directories => "DirectoryRemove" {"name": name};
         (name, _) in custom_roles => "Inventory.CustomRoleRemove" {"name": name};
         (name, _) in instance_types => "Inventory.InstanceTypeRemove" {"name": name};
+        (name, _) in device_mappings => "HostDevice.DeleteMapping" {"name": name};
         (name, _) in webhooks => "WebhookRemove" {"name": name};
         _ in api_addresses => "Inbound.ApiSet" {};
         _ in site_certificates => "Auth.CertificateRemove" null;
@@ -160,7 +161,7 @@ fn is_permanent(entry: &StateEntry) -> bool {
         Host(_, host) => host.usage == Default::default(),
         Processor(..) | Machine(..) | HostTopology(..) | HostLabels(..) | BusyHost(..) | Upgrade(..) | Fencings(..)
         | FenceDevices(..) | FenceDeviceChecks(..) | FailingFenceDevices(..) | PowerOrder(..) | StoppedService(..)
-        | SuspendedWatchdog(..) | HostOverlay(..) | HostNetwork(..) => true,
+        | SuspendedWatchdog(..) | HostOverlay(..) | HostNetwork(..) | HostDevices(..) | VfCount(..) => true,
         // History.
         RemovedHost(..) | History(..) | Token(..) | Session(..) | TokenUser(..) | TokenCreator(..) | EndedJob(..)
         | TpmReset(..) | EndedBackupTask(..) => true,

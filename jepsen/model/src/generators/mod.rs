@@ -3,6 +3,7 @@
 mod access;
 mod backups;
 mod draw;
+mod host_devices;
 mod hosts;
 mod networks;
 mod projects;
@@ -66,6 +67,7 @@ pub const AREAS: &[&[Generator]] = &[
     hosts::GENERATORS,
     access::GENERATORS,
     projects::GENERATORS,
+    host_devices::GENERATORS,
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Generator> {

@@ -18,7 +18,7 @@ generators! { draw;
     "InProject" Tenant 40 => (in_project(draw)?);
 }
 
-fn project(draw: &Draw<'_>) -> Option<ProjectId> {
+pub(super) fn project(draw: &Draw<'_>) -> Option<ProjectId> {
     let created = draw.state.projects.iter().map(|(id, it)| (&it.name, *id));
     draw.pick_named(created.chain(draw.state.clusters.iter().map(|(id, it)| (&it.name, (*id).into()))))
 }

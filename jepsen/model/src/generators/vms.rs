@@ -156,6 +156,9 @@ fn device(draw: &Draw<'_>, vm: VmId) -> Option<String> {
 
 fn change(draw: &Draw<'_>, vm: VmId) -> Option<Value> {
     let spec = match draw.below(9) {
+        _ if !draw.world.is_real && !draw.state.device_mappings.is_empty() && draw.one_in(4) => {
+            super::host_devices::request(draw, vm)?
+        }
         0 | 1 => json!({"plug": {"disks": [disk(draw, &format!("d{}", draw.below(3)))?], "nics": []}}),
         2 | 3 => json!({"plug": {"disks": [], "nics": [nic(draw)?]}}),
         4 => json!({"nics": [nic(draw)?]}),

@@ -46,6 +46,11 @@ impl Checker {
             let entering = machine.vmms.iter().filter(|(_, vmm)| vmm.may_enter(now));
             entering.map(|(vm, vmm)| (*vm, vmm.epoch, vmm.release)).collect()
         };
+        // Judged by the processes instead of the bookings: a simulated host has one IOMMU group.
+        let has_device = |vm: &VmId| self.fold.state.vms.get(vm).is_some_and(|it| !it.spec.pci_devices.is_empty());
+        if !self.fold.state.device_mappings.is_empty() && entering.iter().filter(|it| has_device(&it.0)).count() > 1 {
+            self.violate("R3", format!("two guests run with the device of host {}", host.id));
+        }
         for (vm, epoch, release) in entering {
             if let Some(other) = runners.insert(vm, host.id) {
                 self.violate("R1", format!("vm {vm} runs on hosts {other} and {}", host.id));

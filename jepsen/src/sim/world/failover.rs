@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Empty while no host leads.
-    fn voters(&self) -> Vec<HostId> {
+    pub(super) fn voters(&self) -> Vec<HostId> {
         let hostd = self.leader().and_then(|id| self.hosts.get(&id)?.hostd());
         hostd.map(|hostd| hostd.node.status().voters).unwrap_or_default()
     }

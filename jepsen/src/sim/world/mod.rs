@@ -3,6 +3,7 @@
 
 mod bootstrap;
 mod failover;
+mod host_devices;
 mod inject;
 
 use std::collections::BTreeMap;
@@ -64,6 +65,7 @@ pub struct World {
     equipment: Vec<Equipment>,
     /// How long a machine has been up when it joins.
     uptime_ms: u64,
+    has_host_devices: bool,
 }
 
 impl World {
@@ -92,6 +94,7 @@ impl World {
             led: None,
             equipment: Vec::new(),
             uptime_ms: 0,
+            has_host_devices: false,
         }
     }
 
@@ -102,6 +105,10 @@ impl World {
         self.form(size);
         self.spread_votes();
         self.install_fence_devices();
+        // No seed of the corpus or of the mutants is among these.
+        if self.seed.is_multiple_of(24) {
+            self.start_guests_with_devices();
+        }
         // Generate the plan even if it is overridden, so that later random draws are the same.
         let (from_ms, until_ms) = (self.now_ms + CALM_MS, self.now_ms + CALM_MS + STORM_MS);
         let own = faults::plan(&mut self.dice, size, from_ms, until_ms, self.seed % 4 == 2);
@@ -152,6 +159,7 @@ impl World {
         self.clients.step(&self.hosts, &mut self.checker, &mut self.dice, &self.trace, self.now_ms);
         self.watch_lead();
         self.advance_joins();
+        self.report_host_devices();
     }
 
     /// Reaps hostd processes that have exited, and schedules their restart as the service manager would.

@@ -1,0 +1,69 @@
+//! The devices of hosts, device mappings, and the VMs that request them.
+
+use serde_json::{Value, json};
+use statemachine::VmId;
+use statemachine::state::DeviceBus;
+
+use super::projects::project;
+use super::{Draw, generators};
+
+const GPU: &str = "0000:01:00.0";
+const AUDIO: &str = "0000:01:00.1";
+const PF: &str = "0000:02:00.0";
+
+generators! { draw;
+    "HostDevice.Report" System 4, it = draw.report(draw.host()?)? => {
+        "host": it.host, "boot": it.boot, "devices": hardware(draw),
+    };
+    "HostDevice.SetVfCount" Infrastructure 1 => {
+        "host": draw.key(&draw.state.host_devices)?, "address": PF, "count": 1 + draw.below(2),
+    };
+    "HostDevice.CreateMapping" Infrastructure 4 => {"name": draw.name("device"), "change": change(draw)?};
+    "HostDevice.ChangeMapping" Infrastructure 3 => {
+        "name": draw.name_in(&draw.state.device_mappings)?, "change": change(draw)?,
+    };
+    "HostDevice.DeleteMapping" Infrastructure 1 => {"name": draw.name_in(&draw.state.device_mappings)?};
+    "HostDevice.SetVfProfile" Infrastructure 2 => {
+        "network": draw.name_in(&draw.state.physical_networks)?,
+        "profile": "sriov",
+        "mapping": draw.name_in(&draw.state.device_mappings)?,
+    };
+}
+
+/// The USB device changes its port between reports.
+fn hardware(draw: &Draw<'_>) -> Value {
+    let id = json!({"vendor": 1, "product": 2});
+    let mut pci = [(GPU, 1), (AUDIO, 1), (PF, 2), ("0000:02:10.0", 3)].map(|(address, group)| {
+        json!({"address": address, "hardware_id": id, "class": 0, "description": "", "iommu_group": group})
+    });
+    pci[2]["pf"] = json!({"interface": "eth1", "total_vfs": 2, "enabled_vfs": 1});
+    pci[3]["vf"] = json!({"pf": PF, "index": 0});
+    json!({
+        "pci": pci,
+        "mdev_types": [{"parent": GPU, "name": "half", "description": "", "capacity": 2}],
+        "usb": [{"port": draw.pick(["1-1", "1-2"]), "hardware_id": id, "description": ""}],
+    })
+}
+
+fn change(draw: &Draw<'_>) -> Option<Value> {
+    let selector = draw.pick([
+        json!({"pci": GPU}),
+        json!({"pci": AUDIO}),
+        json!({"vfs": PF}),
+        json!({"mdev": {"parent": GPU, "mdev_type": "half"}}),
+        json!({"usb_port": "1-1"}),
+        json!({"usb_id": {"vendor": 1, "product": 2}}),
+    ])?;
+    let mut add = Vec::from_iter(draw.state.host_devices.iter().map(|(host, _)| json!([host, selector])));
+    let remove = Vec::from_iter(add.pop_if(|_| draw.one_in(6)));
+    Some(json!({"add": add, "remove": remove, "grant": [project(draw)?, project(draw)?], "revoke": [project(draw)?]}))
+}
+
+/// The fields of a `VmSpecChange` that adds or removes a host device.
+pub(super) fn request(draw: &Draw<'_>, vm: VmId) -> Option<Value> {
+    let (state, name) = (draw.state, draw.name_in(&draw.state.device_mappings)?);
+    let field = if state.device_mappings.get(name)?.bus == DeviceBus::Pci { "pci_devices" } else { "usb_devices" };
+    let devices = Vec::from_iter((!draw.one_in(4)).then(|| json!({"id": name, "mapping": name})));
+    let machine = state.vms.get(&vm)?.spec.machine.newest_at(state.feature_level());
+    Some(json!({"machine": {"Later": {"machine": machine}}, "fields": {field: devices}}))
+}

@@ -1,0 +1,86 @@
+//! Guests that compete for host devices. Each host has one card, whose two functions share an IOMMU group.
+
+use statemachine::command::{Actor, Command, DeviceMappingChange, HostDeviceCommand, Request};
+use statemachine::state::{
+    DeviceSelector, HostDeviceRequest, HostDevices, HostPciDevice, MachineType, RunStrategy, VmSpec,
+};
+
+use super::World;
+use crate::sim::faults::Fault;
+
+const FUNCTIONS: [&str; 2] = ["0000:01:00.0", "0000:01:00.1"];
+const MAPPING: &str = "gpu";
+const REPORT_INTERVAL_MS: u64 = 500;
+
+impl World {
+    /// Fails a guest over to the only free device, and then defines more VMs than there are devices.
+    pub(super) fn start_guests_with_devices(&mut self) {
+        let guests = self.hosts.len() - 1;
+        self.create_mapping();
+        self.define_vms_with_devices(0..guests);
+        self.until("the guests with devices run", |world| {
+            world.running_guests() == guests && world.voters().len() >= 3
+        });
+        let Some(host) = self.hosts.values().position(|it| !it.hardware.machine().vmms.is_empty()) else { return };
+        // The fault lasts until `end_due`.
+        self.inject(&Fault::PowerCut { host, for_ms: 1, seed: self.seed });
+        self.until("a guest with a device is lost", |world| world.running_guests() < guests);
+        self.until("it restarts on the device of another host", |world| world.running_guests() == guests);
+        self.end_due(true);
+        self.define_vms_with_devices(guests..guests + 2);
+    }
+
+    fn create_mapping(&mut self) {
+        self.has_host_devices = true;
+        self.until("all hosts report their devices", |world| {
+            world.checker.fold.state.host_devices.len() == world.hosts.len()
+        });
+        let add = self.hosts.keys().flat_map(|host| FUNCTIONS.map(|it| (*host, DeviceSelector::Pci(it.to_owned()))));
+        let change = DeviceMappingChange { add: add.collect(), ..Default::default() };
+        self.clients.submit(HostDeviceCommand::CreateMapping { name: MAPPING.to_owned(), change }.into(), self.now_ms);
+        self.until("the device mapping exists", |world| !world.checker.fold.state.device_mappings.is_empty());
+    }
+
+    fn define_vms_with_devices(&mut self, numbers: std::ops::Range<usize>) {
+        for number in numbers {
+            let spec = VmSpec {
+                machine: MachineType::QBios3,
+                vcpus: 1,
+                memory_mib: 256,
+                cdroms: vec!["/srv/live.iso".to_owned()],
+                highly_available: true,
+                pci_devices: vec![HostDeviceRequest {
+                    id: MAPPING.to_owned(),
+                    mapping: MAPPING.to_owned(),
+                    slot: None,
+                }],
+                ..VmSpec::default()
+            };
+            let (name, run_strategy) = (format!("gpu{number}"), RunStrategy::Always);
+            self.clients.submit(Command::VmDefine { name, cluster: None, spec, run_strategy }, self.now_ms);
+        }
+    }
+
+    fn running_guests(&self) -> usize {
+        self.hosts.values().filter(|host| host.runs()).map(|host| host.hardware.machine().vmms.len()).sum()
+    }
+
+    /// Replaces the task that reads sysfs. A failed report is repeated in the next interval.
+    pub(super) fn report_host_devices(&self) {
+        if !self.has_host_devices || !self.now_ms.is_multiple_of(REPORT_INTERVAL_MS) {
+            return;
+        }
+        for host in self.hosts.values().filter(|it| it.runs() && !self.checker.fold.state.host_devices.contains(&it.id))
+        {
+            let Some(hostd) = host.hostd() else { continue };
+            let function =
+                |it: &str| HostPciDevice { address: it.to_owned(), iommu_group: Some(1), ..Default::default() };
+            let devices = HostDevices { pci: FUNCTIONS.map(function).into(), ..Default::default() };
+            let command = HostDeviceCommand::Report { host: host.id, boot: host.hardware.boot, devices }.into();
+            let request = Request { actor: Actor::Host(host.id), origin: host.id, idempotency: None, command };
+            host.spawn(async move {
+                let _ = hostd.node.propose(request).await;
+            });
+        }
+    }
+}
