@@ -343,6 +343,7 @@ impl EventFilter {
             "job",
             "network",
             "security_group",
+            "device_mapping",
             "project",
         ];
         if let Some(entity) = filter.entities.iter().find(|term| !is_term_of(term, &entities)) {

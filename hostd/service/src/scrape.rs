@@ -40,6 +40,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     backup_report::set_metrics(metrics, &fold.state, member.now_ms());
     memory_report::set_metrics(metrics, &fold.state, member.own(), &host.memory.borrow());
     set_pinning(metrics, host, &fold.state);
+    set_mapped_devices(metrics, host.member.own(), &fold.state);
     set_site_certificate(metrics, &fold.state);
     metrics.alarms.set(alarms::of(host).len() as i64);
     if let Some(sample) = host.samples.borrow().as_deref() {
@@ -233,6 +234,20 @@ fn set_pinning(metrics: &Metrics, host: &Host, state: &State) {
                 let labels = [id.as_str(), memory.pages.as_str(), kind];
                 metrics.host_numa_memory_bytes.with_label_values(&labels).set((mib << 20) as i64);
             }
+        }
+    }
+}
+
+fn set_mapped_devices(metrics: &Metrics, own: HostId, state: &State) {
+    metrics.host_mapped_devices.reset();
+    for (name, mapping) in state.device_mappings.iter() {
+        let entries = mapping.devices.iter().filter(|entry| entry.host == own);
+        let views = entries.map(|entry| hostd_api::host_device::MappedDeviceView::of(state, entry));
+        let Some((total, free)) = views.map(|it| (it.total, it.free)).reduce(|a, b| (a.0 + b.0, a.1 + b.1)) else {
+            continue;
+        };
+        for (kind, count) in [("total", total), ("free", free)] {
+            metrics.host_mapped_devices.with_label_values(&[name.as_str(), kind]).set(count as i64);
         }
     }
 }

@@ -111,7 +111,11 @@ async fn a_tenant_neither_sees_nor_changes_the_other_through_any_route() {
     std::fs::create_dir(&path).unwrap();
     site.set_up(Method::POST, "/v1/storage", json!({"name": "shared", "place": {"shared": {"path": path}}})).await;
     let (ann, canary) = (site.tenant("ann").await, site.tenant("canary").await);
-    let views = ["vms", "disks", "jobs", "templates", "clusters", "quotas", "vms/canary/snapshots"];
+    for (name, grant) in [("canary", json!(["canary"])), ("common", json!(["ann", "canary"]))] {
+        let body = json!({"add_devices": [{"host": "h1", "selector": {"usb_port": "99-1"}}], "grant": grant});
+        site.set_up(Method::POST, &format!("/v1/device-mappings/{name}"), body).await;
+    }
+    let views = ["vms", "disks", "jobs", "templates", "clusters", "quotas", "vms/canary/snapshots", "device-mappings"];
     let seen_by_canary = async || {
         let mut items = Vec::new();
         for view in views {

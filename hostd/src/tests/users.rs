@@ -60,6 +60,7 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "get /v1/clusters",
         "post /v1/clusters/{cluster}/clones",
         "get /v1/data-centers",
+        "get /v1/device-mappings",
         "get /v1/disks",
         "get /v1/disks/{disk}",
         "post /v1/disks/{disk}/move",

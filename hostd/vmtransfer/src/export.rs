@@ -56,6 +56,7 @@ impl<'a> Contents<'a> {
             (disks.len() < vm.spec.disks.len(), "read-only and shareable disks, and disks that are paths on the hosts"),
             (vm.spec.cdroms.iter().any(|image| !image.is_empty()), "the images in its CD-ROM drives"),
             (!vm.spec.kernel.is_empty(), "its kernel and initrd, which are files of the hosts"),
+            (vm.spec.host_devices().next().is_some(), "the data on its PCI and USB devices"),
             (!vm.metadata.is_empty(), "its description, comment, tags and delete protection"),
         ];
         omitted.into_iter().filter_map(|(applies, what)| applies.then_some(what)).collect()

@@ -191,6 +191,12 @@ export const eventsInKorean: Record<string, Sentence> = {
   ),
   HostMachineReported: ({ host }) => <>{host} 호스트의 하드웨어 정보 갱신</>,
   HostTopologyReported: ({ host }) => <>{host} 호스트의 NUMA 토폴로지 갱신</>,
+  HostDevicesReported: ({ host }) => <>{host} 호스트의 PCI 및 USB 장치 갱신</>,
+  HostVfCountChanged: ({ host }) => <>{host} 호스트의 VF 수 변경</>,
+  DeviceMappingDefined: ({ text, isNew }) => `${text("name")} 장치 매핑 ${saved(isNew)}`,
+  DeviceMappingRemoved: ({ text }) => `${text("name")} 장치 매핑 삭제`,
+  VfProfileDefined: ({ text }) => `${text("network")} 네트워크의 ${text("profile")} 프로필에 VF 설정`,
+  VmHostDevicesBooked: ({ vm }) => <>{vm} 가상 머신의 호스트 장치 예약 변경</>,
   LeaderChanged: ({ host }) => <>{host} 호스트가 리더로 선출됨</>,
   VmDefined: ({ vm }) => <>{vm} 가상 머신 생성</>,
   VmRenamed: ({ vm, text }) => (

@@ -22,6 +22,7 @@ const NOUNS: Readonly<Record<string, string>> = {
   Job: "작업",
   Repository: "저장소",
   BackupSchedule: "백업 일정",
+  DeviceMapping: "장치 매핑",
   BackupTask: "백업 작업",
   AffinityGroup: "선호도 그룹",
 };

@@ -17,6 +17,7 @@ mod ha_warnings;
 mod habits;
 mod history;
 mod host_check;
+mod host_devices;
 mod host_network;
 mod import;
 mod inbound;

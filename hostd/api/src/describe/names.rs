@@ -52,6 +52,7 @@ fn naming(kind: &str) -> Option<(&'static str, &'static str, Option<&'static str
         "NetworkDefined" | "PhysicalNetworkDefined" | "NetworkRemoved" => ("network", "name", name),
         "SecurityGroupDefined" | "SecurityGroupRemoved" => ("security_group", "name", name),
         "InstanceTypeDefined" | "InstanceTypeRemoved" => ("instance_type", "name", name),
+        "DeviceMappingDefined" | "DeviceMappingRemoved" => ("device_mapping", "name", name),
         "PoolDefined" | "PoolRemoved" => ("pool", "name", name),
         "RepositoryDefined" | "RepositoryRemoved" => ("repository", "name", name),
         "BackupScheduleDefined" | "BackupScheduleRemoved" => ("backup_schedule", "name", name),
@@ -96,6 +97,7 @@ impl NameHistory {
         state.physical_networks.iter().for_each(|(name, _)| add("network", name, name));
         state.security_groups.iter().for_each(|(name, _)| add("security_group", name, name));
         state.instance_types.iter().for_each(|(name, _)| add("instance_type", name, name));
+        state.device_mappings.iter().for_each(|(name, _)| add("device_mapping", name, name));
         state.pools.iter().for_each(|(name, _)| add("pool", name, name));
         state.repositories.iter().for_each(|(name, _)| add("repository", name, name));
         state.backup_schedules.iter().for_each(|(name, _)| add("backup_schedule", name, name));

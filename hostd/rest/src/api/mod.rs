@@ -29,6 +29,7 @@ pub mod events;
 mod extract;
 mod failure;
 mod guests;
+mod host_devices;
 mod host_networks;
 mod hosts;
 mod inbound;
@@ -171,6 +172,7 @@ fn all_routes() -> impl Iterator<Item = &'static route::Route> {
         data_centers::ROUTES,
         projects::ROUTES,
         instance_types::ROUTES,
+        host_devices::ROUTES,
         backups::ROUTES,
         drills::ROUTES,
         repositories::ROUTES,

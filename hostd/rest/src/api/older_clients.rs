@@ -109,6 +109,7 @@ const EXPLANATION: &[Addition] = &[
 ];
 
 const FILTER: &[Addition] = &[
+    Values(V0_4, &["HostDevice"], "HostRefuses"),
     Values(V0_3, &["Network"], "HostRefuses"),
     Values(V0_3, &["CpuPinning"], "Cpu"),
     Values(V0_2, &["HostRefuses", "StartFailed", "Storage"], "HostStatus"),

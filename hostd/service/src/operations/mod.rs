@@ -34,6 +34,7 @@ pub mod disks;
 pub mod domains;
 pub mod guests;
 pub mod health;
+pub mod host_devices;
 pub mod host_networks;
 pub mod hosts;
 mod image_check;

@@ -7,8 +7,12 @@ use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{FirstBoot, HostDeviceRequest, VmSpec};
 
+/// `none` stands for the empty list in the CLI.
 pub(in crate::decide) fn mapping_name(name: &str) -> Result<(), Rejection> {
-    device("device mapping", name)
+    match name {
+        "none" => Err(invalid("device mapping", reasons::NAME_NONE_RESERVED)),
+        _ => device("device mapping", name),
+    }
 }
 
 /// `limits::slots` checks the IDs and the PCI slots together with those of disks and NICs.

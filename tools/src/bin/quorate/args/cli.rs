@@ -154,6 +154,9 @@ pub enum Command {
     /// Manage hosts
     #[command(subcommand)]
     Host(HostCommand),
+    /// Manage the names by which VMs request PCI and USB devices of hosts
+    #[command(subcommand)]
+    DeviceMapping(super::DeviceMappingCommand),
     /// Control automatic fencing and failover
     #[command(subcommand)]
     Fencing(FencingCommand),

@@ -104,7 +104,7 @@ fn parse_backing(text: &str) -> Result<BackingImage, String> {
     Ok(BackingImage { path: path.to_owned(), format: parse_format(format)? })
 }
 
-fn parse_slot(text: &str) -> Result<u8, String> {
+pub(super) fn parse_slot(text: &str) -> Result<u8, String> {
     text.parse().map_err(|_| format!("invalid slot {text:?}"))
 }
 
@@ -176,7 +176,7 @@ pub fn parse_nic(text: &str) -> Result<Nic, String> {
 }
 
 /// Rejects duplicate options, so that no value is silently dropped.
-fn reject_duplicates(text: &str, repeatable: &[&str]) -> Result<(), String> {
+pub(super) fn reject_duplicates(text: &str, repeatable: &[&str]) -> Result<(), String> {
     let names = text.split(',').map(|part| part.split_once('=').map_or(part, |(name, _)| name));
     let mut names: Vec<&str> = names.filter(|name| !repeatable.contains(name)).collect();
     names.sort_unstable();

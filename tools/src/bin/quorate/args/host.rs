@@ -98,6 +98,22 @@ pub enum HostCommand {
     /// Manage a host's bonds, bridges, VLANs and addresses
     #[command(subcommand)]
     Network(HostNetworkCommand),
+    /// List a host's PCI and USB devices
+    ///
+    /// `GROUP` is the IOMMU group, which only one VM can have. `UNAVAILABLE` is the reason why no VM can get a device.
+    #[command(after_help = "Example:\n  quorate host devices n2")]
+    Devices { host: String },
+    /// Set the number of SR-IOV virtual functions of a device
+    ///
+    /// The host creates them again after each boot. The number cannot change while a VM has one of them.
+    #[command(after_help = "Example:\n  quorate host set-vfs n2 0000:04:00.0 8")]
+    SetVfs {
+        host: String,
+        /// PCI address of the physical function
+        address: String,
+        /// Number of virtual functions; 0 removes them
+        count: u16,
+    },
     /// Put a host into maintenance and evacuate its VMs
     ///
     /// Each guest leaves according to its eviction strategy (`vm set --eviction`), and the status becomes `Maintenance`

@@ -213,6 +213,8 @@ pub struct MachineArgs {
     /// derived from the VM and the NIC.
     #[arg(long, value_name = "NIC", value_parser = parse_nic)]
     pub nic: Vec<Nic>,
+    #[command(flatten)]
+    pub host_devices: super::HostDeviceArgs,
     /// Highly available: restart the VM on another host when its host fails
     ///
     /// The VM also restarts when it fails itself. The guest has a lease, so it pauses while its host is isolated.
@@ -296,6 +298,7 @@ impl MachineArgs {
         over(&mut spec.guaranteed_memory_mib, self.guaranteed_memory);
         over(&mut spec.disks, (!self.disk.is_empty()).then_some(self.disk));
         over(&mut spec.nics, (!self.nic.is_empty()).then_some(self.nic));
+        self.host_devices.apply(spec);
         over(&mut spec.highly_available, self.ha);
         over(&mut spec.release, self.release.map(Into::into));
         over(&mut spec.pages, self.pages.map(Into::into));

@@ -113,6 +113,9 @@ Examples:
         /// VLANs whose tagged frames pass, such as 10,20-29, or `none`; only on an untagged network
         #[arg(long, value_name = "VLANS", value_parser = parse_trunk)]
         trunk: Option<Trunk>,
+        /// Device mapping from which each NIC gets an SR-IOV virtual function; only for a new or unused profile
+        #[arg(long, value_name = "MAPPING", conflicts_with_all = ["filter", "trunk"])]
+        vf_mapping: Option<String>,
     },
     /// Delete a profile that no VM or template uses
     #[command(after_help = "Example:\n  quorate network profile delete lan router")]

@@ -12,7 +12,7 @@ use statemachine::state::{Capacity, Host};
 use statemachine::view::HostStatus;
 
 use super::steps::Steps;
-use super::{Context, host_check, host_network, power};
+use super::{Context, host_check, host_device, host_network, power};
 use crate::args::{Format, HostCommand, Wait, labels};
 use crate::exit::Failure;
 use crate::output;
@@ -39,6 +39,8 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
         }
         HostCommand::Show { host } => show(context, &host).await,
         HostCommand::Check(args) => host_check::run(context.format, args).await,
+        HostCommand::Devices { host } => host_device::list(context, &host).await,
+        HostCommand::SetVfs { host, address, count } => host_device::set_vfs(context, &host, &address, count).await,
         HostCommand::Set { host, failure_domain, spm_priority, name, address, label, cluster } => {
             let labels = (!label.is_empty()).then(|| labels(label));
             let patch = HostPatch { spm_priority, failure_domain, name, address, labels };

@@ -4,6 +4,7 @@ use hostd_api::affinity::AffinityGroupView;
 use hostd_api::backup::{BackupScheduleView, RepositoryView};
 use hostd_api::cluster::ClusterView;
 use hostd_api::data_center::DataCenterView;
+use hostd_api::host_device::DeviceMappingView;
 use hostd_api::instance_type::InstanceTypeView;
 use hostd_api::inventory::QuotaView;
 use hostd_api::read::{Item, List};
@@ -61,6 +62,7 @@ listed! {
     ClusterView: "cluster", "cluster", "clusters", |it| [it.name, it.id];
     CustomRoleView: "custom role", "role custom", "custom-roles", |it| [it.name];
     DataCenterView: "data center", "data-center", "data-centers", |it| [it.name, it.id];
+    DeviceMappingView: "device mapping", "device-mapping", "device-mappings", |it| [it.name];
     DirectoryDetails: "directory", "directory", "directories", |it| [it.directory.name];
     InstanceTypeView: "instance type", "instance-type", "instance-types", |it| [it.name];
     JobView: "job", "job", "jobs", |it| [it.id, format!("job-{}", it.id)];

@@ -29,6 +29,7 @@ mod frame_io;
 mod guest;
 mod host;
 mod host_check;
+mod host_device;
 mod host_network;
 mod image_format;
 mod import;
@@ -91,9 +92,9 @@ use hostd_api::search::SearchQuery;
 use tools::client::{Client, ClientError};
 
 use crate::args::{
-    AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, FloatingCommand, Format, ForwardCommand, HostCommand,
-    HostNetworkCommand, NetworkCommand, QuotaCommand, RoleCommand, SecurityGroupCommand, StateCommand, TaskCommand,
-    UserCommand, VmCommand,
+    AffinityCommand, Cli, ClusterCommand, Command, DeviceMappingCommand, DiskCommand, FloatingCommand, Format,
+    ForwardCommand, HostCommand, HostNetworkCommand, NetworkCommand, QuotaCommand, RoleCommand, SecurityGroupCommand,
+    StateCommand, TaskCommand, UserCommand, VmCommand,
 };
 use crate::exit::Failure;
 use crate::output;
@@ -220,6 +221,7 @@ fn supports_dry_run(command: &Command) -> bool {
             | Command::Project(_)
             | Command::DataCenter(_)
             | Command::InstanceType(_)
+            | Command::DeviceMapping(_)
             | Command::CustomRole(_)
             | Command::SecurityGroup(_)
             | Command::Backup(_)
@@ -235,6 +237,8 @@ fn supports_dry_run(command: &Command) -> bool {
 /// Whether the command is a read that hosts can serve from a past state.
 fn supports_at(command: &Command) -> bool {
     match command {
+        Command::Host(HostCommand::Devices { .. })
+        | Command::DeviceMapping(DeviceMappingCommand::List | DeviceMappingCommand::Show { .. }) => true,
         Command::Host(command) => matches!(
             command,
             HostCommand::List { .. } | HostCommand::Show { .. } | HostCommand::Network(HostNetworkCommand::Show { .. })
@@ -277,6 +281,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::CustomRole(command) => role::custom(context, command).await,
         Command::DataCenter(command) => data_center::run(context, command).await,
         Command::InstanceType(command) => instance_type::run(context, command).await,
+        Command::DeviceMapping(command) => host_device::mapping(context, command).await,
         Command::Directory(command) => users::directory(context, command).await,
         Command::Site(command) => site::run(context, command).await,
         Command::Fencing(command) => power::run(context, command).await,

@@ -1,5 +1,6 @@
 //! `quorate network check`, `adopt` and `profile`, and `quorate network mac-pool`.
 
+use hostd_api::host_device::VfProfileBody;
 use hostd_api::network::{BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheck, ProfileBody};
 use hostd_api::read::List;
 use hostd_api::vm::EmptyBody;
@@ -70,7 +71,12 @@ pub async fn adopt(context: &Context, bridge: String, name: Option<String>) -> R
 
 pub async fn profile(context: &Context, command: ProfileCommand) -> Result<(), Failure> {
     let (network, name, response, outcome): (_, _, WriteResponse, _) = match command {
-        ProfileCommand::Set { network, name, filter, trunk } => {
+        ProfileCommand::Set { network, name, vf_mapping: Some(mapping), .. } => {
+            let path = ["v1", "networks", &network, "profiles", &name, "vf-mapping"];
+            let response = context.client.put(&path, &VfProfileBody { mapping }).await?;
+            (network, name, response, "set")
+        }
+        ProfileCommand::Set { network, name, filter, trunk, vf_mapping: None } => {
             let body = ProfileBody { filter, trunk: trunk.map(|trunk| trunk.0) };
             let response = context.client.put(&["v1", "networks", &network, "profiles", &name], &body).await?;
             (network, name, response, "set")

@@ -33,6 +33,7 @@ async fn similar_name(context: &Context, problem: &Problem) -> Option<String> {
         "SecurityGroup" => "security-groups",
         "AffinityGroup" => "affinity-groups",
         "InstanceType" => "instance-types",
+        "DeviceMapping" => "device-mappings",
         "Repository" => "repositories",
         "BackupSchedule" => "backup-schedules",
         _ => return None,

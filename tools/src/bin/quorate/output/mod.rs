@@ -9,6 +9,7 @@ mod diff;
 mod events;
 mod fields;
 mod guest;
+mod host_devices;
 mod host_networks;
 mod hosts;
 mod inbound;

@@ -225,6 +225,12 @@ impl Show for VmDetails {
         (tagged.smbios, tagged.boot_order, tagged.guaranteed_memory_mib) = (None, None, None);
         (tagged.cpu_policy, tagged.numa_nodes) = (None, None);
         (tagged.max_vcpus, tagged.max_memory_mib) = (None, None);
+        for (bus, devices) in [("pci", tagged.pci_devices.take()), ("usb", tagged.usb_devices.take())] {
+            for device in devices.unwrap_or_default() {
+                let line = format!("mapping {}, slot {}", device.mapping, or_dash(device.slot));
+                table.field(&format!("{bus} device {}", device.id), line);
+            }
+        }
         // The file usually contains passwords, so only its presence is shown.
         if tagged.unattend.take().is_some() {
             table.field("unattend file", "yes");

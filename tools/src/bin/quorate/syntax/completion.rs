@@ -8,7 +8,7 @@ use super::line::CommandLine;
 use super::{shortcuts, visible_subcommands};
 
 /// A collection of the API, and the nouns, argument IDs and value names that stand for its objects.
-const COLLECTIONS: [(&str, &[&str]); 14] = [
+const COLLECTIONS: [(&str, &[&str]); 15] = [
     ("vms", &["vm", "vms", "[user@]vm", "vm[/nic]"]),
     ("hosts", &["host", "hosts"]),
     ("networks", &["network"]),
@@ -21,6 +21,7 @@ const COLLECTIONS: [(&str, &[&str]); 14] = [
     ("repositories", &["repository"]),
     ("data-centers", &["data-center", "data_center"]),
     ("instance-types", &["instance-type", "instance_type"]),
+    ("device-mappings", &["device-mapping", "pci_device", "usb_device", "vf_mapping"]),
     ("security-groups", &["security-group"]),
     ("webhooks", &["webhook"]),
 ];

@@ -17,7 +17,7 @@ pub(super) const TOPICS: [(&str, &str, &str); 14] = [
     ("", "Storage", "storage disk"),
     ("", "Backup", "backup standby"),
     ("", "Network", "network security-group"),
-    ("", "Host", "host cluster data-center fence-device simulate"),
+    ("", "Host", "host cluster data-center device-mapping fence-device simulate"),
     ("", "Site", "init join leave site support"),
     ("", "Access", "user role project quota directory token"),
     ("", "Monitoring", "status top events task job report webhook"),

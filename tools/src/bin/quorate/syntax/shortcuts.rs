@@ -23,8 +23,14 @@ const FLAGS: [(&str, &str, &str); 8] = [
 ];
 
 /// Options whose value `none` stands for a hidden flag.
-const CLEARING_FLAGS: [(&str, &str); 4] =
-    [("--nic", "--no-nics"), ("--disk", "--no-disks"), ("--initrd", "--no-initrd"), ("--allow", "--no-allow")];
+const CLEARING_FLAGS: [(&str, &str); 6] = [
+    ("--nic", "--no-nics"),
+    ("--disk", "--no-disks"),
+    ("--initrd", "--no-initrd"),
+    ("--allow", "--no-allow"),
+    ("--pci-device", "--no-pci-devices"),
+    ("--usb-device", "--no-usb-devices"),
+];
 
 /// Options that name a positional argument with another ID.
 const POSITIONAL_SYNONYMS: [(&str, &str); 6] = [

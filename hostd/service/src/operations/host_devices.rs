@@ -1,0 +1,76 @@
+//! The devices of hosts, device mappings, and the NIC profiles that use VFs.
+
+use hostd_api::host_device::{DeviceMappingBody, DeviceMappingView, HostDevicesView, VfCountBody, VfProfileBody};
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::write::WriteResponse;
+use hostd_api::{Problem, find};
+use statemachine::command::{DeviceMappingChange, HostDeviceCommand};
+
+use super::project_access::{find_project, selected};
+use super::{FilteredReader, Reader, Writer};
+
+pub async fn of_host(reader: &Reader, host: &str, query: &ReadQuery) -> Result<Item<HostDevicesView>, Problem> {
+    reader.item(query, |state| Ok(HostDevicesView::of(state, find::host(state, host)?))).await
+}
+
+pub async fn set_vf_count(writer: &Writer, host: &str, body: VfCountBody) -> Result<WriteResponse, Problem> {
+    writer.require_site_admin()?;
+    let (host, VfCountBody { address, count }) = (writer.host(host).await?, body);
+    writer.write(HostDeviceCommand::SetVfCount { host, address, count }.into()).await
+}
+
+/// A user without a role on the site sees the mappings that their projects may use.
+pub async fn mappings(reader: &FilteredReader, query: &ReadQuery) -> Result<List<DeviceMappingView>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let state = &fold.state;
+    let roles = reader.caller.narrow_roles(state);
+    let own =
+        roles.map(|roles| Vec::from_iter(state.project_ids().filter(|it| roles.on_project(state, *it).is_some())));
+    let items = state.device_mappings.iter().filter_map(|(name, mapping)| {
+        let may_use = |project| state.project_may_use_mapping(project, name);
+        let is_shown =
+            selected().is_none_or(may_use) && own.as_ref().is_none_or(|own| own.iter().copied().any(may_use));
+        let view = is_shown.then(|| DeviceMappingView::of(state, name, mapping))?;
+        Some(if own.is_some() { view.without_details() } else { view })
+    });
+    Ok(List { applied_seq: fold.head.seq, items: items.collect() })
+}
+
+pub async fn create_mapping(writer: &Writer, name: String, body: DeviceMappingBody) -> Result<WriteResponse, Problem> {
+    let change = resolve(writer, body).await?;
+    writer.write(HostDeviceCommand::CreateMapping { name, change }.into()).await
+}
+
+pub async fn change_mapping(writer: &Writer, name: String, body: DeviceMappingBody) -> Result<WriteResponse, Problem> {
+    let change = resolve(writer, body).await?;
+    writer.write(HostDeviceCommand::ChangeMapping { name, change }.into()).await
+}
+
+async fn resolve(writer: &Writer, body: DeviceMappingBody) -> Result<DeviceMappingChange, Problem> {
+    writer.require_site_admin()?;
+    let mut change = DeviceMappingChange { description: body.description, ..Default::default() };
+    for (entries, resolved) in [(body.add_devices, &mut change.add), (body.remove_devices, &mut change.remove)] {
+        for entry in entries {
+            resolved.push((writer.host(&entry.host).await?, entry.selector));
+        }
+    }
+    for (names, resolved) in [(body.grant, &mut change.grant), (body.revoke, &mut change.revoke)] {
+        for name in names {
+            resolved.insert(writer.named(|state| find_project(writer.caller, state, &name)).await?);
+        }
+    }
+    Ok(change)
+}
+
+pub async fn delete_mapping(writer: &Writer, name: String) -> Result<WriteResponse, Problem> {
+    writer.write(HostDeviceCommand::DeleteMapping { name }.into()).await
+}
+
+pub async fn set_vf_profile(
+    writer: &Writer,
+    network: String,
+    profile: String,
+    body: VfProfileBody,
+) -> Result<WriteResponse, Problem> {
+    writer.write(HostDeviceCommand::SetVfProfile { network, profile, mapping: body.mapping }.into()).await
+}

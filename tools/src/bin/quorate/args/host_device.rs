@@ -1,0 +1,158 @@
+//! `quorate device-mapping ...`, and the options `--pci-device` and `--usb-device` of a VM.
+
+use clap::{ArgGroup, Args, Subcommand};
+use hostd_api::host_device::MappedDeviceBody;
+use hostd_api::spec::VmSpecBody;
+use statemachine::state::{DeviceSelector, HostDeviceRequest};
+
+use super::devices::{parse_slot, reject_duplicates};
+
+#[derive(Debug, Subcommand)]
+pub enum DeviceMappingCommand {
+    /// List device mappings
+    #[command(after_help = "Example:\n  quorate device-mapping list")]
+    List,
+    /// Show the devices of a mapping, and the VMs that have them
+    #[command(after_help = "Example:\n  quorate device-mapping show nvme")]
+    Show { name: String },
+    /// Create a site-wide name for interchangeable PCI or USB devices
+    #[command(after_help = "Example:\n  quorate device-mapping create nvme --device n1,pci=0000:03:00.0")]
+    Create {
+        name: String,
+        /// Devices of one host; repeatable
+        ///
+        /// `pci=ADDRESS` is one PCI function, and `vfs=ADDRESS` any virtual function of it. `mdev=PARENT/TYPE` is a new
+        /// mediated device. `usb-port=PORT` is any device in that port, and `usb=VENDOR:PRODUCT` any device of that
+        /// model. `quorate host devices` lists the values.
+        #[arg(long, required = true, value_name = "HOST,KIND=VALUE", value_parser = parse_entry)]
+        device: Vec<MappedDeviceBody>,
+        /// Project or isolated cluster that may use it; repeatable
+        #[arg(long, value_name = "PROJECT")]
+        grant: Vec<String>,
+        /// One line of text
+        #[arg(long, value_name = "TEXT")]
+        description: Option<String>,
+    },
+    /// Change a mapping; running guests keep their devices
+    #[command(after_help = "Example:\n  quorate device-mapping set nvme --add-device n2,pci=0000:81:00.0 --grant shop")]
+    #[command(group = ArgGroup::new("change").required(true).multiple(true))]
+    Set {
+        name: String,
+        /// Add devices, or accept the card that has replaced one; repeatable
+        #[arg(long, group = "change", value_name = "HOST,KIND=VALUE", value_parser = parse_entry)]
+        add_device: Vec<MappedDeviceBody>,
+        /// Remove devices; repeatable
+        #[arg(long, group = "change", value_name = "HOST,KIND=VALUE", value_parser = parse_entry)]
+        remove_device: Vec<MappedDeviceBody>,
+        /// Project or isolated cluster that may use it; repeatable
+        #[arg(long, group = "change", value_name = "PROJECT")]
+        grant: Vec<String>,
+        /// Project whose VMs no longer start with it; repeatable
+        #[arg(long, group = "change", value_name = "PROJECT")]
+        revoke: Vec<String>,
+        /// One line of text; '' clears it
+        #[arg(long, group = "change", value_name = "TEXT")]
+        description: Option<String>,
+    },
+    /// Delete a mapping that no VM, snapshot, template or NIC profile uses
+    #[command(after_help = "Example:\n  quorate device-mapping delete nvme")]
+    Delete { name: String },
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Args)]
+pub struct HostDeviceArgs {
+    /// PCI device of the host: MAPPING[,id=NAME][,slot=N]; repeatable, replaces all. `none` clears them
+    ///
+    /// See `quorate device-mapping list`. The ID is the mapping's name by default. A VM has at most 16, and gets them
+    /// at its next start. It then cannot migrate or suspend, and all of its memory is guaranteed.
+    #[arg(long, value_name = "DEVICE", value_parser = parse_request)]
+    pci_device: Vec<HostDeviceRequest>,
+    /// USB device of the host: MAPPING[,id=NAME][,slot=N]; repeatable, replaces all. `none` clears them
+    ///
+    /// The slot is the guest's port, from 1 to 4. A running guest gets or loses the devices immediately, and cannot
+    /// migrate or suspend while it has one.
+    #[arg(long, value_name = "DEVICE", value_parser = parse_request)]
+    usb_device: Vec<HostDeviceRequest>,
+    /// Remove all PCI devices
+    #[arg(long, conflicts_with = "pci_device", hide = true)]
+    no_pci_devices: bool,
+    /// Remove all USB devices
+    #[arg(long, conflicts_with = "usb_device", hide = true)]
+    no_usb_devices: bool,
+}
+
+impl HostDeviceArgs {
+    pub fn apply(self, spec: &mut VmSpecBody) {
+        if self.no_pci_devices || !self.pci_device.is_empty() {
+            spec.pci_devices = Some(self.pci_device);
+        }
+        if self.no_usb_devices || !self.usb_device.is_empty() {
+            spec.usb_devices = Some(self.usb_device);
+        }
+    }
+}
+
+fn parse_request(text: &str) -> Result<HostDeviceRequest, String> {
+    let invalid = |why: String| format!("{why}; expected MAPPING[,id=NAME][,slot=N]");
+    reject_duplicates(text, &[]).map_err(invalid)?;
+    let (mut mapping, mut id, mut slot) = (None, None, None);
+    for part in text.split(',') {
+        match part.split_once('=').unwrap_or(("mapping", part)) {
+            ("mapping", value) if mapping.is_none() => mapping = Some(value),
+            ("id", value) => id = Some(value),
+            ("slot", value) => slot = Some(parse_slot(value).map_err(invalid)?),
+            _ => return Err(invalid(format!("unknown option {part:?}"))),
+        }
+    }
+    let mapping = mapping.ok_or_else(|| invalid("the device has no mapping".to_owned()))?;
+    Ok(HostDeviceRequest { id: id.unwrap_or(mapping).to_owned(), mapping: mapping.to_owned(), slot })
+}
+
+/// Adds the domain, which `lspci` omits.
+pub fn full_pci_address(text: &str) -> String {
+    let domain = if text.matches(':').count() == 1 { "0000:" } else { "" };
+    format!("{domain}{}", text.to_ascii_lowercase())
+}
+
+fn parse_entry(text: &str) -> Result<MappedDeviceBody, String> {
+    const EXPECTED: &str =
+        "expected a host, a comma, and pci=ADDRESS, vfs=ADDRESS, mdev=PARENT/TYPE, usb-port=PORT or usb=VENDOR:PRODUCT";
+    let (host, selector) = text.split_once(',').filter(|(_, rest)| !rest.contains(',')).ok_or(EXPECTED)?;
+    let selector = match selector.split_once('=').ok_or(EXPECTED)? {
+        ("pci", address) => DeviceSelector::Pci(full_pci_address(address)),
+        ("vfs", address) => DeviceSelector::Vfs(full_pci_address(address)),
+        ("mdev", value) => {
+            let (parent, mdev_type) = value.split_once('/').ok_or(EXPECTED)?;
+            DeviceSelector::Mdev { parent: parent.to_owned(), mdev_type: mdev_type.to_owned() }
+        }
+        ("usb-port", port) => DeviceSelector::UsbPort(port.to_owned()),
+        ("usb", id) => DeviceSelector::UsbId(id.parse()?),
+        _ => return Err(EXPECTED.to_owned()),
+    };
+    Ok(MappedDeviceBody { host: host.to_owned(), selector })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_parsed_as_they_are_shown() {
+        for text in ["pci=0000:03:00.0", "vfs=0000:04:00.1", "mdev=mtty/mtty-2", "usb-port=1-4.2", "usb=0781:558a"] {
+            assert_eq!(parse_entry(&format!("n1,{text}")).unwrap().selector.to_string(), text);
+        }
+        assert_eq!(parse_entry("n1,pci=3B:00.0"), parse_entry("n1,pci=0000:3b:00.0"));
+        for text in ["n1", "pci=03:00.0", "n1,gpu=1", "n1,mdev=mtty", "n1,usb=781:5583", "n1,usb-port=1-1,usb-port=1-2"]
+        {
+            assert!(parse_entry(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_request_has_one_mapping() {
+        let request = |id: &str, slot| Ok(HostDeviceRequest { id: id.to_owned(), mapping: "gpu".to_owned(), slot });
+        assert_eq!(parse_request("gpu"), request("gpu", None));
+        assert_eq!(parse_request("gpu,id=second,slot=9"), request("second", Some(9)));
+        assert!(parse_request("gpu,nvme").is_err() && parse_request("id=a").is_err());
+    }
+}
