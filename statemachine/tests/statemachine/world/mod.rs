@@ -3,6 +3,7 @@
 #[allow(dead_code, reason = "samples for the golden files")]
 pub mod backup;
 mod devices;
+#[allow(dead_code, reason = "samples for the golden files")]
 pub mod host_devices;
 mod placement;
 #[allow(dead_code, reason = "samples for the golden files")]
