@@ -433,6 +433,9 @@ fn run_locked(
         Ok(first) => run_machines(&prepared, first),
         Err(outcome) => outcome,
     };
+    if let Some(ports) = prepared.context.devices.usb() {
+        ports.release_all();
+    }
     prepared.context.lease.end();
     // Other threads keep the console alive until the process exits, so its destructor does not write the rest.
     if !prepared.context.console.flush_log(CONSOLE_FLUSH_TIMEOUT) {

@@ -9,6 +9,7 @@ mod devices;
 mod dump;
 mod passthrough;
 pub mod server;
+mod usb;
 
 #[cfg(test)]
 mod tests;
@@ -412,10 +413,9 @@ impl Control {
                 Err(error_text) => Reply::error(id, ErrorCode::NotNow, error_text),
             },
             Call::Resize { .. } => Reply::error(id, ErrorCode::NotNow, "this VMM cannot resize a guest"),
-            Call::AttachUsb { .. } | Call::DetachUsb { .. } => {
-                Reply::error(id, ErrorCode::NotNow, "this VMM has no USB ports")
-            }
             Call::DumpAttach => return Response::Stream(Stream::Dump, Reply::ok(id, json!({}))),
+            Call::AttachUsb { port, name } => usb::reply(id, usb::attach(self, running, port, &name, descriptors)),
+            Call::DetachUsb { port } => usb::reply(id, usb::detach(running, port)),
         };
         Response::Reply(reply)
     }
@@ -470,6 +470,9 @@ impl Control {
         }
         if migration.is_some() && running.devices.switch_status().is_some() {
             return Err(not_now("the guest's disks are being switched to other files"));
+        }
+        if let Some(ports) = running.devices.usb() {
+            ports.check_savable().map_err(|reason| not_now(&reason))?;
         }
         running.devices.check_settled().map_err(|rejection| not_now(&rejection.to_string()))?;
         let machine = self.machine().ok_or_else(|| not_now("the guest is restarting or shutting down"))?;
@@ -575,7 +578,7 @@ impl Control {
             switch: running.devices.switch_status(),
             written: running.devices.written(),
             memory_bytes: None,
-            usb_devices: Vec::new(),
+            usb_devices: running.devices.usb().map(|ports| ports.status()).unwrap_or_default(),
             files_wanted: running.devices.files_wanted(),
             media: running.cdroms.media(),
             ejected: running.cdroms.ejected(),

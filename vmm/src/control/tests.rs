@@ -21,6 +21,10 @@ struct Fixture {
 }
 
 fn control() -> Fixture {
+    control_with(|_| {})
+}
+
+fn control_with(configure: impl FnOnce(&mut VmmConfig)) -> Fixture {
     let dir = tempfile::tempdir().unwrap();
     let config = json!({
         "vm": "6f2d1a34-5b1c-4f0e-9d3a-0a4f5e7b8c9d",
@@ -35,7 +39,8 @@ fn control() -> Fixture {
         "started_marker": "/started",
         "run_dir": "/run",
     });
-    let config = VmmConfig::parse(config.to_string().as_bytes()).unwrap();
+    let mut config = VmmConfig::parse(config.to_string().as_bytes()).unwrap();
+    configure(&mut config);
     let console = ConsoleHub::with_log(&dir.path().join("console.log")).unwrap();
     let gate = RunGate::new();
     let (endings, _) = EndSender::new(Arc::clone(&gate));
@@ -97,6 +102,36 @@ impl Fixture {
             _ => panic!("expected a plain reply to {call:?}"),
         }
     }
+}
+
+#[test]
+fn a_usb_device_prevents_a_save_and_is_detached_when_the_lease_expires() {
+    use crate::devices::usb::host::{Speed, fake::FakeDevice};
+
+    let attach = || Call::AttachUsb { port: 1, name: "stick".to_owned() };
+    assert_eq!(control().error_code(attach()), ErrorCode::NotFound);
+    let fixture = control_with(|config| {
+        (config.machine, config.tablet, config.kernel) = (vmm_control::MachineType::QBios3, true, Default::default());
+        config.firmware = serde_json::from_value(json!({"code": "/bios.bin"})).unwrap();
+    });
+    assert_eq!(fixture.error_code(attach()), ErrorCode::BadRequest);
+    let Running { devices, lease, .. } = fixture.control.running.get().unwrap();
+    devices.usb().unwrap().attach(1, "stick", &mut Some(FakeDevice::new(Speed::High)), || true).unwrap();
+    assert_eq!(fixture.status().usb_devices[0].name, "stick");
+    assert!(fixture.control.begin_save(None, None).err().unwrap().1.contains("USB device stick"));
+
+    lease::thread::start(Arc::clone(lease)).unwrap();
+    let until = Instant::now() + crate::virtio::testing::TEST_TIMEOUT;
+    while !fixture.status().quiesced {
+        assert!(Instant::now() < until, "the guest was not quiesced");
+        if lease.deadline_ns().is_none() {
+            // Rejected if the deadline has passed meanwhile.
+            let _ = lease.arm(41, crate::sys::boottime_ns() + 1_000_000);
+        }
+        std::thread::yield_now();
+    }
+    assert_eq!((fixture.status().usb_devices, fixture.error_code(attach())), (vec![], ErrorCode::NotNow));
+    lease.end();
 }
 
 #[test]

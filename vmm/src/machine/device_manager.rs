@@ -32,6 +32,7 @@ use super::open_device::{
 };
 use crate::devices::block::BlockHandle;
 use crate::devices::net::{KernelTap, NetHandle};
+use crate::devices::usb::host::ports::UsbPorts;
 use crate::devices::vfio::Passthrough;
 use crate::firmware::files::BootDevices;
 use crate::lease::Phase;
@@ -76,6 +77,7 @@ pub struct DeviceManager {
     nics: NicHardware,
     /// Set before the first machine is built, if the guest has PCI devices of the host.
     pub(crate) passthrough: OnceLock<Arc<Passthrough>>,
+    usb: Option<Arc<UsbPorts>>,
     inventory: Mutex<Inventory>,
     state: Mutex<DeviceManagerState>,
     machine_attached: Condvar,
@@ -110,6 +112,7 @@ impl DeviceManager {
             host,
             nics: NicHardware { queue_pairs: config.nic_queue_pairs(), is_version_3: config.machine.is_version_3() },
             passthrough: OnceLock::new(),
+            usb: (config.tablet && config.machine.is_version_3()).then(Arc::default),
             inventory: Mutex::new(inventory),
             state: Mutex::new(state),
             machine_attached: Condvar::new(),
@@ -119,9 +122,18 @@ impl DeviceManager {
             switch: Mutex::new(None),
             events,
         });
+        if let Some(ports) = &manager.usb {
+            // hostd can attach a device before the first machine is built.
+            manager.host.lease.guard_disks(vec![Arc::clone(ports) as _]);
+        }
         let weak = Arc::downgrade(&manager);
         Role::Plug.spawn("", move || serve(&weak, &received))?;
         Ok(manager)
+    }
+
+    /// The ports for USB devices of the host, if the machine has them.
+    pub(crate) fn usb(&self) -> Option<&Arc<UsbPorts>> {
+        self.usb.as_ref()
     }
 
     // -- Requests from hostd: the response comes from the inventory, and other threads do the work.
@@ -395,7 +407,9 @@ impl DeviceManager {
         let _in_order = locked(&self.guarding);
         let disks = self.handles().into_iter().filter_map(|(_, handle)| handle.guarded());
         let variables = self.host.variables.clone().map(|variables| variables as Arc<dyn Quiesce>);
-        self.host.lease.guard_disks(disks.chain(variables).collect());
+        // First, so that a hung disk does not keep the USB devices connected.
+        let usb = self.usb.clone().map(|ports| ports as Arc<dyn Quiesce>);
+        self.host.lease.guard_disks(usb.into_iter().chain(disks).chain(variables).collect());
     }
 
     // -- Hot plug

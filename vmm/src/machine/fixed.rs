@@ -83,6 +83,9 @@ pub(super) fn add(
         if let Some(pin) = connections.pin(USB_DEVICE).filter(|_| context.config.machine.is_version_2()) {
             controller.add_pin(pin);
         }
+        if let Some(ports) = context.devices.usb() {
+            controller.add_host_ports(ports)?;
+        }
         tablet = Arc::downgrade(&controller);
         topology.add_fixed(USB_DEVICE, controller)?;
     }

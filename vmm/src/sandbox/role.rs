@@ -39,6 +39,7 @@ pub enum Role {
     Virtio,
     Watchdog,
     Plug,
+    /// Opens a hot-plugged device. For a USB device of the host, it then executes the transfers.
     PlugOpen,
     Unplug,
     /// Allocates or zeroes a part of the guest's huge pages.

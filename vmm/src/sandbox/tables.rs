@@ -6,6 +6,7 @@ use super::kvm_requests::*;
 use super::role::Role;
 use super::rule::Rule;
 use super::vfio_requests::*;
+use crate::devices::usb::host::usbfs::*;
 
 macro_rules! call {
     ($call:ident) => {
@@ -305,7 +306,25 @@ const LEASE: &[Rule] = &[
     ioctl!(VFIO_IOMMU_UNMAP_DMA).unseen(PASSTHROUGH),
 ];
 
-const PLUG_OPEN: &[Rule] = &[ioctl!(libc TUNGETIFF), ioctl!(libc TUNSETVNETHDRSZ), ioctl!(libc TUNSETOFFLOAD)];
+const NO_USB: &str = "the test hosts have no USB devices";
+
+const PLUG_OPEN: &[Rule] = &[
+    ioctl!(libc TUNGETIFF),
+    ioctl!(libc TUNSETVNETHDRSZ),
+    ioctl!(libc TUNSETOFFLOAD),
+    ioctl!(USBDEVFS_SUBMITURB).unseen(NO_USB),
+    ioctl!(USBDEVFS_REAPURBNDELAY).unseen(NO_USB),
+    ioctl!(USBDEVFS_DISCARDURB).unseen(NO_USB),
+    ioctl!(USBDEVFS_GET_SPEED).unseen(NO_USB),
+    ioctl!(USBDEVFS_CONTROL).unseen(NO_USB),
+    ioctl!(USBDEVFS_DISCONNECT_CLAIM).unseen(NO_USB),
+    ioctl!(USBDEVFS_RELEASEINTERFACE).unseen(NO_USB),
+    ioctl!(USBDEVFS_IOCTL).unseen(NO_USB),
+    ioctl!(USBDEVFS_SETCONFIGURATION).unseen(NO_USB),
+    ioctl!(USBDEVFS_SETINTERFACE).unseen(NO_USB),
+    ioctl!(USBDEVFS_CLEAR_HALT).unseen(NO_USB),
+    ioctl!(USBDEVFS_RESET).unseen(NO_USB),
+];
 
 /// A list of rules. Each role uses several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

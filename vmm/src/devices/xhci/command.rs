@@ -2,14 +2,15 @@
 
 use super::context::{CONTROL, Contexts, Endpoint, EndpointState, REPORTS, SLOT, SlotState};
 use super::controller::{Controller, Slot};
+use super::host_transfer::HostPipe;
 use super::port::TABLET_PORT;
 use super::ring::{Ring, WorkBudget};
-use super::trb::{Completion, Fault, Trb, flag, kind, load};
+use super::trb::{Completion, CompletionCode, Fault, Trb, flag, kind, load};
 use crate::memory::GuestMemory;
 
 type CommandResult = Result<Completion, Fault>;
 /// A completion code with its slot.
-type SlotResult = Result<(Completion, u8), Fault>;
+type SlotResult = Result<(CompletionCode, u8), Fault>;
 
 /// The add and drop flags of the slot context, the default pipe and the report endpoint.
 const FLAG_SLOT: u32 = 1 << SLOT;
@@ -21,40 +22,49 @@ impl Controller {
     pub(super) fn execute(&mut self, trb: Trb, memory: &GuestMemory, steps: &mut WorkBudget) -> SlotResult {
         let number = trb.slot();
         match trb.kind() {
-            kind::NO_OP_COMMAND => return Ok((Completion::Success, 0)),
+            kind::NO_OP_COMMAND => return Ok((Completion::Success.into(), 0)),
             kind::ENABLE_SLOT => return Ok(self.enable_slot()),
             kind::DISABLE_SLOT if self.slots.contains_key(&number) => {
                 self.disable_slot(number, memory)?;
-                return Ok((Completion::Success, number));
+                return Ok((Completion::Success.into(), number));
             }
             _ => {}
         }
         let Some(slot) = self.slots.get_mut(&number) else {
-            return Ok((Completion::SlotNotEnabled, number));
+            return Ok((Completion::SlotNotEnabled.into(), number));
         };
         let code = match trb.kind() {
             kind::ADDRESS_DEVICE => self.address_device(number, trb, memory)?,
+            kind::CONFIGURE_ENDPOINT if slot.host.is_some() => return Ok((slot.configure_host(trb, memory)?, number)),
             kind::CONFIGURE_ENDPOINT => slot.configure(trb, memory)?,
             kind::EVALUATE_CONTEXT => slot.evaluate(trb, memory)?,
             kind::RESET_DEVICE => slot.reset(memory)?,
             kind::RESET_ENDPOINT => slot.change(trb.endpoint(), memory, |endpoint| endpoint.reset())?,
-            kind::SET_DEQUEUE => slot.change(trb.endpoint(), memory, |endpoint| endpoint.move_to(trb.parameter))?,
+            kind::SET_DEQUEUE => slot.set_dequeue(trb, memory)?,
             kind::STOP_ENDPOINT => self.stop_endpoint(number, trb.endpoint(), memory, steps)?,
             _ => Completion::TrbError,
         };
-        Ok((code, number))
+        Ok((code.into(), number))
     }
 
-    fn enable_slot(&mut self) -> (Completion, u8) {
+    fn enable_slot(&mut self) -> (CompletionCode, u8) {
         let Some(number) = (1..=self.slots_in_use()).find(|number| !self.slots.contains_key(number)) else {
-            return (Completion::NoSlots, 0);
+            return (Completion::NoSlots.into(), 0);
         };
         self.slots.insert(number, Slot::default());
-        (Completion::Success, number)
+        (Completion::Success.into(), number)
+    }
+
+    fn remove_slot(&mut self, number: u8) -> Option<Slot> {
+        let mut slot = self.slots.remove(&number)?;
+        if let Some(host) = &mut slot.host {
+            host.release_device();
+        }
+        Some(slot)
     }
 
     fn disable_slot(&mut self, number: u8, memory: &GuestMemory) -> Result<(), Fault> {
-        match self.slots.remove(&number) {
+        match self.remove_slot(number) {
             Some(slot) if slot.state != SlotState::Disabled => slot.output(memory).slot_is(SlotState::Disabled, 0),
             _ => Ok(()),
         }
@@ -62,26 +72,33 @@ impl Controller {
 
     fn address_device(&mut self, number: u8, trb: Trb, memory: &GuestMemory) -> CommandResult {
         let (_, input) = Contexts::input(memory, trb.parameter)?;
-        if input.root_port()? != Some(TABLET_PORT) || !self.port.is_enabled {
+        let port = input.root_port()?;
+        let host = port.and_then(|port| self.address_host_device(port));
+        if host.is_none() && (port != Some(TABLET_PORT) || !self.port.is_enabled) {
             return Ok(Completion::TransactionError);
         }
         let entry = self.contexts.wrapping_add(u64::from(number) * 8);
         let contexts = u64::from_le_bytes(load(memory, entry)?) & !0x3f;
         let sets_address = !trb.has(flag::NOT_TO_DEVICE);
-        let slot = Slot {
+        let mut slot = Slot {
             state: if sets_address { SlotState::Addressed } else { SlotState::Default },
             contexts,
             control: Endpoint { state: EndpointState::Running, ring: input.ring(CONTROL)?, is_rung: false },
             reports: Endpoint::default(),
+            host,
         };
         let output = slot.output(memory);
         output.copy(&input, SLOT)?;
         output.copy(&input, CONTROL)?;
         output.endpoint_is(CONTROL, &slot.control)?;
-        // Any address works, because there is no other device.
+        // Any address works, because no packet carries it.
         output.slot_is(slot.state, if sets_address { number } else { 0 })?;
+        match &mut slot.host {
+            Some(host) => _ = host.pipes.insert(CONTROL, HostPipe::new(std::mem::take(&mut slot.control), true, 0)),
+            None => self.owner = Some(number),
+        }
+        self.remove_slot(number);
         self.slots.insert(number, slot);
-        self.owner = Some(number);
         Ok(Completion::Success)
     }
 
@@ -103,6 +120,12 @@ impl Controller {
             (endpoint.state, endpoint.is_rung) = (EndpointState::Stopped, false);
             Completion::Success
         })?;
+        if let Some(pipe) = slot.host_pipe(endpoint).filter(|_| waiting.is_some()) {
+            if let Some(event) = pipe.stopped_event((number, endpoint), memory, steps)? {
+                self.post_event(event, memory)?;
+            }
+            return Ok(code);
+        }
         let next = waiting.map(|mut ring: Ring| ring.block(memory, steps)).transpose()?.flatten();
         if let Some((at, trb)) = next {
             let left = trb.buffer_bytes().unwrap_or_default();
@@ -115,18 +138,19 @@ impl Controller {
 impl Default for Slot {
     fn default() -> Self {
         let (control, reports) = (Endpoint::default(), Endpoint::default());
-        Self { state: SlotState::Disabled, contexts: 0, control, reports }
+        Self { state: SlotState::Disabled, contexts: 0, control, reports, host: None }
     }
 }
 
 impl Slot {
-    fn output<'a>(&self, memory: &'a GuestMemory) -> Contexts<'a> {
+    pub(super) fn output<'a>(&self, memory: &'a GuestMemory) -> Contexts<'a> {
         Contexts::output(memory, self.contexts)
     }
 
     /// Returns an endpoint if the driver has enabled it.
     pub(super) fn endpoint(&mut self, number: u8) -> Option<&mut Endpoint> {
         let endpoint = match number {
+            _ if self.host.is_some() => &mut self.host_pipe(number)?.endpoint,
             CONTROL => &mut self.control,
             REPORTS => &mut self.reports,
             _ => return None,
@@ -166,6 +190,14 @@ impl Slot {
             _ => {}
         }
         Ok(())
+    }
+
+    fn set_dequeue(&mut self, trb: Trb, memory: &GuestMemory) -> CommandResult {
+        let code = self.change(trb.endpoint(), memory, |endpoint| endpoint.move_to(trb.parameter))?;
+        if let Some(pipe) = self.host_pipe(trb.endpoint()).filter(|_| code == Completion::Success) {
+            pipe.clear_progress();
+        }
+        Ok(code)
     }
 
     fn configure(&mut self, trb: Trb, memory: &GuestMemory) -> CommandResult {
@@ -218,7 +250,10 @@ impl Slot {
         }
         (self.state, self.reports) = (SlotState::Default, Endpoint::default());
         let output = self.output(memory);
-        output.endpoint_is(REPORTS, &self.reports)?;
+        match &mut self.host {
+            Some(host) => host.drop_pipes(u32::MAX, &output)?,
+            None => output.endpoint_is(REPORTS, &self.reports)?,
+        }
         output.slot_is(self.state, 0)?;
         Ok(Completion::Success)
     }

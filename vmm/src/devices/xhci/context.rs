@@ -59,6 +59,15 @@ impl Endpoint {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TransferType {
+    Control,
+    BulkOrInterrupt,
+    Isochronous,
+    /// An invalid type, or streams.
+    Unsupported,
+}
+
 /// A device's contexts, starting with the slot context.
 #[derive(Clone, Copy)]
 pub struct Contexts<'a> {
@@ -114,6 +123,19 @@ impl<'a> Contexts<'a> {
     pub fn ring(&self, number: u8) -> Result<Ring, Fault> {
         let [_, _, low, high, ..] = self.get(number)?;
         Ok(Ring::at(u64::from(low) | u64::from(high) << 32))
+    }
+
+    /// An endpoint's transfer type and maximum packet size.
+    pub(super) fn transfer_type(&self, number: u8) -> Result<(TransferType, u16), Fault> {
+        let [first, second, ..] = self.get(number)?;
+        let (streams, endpoint_type) = (first >> 10 & 0x1f, second >> 3 & 7);
+        let transfer_type = match (streams, endpoint_type) {
+            (0, 4) => TransferType::Control,
+            (0, 2 | 3 | 6 | 7) => TransferType::BulkOrInterrupt,
+            (0, 1 | 5) => TransferType::Isochronous,
+            _ => TransferType::Unsupported,
+        };
+        Ok((transfer_type, (second >> 16) as u16))
     }
 
     /// Copies a context unchanged.

@@ -1,15 +1,16 @@
-//! The xHCI controller's registers and the effects of writing them. All work is synchronous and bounded.
+//! The xHCI controller's registers and the effects of writing them. All work is bounded, and none blocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
 use super::context::{Endpoint, SlotState};
 use super::event::{Interrupter, set_half};
-use super::port::{EMPTY_PORT, Port, TABLET_PORT};
-use super::registers::{Register, operational, register};
-use super::ring::{Ring, WorkBudget};
-use super::trb::{Completion, Fault, Trb, kind};
+use super::host_command::HostSlot;
+use super::port::{EMPTY_PORT, HostPort, PORTS, Port, TABLET_PORT};
+use super::registers::{Register, decode, operational};
+use super::ring::{MAX_TRBS, Ring, WorkBudget};
+use super::trb::{Completion, CompletionCode, Fault, Trb, kind};
 use super::{SLOTS, XhciError};
 use crate::devices::usb::Tablet;
 use crate::memory::GuestMemory;
@@ -44,7 +45,7 @@ const COMMANDS_RUN: u32 = 1 << 3;
 /// The most events that one command or control transfer generates.
 const MAX_EVENTS_PER_OPERATION: u32 = 3;
 
-/// A slot that the driver has enabled for the only device.
+/// A slot that the driver has enabled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Slot {
@@ -53,6 +54,9 @@ pub(super) struct Slot {
     pub contexts: u64,
     pub control: Endpoint,
     pub reports: Endpoint,
+    /// Set for a host device, which does not use the two endpoints above.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostSlot>,
 }
 
 /// The controller with its device. This is also the saved state.
@@ -80,6 +84,12 @@ pub struct Controller {
     /// The slot that last addressed the tablet. The tablet responds to no other.
     pub(super) owner: Option<u8>,
     pub(super) tablet: Tablet,
+    /// By root port number. Empty before version 3 of the machine types.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) host_ports: BTreeMap<u8, HostPort>,
+    /// The events of one transfer that did not fit into the event ring. All other work waits for them.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    pub(super) deferred_events: VecDeque<Trb>,
 }
 
 impl Default for Controller {
@@ -106,26 +116,38 @@ impl Controller {
             slots: BTreeMap::new(),
             owner: None,
             tablet,
+            host_ports: BTreeMap::new(),
+            deferred_events: VecDeque::new(),
         }
     }
 
     fn reset(&mut self) {
         self.tablet.reset();
-        *self = Self::with(std::mem::take(&mut self.tablet));
+        let tablet = std::mem::take(&mut self.tablet);
+        self.reset_with(tablet);
     }
 
-    fn runs(&self) -> bool {
+    pub(super) fn reset_with(&mut self, tablet: Tablet) {
+        self.host_ports.values_mut().for_each(HostPort::reset);
+        *self = Self { host_ports: std::mem::take(&mut self.host_ports), ..Self::with(tablet) };
+    }
+
+    fn register(&self, offset: u64) -> Register {
+        decode(offset, PORTS + self.host_ports.len() as u8)
+    }
+
+    pub(super) fn runs(&self) -> bool {
         self.command & command::RUN != 0
     }
 
     // -- registers
 
     pub fn read(&mut self, offset: u64) -> u32 {
-        match register(offset) {
+        match self.register(offset) {
             Register::Capability(value) => value,
             Register::Operational(relative) => self.read_operational(relative),
             Register::Port(TABLET_PORT) => self.port.read(),
-            Register::Port(_) => EMPTY_PORT,
+            Register::Port(number) => self.host_ports.get(&number).map_or(EMPTY_PORT, HostPort::read),
             // Only isochronous transfers use the frame index, and there are none, so it just has to advance.
             Register::FrameIndex => {
                 self.frame = (self.frame + 1) & 0x3fff;
@@ -152,7 +174,7 @@ impl Controller {
     }
 
     pub fn write(&mut self, offset: u64, value: u32, memory: &GuestMemory) {
-        match register(offset) {
+        match self.register(offset) {
             Register::Operational(relative) => self.write_operational(relative, value),
             Register::Port(TABLET_PORT) => {
                 if self.port.write(value) {
@@ -162,6 +184,7 @@ impl Controller {
                 // that arrives while it starts the controller.
                 self.port.has_news &= self.runs();
             }
+            Register::Port(number) if self.host_ports.contains_key(&number) => self.write_host_port(number, value),
             Register::Interrupter(relative) => self.interrupter.write(relative, value),
             Register::Doorbell(slot) => {
                 let rung = self.ring(slot, value as u8, memory);
@@ -245,21 +268,32 @@ impl Controller {
 
     fn try_process(&mut self, memory: &GuestMemory) -> Result<(), Fault> {
         let mut steps = WorkBudget::default();
-        if self.port.has_news && self.interrupter.has_room(1, memory)? {
-            self.port.has_news = false;
-            self.events |= status::PORT_CHANGED;
-            let port = u64::from(TABLET_PORT) << 24;
-            self.post_event(Trb::new(kind::PORT_STATUS_CHANGE, port, (Completion::Success as u32) << 24, 0), memory)?;
+        if !self.deferred_events.is_empty() && !self.flush_events(memory)? {
+            return Ok(());
         }
+        let host_ports = self.host_ports.iter_mut().map(|(number, port)| (*number, &mut port.status));
+        for (number, port) in [(TABLET_PORT, &mut self.port)].into_iter().chain(host_ports) {
+            if port.has_news && self.interrupter.has_room(1, memory)? {
+                port.has_news = false;
+                self.events |= status::PORT_CHANGED | status::EVENT;
+                let (port, code) = (u64::from(number) << 24, (Completion::Success as u32) << 24);
+                self.interrupter.post_event(Trb::new(kind::PORT_STATUS_CHANGE, port, code, 0), memory)?;
+            }
+        }
+        self.finish_host_transfers(memory)?;
         if self.commands_end && self.interrupter.has_room(1, memory)? {
             self.end_commands();
-            self.post_event(completion(Completion::CommandRingStopped, self.commands.next, 0), memory)?;
+            self.post_event(completion(Completion::CommandRingStopped.into(), self.commands.next, 0), memory)?;
         }
         while self.has_commands && !self.commands_end && self.interrupter.has_room(MAX_EVENTS_PER_OPERATION, memory)? {
             let Some((at, trb)) = self.commands.block(memory, &mut steps)? else {
                 self.has_commands = false;
                 break;
             };
+            if !self.prepare_command(trb) {
+                self.commands.next = at;
+                break;
+            }
             let (code, slot) = self.execute(trb, memory, &mut steps)?;
             self.post_event(completion(code, at, slot), memory)?;
         }
@@ -268,7 +302,16 @@ impl Controller {
                 && self.transfer(slot, memory, &mut steps)?
             {}
         }
-        Ok(())
+        self.start_host_transfers(memory)
+    }
+
+    /// Posts the deferred events. Returns whether the ring has space for another one.
+    pub(super) fn flush_events(&mut self, memory: &GuestMemory) -> Result<bool, Fault> {
+        while self.interrupter.has_room(1, memory)? {
+            let Some(event) = self.deferred_events.pop_front() else { return Ok(true) };
+            self.post_event(event, memory)?;
+        }
+        Ok(false)
     }
 
     pub(super) fn post_event(&mut self, event: Trb, memory: &GuestMemory) -> Result<(), Fault> {
@@ -316,9 +359,16 @@ impl Controller {
     // -- save and restore
 
     /// Validates an untrusted saved state.
-    pub fn checked(self) -> Result<Self, XhciError> {
+    pub fn checked(mut self) -> Result<Self, XhciError> {
         let interrupter = self.interrupter.checked().ok_or(XhciError::EventRing)?;
-        if self.slots.keys().any(|slot| !(1..=SLOTS).contains(slot)) {
+        if self.deferred_events.len() > MAX_TRBS as usize {
+            return Err(XhciError::EventRing);
+        }
+        for port in self.host_ports.values_mut() {
+            port.status = port.status.clone().checked();
+        }
+        let has_valid_pipes = self.slots.values().flat_map(|slot| &slot.host).all(HostSlot::is_valid);
+        if !has_valid_pipes || self.slots.keys().any(|slot| !(1..=SLOTS).contains(slot)) {
             return Err(XhciError::Slots);
         }
         let (command, events) = (self.command & command::KEPT, self.events & status::ALL);
@@ -333,6 +383,6 @@ impl Controller {
     }
 }
 
-fn completion(code: Completion, command: u64, slot: u8) -> Trb {
-    Trb::new(kind::COMMAND_COMPLETION, command, (code as u32) << 24, u32::from(slot) << 24)
+fn completion(code: CompletionCode, command: u64, slot: u8) -> Trb {
+    Trb::new(kind::COMMAND_COMPLETION, command, code.status(), u32::from(slot) << 24)
 }

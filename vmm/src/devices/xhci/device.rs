@@ -1,4 +1,4 @@
-//! The controller's PCI function, and the thread that delivers viewer input to the guest.
+//! The controller's PCI function, and the thread that delivers viewer input and the results of host devices.
 //!
 //! A paused guest must not change, so input is queued in the tablet and delivered when the guest resumes.
 
@@ -9,8 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::XhciError;
 use super::controller::Controller;
+use super::port::HOST_PORTS;
 use super::registers::BAR_BYTES;
 use crate::cpu::gate::RunGate;
+use crate::devices::usb::Tablet;
+use crate::devices::usb::host::ports::UsbPorts;
 use crate::event_notifier::EventNotifier;
 use crate::interrupt::MsiSink;
 use crate::memory::GuestMemory;
@@ -65,6 +68,8 @@ struct Guest {
     memory: GuestMemory,
     msi: Msi,
     pin: Option<Pin>,
+    /// The host devices, and the notifier of their connections and results.
+    host_devices: Option<(Arc<UsbPorts>, Arc<EventNotifier>)>,
 }
 
 impl Xhci {
@@ -89,6 +94,19 @@ impl Xhci {
                 guest.pin = Some(pin);
             }
         });
+    }
+
+    /// Gives a new controller the ports for host devices.
+    pub(crate) fn add_host_ports(&self, ports: &Arc<UsbPorts>) -> Result<(), XhciError> {
+        let notifier = ports.subscribe().map_err(XhciError::Thread)?;
+        self.worker.with(|engine| {
+            engine.controller.add_host_ports();
+            if let Some(guest) = &mut engine.guest {
+                guest.host_devices = Some((Arc::clone(ports), notifier));
+            }
+            engine.sync_host_devices();
+        });
+        Ok(())
     }
 
     /// Runs one pass on the test's thread.
@@ -125,8 +143,17 @@ impl Engine {
             MsiError::Config(error) => XhciError::Config(error),
             MsiError::Interrupt(error) => XhciError::Interrupt(error),
         })?;
-        let guest = Some(Guest { memory, msi, pin: None });
+        let guest = Some(Guest { memory, msi, pin: None, host_devices: None });
         Ok(Self { space, controller: Controller::default(), guest, is_hidden: false })
+    }
+
+    /// Shows the attached devices on the controller's ports.
+    fn sync_host_devices(&mut self) {
+        if let Some(Guest { host_devices: Some((ports, _)), .. }) = &self.guest {
+            for port in HOST_PORTS {
+                self.controller.set_host_device(port, ports.link(port));
+            }
+        }
     }
 
     /// Updates the MSI state after a configuration space change.
@@ -160,10 +187,11 @@ impl Engine {
 
 impl Work for Engine {
     fn events(&self) -> Vec<Arc<EventNotifier>> {
-        Vec::new()
+        self.guest.iter().flat_map(|guest| &guest.host_devices).map(|(_, notifier)| Arc::clone(notifier)).collect()
     }
 
     fn serve(&mut self, _now: Duration) -> Result<PassOutcome, WorkError> {
+        self.sync_host_devices();
         self.change(|controller, memory| controller.go_on(memory));
         Ok(PassOutcome::Idle)
     }
@@ -226,7 +254,7 @@ impl PciFunction for Xhci {
         self.worker.change(|engine| {
             engine.space.reset();
             engine.sync_msi();
-            engine.controller = Controller::default();
+            engine.controller.reset_with(Tablet::default());
             engine.change(|_, _| ());
         });
     }
@@ -241,6 +269,8 @@ impl PciFunction for Xhci {
     }
 
     fn save(&self) -> Result<serde_json::Value, serde_json::Error> {
+        // The thread does not see a detach while the guest is paused.
+        self.worker.change(Engine::sync_host_devices);
         serde_json::to_value(self.worker.look(|engine| SavedXhci {
             version: Version,
             config: engine.space.save(),
@@ -253,6 +283,9 @@ impl PciFunction for Xhci {
         let controller = saved.controller.checked().map_err(|error| PciError::Device(error.to_string()))?;
         // The thread delivers the queued reports as soon as the guest runs.
         self.worker.with(|engine| {
+            if !controller.host_ports.keys().eq(engine.controller.host_ports.keys()) {
+                return Err(PciError::Device("the saved USB controller has the ports of another machine type".into()));
+            }
             engine.space.restore(&saved.config)?;
             engine.sync_msi();
             engine.controller = controller;

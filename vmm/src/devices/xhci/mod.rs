@@ -10,36 +10,47 @@
 //! - [`command`]: the commands that set up slots and endpoints. [`context`]: their contexts in guest memory.
 //! - [`transfer`]: control requests to the [tablet](crate::devices::usb), and its reports.
 //! - [`ring`], [`trb`]: the driver's rings. [`event`]: the event ring and interrupts. [`port`]: the root hub port.
+//! - `host_command`, `host_transfer`, `td`: the slots and asynchronous transfers of host devices (docs/design/usb.md).
 //!
-//! A register write completes all its work before it returns, so nothing is ever in flight: an awaited report is only a
-//! TRB in the driver's ring, and a guest can be saved at any moment.
+//! For the tablet, a register write completes all its work before it returns, so nothing is ever in flight: an awaited
+//! report is only a TRB in the driver's ring, and a guest without host devices can be saved at any moment.
 //!
 //! A driver error produces a completion code, or stops the controller until the driver resets it. No write processes
-//! more than a few thousand TRBs, and all queues are bounded.
+//! more than a few thousand TRBs per ring, and all queues are bounded.
 
 pub mod command;
 pub mod context;
 pub mod controller;
 pub mod device;
 pub mod event;
+mod host_command;
+mod host_transfer;
 pub mod port;
 pub mod registers;
 pub mod ring;
+mod td;
 pub mod transfer;
 pub mod trb;
 
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod exercise;
+#[cfg(any(test, feature = "fuzzing"))]
+mod host_testing;
+#[cfg(test)]
+mod host_tests;
 #[cfg(test)]
 mod hostile_driver_tests;
 #[cfg(test)]
 mod migration_tests;
-#[cfg(test)]
+#[cfg(any(test, feature = "fuzzing"))]
+#[cfg_attr(not(test), allow(dead_code))]
 mod testing;
 #[cfg(test)]
 mod tests;
 
 pub use device::Xhci;
 
-/// The number of device slots. A driver needs one, and a second while it releases the first.
+/// The number of device slots. A driver needs one per device, and a spare while it releases another.
 pub const SLOTS: u8 = 8;
 
 /// Why the controller cannot be created or restored.

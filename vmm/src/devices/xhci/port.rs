@@ -1,10 +1,20 @@
-//! The tablet's USB 2 port (xHCI 1.1, 5.4.8). There is also an empty USB 3 port, because some old drivers require one.
+//! The root hub's ports (xHCI 1.1, 5.4.8): the tablet's USB 2 port, an empty USB 3 port that some old drivers need,
+//! and in version 3 machine types a pair for each host device.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use vmm_control::config::USB_PORTS;
+
+use crate::devices::usb::host::Speed;
+use crate::devices::usb::host::link::DeviceLink;
 
 /// Ports are counted from 1.
 pub const TABLET_PORT: u8 = 1;
 pub const PORTS: u8 = 2;
+/// The port numbers of `attach_usb`.
+pub(super) const HOST_PORTS: RangeInclusive<u8> = 1..=USB_PORTS;
 
 mod bit {
     pub const CONNECTED: u32 = 1 << 0;
@@ -12,20 +22,24 @@ mod bit {
     pub const RESET: u32 = 1 << 4;
     pub const POWERED: u32 = 1 << 9;
     pub const LINK_SHIFT: u32 = 5;
-    pub const HIGH_SPEED: u32 = 3 << 10;
+    pub const SPEED_SHIFT: u32 = 10;
+    pub const HIGH_SPEED: u32 = 3 << SPEED_SHIFT;
     pub const WRITES_LINK: u32 = 1 << 16;
     pub const CONNECTION_CHANGED: u32 = 1 << 17;
+    pub const WARM_RESET_ENDED: u32 = 1 << 19;
     pub const RESET_ENDED: u32 = 1 << 21;
     pub const LINK_CHANGED: u32 = 1 << 22;
     pub const CHANGES: u32 = 0x7f << 17;
     /// Which changes would wake a sleeping machine.
     pub const WAKES: u32 = 7 << 25;
+    pub const WARM_RESET: u32 = 1 << 31;
 }
 
 /// Link states.
 mod link {
     pub const IN_USE: u32 = 0;
     pub const SUSPENDED: u32 = 3;
+    pub const DISABLED: u32 = 4;
     pub const RX_DETECT: u32 = 5;
     /// USB 2: connected, but not reset yet.
     pub const POLLING: u32 = 7;
@@ -94,5 +108,100 @@ impl Port {
     /// Sanitizes an untrusted saved state.
     pub fn checked(self) -> Self {
         Self { link: self.link & 0xf, changes: self.changes & bit::CHANGES, wakes: self.wakes & bit::WAKES, ..self }
+    }
+}
+
+/// The USB 2 and the USB 3 root port of a host port. The ports of each protocol start with the tablet's.
+pub(super) fn root_ports(host_port: u8) -> [u8; 2] {
+    let usb2 = TABLET_PORT + host_port;
+    [usb2, usb2 + TABLET_PORT + USB_PORTS]
+}
+
+/// A root port for host devices. It is only saved without a device.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct HostPort {
+    pub status: Port,
+    #[serde(skip)]
+    device: Option<Arc<DeviceLink>>,
+    /// Set while the driver sees the device.
+    #[serde(skip)]
+    speed: Option<Speed>,
+}
+
+impl Default for HostPort {
+    fn default() -> Self {
+        Self { status: Port { changes: 0, ..Port::default() }, device: None, speed: None }
+    }
+}
+
+impl HostPort {
+    pub fn read(&self) -> u32 {
+        match self.speed {
+            Some(speed) => self.status.read() & !bit::HIGH_SPEED | (speed as u32) << bit::SPEED_SHIFT,
+            None => EMPTY_PORT | self.status.changes | self.status.wakes,
+        }
+    }
+
+    /// True when the device was reset. The physical reset follows, and delays the next transfer.
+    pub fn write(&mut self, mut value: u32) -> bool {
+        let Some(speed) = self.speed else {
+            self.status.write(value & (bit::CHANGES | bit::WAKES));
+            self.connect();
+            return false;
+        };
+        let is_warm = speed == Speed::Super && value & bit::WARM_RESET != 0;
+        let detects = value & bit::WRITES_LINK != 0 && value >> bit::LINK_SHIFT & 0xf == link::RX_DETECT;
+        value |= if is_warm { bit::RESET } else { 0 };
+        let was_reset = self.status.write(value);
+        self.status.changes |= if is_warm { bit::WARM_RESET_ENDED } else { 0 };
+        if speed == Speed::Super && !self.status.is_enabled {
+            self.status.link = link::DISABLED;
+            if detects {
+                (self.status.is_enabled, self.status.link) = (true, link::IN_USE);
+                self.status.changed(bit::CONNECTION_CHANGED);
+            }
+        }
+        self.device.iter().filter(|_| was_reset).for_each(|device| device.reset());
+        was_reset
+    }
+
+    /// Replaces the device. Returns false if it is the same.
+    pub fn plug(&mut self, device: Option<Arc<DeviceLink>>) -> bool {
+        if self.device == device {
+            return false;
+        }
+        if self.speed.take().is_some() {
+            self.status.changed(bit::CONNECTION_CHANGED);
+        }
+        self.device = device;
+        self.connect();
+        true
+    }
+
+    /// Shows the device once the driver has acknowledged the last disconnect. Otherwise the driver could take it for
+    /// the previous device, with its mounted file system.
+    fn connect(&mut self) {
+        let Some(device) = self.device.as_ref().filter(|_| self.status.changes & bit::CONNECTION_CHANGED == 0) else {
+            return;
+        };
+        // The previous driver or machine may have used it.
+        device.reset();
+        self.speed = device.speed();
+        // A USB 3 link is enabled without a port reset.
+        self.status.is_enabled = self.speed == Some(Speed::Super);
+        self.status.link = if self.status.is_enabled { link::IN_USE } else { link::POLLING };
+        self.status.changed(bit::CONNECTION_CHANGED);
+    }
+
+    /// Handles a controller reset, which keeps the device.
+    pub fn reset(&mut self) {
+        let device = std::mem::take(self).device;
+        self.plug(device);
+        self.status.has_news = false;
+    }
+
+    pub fn enabled_device(&self) -> Option<Arc<DeviceLink>> {
+        self.device.clone().filter(|_| self.speed.is_some() && self.status.is_enabled)
     }
 }

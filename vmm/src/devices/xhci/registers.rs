@@ -25,7 +25,6 @@ const RUNTIME: u64 = 0x1000;
 const INTERRUPTER: u64 = RUNTIME + 0x20;
 const END_OF_INTERRUPTER: u64 = INTERRUPTER + 0x20;
 const DOORBELLS: u64 = 0x2000;
-const END_OF_PORTS: u64 = FIRST_PORT + PORTS as u64 * PORT_BYTES;
 const END_OF_DOORBELLS: u64 = DOORBELLS + 4 * (SLOTS as u64 + 1);
 /// The size of the whole register space.
 pub const BAR_BYTES: u64 = 0x4000;
@@ -45,10 +44,16 @@ pub mod operational {
 
 /// `offset` is a multiple of four.
 pub fn register(offset: u64) -> Register {
+    decode(offset, PORTS)
+}
+
+/// Like [`register`], for a controller with this many root ports.
+pub(super) fn decode(offset: u64, ports: u8) -> Register {
+    let end_of_ports = FIRST_PORT + u64::from(ports) * PORT_BYTES;
     match offset {
-        0..OPERATIONAL => Register::Capability(capability(offset)),
+        0..OPERATIONAL => Register::Capability(capability(offset, ports)),
         OPERATIONAL..FIRST_PORT => Register::Operational(offset - OPERATIONAL),
-        FIRST_PORT..END_OF_PORTS if offset.is_multiple_of(PORT_BYTES) => {
+        FIRST_PORT..RUNTIME if offset < end_of_ports && offset.is_multiple_of(PORT_BYTES) => {
             Register::Port(((offset - FIRST_PORT) / PORT_BYTES) as u8 + 1)
         }
         RUNTIME => Register::FrameIndex,
@@ -64,22 +69,22 @@ const PROTOCOL_ID: u32 = 2;
 const USB: u32 = u32::from_le_bytes(*b"USB ");
 
 /// 32-byte contexts, a single event ring segment, no scratchpad buffers, and ports that are always powered.
-fn capability(offset: u64) -> u32 {
+fn capability(offset: u64, count: u8) -> u32 {
     const ADDRESSES_OF_64_BITS: u32 = 1;
-    let ports = |first: u8| u32::from(first) | 1 << 8;
+    let ports = |first: u8| u32::from(first) | u32::from(count / 2) << 8;
     match offset {
         0x00 => OPERATIONAL as u32 | VERSION_1_0 << 16,
         // One interrupter.
-        0x04 => u32::from(SLOTS) | 1 << 8 | u32::from(PORTS) << 24,
+        0x04 => u32::from(SLOTS) | 1 << 8 | u32::from(count) << 24,
         0x10 => ADDRESSES_OF_64_BITS | (PROTOCOLS / 4) << 16,
         0x14 => DOORBELLS as u32,
         0x18 => RUNTIME as u32,
-        // The USB 2 port, then the USB 3 port.
+        // The USB 2 ports, then the USB 3 ports.
         0x20 => PROTOCOL_ID | 4 << 8 | 2 << 24,
         0x30 => PROTOCOL_ID | 3 << 24,
         0x24 | 0x34 => USB,
         0x28 => ports(TABLET_PORT),
-        0x38 => ports(TABLET_PORT + 1),
+        0x38 => ports(TABLET_PORT + count / 2),
         _ => 0,
     }
 }

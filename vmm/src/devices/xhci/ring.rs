@@ -7,7 +7,7 @@ use crate::memory::GuestMemory;
 
 /// Maximum TRBs processed per register access. Far more than drivers queue for this controller, and it stops a ring
 /// that loops.
-const MAX_TRBS: u32 = 4096;
+pub(super) const MAX_TRBS: u32 = 4096;
 
 /// The remaining work budget of one access.
 pub struct WorkBudget(u32);
@@ -66,6 +66,23 @@ impl Ring {
             self.next = trb.parameter & !0xf;
             self.cycle ^= trb.has(flag::TOGGLE);
         }
+    }
+
+    /// Returns the chains of the next control transfer, if the driver has submitted all its stages.
+    pub(super) fn control_stages(
+        &mut self,
+        memory: &GuestMemory,
+        steps: &mut WorkBudget,
+    ) -> Result<Option<Vec<Vec<Block>>>, Fault> {
+        let mut stages = Vec::new();
+        while let Some(stage) = self.chain(memory, steps)? {
+            let continues = stage[0].1.kind() == if stages.is_empty() { kind::SETUP_STAGE } else { kind::DATA_STAGE };
+            stages.push(stage);
+            if !continues || stages.len() == 3 {
+                return Ok(Some(stages));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the next chain of at least one TRB, if the driver has submitted all of it.

@@ -10,6 +10,7 @@ use crate::cpu::gate::RunGate;
 use crate::interrupt::fake::{FakeMsi, FakeVectors};
 use crate::memory::GuestMemory;
 use crate::pci::PciFunction;
+#[cfg(test)]
 use crate::virtio::testing::guest_memory;
 use crate::vnc::input::{Buttons, PointerEvent};
 
@@ -113,6 +114,7 @@ pub struct Guest {
 }
 
 impl Guest {
+    #[cfg(test)]
     pub fn new() -> Self {
         Self::with(guest_memory())
     }
@@ -127,9 +129,13 @@ impl Guest {
 
     /// Migrates the guest, with its memory and driver, to a new controller.
     pub fn moved(self) -> Self {
+        self.moved_to(Self::with(self.memory.clone()))
+    }
+
+    pub fn moved_to(&self, target: Self) -> Self {
         let saved = self.xhci.save().unwrap().to_string();
-        let Self { commands, control, reports, event, .. } = self;
-        let new = Self { commands, control, reports, event, ..Self::with(self.memory) };
+        let Self { commands, control, reports, event, .. } = *self;
+        let new = Self { commands, control, reports, event, ..target };
         new.xhci.restore(serde_json::from_str(&saved).unwrap()).unwrap();
         new
     }

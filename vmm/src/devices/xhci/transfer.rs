@@ -1,14 +1,14 @@
-//! Transfers: requests on the default pipe, and reports of the tablet (xHCI 1.1, 4.11).
+//! The tablet's transfers: requests on the default pipe, and reports (xHCI 1.1, 4.11).
 
 use super::context::{CONTROL, Endpoint, EndpointState, REPORTS};
 use super::controller::Controller;
 use super::ring::{Block, WorkBudget};
-use super::trb::{Completion, Fault, Trb, flag, kind, store};
+use super::trb::{Completion, CompletionCode, Fault, Trb, flag, kind, store};
 use crate::devices::usb::{Setup, Stall};
 use crate::memory::GuestMemory;
 
 /// Slot and endpoint.
-type Pipe = (u8, u8);
+pub(super) type Pipe = (u8, u8);
 
 impl Controller {
     /// Executes one transfer of a slot. Returns false if none is ready.
@@ -23,20 +23,10 @@ impl Controller {
             return Ok(false);
         };
         let mut ring = control.ring;
-        let mut stages = Vec::new();
-        loop {
-            let Some(stage) = ring.chain(memory, steps)? else {
-                control.is_rung = false;
-                return Ok(false);
-            };
-            let is_first = stages.is_empty();
-            let kind = stage[0].1.kind();
-            stages.push(stage);
-            let continues = if is_first { kind == kind::SETUP_STAGE } else { kind == kind::DATA_STAGE };
-            if !continues || stages.len() == 3 {
-                break;
-            }
-        }
+        let Some(stages) = ring.control_stages(memory, steps)? else {
+            control.is_rung = false;
+            return Ok(false);
+        };
         control.ring = ring;
         match &stages[..] {
             // A request that the driver has canceled.
@@ -94,7 +84,7 @@ impl Controller {
     }
 
     fn endpoint(&mut self, (slot, endpoint): Pipe) -> Option<&mut Endpoint> {
-        self.slots.get_mut(&slot)?.endpoint(endpoint)
+        self.slots.get_mut(&slot).filter(|slot| slot.host.is_none())?.endpoint(endpoint)
     }
 
     /// Halts the endpoint until the driver resets it.
@@ -145,9 +135,14 @@ impl Controller {
     }
 }
 
-fn transfer_event((slot, endpoint): Pipe, code: Completion, parameter: u64, bytes: u32) -> Trb {
+pub(super) fn transfer_event(
+    (slot, endpoint): Pipe,
+    code: impl Into<CompletionCode>,
+    parameter: u64,
+    bytes: u32,
+) -> Trb {
     let target = u32::from(slot) << 24 | u32::from(endpoint) << 16;
-    Trb::new(kind::TRANSFER_EVENT, parameter, (code as u32) << 24 | bytes, target)
+    Trb::new(kind::TRANSFER_EVENT, parameter, code.into().status() | bytes, target)
 }
 
 /// Copies data into a chain's buffers. Returns how many bytes fit.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use serde::{Deserialize, Serialize};
 use vm_memory::{Bytes, GuestAddress};
 
 use crate::memory::GuestMemory;
@@ -90,7 +91,29 @@ pub enum Completion {
     Stopped = 26,
 }
 
+/// A [`Completion`], or a code that only host devices cause. That enum is released and cannot grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct CompletionCode(u8);
+
+impl CompletionCode {
+    pub const BABBLE: Self = Self(3);
+    pub const BANDWIDTH_ERROR: Self = Self(8);
+    pub const PARAMETER_ERROR: Self = Self(17);
+
+    /// The code in the status word of an event.
+    pub fn status(self) -> u32 {
+        u32::from(self.0) << 24
+    }
+}
+
+impl From<Completion> for CompletionCode {
+    fn from(code: Completion) -> Self {
+        Self(code as u8)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Trb {
     pub parameter: u64,
     pub status: u32,

@@ -1,0 +1,158 @@
+//! The ports and slots of host devices, and the commands that differ from the tablet's.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::context::{CONTROL, Contexts, Endpoint, EndpointState, SLOT, SlotState, TransferType};
+use super::controller::{Controller, Slot};
+use super::host_transfer::HostPipe;
+use super::port::{self, HostPort};
+use super::trb::{Completion, CompletionCode, Fault, Trb, flag, kind};
+use crate::devices::usb::host::Speed;
+use crate::devices::usb::host::link::DeviceLink;
+use crate::memory::GuestMemory;
+
+const LAST_ENDPOINT: u8 = 31;
+
+/// The part of a slot that was addressed on a host port. It outlives its device until the driver disables the slot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct HostSlot {
+    port: u8,
+    /// The enabled endpoints, by context index.
+    pub pipes: BTreeMap<u8, HostPipe>,
+    /// `None` after a disconnect, and after another slot has addressed the device.
+    #[serde(skip)]
+    pub device: Option<Arc<DeviceLink>>,
+}
+
+impl HostSlot {
+    pub fn release_device(&mut self) {
+        if let Some(device) = self.device.take() {
+            device.abandon(|_| true);
+        }
+    }
+
+    pub fn is_valid(&self) -> bool {
+        self.pipes.keys().all(|number| (CONTROL..=LAST_ENDPOINT).contains(number))
+    }
+
+    /// Disables the endpoints with these context flags.
+    pub fn drop_pipes(&mut self, flags: u32, output: &Contexts) -> Result<(), Fault> {
+        for number in flagged_endpoints(flags) {
+            if self.pipes.remove(&number).is_some() {
+                self.device.iter().for_each(|device| device.abandon(|pipe| pipe == number));
+                output.endpoint_is(number, &Endpoint::default())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Configure Endpoint never changes the default pipe.
+fn flagged_endpoints(flags: u32) -> impl Iterator<Item = u8> {
+    (CONTROL + 1..=LAST_ENDPOINT).filter(move |number| flags & 1 << number != 0)
+}
+
+impl Controller {
+    /// Gives a new controller the ports of the version 3 machine types.
+    pub(super) fn add_host_ports(&mut self) {
+        let numbers = port::HOST_PORTS.flat_map(port::root_ports);
+        self.host_ports = numbers.map(|number| (number, HostPort::default())).collect();
+    }
+
+    /// Sets the device on a host port. Does not access guest memory.
+    pub(super) fn set_host_device(&mut self, host_port: u8, device: Option<Arc<DeviceLink>>) {
+        let [usb2, usb3] = port::root_ports(host_port);
+        let speed = device.as_ref().and_then(|device| device.speed());
+        let (used, runs) = (speed.map(|speed| if speed == Speed::Super { usb3 } else { usb2 }), self.runs());
+        for number in [usb2, usb3] {
+            let Some(port) = self.host_ports.get_mut(&number) else { continue };
+            let is_changed = port.plug(device.clone().filter(|_| used == Some(number)));
+            port.status.has_news &= runs;
+            if is_changed {
+                self.slots_on(number).for_each(HostSlot::release_device);
+            }
+        }
+    }
+
+    pub(super) fn write_host_port(&mut self, number: u8, value: u32) {
+        let runs = self.runs();
+        let Some(port) = self.host_ports.get_mut(&number) else { return };
+        let was_reset = port.write(value);
+        port.status.has_news &= runs;
+        if was_reset {
+            // The rest of a transfer must not reach a device that has lost its start.
+            let pipes = self.slots_on(number).flat_map(|slot| slot.pipes.range_mut(CONTROL + 1..));
+            pipes.for_each(|(_, pipe)| pipe.fail());
+        }
+    }
+
+    fn slots_on(&mut self, port: u8) -> impl Iterator<Item = &mut HostSlot> {
+        self.slots.values_mut().filter_map(|slot| slot.host.as_mut()).filter(move |slot| slot.port == port)
+    }
+
+    /// Takes a port's device for a new slot. `None` unless it is an enabled host port.
+    pub(super) fn address_host_device(&mut self, port: u8) -> Option<HostSlot> {
+        let device = Some(self.host_ports.get(&port)?.enabled_device()?);
+        self.slots_on(port).for_each(HostSlot::release_device);
+        Some(HostSlot { port, pipes: BTreeMap::new(), device })
+    }
+
+    /// Cancels the transfer that a Stop Endpoint command names. Returns false while the command has to wait for the
+    /// result, without which data that the device has already transferred would be lost or repeated.
+    pub(super) fn prepare_command(&self, trb: Trb) -> bool {
+        let slot = self.slots.get(&trb.slot()).filter(|_| trb.kind() == kind::STOP_ENDPOINT);
+        slot.and_then(|slot| slot.host.as_ref()?.device.as_ref()).is_none_or(|device| {
+            device.cancel(trb.endpoint());
+            device.is_idle(trb.endpoint())
+        })
+    }
+}
+
+impl Slot {
+    pub(super) fn host_pipe(&mut self, number: u8) -> Option<&mut HostPipe> {
+        self.host.as_mut()?.pipes.get_mut(&number)
+    }
+
+    /// Handles Configure Endpoint. A rejected command changes nothing.
+    pub(super) fn configure_host(&mut self, trb: Trb, memory: &GuestMemory) -> Result<CompletionCode, Fault> {
+        let output = self.output(memory);
+        let (Some(host), SlotState::Addressed | SlotState::Configured) = (&mut self.host, self.state) else {
+            return Ok(Completion::ContextState.into());
+        };
+        let ([drop, add], input) = match trb.has(flag::DECONFIGURE) {
+            true => ([u32::MAX, 0], output),
+            false => Contexts::input(memory, trb.parameter)?,
+        };
+        let mut added = Vec::new();
+        for number in flagged_endpoints(add) {
+            let (transfer_type, max_packet) = input.transfer_type(number)?;
+            match transfer_type {
+                // A default setting may have isochronous endpoints without bandwidth, as in Bluetooth adapters.
+                TransferType::Isochronous if max_packet > 0 => {
+                    tracing::warn!("isochronous USB transfers are not supported; pass the whole controller instead");
+                    return Ok(CompletionCode::BANDWIDTH_ERROR);
+                }
+                TransferType::Unsupported => return Ok(CompletionCode::PARAMETER_ERROR),
+                _ => {}
+            }
+            let endpoint = Endpoint { state: EndpointState::Running, ring: input.ring(number)?, is_rung: false };
+            added.push((number, HostPipe::new(endpoint, transfer_type == TransferType::Control, max_packet)));
+        }
+        host.drop_pipes(drop | add, &output)?;
+        for (number, pipe) in added {
+            output.copy(&input, number)?;
+            output.endpoint_is(number, &pipe.endpoint)?;
+            host.pipes.insert(number, pipe);
+        }
+        if add & 1 << SLOT != 0 {
+            output.copy_count(&input)?;
+        }
+        self.state = if host.pipes.len() > 1 { SlotState::Configured } else { SlotState::Addressed };
+        output.slot_is(self.state, trb.slot())?;
+        Ok(Completion::Success.into())
+    }
+}

@@ -1,0 +1,195 @@
+//! Transfers of host devices (xHCI 1.1, 4.10 and 4.11).
+//!
+//! A transfer descriptor (TD) stays at the head of its ring until it has ended, and is sent in parts, one at a time. It
+//! is read again for each result, so a pipe stores only a byte count. A driver that changes a running TD corrupts only
+//! its own data.
+
+use serde::{Deserialize, Serialize};
+
+use super::context::{Endpoint, EndpointState};
+use super::controller::Controller;
+use super::ring::{Ring, WorkBudget};
+use super::td::{Td, TdKind};
+use super::transfer::Pipe;
+use super::trb::{Completion, CompletionCode, Fault, Trb};
+use crate::devices::usb::Setup;
+use crate::devices::usb::host::link::DeviceLink;
+use crate::devices::usb::host::{DIRECTION_IN, Transfer, TransferResult, TransferStatus};
+use crate::memory::GuestMemory;
+
+/// The largest part of a TD. All usbfs users of a host share 16 MiB by default.
+const MAX_PART_BYTES: usize = 128 << 10;
+
+/// An endpoint of a host device.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct HostPipe {
+    pub endpoint: Endpoint,
+    is_control: bool,
+    max_packet: u16,
+    /// The bytes of the first TD that were transferred.
+    transferred: u32,
+    /// The first TD cannot be retried. After an error, the host's controller has reset its data toggle, so a retry
+    /// could lose a packet unnoticed.
+    has_failed: bool,
+}
+
+impl HostPipe {
+    pub fn new(endpoint: Endpoint, is_control: bool, max_packet: u16) -> Self {
+        Self { endpoint, is_control, max_packet, transferred: 0, has_failed: false }
+    }
+
+    pub fn fail(&mut self) {
+        self.has_failed = true;
+    }
+
+    /// Called when the dequeue pointer moves.
+    pub fn clear_progress(&mut self) {
+        (self.transferred, self.has_failed) = (0, false);
+    }
+
+    fn packet_bytes(&self) -> usize {
+        self.max_packet.max(1).into()
+    }
+
+    /// The first TD, and the position after it.
+    fn first(&self, pipe: Pipe, memory: &GuestMemory, steps: &mut WorkBudget) -> Result<Option<(Td, Ring)>, Fault> {
+        let mut ring = self.endpoint.ring;
+        Ok(Td::read(&mut ring, pipe, self.is_control, memory, steps)?.map(|td| (td, ring)))
+    }
+
+    /// The event that tells the driver how far a stopped TD got.
+    pub fn stopped_event(
+        &self,
+        pipe: Pipe,
+        memory: &GuestMemory,
+        steps: &mut WorkBudget,
+    ) -> Result<Option<Trb>, Fault> {
+        Ok(self.first(pipe, memory, steps)?.map(|(td, _)| td.error_event(Completion::Stopped.into(), self.transferred)))
+    }
+
+    fn complete(&mut self, td: &Td, next: Ring) -> Vec<Trb> {
+        self.endpoint.ring = next;
+        td.completion_events(std::mem::take(&mut self.transferred))
+    }
+
+    fn halt(&mut self, td: &Td, code: impl Into<CompletionCode>) -> Vec<Trb> {
+        (self.endpoint.state, self.endpoint.is_rung) = (EndpointState::Halted, false);
+        vec![td.error_event(code.into(), self.transferred)]
+    }
+
+    /// Submits the next part of the first TD. Returns its events instead if it ends without the device.
+    fn start(
+        &mut self,
+        pipe: Pipe,
+        device: Option<&DeviceLink>,
+        memory: &GuestMemory,
+        steps: &mut WorkBudget,
+    ) -> Result<Option<Vec<Trb>>, Fault> {
+        let Some((td, next)) = self.first(pipe, memory, steps)? else {
+            self.endpoint.is_rung = false;
+            return Ok(None);
+        };
+        let (setup, length) = match td.kind {
+            TdKind::Empty => return Ok(Some(self.complete(&td, next))),
+            TdKind::Invalid => return Ok(Some(self.halt(&td, Completion::TrbError))),
+            TdKind::Control(setup) => {
+                self.clear_progress();
+                (Some(setup), Setup::from(setup).length.into())
+            }
+            TdKind::Normal => {
+                // A part that ended within a packet would end the transfer for the device.
+                let limit = MAX_PART_BYTES - MAX_PART_BYTES % self.packet_bytes();
+                (None, limit.min(td.bytes().saturating_sub(self.transferred) as usize))
+            }
+        };
+        let Some(device) = device.filter(|_| !self.has_failed) else {
+            return Ok(Some(self.halt(&td, Completion::TransactionError)));
+        };
+        let address = pipe.1 >> 1 | if td.is_in() { DIRECTION_IN } else { 0 };
+        let mut transfer = Transfer { pipe: pipe.1, address, setup, buffer: vec![0; length] };
+        if !td.is_in() {
+            td.gather(self.transferred, &mut transfer.buffer, memory)?;
+        }
+        device.submit(transfer);
+        Ok(None)
+    }
+
+    /// Applies the result of a part. Returns the events, if the TD has ended.
+    fn finish(&mut self, pipe: Pipe, result: TransferResult, memory: &GuestMemory) -> Result<Vec<Trb>, Fault> {
+        let TransferResult { transfer, status, length } = result;
+        let Some((td, next)) = self.first(pipe, memory, &mut WorkBudget::default())? else { return Ok(Vec::new()) };
+        if transfer.is_in() {
+            td.scatter(self.transferred, &transfer.buffer[..length], memory)?;
+        }
+        self.transferred = self.transferred.saturating_add(length as u32);
+        let is_full = self.transferred >= td.bytes();
+        let has_ended = match status {
+            TransferStatus::Completed => self.is_control || is_full || length < transfer.buffer.len(),
+            // The last packet can arrive during the cancellation.
+            TransferStatus::Canceled => {
+                let is_short = transfer.is_in() && !length.is_multiple_of(self.packet_bytes());
+                !self.is_control && length > 0 && (is_full || is_short)
+            }
+            TransferStatus::Stalled => return Ok(self.halt(&td, Completion::Stall)),
+            TransferStatus::Babble => return Ok(self.halt(&td, CompletionCode::BABBLE)),
+            TransferStatus::Failed => {
+                self.fail();
+                return Ok(self.halt(&td, Completion::TransactionError));
+            }
+        };
+        Ok(if has_ended { self.complete(&td, next) } else { Vec::new() })
+    }
+}
+
+impl Controller {
+    /// Applies the devices' results.
+    pub(super) fn finish_host_transfers(&mut self, memory: &GuestMemory) -> Result<(), Fault> {
+        for pipe in self.active_host_pipes() {
+            self.step_host_pipe(pipe, memory, |state, device| {
+                let result = device.and_then(|device| device.take_result(pipe.1));
+                result.map(|result| state.finish(pipe, result, memory)).transpose()
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Gives each idle pipe its next transfer.
+    pub(super) fn start_host_transfers(&mut self, memory: &GuestMemory) -> Result<(), Fault> {
+        for pipe in self.active_host_pipes() {
+            let mut steps = WorkBudget::default();
+            while self.step_host_pipe(pipe, memory, |state, device| match device {
+                Some(device) if !device.is_idle(pipe.1) => Ok(None),
+                _ => state.start(pipe, device, memory, &mut steps),
+            })? {}
+        }
+        Ok(())
+    }
+
+    fn active_host_pipes(&self) -> Vec<Pipe> {
+        let mut active = Vec::new();
+        for (number, slot) in &self.slots {
+            let pipes = slot.host.iter().flat_map(|host| &host.pipes).filter(|(_, pipe)| pipe.endpoint.is_active());
+            active.extend(pipes.map(|(endpoint, _)| (*number, *endpoint)));
+        }
+        active
+    }
+
+    /// Runs `step` if the event ring has space, and posts its events. Returns whether the pipe can take another step.
+    fn step_host_pipe(
+        &mut self,
+        (slot, number): Pipe,
+        memory: &GuestMemory,
+        step: impl FnOnce(&mut HostPipe, Option<&DeviceLink>) -> Result<Option<Vec<Trb>>, Fault>,
+    ) -> Result<bool, Fault> {
+        let has_space = self.flush_events(memory)?;
+        let Some(slot) = self.slots.get_mut(&slot).filter(|_| has_space) else { return Ok(false) };
+        let (output, device) = (slot.output(memory), slot.host.as_ref().and_then(|host| host.device.clone()));
+        let Some(pipe) = slot.host_pipe(number) else { return Ok(false) };
+        let Some(events) = step(pipe, device.as_deref())? else { return Ok(false) };
+        output.endpoint_is(number, &pipe.endpoint)?;
+        let is_active = pipe.endpoint.is_active();
+        self.deferred_events.extend(events);
+        Ok(self.flush_events(memory)? && is_active)
+    }
+}
