@@ -262,7 +262,7 @@ pub struct VmmConfig {
     /// If absent, the guest has no watchdog device and its address stays unused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogConfig>,
-    /// CPU model and topology. Defaults to the host model with one socket of `vcpus` cores.
+    /// CPU model and topology. Defaults to the host model with one socket of `max_vcpus` cores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<CpuConfig>,
     /// Windows gets the hypervisor features that it expects, and requires firmware.
@@ -383,7 +383,7 @@ impl VmmConfig {
 
     /// The CPU model and topology.
     pub fn cpu(&self) -> CpuConfig {
-        self.cpu.unwrap_or_else(|| CpuConfig::of(CpuModel::Host, self.vcpus))
+        self.cpu.unwrap_or_else(|| CpuConfig::of(CpuModel::Host, self.max_vcpus()))
     }
 
     /// The UEFI variable store, if any.
@@ -440,7 +440,8 @@ impl VmmConfig {
         if self.vcpus == 0 || self.vcpus > MAX_VCPUS {
             return Err(invalid("vcpus", format!("must be 1 to {MAX_VCPUS}")));
         }
-        self.cpu().check(self.vcpus)?;
+        self.check_hotplug()?;
+        self.cpu().check(self.max_vcpus())?;
         self.check_memory()?;
         self.check_numa()?;
         if self.cmdline.len() > MAX_CMDLINE_BYTES {

@@ -27,6 +27,7 @@ pub mod lock;
 pub mod open;
 pub mod probe;
 pub mod protocol;
+mod resize;
 pub mod slots;
 pub mod variables;
 

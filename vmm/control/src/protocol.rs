@@ -280,7 +280,8 @@ pub enum Call {
         peer_key: ChannelKey,
         compression: Compression,
     },
-    /// Adds vCPUs and one DIMM, so that the guest has at least these totals. Nothing is ever removed.
+    /// Adds vCPUs and one DIMM, so that the guest has at least these totals. Nothing is ever removed. Succeeds only
+    /// if the guest has them; retry after `not_now`. vCPUs cannot be added until the guest's operating system runs.
     Resize {
         vcpus: u16,
         memory_bytes: u64,
