@@ -7,6 +7,7 @@
 //! [Reserved](huge_pages) RAM is a file of huge pages that are all allocated before the guest starts.
 
 mod aligned;
+pub(crate) mod hotplug;
 pub mod huge_pages;
 pub(crate) mod numa;
 mod parallel;

@@ -36,11 +36,13 @@ use crate::io_stop::IoStop;
 use crate::lease::quiesce::DiskGate;
 use crate::lease::{self, Lease, LeaseChange};
 use crate::log;
+use crate::machine::build::build_with;
 use crate::machine::cdroms::{Cdroms, Media, open_media};
 use crate::machine::device_manager::{DeviceManager, OpenFiles};
 use crate::machine::layout::Layout;
 use crate::machine::open_device::Host;
-use crate::machine::{self, Context, EndReason, EndReceiver, EndSender, Machine, StartMode, kvm, smm};
+use crate::machine::size::Hotplugged;
+use crate::machine::{Context, EndReason, EndReceiver, EndSender, Machine, StartMode, kvm, smm};
 use crate::memory::huge_pages::Reserved;
 use crate::metrics::{self, ExitCounters};
 use crate::sandbox::{self, UserId};
@@ -480,9 +482,10 @@ fn remove_old_report(run_dir: &Path) {
 fn run_machines(prepared: &Prepared, mut first: Option<Machine>) -> Outcome {
     let Prepared { context, control, endings, .. } = prepared;
     let mut ran = false;
+    let mut added = Hotplugged::default();
     loop {
         let panics = context.incidents.panics();
-        let built = first.take().map_or_else(|| machine::build(context, StartMode::Boot), Ok);
+        let built = first.take().map_or_else(|| build_with(context, StartMode::Boot, &added), Ok);
         let mut machine = match built {
             Ok(machine) => machine,
             Err(error) => {
@@ -506,6 +509,7 @@ fn run_machines(prepared: &Prepared, mut first: Option<Machine>) -> Outcome {
         let (reason, detail) = match ending {
             EndReason::Reset if drained => match endings.drain() {
                 None => {
+                    added = machine.hotplugged();
                     drop(machine);
                     control.machine_was_reset();
                     continue;
@@ -540,7 +544,7 @@ fn run_machine(machine: &mut Machine, prepared: &Prepared, ran: &mut bool) -> Re
     machine.start().map_err(|e| chain(&e))?;
     prepared.control.machine_runs();
     incoming::resume_incoming(prepared);
-    endings.wait().map_err(|e| e.to_string())
+    endings.wait_with(|| prepared.control.apply_resize(machine)).map_err(|e| e.to_string())
 }
 
 /// Converts a lease change to a notice for hostd.

@@ -7,6 +7,7 @@ use acpi_tables::aml::{
 };
 use acpi_tables::sdt::Sdt;
 
+use super::hotplug::HotplugSlots;
 use super::{Machine, OEM_ID, OEM_REVISION, OEM_TABLE_ID, Version, bytes_of, version_2};
 use crate::devices::legacy::pm::{GPE_VM_GENERATION, S5_SLEEP_TYPE};
 use crate::devices::ps2::{COMMAND_PORT, DATA_PORT};
@@ -21,15 +22,20 @@ const OSC_PCI_UUID: &str = "33db4d5b-1ff7-401c-9657-7441c03dd766";
 /// The "Unrecognized UUID" bit in the first DWORD of the result.
 const OSC_UNRECOGNIZED: u8 = 4;
 
-pub(super) fn build(machine: &Machine, version: Version) -> Vec<u8> {
+pub(super) fn build(machine: &Machine, version: Version, slots: Option<HotplugSlots>) -> Vec<u8> {
     let mut table = Sdt::new(*b"DSDT", 36, 6, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
-    table.append_slice(&system_bus(machine, version));
+    let has_fixed_processors = version == Version::Two && slots.is_none();
+    let processors = if has_fixed_processors { version_2::processors(machine.vcpus) } else { Vec::new() };
+    table.append_slice(&system_bus(machine, version, processors));
+    if let Some(slots) = slots {
+        table.append_slice(&slots.aml(machine.cpu));
+    }
     table.append_slice(&generation(machine.generation, version));
     table.append_slice(&soft_off());
     table.as_slice().to_vec()
 }
 
-fn system_bus(machine: &Machine, version: Version) -> Vec<u8> {
+fn system_bus(machine: &Machine, version: Version, processors: Vec<u8>) -> Vec<u8> {
     let hid = |id: &str| EISAName::new(id);
     let kind = AddressSpaceCacheable::NotCacheable;
 
@@ -44,10 +50,10 @@ fn system_bus(machine: &Machine, version: Version) -> Vec<u8> {
         }
     });
     let mut memory: Vec<Box<dyn Aml>> = memory.collect();
-    let (mut fw_cfg, mut processors) = (Vec::new(), Vec::new());
+    let mut fw_cfg = Vec::new();
     if version == Version::Two {
         memory.insert(0, Box::new(version_2::vga_window()));
-        (fw_cfg, processors) = (version_2::fw_cfg_device(), version_2::processors(machine.vcpus));
+        fw_cfg = version_2::fw_cfg_device();
     }
     let ports: [&dyn Aml; 4] = [&buses, &config, &below, &above];
     let windows = ports.into_iter().chain(memory.iter().map(|window| &**window)).collect();
@@ -221,7 +227,7 @@ fn soft_off() -> Vec<u8> {
 }
 
 /// AML that is already encoded.
-struct Raw(Vec<u8>);
+pub(super) struct Raw(pub Vec<u8>);
 
 impl acpi_tables::Aml for Raw {
     fn to_aml_bytes(&self, sink: &mut dyn acpi_tables::AmlSink) {

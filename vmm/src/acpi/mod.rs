@@ -5,6 +5,7 @@
 //! RSDP address; firmware places it itself (`crate::firmware`). [`dsdt`] holds the AML.
 
 mod dsdt;
+pub(crate) mod hotplug;
 mod numa;
 mod tables;
 mod version_2;
@@ -18,6 +19,7 @@ use acpi_tables::xsdt::XSDT;
 use vm_memory::{Bytes, GuestAddress};
 use vmm_control::CpuConfig;
 
+use self::hotplug::HotplugSlots;
 use crate::machine::layout::{ECAM_BASE, Layout, TABLES_START, VM_GENERATION_ID, Window};
 use crate::memory::GuestMemory;
 
@@ -124,18 +126,24 @@ impl Tables {
     }
 
     pub(crate) fn of_version(machine: &Machine, version: Version) -> Self {
+        Self::with_hotplug(machine, version, None)
+    }
+
+    pub(crate) fn with_hotplug(machine: &Machine, version: Version, slots: Option<HotplugSlots>) -> Self {
+        let max_vcpus = slots.map_or(machine.vcpus, |slots| slots.max_vcpus);
         let mut tables = Self::default();
         let facs = tables.place(&tables::facs());
-        let dsdt = tables.add(&dsdt::build(machine, version), &[]);
+        let dsdt = tables.add(&dsdt::build(machine, version, slots), &[]);
         let mut xsdt = XSDT::new(OEM_ID, OEM_TABLE_ID, OEM_REVISION);
         let always = [
             (tables::fadt(facs, dsdt, machine.has_screen), tables::FADT_POINTERS.as_slice()),
-            (tables::madt(machine.vcpus, machine.cpu), &[]),
+            (tables::madt(machine.vcpus, max_vcpus, machine.cpu), &[]),
             (tables::mcfg(machine.ecam, machine.last_bus), &[]),
         ];
         let tpm = machine.has_tpm.then(|| (tables::tpm2(version), [].as_slice()));
         let waet = (version == Version::Two).then(|| (version_2::waet(), [].as_slice()));
-        let numa = numa::tables(machine).into_iter().map(|table| (table, [].as_slice()));
+        let numa = numa::tables(machine, max_vcpus, slots.and_then(|slots| slots.area));
+        let numa = numa.into_iter().map(|table| (table, [].as_slice()));
         for (table, pointers) in always.into_iter().chain(tpm).chain(waet).chain(numa) {
             let at = tables.add(&table, pointers);
             xsdt.add_entry(at);

@@ -4,40 +4,45 @@
 use acpi_tables::sdt::Sdt;
 
 use super::{Machine, OEM_ID, OEM_REVISION, OEM_TABLE_ID};
+use crate::machine::layout::Window;
 
 const TYPE_LOCAL_APIC: u8 = 0;
 const TYPE_MEMORY: u8 = 1;
 const ENABLED: u32 = 1;
+const HOT_PLUGGABLE: u32 = 2;
 /// The distances are constant, because a guest reads them once and then migrates between hosts.
 const LOCAL_DISTANCE: u8 = 10;
 const REMOTE_DISTANCE: u8 = 20;
 
 /// The SRAT and the SLIT, or nothing for a guest without NUMA nodes.
-pub(super) fn tables(machine: &Machine) -> Vec<Vec<u8>> {
+pub(super) fn tables(machine: &Machine, max_vcpus: u16, hotplug_area: Option<Window>) -> Vec<Vec<u8>> {
     match machine.numa_ranges.last() {
-        Some((last, _)) => vec![srat(machine, last + 1), slit(last + 1)],
+        Some((last, _)) => vec![srat(machine, last + 1, max_vcpus, hotplug_area), slit(last + 1)],
         None => Vec::new(),
     }
 }
 
-fn srat(machine: &Machine, nodes: u16) -> Vec<u8> {
+fn srat(machine: &Machine, nodes: u16, max_vcpus: u16, hotplug_area: Option<Window>) -> Vec<u8> {
     // Reserved fields, of which the first must be 1.
     let mut body = [1u32, 0, 0].map(u32::to_le_bytes).concat();
-    for vcpu in 0..machine.vcpus {
-        let node = vcpu / (machine.vcpus / nodes);
+    for vcpu in 0..max_vcpus {
+        let node = vcpu / (max_vcpus / nodes);
         body.extend([TYPE_LOCAL_APIC, 16, node as u8, machine.cpu.apic_id(vcpu) as u8]);
         body.extend(ENABLED.to_le_bytes());
         // The SAPIC EID, the upper bytes of the node, and the clock domain.
         body.extend([0; 8]);
     }
-    for (node, range) in &machine.numa_ranges {
+    // Without this entry, Windows accepts no DIMM, and a small Linux guest has no bounce buffers for 32-bit DMA.
+    let hotplug_area = hotplug_area.map(|area| (nodes - 1, area, ENABLED | HOT_PLUGGABLE));
+    let ram = machine.numa_ranges.iter().map(|(node, range)| (*node, *range, ENABLED));
+    for (node, range, flags) in ram.chain(hotplug_area) {
         body.extend([TYPE_MEMORY, 40]);
-        body.extend(u32::from(*node).to_le_bytes());
+        body.extend(u32::from(node).to_le_bytes());
         body.extend([0; 2]);
         body.extend(range.base.to_le_bytes());
         body.extend(range.size.to_le_bytes());
         body.extend([0; 4]);
-        body.extend(ENABLED.to_le_bytes());
+        body.extend(flags.to_le_bytes());
         body.extend([0; 8]);
     }
     table(*b"SRAT", 3, &body)

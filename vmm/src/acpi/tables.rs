@@ -81,22 +81,20 @@ const TYPE_IO_APIC: u8 = 1;
 const TYPE_OVERRIDE: u8 = 2;
 const TYPE_LOCAL_NMI: u8 = 4;
 const ENABLED: u32 = 1;
+/// Since ACPI 6.3, a guest ignores a disabled CPU without this flag.
+const ONLINE_CAPABLE: u32 = 2;
 /// Interrupt flags: polarity in bits 0-1, trigger in bits 2-3.
 const CONFORMS_TO_BUS: u16 = 0;
 const LEVEL_HIGH: u16 = 0b1101;
 const ALL_CPUS: u8 = 0xff;
 
 /// CPUs, the I/O APIC, and two ISA overrides: the timer is on pin 2, and the SCI is level-triggered.
-pub(super) fn madt(vcpus: u16, cpu: CpuConfig) -> Vec<u8> {
+pub(super) fn madt(vcpus: u16, max_vcpus: u16, cpu: CpuConfig) -> Vec<u8> {
     let mut table = Sdt::new(*b"APIC", 36, 5, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     let mut body = Vec::new();
     body.extend((LAPIC_BASE as u32).to_le_bytes());
     body.extend(MADT_PCAT_COMPAT.to_le_bytes());
-    // MAX_VCPUS and MAX_APIC_ID are 254, so every vCPU has an 8-bit APIC ID and 255 remains the broadcast ID.
-    for vcpu in 0..vcpus {
-        body.extend([TYPE_LOCAL_APIC, 8, vcpu as u8, cpu.apic_id(vcpu) as u8]);
-        body.extend(ENABLED.to_le_bytes());
-    }
+    body.extend((0..max_vcpus).flat_map(|vcpu| local_apic(vcpu, cpu, vcpu < vcpus)));
     body.extend([TYPE_IO_APIC, 12, 0, 0]);
     body.extend((IOAPIC_BASE as u32).to_le_bytes());
     body.extend(0u32.to_le_bytes());
@@ -108,6 +106,13 @@ pub(super) fn madt(vcpus: u16, cpu: CpuConfig) -> Vec<u8> {
     body.extend([TYPE_LOCAL_NMI, 6, ALL_CPUS, 0, 0, 1]);
     table.append_slice(&body);
     table.as_slice().to_vec()
+}
+
+/// The MADT entry of a vCPU.
+pub(super) fn local_apic(vcpu: u16, cpu: CpuConfig, is_present: bool) -> Vec<u8> {
+    let flags = if is_present { ENABLED } else { ONLINE_CAPABLE };
+    // MAX_VCPUS and MAX_APIC_ID are 254, so every vCPU has an 8-bit APIC ID and 255 remains the broadcast ID.
+    [[TYPE_LOCAL_APIC, 8, vcpu as u8, cpu.apic_id(vcpu) as u8], flags.to_le_bytes()].concat()
 }
 
 pub(super) fn mcfg(ecam: u64, last_bus: u8) -> Vec<u8> {
@@ -142,7 +147,7 @@ mod tests {
 
     #[test]
     fn apic_ids_follow_the_topology() {
-        let table = madt(6, CpuConfig { model: CpuModel::Host, sockets: 2, cores: 3, threads: 1 });
+        let table = madt(6, 6, CpuConfig { model: CpuModel::Host, sockets: 2, cores: 3, threads: 1 });
         let cpus: Vec<_> = table[44..]
             .chunks(8)
             .take_while(|entry| entry[0] == TYPE_LOCAL_APIC)

@@ -48,7 +48,7 @@ pub(super) fn fw_cfg_device() -> Vec<u8> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::path::Path;
     use std::process::Command;
 
@@ -63,18 +63,15 @@ mod tests {
         Tables::of_version(&Machine { has_screen: true, has_tpm: true, has_lines: true, ..direct }, version)
     }
 
-    fn run(directory: &Path, program: &str, arguments: &[&str]) -> String {
+    pub fn run(directory: &Path, program: &str, arguments: &[&str]) -> String {
         let output = Command::new(program).args(arguments).current_dir(directory).output().unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(output.status.success(), "{program} {arguments:?}: {text}");
         text
     }
 
-    #[test]
-    fn the_tables_compile_and_evaluate_with_acpica() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = directory.path();
-        let tables = tables(Version::Two, 254);
+    /// Disassembles and recompiles each table, and returns their names.
+    pub fn compile(directory: &Path, tables: Tables) -> Vec<String> {
         let (ranges, bytes) = (tables.summed.clone(), tables.at(0x1000));
         let mut names = Vec::new();
         for table in ranges.into_iter().map(|range| &bytes[range]) {
@@ -85,6 +82,14 @@ mod tests {
             assert!(compiled.contains(" 0 Errors, 0 Warnings"), "{compiled}");
             names.push(name);
         }
+        names
+    }
+
+    #[test]
+    fn the_tables_compile_and_evaluate_with_acpica() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let names = compile(directory, tables(Version::Two, 254));
         assert_eq!(names, ["DSDT", "FACP", "APIC", "MCFG", "TPM2", "WAET", "XSDT"]);
 
         let source = std::fs::read_to_string(directory.join("DSDT.dsl")).unwrap();

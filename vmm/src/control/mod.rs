@@ -1,6 +1,6 @@
 //! The VMM's control plane: the handler of hostd's requests ([`Control`]) and the control socket ([`server`]).
 //!
-//! The control thread does no disk I/O and never blocks on other threads, so it responds even while storage hangs.
+//! The control thread does no disk I/O and never waits for a thread that does, so it responds even while storage hangs.
 //! Safety does not depend on it: leases expire and vCPUs stop without it.
 
 mod channels;
@@ -8,6 +8,7 @@ pub mod client;
 mod devices;
 mod dump;
 mod passthrough;
+mod resize;
 pub mod server;
 mod usb;
 
@@ -30,6 +31,7 @@ use vmm_control::{
 };
 
 use self::channels::ChannelKeys;
+use self::resize::ResizeRequests;
 use crate::agent_channel::AgentChannel;
 use crate::console_hub::ConsoleHub;
 use crate::cpu::gate::{RunGate, StopReason};
@@ -42,6 +44,7 @@ use crate::io_stop::IoStop;
 use crate::lease::{self, ConfirmError, GrantError, Lease, LeaseChange, Phase};
 use crate::machine::cdroms::Cdroms;
 use crate::machine::device_manager::DeviceManager;
+use crate::machine::size::GuestSize;
 use crate::machine::{EndReason, EndSender, FixedHandles, Machine};
 use crate::metrics::{self, ExitCounters};
 use crate::saved::channel::Outgoing;
@@ -64,7 +67,7 @@ const STILL_INCOMING: &str = "the incoming guest is not running on this host yet
 /// State that the control thread shares with the other threads.
 pub struct Control {
     hello: Hello,
-    vcpus: u16,
+    resizes: ResizeRequests,
     release: ReleaseClass,
     console: Arc<ConsoleHub>,
     agent: Arc<AgentChannel>,
@@ -80,7 +83,6 @@ pub struct Control {
     ran: AtomicBool,
     resets: AtomicU64,
     last_reset_id: Mutex<Option<u64>>,
-    memory_bytes: u64,
     huge_pages: Option<HugePages>,
     /// The requested guest memory size, in bytes.
     balloon_target: Mutex<Option<u64>>,
@@ -163,7 +165,7 @@ impl Control {
                 epoch: config.epoch,
                 pid: std::process::id(),
             },
-            vcpus: config.vcpus,
+            resizes: ResizeRequests::new(config),
             release: config.release,
             console,
             agent,
@@ -177,7 +179,6 @@ impl Control {
             ran: AtomicBool::new(false),
             resets: AtomicU64::new(0),
             last_reset_id: Mutex::new(None),
-            memory_bytes: config.memory_bytes,
             huge_pages: config.huge_pages,
             balloon_target: Mutex::new(None),
             overhead: Mutex::new(None),
@@ -216,6 +217,7 @@ impl Control {
             ram: machine.ram_in_host(),
             fixed: machine.fixed(),
         });
+        self.resizes.set_present(machine.hotplugged());
         let balloon = machine.fixed().balloon;
         // An incoming guest keeps the balloon target that was set on the source.
         let mut target = locked(&self.balloon_target);
@@ -412,7 +414,10 @@ impl Control {
                 Ok(()) => devices::handle_request(&running.devices, id, call, descriptors),
                 Err(error_text) => Reply::error(id, ErrorCode::NotNow, error_text),
             },
-            Call::Resize { .. } => Reply::error(id, ErrorCode::NotNow, "this VMM cannot resize a guest"),
+            Call::Resize { vcpus, memory_bytes } => match self.resize(running, GuestSize { vcpus, memory_bytes }) {
+                Ok(()) => Reply::ok(id, json!({})),
+                Err((code, message)) => Reply::error(id, code, message),
+            },
             Call::DumpAttach => return Response::Stream(Stream::Dump, Reply::ok(id, json!({}))),
             Call::AttachUsb { port, name } => usb::reply(id, usb::attach(self, running, port, &name, descriptors)),
             Call::DetachUsb { port } => usb::reply(id, usb::detach(running, port)),
@@ -474,6 +479,9 @@ impl Control {
         if let Some(ports) = running.devices.usb() {
             ports.check_savable().map_err(|reason| not_now(&reason))?;
         }
+        if self.resizes.planned().is_some() {
+            return Err(not_now(resize::IN_PROGRESS));
+        }
         running.devices.check_settled().map_err(|rejection| not_now(&rejection.to_string()))?;
         let machine = self.machine().ok_or_else(|| not_now("the guest is restarting or shutting down"))?;
         let session =
@@ -514,7 +522,7 @@ impl Control {
 
     /// Sets the balloon target, which persists across guest resets.
     fn set_balloon(&self, id: u64, bytes: u64) -> Reply {
-        if let Err(error) = check_target(bytes, self.memory_bytes, self.huge_pages) {
+        if let Err(error) = check_target(bytes, self.resizes.size().memory_bytes, self.huge_pages) {
             return Reply::error(id, ErrorCode::BadRequest, error.to_string());
         }
         // Hold the lock until the balloon is updated, so that a concurrently created machine cannot miss the new
@@ -558,11 +566,12 @@ impl Control {
         } else {
             RunState::Running
         };
+        let size = self.resizes.size();
         Status {
             run,
             quiesced: phase == Phase::Quiesced,
             deadline_ns: running.lease.deadline_ns(),
-            vcpus: self.vcpus,
+            vcpus: size.vcpus,
             boot_time_us: running.boot_time.microseconds(),
             overhead_bytes: self.overhead(),
             resets: self.resets.load(Ordering::Relaxed),
@@ -577,8 +586,8 @@ impl Control {
             devices: running.devices.status(),
             switch: running.devices.switch_status(),
             written: running.devices.written(),
-            memory_bytes: None,
             usb_devices: running.devices.usb().map(|ports| ports.status()).unwrap_or_default(),
+            memory_bytes: Some(size.memory_bytes),
             files_wanted: running.devices.files_wanted(),
             media: running.cdroms.media(),
             ejected: running.cdroms.ejected(),

@@ -148,6 +148,14 @@ pub(crate) fn expose_for_nesting(guest_cpuid: &mut Leaves, supported: &Leaves) {
     }
 }
 
+/// Advertises dynamic partitioning, without which Windows does not start an added vCPU. It needs nothing from KVM.
+pub(crate) fn expose_vcpu_hotplug(guest_cpuid: &mut Leaves) {
+    const CPU_DYNAMIC_PARTITIONING: u32 = 1 << 3;
+    if is_exposed(guest_cpuid) {
+        guest_cpuid.entry(FEATURES, 0).edx |= CPU_DYNAMIC_PARTITIONING;
+    }
+}
+
 #[doc(hidden)]
 #[deprecated(note = "use `expose`")]
 pub fn tell(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {

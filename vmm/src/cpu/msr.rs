@@ -80,7 +80,7 @@ pub fn set_capabilities(vcpu: &VcpuFd, guest_cpuid: &Leaves) -> Result<(), KvmEr
 }
 
 /// Sets one MSR, skipping it if this CPU lacks it.
-pub(super) fn set(vcpu: &VcpuFd, index: u32, data: u64) -> Result<(), KvmError> {
+pub(crate) fn set(vcpu: &VcpuFd, index: u32, data: u64) -> Result<(), KvmError> {
     let entry = kvm_msr_entry { index, data, ..Default::default() };
     if vcpu.set_msrs(&list(&[entry])?).map_err(ioctl_failed("set an MSR"))? == 0 {
         tracing::debug!(index = format!("{index:#x}"), "skipping an MSR that KVM does not support");

@@ -11,6 +11,7 @@ use vmm_control::{DiskBus, VmmConfig};
 use super::DeviceRoms;
 use super::boot_order::{self, BootDevice};
 use super::fw_cfg::{Content, FwCfg};
+use crate::acpi::hotplug::HotplugSlots;
 use crate::acpi::{self, CHECKSUM, Machine, RSDP_RSDT, RSDP_SUMS, RSDP_XSDT, Tables, Version};
 use crate::machine::layout::{
     ECAM_BASE, ECAM_SIZE, IOAPIC_BASE, Layout, MMIO64_SIZE, PORT_COM1, RAM_BELOW_4G_MAX, RangeKind, Window,
@@ -64,16 +65,29 @@ pub fn fw_cfg(
     layout: &Layout,
     memory: &GuestMemory,
     board: &Board<'_>,
+    buses: (&Arc<PciBus>, u8),
+    devices: &BootDevices,
+    roms: DeviceRoms,
+) -> FwCfg {
+    let vcpus = config.vcpus;
+    fw_cfg_with_vcpus((config, move || vcpus), layout, memory, board, buses, devices, roms)
+}
+
+/// `vcpus` returns the number of present vCPUs, which an incoming machine learns only after it is built.
+pub(crate) fn fw_cfg_with_vcpus(
+    (config, vcpus): (&VmmConfig, impl Fn() -> u16 + Clone + Send + Sync + 'static),
+    layout: &Layout,
+    memory: &GuestMemory,
+    board: &Board<'_>,
     (bus, last_bus): (&Arc<PciBus>, u8),
     devices: &BootDevices,
     roms: DeviceRoms,
 ) -> FwCfg {
-    let highest = (0..config.vcpus).map(|vcpu| config.cpu().apic_id(vcpu)).max().unwrap_or_default();
+    let highest = (0..config.max_vcpus()).map(|vcpu| config.cpu().apic_id(vcpu)).max().unwrap_or_default();
     let numbered = vec![
         (key::SIGNATURE, b"QEMU".to_vec()),
         (key::ID, ID.to_le_bytes().to_vec()),
         (key::UUID, board.uuid.as_bytes().to_vec()),
-        (key::PROCESSORS, config.vcpus.to_le_bytes().to_vec()),
         (key::PROCESSORS_MAX, (highest as u16 + 1).to_le_bytes().to_vec()),
         (key::IRQ0_OVERRIDE, vec![1]),
     ];
@@ -84,14 +98,17 @@ pub fn fw_cfg(
         false => (Version::One, smbios::files_with_system(board, system)),
     };
     let tables = {
-        let (bus, layout, vcpus, cpu) = (Arc::clone(bus), *layout, config.vcpus, config.cpu());
+        let (bus, layout, vcpus, cpu) = (Arc::clone(bus), *layout, vcpus.clone(), config.cpu());
+        let slots = HotplugSlots::of(config, &layout);
+        // The SRAT declares the hot plug area, and must then assign all other RAM to a node too.
+        let layout = if layout.hotplug_area().is_some() { layout.with_numa_nodes(1) } else { layout };
         let (has_tpm, has_lines) = (config.tpm().is_some(), profile.has_intx());
         move || {
             let last_bus = last_bus.max(bus.last_bus());
             let ecam = bus.ecam().unwrap_or(ECAM_BASE);
             let (windows, generation) = (windows(&bus, &layout, ecam), layout.generation());
             let machine = Machine {
-                vcpus,
+                vcpus: vcpus(),
                 cpu,
                 last_bus,
                 ecam,
@@ -102,7 +119,7 @@ pub fn fw_cfg(
                 has_lines,
                 numa_ranges: layout.numa_ranges(),
             };
-            let mut tables = Tables::of_version(&machine, version);
+            let mut tables = Tables::with_hotplug(&machine, version, slots);
             let rsdt = tables.add_rsdt();
             (tables, rsdt)
         }
@@ -119,6 +136,10 @@ pub fn fw_cfg(
         (RSDP, fixed(rsdp(first.xsdt, rsdt))),
         (TABLES, Box::new(move || tables().0.bytes)),
     ];
+    if layout.hotplug_area().is_some() {
+        // The firmware places 64-bit BARs above this address.
+        files.push(("etc/reserved-memory-end", fixed(layout.reserved_memory_end().to_le_bytes().to_vec())));
+    }
     // By default, UEFI stores its own boot order, which the guest can change.
     if !config.machine.has_variables() {
         if config.boot_order.is_empty() {
@@ -135,7 +156,9 @@ pub fn fw_cfg(
     for (name, image) in [(VGA_ROM, roms.screen), (network_rom, network)] {
         files.extend(image.map(|image| -> (&str, Content) { (name, Box::new(move || image.to_vec())) }));
     }
-    FwCfg::new(memory.clone(), numbered, files)
+    let mut device = FwCfg::new(memory.clone(), numbered, files);
+    device.add_item(key::PROCESSORS, Box::new(move || vcpus().to_le_bytes().to_vec()));
+    device
 }
 
 /// Disks, then CD-ROM drives, then NICs. Disks come first so that a finished installation boots from disk.

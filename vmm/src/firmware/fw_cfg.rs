@@ -96,6 +96,11 @@ impl FwCfg {
         self.contents.insert(DIRECTORY, Box::new(move || directory.clone()));
     }
 
+    /// Adds a numbered item whose content can change.
+    pub(super) fn add_item(&mut self, key: u16, content: Content) {
+        self.contents.insert(key, content);
+    }
+
     /// Makes an existing file writable by the guest.
     pub fn make_writable(&mut self, name: &str, receiver: Receiver) {
         let keys = (FIRST_FILE..).zip(&self.files);

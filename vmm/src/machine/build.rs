@@ -13,7 +13,7 @@ use kvm_bindings::CpuId;
 use kvm_ioctls::Kvm;
 use vmm_control::slots::{FIRST_SLOT, LAST_SLOT};
 use vmm_control::variables::IMAGE_BYTES;
-use vmm_control::{OsKind, VmmConfig};
+use vmm_control::{CpuConfig, OsKind, VmmConfig};
 
 use super::cdroms::Cdroms;
 use super::device_manager::DeviceManager;
@@ -26,8 +26,10 @@ use super::layout::{
 };
 use super::msi::KvmMsi;
 use super::open_device::{Connections, Frontend, PlugError};
+use super::size::{Hotplugged, SizeLimits};
 use super::smm::Smm;
 use super::{EndSender, Machine};
+use crate::acpi::hotplug::HotplugSlots;
 use crate::acpi::{self, AcpiError};
 use crate::agent_channel::AgentChannel;
 use crate::boot::{self, Boot, BootError, BootFiles};
@@ -44,6 +46,7 @@ use crate::devices::balloon::BalloonError;
 use crate::devices::console::{Console, ConsoleDeviceError};
 use crate::devices::legacy::boot_timer::{BootTime, BootTimerPort};
 use crate::devices::legacy::debug_port::DebugPort;
+use crate::devices::legacy::hotplug::{self, HotplugRegisters};
 use crate::devices::legacy::pm::{self, PowerManagement};
 use crate::devices::legacy::pvpanic::PvPanic;
 use crate::devices::legacy::reset::{KeyboardController, ResetPort};
@@ -56,7 +59,7 @@ use crate::devices::tpm::{self, Tpm, TpmError, TpmWindow};
 use crate::devices::vga::VgaError;
 use crate::devices::watchdog::WatchdogError;
 use crate::devices::xhci::XhciError;
-use crate::firmware::files::fw_cfg;
+use crate::firmware::files::fw_cfg_with_vcpus;
 use crate::firmware::variables::{self, FlashWindow, ReadOnlyFlash, Variables};
 use crate::firmware::{self, smi};
 use crate::incident::Incidents;
@@ -64,6 +67,7 @@ use crate::interrupt::InterruptError;
 use crate::io_stop::IoStop;
 use crate::lease::Lease;
 use crate::lease::quiesce::DiskGate;
+use crate::memory::hotplug::HotplugArea;
 use crate::memory::huge_pages::Reserved;
 use crate::memory::{self, GuestMemory, MemoryError};
 use crate::metrics::ExitCounters;
@@ -186,11 +190,16 @@ pub use self::StartMode as Beginning;
 
 /// Builds a machine without starting it.
 pub fn build(context: &Context, beginning: StartMode) -> Result<Machine, MachineError> {
+    build_with(context, beginning, &Hotplugged::default())
+}
+
+/// Builds a machine with the resources that were added before a reset.
+pub(crate) fn build_with(context: &Context, beginning: StartMode, added: &Hotplugged) -> Result<Machine, MachineError> {
     let config = &context.config;
     let layout = Layout::of(config.machine, config.memory_bytes, config.max_memory_bytes());
     let layout = layout.with_smm(config.secure_boot()).with_numa_nodes(config.numa_nodes);
     let layout = layout.with_high_bars(context.devices.passthrough.get().map_or(0, |it| it.high_bar_bytes()));
-    let memory = memory::allocate(&layout, context.reserved.as_ref())?;
+    let mut memory = memory::allocate(&layout, context.reserved.as_ref())?;
     memory::numa::place(&memory, &layout, &config.host_nodes)?;
     // KSM would replace pages that the IOMMU still maps.
     if config.mergeable_memory && config.pci_devices.is_empty() {
@@ -199,6 +208,9 @@ pub fn build(context: &Context, beginning: StartMode) -> Result<Machine, Machine
     let vm = KvmVm::with(&context.kvm, &memory, layout.holes(), config.secure_boot())?;
     let pio = PioBus::new();
     let mmio = MmioBus::new();
+    let add_area = |window| HotplugArea::add(&mut memory, window, config.mergeable_memory);
+    let hotplug_area = layout.hotplug_area().map(add_area).transpose()?;
+    vm.set_hotplugged_vcpus(added.vcpus);
 
     let mut legacy = add_legacy_devices(context, &layout, &vm, &memory, &pio, beginning)?;
     let events = || Arc::clone(&context.endings) as _;
@@ -232,7 +244,10 @@ pub fn build(context: &Context, beginning: StartMode) -> Result<Machine, Machine
             let present = context.devices.present_devices();
             let config = &firmware::boot_order::prune(config, &present);
             let (devices, roms) = (context.devices.boot_devices(config), firmware.roms());
-            let mut device = fw_cfg(config, &layout, &memory, &board(config), (&bus, LAST_BUS), &devices, roms);
+            let (vm, start_vcpus) = (Arc::clone(&vm), config.vcpus);
+            let vcpus = move || start_vcpus + vm.hotplugged().vcpus;
+            let mut device =
+                fw_cfg_with_vcpus((config, vcpus), &layout, &memory, &board(config), (&bus, LAST_BUS), &devices, roms);
             firmware::boot_order::add_explicit(&mut device, config, &present);
             firmware::network_rom::add_e1000e(&mut device, firmware, &present);
             firmware::feature_control::add(&mut device, config, &context.kvm)?;
@@ -270,6 +285,9 @@ pub fn build(context: &Context, beginning: StartMode) -> Result<Machine, Machine
         if config.machine.is_version_2() && config.cpu().model == vmm_control::CpuModel::HostNested {
             hyperv::expose_for_nesting(&mut guest_cpuid, &supported);
         }
+        if config.max_vcpus() > config.vcpus {
+            hyperv::expose_vcpu_hotplug(&mut guest_cpuid);
+        }
         if !hyperv::is_exposed(&guest_cpuid) {
             tracing::warn!(
                 "this host's KVM has no Hyper-V enlightenments (they need Linux 5.11 and CONFIG_KVM_HYPERV); Windows \
@@ -277,7 +295,15 @@ pub fn build(context: &Context, beginning: StartMode) -> Result<Machine, Machine
             );
         }
     }
-    let vcpus = create_vcpus(context, &guest_cpuid, &vm, &memory, entry, &shared)?;
+    // An incoming guest that can grow gets its vCPUs when its TSC frequency is known (`Machine::grow_to_saved`).
+    let defers_vcpus = beginning == StartMode::Incoming && config.max_vcpus() > config.vcpus;
+    let (processor, vcpus) = match vm.default_tsc_khz().filter(|_| defers_vcpus) {
+        Some(tsc_khz) => (GuestCpu { cpuid: guest_cpuid, tsc_khz }, Vec::new()),
+        None => {
+            let vcpus = create_vcpus(context, &guest_cpuid, &vm, &memory, entry, &shared)?;
+            (given_processor(&vcpus, &guest_cpuid)?, vcpus)
+        }
+    };
     let nmi = Arc::clone(&vm);
     let parts = Parts {
         memory,
@@ -293,11 +319,10 @@ pub fn build(context: &Context, beginning: StartMode) -> Result<Machine, Machine
         disk_gate: Arc::clone(&context.disk_gate),
         supported,
         abilities: VcpuCapabilities::of(&context.kvm, vm.fd())?,
-        processor: Mutex::new(given_processor(&vcpus, &guest_cpuid)?),
+        processor: Mutex::new(processor),
         vm,
     };
-    context.devices.attach(bus, connections);
-    Ok(Machine {
+    let machine = Machine {
         parts: Arc::new(parts),
         vcpus,
         threads: Vec::new(),
@@ -305,7 +330,13 @@ pub fn build(context: &Context, beginning: StartMode) -> Result<Machine, Machine
         fixed,
         nmi,
         screen: Arc::clone(&context.screen),
-    })
+        limits: SizeLimits::of(config),
+        hotplug_area,
+        can_synchronize_tsc: true,
+    };
+    added.dimms.iter().try_for_each(|bytes| machine.add_dimm(*bytes))?;
+    context.devices.attach(bus, connections);
+    Ok(machine)
 }
 
 /// The guest-visible configuration, without hot-pluggable devices.
@@ -323,6 +354,7 @@ fn shape(config: &VmmConfig) -> Shape {
         secure_boot: config.secure_boot(),
         virtio_transitional: config.virtio_transitional,
         numa_nodes: config.numa_nodes,
+        hotplugged: Hotplugged::default(),
         slots: BTreeMap::new(),
     }
 }
@@ -458,6 +490,10 @@ fn add_legacy_devices(
     insert(PORT_DEBUG, 1, debug)?;
     let pvpanic = Arc::new(Mutex::new(PvPanic::new(Arc::clone(&context.incidents) as _)));
     insert(PORT_PVPANIC, 1, pvpanic.clone())?;
+    if HotplugSlots::of(&context.config, layout).is_some() {
+        let vm = Arc::clone(vm);
+        insert(hotplug::PORT, hotplug::PORTS.into(), Arc::new(Mutex::new(HotplugRegisters(move || vm.hotplugged()))))?;
+    }
     let generation =
         VmGeneration::new(memory.clone(), layout.generation(), Arc::clone(&pm), context.config.generation());
     if beginning == StartMode::Boot {
@@ -471,7 +507,13 @@ fn board(config: &VmmConfig) -> Board<'_> {
         product: config.machine.as_str(),
         // The version of the machine type, not of the VMM, so that it is the same on every host and after every
         // upgrade.
-        version: if config.machine.is_version_2() { "2" } else { "1" },
+        version: if config.machine.is_version_3() {
+            "3"
+        } else if config.machine.is_version_2() {
+            "2"
+        } else {
+            "1"
+        },
         serial: &config.identity.serial,
         uuid: config.identity.uuid,
     }
@@ -498,7 +540,7 @@ fn create_vcpus(
     entry: Option<boot::Entry>,
     shared: &Arc<Shared>,
 ) -> Result<Vec<Vcpu>, MachineError> {
-    let (count, cpu) = (context.config.vcpus, context.config.cpu());
+    let (count, cpu) = (context.config.vcpus + vm.hotplugged().vcpus, context.config.cpu());
     let limit = context.kvm.get_max_vcpus();
     if usize::from(count) > limit {
         return Err(MachineError::TooManyVcpus { asked: count, limit });
@@ -506,26 +548,36 @@ fn create_vcpus(
     let is_direct_boot = matches!(context.boot, Boot::Kernel(_));
     let mut vcpus = Vec::with_capacity(usize::from(count));
     for index in 0..count {
-        let fd = vm.create_vcpu(cpu.apic_id(index))?;
-        let given = context.given_cpuid.get().and_then(|all| all.get(usize::from(index))).cloned();
-        let cpuid = match given {
-            Some(given) => given,
-            None => cpuid::for_vcpu(guest_cpuid, cpu, index)
-                .to_kvm()
-                .ok_or(KvmError::Missing("support for this many CPUID leaves"))?,
-        };
-        fd.set_cpuid2(&cpuid).map_err(kvm::ioctl_failed("set CPUID"))?;
-        msr::initialize(&fd, guest_cpuid, is_direct_boot)?;
-        hyperv::turn_on(&fd, &Leaves::from(&cpuid))?;
+        let given = |index: u16| context.given_cpuid.get()?.get(usize::from(index)).map(Leaves::from);
+        // A vCPU that was added after a migration has the features of the first.
+        let leaves =
+            given(index).unwrap_or_else(|| cpuid::for_vcpu(given(0).as_ref().unwrap_or(guest_cpuid), cpu, index));
+        let vcpu = new_vcpu(vm, shared, cpu, index, &leaves)?;
+        msr::initialize(vcpu.fd(), guest_cpuid, is_direct_boot)?;
         if is_direct_boot {
-            regs::set_local_pins(&fd)?;
+            regs::set_local_pins(vcpu.fd())?;
         }
         if let (0, Some(entry)) = (index, entry) {
-            regs::set_entry(&fd, memory, entry)?;
+            regs::set_entry(vcpu.fd(), memory, entry)?;
         }
-        vcpus.push(Vcpu::new(index, fd, cpuid, Arc::clone(shared)));
+        vcpus.push(vcpu);
     }
     Ok(vcpus)
+}
+
+/// Creates one vCPU with the CPUID `leaves`.
+pub(super) fn new_vcpu(
+    vm: &KvmVm,
+    shared: &Arc<Shared>,
+    cpu: CpuConfig,
+    index: u16,
+    leaves: &Leaves,
+) -> Result<Vcpu, KvmError> {
+    let cpuid = leaves.to_kvm().ok_or(KvmError::Missing("support for this many CPUID leaves"))?;
+    let fd = vm.create_vcpu(cpu.apic_id(index))?;
+    fd.set_cpuid2(&cpuid).map_err(kvm::ioctl_failed("set CPUID"))?;
+    hyperv::turn_on(&fd, leaves)?;
+    Ok(Vcpu::new(index, fd, cpuid, Arc::clone(shared)))
 }
 
 #[cfg(test)]

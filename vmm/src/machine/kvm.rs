@@ -1,9 +1,10 @@
 //! Wrapper for one KVM VM: its memory slots, interrupt lines and doorbells (ioeventfds).
 
 mod dirty_log;
+mod hotplug;
 
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::{io, iter};
 
 use kvm_bindings::{
@@ -16,10 +17,11 @@ use vm_memory::{Address, GuestMemoryBackend, GuestMemoryRegion, MmapRegion};
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 use super::layout::{KVM_IDENTITY_MAP, KVM_TSS, LAPIC_BASE, VGA_HOLE, Window};
+use super::size::Hotplugged;
 use crate::firmware::smi::SmiSink;
 use crate::incident::NmiSink;
 use crate::interrupt::{DoorbellAccess, IoEvents, IrqLine, LevelLine};
-use crate::memory::GuestMemory;
+use crate::memory::{GuestMemory, GuestRegion};
 use crate::saved::frame::PAGE_BYTES;
 
 #[derive(Debug, thiserror::Error)]
@@ -88,6 +90,9 @@ pub struct KvmVm {
     fd: VmFd,
     /// Ranges of the first RAM region that are not mapped into the guest, sorted by address.
     holes: Vec<Window>,
+    /// The number of RAM regions at the start. A region after them is the hot plug area.
+    boot_regions: usize,
+    hotplugged: Mutex<Hotplugged>,
     /// KVM address spaces. The second one, if present, is for system management mode (SMM).
     spaces: &'static [u32],
     /// Whether reading and clearing the [`dirty_log`] are separate steps.
@@ -108,6 +113,7 @@ const AFTER_HOLE_SLOT: u32 = 11;
 const SMRAM_SLOT: u32 = 16;
 /// For the BARs of host devices. Linux 5.10 has 509 slots.
 pub(crate) const BAR_SLOTS: Range<u32> = 128..509;
+const FIRST_DIMM_SLOT: u32 = 17;
 /// ORed into a slot number to select the SMM address space.
 const SMM_SPACE: u32 = 1 << 16;
 
@@ -147,6 +153,8 @@ impl KvmVm {
             has_manual_protection: dirty_log::enable_manual_protection(&fd)?,
             fd,
             holes,
+            boot_regions: memory.num_regions(),
+            hotplugged: Mutex::default(),
             spaces: if has_smm { &[0, SMM_SPACE] } else { &[0] },
             rom: OnceLock::new(),
             flash: OnceLock::new(),
@@ -253,6 +261,9 @@ impl KvmVm {
 
     /// The KVM slots of a RAM region, each with the byte range that it covers.
     fn slots(&self, region: usize, bytes: u64) -> Vec<(u32, Range<u64>)> {
+        if region >= self.boot_regions {
+            return self.dimm_slots();
+        }
         if region > 0 {
             return vec![(region as u32, 0..bytes)];
         }
@@ -264,22 +275,31 @@ impl KvmVm {
 
     fn map(&self, memory: &GuestMemory, flags: u32, what: &'static str) -> Result<(), KvmError> {
         for (nth, region) in memory.iter().enumerate() {
-            let start = region.start_addr();
-            let host = memory.get_host_address(start).map_err(|_| KvmError::NoRam(start.raw_value()))?;
-            let slots = self.slots(nth, region.len());
-            for (slot, part) in
-                self.spaces.iter().flat_map(|space| slots.iter().map(move |(slot, part)| (slot | space, part)))
-            {
-                let slot = kvm_userspace_memory_region {
-                    slot,
-                    flags,
-                    guest_phys_addr: start.raw_value() + part.start,
-                    memory_size: part.end - part.start,
-                    userspace_addr: host as u64 + part.start,
-                };
-                // SAFETY: the mapping is guest RAM and nothing else; `Machine` keeps it until the VM and all vCPUs are gone.
-                unsafe { self.fd.set_user_memory_region(slot) }.map_err(ioctl_failed(what))?;
+            for (slot, part) in self.slots(nth, region.len()) {
+                self.map_slot(slot, region, part, flags, what)?;
             }
+        }
+        Ok(())
+    }
+
+    fn map_slot(
+        &self,
+        slot: u32,
+        region: &GuestRegion,
+        part: Range<u64>,
+        flags: u32,
+        what: &'static str,
+    ) -> Result<(), KvmError> {
+        for space in self.spaces {
+            let slot = kvm_userspace_memory_region {
+                slot: slot | space,
+                flags,
+                guest_phys_addr: region.start_addr().raw_value() + part.start,
+                memory_size: part.end - part.start,
+                userspace_addr: region.as_ptr() as u64 + part.start,
+            };
+            // SAFETY: the mapping is guest RAM and nothing else; `Machine` keeps it until the VM and all vCPUs are gone.
+            unsafe { self.fd.set_user_memory_region(slot) }.map_err(ioctl_failed(what))?;
         }
         Ok(())
     }

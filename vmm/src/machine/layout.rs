@@ -9,6 +9,7 @@
 //! 0xfeff_c000 .. 0xff00_0000  pages that KVM needs on Intel hosts (identity map, TSS)
 //! 0xff00_0000 .. 4 GiB        firmware, if any
 //! 4 GiB ..                    remaining RAM, up to the guest's maximum memory
+//! above, 2 GiB aligned        version 3: the hot plug area for DIMMs
 //! above, 32 GiB aligned       PCI window above 4 GiB
 //! ```
 //!
@@ -17,6 +18,7 @@
 //! RAM below 4 GiB holds SMRAM, followed by 1 MiB of reserved memory.
 
 use vmm_control::MachineType;
+use vmm_control::config::DIMM_GRANULE_BYTES;
 
 use crate::cpu::model::MIN_ADDRESS_BITS;
 use crate::devices::vga::LEGACY_WINDOW;
@@ -52,6 +54,8 @@ pub const UEFI_BYTES: u64 = 4 << 20;
 const PAGE: u64 = 4096;
 /// The reserved area after TSEG, which holds the VM generation ID.
 const RESERVED_AFTER_TSEG: u64 = 1 << 20;
+/// The largest memory block of Linux, which ignores a DIMM that is not aligned to its blocks.
+const HOTPLUG_ALIGN: u64 = 2 << 30;
 /// Alignment and size of the window above 4 GiB.
 pub const MMIO64_ALIGN: u64 = 32 << 30;
 pub const MMIO64_SIZE: u64 = 32 << 30;
@@ -187,6 +191,22 @@ impl Layout {
         ram
     }
 
+    /// The range for DIMMs, if the guest can get any. A gap separates it from other RAM, so that no buffer spans two
+    /// host mappings.
+    pub(crate) fn hotplug_area(&self) -> Option<Window> {
+        let size = (self.max_memory_bytes - self.memory_bytes) / DIMM_GRANULE_BYTES * DIMM_GRANULE_BYTES;
+        let base = self.ram().get(1).map_or(FOUR_GIB, |high| (high.end() + 1).next_multiple_of(HOTPLUG_ALIGN));
+        (self.machine.is_version_3() && size > 0).then_some(Window { base, size })
+    }
+
+    /// The end of the addresses that can ever be RAM, and at least 4 GiB.
+    pub(crate) fn reserved_memory_end(&self) -> u64 {
+        match self.hotplug_area() {
+            Some(area) => area.end().next_multiple_of(HOTPLUG_ALIGN),
+            None => FOUR_GIB + self.max_memory_bytes.saturating_sub(RAM_BELOW_4G_MAX),
+        }
+    }
+
     /// End of RAM below 4 GiB.
     pub fn low_ram_end(&self) -> u64 {
         self.memory_bytes.min(RAM_BELOW_4G_MAX)
@@ -203,7 +223,7 @@ impl Layout {
         if !self.machine.has_firmware() {
             return [self.mmio32(), self.mmio64()];
         }
-        let above = FOUR_GIB + self.max_memory_bytes.saturating_sub(RAM_BELOW_4G_MAX);
+        let above = self.reserved_memory_end();
         // UEFI places devices at the top of the physical address space.
         let end = 1 << self.address_bits().max(MIN_ADDRESS_BITS);
         [
@@ -219,8 +239,7 @@ impl Layout {
     /// The 64-bit PCI window. It depends on the guest's maximum memory, never on the host's address width, so a guest
     /// has the same map on every host.
     pub fn mmio64(&self) -> Window {
-        let high = self.max_memory_bytes.saturating_sub(RAM_BELOW_4G_MAX);
-        Window { base: (FOUR_GIB + high).next_multiple_of(self.mmio64_bytes), size: self.mmio64_bytes }
+        Window { base: self.reserved_memory_end().next_multiple_of(self.mmio64_bytes), size: self.mmio64_bytes }
     }
 
     /// The physical address width that the map needs.
@@ -319,6 +338,17 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn the_hotplug_area_is_between_ram_and_the_pci_windows(memory in 8u64..40_000, dimms in 1u64..2048) {
+            let (memory, added) = (memory << 21, dimms << 27);
+            let layout = Layout::of(MachineType::QBios3, memory, memory + added);
+            let area = layout.hotplug_area().unwrap();
+            prop_assert_eq!((area.base % (2 * GIB), area.size), (0, added));
+            prop_assert!(layout.ram().iter().all(|ram| ram.end() < area.base));
+            prop_assert!(area.end() <= layout.pci()[1].base.min(layout.mmio64().base));
+            prop_assert_eq!(Layout::of(MachineType::QBios2, memory, memory + added).hotplug_area(), None);
+        }
+
         #[test]
         fn nothing_overlaps(memory in 8u64..2048, more in 0u64..2048) {
             let granule = 2 << 20;

@@ -17,7 +17,9 @@ pub mod kvm;
 pub mod layout;
 pub mod msi;
 pub mod open_device;
+pub(crate) mod resize;
 mod saved_framebuffer;
+pub(crate) mod size;
 pub mod smm;
 
 #[cfg(test)]
@@ -31,7 +33,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kvm_bindings::CpuId;
-use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
+use vm_memory::{GuestAddress, GuestMemoryBackend};
 use vmm_control::PanicKind;
 
 use crate::cpu::gate::{RunGate, StopReason};
@@ -41,6 +43,7 @@ use crate::devices::legacy::serial::SerialPort;
 use crate::devices::legacy::{PowerControl, PowerRequest};
 use crate::incident::NmiSink;
 use crate::lease::quiesce::QuiesceError;
+use crate::memory::hotplug::HotplugArea;
 use crate::sandbox::Role;
 use crate::saved::parts::{Parts, PartsError};
 use crate::saved::payload::Payloads;
@@ -80,7 +83,8 @@ pub use self::EndReason as Ending;
 
 /// The channel through which vCPUs, devices and the control thread request the end of the machine. Never blocks.
 pub struct EndSender {
-    sender: SyncSender<EndReason>,
+    /// `None` only wakes the owner.
+    sender: SyncSender<Option<EndReason>>,
     gate: Arc<RunGate>,
 }
 
@@ -98,7 +102,13 @@ impl EndSender {
     pub fn post(&self, ending: EndReason) {
         self.gate.shut(StopReason::End);
         // If the queue is full, the machine is already stopping.
-        let _ = self.sender.try_send(ending);
+        let _ = self.sender.try_send(Some(ending));
+    }
+
+    /// Wakes the owner for a resize, without ending the machine.
+    pub(crate) fn wake_owner(&self) {
+        // A full queue wakes it too.
+        let _ = self.sender.try_send(None);
     }
 }
 
@@ -122,7 +132,7 @@ impl VcpuEvents for EndSender {
 }
 
 /// The receiving end, held by the machine's owner.
-pub struct EndReceiver(Receiver<EndReason>);
+pub struct EndReceiver(Receiver<Option<EndReason>>);
 
 #[doc(hidden)]
 #[deprecated(note = "use `EndReceiver`")]
@@ -130,15 +140,25 @@ pub use self::EndReceiver as EndingsReceiver;
 
 impl EndReceiver {
     pub fn wait(&self) -> Result<EndReason, RecvError> {
-        self.0.recv()
+        self.wait_with(|| ())
+    }
+
+    /// Waits for an ending. Runs `work` first, and again after each [`EndSender::wake_owner`].
+    pub(crate) fn wait_with(&self, mut work: impl FnMut()) -> Result<EndReason, RecvError> {
+        loop {
+            work();
+            if let Some(ending) = self.0.recv()? {
+                return Ok(ending);
+            }
+        }
     }
 
     /// Discards the endings of the previous machine. Returns a pending power-off request, which applies across resets.
     pub fn drain(&self) -> Option<EndReason> {
         let mut kept = None;
         while let Ok(ending) = self.0.try_recv() {
-            if ending == EndReason::PoweredOff {
-                kept = Some(ending);
+            if ending == Some(EndReason::PoweredOff) {
+                kept = ending;
             }
         }
         kept
@@ -156,6 +176,10 @@ pub struct Machine {
     nmi: Arc<dyn NmiSink>,
     /// The graphical console, used if the machine boots firmware.
     screen: Arc<Screen>,
+    limits: size::SizeLimits,
+    hotplug_area: Option<HotplugArea>,
+    /// Whether KVM creates vCPUs with the TSC frequency of the running ones.
+    can_synchronize_tsc: bool,
 }
 
 impl Machine {
@@ -186,9 +210,9 @@ impl Machine {
     pub fn ram_in_host(&self) -> Vec<(u64, u64)> {
         let memory = &self.parts.memory;
         let screen = self.parts.graphics.as_ref().map(|graphics| graphics.memory());
-        let ram = memory.iter().filter_map(|region| {
-            let start = memory.get_host_address(region.start_addr()).ok()? as u64;
-            Some((start, start + region.len()))
+        let ram = self.parts.ram().into_iter().filter_map(|range| {
+            let start = memory.get_host_address(GuestAddress(range.base)).ok()? as u64;
+            Some((start, start + range.size))
         });
         let smram = self.parts.smm.as_ref().map(|smm| smm.memory());
         ram.chain(screen).chain(smram).collect()

@@ -37,14 +37,18 @@ impl PageSet {
         Self { base, pages, bits: vec![0; pages.div_ceil(PAGES_PER_WORD) as usize] }
     }
 
-    fn empty(region: &GuestRegion) -> Self {
-        Self::new(region.start_addr().raw_value(), region.len() / PAGE_BYTES)
+    /// One empty set per region, for the part of it that is RAM.
+    pub fn of_ram(vm: &KvmVm, memory: &GuestMemory) -> Vec<Self> {
+        vm.ram(memory).iter().map(|range| Self::new(range.base, range.size / PAGE_BYTES)).collect()
     }
 
     pub fn full(region: &GuestRegion) -> Self {
-        let mut set = Self::empty(region);
-        set.add(&vec![u64::MAX; set.bits.len()]);
-        set
+        Self::new(region.start_addr().raw_value(), region.len() / PAGE_BYTES).filled()
+    }
+
+    pub fn filled(mut self) -> Self {
+        self.add(&vec![u64::MAX; self.bits.len()]);
+        self
     }
 
     /// Merges a bitmap into the set, ignoring bits beyond the last page.
@@ -133,10 +137,12 @@ impl<'a> DirtyLog<'a> {
     /// Starts with every page dirty. The guest writes to a page at full speed until the first round clears it.
     pub(super) fn start_all_dirty(vm: &'a KvmVm, memory: &'a GuestMemory) -> Result<Self, KvmError> {
         // Construct first, so that drop also disables logging that was only partly enabled.
-        let log = Self { vm, memory, pending: memory.iter().map(PageSet::empty).collect() };
+        let log = Self { vm, memory, pending: PageSet::of_ram(vm, memory) };
         vm.log_dirty_pages(memory, true)?;
         if !vm.has_manual_protection() {
-            memory.iter().for_each(|region| device_bitmap(region).set_addr_range(0, region.len() as usize));
+            for (region, set) in memory.iter().zip(&log.pending) {
+                device_bitmap(region).set_addr_range(0, (set.pages * PAGE_BYTES) as usize);
+            }
         }
         Ok(log)
     }
@@ -144,6 +150,9 @@ impl<'a> DirtyLog<'a> {
     /// Makes the pages that are dirty now the pending ones. After an error, the copy must be aborted.
     pub fn collect(&mut self) -> Result<(), KvmError> {
         for (index, (region, set)) in self.memory.iter().zip(&mut self.pending).enumerate() {
+            if set.pages == 0 {
+                continue;
+            }
             let (by_vcpus, by_devices) = (self.vm.read_dirty_pages(index, region.len())?, device_bitmap(region));
             if !self.vm.has_manual_protection() {
                 ones(&by_vcpus).for_each(|page| by_devices.set_bit(page));
@@ -178,7 +187,7 @@ impl<'a> DirtyLog<'a> {
     }
 
     fn take_pending(&mut self) -> Vec<PageSet> {
-        std::mem::replace(&mut self.pending, self.memory.iter().map(PageSet::empty).collect())
+        std::mem::replace(&mut self.pending, PageSet::of_ram(self.vm, self.memory))
     }
 }
 

@@ -12,6 +12,7 @@ use vmm_control::{CpuConfig, CpuModel, DiskBus, MachineType};
 
 use super::cpu_model::{self, Leaves, Model, ProcessorError};
 use super::payload::PayloadKind;
+pub use crate::machine::size::Hotplugged;
 
 /// The guest-visible part of a configuration, including properties known only after the devices are open. Guests of
 /// equal shape have the same memory map, PCI addresses and tables.
@@ -43,6 +44,10 @@ pub struct Shape {
     /// Omitted if 0, so that older VMMs can read the header. The host nodes may differ between hosts.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub numa_nodes: u16,
+    /// What was added to `vcpus` and `memory_bytes`. The destination recreates it instead of comparing it. Omitted if
+    /// empty, so that older VMMs can read the header.
+    #[serde(default, skip_serializing_if = "Hotplugged::is_empty")]
+    pub hotplugged: Hotplugged,
     /// Devices by slot. Each guest-visible address must have the same device on every host.
     pub slots: BTreeMap<u8, DeviceShape>,
 }
@@ -272,6 +277,7 @@ pub(super) mod tests {
                 secure_boot: false,
                 virtio_transitional: false,
                 numa_nodes: 0,
+                hotplugged: Hotplugged::default(),
                 slots: BTreeMap::from([(1, disk(1 << 20, "d1", false)), (23, nic(1, 1500))]),
             },
             host: HostFacts { kernel: "6.18.0".into(), processor: Model::of(&cpuid) },
@@ -306,6 +312,7 @@ pub(super) mod tests {
         assert_eq!((header.shape.cpu(), chosen_cpu(cpu(1, 2, 1), 2)), (cpu(1, 2, 1), None));
         assert!(!String::from_utf8(header.encode()).unwrap().contains("\"cpu\""));
         assert!(!String::from_utf8(header.encode()).unwrap().contains("numa"), "older VMMs reject unknown fields");
+        assert!(!String::from_utf8(header.encode()).unwrap().contains("hotplugged"));
         header.shape.cpu = chosen_cpu(cpu(2, 1, 1), 2);
         assert_eq!(Header::decode(&header.encode()).unwrap(), header);
         // An explicit default equals an omitted one.

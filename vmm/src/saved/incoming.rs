@@ -30,7 +30,6 @@ use super::parts::PartsError;
 use super::payload::{PayloadError, Payloads};
 use super::stream::{GuestReader, Item, StreamError};
 use crate::machine::Machine;
-use crate::machine::layout::Layout;
 use crate::memory::GuestMemory;
 use crate::sync::locked;
 
@@ -285,8 +284,8 @@ impl Incoming {
         let parts = machine.parts();
         let (header, mut reader) = GuestReader::start(input)?;
         header.check(&parts.here())?;
-        let shape = &header.shape;
-        reader.accept(&Layout::new(shape.memory_bytes, shape.max_memory_bytes));
+        machine.grow_to_saved(&header)?;
+        reader.accept_ranges(parts.ram());
         if let Err(error) = responses.write(FrameKind::Accepted, &[]) {
             tracing::debug!(%error, "cannot send the header acceptance to the source");
         }

@@ -51,7 +51,7 @@ pub(super) fn copy<W: Write>(
     loop {
         let nth = progress.round.fetch_add(1, Ordering::Relaxed) + 1;
         let started = Instant::now();
-        let round = if nth == 1 { Round::all(&parts.memory) } else { log.take_round() };
+        let round = if nth == 1 { Round::all_ram(&parts.vm, &parts.memory) } else { log.take_round() };
         let round = Arc::new(round.clearing(&parts.vm));
         let pages = round.pages();
         let mut sampled_at = started;

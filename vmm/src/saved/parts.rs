@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use kvm_bindings::CpuId;
 use kvm_ioctls::VcpuFd;
-use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
 
 use super::cpu_model::{Leaves, Model};
 use super::frame::PAGE_BYTES;
@@ -34,6 +33,7 @@ use crate::lease::quiesce::{DiskGate, QuiesceError};
 use crate::machine::device_manager::DeviceManager;
 use crate::machine::graphics::{Graphics, GraphicsError};
 use crate::machine::kvm::{KvmError, KvmVm};
+use crate::machine::layout::Window;
 use crate::machine::smm::{InvalidSmramState, Smm};
 use crate::memory::GuestMemory;
 use crate::pci::topology::USB_DEVICE;
@@ -96,6 +96,7 @@ pub struct LegacyParts {
 }
 
 pub struct Parts {
+    /// Includes the whole hot plug area, also where it has no DIMM.
     pub memory: GuestMemory,
     pub vm: Arc<KvmVm>,
     pub pci: Arc<PciBus>,
@@ -140,7 +141,12 @@ impl Parts {
 
     /// The shape including the current devices.
     fn shape(&self) -> Shape {
-        Shape { slots: self.devices.shapes(&self.pci), tablet: self.pci.has_device(USB_DEVICE), ..self.shape.clone() }
+        Shape {
+            slots: self.devices.shapes(&self.pci),
+            tablet: self.pci.has_device(USB_DEVICE),
+            hotplugged: self.vm.hotplugged(),
+            ..self.shape.clone()
+        }
     }
 
     /// This machine as a restore destination. Call before restoring.
@@ -187,9 +193,14 @@ impl Parts {
         self.prepare_save()
     }
 
+    /// The ranges of `memory` that are guest RAM now.
+    pub(crate) fn ram(&self) -> Vec<Window> {
+        self.vm.ram(&self.memory).into_iter().filter(|range| range.size > 0).collect()
+    }
+
     /// Pages of guest memory.
     pub fn pages(&self) -> u64 {
-        self.memory.iter().map(|region| region.len() / PAGE_BYTES).sum()
+        self.ram().iter().map(|range| range.size / PAGE_BYTES).sum()
     }
 
     /// Runs `work` on every vCPU thread and returns the results in vCPU order.
@@ -198,8 +209,9 @@ impl Parts {
         work: impl Fn(u16, &VcpuFd, &CpuId) -> T + Clone + Send + 'static,
     ) -> Result<Vec<T>, PartsError> {
         let until = Instant::now() + VCPU_TIMEOUT;
+        let vcpus = self.shape.vcpus + self.vm.hotplugged().vcpus;
         let (done, results) = channel();
-        for index in 0..self.shape.vcpus {
+        for index in 0..vcpus {
             let (work, done) = (work.clone(), done.clone());
             let task = move |vcpu: &VcpuFd, cpuid: &CpuId| {
                 // A send error means that the caller has timed out.
@@ -209,8 +221,8 @@ impl Parts {
         }
         drop(done);
         self.shared.gate.wake_for_work();
-        let mut found: Vec<Option<T>> = (0..self.shape.vcpus).map(|_| None).collect();
-        for _ in 0..self.shape.vcpus {
+        let mut found: Vec<Option<T>> = (0..vcpus).map(|_| None).collect();
+        for _ in 0..vcpus {
             match results.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok((index, result)) => found[usize::from(index)] = Some(result),
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => break,

@@ -53,6 +53,11 @@ impl Round {
         Self::new(memory, memory.iter().map(PageSet::full).collect(), ZeroPages::Skip)
     }
 
+    /// Like [`all`](Self::all), without the part of the hot plug area that has no DIMM.
+    pub(super) fn all_ram(vm: &KvmVm, memory: &GuestMemory) -> Self {
+        Self::new(memory, PageSet::of_ram(vm, memory).into_iter().map(PageSet::filled).collect(), ZeroPages::Skip)
+    }
+
     pub(super) fn new(memory: &GuestMemory, sets: Vec<PageSet>, zero_pages: ZeroPages) -> Self {
         Self { memory: memory.clone(), sets, zero_pages, vm: None, cleared_pages: AtomicU64::new(0) }
     }

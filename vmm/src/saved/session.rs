@@ -28,11 +28,12 @@ use super::dump::DumpManager;
 use super::frame::PAGE_BYTES;
 use super::header::Header;
 use super::live;
-use super::memory::{self, MemoryCopyError};
+use super::memory::MemoryCopyError;
 use super::output::{Output, sent_by};
 use super::parts::{Parts, PartsError};
 use super::payload::Payload;
 use super::precopy::AbortReason;
+use super::round::{Round, Share};
 use super::stream::{GuestWriter, StreamError};
 use crate::cpu::gate::{RunGate, StopReason};
 use crate::lease::quiesce::DiskGate;
@@ -327,7 +328,7 @@ impl Session {
         let Some(limits) = self.live else {
             let (saved_header, payloads) = settle(parts)?;
             let mut writer = GuestWriter::start(out(), &saved_header)?;
-            memory::send_all(&parts.memory, &mut writer, |done, writer| {
+            Round::all_ram(&parts.vm, &parts.memory).send(Share::ALL, &mut writer, |done, writer| {
                 self.report_progress(done, parts.pages(), sent_by(writer));
                 !saves.is_aborted()
             })?;

@@ -192,7 +192,11 @@ impl<R: Read> GuestReader<R> {
 
     /// Accepts the header and sets the valid RAM ranges.
     pub fn accept(&mut self, layout: &Layout) {
-        self.ram = layout.ram();
+        self.accept_ranges(layout.ram());
+    }
+
+    pub(super) fn accept_ranges(&mut self, ram: Vec<Window>) {
+        self.ram = ram;
     }
 
     /// Returns the number of direct channels, if the memory uses them. Call it before the first item. A reader that

@@ -1,5 +1,6 @@
 //! The balloon's [`VirtioDevice`] implementation, and the handle through which hostd controls it.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -33,7 +34,7 @@ pub struct BalloonHandle {
 
 /// State shared by the device and its handle. Access never waits for the device thread.
 struct Shared {
-    memory_bytes: u64,
+    memory_bytes: AtomicU64,
     registers: Registers,
     driver: Mutex<Option<Arc<dyn VirtioInterrupt>>>,
     metrics: Arc<BalloonMetrics>,
@@ -56,7 +57,7 @@ impl Balloon {
         let engine = Engine::new(ram, Arc::clone(&metrics), Arc::clone(&stats));
         let worker = Worker::start(NAME, gate, engine).map_err(BalloonError)?;
         let shared = Arc::new(Shared {
-            memory_bytes,
+            memory_bytes: memory_bytes.into(),
             registers: Registers::default(),
             driver: Mutex::default(),
             metrics,
@@ -68,10 +69,15 @@ impl Balloon {
 }
 
 impl BalloonHandle {
+    /// Accounts for hot-plugged memory. The balloon keeps its size.
+    pub(crate) fn set_memory_bytes(&self, bytes: u64) {
+        self.shared.memory_bytes.store(bytes, Ordering::Relaxed);
+    }
+
     /// Sets the guest's target memory size, rounded to a page. `check_target` has validated the value.
     pub fn set_target(&self, bytes: u64) {
         let shared = &self.shared;
-        let pages = shared.memory_bytes.saturating_sub(bytes) / PAGE_BYTES;
+        let pages = shared.memory_bytes.load(Ordering::Relaxed).saturating_sub(bytes) / PAGE_BYTES;
         let pages = u32::try_from(pages).unwrap_or(u32::MAX);
         if shared.registers.want(pages) != pages
             && let Some(driver) = &*locked(&shared.driver)
@@ -82,6 +88,7 @@ impl BalloonHandle {
 
     pub fn counters(&self) -> BalloonCounters {
         let Shared { memory_bytes, registers, metrics, .. } = &*self.shared;
+        let memory_bytes = memory_bytes.load(Ordering::Relaxed);
         let without = |pages: u32| memory_bytes.saturating_sub(u64::from(pages) * PAGE_BYTES);
         let stats = *locked(&self.shared.stats);
         let age = |at| self.shared.started.elapsed().saturating_sub(at).as_millis() as u64;
@@ -144,7 +151,7 @@ impl VirtioDevice for Balloon {
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
         let saved: SavedBalloon = decode_state(NAME, saved)?;
-        saved.check(self.shared.memory_bytes / PAGE_BYTES)?;
+        saved.check(self.shared.memory_bytes.load(Ordering::Relaxed) / PAGE_BYTES)?;
         self.shared.registers.want(saved.wanted_pages);
         self.shared.registers.set_given(saved.given_pages);
         Ok(())

@@ -23,7 +23,9 @@ pub struct Run {
 
 impl Ram {
     pub fn of(layout: &Layout) -> Self {
-        Self(layout.memory_map().into_iter().filter(|(_, kind)| *kind == RangeKind::Ram).map(|(w, _)| w).collect())
+        let ram = layout.memory_map().into_iter().filter(|(_, kind)| *kind == RangeKind::Ram).map(|(w, _)| w);
+        // Discarding a part of the hot plug area that has no DIMM is harmless.
+        Self(ram.chain(layout.hotplug_area()).collect())
     }
 
     /// RAM that is mapped for DMA. No page may be released, because devices would keep using the old one.

@@ -5,6 +5,7 @@
 
 pub mod boot_timer;
 pub mod debug_port;
+pub(crate) mod hotplug;
 pub mod pm;
 pub mod pvpanic;
 pub mod reset;

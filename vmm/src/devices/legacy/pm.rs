@@ -90,6 +90,13 @@ impl PowerManagement {
         self.update_sci();
     }
 
+    pub(crate) fn is_gpe_enabled(&self, number: u8) -> bool {
+        self.state
+            .gpe0
+            .get(GPE0_STATUS_LEN + usize::from(number / 8))
+            .is_some_and(|bits| bits & (1 << (number % 8)) != 0)
+    }
+
     fn update_sci(&self) {
         let (status, enable) = self.state.gpe0.split_at(GPE0_STATUS_LEN);
         let gpe = status.iter().zip(enable).any(|(status, enable)| status & enable != 0);
@@ -218,7 +225,9 @@ mod tests {
             let (at, bit) = (GPE0 + u16::from(number / 8), [1 << (number % 8)]);
             pm.raise_gpe(number);
             assert!(!sci.asserted(), "not enabled yet");
+            assert!(!pm.is_gpe_enabled(number));
             pm.write(at + 8, &bit);
+            assert!(pm.is_gpe_enabled(number));
             assert!(sci.asserted());
             let mut status = [0];
             pm.read(at, &mut status);
