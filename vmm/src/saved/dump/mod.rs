@@ -13,7 +13,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use kvm_ioctls::VcpuFd;
-use vm_memory::{Bytes, GuestMemoryBackend, GuestMemoryError, GuestMemoryRegion, MemoryRegionAddress};
+use vm_memory::{Bytes, GuestMemoryBackend, GuestMemoryError, MemoryRegionAddress};
 
 use self::elf::VcpuRegisters;
 use super::frame::PAGE_BYTES;
@@ -21,6 +21,7 @@ use super::pagemap::{PAGES_PER_WORD, TABLE_PAGES, remove_untouched};
 use super::parts::{Parts, PartsError};
 use crate::cpu::gate::{RunGate, StopReason};
 use crate::cpu::msr::{self, MsrError};
+use crate::machine::layout::Window;
 use crate::memory::{GuestMemory, GuestRegion};
 use crate::sync::locked;
 
@@ -110,24 +111,31 @@ impl DumpSession {
     pub fn run(self, parts: &Parts, socket: &UnixStream) -> Result<(), DumpError> {
         parts.wait_parked()?;
         let vcpus = parts.on_vcpus(|_, vcpu, _| read_registers(vcpu))?;
-        self.send(&vcpus.into_iter().collect::<Result<Vec<_>, _>>()?, &parts.memory, socket)
+        self.send(&vcpus.into_iter().collect::<Result<Vec<_>, _>>()?, &parts.memory, &parts.ram(), socket)
     }
 
-    fn send(self, vcpus: &[VcpuRegisters], memory: &GuestMemory, socket: &UnixStream) -> Result<(), DumpError> {
+    /// `ram` has the used part of each region.
+    fn send(
+        self,
+        vcpus: &[VcpuRegisters],
+        memory: &GuestMemory,
+        ram: &[Window],
+        socket: &UnixStream,
+    ) -> Result<(), DumpError> {
         socket.set_write_timeout(Some(ABORT_POLL_INTERVAL))?;
-        let ranges: Vec<_> = memory.iter().map(|region| (region.start_addr().0, region.len())).collect();
+        let ranges: Vec<_> = ram.iter().map(|range| (range.base, range.size)).collect();
         self.write(socket, &elf::headers(vcpus, &ranges))?;
-        memory.iter().try_for_each(|region| self.send_region(region, socket))
+        memory.iter().zip(ram).try_for_each(|(region, range)| self.send_region(region, range.size, socket))
     }
 
-    fn send_region(&self, region: &GuestRegion, socket: &UnixStream) -> Result<(), DumpError> {
+    fn send_region(&self, region: &GuestRegion, bytes: u64, socket: &UnixStream) -> Result<(), DumpError> {
         let mut buffer = vec![0; CHUNK_BYTES];
-        for first_page in (0..region.len() / PAGE_BYTES).step_by(TABLE_PAGES) {
+        for first_page in (0..bytes / PAGE_BYTES).step_by(TABLE_PAGES) {
             // Reading untouched memory would allocate page tables for it.
             let mut touched = [u64::MAX; TABLE_PAGES / PAGES_PER_WORD];
             remove_untouched(region, first_page, &mut touched);
-            for (offset, pages) in (first_page * PAGE_BYTES..region.len()).step_by(CHUNK_BYTES).zip(touched) {
-                let chunk = &mut buffer[..CHUNK_BYTES.min((region.len() - offset) as usize)];
+            for (offset, pages) in (first_page * PAGE_BYTES..bytes).step_by(CHUNK_BYTES).zip(touched) {
+                let chunk = &mut buffer[..CHUNK_BYTES.min((bytes - offset) as usize)];
                 match pages {
                     0 => chunk.fill(0),
                     _ => region.read_slice(chunk, MemoryRegionAddress(offset))?,

@@ -9,7 +9,9 @@ use super::*;
 use crate::lease::quiesce::DiskGate;
 use crate::saved::session::SaveManager;
 
-const RANGES: [(GuestAddress, usize); 2] = [(GuestAddress(0), 4 << 20), (GuestAddress(1 << 32), 3 << 12)];
+const RANGES: [(GuestAddress, usize); 2] = [(GuestAddress(0), 4 << 20), (GuestAddress(1 << 32), 8 << 20)];
+/// The second region is a hot plug area that is partly used.
+const RAM: [Window; 2] = [Window { base: 0, size: 4 << 20 }, Window { base: 1 << 32, size: 3 << 12 }];
 
 fn memory() -> GuestMemory {
     GuestMemory::from_ranges(&RANGES).unwrap()
@@ -25,7 +27,7 @@ fn objdump_finds_the_memory_and_the_registers() {
     (vcpu.general.rip, vcpu.general.rbx, vcpu.special.gs.base) = (11, 22, 33);
     let (gate, (ours, mut client)) = (RunGate::new(), UnixStream::pair().unwrap());
     let (session, shared) = (DumpManager::new(gate.clone()).begin().unwrap(), memory.clone());
-    let sender = std::thread::spawn(move || session.send(&[VcpuRegisters::default(), vcpu], &shared, &ours));
+    let sender = std::thread::spawn(move || session.send(&[VcpuRegisters::default(), vcpu], &shared, &RAM, &ours));
     let mut file = tempfile::NamedTempFile::new().unwrap();
     io::copy(&mut client, &mut file).unwrap();
     sender.join().unwrap().unwrap();
@@ -39,7 +41,8 @@ fn objdump_finds_the_memory_and_the_registers() {
         let [size, address, offset] = [1, 3, 4].map(|at| usize::from_str_radix(columns[at], 16).unwrap());
         (GuestAddress(address as u64), &core[offset..offset + size])
     };
-    for (name, (address, len)) in ["load1", "load2"].into_iter().zip(RANGES) {
+    for (name, range) in ["load1", "load2"].into_iter().zip(RAM) {
+        let (address, len) = (GuestAddress(range.base), range.size as usize);
         let mut expected = vec![0; len];
         memory.read_slice(&mut expected, address).unwrap();
         assert!(section(name) == (address, &expected[..]), "{name}");
@@ -61,9 +64,9 @@ fn a_client_that_stalls_or_leaves_restores_the_former_state() {
         let mut session = dumps.begin().unwrap();
         assert!(matches!(dumps.begin(), Err(DumpError::Taken)) && !gate.is_open());
         session.stall_timeout = Duration::ZERO;
-        assert!(matches!(session.send(&[], &memory(), &ours), Err(DumpError::Stalled)));
+        assert!(matches!(session.send(&[], &memory(), &RAM, &ours), Err(DumpError::Stalled)));
         drop(client);
-        assert!(matches!(dumps.begin().unwrap().send(&[], &memory(), &ours), Err(DumpError::Connection(_))));
+        assert!(matches!(dumps.begin().unwrap().send(&[], &memory(), &RAM, &ours), Err(DumpError::Connection(_))));
         assert_eq!(gate.is_open(), reason.is_none());
     }
 }
@@ -73,7 +76,7 @@ fn a_teardown_aborts_a_blocked_dump() {
     let (gate, (ours, _client)) = (RunGate::new(), UnixStream::pair().unwrap());
     let saves = SaveManager::new(gate.clone(), DiskGate::new());
     let session = saves.dumps().begin().unwrap();
-    let sender = std::thread::spawn(move || session.send(&[], &memory(), &ours));
+    let sender = std::thread::spawn(move || session.send(&[], &memory(), &RAM, &ours));
     gate.shut(StopReason::End);
     saves.give_up();
     assert!(matches!(saves.dumps().begin(), Err(DumpError::Aborted)));
