@@ -6,7 +6,7 @@ use std::sync::mpsc::channel;
 
 use super::Machine;
 use super::build::new_vcpu;
-use super::kvm::KvmError;
+use super::kvm::{KvmError, ioctl_failed};
 use super::size::Hotplugged;
 use crate::cpu::leaves::Leaves;
 use crate::cpu::vcpu::Vcpu;
@@ -126,6 +126,9 @@ impl Machine {
         };
         let thread = Role::Vcpu.spawn(&index.to_string(), run).map_err(ResizeError::Thread)?;
         let vcpu = self.create_vcpu(index)?;
+        // KVM rebuilds its map of APIC IDs before it lists a new vCPU, so no IPI would arrive. This rebuilds it again.
+        let apic = vcpu.fd().get_lapic().map_err(ioctl_failed("read the local APIC state"))?;
+        vcpu.fd().set_lapic(&apic).map_err(ioctl_failed("set the local APIC state"))?;
         // The firmware never runs on this vCPU.
         msr::set_as_firmware_does(vcpu.fd())?;
         feature_control::set(vcpu.fd(), &Leaves::from(vcpu.cpuid()))?;
