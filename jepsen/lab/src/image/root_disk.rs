@@ -57,6 +57,8 @@ pub enum Kind {
     /// A system with a driver for every device, whose init process is `jepsen/lab/guest-disk/probe`. Without `msi`, it boots
     /// with `pci=nomsi`.
     Probe { msi: bool },
+    /// A cloud image whose init process is `jepsen/lab/guest-disk/resize`.
+    Resize,
 }
 
 impl Kind {
@@ -67,6 +69,7 @@ impl Kind {
             Kind::Scsi => [&["virtio_scsi", "sd_mod"], VIRTIO_MODULES, MODULES].concat(),
             Kind::WithoutVirtio => [&["sd_mod", "ahci", "e1000e"], MODULES].concat(),
             Kind::Probe { .. } => [VIRTIO_MODULES, PROBE_MODULES].concat(),
+            Kind::Resize => vec!["virtio_pci", "virtio_blk", "virtio_balloon", "ext4"],
         }
     }
 
@@ -85,13 +88,14 @@ impl Kind {
             Kind::Clipboard => [FILES, &[(WORKLOAD.0, 0o755, script!("clipboard"))]].concat(),
             Kind::WithoutVirtio => [FILES, &[WORKLOAD]].concat(),
             Kind::Probe { .. } => vec![("sbin/init", 0o755, script!("probe"))],
+            Kind::Resize => vec![("sbin/init", 0o755, script!("resize"))],
         }
     }
 
     fn grub_commands(self) -> String {
         match self {
             // A boot on two vCPUs takes minutes in a nested emulator, and often crashes.
-            Kind::Probe { msi: true } => GRUB_COMMANDS.replace(" quiet ", " quiet maxcpus=1 "),
+            Kind::Probe { msi: true } | Kind::Resize => GRUB_COMMANDS.replace(" quiet ", " quiet maxcpus=1 "),
             Kind::Probe { msi: false } => GRUB_COMMANDS.replace(" quiet ", " quiet maxcpus=1 pci=nomsi "),
             _ => GRUB_COMMANDS.to_owned(),
         }
@@ -99,7 +103,7 @@ impl Kind {
 
     fn kernel(self, packages: &Packages) -> &Kernel {
         match self {
-            Kind::Cloud | Kind::Scsi | Kind::Clipboard => &packages.guest_kernel,
+            Kind::Cloud | Kind::Scsi | Kind::Clipboard | Kind::Resize => &packages.guest_kernel,
             Kind::Desktop | Kind::WithoutVirtio | Kind::Probe { .. } => &packages.host_kernel,
         }
     }
@@ -157,7 +161,7 @@ pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dy
         Kind::Clipboard => packages::clipboard_files(dir, on_progress)?,
         Kind::WithoutVirtio => packages::workload_files(dir, on_progress)?,
         Kind::Probe { .. } => packages::probe_files(dir, on_progress)?,
-        Kind::Cloud | Kind::Scsi | Kind::Desktop => packages.root_files.clone(),
+        Kind::Cloud | Kind::Scsi | Kind::Desktop | Kind::Resize => packages.root_files.clone(),
     };
     let disk = dir.images().join(format!("root-disk-{}", &inputs(kind, &root_files, &boot)?[..16]));
     if !disk.exists() {
@@ -173,7 +177,7 @@ pub fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
         Kind::Clipboard => packages::clipboard_files_of(dir),
         Kind::WithoutVirtio => packages::workload_files_of(dir),
         Kind::Probe { .. } => packages::probe_files_of(dir),
-        Kind::Cloud | Kind::Scsi | Kind::Desktop => packages::root_files_of(dir),
+        Kind::Cloud | Kind::Scsi | Kind::Desktop | Kind::Resize => packages::root_files_of(dir),
     };
     let libraries = ["lib", "usr/lib"].map(|place| root.join(place).join("x86_64-linux-gnu"));
     let loader = libraries.iter().map(|place| place.join("ld-linux-x86-64.so.2")).find(|path| path.exists());

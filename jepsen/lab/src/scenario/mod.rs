@@ -42,6 +42,7 @@ pub mod q35;
 mod readme;
 mod reboot;
 mod recover;
+mod resize;
 mod restart;
 mod screen;
 mod stage;
@@ -125,6 +126,8 @@ pub enum Scenario {
     Overcommit,
     /// A guest with dedicated CPUs and two NUMA nodes starts, migrates and resets beside a shared guest.
     Numa,
+    /// A running guest gets a vCPU and memory, and keeps them across migrations, a suspend and a reset.
+    Resize,
     /// HA guests restart elsewhere after a host loss, and no disk has two writers.
     HostLoss,
     /// Three of five hosts become unreachable at once; then fencing is disarmed.
@@ -169,7 +172,7 @@ impl Scenario {
             Scenario::Storm => 5,
             Scenario::Clipboard => 2,
             // A third host would take CPU time from a guest that needs all of it.
-            Scenario::EmulatedDevices | Scenario::Numa | Scenario::Q35 => 2,
+            Scenario::EmulatedDevices | Scenario::Numa | Scenario::Q35 | Scenario::Resize => 2,
             Scenario::Beside
             | Scenario::Firmware
             | Scenario::Import
@@ -227,6 +230,8 @@ impl Scenario {
             | Scenario::HostLoss
             | Scenario::Storm => 1,
             Scenario::Numa => numa::HOST_CPUS,
+            // For the scheduler. The scenario takes the second CPU offline.
+            Scenario::Resize => 2,
             // Keeps the timings comparable with earlier measurements.
             _ => 2,
         }
@@ -308,6 +313,7 @@ pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions
     let cpus = if has_two_vcpus { cpus.max(2) } else { cpus };
     let memory_mib = match scenarios {
         [Scenario::Overcommit] => overcommit::HOST_MEMORY_MIB,
+        [Scenario::Resize] => 3072,
         // The README's hosts have a guest each, and one an installer too.
         _ if system.is_debian() => 3072,
         _ => 2048,
@@ -361,6 +367,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Storm => storm::run(stage).await,
         Scenario::Plug => plug::run(stage).await,
         Scenario::Numa => numa::run(stage).await,
+        Scenario::Resize => resize::run(stage, runs(10)).await,
         Scenario::Overcommit => overcommit::run(stage).await,
         Scenario::Suspend => suspend::run(stage).await,
         Scenario::Storage => storage::run(stage).await,

@@ -191,8 +191,8 @@ async fn boot(stage: &Stage, task: Task, options: &str) -> Result<String> {
     bail!("{HOST} failed in all {TRIES} attempts (docs/development/lab.md, Limits of the emulator)")
 }
 
-/// The scheduler needs hosts with two CPUs for the part `queues`, but the emulator crashes if guests run on both.
-async fn set_second_cpu(stage: &Stage, is_online: bool) -> Result<()> {
+/// The scheduler needs hosts with two CPUs for a VM with two vCPUs, but the emulator crashes if guests run on both.
+pub(super) async fn set_second_cpu(stage: &Stage, is_online: bool) -> Result<()> {
     let file = "/sys/devices/system/cpu/cpu1/online";
     for host in stage.hosts() {
         stage.sh(host, &format!("[ ! -e {file} ] || echo {} >{file}", u8::from(is_online))).await?;
