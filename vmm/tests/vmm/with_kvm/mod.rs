@@ -10,5 +10,6 @@ mod guest_migration;
 mod hot_plug;
 mod incidents;
 mod live_migration;
+mod memory_dump;
 mod multiqueue_taps;
 mod secure_boot;
