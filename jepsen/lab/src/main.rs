@@ -44,6 +44,9 @@ use machine::AcceleratorChoice;
 use paths::LabDir;
 use state::{HostId, LabConfig, LabState, MAX_HOSTS, System};
 
+/// The exit code of a skipped suite in `.ci/suites.toml`.
+const EXIT_SKIPPED: u8 = 77;
+
 /// A data center of emulated hosts with real KVM, on this machine.
 #[derive(Parser)]
 #[command(name = "lab", version)]
@@ -159,6 +162,8 @@ enum LabCommand {
     },
     /// Compare the dumps that `lab show q35` saved again, without booting anything.
     CompareQ35(scenario::q35::CompareOptions),
+    /// Compare the results that `lab show outside-guests` saved again, without booting anything.
+    CompareOutsideGuests(scenario::outside_guests::CompareOptions),
     /// Write continuously through every host, and print when each commit was acknowledged.
     #[command(hide = true)]
     Probe(scenario::probe::ProbeOptions),
@@ -226,6 +231,8 @@ enum InHostTask {
     },
     /// Run one round of the `beside` scenario: measure a guest under one of the compared VMMs, and print JSON.
     Beside(scenario::benchmark::turn::TurnOptions),
+    /// Run one guest of the `outside-guests` scenario under the VMM and under QEMU, and print JSON.
+    OutsideGuest { name: String },
     /// Run one guest of the `q35` scenario until it has finished its task, and print its console output.
     Q35(scenario::q35::launch::LaunchOptions),
     /// Forward guest console lines to the lab.
@@ -256,6 +263,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
             InHostTask::Knock { server, identity } => println!("{}", in_host::probe_api(server, identity)?),
             InHostTask::Clock => println!("{}", in_host::boottime_ns()),
             InHostTask::MostVmm { enough } => println!("{}", in_host::peak_vmm_count(enough)?),
+            InHostTask::OutsideGuest { name } => println!("{}", scenario::outside_guests::launch::run(name)?),
             InHostTask::Beside(options) => println!("{}", scenario::benchmark::turn::take(options)?),
             InHostTask::Q35(options) => scenario::q35::launch::run(options)?,
             InHostTask::VmmStatus { vm } => println!("{}", in_host::vmm_status(vm)?),
@@ -355,7 +363,14 @@ async fn run_command(dir: LabDir, verb: LabCommand) -> Result<ExitCode> {
         }
         LabCommand::Down { keep_disks } => lifecycle::down(&dir, keep_disks)?,
         LabCommand::Demo { options } => scenario::run(&dir, &[scenario::Scenario::Demo], &options).await?,
-        LabCommand::Show { scenarios, options } => scenario::run(&dir, &scenarios, &options).await?,
+        LabCommand::Show { scenarios, options } => {
+            if let Some(reason) = options.skip_reason(&scenarios) {
+                println!("{reason}");
+                return Ok(ExitCode::from(EXIT_SKIPPED));
+            }
+            scenario::run(&dir, &scenarios, &options).await?;
+        }
+        LabCommand::CompareOutsideGuests(options) => scenario::outside_guests::compare_saved(&dir, &options)?,
         LabCommand::CompareQ35(options) => scenario::q35::compare_saved(&dir, &options)?,
         LabCommand::Probe(options) => scenario::probe::run(options).await?,
         LabCommand::Serve => {

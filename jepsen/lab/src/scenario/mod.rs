@@ -33,6 +33,7 @@ mod minority;
 mod netboot;
 mod network;
 mod numa;
+pub mod outside_guests;
 mod overcommit;
 mod plug;
 mod portal;
@@ -152,6 +153,8 @@ pub enum Scenario {
     Beside,
     /// Compare the firmware boot times of the VMM and QEMU.
     Firmware,
+    /// Run the test suites and operating systems in `--guests` under the VMM and under QEMU, and compare the results.
+    OutsideGuests,
     /// Compare what a guest sees under the VMM and under QEMU's `q35`, and check the features of the version 2 machines.
     Q35,
 }
@@ -177,6 +180,7 @@ impl Scenario {
             | Scenario::Firmware
             | Scenario::Import
             | Scenario::Netboot
+            | Scenario::OutsideGuests
             | Scenario::Overcommit
             | Scenario::UefiBoot => 1,
             _ => 3,
@@ -185,7 +189,7 @@ impl Scenario {
 
     fn system(self) -> System {
         match self {
-            Scenario::Beside | Scenario::Firmware | Scenario::Q35 => System::SmallWithQemu,
+            Scenario::Beside | Scenario::Firmware | Scenario::OutsideGuests | Scenario::Q35 => System::SmallWithQemu,
             Scenario::Install | Scenario::Reboot | Scenario::NetworkDebian => System::Debian,
             Scenario::Domains | Scenario::Outage | Scenario::InstallStorage | Scenario::CloudImage => {
                 System::DebianWithStorage
@@ -220,6 +224,7 @@ impl Scenario {
             | Scenario::Agent
             | Scenario::Domains
             | Scenario::Outage
+            | Scenario::OutsideGuests
             | Scenario::Storage => 1,
             Scenario::Migrate
             | Scenario::MigrateFailures
@@ -270,12 +275,20 @@ pub struct ScenarioOptions {
     /// A qcow2 image of up to 1 GiB with cloud-init and curl (scenario `cloud-image`) [default: built by jepsen/lab/cloud-image]
     #[arg(long, value_name = "FILE")]
     pub image: Option<PathBuf>,
+    /// A directory of guest images (scenario `outside-guests`, which is skipped without it).
+    #[arg(long, env = "QUORATE_OUTSIDE_GUESTS", value_name = "DIR")]
+    pub guests: Option<PathBuf>,
     /// Leave the lab running afterwards.
     #[arg(long)]
     pub keep: bool,
 }
 
 impl ScenarioOptions {
+    /// Why none of the scenarios can run, if they lack an optional input.
+    pub fn skip_reason(&self, scenarios: &[Scenario]) -> Option<&'static str> {
+        (scenarios == [Scenario::OutsideGuests] && self.guests.is_none()).then_some(outside_guests::SKIP_REASON)
+    }
+
     /// The selected parts, which must all belong to the scenario with the parts `T`.
     fn parts<T: ValueEnum>(&self) -> Result<Vec<T>> {
         let parse = |name: &String| {
@@ -374,6 +387,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Domains => domains::run(stage, &options.parts()?, runs(50)).await,
         Scenario::Q35 => q35::run(stage, &options.parts()?).await,
         Scenario::Outage => domains::outage::run(stage).await,
+        Scenario::OutsideGuests => outside_guests::run(stage, options.guests.as_deref()).await,
         Scenario::Restart => restart::run(stage, runs(50)).await,
         Scenario::Failover => failover::run(stage, runs(20), options).await,
         Scenario::Lease => lease::run(stage, runs(20)).await,

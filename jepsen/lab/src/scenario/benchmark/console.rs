@@ -85,8 +85,11 @@ impl Keyboard {
 
     /// Has the guest's shell do a line. It has ended when [`finished`] finds its end.
     pub fn type_line(&mut self, line: &str) -> Result<()> {
-        let typed = format!("sh {line}; echo {TYPED_END}\n");
-        self.stream.write_all(typed.as_bytes()).context("type on the guest's console")
+        self.type_text(&format!("sh {line}; echo {TYPED_END}\n"))
+    }
+
+    pub fn type_text(&mut self, text: &str) -> Result<()> {
+        self.stream.write_all(text.as_bytes()).context("type on the guest's console")
     }
 }
 

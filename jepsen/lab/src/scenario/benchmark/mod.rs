@@ -4,12 +4,12 @@
 //! [`figures`]. Both programs get the same kernel, command line, memory, disk and tap ([`peer`]). [`guest`] runs inside
 //! the guest, and [`migration`] migrates it to a second process.
 
-mod console;
+pub(super) mod console;
 pub(super) mod devices;
 mod figures;
 pub mod guest;
-mod migration;
-mod peer;
+pub(super) mod migration;
+pub(super) mod peer;
 pub mod turn;
 pub(super) mod wire;
 

@@ -37,13 +37,7 @@ pub struct Order<'a> {
     pub incoming: bool,
 }
 
-impl Order<'_> {
-    /// The guest's serial output.
-    pub fn console_log(&self) -> PathBuf {
-        console_log(self.directory)
-    }
-}
-
+/// The guest's serial output.
 pub fn console_log(directory: &Path) -> PathBuf {
     directory.join("console.log")
 }
@@ -120,25 +114,32 @@ fn vmm(order: &Order<'_>) -> Result<Command> {
     Ok(command)
 }
 
-/// No device but those of the machine type, the serial line, the disk and the network card: a vmm's guest has a few more.
-fn qemu(machine: &str, order: &Order<'_>) -> Command {
+/// QEMU with its serial line, its monitor and its migration socket in `directory`.
+pub fn qemu_without_devices(machine: &str, directory: &Path, is_incoming: bool) -> Command {
     let path = |path: PathBuf| path.display().to_string();
-    let directory = order.directory;
-    let (log, disk) = (path(order.console_log()), order.disk.display());
+    let log = path(console_log(directory));
     let mut command = Command::new(format!("/usr/bin/{EMULATOR}"));
     command.args(["-L", "/usr/share/qemu", "-nodefaults", "-no-user-config", "-display", "none"]);
-    command.args(["-machine", machine, "-accel", "kvm", "-cpu", "host", "-m", &RAM_MIB.to_string()]);
-    command.args(["-smp", &order.vcpus.to_string(), "-kernel", KERNEL, "-initrd", INITRD, "-append", CMDLINE]);
+    command.args(["-machine", machine, "-accel", "kvm"]);
     let socket = format!("socket,id=serial,path={},server=on,wait=off,logfile={log}", path(serial(directory)));
     command.args(["-chardev", &socket, "-serial", "chardev:serial"]);
     command.arg("-qmp").arg(format!("unix:{},server=on,wait=off", path(control(directory))));
+    if is_incoming {
+        command.arg("-incoming").arg(format!("unix:{}", path(incoming(directory))));
+    }
+    command
+}
+
+/// No device but those of the machine type, the serial line, the disk and the network card: a vmm's guest has a few more.
+fn qemu(machine: &str, order: &Order<'_>) -> Command {
+    let disk = order.disk.display();
+    let mut command = qemu_without_devices(machine, order.directory, order.incoming);
+    command.args(["-cpu", "host", "-m", &RAM_MIB.to_string()]);
+    command.args(["-smp", &order.vcpus.to_string(), "-kernel", KERNEL, "-initrd", INITRD, "-append", CMDLINE]);
     let drive = format!("driver=host_device,node-name=disk,filename={disk},cache.direct=on,aio=io_uring");
     command.args(["-blockdev", &drive, "-device", "virtio-blk-pci,drive=disk"]);
     command.arg("-netdev").arg(format!("tap,id=lan,fd={}", order.tap));
     command.arg("-device").arg(format!("virtio-net-pci,netdev=lan,mac={MAC},romfile="));
-    if order.incoming {
-        command.arg("-incoming").arg(format!("unix:{}", path(incoming(directory))));
-    }
     command
 }
 

@@ -76,6 +76,13 @@ impl Wire {
     }
 }
 
+impl Drop for Wire {
+    /// Ends the reader thread too. QEMU's monitor accepts the next client only after this one has disconnected.
+    fn drop(&mut self) {
+        let _ = self.writer.shutdown(std::net::Shutdown::Both);
+    }
+}
+
 /// Sends a request on a new connection, which carries raw bytes after the response.
 pub fn attach(socket: &Path, mut request: Value) -> Result<UnixStream> {
     let mut stream = connect(socket)?;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::Path;
 
 use anyhow::{Context, Result};
 
@@ -47,10 +48,15 @@ impl Difference {
 }
 
 /// Whether `text` matches `pattern`, in which `*` stands for any text.
-fn glob(pattern: &str, text: &str) -> bool {
+pub fn glob(pattern: &str, text: &str) -> bool {
     let Some((literal, pattern)) = pattern.split_once('*') else { return pattern == text };
     let Some(text) = text.strip_prefix(literal) else { return false };
     (0..=text.len()).filter_map(|start| text.get(start..)).any(|rest| glob(pattern, rest))
+}
+
+pub fn load_rules(path: &Path) -> Result<Vec<Rule>> {
+    let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
+    parse_rules(&text).with_context(|| format!("parse {}", path.display()))
 }
 
 /// Parses reasons, each followed by its indented patterns.

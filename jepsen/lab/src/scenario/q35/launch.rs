@@ -159,7 +159,7 @@ fn vmm_config(directory: &Path, root: &Path, options: &LaunchOptions) -> Result<
 }
 
 /// Adds a tap for each NIC to `taps`, which must stay open until the command has started.
-fn vmm(directory: &Path, config: &Value, taps: &mut Vec<Tap>) -> Result<Command> {
+pub fn vmm(directory: &Path, config: &Value, taps: &mut Vec<Tap>) -> Result<Command> {
     let path = directory.join("config.json");
     std::fs::write(&path, config.to_string()).with_context(|| format!("write {}", path.display()))?;
     let mut command = Command::new("/usr/bin/vmm");

@@ -7,9 +7,9 @@
 
 mod acpi;
 mod acpica;
-mod compare;
-mod dump;
-mod facts;
+pub(super) mod compare;
+pub(super) mod dump;
+pub(super) mod facts;
 mod hardware;
 pub mod launch;
 mod queues;
@@ -29,7 +29,7 @@ use crate::nbd::ROOT_DISK;
 use crate::paths::LabDir;
 use crate::state::HostId;
 
-const HOST: HostId = HostId(1);
+pub(super) const HOST: HostId = HostId(1);
 /// The shared disks that hold the guest's root disk, without and with `pci=nomsi`.
 const BOOT_DISK: &str = "shared";
 const NO_MSI_BOOT_DISK: &str = ROOT_DISK;
@@ -129,8 +129,7 @@ pub fn compare_saved(dir: &LabDir, options: &CompareOptions) -> Result<()> {
 }
 
 fn compare_dumps(directory: &Path, reasons: &Path) -> Result<()> {
-    let text = std::fs::read_to_string(reasons).with_context(|| format!("read {}", reasons.display()))?;
-    let rules = compare::parse_rules(&text).with_context(|| format!("parse {}", reasons.display()))?;
+    let rules = compare::load_rules(reasons)?;
     let (qemu, vmm) = (directory.join("qemu"), directory.join("vmm"));
     let checked = acpica::check(&vmm.join("acpi"));
     match &checked {
@@ -173,14 +172,18 @@ async fn disks(stage: &Stage, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// Runs a guest until it has finished its task, and returns its console output. Retries if the emulator fails.
+/// Runs a guest until it has finished its task, and returns its console output.
 async fn boot(stage: &Stage, task: Task, options: &str) -> Result<String> {
     // One online vCPU has too few interrupt vectors for the MSIs of 64 disks and 72 root ports.
     let disk = if task == Task::Dump { BOOT_DISK } else { NO_MSI_BOOT_DISK };
-    let arguments = format!("--task {} --boot-disk {disk}{options}", task.name());
+    run_in_host(stage, &format!("q35 --task {} --boot-disk {disk}{options}", task.name()), MIN_TIMER_PERIOD_US).await
+}
+
+/// Runs `lab in-host ARGUMENTS`, which boots a guest, and returns its output. Retries if the emulator fails.
+pub(super) async fn run_in_host(stage: &Stage, arguments: &str, min_timer_period_us: u32) -> Result<String> {
     for _ in 0..TRIES {
         stage.log_step(&format!("boot a guest: {arguments}"));
-        match launch_and_wait(stage, &arguments).await {
+        match launch_and_wait(stage, arguments, min_timer_period_us).await {
             Ok((true, output)) => return Ok(output),
             Ok((false, output)) => bail!("the guest ({arguments}) did not finish its task:\n{output}"),
             Err(error) => println!("  {HOST} failed ({}); retrying", first_line(&error)),
@@ -201,10 +204,10 @@ pub(super) async fn set_second_cpu(stage: &Stage, is_online: bool) -> Result<()>
 }
 
 /// Returns whether the guest succeeded, and its output. An error means that the host hung or rebooted.
-async fn launch_and_wait(stage: &Stage, arguments: &str) -> Result<(bool, String)> {
+async fn launch_and_wait(stage: &Stage, arguments: &str, min_timer_period_us: u32) -> Result<(bool, String)> {
     set_second_cpu(stage, false).await?;
-    stage.sh(HOST, &format!("echo {MIN_TIMER_PERIOD_US} >/sys/module/kvm/parameters/min_timer_period_us")).await?;
-    let run = format!("/usr/bin/lab in-host q35 {arguments} >/run/q35.log 2>&1; echo $? >/run/q35.code");
+    stage.sh(HOST, &format!("echo {min_timer_period_us} >/sys/module/kvm/parameters/min_timer_period_us")).await?;
+    let run = format!("/usr/bin/lab in-host {arguments} >/run/q35.log 2>&1; echo $? >/run/q35.code");
     stage.sh(HOST, &format!(": >/run/q35.code; (setsid sh -c '{run}' </dev/null >/dev/null 2>&1 &)")).await?;
     let deadline = Instant::now() + 2 * launch::TIMEOUT;
     while Instant::now() < deadline {
@@ -215,5 +218,5 @@ async fn launch_and_wait(stage: &Stage, arguments: &str) -> Result<(bool, String
             return Ok((poll.stdout.trim() == "0", stage.sh(HOST, "cat /run/q35.log").await?));
         }
     }
-    bail!("`lab in-host q35` did not exit")
+    bail!("`lab in-host {arguments}` did not exit")
 }
