@@ -15,6 +15,7 @@ mod networks;
 mod older_log;
 pub mod tap;
 mod tasks;
+pub(crate) mod vf;
 
 pub use api_address::hold_api_address;
 pub use check::{CheckHandler, probe_hosts};

@@ -45,7 +45,7 @@ pub fn find(bridge: &str) -> Result<(), NetworkError> {
 }
 
 /// Runs netlink requests from a thread that may block.
-fn with_netlink<T>(request: impl AsyncFnOnce(Handle) -> Result<T, NetworkError>) -> Result<T, NetworkError> {
+pub(super) fn with_netlink<T>(request: impl AsyncFnOnce(Handle) -> Result<T, NetworkError>) -> Result<T, NetworkError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
     runtime.map_err(NetworkError::Netlink)?.block_on(async {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(NetworkError::Netlink)?;
@@ -110,12 +110,12 @@ async fn find_bridge(handle: &Handle, bridge: &str) -> Result<(u32, u32), Networ
     Ok((link.header.index, mtu.unwrap_or(1500)))
 }
 
-async fn find_link(handle: &Handle, name: &str) -> Result<LinkMessage, rtnetlink::Error> {
+pub(super) async fn find_link(handle: &Handle, name: &str) -> Result<LinkMessage, rtnetlink::Error> {
     let mut found = Box::pin(handle.link().get().match_name(name).execute());
     found.try_next().await?.ok_or(rtnetlink::Error::RequestFailed)
 }
 
-fn failed(what: &'static str, name: &str, source: rtnetlink::Error) -> NetworkError {
+pub(super) fn failed(what: &'static str, name: &str, source: rtnetlink::Error) -> NetworkError {
     NetworkError::Link { what, name: name.to_owned(), source }
 }
 

@@ -73,7 +73,7 @@ fn nics() -> BTreeSet<HostNic> {
 }
 
 /// The IP addresses of each NIC, except IPv6 link-local ones, which every NIC has, and the site's API address.
-fn addresses() -> BTreeMap<String, BTreeSet<IpNet>> {
+pub(crate) fn addresses() -> BTreeMap<String, BTreeSet<IpNet>> {
     let ip = |address: &SockaddrStorage| {
         let four = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
         four.or_else(|| address.as_sockaddr_in6().map(|it| IpAddr::from(it.ip())))

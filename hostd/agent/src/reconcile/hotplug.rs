@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use statemachine::ids::{Epoch, VmId};
@@ -168,7 +169,18 @@ impl ControlConnection {
     }
 
     pub fn at(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<ControlConnection, PlugError> {
-        let stream = UnixStream::connect(&path).map_err(|source| PlugError::Socket { path: path.clone(), source })?;
+        ControlConnection::with_timeout(path, vm, epoch, None)
+    }
+
+    /// Only for requests that are safe if the VMM executes them after the timeout.
+    pub(crate) fn with_timeout(
+        path: PathBuf,
+        vm: VmId,
+        epoch: Epoch,
+        timeout: Option<Duration>,
+    ) -> Result<ControlConnection, PlugError> {
+        let stream = UnixStream::connect(&path).and_then(|stream| stream.set_read_timeout(timeout).map(|()| stream));
+        let stream = stream.map_err(|source| PlugError::Socket { path: path.clone(), source })?;
         let mut connection = ControlConnection { path, reader: BufReader::new(stream), protocol: 0 };
         let hello: Hello = connection.answer(Call::Hello)?;
         connection.protocol = hello.protocol;

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
+use common::atomic_file::directory_of;
 use statemachine::ids::{Epoch, VmId};
 use statemachine::state::{ReleaseClass, VmSpec};
 use thiserror::Error;
@@ -29,6 +30,7 @@ use super::user::GuestUser;
 use crate::affinity;
 use crate::cluster::Cluster;
 use crate::guest_agent::agents::Agents;
+use crate::host_devices;
 use crate::lease::clock::Boottime;
 use crate::migration::Dialer;
 use crate::network::{NetworkError, Networks};
@@ -70,6 +72,8 @@ pub enum LaunchError {
         #[source]
         source: io::Error,
     },
+    #[error("{0}")]
+    HostDevice(String),
 }
 
 /// One queue of a tap, and the id of its NIC.
@@ -84,15 +88,17 @@ impl NicTap {
     }
 }
 
-/// Creates a tap for each NIC, and sets the NIC's MTU to that of its bridge or network.
+/// Creates a tap for each NIC that is not a VF, and sets the NIC's MTU to that of its bridge or network.
 fn create_taps(
     networks: &Networks,
     config: &mut VmmConfig,
     spec: &VmSpec,
     identity: &GuestIdentity,
 ) -> Result<Vec<NicTap>, LaunchError> {
+    config.nics.retain(|nic| config.pci_devices.iter().all(|device| device.id != nic.id));
     let mut taps = Vec::with_capacity(config.nics.len());
-    for (index, nic) in spec.nics.iter().enumerate() {
+    for nic in &spec.nics {
+        let Some(index) = config.nics.iter().position(|emulated| emulated.id == nic.id) else { continue };
         let failed = |source| LaunchError::Nic { id: nic.id.clone(), source };
         let queues = config.tap_queues(nic.model, PROTOCOL_VERSION);
         let (descriptors, mtu) = networks.create_tap(identity.vm, nic, queues).map_err(failed)?;
@@ -182,7 +188,11 @@ impl Launcher {
             vmm_control::variables::provide(&variables.path)
                 .map_err(|source| LaunchError::Variables { path: variables.path.clone(), source })?;
         }
-        // Create the taps last, so that an invalid definition does not touch the network.
+        // Devices and taps come last, so that an invalid definition does not change the host.
+        let (permit, hostd_dir) = ((identity.vm, identity.epoch), directory_of(&self.vms_dir));
+        config.pci_devices =
+            host_devices::claim(&*self.cluster, hostd_dir, permit, spec).map_err(LaunchError::HostDevice)?;
+        config.mergeable_memory &= config.pci_devices.is_empty();
         let taps = create_taps(&self.networks, &mut config, spec, identity)?;
         run_dir.prepare(&lock, &config, identity.incoming)?;
         if let Err(error) = self.serial_logs.begin_segment(identity.vm, identity.epoch) {

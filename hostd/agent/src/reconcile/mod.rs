@@ -25,7 +25,7 @@ mod fake_vmm;
 mod first_boot;
 pub mod guest;
 pub mod guest_files;
-mod host_inventory;
+pub(crate) mod host_inventory;
 pub(crate) mod hotplug;
 pub mod launcher;
 pub(crate) mod lease_grace;

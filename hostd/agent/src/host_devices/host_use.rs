@@ -1,0 +1,142 @@
+//! Finds the devices that the host itself uses. sysfs places a disk or an interface below the USB and PCI devices that
+//! it depends on, so a device is in use if anything below it is.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use statemachine::{HostId, State};
+
+use super::system::{System, has_vfio_driver, link_name, list, read, read_count, read_hex};
+
+/// What the site's configuration needs from a host, which the kernel may not show as in use.
+#[derive(Debug, Default)]
+pub(super) struct SiteNeeds {
+    pub(super) uplinks: BTreeSet<String>,
+    /// The paths of the disks of running guests, which open them without `O_EXCL`.
+    pub(super) guest_disks: BTreeSet<String>,
+}
+
+impl SiteNeeds {
+    pub(super) fn of(state: &State, host: HostId) -> SiteNeeds {
+        let uplinks = state.physical_networks.values().filter_map(|network| network.uplink_of(host));
+        let specs = state.permits_on(host).filter_map(|(_, vm, _)| vm.granted_spec.as_ref());
+        let volumes = specs.flat_map(|spec| spec.volumes()).map(|volume| volume.path);
+        SiteNeeds {
+            uplinks: uplinks.map(str::to_owned).collect(),
+            guest_disks: volumes.filter(|path| path.starts_with("/dev/")).map(str::to_owned).collect(),
+        }
+    }
+}
+
+/// The sysfs directories of everything in use, each with the reason.
+pub(super) struct HostUse(Vec<(PathBuf, String)>);
+
+impl HostUse {
+    pub(super) fn scan(system: &dyn System, needs: &SiteNeeds) -> HostUse {
+        let (mounts, swaps) = (read(&system.path("proc/self/mountinfo")), read(&system.path("proc/swaps")));
+        // Only paths in /dev are resolved, because any other could be on a hung mount.
+        let name_of = |path: &str| {
+            let node = system.path("dev").join(path.strip_prefix("/dev/")?).canonicalize().ok()?;
+            node.file_name()?.to_str().map(str::to_owned)
+        };
+        // Btrfs shows only the device's path, and a root file system may show only its number.
+        let numbers: BTreeSet<&str> = mounts.lines().filter_map(|line| line.split(' ').nth(2)).collect();
+        let sources = mounts.lines().filter_map(|line| line.split_once(" - ")?.1.split(' ').nth(1));
+        let btrfs = system.path("sys/fs/btrfs");
+        let btrfs_members = list(&btrfs).into_iter().flat_map(|id| list(&btrfs.join(id).join("devices")));
+        let mounted: BTreeSet<String> = sources.filter_map(name_of).chain(btrfs_members).collect();
+        let swapping: BTreeSet<String> = swaps.split_whitespace().filter_map(name_of).collect();
+        let of_guests: BTreeSet<String> = needs.guest_disks.iter().filter_map(|path| name_of(path)).collect();
+
+        let mut found = HostUse(Vec::new());
+        found.add_class(system, "block", |name, directory| {
+            if mounted.contains(name) || numbers.contains(read(&directory.join("dev")).as_str()) {
+                Some("is mounted".to_owned())
+            } else if swapping.contains(name) {
+                Some("is swap space".to_owned())
+            } else if of_guests.contains(name) {
+                Some("is a disk of a running VM".to_owned())
+            } else {
+                list(&directory.join("holders")).first().map(|holder| format!("is part of {holder}"))
+            }
+        });
+        let with_addresses = system.interfaces_with_addresses();
+        found.add_class(system, "net", |name, directory| {
+            if with_addresses.contains(name) {
+                Some("has an IP address".to_owned())
+            } else if needs.uplinks.contains(name) {
+                Some("is the uplink of a network".to_owned())
+            } else {
+                list(directory).iter().find_map(|entry| Some(format!("is part of {}", entry.strip_prefix("upper_")?)))
+            }
+        });
+        found.add_class(system, "watchdog", |_, _| Some("is a watchdog".to_owned()));
+        found
+    }
+
+    fn add_class(&mut self, system: &dyn System, class: &str, reason: impl Fn(&str, &Path) -> Option<String>) {
+        for (name, directory, locations) in class_devices(system, class) {
+            let Some(reason) = reason(&name, &directory) else { continue };
+            self.0.extend(locations.into_iter().map(|location| (location, format!("{name} {reason}"))));
+        }
+    }
+
+    /// Why the host needs this PCI function or USB device.
+    pub(super) fn reason(&self, device: &Path) -> Option<String> {
+        let device = device.canonicalize().ok()?;
+        let class = read_hex(&device.join("class")).map(|class| class >> 8);
+        // Memory controllers, bridges, system peripherals, SMBus, IPMI, SPI flash and performance counters.
+        if matches!(class, Some(0x0500..=0x06ff | 0x0800..=0x08ff | 0x0c05 | 0x0c07 | 0x0c80 | 0x1101)) {
+            return Some("it is part of the chipset".to_owned());
+        }
+        if let Some((_, reason)) = self.0.iter().find(|(location, _)| location.starts_with(&device)) {
+            return Some(reason.clone());
+        }
+        if read(&device.join("boot_vga")) == "1" && !has_vfio_driver(&device) {
+            return Some("it shows the host's console".to_owned());
+        }
+        // Its unbind blocks for as long as a process computes on the GPU, which sysfs does not show.
+        if link_name(&device.join("driver")).is_some_and(|driver| driver == "nvidia") {
+            return Some("it is bound to the driver nvidia".to_owned());
+        }
+        let mdev_types = device.join("mdev_supported_types");
+        if list(&mdev_types).iter().any(|name| !list(&mdev_types.join(name).join("devices")).is_empty()) {
+            return Some("it has mediated devices".to_owned());
+        }
+        (read_count(&device.join("sriov_numvfs")) > 0).then(|| "it has enabled VFs".to_owned())
+    }
+
+    /// The last check before the host loses a device. It also finds users of a disk that sysfs does not show, such as
+    /// ZFS and other mount namespaces. The periodic scan omits that probe, which makes a concurrent mount fail.
+    pub(super) fn ensure_unused(&self, system: &dyn System, device: &Path) -> Result<(), String> {
+        let name = device.file_name().unwrap_or_default().display();
+        let device = device.canonicalize().map_err(|_| format!("this host has no device {name}"))?;
+        let busy_disk = || {
+            let mut disks = class_devices(system, "block");
+            disks.retain(|(_, _, locations)| locations.iter().any(|location| location.starts_with(&device)));
+            let busy = disks.into_iter().find(|(disk, ..)| system.is_busy(&system.path("dev").join(disk)));
+            busy.map(|(disk, ..)| format!("{disk} is open exclusively"))
+        };
+        match self.reason(&device).or_else(busy_disk) {
+            Some(reason) => Err(format!("the host uses {name} ({reason}); end that use, or map another device")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The name, the directory and the places in the device tree of each device of a class that has hardware.
+fn class_devices(system: &dyn System, class: &str) -> Vec<(String, PathBuf, Vec<PathBuf>)> {
+    let class = system.path("sys/class").join(class);
+    let describe = |name: String| {
+        let directory = class.join(&name).canonicalize().ok()?;
+        // With native multipath, a namespace is below a virtual subsystem, which links to its controllers.
+        let subsystem = directory.ancestors().find(|it| it.parent().is_some_and(|it| it.ends_with("nvme-subsystem")));
+        let locations = match subsystem {
+            Some(it) => list(it).iter().filter_map(|entry| it.join(entry).canonicalize().ok()).collect(),
+            None if directory.ancestors().any(|it| it.ends_with("devices/virtual")) => return None,
+            None => vec![directory.clone()],
+        };
+        Some((name, directory, locations))
+    };
+    list(&class).into_iter().filter_map(describe).collect()
+}

@@ -1,0 +1,35 @@
+//! The settings that a physical function enforces for one of its SR-IOV virtual functions.
+
+use pnet_base::MacAddr;
+use rtnetlink::LinkUnspec;
+use rtnetlink::packet_route::link::{
+    LinkAttribute, LinkVfInfo, VfInfo, VfInfoMac, VfInfoSpoofCheck, VfInfoTrust, VfInfoVlan,
+};
+
+use super::NetworkError;
+use super::tap::{failed, find_link, with_netlink};
+
+/// Sets the VF's MAC address and VLAN so that its guest can use no others, and brings up the physical function, without
+/// which the VF has no link.
+pub(crate) fn configure(interface: &str, vf: u16, mac: MacAddr, vlan: Option<u16>) -> Result<(), NetworkError> {
+    let vf = u32::from(vf);
+    with_netlink(async |handle| {
+        let link = find_link(&handle, interface).await.map_err(|source| failed("find", interface, source))?;
+        let set = async |settings: Vec<VfInfo>| {
+            let settings = LinkAttribute::VfInfoList(vec![LinkVfInfo(settings)]);
+            let change = LinkUnspec::new_with_index(link.header.index).up().append_extra_attribute(settings);
+            handle.link().change(change.build()).execute().await
+        };
+        // First, because some drivers reset the VF for it. A driver without the setting trusts no VF.
+        match set(vec![VfInfo::Trust(VfInfoTrust::new(vf, false))]).await {
+            Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code() == -libc::EOPNOTSUPP => {}
+            result => result.map_err(|source| failed("restrict a VF of", interface, source))?,
+        }
+        let settings = vec![
+            VfInfo::Mac(VfInfoMac::new(vf, &mac.octets())),
+            VfInfo::Vlan(VfInfoVlan::new(vf, vlan.unwrap_or(0).into(), 0)),
+            VfInfo::SpoofCheck(VfInfoSpoofCheck::new(vf, true)),
+        ];
+        set(settings).await.map_err(|source| failed("set the MAC address and VLAN of a VF of", interface, source))
+    })
+}
