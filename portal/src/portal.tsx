@@ -27,6 +27,7 @@ import { NetworkPage } from "./pages/network.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
 import { NotFoundPage } from "./pages/not-found.tsx";
 import { Overview } from "./pages/overview.tsx";
+import { DeviceMappingsPage } from "./pages/device-mappings.tsx";
 import { InstanceTypesPage } from "./pages/instance-types.tsx";
 import { PoolsPage } from "./pages/pools.tsx";
 import { ReportsPage } from "./pages/reports.tsx";
@@ -140,6 +141,7 @@ function Pages() {
       <Route path={CLUSTERS_PAGE} component={ClustersPage} />
       <Route path="/clusters/:name/:tab?">{({ name }) => <ClusterPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/storage/:name/:tab?">{({ name }) => <DomainPage key={name} name={decodeURIComponent(name)} />}</Route>
+      <Route path="/device-mappings" component={DeviceMappingsPage} />
       <Route path="/instance-types" component={InstanceTypesPage} />
       <Route path="/affinity-groups" component={AffinityGroupsPage} />
       <Route path="/rehearse" component={SimulatePage} />

@@ -27,6 +27,7 @@ import { transferInEnglish } from "./transfer-en.ts";
 import { usersInEnglish } from "./users-en.ts";
 import { objectsInEnglish } from "./objects-en.ts";
 import { projectsInEnglish } from "./projects-en.ts";
+import { hostDevicesInEnglish } from "./host-devices-en.ts";
 import { inventoryInEnglish } from "./inventory-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
 import { vmsInEnglish } from "./vms-en.ts";
@@ -402,6 +403,7 @@ export const en = {
   drills: drillsInEnglish,
   objects: objectsInEnglish,
   projects: projectsInEnglish,
+  hostDevices: hostDevicesInEnglish,
   inventory: inventoryInEnglish,
   transfer: transferInEnglish,
   domains: domainsInEnglish,

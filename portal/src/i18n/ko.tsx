@@ -29,6 +29,7 @@ import { transferInKorean } from "./transfer-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
 import { objectsInKorean } from "./objects-ko.ts";
 import { projectsInKorean } from "./projects-ko.ts";
+import { hostDevicesInKorean } from "./host-devices-ko.ts";
 import { inventoryInKorean } from "./inventory-ko.ts";
 import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
 import { vmsInKorean } from "./vms-ko.ts";
@@ -364,6 +365,7 @@ export const ko: Catalog = {
   drills: drillsInKorean,
   objects: objectsInKorean,
   projects: projectsInKorean,
+  hostDevices: hostDevicesInKorean,
   inventory: inventoryInKorean,
   transfer: transferInKorean,
   domains: domainsInKorean,

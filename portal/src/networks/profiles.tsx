@@ -8,7 +8,9 @@ import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
+import { type DeviceMapping, MAPPING_LIST } from "../host-devices/mappings.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import { DEFAULT_PROFILE, networkApiPath, NIC_FILTERS, type NicProfile, type PhysicalNetwork } from "./networks.ts";
@@ -19,23 +21,31 @@ const NEW_PROFILE: NicProfile = { filter: "mac", trunk: [] };
 
 const profileApiPath = (network: string, profile: string) => `${networkApiPath(network)}/profiles/${encodeURIComponent(profile)}`;
 
+const vfMappingOf = (mappings: DeviceMapping[], network: PhysicalNetwork, profile: string | null) =>
+  mappings.find(({ profiles }) => profiles.includes(`${network.name}/${profile ?? ""}`))?.name ?? "";
+
 export function Profiles({ network }: { network: PhysicalNetwork }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
+  const mappings = useItem<DeviceMapping[]>(MAPPING_LIST).value?.filter(({ bus }) => bus === "pci") ?? [];
   return (
     <TableSection
       id="nic-profiles"
       label={texts.profiles}
       beside={
-        <DialogButton text={texts.createProfile} dialog={({ close }) => <ProfileDialog network={network} profile={null} close={close} />} />
+        <DialogButton
+          text={texts.createProfile}
+          dialog={({ close }) => <ProfileDialog network={network} mappings={mappings} profile={null} close={close} />}
+        />
       }
       rows={Object.entries(network.profiles).map(([name, profile]) => ({ name, ...profile }))}
       columns={[
         { title: catalog.columns.name, value: (it) => it.name },
         { title: texts.filter, value: (it) => texts.filters[it.filter] },
         { title: texts.trunk, value: (it) => formatRanges(it.trunk) },
+        mappings.length > 0 && { title: catalog.hostDevices.vfMapping, value: (it) => vfMappingOf(mappings, network, it.name) },
       ]}
-      edit={(it, { close }) => <ProfileDialog network={network} profile={it.name} close={close} />}
+      edit={(it, { close }) => <ProfileDialog network={network} mappings={mappings} profile={it.name} close={close} />}
       deletion={{
         warning: texts.deleteProfileWarning,
         refused: (it) => it.name === DEFAULT_PROFILE && texts.defaultProfileStays,
@@ -46,8 +56,15 @@ export function Profiles({ network }: { network: PhysicalNetwork }) {
   );
 }
 
-/** Creates a profile if `profile` is `null`. */
-function ProfileDialog({ network, profile, close }: { network: PhysicalNetwork; profile: string | null; close: () => void }) {
+interface DialogProps {
+  network: PhysicalNetwork;
+  mappings: DeviceMapping[];
+  /** `null` creates a profile. */
+  profile: string | null;
+  close: () => void;
+}
+
+function ProfileDialog({ network, mappings, profile, close }: DialogProps) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   const [profiles] = useState(new Map(Object.entries(network.profiles)));
@@ -55,6 +72,9 @@ function ProfileDialog({ network, profile, close }: { network: PhysicalNetwork; 
   const [typedName, setName] = useState("");
   const [filter, setFilter] = useState(initial.filter);
   const [trunkText, setTrunkText] = useState(formatRanges(initial.trunk));
+  const currentMapping = vfMappingOf(mappings, network, profile);
+  const [chosenMapping, setMapping] = useState("");
+  const mapping = chosenMapping || currentMapping;
   const name = profile ?? typedName.trim();
   // The request also edits, so creating a profile with an existing name would change the filter of running guests.
   const isNameTaken = profile === null && profiles.has(name);
@@ -63,12 +83,14 @@ function ProfileDialog({ network, profile, close }: { network: PhysicalNetwork; 
     ...(filter !== initial.filter && { filter }),
     ...(trunk && formatRanges(trunk) !== formatRanges(initial.trunk) && { trunk }),
   };
-  const writeRequest: WriteRequest = { method: "PUT", path: profileApiPath(network.name, name), body };
-  const isComplete = trunk !== null && (profile === null ? name !== "" && !isNameTaken : Object.keys(body).length > 0);
+  const path = profileApiPath(network.name, name);
+  const writeRequest: WriteRequest = { method: "PUT", ...(mapping ? { path: `${path}/vf-mapping`, body: { mapping } } : { path, body }) };
+  const isChanged = mapping ? mapping !== currentMapping : Object.keys(body).length > 0;
+  const isComplete = trunk !== null && (profile === null ? name !== "" && !isNameTaken : isChanged);
   const { error } = useDryRun(isComplete ? writeRequest : null);
   const does = profile === null ? catalog.actions.create : catalog.actions.save;
-  const command = [
-    `quorate network profile set ${shellQuote(network.name)} ${shellQuote(name || "NAME")}`,
+  const command = `quorate network profile set ${shellQuote(network.name)} ${shellQuote(name || "NAME")}`;
+  const options = [
     ...(body.filter ? [`--filter ${body.filter}`] : []),
     ...(body.trunk ? [`--trunk ${formatRanges(body.trunk, ",") || "none"}`] : []),
   ];
@@ -77,7 +99,7 @@ function ProfileDialog({ network, profile, close }: { network: PhysicalNetwork; 
       title={profile === null ? texts.createProfile : catalog.actions.changeOf(name)}
       does={does}
       isReady={isComplete && !error}
-      command={command.join(" ")}
+      command={[command, ...(mapping ? [`--vf-mapping ${shellQuote(mapping)}`] : options)].join(" ")}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(catalog.actions.did(does, name)))}
       close={close}
     >
@@ -86,9 +108,21 @@ function ProfileDialog({ network, profile, close }: { network: PhysicalNetwork; 
       ) : (
         <p className="aside">{texts.appliesImmediately}</p>
       )}
-      <Choice label={texts.filter} value={filter} change={setFilter} of={NIC_FILTERS.map((it) => [it, texts.filters[it]] as const)} />
-      <p className="aside">{texts.filterHelp[filter]}</p>
-      {network.vlan === null && (
+      {mappings.length > 0 && (
+        <Choice
+          label={catalog.hostDevices.vfMapping}
+          value={mapping}
+          change={setMapping}
+          of={[...(currentMapping ? [] : [""]), ...mappings.map((it) => it.name)].map((it) => [it, it || catalog.none] as const)}
+        />
+      )}
+      {!mapping && (
+        <>
+          <Choice label={texts.filter} value={filter} change={setFilter} of={NIC_FILTERS.map((it) => [it, texts.filters[it]] as const)} />
+          <p className="aside">{texts.filterHelp[filter]}</p>
+        </>
+      )}
+      {!mapping && network.vlan === null && (
         <Field
           label={texts.trunk}
           value={trunkText}

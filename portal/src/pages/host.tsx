@@ -17,6 +17,7 @@ import { Facts, Page, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { Simulation } from "../components/simulation.tsx";
 import { HostState, StatusIcon } from "../components/status.tsx";
+import { HostDevicesTab } from "../host-devices/host-tab.tsx";
 import { FenceDevices } from "../hosts/fence-devices.tsx";
 import { Guests } from "../hosts/guests.tsx";
 import { HostMenu } from "../hosts/menu.tsx";
@@ -87,6 +88,7 @@ function HostContent({ row, tab }: { row: HostRow; tab: string | undefined }) {
           { text: catalog.vmPage.summary, content: <Summary row={row} view={view} /> },
           { id: "vms", text: catalog.vms, count: row.vms, content: <Guests host={row} /> },
           { id: "network", text: catalog.networks.network, content: <HostNetwork row={row} /> },
+          { id: "devices", text: catalog.hostDevices.devices, content: <HostDevicesTab host={row} /> },
           { id: "fencing", text: catalog.ifLost, content: view && <Fencing row={row} view={view} /> },
           { id: "events", text: catalog.events, content: <History entity={`host/${row.id}`} /> },
         ]}

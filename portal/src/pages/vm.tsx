@@ -42,6 +42,7 @@ import { TabbedContent } from "../components/tabbed-content.tsx";
 import { vmPage } from "../page-paths.ts";
 import { Jobs } from "../storage/jobs.tsx";
 import { VmDisks } from "../vms/disk-table.tsx";
+import { VmHostDevices } from "../host-devices/vm-devices.tsx";
 import { VmNics } from "../vms/nic-table.tsx";
 
 export function VmPage({ vm, tab }: { vm: string; tab: string | undefined }) {
@@ -165,6 +166,7 @@ function Hardware({ row, view, may }: { row: VmRow; view: VmDetails; may: Availa
       <VmDisks view={view} may={may} />
       {view.stored_disks && <Jobs vm={row.id} />}
       <VmNics view={view} may={may} />
+      {view.spec.machine !== "q-direct-1" && <VmHostDevices view={view} may={may} />}
       {seesInventory && <VmInboundAccess view={view} />}
     </>
   );

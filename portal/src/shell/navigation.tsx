@@ -21,6 +21,7 @@ import DiscIcon from "@patternfly/react-icons/dist/esm/icons/compact-disc-icon";
 import DriveIcon from "@patternfly/react-icons/dist/esm/icons/hdd-icon";
 import GlobeIcon from "@patternfly/react-icons/dist/esm/icons/globe-icon";
 import LayersIcon from "@patternfly/react-icons/dist/esm/icons/layer-group-icon";
+import PlugIcon from "@patternfly/react-icons/dist/esm/icons/plug-icon";
 import ReportIcon from "@patternfly/react-icons/dist/esm/icons/file-alt-icon";
 import ShieldIcon from "@patternfly/react-icons/dist/esm/icons/shield-alt-icon";
 import type { ComponentType } from "react";
@@ -134,6 +135,7 @@ export function usePageGroups(): PageGroup[] {
           text: catalog.clusters.title,
           sections: [catalog.clusters.quota, catalog.inventory.dataCenters],
         },
+        { to: "/device-mappings", Icon: PlugIcon, text: catalog.hostDevices.mappings },
       ],
     },
     {

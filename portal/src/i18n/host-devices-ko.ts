@@ -1,0 +1,42 @@
+// PCI and USB devices of hosts, and device mappings, in Korean.
+
+import type { hostDevicesInEnglish } from "./host-devices-en.ts";
+
+export const hostDevicesInKorean: typeof hostDevicesInEnglish = {
+  mappings: "장치 매핑",
+  mapping: "장치 매핑",
+  lead: "매핑은 여러 호스트에 있는 같은 용도의 PCI 또는 USB 장치를 하나의 이름으로 묶습니다. VM은 남은 장치가 있는 호스트에서 시작합니다.",
+  create: "장치 매핑 생성",
+  deleteWarning: "장치가 호스트로 반환됩니다. 이 매핑을 사용하는 VM, 스냅샷, 템플릿, NIC 프로필이 없어야 합니다.",
+  devices: "장치",
+  hostDevices: "호스트 장치",
+  pci: "PCI 장치",
+  usb: "USB 장치",
+  mdev: "중재 장치 유형",
+  bus: "버스",
+  port: "포트",
+  hardwareId: "제조사 및 제품",
+  group: "IOMMU 그룹",
+  instances: "인스턴스",
+  use: "사용",
+  free: "사용 가능",
+  freeOf: (free, total) => `${total}개 중 ${free}개 사용 가능`,
+  vfsOf: (enabled, total) => `VF ${total}개 중 ${enabled}개`,
+  vfOf: (pf) => `${pf}의 VF`,
+  vfsPending: (count) => `호스트가 아직 VF 수를 ${count}개로 설정하지 않았습니다.`,
+  setVfs: "VF 수 설정",
+  vfCount: "VF 수",
+  vfCountHelp: "호스트가 모든 가상 기능(VF)을 제거한 뒤 다시 만들므로 사용 중인 VF가 없어야 합니다.",
+  devicesOf: (host) => `${host}의 장치`,
+  devicesHelp: "호스트가 사용하는 장치와 IOMMU 그룹이 없는 PCI 장치는 표시되지 않습니다.",
+  projects: "프로젝트 및 격리된 클러스터",
+  projectsHelp: "여기에 속한 VM이 이 매핑을 사용할 수 있습니다. 이름은 쉼표로 구분하세요.",
+  add: "호스트 장치 추가",
+  noMappings: "사용할 수 있는 장치 매핑이 없습니다.",
+  help: {
+    pci: "다음 시작 때 적용됩니다. PCI 장치가 있는 게스트는 마이그레이션하거나 일시 중단할 수 없으며 메모리 전체가 예약됩니다.",
+    usb: "즉시 적용됩니다. USB 장치가 있는 게스트는 마이그레이션하거나 일시 중단할 수 없습니다.",
+  },
+  removeWarning: "실행 중인 게스트에서 USB 장치가 즉시 분리되므로 먼저 마운트를 해제하세요. PCI 장치는 게스트가 정지할 때까지 유지됩니다.",
+  vfMapping: "SR-IOV VF 매핑",
+};
