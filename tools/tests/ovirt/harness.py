@@ -85,6 +85,11 @@ class Site:
             $new -subj /CN={ENGINE} -keyout engine.key -out engine.pem -CA ca.pem -CAkey ca.key \
                 -addext subjectAltName=DNS:{ENGINE} -addext basicConstraints=CA:FALSE
             cat ca.pem >>engine.pem""")
+        sh(f"""echo QUORATE_TEST_DEVICE_ROOT={self.dir}/devices >environment
+            mkdir -p devices/sys/bus; cd devices/sys/bus; mkdir -p usb/devices/1-4 pci/devices/0000:04:00.0/net/eth1
+            echo 0781 >usb/devices/1-4/idVendor; echo 5583 >usb/devices/1-4/idProduct
+            cd pci/devices/0000:04:00.0; echo 0x8086 >vendor; echo 0x10c9 >device; echo 0x020000 >class
+            echo 7 >sriov_totalvfs; echo 0 >sriov_numvfs; ln -s groups/12 iommu_group""")
         for name, address in HOSTS.items():
             sh(f"""mkdir {name}; touch {name}/no-cgroups; ip netns add {name}
                 ip link add {name} up master lan type veth peer eth0 netns {name}

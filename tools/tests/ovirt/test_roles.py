@@ -31,7 +31,7 @@ V1_WRITES = [
     (r"DELETE vms/\*", "DELETE vms/zzvm", {}),
     (r"PUT vms/\*|\w+ vms/\*/(tags|watchdogs).*", "PATCH vms/zzvm/metadata", {}),
     (
-        r"POST vms(/\*/clone)?|\w+ (vms/\*/(nics|diskatt|cdroms|affinity)|affinitylabels/\*/vms).*",
+        r"POST vms(/\*/clone)?|\w+ (vms/\*/(nics|diskatt|cdroms|hostdevices|affinity)|affinitylabels/\*/vms).*",
         "PATCH vms/zzvm",
         {"spec": {"cdroms": []}},
     ),
@@ -105,11 +105,13 @@ class Roles(Case):
         for method, pattern in routes():
             if method == "POST" and pattern.endswith("permissions"):
                 add(pattern, **permission)
+        site.cli("device-mapping create spare --device n1,pci=0000:04:00.0")
         vm.start()
         self.reach(vm, "up")
         # It would use a whole CPU.
         site.cli("vm pause zzvm")
         self.reach(vm, "paused")
+        add("vms/*/hostdevices", name="spare")
         # A valid body for each route. The first match applies.
         return [
             (r"DELETE .*", None),
@@ -124,6 +126,7 @@ class Roles(Case):
             (r".*/previewsnapshot", {"snapshot": snapshot}),
             (r".*/nics", {"name": "new", "vnic_profile": profile}),
             (r".*/diskattachments", {"disk": free}),
+            (r".*/hostdevices", {"name": "spare"}),
             (r".*/snapshots", {"description": "new"}),
             (r".*/backups", {"disks": {"disk": [disk]}}),
             (r"POST templates", {"name": "new", "vm": {"name": "zzvm"}}),

@@ -17,9 +17,8 @@ const POLICIES: &str = "none evenly_distributed power_saving vm_evenly_distribut
 const SYSTEMS: &str =
     "other other_linux rhel_7x64 rhel_8x64 rhel_9x64 windows_10x64 windows_11 windows_2019x64 windows_2022";
 pub(super) const MAC_FILTER: &str = "vdsm-no-mac-spoofing";
-const EMPTY: [(&str, &str); 9] = [
+const EMPTY: [(&str, &str); 8] = [
     ("vms/*/applications", "application"),
-    ("vms/*/hostdevices", "host_device"),
     ("vms/*/sessions", "session"),
     ("vms/*/nics/*/networkfilterparameters", "network_filter_parameter"),
     ("hosts/*/networkattachments", "network_attachment"),

@@ -1,15 +1,17 @@
 //! Networks and vNIC profiles. Quorate's networks belong to the site, so every cluster and data center has them all.
 
+use hostd_api::host_device::DeviceMappingView;
 use hostd_api::network::{NetworkKind, NetworkView};
 use serde_json::{Value, json};
 use statemachine::network::NicFilter;
-use statemachine::state::Nic;
+use statemachine::state::{DeviceSelector, Nic};
 
 use super::catalogs::{MAC_FILTER, named};
 use super::{data_centers, dns_label};
 use crate::call::Call;
 use crate::collection::Collection;
 use crate::search::Field::{Number, Text};
+use crate::site::if_visible;
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
@@ -116,13 +118,17 @@ async fn assign(call: Call) -> Result<String> {
 
 async fn profiles(call: Call) -> Result<Vec<Value>> {
     let mut all = Vec::new();
+    let mappings = if_visible(call.read_list::<DeviceMappingView>("device-mappings").await)?.unwrap_or_default();
     for network in call.all_where("networks", |it| call.parent.is_null() || it.id() == call.parent.id()).await? {
         for (key, profile) in network["_profiles"].as_object().into_iter().flatten() {
+            let path = format!("{}/{key}", network.key());
+            let is_vf = mappings.iter().any(|it| it.profiles.contains(&path));
             all.push(profile_reference(network.key(), key).merged(json!({
                 // oVirt names the first profile after its network.
                 "name": if key == Nic::DEFAULT_PROFILE { network.text("name") } else { key },
                 "_profile": key, "_network": network.key(), "network": named("networks", network.key()),
-                "network_filter": (profile["filter"] == "mac").then(|| named("networkfilters", MAC_FILTER)),
+                "pass_through": {"mode": if is_vf { "enabled" } else { "disabled" }}, "migratable": !is_vf,
+                "network_filter": (profile["filter"] == "mac" && !is_vf).then(|| named("networkfilters", MAC_FILTER)),
             })));
         }
     }
@@ -140,6 +146,33 @@ async fn filter(call: &Call) -> Result<Option<NicFilter>> {
     Ok(is_given.then_some(if has_filter { NicFilter::Mac } else { NicFilter::Vlan }))
 }
 
+fn pass_through(call: &Call) -> Result<Option<bool>> {
+    call.input.choice("pass_through/mode", &[("enabled", true), ("disabled", false)])
+}
+
+/// oVirt's request names no ports, and only an admin knows which are cabled to the network. So the mapping must have
+/// the name of the profile or of the network.
+async fn enable_pass_through(call: &Call, network: &str, profile: &str) -> Result {
+    if call.input.is_set("migratable")? {
+        return Err(call.input.invalid("migratable", "must be false, because a guest with a VF cannot migrate"));
+    }
+    if filter(call).await? == Some(NicFilter::Mac) {
+        return Err(call.input.invalid("network_filter", "does not apply to a VF; omit it"));
+    }
+    let mappings = call.read_list::<DeviceMappingView>("device-mappings").await?;
+    let has_vfs = |it: &DeviceMappingView| it.devices.iter().any(|it| matches!(it.selector, DeviceSelector::Vfs(_)));
+    let found = [profile, network].into_iter().find(|name| mappings.iter().any(|it| it.name == *name && has_vfs(it)));
+    let Some(mapping) = found else {
+        let next = format!(
+            "needs a device mapping of VFs with the name of the profile or network; run `quorate device-mapping \
+             create {profile} --device HOST,vfs=ADDRESS`"
+        );
+        return Err(call.input.invalid("pass_through", &next));
+    };
+    let path = format!("networks/{network}/profiles/{profile}/vf-mapping");
+    call.write("PUT", &path, json!({"mapping": mapping})).await.map(drop)
+}
+
 async fn add_profile(call: Call) -> Result<String> {
     let network = call.referenced("network", "networks").await?.unwrap_or_else(|| Value::clone(&call.parent));
     let name = call.input.required("name")?;
@@ -150,13 +183,27 @@ async fn add_profile(call: Call) -> Result<String> {
     if network["_profiles"].get(&key).is_some() || network["name"] == name {
         return Err(Fault::conflict(format!("the network already has the profile {key}; choose another name")));
     }
-    let body = json!({"filter": filter(&call).await?});
-    call.write("PUT", &format!("networks/{}/profiles/{key}", network.key()), body).await?;
+    if pass_through(&call)? == Some(true) {
+        enable_pass_through(&call, network.key(), &key).await?;
+    } else {
+        let body = json!({"filter": filter(&call).await?});
+        call.write("PUT", &format!("networks/{}/profiles/{key}", network.key()), body).await?;
+    }
     Ok(profile_reference(network.key(), &key).id().to_owned())
 }
 
 async fn update_profile(call: Call) -> Result {
     call.require_unchanged("network", "networks").await?;
+    match (pass_through(&call)?, call.item.text("pass_through/mode") == "enabled") {
+        (Some(true), false) => {
+            return enable_pass_through(&call, call.item.text("_network"), call.item.text("_profile")).await;
+        }
+        (Some(false), true) => {
+            return Err(call.input.invalid("pass_through", "cannot be disabled; create another profile"));
+        }
+        (_, true) => return call.finish_input(),
+        (_, false) => {}
+    }
     let Some(filter) = filter(&call).await? else { return Ok(()) };
     call.write("PUT", &profile_path(&call.item), json!({"filter": filter})).await.map(drop)
 }

@@ -5,6 +5,7 @@ pub(super) mod attachments;
 mod boot;
 pub(super) mod create;
 mod devices;
+mod host_devices;
 mod initialization;
 pub(super) mod nics;
 mod power;
@@ -64,6 +65,7 @@ pub(super) fn collections() -> Vec<Collection> {
     [power::with_actions(vms), attachments::collection(), nics::collection()]
         .into_iter()
         .chain(devices::collections())
+        .chain(host_devices::collections())
         .collect()
 }
 
@@ -107,7 +109,11 @@ impl Vm {
 
     /// `wanted`, or with a number if a device has that id.
     fn free_device_id(&self, wanted: &str) -> String {
-        let is_free = |id: &String| !self.spec.has_device(id) && self.devices.iter().all(|it| it.id != *id);
+        let is_free = |id: &String| {
+            !self.spec.has_device(id)
+                && self.devices.iter().all(|it| it.id != *id)
+                && self.spec.host_devices().all(|it| it.id != *id)
+        };
         std::iter::once(wanted.to_owned())
             .chain((2..).map(|it| format!("{wanted}-{it}")))
             .find(is_free)
