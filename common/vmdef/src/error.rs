@@ -39,6 +39,7 @@ pub enum Error {
 fn choices(option: &str, found: &[String]) -> String {
     match (found, option) {
         ([], "--attach") => "no NICs".to_owned(),
+        ([], "--device") => "no host devices".to_owned(),
         ([], _) => "no networks".to_owned(),
         _ => format!("{found:?}"),
     }

@@ -98,6 +98,7 @@ fn object(object: &Node) -> Result<SourceVm> {
     }
     drives(spec, domain, object.text("metadata/namespace"), &mut vm)?;
     nics(spec, domain, &mut vm)?;
+    crate::host_devices::kubevirt(domain, &mut vm);
     vm.notices.extend(object.unconsumed(&[IRRELEVANT]));
     Ok(vm)
 }
@@ -276,6 +277,7 @@ fn nics(spec: &Node, domain: &Node, vm: &mut SourceVm) -> Result<()> {
         let network = networks.iter().find(|network| network.peek("name") == Some(name));
         let binding = ["bridge", "masquerade", "sriov"].into_iter().find(|binding| interface.child(binding).is_some());
         let binding = binding.unwrap_or("default");
+        nic.is_vf = binding == "sriov";
         let not_bridged = |kind: &str| Restriction::NotBridged(format!("{kind}, binding {binding}"));
         let (network, restriction) =
             match network.map(|it| (it.text("name"), it.text("multus/networkName"), it.child("pod"))) {

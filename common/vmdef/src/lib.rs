@@ -14,6 +14,7 @@
 
 mod convert;
 mod error;
+mod host_devices;
 mod kubevirt;
 mod libvirt;
 mod model;
@@ -27,7 +28,7 @@ mod vmx;
 #[cfg(test)]
 mod tests;
 
-pub use convert::{Converted, NETWORK_PREFIX, Options, SiteNetwork};
+pub use convert::{Converted, NETWORK_PREFIX, Options, SiteDeviceMapping, SiteNetwork, map_host_devices};
 pub use error::Error;
 use error::Result;
 pub use model::*;

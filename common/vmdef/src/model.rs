@@ -50,10 +50,34 @@ pub struct SourceVm {
     pub disks: Vec<SourceDisk>,
     pub cdroms: Vec<SourceCdrom>,
     pub nics: Vec<SourceNic>,
+    pub host_devices: Vec<SourceHostDevice>,
     /// A caller that imports these takes them out. Otherwise the conversion reports them.
     pub ovirt: OvirtStorage,
     /// The settings that the model cannot hold.
     pub notices: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HostBus {
+    Pci,
+    Usb,
+}
+
+/// A device of the source host that the guest controlled.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SourceHostDevice {
+    /// The preferred device ID, such as `hostpci0`.
+    pub id: String,
+    /// `None` if the file does not specify it.
+    pub bus: Option<HostBus>,
+    /// Its settings, for notices.
+    pub details: String,
+    /// The source's name for interchangeable devices.
+    pub mapping: Option<String>,
+    /// Vendor and product.
+    pub usb_id: Option<(u16, u16)>,
+    /// Only Quorate's own packages have it.
+    pub slot: Option<u8>,
 }
 
 /// A device's position in the boot order, lowest first. If no device has one, the source uses its default order.
@@ -187,6 +211,8 @@ pub struct SourceNic {
     pub mac: Option<MacAddr>,
     /// The model, unless it is virtio.
     pub emulated_model: Option<String>,
+    /// The NIC was an SR-IOV virtual function.
+    pub is_vf: bool,
     /// The source's bridge or network. Empty if the NIC has none.
     pub network: String,
     /// The libvirt network that manages the bridge `network`, or VirtualBox's attachment type. A user may map either

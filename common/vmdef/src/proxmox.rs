@@ -60,6 +60,7 @@ pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
     vm.local_time = config.flag("localtime")?.unwrap_or(vm.os == OsKind::Windows);
     vm.on_watchdog = config.take("watchdog/action", values::watchdog_action).unwrap_or_default();
     devices(&config, &mut vm)?;
+    crate::host_devices::proxmox(&config, &mut vm);
     vm.notices.extend(config.unconsumed(&[IRRELEVANT]));
     Ok(vm)
 }

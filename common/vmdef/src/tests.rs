@@ -171,7 +171,8 @@ fn a_proxmox_nic_behind_a_pci_bridge_is_reported() {
 #[test]
 fn a_usb_device_of_the_vmware_host_is_reported() {
     for key in ["usb.autoConnect.device0", "usb_xhci.autoConnect.device0"] {
-        assert!(notices(&format!("{VMX}{key} = \"path:1/2\"\n")).iter().any(|it| it.contains("path:1/2")), "{key}");
+        let converted = source(&format!("{VMX}{key} = \"path:1/2\"\n")).convert(&Options::default()).unwrap();
+        assert!(converted.notices.iter().any(|it| it.contains("path:1/2")), "{key}");
     }
 }
 

@@ -92,12 +92,7 @@ pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
         }
     }
     boot_order(&config, &mut vm);
-    // The other `usb` keys describe controllers and hubs, which need no notice.
-    for device in config.peek_children().filter(|node| node.name().contains(".autoconnect.device")) {
-        if device.peek("").is_some() {
-            vm.notice(format!("its USB device of the host ({}): {}", device.name(), device.report()));
-        }
-    }
+    crate::host_devices::vmx(&config, &mut vm);
     vm.notices.extend(config.unconsumed(&[IRRELEVANT]));
     Ok(vm)
 }

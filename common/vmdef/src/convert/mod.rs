@@ -2,10 +2,12 @@
 //!
 //! The model's structs are destructured without `..`, so a field that the conversion forgets does not compile.
 
+mod host_devices;
 mod networks;
 mod nics;
 mod version_3;
 
+pub use host_devices::{SiteDeviceMapping, map_host_devices};
 pub use networks::{NETWORK_PREFIX, SiteNetwork};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +38,10 @@ pub struct Options {
     pub bridges: BTreeMap<String, String>,
     /// Maps NIC IDs in the same way, whatever restricted the NIC in the source.
     pub nics: BTreeMap<String, String>,
+    /// A host device that is not in `devices` gets the one with its name, or with its USB vendor and product.
+    pub device_mappings: Vec<SiteDeviceMapping>,
+    /// Maps the IDs of host devices to device mappings.
+    pub devices: BTreeMap<String, String>,
     /// Keep a NIC whose network is not a valid bridge name, instead of leaving it out.
     pub keep_invalid_bridges: bool,
     /// Keep the disks in the source's order, which names them in the guest. Otherwise the boot disk comes first, so
@@ -111,6 +117,7 @@ impl SourceVm {
             disks,
             cdroms,
             nics,
+            mut host_devices,
             ovirt,
             notices: unread,
         } = self;
@@ -128,6 +135,10 @@ impl SourceVm {
         let nics = nics::convert(nics, machine, disks.len().min(machine.max_disks()), options, &mut devices)?;
         let (disks, images): (Vec<Disk>, _) = devices.disks(disks, machine, options).into_iter().unzip();
         let cdroms = devices.cdroms(cdroms, &options.name);
+        host_devices.iter_mut().for_each(|device| device.id = devices.unique_id(&device.id));
+        // A PCI device never gets the slot of the cloud-init seed.
+        let free_slots = usize::from(machine.slots()).saturating_sub(disks.len() + nics.attached.len() + 1);
+        let [pci_devices, usb_devices] = map_host_devices(&host_devices, free_slots, options, &mut devices.notices)?;
         let Devices { mut boot_order, mut notices, ids: _ } = devices;
         boot_order.sort_by_key(|(index, _)| *index);
 
@@ -174,6 +185,8 @@ impl SourceVm {
             disks,
             cdroms,
             nics: nics.attached,
+            pci_devices,
+            usb_devices,
             boot_order: boot_order.into_iter().map(|(_, id)| id).collect(),
             ..VmSpec::default()
         };

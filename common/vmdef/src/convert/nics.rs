@@ -51,6 +51,7 @@ pub(super) fn convert(
             alias,
             mac,
             emulated_model,
+            is_vf,
             network,
             managed_by: _,
             restrictions,
@@ -69,6 +70,15 @@ pub(super) fn convert(
         if let Some(mac) = mac.filter(|_| usable.is_none()) {
             notice(format!(
                 "the MAC address {mac} of {title}, which is not a unique unicast address: it gets a new one"
+            ));
+        }
+        if is_vf {
+            let mac = usable.filter(|_| !options.new_macs).map(|mac| format!(",mac={mac}")).unwrap_or_default();
+            let (vm, network) = (&options.name, site_network.unwrap_or("NETWORK"));
+            notice(format!(
+                "the SR-IOV VF of {title}: to get one, run `quorate device-mapping create MAPPING --device \
+                 HOST,vfs=ADDRESS && quorate network profile set {network} sriov --vf-mapping MAPPING && quorate vm \
+                 set {vm} --nic id={id},network={network},profile=sriov{mac}` with a --nic for each other NIC"
             ));
         }
         let is_free =
@@ -213,7 +223,11 @@ fn bridge_option(options: &Options) -> &'static str {
 }
 
 /// A mapping that matches nothing is probably mistyped, and would leave its NIC on another network.
-fn check_used(option: &'static str, map: &BTreeMap<String, String>, known: impl Iterator<Item = String>) -> Result<()> {
+pub(super) fn check_used(
+    option: &'static str,
+    map: &BTreeMap<String, String>,
+    known: impl Iterator<Item = String>,
+) -> Result<()> {
     let known: BTreeSet<String> = known.filter(|name| !name.is_empty()).collect();
     match map.keys().find(|key| !known.contains(*key)) {
         Some(key) => Err(Error::UnusedMapping { option, wanted: key.clone(), found: known.into_iter().collect() }),

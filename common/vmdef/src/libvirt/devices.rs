@@ -39,6 +39,7 @@ pub(super) fn read(devices: &Node, vm: &mut SourceVm) -> Result<()> {
         }
         vm.nics.push(nic);
     }
+    crate::host_devices::libvirt(devices, vm);
     if let Some(tpm) = devices.peek_node("tpm")
         && tpm.peek("backend/@version") != Some("1.2")
         && tpm.peek("backend/@type").is_none_or(|kind| kind == "emulator")
@@ -190,6 +191,7 @@ fn nic(interface: &Node, id: String) -> Result<SourceNic> {
         ..SourceNic::default()
     };
     let kind = interface.text("@type").unwrap_or("unknown");
+    nic.is_vf = kind == "hostdev";
     let (bridge, network) = (interface.text("source/@bridge"), interface.text("source/@network"));
     nic.managed_by = bridge.and(network).map(str::to_owned);
     match (kind, bridge.or(network)) {

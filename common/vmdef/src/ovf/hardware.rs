@@ -83,6 +83,9 @@ pub(super) fn read(
         vm.nics.push(nic);
     }
     for item in items.iter().filter(|item| !item.is_entered()) {
+        if crate::host_devices::ovf(item, vm) {
+            continue;
+        }
         if item.peek("ResourceSubType") == Some("vmware.vtpm") || item.peek("Type") == Some("tpm") {
             item.dismiss("the conversion reports that the TPM is new");
             vm.tpm = true;
@@ -219,6 +222,7 @@ fn nic(item: &Node, id: String, is_ovirt: bool) -> Result<SourceNic> {
         alias: item.text("Name").unwrap_or_default().to_owned(),
         mac: item.take("MACAddress", values::mac).or_else(|| item.take("Address", values::mac)),
         emulated_model: (!model.to_lowercase().starts_with("virtio")).then(|| model.to_owned()),
+        is_vf: model == "PCI passthrough" || model.to_lowercase().contains("sriov"),
         network: item.text("Connection").unwrap_or_default().to_owned(),
         ..SourceNic::default()
     };

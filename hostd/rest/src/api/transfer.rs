@@ -1,5 +1,7 @@
 //! `/v1/imports/preview` and `/v1/vms/{vm}/ovf`.
 
+use std::collections::BTreeMap;
+
 use axum::body::{Body, to_bytes};
 use hostd_api::problem::Code;
 use hostd_api::transfer::{DEFINITION_MAX_BYTES, ImportPreview, ImportPreviewBody, OvfPackage, SettingClass};
@@ -36,6 +38,9 @@ struct PreviewRequest {
     body: ImportPreviewBody,
     #[serde(default)]
     keep: Vec<SettingClass>,
+    /// Maps the IDs of host devices to device mappings.
+    #[serde(default)]
+    devices: BTreeMap<String, String>,
 }
 
 async fn preview_import(requester: Requester, body: Body) -> Result<ImportPreview, Failure> {
@@ -43,6 +48,6 @@ async fn preview_import(requester: Requester, body: Body) -> Result<ImportPrevie
     let json = to_bytes(body, PREVIEW_MAX_BYTES).await.map_err(|_| {
         Failure::new(Code::BodyTooLarge, format!("the body is incomplete, or has more than {PREVIEW_MAX_BYTES} bytes"))
     })?;
-    let PreviewRequest { body, keep } = decode(&json)?;
-    Ok(importer.preview_keeping(body, keep).await?)
+    let PreviewRequest { body, keep, devices } = decode(&json)?;
+    Ok(importer.preview_with_devices(body, keep, devices).await?)
 }

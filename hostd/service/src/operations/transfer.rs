@@ -1,12 +1,13 @@
 //! The definitions for an import or export. Both need the role that uploads and downloads disks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hostd_api::Problem;
 use hostd_api::display::printable;
+use hostd_api::host_device::DeviceMappingView;
 use hostd_api::network::NetworkView;
 use hostd_api::problem::Code;
 use hostd_api::storage::{DiskView, find};
@@ -15,17 +16,17 @@ use hostd_api::transfer::{
     SettingClass,
 };
 use hostd_api::vm::VmView;
-use statemachine::State;
 use statemachine::rejection::EntityKind;
 use statemachine::state::{MachineType, Roles, Scope};
 use statemachine::storage::StoredDisk;
+use statemachine::{ProjectId, State};
 use tokio::sync::Semaphore;
 use vmdef::{Image, Location, Selection};
 use vmtransfer::export::{Contents, DiskSizes, ExportedDisk};
 use vmtransfer::import::{self, ImportOptions, site};
 
 use super::Requester;
-use super::project_access::{require, require_or_membership};
+use super::project_access::{require, require_or_membership, selected};
 use crate::auth::Right;
 
 /// Bounds the CPU time and memory that conversions take from the host.
@@ -51,17 +52,42 @@ impl Importer {
         body: ImportPreviewBody,
         keep: Vec<SettingClass>,
     ) -> Result<ImportPreview, Problem> {
+        self.preview_with_devices(body, keep, BTreeMap::new()).await
+    }
+
+    /// Like [`Importer::preview_keeping`]. `devices` maps the IDs of host devices to device mappings.
+    pub async fn preview_with_devices(
+        &self,
+        body: ImportPreviewBody,
+        keep: Vec<SettingClass>,
+        devices: BTreeMap<String, String>,
+    ) -> Result<ImportPreview, Problem> {
+        let project = selected();
         let fold = self.0.host.member.read_linearizable().await?;
         let roles = self.0.caller.narrow_roles(&fold.state);
         let permit = CONVERSIONS.acquire().await;
         let conversion = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let file = body.file_name.clone();
-            convert(&fold.state, roles.as_ref(), body, &keep)
+            let mappings = usable_mappings(&fold.state, roles.as_ref(), project);
+            convert(&fold.state, roles.as_ref(), body, &keep, &mappings, devices)
                 .map_err(|why| Problem::new(Code::BadRequest, printable(&format!("cannot import {file}: {why}"))))
         });
         conversion.await.map_err(|error| Problem::new(Code::Internal, format!("the conversion failed: {error}")))?
     }
+}
+
+/// What `GET /v1/device-mappings` shows to the caller.
+fn usable_mappings(state: &State, roles: Option<&Roles>, project: Option<ProjectId>) -> Vec<DeviceMappingView> {
+    let own =
+        roles.map(|roles| Vec::from_iter(state.project_ids().filter(|it| roles.on_project(state, *it).is_some())));
+    let views = state.device_mappings.iter().filter_map(|(name, mapping)| {
+        let may_use = |project| state.project_may_use_mapping(project, name);
+        let is_usable = project.is_none_or(may_use) && own.as_ref().is_none_or(|own| own.iter().copied().any(may_use));
+        let view = is_usable.then(|| DeviceMappingView::of(state, name, mapping))?;
+        Some(if own.is_some() { view.without_details() } else { view })
+    });
+    views.collect()
 }
 
 /// `roles` limits the networks and VMs that the result may name.
@@ -70,6 +96,8 @@ fn convert(
     roles: Option<&Roles>,
     body: ImportPreviewBody,
     keep: &[SettingClass],
+    mappings: &[DeviceMappingView],
+    devices: BTreeMap<String, String>,
 ) -> Result<ImportPreview, String> {
     let bytes = BASE64_STANDARD.decode(&body.content_base64).map_err(|_| "content_base64 is not valid base64")?;
     if bytes.len() > DEFINITION_MAX_BYTES {
@@ -80,6 +108,8 @@ fn convert(
     let conversion = vmdef::Options {
         bridges: body.networks,
         networks: site::physical_networks(&networks),
+        device_mappings: site::device_mappings(mappings),
+        devices,
         force_bios: body.bios,
         force_virtio: body.virtio,
         new_macs: body.unique,

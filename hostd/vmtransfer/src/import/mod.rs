@@ -84,6 +84,14 @@ pub fn read_keeping(
 ) -> Result<Imported, String> {
     let mut imported = convert(bytes, file_stem, selection, options)?;
     untrusted::restrict(&mut imported, options, keep);
+    // Only now is it known whether the VM keeps its PCI devices.
+    let spec = &mut imported.definition.spec;
+    let memory_mib = spec.memory_mib.unwrap_or(VmSpec::default().memory_mib);
+    if spec.pci_devices.as_ref().is_some_and(|devices| !devices.is_empty())
+        && let Some(mib) = spec.guaranteed_memory_mib.take_if(|mib| (1..memory_mib).contains(&*mib))
+    {
+        imported.not_imported.push(format!("ballooning down to {mib} MiB: a PCI device needs all of its memory"));
+    }
     Ok(imported)
 }
 

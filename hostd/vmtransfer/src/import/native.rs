@@ -4,13 +4,14 @@
 
 use std::collections::BTreeSet;
 
+use hostd_api::spec::VmSpecBody;
 use hostd_api::vm::{VmCreate, VmView};
 use statemachine::names;
 use statemachine::state::{DiskBus, FirstBoot, NicModel, RunStrategy};
-use vmdef::{Image, Location};
+use vmdef::{HostBus, Image, Location, SourceHostDevice};
 
 use super::placement::Placement;
-use super::{ImportOptions, Imported, start_steps};
+use super::{ImportOptions, Imported, quoted, start_steps};
 
 pub(crate) const NAMESPACE: &str = "urn:quorate:ovf:1";
 
@@ -94,6 +95,7 @@ pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Import
     if let Some(nic) = spec.nics.iter().flatten().find(|nic| !nic.id.is_empty() && names::device(&nic.id).is_err()) {
         return Err(format!("{:?} is not a valid NIC ID; export the VM again", nic.id));
     }
+    restore_host_devices(&mut spec, &name, options, &mut not_imported)?;
     let member = |name: &str, format| {
         Image::new(Location::File { name: name.to_owned(), gzip: false, chunked: false }, Some(format))
     };
@@ -135,6 +137,35 @@ pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Import
         copy_targets,
         not_imported,
     })
+}
+
+/// Leaves out the devices whose mapping the site lacks, because it would reject the VM.
+fn restore_host_devices(
+    spec: &mut VmSpecBody,
+    vm: &str,
+    options: &ImportOptions,
+    notices: &mut Vec<String>,
+) -> Result<(), String> {
+    let mut source = Vec::new();
+    for (bus, devices) in [(HostBus::Pci, spec.pci_devices.take()), (HostBus::Usb, spec.usb_devices.take())] {
+        for device in devices.unwrap_or_default() {
+            // The ID becomes part of a command in a notice.
+            names::device(&device.id)
+                .map_err(|_| format!("{:?} is not a valid device ID; export the VM again", device.id))?;
+            source.push(SourceHostDevice {
+                id: device.id,
+                bus: Some(bus),
+                details: format!("mapping {:?}", device.mapping),
+                mapping: Some(device.mapping),
+                usb_id: None,
+                slot: device.slot,
+            });
+        }
+    }
+    let conversion = vmdef::Options { name: quoted(vm), ..options.conversion.clone() };
+    let lists = vmdef::map_host_devices(&source, usize::MAX, &conversion, notices).map_err(|why| why.to_string())?;
+    [spec.pci_devices, spec.usb_devices] = lists.map(|list| (!list.is_empty()).then_some(list));
+    Ok(())
 }
 
 #[cfg(test)]

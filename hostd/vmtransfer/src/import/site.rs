@@ -1,9 +1,10 @@
 //! Adapts an imported definition to the site that receives it.
 
+use hostd_api::host_device::DeviceMappingView;
 use hostd_api::network::NetworkView;
 use hostd_api::vm::VmView;
 use statemachine::network::NicFilter;
-use statemachine::state::{DiskBus, Nic, NicModel, Smbios, Volume};
+use statemachine::state::{DeviceBus, DeviceSelector, DiskBus, Nic, NicModel, Smbios, Volume};
 
 use super::Imported;
 
@@ -21,6 +22,23 @@ pub fn physical_networks(networks: &[NetworkView]) -> Vec<vmdef::SiteNetwork> {
             filters_macs: it.profiles.get(Nic::DEFAULT_PROFILE).is_some_and(|it| it.filter == NicFilter::Mac),
         })
         .collect()
+}
+
+/// The device mappings that an imported host device can be matched with.
+pub fn device_mappings(mappings: &[DeviceMappingView]) -> Vec<vmdef::SiteDeviceMapping> {
+    let convert = |mapping: &DeviceMappingView| {
+        let mut selectors = mapping.devices.iter().map(|it| &it.selector);
+        let usb_id = match selectors.next().filter(|first| selectors.all(|it| it == *first)) {
+            Some(DeviceSelector::UsbId(id)) => Some((id.vendor, id.product)),
+            _ => None,
+        };
+        let bus = match mapping.bus {
+            DeviceBus::Pci => vmdef::HostBus::Pci,
+            DeviceBus::Usb => vmdef::HostBus::Usb,
+        };
+        vmdef::SiteDeviceMapping { name: mapping.name.clone(), bus, usb_id }
+    };
+    mappings.iter().map(convert).collect()
 }
 
 /// Removes and reports the settings that a site below [`IDENTITY_LEVEL`] would reject.

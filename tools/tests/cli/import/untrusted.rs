@@ -70,3 +70,21 @@ fn only_an_upload_drops_links_and_resources() {
     preview(&dir, "102.conf", json!({})).has(json!({"guaranteed_memory_mib": 256}));
     rejects("101.conf", config, &["--keep", "mirror"], "nic-settings");
 }
+
+#[test]
+fn a_package_keeps_a_host_device_only_if_it_is_trusted_and_the_site_has_the_mapping() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("device-mapping create stick --device n1,usb-port=99-1");
+    host.ok("vm create web --machine-type q-bios-3 --size 1MiB --usb-device stick,id=key,slot=3");
+    host.ok("vm export web web.ova");
+    dir.sh("tar -xOf web.ova vm.ovf >a.ovf; sed s/stick/other/ a.ovf >b.ovf");
+    let kept = json!({"usb_devices": [{"id": "key", "mapping": "stick", "slot": 3}]});
+    preview(&dir, "a.ovf", json!({})).has(json!({"usb_devices": null})).reports(&["USB", "--keep resources"]);
+    preview(&dir, "a.ovf", json!({"keep": ["resources"]})).has(kept.clone());
+    preview(&dir, "b.ovf", json!({"keep": ["resources"]}))
+        .has(json!({"usb_devices": null}))
+        .reports(&["other", "--device key=MAPPING"]);
+    preview(&dir, "b.ovf", json!({"keep": ["resources"], "devices": {"key": "stick"}})).has(kept.clone());
+    Shown(host.json("import b.ovf --show --device key=stick")).has(kept);
+}

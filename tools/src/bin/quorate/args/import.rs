@@ -38,6 +38,12 @@ pub struct ImportArgs {
     /// Attach a NIC to a host bridge, or to network:NAME, even if it was filtered, disconnected or on a VLAN; repeatable
     #[arg(long, value_name = "NIC=BRIDGE", value_parser = parse_pair)]
     pub attach: Vec<(String, String)>,
+    /// Give a PCI or USB device of the source host a device mapping; repeatable
+    ///
+    /// --show lists the IDs. By default, a device gets the mapping with the same name, or the only one with its USB
+    /// vendor and product. With --upload, also specify --keep resources.
+    #[arg(long, value_name = "ID=MAPPING", value_parser = parse_pair)]
+    pub device: Vec<(String, String)>,
     /// Keep settings that reach beyond the VM: links, nic-settings, probes, resources or all; comma-separated
     ///
     /// By default, nic-settings and probes are dropped and listed. --upload also drops resources, and sets the link of

@@ -4,6 +4,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use hostd_api::display::printable;
+use hostd_api::host_device::DeviceMappingView;
+use hostd_api::read::List;
 use hostd_api::storage::DiskCreate;
 use hostd_api::write::WriteResponse;
 use serde::Serialize;
@@ -45,12 +47,21 @@ fn failure(file: &Path, why: impl std::fmt::Display) -> Failure {
     Failure::Local(printable(&format!("cannot import {}: {why}", file.display())))
 }
 
+/// Empty on an older site, and for a user who may not list them.
+async fn list_device_mappings(context: &Context) -> Result<Vec<DeviceMappingView>, ClientError> {
+    match context.client.get::<List<DeviceMappingView>>(&["v1", "device-mappings"], &()).await {
+        Err(ClientError::Problem(problem)) if matches!(problem.status, 403 | 404) => Ok(Vec::new()),
+        listed => Ok(listed?.items),
+    }
+}
+
 pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     let directory = args.file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let to_networks = args.network.iter().map(|(old, new)| (old.clone(), format!("{}{new}", vmdef::NETWORK_PREFIX)));
     let mappings = args.bridge.iter().cloned().chain(to_networks).collect();
     // `--show` needs no site, and an error in the file is reported first.
     let networks = super::network::for_new_vm(context).await;
+    let device_mappings = if networks.is_ok() { list_device_mappings(context).await } else { Ok(Vec::new()) };
     let level = if args.show { FEATURE_LEVEL } else { super::machine_type::site_level(context).await };
     let options = ImportOptions {
         name: args.name.clone(),
@@ -62,6 +73,8 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
                 .map_err(Failure::Usage)?,
             networks: site::physical_networks(networks.as_deref().unwrap_or_default()),
             nics: unique_pairs("--attach", args.attach.clone()).map_err(Failure::Usage)?,
+            device_mappings: site::device_mappings(device_mappings.as_deref().unwrap_or_default()),
+            devices: unique_pairs("--device", args.device.clone()).map_err(Failure::Usage)?,
             force_bios: args.bios,
             force_virtio: args.virtio,
             new_macs: args.unique,
@@ -111,6 +124,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     }
     if !args.show {
         networks?;
+        device_mappings?;
     }
     imported.not_imported.iter_mut().for_each(|notice| *notice = printable(notice));
     let result = match args.show {

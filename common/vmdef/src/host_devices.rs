@@ -1,0 +1,109 @@
+//! Reads the PCI, mediated and USB devices of the source host, in every format. A device is consumed as a whole,
+//! because the conversion quotes its settings in a notice.
+
+use crate::model::{HostBus, Restriction, SourceHostDevice, SourceNic, SourceVm};
+use crate::tree::Node;
+use crate::values;
+
+fn add<'a>(vm: &'a mut SourceVm, id: Option<&str>, bus: Option<HostBus>, node: &Node) -> &'a mut SourceHostDevice {
+    let index = vm.host_devices.len();
+    let id = id.map_or_else(|| format!("hostdev{index}"), str::to_owned);
+    vm.host_devices.push(SourceHostDevice { id, bus, details: node.report(), ..SourceHostDevice::default() });
+    &mut vm.host_devices[index]
+}
+
+fn usb_id((vendor, product): (&str, &str)) -> Option<(u16, u16)> {
+    let hex = |text: &str| u16::from_str_radix(text.trim_start_matches("0x"), 16).ok();
+    hex(vendor).zip(hex(product))
+}
+
+fn is_numbered(node: &Node, kind: &str) -> bool {
+    node.name().strip_prefix(kind).and_then(values::number::<u8>).is_some()
+}
+
+pub(crate) fn libvirt(devices: &Node, vm: &mut SourceVm) {
+    for node in devices.peek_all("hostdev") {
+        let bus = match node.peek("@type") {
+            Some("pci" | "mdev") => HostBus::Pci,
+            Some("usb") => HostBus::Usb,
+            _ => continue,
+        };
+        for layout in node.peek_all("address").chain(node.peek_all("alias")) {
+            layout.dismiss("Quorate lays out the buses");
+        }
+        if let Some(boot) = node.peek_node("boot") {
+            vm.notice(format!("booting from device hostdev{}: {}", vm.host_devices.len(), boot.report()));
+        }
+        // libvirt reads a number without the prefix as decimal.
+        let hex = |path: &str| node.peek(path).filter(|it| it.starts_with("0x"));
+        let ids = hex("source/vendor/@id").zip(hex("source/product/@id")).and_then(usb_id);
+        add(vm, None, Some(bus), node).usb_id = ids;
+    }
+}
+
+pub(crate) fn proxmox(config: &Node, vm: &mut SourceVm) {
+    for (kind, bus) in [("hostpci", HostBus::Pci), ("usb", HostBus::Usb)] {
+        for node in config.peek_children().filter(|node| is_numbered(node, kind)) {
+            let options: Vec<&str> = node.peek("").unwrap_or_default().split(',').map(str::trim).collect();
+            let host = options.iter().map(|it| it.trim_start_matches("host=")).find(|it| !it.contains('='));
+            // A SPICE port redirects a device of the client.
+            if host != Some("spice") {
+                let device = add(vm, Some(node.name()), Some(bus), node);
+                device.mapping = options.iter().find_map(|it| it.strip_prefix("mapping=")).map(str::to_owned);
+                device.usb_id = host.filter(|_| bus == HostBus::Usb).and_then(|it| it.split_once(':')).and_then(usb_id);
+            }
+        }
+    }
+}
+
+pub(crate) fn kubevirt(domain: &Node, vm: &mut SourceVm) {
+    for (path, bus) in [("devices/gpus", Some(HostBus::Pci)), ("devices/hostDevices", None)] {
+        for node in domain.children(path).into_iter().filter(|node| node.peek_children().next().is_some()) {
+            // A resource name starts with its vendor's domain, as in `nvidia.com/T4`.
+            let mapping = node.peek("deviceName").and_then(|it| it.rsplit('/').next()).map(str::to_owned);
+            add(vm, node.peek("name"), bus, node).mapping = mapping;
+        }
+    }
+}
+
+/// Returns whether the item is a host device of oVirt or VMware.
+pub(crate) fn ovf(item: &Node, vm: &mut SourceVm) -> bool {
+    let name = item.peek("Device").unwrap_or_default();
+    let bus = match item.peek("Type") {
+        Some("hostdev") if name.starts_with("pci_") => HostBus::Pci,
+        Some("hostdev") if name.starts_with("usb_") => HostBus::Usb,
+        Some("mdev") => HostBus::Pci,
+        _ if item.peek("ResourceSubType") == Some("vmware.pcipassthrough") => HostBus::Pci,
+        _ => return false,
+    };
+    for node in item.peek_children().filter(|it| ["InstanceID", "ResourceType", "Address"].contains(&it.name())) {
+        node.dismiss("the structure of the file, which would push the device's name out of the notice");
+    }
+    add(vm, None, Some(bus), item);
+    true
+}
+
+pub(crate) fn vmx(config: &Node, vm: &mut SourceVm) {
+    for node in config.peek_children() {
+        if is_numbered(node, "pcipassthru") {
+            if let Some(network) = node.text("networkname") {
+                vm.nics.push(SourceNic {
+                    id: node.name().to_owned(),
+                    mac: ["macaddress", "generatedmacaddress"].into_iter().find_map(|it| node.take(it, values::mac)),
+                    emulated_model: Some("SR-IOV".to_owned()),
+                    network: network.to_owned(),
+                    restrictions: vec![Restriction::NotBridged(node.report())],
+                    is_vf: true,
+                    ..SourceNic::default()
+                });
+            } else {
+                add(vm, Some(node.name()), Some(HostBus::Pci), node);
+            }
+        } else if let Some(value) = node.peek("").filter(|_| node.name().contains(".autoconnect.device")) {
+            // The other `usb` keys describe controllers and hubs, which need no notice.
+            let field = |name: &str| value.split_whitespace().find_map(|it| it.strip_prefix(name));
+            let ids = field("vid:").zip(field("pid:")).or_else(|| value.split_once(':')).and_then(usb_id);
+            add(vm, None, Some(HostBus::Usb), node).usb_id = ids;
+        }
+    }
+}
