@@ -400,6 +400,7 @@ impl SimulatedVmmMonitor {
             files_wanted: BTreeSet::new(),
             media: BTreeMap::new(),
             ejected: BTreeSet::new(),
+            is_paused_by_policy: false,
         };
         if self.seen.as_ref() == Some(&seen) {
             return None;

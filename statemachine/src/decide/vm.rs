@@ -415,7 +415,8 @@ pub(super) fn pause(context: &Context<'_>, vm: VmId, paused: bool) -> Result<Dec
     running(known, "paused or resumed")?;
     suspension::check_not_suspending(context, vm, known)?;
     let wanted = context.state.pauses.get(&vm).is_some_and(|pause| pause.wanted);
-    let held = known.observed.is_some_and(|observed| observed.status == GuestStatus::PausedIo);
+    // A disk error, a panic or the watchdog pauses a guest without a request.
+    let held = known.observed.is_some_and(|it| matches!(it.status, GuestStatus::PausedIo | GuestStatus::PausedUser));
     match wanted == paused && (paused || !held) {
         true => Ok(Decided::nothing()),
         false => Ok(Decided::one(VmDesiredPause { vm, paused })),

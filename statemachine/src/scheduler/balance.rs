@@ -87,7 +87,11 @@ fn find_balancing_move(state: &State, id: ClusterId, may: VmPredicate<'_>, on: S
 }
 
 fn is_movable(state: &State, vm: VmId, known: &Vm) -> bool {
-    let up = known.observed.is_some_and(|seen| matches!(seen.status, GuestStatus::Up | GuestStatus::PausedUser));
+    // Any other pause is for a memory dump or after a panic, and a migration would end it.
+    let is_paused_on_request = state.pauses.get(&vm).is_some_and(|pause| pause.wanted);
+    let up = known.observed.is_some_and(|seen| {
+        seen.status == GuestStatus::Up || seen.status == GuestStatus::PausedUser && is_paused_on_request
+    });
     let nested = known.granted_spec.as_ref().is_some_and(|spec| spec.cpu.model == CpuModel::HostNested);
     let host = known.permit.and_then(|permit| state.hosts.get(&permit.host));
     known.desired == Desired::Running

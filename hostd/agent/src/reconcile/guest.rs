@@ -108,6 +108,8 @@ pub struct ObservedStatus {
     pub media: BTreeMap<String, Option<String>>,
     /// The drives whose medium the guest has ejected.
     pub ejected: BTreeSet<String>,
+    /// The guest is paused because of its `on_panic` or `on_watchdog` setting.
+    pub is_paused_by_policy: bool,
 }
 
 impl ObservedStatus {
@@ -118,7 +120,6 @@ impl ObservedStatus {
             RunState::Running => GuestStatus::Up,
             RunState::Paused { reason: PauseReason::LeaseExpired } => GuestStatus::PausedLease,
             RunState::Paused { reason: PauseReason::Requested } => GuestStatus::PausedUser,
-            // Policies that no definition can choose yet.
             RunState::Paused { reason: PauseReason::GuestPanicked | PauseReason::Watchdog } => GuestStatus::PausedUser,
             RunState::Paused { reason: PauseReason::IoError } => GuestStatus::PausedIo,
             // Only paused briefly for the switchover; the log already shows the migration.
@@ -153,6 +154,10 @@ impl ObservedStatus {
             files_wanted,
             media: status.media.clone(),
             ejected: status.ejected.clone(),
+            is_paused_by_policy: matches!(
+                status.run,
+                RunState::Paused { reason: PauseReason::GuestPanicked | PauseReason::Watchdog }
+            ),
         }
     }
 }

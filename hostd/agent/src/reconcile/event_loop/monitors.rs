@@ -79,6 +79,7 @@ impl ReconcileLoop {
                 if before != guest.phase && seen.loaded.is_none() {
                     tracing::info!(%vm, %epoch, status = ?seen.status, quiesced = seen.quiesced, "guest status changed");
                 }
+                guest.is_paused_by_policy = seen.is_paused_by_policy;
                 guest.see_devices(seen.devices.clone());
                 guest.observe_links(&seen.links);
                 guest.see_files_wanted(seen.files_wanted.clone());

@@ -134,6 +134,8 @@ pub struct Guest {
     pub device_tries: BTreeMap<String, Retry>,
     /// The disks whose files the VMM needs.
     pub files_wanted: BTreeSet<String>,
+    /// The guest is paused because of its `on_panic` or `on_watchdog` setting.
+    pub is_paused_by_policy: bool,
     /// The disks whose files are being opened or passed to the VMM.
     pub handing: BTreeSet<String>,
     /// The retry state of each disk's handover.
@@ -173,6 +175,7 @@ impl Guest {
             device_words: BTreeMap::new(),
             device_tries: BTreeMap::new(),
             files_wanted: BTreeSet::new(),
+            is_paused_by_policy: false,
             handing: BTreeSet::new(),
             file_tries: BTreeMap::new(),
             drives: BTreeMap::new(),

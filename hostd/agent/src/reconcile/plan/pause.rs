@@ -1,4 +1,4 @@
-//! Plans for guests that are paused by a user or by a disk error.
+//! Plans for guests that are paused by a user, by a disk error, or by their panic or watchdog policy.
 
 use statemachine::ids::{Seq, VmId};
 use statemachine::state::{Desired, Disk, ExitReason, GuestStatus, OnError, Vm};
@@ -18,21 +18,25 @@ pub(super) fn order(view: &PlanInput<'_>, vm: VmId, known: &Vm, guest: &Guest) -
     let may_order = guest.may_repeat_order(view.now);
     match status {
         GuestStatus::Up if should_pause && may_order => Some(VmmCommand::Pause),
+        GuestStatus::PausedUser if guest.is_paused_by_policy && view.desired(vm, known) == Desired::Running => {
+            resume_if_requested(known, guest, status, wish).filter(|_| !should_pause)
+        }
         GuestStatus::PausedUser if !should_pause && may_order => Some(VmmCommand::Resume { wish }),
         GuestStatus::PausedIo if !should_pause => on_disk_error(view, known, guest, wish),
         _ => None,
     }
 }
 
+/// Resumes once for each command that is newer than the report of the pause.
+fn resume_if_requested(known: &Vm, guest: &Guest, status: GuestStatus, wish: Seq) -> Option<VmmCommand> {
+    let is_requested = known.observed.is_some_and(|it| it.epoch == guest.epoch && it.status == status && it.at < wish);
+    (is_requested && guest.retry.is_new_command(wish)).then_some(VmmCommand::Resume { wish })
+}
+
 /// Plans for a guest that is paused by a disk error.
 fn on_disk_error(view: &PlanInput<'_>, known: &Vm, guest: &Guest, wish: Seq) -> Option<VmmCommand> {
-    let resume = Some(VmmCommand::Resume { wish });
     match policy(known, guest) {
-        OnError::LeavePaused => {
-            let paused = known.observed.filter(|it| it.epoch == guest.epoch && it.status == GuestStatus::PausedIo);
-            let is_requested = paused.is_some_and(|paused| paused.at < wish);
-            resume.filter(|_| is_requested && guest.retry.is_new_command(wish))
-        }
+        OnError::LeavePaused => resume_if_requested(known, guest, GuestStatus::PausedIo, wish),
         // No other host could run a guest whose repository is unreachable.
         OnError::Kill
             if !view.fold.state.runs_from_backup(&known.spec) && guest.retry.elapsed_ms(view.now) >= KILL_AFTER_MS =>
@@ -40,7 +44,7 @@ fn on_disk_error(view: &PlanInput<'_>, known: &Vm, guest: &Guest, wish: Seq) -> 
             let last = guest.stopping.and_then(|stopping| stopping.killed);
             last.is_none_or(|last| view.now.ms_since(last) >= view.stop.kill_ms).then_some(VmmCommand::Kill)
         }
-        _ => resume.filter(|_| guest.retry.is_due(wish, view.now)),
+        _ => guest.retry.is_due(wish, view.now).then_some(VmmCommand::Resume { wish }),
     }
 }
 

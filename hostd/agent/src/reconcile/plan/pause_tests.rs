@@ -39,6 +39,22 @@ fn a_guest_follows_the_last_pause_or_resume_command() {
 }
 
 #[test]
+fn a_guest_that_its_panic_policy_paused_waits_for_a_resume_command() {
+    let mut agent = Agent::new();
+    let (vm, epoch) = agent.running(ReleaseClass::Operator);
+    set_status(&mut agent, vm, GuestStatus::PausedUser);
+    agent.guests.get_mut(&vm).unwrap().is_paused_by_policy = true;
+    let report = statemachine::command::ReportId { host: agent.host(), boot: boot(2), counter: 1_000 };
+    let report_command = Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::PausedUser };
+    agent.site.must(Actor::Host(agent.host()), report_command);
+    agent.catch_up();
+    assert_eq!(orders_of_a_minute(&mut agent), []);
+    let wish = agent.site.root(Command::VmPause { vm, paused: false }).seq;
+    agent.catch_up();
+    assert_eq!(agent.execute_orders(), [VmmCommand::Resume { wish }]);
+}
+
+#[test]
 fn a_paused_guest_is_resumed_to_shut_down() {
     let mut agent = Agent::new();
     let (vm, _) = agent.running(ReleaseClass::Operator);
