@@ -321,6 +321,8 @@ impl Control {
             },
             Call::PowerButton => match self.machine() {
                 Some(machine) => {
+                    // A guest that stayed paused for a dump would be powered off when its shutdown times out.
+                    running.saves.dumps().abort();
                     locked(&machine.pm).press_power_button();
                     Reply::ok(id, json!({}))
                 }
