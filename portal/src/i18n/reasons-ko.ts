@@ -708,6 +708,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "vf-nic-capture": "{nic} NIC는 VF이므로 트래픽이 호스트를 거치지 않습니다. 게스트에서 캡처하십시오",
   "vf-nic-hot-plug": "{nic} NIC는 VF이므로 실행 중에 추가하거나 제거할 수 없습니다. 먼저 가상 머신을 중지하십시오",
   "vf-nic-setting": "{nic} NIC는 VF이므로 `{setting}` 설정을 지원하지 않습니다. 설정을 제거하거나 다른 프로필을 선택하십시오",
+  "vf-needs-vlan": "VLAN이 없는 VF는 포트의 모든 VLAN에 접속할 수 있습니다. {network}에 VLAN을 지정하거나 --pci-device 옵션을 사용하십시오",
   "vf-profile-filter": "{profile} 프로필은 VF를 사용하므로 트렁크 없이 `mac` 필터만 지원합니다. 다른 프로필을 생성하십시오",
   "vf-vlan-in-use": "실행 중인 게스트의 VF는 VLAN을 변경할 수 없습니다; `quorate vm stop {vm}`",
   "vfs-disabled": "VF가 없습니다. 먼저 생성하십시오; `quorate host set-vfs`",

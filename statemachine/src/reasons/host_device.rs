@@ -44,6 +44,8 @@ reasons! {
     vf_nic_hot_plug(nic: Word) = "NIC {nic} is a VF, which cannot be hot-plugged or unplugged; stop the VM first";
     vf_nic_setting(nic: Word, setting: Word) =
         "NIC {nic} is a VF, which does not support `{setting}`; remove that setting, or choose another profile";
+    vf_needs_vlan(network: Word) =
+        "a VF without a VLAN could join every VLAN of its port; give {network} a VLAN, or use --pci-device";
     vf_profile_filter(profile: Word) =
         "profile {profile} uses VFs, which support only the filter `mac` and no trunk; create another profile";
     vf_vlan_in_use(vm: Word) = "the VLAN of a running guest's VF cannot change; run `quorate vm stop {vm}`";

@@ -28,12 +28,14 @@ class HostDevices(Case):
         self.assertEqual(spec["usb_devices"], [{"id": "hostdev", "mapping": "stick", "slot": 2}])
 
     def test_a_pass_through_profile_takes_vfs_from_a_mapping(self) -> None:
+        self.site.cli("network create tagged --vlan 77")
+        self.addCleanup(self.site.cli, "network delete tagged")
         profiles = self.system.vnic_profiles_service()
         enabled = types.VnicPassThrough(mode=types.VnicPassThroughMode.ENABLED)
-        wanted = types.VnicProfile(name="fast", network=types.Network(name="ovirtmgmt"), pass_through=enabled)
+        wanted = types.VnicProfile(name="fast", network=types.Network(name="tagged"), pass_through=enabled)
         self.fails(400, "device-mapping create fast", profiles.add, wanted)
         self.site.cli("device-mapping create fast --device n1,vfs=0000:04:00.0")
         added = profiles.add(wanted)
         self.addCleanup(profiles.profile_service(added.id).remove)
         self.assertEqual((added.pass_through.mode, added.migratable), (enabled.mode, False))
-        self.assertEqual(self.site.show("device-mapping show fast")["profiles"], ["ovirtmgmt/fast"])
+        self.assertEqual(self.site.show("device-mapping show fast")["profiles"], ["tagged/fast"])

@@ -77,6 +77,9 @@ fn check_network(before: &State, after: &State, name: &str) -> Checked {
     if let Some(profile) = profiles.keys().find(|it| network.profiles.get(*it) != Some(&NicProfile::default())) {
         return reject(reasons::vf_profile_filter(profile));
     }
+    if network.vlan.is_none() {
+        return reject(reasons::vf_needs_vlan(&name));
+    }
     if before.physical_networks.get(name).is_some_and(|it| it.vlan == network.vlan) {
         return Ok(());
     }

@@ -44,7 +44,9 @@ fn what_a_vf_cannot_honor_is_rejected() {
     let policy = |change| Command::from(TrafficCommand::NicChange { vm, nic: nic(), change });
     let filtered = policy(NicPolicyChange { security_groups: Some(["web".to_owned()].into()), ..Default::default() });
     let settings = PhysicalSettings { vlan: Some(31), ..Default::default() };
+    let untagged = PhysicalSettings { vlan: Some(0), ..Default::default() };
     for (command, why) in [
+        (Command::PhysicalNetworkChange { name: "office".to_owned(), settings: untagged }, "every VLAN"),
         (filtered.clone(), "`security_groups`"),
         (policy(NicPolicyChange { mirror: Some(true), ..Default::default() }), "`mirror`"),
         (policy(NicPolicyChange { rate_out_kbps: Some(1000), ..Default::default() }), "`rate_out_kbps`"),
