@@ -211,7 +211,7 @@ events! {
     45 VmDesiredChanged level 1 { vm: VmId, desired: Desired }
     46 VmDesiredReset level 1 { vm: VmId }
     /// The scheduler's choice, with its reasons.
-    47 VmPlaced level 1 { vm: VmId, explanation: Arc<Explanation> }
+    47 VmPlaced level 1 max(|e| e.explanation.feature_level()) { vm: VmId, explanation: Arc<Explanation> }
     /// The VM may run on the host. The epoch is the seq of this batch, which grants at most one permit.
     48 VmPermitGranted level 1 { vm: VmId, host: HostId, boot: BootId, release: ReleaseClass }
     49 VmPermitReleased level 1 max(|e| e.evidence.feature_level())
@@ -225,7 +225,8 @@ events! {
     /// A pause or resume of the guest was requested.
     53 VmDesiredPause level 3 { vm: VmId, paused: bool }
     /// A live migration started. Its id is the seq of this batch, and `explanation` gives the choice of the target.
-    54 MigrationStarted level 3 { vm: VmId, epoch: Epoch, from: HostId, to: HostId, to_boot: BootId, explanation: Arc<Explanation> }
+    54 MigrationStarted level 3 max(|e| e.explanation.feature_level())
+        { vm: VmId, epoch: Epoch, from: HostId, to: HostId, to_boot: BootId, explanation: Arc<Explanation> }
     /// The source reported the progress of the migration.
     55 MigrationProgressed level 3 { vm: VmId, migration: MigrationId, host: HostId, counter: u64, progress: MigrationProgress }
     /// The permit passed to the target. The new epoch is the seq of this batch.

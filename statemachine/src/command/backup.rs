@@ -103,6 +103,15 @@ pub enum DrillReport {
     },
 }
 
+impl DrillReport {
+    pub(crate) fn feature_level(&self) -> u32 {
+        match self {
+            DrillReport::Definition(saved) => saved.spec.feature_level(),
+            DrillReport::Ended { .. } => 1,
+        }
+    }
+}
+
 /// `None` leaves a field unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepositoryChange {

@@ -58,6 +58,12 @@ fn name_memory(stored: &str) -> Option<String> {
 }
 
 impl Explanation {
+    /// The level that a host needs to decode the filters that are newer than release 0.3.
+    pub(crate) fn feature_level(&self) -> u32 {
+        let names_devices = self.filtered.iter().any(|it| it.filter == FilterName::HostDevice);
+        if names_devices { crate::state::HostDevices::FEATURE_LEVEL } else { 1 }
+    }
+
     /// How many ranked hosts are stored.
     pub const BEST_KEPT: usize = 8;
     const REASONS_KEPT: usize = 4;

@@ -44,9 +44,11 @@ command_table! {
     Report { host, task, token, report }: level 12, role Host(*host)
         => task::report(draft, *host, *task, *token, report);
 
-    Restore(order): level 12, role Admin, scope created_project(), isolation restore_backup(order)
+    Restore(order): level 12 max(order.vm.spec.feature_level()), role Admin, scope created_project(),
+        isolation restore_backup(order)
         => restore::prepare(draft, order)?.submit(draft).map(|()| super::tpm::reset_if_copy(draft, order));
-    RestoreLive(order): level 12, role Admin, scope created_project(), isolation restore_backup(order)
+    RestoreLive(order): level 12 max(order.vm.spec.feature_level()), role Admin, scope created_project(),
+        isolation restore_backup(order)
         => live::restore(draft, order);
     RestoreResume { vm }: level 12, role Admin, scope created_project() => live::resume(draft, *vm);
 
@@ -55,7 +57,7 @@ command_table! {
     DrillAdvance { vm }: level 12, role Leader => drill::advance(draft, *vm);
     DrillCancel { vm }: level 12, role Admin => drill::cancel(draft, *vm);
     DrillDismiss { vm }: level 12, role Admin => drill::dismiss(draft, *vm);
-    DrillReport { host, vm, drill, report }: level 12, role Host(*host)
+    DrillReport { host, vm, drill, report }: level 12 max(report.feature_level()), role Host(*host)
         => drill::report(draft, *host, *vm, *drill, report);
 
     ..Site => site::dispatch;
