@@ -16,6 +16,7 @@
     ("/v1/disks", round_trip::<List<DiskView>>),
     ("/v1/state", round_trip::<StateSnapshot>),
     ("/v1/webhooks", round_trip::<List<WebhookView>>),
+    ("/v1/device-mappings", round_trip::<List<DeviceMappingView>>),
     ("/v1/hosts", round_trip::<List<HostView>>),
     ("/v1/spm", round_trip::<List<SpmView>>),
     ("/v1/top", round_trip::<TopView>),

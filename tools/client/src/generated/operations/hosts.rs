@@ -3,6 +3,32 @@
 use crate::macros::*;
 
 operation! {
+    /// Lists the device mappings that the caller's VMs may use.
+    DeviceMappingsListOperation: GET "/v1/device-mappings";
+    device_mappings_list() -> List<DeviceMappingView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Deletes a device mapping that no VM, snapshot, template or NIC profile uses.
+    DeviceMappingsRemoveOperation: DELETE "/v1/device-mappings/{name}" idempotency_key;
+    device_mappings_remove(path name: &str) -> WriteResponse;
+}
+operation! {
+    /// Changes a device mapping. Running guests keep their devices.
+    DeviceMappingsChangeOperation: PATCH "/v1/device-mappings/{name}" idempotency_key;
+    device_mappings_change(path name: &str, json body: &DeviceMappingBody) -> WriteResponse;
+}
+operation! {
+    /// Creates a device mapping.
+    DeviceMappingsCreateOperation: POST "/v1/device-mappings/{name}" idempotency_key;
+    device_mappings_create(path name: &str, json body: &DeviceMappingBody) -> WriteResponse;
+}
+operation! {
     /// Migrates or shuts down this host's guests before its shutdown. Repeat the request to see the remaining guests.
     DrainOperation: POST "/v1/drain";
     drain(json body: &EmptyBody) -> DrainView;
@@ -76,6 +102,17 @@ operation! {
     /// Moves a host that runs no VMs to another cluster.
     HostsClusterMoveOperation: PUT "/v1/hosts/{host}/cluster" idempotency_key;
     hosts_cluster_move(path host: &str, json body: &ClusterChoice) -> WriteResponse;
+}
+operation! {
+    /// A host's PCI functions, mediated device types and USB devices, with the VMs that have them.
+    HostsDevicesShowOperation: GET "/v1/hosts/{host}/devices";
+    hosts_devices_show(path host: &str) -> Item<HostDevicesView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
 }
 operation! {
     /// Confirms that an unreachable host is powered off, so that its guests may start elsewhere.
@@ -165,6 +202,11 @@ operation! {
     hosts_usage(path host: &str) -> Chart;
     /// Length of the period up to now; default 60. Hosts retain 1440 minutes, and the data warehouse up to five years.
     minutes: u32,
+}
+operation! {
+    /// Sets the number of VFs of a physical function, while no VM has one of them.
+    HostsVfsSetOperation: PUT "/v1/hosts/{host}/vfs" idempotency_key;
+    hosts_vfs_set(path host: &str, json body: &VfCountBody) -> WriteResponse;
 }
 operation! {
     /// The current SPM.

@@ -179,6 +179,11 @@ operation! {
     networks_profiles_set(path network: &str, path profile: &str, json body: &ProfileBody) -> WriteResponse;
 }
 operation! {
+    /// Makes the NICs of a new or unused profile VFs from a device mapping.
+    NetworksProfilesVfMappingSetOperation: PUT "/v1/networks/{network}/profiles/{profile}/vf-mapping" idempotency_key;
+    networks_profiles_vf_mapping_set(path network: &str, path profile: &str, json body: &VfProfileBody) -> WriteResponse;
+}
+operation! {
     /// The security group that every NIC on a network has.
     NetworksRequiredGroupShowOperation: GET "/v1/networks/{network}/required-group";
     networks_required_group_show(path network: &str) -> Item<RequiredGroup>;

@@ -93,7 +93,8 @@ operation! {
 }
 operation! {
     /// Changes the given fields of a VM. A changed spec takes effect at the next start, but disks and NICs are
-    /// hot-plugged and unplugged immediately.
+    /// hot-plugged and unplugged immediately. More vCPUs and memory are hot-plugged where possible; `devices` of the VM
+    /// has the result.
     VmsChangeOperation: PATCH "/v1/vms/{vm}" idempotency_key;
     vms_change(path vm: &str, json body: &VmPatch) -> WriteResponse;
 }
@@ -108,6 +109,11 @@ operation! {
     vms_agent_show(path vm: &str) -> AgentView;
 }
 operation! {
+    /// Authorizes SSH keys for a user of the guest.
+    VmsAgentAddSshKeysOperation: POST "/v1/vms/{vm}/agent/add-ssh-keys";
+    vms_agent_add_ssh_keys(path vm: &str, json body: &GuestSshKeysBody) -> GuestSshKeys;
+}
+operation! {
     /// Runs a command in the guest and waits for it to exit.
     VmsAgentExecOperation: POST "/v1/vms/{vm}/agent/exec";
     vms_agent_exec(path vm: &str, json body: &ExecRequest) -> ExecResponse;
@@ -118,9 +124,24 @@ operation! {
     vms_agent_freeze(path vm: &str, json body: &FreezeRequest) -> FreezeResponse;
 }
 operation! {
+    /// The authorized SSH keys of a user of the guest.
+    VmsAgentListSshKeysOperation: POST "/v1/vms/{vm}/agent/list-ssh-keys";
+    vms_agent_list_ssh_keys(path vm: &str, json body: &GuestUserBody) -> GuestSshKeys;
+}
+operation! {
     /// Reboots the guest's operating system gracefully, unlike `reset`.
     VmsAgentRebootOperation: POST "/v1/vms/{vm}/agent/reboot";
     vms_agent_reboot(path vm: &str, json body: &EmptyBody) -> EmptyResponse;
+}
+operation! {
+    /// Removes authorized SSH keys, regardless of their options and comments. Fails if the user lacks one of them.
+    VmsAgentRemoveSshKeysOperation: POST "/v1/vms/{vm}/agent/remove-ssh-keys";
+    vms_agent_remove_ssh_keys(path vm: &str, json body: &GuestSshKeysBody) -> GuestSshKeys;
+}
+operation! {
+    /// Sets the password of a user of the guest.
+    VmsAgentSetPasswordOperation: POST "/v1/vms/{vm}/agent/set-password";
+    vms_agent_set_password(path vm: &str, json body: &GuestPasswordBody) -> EmptyResponse;
 }
 operation! {
     /// Sets the guest's clock to its host's.
@@ -131,6 +152,11 @@ operation! {
     /// Thaws the guest's file systems. Fails if they were already thawed, or cannot be thawed yet.
     VmsAgentThawOperation: POST "/v1/vms/{vm}/agent/thaw";
     vms_agent_thaw(path vm: &str, json body: &EmptyBody) -> EmptyResponse;
+}
+operation! {
+    /// Discards the unused blocks of the guest's file systems, and waits up to 5 minutes for the result.
+    VmsAgentTrimOperation: POST "/v1/vms/{vm}/agent/trim";
+    vms_agent_trim(path vm: &str, json body: &EmptyBody) -> TrimResponse;
 }
 operation! {
     /// Sets or removes annotations of a VM.
@@ -163,6 +189,11 @@ operation! {
     /// Sets the balloon target of a running VM, which reclaims or returns guest memory as far as possible.
     VmsMemoryOperation: POST "/v1/vms/{vm}/memory" idempotency_key;
     vms_memory(path vm: &str, json body: &VmMemory) -> WriteResponse;
+}
+operation! {
+    /// The guest's memory. The guest is paused during the download, and needs no agent.
+    VmsMemoryDumpOperation: GET "/v1/vms/{vm}/memory-dump";
+    vms_memory_dump(path vm: &str) -> Download;
 }
 operation! {
     /// Changes a VM's description, comment, tags or delete protection.
@@ -200,6 +231,11 @@ operation! {
     vms_pause(path vm: &str, json body: &EmptyBody) -> WriteResponse;
 }
 operation! {
+    /// A connection file for the guest's own Remote Desktop server.
+    VmsRdpOperation: GET "/v1/vms/{vm}/rdp";
+    vms_rdp(path vm: &str) -> RdpFile;
+}
+operation! {
     /// Shuts a VM down by ACPI and starts it again, which applies its pending changes.
     VmsRebootOperation: POST "/v1/vms/{vm}/reboot" idempotency_key;
     vms_reboot(path vm: &str, json body: &EmptyBody) -> WriteResponse;
@@ -219,6 +255,11 @@ operation! {
     /// The definition does not change. The caller needs the same role as for setting these values in the definition.
     VmsRunOnceOperation: POST "/v1/vms/{vm}/run-once" idempotency_key;
     vms_run_once(path vm: &str, json body: &VmRunOnce) -> WriteResponse;
+}
+operation! {
+    /// The stored output of the serial console, from every host that ran the VM.
+    VmsSerialLogOperation: GET "/v1/vms/{vm}/serial-log";
+    vms_serial_log(path vm: &str) -> SerialLog;
 }
 operation! {
     /// Places and starts a VM.

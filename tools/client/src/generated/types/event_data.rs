@@ -257,6 +257,41 @@ object! {
     /// Extents that are never allocated to volumes. The first range holds the domain metadata.
     reserved: required Vec<Extents>,
 }
+enumeration! {
+    /// The host's side of a booking.
+    BookedDevice: External;
+    Pci(BookedDevicePci) = "pci",
+    /// The host creates the device. `instance` distinguishes the bookings of one parent.
+    Mdev(BookedDeviceMdev) = "mdev",
+    /// The guest gets the device while this port has one with this ID. A report of a replugged device changes the
+    /// booking.
+    Usb(BookedDeviceUsb) = "usb",
+}
+object! {
+    /// The host creates the device. `instance` distinguishes the bookings of one parent.
+    BookedDeviceMdev;
+    parent: required String,
+    mdev_type: required String,
+    instance: required u32,
+}
+object! {
+    BookedDevicePci;
+    address: required String,
+    hardware_id: required HardwareId,
+    /// The addresses in its IOMMU group, including its own. No other VM gets any of them.
+    group: required Vec<String>,
+    /// Set if the function is a VF that serves as a NIC of the VM.
+    nic: optional_nullable VfSettings,
+    vf: optional_nullable VirtualFunction,
+}
+object! {
+    /// The guest gets the device while this port has one with this ID. A report of a replugged device changes the
+    /// booking.
+    BookedDeviceUsb;
+    port: required String,
+    hardware_id: required HardwareId,
+    controller: optional_nullable String,
+}
 object! {
     CertificateIssuedEvent;
     host: required HostId,
@@ -374,6 +409,37 @@ enumeration! {
     Desired: External;
     Running = "Running",
     Stopped(StopMode) = "Stopped",
+}
+object! {
+    /// One host device that is booked for a guest, on the host of its permit.
+    DeviceBooking;
+    /// The ID of the VM's PCI device, USB device or NIC. A NIC with a booking gets no tap and no emulated device.
+    id: required String,
+    mapping: required String,
+    /// The guest's PCI slot or USB port.
+    slot: required u32,
+    device: required BookedDevice,
+}
+object! {
+    /// Interchangeable devices on any number of hosts. VMs refer to it by name, so it cannot be renamed.
+    DeviceMapping;
+    bus: required DeviceBus,
+    description: required String,
+    /// Empty if all of its hosts were removed.
+    devices: required Vec<MappedDevice>,
+    /// The created projects and isolated clusters whose VMs may use it.
+    projects: required Vec<ProjectId>,
+}
+object! {
+    /// A device mapping was created or changed.
+    DeviceMappingDefinedEvent;
+    name: required String,
+    definition: required DeviceMapping,
+}
+object! {
+    /// A device mapping was deleted.
+    DeviceMappingRemovedEvent;
+    name: required String,
 }
 enumeration! {
     /// The status of a hot-plug or hot-unplug, as the host reports it.
@@ -784,6 +850,14 @@ enumeration! {
     TemplateDomainLost(Box<TemplateDomainLostEvent>) = "TemplateDomainLost",
     TpmResetOrdered(Box<TpmResetOrderedEvent>) = "TpmResetOrdered",
     PoolTpmPolicyChanged(Box<PoolTpmPolicyChangedEvent>) = "PoolTpmPolicyChanged",
+    VmDesiredSize(Box<VmDesiredSizeEvent>) = "VmDesiredSize",
+    HostDevicesReported(Box<HostDevicesReportedEvent>) = "HostDevicesReported",
+    HostVfCountChanged(Box<HostVfCountChangedEvent>) = "HostVfCountChanged",
+    DeviceMappingDefined(Box<DeviceMappingDefinedEvent>) = "DeviceMappingDefined",
+    DeviceMappingRemoved(Box<DeviceMappingRemovedEvent>) = "DeviceMappingRemoved",
+    VfProfileDefined(Box<VfProfileDefinedEvent>) = "VfProfileDefined",
+    VmHostDevicesBooked(Box<VmHostDevicesBookedEvent>) = "VmHostDevicesBooked",
+    GuestAccessRequested(Box<GuestAccessRequestedEvent>) = "GuestAccessRequested",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -886,6 +960,22 @@ object! {
     GroupMadeCaseSensitiveEvent;
     group: required Account,
 }
+object! {
+    /// An operation on the guest was authorized. `RequestFailed` follows if the guest agent rejects it.
+    GuestAccessRequestedEvent;
+    vm: required VmId,
+    operation: required GuestOperation,
+    guest_user: optional_nullable String,
+}
+enumeration! {
+    /// An audited operation on a running guest.
+    GuestOperation: External;
+    SetPassword = "set_password",
+    AddSshKeys = "add_ssh_keys",
+    RemoveSshKeys = "remove_ssh_keys",
+    Trim = "trim",
+    MemoryDump = "memory_dump",
+}
 enumeration! {
     /// The guest's status, as the host that holds the permit reports it.
     GuestStatus: External;
@@ -931,6 +1021,19 @@ object! {
     /// The TSC frequency; `scales_tsc` is whether the host can scale it for a guest.
     tsc_khz: required u32,
     scales_tsc: required bool,
+}
+object! {
+    /// The devices of one host. Each list is without duplicates, and in a stable order.
+    HostDevices;
+    pci: required Vec<HostPciDevice>,
+    mdev_types: required Vec<MdevType>,
+    usb: required Vec<HostUsbDevice>,
+}
+object! {
+    /// The PCI and USB devices of a host have changed.
+    HostDevicesReportedEvent;
+    host: required HostId,
+    devices: required HostDevices,
 }
 object! {
     /// The host's failure domain, such as a rack or a power feed, changed. Empty: the host shares none.
@@ -1138,6 +1241,13 @@ object! {
     failure: optional_nullable String,
 }
 object! {
+    /// The host should create this number of VFs on the physical function.
+    HostVfCountChangedEvent;
+    host: required HostId,
+    address: required String,
+    count: required u32,
+}
+object! {
     /// The host suspended its watchdog's reset because fencing is disarmed, or resumed it.
     HostWatchdogChangedEvent;
     host: required HostId,
@@ -1326,6 +1436,14 @@ object! {
     MacPoolChangedEvent;
     cluster: required ClusterId,
     ranges: required Vec<MacRange>,
+}
+object! {
+    /// One entry of a device mapping.
+    MappedDevice;
+    host: required HostId,
+    selector: required DeviceSelector,
+    /// The card that had the PCI address when the entry was added. Another card at that address is not offered.
+    hardware_id: optional_nullable HardwareId,
 }
 object! {
     /// The migration was aborted, and the permit stays with the source.
@@ -2234,6 +2352,22 @@ object! {
     user: required Account,
 }
 object! {
+    /// The NICs with this profile are VFs from the device mapping.
+    VfProfileDefinedEvent;
+    network: required String,
+    profile: required String,
+    mapping: required String,
+}
+object! {
+    /// What the physical function enforces for a VF, in addition to the check of source MAC addresses.
+    VfSettings;
+    /// The network interface of the physical function.
+    pf_interface: required String,
+    mac: required String,
+    /// `None`: untagged.
+    vlan: optional_nullable u32,
+}
+object! {
     /// The VM was moved to another cluster with its disks.
     VmClusterChangedEvent;
     vm: required VmId,
@@ -2282,6 +2416,14 @@ object! {
     vm: required VmId,
 }
 object! {
+    /// The running guest may grow to these totals, which are booked on its host. `VmObservedDevice` has the result.
+    VmDesiredSizeEvent;
+    vm: required VmId,
+    epoch: required Epoch,
+    vcpus: required u32,
+    memory_mib: required u64,
+}
+object! {
     /// A VM has failed over to this site, or away from it. `point` is the backup that the disks here equal.
     VmFailedOverEvent;
     vm: required VmId,
@@ -2295,6 +2437,13 @@ object! {
     VmGenerationChangedEvent;
     vm: required VmId,
     generation: required String,
+}
+object! {
+    /// All host devices that the guest has from now on. The bookings end with its permit.
+    VmHostDevicesBookedEvent;
+    vm: required VmId,
+    host: required HostId,
+    bookings: required Vec<DeviceBooking>,
 }
 object! {
     /// The link of a NIC of the running or suspended guest was set up or down.

@@ -48,6 +48,60 @@ object! {
     system_ms: optional u64,
     user_ms: optional u64,
 }
+enumeration! {
+    /// The bus on which a guest sees a host device.
+    DeviceBus: External;
+    Pci = "pci",
+    Usb = "usb",
+}
+object! {
+    /// `POST` and `PATCH /v1/device-mappings/{name}`. A new mapping needs at least one device.
+    DeviceMappingBody new();
+    /// Adding an existing entry accepts the card that now has its address.
+    add_devices: optional Vec<MappedDeviceBody>,
+    description: optional_nullable String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// The projects or isolated clusters that may use the mapping, in addition to the current ones.
+    grant: optional Vec<String>,
+    remove_devices: optional Vec<MappedDeviceBody>,
+    /// Their running guests keep their devices until they stop.
+    revoke: optional Vec<String>,
+}
+object! {
+    /// A device mapping. Its three lists are empty for a user without a role on the site.
+    DeviceMappingView;
+    name: required String,
+    bus: required DeviceBus,
+    description: required String,
+    /// The number of devices that a VM could get, on the hosts that accept guests.
+    free: required u64,
+    devices: required Vec<MappedDeviceView>,
+    /// The names of the projects and isolated clusters that may use it.
+    projects: required Vec<String>,
+    /// The NIC profiles that take VFs from it, as `NETWORK/PROFILE`.
+    profiles: required Vec<String>,
+}
+enumeration! {
+    /// Selects devices of one host.
+    DeviceSelector: External;
+    /// The PCI function at this address.
+    Pci(String) = "pci",
+    /// Any VF of the physical function at this address.
+    Vfs(String) = "vfs",
+    /// A new mediated device.
+    Mdev(DeviceSelectorMdev) = "mdev",
+    /// Any device in this USB port.
+    UsbPort(String) = "usb_port",
+    /// Any USB device with this vendor and product.
+    UsbId(HardwareId) = "usb_id",
+}
+object! {
+    /// A new mediated device.
+    DeviceSelectorMdev new(parent: String, mdev_type: String);
+    parent: required String,
+    mdev_type: required String,
+}
 object! {
     DiskSample;
     /// Space allocated on the storage.
@@ -132,6 +186,12 @@ object! {
     caches_bytes: optional_nullable u64,
 }
 object! {
+    /// The vendor ID, and the PCI device ID or USB product ID.
+    HardwareId new(vendor: u32, product: u32);
+    vendor: required u32,
+    product: required u32,
+}
+object! {
     HostActions;
     /// Whether an action is available now.
     maintenance: required ActionAvailability,
@@ -153,6 +213,13 @@ object! {
     /// blake3 of the host's public key (DER SubjectPublicKeyInfo).
     public_key: required Fingerprint,
     facts: required HostFacts,
+}
+object! {
+    /// `GET /v1/hosts/{host}/devices`. Empty until the host has reported its devices since its boot.
+    HostDevicesView;
+    pci: required Vec<PciDeviceView>,
+    mdev_types: required Vec<MdevTypeView>,
+    usb: required Vec<UsbDeviceView>,
 }
 object! {
     /// The facts that a host reports when it joins and at each boot.
@@ -319,6 +386,23 @@ object! {
     spm_priority: optional_nullable i32,
 }
 object! {
+    /// A PCI function.
+    HostPciDevice;
+    /// As in sysfs, such as `0000:03:10.2`.
+    address: required String,
+    hardware_id: required HardwareId,
+    /// The 24 bits of class, subclass and programming interface.
+    class: required u32,
+    description: required String,
+    /// Why the host itself needs the device. This does not affect its VFs and mediated devices.
+    host_use: optional_nullable String,
+    iommu_group: optional_nullable u32,
+    /// Set if this is an SR-IOV physical function.
+    pf: optional_nullable PhysicalFunction,
+    /// Set if this is an SR-IOV virtual function.
+    vf: optional_nullable VirtualFunction,
+}
+object! {
     HostSample;
     cpu: optional CpuTimes,
     /// Pressure stall time for CPU, memory and I/O. Absent if the kernel is built without it.
@@ -353,6 +437,18 @@ object! {
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
     settings: optional_nullable HostPatch,
+}
+object! {
+    /// A USB device other than a hub.
+    HostUsbDevice;
+    /// The name in `/sys/bus/usb/devices`, such as `1-4.2`.
+    port: required String,
+    hardware_id: required HardwareId,
+    description: required String,
+    /// The PCI address of the host controller.
+    controller: optional_nullable String,
+    /// Why the host itself needs the device.
+    host_use: optional_nullable String,
 }
 object! {
     /// Fields added after the first release may be missing in the response of an older host.
@@ -455,6 +551,44 @@ object! {
     seconds: required u64,
 }
 object! {
+    /// Devices of one host, in a request.
+    MappedDeviceBody new(host: String, selector: DeviceSelector);
+    /// Name or ID.
+    host: required String,
+    selector: required DeviceSelector,
+}
+object! {
+    /// One entry of a device mapping.
+    MappedDeviceView;
+    host_name: required String,
+    selector: required DeviceSelector,
+    /// The number of devices that the entry offers.
+    total: required u64,
+    free: required u64,
+    /// The names of the VMs that have or block the others, also through another mapping.
+    vms: required Vec<String>,
+    /// Why a device that the entry selects is not offered.
+    unavailable: nullable String,
+}
+object! {
+    /// A type of mediated device (mdev) that a parent device can create.
+    MdevType;
+    /// The name in `/sys/class/mdev_bus`, which for a PCI function is its address.
+    parent: required String,
+    /// The name in `mdev_supported_types`.
+    name: required String,
+    description: required String,
+    /// The available instances, plus those that exist for guests of the site.
+    capacity: required u32,
+}
+object! {
+    /// A type of mediated device of a host.
+    MdevTypeView;
+    device: required MdevType,
+    /// The names of the VMs that have an instance.
+    vms: required Vec<String>,
+}
+object! {
     /// Counters of a host or guest NIC. Directions are from the point of view of the NIC's owner.
     NicSample;
     received_bytes: optional u64,
@@ -483,6 +617,17 @@ object! {
     memory: required Vec<NodeMemoryView>,
 }
 object! {
+    /// A PCI function of a host.
+    PciDeviceView;
+    device: required HostPciDevice,
+    /// The number of VFs that an admin has set.
+    desired_vfs: nullable u32,
+    /// The name of the VM that has its IOMMU group, if any.
+    vms: required Vec<String>,
+    /// Why no VM can get it.
+    unavailable: nullable String,
+}
+object! {
     Peer;
     host: required u64,
     name: required String,
@@ -495,6 +640,14 @@ object! {
     order: required u64,
     change: required HostNetworkChange,
     step: required ChangeStep,
+}
+object! {
+    /// The SR-IOV capability of a physical function (PF).
+    PhysicalFunction;
+    total_vfs: required u32,
+    enabled_vfs: required u32,
+    /// The network interface, if the function is a NIC.
+    interface: optional_nullable String,
 }
 enumeration! {
     PowerAction: External;
@@ -586,10 +739,36 @@ object! {
     vms: required Vec<VmLoad>,
 }
 object! {
+    /// A USB device of a host.
+    UsbDeviceView;
+    device: required HostUsbDevice,
+    /// The name of the VM that has it, if any.
+    vms: required Vec<String>,
+    /// Why no VM can get it.
+    unavailable: nullable String,
+}
+object! {
     VcpuSample;
     run_ms: required u64,
     /// Time in which the vCPU was runnable but the host ran something else.
     wait_ms: required u64,
+}
+object! {
+    /// `PUT /v1/hosts/{host}/vfs`.
+    VfCountBody new(address: String, count: u32);
+    /// The PCI address of the physical function.
+    address: required String,
+    count: required u32,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
+object! {
+    /// The position of an SR-IOV virtual function (VF).
+    VirtualFunction;
+    /// The address of the physical function.
+    pf: required String,
+    /// From 0.
+    index: required u32,
 }
 object! {
     /// The rates are the sums over the VM's disks or NICs.

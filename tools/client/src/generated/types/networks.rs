@@ -408,6 +408,14 @@ enumeration! {
     Blocked = "blocked",
 }
 object! {
+    /// `PUT /v1/networks/{network}/profiles/{profile}/vf-mapping`.
+    VfProfileBody new(mapping: String);
+    /// The name of the device mapping.
+    mapping: required String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
+object! {
     VlanRange new(first: u32, last: u32);
     first: required u32,
     last: required u32,

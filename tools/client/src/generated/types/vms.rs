@@ -356,6 +356,7 @@ enumeration! {
     Storage = "Storage",
     Network = "Network",
     CpuPinning = "CpuPinning",
+    HostDevice = "HostDevice",
 }
 object! {
     /// cloud-init settings. Every host builds an identical seed disk from these and the VM's ID. A guest applies them
@@ -425,8 +426,52 @@ object! {
     pretty_name: optional_nullable String,
     version_id: optional_nullable String,
 }
+object! {
+    /// `POST /v1/vms/{vm}/agent/set-password`.
+    GuestPasswordBody new(user: String, password: String) secret(password);
+    /// An existing user of the guest.
+    user: required String,
+    password: required String,
+}
+object! {
+    GuestSshKeys;
+    /// The user's authorized keys after the request.
+    keys: required Vec<String>,
+}
+object! {
+    /// `POST /v1/vms/{vm}/agent/add-ssh-keys` and `remove-ssh-keys`.
+    GuestSshKeysBody new(user: String, keys: Vec<String>);
+    user: required String,
+    /// Public keys, or the contents of key files in the format of OpenSSH or RFC 4716.
+    keys: required Vec<String>,
+}
+object! {
+    /// `POST /v1/vms/{vm}/agent/list-ssh-keys`.
+    GuestUserBody new(user: String);
+    user: required String,
+}
+object! {
+    /// A VM's request for one host device. It names a device mapping instead of an address, so that the VM can start on
+    /// every host that has such a device.
+    HostDeviceRequest new(id: String, mapping: String);
+    /// Unique among all devices of the VM.
+    id: required String,
+    /// The name of the device mapping.
+    mapping: required String,
+    /// The slot of a PCI device, or the port of a USB device, from 1. `None`: its former one, or a free one.
+    slot: optional_nullable u32,
+}
 /// A host: the seq of its join. Never reused, so a removed host can never come back as another.
 pub type HostId = u64;
+object! {
+    /// The part of a running guest's vCPUs and memory that was added after its start. The size at the start determines
+    /// the memory map and the number of queues, which every later host must reproduce.
+    HotplugResources;
+    vcpus: required u32,
+    memory_mib: required u64,
+    /// Each increase of the memory uses one DIMM slot.
+    dimms: required u32,
+}
 object! {
     ImportImage;
     /// Where the source has the data, for display.
@@ -525,6 +570,8 @@ enumeration! {
     QUefi1 = "q-uefi-1",
     QBios2 = "q-bios-2",
     QUefi2 = "q-uefi-2",
+    QBios3 = "q-bios-3",
+    QUefi3 = "q-uefi-3",
 }
 enumeration! {
     /// The host page size that backs guest memory.
@@ -803,6 +850,14 @@ object! {
     /// Requests per second.
     iops: optional_nullable u64,
 }
+object! {
+    RdpFile;
+    address: required String,
+    /// The address is on an overlay network, so clients outside it need a port forward or a floating IP address.
+    internal: required bool,
+    /// The text of the `.rdp` file.
+    content: required String,
+}
 enumeration! {
     /// The evidence needed to end a VM's permit without confirmation from its host. Only a `lease` guest stops by
     /// itself.
@@ -837,6 +892,21 @@ object! {
 /// Position of a batch in the log as users see it: previous plus one, from 1.
 pub type Seq = u64;
 object! {
+    SerialLog;
+    /// Oldest first. Each start, migration and resume from a suspension begins a segment.
+    segments: required Vec<SerialLogSegment>,
+    /// The number of hosts whose segments are missing, because they did not return their log.
+    unavailable_hosts: required u32,
+}
+object! {
+    SerialLogSegment;
+    /// The seq that ordered the start, migration or suspension. 0 for a guest that an earlier release started.
+    seq: required u64,
+    host_name: required String,
+    /// The end of the output, without control characters other than newline and tab.
+    text: required String,
+}
+object! {
     /// The SMBIOS system information (type 1), by which licenses, inventories and cloud-init identify a machine. An
     /// empty string selects the default.
     Smbios new();
@@ -870,6 +940,17 @@ object! {
     sockets: required u32,
     cores: required u32,
     threads: required u32,
+}
+object! {
+    TrimResponse;
+    filesystems: required Vec<TrimmedFilesystem>,
+}
+object! {
+    TrimmedFilesystem;
+    mountpoint: required String,
+    error: optional_nullable String,
+    /// Windows reports no size.
+    trimmed_bytes: optional_nullable u64,
 }
 object! {
     UnitRank;
@@ -1046,6 +1127,8 @@ object! {
     boot_order: optional Vec<String>,
     /// The CD-ROM drives: the path of each drive's ISO image, or an empty string. Omitted from JSON if there are none.
     cdroms: optional Vec<String>,
+    /// Shares the clipboard between the guest and its graphical console. Omitted from JSON if false.
+    clipboard: optional bool,
     /// The offset of the hardware clock from UTC at start, for systems such as Windows that keep it in local time.
     /// Omitted from JSON if 0.
     clock_offset_minutes: optional i32,
@@ -1056,7 +1139,13 @@ object! {
     /// The memory that automatic ballooning leaves to the guest. 0, and omitted from JSON: `memory_mib` divided by the
     /// memory overcommit ratio of the cluster.
     guaranteed_memory_mib: optional u64,
+    /// The part of `vcpus` and `memory_mib` that was added since the start. Never set in a definition.
+    hotplugged: optional HotplugResources,
     initrd: optional_nullable String,
+    /// The memory size to which the running guest can grow. 0, and omitted from JSON: the default.
+    max_memory_mib: optional u64,
+    /// The number of vCPUs to which the running guest can grow. 0, and omitted from JSON: the default.
+    max_vcpus: optional u32,
     /// Overrides the cluster's migration policy.
     migration: optional MigrationPolicyBody,
     /// The NICs. Without any, the guest has no network.
@@ -1069,6 +1158,8 @@ object! {
     /// The guest's operating system. Omitted from JSON at its default.
     os: optional OsKind,
     pages: optional MemoryPages,
+    /// PCI functions and mediated devices of the host. Omitted from JSON if there are none.
+    pci_devices: optional Vec<HostDeviceRequest>,
     /// The evidence needed to end the VM's permit without confirmation from its host. `None`: the default of
     /// `VmSpec::release_class`.
     release: optional_nullable ReleaseClass,
@@ -1083,6 +1174,8 @@ object! {
     uefi_variables: optional_nullable String,
     /// A Windows unattend file (answer file), which the guest gets on an additional CD-ROM. Omitted from JSON if empty.
     unattend: optional String,
+    /// USB devices of the host. Omitted from JSON if there are none.
+    usb_devices: optional Vec<HostDeviceRequest>,
     /// Makes the virtio devices transitional, for drivers older than virtio 1.0. Omitted from JSON if false.
     virtio_transitional: optional bool,
 }
@@ -1095,6 +1188,8 @@ object! {
     /// Up to 4 CD-ROM drives, each the path of an ISO image on the hosts, or an empty string for no medium. In a
     /// running guest, media change immediately and drives at the next start.
     cdroms: optional_nullable Vec<String>,
+    /// Shares the clipboard between the guest and its graphical console.
+    clipboard: optional_nullable bool,
     /// Offset of the guest's hardware clock from UTC at start, at most one day. Windows keeps that clock in local time.
     /// Default 0.
     clock_offset_minutes: optional_nullable i32,
@@ -1116,10 +1211,16 @@ object! {
     initrd: optional_nullable String,
     /// Path on the hosts, under an allowed directory. Without a kernel, the VM boots from its disks.
     kernel: optional_nullable String,
-    /// `q-uefi-2`, `q-uefi-1`: UEFI boot with OVMF. `q-bios-2`, `q-bios-1`: legacy boot with SeaBIOS. `q-direct-1`:
-    /// direct boot of a kernel on the hosts. Version 2 has higher limits and needs feature level 12. Default:
-    /// `q-uefi-1`, or `q-direct-1` if `kernel` is set.
+    /// `q-uefi-1` to `q-uefi-3`: UEFI boot with OVMF. `q-bios-1` to `q-bios-3`: legacy boot with SeaBIOS. `q-direct-1`:
+    /// direct boot of a kernel on the hosts. Version 2 has higher limits and needs feature level 12. Version 3 adds
+    /// vCPU and memory hot plug, host devices and the clipboard, and needs feature level 13. Default: `q-uefi-1`, or
+    /// `q-direct-1` if `kernel` is set.
     machine: optional_nullable String,
+    /// The memory size to which the running guest can grow. 0 (default): 4 times `memory_mib` up to 384 GiB, and no
+    /// growth below 512 MiB.
+    max_memory_mib: optional_nullable u64,
+    /// The number of vCPUs to which the running guest can grow. 0 (default): 4 times `vcpus`, and at least 16.
+    max_vcpus: optional_nullable u32,
     /// Default 512; a multiple of 2.
     memory_mib: optional_nullable u64,
     /// Overrides of the cluster's migration policy.
@@ -1139,6 +1240,8 @@ object! {
     os: optional_nullable String,
     /// Backing of guest memory: `any` (default), or huge pages reserved on the host, `2MiB` or `1GiB`.
     pages: optional_nullable String,
+    /// PCI functions and mediated devices of the host.
+    pci_devices: optional_nullable Vec<HostDeviceRequest>,
     /// `lease`, `power`, `storage` or `operator`. Default: `lease` for highly available VMs, otherwise `operator`.
     /// `storage` is not implemented: if its host becomes unreachable, such a VM waits for an operator.
     release: optional_nullable String,
@@ -1154,6 +1257,8 @@ object! {
     /// The XML text of a Windows unattend file (answer file), at most 64 KiB, which the guest gets on an additional
     /// CD-ROM. Every viewer of the VM can read it. An empty string removes it.
     unattend: optional_nullable String,
+    /// USB devices of the host.
+    usb_devices: optional_nullable Vec<HostDeviceRequest>,
     /// Default 1.
     vcpus: optional_nullable u32,
     /// Virtio devices also support drivers older than virtio 1.0, such as those of Linux before 4.0, and drivers
@@ -1197,6 +1302,8 @@ object! {
     VmUpdate new();
     /// The name or id of the cluster to move to.
     cluster: optional_nullable String,
+    /// Leaves the vCPUs and the memory of a running guest unchanged until its next start.
+    defer_resize: optional_nullable bool,
     definition: optional_nullable VmPatch,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
