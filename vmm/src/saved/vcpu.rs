@@ -29,12 +29,6 @@ const MAX_XSAVE_BYTES: usize = 64 << 10;
 const CR4_VMXE: u64 = 1 << 13;
 const EFER_SVME: u64 = 1 << 12;
 
-/// Bits 18:17 of the local APIC's timer register: the mode. 2 is TSC deadline.
-const LAPIC_TIMER: usize = 0x320;
-const TIMER_MODE_SHIFT: u32 = 17;
-const TIMER_MODE_MASK: u32 = 0b11;
-const TIMER_TSC_DEADLINE: u32 = 0b10;
-const MSR_TSC: u32 = 0x10;
 const MSR_TSC_DEADLINE: u32 = 0x6e0;
 
 #[derive(Debug, thiserror::Error)]
@@ -163,12 +157,12 @@ pub fn save(
     let xsave = read_xsave(vcpu, capabilities.xsave_bytes).map_err(kvm)?;
     let xcrs = vcpu.get_xcrs().map_err(ioctl_failed("read the extended control registers")).map_err(kvm)?;
     let debug_registers = vcpu.get_debug_regs().map_err(ioctl_failed("read the debug registers")).map_err(kvm)?;
-    let local_apic = vcpu.get_lapic().map_err(ioctl_failed("read the local APIC state")).map_err(kvm)?;
     let tsc_khz = vcpu.get_tsc_khz().map_err(ioctl_failed("read the TSC frequency")).map_err(kvm)?;
     let wanted: Vec<u32> =
         capabilities.msrs.iter().copied().filter(|register| msr::is_exposed(*register, &guest_cpuid)).collect();
-    let mut msrs = msr::read(vcpu, &wanted).map_err(|source| VcpuStateError::Msr { index, source })?;
-    rearm_timer(&local_apic, &mut msrs);
+    let msrs = msr::read(vcpu, &wanted).map_err(|source| VcpuStateError::Msr { index, source })?;
+    // After the MSRs: KVM clears the TSC deadline once its interrupt is in the APIC, so one of the two has the timer.
+    let local_apic = vcpu.get_lapic().map_err(ioctl_failed("read the local APIC state")).map_err(kvm)?;
     let shadow_stack = match shadow_stack::is_exposed(&guest_cpuid) {
         true => shadow_stack::pointer(vcpu).map_err(|source| VcpuStateError::ShadowStack { index, source })?,
         false => 0,
@@ -189,20 +183,6 @@ pub fn save(
         shadow_stack,
         events: Blob(events),
     })
-}
-
-/// A TSC deadline of 0 means that the timer fired or was never set. A fired timer whose interrupt was not delivered
-/// would be lost, so rearm it; a spurious interrupt is harmless.
-fn rearm_timer(local_apic: &kvm_lapic_state, msrs: &mut BTreeMap<u32, u64>) {
-    let mut timer = [0; 4];
-    for (to, from) in timer.iter_mut().zip(&local_apic.regs[LAPIC_TIMER..]) {
-        *to = *from as u8;
-    }
-    let mode = u32::from_le_bytes(timer) >> TIMER_MODE_SHIFT & TIMER_MODE_MASK;
-    let now = msrs.get(&MSR_TSC).copied();
-    if let (TIMER_TSC_DEADLINE, Some(now), Some(deadline @ 0)) = (mode, now, msrs.get_mut(&MSR_TSC_DEADLINE)) {
-        *deadline = now;
-    }
 }
 
 fn read_xsave(vcpu: &VcpuFd, bytes: usize) -> Result<Vec<u8>, KvmError> {
@@ -347,6 +327,8 @@ mod tests {
     use crate::machine::layout::Layout;
     use crate::machine::smm;
     use crate::memory::{GuestMemory, allocate};
+
+    const MSR_TSC: u32 = 0x10;
 
     const CR0_PAGING: u64 = 1 << 31;
     const CR4_PAE: u64 = 1 << 5;
@@ -583,23 +565,6 @@ mod tests {
         saved.msrs.insert(msr::ARCH_CAPABILITIES, 1 << 62 | 1);
         assert_eq!(saved.guest_cpuid().arch_capabilities(), 1 << 62 | 1);
         assert_eq!(saved.guest_cpuid().to_kvm(), saved.cpuid.to_kvm(), "pseudo-leaves are not passed to KVM");
-    }
-
-    #[test]
-    fn a_timer_that_may_have_fired_fires_once_more() {
-        let mut apic = kvm_lapic_state::default();
-        let msrs = BTreeMap::from([(MSR_TSC, 1000), (MSR_TSC_DEADLINE, 0)]);
-        let mut other_mode = msrs.clone();
-        rearm_timer(&apic, &mut other_mode);
-        assert_eq!(other_mode[&MSR_TSC_DEADLINE], 0, "the timer is not in TSC deadline mode");
-        // Mode 2 in bits 18:17.
-        apic.regs[LAPIC_TIMER + 2] = 0b100;
-        let mut fired = msrs.clone();
-        rearm_timer(&apic, &mut fired);
-        assert_eq!(fired[&MSR_TSC_DEADLINE], 1000);
-        let mut armed = BTreeMap::from([(MSR_TSC, 1000), (MSR_TSC_DEADLINE, 1500)]);
-        rearm_timer(&apic, &mut armed);
-        assert_eq!(armed[&MSR_TSC_DEADLINE], 1500);
     }
 
     #[test]
