@@ -167,7 +167,8 @@ impl DeviceBackend for KernelDevice {
         }
         let error = io::Error::last_os_error();
         match error.raw_os_error() {
-            Some(libc::EINVAL | libc::ENOTTY) => Err(io::ErrorKind::Unsupported.into()),
+            // ENOTTY is also the result of a reset that timed out.
+            Some(libc::EINVAL) => Err(io::ErrorKind::Unsupported.into()),
             _ => Err(error),
         }
     }

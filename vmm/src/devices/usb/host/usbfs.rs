@@ -212,6 +212,8 @@ impl HostDevice for UsbfsDevice {
             other => return Err(io::Error::other(format!("its speed (code {other}) is not supported"))),
         };
         self.claim_interfaces()?;
+        // The host, or a VMM that was killed, may have left half a command or an unlocked smart card.
+        self.reset()?;
         if configurations > 1 {
             self.host_configuration = self.read_configuration();
         }
