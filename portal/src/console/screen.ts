@@ -41,7 +41,7 @@ const line = new ConsoleConnection("screen", vmOfPage(), (socket) => {
 
 function showFeatures({ spec, pending_changes = [] }: VmDetails): void {
   // The running guest has the opposite of a pending setting.
-  clipboard.setShared(("clipboard" in spec && spec.clipboard === true) !== pending_changes.includes("clipboard"));
+  clipboard.setShared((spec.clipboard ?? false) !== pending_changes.includes("clipboard"));
   resize.hidden = /-[12]$/.test(spec.machine);
 }
 

@@ -23,6 +23,7 @@ export const rethrow = (error: unknown) => Promise.reject(forForm(error as Error
 const defaultUser = ({ spec }: VmDetails) => spec.first_boot?.user?.name ?? (spec.os === "windows" ? "Administrator" : "root");
 
 /** Reads `path` once. Returns `null` while it loads. */
+// eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- As with `read`, the caller names the schema.
 export function useResponse<T>(path: string): T | Error | null {
   const [response, setResponse] = useState<T | Error | null>(null);
   useEffect(() => {

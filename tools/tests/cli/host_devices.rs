@@ -17,7 +17,7 @@ fn a_device_mapping_is_granted_requested_and_deleted() {
     assert!(host.ok("device-mapping show stick").contains("the host does not report such a device"));
     assert!(host.json("host devices n1")["item"]["pci"].is_array());
 
-    host.ok("vm create web --machine-type q-bios-3 --size 1MiB --usb-device stick,id=key");
+    host.ok("vm create web --machine q-bios-3 --size 1MiB --usb-device stick,id=key");
     let requested = host.json("vm show web")["item"]["spec"]["usb_devices"].take();
     assert_eq!(requested, json!([{"id": "key", "mapping": "stick", "slot": 1}]));
     assert_eq!(host.command("device-mapping delete stick").output().unwrap().status.code(), Some(1));

@@ -32,7 +32,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.fill_shared_disk(DISK, &image::root_disk(&stage.dir, Kind::Clipboard, &mut |text| println!("{text}"))?)?;
     stage.form_ready_cluster().await?;
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{DISK}");
-    let create = ["vm", "create", VM, "--machine-type", "q-bios-3", "--clipboard"];
+    let create = ["vm", "create", VM, "--machine", "q-bios-3", "--clipboard"];
     stage.quorate(SOURCE, &[&create[..], &["--vcpus", "1", "--memory", "384MiB", "--disk", &disk]].concat()).await?;
     let (guest, started_ns) = (Guest::defined(stage, SOURCE, VM).await?, stage.now_ns());
     stage.quorate(SOURCE, &["vm", "start", VM, "--host", &SOURCE.to_string()]).await?;

@@ -76,7 +76,7 @@ fn a_package_keeps_a_host_device_only_if_it_is_trusted_and_the_site_has_the_mapp
     let dir = TestDir::new();
     let host = dir.site("n1");
     host.ok("device-mapping create stick --device n1,usb-port=99-1");
-    host.ok("vm create web --machine-type q-bios-3 --size 1MiB --usb-device stick,id=key,slot=3");
+    host.ok("vm create web --machine q-bios-3 --size 1MiB --usb-device stick,id=key,slot=3");
     host.ok("vm export web web.ova");
     dir.sh("tar -xOf web.ova vm.ovf >a.ovf; sed s/stick/other/ a.ovf >b.ovf");
     let kept = json!({"usb_devices": [{"id": "key", "mapping": "stick", "slot": 3}]});
