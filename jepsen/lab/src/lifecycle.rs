@@ -14,8 +14,8 @@ use crate::machine::EMULATOR;
 use crate::nbd::ROOT_DISK;
 use crate::paths::LabDir;
 use crate::process::ProcessId;
-use crate::state::{LabConfig, LabState};
-use crate::{image, net};
+use crate::state::{LabConfig, LabState, System};
+use crate::{host_devices, image, net};
 
 /// The directory of this binary, where cargo also puts the product's binaries.
 pub fn own_directory() -> Result<PathBuf> {
@@ -44,6 +44,9 @@ pub async fn up(dir: &LabDir, config: LabConfig, binaries: &Path, timeout_s: u64
     }
     for (lun, gib) in config.system.luns().iter().filter(|(lun, _)| !dir.shared_disk(lun).exists()) {
         std::fs::File::create(dir.shared_disk(lun)).and_then(|file| file.set_len(gib << 30)).context("create a LUN")?;
+    }
+    if config.system == System::SmallWithDevices {
+        config.host_ids().try_for_each(|host| host_devices::create_disks(dir, host))?;
     }
     let state = LabState::new(config.clone());
     state.save(dir)?;

@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::json;
 
+use crate::host_devices;
 use crate::image::Images;
 use crate::nbd::{OWN_DISK, SHARED};
 use crate::paths::LabDir;
@@ -100,6 +101,10 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
     add("qmp", format!("unix:{},server=on,wait=off", socket("qmp")));
     add("chardev", format!("{},logfile={},logappend=on", chardev("serial", "serial"), dir.serial_log(host).display()));
     add("serial", "chardev:serial".to_owned());
+    let has_devices = config.system == System::SmallWithDevices;
+    if has_devices {
+        host_devices::qemu_options(dir, host).into_iter().for_each(|(option, value)| add(option, value));
+    }
     add("device", "virtio-serial-pci".to_owned());
     for (id, kind, name) in
         [("agent", "agent", "org.qemu.guest_agent.0"), ("console", "console", "org.quorate.lab.console")]
@@ -110,7 +115,9 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
 
     for (tap, mac) in config.system.nics(host) {
         add("netdev", format!("tap,id={tap},ifname={tap},script=no,downscript=no"));
-        add("device", format!("virtio-net-pci,netdev={tap},mac={mac},romfile="));
+        if !has_devices || tap == host.tap() {
+            add("device", format!("virtio-net-pci,netdev={tap},mac={mac},romfile="));
+        }
     }
     for export in std::iter::once(OWN_DISK).chain(SHARED.iter().map(|(name, _)| *name)) {
         let drive = json!({
@@ -151,6 +158,7 @@ fn kernel_command_line(host: HostId, system: System, accelerator: Accelerator) -
         System::Debian | System::DebianWithStorage | System::DebianWithNetworkManagers => {
             format!("{common} root=/dev/vda rw kvm.min_timer_period_us=100000 systemd.default_device_timeout_sec=400")
         }
+        System::SmallWithDevices => format!("{common} {} hid={}", host_devices::KERNEL_PARAMETERS, host.0),
         System::Small | System::SmallWithQemu => format!("{common} hid={}", host.0),
     }
 }

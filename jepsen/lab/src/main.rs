@@ -14,6 +14,7 @@ mod clock;
 mod console;
 mod control;
 mod daemon;
+mod host_devices;
 mod image;
 mod in_host;
 mod lifecycle;

@@ -66,6 +66,8 @@ pub enum System {
     Small,
     /// Like small, plus Debian's QEMU for comparison with the VMM.
     SmallWithQemu,
+    /// Like small, plus an IOMMU and devices for passthrough.
+    SmallWithDevices,
     /// Stock Debian with systemd and without Quorate, as users have it.
     Debian,
     /// Like debian, plus NFS, iSCSI and LVM clients and servers, and LUNs.
@@ -81,7 +83,11 @@ impl System {
 
     /// The tap and the MAC address of each NIC of a host.
     pub fn nics(self, host: HostId) -> Vec<(String, String)> {
-        let spares = if self == System::DebianWithNetworkManagers { 2 } else { 0 };
+        let spares = match self {
+            System::DebianWithNetworkManagers => 2,
+            System::SmallWithDevices => 1,
+            _ => 0,
+        };
         let spare = |number| (format!("{}-{number}", host.tap()), format!("52:54:00:4d:{number:02x}:{:02x}", host.0));
         [(host.tap(), host.mac())].into_iter().chain((1..=spares).map(spare)).collect()
     }

@@ -93,15 +93,15 @@ pub fn build(
     packages: &Packages,
     guest: &GuestImage,
     root_disk: &Path,
-    qemu: Option<&Qemu>,
+    extra_segment: Option<(&str, Vec<u8>)>,
     binaries: &Path,
     on_progress: &mut dyn FnMut(&str),
 ) -> Result<Images> {
     let base = packed(dir, "host-base.lz4", &base(packages, guest)?, LZ4)?;
     let product = packed(dir, "host-product.lz4", &product(dir, binaries, on_progress)?, LZ4)?;
     let mut all = [tree::read(&base)?, tree::read(&product)?].concat();
-    if let Some(qemu) = qemu {
-        all.extend(tree::read(&packed(dir, "host-qemu.lz4", &qemu_segment(qemu)?, LZ4)?)?);
+    if let Some((name, archive)) = extra_segment {
+        all.extend(tree::read(&packed(dir, name, &archive, LZ4)?)?);
     }
     let initrd = dir.images().join(format!("host-initrd-{}", &blake3::hash(&all).to_hex()[..16]));
     if !initrd.exists() {
@@ -183,7 +183,7 @@ fn product(dir: &LabDir, binaries: &Path, on_progress: &mut dyn FnMut(&str)) -> 
 }
 
 /// QEMU with its libraries, which an emulated host unpacks in a second.
-fn qemu_segment(qemu: &Qemu) -> Result<Vec<u8>> {
+pub fn qemu_segment(qemu: &Qemu) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     let program = format!("usr/bin/{}", crate::machine::EMULATOR);
     let libraries = tree::add_program(&mut archive, &program, &qemu.program)?;
@@ -191,6 +191,15 @@ fn qemu_segment(qemu: &Qemu) -> Result<Vec<u8>> {
     for (name, source) in &qemu.firmware {
         archive.file(&format!("usr/share/qemu/{name}"), 0o644, &tree::read(source)?);
     }
+    Ok(archive.finish())
+}
+
+/// VFIO, and the host's drivers for the devices that guests can take from it.
+pub fn devices_segment(packages: &Packages) -> Result<Vec<u8>> {
+    let mut archive = Archive::default();
+    let modules = packages.host_kernel.modules.closure(crate::host_devices::MODULES)?;
+    tree::add_module_list(&mut archive, "device-load-order", &modules, &[]);
+    archive.file("sbin/edu-dma", 0o755, lab_file!("host/edu-dma").as_bytes());
     Ok(archive.finish())
 }
 
@@ -220,6 +229,7 @@ pub fn remove_old(dir: &LabDir, images: &Images) -> Result<()> {
         "host-base.lz4-",
         "host-product.lz4-",
         "host-qemu.lz4-",
+        "host-devices.lz4-",
         "host-initrd-",
         "bin-hostd-",
         "bin-quorate-",

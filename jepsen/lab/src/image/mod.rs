@@ -59,7 +59,12 @@ pub fn build(dir: &LabDir, binaries: &Path, system: System, on_progress: &mut dy
     let guest = guest::build(dir, &packages, on_progress)?;
     let root = root_disk::build(dir, &packages, root_disk::Kind::Cloud, on_progress)?;
     let qemu = (system == System::SmallWithQemu).then(|| packages::fetch_qemu(dir, on_progress)).transpose()?;
-    let mut images = host::build(dir, &packages, &guest, &root, qemu.as_ref(), binaries, on_progress)?;
+    let extra = match qemu {
+        Some(qemu) => Some(("host-qemu.lz4", host::qemu_segment(&qemu)?)),
+        None if system == System::SmallWithDevices => Some(("host-devices.lz4", host::devices_segment(&packages)?)),
+        None => None,
+    };
+    let mut images = host::build(dir, &packages, &guest, &root, extra, binaries, on_progress)?;
     images.debian = system.is_debian().then(|| debian::build(dir, system, on_progress)).transpose()?;
     let text = serde_json::to_vec_pretty(&images)?;
     crate::paths::write_atomically(&dir.images().join("current.json"), &text)?;

@@ -54,6 +54,8 @@ pub enum Kind {
     Clipboard,
     /// A system from another hypervisor, with drivers only for AHCI and e1000e. It runs `jepsen/lab/guest-disk/load` at boot.
     WithoutVirtio,
+    /// A system with drivers for the devices of the hosts, whose init process is `jepsen/lab/guest-disk/host-devices`.
+    HostDevices,
     /// A system with a driver for every device, whose init process is `jepsen/lab/guest-disk/probe`. Without `msi`, it boots
     /// with `pci=nomsi`.
     Probe { msi: bool },
@@ -68,13 +70,18 @@ impl Kind {
             Kind::Desktop => [&["virtio_blk", "bochs"], VIRTIO_MODULES, MODULES].concat(),
             Kind::Scsi => [&["virtio_scsi", "sd_mod"], VIRTIO_MODULES, MODULES].concat(),
             Kind::WithoutVirtio => [&["sd_mod", "ahci", "e1000e"], MODULES].concat(),
+            Kind::HostDevices => HOST_DEVICE_MODULES.to_vec(),
             Kind::Probe { .. } => [VIRTIO_MODULES, PROBE_MODULES].concat(),
             Kind::Resize => vec!["virtio_pci", "virtio_blk", "virtio_balloon", "ext4"],
         }
     }
 
     fn disk_bytes(self) -> u64 {
-        if matches!(self, Kind::WithoutVirtio | Kind::Clipboard) { WORKLOAD_DISK_BYTES } else { ROOT_DISK_BYTES }
+        if matches!(self, Kind::HostDevices | Kind::WithoutVirtio | Kind::Clipboard) {
+            WORKLOAD_DISK_BYTES
+        } else {
+            ROOT_DISK_BYTES
+        }
     }
 
     /// The offset of the EFI system partition.
@@ -87,6 +94,7 @@ impl Kind {
             Kind::Cloud | Kind::Scsi | Kind::Desktop => FILES.to_vec(),
             Kind::Clipboard => [FILES, &[(WORKLOAD.0, 0o755, script!("clipboard"))]].concat(),
             Kind::WithoutVirtio => [FILES, &[WORKLOAD]].concat(),
+            Kind::HostDevices => vec![("sbin/init", 0o755, script!("host-devices"))],
             Kind::Probe { .. } => vec![("sbin/init", 0o755, script!("probe"))],
             Kind::Resize => vec![("sbin/init", 0o755, script!("resize"))],
         }
@@ -104,13 +112,29 @@ impl Kind {
     fn kernel(self, packages: &Packages) -> &Kernel {
         match self {
             Kind::Cloud | Kind::Scsi | Kind::Clipboard | Kind::Resize => &packages.guest_kernel,
-            Kind::Desktop | Kind::WithoutVirtio | Kind::Probe { .. } => &packages.host_kernel,
+            Kind::Desktop | Kind::WithoutVirtio | Kind::HostDevices | Kind::Probe { .. } => &packages.host_kernel,
         }
     }
 }
 
 const VIRTIO_MODULES: &[&str] = &["virtio_pci", "virtio_console", "virtio_net", "virtio_rng"];
 const MODULES: &[&str] = &["button", "evdev", "vfat", "efivarfs", "nls_cp437", "nls_ascii", "ext4"];
+const HOST_DEVICE_MODULES: &[&str] = &[
+    "virtio_pci",
+    "virtio_blk",
+    "virtio_balloon",
+    "ext4",
+    "vfat",
+    "nls_cp437",
+    "nls_ascii",
+    "sd_mod",
+    "nvme",
+    "ahci",
+    "igbvf",
+    "uio_pci_generic",
+    "xhci_pci",
+    "usb_storage",
+];
 const PROBE_MODULES: &[&str] = &[
     "virtio_blk",
     "virtio_scsi",
@@ -159,7 +183,7 @@ pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dy
     let boot = [("vmlinuz", kind.kernel(packages).image.as_path()), ("initrd.gz", &initrd)];
     let root_files = match kind {
         Kind::Clipboard => packages::clipboard_files(dir, on_progress)?,
-        Kind::WithoutVirtio => packages::workload_files(dir, on_progress)?,
+        Kind::HostDevices | Kind::WithoutVirtio => packages::workload_files(dir, on_progress)?,
         Kind::Probe { .. } => packages::probe_files(dir, on_progress)?,
         Kind::Cloud | Kind::Scsi | Kind::Desktop | Kind::Resize => packages.root_files.clone(),
     };
@@ -175,7 +199,7 @@ pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dy
 pub fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
     let root = match kind {
         Kind::Clipboard => packages::clipboard_files_of(dir),
-        Kind::WithoutVirtio => packages::workload_files_of(dir),
+        Kind::HostDevices | Kind::WithoutVirtio => packages::workload_files_of(dir),
         Kind::Probe { .. } => packages::probe_files_of(dir),
         Kind::Cloud | Kind::Scsi | Kind::Desktop | Kind::Resize => packages::root_files_of(dir),
     };

@@ -35,6 +35,7 @@ mod network;
 mod numa;
 pub mod outside_guests;
 mod overcommit;
+mod passthrough;
 mod plug;
 mod portal;
 mod poweroff;
@@ -129,6 +130,8 @@ pub enum Scenario {
     Numa,
     /// A running guest gets a vCPU and memory, and keeps them across migrations, a suspend and a reset.
     Resize,
+    /// PCI passthrough, an SR-IOV VF, a mediated device and a USB stick; DMA after lease expiry; an HA restart.
+    Passthrough,
     /// HA guests restart elsewhere after a host loss, and no disk has two writers.
     HostLoss,
     /// Three of five hosts become unreachable at once; then fencing is disarmed.
@@ -194,6 +197,7 @@ impl Scenario {
             Scenario::Domains | Scenario::Outage | Scenario::InstallStorage | Scenario::CloudImage => {
                 System::DebianWithStorage
             }
+            Scenario::Passthrough => System::SmallWithDevices,
             _ => System::Small,
         }
     }
@@ -231,6 +235,7 @@ impl Scenario {
             | Scenario::EmulatedDevices
             | Scenario::Plug
             | Scenario::Overcommit
+            | Scenario::Passthrough
             | Scenario::Suspend
             | Scenario::HostLoss
             | Scenario::Storm => 1,
@@ -266,7 +271,7 @@ pub struct ScenarioOptions {
     /// Inject only this fault (scenario `host-loss`).
     #[arg(long, value_enum)]
     pub blow: Option<host_loss::Fault>,
-    /// Run only these comma-separated parts (scenarios `domains` and `q35`).
+    /// Run only these comma-separated parts (scenarios `domains`, `passthrough` and `q35`).
     #[arg(long, value_parser = part_names(), value_delimiter = ',')]
     pub parts: Vec<String>,
     /// Make disks acknowledge FLUSH without persisting data. Power-loss scenarios must then fail.
@@ -278,6 +283,9 @@ pub struct ScenarioOptions {
     /// A directory of guest images (scenario `outside-guests`, which is skipped without it).
     #[arg(long, env = "QUORATE_OUTSIDE_GUESTS", value_name = "DIR")]
     pub guests: Option<PathBuf>,
+    /// Linux's sample module `mtty.ko`, built for the hosts' kernel (scenario `passthrough`).
+    #[arg(long, value_name = "FILE")]
+    pub mdev_module: Option<PathBuf>,
     /// Leave the lab running afterwards.
     #[arg(long)]
     pub keep: bool,
@@ -302,8 +310,9 @@ impl ScenarioOptions {
 
 fn part_names() -> PossibleValuesParser {
     let domains = domains::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+    let passthrough = passthrough::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
     PossibleValuesParser::new(
-        domains.chain(q35::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value)),
+        domains.chain(passthrough).chain(q35::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value)),
     )
 }
 
@@ -318,6 +327,7 @@ pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions
     );
     let hosts = match scenarios {
         [Scenario::Domains] if options.parts::<domains::Part>()? == [domains::Part::Multipath] => 2,
+        [Scenario::Passthrough] => passthrough::hosts_for(&options.parts()?),
         [Scenario::Q35] if !q35::Part::Queues.is_in(&options.parts()?) => 1,
         _ => scenarios.iter().map(|scenario| scenario.hosts()).max().unwrap_or_default(),
     };
@@ -379,6 +389,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::HostLoss => host_loss::run(stage, runs(20), options.fence_devices, options.blow).await,
         Scenario::Storm => storm::run(stage).await,
         Scenario::Plug => plug::run(stage).await,
+        Scenario::Passthrough => passthrough::run(stage, &options.parts()?, options.mdev_module.as_deref()).await,
         Scenario::Numa => numa::run(stage).await,
         Scenario::Resize => resize::run(stage, runs(10)).await,
         Scenario::Overcommit => overcommit::run(stage).await,
