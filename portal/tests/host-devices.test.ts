@@ -73,7 +73,8 @@ test("a USB device is mapped, added to a VM and removed", async () => {
   assert.deepEqual([description, devices.map((it) => it.selector)], ["meanwhile", [{ usb_id: { vendor: 0x0781, product: 0x5583 } }]]);
   await admin.inspectPage("device mappings");
 
-  admin.cli("vm create desk --machine q-bios-3");
+  writeFileSync(admin.site.image("desk.raw"), Buffer.alloc(1 << 20));
+  admin.cli(`vm create desk --machine q-bios-3 --disk id=root,path=${admin.site.image("desk.raw")}`);
   const usbDevices = () => admin.json<{ spec: { usb_devices?: unknown } }>("vm show desk").spec.usb_devices;
   await admin.open("/vms/desk/hardware");
   await admin.click("Add host device");

@@ -9,7 +9,7 @@
 //! - [`reconcile`]: reconciles running guests with this host's permits.
 //! - [`storage`]: storage domains and jobs. [`samples`]: usage samples. [`drain`]: guests at host shutdown.
 //!   [`bootable`]: why a guest may not boot. [`host_network`]: changes of the host's own network.
-//!   [`memory`]: ballooning and KSM. [`pinning`]: dedicated CPUs and NUMA nodes. [`host_devices`]: passthrough.
+//!   [`memory`]: ballooning and KSM. [`pinning`]: dedicated CPUs and NUMA nodes.
 //!
 //! Start reading at [`reconcile::plan::plan`].
 //!
@@ -23,7 +23,6 @@ mod affinity;
 pub mod bootable;
 pub mod drain;
 pub mod guest_agent;
-pub mod host_devices;
 pub mod host_network;
 pub mod kernel;
 pub mod memory;

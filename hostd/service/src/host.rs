@@ -161,7 +161,7 @@ impl Host {
             lease.shutdown();
         })?);
         let misplaced_vcpus = pinning::start(&driver, cluster.clone(), agent.clone(), boot, &config.run_dir);
-        hostd_agent::host_devices::start(&driver, cluster.clone(), agent.clone(), boot, &config.run_dir);
+        reconcile::host_devices::start(&driver, cluster.clone(), agent.clone(), boot, &config.run_dir);
         let (runtime, ending) = (tokio::runtime::Handle::current(), member.cancel().clone());
         let log = Log { cluster: cluster.clone(), grant: lease.grant(), runtime, ending };
         let storage = Storage::new(config, log, volumes, stored, agent.clone());

@@ -109,7 +109,8 @@ class Changing(Case):
         edited = vm.get()
         edited.memory, edited.comment = 128 * MIB, "two\nlines"
         self.assertEqual(vm.update(edited).comment, "two\nlines")
-        self.assertEqual(self.spec("made"), spec | {"memory_mib": 128})
+        # The object that was sent back has the maximum of the old size.
+        self.assertEqual(self.spec("made"), spec | {"memory_mib": 128, "max_memory_mib": 256})
         nic.deactivate()
         self.assertEqual(
             (nic.get().plugged, nic.get().linked, self.spec("made")["nics"][0]["link_down"]), (False, True, True)

@@ -57,7 +57,8 @@ fn every_event_kind_is_a_sentence_with_names_and_its_reason() {
         let (fields, mut names) = (leaves("", &data), history());
         // The golden 64-bit numbers start at 5,000,000,000.
         let is_id = |text: &str| text.starts_with("50000000") || uuid::Uuid::parse_str(text).is_ok();
-        let ids: Vec<_> = fields.iter().filter(|it| is_id(&it.1) && it.0 != "count" && it.0 != "mib").collect();
+        let ids: Vec<_> =
+            fields.iter().filter(|it| is_id(&it.1) && it.0 != "count" && !it.0.ends_with("mib")).collect();
         for noun in ["vm", "host", "cluster", "domain", "disk", "affinity_group", "key", "backup_task"] {
             ids.iter().for_each(|(_, id)| names.insert(noun, id, Seq(10), "name"));
         }

@@ -130,7 +130,13 @@ impl Settings {
         spec["vcpus"] = topology.vcpus().unwrap_or(u32::MAX).into();
         let new_firmware = self.is_uefi.filter(|it| *it != vm.spec.machine.has_variables());
         spec["machine"] = json!(new_firmware.map(|is_uefi| machine(is_uefi, vm.spec.machine.is_version_3())));
-        if let Some(bytes) = self.max_memory_bytes.filter(|bytes| *bytes != 0 && vm.spec.machine.is_version_3()) {
+        // A default maximum follows the memory, but the client may have requested just that value.
+        let shown_mib = vm.spec.effective_max_memory_mib();
+        let is_resized = self.memory_mib().is_some_and(|mib| mib != vm.spec.memory_mib && mib <= shown_mib);
+        let kept = (is_resized && vm.spec.max_memory_mib == 0).then_some(shown_mib * MIB);
+        if let Some(bytes) =
+            self.max_memory_bytes.or(kept).filter(|bytes| *bytes != 0 && vm.spec.machine.is_version_3())
+        {
             let memory_mib = self.memory_mib().unwrap_or(vm.spec.memory_mib);
             spec["max_memory_mib"] = (bytes / MIB).min(VmSpec::MAX_MEMORY_MIB).max(memory_mib).into();
         }
