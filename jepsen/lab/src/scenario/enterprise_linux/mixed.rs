@@ -41,6 +41,8 @@ pub async fn migrate(stage: &Stage, firmware: Firmware) -> Result<()> {
     create.extend(["--firmware", name, "--disk", &disk]);
     if firmware == Firmware::Uefi {
         create.extend(["--uefi-variables", &variables]);
+        // Each timer tick of the firmware can crash the emulator, and a busy host spends many ticks there.
+        stage.sh(EL_HOST, "echo 1000000 >/sys/module/kvm/parameters/min_timer_period_us").await?;
     }
     stage.quorate(ADMIN_HOST, &create).await?;
     let guest = Guest::defined(stage, ADMIN_HOST, name).await?;
@@ -59,7 +61,8 @@ pub async fn migrate(stage: &Stage, firmware: Firmware) -> Result<()> {
             let output = try_shell(stage, ADMIN_HOST, &migrate).await?;
             let reports = |reason| output.stdout.contains(&format!("{target}: {reason}"));
             let is_stalled = reports("is not responding") || reports("does not respond");
-            Ok((!is_stalled).then_some(output.code))
+            let was_lost = output.stdout.contains("the target host is unreachable");
+            Ok((!is_stalled && !was_lost).then_some(output.code))
         };
         let code = stage.until(&format!("{target} is eligible"), WAIT_TIMEOUT, request).await?;
         ensure!(code == 0, "the migration to {target} exited with {code}");
