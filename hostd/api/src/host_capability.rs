@@ -46,7 +46,7 @@ impl Fallback {
             ),
             SOCKET_ABORT => (
                 "if NFS hangs while a guest's lease expires, the watchdog resets the host with all of its guests",
-                "use a kernel with CONFIG_INET_DIAG_DESTROY",
+                "use a kernel with CONFIG_INET_DIAG_DESTROY, and install `ss`",
             ),
             CGROUP_V2 => (
                 "hostd cannot confirm that all processes of a stopped guest have exited",

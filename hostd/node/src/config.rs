@@ -28,9 +28,7 @@ pub const MAX_CHANNELS: u16 = vmm_control::channel::MAX_CHANNELS;
 
 #[derive(Debug, Error)]
 pub enum ConfigError {
-    #[error(
-        "cannot read {path}: {source}; create it from the sample hostd.toml, or specify another file with --config"
-    )]
+    #[error("cannot read {path}: {source}; {}", read_error_advice(.source))]
     Read { path: PathBuf, source: std::io::Error },
     #[error("{path} is not a valid hostd.toml{}:\n{source}", unlisted_tables(.source))]
     Parse { path: PathBuf, source: Box<toml::de::Error> },
@@ -42,6 +40,13 @@ pub enum ConfigError {
     Text { path: PathBuf, source: TextError },
     #[error("{path}: {key} is invalid: {why}")]
     Value { path: PathBuf, key: &'static str, why: String },
+}
+
+fn read_error_advice(error: &std::io::Error) -> &'static str {
+    match error.kind() {
+        std::io::ErrorKind::PermissionDenied => "run the command as root",
+        _ => "create it from the sample hostd.toml, or specify another file with --config",
+    }
 }
 
 /// Completes serde's list of top-level keys with the tables that are not fields of [`Config`].

@@ -307,7 +307,8 @@ fn unreachable_because(fold: &Fold, host: HostId, why: String) -> Problem {
             .action("compare the sites in `quorate status` on both hosts, and rejoin the wrong one with a new token");
     }
     let message = format!("host {name} does not respond: {why}");
-    Problem::new(Code::HostUnreachable, message).action("try again when `quorate host list` shows it as up")
+    Problem::new(Code::HostUnreachable, message)
+        .action("check that `quorate host list` shows it as up, and that its firewall allows its TCP port")
 }
 
 async fn json_of<T: DeserializeOwned>(fold: &Fold, host: HostId, response: reqwest::Response) -> Result<T, Problem> {

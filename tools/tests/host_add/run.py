@@ -126,11 +126,48 @@ class HostAdd(unittest.TestCase):
         before = good.snapshot()
         self.assertIn("admin", self.first.run(f"{self.add(good)} {server} --token-file /var/root/token").stderr)
         self.assertEqual(good.snapshot(), before)
+        self.assertNotIn("delete a token", self.first.sh("quorate events"))
         old_cli = self.directory / "quorate"
         old_cli.write_text('#!/bin/sh\n[ "$1" = --version ] || exit 2\necho quorate 0.3.0\n')
         old_cli.chmod(0o755)
         old = build_deb(self.directory / "old", self.directory)
         self.assert_rejected("0.3.0 is too old", good, options=f"--package {old}")
+
+    def test_an_address_that_the_site_cannot_reach_is_rejected(self) -> None:
+        machine = self.machine("ip address add 198.51.100.2/24 dev eth0")
+        options = f"--package {self.deb} --address 198.51.100.2"
+        self.assert_rejected("cannot reach the site from 198.51.100.2", machine, options=options)
+
+    def test_a_closed_tcp_port_is_reported(self) -> None:
+        rule = "table ip own { chain input { type filter hook input priority 0; tcp dport 7443 reject; }; }"
+        machine = self.machine(f"nft '{rule}'")
+        self.assertIn("need TCP connections", self.first.sh(f"{self.add(machine)} 2>&1"))
+        machine.sh("nft flush ruleset")
+        self.assertNotIn("need TCP connections", self.first.sh(f"{self.add(machine)} 2>&1"))
+
+    def test_a_member_has_the_name_and_the_address_that_the_site_records(self) -> None:
+        machine = self.machine()
+        self.first.sh(self.add(machine))
+        machine.sh('kill "$(cat /run/hostd.pid)"; dpkg --purge quorate')
+        self.first.sh(self.add(machine))
+        self.assert_member(machine)
+
+        moved = machine.address.replace("192.0.2.", "192.0.2.1")
+        machine.sh(f"ip address add {moved}/24 dev eth0")
+        self.first.sh(f"quorate host set {machine.name} --rename kvm9 --address {moved}:7443")
+        printed = self.first.sh(f"{self.add(machine)} --dry-run 2>&1")
+        for text in (f"host kvm9 ({moved}:7443)", "`--host-name kvm9`", f"`--address {moved}:7443`"):
+            self.assertIn(text, printed)
+        printed = self.first.sh(f"{self.add(machine)} --host-name kvm9 --address {moved} 2>&1")
+        self.assertNotIn("hostd.toml has", printed)
+        self.assertIn(f"{moved}:7443", machine.sh("ss --listening --tcp --numeric"))
+
+    def test_a_program_that_cannot_run_is_not_reported_as_ok(self) -> None:
+        machine = self.machine(f"dpkg -i {self.deb}; rm -f /usr/bin/ss /usr/bin/swtpm; touch /usr/bin/swtpm")
+        checks = {it["name"]: it for it in json.loads(machine.run("quorate host check -o json").stdout)["checks"]}
+        for name, cause in (("socket-abort", "cannot run `ss`"), ("swtpm", "not executable")):
+            self.assertEqual(checks[name]["status"], "warning")
+            self.assertIn(cause, checks[name]["detail"])
 
     def test_an_interruption_at_each_step_is_completed(self) -> None:
         steps = ["receive", "unpack", "inspect", "check", "install_package", "configure", "join"]

@@ -37,7 +37,8 @@ fn read_line(path: &str) -> String {
 }
 
 fn os(release: &str) -> String {
-    one_line(&distro::os_release_value(release, "PRETTY_NAME").unwrap_or_default(), HostMachine::MAX_WORDS)
+    let name = ["PRETTY_NAME", "NAME", "ID"].into_iter().find_map(|key| distro::os_release_value(release, key));
+    one_line(&name.unwrap_or_default(), HostMachine::MAX_WORDS)
 }
 
 /// The number of sockets and the total number of cores.
@@ -115,5 +116,6 @@ mod tests {
         let machine = look();
         assert!(machine.sockets > 0 && machine.cores > 0 && !machine.kernel.is_empty(), "{machine:?}");
         assert_eq!(os("ID=debian\nPRETTY_NAME=\"Debian GNU/Linux 13 (trixie)\"\n"), "Debian GNU/Linux 13 (trixie)");
+        assert_eq!(os("ID=ol\n"), "ol");
     }
 }

@@ -65,7 +65,10 @@ impl ClientError {
             (true, Some(io::ErrorKind::PermissionDenied)) => {
                 "run it as root, or use --server with --ca and --token-file"
             }
-            (true, _) => "start it with `systemctl start hostd`, or name another host with --server",
+            (true, _) => {
+                "start it with `systemctl start hostd` (on a new host: `quorate init` or `quorate join`), or name \
+                 another host with --server"
+            }
             (false, _) if endpoint.has_dns_name() && why.contains("certificate") => {
                 "a DNS name needs a valid site certificate (`quorate site certificate show`), whose CA is in --ca or, \
                  without --ca, trusted by this machine; otherwise use a host's IP address and the site's CA"

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -126,6 +127,10 @@ fn wireguard() -> Finding {
 }
 
 pub(super) fn socket_abort() -> Finding {
+    // The watchdog aborts connections with this program.
+    if let Err(error) = Command::new("ss").arg("--version").output() {
+        return found(Missing, &format!("cannot run `ss`: {error}"));
+    }
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     match netlink::destroy_listener(SocketAddrV4::new(Ipv4Addr::LOCALHOST, listener.local_addr()?.port())) {
         Ok(()) => found(Available, "enabled"),

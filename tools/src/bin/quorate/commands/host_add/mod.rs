@@ -15,11 +15,10 @@ use hostd_api::JoinToken;
 use hostd_api::read::List;
 use hostd_api::token::{TokenCreate, TokenDetails, TokenState};
 use serde::Serialize;
+use statemachine::HostId;
 use statemachine::state::{Capacity, TokenPurpose};
 use statemachine::view::HostStatus;
-use statemachine::{HostId, TokenId};
 use tokio::signal::unix::{SignalKind, signal};
-use tools::client::ClientError;
 
 use super::Context;
 use crate::args::{HostAddArgs, Wait};
@@ -51,7 +50,7 @@ struct AddedHost {
 
 impl AddedHost {
     fn planned(plan: &HostPlan) -> AddedHost {
-        let (name, address) = (plan.settings.name.clone(), plan.settings.address.to_string());
+        let (name, address) = plan.in_site.clone();
         AddedHost { name, address, status: None, changes: Vec::new() }
     }
 }
@@ -102,13 +101,15 @@ pub async fn run(context: &Context, args: HostAddArgs) -> Result<(), Failure> {
     output::show(context.format, &AddedHosts { items })
 }
 
-/// Detects a missing site or permission before the first password prompt. Creating a token has no dry run, but revoking
-/// one needs the same permission, and no token has the ID 0.
-async fn check_permission(context: &Context) -> Result<(), ClientError> {
-    match context.client.without_project().trying().token_revoke(TokenId(0)).await {
-        Err(error) if !error.is_not_found() => Err(error),
-        _ => Ok(()),
+/// Detects a missing site or permission before the first password prompt. It only reads, because the audit log records
+/// every write that fails.
+async fn check_permission(context: &Context) -> Result<(), Failure> {
+    read_site(context).await?;
+    let session = context.client.session().await?;
+    if session.purpose == TokenPurpose::Admin {
+        return Ok(());
     }
+    Err(Failure::Local(format!("{} cannot add hosts; use an account with the role admin on the site", session.name)))
 }
 
 async fn read_site(context: &Context) -> Result<SiteSummary, Failure> {
@@ -144,7 +145,7 @@ async fn check_all<'a>(
     for mut target in connected {
         match target.check(&site, packages).await {
             Ok(plan) => {
-                let (name, address) = (plan.settings.name.clone(), plan.settings.address.to_string());
+                let (name, address) = plan.in_site.clone();
                 site.hosts.push(KnownHost { id: None, name, address });
                 checked.push((target, plan));
             }
@@ -169,10 +170,13 @@ async fn close_all(targets: Vec<(TargetHost<'_>, HostPlan)>) {
 
 async fn add_all(context: &Context, targets: &mut [(TargetHost<'_>, HostPlan)]) -> Result<Vec<AddedHost>, Failure> {
     let mut added = Vec::new();
-    for (target, plan) in targets {
-        let destination = target.destination;
+    let destinations = Vec::from_iter(targets.iter().map(|(target, _)| target.destination));
+    for (index, (target, plan)) in targets.iter_mut().enumerate() {
         let failed = |error: String| {
-            Failure::OperationFailed(format!("cannot add {destination}: {error}\nrun the command again to continue"))
+            let (destination, unfinished) = (destinations[index], destinations[index..].join(", "));
+            Failure::OperationFailed(format!(
+                "cannot add {destination}: {error}\nrun the command again to continue with {unfinished}"
+            ))
         };
         let mut changes = target.set_up(plan).await.map_err(failed)?;
         let id = match plan.join {
@@ -189,6 +193,11 @@ async fn add_all(context: &Context, targets: &mut [(TargetHost<'_>, HostPlan)]) 
         }
         target.report("waiting for its heartbeat");
         let status = wait_for_heartbeat(context, id, plan).await?;
+        // A heartbeat proves only that the UDP port is open.
+        if let Err(error) = context.client.host_support(&plan.in_site.0).await {
+            let address = &plan.in_site.1;
+            target.warn(&[format!("warning: migrations and consoles need TCP connections to {address}: {error}")]);
+        }
         added.push(AddedHost { status: Some(status), changes, ..AddedHost::planned(plan) });
     }
     Ok(added)
@@ -207,7 +216,7 @@ async fn wait_for_heartbeat(context: &Context, id: HostId, plan: &HostPlan) -> R
         })
     };
     let limit = Wait { wait: true, timeout: HEARTBEAT_TIMEOUT };
-    wait::until(context.format, limit, &format!("host {}", plan.settings.name), poll).await
+    wait::until(context.format, limit, &format!("host {}", plan.in_site.0), poll).await
 }
 
 /// Identifies the tokens for a host, including those of a run that was killed.

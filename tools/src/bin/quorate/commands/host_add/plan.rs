@@ -9,6 +9,7 @@ use statemachine::{HostId, SiteId};
 
 use super::step::Inspection;
 use crate::args::HostSettingsArgs;
+use crate::commands::host_setup::HostSettings;
 
 pub struct SiteSummary {
     pub id: SiteId,
@@ -16,6 +17,12 @@ pub struct SiteSummary {
     /// Where a new host can connect.
     pub addresses: Vec<String>,
     pub hosts: Vec<KnownHost>,
+}
+
+impl SiteSummary {
+    pub fn member(&self, id: HostId) -> Option<&KnownHost> {
+        self.hosts.iter().find(|known| known.id == Some(id))
+    }
 }
 
 pub struct KnownHost {
@@ -39,13 +46,16 @@ pub fn decide(site: &SiteSummary, host: &Inspection, requested: &HostSettingsArg
         if site_id != site.id {
             return Err(format!("it belongs to another site ({site_id}); run `quorate leave` on it first"));
         }
-        if !site.hosts.iter().any(|known| known.id == Some(id)) {
+        let Some(KnownHost { name, address, .. }) = site.member(id) else {
             return Err("it was removed from this site, but still has its state; run `quorate leave` on it".to_owned());
-        }
+        };
         if requested.host_name.as_ref().is_some_and(|wanted| !wanted.eq_ignore_ascii_case(name))
-            || requested.address.is_some_and(|wanted| wanted != host.settings.address)
+            || requested.address.is_some_and(|wanted| wanted.to_string() != *address)
         {
-            return Err(format!("it is already a member as {name} at {address}; change that with `quorate host set`"));
+            return Err(format!(
+                "it is already a member as {name} at {address}; change that with `quorate host set`, then repeat this \
+                 command to update its hostd.toml"
+            ));
         }
         return Ok(JoinPlan::AlreadyMember(id));
     }
@@ -80,6 +90,33 @@ pub fn decide(site: &SiteSummary, host: &Inspection, requested: &HostSettingsArg
         )),
         None => Ok(JoinPlan::Join),
     }
+}
+
+/// The settings for a member's `hostd.toml`, and warnings about those that differ from the site's. A value in the file
+/// is replaced only on request, because the administrator may have yet to make the same change in the site.
+pub fn member_settings(
+    known: &KnownHost,
+    mut file: HostSettings,
+    requested: &HostSettingsArgs,
+) -> (HostSettings, Vec<String>) {
+    if file.name.is_empty() || requested.host_name.is_some() {
+        file.name.clone_from(&known.name);
+    }
+    if file.address.ip().is_unspecified() || requested.address.is_some() {
+        file.address = known.address.parse().unwrap_or(file.address);
+    }
+    let values = [
+        ("name", &file.name, &known.name, "--host-name"),
+        ("address", &file.address.to_string(), &known.address, "--address"),
+    ];
+    let differing = values.into_iter().filter(|(_, in_file, in_site, _)| !in_file.eq_ignore_ascii_case(in_site));
+    let warnings = Vec::from_iter(differing.map(|(key, in_file, in_site, option)| {
+        format!(
+            "warning: hostd.toml has the {key} {in_file}, but the site has {in_site}; correct the file by repeating \
+             this command with `{option} {in_site}`, or the site with `quorate host set`"
+        )
+    }));
+    (file, warnings)
 }
 
 /// The output of `host check -o json`, possibly of another release.
@@ -130,7 +167,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::commands::host_setup::HostSettings;
 
     fn site() -> SiteSummary {
         let known =

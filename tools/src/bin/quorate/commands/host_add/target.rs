@@ -23,7 +23,10 @@ pub struct TargetHost<'a> {
 }
 
 pub struct HostPlan {
+    /// For `hostd.toml`.
     pub settings: HostSettings,
+    /// The name and the address in the site, which for a member may differ from `settings`.
+    pub in_site: (String, String),
     /// The extension and the version of the package to install.
     pub install: Option<(&'static str, String)>,
     pub join: JoinPlan,
@@ -60,11 +63,19 @@ impl TargetHost<'_> {
         self.report("checking");
         let inspection: Inspection = self.step(&request).await?;
         let join = plan::decide(site, &inspection, &self.args.settings)?;
-        let settings = inspection.settings;
-        if matches!(join, JoinPlan::AlreadyMember(_)) && !installed.is_empty() {
-            return Ok(HostPlan { settings, install: None, join, warnings: Vec::new() });
+        let member = inspection.membership.and_then(|(_, id)| site.member(id));
+        let mut settings = inspection.settings;
+        let mut in_site = (settings.name.clone(), settings.address.to_string());
+        if let Some(known) = member {
+            let warnings;
+            (settings, warnings) = plan::member_settings(known, settings, &self.args.settings);
+            self.warn(&warnings);
+            in_site = (known.name.clone(), known.address.clone());
+            if !installed.is_empty() {
+                return Ok(HostPlan { settings, in_site, install: None, join, warnings: Vec::new() });
+            }
         }
-        Ok(HostPlan { settings, install, join, warnings: self.host_check().await? })
+        Ok(HostPlan { settings, in_site, install, join, warnings: self.host_check().await? })
     }
 
     /// Unpacks the package in the work directory, and returns its version.

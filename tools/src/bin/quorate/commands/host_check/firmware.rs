@@ -1,5 +1,6 @@
 //! The checks of the firmware and the TPM emulator. They use the same lookup as hostd.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use distro::Package;
@@ -23,7 +24,8 @@ pub struct FirmwareFacts {
 
 impl FirmwareFacts {
     pub fn gather() -> Self {
-        Self::find(FirmwareLookup::of_host(), Path::new(SWTPM).exists())
+        let is_executable = Path::new(SWTPM).metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o111 != 0);
+        Self::find(FirmwareLookup::of_host(), is_executable)
     }
 
     fn find(mut lookup: FirmwareLookup, has_swtpm: bool) -> Self {
@@ -81,7 +83,7 @@ impl FirmwareFacts {
             return Check::ok("swtpm", SWTPM);
         }
         let fix = Package::Swtpm.install_hint();
-        Check::warning("swtpm", format!("{SWTPM} is missing"), "guests with a TPM cannot start", fix)
+        Check::warning("swtpm", format!("{SWTPM} is missing or not executable"), "guests with a TPM cannot start", fix)
     }
 
     #[cfg(test)]

@@ -52,17 +52,22 @@ fn edit(text: &str, settings: &HostSettings) -> Result<String, String> {
     }
 }
 
-/// Replaces the top-level assignment of `key`, or else its commented example, or else adds a first line.
+/// Replaces the top-level assignment of `key`, or else its commented example, or else adds a line below the file's
+/// opening comment.
 fn set_key(text: &str, key: &str, value: &str) -> String {
     let assigns =
         |line: &str| line.split_once('=').is_some_and(|(left, _)| left.trim().trim_matches(['"', '\'']) == key);
     let top_level = || text.lines().take_while(|line| !line.trim_start().starts_with('['));
     let example = top_level().position(|line| line.strip_prefix('#').is_some_and(assigns));
-    let assignment = format!("{key} = \"{value}\"{}", if text.contains("\r\n") { "\r\n" } else { "\n" });
+    // No valid name or address contains `#`.
+    let comment = top_level().find(|line| assigns(line)).and_then(|line| Some(line.split_once('#')?.1));
+    let comment = comment.map(|text| format!(" #{text}")).unwrap_or_default();
+    let assignment = format!("{key} = \"{value}\"{comment}{}", if text.contains("\r\n") { "\r\n" } else { "\n" });
     let mut lines: Vec<&str> = text.split_inclusive('\n').collect();
+    let header = lines.iter().take_while(|line| line.starts_with('#') && line.ends_with('\n')).count();
     match top_level().position(assigns).or(example) {
         Some(index) => lines[index] = assignment.as_str(),
-        None => lines.insert(0, assignment.as_str()),
+        None => lines.insert(header, assignment.as_str()),
     }
     lines.concat()
 }
@@ -78,6 +83,8 @@ mod tests {
             ("", "NAME\nADDRESS\n"),
             ("# a\n#name = \"h1\"\n\n#address = \"x\"\n#[log]\n", "# a\nNAME\n\nADDRESS\n#[log]\n"),
             ("#name = 'a'\r\n \"name\"='b'\r\naddress='::1'", "#name = 'a'\r\nNAME\r\nADDRESS\r\n"),
+            ("# managed\nname = 'n1'  # rack 4\n", "# managed\nADDRESS\nNAME # rack 4\n"),
+            ("# no newline", "NAME\nADDRESS\n# no newline"),
             ("[log]\n#name = 'a'\nlevel = 'warn'", "NAME\nADDRESS\n[log]\n#name = 'a'\nlevel = 'warn'"),
         ] {
             let after = after.replace("NAME", "name = \"n1\"").replace("ADDRESS", "address = \"192.0.2.1:7443\"");

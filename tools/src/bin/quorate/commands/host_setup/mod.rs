@@ -105,19 +105,25 @@ pub async fn inspect(
     let machine = settings::MachineFacts {
         hostname: rustix::system::uname().nodename().to_string_lossy().into_owned(),
         addresses: network::addresses()?,
-        source_to_site: network::source_to_site(site_addresses).await?,
+        source_to_site: network::source_to_site(site_addresses, None).await?,
     };
     let settings = settings::select(requested, config, &machine)?;
     config_file::updated_text(&settings)?;
     network::check_bind(config.listen.unwrap_or(settings.address))?;
+    // With `listen`, the address may be that of a NAT gateway.
+    let ip = settings.address.ip();
+    if config.listen.is_none() && machine.source_to_site.is_some_and(|source| source != ip) {
+        network::source_to_site(site_addresses, Some(ip)).await?;
+    }
     Ok(settings)
 }
 
 /// Returns a description of each change.
 pub async fn apply(settings: &HostSettings) -> Result<Vec<String>, String> {
     let mut changes = Vec::new();
-    if let Some(text) = config_file::updated_text(settings)? {
-        config_file::write(&text)?;
+    let updated_text = config_file::updated_text(settings)?;
+    if let Some(text) = &updated_text {
+        config_file::write(text)?;
         changes.push(format!("set name {} and address {} in {DEFAULT_PATH}", settings.name, settings.address));
     }
     let config = load_config()?;
@@ -127,7 +133,7 @@ pub async fn apply(settings: &HostSettings) -> Result<Vec<String>, String> {
         changes.push("enabled hostd".to_owned());
     }
     let is_current = client(&config)?.status().await.is_ok_and(|status| match has_identity(&config) {
-        true => status.member.is_some(),
+        true => status.member.is_some() && updated_text.is_none(),
         false => status.host_name == settings.name && status.address == settings.address.to_string(),
     });
     if !is_current {

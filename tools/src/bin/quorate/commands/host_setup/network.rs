@@ -1,12 +1,13 @@
 //! Reads this machine's addresses, and tests its route to a site.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use common::program::with_timeout;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -24,22 +25,39 @@ pub fn addresses() -> Result<Vec<(String, IpAddr)>, String> {
 }
 
 /// The local address of a connection to the first of `site_addresses` that accepts one. `None` if the list is empty.
-pub async fn source_to_site(site_addresses: &[String]) -> Result<Option<IpAddr>, String> {
+/// A connection `from` a given address also shows that the site has a route back to it.
+pub async fn source_to_site(site_addresses: &[String], from: Option<IpAddr>) -> Result<Option<IpAddr>, String> {
     if site_addresses.is_empty() {
         return Ok(None);
     }
     let mut errors = Vec::new();
     for address in site_addresses {
-        let connected = with_timeout(CONNECT_TIMEOUT, TcpStream::connect(address.as_str())).await;
+        let connected = with_timeout(CONNECT_TIMEOUT, connect(address, from)).await;
         match connected.and_then(|stream| stream.local_addr()) {
             Ok(local) => return Ok(Some(local.ip())),
             Err(error) => errors.push(format!("{address}: {error}")),
         }
     }
-    Err(format!(
-        "the host cannot reach the site ({}); check the site's addresses, the routes and the firewalls",
-        errors.join("; ")
-    ))
+    let errors = errors.join("; ");
+    Err(match from {
+        Some(ip) => {
+            format!("the host cannot reach the site from {ip} ({errors}); specify another address with --address")
+        }
+        None => format!(
+            "the host cannot reach the site ({errors}); check the site's addresses, the routes and the firewalls"
+        ),
+    })
+}
+
+async fn connect(address: &str, from: Option<IpAddr>) -> io::Result<TcpStream> {
+    match (from, address.parse::<SocketAddr>()) {
+        (Some(from), Ok(to)) if from.is_ipv4() == to.is_ipv4() => {
+            let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            socket.bind(SocketAddr::new(from, 0))?;
+            socket.connect(to).await
+        }
+        _ => TcpStream::connect(address).await,
+    }
 }
 
 pub fn check_bind(listen: SocketAddr) -> Result<(), String> {
