@@ -42,6 +42,10 @@ MOUNTS = """
 if [ -e "$0/no-cgroups" ]; then
     for it in /sys/fs/cgroup /run/systemd; do [ ! -d $it ] || mount -t tmpfs none $it; done
 fi
+if [ -e "$0/fake-vmm" ]; then
+    # hostd only checks that /dev/kvm opens.
+    mount --rbind /dev /media; mount -t tmpfs none /dev; ln -s /media/* /dev; rm -f /dev/kvm; touch /dev/kvm
+fi
 [ ! -e "$0/boot_id" ] || mount --bind "$0/boot_id" /proc/sys/kernel/random/boot_id
 exec "$@"
 """
@@ -99,13 +103,14 @@ def configure(home: str, address: str, settings: str = "") -> str:
     site, name = os.path.split(home)
     if address.endswith(":0"):
         address = f"{address.removesuffix(':0')}:{reserve_port()}"
+    vmm = f"{home}/fake-vmm" if os.path.exists(f"{home}/fake-vmm") else program("vmm")
     defaults = {
         "name": f'"{name}"',
         "address": f'"{address}"',
         "data_dir": f'"{home}/data"',
         "run_dir": f'"{home}/run"',
         "allowed_paths": f'["{site}/images"]',
-        "vmm": f'"{program("vmm")}"',
+        "vmm": f'"{vmm}"',
         "reserved_memory_mib": "256",
     }
     lines = [f"{key} = {value}" for key, value in defaults.items() if key not in assignments(settings)]
@@ -150,7 +155,7 @@ def run(home: str, owner_pid: int) -> None:
         with open(lock_path) as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
     command = [program("hostd"), "--config", f"{home}/hostd.toml"]
-    if os.path.exists(f"{home}/no-cgroups") or os.path.exists(f"{home}/boot_id"):
+    if any(os.path.exists(f"{home}/{it}") for it in ("no-cgroups", "boot_id", "fake-vmm")):
         command = ["unshare", "--mount", "sh", "-ec", MOUNTS, home, *command]
     # Python ignores these signals, and hostd would inherit that.
     os.execve("/usr/bin/env", ["env", "--default-signal=PIPE,XFSZ", *command], hostd_environment(home))

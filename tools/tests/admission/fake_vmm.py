@@ -10,8 +10,8 @@ import sys
 import threading
 from typing import Any
 
-# The first version with `screen_attach`.
-PROTOCOL = 6
+# The first version that can close disks, which a backup needs.
+PROTOCOL = 7
 VNET_HEADER = bytes(10)
 ARP, IPV4 = b"\x08\x06", b"\x08\x00"
 FIN, SYN, ACK = 0x01, 0x02, 0x10
@@ -72,8 +72,9 @@ def main() -> None:
     with open(option("--config")) as file:
         config = json.load(file)
     os.close(os.open(config["started_marker"], os.O_CREAT | os.O_EXCL))
-    tap, mac = int(option("--tap-fd").partition("=")[2]), bytes.fromhex(config["nics"][0]["mac"].replace(":", ""))
-    threading.Thread(target=serve_nic, args=(tap, mac)).start()
+    if "--tap-fd" in sys.argv:
+        tap, mac = int(option("--tap-fd").partition("=")[2]), bytes.fromhex(config["nics"][0]["mac"].replace(":", ""))
+        threading.Thread(target=serve_nic, args=(tap, mac)).start()
     listener = socket.create_server(option("--control"), family=socket.AF_UNIX)
     while True:
         threading.Thread(target=serve_control, args=(listener.accept()[0], config)).start()

@@ -39,10 +39,6 @@ LIMITS = {
 }
 # So that a slow reader sees the end of a stream soon.
 SMALL_BUFFERS = "for it in rmem wmem; do echo 4096 131072 131072 >/proc/sys/net/ipv4/tcp_$it; done"
-# hostd only checks that /dev/kvm opens, so each host's mount namespace has an empty file in its place.
-WITH_KVM_PLACEHOLDER = """mount --rbind /dev /media; mount -t tmpfs none /dev
-    ln -s /media/* /dev; rm -f /dev/kvm; touch /dev/kvm; exec "$@"
-"""
 T = TypeVar("T")
 
 
@@ -70,7 +66,7 @@ class Site:
         assert os.getppid() == 1, "start the tests with tools/tests/admission/run"
         self.dir = Path(tempfile.mkdtemp(prefix="quorate-"))
         atexit.register(self.close)
-        sh(f"""cd {self.dir}; chmod 755 .; mkdir -p data /run/netns; install -m 755 {HERE}/fake_vmm.py vmm
+        sh(f"""cd {self.dir}; chmod 755 .; mkdir -p data /run/netns
             mount -t tmpfs none /run/netns; ip link set lo up; ip route add local {CLIENTS} dev lo; {SMALL_BUFFERS}
             ip link add lan address 02:00:00:00:00:99 up type bridge; ip address add 10.0.0.254/24 dev lan""")
         for address, name in HOSTS.items():
@@ -102,10 +98,9 @@ class Site:
     def start(self, address: str, limits: list[str]) -> None:
         name = HOSTS[address]
         ovirt = ["[ovirt]", f"listen = '{address}:{OVIRT_PORT}'", f"vnc_port = {VNC_PORT}"]
-        self.testsite("configure", name, f"{address}:{V1_PORT}", f"vmm = '{self.dir}/vmm'", *ovirt, *limits)
-        (self.dir / name / "no-cgroups").touch()
-        namespace = ["ip", "netns", "exec", name, "sh", "-ec", WITH_KVM_PLACEHOLDER, "sh"]
-        hostd = subprocess.Popen([*namespace, TESTSITE, "run", self.dir / name, str(os.getpid())])
+        sh(f"cd {self.dir}; install -D -m 755 {HERE}/fake_vmm.py {name}/fake-vmm; touch {name}/no-cgroups")
+        self.testsite("configure", name, f"{address}:{V1_PORT}", *ovirt, *limits)
+        hostd = subprocess.Popen(["ip", "netns", "exec", name, TESTSITE, "run", self.dir / name, str(os.getpid())])
         self.testsite("wait", name, hostd.pid)
 
     def close(self) -> None:

@@ -92,7 +92,9 @@ impl TestDir {
     /// A site that reads and writes its backup repositories every two seconds. It has no cgroups, because a standby VM
     /// has the id of its original.
     pub fn fast_syncing_site(&self, name: &str) -> Host {
-        self.sh(&format!("mkdir {name}; touch {name}/no-cgroups; echo QUORATE_TEST_SYNC_MS=2000 >{name}/environment"));
+        self.sh(&format!(
+            "mkdir -p {name}; touch {name}/no-cgroups; echo QUORATE_TEST_SYNC_MS=2000 >{name}/environment"
+        ));
         self.site(name)
     }
 
