@@ -1,5 +1,5 @@
-//! Keeps a [`Hold`] in the repository for each unfinished live restore, because other sites do not have this site's
-//! log.
+//! Keeps a [`Hold`] in the repository for each backup that a restore, a standby update or a drill needs, because other
+//! sites do not have this site's log.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use backup_protocol::{Hold, Operation};
 use futures::FutureExt;
 use statemachine::State;
+use statemachine::storage::Job;
 
 use super::{RepositoryLink, Result};
 use crate::background::{Pass, PassResult, Task};
@@ -16,45 +17,69 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(3600);
 
 pub(super) fn task(link: &RepositoryLink) -> Task {
     let watched = link.clone();
-    let writer = HoldWriter { link: link.clone(), stored: Some(BTreeSet::new()), stored_at: Instant::now() };
+    let (stored, of_copies) = (Some(NeededHolds::default()), BTreeSet::new());
+    let writer = HoldWriter { link: link.clone(), stored, stored_at: Instant::now(), of_copies };
     Task::new("backup-holds", super::sync_interval(), writer, |writer| writer.pass().boxed())
-        .on_change_of(link.member.node().watch_fold(), move |fold| needed(&watched, &fold.state))
+        .on_change_of(link.member.node().watch_fold(), move |fold| NeededHolds::of(&watched, &fold.state))
+}
+
+#[derive(Default, PartialEq)]
+struct NeededHolds {
+    live_restores: BTreeSet<String>,
+    /// Of the other restores, standby updates and drills.
+    copies: BTreeSet<String>,
+}
+
+impl NeededHolds {
+    fn of(link: &RepositoryLink, state: &State) -> NeededHolds {
+        let site = link.member.site().to_string();
+        let hold = |repository: &str, backup: &str| {
+            (repository == link.name).then(|| Hold { backup, site: &site }.to_string())
+        };
+        let mounted = state.live_restore_disks().filter_map(|disk| Some(state.backup_under(disk)?.1));
+        let copied =
+            state.jobs.values().flat_map(Job::backup_sources).filter_map(|it| hold(&it.repository, &it.backup));
+        let drilled = state.drills.values().filter_map(|it| hold(&it.repository, &it.backup));
+        NeededHolds {
+            live_restores: mounted.filter_map(|it| hold(&it.repository, &it.backup)).collect(),
+            copies: copied.chain(drilled).collect(),
+        }
+    }
 }
 
 struct HoldWriter {
     link: RepositoryLink,
     /// `None` after a failure.
-    stored: Option<BTreeSet<String>>,
+    stored: Option<NeededHolds>,
     stored_at: Instant,
+    /// The holds that this writer has created for copies alone. Any other one may be that of a lost live restore.
+    of_copies: BTreeSet<String>,
 }
 
 impl HoldWriter {
     async fn pass(&mut self) -> PassResult {
-        let wanted = needed(&self.link, &self.link.member.fold().state);
-        if self.stored.as_ref() != Some(&wanted) || self.stored_at.elapsed() >= CLEANUP_INTERVAL {
+        let needed = NeededHolds::of(&self.link, &self.link.member.fold().state);
+        if self.stored.as_ref() != Some(&needed) || self.stored_at.elapsed() >= CLEANUP_INTERVAL {
             self.stored = None;
-            let result = store(&self.link, &self.link.member.site().to_string(), &wanted).await;
-            result.map_err(|why| format!("cannot update the holds of live restores: {why}"))?;
-            (self.stored, self.stored_at) = (Some(wanted), Instant::now());
+            self.store(&needed).await.map_err(|why| format!("cannot update the holds of the backups in use: {why}"))?;
+            (self.stored, self.stored_at) = (Some(needed), Instant::now());
         }
         Ok(Pass::Done)
     }
-}
 
-fn needed(link: &RepositoryLink, state: &State) -> BTreeSet<String> {
-    let site = link.member.site().to_string();
-    let sources = state.live_restore_disks().filter_map(|disk| Some(state.backup_under(disk)?.1));
-    let sources = sources.filter(|it| it.repository == link.name);
-    sources.map(|it| Hold { backup: &it.backup, site: &site }.to_string()).collect()
-}
-
-async fn store(link: &RepositoryLink, site: &str, wanted: &BTreeSet<String>) -> Result<()> {
-    let listed = link.site_files(Operation::SiteList).await?.into_iter();
-    let present: BTreeSet<_> = listed.filter(|name| Hold::parse(name).is_some_and(|it| it.site == site)).collect();
-    if present == *wanted {
-        return Ok(());
+    async fn store(&mut self, needed: &NeededHolds) -> Result<()> {
+        self.of_copies.retain(|name| !needed.live_restores.contains(name));
+        let (link, wanted) = (&self.link, &needed.live_restores | &needed.copies);
+        let (site, listed) = (link.member.site().to_string(), link.site_files(Operation::SiteList).await?.into_iter());
+        let present: BTreeSet<_> = listed.filter(|name| Hold::parse(name).is_some_and(|it| it.site == site)).collect();
+        if present == wanted {
+            return Ok(());
+        }
+        let new: Vec<_> = wanted.difference(&present).cloned().collect();
+        self.of_copies.retain(|name| present.contains(name));
+        self.of_copies.extend(new.iter().filter(|name| !needed.live_restores.contains(*name)).cloned());
+        let may_delete_all = !link.member.fold().state.may_have_lost_live_restores();
+        let unused = present.difference(&wanted).filter(|name| may_delete_all || self.of_copies.contains(*name));
+        link.write_empty_files(new, unused.cloned().collect()).await.map(drop)
     }
-    let may_delete = !link.member.fold().state.may_have_lost_live_restores();
-    let unused = present.difference(wanted).filter(|_| may_delete).cloned().collect();
-    link.write_empty_files(wanted.difference(&present).cloned().collect(), unused).await.map(drop)
 }

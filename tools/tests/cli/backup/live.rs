@@ -144,7 +144,7 @@ fn with_kvm_with_fuse_another_site_completes_the_live_restore_of_a_lost_host() {
     host.ok("storage import one --shared ~/one --force");
     host.rejects("backup resume live", "vault");
     host.ok("repository import vault --directory ~/vault --key-file sheet");
-    host.rejects(&format!("backup delete {}", id_of(&listed(&host)[1])), "a live restore on site");
+    host.rejects(&format!("backup delete {}", id_of(&listed(&host)[1])), "a restore or drill on site");
     until("both sites hold the backup", || holds() == 2);
     let job = host.json("backup resume live --no-wait")["seq"].take();
     host.ok("vm start live --wait");

@@ -116,6 +116,56 @@ fn a_restore_skips_the_backups_of_a_standby_and_of_the_site_that_has_lost_the_vm
     assert_eq!(b.content("db-root")[0], 2);
 }
 
+#[test]
+fn the_backup_of_a_standby_update_cannot_be_removed_while_it_is_read() {
+    let dir = TestDir::new();
+    let [a, b] = sites(&dir);
+    dir.sh("head -c 2M /dev/urandom >data.raw");
+    // The twin's pack gets the disk data, so that the manifest of db is in another one.
+    a.ok("vm create twin --image data.raw --firmware bios");
+    back_up(&a, "twin");
+    a.ok("vm create db --image data.raw --firmware bios");
+    a.ok("standby enable db");
+    let backup = back_up(&a, "db");
+    // The worker blocks on this FIFO as on a slow link.
+    dir.sh("pack=$(ls -S vault/data/*/* | head -1); rm $pack; mkfifo $pack");
+    until("the claim is written", || status(&a)["is_published"] == true);
+    // A VM with a lost disk keeps the holds of live restores, but not this one.
+    b.ok("storage create gone --shared ~/one");
+    b.ok("vm create lost --size 1MiB --firmware bios --storage gone");
+    b.ok("storage create data --shared ~/two");
+    b.when_idle("storage delete gone --force");
+    b.ok("standby add db --no-wait");
+    let is_held = || dir.sh("ls vault/site").contains(&format!("hold.{}.", id_of(&backup)));
+    until("b holds the backup", is_held);
+    let delete = format!("backup delete {}", id_of(&backup));
+    a.rejects(&delete, "uses it");
+    b.ok(&format!("job cancel {}", status(&b)["job"]));
+    until("b has released the backup", || !is_held());
+    a.ok(&delete);
+}
+
+#[test]
+fn with_tmpfs_a_planned_failover_stops_no_guest_that_would_not_start_on_the_second_site() {
+    let dir = TestDir::new();
+    let fake_vmm = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/admission/fake_vmm.py");
+    dir.sh(&format!("for site in a b; do install -D -m 755 {fake_vmm} $site/fake-vmm; done"));
+    let [a, b] = sites(&dir);
+    a.ok("host set a --label gpu");
+    a.ok("vm create db --size 1MiB --firmware bios --memory 64MiB --cpu host --nic none --label gpu --start --wait");
+    a.ok("standby enable db");
+    back_up(&a, "db");
+    b.ok("standby add db");
+    for selection in ["db", "--all"] {
+        b.rejects(&format!("standby failover {selection} --no-wait"), "no label gpu");
+    }
+    assert_eq!(status(&b)["state"], "standby");
+    b.ok("host set b --label gpu");
+    until("b has read the claims", || b.json("simulate site-failure")["items"][0]["host"] == "b");
+    b.ok("standby failover db --no-wait");
+    until("a hands the VM over", || status(&a)["state"] == "handing_over");
+}
+
 /// The guest verifies its disk, and ignores the power button.
 #[test]
 fn with_kvm_a_planned_failover_loses_nothing_and_an_unplanned_one_only_what_it_has_announced() {

@@ -138,8 +138,8 @@ async fn check_not_held(access: &Access, backup: &str, state: &State) -> Result<
     let own_site = (!state.may_have_lost_live_restores()).then(|| state.site_id().to_string());
     let mut holds = names.iter().filter_map(|name| Hold::parse(name));
     holds.find(|it| it.backup == backup && Some(it.site) != own_site.as_deref()).map_or(Ok(()), |hold| {
-        let why = format!("cannot delete the backup: a live restore on site {} uses it", hold.site);
-        let action = format!("wait for its end; if that VM no longer exists, delete site/{hold} in the repository");
+        let why = format!("cannot delete the backup: a restore or drill on site {} uses it", hold.site);
+        let action = format!("wait for its end; if that site is lost, delete site/{hold} in the repository");
         Err(Problem::new(Code::BadRequest, why).action(action))
     })
 }

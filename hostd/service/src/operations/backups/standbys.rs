@@ -15,6 +15,7 @@ use statemachine::{Fold, VmId, names};
 
 use super::{find_repository, tasks, worker};
 use crate::backup::{RepositoryLink, claims};
+use crate::member::Member;
 use crate::operations::simulation::SIMULATIONS;
 use crate::operations::{Reader, Writer};
 use crate::preflight::{self, UnresponsiveHosts};
@@ -122,7 +123,23 @@ pub async fn failover(writer: &Writer, body: StandbyFailover) -> Result<WriteRes
     // One incomplete copy must not keep the others from failing over in a disaster.
     let is_in_all = |it: &StandbyView| it.is_following() && it.has_copy && !it.has_ended;
     let vms = replicated(writer, &body.selection, is_in_all).await?;
+    if !body.source_is_off {
+        check_guests_can_start(&writer.host.member, &vms).await?;
+    }
     writer.write(StandbyCommand::Failover { vms, source_is_off: body.source_is_off }.into()).await
+}
+
+/// A planned failover stops the guests on the other site, so it must not begin if they cannot start here.
+async fn check_guests_can_start(member: &Member, vms: &BTreeSet<VmId>) -> Result<(), Problem> {
+    let would_stop = |it: &StandbyView| {
+        vms.contains(&it.id) && it.was_running && it.state != StandbyState::TakingOver && it.holder != member.site()
+    };
+    let mut predictions = predict(member, would_stop).await?.items.into_iter();
+    predictions.find_map(|it| Some((it.standby.name, it.error?))).map_or(Ok(()), |(name, why)| {
+        let why = format!("cannot fail VM {name} over, because it would not start on this site: {why}");
+        let action = "fix that, or stop the VM on the other site and back it up first";
+        Err(Problem::new(Code::BadRequest, crate::text::one_line(&why, 2048)).action(action))
+    })
 }
 
 pub async fn cancel(writer: &Writer, selection: StandbySelection) -> Result<WriteResponse, Problem> {
@@ -133,10 +150,16 @@ pub async fn unblock(writer: &Writer) -> Result<WriteResponse, Problem> {
     writer.write(StandbyCommand::Unblock.into()).await
 }
 
-/// Fails all standby VMs over in a copy of the state, with the real rules and the preflight checks of the hosts.
 pub async fn rehearse(reader: &Reader) -> Result<List<FailoverPrediction>, Problem> {
+    predict(&reader.host.member, |_| true).await
+}
+
+/// Fails standby VMs over in a copy of the state, with the real rules and the preflight checks of the hosts.
+async fn predict(
+    member: &Member,
+    is_selected: impl Fn(&StandbyView) -> bool,
+) -> Result<List<FailoverPrediction>, Problem> {
     let _slot = SIMULATIONS.acquire().await?;
-    let member = &reader.host.member;
     let (mut fold, origin) = (Fold::clone(&*member.read_linearizable().await?), member.own());
     let apply = |fold: &mut Fold, actor, command| {
         match fold.decide(&Request { actor, origin, idempotency: None, command }, member.now_ms()) {
@@ -147,7 +170,7 @@ pub async fn rehearse(reader: &Reader) -> Result<List<FailoverPrediction>, Probl
         None
     };
     let mut standbys = StandbyView::all(&fold.state, member.now_ms());
-    standbys.retain(|it| it.is_following() && !it.has_ended);
+    standbys.retain(|it| it.is_following() && !it.has_ended && is_selected(it));
     standbys.sort_by_key(|it| std::cmp::Reverse(fold.state.priority(it.id)));
     let (mut list, mut silent) = (List { applied_seq: fold.head.seq, items: Vec::new() }, UnresponsiveHosts::new());
     for standby in standbys {
