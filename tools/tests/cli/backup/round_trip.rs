@@ -176,3 +176,18 @@ fn with_restic_a_copy_that_restic_has_pulled_outlives_the_repository() {
     host.ok("backup restore db --repository copy --as restored");
     assert!(host.content("restored-root") == fs::read(dir.path("writer.raw")).unwrap());
 }
+
+#[test]
+fn a_thin_disk_that_exceeds_the_largest_file_of_ext4_is_restored() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    add_repository(&dir, &host);
+    host.ok("vm create big --size 17TiB --firmware bios");
+    host.qemu_io("big-root", "write -P 7 16385G 1M");
+    back_up(&host, "big");
+    for (option, disk) in [("--as copy", "copy-root"), ("--overwrite", "big-root")] {
+        host.when_idle(&format!("backup restore big {option}"));
+        host.qemu_io(disk, "read -P 7 16385G 1M");
+        host.qemu_io(disk, "read -P 0 16384G 1M");
+    }
+}

@@ -19,6 +19,9 @@ use crate::storage::{
     StoredDisk, own_disks_of, places_of,
 };
 
+/// The limit of ext4, which is the lowest of the usual file systems.
+const RAW_FILE_MAX_BYTES: u64 = (16 << 40) - 4096;
+
 pub(super) fn check_order(draft: &Draft<'_>, order: &RestoreOrder) -> RuleResult {
     repository::existing(draft, &order.repository)?;
     super::check_backup_id(&order.backup)?;
@@ -56,10 +59,15 @@ fn devices_of(spec: &VmSpec) -> BTreeMap<String, DiskId> {
 }
 
 /// A restored volume is raw, which the worker writes fastest. On LUNs, only qcow2 can leave out the holes.
-pub(super) fn allocation_on(draft: &Draft<'_>, domain: DomainId, original: Allocation) -> RuleResult<Allocation> {
+pub(super) fn allocation_on(
+    draft: &Draft<'_>,
+    domain: DomainId,
+    original: Allocation,
+    bytes: u64,
+) -> RuleResult<Allocation> {
     Ok(match original {
         Allocation::Preallocated => Allocation::Preallocated,
-        _ if draft.domain(domain)?.place.is_block() => Allocation::Thin,
+        _ if draft.domain(domain)?.place.is_block() || bytes > RAW_FILE_MAX_BYTES => Allocation::Thin,
         _ => Allocation::Sparse,
     })
 }
@@ -67,7 +75,7 @@ pub(super) fn allocation_on(draft: &Draft<'_>, domain: DomainId, original: Alloc
 pub(super) fn volume(draft: &Draft<'_>, order: &RestoreOrder, saved: DiskId, disk: DiskId) -> RuleResult<NewVolume> {
     let (known, SavedDisk { bytes, allocation, .. }) = (draft.disk(disk)?, order.vm.disks[&saved].clone());
     let original = if known.content == DiskContent::Data { allocation } else { Allocation::Preallocated };
-    let allocation = allocation_on(draft, known.domain, original)?;
+    let allocation = allocation_on(draft, known.domain, original, bytes)?;
     let source = BackupSource { repository: order.repository.clone(), backup: order.backup.clone(), disk: saved };
     Ok(NewVolume { disk, domain: known.domain, allocation, bytes, source: Source::Backup(Box::new(source)) })
 }
