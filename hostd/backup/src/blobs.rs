@@ -99,7 +99,8 @@ impl BlobReader {
                 return Err(error);
             }
             let fallback = self.fallback.get_or_init(|| self.load_fallback()).as_ref().map_err(Clone::clone)?;
-            if locate(fallback, blob).is_some() { read(fallback) } else { Err(error) }
+            let result = if locate(fallback, blob).is_some() { read(fallback) } else { Err(error) };
+            result.map_err(|error| error.in_pack(self.locate(blob).map(|entry| entry.pack)))
         })
     }
 

@@ -21,7 +21,7 @@ use crate::{check, retention, site};
 
 const MARKER_TAG: &str = "quorate-backup";
 /// Snapshot files are small, so reading them is limited by latency.
-const READ_THREADS: usize = 8;
+const READ_THREADS: usize = 32;
 
 pub(crate) struct Backup {
     pub id: Id,

@@ -2,14 +2,15 @@
 
 use std::collections::{HashMap, HashSet};
 
+use backup_protocol::Verification;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
 use crate::blobs::{BlobKey, BlobReader};
 use crate::error::{Error, Result};
-use crate::repair;
 use crate::repository::Repository;
 use crate::tree::{BackupTree, Group};
+use crate::{catalog, repair};
 
 pub(crate) struct Checker {
     pub reader: BlobReader,
@@ -85,6 +86,20 @@ impl Checker {
     fn count_missing(&mut self, blob: BlobKey) -> u64 {
         self.require(blob).is_none().into()
     }
+}
+
+pub(crate) fn run(repository: &Repository, ids: &[String]) -> Result<Verification> {
+    let (repository, ids) = (&repository.with_fresh_cache(), ids.iter().collect::<HashSet<_>>());
+    let catalog::Catalog { mut backups, unreadable } = catalog::load(repository)?;
+    backups.retain(|backup| ids.contains(&backup.info.id));
+    let intact = find_intact(repository, &backups.iter().map(|backup| backup.tree).collect::<Vec<_>>())?;
+    let damaged = backups.into_iter().filter(|backup| !intact.contains(&backup.tree)).map(|backup| backup.info);
+    let damaged = damaged.map(|it| (format!("backup {} of VM {} lacks data", it.id, it.label.vm_name), it.id));
+    let unreadable = unreadable.iter().map(|(id, error)| (id.to_hex().to_string(), error));
+    let unreadable = unreadable.filter(|(id, _)| ids.contains(id));
+    let unreadable = unreadable.map(|(id, error)| (format!("backup {id} is unreadable: {error}"), id));
+    let (problems, damaged_backups) = damaged.chain(unreadable).unzip();
+    Ok(Verification { read_bytes: 0, problems, damaged_backups })
 }
 
 /// Returns the root trees of the backups that are well formed, and whose packs are live and complete. A backup in a

@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use backup_protocol::{Failure, FailureKind};
-use rustic_core::RusticError;
+use rustic_core::{Id, RusticError};
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -20,6 +20,8 @@ pub(crate) struct Error {
     pub is_newer_format: bool,
     /// The file system returned EIO, which means either a bad sector or an outage.
     pub is_eio: bool,
+    /// The live pack whose content is damaged.
+    pub pack: Option<Id>,
 }
 
 impl Error {
@@ -34,7 +36,8 @@ impl Error {
             FailureKind::Aborted => "start the backup again",
             FailureKind::Other => "retry, and report a bug if the error persists",
         };
-        Self { kind, cause: cause.into(), next_step, is_missing_file: false, is_newer_format: false, is_eio: false }
+        let cause = cause.into();
+        Self { kind, cause, next_step, is_missing_file: false, is_newer_format: false, is_eio: false, pack: None }
     }
 
     pub fn damaged(cause: impl Into<String>) -> Self {
@@ -76,6 +79,10 @@ impl Error {
 
     pub fn next_step(self, next_step: &'static str) -> Self {
         Self { next_step, ..self }
+    }
+
+    pub fn in_pack(self, pack: Option<Id>) -> Self {
+        Self { pack: pack.filter(|_| self.is_damage()), ..self }
     }
 
     pub fn context(self, context: impl std::fmt::Display) -> Self {

@@ -6,7 +6,7 @@
 //! | layer | modules |
 //! |---|---|
 //! | operations | `backup`, `restore`, `update`, `catalog` (list, delete, expire), `retention`, `prune`, `verify` |
-//! | other access | `images` (random reads, for [`open_images`]), `site` (the files that hold the logs of sites) |
+//! | other access | `images` (random reads, for [`open_images`]), `site` (the logs of sites), `suspects` (failed reads) |
 //! | one backup | `layout` (names, manifest, README), `tree` (validated reading), `check` (are all blobs indexed?) |
 //! | the repository | `repository` (create, open), `key`, `blobs` (reading), `index`, `repair` (bad packs), `reserve` |
 //! | `rustic_core` | `library`: its backend traits on top of a store; `cipher`: the encryption that it does not export |
@@ -39,6 +39,7 @@ mod restore;
 mod retention;
 mod site;
 mod store;
+mod suspects;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -114,7 +115,10 @@ pub fn execute(request: &Request, environment: Arc<dyn Environment>) -> Result<R
     catch_panic(|| match operation {
         Operation::Probe => Ok(Response::Probed { exists: store.probe()? }),
         Operation::Create => Repository::create(store, &access.key).map(|()| Response::Empty),
-        _ => run(&Repository::open(store, &access.key, access.cache.as_deref())?, operation, reporter),
+        _ => {
+            let repository = Repository::open(store, &access.key, access.cache.as_deref())?;
+            run(&repository, operation, reporter).inspect_err(|error| suspects::record(&repository, error))
+        }
     })
     .map_err(|error| error.into_failure(&context))
 }
@@ -125,6 +129,7 @@ pub fn open_images(request: &Request, backup: &str, environment: Arc<dyn Environ
     catch_panic(|| {
         let repository = Repository::open(store, &request.access.key, request.access.cache.as_deref())?;
         Images::open(&repository, backup, &context, images::READ_TIMEOUT)
+            .inspect_err(|error| suspects::record(&repository, error))
     })
     .map_err(|error| error.into_failure(&context))
 }
@@ -210,6 +215,7 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
         }
         Operation::Prune => prune::run(repository, prune::Periods::DEFAULT)?,
         Operation::Verify { slice } => Response::Verified(verify::run(repository, *slice, &*environment)?),
+        Operation::Check { backups } => Response::Verified(check::run(repository, backups)?),
     })
 }
 
@@ -231,6 +237,7 @@ fn describe(operation: &Operation) -> String {
         }
         Operation::Prune => "cannot prune".into(),
         Operation::Verify { .. } => "cannot verify".into(),
+        Operation::Check { .. } => "cannot check the backups in".into(),
         Operation::Update { backup, disk, .. } => format!("cannot update disk {disk} to backup {backup} from"),
         Operation::SiteList => "cannot list the site files in".into(),
         Operation::SiteWrite { .. } => "cannot write site files to".into(),

@@ -16,7 +16,7 @@ use crate::parallel::{self, lock};
 use crate::repository::Repository;
 use crate::store::eio::EioClassifier;
 use crate::store::file_name;
-use crate::{Environment, index, key, repair};
+use crate::{Environment, index, key, repair, suspects};
 
 /// Each thread holds one pack in memory.
 const READ_THREADS: usize = 4;
@@ -36,7 +36,7 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
         }
     }
     // Files are listed in the reverse order of writing, so a concurrent backup does not look incomplete.
-    let catalog = catalog::load(repository)?;
+    let (suspects, catalog) = (suspects::list(repository)?, catalog::load(repository)?);
     let (mut packs, mut live) = (HashMap::new(), HashSet::new());
     let scan = index::scan(repository, |_, file| {
         live.extend(file.packs.iter().map(|pack| *pack.id));
@@ -45,7 +45,8 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
         packs.extend(marked_trees.chain(file.packs).map(|pack| (*pack.id, pack)));
         Ok(())
     })?;
-    let read_bytes = verifier.check_packs(packs, &live, slice, environment)?;
+    let is_chosen = |id: &Id| id.as_u32() % slice.count == slice.index || suspects.contains(id);
+    let read_bytes = verifier.check_packs(packs, &live, is_chosen, environment)?;
     verifier.replace_index_files(&scan.unreadable);
 
     let mut damaged_backups = verifier.check_backups(&catalog.backups)?;
@@ -55,6 +56,10 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
     }
     // If the repository disappeared meanwhile, the findings are worthless.
     store.check_available()?;
+    // Damage that is still in the index must be found by the next verification too.
+    if lock(&verifier.lost).is_empty() {
+        suspects::clear(repository, &suspects);
+    }
     let problems = std::mem::take(&mut *lock(&verifier.problems));
     Ok(Verification { read_bytes, problems, damaged_backups })
 }
@@ -84,20 +89,18 @@ impl Verifier<'_> {
         repair().map_err(|error| self.report(format!("the index was not repaired: {error}"))).is_ok()
     }
 
-    /// Reads the packs of the slice, all tree packs, and those with a wrong size. Returns the number of bytes read.
+    /// Reads the chosen packs, all tree packs, and those with a wrong size. Returns the number of bytes read.
     fn check_packs(
         &self,
         packs: HashMap<Id, IndexPack>,
         live: &HashSet<Id>,
-        slice: Slice,
+        is_chosen: impl Fn(&Id) -> bool,
         environment: &dyn Environment,
     ) -> Result<u64> {
         let sizes: HashMap<Id, u32> = self.repository.store.list(FileType::Pack)?.into_iter().collect();
         let size = |pack: &IndexPack| sizes.get(&*pack.id).map_or(0, |size| u64::from(*size));
         let is_selected = |pack: &IndexPack| {
-            pack.id.as_u32() % slice.count == slice.index
-                || pack.blob_type() == BlobType::Tree
-                || size(pack) != repair::expected_size(pack)
+            is_chosen(&pack.id) || pack.blob_type() == BlobType::Tree || size(pack) != repair::expected_size(pack)
         };
         let selected: Vec<IndexPack> = packs.into_values().filter(is_selected).collect();
         let total_bytes = selected.iter().map(size).sum();

@@ -29,10 +29,19 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
             );
             alarms.push(Message::new("backups-damaged", [named(), ("count", count.to_string())], text));
         } else if let Some(why) = health.error.as_ref().or(health.problems.first()) {
-            let text = format!(
-                "the maintenance of repository {name} failed: {why}; fix the cause, then run `quorate repository verify {name}`"
-            );
-            alarms.push(Message::new("repository-maintenance-failed", [named(), ("why", why.clone())], text));
+            let params = [named(), ("why", why.clone())];
+            alarms.push(if repository.maintenance {
+                let text = format!(
+                    "the maintenance of repository {name} failed: {why}; fix the cause, then run `quorate repository verify {name}`"
+                );
+                Message::new("repository-maintenance-failed", params, text)
+            } else {
+                let text = format!(
+                    "the check or retention of this site's backups in repository {name} failed: {why}; fix the cause, and \
+                     the site retries by itself"
+                );
+                Message::new("repository-check-failed", params, text)
+            });
         }
     }
     alarms

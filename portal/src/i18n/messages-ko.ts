@@ -173,5 +173,7 @@ export const messagesInKorean: MessageCatalog = {
     `${repository} 저장소에 손상된 백업이 ${count}개 있으며, 이를 삭제할 때까지 어떤 백업도 만료되지 않습니다: \`quorate backup list --repository ${repository}\``,
   "repository-maintenance-failed": ({ repository, why }) =>
     `${repository} 저장소의 유지 보수에 실패했습니다${detail(why)}. 원인을 해결한 뒤: \`quorate repository verify ${repository}\``,
+  "repository-check-failed": ({ repository, why }) =>
+    `${repository} 저장소에서 이 사이트의 백업을 점검하거나 만료시키지 못했습니다${detail(why)}. 원인을 해결하면 자동으로 다시 시도합니다.`,
   "vm-waits-for-job": ({ job }) => `디스크를 사용 중인 ${job}번 작업이 끝나면 시작합니다: \`quorate job wait ${job}\``,
 };

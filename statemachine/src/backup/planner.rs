@@ -139,7 +139,8 @@ fn is_due(
 }
 
 /// Retention is applied when the backups of a run have ended, because that reads the list of all backups.
-/// After a failed verification it waits for the next daily one.
+/// After a failed verification it waits for the next one. Without the repository's maintenance, that is a cheap check
+/// of this site's last backups, so it is repeated sooner.
 fn maintenance(
     state: &State,
     name: &str,
@@ -148,12 +149,19 @@ fn maintenance(
     now_ms: u64,
 ) -> Option<BackupCommand> {
     let health = state.repository_health.get(name)?;
-    let is_daily = now_ms.abs_diff(health.maintained_ms) >= MAINTENANCE_INTERVAL_MS;
+    let elapsed_ms = now_ms.abs_diff(health.maintained_ms);
+    let is_daily = elapsed_ms >= MAINTENANCE_INTERVAL_MS;
+    // Damage ends only when a user deletes the backups.
+    let is_retry_due = health.error.is_some()
+        && health.damaged_backups.is_empty()
+        && elapsed_ms >= u64::from(RETRY_DELAY_MINUTES) * MINUTE_MS;
+    let has_findings = health.error.is_some() || !health.problems.is_empty();
+    let has_backups = || state.protections.iter().any(|((_, of), it)| of == name && it.last.is_some());
     let maintenance = match () {
         () if state.tasks_in(name).any(|(_, task)| matches!(task.work, BackupWork::Maintain(_))) => return None,
-        () if is_daily && repository.maintenance => {
-            let prune = state.tasks_in(name).all(|(_, task)| now_ms.saturating_sub(task.ordered_ms) < LONG_BACKUP_MS);
-            Maintenance { verify: Some(VerifyScope::Slice(health.next_slice)), expire: true, prune }
+        () if is_daily && repository.maintenance => daily_maintenance(state, name, now_ms),
+        () if state.checks_without_verifying(name) && (is_daily || is_retry_due) && (has_findings || has_backups()) => {
+            Maintenance { prune: false, ..daily_maintenance(state, name, now_ms) }
         }
         () if health.has_new_backups && is_quiet && health.error.is_none() => {
             Maintenance { verify: None, expire: true, prune: false }
@@ -161,4 +169,10 @@ fn maintenance(
         () => return None,
     };
     Some(BackupCommand::Maintain { repository: name.to_owned(), maintenance })
+}
+
+pub fn daily_maintenance(state: &State, repository: &str, now_ms: u64) -> Maintenance {
+    let slice = state.repository_health.get(repository).map_or(0, |health| health.next_slice);
+    let prune = state.tasks_in(repository).all(|(_, task)| now_ms.saturating_sub(task.ordered_ms) < LONG_BACKUP_MS);
+    Maintenance { verify: Some(VerifyScope::Slice(slice)), expire: true, prune }
 }

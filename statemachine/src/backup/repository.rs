@@ -6,7 +6,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::state::Sealed;
+use crate::state::{Sealed, State};
+
+/// A host of an earlier level would repair the index of a repository that another site maintains.
+const READ_ONLY_CHECK_LEVEL: u32 = 13;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Repository {
@@ -37,7 +40,7 @@ pub enum RepositoryLocation {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepositoryHealth {
-    /// When the last daily maintenance was ordered, or the repository was added.
+    /// When the last daily maintenance or check was ordered, or the repository was added.
     pub maintained_ms: u64,
     /// The slice of the packs that the next daily maintenance reads.
     pub next_slice: u32,
@@ -58,6 +61,14 @@ impl Repository {
     pub(crate) const MAX: usize = 32;
     /// Daily maintenance reads every pack once in this many days.
     pub const SLICES: u32 = 30;
+}
+
+impl State {
+    /// Whether a verification of the repository only checks the structure of this site's last backups.
+    pub(crate) fn checks_without_verifying(&self, repository: &str) -> bool {
+        self.repositories.get(repository).is_some_and(|it| !it.maintenance)
+            && self.feature_level() >= READ_ONLY_CHECK_LEVEL
+    }
 }
 
 impl RepositoryHealth {

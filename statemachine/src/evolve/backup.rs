@@ -74,6 +74,7 @@ pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at:
     let mut summary = e.result.clone();
     summary.damaged_backups = summary.damaged_backups.into_iter().take(RepositoryHealth::PROBLEMS_MAX).collect();
     let Some(BackupWork::Maintain(work)) = end(state, e.task, BackupOutcome::Maintained(summary), at) else { return };
+    let verified_ms = (!state.checks_without_verifying(&e.repository)).then_some(at.at_ms);
     state.repository_health.update(&e.repository, |health| {
         health.stored_bytes = e.result.stored_bytes.or(health.stored_bytes);
         // Applying retention alone does not show that verification and pruning work again.
@@ -81,7 +82,7 @@ pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at:
             health.error.clone_from(&e.result.error);
         }
         if let Some(scope) = work.verify {
-            health.verified_ms = Some(at.at_ms);
+            health.verified_ms = verified_ms.or(health.verified_ms);
             health.problems.clone_from(&e.result.problems);
             health.damaged_backups.clone_from(&e.result.damaged_backups);
             if let VerifyScope::Slice(slice) = scope {

@@ -211,6 +211,49 @@ fn another_host_continues_the_backup_of_a_silent_one_whose_result_no_longer_coun
 }
 
 #[test]
+fn retries_reach_every_host_although_the_failing_one_is_the_least_busy() {
+    let mut site = site();
+    let (web, db) = (site.cluster.vm("web"), site.cluster.vm("db"));
+    let other = start(&mut site, web);
+    let (busy, task) = (attempt(&site, other).host, start(&mut site, db));
+    let retry = |_| {
+        let current = attempt(&site, task);
+        report(&mut site, task, &current, BackupReport::Interrupted("not mounted".to_owned())).unwrap();
+        plan(&mut site);
+        attempt(&site, task).host
+    };
+    let hosts: Vec<_> = (0..4).map(retry).collect();
+    assert!(hosts.contains(&busy) && hosts.is_sorted_by(|a, b| a != b), "{hosts:?}");
+}
+
+#[test]
+fn a_site_without_the_maintenance_checks_its_backups_daily_and_retries_a_failed_retention() {
+    let mut site = site();
+    let change = statemachine::command::RepositoryChange { maintenance: Some(false), ..Default::default() };
+    site.set_up(BackupCommand::RepositoryChange { name: "vault".to_owned(), change }.into());
+    let maintenance_after = |site: &mut Site, delay_ms: u64, fails: bool| -> Vec<(bool, bool, bool)> {
+        site.cluster.clock_ms += delay_ms;
+        let steps = |work| match work {
+            BackupWork::Maintain(it) => Some((it.verify.is_some(), it.expire, it.prune)),
+            BackupWork::Backup { .. } => None,
+        };
+        finish_all(site, fails).into_iter().filter_map(steps).collect()
+    };
+    let error = |site: &Site| site.state().repository_health.get("vault").unwrap().error.clone();
+    let check = [(true, true, false)];
+    assert_eq!(maintenance_after(&mut site, DAY_MS, false), [], "the site has no backup");
+    let db = site.cluster.vm("db");
+    start(&mut site, db);
+    assert_eq!(maintenance_after(&mut site, 0, false), check);
+    assert_eq!(maintenance_after(&mut site, HOUR_MS, false), []);
+    assert_eq!(maintenance_after(&mut site, DAY_MS, true), check);
+    assert_eq!(maintenance_after(&mut site, HOUR_MS / 4, false), []);
+    assert!(error(&site).is_some());
+    assert_eq!(maintenance_after(&mut site, HOUR_MS / 4, false), check);
+    assert_eq!((error(&site), site.state().repository_health.get("vault").unwrap().verified_ms), (None, None));
+}
+
+#[test]
 fn a_task_fails_after_five_interruptions_and_its_checkpoint_is_deleted() {
     let mut site = site();
     let db = site.cluster.vm("db");

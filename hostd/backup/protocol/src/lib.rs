@@ -125,9 +125,16 @@ pub enum Operation {
     ListOfProjects { projects: Vec<String> },
     /// Like [`Operation::Expire`], for the backups whose [`PROJECT_KEY`] is `project`.
     ExpireOfProject { site: String, schedule: String, project: String, retention: Retention },
+    /// Checks the structure of these backups and the sizes of their packs. Unlike [`Operation::Verify`], it reads no
+    /// disk data and writes nothing. Skips those that do not exist. Responds with [`Response::Verified`].
+    Check { backups: Vec<String> },
 }
 
-/// An empty site file whose name records that a guest of `site` depends on `backup`.
+/// The start of the name of an empty site file, which records that a read of the pack with the following id has failed.
+/// The next [`Operation::Verify`] reads that pack, whatever its slice is.
+pub const SUSPECT_PREFIX: &str = "suspect.";
+
+/// An empty site file whose name records that `site` is reading `backup`, or runs a guest from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hold<'a> {
     pub backup: &'a str,

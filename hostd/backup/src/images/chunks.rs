@@ -11,6 +11,7 @@ use crate::blobs::BlobReader;
 use crate::error::{Error, Result, split_damage};
 use crate::parallel::lock;
 use crate::repository::Repository;
+use crate::suspects;
 use crate::tree::Chunk;
 
 const CACHED_CHUNKS: usize = 128;
@@ -55,7 +56,8 @@ impl ChunkReader {
             let mut data = vec![0; chunk.size_bytes as usize];
             if split_damage(self.blob_reader().read_live_chunk(chunk, &mut data))?.is_err() {
                 self.reload_if_stale()?;
-                self.blob_reader().read_chunk(chunk, &mut data)?;
+                let result = self.blob_reader().read_chunk(chunk, &mut data);
+                result.inspect_err(|error| suspects::record(&self.repository, error))?;
             }
             Ok(data.into())
         })

@@ -177,6 +177,10 @@ fn status_error(status: StatusCode, body: &[u8]) -> Option<HttpError> {
         (300..=399, _) | (_, "AuthorizationHeaderMalformed") => {
             error("the bucket is at another endpoint or in another region", "correct the URL and the region")
         }
+        (_, "InvalidObjectState") => error(
+            "the object is in an archive storage class",
+            "restore the repository's objects from the archive, and exclude them from the bucket's lifecycle rules",
+        ),
         (401 | 403, _) => error(
             "the S3 server rejected the credentials",
             "check the access key, the secret key and their permissions on the bucket",

@@ -4,12 +4,13 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use backup_protocol::*;
-use rustic_core::FileType;
 use rustic_core::repofile::BlobType;
+use rustic_core::{FileType, Id};
 
 use super::fixture::*;
 use crate::catalog;
 use crate::error::Error;
+use crate::images::{Images, READ_TIMEOUT};
 
 #[test]
 fn a_damaged_chunk_affects_only_its_backups_and_the_next_backup_heals_them_with_restic() {
@@ -42,6 +43,57 @@ fn a_damaged_chunk_affects_only_its_backups_and_the_next_backup_heals_them_with_
     fixture.assert_restores(&first, &disk);
     fixture.assert_restores(&healing, &disk);
     fixture.assert_restic_check_passes();
+}
+
+#[test]
+fn a_pack_that_failed_a_read_is_verified_in_any_slice_until_the_index_is_repaired() {
+    for is_mounted in [false, true] {
+        let fixture = Fixture::new();
+        let mut disk = Disk::random(2 * MIB, 1);
+        let id = fixture.backup(&mut disk, None).info.id;
+        let (pack, offset) = fixture.locate_chunk(&disk, 1);
+        flip_bit(&pack, offset + 50);
+        let name = pack.file_name().unwrap().to_str().unwrap();
+        let other_slice = (name.parse::<Id>().unwrap().as_u32() % 2) ^ 1;
+        let find_damaged = |fixture: &Fixture| fixture.try_verify(other_slice, 2).unwrap().damaged_backups;
+        let restore = Operation::Restore { backup: id.clone(), disk: "root".into(), target: "target".into() };
+        let read = || match is_mounted {
+            true => {
+                let images = Images::open(&fixture.repository, &id, "test", READ_TIMEOUT).unwrap();
+                super::images::start_read(&images, 1).recv().unwrap().map(drop)
+            }
+            false => request(&fixture.access, restore.clone()).map(drop),
+        };
+        assert!(find_damaged(&fixture).is_empty());
+
+        assert_fails(read(), FailureKind::Damaged, "decryption failed");
+        let full = fixture.with_hook(|call, _| match call {
+            Call::Write | Call::Remove => Err(Error::unreachable("full")),
+            Call::List | Call::Read => Ok(()),
+        });
+        for fixture in [&full, &full, &fixture] {
+            assert_eq!(find_damaged(fixture), [id.as_str()]);
+        }
+        // Known damage must not start one verification after another.
+        assert_fails(read(), FailureKind::Damaged, "blob");
+        assert_eq!(fixture.run(Operation::SiteList, Host::default()), Ok(Response::SiteFiles(Vec::new())));
+    }
+}
+
+#[test]
+fn a_check_names_the_requested_backups_that_lack_data_and_writes_nothing() {
+    let fixture = Fixture::new();
+    let mut disks = [1, 2, 3, 4].map(|seed| Disk::random(MIB, seed));
+    let ids = disks.each_mut().map(|disk| fixture.backup(disk, None).info.id);
+    for disk in &disks[1..3] {
+        fs::remove_file(fixture.locate_chunk(disk, 0).0).unwrap();
+    }
+    flip_bit(&fixture.root().join("snapshots").join(&ids[3]), 40);
+    let files = walk(&fixture.root());
+    let check = Operation::Check { backups: vec![ids[0].clone(), ids[1].clone(), ids[3].clone(), "0".repeat(64)] };
+    let Ok(Response::Verified(found)) = fixture.run(check, Host::default()) else { panic!("the check failed") };
+    assert_eq!(found.damaged_backups, [ids[1].as_str(), &ids[3]]);
+    assert_eq!(walk(&fixture.root()), files);
 }
 
 #[test]

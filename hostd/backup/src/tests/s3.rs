@@ -150,6 +150,12 @@ fn server_errors_are_retried_a_bounded_number_of_times() {
 }
 
 #[test]
+fn an_archived_object_is_not_blamed_on_the_credentials() {
+    let (port, _) = serve(|_, mut stream| respond(&mut stream, "403 Forbidden", "<Code>InvalidObjectState</Code>"));
+    assert_fails(read_config(&local(port)), FailureKind::Unreachable, "archive storage class");
+}
+
+#[test]
 fn a_redirect_is_not_followed() {
     let (target, target_connections) = serve(|_, mut stream| respond(&mut stream, "200 OK", "x"));
     let status = format!("307 Temporary Redirect\r\nLocation: http://127.0.0.1:{target}/vault/config");

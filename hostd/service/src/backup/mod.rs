@@ -3,12 +3,14 @@
 //!
 //! - [`site`]: uploads the log.
 //! - [`claims`]: reads and writes the failover claims. [`updates`]: orders the updates of standby VMs.
-//! - [`holds`]: keeps other sites from removing the backups of live restores.
+//! - [`holds`]: keeps other sites from removing the backups that this site reads.
+//! - [`suspects`]: starts a verification after a failed read.
 
 pub(crate) mod claims;
 mod holds;
 pub(crate) mod report;
 mod site;
+mod suspects;
 mod updates;
 
 use std::collections::BTreeMap;
@@ -65,7 +67,7 @@ impl RepositoryTasks {
             self.running.entry(name.clone()).or_insert_with(|| {
                 let stop = member.cancel().child_token();
                 let link = RepositoryLink { member: member.clone(), storage: self.storage.clone(), name: name.clone() };
-                for task in [site::task(&link), claims::task(&link), holds::task(&link), updates::task(&link)] {
+                for task in [site::task, claims::task, holds::task, updates::task, suspects::task].map(|it| it(&link)) {
                     // A pass starts worker processes, so only the tests that need it shorten the interval.
                     member.tasks().until(&stop).spawn(task.subject(name).min_gap(MIN_PASS_GAP).real_time());
                 }

@@ -47,11 +47,11 @@ fn a_damaged_pack_fails_the_restore_changes_no_vm_and_is_healed_by_the_next_back
     dir.sh("pack=$(ls -S vault/data/*/* | head -1); printf damaged | dd of=$pack bs=1 seek=3000000 conv=notrunc");
     host.rejects("backup restore db --as copy", "damaged");
     assert_eq!([host.names("vm"), host.names("disk")].concat(), ["db", "db-root"]);
-    host.rejects("backup restore db --overwrite", "damaged");
+    until("the failed read has started a verification", || listed(&host)[0]["damaged"] == true);
+    host.rejects(&format!("backup restore db --overwrite --backup {}", id_of(&damaged)), "damaged");
     assert!(host.content("db-root") == data);
 
     host.rejects("repository verify vault", "damaged");
-    assert_eq!(listed(&host)[0]["damaged"], true);
     assert!(host.ok("status").contains("has damaged backups"));
     host.rejects("backup restore db --as copy", "--backup");
     host.rejects("repository prune vault", "no backup is removed");
@@ -61,6 +61,64 @@ fn a_damaged_pack_fails_the_restore_changes_no_vm_and_is_healed_by_the_next_back
     host.ok(&format!("backup delete {}", id_of(&damaged)));
     host.ok("repository verify vault");
     assert!(!host.ok("status").contains("repository vault"));
+}
+
+#[test]
+fn a_backup_that_has_vanished_raises_an_alarm_and_protects_its_vm_no_longer() {
+    let dir = TestDir::new();
+    let (host, _) = site_with_data(&dir, 1);
+    let much_later = dir.sh("date -u -d '12 hours' +%H:%M");
+    host.ok(&format!("backup schedule create nightly --all --daily {much_later} --zone UTC --keep 7"));
+    let coverage = || host.json("backup status")["item"]["vms"][0]["coverage"].take();
+    back_up(&host, "db");
+    host.ok("repository verify vault");
+    assert_eq!(coverage(), "protected");
+
+    dir.sh("rm vault/snapshots/*");
+    host.rejects("repository verify vault", "of VM db is missing");
+    assert!(host.ok("status").contains("has damaged backups (1)"));
+    assert_eq!(coverage(), "pending");
+    back_up(&host, "db");
+    host.ok("repository verify vault");
+    assert!(!host.ok("status").contains("repository vault"));
+    assert_eq!(coverage(), "protected");
+}
+
+#[test]
+fn with_tmpfs_a_backup_moves_to_a_host_that_has_the_repository() {
+    let dir = TestDir::new();
+    // Such hosts have mount namespaces of their own.
+    let hosts = ["n1", "n2"].map(|name| dir.host_without_cgroups(name));
+    let [n1, n2] = &hosts;
+    n1.init(&[]);
+    n2.join(n1);
+    n1.ok("storage create data --shared ~/one");
+    add_repository(&dir, n1);
+    n1.ok("vm create db --size 1MiB --firmware bios --storage data");
+    let on = |host: &Host, command: &str| dir.sh(&format!("nsenter -t {} -m {command} $PWD/vault", host.pid()));
+    for host in &hosts {
+        on(host, "mount -t tmpfs none");
+        back_up(n1, "db");
+        back_up(n1, "db");
+        on(host, "umount");
+    }
+    assert_eq!(listed(n1).len(), 4);
+    for host in &hosts {
+        on(host, "mount -t tmpfs none");
+    }
+    n1.rejects("backup create db", "that the storage is mounted");
+}
+
+#[test]
+fn an_import_and_a_key_confirmation_read_no_backup() {
+    let dir = TestDir::new();
+    let (host, _) = site_with_data(&dir, 1);
+    let id = back_up(&host, "db")["id"].take();
+    // A worker that opens this FIFO blocks, which stands for more backups than a client can wait for.
+    dir.sh(&format!("rm vault/snapshots/{id}; mkfifo vault/snapshots/{id}"));
+    let other = dir.site("n2");
+    other.ok("repository import vault --directory ~/vault --key-file sheet");
+    other.ok("repository confirm vault --key-file sheet");
 }
 
 /// The process ids of the host's backup workers.

@@ -1,11 +1,12 @@
 //! This host's part in backups (docs/design/backup.md). All access to repositories is in `quorate-backup`.
 //!
 //! - [`planner`]: the commands with which the leader orders backups and moves them through their phases.
-//! - [`task`]: runs a backup or a maintenance that is assigned to this host. [`order`] describes a backup to the worker.
+//! - [`task`]: runs a backup or a [`maintenance`] that is assigned to this host. [`order`] describes a backup.
 //! - [`restore`]: the task of a storage job that fills a volume from a backup.
 //! - [`mounts`]: keeps the backups mounted that guests run from. [`drill`] checks the guest of a restore drill.
 
 pub(super) mod drill;
+mod maintenance;
 pub(super) mod mounts;
 mod order;
 pub(super) mod planner;

@@ -3,15 +3,9 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use backup_protocol::{Access, Operation, Request, Response, Retention, Slice};
-use consensus::backup::Catalog;
-use hostd_api::backup::global_id;
-use statemachine::backup::{
-    BackupOutcome, BackupRetention, BackupTask, BackupWork, Maintenance, MaintenanceResult, Repository,
-    RepositoryHealth, StoredBackup, VerifyScope,
-};
+use backup_protocol::{Access, FailureKind, Operation, Request, Response};
+use statemachine::backup::{BackupOutcome, BackupTask, BackupWork, RepositoryLocation, StoredBackup};
 use statemachine::command::{BackupCommand, BackupReport, Command};
-use statemachine::project::OwnedObject;
 use statemachine::storage::Progress;
 use statemachine::{Seq, State};
 use storage::Error;
@@ -25,8 +19,10 @@ use crate::text;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The leader fails a task at its fifth interruption.
+const OTHER_HOSTS_MAX: usize = 4;
 
-type Result<T> = std::result::Result<T, WorkerError>;
+pub(super) type Result<T> = std::result::Result<T, WorkerError>;
 
 /// Whether the task is assigned to this host, and the reachability of its domains is known.
 pub(in crate::storage) fn is_due(storage: &Storage, state: &State, task: &BackupTask) -> bool {
@@ -47,6 +43,10 @@ pub(in crate::storage) fn run(storage: &Storage, id: Seq) {
         Err(error @ (WorkerError::Died(_) | WorkerError::Stopped(Error::Interrupted))) => {
             BackupReport::Interrupted(detail(&error))
         }
+        Err(error) if may_succeed_elsewhere(&fold.state, task, &error) => {
+            tracing::warn!(task = %id, repository = task.repository, "passing the backup task to another host: {error}");
+            BackupReport::Interrupted(detail(&error))
+        }
         Err(error) => {
             tracing::warn!(task = %id, repository = task.repository, "backup task failed: {error}");
             BackupReport::Ended(BackupOutcome::Failed(detail(&error)))
@@ -59,8 +59,22 @@ pub(in crate::storage) fn run(storage: &Storage, id: Seq) {
     while is_assigned() && attempt.report(report.clone()).is_err() && storage.log.pause(RETRY_DELAY) {}
 }
 
-struct Attempt<'a> {
-    storage: &'a Storage,
+pub(super) fn is_unreachable(error: &WorkerError) -> bool {
+    matches!(error, WorkerError::Failed(failure) if failure.kind == FailureKind::Unreachable)
+}
+
+/// Each host mounts a directory by itself, so one may lack it.
+fn may_succeed_elsewhere(state: &State, task: &BackupTask, error: &WorkerError) -> bool {
+    let location = state.repositories.get(&task.repository).map(|it| &it.location);
+    let retries = task.attempt().map_or(0, |attempt| usize::from(attempt.interruptions));
+    is_unreachable(error)
+        && matches!(location, Some(RepositoryLocation::Directory { .. }))
+        && state.hosts.len() > 1
+        && retries < state.hosts.len().min(OTHER_HOSTS_MAX)
+}
+
+pub(super) struct Attempt<'a> {
+    pub storage: &'a Storage,
     id: Seq,
     token: Seq,
     began: Instant,
@@ -101,7 +115,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    fn call(&self, access: &Access, operation: Operation) -> Result<Response> {
+    pub fn call(&self, access: &Access, operation: Operation) -> Result<Response> {
         let supervisor = Supervisor {
             idle_timeout: IDLE_TIMEOUT,
             on_progress: &|progress| self.on_progress(progress),
@@ -133,93 +147,8 @@ impl Attempt<'_> {
             }
         }
     }
-
-    fn maintain(&self, state: &State, access: &Access, name: &str, work: Maintenance) -> Result<MaintenanceResult> {
-        let mut result = MaintenanceResult::default();
-        let mut has_damage = state.repository_health.get(name).is_some_and(|it| !it.damaged_backups.is_empty());
-        if let Some(scope) = work.verify {
-            let slice = match scope {
-                VerifyScope::All => Slice { index: 0, count: 1 },
-                VerifyScope::Slice(index) => Slice { index, count: Repository::SLICES },
-            };
-            let Response::Verified(found) = self.call(access, Operation::Verify { slice })? else {
-                return Err(unexpected_response());
-            };
-            result.verified_bytes = found.read_bytes;
-            result.problems =
-                found.problems.iter().take(RepositoryHealth::PROBLEMS_MAX).map(|it| text::detail(it)).collect();
-            result.damaged_backups = found.damaged_backups.into_iter().take(RepositoryHealth::DAMAGED_MAX).collect();
-            has_damage = !result.damaged_backups.is_empty();
-        }
-        // Retention would count a damaged backup, and could remove the last good one in its place.
-        let freed = match has_damage && (work.expire || work.prune) {
-            true => Err(Error::Refused("no backup is removed while some are damaged; delete those".to_owned()).into()),
-            false => self.free_space(state, access, name, work, &mut result),
-        };
-        match freed {
-            Err(error @ (WorkerError::Died(_) | WorkerError::Stopped(Error::Interrupted))) => return Err(error),
-            other => result.error = other.err().map(|error| text::detail(&error.to_string())),
-        }
-        Ok(result)
-    }
-
-    /// A restored copy of a site labels its backups like the original, so each would expire those of the other. The site
-    /// backup raises the alarm for that.
-    fn is_only_writer(&self, state: &State, access: &Access, name: &str) -> Result<bool> {
-        // The histories can be compared only after the first upload of a restored site.
-        let awaits_upload = state.site_backup_repositories().any(|it| it == name && !state.site_backups.contains(it));
-        if state.is_on_hold() || (awaits_upload && !state.histories.is_empty()) {
-            return Ok(false);
-        }
-        let Response::SiteFiles(names) = self.call(access, Operation::SiteList)? else {
-            return Err(unexpected_response());
-        };
-        Ok(Catalog::of(&names).conflicts_with(state).is_empty())
-    }
-
-    fn free_space(
-        &self,
-        state: &State,
-        access: &Access,
-        name: &str,
-        work: Maintenance,
-        result: &mut MaintenanceResult,
-    ) -> Result<()> {
-        let expire = work.expire && self.is_only_writer(&self.storage.log.fold().state, access, name)?;
-        for (schedule, _) in state.backup_schedules.iter().filter(|_| expire) {
-            // `state` is from before the verification, which can take hours.
-            let current = &self.storage.log.fold().state;
-            // A restore opens its backup once for each disk. The next maintenance applies the retention.
-            if current.is_retention_suspended(name) {
-                break;
-            }
-            let Some(definition) = current.backup_schedules.get(schedule).filter(|it| it.repository == name) else {
-                continue;
-            };
-            let (BackupRetention { last, daily, weekly, monthly, yearly }, zone) =
-                (definition.keep, definition.zone.clone());
-            let retention = Retention { last, daily, weekly, monthly, yearly, zone };
-            let (site, schedule) = (order::site_id(state), schedule.clone());
-            // A deleted schedule of another owner may have left backups under the same name.
-            let expire = match current.recorded_owner(&OwnedObject::BackupSchedule(schedule.clone())) {
-                Some(owner) => {
-                    Operation::ExpireOfProject { site, schedule, project: global_id(current, owner.0), retention }
-                }
-                None => Operation::Expire { site, schedule, retention },
-            };
-            let Response::Expired { backups } = self.call(access, expire)? else { return Err(unexpected_response()) };
-            result.expired_backups += backups.len() as u32;
-        }
-        if work.prune {
-            let Response::Pruned { freed_bytes, stored_bytes } = self.call(access, Operation::Prune)? else {
-                return Err(unexpected_response());
-            };
-            (result.freed_bytes, result.stored_bytes) = (freed_bytes, Some(stored_bytes));
-        }
-        Ok(())
-    }
 }
 
-fn unexpected_response() -> WorkerError {
+pub(super) fn unexpected_response() -> WorkerError {
     Error::Refused("the backup worker's response does not fit the request; restart hostd".to_owned()).into()
 }

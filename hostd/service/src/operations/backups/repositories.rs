@@ -86,9 +86,14 @@ async fn check_location(access: &Access, location: &RepositoryLocation, is_new: 
         (false, false) => Err(Problem::new(Code::BadRequest, format!("{location} has no repository"))
             .about("location")
             .action("check the location and that it is mounted, or use `quorate repository create`")),
-        (true, false) => worker::call(access, Operation::List).await.map(drop),
+        (true, false) => check_key(access).await,
         (false, true) => Ok(()),
     }
+}
+
+/// Opens the repository without reading a file for each backup, which can outlast the client's timeout.
+async fn check_key(access: &Access) -> Result<(), Problem> {
+    worker::call(access, Operation::SiteList).await.map(drop)
 }
 
 async fn seal(writer: &Writer, kind: &str, name: &str, secret: String) -> Result<Sealed, Problem> {
@@ -122,7 +127,7 @@ pub async fn change(writer: &Writer, repository: &str, body: RepositoryPatch) ->
             (key, secret) = (key.or(Some(stored.0)), secret.or(stored.1));
         }
         let access = writer.host.storage.repository_access(&location, key.unwrap_or_default(), secret);
-        worker::call(&access, Operation::List).await?;
+        check_key(&access).await?;
     }
     writer.write(BackupCommand::RepositoryChange { name, change }.into()).await
 }

@@ -110,23 +110,27 @@ pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
     Ok(())
 }
 
-/// Chooses the least busy host, and avoids those in maintenance. The task stays queued if all are fully busy.
+/// Chooses the least busy host, and avoids those in maintenance. The task stays queued while no host has a free slot.
 fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) {
     let state = &draft.state;
     let Some(volumes) = state.volumes_of_task(id, task) else {
         return fail(draft, id, task, reasons::CHECKPOINT_UNAVAILABLE.to_owned());
     };
-    let hosts = state.hosts_that_read(&volumes);
+    let mut hosts = state.hosts_that_read(&volumes);
     if hosts.is_empty() {
         return fail(draft, id, task, reasons::NO_HOST_REACHES_DISKS.to_owned());
     }
     let load = |host: HostId| {
         state.tasks_in(&task.repository).filter(|(_, it)| it.attempt().is_some_and(|it| it.host == host)).count()
     };
-    // The rotation lets a retry reach another host, which may have the repository mounted.
-    let first = draft.base.seq.0 as usize % hosts.len();
-    let rotated = hosts[first..].iter().chain(&hosts[..first]).copied();
-    let free = rotated.filter(|host| load(*host) < BackupTask::PER_HOST);
+    if interruptions > 0 && hosts.iter().any(|host| state.takes_guests(*host)) {
+        hosts.retain(|host| state.takes_guests(*host));
+    }
+    let first = (id.0 as usize + usize::from(interruptions)) % hosts.len();
+    hosts.rotate_left(first);
+    // A host that lacks the repository fails at once, and so is always the least busy. Retries therefore take turns.
+    hosts.truncate(if interruptions > 0 { 1 } else { hosts.len() });
+    let free = hosts.into_iter().filter(|host| load(*host) < BackupTask::PER_HOST);
     let phase = match free.min_by_key(|host| (!state.takes_guests(*host), load(*host))) {
         Some(host) => {
             let (token, progress) = (draft.base.seq, Progress::default());
