@@ -579,6 +579,15 @@ events! {
     382 HostCapabilitiesReported level 13 { host: HostId, capabilities: Vec<crate::state::HostCapability> }
     /// An operation on the guest was authorized. `RequestFailed` follows if the guest agent rejects it.
     390 GuestAccessRequested level 13 { vm: VmId, operation: GuestOperation, guest_user: Option<String> }
+    /// The disk gets its content from a backup, so a storage domain may have another disk with its ID.
+    391 DiskRecreated level 13 { disk: DiskId }
+    392 RepositoryConfigured level 13 { name: String, settings: crate::backup::RepositorySettings }
+    /// Follows the order of the task.
+    393 BackupTaskOptionSet level 13 { task: Seq, option: crate::backup::BackupTaskOption }
+    /// A user has changed the note or the protection of a backup.
+    394 BackupAnnotated level 13 { repository: String, backup: String, note: Option<String>, protected: Option<bool> }
+    /// The copy job of the repository has run. With an `error`, the repository still lacks some backups.
+    395 BackupsCopied level 13 { repository: String, backups: u32, error: Option<String> }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -763,6 +772,7 @@ impl Event {
             Event::StaleWriteRefused(e) => vec![domain(&e.domain), host(&e.host)],
             Event::DiskDefined(e) => vec![format!("disk/{}", e.disk)],
             Event::DiskRemoved(e) => vec![format!("disk/{}", e.disk)],
+            Event::DiskRecreated(e) => vec![format!("disk/{}", e.disk)],
             Event::VolumeDefined(e) => vec![format!("volume/{}", e.volume)],
             Event::VolumeRemoved(e) => vec![format!("volume/{}", e.volume)],
             Event::SnapshotDefined(e) => vec![vm(&e.vm)],
@@ -862,6 +872,10 @@ impl Event {
             Event::BackupFailed(e) => e.vm.iter().map(vm).chain([repository(&e.repository)]).collect(),
             Event::RepositoryMaintained(e) => vec![repository(&e.repository)],
             Event::BackupDeleted(e) => vec![repository(&e.repository)],
+            Event::RepositoryConfigured(e) => vec![repository(&e.name)],
+            Event::BackupTaskOptionSet(_) => Vec::new(),
+            Event::BackupAnnotated(e) => vec![repository(&e.repository)],
+            Event::BackupsCopied(e) => vec![repository(&e.repository)],
             Event::BackupVolumeDefined(e) => vec![repository(&e.source.repository)],
             Event::DrillOrdered(e) => vec![vm(&e.vm), repository(&e.definition.repository)],
             Event::DrillStarted(e) => vec![vm(&e.vm)],

@@ -193,6 +193,13 @@ pub(crate) fn substitute_vm_id(site: SiteId, vm: VmId) -> VmId {
     VmId(derived(b"quorate substitute vm id\0", site, Seq::ZERO, vm.0.as_bytes()))
 }
 
+/// The ID of an imported disk whose own ID is in use. It follows from the top volume, so that all domains with a layer
+/// of the disk, and a repeated import, yield the same one.
+pub(crate) fn substitute_disk_id(disk: DiskId, top: VolumeId) -> DiskId {
+    let source = [disk.0.into_bytes(), top.0.into_bytes()].concat();
+    DiskId(derived(b"quorate substitute disk id\0", SiteId::default(), Seq::ZERO, &source))
+}
+
 fn derived(purpose: &[u8], site: SiteId, seq: Seq, more: &[u8]) -> Uuid {
     let hash = blake3::hash(&[purpose, site.0.as_bytes(), &seq.0.to_be_bytes(), more].concat());
     let mut bytes = [0; 16];

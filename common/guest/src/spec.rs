@@ -7,7 +7,7 @@ use crate::layout::Layout;
 use crate::tagged::tagged_fields;
 use crate::{
     Cpu, CpuPolicy, Disk, FirstBoot, HostDeviceRequest, HotplugResources, MachineType, MemoryPages, MigrationPolicy,
-    Nic, OnPanic, OnWatchdog, OsKind, ReleaseClass, Smbios, Volume, is_default,
+    Nic, OnPanic, OnWatchdog, OsKind, ReleaseClass, Smbios, VmId, Volume, is_default,
 };
 
 /// The definition of a VM. It is copied into the permit when the VM starts. The default is empty and not valid for a
@@ -111,6 +111,10 @@ pub struct VmSpec {
     /// Shares the clipboard between the guest and its graphical console. Omitted from JSON if false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub clipboard: bool,
+    /// The cloud-init instance ID, which a restore sets to that of the original. The nil UUID, and omitted from JSON:
+    /// the VM's ID.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub instance_id: VmId,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) test_flag: bool,
@@ -137,6 +141,7 @@ tagged_fields! {
     9 => pci_devices: Vec<HostDeviceRequest>, level 13;
     10 => usb_devices: Vec<HostDeviceRequest>, level 13;
     11 => clipboard: bool, level 13;
+    12 => instance_id: VmId, level 13;
     #[cfg(test)] 200 => test_flag: bool, level 104;
     #[cfg(test)] 201 => test_text: String, level 103;
 }
@@ -164,6 +169,11 @@ impl VmSpec {
     pub const SLOTS: u8 = 23;
     /// Linux accepts 2047 bytes, and the host appends the epoch.
     pub const MAX_CMDLINE: usize = 2000;
+
+    /// The instance ID that cloud-init sees in the VM `vm`.
+    pub fn instance_id_of(&self, vm: VmId) -> VmId {
+        if is_default(&self.instance_id) { vm } else { self.instance_id }
+    }
 
     /// The release class. Default: `lease` for highly available VMs, otherwise `operator`.
     pub fn release_class(&self) -> ReleaseClass {

@@ -1,6 +1,7 @@
 //! The VM spec as clients send it.
 
 use serde::{Deserialize, Serialize};
+use statemachine::VmId;
 use statemachine::command::{Level8Change, MachineChange, VmSpecChange};
 use statemachine::state::{
     BackingImage, BlockSize, Cpu, CpuPolicy, Discard, Disk, DiskBus, DiskFormat, FirstBoot, HostDeviceRequest,
@@ -113,6 +114,9 @@ pub struct VmSpecBody {
     /// Shares the clipboard between the guest and its graphical console.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clipboard: Option<bool>,
+    /// The cloud-init instance ID. The nil UUID (default): the VM's ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance_id: Option<VmId>,
     /// Backing of guest memory: `any` (default), or huge pages reserved on the host, `2MiB` or `1GiB`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "any")]
@@ -335,6 +339,7 @@ impl From<VmSpecBody> for VmSpecChange {
                 pci_devices: body.pci_devices,
                 usb_devices: body.usb_devices,
                 clipboard: body.clipboard,
+                instance_id: body.instance_id,
                 hotplugged: None,
             },
             ..VmSpecChange::default()

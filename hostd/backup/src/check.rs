@@ -1,6 +1,7 @@
-//! Checking that backups are well formed and that all their blobs are in live packs. No disk data is read.
+//! Checking that backups are well formed and that all their blobs are in live packs. No disk data is read, except
+//! for the packs in which a reader has found damage.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use backup_protocol::Verification;
 use rustic_core::Id;
@@ -8,9 +9,13 @@ use rustic_core::repofile::BlobType;
 
 use crate::blobs::{BlobKey, BlobReader};
 use crate::error::{Error, Result};
+use crate::parallel::{self, REQUEST_THREADS};
 use crate::repository::Repository;
 use crate::tree::{BackupTree, Group};
-use crate::{catalog, repair};
+use crate::{catalog, repair, suspects};
+
+/// The backups whose manifests are read at once.
+const BATCH_BACKUPS: usize = 256;
 
 pub(crate) struct Checker {
     pub reader: BlobReader,
@@ -38,7 +43,30 @@ impl Checker {
 
     /// Checks the backup with the given root tree.
     pub fn check(&mut self, root: Id) -> Result<BackupTree> {
-        let backup = BackupTree::read(&self.reader, root)?;
+        self.check_tree(BackupTree::read(&self.reader, root)?)
+    }
+
+    /// Returns the damage of each backup, or that it has a newer format. Fails on any other error.
+    pub fn check_each(&mut self, roots: &[Id]) -> Result<Vec<Option<Error>>> {
+        let is_finding = |error: &Error| error.is_damage() || error.is_newer_format;
+        let mut findings = Vec::new();
+        for roots in roots.chunks(BATCH_BACKUPS) {
+            let reader = &self.reader;
+            let trees = parallel::map(REQUEST_THREADS, roots, |root| match BackupTree::read(reader, *root) {
+                Err(error) if !is_finding(&error) => Err(error),
+                result => Ok(result),
+            })?;
+            for tree in trees {
+                match tree.and_then(|tree| self.check_tree(tree)) {
+                    Err(error) if !is_finding(&error) => return Err(error),
+                    result => findings.push(result.err()),
+                }
+            }
+        }
+        Ok(findings)
+    }
+
+    fn check_tree(&mut self, backup: BackupTree) -> Result<BackupTree> {
         let mut missing_blobs: u64 = backup.metadata_blobs.iter().map(|blob| self.count_missing(*blob)).sum();
         for disk in &backup.disks {
             missing_blobs += self.count_missing((BlobType::Tree, disk.tree));
@@ -89,14 +117,13 @@ impl Checker {
 }
 
 pub(crate) fn run(repository: &Repository, ids: &[String]) -> Result<Verification> {
-    let (repository, ids) = (&repository.with_fresh_cache(), ids.iter().collect::<HashSet<_>>());
-    let catalog::Catalog { mut backups, unreadable } = catalog::load(repository)?;
-    backups.retain(|backup| ids.contains(&backup.info.id));
+    let (repository, ids) = (&repository.with_fresh_cache(), ids.iter().filter_map(|id| id.parse().ok()));
+    let ids: Vec<Id> = ids.collect::<BTreeSet<_>>().into_iter().collect();
+    let catalog::Catalog { backups, unreadable } = catalog::load_some(repository, &ids)?;
     let intact = find_intact(repository, &backups.iter().map(|backup| backup.tree).collect::<Vec<_>>())?;
-    let damaged = backups.into_iter().filter(|backup| !intact.contains(&backup.tree)).map(|backup| backup.info);
+    let damaged = backups.into_iter().filter(|backup| !intact.contains(&backup.tree)).map(|backup| backup.entry.info);
     let damaged = damaged.map(|it| (format!("backup {} of VM {} lacks data", it.id, it.label.vm_name), it.id));
     let unreadable = unreadable.iter().map(|(id, error)| (id.to_hex().to_string(), error));
-    let unreadable = unreadable.filter(|(id, _)| ids.contains(id));
     let unreadable = unreadable.map(|(id, error)| (format!("backup {id} is unreadable: {error}"), id));
     let (problems, damaged_backups) = damaged.chain(unreadable).unzip();
     Ok(Verification { read_bytes: 0, problems, damaged_backups })
@@ -106,17 +133,11 @@ pub(crate) fn run(repository: &Repository, ids: &[String]) -> Result<Verificatio
 /// newer format cannot be checked, and is left out.
 pub(crate) fn find_intact(repository: &Repository, roots: &[Id]) -> Result<HashSet<Id>> {
     let check_all = |checker: &mut Checker| {
-        let mut intact = HashSet::new();
-        for root in roots {
-            match checker.check(*root) {
-                Ok(_) => intact.extend([*root]),
-                Err(error) if error.is_damage() || error.is_newer_format => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(intact)
+        let findings = roots.iter().zip(checker.check_each(roots)?);
+        Ok(findings.filter(|(_, finding)| finding.is_none()).map(|(root, _)| *root).collect())
     };
     let mut checker = Checker::open(repository)?;
+    checker.lost = suspects::find_lost_blobs(repository)?;
     let intact = check_all(&mut checker)?;
     let incomplete = repair::find_incomplete_packs(repository, &checker.packs)?;
     if incomplete.is_empty() {
@@ -125,7 +146,7 @@ pub(crate) fn find_intact(repository: &Repository, roots: &[Id]) -> Result<HashS
     if incomplete.iter().any(|pack| pack.blobs.is_empty()) {
         return Err(Error::other("the index changed while the backups were checked").next_step("retry later"));
     }
-    checker.lost = incomplete.iter().flat_map(|pack| &pack.blobs).map(repair::key).collect();
+    checker.lost.extend(incomplete.iter().flat_map(|pack| &pack.blobs).map(repair::key));
     checker.groups.clear();
     check_all(&mut checker)
 }
@@ -134,12 +155,7 @@ pub(crate) fn find_intact(repository: &Repository, roots: &[Id]) -> Result<HashS
 /// can restore such a backup, but restic cannot.
 pub(crate) fn recover_backups(repository: &Repository, roots: &[Id]) -> Result<()> {
     let mut checker = Checker::open(repository)?;
-    for root in roots {
-        match checker.check(*root) {
-            Err(error) if !error.is_damage() && !error.is_newer_format => return Err(error),
-            _ => {}
-        }
-    }
+    checker.check_each(roots)?;
     if checker.missing.is_empty() {
         return Ok(());
     }

@@ -20,6 +20,8 @@ pub(crate) struct Error {
     pub is_newer_format: bool,
     /// The file system returned EIO, which means either a bad sector or an outage.
     pub is_eio: bool,
+    /// The server has accepted the credentials, but they lack the permission.
+    pub is_denied: bool,
     /// The live pack whose content is damaged.
     pub pack: Option<Id>,
 }
@@ -36,8 +38,8 @@ impl Error {
             FailureKind::Aborted => "start the backup again",
             FailureKind::Other => "retry, and report a bug if the error persists",
         };
-        let cause = cause.into();
-        Self { kind, cause, next_step, is_missing_file: false, is_newer_format: false, is_eio: false, pack: None }
+        let (is_missing_file, is_newer_format, is_eio, is_denied) = Default::default();
+        Self { kind, cause: cause.into(), next_step, is_missing_file, is_newer_format, is_eio, is_denied, pack: None }
     }
 
     pub fn damaged(cause: impl Into<String>) -> Self {
@@ -79,6 +81,10 @@ impl Error {
 
     pub fn next_step(self, next_step: &'static str) -> Self {
         Self { next_step, ..self }
+    }
+
+    pub fn denied_if(self, is_denied: bool) -> Self {
+        Self { is_denied, ..self }
     }
 
     pub fn in_pack(self, pack: Option<Id>) -> Self {

@@ -1,4 +1,7 @@
 //! Key files, which hold the master key encrypted with the recovery key.
+//!
+//! The file of a new recovery key names the files that it replaces. Those are removed only by a request that has the new
+//! key, which shows that it has been saved.
 
 use std::sync::Arc;
 
@@ -9,8 +12,9 @@ use rustic_core::repofile::{KeyFile, MasterKey};
 use rustic_core::{FileType, Id};
 
 use crate::cipher::Cipher;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, split_damage};
 use crate::library::Backend;
+use crate::repository::Repository;
 use crate::store::{Store, checksum, file_name};
 
 /// scrypt's cost protects passwords that people choose. A recovery key has 160 random bits, and the library's default
@@ -21,12 +25,48 @@ const SALT_BYTES: usize = 64;
 /// Key files are not authenticated, so their scrypt parameters need limits.
 const MAX_SCRYPT_MEMORY_BYTES: u128 = 1 << 30;
 const MAX_SCRYPT_PASSES: u32 = 64;
+/// Precedes the ids of the replaced files in the user name, which is free text for restic.
+const REPLACES: &str = "replaces ";
 
 /// Generates and stores a master key.
 pub(crate) fn create(store: &dyn Store, recovery_key: &Secret) -> Result<MasterKey> {
+    let master = MasterKey::new();
+    write(store, &master, recovery_key, None).map(|()| master)
+}
+
+pub(crate) fn add(repository: &Repository, current: &Secret, new: &Secret) -> Result<()> {
+    if new.0.is_empty() {
+        return Err(Error::invalid("the key is empty"));
+    }
+    let (own, replaced) = find(repository, current)?;
+    let ids: Vec<_> = own.iter().chain(&replaced).map(|id| id.to_hex().to_string()).collect();
+    write(&*repository.store, &repository.master_key, new, Some(format!("{REPLACES}{}", ids.join(" "))))
+}
+
+pub(crate) fn retire_replaced(repository: &Repository, current: &Secret) -> Result<()> {
+    find(repository, current)?.1.iter().try_for_each(|id| repository.store.remove(FileType::Key, id))
+}
+
+/// Returns the files that a key opens, and the other existing files that those replace.
+fn find(repository: &Repository, recovery_key: &Secret) -> Result<(Vec<Id>, Vec<Id>)> {
+    let (all, mut own, mut replaced) = (repository.list(FileType::Key)?, Vec::new(), Vec::new());
+    for id in &all {
+        let data = split_damage(read(&repository.store, id))?.ok();
+        let file = data.and_then(|data| serde_json::from_slice::<KeyFile>(&data).ok());
+        if let Some(file) = file.filter(|file| file.key_from_password(&recovery_key.0).is_ok()) {
+            let ids = file.username.as_deref().and_then(|text| text.strip_prefix(REPLACES)).unwrap_or_default();
+            replaced.extend(ids.split(' ').filter_map(|id| id.parse::<Id>().ok()));
+            own.push(*id);
+        }
+    }
+    replaced.retain(|id| all.contains(id) && !own.contains(id));
+    Ok((own, replaced))
+}
+
+fn write(store: &dyn Store, master: &MasterKey, recovery_key: &Secret, username: Option<String>) -> Result<()> {
     let mut file = KeyFile {
         hostname: None,
-        username: None,
+        username,
         created: None,
         kdf: "scrypt".into(),
         n: SCRYPT_COST,
@@ -36,13 +76,12 @@ pub(crate) fn create(store: &dyn Store, recovery_key: &Secret) -> Result<MasterK
         salt: vec![0; SALT_BYTES],
     };
     SystemRandom::new().fill(&mut file.salt).map_err(|_| Error::other("failed to generate a salt"))?;
-    let (master, mut derived) = (MasterKey::new(), MasterKey::new());
+    let mut derived = MasterKey::new();
     (derived.encrypt, derived.mac.k, derived.mac.r) = file.kdf_key(&recovery_key.0)?.to_keys();
     let unencodable = |error| Error::other(format!("failed to encode the key file: {error}"));
-    file.data = Cipher::new(&derived)?.encrypt(&[&serde_json::to_vec(&master).map_err(unencodable)?])?.into();
+    file.data = Cipher::new(&derived)?.encrypt(&[&serde_json::to_vec(master).map_err(unencodable)?])?.into();
     let json = serde_json::to_vec(&file).map_err(unencodable)?;
-    store.write(FileType::Key, &checksum(&json), vec![json.into()])?;
-    Ok(master)
+    store.write(FileType::Key, &checksum(&json), vec![json.into()])
 }
 
 pub(crate) fn read(store: &Arc<dyn Store>, id: &Id) -> Result<Bytes> {

@@ -5,7 +5,8 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | operations | `backup`, `restore`, `update`, `catalog` (list, delete, expire), `retention`, `prune`, `verify` |
+//! | operations | `backup`, `restore`, `update`, `copy`, `expire` with `retention`, `prune`, `verify`, `readback` |
+//! | all backups | `ledger` (list, annotate, remove), `catalog` and `tags` (snapshot files), `immutability` (Object Lock) |
 //! | other access | `images` (random reads, for [`open_images`]), `site` (the logs of sites), `suspects` (failed reads) |
 //! | one backup | `layout` (names, manifest, README), `tree` (validated reading), `check` (are all blobs indexed?) |
 //! | the repository | `repository` (create, open), `key`, `blobs` (reading), `index`, `repair` (bad packs), `reserve` |
@@ -23,15 +24,20 @@ mod blobs;
 mod catalog;
 mod check;
 mod cipher;
+mod copy;
 mod error;
+mod expire;
 mod images;
+mod immutability;
 mod index;
 mod key;
 mod layout;
+mod ledger;
 mod library;
 mod parallel;
 mod progress;
 mod prune;
+mod readback;
 mod repair;
 mod repository;
 mod reserve;
@@ -40,6 +46,7 @@ mod retention;
 mod site;
 mod store;
 mod suspects;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -51,12 +58,15 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use backup_protocol::{DiskInput, Failure, Operation, Request, Response};
+use backup_protocol::{
+    Access, DiskInput, Failure, LedgerEntry, Operation, Presence, Request, Response, RetentionOrder,
+};
 use jiff::Timestamp;
 
 use crate::blobs::BlobReader;
 use crate::error::{Error, Result, catch_panic};
 pub use crate::images::{Image, Images};
+use crate::ledger::Ledger;
 use crate::progress::ProgressReporter;
 use crate::repository::Repository;
 use crate::store::Store;
@@ -112,11 +122,21 @@ pub fn execute(request: &Request, environment: Arc<dyn Environment>) -> Result<R
     let Request { access, operation } = request;
     let (reporter, context) = connect(request, environment)?;
     let store: Arc<dyn Store> = reporter.clone();
+    let open = || Repository::open(store.clone(), &access.key, access.cache.as_deref());
     catch_panic(|| match operation {
         Operation::Probe => Ok(Response::Probed { exists: store.probe()? }),
-        Operation::Create => Repository::create(store, &access.key).map(|()| Response::Empty),
+        Operation::ProbeDeletion => Ok(Response::Deletion { is_allowed: store.named_files().allows_deletion()? }),
+        Operation::Create => Repository::create(store.clone(), &access.key).map(|()| Response::Empty),
+        Operation::ExtendLocks => immutability::extend_locks(&access.location, &*reporter),
+        Operation::Undelete { since_ms } => immutability::undelete(&access.location, *since_ms, &*reporter),
+        Operation::AddKey { key } => key::add(&open()?, &access.key, key).map(|()| Response::Empty),
+        Operation::RetireKeys => key::retire_replaced(&open()?, &access.key).map(|()| Response::Empty),
+        Operation::Copy { source, site, retention } => {
+            let (target, source) = (open()?, open_source(source, &reporter)?);
+            copy::run(&target, &source, site, retention, &(reporter as Arc<dyn Environment>))
+        }
         _ => {
-            let repository = Repository::open(store, &access.key, access.cache.as_deref())?;
+            let repository = open()?;
             run(&repository, operation, reporter).inspect_err(|error| suspects::record(&repository, error))
         }
     })
@@ -143,6 +163,13 @@ fn connect(request: &Request, environment: Arc<dyn Environment>) -> Result<(Arc<
     Ok((Arc::new(ProgressReporter::new(environment, store)), context))
 }
 
+fn open_source(access: &Access, reporter: &ProgressReporter) -> Result<Repository> {
+    let store = store::connect(&access.location, Limits::BACKGROUND, reporter);
+    let store = Arc::new(reporter.with_store(store.map_err(|error| error.context("the source"))?));
+    let context = format!("the source {}", store.location());
+    Repository::open(store, &access.key, access.cache.as_deref()).map_err(|error| error.context(context))
+}
+
 fn s3_limits(operation: &Operation) -> Limits {
     match operation {
         // The first write to a bucket can be slow, for example while SeaweedFS allocates volumes.
@@ -150,13 +177,25 @@ fn s3_limits(operation: &Operation) -> Limits {
             Limits { inactivity_timeout: Limits::DEFAULT.inactivity_timeout, ..Limits::INTERACTIVE }
         }
         Operation::List
-        | Operation::ListOfProjects { .. }
         | Operation::Show { .. }
         | Operation::Delete { .. }
         | Operation::SiteList
         | Operation::Mount { .. }
         | Operation::ListFiles(_)
-        | Operation::Extract { .. } => Limits::INTERACTIVE,
+        | Operation::Extract { .. }
+        | Operation::Ledger
+        | Operation::RebuildLedger { .. }
+        | Operation::Remove { .. }
+        | Operation::Annotate { .. }
+        | Operation::AddKey { .. }
+        | Operation::RetireKeys
+        | Operation::ProbeDeletion => Limits::INTERACTIVE,
+        Operation::ApplyRetention(order) if order.is_preview => Limits::INTERACTIVE,
+        Operation::Backup(_)
+        | Operation::Copy { .. }
+        | Operation::Prune
+        | Operation::Verify { .. }
+        | Operation::VerifyBackup { .. } => Limits::BACKGROUND,
         _ => Limits::DEFAULT,
     }
 }
@@ -164,19 +203,32 @@ fn s3_limits(operation: &Operation) -> Limits {
 /// Runs an operation on an existing repository.
 fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Environment>) -> Result<Response> {
     Ok(match operation {
-        Operation::Probe | Operation::Create => return Err(Error::invalid("the repository is already open")),
-        Operation::List => {
-            Response::Backups(catalog::load(repository)?.backups.into_iter().map(|backup| backup.info).collect())
+        Operation::Probe
+        | Operation::ProbeDeletion
+        | Operation::Create
+        | Operation::ExtendLocks
+        | Operation::Undelete { .. }
+        | Operation::AddKey { .. }
+        | Operation::RetireKeys
+        | Operation::Copy { .. } => return Err(Error::invalid("this operation needs `execute`")),
+        Operation::List => list(repository, |it| it.is_present() && it.is_whole_vm())?,
+        Operation::ListMissing => list(repository, |it| it.presence == Presence::Missing)?,
+        Operation::Ledger => {
+            let (mut entries, mut holders) = (Ledger::load(repository)?.entries(), ledger::holders(repository)?);
+            entries.iter_mut().for_each(|entry| entry.holders = holders.remove(&entry.info.id).unwrap_or_default());
+            Response::Ledger(entries)
         }
-        Operation::ListOfProjects { projects } => {
-            let mut backups = catalog::load(repository)?.backups;
-            backups.retain(|backup| backup.project.as_ref().is_some_and(|project| projects.contains(project)));
-            Response::Backups(backups.into_iter().map(|backup| backup.info).collect())
+        Operation::RebuildLedger { by } => {
+            let repository = &repository.with_fresh_cache();
+            Ledger::load(repository)?.rebuild(repository, by).map(|()| Response::Empty)?
+        }
+        Operation::Annotate { backup, note, is_protected } => {
+            ledger::annotate(repository, backup, note.as_deref(), *is_protected).map(|()| Response::Empty)?
         }
         Operation::Show { backup } => {
             let backup = catalog::find(repository, backup)?;
             let tree = BackupTree::read(&BlobReader::open(repository)?, backup.tree)?;
-            Response::Manifest { info: backup.info, manifest: Box::new(tree.manifest) }
+            Response::Manifest { info: backup.entry.info, manifest: Box::new(tree.manifest) }
         }
         Operation::Backup(order) => Response::Stored(backup::run(repository, order, environment)?),
         Operation::Restore { backup, disk, target } => {
@@ -201,38 +253,57 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
         Operation::Mount { .. } | Operation::ListFiles(_) | Operation::Extract { .. } => {
             return Err(Error::invalid("this operation needs `open_images`"));
         }
-        Operation::Delete { backups } => {
-            catalog::delete(repository, backups)?;
-            Response::Empty
+        Operation::Delete { backups } => ledger::delete(repository, backups, "a user").map(|()| Response::Empty)?,
+        Operation::Remove { backups, by } => ledger::delete(repository, backups, by).map(|()| Response::Empty)?,
+        // This request names no histories, so each backup's recorded retention keeps it too.
+        Operation::Expire { site, schedule, retention } => {
+            let (site, schedule, retention) = (site.clone(), Some(schedule.clone()), retention.clone());
+            let order =
+                RetentionOrder { site, schedule, project: None, retention, histories: Vec::new(), is_preview: false };
+            Response::Expired { backups: expire::by_order(repository, &order, Timestamp::now())? }
         }
-        Operation::Expire { site, schedule, retention } => Response::Expired {
-            backups: catalog::expire(repository, site, schedule, None, retention, Timestamp::now())?,
-        },
-        Operation::ExpireOfProject { site, schedule, project, retention } => {
-            let backups =
-                catalog::expire(repository, site, schedule, Some(project.as_str()), retention, Timestamp::now())?;
-            Response::Expired { backups }
+        Operation::ApplyRetention(order) => {
+            Response::Expired { backups: expire::by_order(repository, order, Timestamp::now())? }
         }
+        Operation::ApplyRecordedRetention => {
+            Response::Expired { backups: expire::by_records(repository, Timestamp::now())? }
+        }
+        Operation::VerifyBackup { backup } => Response::Verified(readback::verify(repository, backup, &*environment)?),
+        Operation::Salvage { backup } => Response::Stored(readback::salvage(repository, backup, environment)?),
         Operation::Prune => prune::run(repository, prune::Periods::DEFAULT)?,
         Operation::Verify { slice } => Response::Verified(verify::run(repository, *slice, &*environment)?),
         Operation::Check { backups } => Response::Verified(check::run(repository, backups)?),
     })
 }
 
+fn list(repository: &Repository, is_listed: impl Fn(&LedgerEntry) -> bool) -> Result<Response> {
+    Ok(Response::Backups(Ledger::load(repository)?.entries().into_iter().filter(is_listed).map(|it| it.info).collect()))
+}
+
 /// The start of a failure message, which the repository's location follows.
 fn describe(operation: &Operation) -> String {
     match operation {
-        Operation::Probe => "cannot probe".into(),
+        Operation::Probe | Operation::ProbeDeletion => "cannot probe".into(),
         Operation::Create => "cannot create".into(),
-        Operation::List | Operation::ListOfProjects { .. } => "cannot list the backups in".into(),
+        Operation::List | Operation::ListMissing | Operation::Ledger => "cannot list the backups in".into(),
+        Operation::RebuildLedger { .. } => "cannot rebuild the ledger of".into(),
+        Operation::Annotate { backup, .. } => format!("cannot change backup {backup} in"),
+        Operation::ApplyRetention(_) | Operation::ApplyRecordedRetention => "cannot apply the retention in".into(),
+        Operation::Copy { .. } => "cannot copy backups to".into(),
+        Operation::VerifyBackup { backup } => format!("cannot verify backup {backup} in"),
+        Operation::Salvage { backup } => format!("cannot salvage backup {backup} in"),
+        Operation::AddKey { .. } => "cannot add a key to".into(),
+        Operation::RetireKeys => "cannot remove the former keys of".into(),
+        Operation::ExtendLocks => "cannot extend the locks in".into(),
+        Operation::Undelete { .. } => "cannot undelete the files of".into(),
         Operation::Show { backup } => format!("cannot read backup {backup} in"),
         Operation::Backup(order) => format!("cannot back up VM {} to", order.manifest.label.vm_name),
         Operation::Restore { backup, disk, .. } | Operation::Update { backup, disk, base: None, .. } => {
             format!("cannot restore disk {disk} of backup {backup} from")
         }
         Operation::Measure { backup, disk, .. } => format!("cannot read disk {disk} of backup {backup} in"),
-        Operation::Delete { .. } => "cannot delete backups in".into(),
-        Operation::Expire { schedule, .. } | Operation::ExpireOfProject { schedule, .. } => {
+        Operation::Delete { .. } | Operation::Remove { .. } => "cannot delete backups in".into(),
+        Operation::Expire { schedule, .. } => {
             format!("cannot expire the backups of schedule {schedule} in")
         }
         Operation::Prune => "cannot prune".into(),

@@ -14,7 +14,7 @@ use rustic_core::{FileType, Id};
 
 use crate::error::Result;
 use crate::parallel::lock;
-use crate::store::{SiteStore, Store};
+use crate::store::{NamedStore, Store};
 use crate::{DiskSource, DiskTarget, Environment, OverlayTarget};
 
 /// Wraps both the environment and the store of a request: it records the figures that an operation reports, and repeats
@@ -23,12 +23,17 @@ pub(crate) struct ProgressReporter {
     environment: Arc<dyn Environment>,
     store: Arc<dyn Store>,
     /// The last `done_bytes` and `total_bytes`. The lock is held during a report, so old figures never follow new ones.
-    figures: Mutex<(u64, u64)>,
+    figures: Arc<Mutex<(u64, u64)>>,
 }
 
 impl ProgressReporter {
     pub fn new(environment: Arc<dyn Environment>, store: Arc<dyn Store>) -> Self {
-        Self { environment, store, figures: Mutex::default() }
+        Self { environment, store, figures: Arc::default() }
+    }
+
+    /// For a second repository of the same request.
+    pub fn with_store(&self, store: Arc<dyn Store>) -> Self {
+        Self { environment: self.environment.clone(), store, figures: self.figures.clone() }
     }
 
     fn repeat(&self) {
@@ -78,8 +83,8 @@ impl Store for ProgressReporter {
         self.store.location()
     }
 
-    fn site_files(&self) -> &dyn SiteStore {
-        self.store.site_files()
+    fn named_files(&self) -> &dyn NamedStore {
+        self.store.named_files()
     }
 
     fn probe(&self) -> Result<bool> {

@@ -11,6 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 use rustic_core::{ALL_FILE_TYPES, FileType, Id, LimitOption, PruneOptions};
 
 use crate::error::{Error, Result};
+use crate::ledger::Ledger;
 use crate::repository::Repository;
 use crate::{catalog, check, index, reserve};
 
@@ -69,6 +70,7 @@ pub(crate) fn run(repository: &Repository, periods: Periods) -> Result<Response>
             check::recover_backups(repository, &roots)?;
         }
     }
+    Ledger::load(repository)?.merge_if_fragmented(repository)?;
     Ok(Response::Pruned { freed_bytes, stored_bytes: stored_bytes(repository)? })
 }
 

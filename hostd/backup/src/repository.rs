@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use backup_protocol::{FailureKind, Secret};
 use bytes::Bytes;
-use rustic_core::repofile::Chunker;
+use rustic_core::repofile::{Chunker, MasterKey};
 use rustic_core::{ConfigOptions, Credentials, FileType, Id, KeyOptions};
 
 use crate::cipher::Cipher;
@@ -20,7 +20,7 @@ use crate::store::{Store, checksum};
 #[derive(Clone)]
 pub(crate) struct Repository {
     pub store: Arc<dyn Store>,
-    credentials: Credentials,
+    pub master_key: MasterKey,
     pub cipher: Cipher,
     pub cache: Option<Cache>,
     config: Bytes,
@@ -75,7 +75,7 @@ impl Repository {
         let cache_id = checksum(&[store.location().as_bytes(), &config].concat());
         let cache = cache.map(|directory| Cache::new(directory, &cache_id));
         let cipher = Cipher::new(&opened.key())?;
-        Ok(Self { store, credentials: Credentials::Masterkey(opened.key()), cipher, cache, config })
+        Ok(Self { store, master_key: opened.key(), cipher, cache, config })
     }
 
     pub fn without_cache(&self) -> Self {
@@ -94,7 +94,7 @@ impl Repository {
     }
 
     pub fn view(&self, backend: impl Into<Arc<Backend>>) -> Result<OpenedRepository> {
-        Ok(library::attach(backend.into())?.open(&self.credentials)?)
+        Ok(library::attach(backend.into())?.open(&Credentials::Masterkey(self.master_key.clone()))?)
     }
 
     /// The sorted ids of all files of a type.

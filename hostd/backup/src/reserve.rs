@@ -6,6 +6,7 @@ use rustic_core::FileType;
 use crate::error::{Error, Result};
 use crate::layout::CHUNK_BYTES;
 use crate::repository::Repository;
+use crate::store::Directory;
 
 /// The files are in the site directory, whose listing omits names that begin with a dot.
 const PREFIX: &str = ".reserve-";
@@ -22,15 +23,21 @@ pub(crate) fn fill(repository: &Repository, new_bytes: u64) -> Result<()> {
         // Zeros would take no space on a file system that compresses.
         let mut content = vec![0; FILE_BYTES as usize];
         SystemRandom::new().fill(&mut content).map_err(|_| Error::other("failed to generate random data"))?;
-        repository.store.site_files().write_named(&name, content.into())?;
+        repository.store.named_files().write_named(Directory::Site, &name, content.into())?;
     }
     Ok(())
 }
 
 pub(crate) fn release(repository: &Repository) -> Result<()> {
-    list(repository)?.iter().try_for_each(|name| repository.store.site_files().remove_named(name))
+    list(repository)?.iter().try_for_each(|name| repository.store.named_files().remove_named(Directory::Site, name))
 }
 
 fn list(repository: &Repository) -> Result<Vec<String>> {
-    Ok(repository.store.site_files().list_names()?.into_iter().filter(|name| name.starts_with(PREFIX)).collect())
+    Ok(repository
+        .store
+        .named_files()
+        .list_names(Directory::Site)?
+        .into_iter()
+        .filter(|name| name.starts_with(PREFIX))
+        .collect())
 }

@@ -10,14 +10,14 @@ use jiff::tz::TimeZone;
 /// Identifies the day, week, month or year of a date.
 type Period = fn(Date) -> (i16, i16);
 
-/// Returns the positions in `times` of the backups to remove, in ascending order.
+/// Returns the positions in `times` of the backups to remove, in ascending order. `times` has the order in which the
+/// backups were made, which differs from that of their times if a clock was set back.
 ///
 /// Only periods that have a backup count, so nothing expires merely because time passes or the clock jumps ahead. A
 /// backup dated after `now` is kept and counts for no rule, so it cannot displace a real one. The newest other backup
 /// is always kept.
 pub(crate) fn expired(times: &[Timestamp], policy: &Retention, zone: &TimeZone, now: Timestamp) -> Vec<usize> {
-    let mut newest_first: Vec<usize> = (0..times.len()).filter(|position| times[*position] <= now).collect();
-    newest_first.sort_by_key(|position| std::cmp::Reverse((times[*position], *position)));
+    let mut newest_first: Vec<usize> = (0..times.len()).rev().filter(|position| times[*position] <= now).collect();
 
     let mut kept: HashSet<usize> = newest_first.iter().copied().take(policy.last.max(1) as usize).collect();
     let rules: [(u32, Period); 4] = [

@@ -14,7 +14,7 @@ use common::atomic_file::{AtomicFile, Fsync};
 use crate::Environment;
 use crate::error::{Error, Result, split_damage};
 use crate::repository::Repository;
-use crate::store::MAX_FILE_BYTES;
+use crate::store::{Directory, MAX_FILE_BYTES};
 
 const KEY_PURPOSE: &str = "quorate site files";
 const FORMAT_VERSION: u8 = 1;
@@ -23,7 +23,7 @@ const MAX_NAME_BYTES: usize = 200;
 const MAX_CONTENT_BYTES: u64 = MAX_FILE_BYTES - (12 << 20);
 
 pub(crate) fn list(repository: &Repository) -> Result<Vec<String>> {
-    let mut names = repository.store.site_files().list_names()?;
+    let mut names = repository.store.named_files().list_names(Directory::Site)?;
     names.retain(|name| is_valid(name));
     names.sort_unstable();
     names.dedup();
@@ -39,20 +39,34 @@ pub(crate) fn write(
 ) -> Result<()> {
     validate(names)?;
     validate(delete)?;
-    let (store, cipher) = (repository.store.site_files(), repository.cipher.derive(KEY_PURPOSE));
     for name in names {
         let path = directory.join(name);
         let compressed = compress(&path).map_err(|error| local_error("read", &path, &error))?;
-        let message = cipher.encrypt(&[&[FORMAT_VERSION], name.as_bytes(), b"\n", &compressed])?;
-        drop(compressed);
-        store.write_named(name, message)?;
+        write_compressed(repository, name, compressed)?;
         environment.progress(0, 0);
     }
     for name in delete {
-        store.remove_named(name)?;
+        remove(repository, name)?;
         environment.progress(0, 0);
     }
     Ok(())
+}
+
+/// For a file whose name is its whole content.
+pub(crate) fn write_empty(repository: &Repository, name: &str) -> Result<()> {
+    let compressed = zstd::encode_all(io::empty(), zstd::DEFAULT_COMPRESSION_LEVEL);
+    write_compressed(repository, name, compressed.map_err(|error| Error::other(error.to_string()))?)
+}
+
+pub(crate) fn remove(repository: &Repository, name: &str) -> Result<()> {
+    repository.store.named_files().remove_named(Directory::Site, name)
+}
+
+fn write_compressed(repository: &Repository, name: &str, compressed: Vec<u8>) -> Result<()> {
+    let cipher = repository.cipher.derive(KEY_PURPOSE);
+    let message = cipher.encrypt(&[&[FORMAT_VERSION], name.as_bytes(), b"\n", &compressed])?;
+    drop(compressed);
+    repository.store.named_files().write_named(Directory::Site, name, message)
 }
 
 /// Returns the names of the files that are missing or damaged.
@@ -79,7 +93,10 @@ pub(crate) fn read(
 }
 
 fn read_compressed(repository: &Repository, name: &str) -> Result<Bytes> {
-    let data = repository.cipher.derive(KEY_PURPOSE).decrypt(repository.store.site_files().read_named(name)?)?;
+    let data = repository
+        .cipher
+        .derive(KEY_PURPOSE)
+        .decrypt(repository.store.named_files().read_named(Directory::Site, name)?)?;
     if let Some(version) = data.first().filter(|version| **version > FORMAT_VERSION) {
         return Err(Error::newer_format(format!("site file {name} has the unknown format version {version}")));
     }

@@ -6,17 +6,17 @@
 use std::collections::HashSet;
 
 use backup_protocol::SUSPECT_PREFIX;
-use bytes::Bytes;
 use rustic_core::Id;
 
+use crate::blobs::BlobKey;
 use crate::error::{Error, Result};
 use crate::repository::Repository;
-use crate::site;
+use crate::{index, repair, site};
 
 /// Ignores a failed write, because the repository may be read-only, and `error` matters more to the caller.
 pub(crate) fn record(repository: &Repository, error: &Error) {
     if let Some(pack) = &error.pack {
-        let _ = repository.store.site_files().write_named(&file_name(pack), Bytes::new());
+        let _ = site::write_empty(repository, &file_name(pack));
     }
 }
 
@@ -24,10 +24,24 @@ pub(crate) fn list(repository: &Repository) -> Result<HashSet<Id>> {
     Ok(site::list(repository)?.iter().filter_map(|name| name.strip_prefix(SUSPECT_PREFIX)?.parse().ok()).collect())
 }
 
+/// Reads the suspect packs that are still live, for a caller that must not repair the index.
+pub(crate) fn find_lost_blobs(repository: &Repository) -> Result<HashSet<BlobKey>> {
+    let (suspects, mut lost) = (list(repository)?, HashSet::new());
+    if !suspects.is_empty() {
+        index::scan(repository, |_, file| {
+            for pack in file.packs.iter().filter(|pack| suspects.contains(&*pack.id)) {
+                lost.extend(repair::inspect(repository, pack)?.into_iter().flat_map(|damage| damage.lost));
+            }
+            Ok(())
+        })?;
+    }
+    Ok(lost)
+}
+
 /// Ignores a failed removal, which only makes the next verification read the pack again.
 pub(crate) fn clear(repository: &Repository, packs: &HashSet<Id>) {
     for pack in packs {
-        let _ = repository.store.site_files().remove_named(&file_name(pack));
+        let _ = site::remove(repository, &file_name(pack));
     }
 }
 

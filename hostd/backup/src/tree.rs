@@ -1,5 +1,6 @@
 //! Reading the directory tree of a backup. The tree is untrusted input, and everything returned here is validated.
 
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use backup_protocol::{FailureKind, Manifest, ManifestDisk};
@@ -147,6 +148,11 @@ impl DiskTree {
 }
 
 impl Group {
+    pub fn range(&self) -> Range<u64> {
+        let offset = |group: u32| layout::part_offset(group * PARTS_PER_GROUP).min(self.disk_bytes);
+        offset(self.number)..offset(self.number + 1)
+    }
+
     /// In ascending order.
     pub fn parts(&self, reader: &BlobReader) -> Result<Vec<Part>> {
         read_directory(reader, self.tree)?.iter().map(|node| self.part(node)).collect()

@@ -16,7 +16,7 @@ use crate::parallel::{self, lock};
 use crate::repository::Repository;
 use crate::store::eio::EioClassifier;
 use crate::store::file_name;
-use crate::{Environment, index, key, repair, suspects};
+use crate::{Environment, index, key, ledger, repair, suspects};
 
 /// Each thread holds one pack in memory.
 const READ_THREADS: usize = 4;
@@ -35,6 +35,7 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
             verifier.report(error.to_string());
         }
     }
+    ledger::problems(repository)?.into_iter().for_each(|problem| verifier.report(problem));
     // Files are listed in the reverse order of writing, so a concurrent backup does not look incomplete.
     let (suspects, catalog) = (suspects::list(repository)?, catalog::load(repository)?);
     let (mut packs, mut live) = (HashMap::new(), HashSet::new());
@@ -171,8 +172,8 @@ impl Verifier<'_> {
             }
         }
         let report = |(backup, error): (&Backup, Error)| {
-            self.report(format!("backup {} of VM {}: {error}", backup.info.id, backup.info.label.vm_name));
-            backup.info.id.clone()
+            self.report(format!("backup {} of VM {}: {error}", backup.entry.info.id, backup.entry.info.label.vm_name));
+            backup.entry.info.id.clone()
         };
         Ok(damaged.into_iter().map(report).collect())
     }
@@ -180,15 +181,13 @@ impl Verifier<'_> {
     fn find_damaged<'b>(&self, backups: impl Iterator<Item = &'b Backup>) -> Result<Findings<'b>> {
         let mut checker = Checker::open(&self.cached)?;
         checker.lost = lock(&self.lost).clone();
-        let mut damaged = Vec::new();
-        for backup in backups {
-            match checker.check(backup.tree) {
-                Ok(_) => {}
-                Err(error) if error.is_damage() => damaged.push((backup, error)),
-                Err(error) if error.is_newer_format => {
-                    self.report(format!("backup {} was not verified: {error}", backup.info.id));
-                }
-                Err(error) => return Err(error),
+        let (backups, mut damaged) = (backups.collect::<Vec<_>>(), Vec::new());
+        let roots: Vec<Id> = backups.iter().map(|backup| backup.tree).collect();
+        for (backup, finding) in backups.into_iter().zip(checker.check_each(&roots)?) {
+            match finding {
+                Some(error) if error.is_damage() => damaged.push((backup, error)),
+                Some(error) => self.report(format!("backup {} was not verified: {error}", backup.entry.info.id)),
+                None => {}
             }
         }
         Ok((damaged, checker.missing))

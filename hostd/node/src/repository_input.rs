@@ -57,6 +57,19 @@ fn s3_url(text: &str) -> Result<String, Problem> {
     })
 }
 
+/// Every viewer can read the URL, so it must not have a password.
+pub fn proxy_url(text: &str) -> Result<String, Problem> {
+    let url = Url::parse(text.trim()).ok().filter(|url| {
+        let has_extras = !url.username().is_empty() || url.password().or(url.query()).or(url.fragment()).is_some();
+        matches!(url.scheme(), "http" | "https") && url.path() == "/" && !has_extras
+    });
+    url.map(|url| url.origin().ascii_serialization()).ok_or_else(|| {
+        Problem::new(Code::BadRequest, "invalid proxy URL")
+            .about("proxy")
+            .action("use http://HOST:PORT or https://HOST:PORT, without credentials")
+    })
+}
+
 /// 160 bits, in groups that are easy to copy by hand.
 pub fn new_key() -> String {
     in_groups(&BASE32_NOPAD.encode(&rand::random::<[u8; 20]>()))
@@ -105,6 +118,14 @@ mod tests {
             assert_eq!(parse(entered).unwrap().to_string(), stored);
         }
         assert!(["nas", "nas:a", "/a", "nfs://nas/a"].iter().all(|text| parse(text).is_err()));
+    }
+
+    #[test]
+    fn a_proxy_url_has_neither_a_path_nor_credentials() {
+        assert_eq!(proxy_url(" http://Proxy.example.com:3128/ ").unwrap(), "http://proxy.example.com:3128");
+        for url in ["proxy:3128", "socks5://proxy:1080", "http://user:secret@proxy:3128", "http://proxy/secret"] {
+            assert!(!proxy_url(url).unwrap_err().sentence().contains("secret"), "{url}");
+        }
     }
 
     #[test]

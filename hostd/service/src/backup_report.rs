@@ -20,6 +20,12 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
             );
             alarms.push(Message::new("repository-key-unconfirmed", [named()], text));
         }
+        if let Some((_, why)) = state.copy_statuses.get(name).and_then(|status| status.failure.as_ref()) {
+            let text = format!(
+                "the copy to repository {name} failed: {why}; fix the cause, then run `quorate backup repository copy {name}`"
+            );
+            alarms.push(Message::new("backup-copy-failed", [named(), ("why", why.clone())], text));
+        }
         let Some(health) = state.repository_health.get(name) else { continue };
         let count = health.damaged_backups.len();
         if count > 0 {
@@ -77,6 +83,10 @@ pub(crate) fn set_metrics(metrics: &Metrics, state: &State, now_ms: u64) {
         metrics.backup_vms.with_label_values(&[label]).set(count as i64);
     }
     [&metrics.backup_repository_bytes, &metrics.backup_damaged, &metrics.backup_tasks].iter().for_each(|it| it.reset());
+    metrics.backup_copy_failing.reset();
+    for (name, status) in state.copy_statuses.iter() {
+        metrics.backup_copy_failing.with_label_values(&[name]).set(status.failure.is_some().into());
+    }
     for (name, health) in state.repository_health.iter() {
         let tasks = state.backup_tasks.values().filter(|task| task.repository == *name).count();
         metrics.backup_tasks.with_label_values(&[name]).set(tasks as i64);

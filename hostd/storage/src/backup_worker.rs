@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
-use backup_protocol::{COMMIT, Failure, Location, Message, Operation, Request, Response};
+use backup_protocol::{COMMIT, Failure, Message, Operation, Request, Response};
 use statemachine::storage::Progress;
 
 use crate::program::Program;
@@ -70,12 +70,14 @@ pub fn run(request: &Request, supervisor: &Supervisor<'_>) -> std::result::Resul
     let _ = child.kill();
     // The exit unmounts the export, which can block for as long as the server hangs.
     let writes_volume = matches!(request.operation, Operation::Restore { .. } | Operation::Update { .. });
-    let result = match (result, &request.access.location) {
-        (Err(error), Location::Nfs { .. }) if !writes_volume => {
+    let uses_nfs = request.access.location.is_nfs()
+        || matches!(&request.operation, Operation::Copy { source, .. } if source.location.is_nfs());
+    let result = match result {
+        Err(error) if uses_nfs && !writes_volume => {
             std::thread::spawn(move || child.wait());
             return Err(error);
         }
-        (result, _) => result,
+        result => result,
     };
     let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
     result?.ok_or_else(|| {

@@ -55,7 +55,7 @@ pub mod volumes;
 pub mod work;
 
 pub use self::nfs::mount_repository;
-pub use self::repository::repository_location;
+pub use self::repository::{repository_location, with_repository_settings};
 pub use error::{Error, PathContext, Result};
 
 #[doc(hidden)]

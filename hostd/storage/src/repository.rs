@@ -1,7 +1,7 @@
 //! The location of a backup repository, as its worker takes it.
 
-use backup_protocol::{Location, S3Location, Secret};
-use statemachine::backup::RepositoryLocation;
+use backup_protocol::{Location, S3Location, Secret, TransferSettings};
+use statemachine::backup::{RepositoryLocation, RepositorySettings};
 
 /// `credentials` is the secret access key for S3.
 pub fn repository_location(location: &RepositoryLocation, credentials: Option<String>) -> Location {
@@ -12,5 +12,13 @@ pub fn repository_location(location: &RepositoryLocation, credentials: Option<St
             let secret_access_key = Secret(credentials.unwrap_or_default());
             Location::S3(S3Location { url, region, access_key_id, secret_access_key, ca })
         }
+    }
+}
+
+pub fn with_repository_settings(location: Location, settings: &RepositorySettings) -> Location {
+    let bytes_per_second = settings.bandwidth_mib_per_s.map(|mib| u64::from(mib) << 20);
+    match (TransferSettings { proxy: settings.proxy.clone(), bytes_per_second }) {
+        transfer if transfer == TransferSettings::default() => location,
+        transfer => Location::Configured(Box::new(location), transfer),
     }
 }

@@ -1,7 +1,7 @@
 //! The replicated state of backups (docs/design/backup.md). A repository lists its own backups; the log has only the
 //! last one of each VM, with the checkpoint that makes the next one incremental.
 //!
-//! - [`Repository`] and [`BackupSchedule`]: what users configure.
+//! - [`Repository`], [`RepositorySettings`] and [`BackupSchedule`]: what users configure.
 //! - [`BackupTask`]: a backup or the maintenance of a repository, in progress. Unlike a storage job, it locks no VM.
 //! - [`Protection`] and [`Coverage`]: the last backup of a VM, and whether that is recent enough.
 //! - [`Drill`]: a test boot of a backup. `live` has the disks that read from a backup.
@@ -17,6 +17,7 @@ mod live;
 mod planner;
 mod repository;
 mod schedule;
+mod settings;
 mod site;
 mod standby;
 mod task;
@@ -25,9 +26,10 @@ pub use claim::*;
 pub use coverage::*;
 pub use drill::{Drill, DrillCheck, DrillResult, DrillSchedule};
 pub(crate) use planner::is_needed_elsewhere;
-pub use planner::{daily_maintenance, due};
+pub use planner::{daily_maintenance, due, has_long_task};
 pub use repository::*;
 pub use schedule::*;
+pub use settings::*;
 pub use site::*;
 pub use standby::*;
 pub use task::*;
@@ -35,3 +37,5 @@ pub use task::*;
 pub const FEATURE_LEVEL: u32 = 12;
 
 const MINUTE_MS: u64 = 60_000;
+/// A failed backup, check or copy is repeated after this time, or after its schedule's interval if that is shorter.
+const RETRY_DELAY_MINUTES: u32 = 30;

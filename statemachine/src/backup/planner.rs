@@ -4,17 +4,15 @@ use std::collections::BTreeSet;
 
 use super::coverage::is_plausible;
 use super::{
-    BackupPhase, BackupSchedule, BackupTask, BackupTiming, BackupWork, MINUTE_MS, Maintenance, Repository, VerifyScope,
-    checkpoint_name,
+    BackupPhase, BackupSchedule, BackupTask, BackupTiming, BackupWork, MINUTE_MS, Maintenance, RETRY_DELAY_MINUTES,
+    Repository, VerifyScope, checkpoint_name,
 };
 use crate::command::{BackupCommand, Command, StandbyCommand, StorageCommand};
 use crate::ids::{Seq, VmId};
 use crate::state::{AdministrativeState, State};
-use crate::storage::JobKind;
+use crate::storage::{DiskContent, DiskId, JobKind, Snapshot};
 use crate::view::is_up;
 
-/// A failed backup is repeated after this time, or after its schedule's interval if that is shorter.
-const RETRY_DELAY_MINUTES: u32 = 30;
 const MAINTENANCE_INTERVAL_MS: u64 = 24 * 60 * MINUTE_MS;
 /// Scheduled backups of one repository at once. Leaves most task slots to other repositories and to users.
 const SCHEDULED_MAX: usize = 32;
@@ -22,12 +20,16 @@ const SCHEDULED_MAX: usize = 32;
 const MERGES_MAX: usize = 32;
 /// The daily prune is left out after a backup has run this long, because it would delete that backup's first packs.
 const LONG_BACKUP_MS: u64 = 12 * 60 * MINUTE_MS;
+/// How long a checkpoint waits for a manual backup. The eighth day keeps a weekly script's backups incremental.
+const UNSCHEDULED_CHECKPOINT_MS: u64 = 8 * 24 * 60 * MINUTE_MS;
+/// Below this level every last backup keeps its checkpoint, so that all possible leaders follow one rule.
+const CHECKPOINT_EXPIRY_LEVEL: u32 = 13;
 
 /// `last_daily_ms` returns the latest occurrence of a daily schedule's time, which needs a time zone database.
 pub fn due(state: &State, now_ms: u64, last_daily_ms: &dyn Fn(&BackupSchedule) -> Option<u64>) -> Vec<Command> {
     let advancing = state.backup_tasks.iter().filter(|(id, task)| can_advance(state, **id, task, now_ms));
     let mut due: Vec<Command> = advancing.map(|(task, _)| BackupCommand::TaskAdvance { task: *task }.into()).collect();
-    due.extend(obstructing_merges(state).chain(unused_checkpoints(state)).map(Command::from));
+    due.extend(obstructing_merges(state).chain(unused_checkpoints(state, now_ms)).map(Command::from));
     due.extend(super::drill::due(state, now_ms).map(Command::from));
     let replicas = state.replicas.iter().filter(|(vm, replica)| state.can_advance_replica(**vm, replica));
     due.extend(replicas.map(|(vm, _)| Command::from(StandbyCommand::Advance { vm: *vm })));
@@ -67,16 +69,32 @@ fn obstructing_merges(state: &State) -> impl Iterator<Item = StorageCommand> {
     obstructing.map(|job| StorageCommand::JobCancel { job })
 }
 
-/// The checkpoints of failed tasks, of superseded backups, and of imported domains. They are deleted even if the merge
-/// is then canceled, so that they do not accumulate.
-fn unused_checkpoints(state: &State) -> impl Iterator<Item = StorageCommand> {
+/// Whether the checkpoint of the VM's last backup in `repository` is worth its overlays. They can grow to the size of
+/// their disks, and a preallocated disk has no space reserved for that.
+fn keeps_checkpoint(state: &State, vm: VmId, repository: &str, checkpoint: &Snapshot, now_ms: u64) -> bool {
+    let is_preallocated = |disk: &DiskId| {
+        state.disks.get(disk).is_some_and(|it| it.content == DiskContent::Data) && state.is_preallocated(*disk)
+    };
+    let is_recent = now_ms.abs_diff(checkpoint.at_ms) < UNSCHEDULED_CHECKPOINT_MS;
+    state.feature_level() < CHECKPOINT_EXPIRY_LEVEL
+        || state.backup_schedules_of(vm).any(|(_, it)| it.repository == repository)
+        || state.replicas.get(&vm).is_some_and(|it| it.settings.repository == repository)
+        || is_recent && !checkpoint.volumes.keys().any(is_preallocated)
+}
+
+/// The checkpoints of failed tasks, of superseded backups, of imported domains, and of VMs that expect no further
+/// backup. They are deleted even if the merge is then canceled, so that they do not accumulate.
+fn unused_checkpoints(state: &State, now_ms: u64) -> impl Iterator<Item = StorageCommand> {
     let in_progress: BTreeSet<String> = state.backup_tasks.iter().map(|(id, _)| checkpoint_name(*id)).collect();
     let checkpoints =
         state.snapshots.iter().filter(move |(_, it)| it.is_checkpoint() && !in_progress.contains(&it.name));
     let mut chosen = BTreeSet::new();
     let unused = checkpoints.filter(move |((vm, id), checkpoint)| {
-        let mut last_backups = state.protections_of(*vm).filter_map(|(_, it)| it.last.as_ref());
-        last_backups.all(|last| last.checkpoint != *id)
+        let is_kept = state.protections_of(*vm).any(|(repository, it)| {
+            it.last.as_ref().is_some_and(|last| last.checkpoint == *id)
+                && keeps_checkpoint(state, *vm, repository, checkpoint, now_ms)
+        });
+        !is_kept
             && state.domains_under(checkpoint.volumes.keys().copied()).into_iter().all(|it| state.is_active_domain(it))
             && state.is_ready_for_job(*vm)
             && chosen.insert(*vm)
@@ -155,17 +173,18 @@ fn maintenance(
     let is_retry_due = health.error.is_some()
         && health.damaged_backups.is_empty()
         && elapsed_ms >= u64::from(RETRY_DELAY_MINUTES) * MINUTE_MS;
-    let has_findings = health.error.is_some() || !health.problems.is_empty();
-    let has_backups = || state.protections.iter().any(|((_, of), it)| of == name && it.last.is_some());
+    let has_findings = health.error.is_some() || !health.problems.is_empty() || !health.damaged_backups.is_empty();
+    let has_backups = || {
+        state.copy_job(name).is_some() || state.protections.iter().any(|((_, of), it)| of == name && it.last.is_some())
+    };
+    let may_expire = health.has_new_backups && is_quiet && health.error.is_none() && !state.is_append_only(name);
     let maintenance = match () {
         () if state.tasks_in(name).any(|(_, task)| matches!(task.work, BackupWork::Maintain(_))) => return None,
         () if is_daily && repository.maintenance => daily_maintenance(state, name, now_ms),
         () if state.checks_without_verifying(name) && (is_daily || is_retry_due) && (has_findings || has_backups()) => {
             Maintenance { prune: false, ..daily_maintenance(state, name, now_ms) }
         }
-        () if health.has_new_backups && is_quiet && health.error.is_none() => {
-            Maintenance { verify: None, expire: true, prune: false }
-        }
+        () if may_expire || state.is_copy_due(name, now_ms) => Maintenance { verify: None, expire: true, prune: false },
         () => return None,
     };
     Some(BackupCommand::Maintain { repository: name.to_owned(), maintenance })
@@ -173,6 +192,13 @@ fn maintenance(
 
 pub fn daily_maintenance(state: &State, repository: &str, now_ms: u64) -> Maintenance {
     let slice = state.repository_health.get(repository).map_or(0, |health| health.next_slice);
-    let prune = state.tasks_in(repository).all(|(_, task)| now_ms.saturating_sub(task.ordered_ms) < LONG_BACKUP_MS);
-    Maintenance { verify: Some(VerifyScope::Slice(slice)), expire: true, prune }
+    Maintenance {
+        verify: Some(VerifyScope::Slice(slice)),
+        expire: true,
+        prune: !has_long_task(state, repository, now_ms),
+    }
+}
+
+pub fn has_long_task(state: &State, repository: &str, now_ms: u64) -> bool {
+    state.tasks_in(repository).any(|(_, task)| now_ms.saturating_sub(task.ordered_ms) >= LONG_BACKUP_MS)
 }

@@ -1,11 +1,11 @@
-//! Backup commands. Level 12; new variants go last.
+//! Backup commands. New variants go last.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Command, SavedReplica, SiteBackupCommand, StandbyCommand};
-use crate::backup::{BackupOutcome, BackupSchedule, DrillCheck, Maintenance, Repository};
+use crate::backup::{BackupOutcome, BackupSchedule, DrillCheck, Maintenance, Repository, RepositorySettings};
 use crate::ids::{ClusterId, DomainId, HostId, Seq, VmId};
 use crate::state::{RunStrategy, Sealed, VmMetadata, VmScheduling, VmSpec};
 use crate::storage::{Allocation, DiskId, Progress};
@@ -91,6 +91,42 @@ pub enum BackupCommand {
     },
     Site(SiteBackupCommand),
     Standby(StandbyCommand),
+    /// Replaces all settings.
+    RepositoryConfigure {
+        name: String,
+        settings: RepositorySettings,
+    },
+    /// The key opens the repository already, and has yet to be confirmed.
+    RepositoryKeyReplace {
+        name: String,
+        key: Sealed,
+    },
+    /// Like `Create`, and reads all data.
+    CreateFull {
+        vm: VmId,
+        repository: String,
+    },
+    /// Only records the change, which is stored in the repository.
+    Annotate {
+        repository: String,
+        backup: String,
+        note: Option<String>,
+        is_protected: Option<bool>,
+    },
+    /// Orders a task that verifies or salvages one backup.
+    ReadBack {
+        repository: String,
+        backup: String,
+        salvage: bool,
+    },
+    /// The result of the copy job in a maintenance task.
+    CopyReport {
+        host: HostId,
+        task: Seq,
+        token: Seq,
+        backups: u32,
+        error: Option<String>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -2,8 +2,8 @@
 
 use super::At;
 use crate::backup::{
-    BackupOutcome, BackupTask, BackupWork, EndedBackupTask, LastBackup, Protection, Repository, RepositoryHealth,
-    VerifyScope,
+    BackupOutcome, BackupTask, BackupWork, CopyStatus, EndedBackupTask, LastBackup, Protection, Repository,
+    RepositoryHealth, RepositorySettings, VerifyScope,
 };
 use crate::event;
 use crate::ids::{Seq, VmId};
@@ -25,6 +25,42 @@ pub(super) fn repository_removed(state: &mut State, e: &event::RepositoryRemoved
     state.remove_owned_by(EntryOwner::Repository(&e.name));
 }
 
+pub(super) fn configured(state: &mut State, e: &event::RepositoryConfigured) {
+    let before = state.copy_job(&e.name).cloned();
+    match &e.settings.copy {
+        None => _ = state.copy_statuses.remove(&e.name),
+        // The new settings may have fixed the cause of a failure.
+        Some(job) => {
+            let has_same_source = before.is_some_and(|before| before.source == job.source);
+            let copied_ms = state.copy_statuses.get(&e.name).and_then(|it| it.copied_ms).filter(|_| has_same_source);
+            state.copy_statuses.insert(e.name.clone(), CopyStatus { is_due: true, copied_ms, failure: None });
+        }
+    }
+    if e.settings == RepositorySettings::default() {
+        state.repository_settings.remove(&e.name);
+    } else {
+        state.repository_settings.insert(e.name.clone(), e.settings.clone());
+    }
+}
+
+pub(super) fn copied(state: &mut State, e: &event::BackupsCopied, at: At) {
+    state.copy_statuses.update(&e.repository, |status| {
+        status.copied_ms = if e.error.is_none() { Some(at.at_ms) } else { status.copied_ms };
+        status.failure = e.error.clone().map(|why| (at.at_ms, why));
+    });
+    if e.backups > 0 {
+        mark_copies_due(state, &e.repository);
+    }
+}
+
+fn mark_copies_due(state: &mut State, source: &str) {
+    let jobs =
+        state.repository_settings.iter().filter(|(_, it)| it.copy.as_ref().is_some_and(|it| it.source == source));
+    for target in jobs.map(|(target, _)| target.clone()).collect::<Vec<_>>() {
+        state.copy_statuses.update(&target, |status| status.is_due = true);
+    }
+}
+
 pub(super) fn schedule_removed(state: &mut State, e: &event::BackupScheduleRemoved) {
     state.backup_schedules.remove(&e.name);
     let has_run = |it: &Protection| it.scheduled_ms.contains_key(&e.name);
@@ -41,6 +77,7 @@ pub(super) fn task_ordered(state: &mut State, e: &event::BackupTaskOrdered) {
                 health.maintained_ms = e.definition.ordered_ms;
             }
         });
+        state.copy_statuses.update(&e.definition.repository, |status| status.is_due &= !maintenance.expire);
     }
     state.backup_tasks.insert(e.task, e.definition.clone());
 }
@@ -53,6 +90,7 @@ pub(super) fn completed(state: &mut State, e: &event::BackupCompleted, at: At) {
         checkpoint,
     });
     let ended = end(state, e.task, BackupOutcome::Stored(e.backup.clone()), at);
+    mark_copies_due(state, &e.repository);
     let (Some(last), Some(BackupWork::Backup { schedule, .. })) = (last, ended) else { return };
     state.repository_health.update(&e.repository, |health| health.has_new_backups |= schedule.is_some());
     update_protection(state, e.vm, &e.repository, |protection| {
@@ -62,9 +100,20 @@ pub(super) fn completed(state: &mut State, e: &event::BackupCompleted, at: At) {
 }
 
 pub(super) fn failed(state: &mut State, e: &event::BackupFailed, at: At) {
-    end(state, e.task, BackupOutcome::Failed(e.why.clone()), at);
+    let is_of_one_backup = state.backup_task_options.contains(&e.task);
+    let work = end(state, e.task, BackupOutcome::Failed(e.why.clone()), at);
+    let (expires, verifies) = match work {
+        Some(BackupWork::Maintain(it)) => (it.expire, it.verify.is_some()),
+        _ => (false, false),
+    };
+    let is_copy = expires && state.copy_statuses.contains(&e.repository);
+    if is_copy {
+        state.copy_statuses.update(&e.repository, |status| status.failure = Some((at.at_ms, e.why.clone())));
+    }
     match e.vm {
         Some(vm) => update_protection(state, vm, &e.repository, |it| it.failure = Some((at.at_ms, e.why.clone()))),
+        // Only a verification would clear the repository's error.
+        None if is_of_one_backup || (is_copy && !verifies) => {}
         None => state.repository_health.update(&e.repository, |health| health.error = Some(e.why.clone())),
     }
 }
@@ -73,13 +122,20 @@ pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at:
     // The repository's entry has the ids, which would take much space in each ended task.
     let mut summary = e.result.clone();
     summary.damaged_backups = summary.damaged_backups.into_iter().take(RepositoryHealth::PROBLEMS_MAX).collect();
+    let is_of_one_backup = state.backup_task_options.contains(&e.task);
     let Some(BackupWork::Maintain(work)) = end(state, e.task, BackupOutcome::Maintained(summary), at) else { return };
     let verified_ms = (!state.checks_without_verifying(&e.repository)).then_some(at.at_ms);
+    // The copy job has its own status, which its next success clears.
+    let copy_error = state.copy_statuses.get(&e.repository).and_then(|it| it.failure.as_ref()).map(|(_, why)| why);
+    let error = e.result.error.clone().filter(|why| Some(why) != copy_error);
     state.repository_health.update(&e.repository, |health| {
+        if is_of_one_backup && health.damaged_backups.len() < RepositoryHealth::DAMAGED_MAX {
+            health.damaged_backups.extend(e.result.damaged_backups.iter().cloned());
+        }
         health.stored_bytes = e.result.stored_bytes.or(health.stored_bytes);
         // Applying retention alone does not show that verification and pruning work again.
-        if work.verify.is_some() || work.prune || e.result.error.is_some() {
-            health.error.clone_from(&e.result.error);
+        if work.verify.is_some() || work.prune || error.is_some() {
+            health.error = error;
         }
         if let Some(scope) = work.verify {
             health.verified_ms = verified_ms.or(health.verified_ms);
@@ -146,6 +202,7 @@ fn update_protection(state: &mut State, vm: VmId, repository: &str, change: impl
 
 fn end(state: &mut State, id: Seq, outcome: BackupOutcome, at: At) -> Option<BackupWork> {
     let BackupTask { repository, work, ordered_ms, .. } = state.backup_tasks.remove(&id)?;
+    state.backup_task_options.remove(&id);
     let oldest = state.ended_backup_tasks.iter().min_by_key(|(_, task)| task.ended).map(|(id, _)| *id);
     if let Some(oldest) = oldest.filter(|_| state.ended_backup_tasks.len() >= BackupTask::MAX) {
         state.ended_backup_tasks.remove(&oldest);

@@ -266,6 +266,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::StaleWriteRefused(e) => storage::update_facts(state, e.domain, |facts| facts.stale_writes += 1),
         Event::DiskDefined(e) => storage::disk_defined(state, e),
         Event::DiskRemoved(e) => storage::disk_removed(state, e),
+        Event::DiskRecreated(e) => state.recreated_disks.insert(e.disk, ()),
         Event::VolumeDefined(e) => state.volumes.insert(e.volume, e.definition.clone()),
         Event::VolumeRemoved(e) => {
             state.volumes.remove(&e.volume);
@@ -324,6 +325,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::BackupFailed(e) => backup::failed(state, e, at),
         Event::RepositoryMaintained(e) => backup::maintained(state, e, at),
         Event::BackupDeleted(e) => backup::deleted(state, e),
+        Event::RepositoryConfigured(e) => backup::configured(state, e),
+        Event::BackupTaskOptionSet(e) => state.backup_task_options.insert(e.task, e.option.clone()),
+        Event::BackupAnnotated(_) => {}
+        Event::BackupsCopied(e) => backup::copied(state, e, at),
         Event::BackupVolumeDefined(e) => state.backup_volumes.insert(e.volume, e.source.clone()),
         Event::DrillOrdered(e) => state.drills.insert(e.vm, e.definition.clone()),
         Event::DrillStarted(e) => state.drills.update(&e.vm, |drill| drill.guest = Some(e.guest)),

@@ -26,6 +26,7 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.disks.retain(|id, disk| state.domains.contains(&disk.domain) || left.contains(id));
     state.disk_names.retain(|_, disk| state.disks.contains(disk));
     state.disk_clusters.retain(|disk, _| state.disks.contains(disk));
+    state.recreated_disks.retain(|disk, _| state.disks.contains(disk));
     state.annotations.retain(|object, _| !matches!(object, AnnotatedObject::Disk(id) if !state.disks.contains(id)));
     super::backup::forget_lost_recovery_points(state);
 }

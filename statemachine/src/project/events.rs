@@ -51,7 +51,9 @@ impl OwnedObject {
             Event::JobProgressed(e) => Some(Self::Job(e.job)),
             Event::JobEnded(e) => Some(e.vm.map_or(Self::Job(e.job), Self::Vm)),
             Event::BackupTaskAdvanced(e) => Some(Self::BackupTask(e.task)),
+            Event::BackupTaskOptionSet(e) => Some(Self::BackupTask(e.task)),
             Event::PoolTpmPolicyChanged(e) => Some(Self::pool(&e.name)),
+            Event::DiskRecreated(e) => Some(Self::Disk(e.disk)),
             _ => Self::defined_by(event).or_else(|| Self::removed_by(event)).or_else(vm),
         }
     }

@@ -2,6 +2,7 @@
 
 reasons! {
     ACCESS_KEY_NEEDS_S3 = "only an S3 repository has an access key";
+    BACKUP_BANDWIDTH_ZERO = "must be at least 1 MiB/s";
     backup_disk_not_found(disk: Text, disks: Text) = "the backup has no disk {disk}; it has {disks}";
     BACKUP_DISKS_MISMATCH = "its disks do not match its definition";
     backup_from_other_site(detail: Text) = "another site has made this backup: {detail}";
@@ -23,6 +24,7 @@ reasons! {
     claimed_by_other_site(site: Word, vm: Word) =
         "site {site} has the claim to run it; stop it and run `quorate standby add {vm}`";
     CLAIMS_UNREAD = "hosts that have booted start it only after the claims are read";
+    COPY_JOB_CYCLE = "it is this repository, or gets its backups from it; choose another one";
     disk_unmanaged(path: Text, vm: Word) = "{path} is not on a storage domain; run `quorate disk adopt {vm}`";
     drill_agent_timeout(timeout_s: Word) = "the guest agent did not respond within {timeout_s} s";
     drill_console_timeout(text: Text, timeout_s: Word) =
@@ -71,12 +73,16 @@ reasons! {
     recovery_key_unconfirmed(repository: Word) =
         "it has backups, and this site may have the only copy of its recovery key; save the key (`quorate repository \
          key {repository}`) and confirm it";
+    REPOSITORY_APPEND_ONLY =
+        "it is append-only; run `quorate backup repository maintain` on a machine with credentials that can delete";
     repository_damaged(why: Cause) = "the repository has damaged files: {why}";
     repository_in_maintenance(task: Word) =
         "its maintenance may remove this backup; run `quorate backup wait {task}` or `quorate backup cancel {task}`";
     repository_location_in_use(location: Text, repository: Word) = "{location} is already the repository {repository}";
     repository_maintenance_running(task: Word) = "its maintenance is in progress; run `quorate backup wait {task}`";
     REPOSITORY_REQUIRED = "needs a repository";
+    repository_used_by_copy_job(target: Word) =
+        "a copy job reads it; run `quorate backup repository set {target} --copy-from none`";
     repository_used_by_job(job: Word) = "job {job} restores from it; run `quorate job wait {job}`";
     repository_used_by_schedule(schedule: Word) = "a schedule uses it; run `quorate backup schedule delete {schedule}`";
     REPOSITORY_USED_BY_STANDBY = "VMs are replicated through it; see `quorate standby status`";
@@ -99,6 +105,7 @@ reasons! {
     S3_CREDENTIALS_REQUIRED = "S3 needs an access key id and a secret access key";
     SCHEDULE_SELECTION_INVALID = "select either all VMs, or VMs by name and by tag";
     schedule_too_many_vms(max: Word) = "a schedule can name at most {max}; use a tag";
+    SETTING_NEEDS_S3 = "only an S3 repository can have a proxy or be append-only";
     SITE_ON_HOLD = "the restored site is on hold; run `quorate site resume`";
     STANDBY_APPLYING_BACKUP = "applying a backup";
     STANDBY_APPLYING_LAST_BACKUP = "applying the last backup";
@@ -109,7 +116,7 @@ reasons! {
     STANDBY_COPY_INCOMPLETE = "this site has no complete copy of it yet; see `quorate standby status`";
     standby_disk_excluded(disk: Word) = "its disk {disk} is shareable or read-only, and so in no backup; detach it";
     standby_disk_id_conflict(vm: Word) =
-        "it has the ID of a disk that VM {vm} now has on the other site; delete it here";
+        "it has the ID of a disk that VM {vm} now has on the other site; detach it here and activate its domain";
     standby_lacks_disk(disk: Word) = "it lacks the shareable or read-only disk {disk}; detach that on the other site";
     STANDBY_MAKING_LAST_BACKUP = "making the last backup";
     STANDBY_NAME_TAKEN = "this site has another VM of that name; rename one of them";

@@ -70,7 +70,8 @@ reasons! {
     ID_RESERVED = "must not be all zeros or all ones, which mean that there is no UUID";
     image_size_invalid(max: Text) = "the image is empty, or larger than {max}";
     IMPORTED_DISK_DUPLICATE =
-        "it also exists on this domain, because it was being moved; delete it in this site to import that copy";
+        "it also exists on this domain, because it was being moved; to import that copy, save this site's with \
+         `quorate disk copy` and then delete it";
     imported_disk_shares_volume(disk: Word) = "{disk} would write to a volume of another disk";
     imported_volume_invalid(volume: Word) = "{volume} is on another domain too, or is too large";
     iscsi_login_failed(target: Word, causes: Text) = "cannot log in to iSCSI target {target} at {causes}";

@@ -112,6 +112,8 @@ relations! {
         Reject(|it| reasons::repository_used_by_schedule(&it.name())), Allow;
     Vm in replicas => Repository, |_, _, replica| [&replica.settings.repository],
         RejectOrWarn(|_| reasons::REPOSITORY_USED_BY_STANDBY.to_owned()), Allow;
+    Repository in repository_settings => Repository, |_, _, settings| settings.copy.iter().map(|job| &job.source),
+        Reject(|it| reasons::repository_used_by_copy_job(&it.name())), Allow;
     BackupTask in backup_tasks => Repository, |_, _, task| [&task.repository],
         Reject(|it| reasons::repository_used_by_task(&it.name())), Allow;
     Job in jobs => Repository, |_, _, job| job.backup_sources().map(|source| &source.repository),

@@ -377,4 +377,13 @@ maps! {
         [cascade PhysicalNetwork];
     DeviceBookings: device_bookings as "device_bookings", VmId => Vec<super::DeviceBooking> [cascade Permit];
     HostCapabilities: host_capabilities as "host_capabilities", HostId => Vec<super::HostCapability> [cascade Host];
+    /// The disks that a restore or a standby update has filled under their original ID. Level 13.
+    RecreatedDisk: recreated_disks as "recreated_disk", DiskId => () [cascade Disk];
+    /// Absent while all settings have their defaults.
+    RepositorySettings: repository_settings as "repository_settings", String => crate::backup::RepositorySettings
+        [cascade Repository];
+    /// By the repository that gets the copies.
+    CopyStatus: copy_statuses as "copy_status", String => crate::backup::CopyStatus [cascade Repository];
+    // Removed when its task ends.
+    BackupTaskOption: backup_task_options as "backup_task_option", Seq => crate::backup::BackupTaskOption [];
 }

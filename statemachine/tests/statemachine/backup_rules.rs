@@ -4,14 +4,16 @@ use statemachine::backup::{
     self, BackupAttempt, BackupOutcome, BackupSchedule, BackupTiming, BackupWork, Coverage, Maintenance,
     MaintenanceResult, VerifyScope,
 };
-use statemachine::command::{Actor, BackupCommand, BackupReport, Command, StorageCommand, StorageReport, VmSpecChange};
+use statemachine::command::{
+    Actor, BackupCommand, BackupReport, Command, DiskOrigin, NewDisk, StorageCommand, StorageReport, VmSpecChange,
+};
 use statemachine::ids::{HostId, Seq, VmId};
 use statemachine::rejection::Rejection;
 use statemachine::state::Nic;
-use statemachine::storage::{DomainPhase, JobId, MIB, Outcome};
+use statemachine::storage::{Allocation, DomainPhase, JobId, MIB, Outcome};
 
 use crate::escalation::site::{NAS, SAN, Site, blank_disk, change, plug, set_phase};
-use crate::world::backup::{repository, schedule, stored};
+use crate::world::backup::{copying_from, repository, schedule, stored};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -379,4 +381,91 @@ fn a_guest_that_keeps_an_unplugged_device_leaves_no_backup_waiting() {
     plan(&mut site);
     let outcome = site.state().ended_backup_tasks.get(&task).unwrap().outcome.clone();
     assert!(matches!(&outcome, BackupOutcome::Failed(why) if why.contains("hot-unplug")), "{outcome:?}");
+}
+
+#[test]
+fn a_checkpoint_without_a_schedule_is_merged_after_eight_days_and_its_backup_stays_recorded() {
+    let mut site = site();
+    let db = site.cluster.vm("db");
+    start(&mut site, db);
+    finish_all(&mut site, false);
+    let last = site.state().protection(db, "vault").unwrap().last.clone();
+    for (days, expected) in [(7, 1), (1, 0)] {
+        site.cluster.clock_ms += days * DAY_MS;
+        finish_all(&mut site, false);
+        assert_eq!(checkpoints(&site, db), expected);
+    }
+    assert_eq!(site.state().protection(db, "vault").unwrap().last, last);
+}
+
+#[test]
+fn a_preallocated_disk_has_a_checkpoint_only_while_a_schedule_needs_it() {
+    let mut site = site();
+    let (db, allocation) = (site.cluster.vm("db"), Some(Allocation::Preallocated));
+    let disk = NewDisk { name: "logs".to_owned(), bytes: Some(MIB), allocation, ..NewDisk::default() };
+    site.set_up(StorageCommand::DiskCreate { disk, from: DiskOrigin::Blank }.into());
+    site.set_up(change(db, plug("logs", false)));
+    let logs = site.state().find_disk("logs").unwrap();
+    let layers = |site: &Site| site.state().chain_of_disk(logs).unwrap().len();
+
+    start(&mut site, db);
+    assert_eq!(layers(&site), 2, "the backup reads its checkpoint");
+    finish_all(&mut site, false);
+    assert_eq!((checkpoints(&site, db), layers(&site)), (0, 1));
+
+    set_schedule(&mut site, schedule(BackupTiming::Every { minutes: 60 }));
+    finish_all(&mut site, false);
+    assert_eq!((checkpoints(&site, db), layers(&site)), (1, 2));
+    site.set_up(BackupCommand::ScheduleRemove { name: "nightly".to_owned() }.into());
+    plan(&mut site);
+    assert_eq!((checkpoints(&site, db), layers(&site)), (0, 1));
+    assert!(site.state().protection(db, "vault").unwrap().last.is_some());
+}
+
+fn site_with_copy_job() -> Site {
+    let (mut site, name) = (site(), "offsite".to_owned());
+    site.set_up(BackupCommand::RepositoryAdd { name: name.clone(), definition: repository("/offsite") }.into());
+    site.set_up(BackupCommand::RepositoryConfigure { name, settings: copying_from("vault") }.into());
+    site
+}
+
+#[test]
+fn a_copy_follows_each_backup_and_a_failed_one_is_retried_without_blocking_the_repository() {
+    let mut site = site_with_copy_job();
+    let copies_after = |site: &mut Site, delay_ms: u64, fails: bool| {
+        site.cluster.clock_ms += delay_ms;
+        finish_all(site, fails).into_iter().filter(|work| work.vm().is_none()).count()
+    };
+    assert_eq!([copies_after(&mut site, 0, false), copies_after(&mut site, HOUR_MS, false)], [1, 0]);
+    let db = site.cluster.vm("db");
+    let task = start(&mut site, db);
+    let running = attempt(&site, task);
+    report(&mut site, task, &running, BackupReport::Ended(BackupOutcome::Stored(stored(1)))).unwrap();
+    assert_eq!([copies_after(&mut site, 0, true), copies_after(&mut site, HOUR_MS / 4, true)], [1, 0]);
+    assert_eq!(site.state().repository_health.get("offsite").unwrap().error, None);
+
+    site.cluster.clock_ms += HOUR_MS / 4;
+    plan(&mut site);
+    let task = *site.state().backup_tasks.iter().next().expect("the retry").0;
+    let BackupAttempt { host, token, .. } = attempt(&site, task);
+    let copied = |token| BackupCommand::CopyReport { host, task, token, backups: 1, error: None }.into();
+    assert!(site.cluster.submit(Actor::Host(host), host, copied(Seq(1))).is_err());
+    site.cluster.submit(Actor::Host(host), host, copied(token)).unwrap();
+    let status = site.state().copy_statuses.get("offsite").unwrap().clone();
+    assert!(status.copied_ms.is_some() && status.failure.is_none() && !status.is_due, "{status:?}");
+}
+
+#[test]
+fn copy_jobs_form_no_cycle_and_keep_their_source() {
+    let mut site = site_with_copy_job();
+    let configure =
+        |name: &str, settings| BackupCommand::RepositoryConfigure { name: name.to_owned(), settings }.into();
+    let remove = || BackupCommand::RepositoryRemove { name: "vault".to_owned() }.into();
+    for source in ["vault", "offsite", "absent"] {
+        assert!(site.root(configure("vault", copying_from(source))).is_err(), "{source}");
+    }
+    assert!(site.root(remove()).is_err());
+    site.root(configure("offsite", Default::default())).unwrap();
+    site.root(remove()).unwrap();
+    assert!(site.state().copy_statuses.is_empty() && site.state().repository_settings.is_empty());
 }

@@ -44,6 +44,7 @@ mod quota_rules;
 mod random_commands;
 mod reference_rules;
 mod resize_rules;
+mod restore_rules;
 mod rights;
 mod rules;
 mod run_once_rules;

@@ -582,7 +582,11 @@ def backup(g: Guide) -> None:
     g.parse("backup repository create nas", NFS)
     g.parse("backup repository create offsite", S3)
     g.run("backup repository confirm")
+    g.run("backup repository set vault --bandwidth")
+    g.run("backup repository rotate-key")
+    g.sh("quorate backup repository confirm vault --key-file sheet.txt")
     g.run("backup create", "is complete")
+    g.replacements["3f9c01d2"] = json.loads(g.attempt("quorate backup list -o json").stdout)["items"][0]["id"]
     g.sh("quorate vm set db1 --add-tag db")
     g.run("backup schedule create nightly", "2 VMs daily at 02:00 Europe/Berlin")
     g.run("backup schedule create databases", "1 VM every 1h")
@@ -590,6 +594,8 @@ def backup(g: Guide) -> None:
     g.run("backup status", r"db1 +protected")
     g.sh("dwhd catchup")
     g.run("report backups", r"vault +db1 +completed +[0-9a-f]{64} +1048576 ")
+    g.run("backup schedule preview")
+    g.run("backup set", "updated")
     g.sh("quorate backup schedule delete nightly; quorate backup schedule delete databases")
     g.run("backup list", "web1")
     g.run("backup restore web1 --as")
@@ -606,8 +612,26 @@ def backup(g: Guide) -> None:
     g.run("backup restore db1")
     g.sh("quorate disk download db1-root db1.raw; cmp db1.raw boot.raw")
     g.run("backup repository set")
+    g.run("backup verify", "no damage")
     g.run("backup repository verify", "no damage")
     g.run("backup repository prune")
+    g.run("backup list --removed", "protected, before the upgrade")
+    g.run("backup repository rebuild-ledger")
+
+
+def immutable_backups(g: Guide) -> None:
+    g.site("web1")
+    g.replacements["/mnt/offsite/quorate"] = f"{g.dir}/offsite"
+    g.sh(f"quorate backup repository create vault --directory {g.dir}/vault; quorate backup create web1")
+    g.run("backup repository create offsite")
+    g.run("backup repository set")
+    g.wait_for("quorate backup tasks --all", "expire offsite +done")
+    g.run("backup repository copy")
+    g.run("backup repository settings", r"offsite .* vault +30d,12m")
+    g.check("quorate backup list --repository offsite", "web1")
+    g.parse("backup repository create locked", S3)
+    g.parse("backup repository maintain", S3)
+    g.parse("backup repository undelete", S3)
 
 
 def restore_drills(g: Guide) -> None:
@@ -1015,6 +1039,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
         *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
         *(cpu_pinning, backup, restore_drills, site_restore, second_site, projects, host_devices),
+        immutable_backups,
     )
 }
 

@@ -1,7 +1,7 @@
 //! Builds the cloud-init seed disk from a VM's definition. The result must be identical on every host, because a
 //! migration's target rebuilds it.
 
-use seed::SeedError;
+use seed::{Seed, SeedError};
 use statemachine::first_boot;
 use statemachine::ids::VmId;
 use statemachine::state::{FirstBoot, VmSpec};
@@ -26,6 +26,7 @@ pub enum FirstBootError {
 /// The seed disk image.
 pub fn image(vm: VmId, spec: &VmSpec, first_boot: &FirstBoot) -> Result<Vec<u8>, FirstBootError> {
     let seed = first_boot::seed(first_boot, vm, &spec.nics)?;
+    let seed = Seed { instance_id: spec.instance_id_of(vm).to_string(), ..seed };
     Ok(seed::image_in(first_boot::form(spec), &seed)?)
 }
 
@@ -107,6 +108,13 @@ mod tests {
         assert!(contains(&image, &VmId(Uuid::from_u128(7)).to_string()), "applied once for each VM");
         assert_eq!(build(7, &first_boot()).unwrap(), image, "a migration's target builds the same image");
         assert_ne!(build(8, &first_boot()).unwrap(), image);
+    }
+
+    #[test]
+    fn a_restored_vm_gets_the_seed_of_its_original() {
+        let restored = VmSpec { instance_id: VmId(Uuid::from_u128(7)), ..spec() };
+        let image = image(VmId(Uuid::from_u128(8)), &restored, &first_boot()).unwrap();
+        assert_eq!(image, build(7, &first_boot()).unwrap());
     }
 
     #[test]

@@ -2,10 +2,12 @@
 
 mod drill;
 mod files;
+mod ledger;
 mod owner;
 mod repository;
 mod restore;
 mod schedule;
+mod settings;
 mod site;
 mod standby;
 mod status;
@@ -13,10 +15,12 @@ mod task;
 
 pub use drill::*;
 pub use files::*;
+pub use ledger::*;
 pub use owner::*;
 pub use repository::*;
 pub use restore::*;
 pub use schedule::*;
+pub use settings::*;
 pub use site::*;
 pub use standby::*;
 pub use status::*;

@@ -11,6 +11,31 @@ use crate::{SecretText, time};
 /// `POST /v1/repositories`. Exactly one of `directory`, `nfs` and `s3` is required.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
+#[schema(as = RepositoryAdd)]
+#[non_exhaustive]
+pub struct RepositoryAddRequest {
+    pub name: String,
+    /// A directory that every host has at this path, such as a mounted share.
+    pub directory: Option<String>,
+    pub nfs: Option<NfsBody>,
+    pub s3: Option<S3Body>,
+    /// The recovery key of an existing repository. Without it, a new repository is created.
+    #[schema(value_type = Option<String>)]
+    pub key: Option<SecretText>,
+    /// The URL of an HTTP proxy for S3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<String>,
+}
+
+impl From<RepositoryAdd> for RepositoryAddRequest {
+    fn from(RepositoryAdd { name, directory, nfs, s3, key }: RepositoryAdd) -> Self {
+        Self { name, directory, nfs, s3, key, proxy: None }
+    }
+}
+
+/// The fields of [`RepositoryAddRequest`] that release 0.3 has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
 pub struct RepositoryAdd {
     pub name: String,
     /// A directory that every host has at this path, such as a mounted share.

@@ -5,10 +5,14 @@
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
 
+mod ledger;
+
 use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+
+pub use self::ledger::*;
 
 /// The line with which hostd responds to [`Message::ReadComplete`] if the backup may be committed.
 pub const COMMIT: &str = "commit";
@@ -58,6 +62,25 @@ pub enum Location {
         export: String,
         version: Option<String>,
     },
+    /// One of the other locations, with settings for the transfers to and from it.
+    Configured(Box<Location>, TransferSettings),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransferSettings {
+    /// The URL of an HTTP proxy for S3.
+    pub proxy: Option<String>,
+    /// Limits backups, copies and maintenance. Restores and short requests run at full speed.
+    pub bytes_per_second: Option<u64>,
+}
+
+impl Location {
+    pub fn is_nfs(&self) -> bool {
+        match self {
+            Location::Configured(location, _) => location.is_nfs(),
+            location => matches!(location, Location::Nfs { .. }),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +102,7 @@ pub enum Operation {
     Probe,
     /// Creates a repository. Fails if there is one. The key must be random, because it is derived at a low cost.
     Create,
-    /// Responds with [`Response::Backups`], oldest first.
+    /// Responds with [`Response::Backups`]: those of VMs, oldest first.
     List,
     /// Responds with [`Response::Manifest`].
     Show { backup: String },
@@ -121,20 +144,51 @@ pub enum Operation {
     /// Writes a file of the guest, or a directory as a tar archive, to the existing file `target`. Fails if that takes
     /// more than `max_bytes`. Responds with [`Response::Extracted`].
     Extract { source: GuestPath, target: PathBuf, max_bytes: u64 },
-    /// Like [`Operation::List`], for the backups whose [`PROJECT_KEY`] is one of `projects`.
-    ListOfProjects { projects: Vec<String> },
-    /// Like [`Operation::Expire`], for the backups whose [`PROJECT_KEY`] is `project`.
-    ExpireOfProject { site: String, schedule: String, project: String, retention: Retention },
-    /// Checks the structure of these backups and the sizes of their packs. Unlike [`Operation::Verify`], it reads no
-    /// disk data and writes nothing. Skips those that do not exist. Responds with [`Response::Verified`].
+    /// Checks the structure of these backups and the sizes of their packs. Unlike [`Operation::Verify`], it reads
+    /// only suspect packs, and writes nothing. Skips those that do not exist. Responds with [`Response::Verified`].
     Check { backups: Vec<String> },
+    /// Responds with [`Response::Ledger`], in the order of [`in_history_order`].
+    Ledger,
+    /// Responds with [`Response::Backups`]: those that are [`Presence::Missing`].
+    ListMissing,
+    /// Rewrites the ledger from the snapshot files and its own readable files, and records the missing backups as removed.
+    RebuildLedger { by: String },
+    /// Like [`Operation::Delete`], and records who has removed the backups. Takes the full id of a missing one too.
+    Remove { backups: Vec<String>, by: String },
+    /// Changes the note or the protection of a backup. `None` leaves it as it is.
+    Annotate { backup: String, note: Option<String>, is_protected: Option<bool> },
+    /// Responds with [`Response::Expired`].
+    ApplyRetention(Box<RetentionOrder>),
+    /// Removes the backups that neither their recorded retention keeps, nor that of the newest backup of the same VM and
+    /// schedule. Responds with [`Response::Expired`].
+    ApplyRecordedRetention,
+    /// Copies the backups of `site` that this repository lacks and that `retention` would keep. Responds with
+    /// [`Response::Copied`].
+    Copy { source: Box<Access>, site: String, retention: Retention },
+    /// Reads all data of one backup, and repairs nothing. Responds with [`Response::Verified`].
+    VerifyBackup { backup: String },
+    /// Stores the readable data of a damaged backup as a new one, with a [`Salvage`]. Responds with [`Response::Stored`].
+    Salvage { backup: String },
+    /// Lets `key` open the repository too, until [`Operation::RetireKeys`].
+    AddKey { key: Secret },
+    /// Removes the keys that the request's key was added with.
+    RetireKeys,
+    /// Responds with [`Response::Deletion`].
+    ProbeDeletion,
+    /// Locks every file of an S3 repository for the bucket's default retention, counted from now. Does not use the key.
+    /// Responds with [`Response::Locked`].
+    ExtendLocks,
+    /// Brings back the files of an S3 repository that were deleted or overwritten since a time, from the bucket's
+    /// versions. Does not use the key. Responds with [`Response::Undeleted`].
+    Undelete { since_ms: u64 },
 }
 
-/// The start of the name of an empty site file, which records that a read of the pack with the following id has failed.
+/// The start of the name of a site file, which records that a read of the pack with the following id has failed.
 /// The next [`Operation::Verify`] reads that pack, whatever its slice is.
 pub const SUSPECT_PREFIX: &str = "suspect.";
 
-/// An empty site file whose name records that `site` is reading `backup`, or runs a guest from it.
+/// An empty site file whose name records that `site` is reading `backup`, or runs a guest from it. See also
+/// [`PROTECTION_HOLDER`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hold<'a> {
     pub backup: &'a str,
@@ -236,7 +290,7 @@ pub struct InputLayer {
 pub struct Manifest {
     pub label: Label,
     pub disks: Vec<ManifestDisk>,
-    /// The VM's definition. The worker reads only its [`PROJECT_KEY`].
+    /// The VM's definition. The worker reads only its [`PROJECT_KEY`] and the keys of a [`LedgerEntry`].
     pub definition: serde_json::Value,
 }
 
@@ -295,6 +349,13 @@ pub enum Response {
     Files(DirectoryListing),
     Extracted { is_archive: bool },
     Measured { data_bytes: u64 },
+    Ledger(Vec<LedgerEntry>),
+    // `problems` has a line for each backup that is damaged in the source.
+    Copied { backups: u32, problems: Vec<String> },
+    Deletion { is_allowed: bool },
+    // `days` is absent without Object Lock.
+    Locked { days: Option<u32>, files: u64 },
+    Undeleted { files: u64 },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

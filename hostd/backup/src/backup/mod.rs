@@ -1,5 +1,5 @@
 //! Making a backup: `plan` decides which parts to read, `source` feeds them to the library's archiver, and `commit`
-//! checks the result and writes the snapshot.
+//! checks the result and writes the snapshot. `rewrite` takes the disks from another backup.
 //!
 //! The archiver logs a read error, leaves the file out and reports success. A part that is left out restores as zeros,
 //! and `restic check` finds nothing wrong. The archiver therefore writes its snapshot only to memory.
@@ -7,11 +7,13 @@
 mod commit;
 mod plan;
 mod recheck;
+pub(crate) mod rewrite;
 mod source;
 
+use std::io;
 use std::sync::Arc;
 
-use backup_protocol::{BackupOrder, FailureKind, Stored};
+use backup_protocol::{BackupOrder, DiskInput, FailureKind, ManifestDisk, Stored};
 use rustic_core::repofile::Chunker;
 use rustic_core::{BackupOptions, FileType};
 
@@ -21,9 +23,20 @@ use crate::blobs::BlobReader;
 use crate::error::{Error, Result};
 use crate::layout::CHUNK_BYTES;
 use crate::repository::Repository;
-use crate::{Environment, catalog, index, reserve};
+use crate::{DiskSource, Environment, index, ledger, reserve, tags};
+
+type OpenSource<'a> = &'a dyn Fn(&ManifestDisk, &DiskInput) -> io::Result<Box<dyn DiskSource>>;
 
 pub(crate) fn run(repository: &Repository, order: &BackupOrder, environment: Arc<dyn Environment>) -> Result<Stored> {
+    store(repository, order, &|disk, input| environment.open_source(input, disk.size_bytes), environment.clone())
+}
+
+fn store(
+    repository: &Repository,
+    order: &BackupOrder,
+    open_source: OpenSource<'_>,
+    environment: Arc<dyn Environment>,
+) -> Result<Stored> {
     let (indexed, backend) = index::load(repository)?;
     let config = indexed.config();
     if config.chunker() != Chunker::FixedSize || config.chunk_size() as u64 != CHUNK_BYTES {
@@ -31,7 +44,7 @@ pub(crate) fn run(repository: &Repository, order: &BackupOrder, environment: Arc
         return Err(error.next_step("back up to a repository that Quorate created"));
     }
     let reader = BlobReader::new(repository, indexed);
-    let plan = Arc::new(Plan::new(repository, &reader, order, &*environment)?);
+    let plan = Arc::new(Plan::new(repository, &reader, order, open_source, &*environment)?);
 
     let mut options = BackupOptions::default();
     options.no_scan = true;
@@ -40,7 +53,7 @@ pub(crate) fn run(repository: &Repository, order: &BackupOrder, environment: Arc
     options.parent_opts.force = plan.parent.is_none();
     let source = Source::new(plan.clone(), backend.clone(), environment.clone());
     reserve::fill(repository, source.changed_bytes())?;
-    let snapshot = catalog::new_snapshot(&order.manifest, plan.time, plan.mtime);
+    let snapshot = tags::new_snapshot(&order.manifest, plan.time, plan.mtime);
     let archived = reader.into_index().archive(&options, &source, snapshot, &["/".into()]);
     if let Some(error) = source.error() {
         return Err(error);
@@ -51,9 +64,11 @@ pub(crate) fn run(repository: &Repository, order: &BackupOrder, environment: Arc
     if !environment.may_commit() {
         return Err(Error::new(FailureKind::Aborted, "the backup was cancelled before its commit"));
     }
-    let (backup, file) = catalog::parse_snapshot(*snapshot.id, &snapshot)
+    let (backup, file) = tags::parse_snapshot(*snapshot.id, &snapshot)
         .zip(backend.memory_file(FileType::Snapshot, &snapshot.id))
         .ok_or_else(|| Error::other("the archiver produced no valid snapshot"))?;
     commit::run(repository, &plan, &backup, file)?;
-    Ok(Stored { info: backup.info, read_bytes: source.read_bytes(), full_read_reason: plan.full_read_reason.clone() })
+    ledger::record_backup(repository, &backup.entry);
+    let (info, full_read_reason) = (backup.entry.info, plan.full_read_reason.clone());
+    Ok(Stored { info, read_bytes: source.read_bytes(), full_read_reason })
 }

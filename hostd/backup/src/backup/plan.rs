@@ -12,6 +12,7 @@ use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use rustic_core::Id;
 
+use super::OpenSource;
 use super::recheck::find_difference;
 use crate::blobs::BlobReader;
 use crate::catalog::{self, Backup};
@@ -53,6 +54,7 @@ impl Plan {
         repository: &Repository,
         reader: &BlobReader,
         order: &BackupOrder,
+        open_source: OpenSource<'_>,
         environment: &dyn Environment,
     ) -> Result<Self> {
         let manifest = &order.manifest;
@@ -66,7 +68,7 @@ impl Plan {
 
         let (mut disks, mut reasons, mut uses_parent) = (Vec::new(), Vec::new(), false);
         for (disk, input) in manifest.disks.iter().zip(&order.sources) {
-            let source = environment.open_source(input, disk.size_bytes).map_err(|error| {
+            let source = open_source(disk, input).map_err(|error| {
                 Error::new(FailureKind::Disk, format!("failed to open disk {}: {error}", disk.name))
             })?;
             let unchanged = match &parent {

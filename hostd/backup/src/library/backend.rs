@@ -95,14 +95,14 @@ impl Backend {
         }
         let listing = self.store.list(kind)?;
         if let Some(cache) = &self.cache {
-            cache.retain(kind, &listing);
+            cache.retain(kind.dirname(), listing.iter().map(|(id, _)| *id));
         }
         Ok(listing)
     }
 
     /// Reads a file and verifies it against its id, which the library does not do.
     pub fn read_file(&self, kind: FileType, id: &Id) -> Result<Bytes> {
-        if let Some(data) = self.memory_file(kind, id).or_else(|| self.cache.as_ref()?.get(kind, id)) {
+        if let Some(data) = self.memory_file(kind, id).or_else(|| self.cache.as_ref()?.get(kind.dirname(), id)) {
             if !self.memory_kinds.contains(&kind) {
                 self.store.record_cache_read();
             }
@@ -113,7 +113,7 @@ impl Backend {
             return Err(Error::damaged(format!("{} has a wrong checksum", file_name(kind, id))));
         }
         if let Some(cache) = &self.cache {
-            cache.insert(kind, id, &data);
+            cache.insert(kind.dirname(), id, &data);
         }
         Ok(data)
     }

@@ -1,4 +1,4 @@
-//! Local copies of snapshots, index files and tree packs, encrypted as in the repository.
+//! Local copies of snapshots, index files, ledger files and tree packs, encrypted as in the repository.
 //!
 //! `rustic_core` has a cache too, but never checks its files and panics on a truncated pack. This cache verifies each
 //! file against its id and ignores all errors, so its state cannot make an operation fail.
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use common::atomic_file::{AtomicFile, Fsync};
-use rustic_core::{FileType, Id};
+use rustic_core::Id;
 
 use super::checksum;
 use crate::parallel::lock;
@@ -35,16 +35,17 @@ impl Cache {
         Self { root: self.root.clone(), fresh: Some(Arc::default()) }
     }
 
-    pub fn get(&self, kind: FileType, id: &Id) -> Option<Bytes> {
+    /// `kind` is the name of the file's directory in the repository.
+    pub fn get(&self, kind: &str, id: &Id) -> Option<Bytes> {
         if self.fresh.as_ref().is_some_and(|fresh| !lock(fresh).contains(id)) {
             return None;
         }
-        let data = fs::read(self.root.join(kind.dirname()).join(id.to_hex())).ok()?;
+        let data = fs::read(self.root.join(kind).join(id.to_hex())).ok()?;
         (checksum(&data) == *id).then(|| data.into())
     }
 
-    pub fn insert(&self, kind: FileType, id: &Id, data: &[u8]) {
-        let directory = self.root.join(kind.dirname());
+    pub fn insert(&self, kind: &str, id: &Id, data: &[u8]) {
+        let directory = self.root.join(kind);
         let write = || -> io::Result<()> {
             DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
             AtomicFile::new(&directory.join(id.to_hex()), Fsync::Nothing).write(data)
@@ -54,9 +55,9 @@ impl Cache {
     }
 
     /// Evicts the files that are not in the repository's listing.
-    pub fn retain(&self, kind: FileType, listing: &[(Id, u32)]) {
-        let Ok(entries) = fs::read_dir(self.root.join(kind.dirname())) else { return };
-        let existing: HashSet<&Id> = listing.iter().map(|(id, _)| id).collect();
+    pub fn retain(&self, kind: &str, listing: impl Iterator<Item = Id>) {
+        let Ok(entries) = fs::read_dir(self.root.join(kind)) else { return };
+        let existing: HashSet<Id> = listing.collect();
         for entry in entries.flatten() {
             if !entry.file_name().to_string_lossy().parse().is_ok_and(|id: Id| existing.contains(&id)) {
                 let _ = fs::remove_file(entry.path());

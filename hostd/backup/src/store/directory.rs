@@ -12,7 +12,8 @@ use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use rustic_core::{ALL_FILE_TYPES, FileType, Id};
 use tempfile::NamedTempFile;
 
-use super::{MAX_FILE_BYTES, SITE_DIRECTORY, SiteStore, Store, file_name, not_empty, site_file_name, truncated};
+use super::rate::RateLimit;
+use super::{Directory, MAX_FILE_BYTES, NamedStore, Store, file_name, not_empty, truncated};
 use crate::error::{Error, Result};
 
 /// restic ignores files whose name is not an id.
@@ -26,11 +27,12 @@ pub(crate) struct DirectoryStore {
     root: PathBuf,
     /// The path or the NFS export, for messages.
     location: String,
+    rate: RateLimit,
 }
 
 impl DirectoryStore {
-    pub fn new(root: &Path, location: String) -> Self {
-        Self { root: root.to_owned(), location }
+    pub fn new(root: &Path, location: String, rate: RateLimit) -> Self {
+        Self { root: root.to_owned(), location, rate }
     }
 
     fn has_config(&self) -> Result<bool> {
@@ -88,6 +90,7 @@ impl DirectoryStore {
         if !directory.exists() {
             self.create_parents(name)?;
         }
+        self.rate.wait(content.iter().map(Bytes::len).sum());
         let write = || {
             AtomicFile::new(&path, Fsync::File)
                 .temporary(TemporaryName::Random(TEMPORARY_PREFIX))
@@ -109,10 +112,10 @@ impl DirectoryStore {
     }
 
     /// An NFS client caches that a name does not exist, until opening its directory revalidates the cache.
-    fn revalidate_site_directory(&self) -> Result<()> {
+    fn revalidate(&self, directory: Directory) -> Result<()> {
         let open = |path: &Path| ignore_missing(File::open(path).map(drop));
-        let result = open(&self.root).and_then(|()| open(&self.root.join(SITE_DIRECTORY)));
-        result.map_err(|error| io_error("open", SITE_DIRECTORY, &error))
+        let result = open(&self.root).and_then(|()| open(&self.root.join(directory.name())));
+        result.map_err(|error| io_error("open", directory.name(), &error))
     }
 }
 
@@ -121,7 +124,7 @@ impl Store for DirectoryStore {
         self.location.clone()
     }
 
-    fn site_files(&self) -> &dyn SiteStore {
+    fn named_files(&self) -> &dyn NamedStore {
         self
     }
 
@@ -164,6 +167,7 @@ impl Store for DirectoryStore {
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {
         let name = file_name(kind, id);
         let (file, size) = self.open(&name)?;
+        self.rate.wait(size.min(MAX_FILE_BYTES) as usize);
         read_exact(file, &name, 0, size)
     }
 
@@ -173,6 +177,7 @@ impl Store for DirectoryStore {
         if u64::from(offset) + u64::from(length) > size {
             return Err(truncated(kind, id));
         }
+        self.rate.wait(length as usize);
         read_exact(file, &name, offset.into(), length.into())
     }
 
@@ -185,21 +190,23 @@ impl Store for DirectoryStore {
     }
 
     fn remove_temporary_files(&self, min_age: Duration) -> Result<()> {
-        ALL_FILE_TYPES.map(FileType::dirname).into_iter().chain([SITE_DIRECTORY]).try_for_each(|directory| {
-            self.entries(directory, |entry| {
-                let is_stale = entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX)
-                    && entry.metadata()?.modified()?.elapsed().is_ok_and(|age| age >= min_age);
-                if is_stale { fs::remove_file(entry.path()) } else { Ok(()) }
-            })
-        })
+        ALL_FILE_TYPES.map(FileType::dirname).into_iter().chain(Directory::ALL.map(Directory::name)).try_for_each(
+            |directory| {
+                self.entries(directory, |entry| {
+                    let is_stale = entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX)
+                        && entry.metadata()?.modified()?.elapsed().is_ok_and(|age| age >= min_age);
+                    if is_stale { fs::remove_file(entry.path()) } else { Ok(()) }
+                })
+            },
+        )
     }
 }
 
-impl SiteStore for DirectoryStore {
-    fn list_names(&self) -> Result<Vec<String>> {
-        self.revalidate_site_directory()?;
+impl NamedStore for DirectoryStore {
+    fn list_names(&self, directory: Directory) -> Result<Vec<String>> {
+        self.revalidate(directory)?;
         let mut names = Vec::new();
-        self.entries(SITE_DIRECTORY, |entry| {
+        self.entries(directory.name(), |entry| {
             if !entry.file_type()?.is_dir() {
                 names.extend(entry.file_name().into_string());
             }
@@ -208,19 +215,19 @@ impl SiteStore for DirectoryStore {
         Ok(names)
     }
 
-    fn read_named(&self, name: &str) -> Result<Bytes> {
-        self.revalidate_site_directory()?;
-        let name = site_file_name(name);
+    fn read_named(&self, directory: Directory, name: &str) -> Result<Bytes> {
+        self.revalidate(directory)?;
+        let name = directory.file_name(name);
         let (file, size) = self.open(&name)?;
         read_exact(file, &name, 0, size)
     }
 
-    fn write_named(&self, name: &str, content: Bytes) -> Result<()> {
-        self.write_file(&site_file_name(name), &[content], true)
+    fn write_named(&self, directory: Directory, name: &str, content: Bytes) -> Result<()> {
+        self.write_file(&directory.file_name(name), &[content], true)
     }
 
-    fn remove_named(&self, name: &str) -> Result<()> {
-        self.remove_file(&site_file_name(name))
+    fn remove_named(&self, directory: Directory, name: &str) -> Result<()> {
+        self.remove_file(&directory.file_name(name))
     }
 }
 

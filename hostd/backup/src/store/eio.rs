@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustic_core::{FileType, Id};
 
-use super::{SiteStore, Store};
+use super::{NamedStore, Store};
 use crate::error::{Error, Result};
 use crate::parallel::lock;
 
@@ -68,8 +68,8 @@ impl Store for EioClassifier {
         self.store.location()
     }
 
-    fn site_files(&self) -> &dyn SiteStore {
-        self.store.site_files()
+    fn named_files(&self) -> &dyn NamedStore {
+        self.store.named_files()
     }
 
     fn probe(&self) -> Result<bool> {

@@ -1,4 +1,5 @@
-//! The HTTP client below `object_store`: TLS, an inactivity timeout, and the classification of S3 errors.
+//! The HTTP client below `object_store`: TLS, a proxy, the bandwidth limit, an inactivity timeout,
+//! and the classification of S3 errors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::MAX_FILE_BYTES;
+use super::rate::RateLimit;
 use crate::error::{Error, Result};
 
 /// An upload counts as active each time the connection accepts this much.
@@ -30,24 +32,34 @@ const UPLOAD_FRAME_BYTES: usize = 128 << 10;
 pub(super) struct Transport {
     client: reqwest::Client,
     inactivity_timeout: Duration,
+    rate: RateLimit,
 }
 
 impl Transport {
-    pub fn new(use_tls: bool, ca: Option<&str>, inactivity_timeout: Duration) -> Result<Self> {
+    pub fn new(
+        use_tls: bool,
+        ca: Option<&str>,
+        proxy: Option<&str>,
+        inactivity_timeout: Duration,
+        rate: RateLimit,
+    ) -> Result<Self> {
         let roots = if use_tls { trusted_roots(ca)? } else { RootCertStore::empty() };
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| Error::other(format!("failed to configure TLS: {error}")))?
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let client = reqwest::Client::builder()
+        let mut builder = reqwest::Client::builder()
             .use_preconfigured_tls(tls)
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
-            .http1_only()
-            .build()
-            .map_err(|error| Error::other(format!("failed to create the HTTP client: {error}")))?;
-        Ok(Self { client, inactivity_timeout })
+            .http1_only();
+        if let Some(url) = proxy {
+            builder = builder.proxy(reqwest::Proxy::all(url).map_err(|_| Error::invalid("the proxy URL is invalid"))?);
+        }
+        let client =
+            builder.build().map_err(|error| Error::other(format!("failed to create the HTTP client: {error}")))?;
+        Ok(Self { client, inactivity_timeout, rate })
     }
 
     /// Sends a request. reqwest's own timeouts include the whole upload, so they would fail a slow but working link.
@@ -57,7 +69,7 @@ impl Transport {
         let mut builder = self.client.request(head.method, head.uri.to_string());
         if body.content_length() > 0 {
             head.headers.insert(CONTENT_LENGTH, body.content_length().into());
-            builder = builder.body(observed_body(body, activity.clone()));
+            builder = builder.body(observed_body(body, activity.clone(), self.rate.clone()));
         }
         let mut response = std::pin::pin!(builder.headers(head.headers).send());
         loop {
@@ -78,6 +90,7 @@ impl Transport {
                 return Err(permanent(Error::other(format!("the response exceeds {MAX_FILE_BYTES} bytes"))));
             }
             body.extend_from_slice(&chunk);
+            self.rate.wait_async(chunk.len()).await;
         }
     }
 
@@ -125,13 +138,19 @@ fn trusted_roots(ca: Option<&str>) -> Result<RootCertStore> {
     }
 }
 
-fn observed_body(body: HttpRequestBody, activity: Arc<Notify>) -> reqwest::Body {
+fn observed_body(body: HttpRequestBody, activity: Arc<Notify>, rate: RateLimit) -> reqwest::Body {
     let split = |bytes: Bytes| {
         let starts = (0..bytes.len()).step_by(UPLOAD_FRAME_BYTES);
         let frame = move |start| Ok::<_, HttpError>(bytes.slice(start..bytes.len().min(start + UPLOAD_FRAME_BYTES)));
         stream::iter(starts.map(frame))
     };
-    let frames = body.into_data_stream().map_ok(split).try_flatten();
+    let frames = body.into_data_stream().map_ok(split).try_flatten().and_then(move |frame: Bytes| {
+        let rate = rate.clone();
+        async move {
+            rate.wait_async(frame.len()).await;
+            Ok(frame)
+        }
+    });
     reqwest::Body::wrap_stream(frames.inspect(move |_| activity.notify_one()))
 }
 
@@ -167,7 +186,7 @@ fn status_error(status: StatusCode, body: &[u8]) -> Option<HttpError> {
     let error =
         |what: &str, next_step| Error::unreachable(format!("{what} ({})", response.trim())).next_step(next_step);
     Some(permanent(match (status.as_u16(), code.as_str()) {
-        (404, "NoSuchKey") => return None,
+        (404, "NoSuchKey" | "NoSuchVersion" | "ObjectLockConfigurationNotFoundError") => return None,
         (_, "NoSuchBucket") => error("the bucket does not exist", "create the bucket, or correct the URL"),
         (416, _) => Error::damaged("the object is truncated"),
         (507, _) | (_, "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded") => {
@@ -184,7 +203,9 @@ fn status_error(status: StatusCode, body: &[u8]) -> Option<HttpError> {
         (401 | 403, _) => error(
             "the S3 server rejected the credentials",
             "check the access key, the secret key and their permissions on the bucket",
-        ),
+        )
+        .denied_if(code == "AccessDenied"),
+        (407, _) => error("the proxy requires authentication", "let the hosts use the proxy without a password"),
         (408 | 429 | 500.., _) | (_, "RequestTimeout") => {
             let error = error("the S3 server failed", "check the server's log and free space, and retry");
             return Some(HttpError::new(HttpErrorKind::Request, error));

@@ -4,23 +4,46 @@ pub(crate) mod cache;
 pub(crate) mod directory;
 pub(crate) mod eio;
 mod http;
+pub(crate) mod rate;
 pub(crate) mod s3;
+pub(crate) mod versions;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup_protocol::Location;
+use backup_protocol::{Location, TransferSettings};
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use rustic_core::{FileType, Id};
 
+use self::rate::RateLimit;
 use crate::Environment;
 use crate::error::{Error, Result};
 
 /// The largest file that is read into memory. restic's packs have at most 128 MiB, and Quorate's about 64 MiB.
 pub(crate) const MAX_FILE_BYTES: u64 = 512 << 20;
-/// restic ignores this directory.
-const SITE_DIRECTORY: &str = "site";
+
+/// The directories that Quorate adds to a repository. restic ignores them.
+#[derive(Clone, Copy)]
+pub(crate) enum Directory {
+    Site,
+    Ledger,
+}
+
+impl Directory {
+    const ALL: [Self; 2] = [Self::Site, Self::Ledger];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Site => "site",
+            Self::Ledger => "ledger",
+        }
+    }
+
+    fn file_name(self, name: &str) -> String {
+        format!("{}/{name}", self.name())
+    }
+}
 
 /// A store reports a file as missing only while the repository's config file exists. Otherwise an unmounted share
 /// would look like a repository that lost all its files.
@@ -48,7 +71,7 @@ pub(crate) trait Store: Send + Sync {
     /// Succeeds if the file does not exist.
     fn remove(&self, kind: FileType, id: &Id) -> Result<()>;
 
-    fn site_files(&self) -> &dyn SiteStore;
+    fn named_files(&self) -> &dyn NamedStore;
 
     /// Removes the temporary files that killed processes left behind.
     fn remove_temporary_files(&self, _min_age: Duration) -> Result<()> {
@@ -59,19 +82,30 @@ pub(crate) trait Store: Send + Sync {
     fn record_cache_read(&self) {}
 }
 
-/// The files in [`SITE_DIRECTORY`], with the guarantees of [`Store`]. The caller validates the names.
-pub(crate) trait SiteStore {
-    fn list_names(&self) -> Result<Vec<String>>;
+/// The files in a [`Directory`], with the guarantees of [`Store`]. The caller validates the names, and writes no empty
+/// file.
+pub(crate) trait NamedStore {
+    fn list_names(&self, directory: Directory) -> Result<Vec<String>>;
 
-    fn read_named(&self, name: &str) -> Result<Bytes>;
+    fn read_named(&self, directory: Directory, name: &str) -> Result<Bytes>;
 
-    fn write_named(&self, name: &str, content: Bytes) -> Result<()>;
+    fn write_named(&self, directory: Directory, name: &str, content: Bytes) -> Result<()>;
 
-    fn remove_named(&self, name: &str) -> Result<()>;
+    /// Works with append-only credentials too.
+    fn remove_named(&self, directory: Directory, name: &str) -> Result<()>;
+
+    /// Whether the credentials can remove the files of [`Store`].
+    fn allows_deletion(&self) -> Result<bool> {
+        Ok(true)
+    }
 }
 
-fn site_file_name(name: &str) -> String {
-    format!("{SITE_DIRECTORY}/{name}")
+/// Returns a location other than [`Location::Configured`].
+pub(crate) fn split_settings(location: &Location) -> (&Location, TransferSettings) {
+    match location {
+        Location::Configured(location, settings) => (location, settings.clone()),
+        location => (location, TransferSettings::default()),
+    }
 }
 
 pub(crate) fn connect(
@@ -79,16 +113,19 @@ pub(crate) fn connect(
     limits: s3::Limits,
     environment: &dyn Environment,
 ) -> Result<Arc<dyn Store>> {
+    let (location, TransferSettings { proxy, bytes_per_second }) = split_settings(location);
+    let rate = RateLimit::new(bytes_per_second.filter(|_| limits.is_rate_limited));
     Ok(match location {
-        Location::Directory(root) => Arc::new(directory::DirectoryStore::new(root, root.display().to_string())),
+        Location::Directory(root) => Arc::new(directory::DirectoryStore::new(root, root.display().to_string(), rate)),
         Location::Nfs { export, version } => {
             let root = environment.mount_nfs(export, version.as_deref()).map_err(|error| {
                 Error::unreachable(format!("failed to mount {export}: {error}"))
                     .next_step("check that the server exports this directory to every host")
             })?;
-            Arc::new(directory::DirectoryStore::new(&root, export.clone()))
+            Arc::new(directory::DirectoryStore::new(&root, export.clone(), rate))
         }
-        Location::S3(location) => Arc::new(s3::S3Store::connect(location, limits)?),
+        Location::S3(location) => Arc::new(s3::S3Store::connect(location, limits, proxy.as_deref(), rate)?),
+        Location::Configured(..) => return Err(Error::invalid("the location has two sets of settings")),
     })
 }
 

@@ -1,20 +1,26 @@
 //! A repository in an S3 bucket, addressed in path style.
+//!
+//! Append-only credentials cannot delete an object. They remove a named file by overwriting it with an empty object,
+//! which listings omit and a prune deletes.
 
 use std::time::Duration;
 
 use backup_protocol::S3Location;
 use bytes::Bytes;
 use futures::TryStreamExt;
+use jiff::Timestamp;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path;
-use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
+use object_store::{BackoffConfig, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 use reqwest::Url;
 use rustic_core::{FileType, Id};
 use tokio::runtime::Runtime;
 
 use super::http::Transport;
-use super::{SITE_DIRECTORY, SiteStore, Store, file_name, not_empty, site_file_name, truncated};
+use super::rate::RateLimit;
+use super::{Directory, NamedStore, Store, file_name, not_empty, truncated};
 use crate::error::{Error, Result};
+use crate::parallel::{self, REQUEST_THREADS};
 
 /// The object with which a probe tests write access.
 const PROBE_OBJECT: &str = ".quorate-probe";
@@ -27,6 +33,8 @@ pub(crate) struct Limits {
     /// No retry starts later than this after the start of the first attempt, apart from the backoff.
     pub retry_timeout: Duration,
     pub max_backoff: Duration,
+    /// Whether the repository's bandwidth limit applies.
+    pub is_rate_limited: bool,
 }
 
 impl Limits {
@@ -37,7 +45,11 @@ impl Limits {
         retries: 1000,
         retry_timeout: Duration::from_mins(10),
         max_backoff: Duration::from_secs(10),
+        is_rate_limited: false,
     };
+
+    /// For operations that no user or guest depends on.
+    pub const BACKGROUND: Self = Self { is_rate_limited: true, ..Self::DEFAULT };
 
     /// For operations that a client waits for. The server's error must arrive before hostd's timeout of 25 seconds.
     pub const INTERACTIVE: Self = Self {
@@ -45,18 +57,22 @@ impl Limits {
         retries: 8,
         retry_timeout: Duration::from_secs(8),
         max_backoff: Duration::from_secs(2),
+        is_rate_limited: false,
     };
 }
 
-pub(crate) struct S3Store {
-    url: String,
-    prefix: Path,
-    bucket: AmazonS3,
-    runtime: Runtime,
+/// A validated [`S3Location`], and the means to reach it.
+pub(super) struct Endpoint {
+    pub url: Url,
+    pub bucket: String,
+    pub prefix: Path,
+    pub region: String,
+    pub transport: Transport,
+    pub runtime: Runtime,
 }
 
-impl S3Store {
-    pub fn connect(location: &S3Location, limits: Limits) -> Result<Self> {
+impl Endpoint {
+    pub fn new(location: &S3Location, limits: Limits, proxy: Option<&str>, rate: RateLimit) -> Result<Self> {
         // The URL is not quoted, because a malformed one may contain a password.
         let malformed = || Error::invalid("the S3 URL must have the form http[s]://HOST[:PORT]/BUCKET[/PREFIX]");
         let url = Url::parse(&location.url).map_err(|_| malformed())?;
@@ -71,13 +87,41 @@ impl S3Store {
         if ![&location.access_key_id, &location.region].iter().all(|text| text.bytes().all(|c| c.is_ascii_graphic())) {
             return Err(Error::invalid("the S3 access key id and region must be ASCII without spaces"));
         }
+        let use_tls = url.scheme() == "https" || proxy.is_some_and(|it| it.starts_with("https:"));
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()
+            .map_err(|error| Error::other(format!("failed to start the S3 client's threads: {error}")))?;
+        Ok(Self {
+            bucket: bucket.to_owned(),
+            prefix: Path::from_url_path(prefix).map_err(|_| malformed())?,
+            region: if location.region.is_empty() { "us-east-1" } else { &location.region }.to_owned(),
+            transport: Transport::new(use_tls, location.ca.as_deref(), proxy, limits.inactivity_timeout, rate)?,
+            runtime,
+            url,
+        })
+    }
+}
+
+pub(crate) struct S3Store {
+    url: String,
+    prefix: Path,
+    bucket: AmazonS3,
+    runtime: Runtime,
+}
+
+impl S3Store {
+    pub fn connect(location: &S3Location, limits: Limits, proxy: Option<&str>, rate: RateLimit) -> Result<Self> {
+        let Endpoint { url, bucket, prefix, region, transport, runtime } =
+            Endpoint::new(location, limits, proxy, rate)?;
         let backoff =
             BackoffConfig { init_backoff: Duration::from_millis(250), max_backoff: limits.max_backoff, base: 3.0 };
         // With both keys set, the builder consults neither the environment nor an instance metadata service.
         let bucket = AmazonS3Builder::new()
             .with_endpoint(url.origin().ascii_serialization())
             .with_bucket_name(bucket)
-            .with_region(if location.region.is_empty() { "us-east-1" } else { &location.region })
+            .with_region(region)
             .with_access_key_id(&location.access_key_id)
             .with_secret_access_key(&location.secret_access_key.0)
             .with_virtual_hosted_style_request(false)
@@ -86,24 +130,10 @@ impl S3Store {
             .with_checksum_algorithm(Checksum::SHA256)
             .with_disable_bulk_delete(true)
             .with_retry(RetryConfig { backoff, max_retries: limits.retries, retry_timeout: limits.retry_timeout })
-            .with_http_connector(Transport::new(
-                url.scheme() == "https",
-                location.ca.as_deref(),
-                limits.inactivity_timeout,
-            )?)
+            .with_http_connector(transport)
             .build()
             .map_err(|error| Error::invalid(format!("the S3 configuration is invalid: {error}")))?;
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(2)
-            .enable_all()
-            .build()
-            .map_err(|error| Error::other(format!("failed to start the S3 client's threads: {error}")))?;
-        Ok(Self {
-            url: url.to_string(),
-            prefix: Path::from_url_path(prefix).map_err(|_| malformed())?,
-            bucket,
-            runtime,
-        })
+        Ok(Self { url: url.to_string(), prefix, bucket, runtime })
     }
 
     fn path(&self, name: &str) -> Path {
@@ -139,6 +169,16 @@ impl S3Store {
         self.request("remove", name, self.bucket.delete(&self.path(name))).map(drop)
     }
 
+    /// Includes the empty objects.
+    fn list_objects(&self, directory: Directory) -> Result<Vec<(String, ObjectMeta)>> {
+        let path = self.path(directory.name());
+        let listing = self.request("list", directory.name(), self.bucket.list_with_delimiter(Some(&path)))?;
+        let objects = listing.ok_or_else(Error::no_repository)?.objects;
+        self.require_config()?;
+        let files = objects.into_iter().filter(|object| object.location != path);
+        Ok(files.filter_map(|object| Some((object.location.filename()?.to_owned(), object))).collect())
+    }
+
     fn require_config(&self) -> Result<()> {
         self.get("config")?.map(drop).ok_or_else(Error::no_repository)
     }
@@ -153,7 +193,7 @@ impl Store for S3Store {
         self.url.clone()
     }
 
-    fn site_files(&self) -> &dyn SiteStore {
+    fn named_files(&self) -> &dyn NamedStore {
         self
     }
 
@@ -170,7 +210,7 @@ impl Store for S3Store {
             return Err(not_empty(&name));
         }
         self.put(PROBE_OBJECT, PutPayload::from_static(b"probe"))?;
-        self.delete(PROBE_OBJECT)?;
+        self.allows_deletion()?;
         Ok(false)
     }
 
@@ -212,30 +252,51 @@ impl Store for S3Store {
     }
 
     fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
-        self.delete(&file_name(kind, id))
+        self.delete(&file_name(kind, id)).map_err(|error| match error.is_denied {
+            true => {
+                error.next_step("allow DeleteObject, or run `quorate backup repository set NAME --append-only true`")
+            }
+            false => error,
+        })
+    }
+
+    fn remove_temporary_files(&self, min_age: Duration) -> Result<()> {
+        let cutoff = Timestamp::now().as_second() - min_age.as_secs() as i64;
+        for directory in Directory::ALL {
+            let mut objects = self.list_objects(directory)?;
+            objects.retain(|(_, object)| object.size == 0 && object.last_modified.timestamp() <= cutoff);
+            parallel::for_each(REQUEST_THREADS, objects.iter(), |(name, _)| self.delete(&directory.file_name(name)))?;
+        }
+        Ok(())
     }
 }
 
-impl SiteStore for S3Store {
-    fn list_names(&self) -> Result<Vec<String>> {
-        let directory = self.path(SITE_DIRECTORY);
-        let listing = self.request("list", SITE_DIRECTORY, self.bucket.list_with_delimiter(Some(&directory)))?;
-        let objects = listing.ok_or_else(Error::no_repository)?.objects;
-        self.require_config()?;
-        let files = objects.iter().filter(|object| object.location != directory);
-        Ok(files.filter_map(|object| object.location.filename().map(Into::into)).collect())
+impl NamedStore for S3Store {
+    fn list_names(&self, directory: Directory) -> Result<Vec<String>> {
+        let objects = self.list_objects(directory)?.into_iter();
+        Ok(objects.filter(|(_, object)| object.size > 0).map(|(name, _)| name).collect())
     }
 
-    fn read_named(&self, name: &str) -> Result<Bytes> {
-        let name = site_file_name(name);
-        self.get(&name)?.ok_or_else(|| self.missing(&name))
+    fn read_named(&self, directory: Directory, name: &str) -> Result<Bytes> {
+        let name = directory.file_name(name);
+        self.get(&name)?.filter(|content| !content.is_empty()).ok_or_else(|| self.missing(&name))
     }
 
-    fn write_named(&self, name: &str, content: Bytes) -> Result<()> {
-        self.put(&site_file_name(name), content.into())
+    fn write_named(&self, directory: Directory, name: &str, content: Bytes) -> Result<()> {
+        self.put(&directory.file_name(name), content.into())
     }
 
-    fn remove_named(&self, name: &str) -> Result<()> {
-        self.delete(&site_file_name(name))
+    fn remove_named(&self, directory: Directory, name: &str) -> Result<()> {
+        match self.delete(&directory.file_name(name)) {
+            Err(error) if error.is_denied => self.write_named(directory, name, Bytes::new()),
+            result => result,
+        }
+    }
+
+    fn allows_deletion(&self) -> Result<bool> {
+        match self.delete(PROBE_OBJECT) {
+            Err(error) if error.is_denied => Ok(false),
+            result => result.map(|()| true),
+        }
     }
 }

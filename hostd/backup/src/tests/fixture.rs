@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use crate::error::{Result, catch_panic};
 use crate::prune::Periods;
 use crate::repository::Repository;
-use crate::store::{self, SiteStore, Store, checksum, file_name};
+use crate::store::{self, NamedStore, Store, checksum, file_name};
 use crate::{DiskSource, DiskTarget, Environment, OverlayTarget, execute, index};
 
 pub const MIB: u64 = 1 << 20;
@@ -327,6 +327,22 @@ impl Fixture {
         }
     }
 
+    pub fn ledger(&self) -> Vec<LedgerEntry> {
+        match self.run(Operation::Ledger, Host::default()).unwrap() {
+            Response::Ledger(entries) => entries,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// A backup of the schedule `nightly` that is dated `day`.
+    pub fn backup_with(&self, disks: &[&Disk], day: u64, provenance: Provenance) -> String {
+        let host = Host::with(disks);
+        let mut order = host.order(None);
+        order.manifest.label.at_ms = day * 86_400_000;
+        order.manifest.definition[PROVENANCE_KEY] = serde_json::json!(provenance);
+        self.submit(order, host).unwrap().info.id
+    }
+
     pub fn delete(&self, id: &str) -> Result<Response, Failure> {
         self.run(Operation::Delete { backups: vec![id.into()] }, Host::default())
     }
@@ -387,6 +403,28 @@ impl Fixture {
     }
 }
 
+pub fn keep_last(last: u32) -> Retention {
+    Retention { last, daily: 0, weekly: 0, monthly: 0, yearly: 0, zone: "UTC".into() }
+}
+
+/// In the first history of `site-1`, under a retention that keeps the last backups.
+pub fn made_at(seq: u64, last: u32) -> Provenance {
+    let retention = Some(keep_last(last));
+    Provenance { history: "first".into(), generation: 0, seq, claim: 0, is_standby: false, retention }
+}
+
+/// The retention of the schedule `nightly`, on a site that was never restored.
+pub fn retention_order(last: u32) -> RetentionOrder {
+    RetentionOrder {
+        site: "site-1".into(),
+        schedule: Some("nightly".into()),
+        project: None,
+        retention: keep_last(last),
+        histories: vec![(0, "first".into())],
+        is_preview: false,
+    }
+}
+
 pub fn flip_bit(path: &Path, offset: u64) {
     let mut data = fs::read(path).unwrap();
     data[offset as usize] ^= 1;
@@ -428,8 +466,8 @@ impl Store for HookedStore {
         self.store.location()
     }
 
-    fn site_files(&self) -> &dyn SiteStore {
-        self.store.site_files()
+    fn named_files(&self) -> &dyn NamedStore {
+        self.store.named_files()
     }
 
     fn probe(&self) -> Result<bool> {

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::fixture::*;
 use crate::store::checksum;
-use crate::{catalog, index};
+use crate::{index, tags};
 
 struct Files(Vec<(PathBuf, Vec<u8>)>);
 
@@ -40,7 +40,7 @@ fn forge(fixture: &Fixture, format: u64, part_count: u64, parts: &[(&str, usize)
         parts.iter().map(|(name, size)| (format!("/disks/root/{name}").into(), vec![1; *size])).collect();
     let json = json!({ "format": format, "manifest": manifest, "parts": { "root": part_count } });
     files.push(("/manifest.json".into(), json.to_string().into_bytes()));
-    let snapshot = catalog::new_snapshot(&manifest, Timestamp::UNIX_EPOCH, Timestamp::UNIX_EPOCH);
+    let snapshot = tags::new_snapshot(&manifest, Timestamp::UNIX_EPOCH, Timestamp::UNIX_EPOCH);
     let mut options = BackupOptions::default();
     options.parent_opts.force = true;
     let view = fixture.repository.view(fixture.repository.backend()).unwrap().to_indexed().unwrap();

@@ -22,7 +22,7 @@ fn store_calls_and_cache_reads_report_progress_with_the_last_figures() {
     for seed in 0..5 {
         fixture.backup(&mut Disk::random(4096, seed), None);
     }
-    // List reads the config, the key and five snapshots, and lists two directories. The second run hits the cache.
+    // List reads the config, the key and five ledger files, and lists two directories. The second run hits the cache.
     for _ in 0..2 {
         assert_eq!(reports(&fixture.access, Operation::List, Host::default()), [(0, 0); 9]);
     }

@@ -58,7 +58,8 @@ fn prune_frees_space_only_after_the_grace_period() {
     let Response::Pruned { stored_bytes, .. } = prune(&fixture) else { panic!() };
     let files = walk(&fixture.root())
         .into_iter()
-        .filter(|path| path.is_file() && !path.ends_with("config") && !path.ends_with(".reserve-0"));
+        .filter(|path| path.is_file() && !path.ends_with("config") && !path.ends_with(".reserve-0"))
+        .filter(|path| !path.parent().unwrap().ends_with("ledger"));
     assert_eq!(stored_bytes, files.map(|path| path.metadata().unwrap().len()).sum::<u64>());
     assert!((8 * MIB..9 * MIB).contains(&stored_bytes));
     fixture.assert_restores(&second, &disk);
@@ -214,13 +215,8 @@ fn the_schedule_of_a_project_expires_only_the_backups_of_that_project() {
     };
     let old = backup(Some("red"), 3);
     let kept = [backup(None, 1), backup(Some("blue"), 2), backup(Some("red"), 4)];
-    let retention = Retention { last: 1, daily: 0, weekly: 0, monthly: 0, yearly: 0, zone: "UTC".into() };
-    let expire = Operation::ExpireOfProject {
-        site: "here".into(),
-        schedule: "nightly".into(),
-        project: "red".into(),
-        retention,
-    };
+    let order = RetentionOrder { site: "here".into(), project: Some("red".into()), ..retention_order(1) };
+    let expire = Operation::ApplyRetention(Box::new(order));
     assert_eq!(fixture.run(expire, Host::default()), Ok(Response::Expired { backups: vec![old] }));
     assert_eq!(fixture.list(), kept);
 }

@@ -24,6 +24,7 @@ impl Fixture {
                 .env("AWS_DEFAULT_REGION", &s3.region)
                 .env("AWS_ACCESS_KEY_ID", &s3.access_key_id)
                 .env("AWS_SECRET_ACCESS_KEY", &s3.secret_access_key.0),
+            Location::Configured(..) => unreachable!(),
         };
         let output = command.output().unwrap();
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();

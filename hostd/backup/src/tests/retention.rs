@@ -67,7 +67,8 @@ proptest! {
         counts in prop::array::uniform5(0..4u32),
     ) {
         let time = |hours: &i64| at("2024-01-01T00:00Z") + SignedDuration::from_hours(*hours);
-        let real: Vec<_> = hours.iter().map(time).collect();
+        let mut real: Vec<_> = hours.iter().map(time).collect();
+        real.sort_unstable();
         let future: Vec<_> = future_hours.iter().map(time).collect();
         let now = time(&20_000);
         let remaining = kept(&real, counts, now);

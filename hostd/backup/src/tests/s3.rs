@@ -17,7 +17,7 @@ use super::seaweedfs::SeaweedFs;
 use crate::store::Store;
 use crate::store::s3::{Limits, S3Store};
 
-fn location(url: String) -> S3Location {
+pub fn location(url: String) -> S3Location {
     let secret_access_key = Secret(KEY.into());
     S3Location { url, region: "us-east-1".into(), access_key_id: "tester".into(), secret_access_key, ca: None }
 }
@@ -95,7 +95,8 @@ fn respond(stream: &mut (impl Read + Write), status: &str, body: &str) {
 }
 
 fn connect(location: &S3Location, inactivity_timeout: Duration) -> S3Store {
-    S3Store::connect(location, Limits { inactivity_timeout, retries: 1, ..Limits::DEFAULT }).unwrap()
+    S3Store::connect(location, Limits { inactivity_timeout, retries: 1, ..Limits::DEFAULT }, None, Default::default())
+        .unwrap()
 }
 
 fn read_config(location: &S3Location) -> Result<bytes::Bytes, Failure> {
@@ -248,4 +249,20 @@ fn an_upload_has_the_checksum_that_object_lock_requires() {
     });
     let store = connect(&local(port), Limits::DEFAULT.inactivity_timeout);
     store.write(FileType::Pack, &Id::default(), vec!["abc".into()]).unwrap();
+}
+
+#[test]
+fn requests_go_to_the_proxy_and_not_to_the_server() {
+    let (server, direct_connections) = serve(|_, mut stream| respond(&mut stream, "200 OK", "x"));
+    let (proxy, _) = serve(move |_, mut stream| {
+        let mut start = [0; 64];
+        let length = stream.peek(&mut start).unwrap();
+        let is_for_server =
+            start[..length].starts_with(format!("GET http://127.0.0.1:{server}/vault/config ").as_bytes());
+        respond(&mut stream, if is_for_server { "200 OK" } else { "400 Bad Request" }, "x");
+    });
+    let settings = TransferSettings { proxy: Some(format!("http://127.0.0.1:{proxy}")), bytes_per_second: None };
+    let location = Location::Configured(Box::new(Location::S3(local(server))), settings);
+    assert_eq!(request(&access(location), Operation::Probe), Ok(Response::Probed { exists: true }));
+    assert_eq!(direct_connections.load(Ordering::SeqCst), 0);
 }

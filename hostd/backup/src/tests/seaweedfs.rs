@@ -14,20 +14,19 @@ const WEED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/bin/
 pub struct SeaweedFs {
     process: Child,
     port: u16,
+    secret: String,
     directory: TempDir,
 }
 
 impl SeaweedFs {
-    /// Starts a server that has the bucket `vault`, and the access key `tester`.
+    /// Starts a server that has the bucket `vault`, and the access keys `tester` and `host`.
     pub fn start(secret: &str) -> Self {
         assert!(Path::new(WEED).exists(), "{WEED} is missing: run `make test`");
         let directory = TempDir::new().unwrap();
-        let identity = serde_json::json!({
-            "name": "tester",
-            "credentials": [{ "accessKey": "tester", "secretKey": secret }],
-            "actions": ["Admin", "Read", "Write", "List"],
-        });
-        fs::write(directory.path().join("s3.json"), serde_json::json!({ "identities": [identity] }).to_string())
+        let identity = |name: &str, actions: &[&str]| serde_json::json!({ "name": name, "credentials": [{ "accessKey": name, "secretKey": secret }], "actions": actions });
+        let identities =
+            [identity("tester", &["Admin", "Read", "Write", "List"]), identity("host", &["Read", "Write", "List"])];
+        fs::write(directory.path().join("s3.json"), serde_json::json!({ "identities": identities }).to_string())
             .unwrap();
         let listeners = [(); 8].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let ports = listeners.map(|listener| listener.local_addr().unwrap().port());
@@ -41,10 +40,11 @@ impl SeaweedFs {
         }
         let log = File::create(directory.path().join("log")).unwrap();
         command.current_dir(directory.path()).stdout(log.try_clone().unwrap()).stderr(log);
-        let mut server = Self { process: command.spawn().unwrap(), port: ports[0], directory };
+        let mut server =
+            Self { process: command.spawn().unwrap(), port: ports[0], secret: secret.to_owned(), directory };
 
         let deadline = Instant::now() + Duration::from_secs(120);
-        while !server.create_bucket(secret) {
+        while server.request("tester", "PUT", "vault", "").is_none() {
             let is_starting = server.process.try_wait().unwrap().is_none() && Instant::now() < deadline;
             assert!(is_starting, "{}", fs::read_to_string(server.directory.path().join("log")).unwrap());
             std::thread::sleep(Duration::from_millis(200));
@@ -52,12 +52,51 @@ impl SeaweedFs {
         server
     }
 
-    fn create_bucket(&self, secret: &str) -> bool {
+    /// Returns the response if the request succeeds. curl signs a query as it is, so it must be sorted.
+    pub fn request(&self, user: &str, method: &str, path: &str, body: &str) -> Option<String> {
         let mut curl = Command::new("curl");
-        curl.args(["--silent", "--fail", "--noproxy", "*", "--max-time", "30", "-X", "PUT"]);
-        curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &format!("tester:{secret}")]);
-        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", &self.url("vault")]);
-        curl.output().unwrap().status.success()
+        curl.args(["--silent", "--fail", "--noproxy", "*", "--max-time", "60", "-X", method]);
+        curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &format!("{user}:{}", self.secret)]);
+        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", &self.url(path)]);
+        if path == "locked" {
+            curl.args(["-H", "x-amz-bucket-object-lock-enabled: true"]);
+        }
+        if !body.is_empty() {
+            curl.args(["-H", "Content-Type: application/octet-stream", "--data-binary", body]);
+        }
+        let output = curl.output().unwrap();
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Creates the bucket `locked` with Object Lock. The access key `host` cannot delete in it.
+    pub fn create_locked_bucket(&self) {
+        self.request("tester", "PUT", "locked", "").unwrap();
+        self.set_default_retention("COMPLIANCE", 1);
+        let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": [{
+            "Effect": "Deny",
+            "Principal": "*",
+            "Condition": { "StringEquals": { "aws:username": "host" } },
+            "Action": ["s3:DeleteObject", "s3:DeleteObjectVersion", "s3:PutBucketObjectLockConfiguration"],
+            "Resource": ["arn:aws:s3:::locked", "arn:aws:s3:::locked/*"],
+        }] });
+        self.request("tester", "PUT", "locked?policy=", &policy.to_string()).unwrap();
+    }
+
+    pub fn set_default_retention(&self, mode: &str, days: u32) {
+        let settings = format!(
+            "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+             <Mode>{mode}</Mode><Days>{days}</Days></DefaultRetention></Rule></ObjectLockConfiguration>"
+        );
+        self.request("tester", "PUT", "locked?object-lock=", &settings).unwrap();
+    }
+
+    /// The key and the id of each version in the bucket `locked`, without the delete markers.
+    pub fn versions(&self) -> Vec<(String, String)> {
+        let listing = self.request("tester", "GET", "locked?versions=", "").unwrap();
+        let field = |version: &str, name: &str| {
+            version.split_once(&format!("<{name}>")).unwrap().1.split_once('<').unwrap().0.to_owned()
+        };
+        listing.split("<Version>").skip(1).map(|it| (field(it, "Key"), field(it, "VersionId"))).collect()
     }
 
     pub fn url(&self, path: &str) -> String {

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use nix::mount::{MsFlags, mount};
@@ -15,10 +15,10 @@ use rustix::io::Errno;
 /// Empty on the host.
 const MOUNT_POINT: &str = "/run/quorate-backup-nfs";
 
-/// The root of the export, and its mount namespace, without which the kernel could not cross into a submount.
-static MOUNTED: OnceLock<(File, File)> = OnceLock::new();
+/// The root of each export, and its mount namespace, without which the kernel could not cross into a submount.
+static MOUNTED: Mutex<Vec<(File, File)>> = Mutex::new(Vec::new());
 
-/// Returns a path of the export that works in every thread. A process mounts only one.
+/// Returns a path of the export that works in every thread.
 pub(crate) fn mount_privately(export: &str, version: Option<&str>) -> io::Result<PathBuf> {
     // Only one thread leaves the host's namespace, in which guests must find the FUSE mount of this process.
     let open = || {
@@ -30,10 +30,13 @@ pub(crate) fn mount_privately(export: &str, version: Option<&str>) -> io::Result
     };
     let mounted =
         thread::scope(|scope| scope.spawn(open).join()).map_err(|_| io::Error::other("a thread panicked"))??;
-    Ok(format!("/proc/self/fd/{}", MOUNTED.get_or_init(|| mounted).0.as_raw_fd()).into())
+    let path = format!("/proc/self/fd/{}", mounted.0.as_raw_fd());
+    MOUNTED.lock().unwrap_or_else(PoisonError::into_inner).push(mounted);
+    Ok(path.into())
 }
 
 /// Whether the server has replaced the export, so that only a new mount can read it.
 pub(crate) fn is_stale() -> bool {
-    MOUNTED.get().is_some_and(|(root, _)| rustix::fs::fstatfs(root).err() == Some(Errno::STALE))
+    let mounted = MOUNTED.lock().unwrap_or_else(PoisonError::into_inner);
+    mounted.iter().any(|(root, _)| rustix::fs::fstatfs(root).err() == Some(Errno::STALE))
 }

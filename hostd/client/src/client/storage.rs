@@ -33,18 +33,23 @@ impl Client {
 
     /// Reads all labels of a repository, which takes minutes on a host that has not cached them.
     pub async fn backups(&self, repository: &str, query: &BackupQuery) -> Result<List<BackupView>, ClientError> {
-        let path = ["v1", "repositories", repository, "backups"];
-        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_TIMEOUT);
+        self.get_from_repository(&["v1", "repositories", repository, "backups"], query).await
+    }
+
+    /// For the other reads of a repository, which may take as long as [`Self::backups`].
+    pub async fn get_from_repository<T: serde::de::DeserializeOwned>(
+        &self,
+        path: &[&str],
+        query: &impl serde::Serialize,
+    ) -> Result<T, ClientError> {
+        let request = |it: &Endpoint| it.request(Method::GET, path).query(query).timeout(STORAGE_TIMEOUT);
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
     }
 
     /// The backup with the last state of a VM, if it has any. May take as long as [`Self::backups`].
     pub async fn newest_backup(&self, query: &NewestBackupQuery) -> Result<List<BackupView>, ClientError> {
-        let path = ["v1", "newest-backup"];
-        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_TIMEOUT);
-        let (endpoint, response) = self.send(request).await?;
-        body_of(endpoint, response).await
+        self.get_from_repository(&["v1", "newest-backup"], query).await
     }
 
     pub async fn backup_files(

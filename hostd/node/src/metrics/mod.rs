@@ -73,6 +73,7 @@ metrics! {
     backup_drills: IntGaugeVec["result"] = "quorate_backup_drills", "VMs by the result of their last restore drill: passed or failed.";
     backup_live_restore_disks: IntGaugeVec["state"] = "quorate_backup_live_restore_disks", "Disks that still depend on a backup, by the state of their live restore: copying or stalled.";
     backup_repository_bytes: IntGaugeVec["repository"] = "quorate_backup_repository_bytes", "Size of a backup repository after its last prune.";
+    backup_copy_failing: IntGaugeVec["repository"] = "quorate_backup_copy_failing", "1 if the last run of the copy job into a repository failed.";
     backup_damaged: IntGaugeVec["repository"] = "quorate_backup_damaged", "Backups of a repository that cannot be restored completely.";
     backup_tasks: IntGaugeVec["repository"] = "quorate_backup_tasks", "Backups and maintenance tasks of a repository that have not ended.";
     site_backup_failing: IntGaugeVec["repository"] = "quorate_site_backup_failing", "1 if the site's log is not being uploaded to a repository.";

@@ -1,21 +1,22 @@
 //! Backup tasks, backup schedules and the backup status.
 
 use hostd_api::backup::{
-    BackupCreate, BackupScheduleBody, BackupScheduleView, BackupStatus, BackupSummary, BackupTaskView, VmBackupStatus,
+    BackupCreateRequest, BackupScheduleBody, BackupScheduleView, BackupStatus, BackupSummary, BackupTaskView,
+    BackupView, RetentionQuery, VmBackupStatus,
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
 
 use super::route::routes;
-use crate::operations::backups::{restore, schedules, tasks};
+use crate::operations::backups::{ledger, restore, schedules, tasks};
 
 routes! {
     tag: "backups";
 
     /// Backs up a VM now. The response's `seq` is the id of the backup task.
     POST "/v1/vms/{vm}/backups" [Administer]
-    create(writer, vm: Path, body: Body<BackupCreate>) -> WriteResponse
-        => tasks::create(&writer, &vm, body).await?;
+    create(writer, vm: Path, body: Body<BackupCreateRequest>) -> WriteResponse
+        => tasks::create_with(&writer, &vm, body).await?;
 
     /// Continues a live restore whose job has ended early. The response's `seq` is the id of the new job.
     POST "/v1/vms/{vm}/resume-restore" [Administer]
@@ -46,6 +47,11 @@ routes! {
     PUT "/v1/backup-schedules/{schedule}" [ProjectWrite]
     set_schedule(writer, schedule: Path("The name"), body: Body<BackupScheduleBody>) -> WriteResponse
         => schedules::set(&writer, schedule, body).await?;
+
+    /// The backups that the schedule's retention, or another one, would remove now. This reads the repository.
+    GET "/v1/backup-schedules/{schedule}/expired" [ProjectRead] { path_first: true }
+    list_expired(reader, schedule: Path("The name"), query: Query<RetentionQuery>) -> List<BackupView>
+        => ledger::preview(&reader, &schedule, &query).await?;
 
     /// Deletes a backup schedule. Its backups stay, and no longer expire.
     DELETE "/v1/backup-schedules/{schedule}" [ProjectWrite]

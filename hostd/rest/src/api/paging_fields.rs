@@ -1,6 +1,6 @@
 //! The fields by which each list is sorted, filtered and searched.
 
-use hostd_api::backup::{BackupTaskView, BackupView, StandbyView, VmBackupStatus};
+use hostd_api::backup::{BackupTaskView, BackupView, LedgerEntryView, StandbyView, VmBackupStatus};
 use hostd_api::host::HostView;
 use hostd_api::network::{FloatingIpView, NetworkView, PortForwardView, SecurityGroupView};
 use hostd_api::project::ProjectObjectView;
@@ -39,6 +39,16 @@ pageable! {
     FloatingIpView: ip, network, vm, vm_name, host_name;
     HostView: name, address, status, cluster_name, failure_domain, version, labels;
     JobView: id, kind, subject, vm, status, host, ordered = |it| json!(it.ordered.as_millisecond());
+    LedgerEntryView: at = |it| json!(it.backup.at.as_millisecond()),
+        id = |it| json!(it.backup.id),
+        vm = |it| json!(it.backup.vm),
+        vm_id = |it| json!(it.backup.vm_id),
+        consistency = |it| json!(it.backup.consistency),
+        schedule = |it| json!(it.backup.schedule),
+        size_bytes = |it| json!(it.backup.size_bytes),
+        added_bytes = |it| json!(it.backup.added_bytes),
+        damaged = |it| json!(it.backup.damaged),
+        note, protected, missing;
     NetworkView: name, mtu;
     PortForwardView: port, protocol, vm, vm_name, network, target_port;
     ProjectObjectView: name, kind, id;

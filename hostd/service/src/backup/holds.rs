@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use backup_protocol::{Hold, Operation};
+use backup_protocol::{Hold, LONG_UPLOAD, Operation};
 use futures::FutureExt;
 use statemachine::State;
+use statemachine::backup::has_long_task;
 use statemachine::storage::Job;
 
 use super::{RepositoryLink, Result};
@@ -26,7 +27,7 @@ pub(super) fn task(link: &RepositoryLink) -> Task {
 #[derive(Default, PartialEq)]
 struct NeededHolds {
     live_restores: BTreeSet<String>,
-    /// Of the other restores, standby updates and drills.
+    /// Of the other restores, standby updates, drills and long uploads.
     copies: BTreeSet<String>,
 }
 
@@ -40,9 +41,10 @@ impl NeededHolds {
         let copied =
             state.jobs.values().flat_map(Job::backup_sources).filter_map(|it| hold(&it.repository, &it.backup));
         let drilled = state.drills.values().filter_map(|it| hold(&it.repository, &it.backup));
+        let is_uploading = state.is_append_only(&link.name) && has_long_task(state, &link.name, link.member.now_ms());
         NeededHolds {
             live_restores: mounted.filter_map(|it| hold(&it.repository, &it.backup)).collect(),
-            copies: copied.chain(drilled).collect(),
+            copies: copied.chain(drilled).chain(hold(&link.name, LONG_UPLOAD).filter(|_| is_uploading)).collect(),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! - [`site`]: uploads the log.
 //! - [`claims`]: reads and writes the failover claims. [`updates`]: orders the updates of standby VMs.
 //! - [`holds`]: keeps other sites from removing the backups that this site reads.
-//! - [`suspects`]: starts a verification after a failed read.
+//! - [`suspects`]: starts a verification after a failed read, or when a backup has vanished.
 
 pub(crate) mod claims;
 mod holds;
@@ -99,10 +99,9 @@ pub(crate) struct RepositoryLink {
 
 impl RepositoryLink {
     async fn access(&self) -> Result<Access> {
-        let (key, credentials) = secrets::of_repository(self.member.node(), &self.name).await?;
-        let fold = self.member.fold();
-        let repository = fold.state.repositories.get(&self.name).ok_or("the repository was removed")?;
-        Ok(self.storage.repository_access(&repository.location, key, credentials))
+        let secrets = secrets::of_repository(self.member.node(), &self.name).await?;
+        let access = self.storage.access_by_name(&self.member.fold().state, &self.name, secrets);
+        access.ok_or_else(|| "the repository was removed".to_owned())
     }
 
     async fn call(&self, operation: Operation) -> Result<Response> {

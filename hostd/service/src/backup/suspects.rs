@@ -1,16 +1,17 @@
-//! Starts a verification when a reader, on any site, has recorded a pack that it could not read.
+//! Starts a verification when a reader, on any site, has recorded a pack that it could not read, or when
+//! a backup has vanished.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use backup_protocol::{Operation, SUSPECT_PREFIX};
+use backup_protocol::{Operation, Response, SUSPECT_PREFIX};
 use futures::FutureExt;
-use statemachine::backup::daily_maintenance;
+use statemachine::backup::{LEDGER_LEVEL, Maintenance, daily_maintenance};
 use statemachine::command::BackupCommand;
 use statemachine::storage::JobKind;
 use statemachine::{Seq, State};
 
-use super::RepositoryLink;
+use super::{RepositoryLink, Result, UNEXPECTED_RESPONSE};
 use crate::background::{Pass, PassResult, Task};
 
 /// For the readers whose failure this site's log does not show, such as those of other sites.
@@ -39,13 +40,7 @@ struct SuspectWatcher {
 impl SuspectWatcher {
     async fn pass(&mut self) -> PassResult {
         let (link, name) = (&self.link, &self.link.name);
-        let may_verify =
-            |state: &State| !state.is_on_hold() && state.repositories.get(name).is_some_and(|it| it.maintenance);
-        if !may_verify(&link.member.fold().state) {
-            return Ok(Pass::Done);
-        }
-        let listed = link.site_files(Operation::SiteList).await?;
-        let suspects: BTreeSet<_> = listed.into_iter().filter(|file| file.starts_with(SUSPECT_PREFIX)).collect();
+        let suspects = find_suspects(link).await?;
         if self.handled_at.elapsed() >= RETRY_DELAY {
             self.handled.clear();
         }
@@ -54,11 +49,37 @@ impl SuspectWatcher {
             if fold.state.backup_tasks.values().any(|task| task.repository == *name && task.work.vm().is_none()) {
                 return Ok(Pass::Again(super::sync_interval()));
             }
-            let maintenance = daily_maintenance(&fold.state, name, link.member.now_ms());
+            let daily = daily_maintenance(&fold.state, name, link.member.now_ms());
+            let maintenance = Maintenance { prune: daily.prune && maintains(&fold.state, name), ..daily };
             link.propose(BackupCommand::Maintain { repository: name.clone(), maintenance }).await?;
             self.handled_at = Instant::now();
         }
         self.handled = suspects;
         Ok(Pass::Done)
     }
+}
+
+fn maintains(state: &State, repository: &str) -> bool {
+    state.repositories.get(repository).is_some_and(|it| it.maintenance)
+}
+
+/// The records of packs and the ids of backups that this site should verify.
+async fn find_suspects(link: &RepositoryLink) -> Result<BTreeSet<String>> {
+    let (fold, mut suspects) = (link.member.fold(), BTreeSet::new());
+    let (state, site) = (&fold.state, link.member.site().to_string());
+    let Some(health) = state.repository_health.get(&link.name).filter(|_| !state.is_on_hold()) else {
+        return Ok(suspects);
+    };
+    if maintains(state, &link.name) || state.feature_level() >= LEDGER_LEVEL {
+        let listed = link.site_files(Operation::SiteList).await?;
+        suspects.extend(listed.into_iter().filter(|file| file.starts_with(SUSPECT_PREFIX)));
+    }
+    if state.feature_level() >= LEDGER_LEVEL {
+        let Response::Backups(mut missing) = link.call(Operation::ListMissing).await? else {
+            return Err(UNEXPECTED_RESPONSE.to_owned());
+        };
+        missing.retain(|it| maintains(state, &link.name) || it.label.site == site);
+        suspects.extend(missing.into_iter().map(|it| it.id).filter(|id| !health.damaged_backups.contains(id)));
+    }
+    Ok(suspects)
 }

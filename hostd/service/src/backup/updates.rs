@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use backup_protocol::{BackupInfo, CLUSTER_KEY, Operation, PROJECT_KEY, Response};
+use backup_protocol::{CLUSTER_KEY, LedgerEntry, Operation, PROJECT_KEY, Response};
 use futures::FutureExt;
 use statemachine::backup::{RecoveryPoint, Replica, is_plausible};
 use statemachine::command::{SavedVm, StandbyCommand};
@@ -43,7 +43,7 @@ fn has_new_work(before: &Standbys, now: &Standbys) -> bool {
 struct StandbyUpdater {
     link: RepositoryLink,
     attempts: Attempts,
-    backups: Result<BTreeMap<String, Vec<BackupInfo>>>,
+    backups: Result<BTreeMap<String, Vec<LedgerEntry>>>,
     listed_at: Option<Instant>,
 }
 
@@ -72,11 +72,14 @@ impl StandbyUpdater {
     }
 }
 
-/// The backups of each VM id, oldest first.
-async fn list(link: &RepositoryLink) -> Result<BTreeMap<String, Vec<BackupInfo>>> {
-    let Response::Backups(backups) = link.call(Operation::List).await? else { return Err(UNEXPECTED_RESPONSE.into()) };
+/// The backups of each VM id, oldest first, including the removed ones.
+async fn list(link: &RepositoryLink) -> Result<BTreeMap<String, Vec<LedgerEntry>>> {
+    let Response::Ledger(mut backups) = link.call(Operation::Ledger).await? else {
+        return Err(UNEXPECTED_RESPONSE.into());
+    };
+    backups.retain(LedgerEntry::is_whole_vm);
     let mut by_vm = BTreeMap::<_, Vec<_>>::new();
-    backups.into_iter().for_each(|backup| by_vm.entry(backup.label.vm_id.clone()).or_default().push(backup));
+    backups.into_iter().for_each(|backup| by_vm.entry(backup.info.label.vm_id.clone()).or_default().push(backup));
     Ok(by_vm)
 }
 
@@ -84,22 +87,22 @@ async fn update(
     link: &RepositoryLink,
     vm: VmId,
     replica: &Replica,
-    backups: &Result<BTreeMap<String, Vec<BackupInfo>>>,
+    backups: &Result<BTreeMap<String, Vec<LedgerEntry>>>,
     attempts: &mut Attempts,
 ) -> Result<()> {
     let (own, holder, now_ms) = (link.member.site(), replica.claim.site.to_string(), link.member.now_ms());
     let backup = match (replica.handover_to(own), backups) {
-        (Some(handover), _) => Some(handover.backup.clone()),
+        (Some(handover), _) => Some((handover.backup.clone(), None)),
         _ if replica.claim.site == own => None,
         // The alarm for the claims already reports a repository that cannot be reached.
         (None, Err(_)) if replica.error.is_some() || !replica.is_overdue(now_ms) => None,
         (None, Err(why)) => return Err(why.clone()),
         (None, Ok(backups)) => {
-            let mut of_vm = backups.get(&vm.to_string()).into_iter().flatten();
-            of_vm.rfind(|it| it.label.site == holder && is_plausible(it.label.at_ms, now_ms)).map(|it| it.id.clone())
+            let of_vm = backups.get(&vm.to_string()).map_or(&[][..], Vec::as_slice);
+            next_backup(of_vm, &holder, replica.applied.as_ref(), now_ms).map(|(id, at_ms)| (id, Some(at_ms)))
         }
     };
-    let Some(backup) = backup.filter(|backup| !replica.has_applied(backup)) else { return Ok(()) };
+    let Some((backup, at_ms)) = backup.filter(|(backup, _)| !replica.has_applied(backup)) else { return Ok(()) };
     let fold = link.member.fold();
     let is_rival = |it: &Replica| it.update.is_some() && it.applied.is_some() == replica.applied.is_some();
     let running = fold.state.replicas_in(&link.name).filter(|(_, it)| is_rival(it)).count();
@@ -124,8 +127,32 @@ async fn update(
         )
     })?;
     let (label, claim) = (manifest.label, saved.replica.claim);
-    let point = RecoveryPoint { backup, claim, at_ms: label.at_ms, was_running: label.consistency != "stopped" };
+    let at_ms = at_ms.unwrap_or(label.at_ms);
+    let point = RecoveryPoint { backup, claim, at_ms, was_running: label.consistency != "stopped" };
     link.propose(StandbyCommand::Update { vm, name: label.vm_name, point, saved }).await.map(drop)
+}
+
+/// The holder's newest backup, with the time for its recovery point. The log orders recovery points by time, so that is
+/// adjusted where the ledger shows that the holder's clock was wrong.
+fn next_backup(
+    of_vm: &[LedgerEntry],
+    holder: &str,
+    applied: Option<&RecoveryPoint>,
+    now_ms: u64,
+) -> Option<(String, u64)> {
+    let of_holder = || of_vm.iter().filter(|it| it.info.label.site == holder);
+    let is_usable = |entry: &&LedgerEntry| match &entry.provenance {
+        Some(provenance) => entry.is_present() && !provenance.is_standby,
+        None => entry.is_present() && is_plausible(entry.info.label.at_ms, now_ms),
+    };
+    let newest = of_holder().rfind(is_usable)?;
+    let at_ms = Some(newest.info.label.at_ms).filter(|at_ms| is_plausible(*at_ms, now_ms)).unwrap_or(now_ms);
+    let base = applied.and_then(|point| Some((point, of_holder().find(|it| it.info.id == point.backup)?.position()?)));
+    match base.zip(newest.position()).filter(|((_, old), new)| old.0 == new.0) {
+        Some(((_, old), new)) if new <= old => None,
+        Some(((point, _), _)) => Some((newest.info.id.clone(), at_ms.max(point.at_ms + 1))),
+        None => Some((newest.info.id.clone(), at_ms)),
+    }
 }
 
 /// Whether the cluster with the name in a backup, or else the default one, may get its VM. On a site with tenants, the
@@ -141,6 +168,26 @@ mod tests {
     use serde_json::json;
     use statemachine::state::Cluster;
     use statemachine::{ClusterId, ProjectId, State};
+
+    #[test]
+    fn a_standby_follows_the_order_of_the_backups_and_not_their_times() {
+        const NOW: u64 = 1_000_000;
+        let entry = |(seq, at_ms, presence): (u64, u64, serde_json::Value)| -> super::LedgerEntry {
+            let label = json!({"site": "a", "vm_id": "", "vm_name": "", "at_ms": at_ms, "consistency": ""});
+            let info = json!({"id": seq.to_string(), "label": label, "size_bytes": 0, "added_bytes": 0});
+            let made = json!({"history": "a", "generation": 0, "seq": seq, "claim": 1, "is_standby": false});
+            let entry = json!({"info": info, "kind": "vm", "provenance": made, "note": "", "holders": [], "presence": presence});
+            serde_json::from_value(entry).unwrap()
+        };
+        let applied = super::RecoveryPoint { backup: "2".to_owned(), claim: 1, at_ms: 500, was_running: true };
+        let next = |backups: [(u64, u64, serde_json::Value); 2]| {
+            super::next_backup(&backups.map(entry), "a", Some(&applied), NOW)
+        };
+        let (present, removed) = (|| json!("present"), || json!({"removed": {"by": "", "at_ms": 0}}));
+        assert_eq!(next([(2, 500, removed()), (3, 100, present())]), Some(("3".to_owned(), 501)), "set back");
+        assert_eq!(next([(2, 500, present()), (3, 9 * NOW, present())]), Some(("3".to_owned(), NOW)), "set ahead");
+        assert_eq!(next([(1, 900, present()), (2, 500, removed())]), None, "only an earlier backup is left");
+    }
 
     #[test]
     fn an_unknown_cluster_blocks_a_standby_only_on_a_site_with_tenants() {

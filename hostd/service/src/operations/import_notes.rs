@@ -54,6 +54,16 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
                     format!("snapshot {:?} of VM {} is named {:?} in this site", snapshot.name, vm_name(vm), here.name)
                 }));
             }
+            DomainRecord::Disk(id, disk) => {
+                let holder = disk.top.and_then(|top| after.volumes.get(&top)).map(|top| top.disk);
+                let separate = holder.filter(|holder| holder != id).and_then(|holder| after.disks.get(&holder));
+                found.notes.extend(separate.map(|here| {
+                    format!(
+                        "disk {} was restored from a backup in this site, so the domain's version becomes disk {}",
+                        disk.name, here.name
+                    )
+                }));
+            }
             _ => {}
         }
     }

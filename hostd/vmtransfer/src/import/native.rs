@@ -28,6 +28,8 @@ pub(crate) fn definition(vm: &VmView, files: &[(&str, &str)], variables: Option<
     // These defaults depend on the VM's id, which an import does not keep.
     spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.mac_of(vm.id)));
     (spec.smbios.uuid, spec.smbios.serial) = (Some(spec.smbios.uuid_of(vm.id)), spec.smbios.serial_of(vm.id));
+    // cloud-init treats every import as a new instance.
+    spec.instance_id = Default::default();
     // The request has the same fields as the view, so a new field needs no code here.
     let mut definition: VmCreate = serde_json::from_value(serde_json::json!({
         "name": vm.name, "run_strategy": vm.run_strategy, "spec": spec, "scheduling": vm.scheduling,

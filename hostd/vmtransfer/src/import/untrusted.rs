@@ -67,6 +67,7 @@ impl SettingFilter<'_> {
             virtio_transitional: _,
             cmdline: _,
             first_boot: _,
+            instance_id: _,
             unattend: _,
             on_watchdog: _,
             on_panic: _,

@@ -12,6 +12,14 @@ const OTHER_SITE: Uuid = Uuid::from_u128(2);
 generators! { draw;
     "Backup.RepositoryAdd" Infrastructure 2 => (repository(&draw.name("repository")));
     "Backup.RepositoryChange" Admin 2 => {"name": draw.repository()?, "change": {"maintenance": draw.flag()}};
+    "Backup.RepositoryConfigure" Admin 2 => {
+        "name": draw.repository()?,
+        "settings": {
+            "bandwidth_mib_per_s": draw.maybe(100),
+            "copy": draw.maybe(json!({"source": draw.repository()?, "keep": {"last": 3}, "zone": "UTC"})),
+        },
+    };
+    "Backup.RepositoryKeyReplace" Admin 1 => {"name": draw.repository()?, "key": "sealed"};
     "Backup.RepositoryRemove" Infrastructure 1 => {"name": draw.repository()?};
     "Backup.ScheduleSet" Tenant 3 => {
         "name": draw.new_or_existing("schedule", &draw.state.backup_schedules),
@@ -23,6 +31,11 @@ generators! { draw;
     };
     "Backup.ScheduleRemove" Tenant 2 => {"name": draw.name_in(&draw.state.backup_schedules)?};
     "Backup.Create" Tenant 12 => {"vm": draw.vm()?, "repository": draw.repository()?};
+    "Backup.CreateFull" Tenant 2 => {"vm": draw.vm()?, "repository": draw.repository()?};
+    "Backup.Annotate" Admin 1, it = backup(draw)?
+        => {"repository": it.repository, "backup": it.id, "is_protected": draw.flag()};
+    "Backup.ReadBack" Admin 1, it = backup(draw)?
+        => {"repository": it.repository, "backup": it.id, "salvage": draw.flag()};
     "Backup.Maintain" Admin 1 => {"repository": draw.repository()?, "maintenance": {"expire": true, "prune": false}};
     "Backup.Delete" Admin 2, it = backup(draw)? => {"repository": it.repository, "backup": it.id};
     "Backup.TaskCancel" Tenant 20 => {"task": draw.key(&draw.state.backup_tasks)?};
@@ -54,6 +67,10 @@ generators! { draw;
         "host": draw.report(attempt.host)?.host, "task": id, "token": attempt.token,
         "report": draw.pick([json!({"Interrupted": "timeout"}), json!({"Ended": {"failed": "no space"}})]),
     };
+    "Backup.CopyReport" System 20,
+        (id, task) = draw.pick(draw.state.backup_tasks.iter().filter(|(_, it)| it.work.vm().is_none()))?,
+        attempt = task.attempt()?
+        => {"host": draw.report(attempt.host)?.host, "task": id, "token": attempt.token, "backups": 0};
     "Backup.Site.Report" System 1 => {"repository": draw.repository()?, "head": draw.world.fold.head.seq};
     "Backup.Standby.Observe" System 6, (vm, it) = draw.pick(draw.state.replicas.iter())? => {
         "vm": vm,

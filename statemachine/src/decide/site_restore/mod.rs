@@ -12,7 +12,7 @@ use crate::batch::{Batch, SealedBatch};
 use crate::command::{Actor, Command, HostCandidate, Request};
 use crate::event::{
     BackupScheduleDefined, BackupScheduleRemoved, Event, FeatureLevelActivated, HostJoined, ReplicaChanged,
-    ReplicaRemoved, RepositoryDefined, SiteRecovered, SiteRestored,
+    ReplicaRemoved, RepositoryConfigured, RepositoryDefined, SiteRecovered, SiteRestored,
 };
 use crate::evolve::{At, evolve};
 use crate::fold::Fold;
@@ -127,6 +127,7 @@ impl SiteRestore<'_> {
         run(&|context| Ok(Decided::many(guest_access::moved_vms(context, self.newest))))?;
         let (name, definition) = &self.repository;
         run(&|_| Ok(Decided::one(RepositoryDefined { name: name.clone(), definition: definition.clone() })))?;
+        run(&|context| Ok(Decided::many(repository_settings(context.state, self.newest))))?;
         run(&|context| Ok(Decided::many(backup_schedules(context.state, self.newest))))?;
         Ok(all)
     }
@@ -141,7 +142,7 @@ const _: fn(&State) = |state| {
         exact_groups: _, users: _, totp: _, directory_entries: _, directories: _, directory_filters: _, webhooks: _,
         repositories: _, site_certificates: _, cluster_settings: _, vms: _, networks: _, physical_networks: _,
         security_groups: _, port_forwards: _, floating_attachments: _, replicas: _, backup_schedules: _,
-        projects: _, owners: _, project_objects: _, required_groups: _, device_mappings: _,
+        projects: _, owners: _, project_objects: _, required_groups: _, device_mappings: _, repository_settings: _,
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,
@@ -159,7 +160,7 @@ const _: fn(&State) = |state| {
         floating_ips: _, api_addresses: _, quotas: _, vm_metadata: _, vm_times: _, reboots: _, memory_policies: _,
         explicit_guarantees: _, instance_types: _, topologies: _, pinnings: _, repository_health: _, backup_tasks: _,
         ended_backup_tasks: _, protections: _, backup_volumes: _, drills: _, last_drills: _, site_backups: _,
-        lost_template_domains: _,
+        lost_template_domains: _, recreated_disks: _, copy_statuses: _, backup_task_options: _,
         restored_sites: _, claim_checks: _, annotations: _, remembered_order: _, open_volumes: _, permit_index: _,
     } = state;
 };
@@ -173,14 +174,7 @@ fn backup_schedules(state: &State, newest: &State) -> Vec<Event> {
             events.push(BackupScheduleRemoved { name: name.clone() }.into());
             continue;
         };
-        let keep = BackupRetention {
-            last: known.keep.last.max(later.keep.last),
-            daily: known.keep.daily.max(later.keep.daily),
-            weekly: known.keep.weekly.max(later.keep.weekly),
-            monthly: known.keep.monthly.max(later.keep.monthly),
-            yearly: known.keep.yearly.max(later.keep.yearly),
-        };
-        let mut definition = BackupSchedule { keep, ..later.clone() };
+        let mut definition = BackupSchedule { keep: longer_retention(known.keep, later.keep), ..later.clone() };
         // A VM that was deleted later returns to its schedules.
         definition.vms.extend(known.vms.iter().filter(|vm| !later.all && !newest.vms.contains(vm)));
         definition.excluded.extend(known.excluded.iter().filter(|vm| !newest.vms.contains(vm)));
@@ -191,6 +185,29 @@ fn backup_schedules(state: &State, newest: &State) -> Vec<Event> {
         }
     }
     events
+}
+
+/// Like the repositories, their settings are the newest ones. A copy job keeps the higher counts, as a schedule does.
+fn repository_settings(state: &State, newest: &State) -> Vec<Event> {
+    let changed = state.repository_settings.changed(&newest.repository_settings);
+    let configure = |name: &String| {
+        let mut settings = newest.repository_settings.get(name).cloned().unwrap_or_default();
+        if let Some((job, known)) = settings.copy.as_mut().zip(state.copy_job(name)) {
+            job.keep = longer_retention(known.keep, job.keep);
+        }
+        RepositoryConfigured { name: name.clone(), settings }.into()
+    };
+    changed.filter(|name| state.repositories.contains(*name)).map(configure).collect()
+}
+
+fn longer_retention(one: BackupRetention, other: BackupRetention) -> BackupRetention {
+    BackupRetention {
+        last: one.last.max(other.last),
+        daily: one.daily.max(other.daily),
+        weekly: one.weekly.max(other.weekly),
+        monthly: one.monthly.max(other.monthly),
+        yearly: one.yearly.max(other.yearly),
+    }
 }
 
 /// Other sites have acted on the newest claims, so older roles must not return. Planned failovers end.

@@ -1,13 +1,13 @@
 //! Imports the contents of a domain. Other systems wrote that storage, so it is validated like user input. Ids are
 //! kept, a name that is in use gets a numeric suffix, and existing objects are unchanged, so an interrupted import can
-//! be repeated.
+//! be repeated. Only a disk that the site has recreated from a backup returns under another ID ([`disk_id`]).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::draft::{Draft, free_name, state_error};
 use super::job::JobRequest;
-use super::{RuleResult, attach, generation, import_snapshots};
+use super::{RuleResult, attach, disk_id, generation, import_snapshots};
 use crate::decide::project::ownership::owner_of_disks;
 use crate::decide::validate;
 use crate::decide::vm::{check_can_define, check_macs, other_vm_with_uuid};
@@ -64,6 +64,14 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
             }
             draft.emit(VolumeDefined { volume, definition });
         }
+        DomainRecord::Disk(disk, found @ StoredDisk { top: Some(top), .. })
+            if disk_id::is_superseded(&state, domain, disk, &found) =>
+        {
+            let substitute = ids::substitute_disk_id(disk, top);
+            disk_id::reassign_volumes(draft, disk, substitute, Some(domain));
+            import_item(draft, domain, DomainRecord::Disk(substitute, found))?;
+            disk_id::copy_owner(draft, disk, substitute);
+        }
         // The domain that has a disk's top is authoritative for that disk.
         DomainRecord::Disk(disk, found)
             if state.disks.get(&disk).is_none_or(|known| known.domain == domain && found.top.is_some()) =>
@@ -97,6 +105,7 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
         }
         DomainRecord::Vm { id: vm, name, spec } if !state.vms.contains(&vm) => {
             let name = free_name(&name, |name| state.vm_by_name(name).is_some());
+            let spec = disk_id::imported_spec(&state, &spec);
             let spec = checked(draft, &name, &without_used_identifiers(draft, vm, &spec))?;
             let data_center = draft.domain(domain)?.data_center;
             let owner = draft.base.project.or_else(|| owner_of_disks(&state, &spec));
@@ -111,6 +120,7 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: DomainRecord) -> R
         // The domain may be a replica or a restored copy.
         DomainRecord::Vm { id: vm, .. } => generation::renew(draft, vm),
         DomainRecord::Snapshot(vm, snapshot, found) => {
+            let Some(found) = disk_id::imported_snapshot(&state, (vm, snapshot), found) else { return Ok(()) };
             let mut spec = checked(draft, &draft.vm(vm)?.name, &found.spec)?;
             // Saved memory loads only into a guest with the same size at the start.
             if found.spec.has_valid_hotplugged() {

@@ -9,6 +9,7 @@ pub(super) mod attach;
 mod attempt;
 pub(super) mod backup;
 mod disk;
+mod disk_id;
 mod domain;
 mod draft;
 mod generation;

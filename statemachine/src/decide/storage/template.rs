@@ -197,6 +197,7 @@ pub(super) fn without_identity(spec: &VmSpec) -> VmSpec {
     spec.prune_boot_order();
     // Disk serials stay, because the copied system may mount its disks by them.
     spec.smbios.uuid = None;
+    spec.instance_id = Default::default();
     if !SiteMutant::CopyKeepsSerial.is_on() {
         spec.smbios.serial.clear();
     }

@@ -32,6 +32,10 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::VfProfiles", "Event::VfProfileDefined"),
     ("StateEntry::DeviceBookings", "Event::VmHostDevicesBooked"),
     ("StateEntry::HostCapabilities", "Event::HostCapabilitiesReported"),
+    ("StateEntry::RecreatedDisk", "Event::DiskRecreated"),
+    ("StateEntry::RepositorySettings", "Event::RepositoryConfigured"),
+    ("StateEntry::CopyStatus", "Event::RepositoryConfigured"),
+    ("StateEntry::BackupTaskOption", "Event::BackupTaskOptionSet"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

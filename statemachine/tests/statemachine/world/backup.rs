@@ -37,6 +37,12 @@ pub fn schedule(timing: BackupTiming) -> BackupSchedule {
     }
 }
 
+pub fn copying_from(source: &str) -> RepositorySettings {
+    let keep = BackupRetention { last: 2, ..BackupRetention::default() };
+    let copy = Some(CopyJob { source: source.to_owned(), keep, zone: "UTC".to_owned() });
+    RepositorySettings { copy, ..RepositorySettings::default() }
+}
+
 pub fn stored(number: u64) -> StoredBackup {
     StoredBackup { id: format!("{number:064x}"), read_bytes: 2, added_bytes: 1, full_read_reason: None }
 }
@@ -89,6 +95,12 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
         BackupCommand::DrillCancel { vm },
         BackupCommand::DrillDismiss { vm },
         BackupCommand::DrillReport { host, vm, drill: task, report },
+        BackupCommand::RepositoryConfigure { name: name(), settings: Default::default() },
+        BackupCommand::RepositoryKeyReplace { name: name(), key: Sealed(vec![2]) },
+        BackupCommand::CreateFull { vm, repository: name() },
+        BackupCommand::Annotate { repository: name(), backup: name(), note: None, is_protected: Some(true) },
+        BackupCommand::ReadBack { repository: name(), backup: name(), salvage: false },
+        BackupCommand::CopyReport { host, task, token: task, backups: 1, error: None },
     ]
 }
 
@@ -163,5 +175,10 @@ pub fn events(vm: VmId) -> Vec<Event> {
         ReplicaRemoved { vm }.into(),
         ClaimsChecked { repository: name(), check: ClaimCheck::default() }.into(),
         VmFailedOver { vm, repository: name(), kind: FailoverKind::Planned, point: Some(point) }.into(),
+        DiskRecreated { disk: DiskId(vm.0) }.into(),
+        RepositoryConfigured { name: name(), settings: copying_from("local") }.into(),
+        BackupTaskOptionSet { task, option: BackupTaskOption::VerifyBackup { backup: stored(1).id } }.into(),
+        BackupAnnotated { repository: name(), backup: stored(1).id, note: Some(name()), protected: Some(true) }.into(),
+        BackupsCopied { repository: name(), backups: 2, error: None }.into(),
     ]
 }

@@ -6,7 +6,7 @@ use super::{add_repository, back_up, id_of, listed};
 use crate::site::{Host, TestDir, Tmpfs, until};
 
 /// The VM `db` has a raw disk of random data, which is returned.
-fn site_with_data(dir: &TestDir, mib: u32) -> (Host, Vec<u8>) {
+pub fn site_with_data(dir: &TestDir, mib: u32) -> (Host, Vec<u8>) {
     let host = dir.site("n1");
     add_repository(dir, &host);
     dir.sh(&format!("head -c {mib}M /dev/urandom >data"));
@@ -78,8 +78,10 @@ fn a_backup_that_has_vanished_raises_an_alarm_and_protects_its_vm_no_longer() {
     host.rejects("repository verify vault", "of VM db is missing");
     assert!(host.ok("status").contains("has damaged backups (1)"));
     assert_eq!(coverage(), "pending");
+    host.rejects("backup restore db --as copy", "damaged or missing");
     back_up(&host, "db");
-    host.ok("repository verify vault");
+    host.rejects("repository verify vault", "of VM db is missing");
+    host.ok("repository rebuild-ledger vault");
     assert!(!host.ok("status").contains("repository vault"));
     assert_eq!(coverage(), "protected");
 }

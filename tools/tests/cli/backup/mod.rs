@@ -1,8 +1,12 @@
 //! Backups and restores with real hostd processes and their worker. Debian's restic is the second reader.
 
+mod copies;
 mod failures;
 mod files;
 mod guests;
+mod identity;
+mod immutability;
+mod ledger;
 mod live;
 mod round_trip;
 #[path = "../../../../hostd/backup/src/tests/seaweedfs.rs"]

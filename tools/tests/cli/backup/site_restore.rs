@@ -21,8 +21,13 @@ fn restored_host(dir: &TestDir, name: &str, options: &str) -> Host {
 }
 
 fn restored_host_with_warnings(dir: &TestDir, name: &str, options: &str) -> (Host, String) {
+    restored_by(dir, name, &format!("{RESTORE}{options}"))
+}
+
+/// Runs a `site restore` command on a new host. Returns its warnings too.
+pub fn restored_by(dir: &TestDir, name: &str, command: &str) -> (Host, String) {
     let mut host = dir.host(name);
-    let line = format!("{RESTORE} --config ~/{name}/hostd.toml --all-other-hosts-are-off{options}");
+    let line = format!("{command} --config ~/{name}/hostd.toml --all-other-hosts-are-off");
     host.rejects(&line, "hostd is running");
     host.kill();
     let mut stderr = String::new();

@@ -1,78 +1,160 @@
-//! The steps of a repository's maintenance: verification, retention and pruning.
+//! The steps of a repository's maintenance: verification, the copy job, retention and pruning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backup_protocol::{Access, Operation, Response, Retention, Slice, Verification};
+use backup_protocol::{Access, LedgerEntry, MAINTAINED_PREFIX, Operation, Presence, Response, Slice, Verification};
 use consensus::backup::Catalog;
-use hostd_api::backup::global_id;
 use statemachine::backup::{
-    BackupRetention, Maintenance, MaintenanceResult, Repository, RepositoryHealth, VerifyScope,
+    BackupTaskOption, CopyJob, Maintenance, MaintenanceResult, Repository, RepositoryHealth, VerifyScope,
 };
-use statemachine::project::OwnedObject;
 use statemachine::{State, VmId};
 use storage::Error;
 use storage::backup_worker::WorkerError;
 
-use super::order;
 use super::task::{Attempt, Result, is_unreachable, unexpected_response};
+use super::{order, retention};
 use crate::text;
+
+/// The maintenance of an append-only repository is daily, and may fail once.
+const OUTSIDE_MAINTENANCE_MAX_AGE_MS: u64 = 49 * 3_600_000;
 
 impl Attempt<'_> {
     pub fn maintain(&self, state: &State, access: &Access, name: &str, work: Maintenance) -> Result<MaintenanceResult> {
         let mut result = MaintenanceResult::default();
         let mut has_damage = state.repository_health.get(name).is_some_and(|it| !it.damaged_backups.is_empty());
         if let Some(scope) = work.verify {
-            let found = self.verify(state, access, name, scope)?;
-            result.verified_bytes = found.read_bytes;
-            result.problems =
-                found.problems.iter().take(RepositoryHealth::PROBLEMS_MAX).map(|it| text::detail(it)).collect();
-            result.damaged_backups = found.damaged_backups.into_iter().take(RepositoryHealth::DAMAGED_MAX).collect();
+            let Response::Ledger(ledger) = self.call(access, Operation::Ledger)? else {
+                return Err(unexpected_response());
+            };
+            result = result_of(self.verify(state, access, name, scope, &ledger)?);
             has_damage = !result.damaged_backups.is_empty();
+            if state.is_append_only(name) {
+                result.error = self.check_outside_maintenance(access, &ledger)?;
+            }
         }
-        // Retention would count a damaged backup, and could remove the last good one in its place.
-        let freed = match has_damage && (work.expire || work.prune) {
-            true => Err(Error::Refused("no backup is removed while some are damaged; delete those".to_owned()).into()),
-            false => self.free_space(state, access, name, work, &mut result),
+        let is_copy_alone = work.verify.is_none() && !work.prune;
+        let copy_error = match state.copy_job(name).filter(|_| work.expire) {
+            Some(job) => self.copy(state, access, job, is_copy_alone)?,
+            None => None,
+        };
+        let freed = match () {
+            () if state.is_append_only(name) => Ok(()),
+            // Retention would count a damaged backup, and could remove the last good one in its place.
+            () if has_damage && (work.expire || work.prune) => {
+                Err(Error::Refused("no backup is removed while some are damaged; delete those".to_owned()).into())
+            }
+            () => self.free_space(state, access, name, work, &mut result),
         };
         match freed {
-            Err(error @ (WorkerError::Died(_) | WorkerError::Stopped(Error::Interrupted))) => return Err(error),
+            Err(error) if is_interruption(&error) => return Err(error),
             // There are no findings to report, and another host may reach the repository.
             Err(error) if work.verify.is_none() && is_unreachable(&error) => return Err(error),
-            other => result.error = other.err().map(|error| text::detail(&error.to_string())),
+            Err(error) => result.error = Some(text::detail(&error.to_string())),
+            Ok(()) => result.error = result.error.take().or(copy_error),
         }
         Ok(result)
     }
 
-    /// A site without the repository's maintenance must not repair the index, and checks only what its status rests on.
-    fn verify(&self, state: &State, access: &Access, name: &str, scope: VerifyScope) -> Result<Verification> {
-        let expected = last_backups(state, name);
+    pub fn read_back(&self, access: &Access, option: &BackupTaskOption) -> Result<MaintenanceResult> {
+        let operation = match option.clone() {
+            BackupTaskOption::VerifyBackup { backup } => Operation::VerifyBackup { backup },
+            BackupTaskOption::SalvageBackup { backup } => Operation::Salvage { backup },
+            BackupTaskOption::FullRead => return Err(unexpected_response()),
+        };
+        match self.call(access, operation)? {
+            Response::Verified(found) => Ok(result_of(found)),
+            Response::Stored(_) => Ok(MaintenanceResult::default()),
+            _ => Err(unexpected_response()),
+        }
+    }
+
+    /// A site without the repository's maintenance must not repair the index, and checks only its own backups. `ledger`
+    /// is read first, so that a failure to read it discards no findings.
+    fn verify(
+        &self,
+        state: &State,
+        access: &Access,
+        name: &str,
+        scope: VerifyScope,
+        ledger: &[LedgerEntry],
+    ) -> Result<Verification> {
+        let (expected, site) = (last_backups(state, name), order::site_id(state));
+        let maintains = state.repositories.get(name).is_none_or(|it| it.maintenance);
+        let own = || ledger.iter().filter(|it| it.info.label.site == site);
+        let newest: BTreeMap<_, _> = own()
+            .filter(|it| it.is_present() && it.salvaged_from.is_none())
+            .map(|it| (&it.info.label.vm_id, it))
+            .collect();
         let operation = match scope {
-            _ if state.repositories.get(name).is_some_and(|it| !it.maintenance) => {
+            _ if !maintains => {
                 let damaged = state.repository_health.get(name).into_iter().flat_map(|it| &it.damaged_backups);
-                Operation::Check { backups: expected.keys().copied().chain(damaged).cloned().collect() }
+                let copies = newest.values().filter(|it| it.original.is_some()).map(|it| &it.info.id);
+                Operation::Check { backups: expected.keys().copied().chain(damaged).chain(copies).cloned().collect() }
             }
             VerifyScope::All => Operation::Verify { slice: Slice { index: 0, count: 1 } },
             VerifyScope::Slice(index) => Operation::Verify { slice: Slice { index, count: Repository::SLICES } },
         };
-        // Listed first, so that a failed listing discards no findings.
-        let Response::Backups(listed) = self.call(access, Operation::List)? else { return Err(unexpected_response()) };
         let Response::Verified(mut found) = self.call(access, operation)? else { return Err(unexpected_response()) };
-        let site = order::site_id(state);
-        let own = listed.iter().filter(|it| it.label.site == site);
-        let newest_ms: BTreeMap<_, _> = own.map(|it| (&it.label.vm_id, it.label.at_ms)).collect();
-        let known: BTreeSet<_> = listed.iter().map(|it| &it.id).chain(&found.damaged_backups).cloned().collect();
-        // A user may have deleted a backup meanwhile, and the listing lacks one that was made since.
+
+        let mut lost = BTreeMap::new();
+        if ledger.iter().any(|it| it.presence == Presence::Missing) {
+            // A user may have deleted some of them meanwhile.
+            let Response::Backups(missing) = self.call(access, Operation::ListMissing)? else {
+                return Err(unexpected_response());
+            };
+            let missing = missing.into_iter().filter(|it| maintains || it.label.site == site);
+            lost.extend(missing.map(|it| (it.id, it.label.vm_name)));
+        }
+        // This also finds the backups that have no provenance, and those that another site has deleted.
         let current = self.storage.log.fold();
+        let present: BTreeSet<_> = ledger.iter().filter(|it| it.is_present()).map(|it| &it.info.id).collect();
         for (id, (vm, at_ms)) in last_backups(&current.state, name) {
             // A restored log can name a backup that its site has since replaced.
-            let is_replaced = newest_ms.get(&vm.to_string()).is_some_and(|newest_ms| *newest_ms > at_ms);
-            if expected.contains_key(id) && !known.contains(id) && !is_replaced {
-                let vm = current.state.vms.get(&vm).map_or("", |it| &it.name);
-                found.problems.push(format!("backup {id} of VM {vm} is missing, but this site did not delete it"));
-                found.damaged_backups.push(id.clone());
+            let is_replaced = newest.get(&vm.to_string()).is_some_and(|it| it.info.label.at_ms > at_ms);
+            if expected.contains_key(id) && !present.contains(id) && !is_replaced {
+                lost.insert(id.clone(), current.state.vms.get(&vm).map(|it| it.name.clone()).unwrap_or_default());
             }
         }
+        lost.retain(|id, _| !found.damaged_backups.contains(id));
+        for (id, vm) in lost {
+            found.problems.push(format!("backup {id} of VM {vm} is missing, but this site did not delete it"));
+            found.damaged_backups.push(id);
+        }
         Ok(found)
+    }
+
+    /// Returns an error if the locks of an append-only repository are not being extended.
+    fn check_outside_maintenance(&self, access: &Access, ledger: &[LedgerEntry]) -> Result<Option<String>> {
+        let Response::SiteFiles(names) = self.call(access, Operation::SiteList)? else {
+            return Err(unexpected_response());
+        };
+        let last_ms = names.iter().filter_map(|name| name.strip_prefix(MAINTAINED_PREFIX)?.parse::<u64>().ok()).max();
+        let since_ms = last_ms.or_else(|| ledger.iter().map(|it| it.info.label.at_ms).min());
+        let now_ms = jiff::Timestamp::now().as_millisecond().unsigned_abs();
+        Ok(since_ms.filter(|at_ms| now_ms.abs_diff(*at_ms) > OUTSIDE_MAINTENANCE_MAX_AGE_MS).map(|_| {
+            "`quorate backup repository maintain` has not succeeded in the last two days, so the locks are expiring"
+                .to_owned()
+        }))
+    }
+
+    /// Returns the error that it has reported. A lost source must not block the other steps of the maintenance.
+    fn copy(&self, state: &State, target: &Access, job: &CopyJob, is_only_step: bool) -> Result<Option<String>> {
+        let order = retention::of_copy_job(state, job);
+        let response = super::access(self.storage, &job.source).map_err(WorkerError::from).and_then(|source| {
+            self.call(
+                target,
+                Operation::Copy { source: Box::new(source), site: order.site, retention: order.retention },
+            )
+        });
+        let (backups, error) = match response {
+            Ok(Response::Copied { backups, problems }) => (backups, problems.into_iter().next()),
+            Ok(_) => return Err(unexpected_response()),
+            Err(error) if is_only_step || is_interruption(&error) => return Err(error),
+            Err(error) => (0, Some(error.to_string())),
+        };
+        let error = error.map(|why| text::detail(&why));
+        self.report_copy(backups, error.clone())?;
+        Ok(error)
     }
 
     /// A restored copy of a site labels its backups like the original, so each would expire those of the other. The site
@@ -98,28 +180,26 @@ impl Attempt<'_> {
         result: &mut MaintenanceResult,
     ) -> Result<()> {
         let expire = work.expire && self.is_only_writer(&self.storage.log.fold().state, access, name)?;
-        for (schedule, _) in state.backup_schedules.iter().filter(|_| expire) {
+        // `None` stands for the copy job.
+        let schedules = state.backup_schedules.iter().map(|(schedule, _)| Some(schedule)).chain([None]);
+        for schedule in schedules.filter(|_| expire) {
             // `state` is from before the verification, which can take hours.
             let current = &self.storage.log.fold().state;
             // A restore opens its backup once for each disk. The next maintenance applies the retention.
             if current.is_retention_suspended(name) {
                 break;
             }
-            let Some(definition) = current.backup_schedules.get(schedule).filter(|it| it.repository == name) else {
-                continue;
-            };
-            let (BackupRetention { last, daily, weekly, monthly, yearly }, zone) =
-                (definition.keep, definition.zone.clone());
-            let retention = Retention { last, daily, weekly, monthly, yearly, zone };
-            let (site, schedule) = (order::site_id(state), schedule.clone());
-            // A deleted schedule of another owner may have left backups under the same name.
-            let expire = match current.recorded_owner(&OwnedObject::BackupSchedule(schedule.clone())) {
-                Some(owner) => {
-                    Operation::ExpireOfProject { site, schedule, project: global_id(current, owner.0), retention }
+            let order = match schedule {
+                Some(schedule) if current.backup_schedules.get(schedule).is_some_and(|it| it.repository == name) => {
+                    retention::retention_of_schedule(current, schedule, None)
                 }
-                None => Operation::Expire { site, schedule, retention },
+                Some(_) => None,
+                None => current.copy_job(name).map(|job| retention::of_copy_job(current, job)),
             };
-            let Response::Expired { backups } = self.call(access, expire)? else { return Err(unexpected_response()) };
+            let Some(order) = order else { continue };
+            let Response::Expired { backups } = self.call(access, Operation::ApplyRetention(Box::new(order)))? else {
+                return Err(unexpected_response());
+            };
             result.expired_backups += backups.len() as u32;
         }
         if work.prune {
@@ -129,6 +209,19 @@ impl Attempt<'_> {
             (result.freed_bytes, result.stored_bytes) = (freed_bytes, Some(stored_bytes));
         }
         Ok(())
+    }
+}
+
+fn is_interruption(error: &WorkerError) -> bool {
+    matches!(error, WorkerError::Died(_) | WorkerError::Stopped(Error::Interrupted))
+}
+
+fn result_of(found: Verification) -> MaintenanceResult {
+    MaintenanceResult {
+        verified_bytes: found.read_bytes,
+        problems: found.problems.iter().take(RepositoryHealth::PROBLEMS_MAX).map(|it| text::detail(it)).collect(),
+        damaged_backups: found.damaged_backups.into_iter().take(RepositoryHealth::DAMAGED_MAX).collect(),
+        ..MaintenanceResult::default()
     }
 }
 

@@ -10,18 +10,21 @@ mod maintenance;
 pub(super) mod mounts;
 mod order;
 pub(super) mod planner;
+mod retention;
 pub(super) mod task;
 
 use std::time::Duration;
 
 use backup_protocol::{Access, BackupDisk, Operation, Request, Response, Secret};
-use statemachine::backup::RepositoryLocation;
+use statemachine::State;
+use statemachine::backup::{RepositoryLocation, RepositorySettings};
 use statemachine::state::DiskFormat;
 use statemachine::storage::{BackupSource, Progress, VolumeId};
 use storage::backup_worker::{self, Supervisor, WorkerError};
 use storage::work::Work;
 use storage::{Error, Result};
 
+pub use self::retention::retention_of_schedule;
 use super::Storage;
 use crate::power::secrets;
 
@@ -36,6 +39,22 @@ impl Storage {
     pub fn repository_access(&self, location: &RepositoryLocation, key: String, credentials: Option<String>) -> Access {
         let location = storage::repository_location(location, credentials);
         Access { location, key: Secret(key), cache: Some(self.config.data_dir.join("backup-cache")) }
+    }
+
+    pub fn configured_access(
+        &self,
+        location: &RepositoryLocation,
+        settings: &RepositorySettings,
+        (key, credentials): (String, Option<String>),
+    ) -> Access {
+        let access = self.repository_access(location, key, credentials);
+        Access { location: storage::with_repository_settings(access.location, settings), ..access }
+    }
+
+    /// `None` if the site has no such repository. `secrets` are the recovery key and the S3 secret.
+    pub fn access_by_name(&self, state: &State, name: &str, secrets: (String, Option<String>)) -> Option<Access> {
+        let settings = state.repository_settings.get(name).cloned().unwrap_or_default();
+        Some(self.configured_access(&state.repositories.get(name)?.location, &settings, secrets))
     }
 }
 
@@ -60,12 +79,13 @@ pub async fn run_worker(
 fn access(storage: &Storage, name: &str) -> Result<Access> {
     let mut why = String::new();
     for _ in 0..SECRETS_ATTEMPTS {
-        let Some(repository) = storage.log.fold().state.repositories.get(name).cloned() else {
-            return Err(Error::Refused(format!("repository {name} was removed")));
-        };
+        let (fold, removed) = (storage.log.fold(), || Error::Refused(format!("repository {name} was removed")));
+        if fold.state.repositories.get(name).is_none() {
+            return Err(removed());
+        }
         let (cluster, requested) = (storage.log.cluster.clone(), name.to_owned());
         match storage.log.wait(async move { secrets::of_repository(&*cluster, &requested).await })? {
-            Ok((key, credentials)) => return Ok(storage.repository_access(&repository.location, key, credentials)),
+            Ok(secrets) => return storage.access_by_name(&fold.state, name, secrets).ok_or_else(removed),
             Err(error) => why = error,
         }
         storage.log.pause(SECRETS_RETRY_DELAY);

@@ -1,16 +1,19 @@
 //! Describes the backup of a checkpoint to the worker.
 
 use backup_protocol::{
-    BackupOrder, CLUSTER_KEY, DiskInput, HISTORY_KEY, InputLayer, Label, Manifest, ManifestDisk, PROJECT_KEY, Slice,
+    BackupOrder, CLUSTER_KEY, DiskInput, HISTORY_KEY, InputLayer, Label, Manifest, ManifestDisk, PROJECT_KEY,
+    PROVENANCE_KEY, Provenance, Slice,
 };
 use hostd_api::backup::global_id;
-use statemachine::backup::Repository;
+use statemachine::backup::{BackupTaskOption, Repository};
 use statemachine::command::{SavedDisk, SavedReplica, SavedVm};
 use statemachine::state::{DiskFormat, VmSpec};
 use statemachine::storage::{Consistency, DiskId, Snapshot, VolumeId};
 use statemachine::{Seq, State, VmId};
 use storage::volumes::{Layer, Volumes};
 use storage::{Error, PathContext, Result};
+
+use super::retention;
 
 pub(super) fn of(
     volumes: &Volumes,
@@ -22,6 +25,7 @@ pub(super) fn of(
 ) -> Result<BackupOrder> {
     let (_, checkpoint) = state.checkpoint_of(task, vm).ok_or(Error::Interrupted)?;
     let last = state.protection(vm, repository).and_then(|protection| protection.last.as_ref());
+    let last = last.filter(|_| state.backup_task_options.get(&task) != Some(&BackupTaskOption::FullRead));
     let previous = last.and_then(|last| state.snapshots.get(&(vm, last.checkpoint)));
     let saved = saved_vm(state, vm, checkpoint).ok_or(Error::Interrupted)?;
     let (mut disks, mut sources) = (Vec::new(), Vec::new());
@@ -39,6 +43,11 @@ pub(super) fn of(
         Consistency::Crash => "crash",
     };
     let recheck = last.filter(|_| schedule.is_some()).and_then(|last| daily_recheck(last.at_ms, checkpoint.at_ms));
+    let provenance = retention::provenance(state, task, schedule.as_deref()).map(|it| Provenance {
+        claim: saved.replica.claim,
+        is_standby: is_standby(state, vm),
+        ..it
+    });
     let label = Label {
         site: site_id(state),
         vm_id: vm.to_string(),
@@ -53,12 +62,19 @@ pub(super) fn of(
     if let Some(history) = state.histories.values().next_back() {
         definition[HISTORY_KEY] = history.to_string().into();
     }
+    if let Some(provenance) = provenance {
+        definition[PROVENANCE_KEY] = serde_json::json!(provenance);
+    }
     Ok(BackupOrder {
         manifest: Manifest { label, disks, definition },
         sources,
         parent: last.map(|it| it.id.clone()),
         recheck,
     })
+}
+
+fn is_standby(state: &State, vm: VmId) -> bool {
+    state.replicas.get(&vm).is_some_and(|it| it.is_following())
 }
 
 /// The first backup of a day compares that day's slice of the unchanged parts with the disk.

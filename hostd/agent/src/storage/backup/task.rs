@@ -65,10 +65,11 @@ pub(super) fn is_unreachable(error: &WorkerError) -> bool {
 
 /// Each host mounts a directory by itself, so one may lack it.
 fn may_succeed_elsewhere(state: &State, task: &BackupTask, error: &WorkerError) -> bool {
-    let location = state.repositories.get(&task.repository).map(|it| &it.location);
+    let source = state.copy_job(&task.repository).filter(|_| task.work.vm().is_none()).map(|job| &job.source);
+    let mut used = source.into_iter().chain([&task.repository]).filter_map(|name| state.repositories.get(name));
     let retries = task.attempt().map_or(0, |attempt| usize::from(attempt.interruptions));
     is_unreachable(error)
-        && matches!(location, Some(RepositoryLocation::Directory { .. }))
+        && used.any(|it| matches!(it.location, RepositoryLocation::Directory { .. }))
         && state.hosts.len() > 1
         && retries < state.hosts.len().min(OTHER_HOSTS_MAX)
 }
@@ -106,13 +107,23 @@ impl Attempt<'_> {
         self.check()
     }
 
-    /// The leader confirms that the volumes were not freed while they were read. This host's state may be stale.
-    fn confirm_reads(&self) -> storage::Result {
-        while self.report(BackupReport::ReadComplete).is_err() {
-            self.storage.log.pause(RETRY_DELAY);
+    fn submit_until_accepted(&self, command: Command) -> storage::Result {
+        let log = &self.storage.log;
+        while log.wait(log.clone().propose(command.clone())).and_then(|result| result.map(drop)).is_err() {
+            log.pause(RETRY_DELAY);
             self.check()?;
         }
         Ok(())
+    }
+
+    /// The leader confirms that the volumes were not freed while they were read. This host's state may be stale.
+    fn confirm_reads(&self) -> storage::Result {
+        self.submit_until_accepted(self.command(BackupReport::ReadComplete))
+    }
+
+    pub fn report_copy(&self, backups: u32, error: Option<String>) -> storage::Result {
+        let (host, task, token) = (self.storage.log.host(), self.id, self.token);
+        self.submit_until_accepted(BackupCommand::CopyReport { host, task, token, backups, error }.into())
     }
 
     pub fn call(&self, access: &Access, operation: Operation) -> Result<Response> {
@@ -143,7 +154,11 @@ impl Attempt<'_> {
                 }))
             }
             BackupWork::Maintain(maintenance) => {
-                self.maintain(state, &access, &task.repository, *maintenance).map(BackupOutcome::Maintained)
+                let result = match state.backup_task_options.get(&self.id) {
+                    Some(option) => self.read_back(&access, option),
+                    None => self.maintain(state, &access, &task.repository, *maintenance),
+                };
+                result.map(BackupOutcome::Maintained)
             }
         }
     }

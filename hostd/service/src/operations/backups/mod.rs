@@ -6,6 +6,7 @@
 
 pub mod drills;
 pub mod files;
+pub mod ledger;
 pub mod newest;
 mod owner;
 pub mod repositories;

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backup_protocol::{HISTORY_KEY, Operation, Response};
+use backup_protocol::{HISTORY_KEY, LedgerEntry, Operation, Response, in_history_order};
 use consensus::backup::Catalog;
-use hostd_api::backup::{BackupQuery, BackupView, NewestBackupQuery};
+use hostd_api::backup::{BackupView, NewestBackupQuery};
 use hostd_api::problem::Code;
 use hostd_api::read::List;
 use hostd_api::{Problem, time};
@@ -13,12 +13,14 @@ use serde_json::Value;
 use statemachine::backup::{ClaimFile, ObservedClaims};
 use statemachine::{State, VmId};
 
-use super::{restore, worker};
+use super::owner::VisibleBackups;
+use super::{ledger, worker};
+use crate::auth::Right;
 use crate::backup::{RepositoryLink, claims};
 use crate::operations::Reader;
 use crate::operations::project_access::OwnerFilter;
 
-/// Each manifest takes a worker process.
+/// The claim of a backup without a provenance is in its manifest, and each of those takes a worker process.
 const MANIFESTS_MAX: usize = 64;
 /// Claims count up by one, except that an unplanned failover takes the time in milliseconds. A larger step is one of those.
 const CLAIM_STEP_MAX: u64 = 1000;
@@ -39,44 +41,62 @@ pub async fn find(reader: &Reader, query: &NewestBackupQuery) -> Result<List<Bac
                 .collect()
         }
     };
-    let (mut backups, mut files, mut conflicts) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let (mut entries, mut files, mut conflicts) = (Vec::new(), BTreeSet::new(), Vec::new());
+    // A missing backup counts, so that no restore falls back to an older one silently.
+    let is_candidate = |it: &LedgerEntry| {
+        it.is_whole_vm()
+            && !ledger::is_removed(it)
+            && it.info.label.vm_id == vm.to_string()
+            && query.before.is_none_or(|before| time::of_ms(it.info.label.at_ms) <= before)
+    };
     for repository in &repositories {
-        backups.extend(
-            restore::list_restorable(reader, repository, &BackupQuery { vm: Some(vm.to_string()) }).await?.items,
-        );
-        let (name, access) = worker::open(&reader.host, repository).await?;
-        let Response::SiteFiles(names) = worker::call(&access, Operation::SiteList).await? else {
+        // The selected project of a site admin is the target of the restore, and need not own the backup.
+        let visible = VisibleBackups::open(&reader.host, reader.caller, Right::Look, repository).await?;
+        let found = visible.ledger().await?.into_iter().filter(|it| is_candidate(it));
+        entries.extend(found.map(|entry| (entry, visible.repository.clone())));
+        let Response::SiteFiles(names) = worker::call(&visible.access, Operation::SiteList).await? else {
             return Err(worker::unexpected_response());
         };
         conflicts.extend(Catalog::of(&names).conflicts_with(&fold.state));
-        files.extend(read_claims(reader, name, names, vm).await?);
+        files.extend(read_claims(reader, visible.repository, names, vm).await?);
     }
-    backups.retain(|it| it.vm_id == vm.to_string() && query.before.is_none_or(|time| it.at <= time));
-    backups.sort_by_key(|it| it.at);
-    if backups.is_empty() {
-        return Ok(List { applied_seq: fold.head.seq, items: backups });
+    if entries.is_empty() {
+        return Ok(List { applied_seq: fold.head.seq, items: Vec::new() });
     }
-    let (ownership, mut made_under) = (Ownership::of(&fold.state, vm, files), BTreeMap::new());
-    let chosen = loop {
+    entries.retain(|(entry, _)| entry.provenance.as_ref().is_none_or(|it| !it.is_standby));
+    let entries = in_history_order(entries, |(entry, _)| entry);
+    let view = |(entry, repository): &(LedgerEntry, String)| ledger::entry_view(&fold.state, repository, entry.clone());
+    let backups: Vec<BackupView> = entries.iter().map(|it| view(it).backup).collect();
+    let claims =
+        entries.iter().enumerate().filter_map(|(position, it)| Some((position, it.0.provenance.as_ref()?.claim)));
+    let (ownership, mut made_under) = (Ownership::of(&fold.state, vm, files), claims.collect::<BTreeMap<_, _>>());
+    let known_max = made_under.len() + MANIFESTS_MAX;
+    let position = loop {
         match ownership.choose(&backups, &made_under) {
-            Choice::Backup(position) => break backups.swap_remove(position),
-            Choice::NeedsClaimOf(position) if made_under.len() < MANIFESTS_MAX => {
+            Choice::Backup(position) => break position,
+            Choice::NeedsClaimOf(position) if made_under.len() < known_max => {
                 let definition = read_definition(reader, &backups[position]).await?;
                 made_under.insert(position, definition["replica"]["claim"].as_u64().unwrap_or(0));
             }
             _ => return Err(ambiguous("the failover claims do not show which was made by the site that ran the VM")),
         }
     };
+    // An intact copy stands in for a damaged backup.
+    let is_intact_twin =
+        |it: &usize| entries[*it].0.identity() == entries[position].0.identity() && !backups[*it].damaged;
+    let position = (0..=position).rfind(is_intact_twin).unwrap_or(position);
+    let chosen = backups[position].clone();
     if chosen.site == fold.state.site_id().to_string() && !chosen.damaged {
-        let definition = read_definition(reader, &chosen).await?;
-        if definition[HISTORY_KEY]
-            .as_str()
-            .is_some_and(|id| fold.state.histories.values().all(|own| own.to_string() != id))
-        {
+        let recorded = match &entries[position].0.provenance {
+            Some(provenance) => Some(provenance.history.clone()),
+            None => read_definition(reader, &chosen).await?[HISTORY_KEY].as_str().map(str::to_owned),
+        };
+        // The first history has the id of the site.
+        let history = recorded.unwrap_or_else(|| chosen.site.clone());
+        if history != chosen.site && fold.state.histories.values().all(|own| own.to_string() != history) {
             return Err(ambiguous(&format!("another restored copy of this site has made backup {:.8}", chosen.id)));
         }
-        // The original of a restored site may still run. Its first history has the id of the site.
-        let history = definition[HISTORY_KEY].as_str().unwrap_or(&chosen.site);
+        // The original of a restored site may still run.
         if conflicts.iter().any(|it| it.id.to_string() == history) {
             let why =
                 format!("backup {:.8} is from the original site, which kept running after the restore", chosen.id);

@@ -1,6 +1,6 @@
 //! The owner of a stored backup: who may read it, and where a restore puts its VM.
 
-use backup_protocol::{Access, BackupInfo, CLUSTER_KEY, Label, Operation, PROJECT_KEY, Response};
+use backup_protocol::{Access, CLUSTER_KEY, Label, LedgerEntry, Operation, PROJECT_KEY, Response};
 use hostd_api::backup::global_id;
 use hostd_api::problem::Code;
 use hostd_api::{Problem, find};
@@ -49,13 +49,21 @@ impl VisibleBackups {
         VisibleBackups { projects, ..self }
     }
 
-    pub(super) async fn list(&self) -> Result<Vec<BackupInfo>, Problem> {
-        let operation =
-            self.projects.clone().map_or(Operation::List, |projects| Operation::ListOfProjects { projects });
-        match worker::call(&self.access, operation).await? {
-            Response::Backups(backups) => Ok(backups),
-            _ => Err(worker::unexpected_response()),
+    /// Oldest first.
+    pub(super) async fn ledger(&self) -> Result<Vec<LedgerEntry>, Problem> {
+        let Response::Ledger(mut entries) = worker::call(&self.access, Operation::Ledger).await? else {
+            return Err(worker::unexpected_response());
+        };
+        if let Some(projects) = &self.projects {
+            entries.retain(|entry| entry.project.as_ref().is_some_and(|project| projects.contains(project)));
         }
+        Ok(entries)
+    }
+
+    /// The full id of a backup that exists.
+    pub(super) async fn resolve(&self, prefix: &str) -> Result<String, Problem> {
+        let present = self.ledger().await?.into_iter().filter(LedgerEntry::is_present);
+        only_match(&self.repository, prefix, &mut present.map(|it| it.info.id).filter(|id| id.starts_with(prefix)))
     }
 
     /// The id or prefix to pass to the worker, whose own search would include the backups of other projects.
@@ -63,8 +71,7 @@ impl VisibleBackups {
         if self.projects.is_none() {
             return Ok(prefix.to_owned());
         }
-        let mut ids = self.list().await?.into_iter().map(|it| it.id).filter(|id| id.starts_with(prefix));
-        only_match(&self.repository, prefix, &mut ids)
+        self.resolve(prefix).await
     }
 }
 

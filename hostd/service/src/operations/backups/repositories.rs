@@ -1,20 +1,22 @@
 //! Adding, changing and removing repositories, and their recovery keys.
 
-use backup_protocol::{Access, Operation, Response};
-use hostd_api::backup::{RecoveryKey, RepositoryAdd, RepositoryPatch, RepositoryView};
+use backup_protocol::{Access, Operation, Response, Secret};
+use hostd_api::backup::{
+    RecoveryKey, RepositoryAdd, RepositoryAddRequest, RepositoryPatch, RepositorySettingsView, RepositoryView,
+};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::find;
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, SecretText};
-use hostd_node::repository_input::{location, new_key, recovery_key, secret_text};
-use statemachine::backup::{Repository, RepositoryLocation};
+use hostd_node::repository_input::{location, new_key, proxy_url, recovery_key, secret_text};
+use statemachine::backup::{LEDGER_LEVEL, Repository, RepositoryLocation, RepositorySettings};
 use statemachine::command::{BackupCommand, RepositoryChange};
 use statemachine::rejection::EntityKind;
 use statemachine::state::Sealed;
 use statemachine::{Rejection, State, names};
 
-use super::{find_repository, worker};
+use super::{find_repository, schedules, worker};
 use crate::auth::Right;
 use crate::operations::project_access::OwnerFilter;
 use crate::operations::{Reader, Requester, Writer};
@@ -34,9 +36,19 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<RepositoryV
     reader.list(query, view).await
 }
 
-/// A new repository enters the log before it is created, so that none exists whose key was lost with a response.
+pub async fn list_settings(reader: &Reader, query: &ReadQuery) -> Result<List<RepositorySettingsView>, Problem> {
+    reader.list(query, RepositorySettingsView::all).await
+}
+
 pub async fn add(writer: &Writer, body: RepositoryAdd) -> Result<WriteResponse, Problem> {
+    add_with(writer, body.into()).await
+}
+
+/// A new repository enters the log before it is created, so that none exists whose key was lost with a response.
+pub async fn add_with(writer: &Writer, body: RepositoryAddRequest) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
+    let proxy = body.proxy.as_deref().map(proxy_url).transpose()?;
+    let mut settings = RepositorySettings { proxy, ..RepositorySettings::default() };
     let name = names::normal(&body.name);
     let credentials = body.s3.as_ref().map(|s3| secret_text(&s3.credentials.secret_access_key)).transpose()?;
     let entered_key = body.key.as_ref().map(recovery_key).transpose()?;
@@ -56,8 +68,10 @@ pub async fn add(writer: &Writer, body: RepositoryAdd) -> Result<WriteResponse, 
     }
     writer.host.member.rehearse(writer.actor(), command(definition.clone())).await?;
     let key = entered_key.unwrap_or_else(new_key);
-    let access = writer.host.storage.repository_access(&definition.location, key.clone(), credentials.clone());
+    let access =
+        writer.host.storage.configured_access(&definition.location, &settings, (key.clone(), credentials.clone()));
     check_location(&access, &definition.location, is_new).await?;
+    settings.append_only = credentials.is_some() && is_append_only(writer, &access).await?;
     definition.key = seal(writer, REPOSITORY_KEY, &name, key).await?;
     if let Some(secret) = credentials {
         definition.secret_access_key = Some(seal(writer, REPOSITORY_CREDENTIALS, &name, secret).await?);
@@ -66,7 +80,15 @@ pub async fn add(writer: &Writer, body: RepositoryAdd) -> Result<WriteResponse, 
     // A separate task, so that a client that disconnects leaves no entry without a repository.
     let finish = async move {
         let response = writer.write(command).await?;
-        if is_new && let Err(problem) = worker::call(&access, Operation::Create).await {
+        let complete = async {
+            if settings != RepositorySettings::default() {
+                let command = BackupCommand::RepositoryConfigure { name: name.clone(), settings };
+                writer.write_part("settings", command.into()).await?;
+            }
+            if is_new { worker::call(&access, Operation::Create).await.map(drop) } else { Ok(()) }
+        };
+        let result: Result<(), Problem> = complete.await;
+        if let Err(problem) = result {
             writer.write_part("undo", BackupCommand::RepositoryRemove { name }.into()).await?;
             return Err(problem);
         }
@@ -88,6 +110,17 @@ async fn check_location(access: &Access, location: &RepositoryLocation, is_new: 
             .action("check the location and that it is mounted, or use `quorate repository create`")),
         (true, false) => check_key(access).await,
         (false, true) => Ok(()),
+    }
+}
+
+/// Below the level of the setting, the site tries to delete, and reports the failure.
+async fn is_append_only(writer: &Writer, access: &Access) -> Result<bool, Problem> {
+    if writer.host.member.fold().state.feature_level() < LEDGER_LEVEL {
+        return Ok(false);
+    }
+    match worker::call(access, Operation::ProbeDeletion).await? {
+        Response::Deletion { is_allowed } => Ok(!is_allowed),
+        _ => Err(worker::unexpected_response()),
     }
 }
 
@@ -120,16 +153,79 @@ pub async fn change(writer: &Writer, repository: &str, body: RepositoryPatch) ->
         change.credentials =
             Some((credentials.access_key_id, seal(writer, REPOSITORY_CREDENTIALS, &name, text).await?));
     }
-    if key.is_some() || secret.is_some() {
-        // The stored secrets are not needed if all are replaced, as after a recovery that lost their encryption key.
-        if key.is_none() || secret.is_none() && matches!(location, RepositoryLocation::S3 { .. }) {
-            let stored = worker::secrets_of(&writer.host, &name).await?;
-            (key, secret) = (key.or(Some(stored.0)), secret.or(stored.1));
-        }
-        let access = writer.host.storage.repository_access(&location, key.unwrap_or_default(), secret);
-        check_key(&access).await?;
+    let (has_key, has_secret) = (key.is_some(), secret.is_some());
+    if !has_key && !has_secret {
+        return writer.write(BackupCommand::RepositoryChange { name, change }.into()).await;
     }
-    writer.write(BackupCommand::RepositoryChange { name, change }.into()).await
+    // The stored secrets are not needed if all are replaced, as after a recovery that lost their encryption key.
+    if !has_key || !has_secret && matches!(location, RepositoryLocation::S3 { .. }) {
+        let stored = worker::secrets_of(&writer.host, &name).await?;
+        (key, secret) = (key.or(Some(stored.0)), secret.or(stored.1));
+    }
+    let fold = writer.host.member.fold();
+    // After a rotation the former key still opens the repository, and must not pass for the new one.
+    if has_key
+        && fold.state.repositories.get(&name).is_some_and(|it| !it.key_confirmed)
+        && worker::secrets_of(&writer.host, &name).await.is_ok_and(|(stored, _)| Some(&stored) != key.as_ref())
+    {
+        let why = format!("the key is not the current recovery key of repository {name}");
+        let action = format!("use the sheet that `quorate backup repository key {name}` prints");
+        return Err(Problem::new(Code::BadRequest, why).action(action));
+    }
+    let settings = fold.state.repository_settings.get(&name).cloned().unwrap_or_default();
+    let access = writer.host.storage.configured_access(&location, &settings, (key.unwrap_or_default(), secret));
+    check_key(&access).await?;
+    let command = BackupCommand::RepositoryChange { name: name.clone(), change }.into();
+    if writer.dry_run {
+        return writer.write(command).await;
+    }
+    let append_only = if has_secret { is_append_only(writer, &access).await? } else { settings.append_only };
+    if append_only != settings.append_only {
+        let settings = RepositorySettings { append_only, ..settings };
+        writer
+            .write_part("settings", BackupCommand::RepositoryConfigure { name: name.clone(), settings }.into())
+            .await?;
+    }
+    let response = writer.write(command).await?;
+    // Other sites can enter a new key first, and so never lose access.
+    if has_key && !append_only && fold.state.repositories.get(&name).is_some_and(|it| it.maintenance) {
+        worker::call(&access, Operation::RetireKeys).await?;
+    }
+    Ok(response)
+}
+
+/// A new proxy is stored only if it works.
+pub async fn configure(
+    writer: &Writer,
+    repository: &str,
+    mut settings: RepositorySettings,
+) -> Result<WriteResponse, Problem> {
+    writer.require_site_admin()?;
+    let (name, location) = writer.named(|state| location_of(state, repository)).await?;
+    settings.proxy = settings.proxy.as_deref().map(proxy_url).transpose()?;
+    if let Some(job) = &mut settings.copy {
+        job.source = names::normal(&job.source);
+        job.zone = schedules::zone_name(Some(job.zone.clone()).filter(|zone| !zone.is_empty()))?;
+    }
+    let known = writer.host.member.fold().state.repository_settings.get(&name).and_then(|it| it.proxy.clone());
+    if settings.proxy != known && matches!(location, RepositoryLocation::S3 { .. }) {
+        let secrets = worker::secrets_of(&writer.host, &name).await?;
+        check_key(&writer.host.storage.configured_access(&location, &settings, secrets)).await?;
+    }
+    writer.write(BackupCommand::RepositoryConfigure { name, settings }.into()).await
+}
+
+/// The former key keeps working until the new one is confirmed, so that the site is never without a saved key.
+pub async fn rotate_key(writer: &Writer, repository: &str) -> Result<WriteResponse, Problem> {
+    writer.require_site_admin()?;
+    let ((name, access), key) = (worker::open(&writer.host, repository).await?, new_key());
+    let command =
+        BackupCommand::RepositoryKeyReplace { key: seal(writer, REPOSITORY_KEY, &name, key.clone()).await?, name };
+    if !writer.dry_run {
+        writer.host.member.rehearse(writer.actor(), command.clone().into()).await?;
+        worker::call(&access, Operation::AddKey { key: Secret(key) }).await?;
+    }
+    writer.write(command.into()).await
 }
 
 fn location_of(state: &State, text: &str) -> Result<(String, RepositoryLocation), Rejection> {
@@ -143,7 +239,7 @@ pub async fn remove(writer: &Writer, repository: &str) -> Result<WriteResponse, 
     writer.write(BackupCommand::RepositoryRemove { name: names::normal(repository) }.into()).await
 }
 
-/// The key is shown only until it is confirmed, so that a stolen admin token cannot read it later.
+/// The key is shown only until it is confirmed, so that a stolen admin token cannot get one without an event in the log.
 pub async fn key(requester: &Requester, repository: &str) -> Result<RecoveryKey, Problem> {
     requester.caller.require(Right::Administer)?;
     crate::operations::access::deny_on_witness(&requester.host)?;
@@ -151,7 +247,8 @@ pub async fn key(requester: &Requester, repository: &str) -> Result<RecoveryKey,
     let name = find_repository(&fold.state, repository)?;
     let repository = RepositoryView::of(&fold.state, &name).filter(|view| !view.key_confirmed).ok_or_else(|| {
         let why = format!("the recovery key of repository {name} is confirmed, and is no longer shown");
-        Problem::new(Code::Forbidden, why).action("if you have lost it, add a new repository and use that from now on")
+        Problem::new(Code::Forbidden, why)
+            .action(format!("if you have lost it, run `quorate backup repository rotate-key {name}`"))
     })?;
     let (key, _) = worker::secrets_of(&requester.host, &name).await?;
     Ok(RecoveryKey { site: requester.host.member.site(), repository, key: SecretText::new(key) })

@@ -1,15 +1,14 @@
-//! Listing, deleting and restoring the backups of a repository.
+//! Showing and restoring a backup.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use backup_protocol::{Access, BackupInfo, Hold, Manifest, ManifestDisk, Operation, Response};
-use hostd_api::backup::{
-    BackupDetails, BackupDisk, BackupQuery, BackupRestore, BackupView, RestoreMode, RestoreResponse,
-};
+use backup_protocol::{Access, BackupInfo, Manifest, ManifestDisk, Operation, Response, SALVAGE_KEY, Salvage};
+use hostd_api::Problem;
+use hostd_api::backup::{BackupDetails, BackupDisk, BackupGap, BackupRestore, RestoreMode, RestoreResponse};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List};
 use hostd_api::write::WriteResponse;
-use hostd_api::{Problem, find, time};
+use serde::Deserialize;
 use serde_json::Value;
 use statemachine::backup::BackupSchedule;
 use statemachine::command::{BackupCommand, RestoreOrder, RestoreTarget, SavedVm, VmCopy};
@@ -17,57 +16,17 @@ use statemachine::project::OwnedObject;
 use statemachine::reasons;
 use statemachine::state::{Nic, VmSpec};
 use statemachine::storage::{DiskId, own_disks_of};
-use statemachine::{State, names};
+use statemachine::{State, VmId};
 
-use super::owner::{BackupOrigin, VisibleBackups, only_match};
+use super::ledger::view;
+pub use super::ledger::{list_whole as list, remove};
+use super::owner::{BackupOrigin, VisibleBackups};
 use super::worker;
 use crate::auth::Right;
 use crate::operations::{Reader, Writer};
 
-pub async fn list(reader: &Reader, repository: &str, query: &BackupQuery) -> Result<List<BackupView>, Problem> {
-    let visible = VisibleBackups::open(&reader.host, reader.caller, Right::Look, repository).await?;
-    let visible = visible.in_selected_project(&reader.host.member.fold().state);
-    views(reader, visible, query).await
-}
-
-/// For a restore by a site admin, whose selected project is the target and need not own the backup.
-pub(super) async fn list_restorable(
-    reader: &Reader,
-    repository: &str,
-    query: &BackupQuery,
-) -> Result<List<BackupView>, Problem> {
-    views(reader, VisibleBackups::open(&reader.host, reader.caller, Right::Look, repository).await?, query).await
-}
-
-async fn views(reader: &Reader, visible: VisibleBackups, query: &BackupQuery) -> Result<List<BackupView>, Problem> {
-    let (mut backups, name) = (visible.list().await?, visible.repository);
-    let fold = reader.host.member.fold();
-    if let Some(vm) = &query.vm {
-        let (name, id) = (names::normal(vm), find::vm(&fold.state, vm).map_or(vm.clone(), |id| id.to_string()));
-        // A renamed VM has backups under several names.
-        let named = backups.iter().filter(|backup| backup.label.vm_name == name);
-        let ids: BTreeSet<String> = named.map(|backup| backup.label.vm_id.clone()).chain([id]).collect();
-        backups.retain(|backup| ids.contains(&backup.label.vm_id));
-    }
-    let items = backups.into_iter().map(|backup| view(&fold.state, &name, backup)).collect();
-    Ok(List { applied_seq: fold.head.seq, items })
-}
-
-fn view(state: &State, repository: &str, BackupInfo { id, label, size_bytes, added_bytes }: BackupInfo) -> BackupView {
-    BackupView {
-        damaged: state.repository_health.get(repository).is_some_and(|health| health.damaged_backups.contains(&id)),
-        id,
-        repository: repository.to_owned(),
-        vm: label.vm_name,
-        vm_id: label.vm_id,
-        site: label.site,
-        at: time::of_ms(label.at_ms),
-        consistency: label.consistency,
-        schedule: label.schedule,
-        size_bytes,
-        added_bytes,
-    }
-}
+/// The gaps of a salvaged backup that a restore names.
+const GAP_WARNINGS_MAX: usize = 20;
 
 /// The last value is the whole definition, which also has the ids of the owner.
 pub(super) async fn read(
@@ -108,40 +67,25 @@ pub async fn show(reader: &Reader, repository: &str, backup: &str) -> Result<Ite
     Ok(Item { applied_seq: fold.head.seq, item })
 }
 
-/// Finds the backup in the list, because the manifest of a damaged one may be unreadable.
-pub async fn remove(writer: &Writer, repository: &str, backup: &str) -> Result<WriteResponse, Problem> {
-    writer.require_site_admin()?;
-    let (repository, access) = worker::open(&writer.host, repository).await?;
-    let Response::Backups(listed) = worker::call(&access, Operation::List).await? else {
-        return Err(worker::unexpected_response());
-    };
-    let fold = writer.host.member.fold();
-    let mut ids =
-        fold.state.repository_health.get(&repository).map(|it| it.damaged_backups.clone()).unwrap_or_default();
-    ids.extend(listed.into_iter().map(|info| info.id));
-    ids.retain(|id| id.starts_with(backup));
-    let id = only_match(&repository, backup, &mut ids.into_iter())?;
-    check_not_held(&access, &id, &fold.state).await?;
-    let response = writer.write(BackupCommand::Delete { repository, backup: id.clone() }.into()).await?;
-    if !writer.dry_run {
-        let deleted = worker::call(&access, Operation::Delete { backups: vec![id] }).await;
-        deleted.map(drop).or_else(|problem| if problem.status == 404 { Ok(()) } else { Err(problem) })?;
-    }
-    Ok(response)
+pub async fn gaps(reader: &Reader, repository: &str, backup: &str) -> Result<List<BackupGap>, Problem> {
+    let visible = VisibleBackups::open(&reader.host, reader.caller, Right::Look, repository).await?;
+    let (.., definition) = read(&visible.access, &visible.find(backup).await?).await?;
+    Ok(List { applied_seq: reader.host.member.fold().head.seq, items: gaps_in(&definition) })
 }
 
-/// The log protects the backups of this site's own live restores.
-async fn check_not_held(access: &Access, backup: &str, state: &State) -> Result<(), Problem> {
-    let Response::SiteFiles(names) = worker::call(access, Operation::SiteList).await? else {
-        return Err(worker::unexpected_response());
-    };
-    let own_site = (!state.may_have_lost_live_restores()).then(|| state.site_id().to_string());
-    let mut holds = names.iter().filter_map(|name| Hold::parse(name));
-    holds.find(|it| it.backup == backup && Some(it.site) != own_site.as_deref()).map_or(Ok(()), |hold| {
-        let why = format!("cannot delete the backup: a restore or drill on site {} uses it", hold.site);
-        let action = format!("wait for its end; if that site is lost, delete site/{hold} in the repository");
-        Err(Problem::new(Code::BadRequest, why).action(action))
-    })
+fn gaps_in(definition: &Value) -> Vec<BackupGap> {
+    let gaps = Salvage::deserialize(&definition[SALVAGE_KEY]).map(|it| it.gaps).unwrap_or_default();
+    gaps.into_iter().map(|it| BackupGap { disk: it.disk, offset_bytes: it.offset, length_bytes: it.length }).collect()
+}
+
+fn gap_warnings(backup: &str, definition: &Value) -> Vec<String> {
+    let gaps = gaps_in(definition);
+    let listed = gaps.iter().take(GAP_WARNINGS_MAX).map(|BackupGap { disk, offset_bytes, length_bytes }| {
+        format!("disk {disk} has zeros in place of {length_bytes} unreadable bytes at offset {offset_bytes}")
+    });
+    let others = (gaps.len() > GAP_WARNINGS_MAX)
+        .then(|| format!("the disks have {} such gaps in all; see `quorate backup show {backup:.8}`", gaps.len()));
+    listed.chain(others).collect()
 }
 
 pub async fn restore(
@@ -173,7 +117,8 @@ pub async fn restore_with(
     }
     let backup = info.id;
     let is_foreign = info.label.site != writer.host.member.site().to_string();
-    let foreign = is_foreign.then(|| reasons::backup_from_other_site(&info.label.site));
+    let mut about_backup = gap_warnings(&backup, &definition);
+    about_backup.extend(is_foreign.then(|| reasons::backup_from_other_site(&info.label.site)));
     let is_live = body.live;
     let command = |vm, target| {
         let order = Box::new(RestoreOrder { repository, backup, vm, target });
@@ -192,7 +137,7 @@ pub async fn restore_with(
         if body.storage.is_none() && fold.state.domains.values().all(|domain| domain.place.only_host().is_some()) {
             warnings.push("the site has no shared storage domain, so the disks are local to this host".to_owned());
         }
-        warnings.extend(foreign);
+        warnings.extend(about_backup);
         let on_domain = |domain| command(vm, RestoreTarget::LostDisks { vm: id, domain });
         return Ok(RestoreResponse {
             write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?,
@@ -206,13 +151,16 @@ pub async fn restore_with(
             check_same_disks(&present.spec, &vm.spec)?;
         }
         let mut warnings = present.map(|present| newer_disks(&present.spec, &vm.spec)).unwrap_or_default();
-        warnings.extend(foreign);
+        warnings.extend(about_backup);
         let target = RestoreTarget::Disks { vm: id, devices: body.disks };
         return Ok(RestoreResponse { write: writer.write(command(vm, target)).await?, warnings });
     }
     let is_copy = body.mode == RestoreMode::Copy;
     let mut warnings = remove_missing_disks(&fold.state, &mut vm.spec, is_copy);
-    warnings.extend(foreign);
+    warnings.extend(about_backup);
+    if !is_copy {
+        warnings.extend(keep_instance_id(&fold.state, &mut vm.spec, &info.label.vm_id));
+    }
     map_networks(&mut vm.spec, &body.networks)?;
     let cluster = match &body.cluster {
         Some(cluster) => Some(writer.cluster(cluster).await?),
@@ -238,6 +186,20 @@ pub async fn restore_with(
     };
     let write = writer.write_on_domain(body.storage.as_deref(), on_domain).await.map_err(with_restore_advice)?;
     Ok(RestoreResponse { write, warnings })
+}
+
+/// The restored VM gets another ID, for which cloud-init would replace the SSH host keys and run the first-boot scripts
+/// again. Returns a warning if the site cannot record the instance ID.
+fn keep_instance_id(state: &State, spec: &mut VmSpec, original: &str) -> Option<String> {
+    let original = original.parse::<VmId>().ok().filter(|_| spec.first_boot.is_some())?;
+    let kept = VmSpec { instance_id: spec.instance_id_of(original), ..spec.clone() };
+    if kept.feature_level() > state.feature_level() {
+        let why = "cloud-init treats the guest as a new instance; to avoid that, run `quorate site upgrade` \
+                   before the restore";
+        return Some(why.to_owned());
+    }
+    *spec = kept;
+    None
 }
 
 /// The general advice is to choose another MAC address, for which a restore has no option.

@@ -72,7 +72,7 @@ async fn vm_ids(writer: &Writer, names: &[String]) -> Result<BTreeSet<VmId>, Pro
     Ok(ids)
 }
 
-fn zone_name(typed: Option<String>) -> Result<String, Problem> {
+pub(super) fn zone_name(typed: Option<String>) -> Result<String, Problem> {
     let unknown = |_| {
         Problem::new(Code::BadRequest, "the time zone is not in this host's database")
             .about("time zone")

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hostd_api::Problem;
-use hostd_api::backup::{BackupCreate, BackupTaskView};
+use hostd_api::backup::{BackupCreate, BackupCreateRequest, BackupTaskView};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::find;
@@ -61,13 +61,21 @@ fn task_id(text: &str) -> Result<Seq, Rejection> {
 }
 
 pub async fn create(writer: &Writer, vm: &str, body: BackupCreate) -> Result<WriteResponse, Problem> {
+    create_with(writer, vm, body.into()).await
+}
+
+pub async fn create_with(writer: &Writer, vm: &str, body: BackupCreateRequest) -> Result<WriteResponse, Problem> {
     writer.require_site_or_project_admin()?;
     let vm = writer.vm(vm).await?;
     let repository = match body.repository {
         Some(name) => names::normal(&name),
         None => only_repository(writer).await?,
     };
-    writer.write(BackupCommand::Create { vm, repository, schedule: None }.into()).await
+    let command = match body.full {
+        true => BackupCommand::CreateFull { vm, repository },
+        false => BackupCommand::Create { vm, repository, schedule: None },
+    };
+    writer.write(command.into()).await
 }
 
 pub(super) async fn only_repository(writer: &Writer) -> Result<String, Problem> {
@@ -93,13 +101,28 @@ pub async fn prune(writer: &Writer, repository: &str) -> Result<WriteResponse, P
     maintain(writer, repository, Maintenance { verify: None, expire: true, prune: true }).await
 }
 
+pub async fn copy(writer: &Writer, repository: &str) -> Result<WriteResponse, Problem> {
+    writer.require_site_admin()?;
+    let fold = writer.host.member.read_linearizable().await?;
+    let repository = super::find_repository(&fold.state, repository)?;
+    if fold.state.copy_job(&repository).is_none() {
+        let action = format!("run `quorate backup repository set {repository} --copy-from SOURCE --copy-keep COUNTS`");
+        return Err(Problem::new(Code::BadRequest, format!("repository {repository} has no copy job")).action(action));
+    }
+    let maintenance = Maintenance { verify: None, expire: true, prune: false };
+    writer.write(BackupCommand::Maintain { repository, maintenance }.into()).await
+}
+
 /// Both operations replace index files, and no lock keeps the sites that share a repository apart.
 async fn maintain(writer: &Writer, repository: &str, maintenance: Maintenance) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let (name, fold) = (names::normal(repository), writer.host.member.read_linearizable().await?);
     if fold.state.repositories.get(&name).is_some_and(|it| !it.maintenance) {
         let why = format!("this site does not maintain repository {name}, and only one site may verify or prune it");
-        let action = format!("if no other site does, run `quorate repository set {name} --maintenance true`");
+        let action = match fold.state.is_append_only(&name) {
+            true => "run `quorate backup repository maintain` on the machine that does".to_owned(),
+            false => format!("if no other site does, run `quorate repository set {name} --maintenance true`"),
+        };
         return Err(Problem::new(Code::BadRequest, why).action(action));
     }
     writer.write(BackupCommand::Maintain { repository: name, maintenance }.into()).await

@@ -35,9 +35,9 @@ pub(super) async fn call(access: &Access, operation: Operation) -> Result<Respon
 pub(super) async fn open(host: &Host, repository: &str) -> Result<(String, Access), Problem> {
     let fold = host.member.read_linearizable().await?;
     let name = find_repository(&fold.state, repository)?;
-    let (key, credentials) = secrets_of(host, &name).await?;
-    let known = fold.state.repositories.get(&name).ok_or_else(unexpected_response)?;
-    Ok((name, host.storage.repository_access(&known.location, key, credentials)))
+    let secrets = secrets_of(host, &name).await?;
+    let access = host.storage.access_by_name(&fold.state, &name, secrets).ok_or_else(unexpected_response)?;
+    Ok((name, access))
 }
 
 pub(super) async fn secrets_of(host: &Host, name: &str) -> Result<(String, Option<String>), Problem> {

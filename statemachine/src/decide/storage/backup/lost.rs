@@ -8,7 +8,7 @@ use crate::command::RestoreOrder;
 use crate::decide::context::wrong_state;
 use crate::decide::storage::draft::{Draft, free_name};
 use crate::decide::storage::job::JobRequest;
-use crate::decide::storage::{RuleResult, attach, disk, domain};
+use crate::decide::storage::{RuleResult, attach, disk, disk_id, domain};
 use crate::event::{DiskDefined, SnapshotRemoved, VmSpecChanged};
 use crate::ids::{DomainId, VmId};
 use crate::reasons;
@@ -57,5 +57,6 @@ pub(super) fn define_disk(
     let name = free_name(&name, |name| state.disk_names.get(name).is_some());
     let definition = disk::without_volume(&name, content, domain, DiskOwner::Vm);
     draft.emit(DiskDefined { disk, definition: StoredDisk { wipe: order.vm.disks[&disk].wipe, ..definition } });
+    disk_id::mark_recreated(draft, disk);
     restore::volume(draft, order, disk, disk)
 }

@@ -60,6 +60,17 @@ command_table! {
     DrillReport { host, vm, drill, report }: level 12 max(report.feature_level()), role Host(*host)
         => drill::report(draft, *host, *vm, *drill, report);
 
+    RepositoryConfigure { name, settings }: level 13, role Admin => repository::configure(draft, name, settings);
+    RepositoryKeyReplace { name, key }: level 13, role Admin => repository::replace_key(draft, name, key);
+    CreateFull { vm, repository }: level 13, role Admin, scope owner(), isolation repository(repository)
+        => task::create_full(draft, *vm, repository);
+    Annotate { repository, backup, note, is_protected }: level 13, role Admin
+        => repository::annotate(draft, repository, backup, note, *is_protected);
+    ReadBack { repository, backup, salvage }: level 13, role Admin
+        => task::read_back(draft, repository, backup, *salvage);
+    CopyReport { host, task, token, backups, error }: level 13, role Host(*host)
+        => task::report_copy(draft, *host, *task, *token, *backups, error);
+
     ..Site => site::dispatch;
     ..Standby => standby::dispatch;
 }

@@ -1,15 +1,16 @@
 //! Adding, changing and removing repositories.
 
-use crate::backup::{Repository, RepositoryLocation};
+use crate::backup::{BackupRetention, CopyJob, Repository, RepositoryLocation, RepositorySettings};
 use crate::command::RepositoryChange;
 use crate::decide::context::found;
 use crate::decide::storage::draft::{Draft, new_name, state_error};
 use crate::decide::storage::{RuleResult, domain};
 use crate::decide::{references, validate};
-use crate::event::{BackupDeleted, RepositoryDefined, RepositoryRemoved};
+use crate::event::{BackupAnnotated, BackupDeleted, RepositoryConfigured, RepositoryDefined, RepositoryRemoved};
 use crate::reasons;
 use crate::references::Target;
 use crate::rejection::EntityKind;
+use crate::state::Sealed;
 
 const URL_MAX: usize = 1024;
 const CA_MAX: usize = 32 << 10;
@@ -71,9 +72,73 @@ pub(super) fn change(draft: &mut Draft<'_>, name: &str, change: &RepositoryChang
         }
     }
     check(&definition)?;
+    if definition.maintenance {
+        check_may_delete(draft, name)?;
+    }
     if definition != before {
         draft.emit(RepositoryDefined { name: name.to_owned(), definition });
     }
+    Ok(())
+}
+
+fn check_may_delete(draft: &Draft<'_>, name: &str) -> RuleResult {
+    match draft.state.is_append_only(name) {
+        true => Err(state_error(EntityKind::Repository, name, reasons::REPOSITORY_APPEND_ONLY)),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn configure(draft: &mut Draft<'_>, name: &str, settings: &RepositorySettings) -> RuleResult {
+    let known = existing(draft, name)?;
+    let RepositorySettings { append_only, bandwidth_mib_per_s, proxy, copy } = settings;
+    if (*append_only || proxy.is_some()) && !matches!(known.location, RepositoryLocation::S3 { .. }) {
+        return Err(validate::invalid("settings", reasons::SETTING_NEEDS_S3));
+    }
+    if *bandwidth_mib_per_s == Some(0) {
+        return Err(validate::invalid("bandwidth", reasons::BACKUP_BANDWIDTH_ZERO));
+    }
+    proxy.iter().try_for_each(|url| validate::text("proxy URL", url, URL_MAX))?;
+    copy.iter().try_for_each(|job| check_copy_job(draft, name, job))?;
+    if *settings != draft.state.repository_settings.get(name).cloned().unwrap_or_default() {
+        draft.emit(RepositoryConfigured { name: name.to_owned(), settings: settings.clone() });
+    }
+    if *append_only && known.maintenance {
+        draft.emit(RepositoryDefined { name: name.to_owned(), definition: Repository { maintenance: false, ..known } });
+    }
+    Ok(())
+}
+
+fn check_copy_job(draft: &Draft<'_>, target: &str, job: &CopyJob) -> RuleResult {
+    existing(draft, &job.source)?;
+    validate::text("time zone", &job.zone, validate::NOTE_MAX)?;
+    let source_of = |name: &&str| draft.state.copy_job(name).map(|it| it.source.as_str());
+    if std::iter::successors(Some(job.source.as_str()), source_of).take(Repository::MAX).any(|name| name == target) {
+        return Err(validate::invalid("source", reasons::COPY_JOB_CYCLE));
+    }
+    match job.keep == BackupRetention::default() {
+        true => Err(validate::invalid("retention", reasons::RETENTION_EMPTY)),
+        false => Ok(()),
+    }
+}
+
+pub(super) fn replace_key(draft: &mut Draft<'_>, name: &str, key: &Sealed) -> RuleResult {
+    let definition = Repository { key: key.clone(), key_confirmed: false, ..existing(draft, name)? };
+    draft.emit(RepositoryDefined { name: name.to_owned(), definition });
+    Ok(())
+}
+
+pub(super) fn annotate(
+    draft: &mut Draft<'_>,
+    repository: &str,
+    backup: &str,
+    note: &Option<String>,
+    protected: Option<bool>,
+) -> RuleResult {
+    existing(draft, repository)?;
+    super::check_backup_id(backup)?;
+    note.iter().try_for_each(|note| validate::text("note", note, validate::NOTE_MAX))?;
+    let (repository, backup) = (repository.to_owned(), backup.to_owned());
+    draft.emit(BackupAnnotated { repository, backup, note: note.clone(), protected });
     Ok(())
 }
 
@@ -92,6 +157,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
 pub(super) fn delete_backup(draft: &mut Draft<'_>, repository: &str, backup: &str) -> RuleResult {
     existing(draft, repository)?;
     super::check_backup_id(backup)?;
+    check_may_delete(draft, repository)?;
     super::live::check_unread(&draft.state, repository, backup)?;
     if let Some((job, _)) = draft.state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.backup == backup))
     {

@@ -2,14 +2,18 @@
 
 use super::repository;
 use crate::backup::{
-    BackupAttempt, BackupOutcome, BackupPhase, BackupTask, BackupWork, Maintenance, RepositoryHealth, checkpoint_name,
+    BackupAttempt, BackupOutcome, BackupPhase, BackupTask, BackupTaskOption, BackupWork, Maintenance, RepositoryHealth,
+    checkpoint_name,
 };
 use crate::command::BackupReport;
 use crate::decide::context::{found, wrong_state};
 use crate::decide::storage::draft::{Draft, state_error};
 use crate::decide::storage::{RuleResult, snapshot};
 use crate::decide::validate;
-use crate::event::{BackupCompleted, BackupFailed, BackupTaskAdvanced, BackupTaskOrdered, RepositoryMaintained};
+use crate::event::{
+    BackupCompleted, BackupFailed, BackupTaskAdvanced, BackupTaskOptionSet, BackupTaskOrdered, BackupsCopied,
+    RepositoryMaintained,
+};
 use crate::ids::{HostId, Seq, VmId};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
@@ -40,14 +44,35 @@ pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: &str, schedule
 }
 
 pub(super) fn maintain(draft: &mut Draft<'_>, repository: &str, maintenance: Maintenance) -> RuleResult {
+    let id = order_maintenance(draft, repository, maintenance)?;
+    advance(draft, id)
+}
+
+fn order_maintenance(draft: &mut Draft<'_>, repository: &str, maintenance: Maintenance) -> RuleResult<Seq> {
     repository::existing(draft, repository)?;
     if let Some((task, _)) = draft.state.tasks_in(repository).find(|(_, task)| task.work.vm().is_none()) {
         let why = reasons::repository_maintenance_running(&task);
         return Err(state_error(EntityKind::Repository, repository, why));
     }
-    let (id, _) =
-        order(draft, repository, BackupWork::Maintain(maintenance), BackupPhase::Queued { interruptions: 0 })?;
-    advance(draft, id)
+    order(draft, repository, BackupWork::Maintain(maintenance), BackupPhase::Queued { interruptions: 0 }).map(|it| it.0)
+}
+
+pub(super) fn create_full(draft: &mut Draft<'_>, vm: VmId, repository: &str) -> RuleResult {
+    create(draft, vm, repository, None)?;
+    draft.emit(BackupTaskOptionSet { task: draft.base.seq, option: BackupTaskOption::FullRead });
+    Ok(())
+}
+
+pub(super) fn read_back(draft: &mut Draft<'_>, repository: &str, backup: &str, salvage: bool) -> RuleResult {
+    super::check_backup_id(backup)?;
+    let (task, backup) = (draft.base.seq, backup.to_owned());
+    let option = match salvage {
+        true => BackupTaskOption::SalvageBackup { backup },
+        false => BackupTaskOption::VerifyBackup { backup },
+    };
+    order_maintenance(draft, repository, Maintenance { verify: None, expire: false, prune: false })?;
+    draft.emit(BackupTaskOptionSet { task, option });
+    advance(draft, task)
 }
 
 fn order(
@@ -160,6 +185,25 @@ pub(super) fn cancel(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
         let task = found(draft.state.backup_tasks.get(&id).cloned(), EntityKind::BackupTask, id)?;
         fail(draft, id, &task, "it was canceled".to_owned());
     }
+    Ok(())
+}
+
+pub(super) fn report_copy(
+    draft: &mut Draft<'_>,
+    host: HostId,
+    id: Seq,
+    token: Seq,
+    backups: u32,
+    error: &Option<String>,
+) -> RuleResult {
+    let is_current = |task: &&BackupTask| {
+        matches!(task.work, BackupWork::Maintain(it) if it.expire)
+            && task.attempt().is_some_and(|it| (it.host, it.token) == (host, token))
+    };
+    let repository =
+        draft.state.backup_tasks.get(&id).filter(is_current).ok_or(Rejection::StaleReport)?.repository.clone();
+    error.iter().try_for_each(|why| validate::text("failure", why, validate::DETAIL_MAX))?;
+    draft.emit(BackupsCopied { repository, backups, error: error.clone() });
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! `quorate backup ...`, `quorate backup repository ...`.
+//! `quorate backup ...`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,139 +9,6 @@ use statemachine::backup::{BackupRetention, BackupTiming};
 use tools::duration::moment;
 
 use super::{DrillArgs, DrillScheduleArgs, Follow, parse_duration, parse_pair};
-
-#[derive(Debug, Subcommand)]
-pub enum RepositoryCommand {
-    /// List the backup repositories
-    ///
-    /// The size is that at the last prune.
-    #[command(after_help = "Example:\n  quorate backup repository list")]
-    List,
-    /// Show a repository
-    #[command(after_help = "Example:\n  quorate backup repository show vault")]
-    Show { name: String },
-    /// Create a repository, and print its recovery sheet
-    ///
-    /// The location must be empty.
-    #[command(after_help = "Examples:\n  quorate backup repository create vault --nfs nas2:/export/backup\n  quorate \
-        backup repository create share --directory /mnt/backup/quorate\n  quorate \
-        backup repository create offsite --s3 https://s3.example.com/backups --access-key-id ID \
-        --secret-key-file secret.txt")]
-    Create(RepositoryArgs),
-    /// Add an existing repository to the site
-    ///
-    /// Its daily maintenance and site backup are off until `repository set` turns them on.
-    #[command(
-        after_help = "Example:\n  quorate backup repository import vault --directory /mnt/backup --key-file sheet.txt"
-    )]
-    Import {
-        #[command(flatten)]
-        repository: RepositoryArgs,
-        /// File with the recovery key or with the recovery sheet; `-` is standard input [default: prompt]
-        #[arg(long, value_name = "FILE")]
-        key_file: Option<PathBuf>,
-    },
-    /// Print the recovery key again; this works until it is confirmed
-    #[command(after_help = "Example:\n  quorate backup repository key vault")]
-    Key { repository: String },
-    /// Enter the recovery key, to confirm that it is saved outside the site
-    ///
-    /// This also stores the key again after a recovery that lost the site's secrets.
-    #[command(after_help = "Example:\n  quorate backup repository confirm vault")]
-    Confirm {
-        repository: String,
-        /// File with the key or with the printed recovery sheet; `-` is standard input [default: prompt]
-        #[arg(long, value_name = "FILE")]
-        key_file: Option<PathBuf>,
-    },
-    /// Change the S3 credentials, the daily maintenance or the site backup of a repository
-    ///
-    /// New credentials are stored only if they work.
-    #[command(after_help = "Example:\n  quorate backup repository set vault --maintenance true")]
-    #[command(group(ArgGroup::new("change").required(true).multiple(true).args(["access_key_id", "maintenance", "site_backup"])))]
-    Set {
-        repository: String,
-        #[command(flatten)]
-        credentials: S3CredentialArgs,
-        /// Whether this site verifies and prunes the repository daily; only one site may
-        #[arg(long)]
-        maintenance: Option<bool>,
-        /// Whether the repository gets this site's configuration and secrets
-        #[arg(long)]
-        site_backup: Option<bool>,
-    },
-    /// Read and check all data of a repository
-    ///
-    /// The exit code is 1 if it finds damage.
-    #[command(after_help = "Example:\n  quorate backup repository verify vault")]
-    Verify {
-        repository: String,
-        #[command(flatten)]
-        follow: FollowTask,
-    },
-    /// Apply the retention of the schedules, and free unused space
-    ///
-    /// Data is freed once it has been unused for 23 hours.
-    #[command(after_help = "Example:\n  quorate backup repository prune vault")]
-    Prune {
-        repository: String,
-        #[command(flatten)]
-        follow: FollowTask,
-    },
-    /// Remove a repository from the site; its data stays
-    ///
-    /// Its checkpoints are deleted.
-    #[command(after_help = "Example:\n  quorate backup repository delete vault")]
-    Delete { repository: String },
-}
-
-#[derive(Debug, Args)]
-pub struct RepositoryArgs {
-    pub name: String,
-    #[command(flatten)]
-    pub location: LocationArgs,
-}
-
-#[derive(Debug, Args)]
-#[command(group(ArgGroup::new("location").required(true).args(["directory", "nfs", "s3"])))]
-pub struct LocationArgs {
-    /// Directory that every host has at this path, such as one on a mounted share
-    ///
-    /// Its parent must exist.
-    #[arg(long, value_name = "PATH", conflicts_with_all = ["access_key_id", "region", "s3_ca_file"])]
-    pub directory: Option<String>,
-    /// NFS export, which the hosts mount themselves
-    ///
-    /// An existing directory in an export works too. The server must map root to its owner.
-    #[arg(long, value_name = "SERVER:/PATH", conflicts_with_all = ["access_key_id", "region", "s3_ca_file"])]
-    pub nfs: Option<String>,
-    /// NFS version: 3, 4.0, 4.1 or 4.2 [default: the newest that both sides support]
-    #[arg(long, value_name = "VERSION", conflicts_with_all = ["directory", "s3"])]
-    pub nfs_version: Option<String>,
-    /// Bucket on an S3 server: https://HOST/BUCKET or https://HOST/BUCKET/PREFIX
-    ///
-    /// The bucket must exist.
-    #[arg(long, value_name = "URL", requires = "access_key_id")]
-    pub s3: Option<String>,
-    #[command(flatten)]
-    pub credentials: S3CredentialArgs,
-    /// Region of the bucket [default: us-east-1]
-    #[arg(long, value_name = "NAME")]
-    pub region: Option<String>,
-    /// PEM file with the CA of the S3 server [default: the CAs of each host]
-    #[arg(long, value_name = "FILE")]
-    pub s3_ca_file: Option<PathBuf>,
-}
-
-#[derive(Debug, Args)]
-pub struct S3CredentialArgs {
-    /// S3 access key ID
-    #[arg(long, value_name = "ID", requires = "secret_key_file")]
-    pub access_key_id: Option<String>,
-    /// File with the S3 secret access key; `-` is standard input
-    #[arg(long, value_name = "FILE", requires = "access_key_id")]
-    pub secret_key_file: Option<PathBuf>,
-}
 
 #[derive(Debug, Clone, Copy, Args)]
 pub struct FollowTask {
@@ -170,6 +37,9 @@ pub enum BackupCommand {
         vm: String,
         #[command(flatten)]
         place: InRepository,
+        /// Read all data, and not only the changes since the last backup
+        #[arg(long)]
+        full: bool,
         #[command(flatten)]
         follow: FollowTask,
     },
@@ -181,6 +51,34 @@ pub enum BackupCommand {
         /// Only this repository
         #[arg(long, value_name = "NAME")]
         repository: Option<String>,
+        /// Include the removed backups, with who has removed them
+        #[arg(long)]
+        removed: bool,
+    },
+    /// Protect a backup from removal, or change its note
+    #[command(after_help = "Example:\n  quorate backup set 3f9c01d2 --protected true --note 'before the upgrade'")]
+    #[command(group(ArgGroup::new("change").required(true).multiple(true).args(["protected", "note"])))]
+    Set {
+        backup: String,
+        #[command(flatten)]
+        place: InRepository,
+        /// Whether no retention or user can remove the backup
+        #[arg(long)]
+        protected: Option<bool>,
+        /// Note; an empty text clears it
+        #[arg(long, value_name = "TEXT")]
+        note: Option<String>,
+    },
+    /// Read and check all data of one backup
+    ///
+    /// The exit code is 1 if it finds damage.
+    #[command(after_help = "Example:\n  quorate backup verify 3f9c01d2")]
+    Verify {
+        backup: String,
+        #[command(flatten)]
+        place: InRepository,
+        #[command(flatten)]
+        follow: FollowTask,
     },
     /// Show a backup with its disks
     ///
@@ -300,6 +198,11 @@ pub struct BackupRestoreArgs {
     /// Start the VM at once, and copy its data while it runs
     #[arg(long)]
     pub live: bool,
+    /// Restore what is readable of a damaged backup, with zeros for the rest
+    ///
+    /// The readable data is first stored as a new backup, and the gaps are listed.
+    #[arg(long, requires = "backup")]
+    pub salvage: bool,
     #[command(flatten)]
     pub follow: Follow,
 }
@@ -318,6 +221,14 @@ pub enum BackupScheduleCommand {
     /// Replace all settings of a backup schedule; a missing one is created
     #[command(after_help = "Example:\n  quorate backup schedule set nightly --tag prod --daily 03:00 --keep 14d")]
     Set(Box<BackupScheduleArgs>),
+    /// List the backups that the retention of a schedule would remove now
+    #[command(after_help = "Example:\n  quorate backup schedule preview nightly --keep 7d")]
+    Preview {
+        name: String,
+        /// Retention to try [default: that of the schedule]
+        #[arg(long, value_name = "COUNTS", value_parser = parse_retention)]
+        keep: Option<BackupRetention>,
+    },
     /// Delete a backup schedule; its backups stay, and no longer expire
     #[command(after_help = "Example:\n  quorate backup schedule delete nightly")]
     Delete { schedule: String },
@@ -372,7 +283,7 @@ fn parse_daily(text: &str) -> Result<BackupTiming, String> {
     }
 }
 
-fn parse_retention(text: &str) -> Result<BackupRetention, String> {
+pub(super) fn parse_retention(text: &str) -> Result<BackupRetention, String> {
     let mut keep = BackupRetention::default();
     for part in text.split(',').map(|part| part.trim().to_lowercase()) {
         let invalid = || format!("{part:?} is not a count such as 3, 14d, 8w, 12m or 2y");

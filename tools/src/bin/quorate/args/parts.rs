@@ -99,7 +99,7 @@ fn parse_count_of(text: &str, unit: Duration) -> Result<Setting<u32>, String> {
 }
 
 /// Earlier releases took a number without a unit.
-fn parse_mib_per_second(text: &str) -> Result<Setting<u32>, String> {
+pub(super) fn parse_mib_per_second(text: &str) -> Result<Setting<u32>, String> {
     parse_count(text).or_else(|_| {
         // The rate is rounded to kbit/s, which must not cost a whole MiB/s.
         match ((u64::from(super::parse_rate(text)?) + 1) * 125) >> 20 {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use hostd_api::backup::{
-    BackupCreate, BackupDetails, BackupQuery, BackupRestore, BackupScheduleBody, BackupScheduleView, BackupStatus,
-    BackupTaskView, BackupView, RestoreMode, RestoreResponse,
+    BackupCreate, BackupCreateRequest, BackupPatch, BackupRestore, BackupScheduleBody, BackupScheduleView,
+    BackupStatus, BackupTaskView, RestoreMode, RestoreResponse,
 };
 use hostd_api::display::{moment, printable};
 use hostd_api::read::{Item, List, ReadQuery};
@@ -14,39 +14,42 @@ use statemachine::Seq;
 use statemachine::backup::BackupTiming;
 
 use super::job::{self, JobSummary, confirm};
-use super::{Context, backup_choice, repository};
+use super::{Context, backup_choice, backup_ledger, repository};
 use crate::args::{
     BackupCommand, BackupRestoreArgs, BackupScheduleArgs, BackupScheduleCommand, FollowTask, InRepository, unique_pairs,
 };
 use crate::exit::Failure;
-use crate::output;
+use crate::output::{self, Show};
 
 pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
     match command {
         BackupCommand::Status => {
-            output::show(format, &client.get::<Item<BackupStatus>>(&["v1", "backup-status"], &()).await?)
+            let status: Item<BackupStatus> = client.get(&["v1", "backup-status"], &()).await?;
+            // Only users with a role on the site see the copy jobs, and a hostd of release 0.3 has none.
+            let copies = repository::list_settings(context).await.map(|it| output::copy_jobs(&it.items));
+            output::done(format, &status, format!("{}{}", status.table(), copies.unwrap_or_default()).trim_end())
         }
-        BackupCommand::Create { vm, place, follow } => {
-            let response =
-                client.post(&["v1", "vms", &vm, "backups"], &BackupCreate { repository: place.repository }).await?;
+        BackupCommand::Create { vm, place, full, follow } => {
+            let mut body = BackupCreateRequest::from(BackupCreate { repository: place.repository });
+            body.full = full;
+            let response = client.post(&["v1", "vms", &vm, "backups"], &body).await?;
             warn_of_excluded_disks(context, &vm).await?;
             finish(context, &response, follow).await
         }
-        BackupCommand::List { vm, repository } => {
-            let (backups, failure) = list(context, vm.clone(), repository).await?;
-            // A deleted VM may have backups, so its name is unknown only if there are none.
-            if let Some(vm) = vm.filter(|_| backups.items.is_empty() && failure.is_none())
-                && let Err(error) = client.vm(&vm, None).await
-                && error.is_not_found()
-            {
-                return Err(error.into());
-            }
-            output::show(format, &backups).and(failure.map_or(Ok(()), Err))
-        }
+        BackupCommand::List { vm, repository, removed } => backup_ledger::list(context, vm, repository, removed).await,
         BackupCommand::Show { backup, place } => {
+            backup_ledger::show(context, &repository_of(context, place).await?, &backup).await
+        }
+        BackupCommand::Set { backup, place, protected, note } => {
             let path = ["v1", "repositories", &repository_of(context, place).await?, "backups", &backup];
-            output::show(format, &client.get::<Item<BackupDetails>>(&path, &()).await?)
+            let response = client.patch(&path, &BackupPatch { note, protected }).await?;
+            confirm(context, &response, &format!("backup {backup} updated"))
+        }
+        BackupCommand::Verify { backup, place, follow } => {
+            let path = ["v1", "repositories", &repository_of(context, place).await?, "backups", &backup, "verify"];
+            let response = client.post(&path, &EmptyBody {}).await?;
+            finish_with(context, &response, follow, Some(&format!("backup {backup} verified, no damage"))).await
         }
         BackupCommand::Restore(args) => restore(context, args).await,
         BackupCommand::Resume { vm, follow } => {
@@ -69,6 +72,9 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             set_schedule(context, *args).await
         }
         BackupCommand::Schedule(BackupScheduleCommand::Set(args)) => set_schedule(context, *args).await,
+        BackupCommand::Schedule(BackupScheduleCommand::Preview { name, keep }) => {
+            backup_ledger::preview(context, &name, keep).await
+        }
         BackupCommand::Schedule(BackupScheduleCommand::Delete { schedule }) => {
             let response = client.delete(&["v1", "backup-schedules", &schedule]).await?;
             confirm(context, &response, &format!("backup schedule {schedule} deleted; its backups stay"))
@@ -81,7 +87,10 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             tasks.items.retain(|task| all || !task.is_over());
             output::show(format, &tasks)
         }
-        BackupCommand::Wait { task } => follow(context, task, None).await,
+        BackupCommand::Wait { task } => {
+            let task = wait(context, task, None).await?;
+            output::done(format, &task, &output::backup_result(&task))
+        }
         BackupCommand::Cancel { task } => {
             let before: Item<BackupTaskView> = client.get(&["v1", "backup-tasks", &task.to_string()], &()).await?;
             let result = if before.item.is_over() { "had already ended" } else { "is canceled" };
@@ -99,7 +108,7 @@ async fn warn_of_excluded_disks(context: &Context, vm: &str) -> Result<(), Failu
     Ok(())
 }
 
-async fn repository_names(context: &Context, chosen: Option<String>) -> Result<Vec<String>, Failure> {
+pub async fn repository_names(context: &Context, chosen: Option<String>) -> Result<Vec<String>, Failure> {
     let names: Vec<_> = match chosen {
         Some(name) => vec![name],
         None => repository::list(context).await?.items.into_iter().map(|it| it.name).collect(),
@@ -119,45 +128,9 @@ pub async fn repository_of(context: &Context, place: InRepository) -> Result<Str
     }
 }
 
-/// Oldest first. A repository that fails does not hide the backups in the others, so its error is returned separately.
-pub async fn list(
-    context: &Context,
-    vm: Option<String>,
-    repository: Option<String>,
-) -> Result<(List<BackupView>, Option<Failure>), Failure> {
-    let (mut all, mut failure) = (List { applied_seq: Seq(0), items: Vec::new() }, None);
-    let (names, query) = (repository_names(context, repository).await?, BackupQuery { vm });
-    for name in &names {
-        match context.client.backups(name, &query).await {
-            Ok(list) => {
-                all.applied_seq = list.applied_seq;
-                all.items.extend(list.items);
-            }
-            Err(error) if names.len() == 1 => return Err(error.into()),
-            Err(error) => {
-                let why = format!("cannot list repository {name}: {error}; choose another with --repository");
-                failure = Some(Failure::OperationFailed(why));
-            }
-        }
-    }
-    all.items.sort_by_key(|backup| backup.at);
-    Ok((all, failure))
-}
-
-/// Ignores --project, because a backup may be that of a deleted project, or predate the assignment of its VM.
-pub async fn list_restorable(
-    context: &Context,
-    vm: Option<String>,
-    repository: Option<String>,
-) -> Result<List<BackupView>, Failure> {
-    let unscoped =
-        Context { client: context.client.without_project(), project: None, socket: context.socket.clone(), ..*context };
-    let (backups, failure) = list(&unscoped, vm, repository).await?;
-    failure.map_or(Ok(backups), Err)
-}
-
 async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failure> {
-    let backups = list_restorable(context, Some(args.vm.clone()), args.repository.clone()).await?;
+    let (vm, by_id) = (Some(args.vm.clone()), args.backup.is_some());
+    let backups = backup_ledger::list_restorable(context, vm, args.repository.clone(), by_id).await?;
     let existing = match context.client.get::<Item<VmView>>(&["v1", "vms", &args.vm], &()).await {
         Err(error) if error.is_not_found() => None,
         found => Some(found?.item.id.to_string()),
@@ -171,6 +144,9 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     if args.backup.is_none() {
         backup = backup_choice::newest(context, &backups.items, &backup, args.repository.clone()).await?;
         backup_choice::check_project(context, &backup).await?;
+    }
+    if args.salvage {
+        backup = backup_ledger::salvage(context, &backup).await?;
     }
     notes.iter().for_each(|note| output::warn(&format!("warning: {}", printable(note))));
     let BackupRestoreArgs { vm, copy, keep_tpm, overwrite, disk, storage, cluster, network, live, follow, .. } = args;
@@ -224,15 +200,26 @@ async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(),
 
 /// Completes a command that ordered a task.
 pub async fn finish(context: &Context, response: &WriteResponse, options: FollowTask) -> Result<(), Failure> {
+    finish_with(context, response, options, None).await
+}
+
+/// `done` replaces the description of the task's result.
+pub async fn finish_with(
+    context: &Context,
+    response: &WriteResponse,
+    options: FollowTask,
+    done: Option<&str>,
+) -> Result<(), Failure> {
     if options.no_wait {
         let queued = format!("backup task {0} queued; follow it with `quorate backup wait {0}`", response.seq);
         return output::done(context.format, response, &queued);
     }
-    follow(context, response.seq.0, Some(response.seq)).await
+    let task = wait(context, response.seq.0, Some(response.seq)).await?;
+    output::done(context.format, &task, &done.map_or_else(|| output::backup_result(&task), printable))
 }
 
-/// Polls the task until it ends, and prints its result.
-async fn follow(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<(), Failure> {
+/// Polls the task until it ends.
+pub async fn wait(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<BackupTaskView, Failure> {
     let summarize = |task: &BackupTaskView| JobSummary {
         title: format!("backup task {} ({})", task.id, output::backup_work(task)),
         status: task.status,
@@ -240,6 +227,5 @@ async fn follow(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<(), 
         detail: task.detail.clone(),
     };
     let id = id.to_string();
-    let task = job::follow_path::<BackupTaskView>(context, &["v1", "backup-tasks", &id], min_seq, summarize).await?;
-    output::done(context.format, &task, &output::backup_result(&task))
+    job::follow_path(context, &["v1", "backup-tasks", &id], min_seq, summarize).await
 }

@@ -126,14 +126,18 @@ pub async fn newest(
     let see = format!("see `quorate backup list {vm}`");
     let chosen = chosen.ok_or_else(|| Failure::NotFound(format!("the backup of VM {vm} was just removed; {see}")))?;
     if chosen.damaged {
-        let why = format!("the newest backup of VM {vm} is damaged; choose one with --backup, {see}");
+        let why = format!("the newest backup of VM {vm} is damaged or missing; choose one with --backup, {see}");
         return Err(Failure::OperationFailed(why));
     }
-    if chosen.id != last.id {
+    // A backup and its copy have the same site and time.
+    if (&chosen.site, chosen.at) != (&last.site, last.at) {
         let (id, site) = (output::short_backup_id(&last.id), printable(&last.site));
-        output::warn(&format!(
-            "warning: the later backup {id} is skipped, because site {site} was not the primary of VM {vm}; {see}"
-        ));
+        output::warn(&match chosen.site == last.site {
+            true => format!("warning: backup {id} has a later time, but is not the last state of VM {vm}; {see}"),
+            false => format!(
+                "warning: the later backup {id} is skipped, because site {site} was not the primary of VM {vm}; {see}"
+            ),
+        });
     }
     Ok(chosen)
 }

@@ -9,7 +9,7 @@ use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::write::WriteResponse;
 use tools::client::ClientError;
 
-use super::{Context, backup, backup_choice, events, job};
+use super::{Context, backup_choice, backup_ledger, events, job};
 use crate::args::RestoreLostArgs;
 use crate::exit::Failure;
 use crate::output;
@@ -62,7 +62,7 @@ pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<()
     if named.is_empty() {
         output::advise(context.format, "no VM has lost disks");
     }
-    let backups = backup::list_restorable(context, None, args.repository.clone()).await?;
+    let backups = backup_ledger::list_restorable(context, None, args.repository.clone(), args.backup.is_some()).await?;
     let (mut failed, mut timeout) = (Vec::new(), None);
     for (id, name) in named {
         let of_vm = backups.items.iter().filter(|it| it.vm_id == id).cloned().collect();

@@ -1,7 +1,7 @@
 //! `show`, and the name check of `create`, for objects that the API serves only as a list.
 
 use hostd_api::affinity::AffinityGroupView;
-use hostd_api::backup::{BackupScheduleView, RepositoryView};
+use hostd_api::backup::{BackupScheduleView, RepositorySettingsView, RepositoryView};
 use hostd_api::cluster::ClusterView;
 use hostd_api::data_center::DataCenterView;
 use hostd_api::host_device::DeviceMappingView;
@@ -68,6 +68,7 @@ listed! {
     JobView: "job", "job", "jobs", |it| [it.id, format!("job-{}", it.id)];
     PoolView: "pool", "pool", "pools", |it| [it.name];
     QuotaView: "cluster", "quota", "quotas", |it| [it.cluster_name, it.cluster];
+    RepositorySettingsView: "repository", "backup repository", "repository-settings", |it| [it.name];
     RepositoryView: "repository", "backup repository", "repositories", |it| [it.name];
     TemplateView: "template", "template", "templates",
         |it| [it.name, format!("{}@{}", it.name, it.version), it.id] by version;

@@ -6,6 +6,7 @@ mod backup;
 mod backup_choice;
 mod backup_file;
 mod backup_guest_files;
+mod backup_ledger;
 mod backup_site;
 mod capture;
 mod checksum;
@@ -55,6 +56,7 @@ mod provision;
 mod recover;
 mod report;
 mod repository;
+mod repository_direct;
 mod role;
 mod security_group;
 mod simulation;
@@ -136,6 +138,9 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
     {
         args.all_other_hosts_are_off &= !cli.dry_run;
         return site_restore::run(cli.output, *args, cli.at).await;
+    }
+    if cli.at.is_none() && repository_direct::handles(&cli.command) {
+        return repository_direct::run(cli.output, cli.command, cli.dry_run);
     }
     if cli.at.is_some() && !supports_at(&cli.command) {
         let why = "--at works only with `vm why`, `storage spm`, and commands that list or show hosts, VMs, \

@@ -5,13 +5,19 @@ use std::io;
 use std::path::Path;
 
 use hostd_api::SecretText;
-use hostd_api::backup::{NfsBody, RecoveryKey, RepositoryAdd, RepositoryPatch, RepositoryView, S3Body, S3Credentials};
+use hostd_api::backup::{
+    NfsBody, RecoveryKey, RepositoryAdd, RepositoryAddRequest, RepositoryPatch, RepositorySettingsView, RepositoryView,
+    S3Body, S3Credentials,
+};
 use hostd_api::read::List;
 use hostd_api::vm::EmptyBody;
+use hostd_api::write::WriteResponse;
+use statemachine::backup::{CopyJob, RepositorySettings};
 
 use super::job::confirm;
+use super::listed;
 use super::{Context, backup};
-use crate::args::{LocationArgs, RepositoryArgs, RepositoryCommand, S3CredentialArgs};
+use crate::args::{LocationArgs, RepositoryArgs, RepositoryCommand, RepositorySettingsArgs, S3CredentialArgs, Setting};
 use crate::exit::Failure;
 use crate::{output, password};
 
@@ -24,7 +30,7 @@ pub async fn list(context: &Context) -> Result<List<RepositoryView>, Failure> {
 pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
-        RepositoryCommand::Show { name } => super::listed::show::<RepositoryView>(context, &name).await,
+        RepositoryCommand::Show { name } => listed::show::<RepositoryView>(context, &name).await,
         RepositoryCommand::List => output::show(context.format, &list(context).await?),
         RepositoryCommand::Create(args) => add(context, args, None).await,
         RepositoryCommand::Import { repository, key_file } => {
@@ -36,16 +42,30 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
             let response = client.patch(&["v1", "repositories", &repository], &body).await?;
             confirm(context, &response, &format!("the recovery key opens repository {repository}, and is confirmed"))
         }
-        RepositoryCommand::Set { repository, credentials, maintenance, site_backup } => {
+        RepositoryCommand::RotateKey { repository } => {
+            let _: WriteResponse =
+                client.post(&["v1", "repositories", &repository, "rotate-key"], &EmptyBody {}).await?;
+            output::advise(context.format, "the former key works until the new one is confirmed");
+            print_sheet(context, &repository).await
+        }
+        RepositoryCommand::Set { repository, credentials, maintenance, site_backup, settings } => {
             let body =
                 RepositoryPatch { key: None, credentials: read_credentials(credentials)?, maintenance, site_backup };
-            let response = client.patch(&["v1", "repositories", &repository], &body).await?;
-            if maintenance == Some(true) {
-                output::warn(
-                    "warning: turn its maintenance off on every other site, because two prunes can destroy backups",
-                );
-            }
-            confirm(context, &response, &format!("repository {repository} updated"))
+            set(context, &repository, body, settings).await
+        }
+        RepositoryCommand::Settings => output::show(context.format, &list_settings(context).await?),
+        RepositoryCommand::Copy { repository, follow } => {
+            let response = client.post(&["v1", "repositories", &repository, "copy"], &EmptyBody {}).await?;
+            let done = format!("repository {repository} has all copies that its retention keeps");
+            backup::finish_with(context, &response, follow, Some(&done)).await
+        }
+        RepositoryCommand::RebuildLedger { repository, follow } => {
+            let response = client.post(&["v1", "repositories", &repository, "rebuild-ledger"], &EmptyBody {}).await?;
+            backup::finish_with(context, &response, follow, Some(&format!("the ledger of {repository} is rebuilt")))
+                .await
+        }
+        RepositoryCommand::Maintain(_) | RepositoryCommand::Undelete { .. } => {
+            Err(Failure::Usage("this command uses no site; run it without --at".to_owned()))
         }
         RepositoryCommand::Verify { repository, follow } => {
             let response = client.post(&["v1", "repositories", &repository, "verify"], &EmptyBody {}).await?;
@@ -65,19 +85,87 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
     }
 }
 
+pub async fn list_settings(context: &Context) -> Result<List<RepositorySettingsView>, Failure> {
+    Ok(context.client.get(&["v1", "repository-settings"], &()).await?)
+}
+
+/// The settings come first, because the new credentials may work only through a new proxy.
+async fn set(
+    context: &Context,
+    name: &str,
+    body: RepositoryPatch,
+    args: RepositorySettingsArgs,
+) -> Result<(), Failure> {
+    let (client, done) = (&context.client, format!("repository {name} updated"));
+    if args != RepositorySettingsArgs::default() {
+        let known = listed::find::<RepositorySettingsView>(context, name).await?.item;
+        let settings = changed_settings(known.settings, args)?;
+        let response = client.put(&["v1", "repositories", name, "settings"], &settings).await?;
+        if body == RepositoryPatch::default() {
+            return confirm(context, &response, &done);
+        }
+    }
+    let response = client.patch(&["v1", "repositories", name], &body).await?;
+    if body.maintenance == Some(true) {
+        output::warn("warning: turn its maintenance off on every other site, because two prunes can destroy backups");
+    }
+    if body.credentials.is_some() {
+        warn_if_append_only(context, name).await;
+    }
+    confirm(context, &response, &done)
+}
+
+fn changed_settings(known: RepositorySettings, args: RepositorySettingsArgs) -> Result<RepositorySettings, Failure> {
+    let over = |given: Option<String>, known| given.map_or(known, |text| Some(text).filter(|text| text != "none"));
+    let (job, usage) = (known.copy, |why: &str| Failure::Usage(why.to_owned()));
+    let copy = match over(args.copy_from, job.as_ref().map(|job| job.source.clone())) {
+        None if args.copy_keep.is_some() || args.copy_zone.is_some() => {
+            return Err(usage("the repository has no copy job; add --copy-from SOURCE"));
+        }
+        None => None,
+        Some(source) => {
+            let keep = args.copy_keep.or(job.as_ref().map(|job| job.keep));
+            let keep = keep.ok_or_else(|| usage("a copy job needs a retention; add --copy-keep COUNTS"))?;
+            Some(CopyJob { source, keep, zone: args.copy_zone.or(job.map(|job| job.zone)).unwrap_or_default() })
+        }
+    };
+    Ok(RepositorySettings {
+        append_only: args.append_only.unwrap_or(known.append_only),
+        bandwidth_mib_per_s: Setting::over(args.bandwidth, known.bandwidth_mib_per_s),
+        proxy: over(args.proxy, known.proxy),
+        copy,
+    })
+}
+
+/// Returns whether it is. A hostd of release 0.3 has no settings.
+async fn warn_if_append_only(context: &Context, name: &str) -> bool {
+    let found = listed::find::<RepositorySettingsView>(context, name).await;
+    let is_append_only = found.is_ok_and(|it| it.item.settings.append_only);
+    if is_append_only {
+        output::warn(
+            "warning: these credentials cannot delete, so run `quorate backup repository maintain` daily on a machine \
+             outside the site",
+        );
+    }
+    is_append_only
+}
+
 /// Returns a request without a name and a key.
-pub fn read_location(args: LocationArgs) -> Result<RepositoryAdd, Failure> {
-    let LocationArgs { directory, nfs, nfs_version, s3, credentials, region, s3_ca_file } = args;
+pub fn read_location(args: LocationArgs) -> Result<RepositoryAddRequest, Failure> {
+    let LocationArgs { directory, nfs, nfs_version, s3, credentials, region, s3_ca_file, proxy } = args;
     let ca = s3_ca_file.map(|path| read_text("CA certificate", &path)).transpose()?;
     let s3 = s3.zip(read_credentials(credentials)?).map(|(url, credentials)| S3Body { url, region, credentials, ca });
     let nfs = nfs.map(|export| NfsBody { export, version: nfs_version });
-    Ok(RepositoryAdd { directory, nfs, s3, ..RepositoryAdd::default() })
+    let mut request = RepositoryAddRequest::from(RepositoryAdd { directory, nfs, s3, ..RepositoryAdd::default() });
+    request.proxy = proxy;
+    Ok(request)
 }
 
 async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -> Result<(), Failure> {
-    let name = args.name;
-    let body = RepositoryAdd { name: name.clone(), key, ..read_location(args.location)? };
+    let (name, mut body) = (args.name, read_location(args.location)?);
+    (body.name, body.key) = (name.clone(), key);
     let response = context.client.post(&["v1", "repositories"], &body).await?;
+    let is_append_only = body.s3.is_some() && warn_if_append_only(context, &name).await;
     if body.key.is_none() {
         output::advise(context.format, &format!("repository {name} created"));
         return print_sheet(context, &name).await;
@@ -86,8 +174,11 @@ async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -
         "if no other site maintains the repository, run `quorate backup repository set {name} --maintenance true`, \
          so that this one verifies and prunes it"
     );
-    confirm(context, &response, &format!("repository {name} imported"))
-        .inspect(|()| output::advise(context.format, &advice))
+    confirm(context, &response, &format!("repository {name} imported"))?;
+    if !is_append_only {
+        output::advise(context.format, &advice);
+    }
+    Ok(())
 }
 
 async fn print_sheet(context: &Context, name: &str) -> Result<(), Failure> {

@@ -2,32 +2,28 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::time::Duration;
 
-use backup_protocol::{Access, Operation, Request, Response, Secret};
+use backup_protocol::{Access, Operation, Response};
 use consensus::backup::{Catalog, History, NewSite, Replay, RestorePoint};
 use consensus::causes::in_full;
 use consensus::recover::IDENTITY_NEXT;
-use hostd_api::backup::RepositoryAdd;
 use hostd_api::display::moment;
 use hostd_api::read::At;
-use hostd_api::{Problem, time};
+use hostd_api::time;
 use hostd_node::config::Config;
+use hostd_node::facts;
 use hostd_node::power::secrets::{REPOSITORY_CREDENTIALS, REPOSITORY_KEY, SecretKeys};
-use hostd_node::{facts, repository_input};
 use rustix::fs::Mode;
-use statemachine::backup::Repository;
+use statemachine::backup::{Repository, RepositorySettings};
 use statemachine::command::HostCandidate;
 use statemachine::decide::SiteRestore;
 use statemachine::{Fold, SiteId, State};
-use storage::backup_worker::{self, Supervisor};
 
-use super::repository;
+use super::repository_direct::{self, DirectLocation};
 use crate::args::{Format, SiteRestoreArgs};
 use crate::exit::Failure;
 use crate::output::{self, RestoredSite};
 
-const WORKER_IDLE_TIMEOUT: Duration = Duration::from_secs(900);
 /// A retention count that no VM reaches.
 const KEEP_ALL: u32 = 1_000_000;
 
@@ -56,21 +52,9 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
     // The files in the staging directory are not encrypted.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let target = args.all_other_hosts_are_off.then(|| lock_empty_host(&args.config)).transpose()?;
-    let invalid = |problem: Problem| failed(problem.sentence());
-    let RepositoryAdd { directory, nfs, s3, .. } = repository::read_location(args.location)?;
-    let credentials =
-        s3.as_ref().map(|s3| repository_input::secret_text(&s3.credentials.secret_access_key).map_err(invalid));
-    let credentials = credentials.transpose()?;
-    let directory = directory.map(std::path::absolute).transpose().map_err(caused_by)?;
-    let location =
-        repository_input::location(directory.map(|it| it.display().to_string()), nfs, s3).map_err(invalid)?;
-    let key =
-        repository_input::recovery_key(&repository::read_or_prompt_key(args.key_file.as_deref())?).map_err(invalid)?;
-    let access = Access {
-        location: storage::repository_location(&location, credentials.clone()),
-        key: Secret(key.clone()),
-        cache: None,
-    };
+    let direct = DirectLocation::read(args.location)?;
+    let key = repository_direct::read_key(args.key_file.as_deref())?;
+    let (access, DirectLocation { location, secret_access_key: credentials, proxy }) = (direct.access(&key), direct);
     let parent = target.as_ref().map_or_else(std::env::temp_dir, |(config, _)| config.data_dir.clone());
     let staging = tempfile::TempDir::with_prefix_in("site-restore-", parent).map_err(caused_by)?;
 
@@ -119,6 +103,17 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
         site_backup: true,
         maintenance: newest.repositories.get(&name).is_some_and(|it| it.maintenance),
     };
+    // The location may differ from the former one, and so may the way to it.
+    let known = newest.repository_settings.get(&name).cloned().unwrap_or_default();
+    let append_only = match call(&access, Operation::ProbeDeletion).map_err(failed)? {
+        Response::Deletion { is_allowed } => !is_allowed,
+        _ => known.append_only,
+    };
+    let definition = Repository { maintenance: definition.maintenance && !append_only, ..definition };
+    let settings = RepositorySettings { proxy, append_only, ..known.clone() };
+    if settings != known {
+        newest.repository_settings.insert(name.clone(), settings);
+    }
     let host = HostCandidate {
         name: config.name.clone(),
         address: config.address.to_string(),
@@ -228,9 +223,7 @@ fn lock_empty_host(path: &Path) -> Result<(Config, File), Failure> {
 }
 
 fn call(access: &Access, operation: Operation) -> Result<Response, String> {
-    let supervisor =
-        Supervisor { idle_timeout: WORKER_IDLE_TIMEOUT, on_progress: &|_| Ok(()), on_read_complete: &|| Ok(()) };
-    backup_worker::run(&Request { access: access.clone(), operation }, &supervisor).map_err(|error| error.to_string())
+    repository_direct::call(access, operation, &|_| {})
 }
 
 fn site_files(access: &Access, operation: Operation) -> Result<Vec<String>, String> {

@@ -11,7 +11,7 @@ use hostd_api::write::WriteResponse;
 use statemachine::{Seq, names};
 
 use super::job::confirm;
-use super::{Context, backup, confirmation};
+use super::{Context, backup_ledger, confirmation};
 use crate::args::{StandbyAddArgs, StandbyCommand, unique_pairs};
 use crate::exit::Failure;
 use crate::output::{self, Show};
@@ -118,11 +118,11 @@ async fn failover(context: &Context, body: StandbyFailover, no_wait: bool) -> Re
 }
 
 async fn warn_of_newer_backups(context: &Context, predictions: &[FailoverPrediction]) {
-    let Ok((backups, _)) = backup::list(context, None, None).await else { return };
+    let Ok(backups) = backup_ledger::list_readable(context).await else { return };
     for FailoverPrediction { standby, .. } in predictions {
         let (id, holder) = (standby.id.to_string(), standby.holder.to_string());
         let newest =
-            backups.items.iter().rfind(|it| it.vm_id == id && it.site == holder && it.repository == standby.repository);
+            backups.iter().rfind(|it| it.vm_id == id && it.site == holder && it.repository == standby.repository);
         if let Some(newer) = newest.filter(|it| Some(it.at) > standby.recovery_point) {
             let (name, at) = (printable(&standby.name), moment(newer.at));
             output::warn(&format!(

@@ -175,6 +175,7 @@ fn show_has_every_setting_that_is_not_the_default() {
         clock_offset_minutes: 540,
         tpm: true,
         clipboard: true,
+        instance_id: Default::default(),
         secure_boot: true,
         virtio_transitional: true,
         nics: from_value(json!([{"id": "lan", "bridge": "br0", "mac": "52:54:00:00:00:01", "slot": 4}])).unwrap(),

@@ -1,8 +1,8 @@
 //! The tables of repositories, backups, schedules and backup tasks, and the recovery sheet.
 
 use hostd_api::backup::{
-    BackupDetails, BackupScheduleView, BackupStatus, BackupTaskView, BackupView, DrillStatus, LiveRestoreStatus,
-    RecoveryKey, RepositoryView,
+    BackupDetails, BackupScheduleView, BackupStatus, BackupTaskView, DrillStatus, LiveRestoreStatus, RecoveryKey,
+    RepositoryView,
 };
 use hostd_api::read::{Item, List};
 use statemachine::backup::{BackupRetention, BackupTiming, BackupWork, RepositoryLocation};
@@ -20,7 +20,7 @@ pub fn short_backup_id(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
 
-fn joined(names: &[String]) -> String {
+pub(super) fn joined(names: &[String]) -> String {
     or_dash((!names.is_empty()).then(|| names.join(", ")))
 }
 
@@ -97,30 +97,6 @@ The file /README in each backup has the commands that restore a disk.
     }
 }
 
-impl Show for List<BackupView> {
-    fn table(&self) -> String {
-        let header =
-            ["ID", "VM", "VM ID", "TIME", "REPOSITORY", "SCHEDULE", "CONSISTENCY", "SIZE", "ADDED", "STATUS", "SITE"];
-        let mut table = Table::with_header(&header);
-        for it in &self.items {
-            table.row(vec![
-                short_backup_id(&it.id).to_owned(),
-                it.vm.clone(),
-                it.vm_id.clone(),
-                moment(it.at),
-                it.repository.clone(),
-                or_dash(it.schedule.as_ref()),
-                it.consistency.clone(),
-                format_size(it.size_bytes),
-                format_size(it.added_bytes),
-                if it.damaged { "DAMAGED" } else { "complete" }.to_owned(),
-                it.site.chars().take(8).collect(),
-            ]);
-        }
-        table.render()
-    }
-}
-
 impl Show for Item<BackupDetails> {
     fn table(&self) -> String {
         let BackupDetails { backup, cluster, vcpus, memory_mib, disks, networks } = &self.item;
@@ -145,6 +121,13 @@ impl Show for Item<BackupDetails> {
     }
 }
 
+/// In the syntax of `--keep`.
+pub(super) fn retention(BackupRetention { last, daily, weekly, monthly, yearly }: BackupRetention) -> String {
+    let counts = [(last, ""), (daily, "d"), (weekly, "w"), (monthly, "m"), (yearly, "y")];
+    let parts: Vec<_> = counts.iter().filter(|(count, _)| *count > 0).map(|(n, unit)| format!("{n}{unit}")).collect();
+    parts.join(",")
+}
+
 pub fn backup_timing(schedule: &BackupScheduleView) -> String {
     match schedule.timing {
         BackupTiming::Every { minutes } => format!("every {}", interval(minutes)),
@@ -160,10 +143,6 @@ impl Tabular for List<BackupScheduleView> {
             let tags = it.tags.iter().map(|tag| format!("tag {tag}"));
             let selection: Vec<_> =
                 it.all.then(|| "all".to_owned()).into_iter().chain(it.vms.clone()).chain(tags).collect();
-            let BackupRetention { last, daily, weekly, monthly, yearly } = it.keep;
-            let counts = [(last, ""), (daily, "d"), (weekly, "w"), (monthly, "m"), (yearly, "y")];
-            let keep: Vec<_> =
-                counts.iter().filter(|(count, _)| *count > 0).map(|(n, unit)| format!("{n}{unit}")).collect();
             table.row(vec![
                 it.name.clone(),
                 it.repository.clone(),
@@ -171,7 +150,7 @@ impl Tabular for List<BackupScheduleView> {
                 joined(&it.excluded),
                 it.selected.to_string(),
                 backup_timing(it),
-                keep.join(","),
+                retention(it.keep),
                 interval(it.rpo_minutes),
                 or_dash(it.drill.as_ref().map(|drill| interval(drill.interval_minutes))),
             ]);
@@ -224,6 +203,9 @@ impl Show for Item<BackupStatus> {
 pub fn backup_work(task: &BackupTaskView) -> String {
     match &task.work {
         BackupWork::Backup { vm_name, .. } => format!("back up {vm_name} to {}", task.repository),
+        BackupWork::Maintain(it) if it.verify.is_none() && !it.expire && !it.prune => {
+            format!("read one backup in {}", task.repository)
+        }
         BackupWork::Maintain(it) => {
             let steps = [(it.verify.is_some(), "verify"), (it.expire, "expire"), (it.prune, "prune")];
             let steps: Vec<_> = steps.into_iter().filter_map(|(is_on, step)| is_on.then_some(step)).collect();
@@ -244,7 +226,11 @@ pub fn backup_result(task: &BackupTaskView) -> String {
         ),
         (BackupWork::Maintain(work), _, Some(it)) => {
             let results = [
-                work.verify.map(|_| format!("{} verified, no damage", format_size(it.verified_bytes))),
+                work.verify.map(|_| match it.verified_bytes {
+                    0 => "structure checked, no damage".to_owned(),
+                    bytes => format!("{} verified, no damage", format_size(bytes)),
+                }),
+                (work.verify.is_none() && !work.expire && !work.prune).then(|| "done".to_owned()),
                 work.expire.then(|| format!("{} expired", pluralize(it.expired_backups.into(), "backup"))),
                 work.prune.then(|| format!("{} freed", format_size(it.freed_bytes))),
             ];

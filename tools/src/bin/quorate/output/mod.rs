@@ -4,6 +4,7 @@
 
 mod affinity;
 mod backup;
+mod backup_ledger;
 mod backup_recovery;
 mod diff;
 mod events;
@@ -32,6 +33,7 @@ mod yaml;
 
 pub use affinity::AffinityStatus;
 pub use backup::{KEY_LABEL, backup_result, backup_timing, backup_work, short_backup_id};
+pub use backup_ledger::{copy_jobs, ledger_details};
 pub use backup_recovery::{RestoredSite, site_backup_table, standby_detail};
 pub use events::{EventLines, Names};
 pub use fields::interval;

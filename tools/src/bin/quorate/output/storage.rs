@@ -4,7 +4,7 @@ use hostd_api::read::{Item, List};
 use hostd_api::storage::{
     DiskDetails, DiskView, DomainFound, DomainView, JobView, PoolView, SnapshotView, TemplateView, VmSnapshots,
 };
-use statemachine::storage::{DomainPlace, SpaceLevel, format_size};
+use statemachine::storage::{Allocation, DomainPlace, SpaceLevel, format_size};
 
 use super::fields::moment;
 use super::table::{memory, or_dash, yes_no};
@@ -89,10 +89,17 @@ fn owner(disk: &DiskView) -> String {
     disk.template.as_ref().map_or_else(|| listed(&disk.vms), |template| format!("template {template}"))
 }
 
+/// The layers above a preallocated base. They are thin, so the guest's writes need free space on the domain.
+fn overlays_on_preallocated(disk: &DiskView) -> usize {
+    let is_preallocated = disk.layers.last().is_some_and(|base| base.allocation == Allocation::Preallocated);
+    if is_preallocated { disk.layers.len() - 1 } else { 0 }
+}
+
 impl Tabular for List<DiskView> {
     fn to_table(&self) -> Table {
         rows(&["NAME", "CONTENT", "SIZE", "ALLOCATION", "STORAGE", "STATUS", "ATTACHED TO"], &self.items, |it| {
-            let allocation = or_dash(it.layers.last().map(|base| name(&base.allocation)));
+            let suffix = if overlays_on_preallocated(it) > 0 { "+thin" } else { "" };
+            let allocation = or_dash(it.layers.last().map(|base| name(&base.allocation) + suffix));
             vec![
                 it.name.clone(),
                 name(&it.content),
@@ -114,6 +121,10 @@ impl Show for Item<DiskDetails> {
         table.field("status", name(&disk.status) + &disk.job.map(|job| format!(", by job {job}")).unwrap_or_default());
         table.field("content", name(&disk.content));
         table.field("size", format_size(disk.bytes));
+        if let overlays @ 1.. = overlays_on_preallocated(disk) {
+            let bytes = format_size(disk.bytes * overlays as u64);
+            table.field("not preallocated", format!("up to {bytes} in thin overlays"));
+        }
         table.field("storage", &disk.storage);
         if !split_over.is_empty() {
             table.field("split over", split_over.join(", "));

@@ -15,7 +15,6 @@ type Exception = (&'static str, &'static str, &'static str);
 
 const VERBS: &str = "list show create set delete";
 const MISSING_VERBS: &[Exception] = &[
-    ("backup", "set", "a backup is immutable"),
     ("context", "show create set", "`login` saves one, and its row has all settings"),
     ("directory", "create set", "each protocol has its own options: `set-ldap`, `set-oidc`"),
     ("fence-device", "set", "the API only replaces a whole device, which `create` does"),

@@ -116,7 +116,6 @@ fn tip(command: &str, typed: &str) -> Option<String> {
             "use '--path' for a directory of this host, '--shared' for one that all hosts mount, '--nfs' or '--lun'"
         }
         ("storage", "disable" | "deactivate") => "use 'quorate storage maintenance DOMAIN'",
-        ("backup", "verify") => "use 'quorate backup repository verify REPOSITORY', or 'quorate backup drill VM'",
         ("backup", "prune") => "use 'quorate backup repository prune REPOSITORY'",
         ("backup schedule create" | "backup schedule set", "--cron" | "--schedule" | "--time") => {
             "use '--daily HH:MM' or '--interval DURATION'"

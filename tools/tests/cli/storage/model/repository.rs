@@ -13,6 +13,9 @@ impl World {
     pub(super) fn use_repository(&mut self) {
         self.dir.sh("rm -rf vault");
         add_repository(&self.dir, &self.sites[0]);
+        // A preallocated disk keeps its checkpoint only for a schedule. This one never runs during the test.
+        let time = self.dir.sh("date -u -d '+12 hours' +%H:%M");
+        self.sites[0].ok(&format!("backup schedule create idle --vm db --daily {} --zone UTC --keep 1", time.trim()));
         let mut backups = Vec::new();
         for _ in 0..3 {
             self.stop_guest();
@@ -40,6 +43,7 @@ impl World {
         {
             self.disks.extend(DISKS.map(str::to_owned).into_iter().zip(content));
         }
+        self.sites[0].ok("backup schedule delete idle");
         self.run("repository delete vault");
         self.wait_for_checkpoints(0);
     }

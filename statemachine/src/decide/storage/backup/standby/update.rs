@@ -10,8 +10,8 @@ use crate::decide::chosen_id::ChosenId;
 use crate::decide::network::policies::add_required_groups;
 use crate::decide::storage::backup::{lost, restore};
 use crate::decide::storage::draft::{Draft, state_error};
-use crate::decide::storage::job::JobRequest;
-use crate::decide::storage::{RuleResult, attach, domain};
+use crate::decide::storage::job::{self, JobRequest};
+use crate::decide::storage::{RuleResult, attach, disk_id, domain};
 use crate::decide::{Context, changed_metadata, check_scheduling, validate, vm};
 use crate::event::{
     SnapshotDefined, VmMetadataChanged, VmRenamed, VmRunStrategyChanged, VmSchedulingChanged, VmSpecChanged,
@@ -22,7 +22,7 @@ use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Nic, RunStrategy, State, VmSpec};
 use crate::storage::{
     Allocation, BackupChanges, Consistency, DiskContent, DiskId, JobId, JobKind, NewVolume, Snapshot, SnapshotId,
-    SnapshotKind, Source, StepEffect, own_disks_of,
+    SnapshotKind, Source, StepEffect, disks_of, own_disks_of,
 };
 
 pub(super) fn order(draft: &mut Draft<'_>, id: VmId, name: &str, point: &RecoveryPoint, saved: &SavedVm) -> RuleResult {
@@ -74,16 +74,21 @@ fn volume(
     disk: DiskId,
 ) -> RuleResult<NewVolume> {
     let own: Vec<_> = draft.state.vms.get(&id).map(|vm| own_disks_of(&vm.spec).collect()).unwrap_or_default();
+    // A detached disk equals no known backup, and may hold data that exists nowhere else.
+    if !own.contains(&disk) {
+        job::check_free(&draft.state, disk)?;
+        if !disk_id::release(draft, disk) {
+            let why = reasons::standby_disk_id_conflict(&name);
+            return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, why));
+        }
+    }
     let Ok(known) = draft.disk(disk) else {
         let beside = own.iter().find_map(|it| draft.state.disks.get(it)).map(|it| it.domain);
         let domain =
             domain::choose(draft, replica.settings.domain.filter(|it| draft.state.domains.contains(it)).or(beside))?;
         return lost::define_disk(draft, order, (id, name), disk, domain);
     };
-    if !own.contains(&disk) {
-        let why = reasons::standby_disk_id_conflict(&name);
-        return Err(state_error(EntityKind::Disk, &known.name, why));
-    }
+    disk_id::mark_recreated(draft, disk);
     let (whole, (over, top)) = (restore::volume(draft, order, disk, disk)?, draft.top(disk)?);
     Ok(match (&replica.applied, &whole.source) {
         (Some(base), Source::Backup(to)) if known.content == DiskContent::Data && whole.bytes >= top.bytes => {
@@ -165,7 +170,9 @@ fn map_network(nic: &mut Nic, local: &[Nic], replica: &Replica, saved: &SavedVm)
 pub(in crate::decide::storage) fn completed(draft: &mut Draft<'_>, vm: VmId, mut before: Snapshot) -> RuleResult {
     let mut replica = existing(draft, vm)?;
     let PendingUpdate { job, point, spec } = replica.update.take().ok_or(Rejection::StaleReport)?;
+    let mut detached = Vec::new();
     if let Some(spec) = spec {
+        detached.extend(own_disks_of(&before.spec).filter(|old| disks_of(&spec).all(|it| it != *old)));
         attach::disown_removed(&draft.state, &before.spec, &spec).into_iter().for_each(|event| draft.emit(event));
         draft.emit(VmSpecChanged { vm, spec });
     }
@@ -175,6 +182,10 @@ pub(in crate::decide::storage) fn completed(draft: &mut Draft<'_>, vm: VmId, mut
         (before.kind, before.consistency) = (SnapshotKind::Manual, Consistency::Crash);
         let snapshot = SnapshotId(draft.new_id());
         draft.emit(SnapshotDefined { vm, snapshot, definition: before });
+    }
+    // The other site may attach these disks again after a user here has given them to another VM.
+    for disk in detached {
+        disk_id::release(draft, disk);
     }
     save(draft, vm, Replica { applied: Some(point), is_recovered: false, error: None, ..replica });
     Ok(())

@@ -1,0 +1,52 @@
+//! Describes the retention of schedules and copy jobs to the worker, and the place of a new backup in the site's log.
+
+use backup_protocol::{Provenance, Retention, RetentionOrder};
+use hostd_api::backup::global_id;
+use statemachine::backup::{BackupRetention, CopyJob, LEDGER_LEVEL};
+use statemachine::project::OwnedObject;
+use statemachine::state::history::history_at;
+use statemachine::{Seq, State};
+
+use super::order::site_id;
+
+fn rule(BackupRetention { last, daily, weekly, monthly, yearly }: BackupRetention, zone: &str) -> Retention {
+    Retention { last, daily, weekly, monthly, yearly, zone: zone.to_owned() }
+}
+
+fn order(state: &State, schedule: Option<&str>, retention: Retention) -> RetentionOrder {
+    let later = state.histories.iter().map(|(first, id)| (first.0, id.to_string()));
+    // A deleted schedule of another owner may have left backups under the same name.
+    let owner = schedule.and_then(|name| state.recorded_owner(&OwnedObject::BackupSchedule(name.to_owned())));
+    RetentionOrder {
+        site: site_id(state),
+        schedule: schedule.map(str::to_owned),
+        project: owner.map(|owner| global_id(state, owner.0)),
+        retention,
+        histories: [(0, site_id(state))].into_iter().chain(later).collect(),
+        is_preview: false,
+    }
+}
+
+/// `keep` replaces the counts of the schedule.
+pub fn retention_of_schedule(state: &State, name: &str, keep: Option<BackupRetention>) -> Option<RetentionOrder> {
+    let schedule = state.backup_schedules.get(name)?;
+    Some(order(state, Some(name), rule(keep.unwrap_or(schedule.keep), &schedule.zone)))
+}
+
+pub(super) fn of_copy_job(state: &State, job: &CopyJob) -> RetentionOrder {
+    order(state, None, rule(job.keep, &job.zone))
+}
+
+/// For a backup without a failover claim. `None` while a host may still remove backups without a record.
+pub(super) fn provenance(state: &State, task: Seq, schedule: Option<&str>) -> Option<Provenance> {
+    let site = state.site.as_ref().filter(|site| site.feature_level >= LEDGER_LEVEL)?;
+    let histories: Vec<_> = state.histories.iter().map(|(first, id)| (*first, *id)).collect();
+    Some(Provenance {
+        history: history_at(site.id, &histories, task).to_string(),
+        generation: site.generation,
+        seq: task.0,
+        claim: 0,
+        is_standby: false,
+        retention: schedule.and_then(|name| state.backup_schedules.get(name)).map(|it| rule(it.keep, &it.zone)),
+    })
+}

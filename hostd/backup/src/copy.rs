@@ -1,0 +1,110 @@
+//! Copying the backups of one site from another repository, which has its own key.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use backup_protocol::{FailureKind, LedgerEntry, PROVENANCE_KEY, Response, Retention, Stored, in_history_order};
+use jiff::Timestamp;
+
+use crate::backup::rewrite;
+use crate::blobs::BlobReader;
+use crate::error::{Error, Result};
+use crate::ledger::Ledger;
+use crate::repository::Repository;
+use crate::tags::ORIGINAL_KEY;
+use crate::tree::BackupTree;
+use crate::{Environment, catalog, expire, suspects};
+
+/// A backup that is damaged in the source does not keep the others from being copied.
+pub(crate) fn run(
+    target: &Repository,
+    source: &Repository,
+    site: &str,
+    retention: &Retention,
+    environment: &Arc<dyn Environment>,
+) -> Result<Response> {
+    let in_source = |error: Error| error.context(format_args!("the source {}", source.store.location()));
+    let of_site = |ledger: Ledger| {
+        let is_wanted = |it: &LedgerEntry| it.is_present() && it.info.label.site == site && it.salvaged_from.is_none();
+        ledger.entries().into_iter().filter(is_wanted).collect::<Vec<_>>()
+    };
+    let (offered, stored) = (of_site(Ledger::load(source).map_err(in_source)?), of_site(Ledger::load(target)?));
+    let pending = select(offered, &stored, retention, Timestamp::now())?;
+    let (mut backups, mut problems) = (0, Vec::new());
+    if pending.is_empty() {
+        return Ok(Response::Copied { backups, problems });
+    }
+    let reader = Arc::new(BlobReader::open(source).map_err(in_source)?);
+    let mut parents: BTreeMap<_, _> = stored.into_iter().map(|it| (it.info.label.vm_id, it.info.id)).collect();
+    for entry in pending {
+        let parent = parents.get(&entry.info.label.vm_id).map(String::as_str);
+        match copy_one(target, parent, (source, &reader), &entry, retention, environment.clone())? {
+            Ok(copy) => {
+                parents.insert(entry.info.label.vm_id, copy.info.id);
+                backups += 1;
+            }
+            // The source's retention has removed it meanwhile.
+            Err(error) if error.kind == FailureKind::NotFound => {}
+            Err(error) if error.is_damage() || error.is_newer_format => {
+                suspects::record(source, &error);
+                let problem =
+                    format!("backup {} of {} is unreadable: {error}", entry.info.id, entry.info.label.vm_name);
+                problems.push(problem.replace(char::is_control, " "));
+            }
+            Err(error) => return Err(in_source(error)),
+        }
+    }
+    Ok(Response::Copied { backups, problems })
+}
+
+/// The backups to copy, oldest first. Those that the retention would remove at once are left out, and so are those that
+/// it has removed.
+fn select(
+    mut offered: Vec<LedgerEntry>,
+    stored: &[LedgerEntry],
+    retention: &Retention,
+    now: Timestamp,
+) -> Result<Vec<LedgerEntry>> {
+    let known: HashSet<&str> = stored.iter().map(LedgerEntry::identity).collect();
+    offered.retain(|entry| !known.contains(entry.identity()));
+    let all = in_history_order(stored.iter().filter(|it| it.original.is_some()).chain(&offered).collect(), |it| *it);
+    let mut by_vm = BTreeMap::<&str, Vec<&LedgerEntry>>::new();
+    for entry in all.into_iter().filter(|entry| entry.info.label.schedule.is_some()) {
+        by_vm.entry(&entry.info.label.vm_id).or_default().push(entry);
+    }
+    let mut expired = HashSet::new();
+    for series in by_vm.into_values() {
+        let positions = expire::expired(&series, retention, &|_| true, now)?;
+        expired.extend(positions.into_iter().map(|position| series[position].info.id.clone()));
+    }
+    offered.retain(|entry| !expired.contains(&entry.info.id));
+    Ok(offered)
+}
+
+/// The inner error is one of the source.
+fn copy_one(
+    target: &Repository,
+    parent: Option<&str>,
+    (source, reader): (&Repository, &Arc<BlobReader>),
+    entry: &LedgerEntry,
+    retention: &Retention,
+    environment: Arc<dyn Environment>,
+) -> Result<Result<Stored>> {
+    let read = || {
+        let tree = BackupTree::read(reader, catalog::find(source, &entry.info.id)?.tree)?;
+        Ok((rewrite::data_chunks(reader, &tree)?, tree.manifest))
+    };
+    let (chunks, mut manifest) = match read() {
+        Ok(content) => content,
+        Err(error) => return Ok(Err(error)),
+    };
+    let Some(definition) = manifest.definition.as_object_mut() else {
+        return Ok(Err(Error::damaged("its definition is no JSON object")));
+    };
+    definition.insert(ORIGINAL_KEY.to_owned(), entry.identity().into());
+    if let Some(mut provenance) = entry.provenance.clone() {
+        provenance.retention = entry.info.label.schedule.is_some().then(|| retention.clone());
+        definition.insert(PROVENANCE_KEY.to_owned(), serde_json::json!(provenance));
+    }
+    rewrite::run(target, parent, manifest, (reader, &chunks), environment)
+}

@@ -1,0 +1,227 @@
+//! The ledger: every backup that a repository has or had (ADR 77).
+//!
+//! A backup exists if its snapshot file does. The ledger adds what that file cannot tell: that the backup should exist,
+//! who has removed it, and its note. It is recorded after the snapshot file is written, and its removal before that file
+//! is deleted, so a crash never makes a backup look missing.
+
+mod files;
+
+use std::collections::{HashMap, HashSet};
+
+use backup_protocol::{FailureKind, Hold, LedgerEntry, PROTECTION_HOLDER, Presence, in_history_order};
+use jiff::Timestamp;
+use rustic_core::{FileType, Id};
+
+use self::files::{Record, Records};
+use crate::catalog::{self, Catalog};
+use crate::error::Result;
+use crate::parallel::{self, REQUEST_THREADS};
+use crate::repository::Repository;
+use crate::site;
+
+/// The ledger is merged once a reader without a cache has to read this many files.
+const MERGE_THRESHOLD: usize = 64;
+/// The removals that a merge keeps.
+const MAX_REMOVALS: usize = 10_000;
+/// A recorded removal that has not happened after this time has failed.
+const REMOVAL_TIMEOUT_MS: u64 = 24 * 3_600_000;
+
+pub(crate) struct Ledger {
+    /// Includes the backups that no ledger file has.
+    records: Records,
+    unrecorded: usize,
+    present: HashSet<Id>,
+    missing: HashSet<Id>,
+    /// The removals that only the existence of another backup shows.
+    rewritten: Vec<Record>,
+}
+
+/// Ignores a failed write, because the backup is complete. The next merge records it.
+pub(crate) fn record_backup(repository: &Repository, entry: &LedgerEntry) {
+    let _ = files::write(repository, &[entry.clone().into()]);
+}
+
+/// Removes nothing unless all names are found.
+pub(crate) fn delete(repository: &Repository, names: &[String], by: &str) -> Result<()> {
+    let ledger = Ledger::load(repository)?;
+    let resolve = |name: &String| match name.parse() {
+        Ok(id) if ledger.missing.contains(&id) => Ok(id),
+        _ => catalog::find_removable(repository, name),
+    };
+    ledger.remove(repository, &names.iter().map(resolve).collect::<Result<Vec<_>>>()?, by)
+}
+
+pub(crate) fn annotate(
+    repository: &Repository,
+    name: &str,
+    note: Option<&str>,
+    is_protected: Option<bool>,
+) -> Result<()> {
+    let id = catalog::find_removable(repository, name)?.to_hex();
+    let hold = Hold { backup: &id, site: PROTECTION_HOLDER }.to_string();
+    match is_protected {
+        Some(true) => {
+            site::write_empty(repository, &hold)?;
+            // A retention may have listed the holds just before.
+            catalog::find_removable(repository, &id)?;
+        }
+        Some(false) => site::remove(repository, &hold)?,
+        None => {}
+    }
+    let Some(note) = note else { return Ok(()) };
+    let backup = catalog::find(repository, &id)?;
+    let mut records = Records::default();
+    records.refresh(repository)?;
+    let note_revision = records.by_backup.get(&backup.id).map_or(0, |it| it.note_revision).saturating_add(1);
+    files::write(repository, &[Record { entry: LedgerEntry { note: note.to_owned(), ..backup.entry }, note_revision }])
+}
+
+/// One line for each file of the ledger that cannot be read.
+pub(crate) fn problems(repository: &Repository) -> Result<Vec<String>> {
+    let mut records = Records::default();
+    records.refresh(repository)?;
+    let advice = "run `quorate backup repository rebuild-ledger`";
+    Ok(records.unreadable.iter().map(|id| format!("ledger/{} is damaged; {advice}", id.to_hex().as_str())).collect())
+}
+
+/// The sites with a hold, by the id of the backup.
+pub(crate) fn holders(repository: &Repository) -> Result<HashMap<String, Vec<String>>> {
+    let mut holders = HashMap::<String, Vec<String>>::new();
+    for hold in site::list(repository)?.iter().filter_map(|name| Hold::parse(name)) {
+        holders.entry(hold.backup.to_owned()).or_default().push(hold.site.to_owned());
+    }
+    Ok(holders)
+}
+
+fn now_ms() -> u64 {
+    Timestamp::now().as_millisecond().try_into().unwrap_or(0)
+}
+
+fn removed(mut record: Record, by: &str) -> Record {
+    record.entry.presence = Presence::Removed { by: by.to_owned(), at_ms: now_ms() };
+    record
+}
+
+impl Ledger {
+    pub fn load(repository: &Repository) -> Result<Self> {
+        let mut records = Records::default();
+        records.refresh(repository)?;
+        let listed = repository.list(FileType::Snapshot)?;
+        let unknown: Vec<Id> = listed.iter().copied().filter(|id| !records.by_backup.contains_key(id)).collect();
+        let adopted = catalog::load_some(repository, &unknown)?.backups;
+        let unrecorded = adopted.len();
+        adopted.into_iter().for_each(|backup| records.add(backup.entry.into()));
+        let mut ledger = Self {
+            records,
+            unrecorded,
+            present: listed.into_iter().collect(),
+            missing: HashSet::new(),
+            rewritten: Vec::new(),
+        };
+        ledger.find_missing(repository)?;
+        Ok(ledger)
+    }
+
+    /// Only a backup with a provenance can be missing, because earlier releases remove theirs without a record.
+    fn find_missing(&mut self, repository: &Repository) -> Result<()> {
+        let is_expected = |record: &Record| record.entry.provenance.is_some() && record.entry.is_present();
+        let absent = self.records.by_backup.iter().filter(|(id, it)| is_expected(it) && !self.present.contains(*id));
+        let mut absent: Vec<Id> = absent.map(|(id, _)| *id).collect();
+        if absent.is_empty() {
+            return Ok(());
+        }
+        // A listing may lag behind, for example in an NFS client's cache.
+        let Catalog { backups, unreadable } = catalog::load_some(&repository.without_cache(), &absent)?;
+        self.present.extend(backups.iter().map(|it| it.id).chain(unreadable.iter().map(|(id, _)| *id)));
+        // The removal may have begun after the ledger was read.
+        self.records.refresh(repository)?;
+        absent.retain(|id| !self.present.contains(id) && self.records.by_backup.get(id).is_some_and(is_expected));
+
+        // `restic tag` replaces a snapshot file with one that has another id.
+        let identity = |record: &Record| {
+            let entry = &record.entry;
+            (
+                entry.info.label.vm_id.clone(),
+                entry.provenance.clone().map(|it| (it.history, it.seq)),
+                entry.is_whole_vm(),
+            )
+        };
+        let existing: HashSet<_> =
+            self.present.iter().filter_map(|id| self.records.by_backup.get(id)).map(identity).collect();
+        for id in absent {
+            match self.records.by_backup.get(&id).filter(|record| existing.contains(&identity(record))) {
+                Some(record) => self.rewritten.push(removed(record.clone(), "a program that gave it a new id")),
+                None => _ = self.missing.insert(id),
+            }
+        }
+        self.rewritten.iter().for_each(|record| self.records.add(record.clone()));
+        Ok(())
+    }
+
+    /// Oldest first, and without the holders.
+    pub fn entries(&self) -> Vec<LedgerEntry> {
+        let entries = self.records.by_backup.iter().filter_map(|(id, Record { entry, .. })| {
+            let presence = match &entry.presence {
+                _ if self.present.contains(id) => Presence::Present,
+                _ if self.missing.contains(id) => Presence::Missing,
+                Presence::Present if entry.provenance.is_none() => return None,
+                // This includes a backup that was made after the listing.
+                recorded => recorded.clone(),
+            };
+            Some(LedgerEntry { presence, ..entry.clone() })
+        });
+        in_history_order(entries.collect(), |entry| entry)
+    }
+
+    pub fn remove(&self, repository: &Repository, ids: &[Id], by: &str) -> Result<()> {
+        let records = ids.iter().filter_map(|id| self.records.by_backup.get(id));
+        let records: Vec<_> = records.map(|it| removed(it.clone(), by)).chain(self.rewritten.clone()).collect();
+        files::write_with_reserve(repository, &records)?;
+        parallel::for_each(REQUEST_THREADS, ids.iter(), |id| repository.store.remove(FileType::Snapshot, id))
+    }
+
+    /// A full repository is left as it is, so that the removal of backups can proceed.
+    pub fn merge_if_fragmented(&self, repository: &Repository) -> Result<()> {
+        if self.records.files.len() + self.unrecorded < MERGE_THRESHOLD {
+            return Ok(());
+        }
+        match self.merge(repository) {
+            Err(error) if error.kind == FailureKind::Full => Ok(()),
+            result => result,
+        }
+    }
+
+    pub fn rebuild(mut self, repository: &Repository, by: &str) -> Result<()> {
+        for id in std::mem::take(&mut self.missing) {
+            if let Some(record) = self.records.by_backup.remove(&id) {
+                self.records.add(removed(record, by));
+            }
+        }
+        self.merge(repository)?;
+        files::remove(repository, &self.records.unreadable)
+    }
+
+    fn merge(&self, repository: &Repository) -> Result<()> {
+        let (now_ms, mut kept, mut removals) = (now_ms(), Vec::new(), Vec::new());
+        for (id, record) in &self.records.by_backup {
+            let mut record = record.clone();
+            match (record.removed_ms(), self.present.contains(id)) {
+                // The record of a failed removal would hide a later loss.
+                (Some(at_ms), true) if now_ms.abs_diff(at_ms) > REMOVAL_TIMEOUT_MS => {
+                    record.entry.presence = Presence::Present;
+                    kept.push(record);
+                }
+                (Some(_), false) => removals.push(record),
+                (None, false) if record.entry.provenance.is_none() => {}
+                _ => kept.push(record),
+            }
+        }
+        removals.sort_unstable_by_key(|record| std::cmp::Reverse(record.removed_ms()));
+        // The files that are merged may still record a recently removed backup as present.
+        let is_recent =
+            |record: &Record| record.removed_ms().is_some_and(|at| now_ms.abs_diff(at) <= REMOVAL_TIMEOUT_MS);
+        let removals = removals.into_iter().enumerate().filter(|(rank, it)| *rank < MAX_REMOVALS || is_recent(it));
+        files::write(repository, &removals.map(|(_, record)| record).chain(kept).collect::<Vec<_>>())?;
+        files::remove(repository, &self.records.files)
+    }
+}

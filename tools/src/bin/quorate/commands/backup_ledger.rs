@@ -1,0 +1,151 @@
+//! The commands that list and show backups, and the salvage of a damaged one.
+
+use hostd_api::backup::{
+    BackupDetails, BackupGap, BackupQuery, BackupView, LedgerEntryView, LedgerQuery, RetentionQuery,
+};
+use hostd_api::read::{Item, List};
+use hostd_api::vm::EmptyBody;
+use hostd_api::write::WriteResponse;
+use serde::Serialize;
+use statemachine::Seq;
+use statemachine::backup::BackupRetention;
+use tools::client::ClientError;
+
+use super::{Context, backup};
+use crate::exit::Failure;
+use crate::output::{self, Show};
+
+/// A hostd of release 0.3 has no ledger.
+async fn read(context: &Context, repository: &str, query: &LedgerQuery) -> Result<List<LedgerEntryView>, ClientError> {
+    let result = context.client.get_from_repository(&["v1", "repositories", repository, "ledger"], query).await;
+    if query.removed.is_some() || !result.as_ref().is_err_and(ClientError::is_not_found) {
+        return result;
+    }
+    let List { applied_seq, items } = context.client.backups(repository, &BackupQuery { vm: query.vm.clone() }).await?;
+    Ok(List { applied_seq, items: items.into_iter().map(LedgerEntryView::from).collect() })
+}
+
+/// By time. A repository that fails does not hide the backups in the others, so its error is returned separately.
+async fn read_all(
+    context: &Context,
+    repository: Option<String>,
+    query: &LedgerQuery,
+) -> Result<(List<LedgerEntryView>, Option<Failure>), Failure> {
+    let (mut all, mut failure) = (List { applied_seq: Seq(0), items: Vec::new() }, None);
+    let names = backup::repository_names(context, repository).await?;
+    for name in &names {
+        match read(context, name, query).await {
+            Ok(list) => {
+                all.applied_seq = list.applied_seq;
+                all.items.extend(list.items);
+            }
+            Err(error) if names.len() == 1 => return Err(error.into()),
+            Err(error) => {
+                let why = format!("cannot list repository {name}: {error}; choose another with --repository");
+                failure = Some(Failure::OperationFailed(why));
+            }
+        }
+    }
+    all.items.sort_by_key(|entry| entry.backup.at);
+    Ok((all, failure))
+}
+
+pub async fn list(
+    context: &Context,
+    vm: Option<String>,
+    repository: Option<String>,
+    removed: bool,
+) -> Result<(), Failure> {
+    let query = LedgerQuery { vm, removed: removed.then_some(true) };
+    let (entries, failure) = read_all(context, repository, &query).await?;
+    // A deleted VM may have backups, so its name is unknown only if there are none.
+    if let Some(vm) = query.vm.filter(|_| entries.items.is_empty() && failure.is_none())
+        && let Err(error) = context.client.vm(&vm, None).await
+        && error.is_not_found()
+    {
+        return Err(error.into());
+    }
+    output::show(context.format, &entries).and(failure.map_or(Ok(()), Err))
+}
+
+/// The complete backups in the repositories that respond.
+pub async fn list_readable(context: &Context) -> Result<Vec<BackupView>, Failure> {
+    let entries = read_all(context, None, &LedgerQuery::default()).await?.0.items.into_iter();
+    Ok(entries.filter(|entry| !entry.missing && entry.salvaged_from.is_none()).map(|entry| entry.backup).collect())
+}
+
+/// Ignores --project, because a backup may be that of a deleted project, or predate the assignment of its VM.
+fn unscoped(context: &Context) -> Context {
+    Context { client: context.client.without_project(), project: None, socket: context.socket.clone(), ..*context }
+}
+
+/// A salvaged backup is restored only if the user has chosen it `by_id`.
+pub async fn list_restorable(
+    context: &Context,
+    vm: Option<String>,
+    repository: Option<String>,
+    by_id: bool,
+) -> Result<List<BackupView>, Failure> {
+    let (List { applied_seq, items }, failure) =
+        read_all(&unscoped(context), repository, &LedgerQuery { vm, removed: None }).await?;
+    let usable = items.into_iter().filter(|entry| by_id || entry.salvaged_from.is_none());
+    failure.map_or(Ok(List { applied_seq, items: usable.map(|entry| entry.backup).collect() }), Err)
+}
+
+#[derive(Serialize)]
+struct ShownBackup {
+    #[serde(flatten)]
+    details: BackupDetails,
+    ledger: Option<LedgerEntryView>,
+    gaps: Vec<BackupGap>,
+}
+
+pub async fn show(context: &Context, repository: &str, backup: &str) -> Result<(), Failure> {
+    let details: Item<BackupDetails> =
+        context.client.get(&["v1", "repositories", repository, "backups", backup], &()).await?;
+    let BackupView { id, vm_id, .. } = &details.item.backup;
+    let entries = read(&unscoped(context), repository, &LedgerQuery { vm: Some(vm_id.clone()), removed: None }).await?;
+    let (ledger, mut gaps) = (entries.items.into_iter().find(|entry| entry.backup.id == *id), Vec::new());
+    if ledger.as_ref().is_some_and(|entry| entry.salvaged_from.is_some()) {
+        let path = ["v1", "repositories", repository, "backups", id, "gaps"];
+        gaps = context.client.get::<List<BackupGap>>(&path, &()).await?.items;
+    }
+    let text = format!(
+        "{}{}",
+        details.table(),
+        ledger.as_ref().map(|it| output::ledger_details(it, &gaps)).unwrap_or_default()
+    );
+    let item = ShownBackup { details: details.item, ledger, gaps };
+    output::done(context.format, &Item { applied_seq: details.applied_seq, item }, text.trim_end())
+}
+
+pub async fn preview(context: &Context, schedule: &str, keep: Option<BackupRetention>) -> Result<(), Failure> {
+    let query = keep.map_or_else(RetentionQuery::default, |it| RetentionQuery {
+        last: Some(it.last),
+        daily: Some(it.daily),
+        weekly: Some(it.weekly),
+        monthly: Some(it.monthly),
+        yearly: Some(it.yearly),
+    });
+    let expired: List<BackupView> =
+        context.client.get_from_repository(&["v1", "backup-schedules", schedule, "expired"], &query).await?;
+    output::show(context.format, &expired)?;
+    let count = output::pluralize(expired.items.len() as u64, "backup");
+    output::advise(context.format, &format!("the retention would remove {count}; nothing was changed"));
+    Ok(())
+}
+
+/// Returns the new backup that has the readable data of `damaged`.
+pub async fn salvage(context: &Context, damaged: &BackupView) -> Result<BackupView, Failure> {
+    let (context, query) = (&unscoped(context), LedgerQuery { vm: Some(damaged.vm_id.clone()), removed: None });
+    let before = read(context, &damaged.repository, &query).await?.items;
+    let path = ["v1", "repositories", &damaged.repository, "backups", &damaged.id, "salvage"];
+    let response: WriteResponse = context.client.post(&path, &EmptyBody {}).await?;
+    backup::wait(context, response.seq.0, Some(response.seq)).await?;
+    let is_new = |entry: &LedgerEntryView| {
+        entry.salvaged_from.as_ref() == Some(&damaged.id) && before.iter().all(|old| old.backup.id != entry.backup.id)
+    };
+    let salvaged = read(context, &damaged.repository, &query).await?.items.into_iter().find(is_new);
+    let gone = || Failure::OperationFailed("the salvaged backup was removed meanwhile; try again".to_owned());
+    salvaged.map(|entry| entry.backup).ok_or_else(gone)
+}
