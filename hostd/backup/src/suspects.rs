@@ -1,7 +1,7 @@
 //! The packs that a reader has found damaged, until a verification has read them.
 //!
 //! The record is in the repository, because the reader may be on a site that must not repair the index. Until that
-//! repair, new backups reuse the damaged chunks.
+//! repair, a new backup that needs a damaged chunk fails.
 
 use std::collections::HashSet;
 

@@ -13,7 +13,7 @@ use crate::error::{Error, Result, split_damage};
 use crate::prune::KEEP_DELETE;
 use crate::repository::Repository;
 use crate::store::file_name;
-use crate::{index, repair};
+use crate::{index, repair, suspects};
 
 /// A prune may be about to remove a pack that was marked longer ago. The margin covers clock skew between hosts,
 /// and [`crate::prune::Periods::planning_margin`].
@@ -35,7 +35,14 @@ pub(super) fn run(repository: &Repository, plan: &Plan, backup: &Backup, snapsho
 
 /// Reads the index anew, because a prune or a verification may have changed it during the backup.
 fn check_stored(repository: &Repository, plan: &Plan, root: Id) -> Result<()> {
-    let mut checker = Checker::open(repository)?;
+    // The archiver reuses every indexed chunk, including those that a reader has found damaged.
+    let lost = suspects::find_lost_blobs(repository)?;
+    let open_checker = || {
+        let mut checker = Checker::open(repository)?;
+        checker.lost.clone_from(&lost);
+        Ok::<_, Error>(checker)
+    };
+    let mut checker = open_checker()?;
     let mut result = split_damage(checker.check(root))?;
     if !checker.missing.is_empty() {
         let mut spare = repair::find_spare_packs(repository, drop)?;
@@ -46,7 +53,7 @@ fn check_stored(repository: &Repository, plan: &Plan, root: Id) -> Result<()> {
         spare.unindexed.clear();
         spare.recover(repository, &checker.missing)?;
         drop(checker);
-        checker = Checker::open(repository)?;
+        checker = open_checker()?;
         result = split_damage(checker.check(root))?;
     }
     if result.is_err() {

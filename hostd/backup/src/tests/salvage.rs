@@ -13,6 +13,23 @@ fn verify(fixture: &Fixture, backup: &Stored) -> Verification {
 }
 
 #[test]
+fn a_backup_does_not_succeed_with_a_chunk_that_is_known_to_be_damaged() {
+    let (fixture, mut disk) = (Fixture::new(), Disk::random(2 * MIB, 1));
+    let first = fixture.backup(&mut disk, None);
+    let (pack, offset) = fixture.locate_chunk(&disk, 1);
+    flip_bit(&pack, offset + 100);
+    assert_eq!(verify(&fixture, &first).damaged_backups, [first.info.id.as_str()]);
+    for parent in [None, Some(&first)] {
+        assert_fails(fixture.try_backup(Host::with(&[&disk]), parent), FailureKind::Damaged, "verify the repository");
+    }
+    fixture.backup(&mut Disk::random(MIB, 2), None);
+
+    fixture.verify();
+    let second = fixture.backup(&mut disk, Some(&first));
+    fixture.assert_restores(&second, &disk);
+}
+
+#[test]
 fn a_salvaged_backup_differs_from_the_disk_in_exactly_its_listed_gaps() {
     for is_index_repaired in [false, true] {
         let (fixture, mut disk) = (Fixture::new(), Disk::random(9 * MIB + 512, 1));
