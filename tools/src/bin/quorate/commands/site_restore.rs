@@ -36,6 +36,8 @@ struct StoredLog {
     oldest_ms: u64,
     /// The highest of all histories, which the restored site must exceed to supersede them.
     generation: u32,
+    /// The latest time in any history. A restored history that began earlier would conflict with that one.
+    end_ms: u64,
     /// The newest state lacks changes that are in damaged files or in another history.
     is_partial: bool,
 }
@@ -59,7 +61,7 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
     let staging = tempfile::TempDir::with_prefix_in("site-restore-", parent).map_err(caused_by)?;
 
     output::advise(format, &format!("reading the log from {location}"));
-    let StoredLog { mut replay, later, oldest_ms, generation, is_partial } =
+    let StoredLog { mut replay, later, oldest_ms, generation, end_ms, is_partial } =
         read(&access, args.site.as_deref(), args.history.as_deref(), at, staging.path())?;
     let newest = later.as_ref().unwrap_or(&replay);
     let summary = RestoredSite::of(&replay.fold, oldest_ms, newest.fold.stamp.at_ms);
@@ -120,6 +122,7 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
         public_key: site.host_key(),
         facts: facts::collect(&config, None).map_err(caused_by)?,
     };
+    let now_ms = now_ms.max(end_ms);
     let restore = SiteRestore { newest: &newest, host, ca: site.ca(), repository: (name, definition), now_ms };
     let (host, added) = restore.apply(&mut replay.fold).map_err(failed)?;
     warn_of_changed_schedules(&before, &replay.fold.state, &newest, keeps_all);
@@ -283,7 +286,8 @@ fn read(
         output::warn(&format!("warning: the log after {end} cannot be read; revoke again what was revoked since then"));
     }
     let generation = histories.last().map_or(0, |it| it.generation);
-    Ok(StoredLog { replay, later, oldest_ms, generation, is_partial })
+    let end_ms = histories.iter().map(|it| it.end_ms).max().unwrap_or(0);
+    Ok(StoredLog { replay, later, oldest_ms, generation, end_ms, is_partial })
 }
 
 /// Returns `None` for the newest history with its predecessors.
