@@ -40,7 +40,8 @@ use crate::state::{
 pub use audit::{AuditRecord, GuestOperation};
 pub use auth::{AccountAction, AuthCommand, CodeCheck};
 pub use backup::{
-    BackupCommand, BackupReport, DrillReport, RepositoryChange, RestoreOrder, RestoreTarget, SavedDisk, SavedVm,
+    BackupCommand, BackupReport, DrillReport, ObjectRestoreOrder, RepositoryChange, RestoreOrder, RestoreTarget,
+    SavedDisk, SavedObject, SavedVm,
 };
 pub use composite::{AtomicPart, VmCopy};
 pub use host_device::{DeviceMappingChange, HostDeviceCommand};

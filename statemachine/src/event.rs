@@ -24,7 +24,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
-use crate::backup::{BackupPhase, BackupSchedule, BackupTask, MaintenanceResult, Repository, StoredBackup};
+use crate::backup::{
+    BackupObject, BackupPhase, BackupSchedule, BackupTask, MaintenanceResult, Repository, StoredBackup,
+};
 use crate::codec::{self, CodecError};
 use crate::command::{GuestOperation, HostCandidate, HostFacts};
 use crate::ids::{
@@ -343,10 +345,10 @@ events! {
         { job: JobId, definition: Box<Job> }
     120 JobProgressed level 11 { job: JobId, progress: Progress }
     /// A step of the job completed, and these steps remain.
-    121 JobAdvanced level 11 { job: JobId, steps: Vec<JobStep> }
+    121 JobAdvanced level 11 max(|e| JobStep::content_level(&e.steps)) { job: JobId, steps: Vec<JobStep> }
     122 JobEnded level 11 { job: JobId, kind: JobKind, subject: String, vm: Option<VmId>, failure: Option<String> }
     /// A host was assigned these tasks. The attempt's token is the seq of this batch.
-    123 AttemptBegan level 11 { attempt: Attempt }
+    123 AttemptBegan level 11 max(|e| e.attempt.content_level()) { attempt: Attempt }
     /// The attempt is stale, because its host was fenced. Its volumes stay reserved until it has ended.
     124 AttemptFenced level 11 { job: JobId, token: Seq, host: HostId }
     125 AttemptEnded level 11 { job: JobId, token: Seq, host: HostId, failure: Option<String> }
@@ -588,6 +590,18 @@ events! {
     394 BackupAnnotated level 13 { repository: String, backup: String, note: Option<String>, protected: Option<bool> }
     /// The copy job of the repository has run. With an `error`, the repository still lacks some backups.
     395 BackupsCopied level 13 { repository: String, backups: u32, error: Option<String> }
+    /// The backup of a template or a disk. The work of the task has its name, and the nil UUID in place of a VM.
+    396 ObjectBackupOrdered level 13 { task: Seq, object: BackupObject, definition: BackupTask }
+    397 ObjectBackupCompleted level 13 {
+        task: Seq,
+        repository: String,
+        object: BackupObject,
+        name: String,
+        backup: StoredBackup,
+        /// False if the object has changed since the end of the read.
+        is_current: bool,
+    }
+    398 ObjectBackupFailed level 13 { task: Seq, repository: String, object: BackupObject, name: String, why: String }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -876,6 +890,9 @@ impl Event {
             Event::BackupTaskOptionSet(_) => Vec::new(),
             Event::BackupAnnotated(e) => vec![repository(&e.repository)],
             Event::BackupsCopied(e) => vec![repository(&e.repository)],
+            Event::ObjectBackupOrdered(e) => vec![e.object.entity(), repository(&e.definition.repository)],
+            Event::ObjectBackupCompleted(e) => vec![e.object.entity(), repository(&e.repository)],
+            Event::ObjectBackupFailed(e) => vec![e.object.entity(), repository(&e.repository)],
             Event::BackupVolumeDefined(e) => vec![repository(&e.source.repository)],
             Event::DrillOrdered(e) => vec![vm(&e.vm), repository(&e.definition.repository)],
             Event::DrillStarted(e) => vec![vm(&e.vm)],

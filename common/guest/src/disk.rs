@@ -48,6 +48,9 @@ pub struct Disk {
     /// feature level 12. Omitted from JSON if unset.
     #[serde(default, skip_serializing_if = "is_default")]
     pub serial: Option<String>,
+    /// No backup reads or stores the disk. Needs feature level 13. Omitted from JSON if false.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub no_backup: bool,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) test_flag: bool,
@@ -58,6 +61,7 @@ tagged_fields! {
     pub(crate) struct DiskFields of Disk;
     positional: id, path, read_only, shareable, format, backing, on_error, rate_limit, slot, discard, block_size, bus;
     0 => serial: Option<String>, level 12;
+    1 => no_backup: bool, level 13;
     #[cfg(test)] 200 => test_flag: bool, level 105;
 }
 
@@ -146,9 +150,9 @@ impl Disk {
     /// The part of a serial number that virtio-blk (`VIRTIO_BLK_ID_BYTES`) and SATA (IDENTIFY DEVICE) show.
     pub const SHORT_SERIAL_BYTES: usize = 20;
 
-    /// Other VMs may use such a disk too, so the backups of this VM omit it.
+    /// Whether the backups of this VM omit the disk: on request, or because other VMs may use it too.
     pub fn is_excluded_from_backups(&self) -> bool {
-        self.read_only || self.shareable
+        self.read_only || self.shareable || self.no_backup
     }
 
     /// A non-shareable raw disk, with every other field at its default.
@@ -167,6 +171,7 @@ impl Disk {
             block_size: BlockSize::B512,
             bus: DiskBus::Virtio,
             serial: None,
+            no_backup: false,
             #[cfg(test)]
             test_flag: false,
         }
@@ -435,6 +440,7 @@ mod tests {
                 (4, Disk { block_size: BlockSize::Device, ..disk() }),
                 (8, Disk { bus: DiskBus::Scsi, ..disk() }),
                 (12, Disk { bus: DiskBus::Sata, ..disk() }),
+                (13, Disk { no_backup: true, ..disk() }),
                 (8, Disk { bus: DiskBus::Scsi, discard: Discard::Ignore, on_error: OnError::Kill, ..disk() }),
             ];
             for (level, disk) in new {

@@ -20,7 +20,8 @@ impl Database {
     pub(crate) async fn backups_in(&self, scope: &ReportScope, period: Period) -> anyhow::Result<Report> {
         let ended = "SELECT at_ms, kind, data, entities, seq FROM event WHERE at_ms >= $1 AND at_ms < $2 \
                      AND kind IN ('BackupCompleted', 'BackupFailed', 'RepositoryMaintained', 'DrillPassed', \
-                     'DrillFailed', 'VmFailedOver', 'SiteRestored') ORDER BY seq, position";
+                     'DrillFailed', 'VmFailedOver', 'SiteRestored', 'ObjectBackupCompleted', 'ObjectBackupFailed') \
+                     ORDER BY seq, position";
         let events: Vec<_> = query_as::<_, (i64, String, String, String, i64)>(ended)
             .bind(period.from_ms)
             .bind(period.to_ms)
@@ -43,8 +44,10 @@ fn row(at_ms: i64, kind: &str, data: &Value, names: &BTreeMap<String, String>) -
     let duration = json!(drill.and_then(|it| it["duration_ms"].as_f64()).map(|ms| format!("in {:.1} s", ms / 1000.0)));
     let is_damaged = ["damaged_backups", "problems"].iter().any(|list| !maintenance[list][0].is_null());
     let (result, read_bytes, detail) = match kind {
-        "BackupCompleted" => ("completed", &backup["read_bytes"], &backup["full_read_reason"]),
-        "BackupFailed" => ("failed", &Value::Null, &data["why"]),
+        "BackupCompleted" | "ObjectBackupCompleted" => {
+            ("completed", &backup["read_bytes"], &backup["full_read_reason"])
+        }
+        "BackupFailed" | "ObjectBackupFailed" => ("failed", &Value::Null, &data["why"]),
         "DrillPassed" => ("drill_passed", &Value::Null, &duration),
         "DrillFailed" => ("drill_failed", &Value::Null, &data["result"]["failure"]),
         "VmFailedOver" => ("failover", &Value::Null, &data["kind"]),
@@ -56,7 +59,7 @@ fn row(at_ms: i64, kind: &str, data: &Value, names: &BTreeMap<String, String>) -
     vec![
         json!(Timestamp::from_millisecond(at_ms).ok().map(|at| at.to_string())),
         drill.unwrap_or(data)["repository"].clone(),
-        json!(data["vm"].as_str().map(|id| names.get(id).map_or(id, String::as_str))),
+        json!(data["vm"].as_str().map(|id| names.get(id).map_or(id, String::as_str)).or(data["name"].as_str())),
         json!(result),
         drill.or(data.get("point")).map_or(&backup["id"], |it| &it["backup"]).clone(),
         read_bytes.clone(),

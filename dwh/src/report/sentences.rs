@@ -19,7 +19,8 @@ use crate::scope::ReportScope;
 /// An SQL condition that includes the events from which a [`NameHistory`] takes names.
 const NAMES_AN_OBJECT: &str = "(kind NOT LIKE 'Volume%' AND (kind LIKE '%Defined' OR kind LIKE '%Created' \
      OR kind LIKE '%Renamed' OR kind LIKE '%Removed' OR kind IN ('VmDeleted', 'HostJoined', 'ClusterChanged', \
-     'DataCenterChanged', 'JobOrdered', 'JobEnded', 'BackupTaskOrdered', 'SignedIn', 'TokenAssigned')))";
+     'DataCenterChanged', 'JobOrdered', 'JobEnded', 'BackupTaskOrdered', 'ObjectBackupOrdered', 'SignedIn', \
+     'TokenAssigned')))";
 
 /// By the seq and the position of the event.
 pub(super) type Sentences = BTreeMap<(i64, i64), Option<String>>;

@@ -197,6 +197,9 @@ pub struct DiskBody {
     /// Default: the ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<String>,
+    /// No backup reads or stores the disk. Needs feature level 13.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub no_backup: bool,
     /// Whether the format was specified explicitly. An explicit `raw` is used regardless of the file's content.
     #[serde(skip)]
     pub format_is_said: bool,
@@ -231,6 +234,8 @@ struct DiskJson {
     bus: DiskBus,
     #[serde(default, skip_serializing_if = "is_default")]
     serial: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    no_backup: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -254,6 +259,7 @@ impl From<DiskJson> for DiskBody {
             block_size: json.block_size,
             bus: json.bus,
             serial: json.serial,
+            no_backup: json.no_backup,
             format_is_said: format.is_some(),
         }
     }
@@ -277,6 +283,7 @@ impl From<DiskBody> for DiskJson {
             block_size: body.block_size,
             bus: body.bus,
             serial: body.serial,
+            no_backup: body.no_backup,
         }
     }
 }
@@ -371,6 +378,7 @@ impl From<DiskBody> for Disk {
             block_size: body.block_size,
             bus: body.bus,
             serial: body.serial,
+            no_backup: body.no_backup,
         }
     }
 }

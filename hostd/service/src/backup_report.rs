@@ -10,6 +10,7 @@ use crate::restore_report;
 
 pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
     let mut alarms = Vec::from_iter(overdue(state, now_ms));
+    alarms.extend(failed_objects(state));
     alarms.extend(restore_report::alarms(state));
     for (name, repository) in state.repositories.iter() {
         let named = || ("repository", name.clone());
@@ -59,6 +60,13 @@ fn overdue(state: &State, now_ms: u64) -> Option<Message> {
     let (count, vms) = restore_report::summary(late.map(|(_, vm)| vm.name.as_str()))?;
     let text = format!("VMs have missed their recovery point objective ({count}: {vms}); see `quorate backup status`");
     Some(Message::new("backups-overdue", [("count", count), ("vms", vms)], text))
+}
+
+fn failed_objects(state: &State) -> Option<Message> {
+    let names: Vec<String> = state.objects_with_failed_backups().into_iter().filter_map(|it| it.name(state)).collect();
+    let (count, objects) = restore_report::summary(names.iter().map(String::as_str))?;
+    let text = format!("backups of templates or disks have failed ({count}: {objects}); see `quorate backup status`");
+    Some(Message::new("object-backups-failed", [("count", count), ("objects", objects)], text))
 }
 
 pub(crate) fn counts(state: &State, now_ms: u64) -> BackupCounts {

@@ -9,7 +9,7 @@ use super::{BackupSchedule, MINUTE_MS};
 use crate::ids::VmId;
 use crate::reasons;
 use crate::state::State;
-use crate::storage::{Consistency, DiskId, SnapshotId, own_disks_of};
+use crate::storage::{Consistency, DiskId, SnapshotId, own_disks_of, without_excluded_disks};
 
 /// The backups of one VM in one repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +63,12 @@ impl State {
         self.protections.get(&(vm, repository.to_owned()))
     }
 
+    /// Whether the last backup of a VM, a template or a disk is in the repository.
+    pub(crate) fn has_backups_in(&self, repository: &str) -> bool {
+        self.protections.iter().any(|((_, of), it)| of == repository && it.last.is_some())
+            || self.object_protections.iter().any(|((_, of), it)| of == repository && it.last.is_some())
+    }
+
     pub fn backup_schedules_of(&self, vm: VmId) -> impl Iterator<Item = (&String, &BackupSchedule)> {
         self.backup_schedules.iter().filter(move |(name, schedule)| self.schedule_selects(name, schedule, vm))
     }
@@ -70,11 +76,12 @@ impl State {
     /// Why no checkpoint of the VM can be taken until a user changes it.
     pub fn backup_obstacle(&self, vm: VmId) -> Option<String> {
         let known = self.vms.get(&vm)?;
-        let mut own = known.spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
+        let spec = without_excluded_disks(&known.spec);
+        let mut own = spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
         match own.find(|volume| DiskId::of_path(volume.path).is_none()) {
             Some(file) => Some(reasons::disk_unmanaged(&file.path, &known.name)),
             None if self.lost_disks(known).next().is_some() => Some(reasons::vm_lost_disks(&known.name)),
-            None => own_disks_of(&known.spec).next().is_none().then(|| reasons::NO_DISK_TO_BACK_UP.to_owned()),
+            None => own_disks_of(&spec).next().is_none().then(|| reasons::NO_DISK_TO_BACK_UP.to_owned()),
         }
     }
 

@@ -4,6 +4,7 @@
 //! - [`Repository`], [`RepositorySettings`] and [`BackupSchedule`]: what users configure.
 //! - [`BackupTask`]: a backup or the maintenance of a repository, in progress. Unlike a storage job, it locks no VM.
 //! - [`Protection`] and [`Coverage`]: the last backup of a VM, and whether that is recent enough.
+//! - [`BackupObject`]: a template or a disk that is in no VM's backup, and has its own.
 //! - [`Drill`]: a test boot of a backup. `live` has the disks that read from a backup.
 //! - [`SiteBackup`]: the backup of the log. [`Replica`] and [`Claim`]: VMs that can fail over to another site.
 //! - [`due`]: the commands that the leader submits.
@@ -14,6 +15,7 @@ mod claim;
 mod coverage;
 mod drill;
 mod live;
+mod object;
 mod planner;
 mod repository;
 mod schedule;
@@ -25,6 +27,7 @@ mod task;
 pub use claim::*;
 pub use coverage::*;
 pub use drill::{Drill, DrillCheck, DrillResult, DrillSchedule};
+pub use object::*;
 pub(crate) use planner::is_needed_elsewhere;
 pub use planner::{daily_maintenance, due, has_long_task};
 pub use repository::*;

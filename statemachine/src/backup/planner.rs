@@ -1,11 +1,11 @@
 //! The backup commands that the leader submits, as a function of the state and the time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::coverage::is_plausible;
 use super::{
-    BackupPhase, BackupSchedule, BackupTask, BackupTiming, BackupWork, MINUTE_MS, Maintenance, RETRY_DELAY_MINUTES,
-    Repository, VerifyScope, checkpoint_name,
+    BackupObject, BackupObjectIndex, BackupPhase, BackupSchedule, BackupTask, BackupTiming, BackupWork, LEDGER_LEVEL,
+    MINUTE_MS, Maintenance, RETRY_DELAY_MINUTES, Repository, VerifyScope, checkpoint_name,
 };
 use crate::command::{BackupCommand, Command, StandbyCommand, StorageCommand};
 use crate::ids::{Seq, VmId};
@@ -35,10 +35,12 @@ pub fn due(state: &State, now_ms: u64, last_daily_ms: &dyn Fn(&BackupSchedule) -
     due.extend(replicas.map(|(vm, _)| Command::from(StandbyCommand::Advance { vm: *vm })));
     for (name, repository) in state.repositories.iter().filter(|_| !state.is_on_hold()) {
         let backups = scheduled_backups(state, name, now_ms, last_daily_ms);
-        let is_quiet = backups.is_empty() && state.tasks_in(name).all(|(_, task)| task.attempt().is_none());
+        let is_quiet = backups.is_empty()
+            && state.tasks_in(name).all(|(_, task)| task.attempt().is_none() || task.work.is_of_object());
         due.extend(
             backups.into_iter().chain(maintenance(state, name, repository, is_quiet, now_ms)).map(Command::from),
         );
+        due.extend(scheduled_object_backup(state, name, now_ms, last_daily_ms).map(Command::from));
     }
     due
 }
@@ -112,7 +114,8 @@ fn scheduled_backups(
     now_ms: u64,
     last_daily_ms: &dyn Fn(&BackupSchedule) -> Option<u64>,
 ) -> Vec<BackupCommand> {
-    let active: Vec<_> = state.tasks_in(repository).filter_map(|(_, task)| task.work.vm()).collect();
+    let works = state.tasks_in(repository).map(|(_, task)| &task.work);
+    let active: Vec<_> = works.filter(|work| !work.is_of_object()).filter_map(BackupWork::vm).collect();
     let slots = (BackupTask::PER_HOST * state.hosts_that_read(&[]).len()).min(SCHEDULED_MAX);
     let mut due = Vec::new();
     for (name, schedule) in state.backup_schedules.iter().filter(|(_, it)| it.repository == repository) {
@@ -146,14 +149,65 @@ fn is_due(
 ) -> Option<u64> {
     let protection = state.protection(vm, &schedule.repository);
     let last_ms = protection.and_then(|it| it.scheduled_ms.get(name)).copied().filter(|at| is_plausible(*at, now_ms));
-    let retry_ms = u64::from(schedule.timing.interval_minutes().min(RETRY_DELAY_MINUTES)) * MINUTE_MS;
     let failed_ms = protection.and_then(|it| it.failure.as_ref()).map(|(at_ms, _)| *at_ms);
+    is_time(schedule, schedule.start_ms(state, vm), last_ms, failed_ms, now_ms, daily_ms)
+        .then_some(last_ms.unwrap_or(0))
+}
+
+/// Without a last backup, a daily schedule waits for its first time after `start_ms`.
+fn is_time(
+    schedule: &BackupSchedule,
+    start_ms: u64,
+    last_ms: Option<u64>,
+    failed_ms: Option<u64>,
+    now_ms: u64,
+    daily_ms: Option<u64>,
+) -> bool {
+    let retry_ms = u64::from(schedule.timing.interval_minutes().min(RETRY_DELAY_MINUTES)) * MINUTE_MS;
     let is_delayed = failed_ms.is_some_and(|at_ms| is_plausible(at_ms, now_ms) && now_ms < at_ms + retry_ms);
-    let is_time = match schedule.timing {
+    let has_passed = match schedule.timing {
         BackupTiming::Every { minutes } => last_ms.is_none_or(|at_ms| now_ms >= at_ms + u64::from(minutes) * MINUTE_MS),
-        BackupTiming::Daily { .. } => daily_ms? > last_ms.unwrap_or_else(|| schedule.start_ms(state, vm)),
+        BackupTiming::Daily { .. } => daily_ms > Some(last_ms.unwrap_or(start_ms)),
     };
-    (is_time && !is_delayed).then_some(last_ms.unwrap_or(0))
+    has_passed && !is_delayed
+}
+
+/// One at a time, for the template or disk without a current backup whose last attempt is the oldest.
+fn scheduled_object_backup(
+    state: &State,
+    repository: &str,
+    now_ms: u64,
+    last_daily_ms: &dyn Fn(&BackupSchedule) -> Option<u64>,
+) -> Option<BackupCommand> {
+    let schedules = state.backup_schedules.iter().filter(|(_, it)| it.all && it.repository == repository);
+    let daily_ms: BTreeMap<&String, Option<u64>> = schedules.map(|(name, it)| (name, last_daily_ms(it))).collect();
+    let is_scheduled =
+        |work: &BackupWork| work.is_of_object() && matches!(work, BackupWork::Backup { schedule: Some(_), .. });
+    if state.feature_level() < LEDGER_LEVEL
+        || daily_ms.is_empty()
+        || state.tasks_in(repository).any(|(_, task)| is_scheduled(&task.work))
+    {
+        return None;
+    }
+    let (index, mut due) = (BackupObjectIndex::of(state), Vec::new());
+    for object in index.all() {
+        let protection = state.object_protections.get(&(object, repository.to_owned()));
+        if protection.is_some_and(|it| it.is_current()) {
+            continue;
+        }
+        let last_ms = protection.and_then(|it| it.last.as_ref()).map(|last| last.at_ms);
+        let last_ms = last_ms.filter(|at_ms| is_plausible(*at_ms, now_ms));
+        let failed_ms = protection.and_then(|it| it.failure.as_ref()).map(|(at_ms, _)| *at_ms);
+        let schedule = state.object_schedules_of(object).find(|(name, it)| {
+            daily_ms.get(name).is_some_and(|daily_ms| is_time(it, it.since_ms, last_ms, failed_ms, now_ms, *daily_ms))
+        });
+        due.extend(schedule.map(|(name, _)| (last_ms.max(failed_ms), object, name)));
+    }
+    due.sort_unstable();
+    let active: Vec<BackupObject> = state.tasks_in(repository).filter_map(|(id, _)| state.object_of_task(id)).collect();
+    let (_, object, schedule) =
+        due.into_iter().find(|(_, object, _)| !active.contains(object) && index.obstacle(*object).is_none())?;
+    Some(BackupCommand::ObjectCreate { object, repository: repository.to_owned(), schedule: Some(schedule.clone()) })
 }
 
 /// Retention is applied when the backups of a run have ended, because that reads the list of all backups.
@@ -174,9 +228,7 @@ fn maintenance(
         && health.damaged_backups.is_empty()
         && elapsed_ms >= u64::from(RETRY_DELAY_MINUTES) * MINUTE_MS;
     let has_findings = health.error.is_some() || !health.problems.is_empty() || !health.damaged_backups.is_empty();
-    let has_backups = || {
-        state.copy_job(name).is_some() || state.protections.iter().any(|((_, of), it)| of == name && it.last.is_some())
-    };
+    let has_backups = || state.copy_job(name).is_some() || state.has_backups_in(name);
     let may_expire = health.has_new_backups && is_quiet && health.error.is_none() && !state.is_append_only(name);
     let maintenance = match () {
         () if state.tasks_in(name).any(|(_, task)| matches!(task.work, BackupWork::Maintain(_))) => return None,

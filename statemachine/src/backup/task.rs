@@ -1,4 +1,4 @@
-//! Backups and repository maintenance in progress. A task only reads checkpoints, so a host that continues one after it
+//! Backups and repository maintenance in progress. A task only reads volumes, so a host that continues one after it
 //! was reassigned can damage no disk, and no fencing is needed before another host takes over.
 
 use std::collections::BTreeSet;
@@ -114,6 +114,8 @@ impl BackupTask {
     pub(crate) const MAX: usize = 256;
     /// Tasks of one repository that a host runs at once. A stalled repository therefore delays no other.
     pub(crate) const PER_HOST: usize = 2;
+    /// Backups of templates and disks have slots of their own, so that they neither delay the other tasks nor wait.
+    pub(crate) const OBJECTS_PER_HOST: usize = 1;
 
     /// Whether a backup should stop waiting for its VM to finish a migration or a job. A hot-plug ends within seconds,
     /// or the guest ignores it.
@@ -131,6 +133,12 @@ impl BackupWork {
     pub fn vm(&self) -> Option<VmId> {
         if let BackupWork::Backup { vm, .. } = self { Some(*vm) } else { None }
     }
+
+    /// Whether it is the backup of a [`super::BackupObject`]. Released clients know no other variant, so such a backup
+    /// has the object's name and the nil UUID, which no VM can have.
+    pub fn is_of_object(&self) -> bool {
+        self.vm().is_some_and(|vm| vm.0.is_nil())
+    }
 }
 
 pub(crate) fn checkpoint_name(task: Seq) -> String {
@@ -144,12 +152,18 @@ impl State {
         self.snapshots_of(vm).into_iter().find(|(_, it)| it.is_checkpoint() && it.name == name)
     }
 
-    /// The volumes that the task reads. `None` if its checkpoint no longer exists, or if one of the domains is not
-    /// active: another site may then change it.
+    /// The volumes that the task reads. `None` if its checkpoint or its object no longer exists.
     pub(crate) fn volumes_of_task(&self, id: Seq, task: &BackupTask) -> Option<Vec<VolumeId>> {
-        let Some(vm) = task.work.vm() else { return Some(Vec::new()) };
-        let chains = self.checkpoint_of(id, vm)?.1.volumes.values().map(|top| self.chain(*top));
-        let volumes = chains.collect::<Option<Vec<_>>>()?.into_iter().flatten();
+        match (self.object_of_task(id), task.work.vm()) {
+            (Some(object), _) => self.volumes_of_object(object),
+            (None, Some(vm)) => self.readable_chains(self.checkpoint_of(id, vm)?.1.volumes.values().copied()),
+            (None, None) => Some(Vec::new()),
+        }
+    }
+
+    /// `None` if one of the domains is not active: another site may then change it.
+    pub(super) fn readable_chains(&self, tops: impl Iterator<Item = VolumeId>) -> Option<Vec<VolumeId>> {
+        let volumes = tops.map(|top| self.chain(top)).collect::<Option<Vec<_>>>()?.into_iter().flatten();
         volumes.map(|(id, volume)| self.is_active_domain(volume.domain).then_some(id)).collect()
     }
 

@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Command, SavedReplica, SiteBackupCommand, StandbyCommand};
-use crate::backup::{BackupOutcome, BackupSchedule, DrillCheck, Maintenance, Repository, RepositorySettings};
-use crate::ids::{ClusterId, DomainId, HostId, Seq, VmId};
-use crate::state::{RunStrategy, Sealed, VmMetadata, VmScheduling, VmSpec};
-use crate::storage::{Allocation, DiskId, Progress};
+use crate::backup::{
+    BackupObject, BackupOutcome, BackupSchedule, DrillCheck, Maintenance, Repository, RepositorySettings,
+};
+use crate::ids::{ClusterId, DomainId, HostId, Seq, TemplateId, VmId};
+use crate::project::OwnedObject;
+use crate::state::{RunStrategy, Sealed, State, VmMetadata, VmScheduling, VmSpec};
+use crate::storage::{Allocation, DiskContent, DiskId, Progress, Template};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum BackupCommand {
@@ -127,6 +130,13 @@ pub enum BackupCommand {
         backups: u32,
         error: Option<String>,
     },
+    /// Like `Create`, for a template or a disk.
+    ObjectCreate {
+        object: BackupObject,
+        repository: String,
+        schedule: Option<String>,
+    },
+    ObjectRestore(Box<ObjectRestoreOrder>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -211,6 +221,58 @@ pub enum RestoreTarget {
     Disks { vm: VmId, devices: Vec<String> },
     /// Creates the disks that a VM has lost with their storage domain.
     LostDisks { vm: VmId, domain: Option<DomainId> },
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ObjectRestoreOrder {
+    pub repository: String,
+    pub backup: String,
+    /// From the repository, and so validated like user input.
+    pub saved: SavedObject,
+    /// The name of a copy. Without it, a disk returns under its ID, a template that exists gets its lost disks, and a
+    /// deleted template is created again.
+    pub name: Option<String>,
+    pub domain: Option<DomainId>,
+}
+
+/// The definition that the backup of a [`BackupObject`] stores, as JSON. A new field needs `#[serde(default)]`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SavedObject {
+    Disk { id: DiskId, content: DiskContent, shareable: bool, disk: SavedDisk },
+    Template { id: TemplateId, definition: Template, disks: BTreeMap<DiskId, SavedDisk> },
+}
+
+impl SavedObject {
+    pub fn object(&self) -> BackupObject {
+        match self {
+            SavedObject::Disk { id, .. } => BackupObject::Disk(*id),
+            SavedObject::Template { id, .. } => BackupObject::Template(*id),
+        }
+    }
+
+    /// The disks whose content the backup has.
+    pub fn disks(&self) -> Vec<(DiskId, &SavedDisk)> {
+        match self {
+            SavedObject::Disk { id, disk, .. } => vec![(*id, disk)],
+            SavedObject::Template { disks, .. } => disks.iter().map(|(id, disk)| (*id, disk)).collect(),
+        }
+    }
+
+    pub(crate) fn feature_level(&self) -> u32 {
+        match self {
+            SavedObject::Disk { .. } => 1,
+            SavedObject::Template { definition, .. } => definition.spec.feature_level(),
+        }
+    }
+}
+
+impl ObjectRestoreOrder {
+    /// The object whose owner the site still knows, and which keeps that owner whatever the backup has recorded.
+    pub fn known_object(&self, state: &State) -> Option<OwnedObject> {
+        let object = self.saved.object().owned(state).filter(|_| self.name.is_none())?;
+        (matches!(object, OwnedObject::Template(_)) || state.owners.contains(&object)).then_some(object)
+    }
 }
 
 impl From<BackupCommand> for Command {

@@ -2,8 +2,8 @@
 
 use super::At;
 use crate::backup::{
-    BackupOutcome, BackupTask, BackupWork, CopyStatus, EndedBackupTask, LastBackup, Protection, Repository,
-    RepositoryHealth, RepositorySettings, VerifyScope,
+    BackupObject, BackupOutcome, BackupTask, BackupTaskOption, BackupWork, CopyStatus, EndedBackupTask, LastBackup,
+    LastObjectBackup, ObjectProtection, Protection, Repository, RepositoryHealth, RepositorySettings, VerifyScope,
 };
 use crate::event;
 use crate::ids::{Seq, VmId};
@@ -118,6 +118,42 @@ pub(super) fn failed(state: &mut State, e: &event::BackupFailed, at: At) {
     }
 }
 
+pub(super) fn object_ordered(state: &mut State, e: &event::ObjectBackupOrdered) {
+    state.backup_tasks.insert(e.task, e.definition.clone());
+    state.backup_task_options.insert(e.task, BackupTaskOption::Object(e.object));
+}
+
+pub(super) fn object_completed(state: &mut State, e: &event::ObjectBackupCompleted, at: At) {
+    let Some(at_ms) = state.backup_tasks.get(&e.task).map(|task| task.ordered_ms) else { return };
+    let work = end(state, e.task, BackupOutcome::Stored(e.backup.clone()), at);
+    mark_copies_due(state, &e.repository);
+    // A first backup lets none expire, and a site can have thousands of them in a row.
+    let replaces = state.object_protections.get(&(e.object, e.repository.clone())).is_some_and(|it| it.last.is_some());
+    if replaces && matches!(work, Some(BackupWork::Backup { schedule: Some(_), .. })) {
+        state.repository_health.update(&e.repository, |health| health.has_new_backups = true);
+    }
+    let last = LastObjectBackup { id: e.backup.id.clone(), at_ms, is_current: e.is_current };
+    update_object_protection(state, e.object, &e.repository, |it| (it.last, it.failure) = (Some(last), None));
+}
+
+pub(super) fn object_failed(state: &mut State, e: &event::ObjectBackupFailed, at: At) {
+    end(state, e.task, BackupOutcome::Failed(e.why.clone()), at);
+    update_object_protection(state, e.object, &e.repository, |it| it.failure = Some((at.at_ms, e.why.clone())));
+}
+
+fn update_object_protection(
+    state: &mut State,
+    object: BackupObject,
+    repository: &str,
+    change: impl FnOnce(&mut ObjectProtection),
+) {
+    let Some(name) = object.name(state) else { return };
+    let key = (object, repository.to_owned());
+    let mut protection = ObjectProtection { name, ..state.object_protections.get(&key).cloned().unwrap_or_default() };
+    change(&mut protection);
+    state.object_protections.insert(key, protection);
+}
+
 pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at: At) {
     // The repository's entry has the ids, which would take much space in each ended task.
     let mut summary = e.result.clone();
@@ -181,6 +217,8 @@ fn forget_backups(state: &mut State, repository: &str, is_lost: impl Fn(&String)
     for key in keys_where(state, |of, it| of == repository && it.last.as_ref().is_some_and(|last| is_lost(&last.id))) {
         state.protections.remove(&key);
     }
+    let has_lost_last = |it: &ObjectProtection| it.last.as_ref().is_some_and(|last| is_lost(&last.id));
+    state.object_protections.retain(|(_, of), it| of != repository || !has_lost_last(it));
 }
 
 fn keys_where(state: &State, matches: impl Fn(&str, &Protection) -> bool) -> Vec<(VmId, String)> {

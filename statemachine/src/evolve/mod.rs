@@ -329,6 +329,9 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::BackupTaskOptionSet(e) => state.backup_task_options.insert(e.task, e.option.clone()),
         Event::BackupAnnotated(_) => {}
         Event::BackupsCopied(e) => backup::copied(state, e, at),
+        Event::ObjectBackupOrdered(e) => backup::object_ordered(state, e),
+        Event::ObjectBackupCompleted(e) => backup::object_completed(state, e, at),
+        Event::ObjectBackupFailed(e) => backup::object_failed(state, e, at),
         Event::BackupVolumeDefined(e) => state.backup_volumes.insert(e.volume, e.source.clone()),
         Event::DrillOrdered(e) => state.drills.insert(e.vm, e.definition.clone()),
         Event::DrillStarted(e) => state.drills.update(&e.vm, |drill| drill.guest = Some(e.guest)),

@@ -14,6 +14,10 @@ pub(super) fn removed(state: &mut State, project: ProjectId) {
 
 pub(super) fn owner_changed(state: &mut State, e: &OwnerChanged, at: At) {
     release(state, &e.object);
+    // A backup records the owner, and only that one can read it.
+    if let OwnedObject::Disk(disk) = &e.object {
+        state.mark_disk_changed(*disk);
+    }
     if let Some(project) = e.to {
         state.owners.insert(e.object.clone(), Ownership { project, since: at.seq });
         state.project_objects.insert((project, e.object.clone()), ());
@@ -42,7 +46,12 @@ pub(super) fn cascade(state: &mut State, event: &Event) {
         // Its disks keep their owners, or an import would open them to other tenants.
         Event::DomainRemoved(e) => revoke(state, |project| project.domains.remove(&e.domain)),
         // The end of a task evicts the oldest ended one.
-        Event::JobEnded(_) | Event::BackupCompleted(_) | Event::BackupFailed(_) | Event::RepositoryMaintained(_) => {
+        Event::JobEnded(_)
+        | Event::BackupCompleted(_)
+        | Event::BackupFailed(_)
+        | Event::RepositoryMaintained(_)
+        | Event::ObjectBackupCompleted(_)
+        | Event::ObjectBackupFailed(_) => {
             candidates.extend(state.owners.iter_from(OwnedObject::Job(JobId(0))).map(|(object, _)| object.clone()));
         }
         _ => {}

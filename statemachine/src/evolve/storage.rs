@@ -1,6 +1,7 @@
 //! Domains, disks and jobs, where an event changes more than one entry.
 
 use super::At;
+use crate::backup::BackupObject;
 use crate::event;
 use crate::ids::{DomainId, Seq};
 use crate::state::{
@@ -28,6 +29,9 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.disk_clusters.retain(|disk, _| state.disks.contains(disk));
     state.recreated_disks.retain(|disk, _| state.disks.contains(disk));
     state.annotations.retain(|object, _| !matches!(object, AnnotatedObject::Disk(id) if !state.disks.contains(id)));
+    state.object_protections.retain(|(object, _), it| {
+        it.last.is_some() || !matches!(object, BackupObject::Disk(id) if !state.disks.contains(id))
+    });
     super::backup::forget_lost_recovery_points(state);
 }
 
@@ -35,6 +39,7 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
 pub(super) fn template_removed(state: &mut State, e: &event::TemplateRemoved) {
     let Some(removed) = state.templates.remove(&e.template) else { return };
     state.remove_owned_by(EntryOwner::TemplateVersion(&e.template));
+    state.forget_object_backups(BackupObject::Template(e.template));
     if state.versions_of(&removed.name).is_empty() {
         let ended = Scope::Template(TemplateKey::of(&removed.name));
         state.roles.retain(|(_, scope), _| *scope != ended);
@@ -59,7 +64,11 @@ pub(super) fn disk_defined(state: &mut State, e: &event::DiskDefined) {
         state.disk_names.remove(&before.name);
     }
     state.disk_names.insert(e.definition.name.clone(), e.disk);
+    let has_changed = state.disks.get(&e.disk) != Some(&e.definition);
     state.disks.insert(e.disk, e.definition.clone());
+    if has_changed {
+        state.mark_disk_changed(e.disk);
+    }
 }
 
 pub(super) fn disk_removed(state: &mut State, e: &event::DiskRemoved) {
@@ -67,6 +76,10 @@ pub(super) fn disk_removed(state: &mut State, e: &event::DiskRemoved) {
         state.disk_names.remove(&disk.name);
         state.remove_owned_by(EntryOwner::Disk(&e.disk));
         state.annotations.remove(&AnnotatedObject::Disk(e.disk));
+        // A lost disk whose restore has failed is still lost.
+        if disk.top.is_some() {
+            state.forget_object_backups(BackupObject::Disk(e.disk));
+        }
     }
 }
 

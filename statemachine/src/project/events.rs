@@ -22,6 +22,7 @@ impl OwnedObject {
             Event::BackupScheduleDefined(e) => Self::BackupSchedule(e.name.clone()),
             Event::JobOrdered(e) => Self::Job(e.job),
             Event::BackupTaskOrdered(e) => Self::BackupTask(e.task),
+            Event::ObjectBackupOrdered(e) => Self::BackupTask(e.task),
             _ => return None,
         })
     }
@@ -52,6 +53,8 @@ impl OwnedObject {
             Event::JobEnded(e) => Some(e.vm.map_or(Self::Job(e.job), Self::Vm)),
             Event::BackupTaskAdvanced(e) => Some(Self::BackupTask(e.task)),
             Event::BackupTaskOptionSet(e) => Some(Self::BackupTask(e.task)),
+            Event::ObjectBackupCompleted(e) => Some(Self::BackupTask(e.task)),
+            Event::ObjectBackupFailed(e) => Some(Self::BackupTask(e.task)),
             Event::PoolTpmPolicyChanged(e) => Some(Self::pool(&e.name)),
             Event::DiskRecreated(e) => Some(Self::Disk(e.disk)),
             _ => Self::defined_by(event).or_else(|| Self::removed_by(event)).or_else(vm),

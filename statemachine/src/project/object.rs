@@ -155,12 +155,15 @@ impl State {
 
     /// A project's schedule selects only among the VMs of that project, and only while it may use the repository.
     pub fn schedule_selects(&self, name: &str, schedule: &BackupSchedule, vm: VmId) -> bool {
+        schedule.selects(self, vm) && self.schedule_covers(name, schedule, self.project_of_vm(vm))
+    }
+
+    /// Whether the schedule may back up what belongs to `owner`.
+    pub(crate) fn schedule_covers(&self, name: &str, schedule: &BackupSchedule, owner: Option<ProjectId>) -> bool {
         let covers = |project| {
-            self.project_of_vm(vm) == Some(project)
+            owner == Some(project)
                 && self.projects.get(&project).is_none_or(|it| it.repositories.contains(&schedule.repository))
         };
-        schedule.selects(self, vm)
-            && (self.owners.is_empty()
-                || self.recorded_owner(&OwnedObject::BackupSchedule(name.to_owned())).is_none_or(covers))
+        self.owners.is_empty() || self.recorded_owner(&OwnedObject::BackupSchedule(name.to_owned())).is_none_or(covers)
     }
 }

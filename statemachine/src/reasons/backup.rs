@@ -11,6 +11,13 @@ reasons! {
         "its backup to {repository} is in progress; run `quorate backup wait {task}`";
     backup_in_use(reader: Reason, object: Text) = "{reader} uses {object}; see `quorate backup status`";
     backup_mount_failed(repository: Word, why: Cause) = "cannot mount the backup in repository {repository}: {why}";
+    BACKUP_OBJECT_AWAITS_VM = "it was created for a VM that does not have it; attach it, or delete it";
+    BACKUP_OBJECT_EXCLUDED = "a VM excludes it from backups; see `quorate disk set --backup`";
+    BACKUP_OBJECT_GONE = "it was deleted, or lost with its storage domain; see `quorate backup restore-lost`";
+    BACKUP_OBJECT_HAS_OWNER = "it belongs to a VM or a template; back up that one";
+    BACKUP_OBJECT_UNAVAILABLE = "a storage domain with its data is not active; see `quorate storage list`";
+    backup_object_written(vm: Word) =
+        "VM {vm} can write to it, and it has no snapshots; stop the VMs that write to it for its backup";
     backup_unreadable(repository: Word, why: Cause) = "cannot read the backup in repository {repository}: {why}";
     backup_used_by_job(job: Word) = "job {job} restores this backup; run `quorate job wait {job}`";
     BACKUP_VM_BUSY = "the VM has been busy with other operations for 6 hours";
@@ -90,14 +97,19 @@ reasons! {
         "backup task {task} uses it; run `quorate backup wait {task}` or `quorate backup cancel {task}`";
     restore_cluster_missing(cluster: Word) = "the site has no cluster {cluster}, so the VM is in the default cluster";
     restore_disk_differs(device: Word) = "the device {device} has another disk than in the backup";
+    restore_disk_excluded(disk: Word) = "disk {disk} is left out, because it was excluded from backups";
     restore_disk_kept(disk: Word) = "disk {disk} is not in the backup, and keeps its content";
+    restore_disk_kept_excluded(disk: Word) = "disk {disk} is excluded from backups, and keeps its content";
     restore_disk_lost(device: Word, vm: Word) = "it has lost its disk {device}; run `quorate backup restore-lost {vm}`";
     restore_disk_not_in_vm(device: Word) =
         "the backup has the disk {device}, and the VM does not; choose disks with --disk, or restore a copy with --as \
          NAME";
-    restore_disk_omitted(disk: Word) = "disk {disk} is left out: shareable and read-only disks are in no backup";
+    restore_disk_omitted(disk: Word) =
+        "disk {disk} is left out: shareable and read-only disks are not in the backup of a VM";
     RESTORE_DISK_SPLIT = "it has volumes on several storage domains; finish its move with `quorate disk move`";
+    RESTORE_DISKS_EXCLUDED = "all of its disks that the backup has are excluded now; choose disks with --disk";
     RESTORE_ISO_MISSING = "a CD-ROM drive is empty, because the site no longer has its ISO image";
+    RESTORE_OBJECT_EXISTS = "it exists, and has lost no data; restore a copy with --as NAME";
     RESTORE_UNSCHEDULED = "no backup schedule selects the restored VM; see `quorate backup schedule set`";
     RETENTION_EMPTY = "it keeps no backup; give at least one count, such as `--keep 14d`";
     RPO_BELOW_MINIMUM = "must be at least 5 minutes";
@@ -114,10 +126,12 @@ reasons! {
     STANDBY_AWAITS_HANDOVER = "waiting for the other site to stop it and back it up";
     STANDBY_AWAITS_SHUTDOWN = "waiting for the guest to shut down";
     STANDBY_COPY_INCOMPLETE = "this site has no complete copy of it yet; see `quorate standby status`";
-    standby_disk_excluded(disk: Word) = "its disk {disk} is shareable or read-only, and so in no backup; detach it";
+    standby_disk_excluded(disk: Word) =
+        "its disk {disk} is shareable, read-only or excluded, and so not in its backups; detach it";
     standby_disk_id_conflict(vm: Word) =
         "it has the ID of a disk that VM {vm} now has on the other site; detach it here and activate its domain";
-    standby_lacks_disk(disk: Word) = "it lacks the shareable or read-only disk {disk}; detach that on the other site";
+    standby_lacks_disk(disk: Word) =
+        "it lacks the shareable, read-only or excluded disk {disk}; detach that on the other site";
     STANDBY_MAKING_LAST_BACKUP = "making the last backup";
     STANDBY_NAME_TAKEN = "this site has another VM of that name; rename one of them";
     STANDBY_NEEDS_DELETE = "it is a standby VM, which could then run on two sites; remove it with `quorate vm delete`";

@@ -386,4 +386,9 @@ maps! {
     CopyStatus: copy_statuses as "copy_status", String => crate::backup::CopyStatus [cascade Repository];
     // Removed when its task ends.
     BackupTaskOption: backup_task_options as "backup_task_option", Seq => crate::backup::BackupTaskOption [];
+    /// By object and repository.
+    // Removed when its object is deleted, but not when it is lost with its storage domain.
+    ObjectProtection: object_protections as "object_protection",
+        (crate::backup::BackupObject, String) => crate::backup::ObjectProtection
+        [cascade Repository(|(_, repository), _| repository)];
 }

@@ -140,6 +140,7 @@ impl State {
         }
         if let Some(spec) = spec {
             self.open_volumes.open(vm, spec);
+            self.mark_disks_opened(spec);
         }
     }
 

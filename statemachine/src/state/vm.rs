@@ -47,6 +47,10 @@ impl Vm {
         // A migration reads its limits from the definition.
         wanted.migration = granted.migration;
         wanted.hotplugged = granted.hotplugged;
+        // A backup reads the excluded disks from the definition.
+        for (disk, running) in wanted.disks.iter_mut().zip(&granted.disks) {
+            disk.no_backup = running.no_backup;
+        }
         wanted != **granted
     }
 

@@ -121,6 +121,14 @@ pub fn own_disks_of(spec: &VmSpec) -> impl Iterator<Item = DiskId> + '_ {
     own.filter_map(|volume| DiskId::of_path(volume.path))
 }
 
+/// `spec` without the exclusive disks that a user has excluded from its backups.
+pub fn without_excluded_disks(spec: &VmSpec) -> VmSpec {
+    let mut spec = spec.clone();
+    spec.disks.retain(|disk| !disk.no_backup || disk.read_only || disk.shareable);
+    spec.prune_boot_order();
+    spec
+}
+
 /// Every path in a definition that may reference a stored disk, with the content type that it requires.
 pub fn places_of(spec: &mut VmSpec) -> impl Iterator<Item = (&mut String, DiskContent)> {
     let disks = spec.disks.iter_mut().map(|disk| (&mut disk.path, DiskContent::Data));

@@ -171,6 +171,18 @@ pub enum Source {
     Changes(Box<BackupChanges>),
 }
 
+impl JobStep {
+    /// The highest feature level of the disk definitions in the steps.
+    pub(crate) fn content_level(steps: &[JobStep]) -> u32 {
+        let volumes = steps.iter().flat_map(|step| match step {
+            JobStep::Make { volumes, .. } => &volumes[..],
+            JobStep::Fetch { copy, .. } => std::slice::from_ref(copy),
+            _ => &[],
+        });
+        volumes.map(|new| new.source.content_level()).max().unwrap_or(1)
+    }
+}
+
 /// One disk of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupSource {
@@ -339,12 +351,13 @@ impl Job {
     }
 
     pub(crate) fn feature_level(&self) -> u32 {
-        match self.kind {
+        let of_kind = match self.kind {
             JobKind::CheckpointMerge | JobKind::LiveRestore => crate::backup::FEATURE_LEVEL,
             JobKind::Overwrite => super::OVERWRITE_LEVEL,
             _ if self.mirror().is_some() => MIRROR_LEVEL,
             _ => super::FEATURE_LEVEL,
-        }
+        };
+        of_kind.max(JobStep::content_level(&self.steps))
     }
 
     pub fn waits_for_client(&self) -> bool {
@@ -387,6 +400,10 @@ impl JobKind {
 }
 
 impl Source {
+    fn content_level(&self) -> u32 {
+        if let Source::Path(disk) = self { disk.feature_level() } else { 1 }
+    }
+
     fn volume(&self) -> Option<VolumeId> {
         match self {
             Source::Over(volume) | Source::Copy(volume) => Some(*volume),
@@ -416,6 +433,12 @@ impl Task {
 }
 
 impl Attempt {
+    /// The highest feature level of the disk definitions in its tasks.
+    pub(crate) fn content_level(&self) -> u32 {
+        let level = |task: &Task| if let Task::Fill { source, .. } = task { source.content_level() } else { 1 };
+        self.tasks.iter().map(level).max().unwrap_or(1)
+    }
+
     pub fn written(&self) -> impl Iterator<Item = VolumeId> + '_ {
         self.tasks.iter().flat_map(Task::written)
     }

@@ -43,11 +43,11 @@ pub fn plan(site: &mut Site) {
     }
 }
 
-fn attempt(site: &Site, task: Seq) -> BackupAttempt {
+pub fn attempt(site: &Site, task: Seq) -> BackupAttempt {
     site.state().backup_tasks.get(&task).and_then(|it| it.attempt()).expect("a running task").clone()
 }
 
-fn report(site: &mut Site, task: Seq, attempt: &BackupAttempt, report: BackupReport) -> Result<(), Rejection> {
+pub fn report(site: &mut Site, task: Seq, attempt: &BackupAttempt, report: BackupReport) -> Result<(), Rejection> {
     let BackupAttempt { host, token, .. } = *attempt;
     site.cluster.submit(Actor::Host(host), host, BackupCommand::Report { host, task, token, report }.into()).map(drop)
 }

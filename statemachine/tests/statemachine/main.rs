@@ -34,6 +34,7 @@ mod memory_rules;
 mod migration_rules;
 mod network_rules;
 mod network_simulation;
+mod object_backup_rules;
 mod permit_change_rules;
 mod physical_network_rules;
 mod pinning_rules;

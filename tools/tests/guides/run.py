@@ -587,6 +587,11 @@ def backup(g: Guide) -> None:
     g.sh("quorate backup repository confirm vault --key-file sheet.txt")
     g.run("backup create", "is complete")
     g.replacements["3f9c01d2"] = json.loads(g.attempt("quorate backup list -o json").stdout)["items"][0]["id"]
+    g.sh("quorate disk create web1-cache --size 1MiB; quorate disk attach web1-cache web1")
+    g.run("disk set web1-cache")
+    g.sh("quorate template create db1 debian")
+    g.run("backup create debian", "is complete")
+    g.run("backup restore debian@1")
     g.sh("quorate vm set db1 --add-tag db")
     g.run("backup schedule create nightly", "2 VMs daily at 02:00 Europe/Berlin")
     g.run("backup schedule create databases", "1 VM every 1h")

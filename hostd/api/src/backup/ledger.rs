@@ -11,7 +11,7 @@ use super::BackupView;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct LedgerQuery {
-    /// Only the backups of the VM with this id, or of all VMs that have or had this name.
+    /// Only the backups with this `vm_id`, or of all VMs, templates and disks that have or had this name.
     pub vm: Option<String>,
     /// Include the backups that were removed, of which a repository remembers at least the last 10,000.
     pub removed: Option<bool>,
@@ -22,6 +22,8 @@ pub struct LedgerQuery {
 pub struct LedgerEntryView {
     #[serde(flatten)]
     pub backup: BackupView,
+    /// For a template or a disk, `vm` is its name, and `vm_id` is `template:ID` or `disk:ID`.
+    pub kind: BackupKind,
     /// The backup is gone, although no user or retention has removed it. It also counts as `damaged`.
     pub missing: bool,
     /// Absent if the site was below feature level 13.
@@ -40,6 +42,27 @@ pub struct LedgerEntryView {
     pub held_by: Vec<String>,
     #[schema(required = true)]
     pub removed: Option<BackupRemoval>,
+}
+
+/// What a backup contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum BackupKind {
+    Vm,
+    /// An ISO image, or an unattached, shareable or read-only disk.
+    Disk,
+    Template,
+}
+
+impl BackupKind {
+    pub fn noun(self) -> &'static str {
+        match self {
+            BackupKind::Vm => "VM",
+            BackupKind::Disk => "disk",
+            BackupKind::Template => "template",
+        }
+    }
 }
 
 /// A VM's backups from one `history` are ordered by `seq`, whatever their times are.
@@ -71,7 +94,8 @@ pub struct BackupRemoval {
 impl From<BackupView> for LedgerEntryView {
     fn from(backup: BackupView) -> Self {
         let (missing, provenance, original, salvaged_from, note, protected, held_by, removed) = Default::default();
-        Self { backup, missing, provenance, original, salvaged_from, note, protected, held_by, removed }
+        let kind = BackupKind::Vm;
+        Self { backup, kind, missing, provenance, original, salvaged_from, note, protected, held_by, removed }
     }
 }
 

@@ -3,6 +3,7 @@
 mod drill;
 mod files;
 mod ledger;
+mod object;
 mod owner;
 mod repository;
 mod restore;
@@ -16,6 +17,7 @@ mod task;
 pub use drill::*;
 pub use files::*;
 pub use ledger::*;
+pub use object::*;
 pub use owner::*;
 pub use repository::*;
 pub use restore::*;

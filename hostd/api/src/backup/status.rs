@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use statemachine::backup::Coverage;
+use statemachine::backup::{BackupObject, Coverage};
 use statemachine::state::Vm;
-use statemachine::storage::{Consistency, DiskContent, DiskId, DiskOwner, disks_of, own_disks_of};
+use statemachine::storage::{Consistency, DiskContent, DiskId, DiskOwner, disks_of};
 use statemachine::{State, VmId};
 use utoipa::ToSchema;
 
@@ -18,9 +18,9 @@ pub struct BackupStatus {
     pub site: super::SiteBackupStatus,
     /// The least protected come first. Standby VMs are left out, because their own site backs them up.
     pub vms: Vec<VmBackupStatus>,
-    /// Templates are in no backup.
+    /// The templates with a version that is in no backup.
     pub templates: BTreeSet<String>,
-    /// The ISO images, and the disks that are attached to no VM. They are in no backup.
+    /// The ISO images and the unattached disks that are in no backup.
     pub other_disks: Vec<String>,
 }
 
@@ -38,7 +38,7 @@ pub struct VmBackupStatus {
     /// Why the VM cannot be backed up, or why its last backup failed.
     #[schema(required = true)]
     pub error: Option<String>,
-    /// Its shareable and read-only disks, which are in no backup.
+    /// Its excluded disks, and the shareable and read-only ones that have no backup of their own.
     pub excluded_disks: Vec<String>,
     pub drill: DrillStatus,
     /// Set while a disk of the VM still depends on the backup of a live restore.
@@ -96,11 +96,13 @@ impl BackupStatus {
         let others = state.disks.iter().filter(|(id, disk)| {
             !matches!(disk.owner, DiskOwner::Template(_))
                 && (disk.content == DiskContent::Iso || !attached.contains(id))
+                && !state.has_object_backup(BackupObject::Disk(**id))
         });
+        let templates = state.templates.iter().filter(|(id, _)| !state.has_object_backup(BackupObject::Template(**id)));
         BackupStatus {
             site: super::SiteBackupStatus::of(state),
             vms,
-            templates: state.templates.values().map(|template| template.name.clone()).collect(),
+            templates: templates.map(|(_, template)| template.name.clone()).collect(),
             other_disks: others.map(|(_, disk)| disk.name.clone()).collect(),
         }
     }
@@ -112,9 +114,10 @@ impl VmBackupStatus {
         let failure = || state.protections_of(id).filter_map(|(_, it)| it.failure.clone()).max().map(|(_, why)| why);
         let stored = |path: &str| DiskId::of_path(path).and_then(|disk| Some((disk, state.disks.get(&disk)?)));
         let excluded = vm.spec.disks.iter().filter_map(|disk| match stored(&disk.path) {
-            Some((disk, _)) if own_disks_of(&vm.spec).any(|own| own == disk) => None,
+            _ if !disk.is_excluded_from_backups() => None,
+            Some((id, _)) if !disk.no_backup && state.has_object_backup(BackupObject::Disk(id)) => None,
             Some((_, known)) => Some(known.name.clone()),
-            None => disk.is_excluded_from_backups().then(|| disk.path.clone()),
+            None => Some(disk.path.clone()),
         });
         VmBackupStatus {
             id,

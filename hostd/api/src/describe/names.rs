@@ -42,7 +42,7 @@ fn naming(kind: &str) -> Option<(&'static str, &'static str, Option<&'static str
         "SnapshotDefined" | "SnapshotRemoved" => ("snapshot", "snapshot", defined),
         "TemplateDefined" | "TemplateRemoved" => ("template", "template", defined),
         "JobOrdered" | "JobEnded" => ("job", "job", Some("definition.subject")),
-        "BackupTaskOrdered" => ("backup_task", "task", Some("definition.work.backup.vm_name")),
+        "BackupTaskOrdered" | "ObjectBackupOrdered" => ("backup_task", "task", Some("definition.work.backup.vm_name")),
         "TokenCreated" | "SignedIn" => ("token", "token", Some("note")),
         "TokenAssigned" => ("token_user", "token", Some("user")),
         "UserDefined" | "UserRemoved" => ("user", "user", Some("user")),

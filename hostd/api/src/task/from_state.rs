@@ -98,11 +98,16 @@ fn migration_percent(state: &State, vm: VmId, migration: &Migration) -> Option<u
 
 pub(super) fn backup(seq: u64, repository: &str, work: &BackupWork) -> TaskView {
     match work {
+        BackupWork::Backup { vm_name, .. } if work.is_of_object() => object_backup(seq, vm_name),
         BackupWork::Backup { vm, vm_name, .. } => {
             TaskView { subject: Some(vm_name.clone()), ..TaskView::on_vm(TaskKind::Backup, seq, *vm) }
         }
         BackupWork::Maintain(_) => maintenance(seq, repository),
     }
+}
+
+pub(super) fn object_backup(seq: u64, name: &str) -> TaskView {
+    TaskView { subject: Some(name.to_owned()), ..TaskView::running(TaskKind::Backup, seq) }
 }
 
 pub(super) fn maintenance(seq: u64, repository: &str) -> TaskView {

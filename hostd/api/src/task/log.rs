@@ -7,7 +7,7 @@ use statemachine::reasons;
 use statemachine::state::{AbortReason, GuestStatus, PowerAction};
 use statemachine::{Batch, Event, HostId, Seq, VmId};
 
-use super::from_state::{backup, ended_drill, job_vm, maintenance, power_failure};
+use super::from_state::{backup, ended_drill, job_vm, maintenance, object_backup, power_failure};
 use super::{TaskId, TaskKind, TaskState, TaskView, update};
 use crate::backup::BackupTaskView;
 use crate::event::actor_name;
@@ -178,6 +178,9 @@ fn changed_task(seq: Seq, event: &Event) -> Option<TaskView> {
         Event::RepositoryMaintained(e) => {
             maintenance(e.task.0, &e.repository).with_result(BackupTaskView::failure_of(&e.result).as_deref())
         }
+        Event::ObjectBackupOrdered(e) => backup(e.task.0, &e.definition.repository, &e.definition.work),
+        Event::ObjectBackupCompleted(e) => object_backup(e.task.0, &e.name).with_result(None),
+        Event::ObjectBackupFailed(e) => object_backup(e.task.0, &e.name).with_result(Some(e.why.as_str())),
         Event::DrillOrdered(e) => on_vm(Drill, e.definition.id.0, e.vm),
         Event::DrillPassed(e) => ended_drill(e.vm, &e.result),
         Event::DrillFailed(e) => ended_drill(e.vm, &e.result),

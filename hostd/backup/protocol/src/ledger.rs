@@ -12,6 +12,9 @@ pub const PROVENANCE_KEY: &str = "provenance";
 /// The key in [`crate::Manifest::definition`] with the [`BackupKind`]. Without it, the backup is that of a VM.
 pub const KIND_KEY: &str = "backup_kind";
 
+/// The key in [`crate::Manifest::definition`] with the definition of a disk or a template.
+pub const OBJECT_KEY: &str = "object";
+
 /// The key in [`crate::Manifest::definition`] with the [`Salvage`] of a salvaged backup.
 pub const SALVAGE_KEY: &str = "salvage";
 

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// `make test` installs it (.ci/tools.sh).
-const WEED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/bin/weed");
+/// Where `make test` installs it (.ci/tools.sh). The tests of two crates at different depths include this file.
+const WEED: &str = "target/tools/bin/weed";
 
 pub struct SeaweedFs {
     process: Child,
@@ -21,7 +21,8 @@ pub struct SeaweedFs {
 impl SeaweedFs {
     /// Starts a server that has the bucket `vault`, and the access keys `tester` and `host`.
     pub fn start(secret: &str) -> Self {
-        assert!(Path::new(WEED).exists(), "{WEED} is missing: run `make test`");
+        let mut candidates = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|it| it.join(WEED));
+        let weed = candidates.find(|it| it.exists()).unwrap_or_else(|| panic!("{WEED} is missing: run `make test`"));
         let directory = TempDir::new().unwrap();
         let identity = |name: &str, actions: &[&str]| serde_json::json!({ "name": name, "credentials": [{ "accessKey": name, "secretKey": secret }], "actions": actions });
         let identities =
@@ -30,7 +31,7 @@ impl SeaweedFs {
             .unwrap();
         let listeners = [(); 8].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let ports = listeners.map(|listener| listener.local_addr().unwrap().port());
-        let mut command = Command::new(WEED);
+        let mut command = Command::new(weed);
         command.args(["-logtostderr", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
         command.args(["-master.telemetry=false", "-master.volumeSizeLimitMB=128", "-master.peers=none"]);
         command.args(["-volume.max=32", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock"]);

@@ -2,13 +2,13 @@
 
 use hostd_api::backup::{
     BackupCreateRequest, BackupScheduleBody, BackupScheduleView, BackupStatus, BackupSummary, BackupTaskView,
-    BackupView, RetentionQuery, VmBackupStatus,
+    BackupView, ObjectBackupStatus, RetentionQuery, VmBackupStatus,
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
 
 use super::route::routes;
-use crate::operations::backups::{ledger, restore, schedules, tasks};
+use crate::operations::backups::{ledger, objects, restore, schedules, tasks};
 
 routes! {
     tag: "backups";
@@ -17,6 +17,22 @@ routes! {
     POST "/v1/vms/{vm}/backups" [Administer]
     create(writer, vm: Path, body: Body<BackupCreateRequest>) -> WriteResponse
         => tasks::create_with(&writer, &vm, body).await?;
+
+    /// Backs up an ISO image, or a disk that is in no VM's backup. The response's `seq` is the id of the backup task.
+    POST "/v1/disks/{disk}/backups" [Administer]
+    back_up_disk(writer, disk: Path("The name or id"), body: Body<BackupCreateRequest>) -> WriteResponse
+        => objects::back_up_disk(&writer, &disk, body).await?;
+
+    /// Backs up a template. The response's `seq` is the id of the backup task.
+    POST "/v1/templates/{template}/backups" [Administer]
+    back_up_template(writer, template: Path("The name, NAME@VERSION or the id"), body: Body<BackupCreateRequest>)
+        -> WriteResponse
+        => objects::back_up_template(&writer, &template, body).await?;
+
+    /// The templates and the disks that have backups of their own, including lost ones.
+    GET "/v1/backup-objects" [ProjectRead]
+    list_objects(reader, query: Query<ReadQuery>) -> List<ObjectBackupStatus>
+        => objects::list(&reader, &query).await?;
 
     /// Continues a live restore whose job has ended early. The response's `seq` is the id of the new job.
     POST "/v1/vms/{vm}/resume-restore" [Administer]

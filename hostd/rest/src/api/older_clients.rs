@@ -40,6 +40,7 @@ const ROUTES: &[(&str, Addition)] = &[
     ("/v1/jobs/{job}", Inside("item.kind", JOB_KIND)),
     // Projects and clusters share a namespace, so the role never appears to be on an existing cluster.
     ("/v1/role-assignments", Inside("items.*.scope", &[Values(V0_4, &["project"], "cluster")])),
+    ("/v1/templates/{template}/devices", Inside("item.disks.*", DISK)),
     ("/v1/tokens", Inside("items.*", TOKEN)),
     ("/v1/vms", Inside("items.*", VM)),
     ("/v1/vms/{vm}", Inside("item", VM)),
@@ -79,6 +80,7 @@ const CPU_MODEL: &[Addition] = &[
 ];
 
 const DISK: &[Addition] = &[
+    Fields(V0_4, &["no_backup"]),
     Fields(V0_3, &["serial"]),
     Fields(V0_2, &["discard", "block_size", "bus"]),
     Inside("bus", &[Values(V0_3, &["sata"], "scsi")]),

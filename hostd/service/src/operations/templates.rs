@@ -19,7 +19,7 @@ use statemachine::{State, names};
 use super::project_access::{is_selected, is_selected_or_shared};
 use super::{FilteredReader, Writer};
 
-async fn template(writer: &Writer, name: &str) -> Result<TemplateId, Problem> {
+pub(super) async fn template(writer: &Writer, name: &str) -> Result<TemplateId, Problem> {
     let sees = |roles: &Roles, state: &State, id| {
         state.templates.get(&id).is_some_and(|template| roles.sees_template(state, &template.name))
     };

@@ -127,6 +127,7 @@ impl SettingFilter<'_> {
             block_size: _,
             bus: _,
             serial: _,
+            no_backup: _,
             // An upload replaces the path. Otherwise `site::check_paths` and the hosts' `allowed_paths` limit it.
             path: _,
         } = disk;

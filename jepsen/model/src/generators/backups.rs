@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use statemachine::VmId;
+use statemachine::backup::BackupObject;
 use uuid::Uuid;
 
 use super::{Draw, generators};
@@ -32,6 +33,11 @@ generators! { draw;
     "Backup.ScheduleRemove" Tenant 2 => {"name": draw.name_in(&draw.state.backup_schedules)?};
     "Backup.Create" Tenant 12 => {"vm": draw.vm()?, "repository": draw.repository()?};
     "Backup.CreateFull" Tenant 2 => {"vm": draw.vm()?, "repository": draw.repository()?};
+    "Backup.ObjectCreate" Tenant 6 => {"object": object(draw)?, "repository": draw.repository()?};
+    "Backup.ObjectRestore" Admin 2 => {
+        "repository": draw.repository()?, "backup": "0".repeat(64), "saved": draw.state.saved_object(object(draw)?)?,
+        "name": draw.name("restored"), "domain": draw.domain(),
+    };
     "Backup.Annotate" Admin 1, it = backup(draw)?
         => {"repository": it.repository, "backup": it.id, "is_protected": draw.flag()};
     "Backup.ReadBack" Admin 1, it = backup(draw)?
@@ -96,6 +102,10 @@ pub fn repository(name: &str) -> Value {
 /// hostd checks who may read a backup, because only the repository records its owner.
 fn backup<'a>(draw: &Draw<'a>) -> Option<&'a Backup> {
     draw.pick(draw.world.data.backups.iter().filter(|it| draw.tenant.is_none_or(|own| own.owns_vm(draw.state, it.vm))))
+}
+
+fn object(draw: &Draw<'_>) -> Option<BackupObject> {
+    if draw.flag() { draw.template().map(BackupObject::Template) } else { draw.disk().map(BackupObject::Disk) }
 }
 
 fn restore(draw: &Draw<'_>) -> Option<Value> {

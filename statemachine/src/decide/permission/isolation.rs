@@ -5,7 +5,8 @@ use pnet_base::MacAddr;
 
 use super::nics::NicRules;
 use crate::command::{
-    CloneSource, NicPolicyChange, RestoreOrder, RestoreTarget, SavedVm, VmSchedulingChange, VmSpecChange,
+    CloneSource, NicPolicyChange, ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedObject, SavedVm,
+    VmSchedulingChange, VmSpecChange,
 };
 use crate::decide::Context;
 use crate::ids::{ClusterId, DomainId, SnapshotId, TemplateId, VmId};
@@ -98,11 +99,20 @@ impl Isolation<'_> {
         let (RestoreTarget::NewVm { .. }, Some(project)) = (&order.target, self.context.project) else { return Ok(()) };
         let (saved, original) = (&order.vm, self.original_of(project, &order.vm));
         self.probes(Some(project), original.map_or(&[], |(id, _)| self.probes_of(id)), &saved.scheduling.probes)?;
-        // A deleted VM returns with the filters and limits that it had.
-        let on_networks = saved.spec.nics.iter().filter(|nic| nic.is_on_network());
-        let nics = on_networks.map(|nic| Nic { mirror: false, profile: Default::default(), ..nic.clone() }).collect();
-        let deleted = VmSpec { nics, ..VmSpec::default() };
+        let deleted = kept_after_deletion(&saved.spec);
         self.additions(project, original.map_or(&deleted, |(_, vm)| &vm.spec), &saved.spec)
+    }
+
+    /// A template that gets its lost disks keeps its definition.
+    pub(in crate::decide) fn restore_object(&self, order: &ObjectRestoreOrder) -> Checked {
+        self.repository(&order.repository)?;
+        self.domain(order.domain)?;
+        match (&order.saved, self.context.project) {
+            (SavedObject::Template { definition, .. }, Some(project)) if order.known_object(self.state).is_none() => {
+                self.additions(project, &kept_after_deletion(&definition.spec), &definition.spec)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn original_of(&self, project: ProjectId, saved: &SavedVm) -> Option<(VmId, &Vm)> {
@@ -261,4 +271,11 @@ impl Isolation<'_> {
             false => Err(reasons::isolation_role_required(&needed, &object)),
         }
     }
+}
+
+/// A deleted VM or template returns with the filters and limits that it had.
+fn kept_after_deletion(saved: &VmSpec) -> VmSpec {
+    let on_networks = saved.nics.iter().filter(|nic| nic.is_on_network());
+    let nics = on_networks.map(|nic| Nic { mirror: false, profile: Default::default(), ..nic.clone() }).collect();
+    VmSpec { nics, ..VmSpec::default() }
 }

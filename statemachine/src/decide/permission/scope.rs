@@ -2,7 +2,7 @@
 //! definition needs the same role as setting it directly.
 
 use crate::backup::BackupSchedule;
-use crate::command::{CloneSource, DiskOrigin, NicChoice, VmChange, VmSpecChange};
+use crate::command::{CloneSource, DiskOrigin, NicChoice, ObjectRestoreOrder, SavedObject, VmChange, VmSpecChange};
 use crate::decide::Context;
 use crate::decide::project::selection::source_of;
 use crate::ids::{ClusterId, DiskId, SnapshotId, VmId};
@@ -59,6 +59,12 @@ impl ScopeRules<'_> {
     pub(in crate::decide) fn backup_schedule(&self, schedule: &BackupSchedule) -> Option<Scope> {
         let vms = schedule.vms.union(&schedule.excluded).map(|vm| OwnedObject::Vm(*vm));
         self.with_objects(self.created_project().filter(|_| schedule.drill.is_none())?, vms)
+    }
+
+    /// The VMs of any project may refer to the ID of a lost disk without a recorded owner.
+    pub(in crate::decide) fn restored_object(&self, order: &ObjectRestoreOrder) -> Option<Scope> {
+        let keeps_id = order.name.is_none() && matches!(order.saved, SavedObject::Disk { .. });
+        self.created_project().filter(|_| !keeps_id || order.known_object(self.state).is_some())
     }
 
     /// `scope`, if the user also administers the owners of the objects.

@@ -123,7 +123,8 @@ pub(super) fn assign(
         .values()
         .flat_map(|job| job.locks.iter().copied().map(OwnedObject::Disk).chain(job.vm.map(OwnedObject::Vm)));
     let backups = state.backup_tasks.values().filter_map(|task| task.work.vm().map(OwnedObject::Vm));
-    if let Some(busy) = jobs.chain(backups).find(|object| moved.contains_key(object)) {
+    let of_objects = state.backup_tasks.iter().filter_map(|(id, _)| state.object_of_task(*id)?.owned(state));
+    if let Some(busy) = jobs.chain(backups).chain(of_objects).find(|object| moved.contains_key(object)) {
         return Err(state_error(busy.kind(), &busy.name(state).unwrap_or_default(), reasons::ASSIGN_DURING_TASK));
     }
     Ok(Decided::many(moved.into_iter().flat_map(|(object, to)| change_events(state, state, object, to)).collect()))

@@ -2,7 +2,7 @@
 
 use crate::command::{
     BackupCommand, CloneSource, Command, DiskOrigin, InboundCommand, InventoryCommand, NewObject, RestoreTarget,
-    StorageCommand, TrafficCommand, VmSubject,
+    SavedObject, StorageCommand, TrafficCommand, VmSubject,
 };
 use crate::decide::{Context, composite};
 use crate::names;
@@ -67,7 +67,7 @@ fn subject(state: &State, command: &Command) -> Option<Subject> {
             Subject::Existing(OwnedObject::Vm(*vm))
         }
         Command::Storage(command) => storage_subject(state, command)?,
-        Command::Backup(command) => backup_subject(command)?,
+        Command::Backup(command) => backup_subject(state, command)?,
         Command::Inventory(command) => match &**command {
             InventoryCommand::VmClone { from, .. }
             | InventoryCommand::CreateWithId { object: NewObject::Clone { from, .. }, .. } => {
@@ -125,7 +125,7 @@ fn storage_subject(state: &State, command: &StorageCommand) -> Option<Subject> {
     })
 }
 
-fn backup_subject(command: &BackupCommand) -> Option<Subject> {
+fn backup_subject(state: &State, command: &BackupCommand) -> Option<Subject> {
     Some(Subject::Existing(match command {
         BackupCommand::ScheduleSet { name, .. } => {
             let object = OwnedObject::BackupSchedule(names::vm(name).unwrap_or_default());
@@ -133,12 +133,22 @@ fn backup_subject(command: &BackupCommand) -> Option<Subject> {
         }
         BackupCommand::ScheduleRemove { name } => OwnedObject::BackupSchedule(name.clone()),
         BackupCommand::Create { vm, .. }
+        | BackupCommand::CreateFull { vm, .. }
         | BackupCommand::RestoreResume { vm }
         | BackupCommand::DrillReport { vm, .. } => OwnedObject::Vm(*vm),
         BackupCommand::TaskCancel { task } => OwnedObject::BackupTask(*task),
         BackupCommand::Restore(order) | BackupCommand::RestoreLive(order) => match order.target {
             RestoreTarget::NewVm { .. } => return Some(Subject::New(None)),
             RestoreTarget::Disks { vm, .. } | RestoreTarget::LostDisks { vm, .. } => OwnedObject::Vm(vm),
+        },
+        BackupCommand::ObjectCreate { object, .. } => object.owned(state)?,
+        BackupCommand::ObjectRestore(order) => match (order.known_object(state), &order.saved) {
+            (Some(object), _) => object,
+            (None, SavedObject::Disk { .. }) => return Some(Subject::New(None)),
+            (None, SavedObject::Template { definition, .. }) => {
+                let name = names::vm(order.name.as_ref().unwrap_or(&definition.name)).unwrap_or_default();
+                return Some(Subject::Named { object: OwnedObject::template(&name), source: None });
+            }
         },
         _ => return None,
     }))

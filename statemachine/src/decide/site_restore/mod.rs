@@ -161,6 +161,7 @@ const _: fn(&State) = |state| {
         explicit_guarantees: _, instance_types: _, topologies: _, pinnings: _, repository_health: _, backup_tasks: _,
         ended_backup_tasks: _, protections: _, backup_volumes: _, drills: _, last_drills: _, site_backups: _,
         lost_template_domains: _, recreated_disks: _, copy_statuses: _, backup_task_options: _,
+        object_protections: _,
         restored_sites: _, claim_checks: _, annotations: _, remembered_order: _, open_volumes: _, permit_index: _,
     } = state;
 };

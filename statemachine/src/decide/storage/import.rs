@@ -162,7 +162,7 @@ fn without_used_identifiers(draft: &Draft<'_>, vm: VmId, spec: &VmSpec) -> VmSpe
     accepted
 }
 
-fn checked(draft: &Draft<'_>, name: &str, spec: &VmSpec) -> RuleResult<Arc<VmSpec>> {
+pub(super) fn checked(draft: &Draft<'_>, name: &str, spec: &VmSpec) -> RuleResult<Arc<VmSpec>> {
     let formed = validate::vm_spec(&draft.context(), name, spec, Some(spec));
     formed.map(Arc::new).map_err(|why| validate::invalid(&format!("definition of {name}"), why.to_string()))
 }

@@ -13,7 +13,7 @@ use crate::rejection::EntityKind;
 use crate::state::{State, Vm};
 use crate::storage::{
     Allocation, CHAIN_MAX, DiskContent, DiskId, JobKind, MIB, NewVolume, Snapshot, SnapshotId, SnapshotKind,
-    SnapshotSchedule, Source, StepEffect, VolumeId, own_disks_of,
+    SnapshotSchedule, Source, StepEffect, VolumeId, own_disks_of, without_excluded_disks,
 };
 
 /// The most scheduled snapshots to retain. Leaves space in the backing chain for the next one, and for some manual
@@ -38,7 +38,8 @@ fn take(
     memory: bool,
 ) -> RuleResult {
     let (vm, order) = (draft.vm(id)?, JobRequest::on_vm(draft, JobKind::Snapshot, id)?);
-    let (disks, others) = (stored_disks(&vm)?, draft.base.state.snapshots_of(id));
+    let disks = if kind == SnapshotKind::Checkpoint { backed_up_disks(&vm)? } else { stored_disks(&vm)? };
+    let others = draft.base.state.snapshots_of(id);
     let is_taken = |name: &str| name == Snapshot::BEFORE_PREVIEW || others.iter().any(|(_, other)| other.name == name);
     let stem = if kind == SnapshotKind::Scheduled { "scheduled" } else { "snapshot" };
     let name = match name {
@@ -85,6 +86,11 @@ pub(super) fn stored_disks(vm: &Vm) -> RuleResult<Vec<DiskId>> {
         true => Err(wrong_state(vm, reasons::no_disk_to_snapshot(&vm.name))),
         false => Ok(disks),
     }
+}
+
+/// Like [`stored_disks`], without those that are excluded from backups. They get no overlay from a checkpoint.
+pub(super) fn backed_up_disks(vm: &Vm) -> RuleResult<Vec<DiskId>> {
+    stored_disks(&Vm { spec: without_excluded_disks(&vm.spec).into(), ..vm.clone() })
 }
 
 /// A new volume for `disk` with the contents of `volume`, which stays unchanged. UEFI variables are too small for

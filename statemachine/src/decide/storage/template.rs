@@ -16,7 +16,7 @@ use crate::rejection::EntityKind;
 use crate::state::{Created, Principal, RunStrategy, Scope, UserRole, VmSpec};
 use crate::storage::{
     DiskContent, DiskId, DiskOwner, DomainId, JobKind, JobProduct, NewVolume, Source, StepEffect, StoredDisk, Template,
-    TemplateId, VolumeId, own_disks_of, places_of,
+    TemplateId, VolumeId, own_disks_of, places_of, without_excluded_disks,
 };
 
 const TEMPLATES_MAX: usize = 2000;
@@ -31,9 +31,7 @@ pub(super) fn create(
 ) -> RuleResult {
     let name = new_name(EntityKind::Template, name, |_| false)?;
     validate::text("note", note, validate::NOTE_MAX)?;
-    if draft.state.templates.len() >= TEMPLATES_MAX {
-        return Err(validate::invalid("template", reasons::too_many_templates(&TEMPLATES_MAX)));
-    }
+    check_limit(draft)?;
     let version = draft.state.versions_of(&name).last().map_or(1, |(_, last)| last.version.saturating_add(1));
     let template = TemplateId(draft.new_id());
     let mut copy = ClonePlan::of(draft, JobKind::Template, from)?;
@@ -43,6 +41,13 @@ pub(super) fn create(
     draft.set_created(Created::Template(template));
     copy.submit(draft, &name, JobProduct::Template(template), if seal { StepEffect::Seal } else { StepEffect::Nothing })
         .map(|()| super::tpm::reset(draft))
+}
+
+pub(super) fn check_limit(draft: &Draft<'_>) -> RuleResult {
+    if draft.state.templates.len() >= TEMPLATES_MAX {
+        return Err(validate::invalid("template", reasons::too_many_templates(&TEMPLATES_MAX)));
+    }
+    Ok(())
 }
 
 /// Thin clones keep their backing volumes for as long as they need them.
@@ -121,7 +126,10 @@ impl ClonePlan {
             // Lock the VM, so that its backing chains are not merged during the copy.
             CloneSource::Snapshot(vm, id) => {
                 let (snapshot, mut order) = (draft.snapshot(vm, id)?, JobRequest::on_vm(draft, kind, vm)?);
-                if !own_disks_of(&snapshot.spec).all(|disk| snapshot.volumes.contains_key(&disk)) {
+                // A checkpoint also lacks the excluded disks that are files.
+                let lacks_excluded =
+                    snapshot.is_checkpoint() && without_excluded_disks(&snapshot.spec).disks != snapshot.spec.disks;
+                if lacks_excluded || !own_disks_of(&snapshot.spec).all(|disk| snapshot.volumes.contains_key(&disk)) {
                     return Err(state_error(EntityKind::Snapshot, &snapshot.name, reasons::SNAPSHOT_INCOMPLETE));
                 }
                 order.0.locks.extend(snapshot.volumes.keys());

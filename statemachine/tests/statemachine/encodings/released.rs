@@ -36,6 +36,7 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::RepositorySettings", "Event::RepositoryConfigured"),
     ("StateEntry::CopyStatus", "Event::RepositoryConfigured"),
     ("StateEntry::BackupTaskOption", "Event::BackupTaskOptionSet"),
+    ("StateEntry::ObjectProtection", "Event::ObjectBackupCompleted"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

@@ -1,6 +1,6 @@
 //! What the members of a project may do and see.
 
-use statemachine::backup::BackupTiming;
+use statemachine::backup::{BackupObject, BackupTiming};
 use statemachine::event::SecurityGroupDefined;
 use statemachine::state::{Principal, TemplateKey};
 use statemachine::{Rejection, quota};
@@ -141,6 +141,30 @@ fn members_back_up_only_their_vms_to_their_repositories() {
     assert_eq!([red.vm, blue.vm].map(|vm| site.state().backup_schedules_of(vm).count()), [1, 0]);
     site.set_up(set_project(red.id, ProjectChange { repositories: Some([].into()), ..Default::default() }));
     assert_eq!(site.state().backup_schedules_of(red.vm).count(), 0);
+}
+
+#[test]
+fn members_back_up_and_restore_only_their_own_templates_and_disks() {
+    let (mut site, red, blue) = two_projects();
+    site.submit(&red.admin, new_template("red-base", CloneSource::Vm(red.vm))).unwrap();
+    let [own, of_site] = ["red-base", "base"].map(|name| BackupObject::Template(site.state().versions_of(name)[0].0));
+    let create = |object| BackupCommand::ObjectCreate { object, repository: "vault".to_owned(), schedule: None };
+    assert_rejected(&mut site, &blue.admin, create(own), "admin on the project");
+    assert_rejected(&mut site, &red.admin, create(of_site), "admin on the site");
+    let task = site.submit(&red.admin, create(own).into()).unwrap().seq;
+    site.submit(&red.admin, BackupCommand::TaskCancel { task }.into()).unwrap();
+    let definition = schedule(BackupTiming::Every { minutes: 60 });
+    site.submit(&red.admin, BackupCommand::ScheduleSet { name: "all".to_owned(), definition }.into()).unwrap();
+    assert_eq!([own, of_site].map(|it| site.state().object_schedules_of(it).count()), [1, 0]);
+
+    let (saved, restore) = (site.state().saved_object(own).unwrap(), crate::object_backup_rules::restore);
+    assert_rejected(&mut site, &blue.admin, restore(&saved, None), "admin on the project");
+    site.submit(&red.admin, restore(&saved, Some("red-copy"))).unwrap();
+    assert_eq!(site.state().owner_of(&OwnedObject::template("red-copy")), Some(red.id));
+    let archive = disk(&site, "archive");
+    let saved = site.state().saved_object(BackupObject::Disk(archive)).unwrap();
+    site.set_up(StorageCommand::DiskRemove { disk: archive }.into());
+    assert_rejected(&mut site, &red.admin, restore(&saved, None), "admin on the site");
 }
 
 #[test]

@@ -3,12 +3,13 @@
 use statemachine::Event;
 use statemachine::backup::*;
 use statemachine::command::{
-    BackupCommand, BackupReport, DrillReport, RestoreOrder, RestoreTarget, SavedVm, SiteBackupCommand, StandbyCommand,
+    BackupCommand, BackupReport, DrillReport, ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedDisk, SavedObject,
+    SavedVm, SiteBackupCommand, StandbyCommand,
 };
 use statemachine::event::*;
 use statemachine::ids::{DiskId, HostId, Seq, SiteId, VmId, VolumeId};
 use statemachine::state::{RunStrategy, Sealed};
-use statemachine::storage::BackupSource;
+use statemachine::storage::{Allocation, BackupSource, DiskContent};
 
 pub fn repository(path: &str) -> Repository {
     Repository {
@@ -61,6 +62,9 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
     let target = RestoreTarget::Disks { vm, devices: Vec::new() };
     let order = Box::new(RestoreOrder { repository: name(), backup: name(), vm: saved, target });
     let report = DrillReport::Ended { failure: None, has_screenshot: true };
+    let (id, disk) = (DiskId(vm.0), SavedDisk { name: None, bytes: 1, wipe: false, allocation: Allocation::Sparse });
+    let saved = SavedObject::Disk { id, content: DiskContent::Iso, shareable: false, disk };
+    let of_object = ObjectRestoreOrder { repository: name(), backup: name(), saved, name: None, domain: None };
     vec![
         BackupCommand::Site(SiteBackupCommand::Request),
         BackupCommand::Site(SiteBackupCommand::Report { repository: name(), head: task, error: None }),
@@ -101,6 +105,8 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
         BackupCommand::Annotate { repository: name(), backup: name(), note: None, is_protected: Some(true) },
         BackupCommand::ReadBack { repository: name(), backup: name(), salvage: false },
         BackupCommand::CopyReport { host, task, token: task, backups: 1, error: None },
+        BackupCommand::ObjectCreate { object: BackupObject::Disk(id), repository: name(), schedule: None },
+        BackupCommand::ObjectRestore(Box::new(of_object)),
     ]
 }
 
@@ -150,6 +156,9 @@ pub fn events(vm: VmId) -> Vec<Event> {
         update: None,
         error: None,
     });
+    let (object, image) = (BackupObject::Disk(DiskId(vm.0)), || "setup.iso".to_owned());
+    let work = BackupWork::Backup { vm: VmId::default(), vm_name: image(), schedule: None };
+    let of_object = BackupTask { work, phase: BackupPhase::Queued { interruptions: 0 }, ..definition.clone() };
     vec![
         RepositoryDefined { name: name(), definition: repository("/backup") }.into(),
         RepositoryRemoved { name: name() }.into(),
@@ -180,5 +189,9 @@ pub fn events(vm: VmId) -> Vec<Event> {
         BackupTaskOptionSet { task, option: BackupTaskOption::VerifyBackup { backup: stored(1).id } }.into(),
         BackupAnnotated { repository: name(), backup: stored(1).id, note: Some(name()), protected: Some(true) }.into(),
         BackupsCopied { repository: name(), backups: 2, error: None }.into(),
+        ObjectBackupOrdered { task, object, definition: of_object }.into(),
+        ObjectBackupCompleted { task, repository: name(), object, name: image(), backup: stored(1), is_current: true }
+            .into(),
+        ObjectBackupFailed { task, repository: name(), object, name: image(), why: "full".to_owned() }.into(),
     ]
 }

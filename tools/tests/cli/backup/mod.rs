@@ -8,6 +8,7 @@ mod identity;
 mod immutability;
 mod ledger;
 mod live;
+mod objects;
 mod round_trip;
 #[path = "../../../../hostd/backup/src/tests/seaweedfs.rs"]
 mod seaweedfs;

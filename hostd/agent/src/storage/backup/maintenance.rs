@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backup_protocol::{Access, LedgerEntry, MAINTAINED_PREFIX, Operation, Presence, Response, Slice, Verification};
 use consensus::backup::Catalog;
+use statemachine::State;
 use statemachine::backup::{
     BackupTaskOption, CopyJob, Maintenance, MaintenanceResult, Repository, RepositoryHealth, VerifyScope,
 };
-use statemachine::{State, VmId};
 use storage::Error;
 use storage::backup_worker::WorkerError;
 
@@ -59,7 +59,7 @@ impl Attempt<'_> {
         let operation = match option.clone() {
             BackupTaskOption::VerifyBackup { backup } => Operation::VerifyBackup { backup },
             BackupTaskOption::SalvageBackup { backup } => Operation::Salvage { backup },
-            BackupTaskOption::FullRead => return Err(unexpected_response()),
+            BackupTaskOption::FullRead | BackupTaskOption::Object(_) => return Err(unexpected_response()),
         };
         match self.call(access, operation)? {
             Response::Verified(found) => Ok(result_of(found)),
@@ -108,11 +108,11 @@ impl Attempt<'_> {
         // This also finds the backups that have no provenance, and those that another site has deleted.
         let current = self.storage.log.fold();
         let present: BTreeSet<_> = ledger.iter().filter(|it| it.is_present()).map(|it| &it.info.id).collect();
-        for (id, (vm, at_ms)) in last_backups(&current.state, name) {
+        for (id, (subject, name, at_ms)) in last_backups(&current.state, name) {
             // A restored log can name a backup that its site has since replaced.
-            let is_replaced = newest.get(&vm.to_string()).is_some_and(|it| it.info.label.at_ms > at_ms);
+            let is_replaced = newest.get(&subject).is_some_and(|it| it.info.label.at_ms > at_ms);
             if expected.contains_key(id) && !present.contains(id) && !is_replaced {
-                lost.insert(id.clone(), current.state.vms.get(&vm).map(|it| it.name.clone()).unwrap_or_default());
+                lost.insert(id.clone(), name.to_owned());
             }
         }
         lost.retain(|id, _| !found.damaged_backups.contains(id));
@@ -225,8 +225,16 @@ fn result_of(found: Verification) -> MaintenanceResult {
     }
 }
 
-/// The backups that make VMs count as protected, each with its VM and its time.
-fn last_backups<'a>(state: &'a State, repository: &str) -> BTreeMap<&'a String, (VmId, u64)> {
-    let protections = state.protections.iter().filter(|((_, name), _)| name == repository);
-    protections.filter_map(|((vm, _), it)| it.last.as_ref().map(|last| (&last.id, (*vm, last.at_ms)))).collect()
+/// The backups that make VMs, templates and disks count as protected, each with the ID and the name of its subject, and
+/// its time.
+fn last_backups<'a>(state: &'a State, repository: &str) -> BTreeMap<&'a String, (String, &'a str, u64)> {
+    let mut backups = BTreeMap::new();
+    for ((vm, _), it) in state.protections.iter().filter(|((_, of), _)| of == repository) {
+        let name = state.vms.get(vm).map_or("", |known| known.name.as_str());
+        backups.extend(it.last.as_ref().map(|last| (&last.id, (vm.to_string(), name, last.at_ms))));
+    }
+    for ((object, _), it) in state.object_protections.iter().filter(|((_, of), _)| of == repository) {
+        backups.extend(it.last.as_ref().map(|last| (&last.id, (object.to_string(), it.name.as_str(), last.at_ms))));
+    }
+    backups
 }

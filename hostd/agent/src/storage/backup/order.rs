@@ -1,11 +1,11 @@
-//! Describes the backup of a checkpoint to the worker.
+//! Describes the backup of a checkpoint, a template or a disk to the worker.
 
 use backup_protocol::{
-    BackupOrder, CLUSTER_KEY, DiskInput, HISTORY_KEY, InputLayer, Label, Manifest, ManifestDisk, PROJECT_KEY,
-    PROVENANCE_KEY, Provenance, Slice,
+    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, HISTORY_KEY, InputLayer, KIND_KEY, Label, Manifest, ManifestDisk,
+    OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice,
 };
 use hostd_api::backup::global_id;
-use statemachine::backup::{BackupTaskOption, Repository};
+use statemachine::backup::{BackupObject, BackupTaskOption, Repository};
 use statemachine::command::{SavedDisk, SavedReplica, SavedVm};
 use statemachine::state::{DiskFormat, VmSpec};
 use statemachine::storage::{Consistency, DiskId, Snapshot, VolumeId};
@@ -32,9 +32,7 @@ pub(super) fn of(
     for (disk, top) in &checkpoint.volumes {
         let name = state.disks.get(disk).map_or_else(|| disk.to_string(), |disk| disk.name.clone());
         disks.push(ManifestDisk { id: disk.to_string(), name, size_bytes: saved.disks[disk].bytes });
-        let layer = |Layer { path, format }| InputLayer { path, qcow2: format == DiskFormat::Qcow2 };
-        let chain: Vec<_> = volumes.chain(state, *top)?.into_iter().map(layer).collect();
-        check_raw_sizes(state, *top, &chain)?;
+        let chain = input_chain(volumes, state, *top)?;
         sources.push(DiskInput { chain, changed_layers: changed_layers(state, *disk, *top, previous) });
     }
     let consistency = match checkpoint.consistency {
@@ -71,6 +69,50 @@ pub(super) fn of(
         parent: last.map(|it| it.id.clone()),
         recheck,
     })
+}
+
+/// Reads all data, because no checkpoint identifies the changes. No guest writes to the object meanwhile.
+pub(super) fn of_object(
+    volumes: &Volumes,
+    state: &State,
+    task: Seq,
+    object: BackupObject,
+    schedule: Option<String>,
+) -> Result<BackupOrder> {
+    let saved = state.saved_object(object).ok_or(Error::Interrupted)?;
+    let (mut disks, mut sources) = (Vec::new(), Vec::new());
+    for (id, disk) in saved.disks() {
+        let top = state.disks.get(&id).and_then(|it| it.top).ok_or(Error::Interrupted)?;
+        let name = disk.name.clone().unwrap_or_default();
+        disks.push(ManifestDisk { id: id.to_string(), name, size_bytes: disk.bytes });
+        sources.push(DiskInput { chain: input_chain(volumes, state, top)?, changed_layers: None });
+    }
+    let kind = match object {
+        BackupObject::Disk(_) => BackupKind::Disk,
+        BackupObject::Template(_) => BackupKind::Template,
+    };
+    let owner = object.owned(state).and_then(|it| state.owner_of(&it));
+    let mut definition = serde_json::json!({});
+    definition[KIND_KEY] = serde_json::json!(kind);
+    definition[OBJECT_KEY] = serde_json::to_value(&saved).map_err(|error| Error::Refused(error.to_string()))?;
+    definition[PROJECT_KEY] = owner.map(|it| global_id(state, it.0)).into();
+    definition[PROVENANCE_KEY] = serde_json::json!(retention::provenance(state, task, schedule.as_deref()));
+    let label = Label {
+        site: site_id(state),
+        vm_id: object.to_string(),
+        vm_name: object.name(state).ok_or(Error::Interrupted)?,
+        at_ms: state.backup_tasks.get(&task).ok_or(Error::Interrupted)?.ordered_ms,
+        consistency: "stopped".to_owned(),
+        schedule,
+    };
+    Ok(BackupOrder { manifest: Manifest { label, disks, definition }, sources, parent: None, recheck: None })
+}
+
+fn input_chain(volumes: &Volumes, state: &State, top: VolumeId) -> Result<Vec<InputLayer>> {
+    let layer = |Layer { path, format }| InputLayer { path, qcow2: format == DiskFormat::Qcow2 };
+    let chain: Vec<_> = volumes.chain(state, top)?.into_iter().map(layer).collect();
+    check_raw_sizes(state, top, &chain)?;
+    Ok(chain)
 }
 
 fn is_standby(state: &State, vm: VmId) -> bool {
@@ -114,6 +156,10 @@ fn saved_vm(state: &State, id: VmId, checkpoint: &Snapshot) -> Option<SavedVm> {
     let (vm, mut spec) = (state.vms.get(&id)?, VmSpec::clone(&checkpoint.spec));
     (spec.smbios.uuid, spec.smbios.serial) = (Some(spec.smbios.uuid_of(id)), spec.smbios.serial_of(id));
     spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.mac_of(id)));
+    // The setting may have changed while the checkpoint was created.
+    for disk in spec.disks.iter_mut().filter(|disk| !disk.read_only && !disk.shareable) {
+        disk.no_backup = DiskId::of_path(&disk.path).is_none_or(|it| !checkpoint.volumes.contains_key(&it));
+    }
     let disk = |(disk, top): (&DiskId, &VolumeId)| {
         let (volume, allocation) = (state.volumes.get(top)?, state.chain(*top)?.last()?.1.allocation);
         let name = state.disks.get(disk).map(|it| it.name.clone());

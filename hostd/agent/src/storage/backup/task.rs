@@ -142,7 +142,11 @@ impl Attempt<'_> {
         let access = access(self.storage, &task.repository)?;
         match &task.work {
             BackupWork::Backup { vm, schedule, .. } => {
-                let order = order::of(&self.storage.volumes, state, self.id, *vm, &task.repository, schedule.clone())?;
+                let (volumes, schedule) = (&self.storage.volumes, schedule.clone());
+                let order = match state.object_of_task(self.id) {
+                    Some(object) => order::of_object(volumes, state, self.id, object, schedule)?,
+                    None => order::of(volumes, state, self.id, *vm, &task.repository, schedule)?,
+                };
                 let Response::Stored(stored) = self.call(&access, Operation::Backup(Box::new(order)))? else {
                     return Err(unexpected_response());
                 };

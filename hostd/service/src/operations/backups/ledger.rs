@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use backup_protocol::{
-    BackupInfo, BackupKind, Hold, LedgerEntry, Operation, PROTECTION_HOLDER, Presence, Provenance, Response, Retention,
+    BackupInfo, Hold, LedgerEntry, Operation, PROTECTION_HOLDER, Presence, Provenance, Response, Retention,
     RetentionOrder,
 };
 use hostd_api::backup::{
-    BackupPatch, BackupProvenance, BackupQuery, BackupRemoval, BackupView, LedgerEntryView, LedgerQuery, RetentionQuery,
+    BackupKind, BackupPatch, BackupProvenance, BackupQuery, BackupRemoval, BackupView, LedgerEntryView, LedgerQuery,
+    RetentionQuery,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::List;
@@ -31,11 +32,12 @@ pub async fn list(reader: &Reader, repository: &str, query: &LedgerQuery) -> Res
     let visible = visible.in_selected_project(&reader.host.member.fold().state);
     let mut entries = visible.ledger().await?;
     let fold = reader.host.member.fold();
-    entries.retain(|it| it.kind == BackupKind::Vm && (query.removed == Some(true) || !is_removed(it)));
+    entries.retain(|it| query.removed == Some(true) || !is_removed(it));
     if let Some(vm) = &query.vm {
         let (name, id) = (names::normal(vm), find::vm(&fold.state, vm).map_or(vm.clone(), |id| id.to_string()));
-        // A renamed VM has backups under several names.
-        let named = entries.iter().map(|it| &it.info.label).filter(|label| label.vm_name == name);
+        // A renamed VM has backups under several names. The name in a template's backup ends with its version.
+        let has_name = |text: &str| text == name || text.split_once('@').is_some_and(|(stem, _)| stem == name);
+        let named = entries.iter().map(|it| &it.info.label).filter(|label| has_name(&label.vm_name));
         let ids: BTreeSet<String> = named.map(|label| label.vm_id.clone()).chain([id]).collect();
         entries.retain(|it| ids.contains(&it.info.label.vm_id));
     }
@@ -43,11 +45,11 @@ pub async fn list(reader: &Reader, repository: &str, query: &LedgerQuery) -> Res
     Ok(List { applied_seq: fold.head.seq, items })
 }
 
-/// The backups from which a client may choose by itself.
+/// The backups of VMs from which a client may choose by itself.
 pub async fn list_whole(reader: &Reader, repository: &str, query: &BackupQuery) -> Result<List<BackupView>, Problem> {
     let query = LedgerQuery { vm: query.vm.clone(), removed: None };
     let List { applied_seq, items } = list(reader, repository, &query).await?;
-    let whole = items.into_iter().filter(|it| !it.missing && it.salvaged_from.is_none());
+    let whole = items.into_iter().filter(|it| it.kind == BackupKind::Vm && !it.missing && it.salvaged_from.is_none());
     Ok(List { applied_seq, items: whole.map(|it| it.backup).collect() })
 }
 
@@ -74,6 +76,11 @@ pub(super) fn view(state: &State, repository: &str, info: BackupInfo) -> BackupV
 
 pub(super) fn entry_view(state: &State, repository: &str, entry: LedgerEntry) -> LedgerEntryView {
     let mut result = LedgerEntryView::from(view(state, repository, entry.info));
+    result.kind = match entry.kind {
+        backup_protocol::BackupKind::Vm => BackupKind::Vm,
+        backup_protocol::BackupKind::Disk => BackupKind::Disk,
+        backup_protocol::BackupKind::Template => BackupKind::Template,
+    };
     result.missing = entry.presence == Presence::Missing;
     result.backup.damaged |= result.missing;
     result.provenance =

@@ -8,6 +8,7 @@ pub mod drills;
 pub mod files;
 pub mod ledger;
 pub mod newest;
+pub mod objects;
 mod owner;
 pub mod repositories;
 pub mod restore;

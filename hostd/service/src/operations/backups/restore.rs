@@ -2,26 +2,31 @@
 
 use std::collections::BTreeMap;
 
-use backup_protocol::{Access, BackupInfo, Manifest, ManifestDisk, Operation, Response, SALVAGE_KEY, Salvage};
+use backup_protocol::{
+    Access, BackupInfo, Manifest, ManifestDisk, OBJECT_KEY, Operation, Response, SALVAGE_KEY, Salvage,
+};
 use hostd_api::Problem;
 use hostd_api::backup::{BackupDetails, BackupDisk, BackupGap, BackupRestore, RestoreMode, RestoreResponse};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List};
 use hostd_api::write::WriteResponse;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use statemachine::backup::BackupSchedule;
-use statemachine::command::{BackupCommand, RestoreOrder, RestoreTarget, SavedVm, VmCopy};
+use statemachine::command::{
+    BackupCommand, ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedObject, SavedVm, VmCopy,
+};
 use statemachine::project::OwnedObject;
 use statemachine::reasons;
-use statemachine::state::{Nic, VmSpec};
-use statemachine::storage::{DiskId, own_disks_of};
+use statemachine::state::{Disk, Nic, VmSpec};
+use statemachine::storage::{DiskId, own_disks_of, without_excluded_disks};
 use statemachine::{State, VmId};
 
 use super::ledger::view;
 pub use super::ledger::{list_whole as list, remove};
 use super::owner::{BackupOrigin, VisibleBackups};
-use super::worker;
+use super::{objects, worker};
 use crate::auth::Right;
 use crate::operations::{Reader, Writer};
 
@@ -33,26 +38,47 @@ pub(super) async fn read(
     access: &Access,
     backup: &str,
 ) -> Result<(BackupInfo, Vec<ManifestDisk>, SavedVm, Value), Problem> {
+    let (info, disks, definition) = read_manifest(access, backup).await?;
+    if definition.get(OBJECT_KEY).is_some() {
+        let why = format!("backup {:.8} is of a template or a disk, and not of a VM", info.id);
+        return Err(Problem::new(Code::BadRequest, why).action("see `quorate backup list`"));
+    }
+    let saved = parse_definition(&info, &definition)?;
+    Ok((info, disks, saved, definition))
+}
+
+async fn read_manifest(access: &Access, backup: &str) -> Result<(BackupInfo, Vec<ManifestDisk>, Value), Problem> {
     let Response::Manifest { info, manifest } =
         worker::call(access, Operation::Show { backup: backup.to_owned() }).await?
     else {
         return Err(worker::unexpected_response());
     };
     let Manifest { disks, definition, .. } = *manifest;
-    let saved = serde_json::from_value(definition.clone()).map_err(|error| {
-        let why = crate::text::one_line(&format!("cannot read the VM definition of backup {}: {error}", info.id), 1024);
+    Ok((info, disks, definition))
+}
+
+pub(super) fn parse_definition<T: DeserializeOwned>(info: &BackupInfo, definition: &Value) -> Result<T, Problem> {
+    serde_json::from_value(definition.clone()).map_err(|error| {
+        let why = crate::text::one_line(&format!("cannot read the definition in backup {}: {error}", info.id), 1024);
         Problem::new(Code::StorageFailed, why).action("if a newer release made the backup, upgrade this host")
-    })?;
-    Ok((info, disks, saved, definition))
+    })
 }
 
 pub async fn show(reader: &Reader, repository: &str, backup: &str) -> Result<Item<BackupDetails>, Problem> {
     let visible = VisibleBackups::open(&reader.host, reader.caller, Right::Look, repository).await?;
     let (backup, name) = (visible.find(backup).await?, visible.repository);
-    let (info, disks, SavedVm { cluster, spec, .. }, _) = read(&visible.access, &backup).await?;
+    let (info, disks, definition) = read_manifest(&visible.access, &backup).await?;
+    // The last value is the device of a disk that the spec does not list.
+    let (cluster, spec, other_device) = match objects::saved_in(&info, &definition)? {
+        Some(SavedObject::Disk { .. }) => {
+            (String::new(), VmSpec { vcpus: 0, memory_mib: 0, ..VmSpec::default() }, "disk")
+        }
+        Some(SavedObject::Template { definition, .. }) => (String::new(), VmSpec::clone(&definition.spec), "efivars"),
+        None => parse_definition(&info, &definition).map(|it: SavedVm| (it.cluster, it.spec, "efivars"))?,
+    };
     let disk = |ManifestDisk { id, name, size_bytes }| {
         let device = spec.disks.iter().find(|disk| DiskId::of_path(&disk.path).is_some_and(|it| it.to_string() == id));
-        let device = device.map_or("efivars", |disk| &disk.id).to_owned();
+        let device = device.map_or(other_device, |disk| &disk.id).to_owned();
         BackupDisk { device, name, size_bytes, path: format!("/disks/{id}") }
     };
     let fold = reader.host.member.fold();
@@ -69,7 +95,7 @@ pub async fn show(reader: &Reader, repository: &str, backup: &str) -> Result<Ite
 
 pub async fn gaps(reader: &Reader, repository: &str, backup: &str) -> Result<List<BackupGap>, Problem> {
     let visible = VisibleBackups::open(&reader.host, reader.caller, Right::Look, repository).await?;
-    let (.., definition) = read(&visible.access, &visible.find(backup).await?).await?;
+    let (.., definition) = read_manifest(&visible.access, &visible.find(backup).await?).await?;
     Ok(List { applied_seq: reader.host.member.fold().head.seq, items: gaps_in(&definition) })
 }
 
@@ -109,16 +135,25 @@ pub async fn restore_with(
     check_options(&body)?;
     let visible = VisibleBackups::open(&writer.host, writer.caller, Right::Administer, repository).await?;
     let (backup, repository) = (visible.find(backup).await?, visible.repository);
-    let (info, _, mut vm, definition) = read(&visible.access, &backup).await?;
+    let (info, _, definition) = read_manifest(&visible.access, &backup).await?;
+    let is_foreign = info.label.site != writer.host.member.site().to_string();
+    let mut about_backup = gap_warnings(&info.id, &definition);
+    about_backup.extend(is_foreign.then(|| reasons::backup_from_other_site(&info.label.site)));
+    if let Some(saved) = objects::saved_in(&info, &definition)? {
+        if keep_tpm {
+            let why = format!("backup {:.8} is of a template or a disk, whose copy cannot keep TPM keys", info.id);
+            return Err(Problem::new(Code::BadRequest, why).action("restore it without --keep-tpm"));
+        }
+        let order = ObjectRestoreOrder { repository, backup: info.id.clone(), saved, name: None, domain: None };
+        return objects::restore(writer, order, (&info, &definition), body, about_backup).await;
+    }
+    let mut vm: SavedVm = parse_definition(&info, &definition)?;
     let (name, fold) = (body.name.unwrap_or_else(|| info.label.vm_name.clone()), writer.host.member.fold());
     let origin = BackupOrigin::of(&fold.state, &info.label, &definition);
     if matches!(body.mode, RestoreMode::Lost | RestoreMode::Overwrite) && name == info.label.vm_name {
         origin.check_same_owner(&fold.state, &info.label, writer.vm(&name).await?)?;
     }
     let backup = info.id;
-    let is_foreign = info.label.site != writer.host.member.site().to_string();
-    let mut about_backup = gap_warnings(&backup, &definition);
-    about_backup.extend(is_foreign.then(|| reasons::backup_from_other_site(&info.label.site)));
     let is_live = body.live;
     let command = |vm, target| {
         let order = Box::new(RestoreOrder { repository, backup, vm, target });
@@ -156,7 +191,8 @@ pub async fn restore_with(
         return Ok(RestoreResponse { write: writer.write(command(vm, target)).await?, warnings });
     }
     let is_copy = body.mode == RestoreMode::Copy;
-    let mut warnings = remove_missing_disks(&fold.state, &mut vm.spec, is_copy);
+    let mut warnings = remove_excluded_disks(&mut vm.spec);
+    warnings.extend(remove_missing_disks(&fold.state, &mut vm.spec, is_copy));
     warnings.extend(about_backup);
     if !is_copy {
         warnings.extend(keep_instance_id(&fold.state, &mut vm.spec, &info.label.vm_id));
@@ -237,8 +273,9 @@ fn check_options(body: &BackupRestore) -> Result<(), Problem> {
 
 /// Another disk that was attached under the id of a device in the backup is overwritten only if the user names it.
 fn check_same_disks(present: &VmSpec, saved: &VmSpec) -> Result<(), Problem> {
-    let mut writable = present.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
-    match writable.find(|disk| saved.disks.iter().any(|old| old.id == disk.id && old.path != disk.path)) {
+    let stored = || saved.disks.iter().filter(|old| !old.no_backup);
+    let mut writable = present.disks.iter().filter(|disk| !disk.is_excluded_from_backups());
+    match writable.find(|disk| stored().any(|old| old.id == disk.id && old.path != disk.path)) {
         Some(disk) => Err(Problem::new(Code::BadRequest, reasons::restore_disk_differs(&disk.id))
             .action("name the devices to overwrite with --disk")),
         None => Ok(()),
@@ -246,13 +283,25 @@ fn check_same_disks(present: &VmSpec, saved: &VmSpec) -> Result<(), Problem> {
 }
 
 fn newer_disks(present: &VmSpec, saved: &VmSpec) -> Vec<String> {
-    let is_saved = |id: &str| saved.disks.iter().any(|disk| disk.id == id && !disk.read_only && !disk.shareable);
-    let others = present.disks.iter().filter(|disk| !disk.read_only && !is_saved(&disk.id));
-    others.map(|disk| reasons::restore_disk_kept(&disk.id)).collect()
+    let is_saved = |id: &str| saved.disks.iter().any(|disk| disk.id == id && !disk.is_excluded_from_backups());
+    let others = present.disks.iter().filter(|disk| !disk.read_only && (disk.no_backup || !is_saved(&disk.id)));
+    let warning = |disk: &Disk| match disk.no_backup {
+        true => reasons::restore_disk_kept_excluded(&disk.id),
+        false => reasons::restore_disk_kept(&disk.id),
+    };
+    others.map(warning).collect()
+}
+
+/// Returns a warning for each.
+fn remove_excluded_disks(spec: &mut VmSpec) -> Vec<String> {
+    let kept = without_excluded_disks(spec);
+    let saved = std::mem::replace(spec, kept);
+    let removed = saved.disks.iter().filter(|disk| !spec.has_device(&disk.id));
+    removed.map(|disk| reasons::restore_disk_excluded(&disk.id)).collect()
 }
 
 /// Removes the devices whose content neither the backup nor the site has, and returns a warning for each.
-fn remove_missing_disks(state: &State, spec: &mut VmSpec, is_copy: bool) -> Vec<String> {
+pub(super) fn remove_missing_disks(state: &State, spec: &mut VmSpec, is_copy: bool) -> Vec<String> {
     let saved: Vec<DiskId> = own_disks_of(spec).collect();
     let is_missing =
         |path: &str| DiskId::of_path(path).is_some_and(|id| !saved.contains(&id) && !state.disks.contains(&id));

@@ -3,6 +3,7 @@
 pub(in crate::decide) mod drill;
 pub(in crate::decide) mod live;
 mod lost;
+mod object;
 mod repository;
 mod restore;
 mod schedule;
@@ -70,6 +71,15 @@ command_table! {
         => task::read_back(draft, repository, backup, *salvage);
     CopyReport { host, task, token, backups, error }: level 13, role Host(*host)
         => task::report_copy(draft, *host, *task, *token, *backups, error);
+
+    ObjectCreate { object, repository, schedule: None }:
+        level 13, role Admin, scope created_project(), isolation repository(repository)
+        => task::create_for_object(draft, *object, repository, None);
+    ObjectCreate { object, repository, schedule: Some(schedule) }: level 13, role Leader
+        => task::create_for_object(draft, *object, repository, Some(schedule));
+    ObjectRestore(order): level 13 max(order.saved.feature_level()), role Admin, scope restored_object(order),
+        isolation restore_object(order)
+        => object::restore(draft, order);
 
     ..Site => site::dispatch;
     ..Standby => standby::dispatch;

@@ -145,7 +145,7 @@ pub(super) fn annotate(
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     let (known, state) = (existing(draft, name)?, &draft.state);
     let name = name.to_owned();
-    if !known.key_confirmed && state.protections.iter().any(|((_, of), it)| *of == name && it.last.is_some()) {
+    if !known.key_confirmed && state.has_backups_in(&name) {
         // Confirming the key does not help while the repository is in use.
         references::check_unreferenced(draft.base, Target::Repository(&name))?;
         return Err(state_error(EntityKind::Repository, &name, reasons::recovery_key_unconfirmed(&name)));

@@ -16,7 +16,7 @@ use crate::rejection::EntityKind;
 use crate::state::{Created, RunStrategy, VmScheduling, VmSpec};
 use crate::storage::{
     Allocation, BackupSource, DiskContent, DiskId, DiskOwner, JobKind, JobProduct, NewVolume, Source, StepEffect,
-    StoredDisk, own_disks_of, places_of,
+    StoredDisk, own_disks_of, places_of, without_excluded_disks,
 };
 
 /// The limit of ext4, which is the lowest of the usual file systems.
@@ -27,7 +27,7 @@ pub(super) fn check_order(draft: &Draft<'_>, order: &RestoreOrder) -> RuleResult
     super::check_backup_id(&order.backup)?;
     let saved = &order.vm;
     let sizes_are_valid = saved.disks.values().all(|disk| (1..=StoredDisk::MAX_BYTES).contains(&disk.bytes));
-    let mut own: Vec<_> = own_disks_of(&saved.spec).collect();
+    let mut own: Vec<_> = own_disks_of(&without_excluded_disks(&saved.spec)).collect();
     own.sort_unstable();
     if own.is_empty() || !sizes_are_valid || !own.iter().eq(saved.disks.keys()) {
         return Err(validate::invalid("backup", reasons::BACKUP_DISKS_MISMATCH));
@@ -38,10 +38,10 @@ pub(super) fn check_order(draft: &Draft<'_>, order: &RestoreOrder) -> RuleResult
 /// Defines the VM, if it is new, and returns the job that fills its disks.
 pub(super) fn prepare(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult<JobRequest> {
     check_order(draft, order)?;
-    let saved = &order.vm;
     match &order.target {
         RestoreTarget::NewVm { name, is_copy, cluster, domain } => {
-            let spec = if *is_copy { template::without_identity(&saved.spec) } else { saved.spec.clone() };
+            let saved = without_excluded_disks(&order.vm.spec);
+            let spec = if *is_copy { template::without_identity(&saved) } else { saved };
             let job = new_vm(draft, order, spec, name, *cluster, *domain)?;
             restore_settings(draft, order, *is_copy).map(|()| job)
         }
@@ -73,10 +73,23 @@ pub(super) fn allocation_on(
 }
 
 pub(super) fn volume(draft: &Draft<'_>, order: &RestoreOrder, saved: DiskId, disk: DiskId) -> RuleResult<NewVolume> {
-    let (known, SavedDisk { bytes, allocation, .. }) = (draft.disk(disk)?, order.vm.disks[&saved].clone());
-    let original = if known.content == DiskContent::Data { allocation } else { Allocation::Preallocated };
-    let allocation = allocation_on(draft, known.domain, original, bytes)?;
     let source = BackupSource { repository: order.repository.clone(), backup: order.backup.clone(), disk: saved };
+    volume_from(draft, source, &order.vm.disks[&saved], disk)
+}
+
+pub(super) fn volume_from(
+    draft: &Draft<'_>,
+    source: BackupSource,
+    saved: &SavedDisk,
+    disk: DiskId,
+) -> RuleResult<NewVolume> {
+    let (known, bytes) = (draft.disk(disk)?, saved.bytes);
+    let original = if known.content == DiskContent::Variables { Allocation::Preallocated } else { saved.allocation };
+    let allocation = match allocation_on(draft, known.domain, original, bytes)? {
+        // These must be raw on any domain.
+        Allocation::Thin if known.shareable || known.content == DiskContent::Iso => Allocation::Sparse,
+        allocation => allocation,
+    };
     Ok(NewVolume { disk, domain: known.domain, allocation, bytes, source: Source::Backup(Box::new(source)) })
 }
 
@@ -132,14 +145,17 @@ fn restore_settings(draft: &mut Draft<'_>, order: &RestoreOrder, is_copy: bool) 
 fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: &[String]) -> RuleResult<JobRequest> {
     let known = draft.vm(vm)?;
     attach::check_down(&draft.state, vm, &known)?;
-    let (saved, present) = (devices_of(&order.vm.spec), devices_of(&known.spec));
+    let (saved, present) = (devices_of(&without_excluded_disks(&order.vm.spec)), devices_of(&known.spec));
     if let Some(unknown) = wanted.iter().find(|device| !saved.contains_key(*device)) {
         validate::text("disk", unknown, validate::NOTE_MAX)?;
         let all = saved.keys().cloned().collect::<Vec<_>>().join(", ");
         return Err(validate::invalid("disk", reasons::backup_disk_not_found(&unknown, &all)));
     }
+    // The backup may predate the exclusion of a disk, which is then overwritten only on request.
+    let is_excluded = |device: &str| known.spec.disks.iter().any(|it| it.id == device && it.no_backup);
+    let is_wanted = |device: &String| if wanted.is_empty() { !is_excluded(device) } else { wanted.contains(device) };
     let mut volumes = Vec::new();
-    for (device, from) in saved.iter().filter(|(device, _)| wanted.is_empty() || wanted.contains(device)) {
+    for (device, from) in saved.iter().filter(|(device, _)| is_wanted(device)) {
         let why = reasons::restore_disk_not_in_vm(&device);
         let disk = *present.get(device).ok_or_else(|| wrong_state(&known, why))?;
         if !draft.state.disks.contains(&disk) {
@@ -151,6 +167,9 @@ fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: 
             return Err(state_error(EntityKind::Disk, &draft.disk(disk)?.name, why));
         }
         volumes.push(volume(draft, order, *from, disk)?);
+    }
+    if volumes.is_empty() {
+        return Err(wrong_state(&known, reasons::RESTORE_DISKS_EXCLUDED));
     }
     Ok(JobRequest::on_vm(draft, JobKind::Restore, vm)?.make(volumes, StepEffect::RenewGeneration))
 }

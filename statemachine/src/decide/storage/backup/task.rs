@@ -2,8 +2,8 @@
 
 use super::repository;
 use crate::backup::{
-    BackupAttempt, BackupOutcome, BackupPhase, BackupTask, BackupTaskOption, BackupWork, Maintenance, RepositoryHealth,
-    checkpoint_name,
+    BackupAttempt, BackupObject, BackupObjectIndex, BackupOutcome, BackupPhase, BackupTask, BackupTaskOption,
+    BackupWork, Maintenance, RepositoryHealth, checkpoint_name,
 };
 use crate::command::BackupReport;
 use crate::decide::context::{found, wrong_state};
@@ -12,7 +12,7 @@ use crate::decide::storage::{RuleResult, snapshot};
 use crate::decide::validate;
 use crate::event::{
     BackupCompleted, BackupFailed, BackupTaskAdvanced, BackupTaskOptionSet, BackupTaskOrdered, BackupsCopied,
-    RepositoryMaintained,
+    ObjectBackupCompleted, ObjectBackupFailed, ObjectBackupOrdered, RepositoryMaintained,
 };
 use crate::ids::{HostId, Seq, VmId};
 use crate::reasons;
@@ -35,12 +35,38 @@ pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: &str, schedule
     }
     let work = BackupWork::Backup { vm, vm_name: known.name.clone(), schedule: schedule.cloned() };
     let (id, task) = order(draft, repository, work, BackupPhase::Waiting)?;
-    match snapshot::stored_disks(&known).and_then(|_| take_checkpoint(draft, id, vm)) {
+    match snapshot::backed_up_disks(&known).and_then(|_| take_checkpoint(draft, id, vm)) {
         // No user waits for a scheduled backup, so the log must record why it is missing.
         Err(why) if schedule.is_some() => fail(draft, id, &task, why.job_error()),
         result => return result,
     }
     Ok(())
+}
+
+pub(super) fn create_for_object(
+    draft: &mut Draft<'_>,
+    object: BackupObject,
+    repository: &str,
+    schedule: Option<&String>,
+) -> RuleResult {
+    let (state, task) = (draft.base.state, draft.base.seq);
+    let (kind, name) = match object {
+        BackupObject::Disk(id) => (EntityKind::Disk, found(object.name(state), EntityKind::Disk, id)?),
+        BackupObject::Template(id) => (EntityKind::Template, found(object.name(state), EntityKind::Template, id)?),
+    };
+    repository::existing(draft, repository)?;
+    if let Some(name) = schedule {
+        found(state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
+    }
+    let active = state.tasks_in(repository).find(|(id, _)| state.object_of_task(*id) == Some(object));
+    let in_progress = active.map(|(id, _)| reasons::backup_in_progress(&repository, &id));
+    if let Some(why) = in_progress.or_else(|| BackupObjectIndex::of(state).obstacle(object)) {
+        return Err(state_error(kind, &name, why));
+    }
+    let work = BackupWork::Backup { vm: VmId::default(), vm_name: name, schedule: schedule.cloned() };
+    let definition = new_task(draft, repository, work, BackupPhase::Queued { interruptions: 0 })?;
+    draft.emit(ObjectBackupOrdered { task, object, definition });
+    advance(draft, task)
 }
 
 pub(super) fn maintain(draft: &mut Draft<'_>, repository: &str, maintenance: Maintenance) -> RuleResult {
@@ -81,13 +107,17 @@ fn order(
     work: BackupWork,
     phase: BackupPhase,
 ) -> RuleResult<(Seq, BackupTask)> {
+    let definition = new_task(draft, repository, work, phase)?;
+    draft.emit(BackupTaskOrdered { task: draft.base.seq, definition: definition.clone() });
+    Ok((draft.base.seq, definition))
+}
+
+fn new_task(draft: &Draft<'_>, repository: &str, work: BackupWork, phase: BackupPhase) -> RuleResult<BackupTask> {
     if draft.state.backup_tasks.len() >= BackupTask::MAX {
         let why = reasons::too_many_backup_tasks(&BackupTask::MAX);
         return Err(validate::invalid("backup task", why));
     }
-    let definition = BackupTask { repository: repository.to_owned(), work, ordered_ms: draft.base.clock_ms(), phase };
-    draft.emit(BackupTaskOrdered { task: draft.base.seq, definition: definition.clone() });
-    Ok((draft.base.seq, definition))
+    Ok(BackupTask { repository: repository.to_owned(), work, ordered_ms: draft.base.clock_ms(), phase })
 }
 
 /// Does nothing while the VM is busy.
@@ -138,6 +168,9 @@ pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
 /// Chooses the least busy host, and avoids those in maintenance. The task stays queued while no host has a free slot.
 fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) {
     let state = &draft.state;
+    if let Some(why) = state.object_of_task(id).and_then(|object| BackupObjectIndex::of(state).obstacle(object)) {
+        return fail(draft, id, task, why);
+    }
     let Some(volumes) = state.volumes_of_task(id, task) else {
         return fail(draft, id, task, reasons::CHECKPOINT_UNAVAILABLE.to_owned());
     };
@@ -145,8 +178,11 @@ fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) 
     if hosts.is_empty() {
         return fail(draft, id, task, reasons::NO_HOST_REACHES_DISKS.to_owned());
     }
+    let is_of_object = task.work.is_of_object();
+    let slots = if is_of_object { BackupTask::OBJECTS_PER_HOST } else { BackupTask::PER_HOST };
     let load = |host: HostId| {
-        state.tasks_in(&task.repository).filter(|(_, it)| it.attempt().is_some_and(|it| it.host == host)).count()
+        let alike = state.tasks_in(&task.repository).filter(|(_, it)| it.work.is_of_object() == is_of_object);
+        alike.filter(|(_, it)| it.attempt().is_some_and(|it| it.host == host)).count()
     };
     if interruptions > 0 && hosts.iter().any(|host| state.takes_guests(*host)) {
         hosts.retain(|host| state.takes_guests(*host));
@@ -155,7 +191,7 @@ fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) 
     hosts.rotate_left(first);
     // A host that lacks the repository fails at once, and so is always the least busy. Retries therefore take turns.
     hosts.truncate(if interruptions > 0 { 1 } else { hosts.len() });
-    let free = hosts.into_iter().filter(|host| load(*host) < BackupTask::PER_HOST);
+    let free = hosts.into_iter().filter(|host| load(*host) < slots);
     let phase = match free.min_by_key(|host| (!state.takes_guests(*host), load(*host))) {
         Some(host) => {
             let (token, progress) = (draft.base.seq, Progress::default());
@@ -176,7 +212,17 @@ fn interrupt(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, attempt: &Backup
 }
 
 fn fail(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, why: String) {
-    draft.emit(BackupFailed { task: id, repository: task.repository.clone(), vm: task.work.vm(), why });
+    let repository = task.repository.clone();
+    match object_of(draft, id, task) {
+        Some((object, name)) => draft.emit(ObjectBackupFailed { task: id, repository, object, name, why }),
+        None => draft.emit(BackupFailed { task: id, repository, vm: task.work.vm(), why }),
+    }
+}
+
+/// The template or disk that the task backs up, with its name.
+fn object_of(draft: &Draft<'_>, id: Seq, task: &BackupTask) -> Option<(BackupObject, String)> {
+    let BackupWork::Backup { vm_name, .. } = &task.work else { return None };
+    Some((draft.state.object_of_task(id)?, vm_name.clone()))
 }
 
 /// A checkpoint that is still being created is removed later, like every unused one.
@@ -230,7 +276,14 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, id: Seq, token: Seq, r
         (BackupReport::Ended(BackupOutcome::Stored(backup)), Some(vm)) => {
             super::check_backup_id(&backup.id)?;
             backup.full_read_reason.iter().try_for_each(|why| validate::text("reason", why, validate::DETAIL_MAX))?;
-            draft.emit(BackupCompleted { task: id, repository, vm, backup: backup.clone() });
+            let backup = backup.clone();
+            match object_of(draft, id, &task) {
+                Some((object, name)) => {
+                    let is_current = draft.state.valid_backup_attempt(id, token).is_some();
+                    draft.emit(ObjectBackupCompleted { task: id, repository, object, name, backup, is_current });
+                }
+                None => draft.emit(BackupCompleted { task: id, repository, vm, backup }),
+            }
         }
         (BackupReport::Ended(BackupOutcome::Maintained(result)), None) => {
             let (problems, damaged) = (&result.problems, &result.damaged_backups);

@@ -25,6 +25,17 @@ operation! {
     q: &str,
 }
 operation! {
+    /// The templates and the disks that have backups of their own, including lost ones.
+    BackupObjectsListOperation: GET "/v1/backup-objects";
+    backup_objects_list() -> List<ObjectBackupStatus>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
     /// The backup schedules.
     BackupSchedulesListOperation: GET "/v1/backup-schedules";
     backup_schedules_list() -> List<BackupScheduleView>;
@@ -44,6 +55,16 @@ operation! {
     /// Creates or replaces a backup schedule.
     BackupSchedulesSetOperation: PUT "/v1/backup-schedules/{schedule}" idempotency_key;
     backup_schedules_set(path schedule: &str, json body: &BackupScheduleBody) -> WriteResponse;
+}
+operation! {
+    /// The backups that the schedule's retention, or another one, would remove now. This reads the repository.
+    BackupSchedulesExpiredListOperation: GET "/v1/backup-schedules/{schedule}/expired";
+    backup_schedules_expired_list(path schedule: &str) -> List<BackupView>;
+    last: u32,
+    daily: u32,
+    weekly: u32,
+    monthly: u32,
+    yearly: u32,
 }
 operation! {
     /// The backup coverage of every VM, and everything that is in no backup.
@@ -103,6 +124,11 @@ operation! {
     /// Cancels a backup task.
     BackupTasksCancelOperation: POST "/v1/backup-tasks/{task}/cancel" idempotency_key;
     backup_tasks_cancel(path task: &str) -> WriteResponse;
+}
+operation! {
+    /// Backs up an ISO image, or a disk that is in no VM's backup. The response's `seq` is the id of the backup task.
+    DisksBackupsBackUpOperation: POST "/v1/disks/{disk}/backups" idempotency_key;
+    disks_backups_back_up(path disk: &str, json body: &BackupCreate) -> WriteResponse;
 }
 operation! {
     /// Removes the result of the VM's last drill, which clears its alarm.
@@ -200,6 +226,11 @@ operation! {
     repositories_backups_show(path repository: &str, path backup: &str) -> Item<BackupDetails>;
 }
 operation! {
+    /// Changes the note or the protection of a backup.
+    RepositoriesBackupsChangeOperation: PATCH "/v1/repositories/{repository}/backups/{backup}" idempotency_key;
+    repositories_backups_change(path repository: &str, path backup: &str, json body: &BackupPatch) -> WriteResponse;
+}
+operation! {
     /// A file of the guest, or a directory as `application/x-tar`, for an admin of the site. The host needs libguestfs.
     RepositoriesBackupsFilesDownloadOperation: GET "/v1/repositories/{repository}/backups/{backup}/file-content";
     repositories_backups_files_download(path repository: &str, path backup: &str, query path: &str) -> Download;
@@ -214,9 +245,29 @@ operation! {
     filesystem: &str,
 }
 operation! {
+    /// The ranges that were unreadable when a backup was salvaged. Any other backup has none.
+    RepositoriesBackupsGapsListOperation: GET "/v1/repositories/{repository}/backups/{backup}/gaps";
+    repositories_backups_gaps_list(path repository: &str, path backup: &str) -> List<BackupGap>;
+}
+operation! {
     /// Restores a backup. The response's `seq` is the id of the storage job.
     RepositoriesBackupsRestoreOperation: POST "/v1/repositories/{repository}/backups/{backup}/restore";
     repositories_backups_restore(path repository: &str, path backup: &str, json body: &BackupRestore) -> RestoreResponse;
+}
+operation! {
+    /// Stores the readable data of a damaged backup as a new backup. The response's `seq` is the id of the backup task.
+    RepositoriesBackupsSalvageOperation: POST "/v1/repositories/{repository}/backups/{backup}/salvage" idempotency_key;
+    repositories_backups_salvage(path repository: &str, path backup: &str) -> WriteResponse;
+}
+operation! {
+    /// Reads and checks all data of one backup. The response's `seq` is the id of the backup task.
+    RepositoriesBackupsVerifyOperation: POST "/v1/repositories/{repository}/backups/{backup}/verify" idempotency_key;
+    repositories_backups_verify(path repository: &str, path backup: &str) -> WriteResponse;
+}
+operation! {
+    /// Runs the copy job into a repository now. The response's `seq` is the id of the backup task.
+    RepositoriesCopyOperation: POST "/v1/repositories/{repository}/copy" idempotency_key;
+    repositories_copy(path repository: &str) -> WriteResponse;
 }
 operation! {
     /// The recovery key, for an admin of the site, until it is confirmed.
@@ -224,14 +275,62 @@ operation! {
     repositories_key(path repository: &str) -> RecoveryKey;
 }
 operation! {
+    /// All that a repository has recorded about its backups, oldest first. This reads the repository.
+    RepositoriesLedgerListOperation: GET "/v1/repositories/{repository}/ledger";
+    repositories_ledger_list(path repository: &str) -> List<LedgerEntryView>;
+    /// Only the backups with this `vm_id`, or of all VMs, templates and disks that have or had this name.
+    vm: &str,
+    /// Include the backups that were removed, of which a repository remembers at least the last 10,000.
+    removed: bool,
+    /// The size of the page, at most 1000. Default: all items.
+    limit: u32,
+    /// The number of items to skip.
+    offset: u32,
+    /// Comma-separated fields, with `-` for descending order: at, id, vm, vm_id, consistency, schedule, size_bytes,
+    /// added_bytes, damaged, note, protected, missing.
+    sort: &str,
+    /// Comma-separated conditions on the fields of `sort`: `FIELD:A|B`, or `!FIELD:A|B`.
+    filter: &str,
+    /// Words that must all occur in the text fields of `sort`.
+    q: &str,
+}
+operation! {
     /// Applies retention and frees unused space. The response's `seq` is the id of the backup task.
     RepositoriesPruneOperation: POST "/v1/repositories/{repository}/prune" idempotency_key;
     repositories_prune(path repository: &str) -> WriteResponse;
 }
 operation! {
+    /// Rewrites the ledger, and records the missing backups as removed. The response's `seq` is the id of the backup
+    /// task that then verifies the repository.
+    RepositoriesRebuildLedgerOperation: POST "/v1/repositories/{repository}/rebuild-ledger" idempotency_key;
+    repositories_rebuild_ledger(path repository: &str) -> WriteResponse;
+}
+operation! {
+    /// Generates a new recovery key. The former one works until the site with the maintenance confirms the new one.
+    RepositoriesRotateKeyOperation: POST "/v1/repositories/{repository}/rotate-key" idempotency_key;
+    repositories_rotate_key(path repository: &str) -> WriteResponse;
+}
+operation! {
+    /// Replaces the transfer settings and the copy job of a repository. An empty time zone means that of the host which
+    /// receives the request.
+    RepositoriesSettingsConfigureOperation: PUT "/v1/repositories/{repository}/settings" idempotency_key;
+    repositories_settings_configure(path repository: &str, json body: &RepositorySettings) -> WriteResponse;
+}
+operation! {
     /// Reads and checks all data of a repository. The response's `seq` is the id of the backup task.
     RepositoriesVerifyOperation: POST "/v1/repositories/{repository}/verify" idempotency_key;
     repositories_verify(path repository: &str) -> WriteResponse;
+}
+operation! {
+    /// The transfer settings and the copy job of each repository.
+    RepositorySettingsListOperation: GET "/v1/repository-settings";
+    repository_settings_list() -> List<RepositorySettingsView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
 }
 operation! {
     /// The status of the site's own backup in each repository.
@@ -310,6 +409,11 @@ operation! {
     /// Confirms that no other site has taken over a VM, so that VMs start although the claims cannot be read.
     StandbysUnblockOperation: POST "/v1/standbys/unblock" idempotency_key;
     standbys_unblock() -> WriteResponse;
+}
+operation! {
+    /// Backs up a template. The response's `seq` is the id of the backup task.
+    TemplatesBackupsBackUpOperation: POST "/v1/templates/{template}/backups" idempotency_key;
+    templates_backups_back_up(path template: &str, json body: &BackupCreate) -> WriteResponse;
 }
 operation! {
     /// Backs up a VM now. The response's `seq` is the id of the backup task.

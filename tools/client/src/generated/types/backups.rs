@@ -15,6 +15,8 @@ object! {
     BackupCreate new();
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
+    /// Read all data, and not only the changes since the last backup.
+    full: optional bool,
     /// May be omitted if the site has only one.
     repository: optional_nullable String,
 }
@@ -50,6 +52,57 @@ object! {
     kind: required String,
     size_bytes: required u64,
     modified: required String,
+}
+object! {
+    /// A range that was unreadable when a backup was salvaged, and is restored as zeros.
+    BackupGap;
+    /// The name of the disk.
+    disk: required String,
+    offset_bytes: required u64,
+    length_bytes: required u64,
+}
+enumeration! {
+    /// What a backup contains.
+    BackupKind: External;
+    Vm = "vm",
+    Disk = "disk",
+    Template = "template",
+}
+enumeration! {
+    /// A disk or a template version that has backups of its own.
+    BackupObject: External;
+    Disk(DiskId) = "disk",
+    Template(TemplateId) = "template",
+}
+object! {
+    /// `PATCH /v1/repositories/{repository}/backups/{backup}`. Omitted fields are unchanged.
+    BackupPatch new();
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    note: optional_nullable String,
+    protected: optional_nullable bool,
+}
+object! {
+    /// A VM's backups from one `history` are ordered by `seq`, whatever their times are.
+    BackupProvenance;
+    /// The id of the history of the site's log.
+    history: required String,
+    /// The number of restores and recoveries that the site had been through.
+    generation: required u32,
+    /// The id of the backup task.
+    seq: required u64,
+    /// The number of the site's failover claim on the VM, or 0 without one.
+    claim: required u64,
+    /// The VM was a standby.
+    standby: required bool,
+    /// The retention under which the backup was made or copied. Absent for a manual backup.
+    keep: nullable BackupRetention,
+}
+object! {
+    BackupRemoval;
+    /// A user or a retention.
+    by: required String,
+    at: required String,
 }
 object! {
     /// `POST /v1/repositories/{repository}/backups/{backup}/restore`.
@@ -124,9 +177,9 @@ object! {
     site: required SiteBackupStatus,
     /// The least protected come first. Standby VMs are left out, because their own site backs them up.
     vms: required Vec<VmBackupStatus>,
-    /// Templates are in no backup.
+    /// The templates with a version that is in no backup.
     templates: required Vec<String>,
-    /// The ISO images, and the disks that are attached to no VM. They are in no backup.
+    /// The ISO images and the unattached disks that are in no backup.
     other_disks: required Vec<String>,
 }
 object! {
@@ -206,6 +259,15 @@ enumeration! {
     Stopped = "stopped",
     Frozen = "frozen",
     Crash = "crash",
+}
+object! {
+    /// Keeps copies of the backups that this site has made in another repository.
+    CopyJob new(source: String, keep: BackupRetention, zone: String);
+    source: required String,
+    /// Applies to the copies of scheduled backups.
+    keep: required BackupRetention,
+    /// The IANA time zone of the days that the retention counts.
+    zone: required String,
 }
 object! {
     CoverageCount;
@@ -294,6 +356,26 @@ object! {
     at: required String,
     consistency: required Consistency,
 }
+object! {
+    LedgerEntryView;
+    base: flattened BackupView,
+    /// For a template or a disk, `vm` is its name, and `vm_id` is `template:ID` or `disk:ID`.
+    kind: required BackupKind,
+    /// The backup is gone, although no user or retention has removed it. It also counts as `damaged`.
+    missing: required bool,
+    /// Absent if the site was below feature level 13.
+    provenance: nullable BackupProvenance,
+    /// For a copy, the id of the backup in the repository where it was made.
+    original: nullable String,
+    /// The id of the damaged backup whose readable data this one has.
+    salvaged_from: nullable String,
+    note: required String,
+    /// No retention or user can remove the backup.
+    protected: required bool,
+    /// The ids of the sites that are reading the backup, which also keeps it.
+    held_by: required Vec<String>,
+    removed: nullable BackupRemoval,
+}
 enumeration! {
     LiveRestoreStatus: External;
     Copying = "copying",
@@ -318,6 +400,21 @@ object! {
     version: optional_nullable String,
 }
 object! {
+    ObjectBackupStatus;
+    object: required BackupObject,
+    /// A template has its version, as in `debian@2`. A lost disk whose name is unknown has its id.
+    name: required String,
+    /// Its storage domain is not in the site.
+    is_lost: required bool,
+    schedules: required Vec<String>,
+    /// The newest backup in any repository.
+    last: nullable LastBackupView,
+    /// The object has not changed since that backup.
+    is_current: required bool,
+    /// Why it cannot be backed up now, or why its last backup failed.
+    error: nullable String,
+}
+object! {
     /// `GET /v1/repositories/{repository}/key`.
     RecoveryKey secret(key);
     site: required SiteId,
@@ -335,6 +432,8 @@ object! {
     key: optional_nullable String,
     name: optional String,
     nfs: optional_nullable NfsBody,
+    /// The URL of an HTTP proxy for S3.
+    proxy: optional_nullable String,
     s3: optional_nullable S3Body,
 }
 enumeration! {
@@ -384,6 +483,27 @@ object! {
     key: optional_nullable String,
     maintenance: optional_nullable bool,
     site_backup: optional_nullable bool,
+}
+object! {
+    RepositorySettings new();
+    /// The credentials cannot delete, so another machine verifies the repository, applies the retention and prunes.
+    append_only: optional bool,
+    /// The limit for each backup, copy, verification and prune. Restores have none.
+    bandwidth_mib_per_s: optional_nullable u32,
+    copy: optional_nullable CopyJob,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// The URL of an HTTP proxy for S3.
+    proxy: optional_nullable String,
+}
+object! {
+    RepositorySettingsView;
+    name: required String,
+    settings: required RepositorySettings,
+    /// When the copy job last succeeded.
+    copied: nullable String,
+    /// Why the copy job has failed since.
+    copy_error: nullable String,
 }
 object! {
     RepositoryView;
@@ -529,6 +649,8 @@ object! {
     /// Why all data was read, although the VM had a backup.
     full_read_reason: optional_nullable String,
 }
+/// One version of a template.
+pub type TemplateId = String;
 enumeration! {
     VerifyScope: External;
     All = "all",
@@ -547,11 +669,9 @@ object! {
     last: nullable LastBackupView,
     /// Why the VM cannot be backed up, or why its last backup failed.
     error: nullable String,
-    /// Its shareable and read-only disks, which are in no backup.
+    /// Its excluded disks, and the shareable and read-only ones that have no backup of their own.
     excluded_disks: required Vec<String>,
     drill: required DrillStatus,
     /// Set while a disk of the VM still depends on the backup of a live restore.
     live_restore: nullable LiveRestoreStatus,
 }
-/// The ID of a VM, which is also its default SMBIOS UUID.
-pub type VmId = String;

@@ -130,6 +130,14 @@ object! {
     count: required u64,
 }
 object! {
+    /// A user has changed the note or the protection of a backup.
+    BackupAnnotatedEvent;
+    repository: required String,
+    backup: required String,
+    note: optional_nullable String,
+    protected: optional_nullable bool,
+}
+object! {
     BackupAttempt;
     host: required HostId,
     /// The seq of the assignment, which the host's reports must name.
@@ -237,6 +245,33 @@ object! {
     task: required Seq,
     phase: required BackupPhase,
 }
+enumeration! {
+    BackupTaskOption: External;
+    /// The backup ignores the previous checkpoint.
+    FullRead = "full_read",
+    /// The maintenance only reads all data of one backup.
+    VerifyBackup(BackupTaskOptionVerifyBackup) = "verify_backup",
+    /// The maintenance only stores the readable data of one backup as a new backup.
+    SalvageBackup(BackupTaskOptionSalvageBackup) = "salvage_backup",
+    /// The backup is that of a template or a disk, and its `vm` is the nil UUID.
+    Object(BackupObject) = "object",
+}
+object! {
+    /// The maintenance only stores the readable data of one backup as a new backup.
+    BackupTaskOptionSalvageBackup;
+    backup: required String,
+}
+object! {
+    /// Follows the order of the task.
+    BackupTaskOptionSetEvent;
+    task: required Seq,
+    option: required BackupTaskOption,
+}
+object! {
+    /// The maintenance only reads all data of one backup.
+    BackupTaskOptionVerifyBackup;
+    backup: required String,
+}
 object! {
     /// A backup, or the maintenance of a repository.
     BackupTaskOrderedEvent;
@@ -248,6 +283,13 @@ object! {
     BackupVolumeDefinedEvent;
     volume: required VolumeId,
     source: required BackupSource,
+}
+object! {
+    /// The copy job of the repository has run. With an `error`, the repository still lacks some backups.
+    BackupsCopiedEvent;
+    repository: required String,
+    backups: required u32,
+    error: optional_nullable String,
 }
 object! {
     /// The part of an LVM volume group's layout that Quorate uses.
@@ -517,6 +559,11 @@ enumeration! {
     Vm = "vm",
     /// A template, whose disks are never written.
     Template(TemplateId) = "template",
+}
+object! {
+    /// The disk gets its content from a backup, so a storage domain may have another disk with its ID.
+    DiskRecreatedEvent;
+    disk: required DiskId,
 }
 object! {
     DiskRemovedEvent;
@@ -859,6 +906,14 @@ enumeration! {
     VmHostDevicesBooked(Box<VmHostDevicesBookedEvent>) = "VmHostDevicesBooked",
     HostCapabilitiesReported(Box<HostCapabilitiesReportedEvent>) = "HostCapabilitiesReported",
     GuestAccessRequested(Box<GuestAccessRequestedEvent>) = "GuestAccessRequested",
+    DiskRecreated(Box<DiskRecreatedEvent>) = "DiskRecreated",
+    RepositoryConfigured(Box<RepositoryConfiguredEvent>) = "RepositoryConfigured",
+    BackupTaskOptionSet(Box<BackupTaskOptionSetEvent>) = "BackupTaskOptionSet",
+    BackupAnnotated(Box<BackupAnnotatedEvent>) = "BackupAnnotated",
+    BackupsCopied(Box<BackupsCopiedEvent>) = "BackupsCopied",
+    ObjectBackupOrdered(Box<ObjectBackupOrderedEvent>) = "ObjectBackupOrdered",
+    ObjectBackupCompleted(Box<ObjectBackupCompletedEvent>) = "ObjectBackupCompleted",
+    ObjectBackupFailed(Box<ObjectBackupFailedEvent>) = "ObjectBackupFailed",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -1584,6 +1639,32 @@ object! {
     policy: required NicPolicy,
 }
 object! {
+    ObjectBackupCompletedEvent;
+    task: required Seq,
+    repository: required String,
+    object: required BackupObject,
+    name: required String,
+    backup: required StoredBackup,
+    /// False if the object has changed since the end of the read.
+    is_current: required bool,
+}
+object! {
+    ObjectBackupFailedEvent;
+    task: required Seq,
+    repository: required String,
+    object: required BackupObject,
+    name: required String,
+    /// JSON key: `why`.
+    reason: required String = "why",
+}
+object! {
+    /// The backup of a template or a disk. The work of the task has its name, and the nil UUID in place of a VM.
+    ObjectBackupOrderedEvent;
+    task: required Seq,
+    object: required BackupObject,
+    definition: required BackupTask,
+}
+object! {
     OverlayStatus;
     /// Why networks cannot be set up on the host, by name.
     errors: required BTreeMap<String, String>,
@@ -1827,6 +1908,11 @@ object! {
     /// The repository gets this site's log, with the keys of all its secrets.
     site_backup: required bool,
     secret_access_key: optional_nullable String,
+}
+object! {
+    RepositoryConfiguredEvent;
+    name: required String,
+    settings: required RepositorySettings,
 }
 object! {
     RepositoryDefinedEvent;

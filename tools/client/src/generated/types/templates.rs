@@ -58,8 +58,6 @@ object! {
     disks: required Vec<Disk>,
     nics: required Vec<NicBody>,
 }
-/// One version of a template.
-pub type TemplateId = String;
 object! {
     TemplateView;
     id: required TemplateId,

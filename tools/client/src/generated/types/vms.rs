@@ -142,6 +142,8 @@ object! {
     /// fields.
     discard: optional Discard,
     format: optional DiskFormat,
+    /// No backup reads or stores the disk. Needs feature level 13. Omitted from JSON if false.
+    no_backup: optional bool,
     on_error: optional OnError,
     rate_limit: optional_nullable RateLimitBody,
     read_only: optional bool,
@@ -171,6 +173,8 @@ object! {
     discard: optional String,
     /// `raw` (default) or `qcow2`. The format is never probed.
     format: optional String,
+    /// No backup reads or stores the disk. Needs feature level 13.
+    no_backup: optional bool,
     /// Action on a storage error: `stop` (default) pauses the guest and retries until the request succeeds, `report`
     /// passes the error to the guest, `ignore` reports success, `enospc` pauses when out of space and reports other
     /// errors.
@@ -1007,6 +1011,8 @@ object! {
     /// Scheduling settings.
     scheduling: optional_nullable VmSchedulingBody,
 }
+/// The ID of a VM, which is also its default SMBIOS UUID.
+pub type VmId = String;
 object! {
     /// `POST /v1/vms/{id}/memory`.
     VmMemory new(mib: u64);
@@ -1142,6 +1148,9 @@ object! {
     /// The part of `vcpus` and `memory_mib` that was added since the start. Never set in a definition.
     hotplugged: optional HotplugResources,
     initrd: optional_nullable String,
+    /// The cloud-init instance ID, which a restore sets to that of the original. The nil UUID, and omitted from JSON:
+    /// the VM's ID.
+    instance_id: optional VmId,
     /// The memory size to which the running guest can grow. 0, and omitted from JSON: the default.
     max_memory_mib: optional u64,
     /// The number of vCPUs to which the running guest can grow. 0, and omitted from JSON: the default.
@@ -1209,6 +1218,8 @@ object! {
     highly_available: optional_nullable bool,
     /// An empty string removes the initrd.
     initrd: optional_nullable String,
+    /// The cloud-init instance ID. The nil UUID (default): the VM's ID.
+    instance_id: optional_nullable VmId,
     /// Path on the hosts, under an allowed directory. Without a kernel, the VM boots from its disks.
     kernel: optional_nullable String,
     /// `q-uefi-1` to `q-uefi-3`: UEFI boot with OVMF. `q-bios-1` to `q-bios-3`: legacy boot with SeaBIOS. `q-direct-1`:

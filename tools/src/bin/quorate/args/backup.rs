@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
+use hostd_api::backup::BackupKind;
 use jiff::Timestamp;
 use statemachine::backup::{BackupRetention, BackupTiming};
 use tools::duration::moment;
@@ -29,12 +30,15 @@ pub enum BackupCommand {
     /// Show which VMs are protected by backups, and everything that is not
     #[command(after_help = "Example:\n  quorate backup status")]
     Status,
-    /// Back up a VM now, even while it runs
+    /// Back up a VM now, even while it runs, or a template or a disk
     ///
     /// No retention removes this backup.
-    #[command(after_help = "Example:\n  quorate backup create web1")]
+    #[command(after_help = "Examples:\n  quorate backup create web1\n  quorate backup create debian --kind template")]
     Create {
         vm: String,
+        /// What the name refers to: vm, template, or disk for an ISO image or an unattached or shareable disk
+        #[arg(long, default_value = "vm", value_parser = parse_kind)]
+        kind: BackupKind,
         #[command(flatten)]
         place: InRepository,
         /// Read all data, and not only the changes since the last backup
@@ -46,7 +50,7 @@ pub enum BackupCommand {
     /// List the backups in all repositories, including those of deleted VMs
     #[command(after_help = "Example:\n  quorate backup list web1")]
     List {
-        /// Only the backups of this VM
+        /// Only the backups of this VM, template or disk
         vm: Option<String>,
         /// Only this repository
         #[arg(long, value_name = "NAME")]
@@ -89,9 +93,10 @@ pub enum BackupCommand {
         #[command(flatten)]
         place: InRepository,
     },
-    /// Restore a VM from its newest backup, or from an older one
+    /// Restore a VM, a template or a disk from its newest backup, or from an older one
     #[command(after_help = "Examples:\n  quorate backup restore web1\n  quorate backup restore web1 --before 2d --as \
-        web1-old\n  quorate backup restore web1 --overwrite --disk root")]
+        web1-old\n  quorate backup restore web1 --overwrite --disk root\n  quorate backup restore debian@2 \
+        --kind template")]
     Restore(BackupRestoreArgs),
     /// Continue a live restore whose job was canceled or has failed
     ///
@@ -120,6 +125,8 @@ pub enum BackupCommand {
         place: InRepository,
     },
     /// Restore the disks that VMs have lost with their storage domain
+    ///
+    /// --all first restores the lost templates, ISO images, and unattached and shareable disks.
     #[command(after_help = "Example:\n  quorate backup restore-lost --all --storage data")]
     RestoreLost(super::RestoreLostArgs),
     /// List a directory of the guest in a backup
@@ -163,6 +170,9 @@ pub enum BackupCommand {
 pub struct BackupRestoreArgs {
     /// VM whose backup is restored; without --as or --overwrite, it is created again
     pub vm: String,
+    /// What the name refers to: vm, template, or disk for an ISO image or an unattached or shareable disk
+    #[arg(long, default_value = "vm", value_parser = parse_kind)]
+    pub kind: BackupKind,
     /// ID of the backup [default: the newest]
     #[arg(long, value_name = "ID", conflicts_with = "before")]
     pub backup: Option<String>,
@@ -241,7 +251,7 @@ pub struct BackupScheduleArgs {
     pub name: String,
     #[command(flatten)]
     pub place: InRepository,
-    /// Back up every VM, including future ones
+    /// Back up every VM, template, ISO image and other disk, including future ones
     #[arg(long, conflicts_with_all = ["vm", "tag"])]
     pub all: bool,
     /// Back up this VM; repeatable
@@ -273,6 +283,15 @@ pub struct BackupScheduleArgs {
     pub rpo: Option<Duration>,
     #[command(flatten)]
     pub drills: DrillScheduleArgs,
+}
+
+fn parse_kind(text: &str) -> Result<BackupKind, String> {
+    match text {
+        "vm" => Ok(BackupKind::Vm),
+        "template" => Ok(BackupKind::Template),
+        "disk" => Ok(BackupKind::Disk),
+        _ => Err("expected vm, template or disk".to_owned()),
+    }
 }
 
 fn parse_daily(text: &str) -> Result<BackupTiming, String> {

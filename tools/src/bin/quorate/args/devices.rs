@@ -26,6 +26,8 @@ pub fn parse_disk(text: &str) -> Result<DiskBody, String> {
             Some(("bus", value)) => disk.bus = parse_bus(value).map_err(invalid)?,
             Some(("slot", value)) => disk.slot = Some(parse_slot(value).map_err(invalid)?),
             Some(("serial", value)) => disk.serial = Some(value.to_owned()),
+            Some(("backup", "true" | "on" | "1")) => disk.no_backup = false,
+            Some(("backup", "false" | "off" | "0")) => disk.no_backup = true,
             Some(("iops", value)) => limit.iops = Some(parse_number(value).map_err(invalid)?),
             Some(("mib-per-second", value)) => {
                 let mib = parse_number(value).map_err(invalid)?;

@@ -220,7 +220,7 @@ pub enum DiskCommand {
         #[command(flatten)]
         follow: Follow,
     },
-    /// Change a disk's name or wipe-after-delete setting
+    /// Change a disk's name or wipe-after-delete setting, or exclude it from backups
     #[command(after_help = "Example:\n  quorate disk set data1 --wipe true")]
     #[command(name = "set", alias = "change")]
     Change {
@@ -231,6 +231,11 @@ pub enum DiskCommand {
         /// Overwrite the disk with zeros when it is deleted
         #[arg(long)]
         wipe: Option<bool>,
+        /// Include the attached disk in backups
+        ///
+        /// This is a setting of its VM, which ends when the disk is detached.
+        #[arg(long, conflicts_with_all = ["rename", "wipe"])]
+        backup: Option<bool>,
     },
     /// Print the paths of a disk's backing chain on the connected host, top first; they are readable for five minutes
     #[command(after_help = "Example:\n  quorate disk paths data1 | xargs -n 1 qemu-img check -U")]

@@ -199,6 +199,8 @@ pub struct MachineArgs {
     ///
     /// `serial=TEXT`: the serial number, up to 36 ASCII characters, of which `virtio` and `sata` show the first 20. The
     /// default is the disk's ID.
+    ///
+    /// `backup=false`: no backup reads or stores the disk.
     #[arg(long, value_name = "DISK", value_parser = parse_disk)]
     pub disk: Vec<DiskBody>,
     /// NIC: id=NAME,network=NETWORK[,OPTION...] or id=NAME,bridge=BRIDGE[,OPTION...]; repeatable, replaces all NICs.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hostd_api::backup::{
-    BackupCreate, BackupCreateRequest, BackupPatch, BackupRestore, BackupScheduleBody, BackupScheduleView,
+    BackupCreate, BackupCreateRequest, BackupKind, BackupPatch, BackupRestore, BackupScheduleBody, BackupScheduleView,
     BackupStatus, BackupTaskView, RestoreMode, RestoreResponse,
 };
 use hostd_api::display::{moment, printable};
@@ -14,7 +14,7 @@ use statemachine::Seq;
 use statemachine::backup::BackupTiming;
 
 use super::job::{self, JobSummary, confirm};
-use super::{Context, backup_choice, backup_ledger, repository};
+use super::{Context, backup_choice, backup_ledger, backup_object, repository};
 use crate::args::{
     BackupCommand, BackupRestoreArgs, BackupScheduleArgs, BackupScheduleCommand, FollowTask, InRepository, unique_pairs,
 };
@@ -28,9 +28,15 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             let status: Item<BackupStatus> = client.get(&["v1", "backup-status"], &()).await?;
             // Only users with a role on the site see the copy jobs, and a hostd of release 0.3 has none.
             let copies = repository::list_settings(context).await.map(|it| output::copy_jobs(&it.items));
-            output::done(format, &status, format!("{}{}", status.table(), copies.unwrap_or_default()).trim_end())
+            let objects = output::backup_objects(&backup_object::status(context).await?);
+            let text = format!("{}{objects}{}", status.table(), copies.unwrap_or_default());
+            output::done(format, &status, text.trim_end())
         }
-        BackupCommand::Create { vm, place, full, follow } => {
+        BackupCommand::Create { vm, kind, place, follow, .. } if kind != BackupKind::Vm => {
+            let response = backup_object::create(context, kind, &vm, place.repository).await?;
+            finish(context, &response, follow).await
+        }
+        BackupCommand::Create { vm, place, full, follow, .. } => {
             let mut body = BackupCreateRequest::from(BackupCreate { repository: place.repository });
             body.full = full;
             let response = client.post(&["v1", "vms", &vm, "backups"], &body).await?;
@@ -51,6 +57,7 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             let response = client.post(&path, &EmptyBody {}).await?;
             finish_with(context, &response, follow, Some(&format!("backup {backup} verified, no damage"))).await
         }
+        BackupCommand::Restore(args) if args.kind != BackupKind::Vm => backup_object::restore(context, args).await,
         BackupCommand::Restore(args) => restore(context, args).await,
         BackupCommand::Resume { vm, follow } => {
             let response = client.post(&["v1", "vms", &vm, "resume-restore"], &EmptyBody {}).await?;
@@ -103,7 +110,8 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
 async fn warn_of_excluded_disks(context: &Context, vm: &str) -> Result<(), Failure> {
     let Item::<VmView> { item, .. } = context.client.get(&["v1", "vms", vm], &()).await?;
     for disk in item.spec.disks.iter().filter(|disk| disk.is_excluded_from_backups()) {
-        output::warn(&format!("warning: disk {} is shareable or read-only, and is not backed up", printable(&disk.id)));
+        let why = if disk.no_backup { "excluded" } else { "shareable or read-only" };
+        output::warn(&format!("warning: disk {} is {why}, and is not backed up with the VM", printable(&disk.id)));
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The commands that list and show backups, and the salvage of a damaged one.
 
 use hostd_api::backup::{
-    BackupDetails, BackupGap, BackupQuery, BackupView, LedgerEntryView, LedgerQuery, RetentionQuery,
+    BackupDetails, BackupGap, BackupKind, BackupQuery, BackupView, LedgerEntryView, LedgerQuery, RetentionQuery,
 };
 use hostd_api::read::{Item, List};
 use hostd_api::vm::EmptyBody;
@@ -68,9 +68,10 @@ pub async fn list(
     output::show(context.format, &entries).and(failure.map_or(Ok(()), Err))
 }
 
-/// The complete backups in the repositories that respond.
+/// The complete backups of VMs in the repositories that respond.
 pub async fn list_readable(context: &Context) -> Result<Vec<BackupView>, Failure> {
     let entries = read_all(context, None, &LedgerQuery::default()).await?.0.items.into_iter();
+    let entries = entries.filter(|entry| entry.kind == BackupKind::Vm);
     Ok(entries.filter(|entry| !entry.missing && entry.salvaged_from.is_none()).map(|entry| entry.backup).collect())
 }
 
@@ -88,8 +89,22 @@ pub async fn list_restorable(
 ) -> Result<List<BackupView>, Failure> {
     let (List { applied_seq, items }, failure) =
         read_all(&unscoped(context), repository, &LedgerQuery { vm, removed: None }).await?;
-    let usable = items.into_iter().filter(|entry| by_id || entry.salvaged_from.is_none());
+    let usable =
+        items.into_iter().filter(|entry| entry.kind == BackupKind::Vm && (by_id || entry.salvaged_from.is_none()));
     failure.map_or(Ok(List { applied_seq, items: usable.map(|entry| entry.backup).collect() }), Err)
+}
+
+/// The backups of templates and disks. --project applies only with `in_project`.
+pub async fn list_of_objects(
+    context: &Context,
+    name: Option<String>,
+    repository: Option<String>,
+    in_project: bool,
+) -> Result<Vec<LedgerEntryView>, Failure> {
+    let (everywhere, query) = (unscoped(context), LedgerQuery { vm: name, removed: None });
+    let (mut entries, failure) = read_all(if in_project { context } else { &everywhere }, repository, &query).await?;
+    entries.items.retain(|entry| entry.kind != BackupKind::Vm);
+    failure.map_or(Ok(entries.items), Err)
 }
 
 #[derive(Serialize)]

@@ -9,7 +9,7 @@ use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::write::WriteResponse;
 use tools::client::ClientError;
 
-use super::{Context, backup_choice, backup_ledger, events, job};
+use super::{Context, backup_choice, backup_ledger, backup_object, events, job};
 use crate::args::RestoreLostArgs;
 use crate::exit::Failure;
 use crate::output;
@@ -47,9 +47,10 @@ pub async fn resume(context: &Context) -> Result<(), Failure> {
     job::confirm(context, &response, "schedules, pools, webhooks and backups are running")
 }
 
-/// A VM that fails does not keep the others from being restored.
+/// A VM that fails does not keep the others from being restored. Templates and other disks come first, because the
+/// restore of a VM ejects the ISO images that are still lost.
 pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<(), Failure> {
-    let mut named = Vec::new();
+    let (mut named, mut objects) = (Vec::new(), Vec::new());
     for vm in &args.selection.vms {
         let Item::<VmView> { item, .. } = context.client.get(&["v1", "vms", vm], &()).await?;
         named.push((item.id.to_string(), item.name));
@@ -58,27 +59,55 @@ pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<()
         let status: Item<BackupStatus> = context.client.get(&["v1", "backup-status"], &()).await?;
         let lost = status.item.vms.into_iter().filter(|vm| vm.has_lost_disks);
         named.extend(lost.map(|VmBackupStatus { id, name, .. }| (id.to_string(), name)));
+        objects.extend(backup_object::status(context).await?.into_iter().filter(|it| it.is_lost));
     }
-    if named.is_empty() {
+    if named.is_empty() && objects.is_empty() {
         output::advise(context.format, "no VM has lost disks");
     }
     let backups = backup_ledger::list_restorable(context, None, args.repository.clone(), args.backup.is_some()).await?;
-    let (mut failed, mut timeout) = (Vec::new(), None);
+    let mut results = RestoreResults::default();
+    if !objects.is_empty() {
+        let entries = backup_ledger::list_of_objects(context, None, args.repository.clone(), false).await?;
+        for lost in objects {
+            let result = backup_object::restore_lost(context, &lost, &entries, &args).await;
+            results.add(context, &backup_object::describe(&lost), lost.name, result).await?;
+        }
+    }
     for (id, name) in named {
         let of_vm = backups.items.iter().filter(|it| it.vm_id == id).cloned().collect();
-        match restore_one(context, &name, of_vm, &args).await {
+        let result = restore_one(context, &name, of_vm, &args).await;
+        results.add(context, &format!("VM {name}"), name, result).await?;
+    }
+    match results.failed.is_empty() {
+        true => results.timeout.map_or(Ok(()), Err),
+        false => Err(Failure::OperationFailed(format!("not restored: {}", printable(&results.failed.join(", "))))),
+    }
+}
+
+#[derive(Default)]
+struct RestoreResults {
+    failed: Vec<String>,
+    timeout: Option<Failure>,
+}
+
+impl RestoreResults {
+    async fn add(
+        &mut self,
+        context: &Context,
+        what: &str,
+        name: String,
+        result: Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        match result {
             Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(context, &response).await?,
-            Err(late @ Failure::WaitTimeout(_)) => timeout = Some(late),
+            Err(late @ Failure::WaitTimeout(_)) => self.timeout = Some(late),
             Err(failure) => {
-                output::warn(&printable(&format!("cannot restore VM {name}: {failure}")));
-                failed.push(name);
+                output::warn(&printable(&format!("cannot restore {what}: {failure}")));
+                self.failed.push(name);
             }
             Ok(()) => {}
         }
-    }
-    match failed.is_empty() {
-        true => timeout.map_or(Ok(()), Err),
-        false => Err(Failure::OperationFailed(format!("not restored: {}", printable(&failed.join(", "))))),
+        Ok(())
     }
 }
 

@@ -82,7 +82,10 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
         }
         DiskCommand::Detach { disk, vm } => detach(context, show(context, &disk).await?.item, &vm).await,
         DiskCommand::Adopt { vm, storage, follow } => adopt::run(context, &vm, storage, follow).await,
-        DiskCommand::Change { disk, rename, wipe } => confirm(
+        DiskCommand::Change { disk, backup: Some(is_included), .. } => {
+            set_backup(context, show(context, &disk).await?.item, is_included).await
+        }
+        DiskCommand::Change { disk, rename, wipe, backup: None } => confirm(
             context,
             &client.patch(&["v1", "disks", &disk], &DiskPatch { name: rename, wipe }).await?,
             &format!("disk {disk} updated"),
@@ -198,6 +201,44 @@ async fn detach(context: &Context, disk: DiskView, vm: &str) -> Result<(), Failu
             set_media(context, vm, cdroms, &format!("{} ejected from VM {vm}", disk.name)).await
         }
         None => Err(Failure::Local(format!("{} is not attached to VM {vm}; see `quorate vm show {vm}`", disk.name))),
+    }
+}
+
+async fn set_backup(context: &Context, disk: DiskView, is_included: bool) -> Result<(), Failure> {
+    if disk.vms.is_empty() || disk.content != DiskContent::Data {
+        let why = format!("cannot set --backup for {}: it is not attached to a VM as a hard disk", disk.name);
+        return Err(Failure::Usage(why));
+    }
+    let path = disk.id.path();
+    for vm in &disk.vms {
+        let mut devices = context.client.vm(vm, None).await?.item.spec.disks.clone();
+        devices.iter_mut().filter(|it| it.path == path).for_each(|it| it.no_backup = !is_included);
+        let disks = Some(devices.into_iter().map(body_of).collect());
+        let patch = VmPatch { spec: Some(VmSpecBody { disks, ..VmSpecBody::default() }), ..VmPatch::default() };
+        let result = if is_included { "is backed up" } else { "is excluded from backups" };
+        let done = format!("disk {} of VM {vm} {result}", disk.name);
+        confirm(context, &context.client.vm_change(vm, &patch).await?, &done)?;
+    }
+    Ok(())
+}
+
+fn body_of(disk: Disk) -> DiskBody {
+    DiskBody {
+        id: disk.id,
+        path: disk.path,
+        read_only: disk.read_only,
+        shareable: disk.shareable,
+        format: disk.format,
+        backing: disk.backing,
+        on_error: disk.on_error,
+        rate_limit: disk.rate_limit,
+        slot: disk.slot,
+        discard: disk.discard,
+        block_size: disk.block_size,
+        bus: disk.bus,
+        serial: disk.serial,
+        no_backup: disk.no_backup,
+        format_is_said: true,
     }
 }
 

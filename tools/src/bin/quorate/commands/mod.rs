@@ -7,6 +7,7 @@ mod backup_choice;
 mod backup_file;
 mod backup_guest_files;
 mod backup_ledger;
+mod backup_object;
 mod backup_site;
 mod capture;
 mod checksum;

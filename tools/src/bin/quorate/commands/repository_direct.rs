@@ -36,11 +36,12 @@ impl DirectLocation {
     pub fn read(args: LocationArgs) -> Result<DirectLocation, Failure> {
         let invalid = |problem: Problem| Failure::Local(problem.sentence());
         let RepositoryAddRequest { directory, nfs, s3, proxy, .. } = repository::read_location(args)?;
-        let secret = s3.as_ref().map(|s3| repository_input::secret_text(&s3.credentials.secret_access_key));
+        let secret = s3.as_ref().map(|s3| &s3.credentials.secret_access_key);
+        let secret_access_key = secret.map(|it| repository_input::secret_text(it).map_err(invalid)).transpose()?;
         let directory = directory.map(std::path::absolute).transpose();
         let directory = directory.map_err(|error| Failure::Local(format!("invalid directory: {error}")))?;
         Ok(DirectLocation {
-            secret_access_key: secret.transpose().map_err(invalid)?,
+            secret_access_key,
             location: repository_input::location(directory.map(|it| it.display().to_string()), nfs, s3)
                 .map_err(invalid)?,
             proxy: proxy.as_deref().map(repository_input::proxy_url).transpose().map_err(invalid)?,

@@ -1,11 +1,11 @@
 //! The tables of repositories, backups, schedules and backup tasks, and the recovery sheet.
 
 use hostd_api::backup::{
-    BackupDetails, BackupScheduleView, BackupStatus, BackupTaskView, DrillStatus, LiveRestoreStatus, RecoveryKey,
-    RepositoryView,
+    BackupDetails, BackupScheduleView, BackupStatus, BackupTaskView, DrillStatus, LiveRestoreStatus,
+    ObjectBackupStatus, RecoveryKey, RepositoryView,
 };
 use hostd_api::read::{Item, List};
-use statemachine::backup::{BackupRetention, BackupTiming, BackupWork, RepositoryLocation};
+use statemachine::backup::{BackupObject, BackupRetention, BackupTiming, BackupWork, RepositoryLocation};
 use statemachine::storage::{MIB, format_size};
 
 use super::fields::{interval, moment};
@@ -103,16 +103,26 @@ impl Show for Item<BackupDetails> {
         let mut fields = Table::bare();
         fields.field("ID", &backup.id);
         fields.field("Repository", &backup.repository);
-        fields.field("VM", format!("{} ({})", backup.vm, backup.vm_id));
+        let (is_disk, is_template) = (backup.vm_id.starts_with("disk:"), backup.vm_id.starts_with("template:"));
+        let subject = match () {
+            () if is_disk => "Disk",
+            () if is_template => "Template",
+            () => "VM",
+        };
+        fields.field(subject, format!("{} ({})", backup.vm, backup.vm_id));
         fields.field("Site", &backup.site);
         fields.field("Time", moment(backup.at));
         fields.field("Consistency", &backup.consistency);
         fields.field("Schedule", or_dash(backup.schedule.as_ref()));
         fields.field("Damaged", yes_no(backup.damaged));
-        fields.field("Cluster", cluster);
-        fields.field("vCPUs", vcpus);
-        fields.field("Memory", format_size(memory_mib.saturating_mul(MIB)));
-        fields.field("Networks", joined(networks));
+        if !is_disk && !is_template {
+            fields.field("Cluster", cluster);
+        }
+        if !is_disk {
+            fields.field("vCPUs", vcpus);
+            fields.field("Memory", format_size(memory_mib.saturating_mul(MIB)));
+            fields.field("Networks", joined(networks));
+        }
         let mut table = Table::with_header(&["DEVICE", "DISK", "SIZE", "PATH IN THE BACKUP"]);
         for disk in disks {
             table.row(vec![disk.device.clone(), disk.name.clone(), format_size(disk.size_bytes), disk.path.clone()]);
@@ -200,6 +210,27 @@ impl Show for Item<BackupStatus> {
     }
 }
 
+/// Follows the VMs in `backup status`, and is empty without templates and other disks.
+pub fn backup_objects(objects: &[ObjectBackupStatus]) -> String {
+    let mut table = Table::with_header(&["TEMPLATE OR DISK", "KIND", "BACKUP", "SCHEDULES", "LAST BACKUP", "DETAIL"]);
+    for it in objects {
+        let backup = match &it.last {
+            Some(_) if it.is_current => "current",
+            Some(_) => "outdated",
+            None => "none",
+        };
+        table.row(vec![
+            it.name.clone(),
+            if matches!(it.object, BackupObject::Disk(_)) { "disk" } else { "template" }.to_owned(),
+            backup.to_owned(),
+            joined(&it.schedules),
+            or_dash(it.last.as_ref().map(|last| moment(last.at))),
+            it.error.clone().unwrap_or_default(),
+        ]);
+    }
+    if objects.is_empty() { String::new() } else { format!("\n{}", table.render()) }
+}
+
 pub fn backup_work(task: &BackupTaskView) -> String {
     match &task.work {
         BackupWork::Backup { vm_name, .. } => format!("back up {vm_name} to {}", task.repository),
@@ -218,8 +249,9 @@ pub fn backup_work(task: &BackupTaskView) -> String {
 pub fn backup_result(task: &BackupTaskView) -> String {
     match (&task.work, &task.stored, &task.maintained) {
         (BackupWork::Backup { vm_name, .. }, Some(it), _) => format!(
-            "backup {} of VM {vm_name} is complete: {} read, {} added{}",
+            "backup {} of {}{vm_name} is complete: {} read, {} added{}",
             short_backup_id(&it.id),
+            if task.work.is_of_object() { "" } else { "VM " },
             format_size(it.read_bytes),
             format_size(it.added_bytes),
             it.full_read_reason.as_ref().map(|why| format!(" ({why})")).unwrap_or_default()

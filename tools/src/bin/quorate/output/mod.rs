@@ -32,7 +32,7 @@ mod why;
 mod yaml;
 
 pub use affinity::AffinityStatus;
-pub use backup::{KEY_LABEL, backup_result, backup_timing, backup_work, short_backup_id};
+pub use backup::{KEY_LABEL, backup_objects, backup_result, backup_timing, backup_work, short_backup_id};
 pub use backup_ledger::{copy_jobs, ledger_details};
 pub use backup_recovery::{RestoredSite, site_backup_table, standby_detail};
 pub use events::{EventLines, Names};

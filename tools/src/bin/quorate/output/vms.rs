@@ -427,6 +427,9 @@ fn disk_line(disk: &Disk) -> String {
     if let Some(serial) = &disk.serial {
         line.push_str(&format!(", serial {serial}"));
     }
+    if disk.no_backup {
+        line.push_str(", not backed up");
+    }
     if disk.discard == Discard::Ignore {
         line.push_str(", discard ignored");
     }

@@ -1,0 +1,131 @@
+//! The backups of templates, ISO images and the other disks that no VM's backup contains.
+
+use std::sync::Arc;
+
+use backup_protocol::{BackupInfo, OBJECT_KEY, PROJECT_KEY};
+use hostd_api::Problem;
+use hostd_api::backup::{
+    BackupCreateRequest, BackupRestore, ObjectBackupStatus, RestoreMode, RestoreResponse, global_id,
+};
+use hostd_api::problem::Code;
+use hostd_api::read::{List, ReadQuery};
+use hostd_api::write::WriteResponse;
+use serde_json::Value;
+use statemachine::backup::BackupObject;
+use statemachine::command::{BackupCommand, Command, ObjectRestoreOrder, SavedObject};
+use statemachine::project::OwnedObject;
+use statemachine::{ProjectId, State, names};
+
+use super::{restore, tasks};
+use crate::operations::project_access::{OwnerFilter, selected};
+use crate::operations::{Reader, Writer, templates};
+
+pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<ObjectBackupStatus>, Problem> {
+    let visible = |state: &State| {
+        let (mut all, filter) = (ObjectBackupStatus::all(state), OwnerFilter::of(reader.caller, state));
+        all.retain(|it| it.object.owned(state).is_some_and(|object| filter.shows(&object)));
+        all
+    };
+    reader.list(query, visible).await
+}
+
+pub async fn back_up_disk(writer: &Writer, disk: &str, body: BackupCreateRequest) -> Result<WriteResponse, Problem> {
+    writer.require_site_or_project_admin()?;
+    let disk = writer.disk(disk).await?;
+    create(writer, BackupObject::Disk(disk), body).await
+}
+
+pub async fn back_up_template(
+    writer: &Writer,
+    template: &str,
+    body: BackupCreateRequest,
+) -> Result<WriteResponse, Problem> {
+    writer.require_site_or_project_admin()?;
+    let template = templates::template(writer, template).await?;
+    create(writer, BackupObject::Template(template), body).await
+}
+
+async fn create(writer: &Writer, object: BackupObject, body: BackupCreateRequest) -> Result<WriteResponse, Problem> {
+    let repository = match body.repository {
+        Some(name) => names::normal(&name),
+        None => tasks::only_repository(writer).await?,
+    };
+    writer.write(BackupCommand::ObjectCreate { object, repository, schedule: None }.into()).await
+}
+
+/// `None` for the backup of a VM.
+pub(super) fn saved_in(info: &BackupInfo, definition: &Value) -> Result<Option<SavedObject>, Problem> {
+    definition.get(OBJECT_KEY).map(|saved| restore::parse_definition(info, saved)).transpose()
+}
+
+/// `warnings` are those about the backup itself.
+pub(super) async fn restore(
+    writer: &Writer,
+    mut order: ObjectRestoreOrder,
+    (info, definition): (&BackupInfo, &Value),
+    body: BackupRestore,
+    mut warnings: Vec<String>,
+) -> Result<RestoreResponse, Problem> {
+    if body.mode == RestoreMode::Overwrite || body.live || body.cluster.is_some() || !body.networks.is_empty() {
+        let why =
+            format!("backup {:.8} is of a template or a disk, whose restore takes only a name and a domain", info.id);
+        return Err(Problem::new(Code::BadRequest, why));
+    }
+    let fold = writer.host.member.fold();
+    let state = &fold.state;
+    order.name = body.name.filter(|_| body.mode != RestoreMode::Lost);
+    let is_known = order.known_object(state).is_some();
+    let project = if is_known { None } else { project_of_backup(state, definition)? };
+    if order.name.is_none() && has_changed_since(state, order.saved.object(), info.label.at_ms) {
+        warnings.push("it has changed since this backup, and those changes are not restored".to_owned());
+    }
+    match &mut order.saved {
+        // Only a site admin can bring back an ID without a recorded owner.
+        SavedObject::Disk { disk, .. } if order.name.is_none() && !is_known && writer.require_site_admin().is_err() => {
+            order.name.clone_from(&disk.name);
+        }
+        SavedObject::Disk { disk, .. } => {
+            let is_taken = |name: &&String| order.name.is_none() && state.disk_names.contains(name);
+            let renamed = |name: &String| format!("another disk has the name {name}, so this one gets a suffix");
+            warnings.extend(disk.name.as_ref().filter(is_taken).map(renamed));
+        }
+        SavedObject::Template { .. } if is_known => {}
+        SavedObject::Template { definition, .. } => {
+            let namesake = OwnedObject::template(&definition.name);
+            if order.name.is_none() && namesake.exists(state) && state.owner_of(&namesake) != project {
+                let why = "cannot restore the backup: the template with that name has another owner than the backup";
+                return Err(Problem::new(Code::BadRequest, why).action("restore a copy with --as"));
+            }
+            let spec = Arc::make_mut(&mut definition.spec);
+            warnings.extend(restore::remove_missing_disks(state, spec, true));
+        }
+    }
+    let on_domain = |domain| {
+        let command = Command::from(BackupCommand::ObjectRestore(Box::new(ObjectRestoreOrder { domain, ..order })));
+        match project {
+            Some(project) => command.in_project(project),
+            None => command,
+        }
+    };
+    Ok(RestoreResponse { write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?, warnings })
+}
+
+/// `None` means the site, whose images and templates its tenants can use.
+fn project_of_backup(state: &State, definition: &Value) -> Result<Option<ProjectId>, Problem> {
+    let recorded = definition[PROJECT_KEY].as_str();
+    let known = state.project_ids().find(|id| recorded == Some(global_id(state, id.0).as_str()));
+    match selected().or(known) {
+        None if recorded.is_some() && state.has_tenants() => {
+            let why = "cannot restore the backup: this site cannot identify the project that it belongs to";
+            Err(Problem::new(Code::BadRequest, why).action("choose one with --project"))
+        }
+        project => Ok(project),
+    }
+}
+
+fn has_changed_since(state: &State, object: BackupObject, at_ms: u64) -> bool {
+    let backups = state.object_protections_of(object).filter_map(|(_, it)| it.last.as_ref());
+    let newest = backups.max_by_key(|last| last.at_ms);
+    matches!(object, BackupObject::Disk(_))
+        && newest.is_some_and(|last| last.at_ms > at_ms || last.at_ms == at_ms && !last.is_current)
+}

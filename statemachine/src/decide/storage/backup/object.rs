@@ -1,0 +1,180 @@
+//! Restores a template or a disk from a backup of its own ([`crate::backup::BackupObject`]).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{repository, restore};
+use crate::command::{ObjectRestoreOrder, SavedDisk, SavedObject};
+use crate::decide::storage::draft::{Draft, free_name, new_name, state_error};
+use crate::decide::storage::job::JobRequest;
+use crate::decide::storage::{RuleResult, attach, disk, disk_id, domain, import, template, tpm};
+use crate::decide::validate;
+use crate::event::{DiskDefined, SnapshotRemoved, TemplateDefined};
+use crate::ids::{DiskId, DomainId, TemplateId};
+use crate::reasons;
+use crate::rejection::{EntityKind, Rejection};
+use crate::state::{Created, State, VmSpec};
+use crate::storage::{
+    BackupSource, DiskContent, DiskOwner, JobKind, JobProduct, NewVolume, StepEffect, StoredDisk, Template, disks_of,
+    own_disks_of, places_of,
+};
+
+pub(super) fn restore(draft: &mut Draft<'_>, order: &ObjectRestoreOrder) -> RuleResult {
+    repository::existing(draft, &order.repository)?;
+    super::check_backup_id(&order.backup)?;
+    if !order.saved.disks().iter().all(|(_, disk)| (1..=StoredDisk::MAX_BYTES).contains(&disk.bytes)) {
+        return Err(mismatch());
+    }
+    let domain = domain::choose(draft, order.domain)?;
+    let job = match &order.saved {
+        SavedObject::Disk { id, content, shareable, disk: saved } => {
+            let plain = disk::without_volume("", *content, domain, DiskOwner::Nobody);
+            single_disk(draft, order, (*id, saved), StoredDisk { shareable: *shareable, wipe: saved.wipe, ..plain })?
+        }
+        SavedObject::Template { id, disks, .. } if order.name.is_none() && draft.state.templates.contains(id) => {
+            lost_template_disks(draft, order, *id, disks, domain)?
+        }
+        SavedObject::Template { definition, disks, .. } => new_template(draft, order, definition, disks, domain)?,
+    };
+    job.submit(draft)?;
+    if order.name.is_some() {
+        tpm::reset(draft);
+    }
+    Ok(())
+}
+
+fn mismatch() -> Rejection {
+    validate::invalid("backup", reasons::BACKUP_DISKS_MISMATCH)
+}
+
+fn volume(
+    draft: &Draft<'_>,
+    order: &ObjectRestoreOrder,
+    (id, saved): (DiskId, &SavedDisk),
+    disk: DiskId,
+) -> RuleResult<NewVolume> {
+    let source = BackupSource { repository: order.repository.clone(), backup: order.backup.clone(), disk: id };
+    restore::volume_from(draft, source, saved, disk)
+}
+
+fn single_disk(
+    draft: &mut Draft<'_>,
+    order: &ObjectRestoreOrder,
+    (id, saved): (DiskId, &SavedDisk),
+    definition: StoredDisk,
+) -> RuleResult<JobRequest> {
+    let state = draft.base.state;
+    let disk = match &order.name {
+        Some(name) => {
+            let name = new_name(EntityKind::Disk, name, |name| state.disk_names.get(name).is_some())?;
+            disk::define(draft, StoredDisk { name, ..definition })?
+        }
+        None => {
+            if let Some(known) = state.disks.get(&id) {
+                return Err(state_error(EntityKind::Disk, &known.name, reasons::RESTORE_OBJECT_EXISTS));
+            }
+            if !fits_references(state, id, &definition) {
+                return Err(mismatch());
+            }
+            // The volumes of these snapshots were lost with the disk.
+            for ((vm, snapshot), it) in state.snapshots.iter().filter(|(_, it)| it.volumes.contains_key(&id)) {
+                draft.emit(SnapshotRemoved { vm: *vm, snapshot: *snapshot, name: it.name.clone() });
+            }
+            define_under_id(draft, (id, saved), definition)?;
+            disk_id::mark_recreated(draft, id);
+            id
+        }
+    };
+    draft.set_created(Created::Disk(disk));
+    let volumes = vec![volume(draft, order, (id, saved), disk)?];
+    let mut job = JobRequest::new(JobKind::Restore, &draft.disk(disk)?.name).make(volumes, StepEffect::Nothing);
+    job.0.product = Some(JobProduct::Disk(disk));
+    Ok(job)
+}
+
+/// The VMs that refer to a lost disk get it back without the checks of an attachment.
+fn fits_references(state: &State, id: DiskId, disk: &StoredDisk) -> bool {
+    let path = id.path();
+    let fits = |spec: &VmSpec| {
+        spec.disks.iter().all(|it| it.path != path || it.shareable == disk.shareable)
+            && places_of(&mut spec.clone()).all(|(place, content)| *place != path || content == disk.content)
+    };
+    state.vms_with(id).all(|(_, vm)| fits(&vm.spec))
+        && state.templates.values().all(|it| own_disks_of(&it.spec).all(|own| own != id))
+}
+
+fn define_under_id(draft: &mut Draft<'_>, (disk, saved): (DiskId, &SavedDisk), definition: StoredDisk) -> RuleResult {
+    disk::check_limit(draft)?;
+    let name =
+        free_name(saved.name.as_deref().unwrap_or("restored"), |name| draft.state.disk_names.get(name).is_some());
+    draft.emit(DiskDefined { disk, definition: StoredDisk { name, ..definition } });
+    Ok(())
+}
+
+/// The disks are not marked as recreated: those on the lost domain have the same content, so an import skips them.
+fn lost_template_disks(
+    draft: &mut Draft<'_>,
+    order: &ObjectRestoreOrder,
+    id: TemplateId,
+    disks: &BTreeMap<DiskId, SavedDisk>,
+    domain: DomainId,
+) -> RuleResult<JobRequest> {
+    let (known, state) = (draft.template(id)?, draft.base.state);
+    let mut volumes = Vec::new();
+    for lost in own_disks_of(&known.spec).filter(|disk| !state.disks.contains(disk)) {
+        let saved = disks.get(&lost).ok_or_else(mismatch)?;
+        let is_variables = known.spec.uefi_variables == Some(lost.path());
+        let content = if is_variables { DiskContent::Variables } else { DiskContent::Data };
+        let plain = disk::without_volume("", content, domain, DiskOwner::Template(id));
+        define_under_id(draft, (lost, saved), StoredDisk { wipe: saved.wipe, ..plain })?;
+        volumes.push(volume(draft, order, (lost, saved), lost)?);
+    }
+    if volumes.is_empty() {
+        return Err(state_error(EntityKind::Template, &known.name, reasons::RESTORE_OBJECT_EXISTS));
+    }
+    Ok(JobRequest::new(JobKind::Restore, &known.name).make(volumes, StepEffect::Nothing))
+}
+
+/// Under its own name, a template keeps its version, so that an old one does not become the default of new VMs.
+fn new_template(
+    draft: &mut Draft<'_>,
+    order: &ObjectRestoreOrder,
+    saved: &Template,
+    disks: &BTreeMap<DiskId, SavedDisk>,
+    domain: DomainId,
+) -> RuleResult<JobRequest> {
+    let (state, is_copy) = (draft.base.state, order.name.is_some());
+    let version = if is_copy { 1 } else { saved.version.max(1) };
+    let is_taken = |name: &str| state.versions_of(name).iter().any(|(_, it)| is_copy || it.version == version);
+    let name = new_name(EntityKind::Template, order.name.as_ref().unwrap_or(&saved.name), is_taken)?;
+    validate::text("note", &saved.note, validate::NOTE_MAX)?;
+    template::check_limit(draft)?;
+    let mut spec = Arc::unwrap_or_clone(import::checked(draft, &name, &template::without_identity(&saved.spec))?);
+    let mut own: Vec<_> = own_disks_of(&spec).collect();
+    own.sort_unstable();
+    let has_others = disks_of(&spec).all(|disk| own.contains(&disk) || state.disks.contains(&disk));
+    if own.is_empty() || !own.iter().eq(disks.keys()) || !has_others {
+        return Err(mismatch());
+    }
+    attach::check_media(state, spec.cdroms.iter())?;
+
+    let id = TemplateId(draft.new_id());
+    let devices: Vec<String> = spec.disks.iter().map(|disk| disk.id.clone()).collect();
+    let mut volumes = Vec::new();
+    for (at, (path, content)) in places_of(&mut spec).enumerate() {
+        let Some((from, saved)) = DiskId::of_path(path).and_then(|from| Some((from, disks.get(&from)?))) else {
+            continue;
+        };
+        let name = format!("{name}.{version}-{}", devices.get(at).map_or(attach::VARIABLES, String::as_str));
+        let plain = disk::without_volume(&name, content, domain, DiskOwner::Template(id));
+        let disk = disk::define(draft, StoredDisk { wipe: saved.wipe, ..plain })?;
+        *path = disk.path();
+        volumes.push(volume(draft, order, (from, saved), disk)?);
+    }
+    let definition = Template { name: name.clone(), version, note: saved.note.clone(), spec: Arc::new(spec) };
+    draft.emit(TemplateDefined { template: id, definition });
+    draft.set_created(Created::Template(id));
+    let mut job = JobRequest::new(JobKind::Restore, &name).make(volumes, StepEffect::Nothing);
+    job.0.product = Some(JobProduct::Template(id));
+    Ok(job)
+}
