@@ -22,6 +22,7 @@ export const WARNING_KINDS = [
   "AuditRecordsDropped",
   "ApiAddressFailed",
   "BackupFailed",
+  "ObjectBackupFailed",
   "DrillFailed",
   "VmFailedOver",
 ];

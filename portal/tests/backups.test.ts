@@ -1,7 +1,8 @@
 // Backups through the portal, with a real hostd and its backup worker. The tests build on each other.
 
 import assert from "node:assert/strict";
-import { existsSync, readFileSync } from "node:fs";
+import { randomBytes } from "node:crypto";
+import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Schema } from "../src/schemas.ts";
@@ -23,7 +24,7 @@ before(async () => {
 
 after(() => admin.close("backups"));
 
-const backups = () => admin.json<Schema<"BackupView">[]>("backup list");
+const backups = () => admin.json<Schema<"LedgerEntryView">[]>("backup list");
 const repositories = () => admin.json<Schema<"RepositoryView">[]>("repository list");
 const schedules = () => admin.json<Schema<"BackupScheduleView">[]>("backup schedule list");
 const row = (text: string | RegExp) => rowOf(admin.page, new RegExp(text));
@@ -69,7 +70,7 @@ test("a new repository shows its recovery sheet until the key is confirmed", asy
 test("a VM is backed up from its page, and restored as a copy", async () => {
   const { page } = admin;
   let listings = 0;
-  page.on("request", (request) => (listings += Number(request.url().includes("/vault/backups?"))));
+  page.on("request", (request) => (listings += Number(request.url().includes("/vault/ledger?"))));
   await admin.open("/vms/db/backups");
   await page.getByText("No backups.").waitFor();
   const refreshed = page.waitForResponse(async (it) => /\/v1\/vms\/[^/]+$/.test(it.url()) && (await it.text()).includes("unrelated"));
@@ -216,4 +217,108 @@ test("selected VMs are snapshotted and backed up in bulk", async () => {
   await admin.click("Back up");
   await admin.submit();
   await until("both VMs have a backup", () => assert.deepEqual(new Set(backups().map(({ vm }) => vm)), new Set(names)));
+});
+
+test("retention is previewed, a backup is protected and salvaged, and a repository is configured", async () => {
+  const { page, site } = admin;
+  const ofWeb = () => backups().filter(({ vm }) => vm === "web");
+  const nameOf = (position: number) => `web (${ofWeb()[position]?.id.slice(0, 8) ?? ""})`;
+  const awaitTasks = () => until("no backup task is active", () => assert.deepEqual(admin.json("backup tasks"), []));
+  const run = async (row: string, action: string, values = {}) => {
+    await admin.choose(row, action);
+    await admin.fill(values);
+    // These dialogs have only common components, so the slow accessibility check of `submit` is skipped.
+    await admin.submitButton.click();
+    await admin.dialog.waitFor({ state: "detached" });
+  };
+  writeFileSync(join(site.dir, "data"), randomBytes(4 << 20));
+  admin.cli(`disk upload ${site.dir}/data --name web-root`);
+  admin.cli("vm create web --memory 64MiB --firmware bios --disk id=root,path=disk:web-root");
+  // Otherwise the damage below could start a maintenance, which blocks the salvage.
+  admin.cli("repository set vault --maintenance false");
+  for (const count of [1, 2]) {
+    // A schedule that is created again is due at once.
+    if (count > 1) admin.cli("backup schedule delete hourly");
+    admin.cli("backup schedule set hourly --vm web --interval 1h --keep 9");
+    await until("the schedule has made a backup", () => assert.equal(ofWeb().length, count));
+  }
+  const [first, second] = [nameOf(0), nameOf(1)];
+  await admin.open("/backups/schedules");
+  await admin.choose("hourly", "Edit");
+  await admin.fill({ Latest: "1" });
+  await admin.click("Preview retention");
+  await admin.dialog.getByText("would remove 1 backup now").waitFor();
+  await admin.dialog.getByText(first).waitFor();
+  await admin.discard();
+  // The schedule would replace the backup that is deleted below, and its retention task would block the verification.
+  admin.cli("backup schedule delete hourly");
+
+  await openTab(page, "Backups");
+  await run(first, "Protect");
+  await run(first, "Edit note", { Note: "audit" });
+  await row(/Complete, protected.*Note: audit/).waitFor();
+  assert.deepEqual(
+    ofWeb().map((it) => [it.protected, it.note]),
+    [
+      [true, "audit"],
+      [false, ""],
+    ],
+  );
+  await run(second, "Delete");
+  await page.getByLabel("Show removed backups").check();
+  await rowOf(page, second).getByText("Removed by token/").waitFor();
+  assert.deepEqual(await enabledActions(page, second), ["Show details"]);
+
+  const packs = join(site.dir, "vault/data");
+  const files = readdirSync(packs, { recursive: true, encoding: "utf8" }).map((name) => join(packs, name));
+  const pack = files.find((path) => statSync(path).size > 2 << 20) ?? assert.fail("no pack has the disk's data");
+  writeFileSync(pack, readFileSync(pack).fill(0, 500_000, 500_100));
+  await awaitTasks();
+  await run(first, "Verify");
+  await row(/Read one backup in vault.*Failed.*unreadable/).waitFor();
+  await openTab(page, "Backups");
+  await run(first, "Salvage");
+  await row(/Read one backup in vault.*Completed/).waitFor();
+  const salvaged = nameOf(ofWeb().findIndex((it) => it.salvaged_from !== null));
+  await openTab(page, "Backups");
+  await admin.choose(salvaged, "Restore");
+  await admin.field("Storage domain").waitFor();
+  await admin.submitButton.click();
+  await admin.dialog.getByText(/web-root has zeros in place of 1048576 unreadable bytes/).waitFor();
+  await admin.dismiss("Done");
+
+  const formerSheet = admin.cli(`repository create offsite --directory ${site.dir}/offsite`);
+  await openTab(page, "Repositories");
+  await run("offsite", "Edit settings", {
+    "Bandwidth limit in MiB/s": "50",
+    "Copy backups from": ["vault"],
+    Weeks: "",
+    "Time zone": "UTC",
+  });
+  const copy = { source: "vault", keep: { last: 0, daily: 14, weekly: 0, monthly: 12, yearly: 0 }, zone: "UTC" };
+  const [offsite] = admin.json<Schema<"RepositorySettingsView">[]>("repository settings");
+  assert.deepEqual(offsite?.settings, { append_only: false, bandwidth_mib_per_s: 50, proxy: null, copy });
+  await admin.choose("offsite", "Rotate recovery key");
+  await admin.submitButton.click();
+  await button(page, "Download").waitFor();
+  const key = /^Recovery key: (.+)$/m.exec(admin.cli("repository key offsite"))?.[1] ?? assert.fail("the sheet has no key");
+  assert.ok(!formerSheet.includes(key));
+  await admin.dialog.getByText(key).waitFor();
+  await admin.dismiss("Done");
+});
+
+test("the backup of an unattached disk is restored as a copy", async () => {
+  const { page, site } = admin;
+  const data = randomBytes(1 << 20);
+  writeFileSync(join(site.dir, "spare"), data);
+  admin.cli(`disk upload ${site.dir}/spare --name spare`);
+  admin.cli("backup create spare --kind disk --repository vault");
+  const id = backups().find((it) => it.kind === "disk" && it.repository === "vault")?.id ?? assert.fail("the disk has no backup");
+  await admin.open("/backups/list");
+  await admin.choose(`spare (${id.slice(0, 8)})`, "Restore");
+  await admin.fill({ "Name of a copy": "spare-old" });
+  await admin.submitButton.click();
+  await page.getByText("The restore of spare-old has started.").waitFor();
+  await until("the copy is complete", () => admin.cli(`disk download spare-old ${site.dir}/spare-old`));
+  assert.ok(readFileSync(join(site.dir, "spare-old")).equals(data));
 });

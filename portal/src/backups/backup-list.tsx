@@ -1,22 +1,27 @@
-// A list of backups, with their details, restore and deletion.
+// A list of backups, with their state and their actions.
 
-import { AdminTable } from "../admin/admin-table.tsx";
-import { ErrorNotice } from "../admin/columns.tsx";
+import { type ReactNode, useState } from "react";
+import { useLocation } from "wouter";
+import { type AdminAction, AdminTable, confirmedAction } from "../admin/admin-table.tsx";
+import { statusColumn } from "../admin/columns.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
-import { QueryDialog } from "../admin/result-dialog.tsx";
-import { item, write } from "../api.ts";
-import { Facts } from "../components/page.tsx";
+import { write, type WriteRequest } from "../api.ts";
+import { Checkbox, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
+import type { Optional } from "../components/table/columns.ts";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { vmPage } from "../page-paths.ts";
 import { useSignal } from "../signal.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
-import { type Backup, type BackupDetails, backupPath, completedDeletions, shortId, useBackups } from "./backups.ts";
+import { type Backup, backupPath, completedDeletions, isPresentBackup, shortId, useBackups, useRepositorySettings } from "./backups.ts";
+import { BackupNotes, DetailsDialog } from "./details-dialog.tsx";
 import { FilesDialog } from "./files-dialog.tsx";
-import { RestoreDialog } from "./restore-dialog.tsx";
+import { ObjectRestoreDialog, RestoreDialog } from "./restore-dialog.tsx";
 import { useMayManage } from "../projects/membership.ts";
+
+const TONES = { complete: "good", salvaged: "warning", damaged: "bad", missing: "bad", removed: "idle" } as const;
 
 interface Props {
   repositories: readonly string[];
@@ -26,7 +31,9 @@ interface Props {
 export function BackupList({ repositories, vm }: Props) {
   const catalog = useCatalog();
   const texts = catalog.backups;
-  const { backups, errors, reload } = useBackups(repositories, vm);
+  const [showsRemoved, setShowsRemoved] = useState(false);
+  const { backups, errors, reload } = useBackups(repositories, vm, showsRemoved);
+  const toolbar = <Checkbox label={texts.showRemoved} value={showsRemoved} change={setShowsRemoved} />;
   if (!backups) return <p role="status">{texts.reading}</p>;
   return (
     <>
@@ -36,7 +43,7 @@ export function BackupList({ repositories, vm }: Props) {
           <RequestError error={error} again={reload} />
         </div>
       ))}
-      {errors.length < repositories.length && <BackupTable backups={backups} pageVm={vm?.id} />}
+      {errors.length < repositories.length && <BackupTable backups={backups} pageVm={vm?.id} toolbar={toolbar} />}
     </>
   );
 }
@@ -46,8 +53,15 @@ async function deleteBackup(backup: Backup): Promise<void> {
   completedDeletions.set(completedDeletions.value + 1);
 }
 
+function statusOf({ removed, missing, damaged, salvaged_from }: Backup): keyof typeof TONES {
+  if (removed) return "removed";
+  if (missing) return "missing";
+  if (damaged) return "damaged";
+  return salvaged_from === null ? "complete" : "salvaged";
+}
+
 /** `pageVm` is the ID of the VM whose page shows the table. */
-function BackupTable({ backups, pageVm }: { backups: Backup[]; pageVm: string | undefined }) {
+function BackupTable({ backups, pageVm, toolbar }: { backups: Backup[]; pageVm: string | undefined; toolbar: ReactNode }) {
   const catalog = useCatalog();
   const texts = catalog.backups;
   const mayRestore = useMayManage();
@@ -55,8 +69,31 @@ function BackupTable({ backups, pageVm }: { backups: Backup[]; pageVm: string | 
   const siteId = useSignal(site, (it) => it.site.id);
   const consistencies: Partial<Record<string, string>> = texts.consistencies;
   const originOf = (it: Backup) => {
+    if (it.kind !== "vm") return texts.objectKinds[it.kind];
     if (pageVm !== undefined && pageVm !== it.vm_id) return texts.otherVm;
     return it.site === siteId ? !vms.has(it.vm_id) && texts.deletedVm : texts.otherSite;
+  };
+  const [, navigate] = useLocation();
+  const { settingsOf } = useRepositorySettings();
+  const isAppendOnly = (it: Backup) => settingsOf(it.repository)?.settings.append_only === true;
+  const deletionRefusal = (it: Backup) =>
+    isAppendOnly(it) ? texts.appendOnlyDeletion : it.protected && !it.missing && texts.protectedDeletion;
+  const readActions = (backup: Backup): Optional<AdminAction>[] => {
+    const path = backupPath(backup);
+    // A dry run would start a worker process.
+    const asTask = { skipDryRun: true, send: (request: WriteRequest) => write(request).then(() => navigate("/backups/tasks")) };
+    const [text, help] = backup.protected ? [texts.unprotect, texts.unprotectHelp] : [texts.protect, texts.protectHelp];
+    const Restore = backup.kind === "vm" ? RestoreDialog : ObjectRestoreDialog;
+    return [
+      { text: catalog.storage.restore, may: mayRestore, dialog: (props) => <Restore {...props} backup={backup} /> },
+      backup.kind === "vm" && { text: catalog.recovery.browse, dialog: (props) => <FilesDialog {...props} backup={backup} /> },
+      confirmedAction(texts.verify, texts.verifyBackupHelp, { method: "POST", path: `${path}/verify` }, asTask),
+      backup.damaged &&
+        backup.salvaged_from === null &&
+        confirmedAction(texts.salvage, texts.salvageHelp, { method: "POST", path: `${path}/salvage` }, asTask),
+      confirmedAction(text, help, { method: "PATCH", path, body: { protected: !backup.protected } }, { skipDryRun: true }),
+      { text: texts.editNote, dialog: (props) => <NoteDialog {...props} backup={backup} /> },
+    ];
   };
   return (
     <AdminTable
@@ -66,13 +103,18 @@ function BackupTable({ backups, pageVm }: { backups: Backup[]; pageVm: string | 
       empty={texts.noBackups}
       sort="-time"
       {...(!pageVm && { searchLabel: texts.searchBackups })}
-      searchText={(it) => (it.damaged ? texts.damaged : "")}
+      searchText={(it) => it.note}
+      toolbar={toolbar}
       keyOf={backupPath}
       nameOf={(it) => `${it.vm} (${shortId(it.id)})`}
       columns={[
         !pageVm && { title: catalog.vm, value: (it) => it.vm, href: (it) => vms.has(it.vm_id) && vmPage(it.vm_id) },
         { title: texts.time, key: "time", value: (it) => it.at, format: "time" },
         { title: texts.id, value: (it) => shortId(it.id) },
+        statusColumn(catalog.columns.status, (it: Backup) => {
+          const text = texts.statuses[statusOf(it)];
+          return [TONES[statusOf(it)], it.protected ? texts.andProtected(text) : text];
+        }),
         pageVm !== undefined && { title: texts.repository, value: (it) => it.repository, filter: true },
         { title: texts.schedule, value: (it) => it.schedule ?? texts.manual, filter: true },
         { title: catalog.storage.size, value: (it) => it.size_bytes, format: "bytes" },
@@ -80,55 +122,35 @@ function BackupTable({ backups, pageVm }: { backups: Backup[]; pageVm: string | 
         { title: texts.consistency, value: (it) => consistencies[it.consistency] ?? it.consistency },
         backups.some(originOf) && { title: texts.origin, value: originOf },
       ]}
-      notice={(it) => it.damaged && <ErrorNotice reason={`${texts.damaged}: ${texts.damagedHelp}`} />}
+      notice={(it) => <BackupNotes backup={it} />}
       actions={(backup) => [
         { text: texts.showDetails, may: "possible", dialog: (props) => <DetailsDialog {...props} backup={backup} /> },
-        { text: catalog.storage.restore, may: mayRestore, dialog: (props) => <RestoreDialog {...props} backup={backup} /> },
-        { text: catalog.recovery.browse, dialog: (props) => <FilesDialog {...props} backup={backup} /> },
-        { text: catalog.actions.vm.delete, dialog: (props) => <DeleteDialog {...props} backup={backup} /> },
+        ...(isPresentBackup(backup) ? readActions(backup) : []),
+        !backup.removed && {
+          text: catalog.actions.vm.delete,
+          refused: deletionRefusal(backup),
+          dialog: (props) => <DeleteDialog {...props} backup={backup} />,
+        },
       ]}
-      bulk={[{ text: catalog.actions.vm.delete, warning: texts.deleteBackupsHelp, run: deleteBackup }]}
+      bulk={[!backups.every(isAppendOnly) && { text: catalog.actions.vm.delete, warning: texts.deleteBackupsHelp, run: deleteBackup }]}
     />
   );
 }
 
-function DetailsDialog({ backup, title, close }: DialogBaseProps & { backup: Backup }) {
+function NoteDialog({ backup, ...dialogProps }: DialogBaseProps & { backup: Backup }) {
   const catalog = useCatalog();
-  const format = useFormat();
-  const texts = catalog.backups;
-  const consistencies: Partial<Record<string, string>> = texts.consistencies;
+  const [note, setNote] = useState(backup.note);
+  const request: WriteRequest = { method: "PATCH", path: backupPath(backup), body: { note } };
   return (
-    <QueryDialog title={title} close={close} query={() => item<BackupDetails>(backupPath(backup))}>
-      {({ cluster, vcpus, memory_mib, disks, networks }) => (
-        <>
-          {backup.damaged && <p className="refused">{texts.damagedHelp}</p>}
-          <Facts
-            of={[
-              [texts.id, backup.id],
-              [texts.repository, backup.repository],
-              [texts.time, format.exact(Date.parse(backup.at))],
-              [texts.schedule, backup.schedule ?? texts.manual],
-              [texts.consistency, consistencies[backup.consistency] ?? backup.consistency],
-              [catalog.storage.size, texts.sizes(format.bytes(backup.size_bytes), format.bytes(backup.added_bytes))],
-              [catalog.cluster, cluster],
-              [catalog.columns.vcpus, vcpus],
-              [catalog.columns.memory, format.mib(memory_mib)],
-              [catalog.networks.title, networks.join(", ") || catalog.none],
-              [
-                catalog.storage.disks,
-                disks.map(({ device, name, size_bytes, path }) => (
-                  <p key={path}>
-                    {`${device}: ${name}, ${format.bytes(size_bytes)}`}
-                    <br />
-                    <span className="aside">{path}</span>
-                  </p>
-                )),
-              ],
-            ]}
-          />
-        </>
-      )}
-    </QueryDialog>
+    <FormDialog
+      {...dialogProps}
+      does={catalog.actions.save}
+      skipDryRun
+      request={note === backup.note ? null : request}
+      fields={{ note: ["note"] }}
+    >
+      {(errorOf) => <Field label={catalog.backups.note} value={note} change={setNote} syntaxError={errorOf("note")} autoFocus />}
+    </FormDialog>
   );
 }
 
@@ -143,7 +165,7 @@ function DeleteDialog({ backup, ...dialogProps }: DialogBaseProps & { backup: Ba
       request={{ method: "DELETE", path: backupPath(backup) }}
       send={() => deleteBackup(backup)}
     >
-      <p>{texts.deleteBackupHelp(backup.vm, format.exact(Date.parse(backup.at)))}</p>
+      <p>{backup.missing ? texts.deleteMissingHelp : texts.deleteBackupHelp(backup.vm, format.exact(Date.parse(backup.at)))}</p>
     </FormDialog>
   );
 }

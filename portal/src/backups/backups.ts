@@ -5,19 +5,48 @@ import { item } from "../api.ts";
 import { type EventView, useLog } from "../events.ts";
 import { useItem } from "../item.ts";
 import type { Schema } from "../schemas.ts";
+import { useSeesSite } from "../session.ts";
 import { Signal, useSignal } from "../signal.ts";
 
-export type Backup = Schema<"BackupView">;
+export type Backup = Schema<"LedgerEntryView">;
 export type BackupDetails = Schema<"BackupDetails">;
 export type BackupSchedule = Schema<"BackupScheduleView">;
 export type BackupTask = Schema<"BackupTaskView">;
 export type Repository = Schema<"RepositoryView">;
+export type RepositorySettings = Schema<"RepositorySettingsView">;
+
+export const SETTINGS_PATH = "/v1/repository-settings";
 
 export const repositoryPath = (name: string) => `/v1/repositories/${encodeURIComponent(name)}`;
 export const backupPath = ({ repository, id }: Backup) => `${repositoryPath(repository)}/backups/${id}`;
 
 export const useSchedules = () => useItem<BackupSchedule[]>("/v1/backup-schedules");
 export const useRepositories = () => useItem<Repository[]>("/v1/repositories");
+
+/** `settingsOf` finds nothing for the members of a project, who may not read the settings. */
+export function useRepositorySettings() {
+  const { value, error } = useItem<RepositorySettings[]>(useSeesSite() ? SETTINGS_PATH : null);
+  return { settingsOf: (repository: string) => value?.find(({ name }) => name === repository), error };
+}
+
+/** Reads `path` only once, because each read of a repository starts a worker process on the host. */
+// eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- the caller knows the route's response.
+export function useReadOnce<T>(path: string | null): { value?: T; error?: Error } {
+  const [result, setResult] = useState<{ path?: string; value?: T; error?: Error }>({});
+  useEffect(() => {
+    if (path === null) return undefined;
+    const stop = new AbortController();
+    item<T>(path, stop.signal).then(
+      (value) => setResult({ path, value }),
+      (error: unknown) => stop.signal.aborted || setResult({ path, error: error as Error }),
+    );
+    return () => stop.abort();
+  }, [path]);
+  return result.path === path ? result : {};
+}
+
+/** The ledger also lists the backups whose data is gone. */
+export const isPresentBackup = ({ missing, removed }: Backup) => !missing && removed === null;
 
 /** As restic shortens it. */
 export const shortId = (id: string) => id.slice(0, 8);
@@ -31,7 +60,15 @@ export function locationOf({ location }: Repository): string {
 /** Counts the backups that this page has deleted. `BackupDeleted` precedes the deletion, so a read that it starts can be too early. */
 export const completedDeletions = new Signal(0);
 
-const CHANGING_KINDS = ["BackupCompleted", "BackupDeleted", "RepositoryMaintained", "RepositoryDefined"].join();
+const CHANGING_KINDS = [
+  "BackupCompleted",
+  "ObjectBackupCompleted",
+  "BackupDeleted",
+  "BackupAnnotated",
+  "BackupsCopied",
+  "RepositoryMaintained",
+  "RepositoryDefined",
+].join();
 /** The pause after a read is this multiple of its duration, because a large site completes backups continuously. */
 const PAUSE_FACTOR = 2;
 
@@ -47,7 +84,7 @@ async function readBackups(repositories: readonly string[], query: string, signa
   const errors: Listing["errors"] = [];
   for (const repository of repositories) {
     try {
-      lists.push(await item<Backup[]>(`${repositoryPath(repository)}/backups${query}`, signal));
+      lists.push(await item<Backup[]>(`${repositoryPath(repository)}/ledger?${query}`, signal));
     } catch (error) {
       errors.push({ repository, error: error as Error });
     }
@@ -60,7 +97,11 @@ async function readBackups(repositories: readonly string[], query: string, signa
  * Lists the backups in `repositories`, or only those of `vm`. Each read starts a worker process on the host, so only backup
  * events and `reload` repeat it.
  */
-export function useBackups(repositories: readonly string[], vm?: { id: string; name: string }): Listing & { reload: () => void } {
+export function useBackups(
+  repositories: readonly string[],
+  vm: { id: string; name: string } | undefined,
+  includesRemoved: boolean,
+): Listing & { reload: () => void } {
   const log = useLog(CHANGING_KINDS, "kind");
   const [listing, setListing] = useState<Listing>({ backups: null, errors: [] });
   const [reloads, setReloads] = useState(0);
@@ -70,7 +111,8 @@ export function useBackups(repositories: readonly string[], vm?: { id: string; n
   const lastChange = log.commands?.find(({ events }) => events.some(isRelevant))?.seq ?? 0;
   // The first read waits for the log, whose arrival would otherwise cause a second one.
   const version = log.commands || log.error ? [lastChange, deletions, reloads].join() : null;
-  const [names, query] = [JSON.stringify(repositories), vm ? `?vm=${encodeURIComponent(vm.name)}` : ""];
+  const names = JSON.stringify(repositories);
+  const query = new URLSearchParams({ ...(vm && { vm: vm.name }), ...(includesRemoved && { removed: "true" }) }).toString();
 
   const requestRead = useRef<() => void>(null);
   useEffect(() => {

@@ -1,18 +1,20 @@
-// The recovery sheet of a repository, and the confirmation of its key.
+// The recovery sheet of a repository, and the confirmation and rotation of its key.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useEffect, useState } from "react";
 import { ErrorText } from "../admin/error-text.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { ResultDialog } from "../admin/result-dialog.tsx";
-import { call } from "../api.ts";
+import { call, write, type WriteRequest } from "../api.ts";
 import { Command } from "../components/command.tsx";
+import { STAY_OPEN } from "../components/dialog.tsx";
 import { Field } from "../components/field.tsx";
 import { Facts } from "../components/page.tsx";
 import { download } from "../download.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { Schema } from "../schemas.ts";
+import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { locationOf, repositoryPath } from "./backups.ts";
 
 type RecoveryKey = Schema<"RecoveryKey">;
@@ -101,6 +103,22 @@ export function RecoverySheetDialog({ name, close }: Props) {
         </>
       )}
     </ResultDialog>
+  );
+}
+
+export function RotateKeyDialog({ name, ...dialogProps }: DialogBaseProps & Props) {
+  const texts = useCatalog().backups;
+  const [isRotated, setRotated] = useState(false);
+  if (isRotated) return <RecoverySheetDialog name={name} close={dialogProps.close} />;
+  const send = async (request: WriteRequest) => {
+    await write(request);
+    setRotated(true);
+    return STAY_OPEN;
+  };
+  return (
+    <FormDialog {...dialogProps} request={{ method: "POST", path: `${repositoryPath(name)}/rotate-key` }} send={send}>
+      <p>{texts.rotateKeyHelp}</p>
+    </FormDialog>
   );
 }
 

@@ -18,6 +18,7 @@ const FIELDS = {
   location: ["directory", "location", "S3 URL", "nfs server", "nfs path"],
   region: ["region"],
   ca: ["CA certificate"],
+  proxy: ["proxy"],
 };
 
 export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
@@ -33,6 +34,7 @@ export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
     id: "",
     secret: "",
     ca: "",
+    proxy: "",
     exists: false,
     key: "",
   });
@@ -43,7 +45,7 @@ export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
   const files = isNfs ? { nfs: { export: path, version: draft.version || null } } : { directory: path };
   const credentials = { access_key_id: draft.id.trim(), secret_access_key: draft.secret };
   const s3 = { url: draft.url.trim(), region: draft.region.trim() || null, credentials, ca: draft.ca.trim() || null };
-  const body = { name, ...(isS3 ? { s3 } : files), ...(draft.exists && { key: draft.key }) };
+  const body = { name, ...(isS3 ? { s3, proxy: draft.proxy.trim() || null } : files), ...(draft.exists && { key: draft.key }) };
   const required = [name, ...(isS3 ? [draft.url, draft.id, draft.secret] : [path]), ...(draft.exists ? [draft.key] : [])];
   const send = async (request: WriteRequest) => {
     await write(request);
@@ -69,6 +71,7 @@ export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
               <Field label={texts.accessKeyId} {...bind("id")} isRequired />
               <Field label={texts.secretAccessKey} {...bind("secret")} type="password" autoComplete="new-password" isRequired />
               <CaField {...bind("ca")} syntaxError={errorOf("ca")} />
+              <Field label={texts.proxy} {...bind("proxy")} means={texts.proxyHelp} syntaxError={errorOf("proxy")} />
             </>
           ) : (
             <Field

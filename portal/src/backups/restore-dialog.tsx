@@ -19,7 +19,7 @@ import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useActiveDomains } from "../vms/fields.tsx";
-import { type Backup, type BackupDetails, backupPath } from "./backups.ts";
+import { type Backup, type BackupDetails, backupPath, shortId, useReadOnce } from "./backups.ts";
 
 type Mode = Schema<"RestoreMode">;
 
@@ -51,32 +51,19 @@ function initialDraft(backup: Backup) {
   };
 }
 
-/** Reads the details once, because each read starts a worker process on the host. */
-function useDetails(path: string): { details?: BackupDetails; error?: Error } {
-  const [result, setResult] = useState({});
-  useEffect(() => {
-    const stop = new AbortController();
-    item<BackupDetails>(path, stop.signal).then(
-      (details) => setResult({ details }),
-      (error: unknown) => stop.signal.aborted || setResult({ error }),
-    );
-    return () => stop.abort();
-  }, [path]);
-  return result;
-}
-
 /** True unless the host confirms that the backup has the VM's real state of its time; `null` until it responds. */
-function useMayBeStale({ id, vm_id, repository, at }: Backup): boolean | null {
+function useMayBeStale({ site, vm_id, repository, at }: Backup): boolean | null {
   const [mayBeStale, setMayBeStale] = useState<boolean | null>(null);
   useEffect(() => {
     const stop = new AbortController();
     const query = new URLSearchParams({ vm_id, repository, before: at }).toString();
-    item<Backup[]>(`/v1/newest-backup?${query}`, stop.signal).then(
-      ([newest]) => setMayBeStale(newest?.id !== id),
+    item<Schema<"BackupView">[]>(`/v1/newest-backup?${query}`, stop.signal).then(
+      // A salvaged backup is never the newest, but has the site and the time of the damaged one.
+      ([newest]) => setMayBeStale(newest?.site !== site || newest.at !== at),
       () => stop.signal.aborted || setMayBeStale(true),
     );
     return () => stop.abort();
-  }, [id, vm_id, repository, at]);
+  }, [site, vm_id, repository, at]);
   return mayBeStale;
 }
 
@@ -84,7 +71,7 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.backups;
-  const { details, error } = useDetails(backupPath(backup));
+  const { value: details, error } = useReadOnce<BackupDetails>(backupPath(backup));
   const mayBeStale = useMayBeStale(backup);
   const [domains, siteNetworks] = [useActiveDomains() ?? [], useNetworkChoices() ?? []];
   const [initial] = useState(() => initialDraft(backup));
@@ -131,6 +118,7 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
         <>
           <p>{texts.backupOf(backup.vm, format.exact(Date.parse(backup.at)))}</p>
           {backup.damaged && <p className="refused">{texts.damagedHelp}</p>}
+          {backup.salvaged_from !== null && <p className="refused">{texts.salvagedHelp(shortId(backup.salvaged_from))}</p>}
           {mayBeStale && <p className="refused">{texts.staleHelp}</p>}
           <Choice label={texts.mode} {...bind("mode")} of={MODES.map((it) => [it, texts.modes[it]])} />
           <p className={isOverwrite ? "refused" : "aside"}>{texts.modeHelp[mode]}</p>
@@ -175,6 +163,36 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
           )}
         </>
       )}
+    </FormDialog>
+  );
+}
+
+export function ObjectRestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { backup: Backup }) {
+  const catalog = useCatalog();
+  const texts = catalog.backups;
+  const domains = useActiveDomains() ?? [];
+  const [draft, bind] = useDraft({ name: "", storage: "" });
+  const [warnings, setWarnings] = useState<string[] | null>(null);
+
+  const name = draft.name.trim();
+  if (warnings) return <RestoreResult {...dialogProps} message={texts.objectRestoreStarted(name || backup.vm)} warnings={warnings} />;
+
+  const body = { mode: name ? "copy" : "recreate", name: name || null, storage: draft.storage || null };
+  const send = async (request: WriteRequest) => {
+    setWarnings((await write<Schema<"RestoreAnswer">>(request)).warnings);
+    return STAY_OPEN;
+  };
+  return (
+    <FormDialog {...dialogProps} skipDryRun request={{ method: "POST", path: `${backupPath(backup)}/restore`, body }} send={send}>
+      {backup.damaged && <p className="refused">{texts.damagedHelp}</p>}
+      {backup.salvaged_from !== null && <p className="refused">{texts.salvagedHelp(shortId(backup.salvaged_from))}</p>}
+      <Field label={texts.copyName} {...bind("name")} />
+      <p className="aside">{texts.copyNameHelp}</p>
+      <Choice
+        label={catalog.storage.domain}
+        {...bind("storage")}
+        of={[["", texts.mostFreeSpace], ...domains.map(({ name }) => [name, name] as const)]}
+      />
     </FormDialog>
   );
 }

@@ -1,7 +1,8 @@
 // The form that creates or edits a backup schedule.
 
 import { useState } from "react";
-import { isNameTaken, parseWhole, rebaseDraft, splitList, useDraft } from "../admin/draft.ts";
+import { ActionButton } from "../actions/action-button.tsx";
+import { isNameTaken, rebaseDraft, splitList, useDraft } from "../admin/draft.ts";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
 import { latestItem, write, type WriteRequest } from "../api.ts";
@@ -13,13 +14,10 @@ import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import type { BackupSchedule } from "./backups.ts";
 import { DEFAULT_TIMEOUT_S, drillCheck, DrillCheckFields } from "./drills.tsx";
-
-export const RETENTION_UNITS = ["last", "daily", "weekly", "monthly", "yearly"] as const;
+import { countText, parseCount, parseRetention, retentionDraft, RetentionFields, RetentionPreview, retentionQuery } from "./retention.tsx";
 
 const DEFAULT_NAME = "daily";
 const FIELDS = { name: ["backup schedule name", "name"], tags: ["tag", "tags"], interval: ["interval"], zone: ["time zone"], rpo: ["RPO"] };
-/** The largest number that the request can carry. The host enforces the real limits. */
-const U32_MAX = 2 ** 32 - 1;
 
 export const schedulePath = (name: string) => `/v1/backup-schedules/${encodeURIComponent(name)}`;
 
@@ -31,15 +29,11 @@ function parseTime(text: string): { hour: number; minute: number } | null {
   return match && { hour: Number(match[1]), minute: Number(match[2]) };
 }
 
-const parseCount = (text: string) => parseWhole(text.trim() || "0", 0, U32_MAX);
-
 /** Returns minutes. The CLI can set an interval that is no whole number of hours. */
 const parseDrillHours = (text: string) => (Number(text) >= 1 && Number(text) <= 366 * 24 ? Math.round(Number(text) * 60) : null);
 
 function draftOf(schedule: BackupSchedule | null, repository = "") {
   const timing = schedule?.timing ?? { daily: { hour: 2, minute: 0 } };
-  const keep = schedule?.keep ?? { daily: 14, weekly: 8, monthly: 12 };
-  const count = (value = 0) => (value === 0 ? "" : String(value));
   return {
     name: schedule?.name ?? "",
     repository: schedule?.repository ?? repository,
@@ -51,12 +45,8 @@ function draftOf(schedule: BackupSchedule | null, repository = "") {
     time: "daily" in timing ? clockTime(timing.daily) : "02:00",
     interval: "every" in timing ? String(timing.every.minutes) : "60",
     zone: schedule?.zone ?? "",
-    rpo: count(schedule?.rpo_minutes),
-    last: count(keep.last),
-    daily: count(keep.daily),
-    weekly: count(keep.weekly),
-    monthly: count(keep.monthly),
-    yearly: count(keep.yearly),
+    rpo: countText(schedule?.rpo_minutes),
+    ...retentionDraft(schedule?.keep),
     hasDrills: Boolean(schedule?.drill),
     drillHours: String(schedule?.drill ? schedule.drill.interval_minutes / 60 : 7 * 24),
     drillText: schedule?.drill?.check?.console_text ?? "",
@@ -66,18 +56,15 @@ function draftOf(schedule: BackupSchedule | null, repository = "") {
 
 type Draft = ReturnType<typeof draftOf>;
 
-const keepsNothing = (draft: Draft) => RETENTION_UNITS.every((unit) => parseCount(draft[unit]) === 0);
-
 /** Returns `null` while the draft is incomplete. */
 function requestOf(draft: Draft): WriteRequest | null {
   const { repository, all, excluded } = draft;
   const [daily, minutes, rpo] = [parseTime(draft.time), parseCount(draft.interval), parseCount(draft.rpo)];
   const timing = draft.frequency === "daily" ? daily && { daily } : minutes === null ? null : { every: { minutes } };
-  const keep = Object.fromEntries(RETENTION_UNITS.map((unit) => [unit, parseCount(draft[unit])]));
+  const keep = parseRetention(draft);
   const [vms, tags] = all ? [[], []] : [draft.vms, splitList(draft.tags)];
   const isSelected = all || vms.length + tags.length > 0;
-  if (!draft.name.trim() || !isSelected || !timing || rpo === null || Object.values(keep).includes(null) || keepsNothing(draft))
-    return null;
+  if (!draft.name.trim() || !isSelected || !timing || rpo === null || !keep) return null;
   const [zone, rpo_minutes] = [draft.zone.trim() || null, draft.rpo.trim() === "" ? null : rpo];
   const drill = draft.hasDrills
     ? { interval_minutes: parseDrillHours(draft.drillHours), check: drillCheck(draft.drillText, draft.drillTimeout) }
@@ -106,6 +93,11 @@ export function ScheduleDialog({ repositories, schedule, others, ...dialogProps 
   const [vmNames] = useState(() => [...site.value.vms.values()].map(({ name }) => name).sort(byName));
   const isTaken = isNameTaken(draft.name, others);
   const countError = (text: string) => parseCount(text) === null && catalog.inventory.wholeNumber;
+  const keep = parseRetention(draft);
+  const previewPath = schedule && keep && `${schedulePath(schedule.name)}/expired?${retentionQuery(keep)}`;
+  // The host previews with the saved repository and time zone.
+  const needsSave = draft.repository !== initial.repository || draft.zone !== initial.zone;
+  const [previewed, setPreviewed] = useState<string | null>(null);
   // The request replaces the schedule, so it must include what others have changed while the form was open.
   const send = async (request: WriteRequest) => {
     const latest = schedule && (await latestItem<BackupSchedule[]>("/v1/backup-schedules")).find(({ name }) => name === schedule.name);
@@ -148,21 +140,21 @@ export function ScheduleDialog({ repositories, schedule, others, ...dialogProps 
             )}
           </div>
           <Field label={texts.zone} {...bind("zone")} means={texts.zoneHelp} syntaxError={errorOf("zone")} />
-          <fieldset className="picker">
-            <legend>{texts.retention}</legend>
-            <div className="retention">
-              {RETENTION_UNITS.map((unit) => (
-                <Field key={unit} label={texts.keep[unit]} {...bind(unit)} syntaxError={countError(draft[unit])} />
-              ))}
-            </div>
-            {keepsNothing(draft) ? (
-              <p className="refused" role="alert">
-                {texts.keepsNothing}
-              </p>
-            ) : (
-              <p className="aside">{texts.retentionHelp}</p>
+          <RetentionFields draft={draft} bind={bind}>
+            {previewPath && (
+              <ActionButton
+                may="possible"
+                variant="link"
+                isInline
+                className="own-width"
+                refused={needsSave && texts.previewNeedsSave}
+                onClick={() => setPreviewed(previewPath)}
+              >
+                {texts.preview}
+              </ActionButton>
             )}
-          </fieldset>
+            {previewPath && previewPath === previewed && !needsSave && <RetentionPreview path={previewPath} />}
+          </RetentionFields>
           <Field label={texts.rpoMinutes} {...bind("rpo")} means={texts.rpoHelp} syntaxError={countError(draft.rpo) || errorOf("rpo")} />
           <Checkbox label={catalog.drills.title} {...bind("hasDrills")} means={catalog.drills.scheduleHelp} />
           {draft.hasDrills && (

@@ -1,9 +1,11 @@
 // The backup schedules.
 
 import { TableSection } from "../admin/admin-table.tsx";
+import { ResultDialog } from "../admin/result-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { type BackupSchedule, useSchedules } from "./backups.ts";
-import { clockTime, CreateScheduleButton, RETENTION_UNITS, ScheduleDialog, schedulePath } from "./schedule-dialog.tsx";
+import { RetentionPreview, retentionText } from "./retention.tsx";
+import { clockTime, CreateScheduleButton, ScheduleDialog, schedulePath } from "./schedule-dialog.tsx";
 import { someNames } from "./status.tsx";
 import { useMayManage } from "../projects/membership.ts";
 
@@ -16,8 +18,6 @@ export function Schedules({ repositories }: { repositories: string[] }) {
     "daily" in timing ? texts.dailyAt(clockTime(timing.daily), zone) : catalog.vmSnapshots.every(timing.every.minutes);
   const selectionOf = ({ all, tags, vms, selected }: BackupSchedule) =>
     texts.selected(all ? texts.allVms : someNames([...tags.map(texts.tagged), ...vms], catalog) || catalog.none, selected);
-  const retentionOf = ({ keep }: BackupSchedule) =>
-    RETENTION_UNITS.flatMap((unit) => (keep[unit] ? texts.kept[unit](keep[unit]) : [])).join(", ");
   return (
     <TableSection
       id="backup-schedules"
@@ -31,12 +31,23 @@ export function Schedules({ repositories }: { repositories: string[] }) {
         { title: texts.frequency, value: frequencyOf },
         { title: texts.repository, value: (it) => it.repository, filter: true },
         { title: catalog.vms, value: selectionOf },
-        { title: texts.retention, value: retentionOf },
+        { title: texts.retention, value: (it) => retentionText(it.keep, texts) },
         { title: texts.rpo, value: (it) => it.rpo_minutes, cell: (it) => texts.duration(it.rpo_minutes), noWrap: true },
         { title: catalog.drills.title, value: (it) => it.drill && catalog.vmSnapshots.every(it.drill.interval_minutes) },
       ]}
       notice={(it) => it.excluded.length > 0 && `${texts.excludedVms}: ${someNames(it.excluded, catalog)}`}
       edit={(it, props) => <ScheduleDialog {...props} repositories={repositories} schedule={it} others={[]} />}
+      actions={({ name }) => [
+        {
+          text: texts.preview,
+          may: "possible",
+          dialog: ({ title, close }) => (
+            <ResultDialog title={title} close={close}>
+              <RetentionPreview path={`${schedulePath(name)}/expired`} />
+            </ResultDialog>
+          ),
+        },
+      ]}
       deletion={{ warning: texts.deleteScheduleHelp, request: (it) => ({ method: "DELETE", path: schedulePath(it.name) }) }}
     />
   );

@@ -12,7 +12,7 @@ import { useItem } from "../item.ts";
 import { hostPage } from "../page-paths.ts";
 import { useMayManage } from "../projects/membership.ts";
 import { useSeesSite } from "../session.ts";
-import { type BackupTask, shortId } from "./backups.ts";
+import { type BackupTask, shortId, useRepositorySettings } from "./backups.ts";
 
 const TONES = { waiting: "idle", running: "busy", done: "good", failed: "bad" } as const;
 
@@ -29,10 +29,13 @@ export function BackupTasks() {
   );
 }
 
-function titleOf({ work, repository }: BackupTask, texts: Catalog["backups"]): string {
+/** A copy job runs in each maintenance that applies the retention. */
+function taskTitle({ work, repository }: BackupTask, hasCopyJob: boolean, texts: Catalog["backups"]): string {
   if ("backup" in work) return texts.backUpTo(work.backup.vm_name, repository);
-  const { verify, prune } = work.maintain;
-  return texts.maintenanceOf[verify ? (prune ? "both" : "verify") : prune ? "prune" : "expire"](repository);
+  const { verify, expire, prune } = work.maintain;
+  if (verify) return texts.maintenanceOf[prune ? "both" : "verify"](repository);
+  if (prune) return texts.maintenanceOf.prune(repository);
+  return texts.maintenanceOf[expire ? (hasCopyJob ? "copy" : "expire") : "readOne"](repository);
 }
 
 function resultOf({ work, stored, maintained }: BackupTask, catalog: Catalog, { bytes }: Format): string {
@@ -43,7 +46,7 @@ function resultOf({ work, stored, maintained }: BackupTask, catalog: Catalog, { 
   }
   if (!maintained || !("maintain" in work)) return "";
   const results = [
-    work.maintain.verify && texts.verifiedBytes(bytes(maintained.verified_bytes)),
+    (work.maintain.verify ?? maintained.verified_bytes > 0) && texts.verifiedBytes(bytes(maintained.verified_bytes)),
     work.maintain.expire && texts.expired(maintained.expired_backups),
     work.maintain.prune && texts.freed(bytes(maintained.freed_bytes)),
   ];
@@ -55,13 +58,15 @@ export function BackupTaskTable({ rows }: Pick<DataTableProps<BackupTask>, "rows
   const format = useFormat();
   const texts = catalog.backups;
   const [may, seesSite] = [useMayManage(), useSeesSite()];
+  const { settingsOf } = useRepositorySettings();
+  const titleOf = (task: BackupTask) => taskTitle(task, Boolean(settingsOf(task.repository)?.settings.copy), texts);
   const resultCell = (task: BackupTask) => {
     const { done_bytes, total_bytes } = task.progress;
     return (
       <>
         {total_bytes > 0 && (
           <p className="progress">
-            <Meter used={done_bytes} all={total_bytes} label={titleOf(task, texts)} /> {Math.floor((100 * done_bytes) / total_bytes)} %
+            <Meter used={done_bytes} all={total_bytes} label={titleOf(task)} /> {Math.floor((100 * done_bytes) / total_bytes)} %
           </p>
         )}
         <Sentence text={task.detail === null ? resultOf(task, catalog, format) : capitalize(catalog.reason(task.detail))} />
@@ -79,7 +84,7 @@ export function BackupTaskTable({ rows }: Pick<DataTableProps<BackupTask>, "rows
       sort="none"
       may={may}
       columns={[
-        { title: catalog.tasks.task, value: (it) => titleOf(it, texts) },
+        { title: catalog.tasks.task, value: titleOf },
         { title: texts.id, value: (it) => it.id, isSecondary: true },
         statusColumn(catalog.columns.status, (it) => [TONES[it.status], texts.taskStatuses[it.status]]),
         { title: catalog.tasks.started, value: (it) => it.ordered, format: "time" },

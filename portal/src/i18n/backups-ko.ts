@@ -10,16 +10,19 @@ export const backupsInKorean: typeof backupsInEnglish = {
   coverages: { overdue: "기한 초과", unscheduled: "일정 없음", pending: "첫 백업 대기", protected: "보호됨" },
   searchStatus: "가상 머신, 일정, 오류",
   lastBackup: "마지막 백업",
-  excludedDisks: (disks) => `공유 가능 디스크와 읽기 전용 디스크는 백업되지 않습니다: ${disks}`,
+  excludedDisks: (disks) => `다음 디스크는 어떤 백업에도 없습니다: ${disks}`,
   notBackedUp: "백업에 포함되지 않는 항목",
-  notBackedUpHelp: "템플릿, ISO 이미지, 가상 머신에 연결되지 않은 디스크는 백업되지 않습니다.",
+  notBackedUpHelp:
+    "모든 가상 머신을 선택하는 일정은 템플릿, ISO 이미지, 연결되지 않은 디스크도 백업합니다. 다음 항목은 아직 백업이 없습니다.",
   otherDisks: "기타 디스크",
 
   // Backups.
   backUpNow: "지금 백업",
   backUpHelp: "실행 중인 가상 머신은 계속 실행됩니다. 수동 백업은 만료되지 않습니다.",
+  fullRead: "모든 데이터 읽기",
+  fullReadHelp: "마지막 백업 이후의 변경분만이 아니라 디스크 전체를 읽습니다.",
   backupsIn: (repository) => `${repository} 저장소의 백업`,
-  searchBackups: "가상 머신, 백업 ID, 일정",
+  searchBackups: "가상 머신, 백업 ID, 일정, 메모",
   reading: "저장소를 읽는 중…",
   cannotList: (repository) => `${repository} 저장소의 백업을 조회할 수 없습니다`,
   noBackups: "백업이 없습니다.",
@@ -27,7 +30,6 @@ export const backupsInKorean: typeof backupsInEnglish = {
   deletedVm: "삭제된 가상 머신",
   otherVm: "같은 이름이었던 다른 가상 머신",
   otherSite: "다른 사이트의 백업",
-  damaged: "손상됨",
   damagedHelp: "마지막 검증 결과 이 백업은 완전히 복원할 수 없습니다.",
   staleHelp: "오래된 데이터일 수 있습니다. 백업한 사이트가 당시 이 가상 머신의 주 사이트였는지 확인되지 않았습니다.",
   manual: "수동",
@@ -39,10 +41,46 @@ export const backupsInKorean: typeof backupsInEnglish = {
   time: "시각",
   consistency: "일관성",
   consistencies: { stopped: "가상 머신 중지 상태", frozen: "파일 시스템 동결 상태", crash: "크래시 일관성" },
-  deleteBackupHelp: (vm, time) => `${vm} 가상 머신의 ${time} 백업이 영구적으로 삭제됩니다. 공간은 이후의 정리에서 확보됩니다.`,
+  deleteBackupHelp: (vm, time) => `${vm}의 ${time} 백업이 영구적으로 삭제됩니다. 공간은 이후의 정리에서 확보됩니다.`,
   deleteBackupsHelp: "이 백업들이 영구적으로 삭제됩니다. 공간은 이후 정리할 때 확보됩니다.",
+  deleteMissingHelp: "누락된 이 백업을 현재 사용자가 제거한 것으로 원장에 기록합니다.",
+  protectedDeletion: "보호된 백업입니다. 먼저 보호를 해제하십시오.",
+  appendOnlyDeletion: "추가 전용 저장소입니다. 저장소를 유지 보수하는 머신에서 백업을 삭제하십시오.",
   checkpoint: "백업 체크포인트",
   deleteCheckpointHelp: "이 체크포인트가 없으면 다음 백업이 모든 데이터를 다시 읽습니다. 기존 백업에는 영향이 없습니다.",
+
+  // The ledger.
+  statuses: { complete: "정상", salvaged: "부분 복구본", damaged: "손상됨", missing: "누락됨", removed: "제거됨" },
+  andProtected: (status) => `${status}, 보호됨`,
+  missingHelp: "사용자나 보존 정책이 제거하지 않았는데도 이 백업이 저장소에서 사라졌습니다.",
+  showRemoved: "제거된 백업 표시",
+  removedBy: (by, time) =>
+    `${time}에 제거됨: ${by
+      .replace(/^the retention of schedule (.*)/, "$1 일정의 보존 정책")
+      .replace(/^the retention of the copy job$/, "복사 작업의 보존 정책")
+      .replace(/^its recorded retention$/, "백업에 기록된 보존 정책")}`,
+  note: "메모",
+  editNote: "메모 편집",
+  protection: "보호",
+  protect: "보호",
+  protectHelp: "보호를 해제할 때까지 보존 정책이나 사용자가 이 백업을 제거할 수 없습니다.",
+  unprotect: "보호 해제",
+  unprotectHelp: "이 백업을 다시 삭제할 수 있습니다. 보존 대상이 아니면 다음 유지 보수에서 제거됩니다.",
+  verifyBackupHelp: "이 백업의 모든 데이터를 읽고 검사합니다. S3 제공업체가 다운로드 요금을 청구할 수 있습니다.",
+  salvage: "부분 복구",
+  salvageHelp: "읽을 수 있는 데이터를 새 백업으로 저장하고 나머지는 0으로 채웁니다. 작업이 완료되면 목록에서 부분 복구본을 복원하십시오.",
+  salvagedHelp: (id) => `손상된 ${id} 백업의 부분 복구본입니다. 읽을 수 없었던 범위는 0으로 복원됩니다.`,
+  gaps: "읽을 수 없는 범위",
+  diskWithGap: "손실이 있는 디스크",
+  offset: "오프셋",
+  length: "바이트",
+  copyOf: "원본 백업",
+  heldBy: "사용 중인 사이트",
+  position: "로그 위치",
+  positionOf: (seq, generation) => `${generation}세대의 seq ${seq}`,
+  history: "로그 이력",
+  claim: "장애 조치 클레임",
+  noClaimAsStandby: "없음(대기 가상 머신)",
 
   // Restore.
   backupOf: (vm, time) => `${vm} 가상 머신의 ${time} 백업`,
@@ -54,6 +92,10 @@ export const backupsInKorean: typeof backupsInEnglish = {
     copy: "새 MAC 주소와 새 SMBIOS 식별 정보로 태그 없는 가상 머신을 생성합니다. 원본과 함께 실행할 수 있습니다.",
     overwrite: "선택한 디스크의 현재 데이터가 손실됩니다. 가상 머신은 중지되어 있어야 하며 설정은 유지됩니다.",
   },
+  objectKinds: { disk: "디스크", template: "템플릿" },
+  copyName: "사본 이름",
+  copyNameHelp: "삭제되었거나 유실된 원본을 복원하려면 비워 두십시오.",
+  objectRestoreStarted: (name) => `${name} 복원을 시작했습니다.`,
   vmToOverwrite: "덮어쓸 가상 머신",
   allDisks: "백업의 모든 디스크",
   overwrite: "디스크 덮어쓰기",
@@ -94,6 +136,12 @@ export const backupsInKorean: typeof backupsInEnglish = {
     monthly: (backups) => `월별 ${backups}개`,
     yearly: (backups) => `연도별 ${backups}개`,
   },
+  preview: "보존 정책 미리 보기",
+  previewNeedsSave: "미리 보기는 저장된 저장소와 시간대를 사용합니다. 먼저 저장하십시오.",
+  wouldRemove: (backups) =>
+    backups === 0
+      ? "이 보존 정책으로 지금 제거될 백업은 없습니다."
+      : `이 보존 정책으로 지금 제거될 백업 ${backups.toLocaleString("ko")}개:`,
   rpo: "RPO",
   rpoMinutes: "복구 시점 목표(분)",
   rpoHelp: "마지막 백업이 이보다 오래된 가상 머신은 경보를 발생시킵니다. 비워 두면 간격의 약 1.5배입니다.",
@@ -132,8 +180,33 @@ export const backupsInKorean: typeof backupsInEnglish = {
   verifyHelp: "저장소의 모든 데이터를 읽고 검사합니다. 몇 시간이 걸릴 수 있으며 S3 제공업체가 다운로드 요금을 청구할 수 있습니다.",
   prune: "정리",
   pruneHelp: "일정의 보존 기간이 지난 백업을 영구적으로 삭제합니다. 해당 공간은 1~3일 후에 확보됩니다.",
+  rebuildLedger: "원장 재구축",
+  rebuildLedgerHelp:
+    "남아 있는 백업으로 원장을 다시 작성한 뒤 저장소를 검증합니다. 누락된 백업은 제거된 것으로 기록되며 해당 경보가 해제됩니다.",
   remove: "제거",
   removeHelp: "사이트에 저장된 복구 키가 삭제됩니다. 저장소의 데이터는 유지되지만 다시 추가하려면 복구 키가 필요합니다.",
+
+  // Repository settings.
+  editSettings: "설정 편집",
+  bandwidth: "대역폭 제한(MiB/s)",
+  bandwidthHelp: "각 백업, 복사, 검증, 정리에 적용되며 복원에는 적용되지 않습니다. 비워 두면 제한이 없습니다.",
+  bandwidthSyntax: "1 이상의 정수를 입력하거나, 제한하지 않으려면 비워 두십시오.",
+  bandwidthOf: (mib) => `대역폭 제한: ${mib} MiB/s`,
+  proxy: "HTTP 프록시",
+  proxyHelp: "예: http://proxy.example.com:3128. 프록시가 없으면 비워 두십시오.",
+  appendOnly: "추가 전용",
+  appendOnlyHelp:
+    "자격 증명에 삭제 권한이 없습니다. 사이트 외부의 머신이 매일 저장소를 검증하고 정리해야 하며, 이 사이트의 유지 보수는 비활성화됩니다.",
+  outsideMaintenance: "외부(추가 전용)",
+  copyFrom: "백업을 복사해 올 저장소",
+  noCopyJob: "복사 작업 없음",
+  copyJobHelp: "그 저장소에 있는 이 사이트의 백업을 이 저장소로 복사합니다. 보존 정책은 일정에 따른 백업의 사본에 적용됩니다.",
+  copyJobOf: (source, retention) => `${source} 저장소의 백업을 복사하여 ${retention}를 보존합니다.`,
+  lastCopied: (time) => `마지막 복사: ${time}`,
+  neverCopied: "아직 완료된 복사가 없습니다.",
+  copyFailed: (why) => `복사 작업 실패: ${why}`,
+  copyNow: "지금 복사",
+  copyNowHelp: "이 저장소에 없는 백업을 복사합니다. 추가 전용 저장소가 아니면 이어서 보존 대상이 아닌 백업을 제거합니다.",
 
   // Recovery keys.
   recoveryKey: "복구 키",
@@ -148,6 +221,9 @@ export const backupsInKorean: typeof backupsInEnglish = {
   downloadSheet: "다운로드",
   confirmKey: "복구 키 확인",
   confirmHelp: "보관한 복구 시트의 키를 입력하십시오. 확인된 키는 다시 표시되지 않습니다.",
+  rotateKey: "복구 키 교체",
+  rotateKeyHelp:
+    "새 키를 생성하고 복구 시트를 표시합니다. 저장소를 유지 보수하는 사이트에서 새 키를 확인할 때까지 이전 키도 유효합니다. 데이터를 다시 암호화하지는 않으므로 이미 저장소를 연 적이 있는 사람은 차단되지 않습니다.",
 
   // Tasks.
   backupTasks: "백업 작업",
@@ -159,6 +235,8 @@ export const backupsInKorean: typeof backupsInEnglish = {
     prune: (repository) => `${repository} 정리`,
     both: (repository) => `${repository} 검증 및 정리`,
     expire: (repository) => `${repository} 보존 정책 적용`,
+    copy: (repository) => `${repository} 저장소로 백업 복사`,
+    readOne: (repository) => `${repository} 저장소의 백업 하나 읽기`,
   },
   stored: (id, read, added) => `백업 ${id}: ${read} 읽음, ${added} 추가됨`,
   verifiedBytes: (size) => `${size} 검증됨, 손상 없음`,

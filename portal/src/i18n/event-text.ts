@@ -99,6 +99,7 @@ type ParamName =
   | "used"
   | "vm"
   | "vms"
+  | "objects"
   | "voters"
   | "wait_s"
   | "webhook"

@@ -477,6 +477,7 @@ export const eventsInKorean: Record<string, Sentence> = {
   StaleWriteRefused: ({ host }) => <>{host} 호스트의 만료된 쓰기 거부</>,
   DiskDefined: ({ text, isNew }) => `${text("definition.name")} 디스크 ${saved(isNew)}`,
   DiskRemoved: ({ text }) => `${text("name")} 디스크 삭제`,
+  DiskRecreated: ({ nameOf }) => `백업에서 ${named(nameOf("disk"), "디스크")} 다시 생성`,
   VolumeDefined: ({ nameOf }) => `${named(nameOf("disk"), "디스크")}의 볼륨 저장`,
   VolumeRemoved: () => "볼륨 삭제",
   SnapshotDefined: ({ vm, text, isNew }) => (
@@ -564,6 +565,18 @@ export const eventsInKorean: Record<string, Sentence> = {
     const outcome = isDamaged ? "중 손상 발견" : text("result.error") ? "실패" : "완료";
     return `${text("repository")} 저장소 유지 보수 ${outcome}${because(text("result.problems.0") || text("result.error"))}`;
   },
+  RepositoryConfigured: ({ text }) => `${text("name")} 백업 저장소 설정 변경`,
+  BackupTaskOptionSet: () => "백업 작업 옵션 설정",
+  BackupAnnotated: ({ text }) => `${text("repository")} 저장소의 ${text("backup").slice(0, 8)} 백업 메모 또는 보호 변경`,
+  BackupsCopied: ({ text }) => `${text("repository")} 저장소로 백업 복사 ${text("error") ? `실패: ${text("error")}` : "완료"}`,
+  ObjectBackupOrdered: ({ text }) => {
+    const object = `${text("definition.work.backup.vm_name")} ${text("object.disk") ? "디스크" : "템플릿"}`;
+    return `백업 작업 대기열에 추가: ${text("definition.repository")} 저장소에 ${object} 백업`;
+  },
+  ObjectBackupCompleted: ({ text }) =>
+    `${text("repository")} 저장소에 ${text("name")} ${text("object.disk") ? "디스크" : "템플릿"} 백업 완료`,
+  ObjectBackupFailed: ({ text }) =>
+    `${text("repository")} 저장소에 ${text("name")} ${text("object.disk") ? "디스크" : "템플릿"} 백업 실패${because(text("why"))}`,
   BackupDeleted: ({ text }) => `${text("repository")} 저장소의 ${text("backup").slice(0, 8)} 백업 삭제`,
   BackupVolumeDefined: ({ text }) => `${text("source.repository")} 저장소의 ${text("source.backup").slice(0, 8)} 백업을 디스크에 연결`,
   DrillOrdered: ({ vm }) => <>{vm} 가상 머신 복원 훈련 대기열에 추가</>,
