@@ -1,4 +1,4 @@
-"""Three hostd processes, each in a network namespace on one bridge. `run` has already left the machine's namespaces."""
+"""hostd processes, each in a network namespace on one bridge. `run` has already left the machine's namespaces."""
 
 import fcntl
 import os
@@ -56,17 +56,17 @@ def command_lines() -> Iterator[list[str]]:
 
 
 class Hosts:
-    def __init__(self, scratch: Path, cleanup: ExitStack) -> None:
-        self.cleanup = cleanup
+    def __init__(self, scratch: Path, cleanup: ExitStack, names: tuple[str, ...] = HOSTS) -> None:
+        self.cleanup, self.names = cleanup, names
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         # The mounts that pin overlay networks must survive a restart of hostd, so another process holds them.
         self.namespace_holders: dict[str, subprocess.Popen[bytes]] = {}
-        self.log_offsets = dict.fromkeys(HOSTS, 0)
+        self.log_offsets = dict.fromkeys(names, 0)
         self.create_directories(scratch)
         execute("ip", "link", "add", "lan", "address", "02:00:00:00:00:99", "up", "type", "bridge")
         cleanup.callback(execute, "ip", "link", "delete", "lan")
         execute("ip", "address", "add", "192.0.2.254/24", "dev", "lan")
-        for host in HOSTS:
+        for host in names:
             cleanup.callback(self.power_off, host)
             self.boot(host)
 
@@ -90,6 +90,10 @@ class Hosts:
             execute("ip", "-n", host, *command.split())
 
     def boot(self, host: str) -> None:
+        self.power_on(host)
+        self.start(host)
+
+    def power_on(self, host: str) -> None:
         home = SITE / host
         shutil.rmtree(home / "run", ignore_errors=True)
         paths = f'allowed_paths = ["{IMAGES}", "{DOMAINS}/adopted"]'
@@ -103,11 +107,13 @@ class Hosts:
         assert holder.stdout
         holder.stdout.read()
         self.namespace_holders[host] = holder
-        self.start(host)
+
+    def enter(self, host: str) -> list[str]:
+        """The prefix that runs a command on the host."""
+        return ["nsenter", "--net", "--mount", f"--target={self.namespace_holders[host].pid}"]
 
     def start(self, host: str) -> None:
-        enter = ("nsenter", "--net", "--mount", f"--target={self.namespace_holders[host].pid}")
-        process = subprocess.Popen([*enter, TESTSITE, "run", SITE / host, str(os.getpid())])
+        process = subprocess.Popen([*self.enter(host), TESTSITE, "run", SITE / host, str(os.getpid())])
         self.processes[host] = process
         try:
             execute(TESTSITE, "wait", SITE / host, process.pid)
@@ -133,7 +139,7 @@ class Hosts:
         execute("ip", "netns", "delete", host)
 
     def crashes(self) -> Iterator[Finding]:
-        for host in HOSTS:
+        for host in self.names:
             with (SITE / host / "log").open(errors="replace") as log:
                 log.seek(self.log_offsets[host])
                 text = log.read()

@@ -26,6 +26,7 @@ def describe_vm(session: Session, name: str) -> Json:
         "disks": [{key: it[key] for key in it if key not in ("path", "serial")} for it in spec.get("disks", [])],
         "nics": [it | {"mac": it.get("mac") or macs.get(it["id"])} for it in spec.get("nics", [])],
         "smbios": (smbios.get("uuid") or vm["id"], smbios.get("serial") or smbios.get("uuid") or vm["id"]),
+        "instance_id": spec.get("first_boot") and spec.get("instance_id", vm["id"]),
         "uefi_variables": session.model.tpm_state(view, vm),
         "content": {device: zlib.crc32(session.model.content(it) or b"") for device, it in disks.items()},
         "allocation": {device: [layer["allocation"] for layer in it["layers"][-1:]] for device, it in disks.items()},

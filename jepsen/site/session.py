@@ -23,6 +23,7 @@ from view import View, current_seq, read_view
 class Statistics:
     attempted: Counter[str] = field(default_factory=Counter)
     accepted: Counter[str] = field(default_factory=Counter)
+    checks: Counter[str] = field(default_factory=Counter)
     disk_comparisons: int = 0
 
     def count(self, kind: str, is_accepted: bool) -> None:
