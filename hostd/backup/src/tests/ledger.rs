@@ -163,7 +163,9 @@ fn a_protected_backup_with_a_corrupt_snapshot_file_can_be_unprotected() {
 fn new_backups_can_extend_but_not_shorten_the_recorded_retention() {
     for (newest_keeps, expired) in [(1, 1), (4, 0)] {
         let fixture = Fixture::new();
-        fixture.try_backup(Host::default(), None).unwrap();
+        let mut without_provenance = Host::default().order(None);
+        without_provenance.manifest.label.at_ms = 1;
+        fixture.submit(without_provenance, Host::default()).unwrap();
         let ids = [(1, 3), (2, 3), (3, 3), (4, newest_keeps)]
             .map(|(seq, last)| fixture.backup_with(&[], seq, made_at(seq, last)));
         let response = fixture.run(Operation::ApplyRecordedRetention, Host::default());

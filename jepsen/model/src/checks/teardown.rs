@@ -161,7 +161,8 @@ fn is_permanent(entry: &StateEntry) -> bool {
         Host(_, host) => host.usage == Default::default(),
         Processor(..) | Machine(..) | HostTopology(..) | HostLabels(..) | BusyHost(..) | Upgrade(..) | Fencings(..)
         | FenceDevices(..) | FenceDeviceChecks(..) | FailingFenceDevices(..) | PowerOrder(..) | StoppedService(..)
-        | SuspendedWatchdog(..) | HostOverlay(..) | HostNetwork(..) | HostDevices(..) | VfCount(..) => true,
+        | SuspendedWatchdog(..) | HostOverlay(..) | HostNetwork(..) | HostDevices(..) | VfCount(..)
+        | HostCapabilities(..) => true,
         // History.
         RemovedHost(..) | History(..) | Token(..) | Session(..) | TokenUser(..) | TokenCreator(..) | EndedJob(..)
         | TpmReset(..) | EndedBackupTask(..) => true,

@@ -25,7 +25,7 @@ fn with_s3_object_lock_the_site_is_restored_after_its_credentials_were_used_to_d
     let ids = [(); 2].map(|()| run_schedule(&host, "vault", 1));
     // Each upload of the log replaces a file.
     for name in ["first", "second", "third"] {
-        host.ok(&format!("vm create {name} --firmware bios"));
+        host.ok(&format!("vm set db --add-tag {name}"));
         host.ok("site backup");
     }
     for line in
@@ -59,7 +59,7 @@ fn with_s3_object_lock_the_site_is_restored_after_its_credentials_were_used_to_d
 
     host.ok(&format!("repository undelete {} --since {since}", bucket("tester")));
     let (host, _) = restored_by(&dir, "n2", &restore);
-    assert_eq!(host.names("vm"), ["db", "first", "second", "third"]);
+    assert!(host.ok("vm show db").contains("third"), "the end of the log is restored");
     host.ok("backup restore-lost db");
     assert!(host.content("db-root") == fs::read(dir.path("data")).unwrap());
 }
