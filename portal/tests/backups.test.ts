@@ -124,7 +124,7 @@ test("a schedule is created, edited and deleted, and the status follows it", asy
   assert.deepEqual(schedules(), [{ ...expected, keep: { ...expected.keep, yearly: 2 } }]);
 
   await openTab(admin.page, "Status");
-  await row(/Protected.*nightly.*not backed up: quorum/).waitFor();
+  await row(/Protected.*nightly.*in no backup: quorum/).waitFor();
   assert.match(await row("db").first().innerText(), /db-copy\s+No schedule/);
   await admin.click("Protected 1");
   await rowOf(admin.page, "db-copy").waitFor({ state: "detached" });
@@ -310,15 +310,15 @@ test("retention is previewed, a backup is protected and salvaged, and a reposito
 test("the backup of an unattached disk is restored as a copy", async () => {
   const { page, site } = admin;
   const data = randomBytes(1 << 20);
-  writeFileSync(join(site.dir, "spare"), data);
-  admin.cli(`disk upload ${site.dir}/spare --name spare`);
-  admin.cli("backup create spare --kind disk --repository vault");
-  const id = backups().find((it) => it.kind === "disk" && it.repository === "vault")?.id ?? assert.fail("the disk has no backup");
+  writeFileSync(join(site.dir, "archive"), data);
+  admin.cli(`disk upload ${site.dir}/archive --name archive`);
+  admin.cli("backup create archive --kind disk --repository offsite");
+  const id = backups().find((it) => it.kind === "disk")?.id ?? assert.fail("the disk has no backup");
   await admin.open("/backups/list");
-  await admin.choose(`spare (${id.slice(0, 8)})`, "Restore");
-  await admin.fill({ "Name of a copy": "spare-old" });
+  await admin.choose(`archive (${id.slice(0, 8)})`, "Restore");
+  await admin.fill({ "Name of a copy": "archive-old" });
   await admin.submitButton.click();
-  await page.getByText("The restore of spare-old has started.").waitFor();
-  await until("the copy is complete", () => admin.cli(`disk download spare-old ${site.dir}/spare-old`));
-  assert.ok(readFileSync(join(site.dir, "spare-old")).equals(data));
+  await page.getByText("The restore of archive-old has started.").waitFor();
+  await until("the copy is complete", () => admin.cli(`disk download archive-old ${site.dir}/archive-old`));
+  assert.ok(readFileSync(join(site.dir, "archive-old")).equals(data));
 });
