@@ -1,6 +1,6 @@
 //! The ledger: every backup that a repository has or had (ADR 77).
 //!
-//! A backup exists if its snapshot file does. The ledger adds what that file cannot tell: that the backup should exist,
+//! A backup exists if its snapshot file does. The ledger adds what that file lacks: that the backup should exist,
 //! who has removed it, and its note. It is recorded after the snapshot file is written, and its removal before that file
 //! is deleted, so a crash never makes a backup look missing.
 
