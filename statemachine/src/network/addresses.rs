@@ -47,6 +47,14 @@ impl State {
     }
 }
 
+/// Clients trust these names in their search domain: for the proxy configuration, the IPv6 tunnel router, and loopback.
+const RESERVED_LABELS: [&str; 3] = ["wpad", "isatap", "localhost"];
+
+/// A further label does not make a name safe, as in `localhost.localdomain` and `app.localhost` (RFC 6761).
+fn is_reserved_name(name: &str) -> bool {
+    name.split('.').next().is_some_and(|first| RESERVED_LABELS.contains(&first)) || name.ends_with(".localhost")
+}
+
 /// The DNS name, without the domain, for each of the VM names of one network that can have one.
 ///
 /// Several VM names can map to one DNS name, such as `db-1`, `DB-1` and `db_1`. Only an exact match then gets it, so
@@ -62,5 +70,5 @@ pub fn dns_names<'a>(vm_names: impl Iterator<Item = &'a str>) -> BTreeMap<&'a st
         let only = vms.first().filter(|_| vms.len() == 1);
         Some((*only.or_else(|| vms.get(name.as_str()))?, name))
     };
-    claims.into_iter().filter_map(owner).collect()
+    claims.into_iter().filter(|(name, _)| !is_reserved_name(name)).filter_map(owner).collect()
 }
