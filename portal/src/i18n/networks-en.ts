@@ -16,7 +16,7 @@ export const networksInEnglish = {
   deleteWarning: "The network is deleted from all hosts. Remove its NICs from all VMs first.",
   editLimits: {
     overlay:
-      "The subnet can change only while no NIC has an address. The MTU and encryption can change only while no guest is running or suspended on the network.",
+      "While NICs have addresses, the subnet can only grow; guests reach the added addresses after renewing their DHCP lease. The subnet’s first address, the MTU and encryption can change only while no guest is running or suspended on the network.",
     physical:
       "The MTU can change only while no guest is running or suspended on the network. Running guests move to a new VLAN or uplink immediately.",
   },

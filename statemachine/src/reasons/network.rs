@@ -229,6 +229,7 @@ reasons! {
         "network {network} already has {segment} on this uplink; use that network";
     SEGMENT_UNTAGGED = "the untagged segment";
     SETTING_ADOPTED_BRIDGE = "bridge to adopt";
+    SETTING_GATEWAY = "its gateway address";
     SETTING_IPV6 = "its IPv6 addresses";
     SETTING_MTU = "its MTU";
     SETTING_MTU_AND_ENCRYPTION = "its MTU and encryption";
@@ -239,11 +240,11 @@ reasons! {
     site_limit(max: Word) = "a site can have at most {max}";
     SITE_UPGRADING = "the site is being upgraded; wait for the upgrade to finish";
     subnet_full(count: Word, subnet: Word) =
-        "all {count} addresses of {subnet} are in use; delete a NIC, or use another network";
+        "all {count} addresses of {subnet} are in use; delete a NIC, grow the subnet, or use another network";
     subnet_has_host_bits(subnet: Word, expected: Word) = "{subnet} has host bits set; write {expected}";
     subnet_in_use(vms: Text) =
-        "its subnet cannot change while addresses are assigned to {vms}; create another network and move the NICs to \
-         it";
+        "its subnet can only grow while addresses are assigned to {vms}; choose a subnet that contains the current \
+         one, or create another network and move the NICs to it";
     subnet_not_reported(subnet: Word) =
         "no host has reported an address in {subnet}; see `quorate host network show HOST`";
     subnet_on_two_interfaces(interface: Word, subnet: Word) =

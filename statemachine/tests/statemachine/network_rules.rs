@@ -183,6 +183,36 @@ fn a_network_in_use_keeps_the_settings_that_its_guests_depend_on() {
 }
 
 #[test]
+fn a_subnet_grows_under_running_guests_from_level_13() {
+    let mut cluster = Cluster::with_network(1);
+    for name in ["a", "b", "c", "d", "e"] {
+        cluster.create_vm(name, vec![nic("lan", None)]).unwrap();
+    }
+    cluster.start("a").unwrap();
+    cluster.create_network("wan", settings("10.9.0.32/29")).unwrap();
+    assert_rejected(cluster.change_network(settings("10.9.0.0/26")), "overlaps 10.9.0.32/29 of network wan");
+    cluster.fold.state.site.as_mut().unwrap().feature_level = 12;
+    assert_eq!(cluster.change_network(settings("10.9.0.0/28")), Err(Rejection::FeatureLevel { needed: 13, level: 12 }));
+    cluster.fold.state.site.as_mut().unwrap().feature_level = 13;
+    cluster.change_network(settings("10.9.0.0/28")).unwrap();
+    cluster.create_vm("f", vec![nic("lan", None)]).unwrap();
+    assert_eq!([cluster.ips("a"), cluster.ips("f")], [["10.9.0.2"], ["10.9.0.7"]]);
+    assert_rejected(cluster.change_network(settings("10.9.0.0/29")), "can only grow");
+}
+
+#[test]
+fn a_growing_subnet_moves_its_gateway_only_without_guests() {
+    let mut cluster = Cluster::with_network(1);
+    cluster.change_network(settings("10.9.1.0/24")).unwrap();
+    cluster.create_vm("a", vec![nic("lan", None)]).unwrap();
+    cluster.start("a").unwrap();
+    assert_rejected(cluster.change_network(settings("10.9.0.0/23")), "first stop VM a");
+    cluster.exit("a", ExitReason::GuestPoweredOff);
+    cluster.change_network(settings("10.9.0.0/23")).unwrap();
+    assert_eq!(cluster.ips("a"), ["10.9.1.2"]);
+}
+
+#[test]
 fn the_automatic_subnet_avoids_routes_and_other_networks() {
     let mut cluster = Cluster::with_network(1);
     let free = |cluster: &Cluster, routes: &[&str]| {
@@ -243,6 +273,13 @@ fn an_overlay_report_needs_the_current_boot_and_a_unique_key() {
 fn a_vm_cannot_take_the_dns_name_of_another() {
     let names = dns_names(["db-1", "DB-1", "db_1", "Web", "Web", "a_b", "A-B", "웹"].into_iter());
     assert_eq!(names, [("db-1", "db-1".to_owned()), ("Web", "web".to_owned())].into());
+}
+
+#[test]
+fn names_that_clients_trust_get_no_dns_record() {
+    let reserved = ["wpad", "WPAD", "Isatap", "localhost", "localhost.localdomain", "wpad.corp", "app.localhost"];
+    let names = dns_names(reserved.into_iter().chain(["wpad2", "my-localhost"]));
+    assert_eq!(names.into_keys().collect::<Vec<_>>(), ["my-localhost", "wpad2"]);
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl LocalNetwork {
         let path = pin_path(config, name, definition.vni);
         if let Some(namespace) = Namespace::open(&path) {
             let bridge = namespace.run(Links::open)?.find(BRIDGE)?;
-            if bridge.is_none_or(|bridge| bridge.alias != bridge_settings(definition)) {
+            if bridge.is_none_or(|bridge| !can_keep_bridge(&bridge.alias, definition)) {
                 remove(config, &path, definition.vni)?;
             }
         }
@@ -92,7 +92,7 @@ impl LocalNetwork {
 
     /// Whether this instance can become `definition` without a new bridge.
     pub(crate) fn can_become(&self, definition: &Network) -> bool {
-        bridge_settings(&self.definition) == bridge_settings(definition)
+        can_keep_bridge(&bridge_settings(&self.definition), definition)
     }
 
     /// Compares everything with the kernel, and corrects it without disturbing traffic.
@@ -245,6 +245,15 @@ impl LocalNetwork {
 
     fn set_up_bridge(&mut self) -> Result {
         let (settings, network) = (bridge_settings(&self.definition), &self.definition);
+        let address = |subnet: Ipv4Net| Ipv4Net::new_assert(network.gateway(), subnet.prefix_len());
+        if let Some(bridge) = self.links.find(BRIDGE)?
+            && let Some(former) = outgrown_subnet(&bridge.alias, network)
+        {
+            // A link that loses its last address also loses its routes and neighbors.
+            self.links.add_address(bridge.index, address(network.subnet))?;
+            self.links.delete_address(bridge.index, address(former).into())?;
+            self.links.finish(bridge.index, &settings)?;
+        }
         if self.links.adopt(BRIDGE, &settings)?.is_none() {
             self.namespace.run(|| reset_sysctls().and_then(|()| set_sysctl("ipv4/ip_forward", true)))?;
             let bridge = LinkBridge::new(BRIDGE).mcast_snooping(false).mtu(network.mtu.into());
@@ -255,7 +264,7 @@ impl LocalNetwork {
             self.rules = None;
         }
         self.bridge = self.links.index(BRIDGE)?;
-        self.links.add_address(self.bridge, Ipv4Net::new_assert(network.gateway(), network.subnet.prefix_len()))?;
+        self.links.add_address(self.bridge, address(network.subnet))?;
         self.links.change(LinkUnspec::new_with_index(self.bridge).up())?;
         // Without a route, `dup` would look up the neighbor of the packet's destination instead of this hop.
         [FORMER_GATEWAYS_HOP, ALL_GATEWAYS_HOP]
@@ -376,6 +385,18 @@ pub(crate) fn enable_uplink(vni: u32) -> Result {
 
 fn bridge_settings(network: &Network) -> String {
     format!("{}, MTU {}", network.subnet, network.mtu)
+}
+
+/// Whether a bridge with these [`bridge_settings`] can serve `network`. A new bridge would not have the guests' taps.
+fn can_keep_bridge(settings: &str, network: &Network) -> bool {
+    settings == bridge_settings(network) || outgrown_subnet(settings, network).is_some()
+}
+
+/// The subnet in these [`bridge_settings`], if `network` differs from them only by a shorter prefix.
+fn outgrown_subnet(settings: &str, network: &Network) -> Option<Ipv4Net> {
+    let subnet: Ipv4Net = settings.split_once(',')?.0.parse().ok()?;
+    let has_grown = subnet.network() == network.subnet.network() && subnet.prefix_len() > network.subnet.prefix_len();
+    (has_grown && settings == bridge_settings(&Network { subnet, ..network.clone() })).then_some(subnet)
 }
 
 fn select<'a>(changes: &'a [&Change], is_added: bool) -> impl Iterator<Item = &'a Entry> {

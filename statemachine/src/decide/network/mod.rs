@@ -58,10 +58,7 @@ pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettin
     let definition = with_settings(state, known, settings)?;
     if definition.subnet != known.subnet {
         check_subnet(state, name, definition.subnet)?;
-        if let Some(vms) = list(state.addresses_in(known).filter_map(|(_, vm)| state.vms.get(&vm))) {
-            let why = reasons::subnet_in_use(&vms);
-            return Err(state_error(name, why));
-        }
+        check_addresses_stay_valid(context, name, known, &definition)?;
     }
     if (definition.mtu, definition.encrypted) != (known.mtu, known.encrypted) {
         check_no_guests(state, name, reasons::SETTING_MTU_AND_ENCRYPTION)?;
@@ -145,6 +142,24 @@ fn admit(state: &State, name: &str) -> Result<u32, Rejection> {
     }
     let vni = next_vni(state).filter(|_| state.networks.len() + state.physical_networks.len() < Network::MAX);
     vni.ok_or_else(|| validate::invalid("network", reasons::too_many_networks(&Network::MAX)))
+}
+
+/// While NICs have addresses, a subnet can only grow. Its pool then contains the former one, with any gateway.
+fn check_addresses_stay_valid(
+    context: &Context<'_>,
+    name: &str,
+    before: &Network,
+    after: &Network,
+) -> Result<(), Rejection> {
+    let state = context.state;
+    let Some(vms) = list(state.addresses_in(before).filter_map(|(_, vm)| state.vms.get(&vm))) else { return Ok(()) };
+    if !after.subnet.contains(&before.subnet) {
+        return Err(state_error(name, reasons::subnet_in_use(&vms)));
+    }
+    if context.level() < Network::GROWTH_LEVEL {
+        return Err(Rejection::FeatureLevel { needed: Network::GROWTH_LEVEL, level: context.level() });
+    }
+    if after.gateway() == before.gateway() { Ok(()) } else { check_no_guests(state, name, reasons::SETTING_GATEWAY) }
 }
 
 fn check_no_guests(state: &State, name: &str, settings: &str) -> Result<(), Rejection> {

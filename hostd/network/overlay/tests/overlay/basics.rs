@@ -3,10 +3,10 @@
 use std::io::ErrorKind;
 
 use statemachine::command::{Command, NetworkSettings, VmChange};
-use statemachine::state::ExitReason;
+use statemachine::state::{ExitReason, Nic};
 
 use crate::machine::{receive, transfer};
-use crate::site::{INTERNET, Site};
+use crate::site::{INTERNET, Site, nic};
 
 #[test]
 fn guests_get_addresses_and_reach_each_other_by_name() {
@@ -57,6 +57,32 @@ fn outbound_traffic_has_the_address_of_the_host_and_no_privileged_port() {
     site.change_network(NetworkSettings { nat: Some(false), ..NetworkSettings::default() });
     assert_eq!(guest.connect(format!("{INTERNET}:80")).unwrap_err().kind(), ErrorKind::NetworkUnreachable);
     assert_eq!(site.request_lease(&guest), "10.9.0.2/24  10.9.0.1 lan.internal 1390");
+}
+
+#[test]
+fn a_subnet_grows_without_disconnecting_its_guests() {
+    let mut site = Site::new();
+    let (web, db) = (site.boot("web", 0), site.boot("db", 1));
+    let listener = db.listen("0.0.0.0:80");
+    let client = web.connect("10.9.0.3:80").unwrap();
+    let (server, _) = listener.accept().unwrap();
+    // One host changes its bridge while it runs, and the other when it adopts it.
+    site.hosts[1].restart();
+    site.change_network(NetworkSettings { subnet: "10.9.0.0/23".parse().ok(), ..NetworkSettings::default() });
+    transfer(&client, &server, 1 << 20, "after the change");
+    for host in &site.hosts[..2] {
+        let addresses = host.in_network("ip -4 -br address show br0");
+        assert!(addresses.contains("10.9.0.1/23") && !addresses.contains("/24"), "{addresses}");
+    }
+
+    // The former broadcast address, and one beyond it.
+    for (name, ip) in [("edge", "10.9.0.255"), ("beyond", "10.9.1.9")] {
+        let guest = site.boot_with(name, 0, Nic { ip: ip.parse().ok(), ..nic() });
+        guest.sh(&format!("busybox ping -c 1 -W 20 {INTERNET}"));
+        db.sh("ip -4 address flush dev eth0");
+        assert_eq!(site.request_lease(&db), "10.9.0.3/23 10.9.0.1 10.9.0.1 lan.internal 1390");
+        guest.connect("10.9.0.3:80").unwrap();
+    }
 }
 
 #[test]

@@ -80,6 +80,10 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
             for range in before.iter().filter(|range| !patch.allow.iter().flatten().any(|new| new.contains(*range))) {
                 output::warn(&format!("{range} is no longer among the allowed destinations of network {name}"));
             }
+            let subnets = known.as_ref().and_then(NetworkView::overlay).map(|it| it.subnet).zip(patch.subnet);
+            if subnets.is_some_and(|(old, new)| old != new && new.contains(&old)) {
+                output::advise(format, "running guests reach the added addresses after they renew their DHCP lease");
+            }
             (name, response, "updated", is_physical && (patch.has_segment() || patch.mtu.is_some()))
         }
         NetworkCommand::Delete { name } => {
