@@ -361,6 +361,7 @@ impl Daemon {
         host.site_certificate.install(&mut tls);
         let tls = Arc::new(tls);
         crate::operations::built_in_domain::serve(&host);
+        crate::operations::backups::host_check::serve(&host);
         #[cfg(debug_assertions)]
         crate::test_commands::spawn(&host, &cancel);
         self.host.send_replace(Some(host.clone()));

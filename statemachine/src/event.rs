@@ -602,6 +602,17 @@ events! {
         is_current: bool,
     }
     398 ObjectBackupFailed level 13 { task: Seq, repository: String, object: BackupObject, name: String, why: String }
+    /// Precedes the order of the group's first task.
+    399 BackupGroupOrdered level 13 { group: Seq, definition: crate::backup::BackupGroup }
+    /// A member has got its task, or has reached the barrier.
+    400 BackupGroupAdvanced level 13 { group: Seq, member: crate::backup::BackupGroupMember }
+    /// No member of the group can write to its disks. This is the cut.
+    401 BackupGroupHeld level 13 { group: Seq, at_ms: u64 }
+    402 BackupScheduleGroupingChanged level 13 { name: String, is_group: bool }
+    /// The backup from which this site has taken a VM over in an unplanned failover.
+    410 FailoverPointRecorded level 13 { vm: VmId, repository: String, point: crate::backup::FailoverPoint }
+    /// A verification could not read the repository, or a task has read it again.
+    411 RepositoryReadabilityChanged level 13 { repository: String, is_readable: bool }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -890,9 +901,15 @@ impl Event {
             Event::BackupTaskOptionSet(_) => Vec::new(),
             Event::BackupAnnotated(e) => vec![repository(&e.repository)],
             Event::BackupsCopied(e) => vec![repository(&e.repository)],
+            Event::FailoverPointRecorded(e) => vec![vm(&e.vm), repository(&e.repository)],
+            Event::RepositoryReadabilityChanged(e) => vec![repository(&e.repository)],
             Event::ObjectBackupOrdered(e) => vec![e.object.entity(), repository(&e.definition.repository)],
             Event::ObjectBackupCompleted(e) => vec![e.object.entity(), repository(&e.repository)],
             Event::ObjectBackupFailed(e) => vec![e.object.entity(), repository(&e.repository)],
+            Event::BackupGroupOrdered(e) => vec![repository(&e.definition.repository)],
+            Event::BackupGroupAdvanced(e) => vec![format!("backup_task/{}", e.group)],
+            Event::BackupGroupHeld(e) => vec![format!("backup_task/{}", e.group)],
+            Event::BackupScheduleGroupingChanged(e) => vec![format!("backup_schedule/{}", e.name)],
             Event::BackupVolumeDefined(e) => vec![repository(&e.source.repository)],
             Event::DrillOrdered(e) => vec![vm(&e.vm), repository(&e.definition.repository)],
             Event::DrillStarted(e) => vec![vm(&e.vm)],

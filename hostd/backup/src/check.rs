@@ -122,7 +122,7 @@ pub(crate) fn run(repository: &Repository, ids: &[String]) -> Result<Verificatio
     let catalog::Catalog { backups, unreadable } = catalog::load_some(repository, &ids)?;
     let intact = find_intact(repository, &backups.iter().map(|backup| backup.tree).collect::<Vec<_>>())?;
     let damaged = backups.into_iter().filter(|backup| !intact.contains(&backup.tree)).map(|backup| backup.entry.info);
-    let damaged = damaged.map(|it| (format!("backup {} of VM {} lacks data", it.id, it.label.vm_name), it.id));
+    let damaged = damaged.map(|it| (format!("backup {} of {} lacks data", it.id, it.label.subject()), it.id));
     let unreadable = unreadable.iter().map(|(id, error)| (id.to_hex().to_string(), error));
     let unreadable = unreadable.map(|(id, error)| (format!("backup {id} is unreadable: {error}"), id));
     let (problems, damaged_backups) = damaged.chain(unreadable).unzip();

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use backup_protocol::{FailureKind, LedgerEntry, PROVENANCE_KEY, Response, Retention, Stored, in_history_order};
+use backup_protocol::{
+    FAILOVER_POINT_PREFIX, FailureKind, LedgerEntry, PROVENANCE_KEY, Response, Retention, Stored, in_history_order,
+};
 use jiff::Timestamp;
 
 use crate::backup::rewrite;
@@ -29,6 +31,9 @@ pub(crate) fn run(
         ledger.entries().into_iter().filter(is_wanted).collect::<Vec<_>>()
     };
     let (offered, stored) = (of_site(Ledger::load(source).map_err(in_source)?), of_site(Ledger::load(target)?));
+    // Without them, a restore from the copy could take a backup of the site that has lost a VM.
+    let site_files = crate::site::list(source).map_err(in_source)?;
+    crate::site::copy_empty(target, source, &site_files, FAILOVER_POINT_PREFIX)?;
     let pending = select(offered, &stored, retention, Timestamp::now())?;
     let (mut backups, mut problems) = (0, Vec::new());
     if pending.is_empty() {
@@ -48,7 +53,7 @@ pub(crate) fn run(
             Err(error) if error.is_damage() || error.is_newer_format => {
                 suspects::record(source, &error);
                 let problem =
-                    format!("backup {} of {} is unreadable: {error}", entry.info.id, entry.info.label.vm_name);
+                    format!("backup {} of {} is unreadable: {error}", entry.info.id, entry.info.label.subject());
                 problems.push(problem.replace(char::is_control, " "));
             }
             Err(error) => return Err(in_source(error)),

@@ -22,6 +22,8 @@ pub(crate) struct Error {
     pub is_eio: bool,
     /// The server has accepted the credentials, but they lack the permission.
     pub is_denied: bool,
+    /// The server does not implement the request.
+    pub is_unsupported: bool,
     /// The live pack whose content is damaged.
     pub pack: Option<Id>,
 }
@@ -30,7 +32,9 @@ impl Error {
     pub fn new(kind: FailureKind, cause: impl Into<String>) -> Self {
         let next_step = match kind {
             FailureKind::Unreachable => "check that the storage is mounted or reachable, and retry",
-            FailureKind::WrongKey => "use the recovery key that was printed when the repository was created",
+            FailureKind::WrongKey => {
+                "use the newest recovery sheet of this repository, because a rotation replaces the key"
+            }
             FailureKind::Full => "add capacity; deleting backups frees their space only after one to three days",
             FailureKind::Damaged => "verify the repository to find the damaged backups",
             FailureKind::NotFound => "list the backups and check the id",
@@ -38,8 +42,18 @@ impl Error {
             FailureKind::Aborted => "start the backup again",
             FailureKind::Other => "retry, and report a bug if the error persists",
         };
-        let (is_missing_file, is_newer_format, is_eio, is_denied) = Default::default();
-        Self { kind, cause: cause.into(), next_step, is_missing_file, is_newer_format, is_eio, is_denied, pack: None }
+        let (is_missing_file, is_newer_format, is_eio, is_denied, is_unsupported) = Default::default();
+        Self {
+            kind,
+            cause: cause.into(),
+            next_step,
+            is_missing_file,
+            is_newer_format,
+            is_eio,
+            is_denied,
+            is_unsupported,
+            pack: None,
+        }
     }
 
     pub fn damaged(cause: impl Into<String>) -> Self {
@@ -81,6 +95,10 @@ impl Error {
 
     pub fn next_step(self, next_step: &'static str) -> Self {
         Self { next_step, ..self }
+    }
+
+    pub fn into_unsupported(self) -> Self {
+        Self { is_unsupported: true, ..self }
     }
 
     pub fn denied_if(self, is_denied: bool) -> Self {

@@ -1,6 +1,6 @@
 //! Applying a retention to the backups in the ledger.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use backup_protocol::{LedgerEntry, Retention, RetentionOrder, in_history_order};
 use jiff::Timestamp;
@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 use rustic_core::Id;
 
 use crate::error::{Error, Result};
-use crate::ledger::{self, Ledger};
+use crate::ledger::Ledger;
 use crate::repository::Repository;
 use crate::{catalog, check, retention};
 
@@ -70,8 +70,15 @@ pub(crate) fn expired(
         let ms = i64::try_from(entry.info.label.at_ms).unwrap_or(i64::MAX);
         Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)
     };
-    let times: Vec<Timestamp> = series.iter().map(time).collect();
-    let expired_under = |rule: &Retention| Ok::<_, Error>(retention::expired(&times, rule, &zone(rule)?, now));
+    // A repeated attempt can store a checkpoint twice, and the log may name either backup. They count as one.
+    let positions: Vec<usize> = (0..series.len()).collect();
+    let is_twin = |a: &usize, b: &usize| series[*a].position().is_some_and(|it| Some(it) == series[*b].position());
+    let checkpoints: Vec<&[usize]> = positions.chunk_by(is_twin).collect();
+    let times: Vec<Timestamp> = checkpoints.iter().map(|twins| time(&series[twins[0]])).collect();
+    let expired_under = |rule: &Retention| {
+        let expired = retention::expired(&times, rule, &zone(rule)?, now);
+        Ok::<Vec<usize>, Error>(expired.into_iter().flat_map(|it| checkpoints[it].iter().copied()).collect())
+    };
     let (mut by_rule, mut positions) = (Vec::<(&Retention, Vec<usize>)>::new(), Vec::new());
     for position in expired_under(current)? {
         if !supersedes(series[position]) {
@@ -115,12 +122,33 @@ fn apply(
     if removed.is_empty() {
         return Ok(removed);
     }
-    let holders = ledger::holders(repository)?;
-    removed.retain(|id| !holders.contains_key(id));
+    let holders = ledger.holders(repository)?;
+    let in_groups = of_last_complete_groups(&listed, is_selected);
+    removed.retain(|id| !holders.contains_key(id) && !in_groups.contains(id));
     if let Some(by) = by {
         ledger.remove(repository, &removed.iter().filter_map(|id| id.parse().ok()).collect::<Vec<Id>>(), by)?;
     }
     Ok(removed)
+}
+
+/// For each VM that is still backed up in a group, its backup in the newest group that has all its members. While one
+/// member keeps failing, the new backups of the others would otherwise displace the last consistent set.
+fn of_last_complete_groups(entries: &[LedgerEntry], is_selected: &dyn Fn(&LedgerEntry) -> bool) -> BTreeSet<String> {
+    let key = |entry: &LedgerEntry| Some((entry.info.label.site.clone(), entry.info.label.at_ms, entry.group()?.id));
+    let mut members = BTreeMap::<_, BTreeSet<&str>>::new();
+    for entry in entries.iter().filter(|entry| entry.is_present()) {
+        if let Some(key) = key(entry) {
+            members.entry(key).or_default().insert(&entry.info.label.vm_id);
+        }
+    }
+    let is_complete = |entry: &LedgerEntry| {
+        let found = key(entry).and_then(|key| members.get(&key)).map_or(0, BTreeSet::len);
+        entry.group().is_some_and(|group| found >= group.size as usize)
+    };
+    let mut all_series = split_into_series(entries, is_selected);
+    all_series.retain(|series| series.last().is_some_and(|newest| newest.group().is_some()));
+    let kept = all_series.into_iter().filter_map(|series| series.into_iter().rfind(|entry| is_complete(entry)));
+    kept.map(|entry| entry.info.id.clone()).collect()
 }
 
 /// Returns the backups that count against each other, oldest first.

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write;
 
-use backup_protocol::{Manifest, ManifestDisk};
+use backup_protocol::{Manifest, ManifestDisk, SALVAGE_KEY};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -106,12 +106,13 @@ pub(crate) fn validate_disks(disks: &[ManifestDisk]) -> Result<(), String> {
 /// The content of `/README`. Its indented lines are shell commands, and contain only validated ids and numbers.
 pub(crate) fn readme(file: &ManifestFile) -> String {
     let mut text = format!(
-        "This snapshot is a Quorate backup of the VM {:?}. /{MANIFEST} has the VM's definition.\n\n\
+        "This snapshot is a Quorate backup of the {} {:?}. /{MANIFEST} has its definition.\n\n\
          Each disk is a directory of 4 MiB parts, named by their number. A missing part is a hole.\n\
          To restore a disk as a raw image with restic 0.14 or later, GNU tar and dd, set RESTIC_REPOSITORY,\n\
          set RESTIC_PASSWORD to the recovery key, set SNAPSHOT to the id of this snapshot, for S3 also\n\
          AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and run in bash:\n\n    \
          set -o pipefail\n",
+        backup_protocol::noun_of(&file.manifest.label.vm_id),
         file.manifest.label.vm_name
     );
     for ManifestDisk { id, name, size_bytes } in &file.manifest.disks {
@@ -122,6 +123,13 @@ pub(crate) fn readme(file: &ManifestFile) -> String {
              rm -f ./{id}.raw && truncate -s {size_bytes} ./{id}.raw\n    \
              restic --no-lock dump \"$SNAPSHOT\" /{DISKS}/{id} |\n        \
              tar -x --to-command='dd of=./{id}.raw bs=4M seek=${{TAR_FILENAME##*/}} conv=notrunc status=none'\n"
+        );
+    }
+    if file.manifest.definition.get(SALVAGE_KEY).is_some() {
+        let _ = write!(
+            text,
+            "\nThis backup was salvaged from a damaged one. Its disks have gaps, which are filled with zeros.\n\
+             /{MANIFEST} lists them under {SALVAGE_KEY:?}.\n"
         );
     }
     text.push_str("\nNever run `restic prune` or `restic forget --prune` on a repository that Quorate writes to.\n");

@@ -214,7 +214,8 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
         Operation::List => list(repository, |it| it.is_present() && it.is_whole_vm())?,
         Operation::ListMissing => list(repository, |it| it.presence == Presence::Missing)?,
         Operation::Ledger => {
-            let (mut entries, mut holders) = (Ledger::load(repository)?.entries(), ledger::holders(repository)?);
+            let ledger = Ledger::load(repository)?;
+            let (mut entries, mut holders) = (ledger.entries(), ledger.holders(repository)?);
             entries.iter_mut().for_each(|entry| entry.holders = holders.remove(&entry.info.id).unwrap_or_default());
             Response::Ledger(entries)
         }
@@ -297,7 +298,7 @@ fn describe(operation: &Operation) -> String {
         Operation::ExtendLocks => "cannot extend the locks in".into(),
         Operation::Undelete { .. } => "cannot undelete the files of".into(),
         Operation::Show { backup } => format!("cannot read backup {backup} in"),
-        Operation::Backup(order) => format!("cannot back up VM {} to", order.manifest.label.vm_name),
+        Operation::Backup(order) => format!("cannot back up {} to", order.manifest.label.subject()),
         Operation::Restore { backup, disk, .. } | Operation::Update { backup, disk, base: None, .. } => {
             format!("cannot restore disk {disk} of backup {backup} from")
         }

@@ -58,6 +58,17 @@ pub(crate) fn write_empty(repository: &Repository, name: &str) -> Result<()> {
     write_compressed(repository, name, compressed.map_err(|error| Error::other(error.to_string()))?)
 }
 
+/// Copies the empty files whose names begin with `prefix`, except for those that the source's key has not written.
+pub(crate) fn copy_empty(target: &Repository, source: &Repository, listed: &[String], prefix: &str) -> Result<()> {
+    let present = list(target)?;
+    for name in listed.iter().filter(|name| name.starts_with(prefix) && present.binary_search(name).is_err()) {
+        if split_damage(read_compressed(source, name))?.is_ok() {
+            write_empty(target, name)?;
+        }
+    }
+    Ok(())
+}
+
 pub(crate) fn remove(repository: &Repository, name: &str) -> Result<()> {
     repository.store.named_files().remove_named(Directory::Site, name)
 }

@@ -4,8 +4,8 @@
 //! can be read without the index. A snapshot without these tags is foreign, and is neither listed nor removed.
 
 use backup_protocol::{
-    BackupInfo, BackupKind, KIND_KEY, Label, LedgerEntry, Manifest, PROJECT_KEY, PROVENANCE_KEY, Presence, Provenance,
-    Retention, SALVAGE_KEY,
+    BackupInfo, BackupKind, GroupLabel, KIND_KEY, Label, LedgerEntry, Manifest, PROJECT_KEY, PROVENANCE_KEY, Presence,
+    Provenance, Retention, SALVAGE_KEY,
 };
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -43,9 +43,11 @@ pub(crate) fn new_snapshot(manifest: &Manifest, time: Timestamp, mtime: Timestam
     ];
     tags.extend(optional.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?))));
     if let Ok(provenance) = Provenance::deserialize(&definition[PROVENANCE_KEY]) {
-        let Provenance { history, generation, seq, claim, is_standby, retention } = provenance;
+        let Provenance { history, generation, seq, claim, is_standby, retention, group, follows_ms } = provenance;
         tags.extend([format!("history={history}"), format!("position={generation}.{seq}"), format!("claim={claim}")]);
         tags.extend(is_standby.then(|| "role=standby".to_owned()));
+        tags.extend(follows_ms.map(|at_ms| format!("follows={at_ms}")));
+        tags.extend(group.map(|GroupLabel { id, size }| format!("group={id}.{size}")));
         if let Some(Retention { last, daily, weekly, monthly, yearly, zone }) = retention {
             tags.extend([format!("keep={last}.{daily}.{weekly}.{monthly}.{yearly}"), format!("zone={zone}")]);
         }
@@ -104,7 +106,14 @@ fn parse_provenance(snapshot: &SnapshotFile) -> Option<Provenance> {
         claim: tag(snapshot, "claim")?.parse().ok()?,
         is_standby: tag(snapshot, "role") == Some("standby"),
         retention: parse_retention(snapshot),
+        group: parse_group(snapshot),
+        follows_ms: tag(snapshot, "follows").and_then(|at_ms| at_ms.parse().ok()),
     })
+}
+
+fn parse_group(snapshot: &SnapshotFile) -> Option<GroupLabel> {
+    let (id, size) = tag(snapshot, "group")?.split_once('.')?;
+    Some(GroupLabel { id: id.parse().ok()?, size: size.parse().ok()? })
 }
 
 fn parse_retention(snapshot: &SnapshotFile) -> Option<Retention> {

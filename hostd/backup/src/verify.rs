@@ -172,7 +172,7 @@ impl Verifier<'_> {
             }
         }
         let report = |(backup, error): (&Backup, Error)| {
-            self.report(format!("backup {} of VM {}: {error}", backup.entry.info.id, backup.entry.info.label.vm_name));
+            self.report(format!("backup {} of {}: {error}", backup.entry.info.id, backup.entry.info.label.subject()));
             backup.entry.info.id.clone()
         };
         Ok(damaged.into_iter().map(report).collect())

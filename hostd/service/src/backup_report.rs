@@ -11,6 +11,7 @@ use crate::restore_report;
 pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
     let mut alarms = Vec::from_iter(overdue(state, now_ms));
     alarms.extend(failed_objects(state));
+    alarms.extend(overdue_disks(state, now_ms));
     alarms.extend(restore_report::alarms(state));
     for (name, repository) in state.repositories.iter() {
         let named = || ("repository", name.clone());
@@ -67,6 +68,16 @@ fn failed_objects(state: &State) -> Option<Message> {
     let (count, objects) = restore_report::summary(names.iter().map(String::as_str))?;
     let text = format!("backups of templates or disks have failed ({count}: {objects}); see `quorate backup status`");
     Some(Message::new("object-backups-failed", [("count", count), ("objects", objects)], text))
+}
+
+fn overdue_disks(state: &State, now_ms: u64) -> Option<Message> {
+    let names: Vec<_> = state.overdue_shareable_disks(now_ms).into_iter().filter_map(|it| it.name(state)).collect();
+    let (count, disks) = restore_report::summary(names.iter().map(String::as_str))?;
+    let text = format!(
+        "shareable disks cannot be backed up while they are in use, and have missed their recovery point objective \
+         ({count}: {disks}); stop their VMs for a backup, or run `quorate disk set DISK --backup false`"
+    );
+    Some(Message::new("shareable-disks-overdue", [("count", count), ("disks", disks)], text))
 }
 
 pub(crate) fn counts(state: &State, now_ms: u64) -> BackupCounts {

@@ -109,6 +109,8 @@ pub struct Host {
     pub warehouse: Warehouse,
     /// The status of the watchdog that enforces this host's leases.
     pub watchdog: watch::Receiver<::watchdog::WatchdogStatus>,
+    /// The handlers of [`Host::serve_peers`].
+    late_routes: std::sync::Mutex<Vec<(PeerKind, Arc<dyn PeerHandler>)>>,
     /// Keeps the channel open for the lease and the agent, which stop after the task that updates it.
     _facts: watch::Sender<HostFacts>,
 }
@@ -214,16 +216,19 @@ impl Host {
             warehouse: Warehouse::default(),
             samples_directory: config.samples_dir(),
             watchdog,
+            late_routes: Default::default(),
             _facts: facts_sender,
             member,
         })
     }
 
-    /// Serves one more kind of request from other hosts, for a handler that needs the started host. Replaces the handler
-    /// of an earlier call.
+    /// Serves one more kind of request from other hosts, for a handler that needs the started host.
     pub(crate) fn serve_peers(&self, kind: PeerKind, handler: Arc<dyn PeerHandler>) {
         let router = router(&self.storage.config, &self.member, &self.grants, &self.able, &self.networks);
-        self.member.node().set_peer_handler(Arc::new(router.route(kind, handler)));
+        let mut routes = self.late_routes.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        routes.push((kind, handler));
+        let router = routes.iter().fold(router, |router, (kind, handler)| router.route(*kind, handler.clone()));
+        self.member.node().set_peer_handler(Arc::new(router));
     }
 
     /// Stops everything but the guests.

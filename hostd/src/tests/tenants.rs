@@ -285,7 +285,8 @@ async fn each_permission_opens_only_its_own_routes() {
         ),
         (
             "vm.edit",
-            "patch vms/{vm}, patch annotations, patch metadata, patch nics/{nic}, post memory, post run-once, post update, put nics/{nic}/link",
+            "patch vms/{vm}, patch annotations, patch metadata, patch nics/{nic}, post memory, post run-once, post update, \
+             put disks/{device}/backup, put nics/{nic}/link",
         ),
         ("vm.create", ""),
         ("vm.delete", "delete vms/{vm}"),

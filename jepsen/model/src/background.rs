@@ -10,7 +10,7 @@ use statemachine::state::{
     AdministrativeState, Desired, GuestStatus, Liveness, Permit, SuspensionPhase, UpgradeStep, Vm,
 };
 use statemachine::storage::{DomainPhase, JobStep, MIB, MirrorPhase, Task, background_tasks};
-use statemachine::{Command, HostId, State, VmId, backup, fencing, planner};
+use statemachine::{Command, HostId, Seq, State, VmId, backup, fencing, planner};
 
 use crate::kinds::{self, merged};
 use crate::world::World;
@@ -54,6 +54,12 @@ pub fn reboot_report(world: &World, host: HostId) -> Option<Value> {
     let facts = json!(world.state().hosts.get(&host)?.facts);
     let facts = merged(facts, json!({"boot": boot, "feature_level": FEATURE_LEVEL}));
     Some(json!({"report": {"host": host, "boot": boot, "counter": 1}, "facts": facts}))
+}
+
+/// Whether the attempt takes the checkpoint of a backup group's member, and has yet to report that it is held.
+fn is_before_barrier(state: &State, token: Seq) -> bool {
+    let found = state.current_attempt(token).and_then(|(attempt, _)| state.group_of_checkpoint_job(attempt.job));
+    found.is_some_and(|(_, group, member)| group.cut_ms.is_none() && member.attempt != Some(token))
 }
 
 struct HostReports<'a> {
@@ -135,7 +141,8 @@ impl HostReports<'_> {
                 send(host, json!({"Take": {"job": id}}));
             }
         }
-        for (token, attempt) in state.attempts.iter() {
+        // An attempt that is held does not wait for its group, like one whose timeout has passed.
+        for (token, attempt) in state.attempts.iter().filter(|(token, _)| !is_before_barrier(state, **token)) {
             let mirror = state.current_attempt(*token).and_then(|(_, job)| job.mirror());
             if mirror.is_some_and(|(_, phase)| phase == MirrorPhase::Copying) {
                 send(attempt.host, json!({"Synchronized": {"token": token}}));
@@ -157,6 +164,9 @@ impl HostReports<'_> {
 
     fn backups(&mut self) {
         let (world, state) = (self.world, self.state);
+        for (token, attempt) in state.attempts.iter().filter(|(token, _)| is_before_barrier(state, **token)) {
+            self.send(attempt.host, "Backup.GroupReport", json!({"token": token, "stage": "held"}));
+        }
         for (id, task) in state.backup_tasks.iter() {
             let Some(attempt) = task.attempt() else { continue };
             let outcome = match task.work.vm() {

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use super::{BackupSchedule, MINUTE_MS};
 use crate::ids::VmId;
 use crate::reasons;
-use crate::state::State;
+use crate::state::{State, VmSpec};
 use crate::storage::{Consistency, DiskId, SnapshotId, own_disks_of, without_excluded_disks};
 
 /// The backups of one VM in one repository.
@@ -53,6 +53,13 @@ pub fn is_plausible(at_ms: u64, now_ms: u64) -> bool {
     at_ms <= now_ms.saturating_add(FUTURE_TOLERANCE_MS)
 }
 
+/// UEFI variables alone are no VM that a restore could define, once the exclusion has removed its data disks.
+pub(crate) fn has_disk_to_back_up(spec: &VmSpec) -> bool {
+    let has_exclusion = spec.disks.iter().any(|disk| disk.no_backup);
+    let is_data = |disk: DiskId| spec.uefi_variables != Some(disk.path());
+    own_disks_of(&without_excluded_disks(spec)).any(|disk| !has_exclusion || is_data(disk))
+}
+
 impl State {
     pub fn protections_of(&self, vm: VmId) -> impl Iterator<Item = (&String, &Protection)> {
         let own = self.protections.iter_from((vm, String::new())).take_while(move |((of, _), _)| *of == vm);
@@ -81,13 +88,14 @@ impl State {
         match own.find(|volume| DiskId::of_path(volume.path).is_none()) {
             Some(file) => Some(reasons::disk_unmanaged(&file.path, &known.name)),
             None if self.lost_disks(known).next().is_some() => Some(reasons::vm_lost_disks(&known.name)),
-            None => own_disks_of(&spec).next().is_none().then(|| reasons::NO_DISK_TO_BACK_UP.to_owned()),
+            None => (!has_disk_to_back_up(&known.spec)).then(|| reasons::NO_DISK_TO_BACK_UP.to_owned()),
         }
     }
 
     pub fn coverage(&self, vm: VmId, now_ms: u64) -> Coverage {
         let of_schedule = |(_, schedule): (_, &BackupSchedule)| {
             let last = self.protection(vm, &schedule.repository).and_then(|it| it.last.as_ref());
+            let last = last.filter(|_| !self.unreadable_repositories.contains(&schedule.repository));
             let last_ms = last.map(|last| last.at_ms).filter(|at_ms| is_plausible(*at_ms, now_ms));
             let is_late = |since_ms: u64| now_ms.saturating_sub(since_ms) > u64::from(schedule.rpo_minutes) * MINUTE_MS;
             match last_ms {

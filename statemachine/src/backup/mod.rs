@@ -3,6 +3,7 @@
 //!
 //! - [`Repository`], [`RepositorySettings`] and [`BackupSchedule`]: what users configure.
 //! - [`BackupTask`]: a backup or the maintenance of a repository, in progress. Unlike a storage job, it locks no VM.
+//! - [`BackupGroup`]: backups of several VMs whose checkpoints are one consistent cut.
 //! - [`Protection`] and [`Coverage`]: the last backup of a VM, and whether that is recent enough.
 //! - [`BackupObject`]: a template or a disk that is in no VM's backup, and has its own.
 //! - [`Drill`]: a test boot of a backup. `live` has the disks that read from a backup.
@@ -14,6 +15,8 @@
 mod claim;
 mod coverage;
 mod drill;
+mod failover_point;
+mod group;
 mod live;
 mod object;
 mod planner;
@@ -27,6 +30,8 @@ mod task;
 pub use claim::*;
 pub use coverage::*;
 pub use drill::{Drill, DrillCheck, DrillResult, DrillSchedule};
+pub use failover_point::*;
+pub use group::{BackupGroup, BackupGroupMember, BackupGroupStage};
 pub use object::*;
 pub(crate) use planner::is_needed_elsewhere;
 pub use planner::{daily_maintenance, due, has_long_task};

@@ -9,7 +9,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{BackupPhase, BackupSchedule, BackupTaskOption};
+use super::coverage::is_plausible;
+use super::{BackupPhase, BackupSchedule, BackupTaskOption, MINUTE_MS};
 use crate::command::{SavedDisk, SavedObject};
 use crate::ids::{DiskId, Seq, TemplateId};
 use crate::project::OwnedObject;
@@ -29,10 +30,13 @@ pub enum BackupObject {
 /// record of an unattached disk that was lost.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectProtection {
+    /// The latest name of the object, which may differ from that in its backups.
     pub name: String,
     pub last: Option<LastObjectBackup>,
     /// The time and the cause of the last failure, unless a backup has succeeded since.
     pub failure: Option<(u64, String)>,
+    /// The last backup of each schedule. Each needs its own, because the retention of another one may be shorter.
+    pub scheduled: BTreeMap<String, LastObjectBackup>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,6 +201,16 @@ impl State {
         object.disks(self).iter().any(|disk| !self.disks.contains(disk))
     }
 
+    /// True for a disk whose restore has failed: a VM, a template or the record of a backup still refers to it, and an
+    /// import of its domain must not open it to other tenants.
+    pub(crate) fn keeps_owner_while_lost(&self, object: &OwnedObject) -> bool {
+        let &OwnedObject::Disk(disk) = object else { return false };
+        self.owners.contains(object)
+            && (self.has_object_backup(BackupObject::Disk(disk))
+                || self.vms_with(disk).next().is_some()
+                || self.templates.values().any(|it| disks_of(&it.spec).any(|own| own == disk)))
+    }
+
     /// The schedules for all VMs, except those of other projects.
     pub fn object_schedules_of(&self, object: BackupObject) -> impl Iterator<Item = (&String, &BackupSchedule)> {
         let owner = object.owned(self).and_then(|it| self.owner_of(&it));
@@ -216,6 +230,30 @@ impl State {
             failed.retain(|object| index.obstacle(*object).is_none());
         }
         failed
+    }
+
+    /// The shareable disks that a schedule cannot back up because a guest can write to them, and that have no backup
+    /// within its recovery point objective.
+    pub fn overdue_shareable_disks(&self, now_ms: u64) -> BTreeSet<BackupObject> {
+        let is_late = |object: BackupObject, schedule: &BackupSchedule| {
+            let protection = self.object_protections.get(&(object, schedule.repository.clone()));
+            let rpo_ms = u64::from(schedule.rpo_minutes) * MINUTE_MS;
+            let last = protection.and_then(|it| it.last.as_ref());
+            last.is_none_or(|it| !is_plausible(it.at_ms, now_ms) || now_ms.saturating_sub(it.at_ms) > rpo_ms)
+        };
+        if !self.backup_schedules.values().any(|it| it.all) {
+            return BTreeSet::new();
+        }
+        let mut late: Vec<DiskId> = self.disks.iter().filter(|(_, it)| it.shareable).map(|(id, _)| *id).collect();
+        late.retain(|disk| {
+            let object = BackupObject::Disk(*disk);
+            self.object_schedules_of(object).any(|(_, schedule)| is_late(object, schedule))
+        });
+        if !late.is_empty() {
+            let index = BackupObjectIndex::of(self);
+            late.retain(|disk| index.is_object(*disk) && index.writers.contains_key(disk));
+        }
+        late.into_iter().map(BackupObject::Disk).collect()
     }
 
     /// The definition that a backup of the object stores. `None` if a part of the object is missing.
@@ -252,11 +290,13 @@ impl State {
             DiskOwner::Template(id) => BackupObject::Template(id),
             DiskOwner::Nobody | DiskOwner::Vm => BackupObject::Disk(disk),
         };
+        let name = object.name(self);
         for key in self.object_protection_keys(object) {
             self.object_protections.update(&key, |it| {
-                if let Some(last) = &mut it.last {
-                    last.is_current = false;
+                if let Some(name) = &name {
+                    it.name.clone_from(name);
                 }
+                it.last.iter_mut().chain(it.scheduled.values_mut()).for_each(|last| last.is_current = false);
             });
         }
         let reading = self.backup_task_options.iter().filter(|(_, it)| **it == BackupTaskOption::Object(object));

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::coverage::is_plausible;
 use super::{
-    BackupObject, BackupObjectIndex, BackupPhase, BackupSchedule, BackupTask, BackupTiming, BackupWork, LEDGER_LEVEL,
-    MINUTE_MS, Maintenance, RETRY_DELAY_MINUTES, Repository, VerifyScope, checkpoint_name,
+    BackupGroup, BackupObject, BackupObjectIndex, BackupPhase, BackupSchedule, BackupTask, BackupTiming, BackupWork,
+    LEDGER_LEVEL, MINUTE_MS, Maintenance, RETRY_DELAY_MINUTES, Repository, VerifyScope, checkpoint_name,
 };
 use crate::command::{BackupCommand, Command, StandbyCommand, StorageCommand};
 use crate::ids::{Seq, VmId};
@@ -29,12 +29,15 @@ const CHECKPOINT_EXPIRY_LEVEL: u32 = 13;
 pub fn due(state: &State, now_ms: u64, last_daily_ms: &dyn Fn(&BackupSchedule) -> Option<u64>) -> Vec<Command> {
     let advancing = state.backup_tasks.iter().filter(|(id, task)| can_advance(state, **id, task, now_ms));
     let mut due: Vec<Command> = advancing.map(|(task, _)| BackupCommand::TaskAdvance { task: *task }.into()).collect();
+    due.extend(super::group::due(state).into_iter().map(Command::from));
     due.extend(obstructing_merges(state).chain(unused_checkpoints(state, now_ms)).map(Command::from));
     due.extend(super::drill::due(state, now_ms).map(Command::from));
     let replicas = state.replicas.iter().filter(|(vm, replica)| state.can_advance_replica(**vm, replica));
     due.extend(replicas.map(|(vm, _)| Command::from(StandbyCommand::Advance { vm: *vm })));
+    let mut grouped: BTreeSet<VmId> =
+        state.pending_backup_groups().flat_map(|(_, group)| &group.members).map(|member| member.vm).collect();
     for (name, repository) in state.repositories.iter().filter(|_| !state.is_on_hold()) {
-        let backups = scheduled_backups(state, name, now_ms, last_daily_ms);
+        let backups = scheduled_backups(state, name, &mut grouped, now_ms, last_daily_ms);
         let is_quiet = backups.is_empty()
             && state.tasks_in(name).all(|(_, task)| task.attempt().is_none() || task.work.is_of_object());
         due.extend(
@@ -49,7 +52,8 @@ fn can_advance(state: &State, id: Seq, task: &BackupTask, now_ms: u64) -> bool {
     match &task.phase {
         BackupPhase::Waiting => {
             let is_busy = |vm: VmId| state.vms.contains(&vm) && !state.is_ready_for_job(vm);
-            !task.work.vm().is_some_and(is_busy) || task.has_waited_too_long(state, now_ms)
+            let must_wait = task.work.vm().is_some_and(is_busy) || state.busy_group_member(id).is_some();
+            !must_wait || task.has_waited_too_long(state, now_ms)
         }
         BackupPhase::Queued { .. } => true,
         BackupPhase::Checkpoint { job } => !state.jobs.contains(job),
@@ -99,6 +103,8 @@ fn unused_checkpoints(state: &State, now_ms: u64) -> impl Iterator<Item = Storag
         !is_kept
             && state.domains_under(checkpoint.volumes.keys().copied()).into_iter().all(|it| state.is_active_domain(it))
             && state.is_ready_for_job(*vm)
+            // The other VMs of the group would wait for the merge.
+            && state.pending_backup_group_of(*vm).is_none()
             && chosen.insert(*vm)
     });
     let merging = state.jobs.values().filter(|job| job.kind == JobKind::CheckpointMerge).count();
@@ -107,35 +113,74 @@ fn unused_checkpoints(state: &State, now_ms: u64) -> impl Iterator<Item = Storag
 }
 
 /// The VMs with the oldest backups come first. Only as many are ordered as the hosts can run, so that a checkpoint is
-/// taken shortly before it is read.
+/// taken shortly before it is read. A group takes precedence, and needs only one free slot. `grouped` has the VMs of
+/// the groups that are pending or due.
 fn scheduled_backups(
     state: &State,
     repository: &str,
+    grouped: &mut BTreeSet<VmId>,
     now_ms: u64,
     last_daily_ms: &dyn Fn(&BackupSchedule) -> Option<u64>,
 ) -> Vec<BackupCommand> {
     let works = state.tasks_in(repository).map(|(_, task)| &task.work);
-    let active: Vec<_> = works.filter(|work| !work.is_of_object()).filter_map(BackupWork::vm).collect();
+    let mut active: Vec<VmId> = works.filter(|work| !work.is_of_object()).filter_map(BackupWork::vm).collect();
     let slots = (BackupTask::PER_HOST * state.hosts_that_read(&[]).len()).min(SCHEDULED_MAX);
-    let mut due = Vec::new();
+    let (mut commands, mut due) = (Vec::new(), Vec::new());
     for (name, schedule) in state.backup_schedules.iter().filter(|(_, it)| it.repository == repository) {
         let daily_ms = last_daily_ms(schedule);
+        if state.group_schedules.contains(name) {
+            let vms = due_group(state, name, schedule, now_ms, daily_ms);
+            let is_idle = vms.iter().all(|vm| !active.contains(vm) && !grouped.contains(vm));
+            if !vms.is_empty() && is_idle && active.len() < slots {
+                grouped.extend(&vms);
+                active.extend(&vms);
+                let (repository, schedule) = (repository.to_owned(), Some(name.clone()));
+                commands.push(BackupCommand::GroupCreate { vms, repository, schedule, full: false });
+            }
+            continue;
+        }
         for (vm, _) in
             state.vms.iter().filter(|(vm, _)| state.schedule_selects(name, schedule, **vm) && !active.contains(vm))
         {
-            due.extend(is_due(state, name, schedule, *vm, now_ms, daily_ms).map(|last_ms| (last_ms, *vm, name)));
+            let failed_ms = last_failure_ms(state, *vm, repository);
+            let last_ms = is_due(state, name, schedule, *vm, failed_ms, now_ms, daily_ms);
+            due.extend(last_ms.map(|last_ms| (last_ms, *vm, name)));
         }
     }
     due.sort_unstable();
     let mut ordered = BTreeSet::new();
-    let is_ready = |vm: VmId| state.backup_obstacle(vm).is_none() && state.is_ready_for_job(vm);
+    let is_ready =
+        |vm: VmId| state.backup_obstacle(vm).is_none() && state.is_ready_for_job(vm) && !grouped.contains(&vm);
     let ready = due.into_iter().filter(|(_, vm, _)| is_ready(*vm) && ordered.insert(*vm));
     let command = |(_, vm, schedule): (_, VmId, &String)| BackupCommand::Create {
         vm,
         repository: repository.to_owned(),
         schedule: Some(schedule.clone()),
     };
-    ready.take(slots.saturating_sub(active.len())).map(command).collect()
+    commands.extend(ready.take(slots.saturating_sub(active.len())).map(command));
+    commands
+}
+
+/// The VMs of the schedule if one of them is due, and else none. The failure of any member delays the whole group.
+fn due_group(
+    state: &State,
+    name: &str,
+    schedule: &BackupSchedule,
+    now_ms: u64,
+    daily_ms: Option<u64>,
+) -> BTreeSet<VmId> {
+    let selected = state.vms.iter().map(|(vm, _)| *vm).filter(|vm| state.schedule_selects(name, schedule, *vm));
+    // With one VM too many, the rule records a failure.
+    let vms: BTreeSet<VmId> =
+        selected.filter(|vm| state.backup_obstacle(*vm).is_none()).take(BackupGroup::MEMBERS_MAX + 1).collect();
+    let failures = vms.iter().filter_map(|vm| last_failure_ms(state, *vm, &schedule.repository));
+    let failed_ms = failures.filter(|at_ms| is_plausible(*at_ms, now_ms)).max();
+    let is_any_due = vms.iter().any(|vm| is_due(state, name, schedule, *vm, failed_ms, now_ms, daily_ms).is_some());
+    if is_any_due { vms } else { BTreeSet::new() }
+}
+
+fn last_failure_ms(state: &State, vm: VmId, repository: &str) -> Option<u64> {
+    state.protection(vm, repository)?.failure.as_ref().map(|(at_ms, _)| *at_ms)
 }
 
 /// Returns the time of the schedule's last backup of the VM, or 0, if another one is due.
@@ -144,12 +189,12 @@ fn is_due(
     name: &str,
     schedule: &BackupSchedule,
     vm: VmId,
+    failed_ms: Option<u64>,
     now_ms: u64,
     daily_ms: Option<u64>,
 ) -> Option<u64> {
     let protection = state.protection(vm, &schedule.repository);
     let last_ms = protection.and_then(|it| it.scheduled_ms.get(name)).copied().filter(|at| is_plausible(*at, now_ms));
-    let failed_ms = protection.and_then(|it| it.failure.as_ref()).map(|(at_ms, _)| *at_ms);
     is_time(schedule, schedule.start_ms(state, vm), last_ms, failed_ms, now_ms, daily_ms)
         .then_some(last_ms.unwrap_or(0))
 }
@@ -192,16 +237,15 @@ fn scheduled_object_backup(
     let (index, mut due) = (BackupObjectIndex::of(state), Vec::new());
     for object in index.all() {
         let protection = state.object_protections.get(&(object, repository.to_owned()));
-        if protection.is_some_and(|it| it.is_current()) {
-            continue;
-        }
-        let last_ms = protection.and_then(|it| it.last.as_ref()).map(|last| last.at_ms);
-        let last_ms = last_ms.filter(|at_ms| is_plausible(*at_ms, now_ms));
         let failed_ms = protection.and_then(|it| it.failure.as_ref()).map(|(at_ms, _)| *at_ms);
-        let schedule = state.object_schedules_of(object).find(|(name, it)| {
-            daily_ms.get(name).is_some_and(|daily_ms| is_time(it, it.since_ms, last_ms, failed_ms, now_ms, *daily_ms))
-        });
-        due.extend(schedule.map(|(name, _)| (last_ms.max(failed_ms), object, name)));
+        for (name, schedule) in state.object_schedules_of(object) {
+            let last = protection.and_then(|it| it.scheduled.get(name));
+            let last_ms = last.map(|last| last.at_ms).filter(|at_ms| is_plausible(*at_ms, now_ms));
+            let is_due = |daily_ms| is_time(schedule, schedule.since_ms, last_ms, failed_ms, now_ms, daily_ms);
+            if last.is_none_or(|it| !it.is_current) && daily_ms.get(name).copied().is_some_and(is_due) {
+                due.push((last_ms.max(failed_ms), object, name));
+            }
+        }
     }
     due.sort_unstable();
     let active: Vec<BackupObject> = state.tasks_in(repository).filter_map(|(id, _)| state.object_of_task(id)).collect();

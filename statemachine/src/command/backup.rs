@@ -1,12 +1,13 @@
 //! Backup commands. New variants go last.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::{Command, SavedReplica, SiteBackupCommand, StandbyCommand};
 use crate::backup::{
-    BackupObject, BackupOutcome, BackupSchedule, DrillCheck, Maintenance, Repository, RepositorySettings,
+    BackupGroupStage, BackupObject, BackupOutcome, BackupSchedule, DrillCheck, Maintenance, Repository,
+    RepositorySettings,
 };
 use crate::ids::{ClusterId, DomainId, HostId, Seq, TemplateId, VmId};
 use crate::project::OwnedObject;
@@ -137,6 +138,35 @@ pub enum BackupCommand {
         schedule: Option<String>,
     },
     ObjectRestore(Box<ObjectRestoreOrder>),
+    /// Like `Create`, for VMs whose checkpoints are one consistent cut. Orders the task of the first one.
+    GroupCreate {
+        vms: BTreeSet<VmId>,
+        repository: String,
+        schedule: Option<String>,
+        full: bool,
+    },
+    /// Orders the task of another VM of the group.
+    GroupAdvance {
+        group: Seq,
+        vm: VmId,
+    },
+    /// The attempt at a member's checkpoint has reached the barrier of its group.
+    GroupReport {
+        host: HostId,
+        token: Seq,
+        stage: BackupGroupStage,
+    },
+    /// Like `ScheduleSet`, and the selected VMs are backed up as a group.
+    GroupScheduleSet {
+        name: String,
+        definition: BackupSchedule,
+    },
+    /// Includes one disk of the VM in backups, or excludes it. `device` is its ID or its path.
+    DiskInclude {
+        vm: VmId,
+        device: String,
+        is_included: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use uuid::Uuid;
 
 use super::{Context, Decided, storage, validate, vm};
+use crate::backup::BackupObject;
 use crate::command::{NewObject, StorageCommand, VmSubject};
 use crate::event::VmGenerationChanged;
 use crate::ids::{DiskId, VmId};
@@ -66,6 +67,8 @@ fn check_disk_id(context: &Context<'_>, id: DiskId) -> Result<(), Rejection> {
         reasons::MISSING_DISK_OF_SNAPSHOT.to_owned()
     } else if state.volumes.values().any(|volume| volume.disk == id) {
         reasons::DELETED_DISK_WITH_VOLUMES.to_owned()
+    } else if state.has_object_backup(BackupObject::Disk(id)) {
+        reasons::DISK_OF_REMOVED_DOMAIN.to_owned()
     } else {
         return Ok(());
     };

@@ -63,10 +63,29 @@ fn mark_copies_due(state: &mut State, source: &str) {
 
 pub(super) fn schedule_removed(state: &mut State, e: &event::BackupScheduleRemoved) {
     state.backup_schedules.remove(&e.name);
+    state.group_schedules.remove(&e.name);
     let has_run = |it: &Protection| it.scheduled_ms.contains_key(&e.name);
     for key in keys_where(state, |_, it| has_run(it)) {
         state.protections.update(&key, |it| it.scheduled_ms.retain(|name, _| *name != e.name));
     }
+    let objects = state.object_protections.iter().filter(|(_, it)| it.scheduled.contains_key(&e.name));
+    for key in objects.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+        state.object_protections.update(&key, |it| it.scheduled.retain(|name, _| *name != e.name));
+    }
+}
+
+pub(super) fn grouping_changed(state: &mut State, e: &event::BackupScheduleGroupingChanged) {
+    if e.is_group {
+        state.group_schedules.insert(e.name.clone(), ());
+    } else {
+        state.group_schedules.remove(&e.name);
+    }
+}
+
+pub(super) fn group_advanced(state: &mut State, e: &event::BackupGroupAdvanced) {
+    state.backup_groups.update(&e.group, |group| {
+        group.members.iter_mut().filter(|member| member.vm == e.member.vm).for_each(|member| *member = e.member);
+    });
 }
 
 pub(super) fn task_ordered(state: &mut State, e: &event::BackupTaskOrdered) {
@@ -82,7 +101,15 @@ pub(super) fn task_ordered(state: &mut State, e: &event::BackupTaskOrdered) {
     state.backup_tasks.insert(e.task, e.definition.clone());
 }
 
+pub(super) fn failover_point_recorded(state: &mut State, e: &event::FailoverPointRecorded) {
+    let (repository, point) = (e.repository.clone(), e.point.clone());
+    state
+        .unplanned_failovers
+        .insert(e.vm, crate::backup::UnplannedFailover { repository, point, has_new_backup: false });
+}
+
 pub(super) fn completed(state: &mut State, e: &event::BackupCompleted, at: At) {
+    state.unplanned_failovers.update(&e.vm, |it| it.has_new_backup |= it.repository == e.repository);
     let last = state.checkpoint_of(e.task, e.vm).map(|(checkpoint, it)| LastBackup {
         id: e.backup.id.clone(),
         at_ms: it.at_ms,
@@ -133,7 +160,12 @@ pub(super) fn object_completed(state: &mut State, e: &event::ObjectBackupComplet
         state.repository_health.update(&e.repository, |health| health.has_new_backups = true);
     }
     let last = LastObjectBackup { id: e.backup.id.clone(), at_ms, is_current: e.is_current };
-    update_object_protection(state, e.object, &e.repository, |it| (it.last, it.failure) = (Some(last), None));
+    update_object_protection(state, e.object, &e.repository, |it| {
+        if let Some(BackupWork::Backup { schedule: Some(schedule), .. }) = work {
+            it.scheduled.insert(schedule, last.clone());
+        }
+        (it.last, it.failure) = (Some(last), None);
+    });
 }
 
 pub(super) fn object_failed(state: &mut State, e: &event::ObjectBackupFailed, at: At) {
@@ -159,6 +191,11 @@ pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at:
     let mut summary = e.result.clone();
     summary.damaged_backups = summary.damaged_backups.into_iter().take(RepositoryHealth::PROBLEMS_MAX).collect();
     let is_of_one_backup = state.backup_task_options.contains(&e.task);
+    let is_clean = e.result.damaged_backups.is_empty() && e.result.error.is_none();
+    let intact = match state.backup_task_options.get(&e.task) {
+        Some(BackupTaskOption::VerifyBackup { backup }) if is_clean => Some(backup.clone()),
+        _ => None,
+    };
     let Some(BackupWork::Maintain(work)) = end(state, e.task, BackupOutcome::Maintained(summary), at) else { return };
     let verified_ms = (!state.checks_without_verifying(&e.repository)).then_some(at.at_ms);
     // The copy job has its own status, which its next success clears.
@@ -167,6 +204,11 @@ pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at:
     state.repository_health.update(&e.repository, |health| {
         if is_of_one_backup && health.damaged_backups.len() < RepositoryHealth::DAMAGED_MAX {
             health.damaged_backups.extend(e.result.damaged_backups.iter().cloned());
+        }
+        // The files of a missing backup may have been brought back.
+        if let Some(id) = &intact {
+            health.damaged_backups.retain(|damaged| damaged != id);
+            health.problems.retain(|problem| !problem.contains(id.as_str()));
         }
         health.stored_bytes = e.result.stored_bytes.or(health.stored_bytes);
         // Applying retention alone does not show that verification and pruning work again.
@@ -182,12 +224,13 @@ pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at:
             }
         }
     });
-    forget_backups(state, &e.repository, |id| e.result.damaged_backups.contains(id));
+    // The entry of a lost disk stays, because nothing else shows that it has to be restored from a copy.
+    forget_backups(state, &e.repository, |id| e.result.damaged_backups.contains(id), true);
 }
 
 pub(super) fn deleted(state: &mut State, e: &event::BackupDeleted) {
     state.repository_health.update(&e.repository, |health| health.damaged_backups.retain(|id| *id != e.backup));
-    forget_backups(state, &e.repository, |id| *id == e.backup);
+    forget_backups(state, &e.repository, |id| *id == e.backup, false);
 }
 
 /// The disks of a removed domain may return with other content, so no update can build on them.
@@ -213,12 +256,21 @@ pub(super) fn forget_vm(state: &mut State, vm: VmId) {
 }
 
 /// A VM that loses its last backup is due in all of its schedules, and its next backup reads everything.
-fn forget_backups(state: &mut State, repository: &str, is_lost: impl Fn(&String) -> bool) {
+fn forget_backups(state: &mut State, repository: &str, is_lost: impl Fn(&String) -> bool, keeps_lost_disks: bool) {
     for key in keys_where(state, |of, it| of == repository && it.last.as_ref().is_some_and(|last| is_lost(&last.id))) {
         state.protections.remove(&key);
     }
+    let affected = state.object_protections.iter().filter(|((_, of), it)| {
+        of == repository && it.last.iter().chain(it.scheduled.values()).any(|last| is_lost(&last.id))
+    });
     let has_lost_last = |it: &ObjectProtection| it.last.as_ref().is_some_and(|last| is_lost(&last.id));
-    state.object_protections.retain(|(_, of), it| of != repository || !has_lost_last(it));
+    for (key, is_last) in affected.map(|(key, it)| (key.clone(), has_lost_last(it))).collect::<Vec<_>>() {
+        if is_last && !(keeps_lost_disks && state.is_object_lost(key.0)) {
+            state.object_protections.remove(&key);
+        } else {
+            state.object_protections.update(&key, |it| it.scheduled.retain(|_, last| !is_lost(&last.id)));
+        }
+    }
 }
 
 fn keys_where(state: &State, matches: impl Fn(&str, &Protection) -> bool) -> Vec<(VmId, String)> {
@@ -247,5 +299,7 @@ fn end(state: &mut State, id: Seq, outcome: BackupOutcome, at: At) -> Option<Bac
     }
     let ended = EndedBackupTask { repository, work: work.clone(), ordered_ms, ended: at.seq, outcome };
     state.ended_backup_tasks.insert(id, ended);
+    let (active, ended) = (&state.backup_tasks, &state.ended_backup_tasks);
+    state.backup_groups.retain(|_, group| group.tasks().any(|task| active.contains(&task) || ended.contains(&task)));
     Some(work)
 }

@@ -242,7 +242,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmMetadataChanged(e) => inventory::metadata_changed(state, e),
         Event::VmRebootRequested(e) => state.reboots.insert(e.vm, ()),
         Event::AnnotationsChanged(e) => inventory::annotations_changed(state, e),
-        Event::DiskClusterAssigned(e) => state.disk_clusters.insert(e.disk, e.cluster),
+        Event::DiskClusterAssigned(e) => {
+            state.disk_clusters.insert(e.disk, e.cluster);
+            state.mark_disk_changed(e.disk);
+        }
         Event::DataCenterChanged(e) => state.data_centers.update(&e.data_center, |it| it.name = e.name.clone()),
         Event::DataCenterRemoved(e) => inventory::data_center_removed(state, e),
         Event::InstanceTypeDefined(e) => state.instance_types.insert(e.name.clone(), e.definition.clone()),
@@ -314,6 +317,11 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
             state.protections.retain(|(vm, _), _| *vm != e.vm)
         }
         Event::VmFailedOver(_) => {}
+        Event::FailoverPointRecorded(e) => backup::failover_point_recorded(state, e),
+        Event::RepositoryReadabilityChanged(e) if e.is_readable => {
+            _ = state.unreadable_repositories.remove(&e.repository)
+        }
+        Event::RepositoryReadabilityChanged(e) => state.unreadable_repositories.insert(e.repository.clone(), ()),
 
         Event::RepositoryDefined(e) => backup::repository_defined(state, e, at),
         Event::RepositoryRemoved(e) => backup::repository_removed(state, e),
@@ -332,6 +340,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::ObjectBackupOrdered(e) => backup::object_ordered(state, e),
         Event::ObjectBackupCompleted(e) => backup::object_completed(state, e, at),
         Event::ObjectBackupFailed(e) => backup::object_failed(state, e, at),
+        Event::BackupGroupOrdered(e) => state.backup_groups.insert(e.group, e.definition.clone()),
+        Event::BackupGroupAdvanced(e) => backup::group_advanced(state, e),
+        Event::BackupGroupHeld(e) => state.backup_groups.update(&e.group, |group| group.cut_ms = Some(e.at_ms)),
+        Event::BackupScheduleGroupingChanged(e) => backup::grouping_changed(state, e),
         Event::BackupVolumeDefined(e) => state.backup_volumes.insert(e.volume, e.source.clone()),
         Event::DrillOrdered(e) => state.drills.insert(e.vm, e.definition.clone()),
         Event::DrillStarted(e) => state.drills.update(&e.vm, |drill| drill.guest = Some(e.guest)),

@@ -56,7 +56,7 @@ pub(super) fn cascade(state: &mut State, event: &Event) {
         }
         _ => {}
     }
-    candidates.retain(|object| !object.exists(state));
+    candidates.retain(|object| !object.exists(state) && !state.keeps_owner_while_lost(object));
     candidates.iter().for_each(|object| release(state, object));
 }
 

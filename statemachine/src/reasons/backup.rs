@@ -3,9 +3,22 @@
 reasons! {
     ACCESS_KEY_NEEDS_S3 = "only an S3 repository has an access key";
     BACKUP_BANDWIDTH_ZERO = "must be at least 1 MiB/s";
+    backup_device_not_found(vm: Word, device: Text) =
+        "the definition of VM {vm} has no hard disk {device}; see `quorate vm show {vm}`";
     backup_disk_not_found(disk: Text, disks: Text) = "the backup has no disk {disk}; it has {disks}";
     BACKUP_DISKS_MISMATCH = "its disks do not match its definition";
     backup_from_other_site(detail: Text) = "another site has made this backup: {detail}";
+    BACKUP_GROUP_CUT_MISSED = "its disks were not paused together with those of the other VMs of its group";
+    backup_group_in_progress(group: Word) = "it is in backup group {group}; run `quorate backup wait {group}`";
+    backup_group_member_busy(vm: Word) = "VM {vm} of its group has been busy with other operations for 6 hours";
+    backup_group_member_failed(vm: Word, why: Cause) = "the backup of VM {vm} of its group failed: {why}";
+    backup_group_member_not_held(vm: Word, seconds: Word) =
+        "VM {vm} of its group did not pause its disks within {seconds} s; check its guest agent and its storage";
+    backup_group_member_not_ready(vm: Word, seconds: Word) =
+        "VM {vm} of its group did not begin its checkpoint within {seconds} s; see `quorate job list`";
+    BACKUP_GROUP_OF_ALL = "a group needs named VMs or tags, and cannot have all VMs";
+    backup_group_size_invalid(max: Word) = "a backup group has 2 to {max} different VMs";
+    BACKUP_GROUP_SPANS_PROJECTS = "the VMs of a backup group must belong to one project";
     BACKUP_ID_INVALID = "must be 64 hexadecimal digits";
     backup_in_progress(repository: Word, task: Word) =
         "its backup to {repository} is in progress; run `quorate backup wait {task}`";
@@ -82,12 +95,23 @@ reasons! {
          key {repository}`) and confirm it";
     REPOSITORY_APPEND_ONLY =
         "it is append-only; run `quorate backup repository maintain` on a machine with credentials that can delete";
+    REPOSITORY_CHECK_HOST_DOWN = "only hosts that are up can be checked";
+    REPOSITORY_CHECK_TIMEOUT = "the check of the repository timed out";
     repository_damaged(why: Cause) = "the repository has damaged files: {why}";
+    repository_in_domain(domain: Word) =
+        "the repository is inside storage domain {domain}, and would be lost with its disks; use separate storage";
     repository_in_maintenance(task: Word) =
         "its maintenance may remove this backup; run `quorate backup wait {task}` or `quorate backup cancel {task}`";
+    REPOSITORY_IS_COPY = "the directory has a separate copy of it; mount the same file system on all hosts";
     repository_location_in_use(location: Text, repository: Word) = "{location} is already the repository {repository}";
     repository_maintenance_running(task: Word) = "its maintenance is in progress; run `quorate backup wait {task}`";
+    repository_on_root(hosts: Text) =
+        "the directory is on the root file system of {hosts}; check that its shared storage is mounted";
     REPOSITORY_REQUIRED = "needs a repository";
+    repository_unchecked_on_hosts(hosts: Text, why: Cause) = "the repository was not checked on {hosts}: {why}";
+    repository_unmounted(path: Text, hosts: Text) =
+        "/etc/fstab lists {path}, which is not mounted on {hosts}; a later mount hides what is written there";
+    repository_unusable_on_hosts(hosts: Text, why: Cause) = "the repository is not usable on {hosts}: {why}";
     repository_used_by_copy_job(target: Word) =
         "a copy job reads it; run `quorate backup repository set {target} --copy-from none`";
     repository_used_by_job(job: Word) = "job {job} restores from it; run `quorate job wait {job}`";
@@ -108,8 +132,15 @@ reasons! {
         "disk {disk} is left out: shareable and read-only disks are not in the backup of a VM";
     RESTORE_DISK_SPLIT = "it has volumes on several storage domains; finish its move with `quorate disk move`";
     RESTORE_DISKS_EXCLUDED = "all of its disks that the backup has are excluded now; choose disks with --disk";
+    restore_gap(disk: Text, length: Word, offset: Word) =
+        "disk {disk} has zeros in place of {length} unreadable bytes at offset {offset}";
+    restore_gaps_total(count: Word, backup: Word) =
+        "the disks have {count} such gaps in all; see `quorate backup show {backup}`";
     RESTORE_ISO_MISSING = "a CD-ROM drive is empty, because the site no longer has its ISO image";
+    RESTORE_OBJECT_CHANGED = "it has changed since this backup, and those changes are not restored";
+    RESTORE_DISK_OF_VM = "it has used the disk since that backup; run `quorate backup restore-lost`, or restore a copy with --as NAME";
     RESTORE_OBJECT_EXISTS = "it exists, and has lost no data; restore a copy with --as NAME";
+    restore_object_renamed(name: Word) = "another disk has the name {name}, so this one gets a suffix";
     RESTORE_UNSCHEDULED = "no backup schedule selects the restored VM; see `quorate backup schedule set`";
     RETENTION_EMPTY = "it keeps no backup; give at least one count, such as `--keep 14d`";
     RPO_BELOW_MINIMUM = "must be at least 5 minutes";
@@ -141,6 +172,7 @@ reasons! {
     STANDBY_POOL_VM = "the VMs of a pool cannot be replicated";
     STANDBY_UNSCHEDULED = "no schedule backs it up to this repository";
     standby_update_failed(why: Cause) = "its update failed: {why}";
+    TASK_AWAITS_GROUP = "waiting until all VMs of its group are idle";
     TASK_AWAITS_HOST = "waiting for a host";
     TASK_AWAITS_VM = "waiting for another operation on the VM";
     TASK_CANCELED = "it was canceled";

@@ -4,6 +4,7 @@ reasons! {
     CLONE_DIFFERS_FROM_SOURCE =
         "a clone must keep the firmware, the machine type and the disks of its source; change them afterwards";
     copy_too_small(disk: Word, size: Text) = "{disk} has a size of {size}, and a copy cannot be smaller";
+    DISK_OF_REMOVED_DOMAIN = "a disk of a removed storage domain";
     DELETED_DISK_WITH_VOLUMES = "a deleted disk whose volumes still exist";
     disk_attached(vm: Word, disk: Word) = "it is attached to VM {vm}; run `quorate disk detach {disk} {vm}`";
     DISK_BEING_CREATED = "it is still being created; see `quorate job list`";

@@ -391,4 +391,14 @@ maps! {
     ObjectProtection: object_protections as "object_protection",
         (crate::backup::BackupObject, String) => crate::backup::ObjectProtection
         [cascade Repository(|(_, repository), _| repository)];
+    // Removed when the last of its ended tasks is evicted.
+    BackupGroup: backup_groups as "backup_group", Seq => crate::backup::BackupGroup [outlives Repository];
+    /// The backup schedules that back up their VMs as a group.
+    // Removed with its schedule.
+    GroupSchedule: group_schedules as "group_schedule", String => () [];
+    // A VM that is not replicated any more needs no repository.
+    UnplannedFailover: unplanned_failovers as "unplanned_failover", VmId => crate::backup::UnplannedFailover
+        [cascade Vm, outlives Repository];
+    /// The repositories whose last verification could not run. Their backups protect no VM.
+    UnreadableRepository: unreadable_repositories as "unreadable_repository", String => () [cascade Repository];
 }

@@ -58,6 +58,17 @@ impl Snapshot {
     pub const MAX: usize = 100;
     pub const BEFORE_PREVIEW: &str = "before-preview";
 
+    /// The definition that a restore gives to a VM that has `present`. Its disks keep their backup setting. A detached
+    /// disk has backups of its own, so it returns as included, unless the end of a preview brings it back.
+    pub(crate) fn spec_over(&self, present: &VmSpec) -> VmSpec {
+        let (mut spec, ends_preview) = (VmSpec::clone(&self.spec), self.kind == SnapshotKind::BeforePreview);
+        for disk in &mut spec.disks {
+            let attached = present.disks.iter().find(|it| it.path == disk.path);
+            disk.no_backup = attached.map_or(ends_preview && disk.no_backup, |it| it.no_backup);
+        }
+        spec
+    }
+
     pub fn is_checkpoint(&self) -> bool {
         self.kind == SnapshotKind::Checkpoint
     }

@@ -1,5 +1,7 @@
 //! Backup tasks and schedules, on a site whose hosts report what each test chooses.
 
+use std::collections::BTreeSet;
+
 use statemachine::backup::{
     self, BackupAttempt, BackupOutcome, BackupSchedule, BackupTiming, BackupWork, Coverage, Maintenance,
     MaintenanceResult, VerifyScope,
@@ -338,6 +340,20 @@ fn a_vm_whose_last_backup_is_damaged_or_deleted_is_backed_up_again() {
     site.set_up(BackupCommand::Delete { repository: "vault".to_owned(), backup: last_id(&site, web) }.into());
     let done = finish_all(&mut site, false);
     assert_eq!([web, db].map(|vm| (backups_of(&done, vm), checkpoints(&site, vm))), [(1, 1), (0, 1)]);
+}
+
+#[test]
+fn a_backup_that_passes_its_own_verification_is_not_damaged_any_more() {
+    let mut site = site();
+    let (repository, backup) = ("vault".to_owned(), stored(1).id);
+    for damaged in [BTreeSet::from([backup.clone()]), BTreeSet::new()] {
+        let verify = BackupCommand::ReadBack { repository: repository.clone(), backup: backup.clone(), salvage: false };
+        let task = site.root(verify.into()).unwrap().seq;
+        let (running, damaged_backups) = (attempt(&site, task), damaged.clone());
+        let result = MaintenanceResult { damaged_backups, ..MaintenanceResult::default() };
+        report(&mut site, task, &running, BackupReport::Ended(BackupOutcome::Maintained(result))).unwrap();
+        assert_eq!(site.state().repository_health.get("vault").unwrap().damaged_backups, damaged);
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod cluster;
 mod world;
 
+mod backup_group_rules;
 mod backup_rules;
 mod data_center_rules;
 mod device_rules;

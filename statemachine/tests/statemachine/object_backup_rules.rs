@@ -2,8 +2,8 @@
 
 use statemachine::backup::{BackupObject, BackupObjectIndex, BackupOutcome, BackupTiming, BackupWork};
 use statemachine::command::{
-    BackupCommand, BackupReport, CloneSource, Command, DiskOrigin, NewDisk, ObjectRestoreOrder, RestoreOrder,
-    RestoreTarget, SavedObject, StorageCommand, VmSpecChange,
+    BackupCommand, BackupReport, CloneSource, Command, DiskOrigin, InventoryCommand, NewDisk, NewObject,
+    ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedObject, StorageCommand, VmSpecChange,
 };
 use statemachine::ids::{DiskId, Seq};
 use statemachine::rejection::Rejection;
@@ -12,7 +12,7 @@ use statemachine::storage::{Allocation, DiskContent, MIB, own_disks_of};
 
 use crate::backup_rules::{attempt, finish_all, plan, report, set_schedule, site, start};
 use crate::data_center_rules::{ROOT, assert_rejected};
-use crate::escalation::site::{NAS, SAN, Site, blank_disk, change, clone_vm, plug};
+use crate::escalation::site::{NAS, SAN, Site, blank_disk, change, clone_vm, plug, snapshot};
 use crate::restore_rules::saved;
 use crate::world::backup::{schedule, stored};
 
@@ -90,6 +90,58 @@ fn a_schedule_reads_an_object_again_only_after_it_has_changed_or_lost_its_backup
     let backup = site.state().object_protections.get(&key).unwrap().last.clone().unwrap().id;
     site.set_up(BackupCommand::Delete { repository: "vault".to_owned(), backup }.into());
     assert_eq!(backed_up_after(&mut site, 0, false), ["base@1"]);
+}
+
+#[test]
+fn each_schedule_has_its_own_backup_of_a_change() {
+    let mut site = site();
+    back_up_hourly(&mut site);
+    let definition = schedule(BackupTiming::Every { minutes: 300 });
+    site.set_up(BackupCommand::ScheduleSet { name: "rare".to_owned(), definition }.into());
+    assert_eq!(backed_up_after(&mut site, 0, false), ["archive", "archive", "base@1", "base@1"]);
+    site.set_up(StorageCommand::DiskResize { disk: disk(&site, "archive"), bytes: 2048 * MIB }.into());
+    for (hours, expected) in [(2, &["archive"][..]), (4, &["archive"]), (9, &[])] {
+        assert_eq!(backed_up_after(&mut site, hours * HOUR_MS, false), expected);
+    }
+}
+
+#[test]
+fn a_lost_disk_stays_listed_when_its_last_backup_is_damaged() {
+    let mut site = site_with_san();
+    back_up_hourly(&mut site);
+    finish_all(&mut site, false);
+    let id = disk(&site, "scratch");
+    let scratch = BackupObject::Disk(id);
+    let backup = site.state().object_protections.get(&(scratch, "vault".to_owned())).unwrap().last.clone().unwrap().id;
+    site.set_up(StorageCommand::DomainRemove { domain: SAN, force: true }.into());
+    let maintenance = statemachine::backup::daily_maintenance(&site.state(), "vault", site.cluster.clock_ms);
+    let task = site.root(BackupCommand::Maintain { repository: "vault".to_owned(), maintenance }.into()).unwrap().seq;
+    let result =
+        statemachine::backup::MaintenanceResult { damaged_backups: [backup.clone()].into(), ..Default::default() };
+    let running = attempt(&site, task);
+    report(&mut site, task, &running, BackupReport::Ended(BackupOutcome::Maintained(result))).unwrap();
+    assert!(lost(&site).contains(&scratch));
+    let (disk, from) =
+        (NewDisk { name: "other".to_owned(), bytes: Some(MIB), ..NewDisk::default() }, DiskOrigin::Blank);
+    let create = InventoryCommand::CreateWithId { id: id.0, object: NewObject::Disk { disk, from } };
+    assert_rejected(&mut site, ROOT, create, "removed storage domain");
+    site.set_up(BackupCommand::Delete { repository: "vault".to_owned(), backup }.into());
+    assert!(!lost(&site).contains(&scratch));
+}
+
+#[test]
+fn a_backup_from_before_a_vm_has_used_a_disk_does_not_replace_that_disk() {
+    let mut site = site_with_san();
+    back_up_hourly(&mut site);
+    finish_all(&mut site, false);
+    let saved = site.state().saved_object(BackupObject::Disk(disk(&site, "scratch"))).unwrap();
+    let db = site.cluster.vm("db");
+    site.set_up(change(db, plug("scratch", false)));
+    site.set_up(Command::VmStart { vm: db, host: None });
+    site.set_up(Command::VmStop { vm: db, mode: StopMode::PowerOff });
+    site.set_up(StorageCommand::DomainRemove { domain: SAN, force: true }.into());
+    assert_rejected(&mut site, ROOT, restore(&saved, None), "restore-lost");
+    site.set_up(restore(&saved, Some("blank")));
 }
 
 #[test]
@@ -232,4 +284,67 @@ fn an_excluded_disk_is_in_no_backup_and_no_restore_changes_it() {
         site.set_up(BackupCommand::Restore(Box::new(order)).into());
     }
     assert_eq!((top(&site), own_disks_of(&spec(&site, "copy")).count()), (before, 1));
+}
+
+fn include(site: &Site, vm: &str, device: &str, is_included: bool) -> Command {
+    BackupCommand::DiskInclude { vm: site.cluster.vm(vm), device: device.to_owned(), is_included }.into()
+}
+
+fn exclusions(site: &Site, vm: &str) -> Vec<bool> {
+    spec(site, vm).disks.iter().map(|it| it.no_backup).collect()
+}
+
+#[test]
+fn excluding_a_disk_undoes_no_concurrent_change() {
+    let mut site = site();
+    let db = site.cluster.vm("db");
+    site.set_up(blank_disk("swap", MIB, NAS));
+    let exclude_root = include(&site, "db", &spec(&site, "db").disks[0].id, false);
+    site.set_up(change(db, plug("swap", false)));
+    site.set_up(exclude_root);
+    assert_eq!(exclusions(&site, "db"), [true, false]);
+
+    let exclude = include(&site, "db", &disk(&site, "swap").path(), false);
+    site.set_up(change(db, crate::escalation::site::unplug()));
+    assert_rejected(&mut site, ROOT, exclude, "has no hard disk");
+}
+
+#[test]
+fn a_snapshot_restore_excludes_no_disk_that_is_backed_up() {
+    let mut site = site();
+    let db = site.cluster.vm("db");
+    site.set_up(blank_disk("swap", MIB, NAS));
+    site.set_up(change(db, plug("swap", false)));
+    let [root, swap] = [0, 1].map(|position| spec(&site, "db").disks[position].id.clone());
+    site.set_up(include(&site, "db", &swap, false));
+    site.set_up(snapshot(db, "excluded"));
+    site.set_up(include(&site, "db", &swap, true));
+    site.set_up(include(&site, "db", &root, false));
+    site.set_up(crate::escalation::site::restore(&site, "db", "excluded"));
+    assert_eq!(exclusions(&site, "db"), [true, false], "the current settings stay");
+
+    site.set_up(change(db, VmSpecChange { unplug: vec![swap], ..VmSpecChange::default() }));
+    site.set_up(crate::escalation::site::restore(&site, "db", "excluded"));
+    assert_eq!(exclusions(&site, "db"), [true, false], "a detached disk returns as included");
+}
+
+#[test]
+fn a_shareable_disk_that_stays_in_use_is_overdue_until_it_is_backed_up_or_excluded() {
+    let mut site = site_with_san();
+    let (db, quorum) = (site.cluster.vm("db"), disk(&site, "quorum"));
+    let is_overdue =
+        |site: &Site| site.state().overdue_shareable_disks(site.cluster.clock_ms).contains(&BackupObject::Disk(quorum));
+    site.set_up(Command::VmStart { vm: db, host: None });
+    assert!(!is_overdue(&site), "no schedule selects it");
+    back_up_hourly(&mut site);
+    assert!(is_overdue(&site));
+
+    site.set_up(Command::VmStop { vm: db, mode: StopMode::PowerOff });
+    assert!(backed_up_after(&mut site, 0, false).contains(&"quorum".to_owned()));
+    site.set_up(Command::VmStart { vm: db, host: None });
+    assert!(!is_overdue(&site), "its backup is recent");
+    site.cluster.clock_ms += 100 * HOUR_MS;
+    assert!(is_overdue(&site));
+    site.set_up(include(&site, "db", &quorum.path(), false));
+    assert!(!is_overdue(&site));
 }

@@ -42,6 +42,8 @@ fn a_member_does_the_daily_jobs_and_another_project_sees_none_of_them() {
         "security-group allow shop-web in tcp 443",
         "backup create shop-db",
         "backup restore shop-db --as shop-copy",
+        "backup create shop-image --kind disk",
+        "backup create shop-gold --kind template",
     ] {
         host.when_idle(&format!("{ann} {line}"));
     }
@@ -53,6 +55,8 @@ fn a_member_does_the_daily_jobs_and_another_project_sees_none_of_them() {
         assert!(own.contains("shop") && !other.contains("shop"), "{line}:\n{own}\n{other}");
     }
     host.rejects(&format!("{bob} --project shop vm list"), "shop");
+    host.rejects(&format!("{bob} backup create shop-image --kind disk"), "does not exist");
+    host.rejects(&format!("{bob} backup create shop-gold --kind template"), "does not exist");
 
     host.when_idle("project assign blog vm/shop-copy");
     host.when_idle(&format!("{bob} vm set shop-copy --rename blog-db"));

@@ -232,7 +232,8 @@ impl Storage {
             let is_alike = |id| state.jobs.get(&id).is_some_and(|it| it.is_fetching()) == job.is_fetching();
             let running_jobs =
                 locked(&self.claims).keys().filter(|it| matches!(it, StorageSubject::Job(id) if is_alike(*id))).count();
-            if running_jobs < JOBS_MAX || job.must_finish() {
+            // The checkpoints of a group wait for each other, so none may wait for a slot.
+            if running_jobs < JOBS_MAX || job.must_finish() || state.group_of_checkpoint_job(id).is_some() {
                 // During the copy of a live restore, the guest may need its disks reopened on a new mount.
                 let disks = job.vm.filter(|_| !job.is_fetching()).map(StorageSubject::DisksOf);
                 let (subjects, is_fetching) =

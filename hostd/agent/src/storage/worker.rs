@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use statemachine::backup::BackupGroupStage;
 use statemachine::command::StorageReport;
 use statemachine::state::Disk;
 use statemachine::storage::{
@@ -180,7 +181,9 @@ impl Run<'_> {
                 }
                 Task::Weigh(_) => {}
                 Task::Hold { disks, freeze } => {
+                    backup::group::synchronize(self.storage, self.token, BackupGroupStage::Ready)?;
                     frozen = self.guest()?.hold(disks, *freeze)?;
+                    backup::group::synchronize(self.storage, self.token, BackupGroupStage::Held)?;
                     // The guest's next flush may go to another file.
                     disks
                         .iter()
@@ -196,6 +199,9 @@ impl Run<'_> {
             }
             work.check_result(task, &sizes)?;
         }
+        // A stopped VM has no disks to close. Its job keeps it from starting.
+        backup::group::synchronize(self.storage, self.token, BackupGroupStage::Ready)?;
+        backup::group::synchronize(self.storage, self.token, BackupGroupStage::Held)?;
         Ok(Outcome::Done { sizes, frozen })
     }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use statemachine::backup::BackupRetention;
 use utoipa::{IntoParams, ToSchema};
 
-use super::BackupView;
+use super::{BackupGroupLabel, BackupView};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -42,6 +42,9 @@ pub struct LedgerEntryView {
     pub held_by: Vec<String>,
     #[schema(required = true)]
     pub removed: Option<BackupRemoval>,
+    /// Present if the backup is consistent with those of other VMs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<BackupGroupLabel>,
 }
 
 /// What a backup contains.
@@ -94,8 +97,8 @@ pub struct BackupRemoval {
 impl From<BackupView> for LedgerEntryView {
     fn from(backup: BackupView) -> Self {
         let (missing, provenance, original, salvaged_from, note, protected, held_by, removed) = Default::default();
-        let kind = BackupKind::Vm;
-        Self { backup, kind, missing, provenance, original, salvaged_from, note, protected, held_by, removed }
+        let (kind, group) = (BackupKind::Vm, None);
+        Self { backup, kind, missing, provenance, original, salvaged_from, note, protected, held_by, removed, group }
     }
 }
 

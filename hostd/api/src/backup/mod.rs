@@ -2,6 +2,7 @@
 
 mod drill;
 mod files;
+mod group;
 mod ledger;
 mod object;
 mod owner;
@@ -16,6 +17,7 @@ mod task;
 
 pub use drill::*;
 pub use files::*;
+pub use group::*;
 pub use ledger::*;
 pub use object::*;
 pub use owner::*;

@@ -23,6 +23,8 @@ pub struct ObjectBackupStatus {
     pub last: Option<LastBackupView>,
     /// The object has not changed since that backup.
     pub is_current: bool,
+    /// A shareable disk is in use, and has no backup within the recovery point objective of one of its schedules.
+    pub is_overdue: bool,
     /// Why it cannot be backed up now, or why its last backup failed.
     #[schema(required = true)]
     pub error: Option<String>,
@@ -30,16 +32,18 @@ pub struct ObjectBackupStatus {
 
 impl ObjectBackupStatus {
     /// Those without a current backup come first.
-    pub fn all(state: &State) -> Vec<ObjectBackupStatus> {
-        let index = BackupObjectIndex::of(state);
-        let mut all: Vec<_> = index.all().into_iter().map(|object| Self::of(state, &index, object)).collect();
+    pub fn all(state: &State, now_ms: u64) -> Vec<ObjectBackupStatus> {
+        let (index, overdue) = (BackupObjectIndex::of(state), state.overdue_shareable_disks(now_ms));
+        let status = |object: BackupObject| Self::of(state, &index, object, overdue.contains(&object));
+        let mut all: Vec<_> = index.all().into_iter().map(status).collect();
         all.sort_by(|a, b| a.is_current.cmp(&b.is_current).then_with(|| natural::cmp(&a.name, &b.name)));
         all
     }
 
-    fn of(state: &State, index: &BackupObjectIndex<'_>, object: BackupObject) -> ObjectBackupStatus {
+    fn of(state: &State, index: &BackupObjectIndex<'_>, object: BackupObject, is_overdue: bool) -> ObjectBackupStatus {
         let protections = || state.object_protections_of(object);
         let backups = protections().filter_map(|(repository, it)| Some((repository, it.last.as_ref()?)));
+        let backups = backups.filter(|(repository, _)| !state.unreadable_repositories.contains(*repository));
         let last = backups.max_by_key(|(_, last)| (last.is_current, last.at_ms));
         let (is_current, is_lost) = (last.is_some_and(|(_, last)| last.is_current), state.is_object_lost(object));
         let obstacle = if is_current && !is_lost { None } else { index.obstacle(object) };
@@ -57,6 +61,7 @@ impl ObjectBackupStatus {
                 consistency: Consistency::Stopped,
             }),
             is_current,
+            is_overdue,
             error: obstacle.or(failure.map(|(_, why)| why)),
         }
     }

@@ -6,6 +6,7 @@ use statemachine::State;
 use statemachine::backup::RepositoryLocation;
 use utoipa::ToSchema;
 
+use crate::write::WriteResponse;
 use crate::{SecretText, time};
 
 /// `POST /v1/repositories`. Exactly one of `directory`, `nfs` and `s3` is required.
@@ -31,6 +32,16 @@ impl From<RepositoryAdd> for RepositoryAddRequest {
     fn from(RepositoryAdd { name, directory, nfs, s3, key }: RepositoryAdd) -> Self {
         Self { name, directory, nfs, s3, key, proxy: None }
     }
+}
+
+/// The response to `POST /v1/repositories`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepositoryAddResponse {
+    #[serde(flatten)]
+    pub write: WriteResponse,
+    /// The hosts that cannot use the repository or were not checked, and the risks of its location.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The fields of [`RepositoryAddRequest`] that release 0.3 has.

@@ -21,7 +21,7 @@ pub struct BackupQuery {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct NewestBackupQuery {
-    /// The id of the VM, which need not exist in the site.
+    /// The id of the VM, or `template:ID` or `disk:ID`. It need not exist in the site.
     pub vm_id: String,
     /// Default: all repositories.
     pub repository: Option<String>,

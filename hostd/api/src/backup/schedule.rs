@@ -52,6 +52,26 @@ pub struct BackupScheduleView {
     pub selected: usize,
 }
 
+/// An item of `GET /v1/backup-schedules`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupScheduleDetails {
+    #[serde(flatten)]
+    pub schedule: BackupScheduleView,
+    /// The selected VMs are backed up together, so that their backups are consistent with each other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub group: bool,
+}
+
+impl BackupScheduleDetails {
+    pub fn all(state: &State) -> Vec<BackupScheduleDetails> {
+        let details = |schedule: BackupScheduleView| BackupScheduleDetails {
+            group: state.group_schedules.contains(&schedule.name),
+            schedule,
+        };
+        BackupScheduleView::all(state).into_iter().map(details).collect()
+    }
+}
+
 impl BackupScheduleView {
     pub fn all(state: &State) -> Vec<BackupScheduleView> {
         let names = |ids: &BTreeSet<VmId>| ids.iter().filter_map(|id| Some(state.vms.get(id)?.name.clone())).collect();

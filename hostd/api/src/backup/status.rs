@@ -38,7 +38,8 @@ pub struct VmBackupStatus {
     /// Why the VM cannot be backed up, or why its last backup failed.
     #[schema(required = true)]
     pub error: Option<String>,
-    /// Its excluded disks, and the shareable and read-only ones that have no backup of their own.
+    /// Its excluded disks, those that its last backup lacks, and the shareable and read-only ones that have no backup of
+    /// their own.
     pub excluded_disks: Vec<String>,
     pub drill: DrillStatus,
     /// Set while a disk of the VM still depends on the backup of a live restore.
@@ -112,8 +113,17 @@ impl VmBackupStatus {
     fn of(state: &State, id: VmId, vm: &Vm, now_ms: u64) -> VmBackupStatus {
         let backups = state.protections_of(id).filter_map(|(repository, it)| Some((repository, it.last.as_ref()?)));
         let failure = || state.protections_of(id).filter_map(|(_, it)| it.failure.clone()).max().map(|(_, why)| why);
+        let unreadable = || {
+            let (repository, _) =
+                state.protections_of(id).find(|(it, _)| state.unreadable_repositories.contains(*it))?;
+            state.repository_health.get(repository)?.error.clone()
+        };
         let stored = |path: &str| DiskId::of_path(path).and_then(|disk| Some((disk, state.disks.get(&disk)?)));
+        let last = backups.max_by_key(|(_, last)| last.at_ms);
+        let checkpoint = last.and_then(|(_, last)| state.snapshots.get(&(id, last.checkpoint)));
+        let is_attached_since = |disk: DiskId| checkpoint.is_some_and(|it| !it.volumes.contains_key(&disk));
         let excluded = vm.spec.disks.iter().filter_map(|disk| match stored(&disk.path) {
+            Some((id, known)) if is_attached_since(id) && !disk.is_excluded_from_backups() => Some(known.name.clone()),
             _ if !disk.is_excluded_from_backups() => None,
             Some((id, _)) if !disk.no_backup && state.has_object_backup(BackupObject::Disk(id)) => None,
             Some((_, known)) => Some(known.name.clone()),
@@ -125,13 +135,13 @@ impl VmBackupStatus {
             coverage: state.coverage(id, now_ms),
             has_lost_disks: state.lost_disks(vm).next().is_some(),
             schedules: state.backup_schedules_of(id).map(|(name, _)| name.clone()).collect(),
-            last: backups.max_by_key(|(_, last)| last.at_ms).map(|(repository, last)| LastBackupView {
+            last: last.map(|(repository, last)| LastBackupView {
                 id: last.id.clone(),
                 repository: repository.clone(),
                 at: time::of_ms(last.at_ms),
                 consistency: last.consistency,
             }),
-            error: state.backup_obstacle(id).or_else(failure),
+            error: state.backup_obstacle(id).or_else(failure).or_else(unreadable),
             excluded_disks: excluded.collect(),
             drill: DrillStatus::of(state, id),
             live_restore: state.runs_from_backup(&vm.spec).then(|| match state.job_of_vm(id, vm) {

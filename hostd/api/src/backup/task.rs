@@ -11,6 +11,13 @@ use utoipa::ToSchema;
 use crate::storage::JobStatus;
 use crate::time;
 
+/// `PUT /v1/vms/{vm}/disks/{device}/backup`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DiskBackupSetting {
+    pub included: bool,
+}
+
 /// `POST /v1/vms/{vm}/backups`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
@@ -78,6 +85,7 @@ impl BackupTaskView {
             let base = view(&task.repository, &task.work, task.ordered_ms, JobStatus::Waiting);
             let waiting = |why: &str| BackupTaskView { detail: Some(why.to_owned()), ..base.clone() };
             return Some(match &task.phase {
+                BackupPhase::Waiting if state.backup_group_of(id).is_some() => waiting(reasons::TASK_AWAITS_GROUP),
                 BackupPhase::Waiting => waiting(reasons::TASK_AWAITS_VM),
                 BackupPhase::Checkpoint { .. } => BackupTaskView { status: JobStatus::Running, ..base },
                 BackupPhase::Queued { interruptions: 0 } => waiting(reasons::TASK_AWAITS_HOST),

@@ -29,6 +29,9 @@ pub const LONG_UPLOAD: &str = "upload";
 /// milliseconds since 1970.
 pub const MAINTAINED_PREFIX: &str = "maintained.";
 
+/// The start of the name of an empty site file that has the recovery point of an unplanned failover.
+pub const FAILOVER_POINT_PREFIX: &str = "failover.";
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerEntry {
     pub info: BackupInfo,
@@ -63,7 +66,7 @@ pub struct Provenance {
     pub history: String,
     /// The number of restores and recoveries that the site had been through.
     pub generation: u32,
-    /// The id of the backup task.
+    /// The id of the backup task, or the token of its attempt for a template or a disk.
     pub seq: u64,
     /// The number of the site's failover claim on the VM, or 0 without one.
     pub claim: u64,
@@ -71,6 +74,21 @@ pub struct Provenance {
     pub is_standby: bool,
     /// That of the schedule or of the copy job. Absent for a manual backup.
     pub retention: Option<Retention>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<GroupLabel>,
+    /// The [`LedgerEntry::order_ms`] of the backups that the site's earlier histories had made of the VM. A clock may
+    /// have dated those after this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows_ms: Option<u64>,
+}
+
+/// The backups of one site that have the same group and the same time are one consistent cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupLabel {
+    /// The id of the group's first task.
+    pub id: u64,
+    /// The number of VMs.
+    pub size: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +142,15 @@ impl LedgerEntry {
         self.provenance.as_ref().map(|it| (it.history.as_str(), it.seq))
     }
 
+    pub fn group(&self) -> Option<GroupLabel> {
+        self.provenance.as_ref()?.group
+    }
+
+    /// The time by which the backups of different histories are compared.
+    pub fn order_ms(&self) -> u64 {
+        self.provenance.as_ref().and_then(|it| it.follows_ms).unwrap_or(0).max(self.info.label.at_ms)
+    }
+
     /// The same for a backup and all its copies.
     pub fn identity(&self) -> &str {
         self.original.as_deref().unwrap_or(&self.info.id)
@@ -149,7 +176,7 @@ pub fn in_history_order<T>(items: Vec<T>, entry: impl Fn(&T) -> &LedgerEntry) ->
     }
     let mut timed = Vec::new();
     for mut group in groups.into_values() {
-        let mut times: Vec<u64> = group.iter().map(|it| entry(it).info.label.at_ms).collect();
+        let mut times: Vec<u64> = group.iter().map(|it| entry(it).order_ms()).collect();
         times.sort_unstable();
         group.sort_by_cached_key(|it| {
             let it = entry(it);
@@ -157,6 +184,6 @@ pub fn in_history_order<T>(items: Vec<T>, entry: impl Fn(&T) -> &LedgerEntry) ->
         });
         timed.extend(times.into_iter().zip(group));
     }
-    timed.sort_by_key(|(at_ms, _)| *at_ms);
+    timed.sort_by_key(|(at_ms, item)| (*at_ms, entry(item).provenance.as_ref().map(|it| it.generation)));
     timed.into_iter().map(|(_, item)| item).collect()
 }

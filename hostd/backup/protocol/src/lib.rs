@@ -309,6 +309,22 @@ pub struct Label {
     pub schedule: Option<String>,
 }
 
+impl Label {
+    /// The kind and the name of what was backed up, such as `VM web` or `template debian@2`.
+    pub fn subject(&self) -> String {
+        format!("{} {}", noun_of(&self.vm_id), self.vm_name)
+    }
+}
+
+/// What a [`Label::vm_id`] refers to.
+pub fn noun_of(vm_id: &str) -> &'static str {
+    match vm_id.split_once(':') {
+        Some(("disk", _)) => "disk",
+        Some(("template", _)) => "template",
+        _ => "VM",
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestDisk {
     /// The directory below `/disks`. It must be the same in a parent backup, and consists of ASCII letters, digits and

@@ -9,6 +9,7 @@ mod plan;
 mod recheck;
 pub(crate) mod rewrite;
 mod source;
+mod succession;
 
 use std::io;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use crate::{DiskSource, Environment, index, ledger, reserve, tags};
 type OpenSource<'a> = &'a dyn Fn(&ManifestDisk, &DiskInput) -> io::Result<Box<dyn DiskSource>>;
 
 pub(crate) fn run(repository: &Repository, order: &BackupOrder, environment: Arc<dyn Environment>) -> Result<Stored> {
+    let order = &succession::after_earlier_histories(repository, order)?;
     store(repository, order, &|disk, input| environment.open_source(input, disk.size_bytes), environment.clone())
 }
 

@@ -25,6 +25,7 @@ const MERGE_THRESHOLD: usize = 64;
 const MAX_REMOVALS: usize = 10_000;
 /// A recorded removal that has not happened after this time has failed.
 const REMOVAL_TIMEOUT_MS: u64 = 24 * 3_600_000;
+const RENAMER: &str = "a program that gave it a new id";
 
 pub(crate) struct Ledger {
     /// Includes the backups that no ledger file has.
@@ -32,7 +33,7 @@ pub(crate) struct Ledger {
     unrecorded: usize,
     present: HashSet<Id>,
     missing: HashSet<Id>,
-    /// The removals that only the existence of another backup shows.
+    /// The removals that only the existence of another backup shows, and the notes that this one inherits.
     rewritten: Vec<Record>,
 }
 
@@ -65,7 +66,12 @@ pub(crate) fn annotate(
             // A retention may have listed the holds just before.
             catalog::find_removable(repository, &id)?;
         }
-        Some(false) => site::remove(repository, &hold)?,
+        Some(false) => {
+            for former in Ledger::load(repository)?.former_ids().remove(id.as_str()).unwrap_or_default() {
+                site::remove(repository, &Hold { backup: &former, site: PROTECTION_HOLDER }.to_string())?;
+            }
+            site::remove(repository, &hold)?;
+        }
         None => {}
     }
     let Some(note) = note else { return Ok(()) };
@@ -84,17 +90,18 @@ pub(crate) fn problems(repository: &Repository) -> Result<Vec<String>> {
     Ok(records.unreadable.iter().map(|id| format!("ledger/{} is damaged; {advice}", id.to_hex().as_str())).collect())
 }
 
-/// The sites with a hold, by the id of the backup.
-pub(crate) fn holders(repository: &Repository) -> Result<HashMap<String, Vec<String>>> {
-    let mut holders = HashMap::<String, Vec<String>>::new();
-    for hold in site::list(repository)?.iter().filter_map(|name| Hold::parse(name)) {
-        holders.entry(hold.backup.to_owned()).or_default().push(hold.site.to_owned());
-    }
-    Ok(holders)
+/// `restic tag` replaces a snapshot file with one that has another id, and the same identity.
+fn identity(record: &Record) -> Option<(&str, (&str, u64), Option<&str>)> {
+    let entry = &record.entry;
+    Some((&entry.info.label.vm_id, entry.position()?, entry.salvaged_from.as_deref()))
 }
 
 fn now_ms() -> u64 {
     Timestamp::now().as_millisecond().try_into().unwrap_or(0)
+}
+
+fn is_renamed(record: &Record) -> bool {
+    matches!(&record.entry.presence, Presence::Removed { by, .. } if by == RENAMER)
 }
 
 fn removed(mut record: Record, by: &str) -> Record {
@@ -137,25 +144,46 @@ impl Ledger {
         self.records.refresh(repository)?;
         absent.retain(|id| !self.present.contains(id) && self.records.by_backup.get(id).is_some_and(is_expected));
 
-        // `restic tag` replaces a snapshot file with one that has another id.
-        let identity = |record: &Record| {
-            let entry = &record.entry;
-            (
-                entry.info.label.vm_id.clone(),
-                entry.provenance.clone().map(|it| (it.history, it.seq)),
-                entry.is_whole_vm(),
-            )
-        };
-        let existing: HashSet<_> =
-            self.present.iter().filter_map(|id| self.records.by_backup.get(id)).map(identity).collect();
-        for id in absent {
-            match self.records.by_backup.get(&id).filter(|record| existing.contains(&identity(record))) {
-                Some(record) => self.rewritten.push(removed(record.clone(), "a program that gave it a new id")),
-                None => _ = self.missing.insert(id),
+        let present = self.present.iter().filter_map(|id| self.records.by_backup.get(id));
+        let existing: HashMap<_, _> = present.filter_map(|record| Some((identity(record)?, record))).collect();
+        for (id, record) in absent.into_iter().filter_map(|id| Some((id, self.records.by_backup.get(&id)?))) {
+            let Some(successor) = identity(record).and_then(|it| existing.get(&it)) else {
+                self.missing.insert(id);
+                continue;
+            };
+            self.rewritten.push(removed(record.clone(), RENAMER));
+            if record.note_revision > successor.note_revision {
+                let entry = LedgerEntry { note: record.entry.note.clone(), ..successor.entry.clone() };
+                self.rewritten.push(Record { entry, note_revision: record.note_revision });
             }
         }
         self.rewritten.iter().for_each(|record| self.records.add(record.clone()));
         Ok(())
+    }
+
+    /// The ids that a backup had before, by its present one.
+    fn former_ids(&self) -> HashMap<String, Vec<String>> {
+        let mut by_identity = HashMap::<_, Vec<String>>::new();
+        for record in self.records.by_backup.values().filter(|it| is_renamed(it)) {
+            by_identity.entry(identity(record)).or_default().push(record.entry.info.id.clone());
+        }
+        let present = self.present.iter().filter_map(|id| self.records.by_backup.get(id));
+        present.filter_map(|it| Some((it.entry.info.id.clone(), by_identity.get(&identity(it))?.clone()))).collect()
+    }
+
+    /// The sites with a hold, by the id of the backup.
+    pub fn holders(&self, repository: &Repository) -> Result<HashMap<String, Vec<String>>> {
+        let mut holders = HashMap::<String, Vec<String>>::new();
+        for hold in site::list(repository)?.iter().filter_map(|name| Hold::parse(name)) {
+            holders.entry(hold.backup.to_owned()).or_default().push(hold.site.to_owned());
+        }
+        for (id, former) in self.former_ids() {
+            let inherited: Vec<String> = former.iter().filter_map(|it| holders.get(it)).flatten().cloned().collect();
+            if !inherited.is_empty() {
+                holders.entry(id).or_default().extend(inherited);
+            }
+        }
+        Ok(holders)
     }
 
     /// Oldest first, and without the holders.
@@ -211,6 +239,8 @@ impl Ledger {
                     record.entry.presence = Presence::Present;
                     kept.push(record);
                 }
+                // A hold may name the former id.
+                (Some(_), false) if is_renamed(&record) => kept.push(record),
                 (Some(_), false) => removals.push(record),
                 (None, false) if record.entry.provenance.is_none() => {}
                 _ => kept.push(record),

@@ -206,6 +206,7 @@ fn status_error(status: StatusCode, body: &[u8]) -> Option<HttpError> {
         )
         .denied_if(code == "AccessDenied"),
         (407, _) => error("the proxy requires authentication", "let the hosts use the proxy without a password"),
+        (501, _) => error("the S3 server does not implement the request", "use another S3 server").into_unsupported(),
         (408 | 429 | 500.., _) | (_, "RequestTimeout") => {
             let error = error("the S3 server failed", "check the server's log and free space, and retry");
             return Some(HttpError::new(HttpErrorKind::Request, error));

@@ -90,8 +90,10 @@ impl VersionedBucket {
 
     /// `None` if the bucket has no Object Lock.
     pub fn lock_policy(&self) -> Result<Option<LockPolicy>> {
-        let Some(body) = self.get_text("read the Object Lock settings of", None, &[("object-lock", "")])? else {
-            return Ok(None);
+        let body = match self.get_text("read the Object Lock settings of", None, &[("object-lock", "")]) {
+            Ok(Some(body)) => body,
+            Err(error) if !error.is_unsupported => return Err(error),
+            Ok(None) | Err(_) => return Ok(None),
         };
         let document = parse(&body)?;
         let root = document.root_element();

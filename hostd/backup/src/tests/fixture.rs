@@ -410,7 +410,16 @@ pub fn keep_last(last: u32) -> Retention {
 /// In the first history of `site-1`, under a retention that keeps the last backups.
 pub fn made_at(seq: u64, last: u32) -> Provenance {
     let retention = Some(keep_last(last));
-    Provenance { history: "first".into(), generation: 0, seq, claim: 0, is_standby: false, retention }
+    Provenance {
+        history: "first".into(),
+        generation: 0,
+        seq,
+        claim: 0,
+        is_standby: false,
+        retention,
+        group: None,
+        follows_ms: None,
+    }
 }
 
 /// The retention of the schedule `nightly`, on a site that was never restored.

@@ -68,6 +68,45 @@ fn a_backup_that_restic_has_tagged_or_that_an_earlier_release_has_removed_is_not
 }
 
 #[test]
+fn a_backup_keeps_its_protection_and_its_note_after_restic_has_tagged_it() {
+    let fixture = Fixture::new();
+    let ids = [1, 2, 3].map(|seq| fixture.backup_with(&[], seq, made_at(seq, 1)));
+    annotate(&fixture, &ids[0], Some("audit"), Some(true));
+    fixture.shell(&format!("restic tag --add audited {}", ids[0]));
+    assert_eq!(expire(&fixture, retention_order(1)), ids[1..2]);
+    rebuild(&fixture);
+    let tagged = fixture.ledger().into_iter().find(LedgerEntry::is_present).unwrap();
+    assert_eq!((tagged.note.as_str(), &tagged.holders[..]), ("audit", &["protected".to_owned()][..]));
+    annotate(&fixture, &tagged.info.id, None, Some(false));
+    assert_eq!(expire(&fixture, retention_order(1)), [tagged.info.id]);
+}
+
+#[test]
+fn two_backups_of_one_checkpoint_count_as_one_and_expire_together() {
+    let fixture = Fixture::new();
+    let first = fixture.backup_with(&[], 1, made_at(1, 2));
+    let mut twins = [2, 3].map(|time| fixture.backup_with(&[], time, made_at(2, 2)));
+    assert!(expire(&fixture, retention_order(2)).is_empty());
+    assert_eq!(expire(&fixture, retention_order(1)), [first]);
+    fixture.backup_with(&[], 4, made_at(4, 2));
+    let mut expired = expire(&fixture, retention_order(1));
+    expired.sort();
+    twins.sort();
+    assert_eq!(expired, twins);
+}
+
+#[test]
+fn the_backups_of_a_restored_site_follow_those_of_its_earlier_history_after_a_clock_was_set_back() {
+    let fixture = Fixture::new();
+    let restored = |seq| Provenance { history: "second".into(), generation: 1, ..made_at(seq, 1) };
+    let earlier = fixture.backup_with(&[], 50, made_at(9, 1));
+    let later = [(10, 3), (11, 4)].map(|(day, seq)| fixture.backup_with(&[], day, restored(seq)));
+    assert_eq!(fixture.list(), [earlier.clone(), later[0].clone(), later[1].clone()]);
+    let histories = vec![(0, "first".to_owned()), (2, "second".to_owned())];
+    assert_eq!(expire(&fixture, RetentionOrder { histories, ..retention_order(1) }), [earlier, later[0].clone()]);
+}
+
+#[test]
 fn a_lost_or_damaged_ledger_is_rebuilt_from_the_snapshots() {
     let fixture = Fixture::new().without_cache();
     let provenance = Provenance { claim: 7, is_standby: true, generation: 2, ..made_at(9, 3) };
@@ -206,4 +245,18 @@ fn merging_keeps_the_latest_note_the_removals_and_the_missing_backups() {
     });
     fixture.delete(&ids[1]).unwrap();
     assert_eq!(without_snapshot_reads.list(), ids[2..]);
+}
+
+#[test]
+fn an_incomplete_group_does_not_displace_the_last_complete_one() {
+    let fixture = Fixture::new();
+    // The fixture has one VM, so a group of two lacks a member.
+    let in_group = |seq: u64, size: u32| {
+        fixture.backup_with(&[], seq, Provenance { group: Some(GroupLabel { id: seq, size }), ..made_at(seq, 1) })
+    };
+    let ids = [in_group(1, 1), in_group(2, 1), in_group(3, 2), in_group(4, 2)];
+    assert_eq!(fixture.ledger()[3].group(), Some(GroupLabel { id: 4, size: 2 }));
+    assert_eq!(expire(&fixture, retention_order(1)), [ids[0].clone(), ids[2].clone()]);
+    in_group(5, 1);
+    assert_eq!(expire(&fixture, retention_order(1)), [ids[1].clone(), ids[3].clone()]);
 }

@@ -1,14 +1,14 @@
 //! Backup tasks, backup schedules and the backup status.
 
 use hostd_api::backup::{
-    BackupCreateRequest, BackupScheduleBody, BackupScheduleView, BackupStatus, BackupSummary, BackupTaskView,
-    BackupView, ObjectBackupStatus, RetentionQuery, VmBackupStatus,
+    BackupCreateRequest, BackupGroupCreate, BackupScheduleBody, BackupScheduleDetails, BackupStatus, BackupSummary,
+    BackupTaskView, BackupView, DiskBackupSetting, ObjectBackupStatus, RetentionQuery, VmBackupStatus,
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
 
 use super::route::routes;
-use crate::operations::backups::{ledger, objects, restore, schedules, tasks};
+use crate::operations::backups::{groups, ledger, objects, restore, schedules, tasks};
 
 routes! {
     tag: "backups";
@@ -18,13 +18,25 @@ routes! {
     create(writer, vm: Path, body: Body<BackupCreateRequest>) -> WriteResponse
         => tasks::create_with(&writer, &vm, body).await?;
 
+    /// Includes a disk of a VM in backups, or excludes it. The rest of the VM's definition is unchanged.
+    PUT "/v1/vms/{vm}/disks/{device}/backup" [Administer, VmEdit]
+    include_disk(writer, vm: Path, device: Path("The device's id, or `disk:ID`"), body: Body<DiskBackupSetting>)
+        -> WriteResponse
+        => tasks::include_disk(&writer, &vm, device, body.included).await?;
+
+    /// Backs up VMs so that their backups are consistent with each other. The response's `seq` is the id of the group,
+    /// and of its first backup task.
+    POST "/v1/backup-groups" [ProjectWrite]
+    create_group(writer, body: Body<BackupGroupCreate>) -> WriteResponse
+        => groups::create(&writer, body).await?;
+
     /// Backs up an ISO image, or a disk that is in no VM's backup. The response's `seq` is the id of the backup task.
-    POST "/v1/disks/{disk}/backups" [Administer]
+    POST "/v1/disks/{disk}/backups" [ProjectWrite]
     back_up_disk(writer, disk: Path("The name or id"), body: Body<BackupCreateRequest>) -> WriteResponse
         => objects::back_up_disk(&writer, &disk, body).await?;
 
     /// Backs up a template. The response's `seq` is the id of the backup task.
-    POST "/v1/templates/{template}/backups" [Administer]
+    POST "/v1/templates/{template}/backups" [ProjectWrite]
     back_up_template(writer, template: Path("The name, NAME@VERSION or the id"), body: Body<BackupCreateRequest>)
         -> WriteResponse
         => objects::back_up_template(&writer, &template, body).await?;
@@ -49,6 +61,11 @@ routes! {
     show_task(reader, task: Path("The id"), query: Query<ReadQuery>) -> Item<BackupTaskView>
         => tasks::show(&reader, &task, &query).await?;
 
+    /// The tasks that the group of this task has so far. Empty if the task is in no group.
+    GET "/v1/backup-tasks/{task}/group" [ProjectRead] { path_first: true }
+    list_group_tasks(reader, task: Path("The id"), query: Query<ReadQuery>) -> List<BackupTaskView>
+        => groups::list_tasks(&reader, &task, &query).await?;
+
     /// Cancels a backup task.
     POST "/v1/backup-tasks/{task}/cancel" [ProjectWrite]
     cancel_task(writer, task: Path("The id")) -> WriteResponse
@@ -56,13 +73,13 @@ routes! {
 
     /// The backup schedules.
     GET "/v1/backup-schedules" [ProjectRead]
-    list_schedules(reader, query: Query<ReadQuery>) -> List<BackupScheduleView>
+    list_schedules(reader, query: Query<ReadQuery>) -> List<BackupScheduleDetails>
         => schedules::list(&reader, &query).await?;
 
     /// Creates or replaces a backup schedule.
     PUT "/v1/backup-schedules/{schedule}" [ProjectWrite]
-    set_schedule(writer, schedule: Path("The name"), body: Body<BackupScheduleBody>) -> WriteResponse
-        => schedules::set(&writer, schedule, body).await?;
+    set_schedule(writer, schedule: Path("The name"), group: Flag, body: Body<BackupScheduleBody>) -> WriteResponse
+        => schedules::set_with(&writer, schedule, body, group).await?;
 
     /// The backups that the schedule's retention, or another one, would remove now. This reads the repository.
     GET "/v1/backup-schedules/{schedule}/expired" [ProjectRead] { path_first: true }

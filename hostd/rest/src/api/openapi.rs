@@ -87,6 +87,10 @@ pub fn document() -> Value {
             "description": "A copy keeps the TPM keys of its source, which BitLocker needs. Default: it gets new ones.",
         });
     }
+    schemas["BackupScheduleBody"]["properties"]["group"] = json!({
+        "type": "boolean",
+        "description": "Back up the selected VMs together, so that their backups are consistent with each other.",
+    });
     schemas["ImportPreviewBody"]["properties"]["keep"] = json!({
         "type": "array",
         "items": {"type": "string"},

@@ -1,5 +1,6 @@
 //! `/v1/repositories`, and the backups in them.
 
+use axum::Json;
 use hostd_api::backup::{
     BackupDetails, BackupGap, BackupPatch, BackupQuery, BackupRestore, BackupView, LedgerEntryView, LedgerQuery,
     NewestBackupQuery, RecoveryKey, RepositoryAddRequest, RepositoryPatch, RepositorySettingsView, RepositoryView,
@@ -21,9 +22,12 @@ routes! {
         => repositories::list(&reader, &query).await?;
 
     /// Creates a repository, or adds an existing one with its recovery key.
+    ///
+    /// The response has the list `warnings` if a host cannot use the repository or was not checked, or if its \
+    /// location is unsafe.
     POST "/v1/repositories" [Administer]
-    add(writer, body: SecretBody<RepositoryAddRequest>("")) -> WriteResponse
-        => repositories::add_with(&writer, body).await?;
+    add(writer, body: SecretBody<RepositoryAddRequest>("")) -> DocumentedAs(WriteResponse)
+        => Json(repositories::add_and_check(&writer, body).await?);
 
     /// The transfer settings and the copy job of each repository.
     GET "/v1/repository-settings" [Read]
@@ -91,7 +95,7 @@ routes! {
         -> DocumentedAs(List<BackupView>)
         => paging.respond(ledger::list_whole(&reader, &repository, &query).await?).await?;
 
-    /// The backup with the last state of a VM, as a list of at most one.
+    /// The backup with the last state of a VM, a template or a disk, as a list of at most one.
     ///
     /// Skips the backups of a standby, and of a site that had lost the VM in a failover. Fails if the choice is \
     /// ambiguous.

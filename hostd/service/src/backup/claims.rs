@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use backup_protocol::Operation;
 use futures::FutureExt;
-use statemachine::backup::{ClaimFile, ObservedClaims, ReplicaRole};
+use statemachine::VmId;
+use statemachine::backup::{ClaimFile, FailoverPoint, ObservedClaims, ReplicaRole};
 use statemachine::command::StandbyCommand;
 
 use super::{RepositoryLink, Result, SYNC_INTERVAL, sync_interval};
@@ -38,10 +39,12 @@ impl ClaimExchange {
         if has_no_claims && (self.is_finished || !fold.state.claim_checks.contains(&link.name)) {
             return Ok(Pass::Done);
         }
-        let read = observe(link, link.site_files(Operation::SiteList).await, &mut self.authentic).await;
+        let listed = link.site_files(Operation::SiteList).await;
+        let names = listed.clone().unwrap_or_default();
+        let read = observe(link, listed, &mut self.authentic).await;
         let boots = read.is_ok().then(|| fold.state.boots());
         let result = match read {
-            Ok(present) => publish(link, &present, &mut self.authentic).await,
+            Ok(present) => publish(link, &names, &present, &mut self.authentic).await,
             Err(why) => Err(why),
         };
         self.is_finished = has_no_claims && result.is_ok();
@@ -83,6 +86,22 @@ pub(crate) async fn authenticate(
     Ok(files)
 }
 
+/// The authentic failover points of a VM among the `listed` site files.
+pub(crate) async fn read_failover_points(
+    link: &RepositoryLink,
+    listed: &[String],
+    vm: VmId,
+) -> Result<Vec<FailoverPoint>> {
+    let mut points: Vec<_> =
+        listed.iter().filter_map(|name| FailoverPoint::parse(name)).filter(|it| it.vm == vm).collect();
+    if !points.is_empty() {
+        let (staging, names) = (link.staging()?, points.iter().map(ToString::to_string).collect());
+        let damaged = link.site_files(Operation::SiteRead { directory: staging.path().to_owned(), names }).await?;
+        points.retain(|it| !damaged.contains(&it.to_string()));
+    }
+    Ok(points)
+}
+
 async fn observe(
     link: &RepositoryLink,
     listed: Result<Vec<String>>,
@@ -99,14 +118,20 @@ async fn observe(
 
 async fn publish(
     link: &RepositoryLink,
+    listed: &[String],
     present: &BTreeSet<ClaimFile>,
     authentic: &mut BTreeSet<ClaimFile>,
 ) -> Result<()> {
-    let (missing, withdrawn) = link.member.fold().state.claim_changes(&link.name, present);
-    if missing.is_empty() && withdrawn.is_empty() {
+    let fold = link.member.fold();
+    let (missing, withdrawn) = fold.state.claim_changes(&link.name, present);
+    // A failover point precedes its claim, so that no reader finds the claim alone.
+    let points = fold.state.failover_points_in(&link.name).map(ToString::to_string);
+    let unlisted = points.filter(|name| listed.binary_search(name).is_err());
+    let names: Vec<_> = unlisted.chain(missing.iter().map(ToString::to_string)).collect();
+    let delete: Vec<_> = withdrawn.iter().map(ToString::to_string).collect();
+    if names.is_empty() && delete.is_empty() {
         return Ok(());
     }
-    let [names, delete] = [&missing, &withdrawn].map(|files| files.iter().map(ToString::to_string).collect::<Vec<_>>());
     authentic.extend(missing);
     observe(link, link.write_empty_files(names, delete).await, authentic).await.map(drop)
 }

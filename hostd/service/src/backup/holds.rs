@@ -27,7 +27,7 @@ pub(super) fn task(link: &RepositoryLink) -> Task {
 #[derive(Default, PartialEq)]
 struct NeededHolds {
     live_restores: BTreeSet<String>,
-    /// Of the other restores, standby updates, drills and long uploads.
+    /// Of the other restores, standby updates, drills, recent failovers and long uploads.
     copies: BTreeSet<String>,
 }
 
@@ -41,10 +41,15 @@ impl NeededHolds {
         let copied =
             state.jobs.values().flat_map(Job::backup_sources).filter_map(|it| hold(&it.repository, &it.backup));
         let drilled = state.drills.values().filter_map(|it| hold(&it.repository, &it.backup));
+        let failed_over = state.current_failover_backups(&link.name).filter_map(|backup| hold(&link.name, backup));
         let is_uploading = state.is_append_only(&link.name) && has_long_task(state, &link.name, link.member.now_ms());
         NeededHolds {
             live_restores: mounted.filter_map(|it| hold(&it.repository, &it.backup)).collect(),
-            copies: copied.chain(drilled).chain(hold(&link.name, LONG_UPLOAD).filter(|_| is_uploading)).collect(),
+            copies: copied
+                .chain(drilled)
+                .chain(failed_over)
+                .chain(hold(&link.name, LONG_UPLOAD).filter(|_| is_uploading))
+                .collect(),
         }
     }
 }

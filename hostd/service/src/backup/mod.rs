@@ -89,6 +89,13 @@ pub(crate) fn staging(data_dir: &std::path::Path) -> Result<TempDir> {
     created.map_err(|error| format!("cannot create a directory in {}: {error}", parent.display()))
 }
 
+pub(crate) fn staging_with_empty_files(data_dir: &std::path::Path, names: &[String]) -> Result<TempDir> {
+    let staging = staging(data_dir)?;
+    let staged = names.iter().try_for_each(|name| std::fs::write(staging.path().join(name), ""));
+    staged.map_err(|error| format!("cannot write to {}: {error}", staging.path().display()))?;
+    Ok(staging)
+}
+
 /// This host's access to the log and to one repository.
 #[derive(Clone)]
 pub(crate) struct RepositoryLink {
@@ -118,9 +125,7 @@ impl RepositoryLink {
 
     /// For files whose name is their whole content. Returns the new listing.
     async fn write_empty_files(&self, names: Vec<String>, delete: Vec<String>) -> Result<Vec<String>> {
-        let staging = self.staging()?;
-        let staged = names.iter().try_for_each(|name| std::fs::write(staging.path().join(name), ""));
-        staged.map_err(|error| format!("cannot write to {}: {error}", staging.path().display()))?;
+        let staging = staging_with_empty_files(self.member.data_dir(), &names)?;
         self.site_files(Operation::SiteWrite { directory: staging.path().to_owned(), names, delete }).await
     }
 

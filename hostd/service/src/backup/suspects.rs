@@ -1,5 +1,5 @@
-//! Starts a verification when a reader, on any site, has recorded a pack that it could not read, or when
-//! a backup has vanished.
+//! Starts a verification when a reader, on any site, has recorded a pack that it could not read, when a backup has
+//! vanished, and when the whole repository has become unreadable or readable again.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -17,6 +17,9 @@ use crate::background::{Pass, PassResult, Task};
 /// For the readers whose failure this site's log does not show, such as those of other sites.
 const LIST_INTERVAL: Duration = Duration::from_mins(10);
 const RETRY_DELAY: Duration = Duration::from_hours(4);
+/// The suspects that stand for the whole repository. Only a task decides, because another host may reach it.
+const UNREADABLE: &str = "unreadable";
+const READABLE_AGAIN: &str = "readable again";
 
 pub(super) fn task(link: &RepositoryLink) -> Task {
     let watcher = SuspectWatcher { link: link.clone(), handled: BTreeSet::new(), handled_at: Instant::now() };
@@ -40,12 +43,18 @@ struct SuspectWatcher {
 impl SuspectWatcher {
     async fn pass(&mut self) -> PassResult {
         let (link, name) = (&self.link, &self.link.name);
-        let suspects = find_suspects(link).await?;
+        let found = find_suspects(link).await;
+        let fold = link.member.fold();
+        let is_unreadable = fold.state.unreadable_repositories.contains(name);
+        let suspects = match found {
+            Ok(found) => found.into_iter().chain(is_unreadable.then(|| READABLE_AGAIN.to_owned())).collect(),
+            Err(why) if is_unreadable || fold.state.feature_level() < LEDGER_LEVEL => return Err(why),
+            Err(_) => BTreeSet::from([UNREADABLE.to_owned()]),
+        };
         if self.handled_at.elapsed() >= RETRY_DELAY {
             self.handled.clear();
         }
         if !suspects.is_subset(&self.handled) {
-            let fold = link.member.fold();
             if fold.state.backup_tasks.values().any(|task| task.repository == *name && task.work.vm().is_none()) {
                 return Ok(Pass::Again(super::sync_interval()));
             }

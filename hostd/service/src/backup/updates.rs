@@ -147,10 +147,10 @@ fn next_backup(
     };
     let newest = of_holder().rfind(is_usable)?;
     let at_ms = Some(newest.info.label.at_ms).filter(|at_ms| is_plausible(*at_ms, now_ms)).unwrap_or(now_ms);
-    let base = applied.and_then(|point| Some((point, of_holder().find(|it| it.info.id == point.backup)?.position()?)));
-    match base.zip(newest.position()).filter(|((_, old), new)| old.0 == new.0) {
-        Some(((_, old), new)) if new <= old => None,
-        Some(((point, _), _)) => Some((newest.info.id.clone(), at_ms.max(point.at_ms + 1))),
+    let index_of = |id: &str| of_holder().position(|it| it.info.id == id && it.provenance.is_some());
+    match applied.and_then(|point| Some((point, index_of(&point.backup)?, index_of(&newest.info.id)?))) {
+        Some((_, old, new)) if new <= old => None,
+        Some((point, ..)) => Some((newest.info.id.clone(), at_ms.max(point.at_ms + 1))),
         None => Some((newest.info.id.clone(), at_ms)),
     }
 }

@@ -30,14 +30,26 @@ generators! { draw;
             "rpo_minutes": 240, "since_ms": 0,
         },
     };
+    "Backup.GroupScheduleSet" Tenant 1 => {
+        "name": draw.new_or_existing("schedule", &draw.state.backup_schedules),
+        "definition": {
+            "repository": draw.repository()?, "all": false, "vms": [draw.vm()?, draw.vm()?], "tags": [], "excluded": [],
+            "timing": {"every": {"minutes": 120}}, "zone": "UTC", "keep": {"last": 2},
+            "rpo_minutes": 240, "since_ms": 0,
+        },
+    };
     "Backup.ScheduleRemove" Tenant 2 => {"name": draw.name_in(&draw.state.backup_schedules)?};
     "Backup.Create" Tenant 12 => {"vm": draw.vm()?, "repository": draw.repository()?};
     "Backup.CreateFull" Tenant 2 => {"vm": draw.vm()?, "repository": draw.repository()?};
+    "Backup.GroupCreate" Tenant 6
+        => {"vms": [draw.vm()?, draw.vm()?], "repository": draw.repository()?, "full": draw.flag()};
     "Backup.ObjectCreate" Tenant 6 => {"object": object(draw)?, "repository": draw.repository()?};
     "Backup.ObjectRestore" Admin 2 => {
         "repository": draw.repository()?, "backup": "0".repeat(64), "saved": draw.state.saved_object(object(draw)?)?,
         "name": draw.name("restored"), "domain": draw.domain(),
     };
+    "Backup.DiskInclude" Tenant 2, vm = draw.vm()?
+        => {"vm": vm, "device": draw.state.vms.get(&vm)?.spec.disks.last()?.id, "is_included": draw.flag()};
     "Backup.Annotate" Admin 1, it = backup(draw)?
         => {"repository": it.repository, "backup": it.id, "is_protected": draw.flag()};
     "Backup.ReadBack" Admin 1, it = backup(draw)?
@@ -66,6 +78,8 @@ generators! { draw;
     "Backup.Standby.Unblock" Infrastructure 6 => null;
 
     "Backup.TaskAdvance" System 1 => (draw.due()?);
+    "Backup.GroupAdvance" System 1 => (draw.due()?);
+    "Backup.GroupReport" System 1 => (draw.due()?);
     "Backup.DrillAdvance" System 1 => (draw.due()?);
     "Backup.DrillReport" System 1 => (draw.due()?);
     "Backup.Standby.Advance" System 1 => (draw.due()?);

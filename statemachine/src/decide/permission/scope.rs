@@ -1,6 +1,8 @@
 //! The scope on which a user needs a role for a command. It follows from the command's effect: restoring or cloning a
 //! definition needs the same role as setting it directly.
 
+use std::collections::BTreeSet;
+
 use crate::backup::BackupSchedule;
 use crate::command::{CloneSource, DiskOrigin, NicChoice, ObjectRestoreOrder, SavedObject, VmChange, VmSpecChange};
 use crate::decide::Context;
@@ -59,6 +61,11 @@ impl ScopeRules<'_> {
     pub(in crate::decide) fn backup_schedule(&self, schedule: &BackupSchedule) -> Option<Scope> {
         let vms = schedule.vms.union(&schedule.excluded).map(|vm| OwnedObject::Vm(*vm));
         self.with_objects(self.created_project().filter(|_| schedule.drill.is_none())?, vms)
+    }
+
+    /// The request's project is that of the first VM, and has to own the others too.
+    pub(in crate::decide) fn backup_group(&self, vms: &BTreeSet<VmId>) -> Option<Scope> {
+        self.owner().filter(|_| vms.iter().all(|vm| self.state.recorded_owner(&OwnedObject::Vm(*vm)) == self.project))
     }
 
     /// The VMs of any project may refer to the ID of a lost disk without a recorded owner.
@@ -140,7 +147,7 @@ impl ScopeRules<'_> {
             return Some(Scope::Vm(id));
         };
         let restricted = |spec: &VmSpec| restricted_fields(self.state, vm.cluster, spec);
-        match restricted(&snapshot.spec) == restricted(&vm.spec) {
+        match restricted(&snapshot.spec_over(&vm.spec)) == restricted(&vm.spec) {
             true => self.lasting_change(id),
             false => self.attach(self.project_of(id)?, &vm.spec, &snapshot.spec),
         }

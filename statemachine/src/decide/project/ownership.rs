@@ -33,7 +33,9 @@ pub(in crate::decide) fn record(context: &Context<'_>, events: &mut Vec<Event>) 
             let project = context.project.or_else(|| inherited_owner(context, event));
             owners.extend(project.map(|project| (object, Some(project))));
         }
-        owners.extend(OwnedObject::removed_by(event).filter(|it| !it.exists(&after)).map(|object| (object, None)));
+        let removed =
+            OwnedObject::removed_by(event).filter(|it| !it.exists(&after) && !after.keeps_owner_while_lost(it));
+        owners.extend(removed.map(|object| (object, None)));
         // A disk that nobody owns or uses joins the project of the first VM that attaches it.
         let (project, spec) = match event {
             Event::VmDefined(e) => (context.project, &e.spec),
@@ -122,7 +124,8 @@ pub(super) fn assign(
         .jobs
         .values()
         .flat_map(|job| job.locks.iter().copied().map(OwnedObject::Disk).chain(job.vm.map(OwnedObject::Vm)));
-    let backups = state.backup_tasks.values().filter_map(|task| task.work.vm().map(OwnedObject::Vm));
+    let members = state.pending_backup_groups().flat_map(|(_, group)| &group.members).map(|member| member.vm);
+    let backups = state.backup_tasks.values().filter_map(|task| task.work.vm()).chain(members).map(OwnedObject::Vm);
     let of_objects = state.backup_tasks.iter().filter_map(|(id, _)| state.object_of_task(*id)?.owned(state));
     if let Some(busy) = jobs.chain(backups).chain(of_objects).find(|object| moved.contains_key(object)) {
         return Err(state_error(busy.kind(), &busy.name(state).unwrap_or_default(), reasons::ASSIGN_DURING_TASK));

@@ -127,15 +127,17 @@ fn storage_subject(state: &State, command: &StorageCommand) -> Option<Subject> {
 
 fn backup_subject(state: &State, command: &BackupCommand) -> Option<Subject> {
     Some(Subject::Existing(match command {
-        BackupCommand::ScheduleSet { name, .. } => {
+        BackupCommand::ScheduleSet { name, .. } | BackupCommand::GroupScheduleSet { name, .. } => {
             let object = OwnedObject::BackupSchedule(names::vm(name).unwrap_or_default());
             return Some(Subject::Named { object, source: None });
         }
         BackupCommand::ScheduleRemove { name } => OwnedObject::BackupSchedule(name.clone()),
         BackupCommand::Create { vm, .. }
         | BackupCommand::CreateFull { vm, .. }
+        | BackupCommand::DiskInclude { vm, .. }
         | BackupCommand::RestoreResume { vm }
         | BackupCommand::DrillReport { vm, .. } => OwnedObject::Vm(*vm),
+        BackupCommand::GroupCreate { vms, .. } => OwnedObject::Vm(*vms.first()?),
         BackupCommand::TaskCancel { task } => OwnedObject::BackupTask(*task),
         BackupCommand::Restore(order) | BackupCommand::RestoreLive(order) => match order.target {
             RestoreTarget::NewVm { .. } => return Some(Subject::New(None)),

@@ -11,8 +11,8 @@ use crate::backup::{BackupRetention, BackupSchedule, Replica, ReplicaRole, Repos
 use crate::batch::{Batch, SealedBatch};
 use crate::command::{Actor, Command, HostCandidate, Request};
 use crate::event::{
-    BackupScheduleDefined, BackupScheduleRemoved, Event, FeatureLevelActivated, HostJoined, ReplicaChanged,
-    ReplicaRemoved, RepositoryConfigured, RepositoryDefined, SiteRecovered, SiteRestored,
+    BackupScheduleDefined, BackupScheduleGroupingChanged, BackupScheduleRemoved, Event, FeatureLevelActivated,
+    HostJoined, ReplicaChanged, ReplicaRemoved, RepositoryConfigured, RepositoryDefined, SiteRecovered, SiteRestored,
 };
 use crate::evolve::{At, evolve};
 use crate::fold::Fold;
@@ -143,6 +143,7 @@ const _: fn(&State) = |state| {
         repositories: _, site_certificates: _, cluster_settings: _, vms: _, networks: _, physical_networks: _,
         security_groups: _, port_forwards: _, floating_attachments: _, replicas: _, backup_schedules: _,
         projects: _, owners: _, project_objects: _, required_groups: _, device_mappings: _, repository_settings: _,
+        group_schedules: _,
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,
@@ -161,7 +162,7 @@ const _: fn(&State) = |state| {
         explicit_guarantees: _, instance_types: _, topologies: _, pinnings: _, repository_health: _, backup_tasks: _,
         ended_backup_tasks: _, protections: _, backup_volumes: _, drills: _, last_drills: _, site_backups: _,
         lost_template_domains: _, recreated_disks: _, copy_statuses: _, backup_task_options: _,
-        object_protections: _,
+        object_protections: _, backup_groups: _, unplanned_failovers: _, unreadable_repositories: _,
         restored_sites: _, claim_checks: _, annotations: _, remembered_order: _, open_volumes: _, permit_index: _,
     } = state;
 };
@@ -183,6 +184,10 @@ fn backup_schedules(state: &State, newest: &State) -> Vec<Event> {
         definition.excluded.retain(|vm| state.vms.contains(vm));
         if definition != *known {
             events.push(BackupScheduleDefined { name: name.clone(), definition }.into());
+        }
+        let is_group = newest.group_schedules.contains(name);
+        if is_group != state.group_schedules.contains(name) {
+            events.push(BackupScheduleGroupingChanged { name: name.clone(), is_group }.into());
         }
     }
     events

@@ -149,6 +149,7 @@ impl CompletedAttempt<'_> {
     }
 
     fn made(&self, draft: &mut Draft<'_>, volumes: &[NewVolume], then: &StepEffect) -> RuleResult {
+        let cut_ms = super::backup::group::checkpoint_time(draft.base.state, self.attempt.job, self.token)?;
         let (mut kept, mut memory) = (BTreeMap::new(), None);
         for (new, made) in volumes.iter().zip(self.attempt.tasks.iter().filter_map(Task::made)) {
             match (&new.source, then) {
@@ -164,7 +165,7 @@ impl CompletedAttempt<'_> {
             name: Snapshot::BEFORE_PREVIEW.to_owned(),
             note: String::new(),
             kind: SnapshotKind::BeforePreview,
-            at_ms: draft.base.clock_ms(),
+            at_ms: cut_ms.unwrap_or_else(|| draft.base.clock_ms()),
             consistency: match (self.job.live || held.is_some(), self.frozen) {
                 (false, _) => Consistency::Stopped,
                 (true, true) => Consistency::Frozen,
@@ -211,9 +212,10 @@ impl CompletedAttempt<'_> {
     }
 
     fn restored(&self, draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId, with_memory: bool) -> RuleResult {
-        let Snapshot { name, kind, spec, memory, .. } = draft.snapshot(vm, snapshot)?;
+        let (known, before) = (draft.snapshot(vm, snapshot)?, draft.vm(vm)?.spec);
+        let spec = known.spec_over(&before);
         let spec = Arc::new(super::attach::without_lost_media(&draft.state, &spec).into_definition());
-        let before = draft.vm(vm)?.spec;
+        let Snapshot { name, kind, memory, .. } = known;
         super::attach::disown_replaced(&draft.state, vm, &before, &spec)
             .into_iter()
             .for_each(|event| draft.emit(event));

@@ -90,7 +90,11 @@ pub(super) fn stored_disks(vm: &Vm) -> RuleResult<Vec<DiskId>> {
 
 /// Like [`stored_disks`], without those that are excluded from backups. They get no overlay from a checkpoint.
 pub(super) fn backed_up_disks(vm: &Vm) -> RuleResult<Vec<DiskId>> {
-    stored_disks(&Vm { spec: without_excluded_disks(&vm.spec).into(), ..vm.clone() })
+    let disks = stored_disks(&Vm { spec: without_excluded_disks(&vm.spec).into(), ..vm.clone() })?;
+    match crate::backup::has_disk_to_back_up(&vm.spec) {
+        true => Ok(disks),
+        false => Err(wrong_state(vm, reasons::NO_DISK_TO_BACK_UP)),
+    }
 }
 
 /// A new volume for `disk` with the contents of `volume`, which stays unchanged. UEFI variables are too small for

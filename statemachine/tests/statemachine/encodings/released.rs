@@ -34,9 +34,13 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::HostCapabilities", "Event::HostCapabilitiesReported"),
     ("StateEntry::RecreatedDisk", "Event::DiskRecreated"),
     ("StateEntry::RepositorySettings", "Event::RepositoryConfigured"),
+    ("StateEntry::UnplannedFailover", "Event::FailoverPointRecorded"),
+    ("StateEntry::UnreadableRepository", "Event::RepositoryReadabilityChanged"),
     ("StateEntry::CopyStatus", "Event::RepositoryConfigured"),
     ("StateEntry::BackupTaskOption", "Event::BackupTaskOptionSet"),
     ("StateEntry::ObjectProtection", "Event::ObjectBackupCompleted"),
+    ("StateEntry::BackupGroup", "Event::BackupGroupOrdered"),
+    ("StateEntry::GroupSchedule", "Event::BackupScheduleGroupingChanged"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

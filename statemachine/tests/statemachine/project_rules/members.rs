@@ -144,6 +144,16 @@ fn members_back_up_only_their_vms_to_their_repositories() {
 }
 
 #[test]
+fn a_backup_group_has_the_vms_of_one_project() {
+    let (mut site, red, blue) = two_projects();
+    let group = || crate::backup_group_rules::create(&[red.vm, blue.vm]);
+    for admin in [&red.admin, &blue.admin] {
+        assert_rejected(&mut site, admin, group(), "admin on the site");
+    }
+    assert!(site.root(group().into()).unwrap_err().to_string().contains("one project"));
+}
+
+#[test]
 fn members_back_up_and_restore_only_their_own_templates_and_disks() {
     let (mut site, red, blue) = two_projects();
     site.submit(&red.admin, new_template("red-base", CloneSource::Vm(red.vm))).unwrap();
@@ -165,6 +175,25 @@ fn members_back_up_and_restore_only_their_own_templates_and_disks() {
     let saved = site.state().saved_object(BackupObject::Disk(archive)).unwrap();
     site.set_up(StorageCommand::DiskRemove { disk: archive }.into());
     assert_rejected(&mut site, &red.admin, restore(&saved, None), "admin on the site");
+}
+
+#[test]
+fn a_lost_disk_keeps_its_owner_after_its_restore_has_failed() {
+    let (mut site, red, _) = two_projects();
+    site.add_domain(SAN, "san");
+    let domains = [NAS, SAN];
+    site.set_up(set_project(red.id, ProjectChange { domains: Some(domains.into()), ..Default::default() }));
+    site.set_up(blank_disk("private", 1 << 20, SAN).in_project(red.id));
+    let id = disk(&site, "private");
+    let (object, repository) = (BackupObject::Disk(id), "vault".to_owned());
+    site.set_up(BackupCommand::ObjectCreate { object, repository, schedule: None }.into());
+    crate::backup_rules::finish_all(&mut site, false);
+    let saved = site.state().saved_object(object).unwrap();
+    site.set_up(StorageCommand::DomainRemove { domain: SAN, force: true }.into());
+    let seq = site.cluster.root(crate::object_backup_rules::restore(&saved, None)).unwrap().seq;
+    site.set_up(StorageCommand::JobCancel { job: statemachine::ids::JobId(seq.0) }.into());
+    assert!(!site.state().disks.contains(&id));
+    assert_eq!(site.state().owner_of(&OwnedObject::Disk(id)), Some(red.id));
 }
 
 #[test]

@@ -107,6 +107,11 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
         BackupCommand::CopyReport { host, task, token: task, backups: 1, error: None },
         BackupCommand::ObjectCreate { object: BackupObject::Disk(id), repository: name(), schedule: None },
         BackupCommand::ObjectRestore(Box::new(of_object)),
+        BackupCommand::GroupCreate { vms: [vm].into(), repository: name(), schedule: None, full: false },
+        BackupCommand::GroupAdvance { group: task, vm },
+        BackupCommand::GroupReport { host, token: task, stage: BackupGroupStage::Held },
+        BackupCommand::GroupScheduleSet { name: name(), definition: schedule(BackupTiming::Every { minutes: 60 }) },
+        BackupCommand::DiskInclude { vm, device: "root".to_owned(), is_included: false },
     ]
 }
 
@@ -159,6 +164,8 @@ pub fn events(vm: VmId) -> Vec<Event> {
     let (object, image) = (BackupObject::Disk(DiskId(vm.0)), || "setup.iso".to_owned());
     let work = BackupWork::Backup { vm: VmId::default(), vm_name: image(), schedule: None };
     let of_object = BackupTask { work, phase: BackupPhase::Queued { interruptions: 0 }, ..definition.clone() };
+    let member = BackupGroupMember { vm, task: Some(task), attempt: Some(Seq(8)), stage: BackupGroupStage::Ready };
+    let group = BackupGroup { repository: name(), schedule: None, full: true, members: vec![member], cut_ms: None };
     vec![
         RepositoryDefined { name: name(), definition: repository("/backup") }.into(),
         RepositoryRemoved { name: name() }.into(),
@@ -189,9 +196,20 @@ pub fn events(vm: VmId) -> Vec<Event> {
         BackupTaskOptionSet { task, option: BackupTaskOption::VerifyBackup { backup: stored(1).id } }.into(),
         BackupAnnotated { repository: name(), backup: stored(1).id, note: Some(name()), protected: Some(true) }.into(),
         BackupsCopied { repository: name(), backups: 2, error: None }.into(),
+        FailoverPointRecorded {
+            vm,
+            repository: name(),
+            point: FailoverPoint { vm, claim: 9, site: Default::default(), backup: stored(1).id, backup_claim: 1 },
+        }
+        .into(),
+        RepositoryReadabilityChanged { repository: name(), is_readable: false }.into(),
         ObjectBackupOrdered { task, object, definition: of_object }.into(),
         ObjectBackupCompleted { task, repository: name(), object, name: image(), backup: stored(1), is_current: true }
             .into(),
         ObjectBackupFailed { task, repository: name(), object, name: image(), why: "full".to_owned() }.into(),
+        BackupGroupOrdered { group: task, definition: group }.into(),
+        BackupGroupAdvanced { group: task, member }.into(),
+        BackupGroupHeld { group: task, at_ms: 9 }.into(),
+        BackupScheduleGroupingChanged { name: name(), is_group: true }.into(),
     ]
 }

@@ -87,6 +87,42 @@ fn a_backup_that_has_vanished_raises_an_alarm_and_protects_its_vm_no_longer() {
 }
 
 #[test]
+fn a_repository_that_cannot_be_verified_protects_no_vm_until_it_is_read_again() {
+    let dir = TestDir::new();
+    let (host, _) = site_with_data(&dir, 1);
+    let much_later = dir.sh("date -u -d '12 hours' +%H:%M");
+    host.ok(&format!("backup schedule create nightly --all --daily {much_later} --zone UTC --keep 7"));
+    let status = || host.json("backup status")["item"]["vms"][0].take();
+    back_up(&host, "db");
+    for reads_it in ["repository verify vault", "backup create db"] {
+        assert_eq!(status()["coverage"], "protected");
+        dir.sh("mv vault away");
+        host.rejects("repository verify vault", "vault");
+        assert_eq!(status()["coverage"], "pending");
+        assert!(status()["error"].as_str().unwrap().contains("vault"));
+        dir.sh("mv away vault");
+        host.when_idle(reads_it);
+    }
+    assert_eq!(status()["coverage"], "protected");
+}
+
+#[test]
+fn the_status_shows_what_the_last_backup_lacks() {
+    let dir = TestDir::new();
+    let (host, _) = site_with_data(&dir, 1);
+    let status = || host.json("backup status")["item"]["vms"][0].take();
+    back_up(&host, "db");
+    host.ok("disk create later --size 1MiB");
+    host.when_idle("disk attach later db");
+    assert_eq!(status()["excluded_disks"], serde_json::json!(["later"]));
+    for disk in ["later", "db-root"] {
+        host.when_idle(&format!("disk set {disk} --backup false"));
+    }
+    host.rejects("backup create db", "no exclusive writable disk");
+    assert!(status()["error"].as_str().unwrap().contains("no exclusive writable disk"));
+}
+
+#[test]
 fn with_tmpfs_a_backup_moves_to_a_host_that_has_the_repository() {
     let dir = TestDir::new();
     // Such hosts have mount namespaces of their own.
@@ -109,6 +145,46 @@ fn with_tmpfs_a_backup_moves_to_a_host_that_has_the_repository() {
         on(host, "mount -t tmpfs none");
     }
     n1.rejects("backup create db", "that the storage is mounted");
+}
+
+#[test]
+fn with_tmpfs_adding_a_repository_names_the_hosts_that_lack_it_or_have_only_a_copy() {
+    let dir = TestDir::new();
+    let hosts = ["n1", "n2"].map(|name| dir.host_without_cgroups(name));
+    let [n1, n2] = &hosts;
+    n1.init(&[]);
+    n2.join(n1);
+    until("n2 is up", || n1.json("host show n2")["item"]["status"] == "Up");
+    n1.ok("storage create data --shared ~/one");
+    let warnings = n1.warnings("repository create inside --directory ~/one/backups");
+    assert!(warnings.contains("inside storage domain data"), "{warnings}");
+    assert!(!warnings.contains("not usable") && !warnings.contains("not checked"), "{warnings}");
+
+    dir.sh(&format!("mkdir share; nsenter -t {} -m mount -t tmpfs none $PWD/share", n2.pid()));
+    let warnings = n1.warnings("repository create vault --directory ~/share/vault");
+    assert!(warnings.contains("not usable on n2: "), "{warnings}");
+
+    // The key opens the copy too.
+    fs::write(dir.path("sheet"), n1.ok("repository key vault")).unwrap();
+    n1.ok("repository confirm vault --key-file sheet");
+    dir.sh(&format!("cp -a share/vault/config share/vault/keys /proc/{}/root$PWD/share", n2.pid()));
+    dir.sh(&format!("cd /proc/{}/root$PWD/share; mkdir vault; mv config keys vault", n2.pid()));
+    until("the repository is removed", || n1.try_to("repository delete vault").is_ok());
+    let warnings = n1.warnings("repository import vault --directory ~/share/vault --key-file sheet");
+    assert!(warnings.contains("not usable on n2: the directory has a separate copy"), "{warnings}");
+    assert_eq!(dir.sh("find share/vault -name 'probe.*'"), "");
+}
+
+#[test]
+fn adding_a_repository_names_a_host_that_does_not_respond() {
+    let dir = TestDir::new();
+    let (n1, [n2, mut n3]) = (dir.site("n1"), ["n2", "n3"].map(|name| dir.host(name)));
+    n2.join(&n1);
+    n3.join(&n1);
+    until("n2 is up", || n1.json("host show n2")["item"]["status"] == "Up");
+    n3.kill();
+    let warnings = n1.warnings("repository create vault --directory ~/vault");
+    assert!(warnings.contains("not checked on n3: ") && !warnings.contains("not usable"), "{warnings}");
 }
 
 #[test]

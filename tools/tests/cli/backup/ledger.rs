@@ -54,6 +54,10 @@ fn retention_removes_what_its_preview_lists_but_no_protected_backup_and_the_ledg
 
     restic(&dir, &format!("restic forget {}", ids[0]));
     assert!(host.ok("backup list").contains("MISSING"));
+    assert!(host.ok(&format!("backup show {}", ids[0])).contains("MISSING"));
+    assert!(host.ok(&format!("backup show {}", ids[1])).contains("the retention of schedule hourly"));
+    host.rejects(&format!("backup verify {}", ids[0]), "is missing");
+    host.rejects(&format!("backup verify {}", ids[1]), "was removed");
     assert!(between_maintenance(&host, "repository verify vault").unwrap_err().contains("is missing"));
     assert!(host.ok("status").contains("has damaged backups (1)"));
     host.ok(&format!("backup delete {}", ids[0]));
@@ -83,6 +87,7 @@ fn a_damaged_backup_is_found_by_its_own_verification_and_restored_with_listed_ga
     let offset = gaps[0]["offset_bytes"].as_u64().unwrap() as usize;
     assert_eq!(gaps, json!([{ "disk": "db-root", "offset_bytes": offset, "length_bytes": 1 << 20 }]));
     assert!(warnings.contains(&format!("1048576 unreadable bytes at offset {offset}")), "{warnings}");
+    assert!(restic(&dir, &format!("restic --no-lock dump {} /README", id_of(&salvaged))).contains("with zeros"));
     data[offset..][..1 << 20].fill(0);
     assert!(host.content("copy-root") == data);
     // The salvaged backup is never taken for the newest one.

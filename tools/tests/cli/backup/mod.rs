@@ -3,6 +3,7 @@
 mod copies;
 mod failures;
 mod files;
+mod groups;
 mod guests;
 mod identity;
 mod immutability;

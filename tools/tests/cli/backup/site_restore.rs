@@ -349,6 +349,24 @@ fn a_rehearsal_neither_expires_nor_replaces_the_backups_of_the_live_site() {
 }
 
 #[test]
+fn a_rehearsal_does_not_replace_the_newest_backup_of_a_disk() {
+    let dir = TestDir::new();
+    let live = site_with_vm(&dir);
+    live.ok("disk create archive --size 1MiB");
+    back_up(&live, "archive --kind disk");
+    live.ok("site backup");
+    let spare = restored_host(&dir, "spare", "");
+    spare.ok("site resume");
+    let of_live = back_up(&live, "archive --kind disk");
+    spare.ok(&format!("backup restore archive --kind disk --backup {}", id_of(&of_live)));
+    back_up(&spare, "archive --kind disk");
+    drop(spare);
+    live.rejects("backup restore archive --kind disk --as copy", "another restored copy");
+    let newest = back_up(&live, "archive --kind disk");
+    assert!(live.ok("backup restore archive --kind disk --as copy").contains(&id_of(&newest)[..8]));
+}
+
+#[test]
 fn a_rehearsal_raises_an_alarm_and_leaves_the_live_log_reachable() {
     let dir = TestDir::new();
     let live = dir.fast_syncing_site("n1");

@@ -100,6 +100,9 @@ fn a_restore_skips_the_backups_of_a_standby_and_of_the_site_that_has_lost_the_vm
     let blocker = format!("vault/site/claim.{0}.1.{0}", "00000000-0000-0000-0000-000000000001");
     dir.sh(&format!("head -c 100 /dev/zero >{blocker}"));
     b.ok("standby failover db --source-is-off");
+    write_and_back_up(&a, 9);
+    b.when_idle("backup restore db --as point");
+    assert_eq!(b.content("point-root")[0], 1);
     write_and_back_up(&b, 2);
     a.ok("backup create db");
     assert_eq!(status(&a)["state"], "primary");
@@ -114,6 +117,31 @@ fn a_restore_skips_the_backups_of_a_standby_and_of_the_site_that_has_lost_the_vm
     b.ok("storage create fresh --shared ~/two");
     b.ok("backup restore-lost db");
     assert_eq!(b.content("db-root")[0], 2);
+}
+
+#[test]
+fn the_recovery_point_of_an_unplanned_failover_is_restored_and_held_until_the_new_site_has_a_backup() {
+    let dir = TestDir::new();
+    let [a, b] = sites(&dir);
+    a.ok("vm create db --size 1MiB --firmware bios");
+    a.qemu_io("db-root", "write -P 1 0 64k");
+    a.ok("standby enable db");
+    let point = id_of(&back_up(&a, "db")).to_owned();
+    b.ok("standby add db");
+    b.ok("standby failover db --source-is-off");
+    until("a has read the claim", || status(&a)["state"] != "primary");
+    // The backup is seconds older than the failover, so only the record shows that it precedes it.
+    a.ok("backup restore db --as point");
+    assert_eq!(a.content("point-root")[0], 1);
+    let is_held = || dir.sh("ls vault/site").contains(&format!("hold.{point}"));
+    until("b holds its recovery point", is_held);
+
+    super::copies::add_copy(&dir, &a, 5);
+    until("the copy has the record", || dir.sh("ls offsite/site 2>&1 || true").contains("failover."));
+
+    until("no job uses the disk", || b.json("job list")["items"][0].is_null());
+    back_up(&b, "db");
+    until("the hold has ended", || !is_held());
 }
 
 #[test]

@@ -103,21 +103,21 @@ impl Attempt<'_> {
                 return Err(unexpected_response());
             };
             let missing = missing.into_iter().filter(|it| maintains || it.label.site == site);
-            lost.extend(missing.map(|it| (it.id, it.label.vm_name)));
+            lost.extend(missing.map(|it| (it.id, it.label.subject())));
         }
         // This also finds the backups that have no provenance, and those that another site has deleted.
         let current = self.storage.log.fold();
         let present: BTreeSet<_> = ledger.iter().filter(|it| it.is_present()).map(|it| &it.info.id).collect();
         for (id, (subject, name, at_ms)) in last_backups(&current.state, name) {
             // A restored log can name a backup that its site has since replaced.
-            let is_replaced = newest.get(&subject).is_some_and(|it| it.info.label.at_ms > at_ms);
+            let is_replaced = newest.get(&subject).is_some_and(|it| it.order_ms() >= at_ms);
             if expected.contains_key(id) && !present.contains(id) && !is_replaced {
-                lost.insert(id.clone(), name.to_owned());
+                lost.insert(id.clone(), format!("{} {name}", backup_protocol::noun_of(&subject)));
             }
         }
         lost.retain(|id, _| !found.damaged_backups.contains(id));
-        for (id, vm) in lost {
-            found.problems.push(format!("backup {id} of VM {vm} is missing, but this site did not delete it"));
+        for (id, subject) in lost {
+            found.problems.push(format!("backup {id} of {subject} is missing, but this site did not delete it"));
             found.damaged_backups.push(id);
         }
         Ok(found)
@@ -147,7 +147,9 @@ impl Attempt<'_> {
             )
         });
         let (backups, error) = match response {
-            Ok(Response::Copied { backups, problems }) => (backups, problems.into_iter().next()),
+            Ok(Response::Copied { backups, problems }) => {
+                (backups, problems.first().map(|why| format!("cannot copy from repository {}: {why}", job.source)))
+            }
             Ok(_) => return Err(unexpected_response()),
             Err(error) if is_only_step || is_interruption(&error) => return Err(error),
             Err(error) => (0, Some(error.to_string())),

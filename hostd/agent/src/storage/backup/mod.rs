@@ -2,10 +2,12 @@
 //!
 //! - [`planner`]: the commands with which the leader orders backups and moves them through their phases.
 //! - [`task`]: runs a backup or a [`maintenance`] that is assigned to this host. [`order`] describes a backup.
+//! - [`group`]: the barrier at which the checkpoints of a group wait for each other.
 //! - [`restore`]: the task of a storage job that fills a volume from a backup.
 //! - [`mounts`]: keeps the backups mounted that guests run from. [`drill`] checks the guest of a restore drill.
 
 pub(super) mod drill;
+pub(super) mod group;
 mod maintenance;
 pub(super) mod mounts;
 mod order;

@@ -1,8 +1,8 @@
 //! Describes the backup of a checkpoint, a template or a disk to the worker.
 
 use backup_protocol::{
-    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, HISTORY_KEY, InputLayer, KIND_KEY, Label, Manifest, ManifestDisk,
-    OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice,
+    BackupKind, BackupOrder, CLUSTER_KEY, DiskInput, GroupLabel, HISTORY_KEY, InputLayer, KIND_KEY, Label, Manifest,
+    ManifestDisk, OBJECT_KEY, PROJECT_KEY, PROVENANCE_KEY, Provenance, Slice,
 };
 use hostd_api::backup::global_id;
 use statemachine::backup::{BackupObject, BackupTaskOption, Repository};
@@ -41,9 +41,11 @@ pub(super) fn of(
         Consistency::Crash => "crash",
     };
     let recheck = last.filter(|_| schedule.is_some()).and_then(|last| daily_recheck(last.at_ms, checkpoint.at_ms));
+    let group = state.backup_group_of(task).filter(|(_, group)| group.cut_ms == Some(checkpoint.at_ms));
     let provenance = retention::provenance(state, task, schedule.as_deref()).map(|it| Provenance {
         claim: saved.replica.claim,
         is_standby: is_standby(state, vm),
+        group: group.map(|(id, group)| GroupLabel { id: id.0, size: group.members.len() as u32 }),
         ..it
     });
     let label = Label {
@@ -96,7 +98,9 @@ pub(super) fn of_object(
     definition[KIND_KEY] = serde_json::json!(kind);
     definition[OBJECT_KEY] = serde_json::to_value(&saved).map_err(|error| Error::Refused(error.to_string()))?;
     definition[PROJECT_KEY] = owner.map(|it| global_id(state, it.0)).into();
-    definition[PROVENANCE_KEY] = serde_json::json!(retention::provenance(state, task, schedule.as_deref()));
+    // The object can change between two attempts that both store a backup, so the seq of the task would not order them.
+    let attempt = state.backup_tasks.get(&task).and_then(|it| it.attempt()).ok_or(Error::Interrupted)?.token;
+    definition[PROVENANCE_KEY] = serde_json::json!(retention::provenance(state, attempt, schedule.as_deref()));
     let label = Label {
         site: site_id(state),
         vm_id: object.to_string(),

@@ -47,6 +47,8 @@ pub(super) fn provenance(state: &State, task: Seq, schedule: Option<&str>) -> Op
         seq: task.0,
         claim: 0,
         is_standby: false,
+        follows_ms: None,
+        group: None,
         retention: schedule.and_then(|name| state.backup_schedules.get(name)).map(|it| rule(it.keep, &it.zone)),
     })
 }

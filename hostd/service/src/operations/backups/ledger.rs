@@ -7,8 +7,8 @@ use backup_protocol::{
     RetentionOrder,
 };
 use hostd_api::backup::{
-    BackupKind, BackupPatch, BackupProvenance, BackupQuery, BackupRemoval, BackupView, LedgerEntryView, LedgerQuery,
-    RetentionQuery,
+    BackupGroupLabel, BackupKind, BackupPatch, BackupProvenance, BackupQuery, BackupRemoval, BackupView,
+    LedgerEntryView, LedgerQuery, RetentionQuery,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::List;
@@ -21,7 +21,7 @@ use statemachine::rejection::EntityKind;
 use statemachine::{State, names};
 
 use super::owner::{VisibleBackups, only_match};
-use super::worker;
+use super::{objects, worker};
 use crate::auth::Right;
 use crate::operations::project_access::OwnerFilter;
 use crate::operations::{Reader, Writer};
@@ -38,7 +38,8 @@ pub async fn list(reader: &Reader, repository: &str, query: &LedgerQuery) -> Res
         // A renamed VM has backups under several names. The name in a template's backup ends with its version.
         let has_name = |text: &str| text == name || text.split_once('@').is_some_and(|(stem, _)| stem == name);
         let named = entries.iter().map(|it| &it.info.label).filter(|label| has_name(&label.vm_name));
-        let ids: BTreeSet<String> = named.map(|label| label.vm_id.clone()).chain([id]).collect();
+        let mut ids: BTreeSet<String> = named.map(|label| label.vm_id.clone()).chain([id]).collect();
+        ids.extend(objects::named(&fold.state, vm).iter().map(ToString::to_string));
         entries.retain(|it| ids.contains(&it.info.label.vm_id));
     }
     let items = entries.into_iter().map(|entry| entry_view(&fold.state, &visible.repository, entry)).collect();
@@ -75,7 +76,9 @@ pub(super) fn view(state: &State, repository: &str, info: BackupInfo) -> BackupV
 }
 
 pub(super) fn entry_view(state: &State, repository: &str, entry: LedgerEntry) -> LedgerEntryView {
+    let group = entry.group().map(|it| BackupGroupLabel { id: it.id, size: it.size });
     let mut result = LedgerEntryView::from(view(state, repository, entry.info));
+    result.group = group;
     result.kind = match entry.kind {
         backup_protocol::BackupKind::Vm => BackupKind::Vm,
         backup_protocol::BackupKind::Disk => BackupKind::Disk,
@@ -84,7 +87,7 @@ pub(super) fn entry_view(state: &State, repository: &str, entry: LedgerEntry) ->
     result.missing = entry.presence == Presence::Missing;
     result.backup.damaged |= result.missing;
     result.provenance =
-        entry.provenance.map(|Provenance { history, generation, seq, claim, is_standby, retention }| {
+        entry.provenance.map(|Provenance { history, generation, seq, claim, is_standby, retention, .. }| {
             let keep = retention.map(|Retention { last, daily, weekly, monthly, yearly, .. }| BackupRetention {
                 last,
                 daily,

@@ -6,7 +6,11 @@
 
 pub mod drills;
 pub mod files;
+pub mod groups;
+pub mod host_check;
 pub mod ledger;
+mod lineage;
+mod mount_check;
 pub mod newest;
 pub mod objects;
 mod owner;

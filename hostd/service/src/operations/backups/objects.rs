@@ -9,12 +9,15 @@ use hostd_api::backup::{
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
+use hostd_api::storage::find;
 use hostd_api::write::WriteResponse;
 use serde_json::Value;
 use statemachine::backup::BackupObject;
 use statemachine::command::{BackupCommand, Command, ObjectRestoreOrder, SavedObject};
 use statemachine::project::OwnedObject;
-use statemachine::{ProjectId, State, names};
+use statemachine::state::Scope;
+use statemachine::storage::{DiskId, own_disks_of, without_excluded_disks};
+use statemachine::{ProjectId, State, names, reasons};
 
 use super::{restore, tasks};
 use crate::operations::project_access::{OwnerFilter, selected};
@@ -22,11 +25,22 @@ use crate::operations::{Reader, Writer, templates};
 
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<ObjectBackupStatus>, Problem> {
     let visible = |state: &State| {
-        let (mut all, filter) = (ObjectBackupStatus::all(state), OwnerFilter::of(reader.caller, state));
+        let mut all = ObjectBackupStatus::all(state, reader.host.member.now_ms());
+        let filter = OwnerFilter::of(reader.caller, state);
         all.retain(|it| it.object.owned(state).is_some_and(|object| filter.shows(&object)));
         all
     };
     reader.list(query, visible).await
+}
+
+/// The disks and template versions that have this name or ID now, including lost ones.
+pub(super) fn named(state: &State, text: &str) -> Vec<BackupObject> {
+    let name = names::normal(text);
+    let recorded = state.object_protections.iter().filter(|(_, it)| it.name == name).map(|((object, _), _)| *object);
+    let lost = recorded.filter(|object| state.is_object_lost(*object));
+    let versions = state.versions_of(&name).into_iter().map(|(id, _)| id);
+    let templates = versions.chain(find::template(state, text).ok()).map(BackupObject::Template);
+    lost.chain(state.find_disk(text).map(BackupObject::Disk)).chain(templates).collect()
 }
 
 pub async fn back_up_disk(writer: &Writer, disk: &str, body: BackupCreateRequest) -> Result<WriteResponse, Problem> {
@@ -77,16 +91,23 @@ pub(super) async fn restore(
     let is_known = order.known_object(state).is_some();
     let project = if is_known { None } else { project_of_backup(state, definition)? };
     if order.name.is_none() && has_changed_since(state, order.saved.object(), info.label.at_ms) {
-        warnings.push("it has changed since this backup, and those changes are not restored".to_owned());
+        warnings.push(reasons::RESTORE_OBJECT_CHANGED.to_owned());
+        if let SavedObject::Disk { id, .. } = &order.saved {
+            warnings.push(newer_vm_backup_warning(writer, state, *id, info.label.at_ms));
+        }
     }
     match &mut order.saved {
         // Only a site admin can bring back an ID without a recorded owner.
         SavedObject::Disk { disk, .. } if order.name.is_none() && !is_known && writer.require_site_admin().is_err() => {
             order.name.clone_from(&disk.name);
         }
-        SavedObject::Disk { disk, .. } => {
+        SavedObject::Disk { id, disk, .. } => {
+            // The disk may have been renamed between the backup and its loss.
+            if let Some((_, recorded)) = state.object_protections_of(BackupObject::Disk(*id)).next() {
+                disk.name = Some(recorded.name.clone());
+            }
             let is_taken = |name: &&String| order.name.is_none() && state.disk_names.contains(name);
-            let renamed = |name: &String| format!("another disk has the name {name}, so this one gets a suffix");
+            let renamed = |name: &String| reasons::restore_object_renamed(name);
             warnings.extend(disk.name.as_ref().filter(is_taken).map(renamed));
         }
         SavedObject::Template { .. } if is_known => {}
@@ -120,6 +141,26 @@ fn project_of_backup(state: &State, definition: &Value) -> Result<Option<Project
             Err(Problem::new(Code::BadRequest, why).action("choose one with --project"))
         }
         project => Ok(project),
+    }
+}
+
+/// The log shows the disks of a VM's last backup only while its checkpoint exists.
+fn newer_vm_backup_warning(writer: &Writer, state: &State, disk: DiskId, at_ms: u64) -> String {
+    let filter = OwnerFilter::of(writer.caller.on(state, Scope::Site), state);
+    let backups = state.protections.iter().filter_map(|((vm, _), it)| Some((*vm, it.last.as_ref()?)));
+    let newer = backups.filter(|(vm, last)| {
+        let checkpoint = state.snapshots.get(&(*vm, last.checkpoint));
+        last.at_ms > at_ms
+            && checkpoint.is_some_and(|it| own_disks_of(&without_excluded_disks(&it.spec)).any(|own| own == disk))
+            && filter.shows(&OwnedObject::Vm(*vm))
+    });
+    let newest = newer.max_by_key(|(_, last)| last.at_ms);
+    match newest.and_then(|(vm, last)| Some((&state.vms.get(&vm)?.name, &last.id))) {
+        Some((vm, id)) => format!(
+            "backup {id:.8} of VM {vm} has a newer state of it; for a copy of that VM with the disk, run \
+             `quorate backup restore {vm} --backup {id:.8} --as NAME`"
+        ),
+        None => "a backup of a VM that had the disk may be newer; `quorate backup show` lists its disks".to_owned(),
     }
 }
 

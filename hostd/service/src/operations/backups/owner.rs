@@ -1,6 +1,6 @@
 //! The owner of a stored backup: who may read it, and where a restore puts its VM.
 
-use backup_protocol::{Access, CLUSTER_KEY, Label, LedgerEntry, Operation, PROJECT_KEY, Response};
+use backup_protocol::{Access, CLUSTER_KEY, Label, LedgerEntry, Operation, PROJECT_KEY, Presence, Response};
 use hostd_api::backup::global_id;
 use hostd_api::problem::Code;
 use hostd_api::{Problem, find};
@@ -62,8 +62,15 @@ impl VisibleBackups {
 
     /// The full id of a backup that exists.
     pub(super) async fn resolve(&self, prefix: &str) -> Result<String, Problem> {
-        let present = self.ledger().await?.into_iter().filter(LedgerEntry::is_present);
-        only_match(&self.repository, prefix, &mut present.map(|it| it.info.id).filter(|id| id.starts_with(prefix)))
+        let matching = self.ledger().await?.into_iter().filter(|it| it.info.id.starts_with(prefix));
+        let (present, gone): (Vec<_>, Vec<_>) = matching.partition(LedgerEntry::is_present);
+        if let ([], [entry]) = (&present[..], &gone[..]) {
+            let id = &entry.info.id;
+            let status = if entry.presence == Presence::Missing { "is missing" } else { "was removed" };
+            let why = format!("backup {id:.8} {status} from repository {}", self.repository);
+            return Err(Problem::new(Code::NotFound, why).action(format!("see `quorate backup show {id:.8}`")));
+        }
+        only_match(&self.repository, prefix, &mut present.into_iter().map(|it| it.info.id))
     }
 
     /// The id or prefix to pass to the worker, whose own search would include the backups of other projects.

@@ -2,7 +2,8 @@
 
 use backup_protocol::{Access, Operation, Response, Secret};
 use hostd_api::backup::{
-    RecoveryKey, RepositoryAdd, RepositoryAddRequest, RepositoryPatch, RepositorySettingsView, RepositoryView,
+    RecoveryKey, RepositoryAdd, RepositoryAddRequest, RepositoryAddResponse, RepositoryPatch, RepositorySettingsView,
+    RepositoryView,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
@@ -16,7 +17,7 @@ use statemachine::rejection::EntityKind;
 use statemachine::state::Sealed;
 use statemachine::{Rejection, State, names};
 
-use super::{find_repository, schedules, worker};
+use super::{find_repository, host_check, schedules, worker};
 use crate::auth::Right;
 use crate::operations::project_access::OwnerFilter;
 use crate::operations::{Reader, Requester, Writer};
@@ -42,6 +43,19 @@ pub async fn list_settings(reader: &Reader, query: &ReadQuery) -> Result<List<Re
 
 pub async fn add(writer: &Writer, body: RepositoryAdd) -> Result<WriteResponse, Problem> {
     add_with(writer, body.into()).await
+}
+
+/// Also checks the repository on all hosts, which get its key from the log. A repeated request repeats that check.
+pub async fn add_and_check(writer: &Writer, body: RepositoryAddRequest) -> Result<RepositoryAddResponse, Problem> {
+    let (name, is_imported) = (names::normal(&body.name), body.key.is_some());
+    let write = add_with(writer, body).await?;
+    if writer.dry_run {
+        return Ok(RepositoryAddResponse { write, warnings: Vec::new() });
+    }
+    // A separate task, so that a client that disconnects leaves no probe file.
+    let check = tokio::spawn(host_check::warnings(writer.host.clone(), name, is_imported));
+    let warnings = check.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    Ok(RepositoryAddResponse { write, warnings })
 }
 
 /// A new repository enters the log before it is created, so that none exists whose key was lost with a response.

@@ -106,11 +106,10 @@ fn gaps_in(definition: &Value) -> Vec<BackupGap> {
 
 fn gap_warnings(backup: &str, definition: &Value) -> Vec<String> {
     let gaps = gaps_in(definition);
-    let listed = gaps.iter().take(GAP_WARNINGS_MAX).map(|BackupGap { disk, offset_bytes, length_bytes }| {
-        format!("disk {disk} has zeros in place of {length_bytes} unreadable bytes at offset {offset_bytes}")
-    });
-    let others = (gaps.len() > GAP_WARNINGS_MAX)
-        .then(|| format!("the disks have {} such gaps in all; see `quorate backup show {backup:.8}`", gaps.len()));
+    let warning = |gap: &BackupGap| reasons::restore_gap(&gap.disk, &gap.length_bytes, &gap.offset_bytes);
+    let listed = gaps.iter().take(GAP_WARNINGS_MAX).map(warning);
+    let others =
+        (gaps.len() > GAP_WARNINGS_MAX).then(|| reasons::restore_gaps_total(&gaps.len(), &format!("{backup:.8}")));
     listed.chain(others).collect()
 }
 
@@ -164,8 +163,16 @@ pub async fn restore_with(
         let is_left = |id: DiskId| !fold.state.disks.contains(&id) && !vm.disks.contains_key(&id);
         let disks = fold.state.vms.get(&id).into_iter().flat_map(|present| &present.spec.disks);
         let left = disks.filter(|disk| DiskId::of_path(&disk.path).is_some_and(is_left));
-        let warning = |id| format!("disk {id} is not in the backup, and the VM starts only after it is detached");
-        let mut warnings: Vec<_> = left.map(|disk| warning(disk.id.clone())).collect();
+        let vm_name = fold.state.vms.get(&id).map_or(&name, |present| &present.name);
+        let warning = |disk: &Disk| {
+            format!(
+                "its lost disk {0} is not in the backup; to start the VM without it, run \
+                 `quorate vm hotunplug {vm_name} {0}`",
+                disk.id
+            )
+        };
+        let mut warnings: Vec<_> = left.map(warning).collect();
+        let advice = warnings.join("; ");
         let kept = vm.disks.keys().filter_map(|id| fold.state.disks.get(id));
         warnings
             .extend(kept.map(|disk| format!("disk {} has survived, and is newer than the restored ones", disk.name)));
@@ -174,10 +181,13 @@ pub async fn restore_with(
         }
         warnings.extend(about_backup);
         let on_domain = |domain| command(vm, RestoreTarget::LostDisks { vm: id, domain });
-        return Ok(RestoreResponse {
-            write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?,
-            warnings,
-        });
+        let write = writer.write_on_domain(body.storage.as_deref(), on_domain).await.map_err(|mut problem| {
+            if !advice.is_empty() {
+                problem.detail = problem.detail.replace(reasons::NO_LOST_DISK_IN_BACKUP, &advice);
+            }
+            problem
+        })?;
+        return Ok(RestoreResponse { write, warnings });
     }
     if body.mode == RestoreMode::Overwrite {
         let id = writer.vm(&name).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hostd_api::Problem;
-use hostd_api::backup::{BackupScheduleBody, BackupScheduleView, BackupStatus, BackupSummary, VmBackupStatus};
+use hostd_api::backup::{BackupScheduleBody, BackupScheduleDetails, BackupStatus, BackupSummary, VmBackupStatus};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
@@ -16,10 +16,10 @@ use statemachine::{State, VmId, names};
 use crate::operations::project_access::OwnerFilter;
 use crate::operations::{Reader, Writer};
 
-pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupScheduleView>, Problem> {
-    let owned = |it: &BackupScheduleView| OwnedObject::BackupSchedule(it.name.clone());
+pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupScheduleDetails>, Problem> {
+    let owned = |it: &BackupScheduleDetails| OwnedObject::BackupSchedule(it.schedule.name.clone());
     reader
-        .list(query, |state| OwnerFilter::of(reader.caller, state).retain(BackupScheduleView::all(state), owned))
+        .list(query, |state| OwnerFilter::of(reader.caller, state).retain(BackupScheduleDetails::all(state), owned))
         .await
 }
 
@@ -47,6 +47,15 @@ pub async fn summary(reader: &Reader, query: &ReadQuery) -> Result<Item<BackupSu
 }
 
 pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Result<WriteResponse, Problem> {
+    set_with(writer, name, body, false).await
+}
+
+pub async fn set_with(
+    writer: &Writer,
+    name: String,
+    body: BackupScheduleBody,
+    is_group: bool,
+) -> Result<WriteResponse, Problem> {
     let BackupScheduleBody { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes, drill } = body;
     let definition = BackupSchedule {
         repository: names::normal(&repository),
@@ -61,10 +70,14 @@ pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Res
         since_ms: 0,
         drill,
     };
-    writer.write(BackupCommand::ScheduleSet { name, definition }.into()).await
+    let command = match is_group {
+        true => BackupCommand::GroupScheduleSet { name, definition },
+        false => BackupCommand::ScheduleSet { name, definition },
+    };
+    writer.write(command.into()).await
 }
 
-async fn vm_ids(writer: &Writer, names: &[String]) -> Result<BTreeSet<VmId>, Problem> {
+pub(super) async fn vm_ids(writer: &Writer, names: &[String]) -> Result<BTreeSet<VmId>, Problem> {
     let mut ids = BTreeSet::new();
     for name in names {
         ids.insert(writer.vm(name).await?);

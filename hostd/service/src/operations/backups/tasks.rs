@@ -40,6 +40,16 @@ pub async fn show(reader: &Reader, task: &str, query: &ReadQuery) -> Result<Item
         .await
 }
 
+pub async fn include_disk(
+    writer: &Writer,
+    vm: &str,
+    device: String,
+    is_included: bool,
+) -> Result<WriteResponse, Problem> {
+    let vm = writer.vm(vm).await?;
+    writer.write(BackupCommand::DiskInclude { vm, device, is_included }.into()).await
+}
+
 pub async fn cancel(writer: &Writer, task: &str) -> Result<WriteResponse, Problem> {
     writer.write(BackupCommand::TaskCancel { task: task_id(task)? }.into()).await
 }

@@ -1,6 +1,8 @@
 //! Validation of backup commands ([`crate::backup`]).
 
 pub(in crate::decide) mod drill;
+mod exclusion;
+pub(super) mod group;
 pub(in crate::decide) mod live;
 mod lost;
 mod object;
@@ -31,7 +33,7 @@ command_table! {
     Delete { repository, backup }: level 12, role Admin => repository::delete_backup(draft, repository, backup);
     ScheduleSet { name, definition }:
         level 12, role Admin, scope backup_schedule(definition), isolation repository(&definition.repository)
-        => schedule::set(draft, name, definition);
+        => schedule::set(draft, name, definition, false);
     ScheduleRemove { name }: level 12, role Admin, scope created_project() => schedule::remove(draft, name);
 
     Create { vm, repository, schedule: None }: level 12, role Admin, scope owner(), isolation repository(repository)
@@ -80,6 +82,20 @@ command_table! {
     ObjectRestore(order): level 13 max(order.saved.feature_level()), role Admin, scope restored_object(order),
         isolation restore_object(order)
         => object::restore(draft, order);
+    DiskInclude { vm, device, is_included }: level 13, role Admin, permission VmEdit,
+        scope change(*vm, &Default::default())
+        => exclusion::set(draft, *vm, device, *is_included);
+
+    GroupCreate { vms, repository, schedule: None, full }:
+        level 13, role Admin, scope backup_group(vms), isolation repository(repository)
+        => group::create(draft, vms, repository, None, *full);
+    GroupCreate { vms, repository, schedule: Some(schedule), .. }: level 13, role Leader
+        => group::create(draft, vms, repository, Some(schedule), false);
+    GroupAdvance { group: id, vm }: level 13, role Leader => group::advance(draft, *id, *vm);
+    GroupReport { host, token, stage }: level 13, role Host(*host) => group::report(draft, *host, *token, *stage);
+    GroupScheduleSet { name, definition }:
+        level 13, role Admin, scope backup_schedule(definition), isolation repository(&definition.repository)
+        => schedule::set(draft, name, definition, true);
 
     ..Site => site::dispatch;
     ..Standby => standby::dispatch;

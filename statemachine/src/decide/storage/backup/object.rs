@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{repository, restore};
+use crate::backup::BackupObject;
 use crate::command::{ObjectRestoreOrder, SavedDisk, SavedObject};
 use crate::decide::storage::draft::{Draft, free_name, new_name, state_error};
 use crate::decide::storage::job::JobRequest;
@@ -75,6 +76,11 @@ fn single_disk(
             }
             if !fits_references(state, id, &definition) {
                 return Err(mismatch());
+            }
+            // The first start of its VM has ended the disk's own backups, so that VM's backups have newer data.
+            let user = state.vms_with(id).find(|(_, vm)| own_disks_of(&vm.spec).any(|own| own == id));
+            if let Some((_, vm)) = user.filter(|_| !state.has_object_backup(BackupObject::Disk(id))) {
+                return Err(state_error(EntityKind::Vm, &vm.name, reasons::RESTORE_DISK_OF_VM));
             }
             // The volumes of these snapshots were lost with the disk.
             for ((vm, snapshot), it) in state.snapshots.iter().filter(|(_, it)| it.volumes.contains_key(&id)) {

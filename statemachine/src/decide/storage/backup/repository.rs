@@ -1,12 +1,17 @@
 //! Adding, changing and removing repositories.
 
-use crate::backup::{BackupRetention, CopyJob, Repository, RepositoryLocation, RepositorySettings};
+use crate::backup::{
+    BackupRetention, BackupTask, BackupWork, CopyJob, LEDGER_LEVEL, Repository, RepositoryLocation, RepositorySettings,
+};
 use crate::command::RepositoryChange;
 use crate::decide::context::found;
 use crate::decide::storage::draft::{Draft, new_name, state_error};
 use crate::decide::storage::{RuleResult, domain};
 use crate::decide::{references, validate};
-use crate::event::{BackupAnnotated, BackupDeleted, RepositoryConfigured, RepositoryDefined, RepositoryRemoved};
+use crate::event::{
+    BackupAnnotated, BackupDeleted, RepositoryConfigured, RepositoryDefined, RepositoryReadabilityChanged,
+    RepositoryRemoved,
+};
 use crate::reasons;
 use crate::references::Target;
 use crate::rejection::EntityKind;
@@ -118,6 +123,18 @@ fn check_copy_job(draft: &Draft<'_>, target: &str, job: &CopyJob) -> RuleResult 
     match job.keep == BackupRetention::default() {
         true => Err(validate::invalid("retention", reasons::RETENTION_EMPTY)),
         false => Ok(()),
+    }
+}
+
+/// Only the failure of a verification counts, because a backup also fails if the repository is merely full.
+pub(super) fn record_readability(draft: &mut Draft<'_>, task: &BackupTask, is_readable: bool) {
+    let is_evidence = match task.work {
+        BackupWork::Maintain(work) => work.verify.is_some(),
+        BackupWork::Backup { .. } => is_readable,
+    };
+    let has_changed = is_readable == draft.state.unreadable_repositories.contains(&task.repository);
+    if is_evidence && has_changed && draft.state.feature_level() >= LEDGER_LEVEL {
+        draft.emit(RepositoryReadabilityChanged { repository: task.repository.clone(), is_readable });
     }
 }
 

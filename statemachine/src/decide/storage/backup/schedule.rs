@@ -1,19 +1,19 @@
 //! Setting and removing backup schedules.
 
-use super::repository;
+use super::{group, repository};
 use crate::backup::{BackupRetention, BackupSchedule, BackupTiming};
 use crate::decide::context::found;
 use crate::decide::storage::RuleResult;
 use crate::decide::storage::draft::{Draft, new_name};
 use crate::decide::{metadata, validate};
-use crate::event::{BackupScheduleDefined, BackupScheduleRemoved};
+use crate::event::{BackupScheduleDefined, BackupScheduleGroupingChanged, BackupScheduleRemoved};
 use crate::reasons;
 use crate::rejection::EntityKind;
 
 const INTERVAL_MINUTES: std::ops::RangeInclusive<u32> = 5..=366 * 24 * 60;
 const NAMED_VMS_MAX: usize = 1000;
 
-pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule) -> RuleResult {
+pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule, is_group: bool) -> RuleResult {
     let name = new_name(EntityKind::BackupSchedule, name, |_| false)?;
     let before = draft.state.backup_schedules.get(&name);
     if before.is_none() && draft.state.backup_schedules.len() >= BackupSchedule::MAX {
@@ -21,6 +21,11 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule
     }
     repository::existing(draft, &definition.repository)?;
     check_selection(draft, definition)?;
+    if is_group && definition.all {
+        return Err(validate::invalid("VMs", reasons::BACKUP_GROUP_OF_ALL));
+    } else if is_group {
+        group::check_members(&draft.state, &definition.vms)?;
+    }
     check_times(definition)?;
     definition.drill.iter().try_for_each(super::drill::check_schedule)?;
     let unmoved = before.filter(|before| before.repository == definition.repository);
@@ -30,7 +35,10 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule
         ..definition.clone()
     };
     if before != Some(&definition) {
-        draft.emit(BackupScheduleDefined { name, definition });
+        draft.emit(BackupScheduleDefined { name: name.clone(), definition });
+    }
+    if is_group != draft.state.group_schedules.contains(&name) {
+        draft.emit(BackupScheduleGroupingChanged { name, is_group });
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The life of a backup task: order, checkpoint, assignment to a host, and result.
 
-use super::repository;
+use super::{group, repository};
 use crate::backup::{
     BackupAttempt, BackupObject, BackupObjectIndex, BackupOutcome, BackupPhase, BackupTask, BackupTaskOption,
     BackupWork, Maintenance, RepositoryHealth, checkpoint_name,
@@ -24,23 +24,45 @@ use crate::view::is_up;
 const INTERRUPTIONS_MAX: u8 = 5;
 
 pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: &str, schedule: Option<&String>) -> RuleResult {
-    let known = draft.vm(vm)?;
-    repository::existing(draft, repository)?;
-    if let Some(name) = schedule {
-        found(draft.state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
-    }
-    if let Some((task, _)) = draft.state.tasks_in(repository).find(|(_, task)| task.work.vm() == Some(vm)) {
-        let why = reasons::backup_in_progress(&repository, &task);
-        return Err(wrong_state(&known, why));
-    }
-    let work = BackupWork::Backup { vm, vm_name: known.name.clone(), schedule: schedule.cloned() };
-    let (id, task) = order(draft, repository, work, BackupPhase::Waiting)?;
-    match snapshot::backed_up_disks(&known).and_then(|_| take_checkpoint(draft, id, vm)) {
+    let (id, task) = order_backup(draft, vm, repository, schedule)?;
+    match snapshot::backed_up_disks(&draft.vm(vm)?).and_then(|_| take_checkpoint(draft, id, vm)) {
         // No user waits for a scheduled backup, so the log must record why it is missing.
         Err(why) if schedule.is_some() => fail(draft, id, &task, why.job_error()),
         result => return result,
     }
     Ok(())
+}
+
+/// Records why a scheduled backup cannot be made.
+pub(super) fn create_failed(
+    draft: &mut Draft<'_>,
+    vm: VmId,
+    repository: &str,
+    schedule: Option<&String>,
+    why: &Rejection,
+) -> RuleResult {
+    let (id, task) = order_backup(draft, vm, repository, schedule)?;
+    fail(draft, id, &task, why.job_error());
+    Ok(())
+}
+
+fn order_backup(
+    draft: &mut Draft<'_>,
+    vm: VmId,
+    repository: &str,
+    schedule: Option<&String>,
+) -> RuleResult<(Seq, BackupTask)> {
+    let known = draft.vm(vm)?;
+    repository::existing(draft, repository)?;
+    if let Some(name) = schedule {
+        found(draft.state.backup_schedules.get(name), EntityKind::BackupSchedule, name)?;
+    }
+    if let Some(task) = draft.state.backup_task_of(vm, repository) {
+        let why = reasons::backup_in_progress(&repository, &task);
+        return Err(wrong_state(&known, why));
+    }
+    let work = BackupWork::Backup { vm, vm_name: known.name.clone(), schedule: schedule.cloned() };
+    order(draft, repository, work, BackupPhase::Waiting)
 }
 
 pub(super) fn create_for_object(
@@ -120,10 +142,10 @@ fn new_task(draft: &Draft<'_>, repository: &str, work: BackupWork, phase: Backup
     Ok(BackupTask { repository: repository.to_owned(), work, ordered_ms: draft.base.clock_ms(), phase })
 }
 
-/// Does nothing while the VM is busy.
+/// Does nothing while the VM, or another one of its group, is busy.
 fn take_checkpoint(draft: &mut Draft<'_>, task: Seq, vm: VmId) -> RuleResult {
     draft.vm(vm)?;
-    if draft.state.is_ready_for_job(vm) {
+    if draft.state.is_ready_for_job(vm) && draft.state.busy_group_member(task).is_none() {
         snapshot::checkpoint(draft, vm, checkpoint_name(task))?;
         draft.emit(BackupTaskAdvanced { task, phase: BackupPhase::Checkpoint { job: JobId(draft.base.seq.0) } });
     }
@@ -134,9 +156,11 @@ pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
     let Some(task) = draft.state.backup_tasks.get(&id).cloned() else { return Ok(()) };
     match (&task.phase, task.work.vm()) {
         (BackupPhase::Waiting, vm) if task.has_waited_too_long(&draft.state, draft.base.clock_ms()) => {
-            let why = match vm.filter(|vm| draft.state.has_pending_disk_hot_plug(*vm)) {
-                Some(vm) => reasons::hot_plug_in_progress(&draft.vm(vm)?.name),
-                None => reasons::BACKUP_VM_BUSY.to_owned(),
+            let plugging = vm.filter(|vm| draft.state.has_pending_disk_hot_plug(*vm));
+            let why = match (plugging, draft.state.busy_group_member(id)) {
+                (Some(vm), _) => reasons::hot_plug_in_progress(&draft.vm(vm)?.name),
+                (None, Some(busy)) => reasons::backup_group_member_busy(&group::vm_name(&draft.state, busy)),
+                (None, None) => reasons::BACKUP_VM_BUSY.to_owned(),
             };
             fail(draft, id, &task, why);
         }
@@ -206,12 +230,20 @@ fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) 
 
 fn interrupt(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, attempt: &BackupAttempt, why: &str) {
     match attempt.interruptions + 1 {
-        INTERRUPTIONS_MAX.. => fail(draft, id, task, reasons::task_interrupted_repeatedly(&INTERRUPTIONS_MAX, &why)),
+        INTERRUPTIONS_MAX.. => {
+            repository::record_readability(draft, task, false);
+            fail(draft, id, task, reasons::task_interrupted_repeatedly(&INTERRUPTIONS_MAX, &why));
+        }
         interruptions => draft.emit(BackupTaskAdvanced { task: id, phase: BackupPhase::Queued { interruptions } }),
     }
 }
 
+/// Before its cut, a group fails as a whole. After that, the other backups are still consistent with each other.
 fn fail(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, why: String) {
+    let uncut = draft.state.backup_group_of(id).filter(|(_, it)| it.cut_ms.is_none()).map(|(uncut, _)| uncut);
+    if let Some((uncut, vm)) = uncut.zip(task.work.vm()) {
+        return group::abort(draft, uncut, vm, &why);
+    }
     let repository = task.repository.clone();
     match object_of(draft, id, task) {
         Some((object, name)) => draft.emit(ObjectBackupFailed { task: id, repository, object, name, why }),
@@ -271,11 +303,13 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, id: Seq, token: Seq, r
         }
         (BackupReport::Ended(BackupOutcome::Failed(why)), _) => {
             validate::text("failure", why, validate::DETAIL_MAX)?;
+            repository::record_readability(draft, &task, false);
             fail(draft, id, &task, why.clone());
         }
         (BackupReport::Ended(BackupOutcome::Stored(backup)), Some(vm)) => {
             super::check_backup_id(&backup.id)?;
             backup.full_read_reason.iter().try_for_each(|why| validate::text("reason", why, validate::DETAIL_MAX))?;
+            repository::record_readability(draft, &task, true);
             let backup = backup.clone();
             match object_of(draft, id, &task) {
                 Some((object, name)) => {
@@ -295,6 +329,7 @@ pub(super) fn report(draft: &mut Draft<'_>, host: HostId, id: Seq, token: Seq, r
                 .chain(&result.error)
                 .try_for_each(|text| validate::text("problem", text, validate::DETAIL_MAX))?;
             damaged.iter().try_for_each(|backup| super::check_backup_id(backup))?;
+            repository::record_readability(draft, &task, true);
             draft.emit(RepositoryMaintained { task: id, repository, result: result.clone() });
         }
         (BackupReport::Ended(_), _) => return Err(validate::invalid("result", reasons::TASK_RESULT_MISMATCH)),

@@ -25,6 +25,12 @@ operation! {
     q: &str,
 }
 operation! {
+    /// Backs up VMs so that their backups are consistent with each other. The response's `seq` is the id of the group,
+    /// and of its first backup task.
+    BackupGroupsCreateOperation: POST "/v1/backup-groups" idempotency_key;
+    backup_groups_create(json body: &BackupGroupCreate) -> WriteResponse;
+}
+operation! {
     /// The templates and the disks that have backups of their own, including lost ones.
     BackupObjectsListOperation: GET "/v1/backup-objects";
     backup_objects_list() -> List<ObjectBackupStatus>;
@@ -38,7 +44,7 @@ operation! {
 operation! {
     /// The backup schedules.
     BackupSchedulesListOperation: GET "/v1/backup-schedules";
-    backup_schedules_list() -> List<BackupScheduleView>;
+    backup_schedules_list() -> List<BackupScheduleDetails>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -126,6 +132,17 @@ operation! {
     backup_tasks_cancel(path task: &str) -> WriteResponse;
 }
 operation! {
+    /// The tasks that the group of this task has so far. Empty if the task is in no group.
+    BackupTasksGroupListOperation: GET "/v1/backup-tasks/{task}/group";
+    backup_tasks_group_list(path task: &str) -> List<BackupTaskView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
     /// Backs up an ISO image, or a disk that is in no VM's backup. The response's `seq` is the id of the backup task.
     DisksBackupsBackUpOperation: POST "/v1/disks/{disk}/backups" idempotency_key;
     disks_backups_back_up(path disk: &str, json body: &BackupCreate) -> WriteResponse;
@@ -162,8 +179,8 @@ operation! {
     drills_screenshot(path vm: &str) -> Item<DrillScreenshot>;
 }
 operation! {
-    /// The backup with the last state of a VM, as a list of at most one. Skips the backups of a standby, and of a site
-    /// that had lost the VM in a failover. Fails if the choice is ambiguous.
+    /// The backup with the last state of a VM, a template or a disk, as a list of at most one. Skips the backups of a
+    /// standby, and of a site that had lost the VM in a failover. Fails if the choice is ambiguous.
     NewestBackupOperation: GET "/v1/newest-backup";
     newest_backup(query vm_id: &str) -> List<BackupView>;
     /// Default: all repositories.
@@ -183,7 +200,8 @@ operation! {
     at: &str,
 }
 operation! {
-    /// Creates a repository, or adds an existing one with its recovery key.
+    /// Creates a repository, or adds an existing one with its recovery key. The response has the list `warnings` if a
+    /// host cannot use the repository or was not checked, or if its location is unsafe.
     RepositoriesAddOperation: POST "/v1/repositories" idempotency_key;
     repositories_add(json body: &RepositoryAdd) -> WriteResponse;
 }
@@ -419,6 +437,11 @@ operation! {
     /// Backs up a VM now. The response's `seq` is the id of the backup task.
     VmsBackupsCreateOperation: POST "/v1/vms/{vm}/backups" idempotency_key;
     vms_backups_create(path vm: &str, json body: &BackupCreate) -> WriteResponse;
+}
+operation! {
+    /// Includes a disk of a VM in backups, or excludes it. The rest of the VM's definition is unchanged.
+    VmsDisksBackupIncludeOperation: PUT "/v1/vms/{vm}/disks/{device}/backup" idempotency_key;
+    vms_disks_backup_include(path vm: &str, path device: &str, json body: &DiskBackupSetting) -> WriteResponse;
 }
 operation! {
     /// Continues a live restore whose job has ended early. The response's `seq` is the id of the new job.

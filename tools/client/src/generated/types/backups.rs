@@ -61,6 +61,25 @@ object! {
     offset_bytes: required u64,
     length_bytes: required u64,
 }
+object! {
+    /// `POST /v1/backup-groups`.
+    BackupGroupCreate new(vms: Vec<String>);
+    /// The names or ids of 2 to 16 VMs of one project.
+    vms: required Vec<String>,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// Read all data, and not only the changes since the last backup.
+    full: optional bool,
+    /// May be omitted if the site has only one.
+    repository: optional_nullable String,
+}
+object! {
+    /// The backups of one site that have the same group and the same time are consistent with each other.
+    BackupGroupLabel;
+    id: required u64,
+    /// The number of VMs in the group.
+    size: required u32,
+}
 enumeration! {
     /// What a backup contains.
     BackupKind: External;
@@ -146,6 +165,8 @@ object! {
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
     excluded: optional Vec<String>,
+    /// Back up the selected VMs together, so that their backups are consistent with each other.
+    group: optional bool,
     /// A VM whose last backup is older raises an alarm. Default: one and a half intervals, and at least 30 minutes more
     /// than one.
     rpo_minutes: optional_nullable u32,
@@ -155,6 +176,13 @@ object! {
     vms: optional Vec<String>,
     /// An IANA time zone. Default: that of the host which receives the request.
     zone: optional_nullable String,
+}
+object! {
+    /// An item of `GET /v1/backup-schedules`.
+    BackupScheduleDetails;
+    base: flattened BackupScheduleView,
+    /// The selected VMs are backed up together, so that their backups are consistent with each other.
+    group: optional bool,
 }
 object! {
     BackupScheduleView;
@@ -275,6 +303,13 @@ object! {
     vms: required u64,
 }
 object! {
+    /// `PUT /v1/vms/{vm}/disks/{device}/backup`.
+    DiskBackupSetting new(included: bool);
+    included: required bool,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
+object! {
     /// The condition on which a drill passes.
     DrillCheck new();
     /// The text that must appear on the serial console. Without it, the guest agent must respond.
@@ -375,6 +410,8 @@ object! {
     /// The ids of the sites that are reading the backup, which also keeps it.
     held_by: required Vec<String>,
     removed: nullable BackupRemoval,
+    /// Present if the backup is consistent with those of other VMs.
+    group: optional_nullable BackupGroupLabel,
 }
 enumeration! {
     LiveRestoreStatus: External;
@@ -411,6 +448,8 @@ object! {
     last: nullable LastBackupView,
     /// The object has not changed since that backup.
     is_current: required bool,
+    /// A shareable disk is in use, and has no backup within the recovery point objective of one of its schedules.
+    is_overdue: required bool,
     /// Why it cannot be backed up now, or why its last backup failed.
     error: nullable String,
 }
@@ -669,7 +708,8 @@ object! {
     last: nullable LastBackupView,
     /// Why the VM cannot be backed up, or why its last backup failed.
     error: nullable String,
-    /// Its excluded disks, and the shareable and read-only ones that have no backup of their own.
+    /// Its excluded disks, those that its last backup lacks, and the shareable and read-only ones that have no backup
+    /// of their own.
     excluded_disks: required Vec<String>,
     drill: required DrillStatus,
     /// Set while a disk of the VM still depends on the backup of a live restore.

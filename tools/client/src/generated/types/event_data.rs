@@ -177,6 +177,49 @@ object! {
     reason: required String = "why",
     vm: optional_nullable VmId,
 }
+object! {
+    /// The id of a group is that of its first task.
+    BackupGroup;
+    repository: required String,
+    /// The backups read all data.
+    full: required bool,
+    members: required Vec<BackupGroupMember>,
+    /// When all members were held at once. This is the time of each checkpoint.
+    cut_ms: optional_nullable u64,
+    schedule: optional_nullable String,
+}
+object! {
+    /// A member has got its task, or has reached the barrier.
+    BackupGroupAdvancedEvent;
+    group: required Seq,
+    member: required BackupGroupMember,
+}
+object! {
+    /// No member of the group can write to its disks. This is the cut.
+    BackupGroupHeldEvent;
+    group: required Seq,
+    at_ms: required u64,
+}
+object! {
+    BackupGroupMember;
+    vm: required VmId,
+    stage: required BackupGroupStage,
+    /// The token of the checkpoint's attempt that has reported `stage`.
+    attempt: optional_nullable Seq,
+    task: optional_nullable Seq,
+}
+object! {
+    /// Precedes the order of the group's first task.
+    BackupGroupOrderedEvent;
+    group: required Seq,
+    definition: required BackupGroup,
+}
+enumeration! {
+    BackupGroupStage: External;
+    Pending = "pending",
+    Ready = "ready",
+    Held = "held",
+}
 enumeration! {
     BackupPhase: External;
     /// The VM is busy, for example with a migration.
@@ -219,6 +262,11 @@ object! {
     BackupScheduleDefinedEvent;
     name: required String,
     definition: required BackupSchedule,
+}
+object! {
+    BackupScheduleGroupingChangedEvent;
+    name: required String,
+    is_group: required bool,
 }
 object! {
     BackupScheduleRemovedEvent;
@@ -914,6 +962,12 @@ enumeration! {
     ObjectBackupOrdered(Box<ObjectBackupOrderedEvent>) = "ObjectBackupOrdered",
     ObjectBackupCompleted(Box<ObjectBackupCompletedEvent>) = "ObjectBackupCompleted",
     ObjectBackupFailed(Box<ObjectBackupFailedEvent>) = "ObjectBackupFailed",
+    BackupGroupOrdered(Box<BackupGroupOrderedEvent>) = "BackupGroupOrdered",
+    BackupGroupAdvanced(Box<BackupGroupAdvancedEvent>) = "BackupGroupAdvanced",
+    BackupGroupHeld(Box<BackupGroupHeldEvent>) = "BackupGroupHeld",
+    BackupScheduleGroupingChanged(Box<BackupScheduleGroupingChangedEvent>) = "BackupScheduleGroupingChanged",
+    FailoverPointRecorded(Box<FailoverPointRecordedEvent>) = "FailoverPointRecorded",
+    RepositoryReadabilityChanged(Box<RepositoryReadabilityChangedEvent>) = "RepositoryReadabilityChanged",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -934,6 +988,25 @@ enumeration! {
     Unplanned = "unplanned",
     HandedOver = "handed_over",
     Superseded = "superseded",
+}
+object! {
+    /// In a repository, an empty site file with this value as its name.
+    FailoverPoint;
+    vm: required VmId,
+    /// The number of the claim with which `site` has taken the VM over.
+    claim: required u64,
+    site: required SiteId,
+    /// The backup that the disks of the standby equaled.
+    backup: required String,
+    /// The number of the claim under which that backup was made, or 0.
+    backup_claim: required u64,
+}
+object! {
+    /// The backup from which this site has taken a VM over in an unplanned failover.
+    FailoverPointRecordedEvent;
+    vm: required VmId,
+    repository: required String,
+    point: required FailoverPoint,
 }
 object! {
     /// The site moved to this feature level, which every reachable host supports.
@@ -1924,6 +1997,12 @@ object! {
     task: required Seq,
     repository: required String,
     result: required MaintenanceResult,
+}
+object! {
+    /// A verification could not read the repository, or a task has read it again.
+    RepositoryReadabilityChangedEvent;
+    repository: required String,
+    is_readable: required bool,
 }
 object! {
     RepositoryRemovedEvent;

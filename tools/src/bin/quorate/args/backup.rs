@@ -33,9 +33,18 @@ pub enum BackupCommand {
     /// Back up a VM now, even while it runs, or a template or a disk
     ///
     /// No retention removes this backup.
-    #[command(after_help = "Examples:\n  quorate backup create web1\n  quorate backup create debian --kind template")]
+    #[command(
+        after_help = "Examples:\n  quorate backup create web1\n  quorate backup create debian --kind template\n  \
+        quorate backup create app1 db1 --group"
+    )]
     Create {
         vm: String,
+        /// Further VMs of the group
+        #[arg(value_name = "OTHER_VM", requires = "group")]
+        others: Vec<String>,
+        /// Back up 2 to 16 VMs at one instant, so that their backups are consistent with each other
+        #[arg(long, requires = "others", conflicts_with = "kind")]
+        group: bool,
         /// What the name refers to: vm, template, or disk for an ISO image or an unattached or shareable disk
         #[arg(long, default_value = "vm", value_parser = parse_kind)]
         kind: BackupKind,
@@ -58,6 +67,9 @@ pub enum BackupCommand {
         /// Include the removed backups, with who has removed them
         #[arg(long)]
         removed: bool,
+        /// Only the backups of this group
+        #[arg(long, value_name = "ID")]
+        group: Option<u64>,
     },
     /// Protect a backup from removal, or change its note
     #[command(after_help = "Example:\n  quorate backup set 3f9c01d2 --protected true --note 'before the upgrade'")]
@@ -179,6 +191,9 @@ pub struct BackupRestoreArgs {
     /// Use the newest backup up to this time, or this long ago
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     pub before: Option<Timestamp>,
+    /// Use the VM's backup in this group, all of whose backups must be intact
+    #[arg(long, value_name = "ID", conflicts_with_all = ["backup", "before", "kind", "salvage"])]
+    pub group: Option<u64>,
     /// Only consider the backups in this repository
     #[arg(long, value_name = "NAME")]
     pub repository: Option<String>,
@@ -281,6 +296,9 @@ pub struct BackupScheduleArgs {
     /// Age of a VM's last backup that raises an alarm [default: 1.5 intervals]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub rpo: Option<Duration>,
+    /// Back up the selected VMs at one instant, so that their backups are consistent with each other
+    #[arg(long, conflicts_with = "all")]
+    pub group: bool,
     #[command(flatten)]
     pub drills: DrillScheduleArgs,
 }

@@ -131,7 +131,7 @@ pub enum RepositoryCommand {
     },
     /// Apply the retention of the schedules, and free unused space
     ///
-    /// Data is freed once it has been unused for 23 hours.
+    /// Unused data is freed by a prune one to three days later.
     #[command(after_help = "Example:\n  quorate backup repository prune vault")]
     Prune {
         repository: String,

@@ -3,18 +3,19 @@
 use std::time::Duration;
 
 use hostd_api::backup::{
-    BackupCreate, BackupCreateRequest, BackupKind, BackupPatch, BackupRestore, BackupScheduleBody, BackupScheduleView,
-    BackupStatus, BackupTaskView, RestoreMode, RestoreResponse,
+    BackupCreate, BackupCreateRequest, BackupGroupCreate, BackupKind, BackupPatch, BackupRestore, BackupScheduleBody,
+    BackupScheduleDetails, BackupScheduleView, BackupStatus, BackupTaskView, RestoreMode, RestoreResponse,
 };
 use hostd_api::display::{moment, printable};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::write::WriteResponse;
+use serde::Serialize;
 use statemachine::Seq;
 use statemachine::backup::BackupTiming;
 
 use super::job::{self, JobSummary, confirm};
-use super::{Context, backup_choice, backup_ledger, backup_object, repository};
+use super::{Context, backup_choice, backup_group, backup_ledger, backup_object, repository};
 use crate::args::{
     BackupCommand, BackupRestoreArgs, BackupScheduleArgs, BackupScheduleCommand, FollowTask, InRepository, unique_pairs,
 };
@@ -32,6 +33,10 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             let text = format!("{}{objects}{}", status.table(), copies.unwrap_or_default());
             output::done(format, &status, text.trim_end())
         }
+        BackupCommand::Create { vm, others, group: true, place, full, follow, .. } => {
+            let body = BackupGroupCreate { vms: [vec![vm], others].concat(), repository: place.repository, full };
+            backup_group::create(context, body, follow).await
+        }
         BackupCommand::Create { vm, kind, place, follow, .. } if kind != BackupKind::Vm => {
             let response = backup_object::create(context, kind, &vm, place.repository).await?;
             finish(context, &response, follow).await
@@ -43,7 +48,9 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             warn_of_excluded_disks(context, &vm).await?;
             finish(context, &response, follow).await
         }
-        BackupCommand::List { vm, repository, removed } => backup_ledger::list(context, vm, repository, removed).await,
+        BackupCommand::List { vm, repository, removed, group } => {
+            backup_ledger::list(context, vm, repository, removed, group).await
+        }
         BackupCommand::Show { backup, place } => {
             backup_ledger::show(context, &repository_of(context, place).await?, &backup).await
         }
@@ -69,13 +76,13 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             confirm(context, &client.delete(&path).await?, &format!("backup {backup} deleted"))
         }
         BackupCommand::Schedule(BackupScheduleCommand::Show { name }) => {
-            super::listed::show::<BackupScheduleView>(context, &name).await
+            super::listed::show::<BackupScheduleDetails>(context, &name).await
         }
         BackupCommand::Schedule(BackupScheduleCommand::List) => {
-            output::show(format, &client.get::<List<BackupScheduleView>>(&["v1", "backup-schedules"], &()).await?)
+            output::show(format, &client.get::<List<BackupScheduleDetails>>(&["v1", "backup-schedules"], &()).await?)
         }
         BackupCommand::Schedule(BackupScheduleCommand::Create(args)) => {
-            super::listed::check_unused::<BackupScheduleView>(context, &args.name).await?;
+            super::listed::check_unused::<BackupScheduleDetails>(context, &args.name).await?;
             set_schedule(context, *args).await
         }
         BackupCommand::Schedule(BackupScheduleCommand::Set(args)) => set_schedule(context, *args).await,
@@ -107,7 +114,7 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
     }
 }
 
-async fn warn_of_excluded_disks(context: &Context, vm: &str) -> Result<(), Failure> {
+pub async fn warn_of_excluded_disks(context: &Context, vm: &str) -> Result<(), Failure> {
     let Item::<VmView> { item, .. } = context.client.get(&["v1", "vms", vm], &()).await?;
     for disk in item.spec.disks.iter().filter(|disk| disk.is_excluded_from_backups()) {
         let why = if disk.no_backup { "excluded" } else { "shareable or read-only" };
@@ -147,9 +154,17 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         let why = "restore a copy with --as NAME, or replace its disk contents with --overwrite";
         return Err(Failure::OperationFailed(format!("VM {} exists; {why}", args.vm)));
     }
-    let candidates = backup_choice::candidates(context, &backups.items, existing.as_deref(), &args).await?;
-    let (mut backup, notes) = backup_choice::choose(candidates, existing.as_deref(), &args)?;
-    if args.backup.is_none() {
+    let (mut backup, notes) = match args.group {
+        Some(group) => {
+            let entries = backup_ledger::list_all(context, args.repository.clone()).await?;
+            (backup_group::choose(&entries, group, &args.vm, existing.as_deref())?.backup.clone(), Vec::new())
+        }
+        None => {
+            let candidates = backup_choice::candidates(context, &backups.items, existing.as_deref(), &args).await?;
+            backup_choice::choose(candidates, existing.as_deref(), &args)?
+        }
+    };
+    if args.backup.is_none() && args.group.is_none() {
         backup = backup_choice::newest(context, &backups.items, &backup, args.repository.clone()).await?;
         backup_choice::check_project(context, &backup).await?;
     }
@@ -182,8 +197,18 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         .await
 }
 
+#[derive(Serialize)]
+struct ScheduleRequest {
+    #[serde(flatten)]
+    body: BackupScheduleBody,
+    /// Hosts of earlier releases reject the field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    group: bool,
+}
+
 async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(), Failure> {
-    let BackupScheduleArgs { name, place, all, vm, tag, exclude, daily, interval, zone, keep, rpo, drills } = args;
+    let BackupScheduleArgs { name, place, all, vm, tag, exclude, daily, interval, zone, keep, rpo, group, drills } =
+        args;
     let minutes = |duration: Duration| u32::try_from(duration.as_secs() / 60).unwrap_or(u32::MAX);
     let body = BackupScheduleBody {
         repository: repository_of(context, place).await?,
@@ -197,7 +222,8 @@ async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(),
         rpo_minutes: rpo.map(minutes),
         drill: drills.into_schedule(),
     };
-    let response: WriteResponse = context.client.put(&["v1", "backup-schedules", &name], &body).await?;
+    let request = ScheduleRequest { body, group };
+    let response: WriteResponse = context.client.put(&["v1", "backup-schedules", &name], &request).await?;
     let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
     let schedules: List<BackupScheduleView> = context.client.get(&["v1", "backup-schedules"], &query).await?;
     let saved = schedules.items.iter().find(|it| it.name == statemachine::names::normal(&name));
@@ -226,10 +252,34 @@ pub async fn finish_with(
     output::done(context.format, &task, &done.map_or_else(|| output::backup_result(&task), printable))
 }
 
+/// A copy is the first step of its repository's retention task, whose description does not mention it.
+pub async fn finish_copy(
+    context: &Context,
+    response: &WriteResponse,
+    options: FollowTask,
+    repository: &str,
+) -> Result<(), Failure> {
+    if options.no_wait {
+        return finish(context, response, options).await;
+    }
+    let task = wait_as(context, response.seq.0, Some(response.seq), |it| format!("copy to {}", it.repository)).await?;
+    let done = format!("repository {repository} has all copies that its retention keeps");
+    output::done(context.format, &task, &printable(&done))
+}
+
 /// Polls the task until it ends.
 pub async fn wait(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<BackupTaskView, Failure> {
+    wait_as(context, id, min_seq, output::backup_work).await
+}
+
+async fn wait_as(
+    context: &Context,
+    id: u64,
+    min_seq: Option<Seq>,
+    describe: fn(&BackupTaskView) -> String,
+) -> Result<BackupTaskView, Failure> {
     let summarize = |task: &BackupTaskView| JobSummary {
-        title: format!("backup task {} ({})", task.id, output::backup_work(task)),
+        title: format!("backup task {} ({})", task.id, describe(task)),
         status: task.status,
         progress: task.progress,
         detail: task.detail.clone(),

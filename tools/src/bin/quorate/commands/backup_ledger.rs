@@ -11,7 +11,7 @@ use statemachine::Seq;
 use statemachine::backup::BackupRetention;
 use tools::client::ClientError;
 
-use super::{Context, backup};
+use super::{Context, backup, backup_group, backup_object};
 use crate::exit::Failure;
 use crate::output::{self, Show};
 
@@ -55,16 +55,20 @@ pub async fn list(
     vm: Option<String>,
     repository: Option<String>,
     removed: bool,
+    group: Option<u64>,
 ) -> Result<(), Failure> {
     let query = LedgerQuery { vm, removed: removed.then_some(true) };
-    let (entries, failure) = read_all(context, repository, &query).await?;
+    let (mut entries, failure) = read_all(context, repository, &query).await?;
     // A deleted VM may have backups, so its name is unknown only if there are none.
     if let Some(vm) = query.vm.filter(|_| entries.items.is_empty() && failure.is_none())
         && let Err(error) = context.client.vm(&vm, None).await
         && error.is_not_found()
+        && backup_object::find(context, BackupKind::Disk, &vm).await?.is_none()
+        && backup_object::find(context, BackupKind::Template, &vm).await?.is_none()
     {
         return Err(error.into());
     }
+    entries.items.retain(|entry| group.is_none_or(|group| backup_group::is_in_group(entry, group)));
     output::show(context.format, &entries).and(failure.map_or(Ok(()), Err))
 }
 
@@ -94,6 +98,12 @@ pub async fn list_restorable(
     failure.map_or(Ok(List { applied_seq, items: usable.map(|entry| entry.backup).collect() }), Err)
 }
 
+/// The backups of all VMs, templates and disks, whatever --project is.
+pub async fn list_all(context: &Context, repository: Option<String>) -> Result<Vec<LedgerEntryView>, Failure> {
+    let (entries, failure) = read_all(&unscoped(context), repository, &LedgerQuery::default()).await?;
+    failure.map_or(Ok(entries.items), Err)
+}
+
 /// The backups of templates and disks. --project applies only with `in_project`.
 pub async fn list_of_objects(
     context: &Context,
@@ -115,9 +125,30 @@ struct ShownBackup {
     gaps: Vec<BackupGap>,
 }
 
+/// A missing or removed backup, of which only the ledger entry is left.
+#[derive(Serialize)]
+struct ShownEntry<'a> {
+    backup: &'a BackupView,
+    ledger: &'a LedgerEntryView,
+}
+
+/// Fails with `not_found` unless the ledger has exactly one such backup.
+async fn show_entry(context: &Context, repository: &str, prefix: &str, not_found: ClientError) -> Result<(), Failure> {
+    let query = LedgerQuery { vm: None, removed: Some(true) };
+    let Ok(mut entries) = read(&unscoped(context), repository, &query).await else { return Err(not_found.into()) };
+    entries.items.retain(|entry| entry.backup.id.starts_with(prefix) && (entry.missing || entry.removed.is_some()));
+    let [entry] = &entries.items[..] else { return Err(not_found.into()) };
+    let text = format!("{}{}", entries.table(), output::ledger_details(entry, &[]));
+    let item = ShownEntry { backup: &entry.backup, ledger: entry };
+    output::done(context.format, &Item { applied_seq: entries.applied_seq, item }, text.trim_end())
+}
+
 pub async fn show(context: &Context, repository: &str, backup: &str) -> Result<(), Failure> {
-    let details: Item<BackupDetails> =
-        context.client.get(&["v1", "repositories", repository, "backups", backup], &()).await?;
+    let path = ["v1", "repositories", repository, "backups", backup];
+    let details = match context.client.get::<Item<BackupDetails>>(&path, &()).await {
+        Err(error) if error.is_not_found() => return show_entry(context, repository, backup, error).await,
+        details => details?,
+    };
     let BackupView { id, vm_id, .. } = &details.item.backup;
     let entries = read(&unscoped(context), repository, &LedgerQuery { vm: Some(vm_id.clone()), removed: None }).await?;
     let (ledger, mut gaps) = (entries.items.into_iter().find(|entry| entry.backup.id == *id), Vec::new());

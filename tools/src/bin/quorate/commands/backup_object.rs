@@ -1,19 +1,23 @@
 //! Backs up and restores the templates and disks that no VM's backup contains.
 
 use hostd_api::backup::{
-    BackupCreate, BackupKind, BackupRestore, BackupView, LedgerEntryView, ObjectBackupStatus, RestoreMode,
-    RestoreResponse,
+    BackupCreate, BackupKind, BackupRestore, BackupView, LedgerEntryView, NewestBackupQuery, ObjectBackupStatus,
+    RestoreMode, RestoreResponse,
 };
 use hostd_api::display::{moment, printable};
-use hostd_api::read::List;
+use hostd_api::read::{Item, List};
+use hostd_api::storage::DiskView;
 use hostd_api::write::WriteResponse;
 use jiff::Timestamp;
 use statemachine::backup::BackupObject;
+use statemachine::names;
 
 use super::{Context, backup_ledger, job};
 use crate::args::{BackupRestoreArgs, Follow, RestoreLostArgs};
 use crate::exit::Failure;
 use crate::output;
+
+const CHOOSE_ONE: &str = "choose one from `quorate backup list` with `backup restore --backup`";
 
 /// Empty for a hostd of release 0.3.
 pub async fn status(context: &Context) -> Result<Vec<ObjectBackupStatus>, Failure> {
@@ -43,41 +47,114 @@ pub async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), F
     let mut entries = backup_ledger::list_of_objects(context, name, args.repository.clone(), in_project).await?;
     entries.retain(|it| it.kind == args.kind);
     let what = format!("{} {}", args.kind.noun(), printable(&args.vm));
+    let name = names::normal(&args.vm);
+    let existing = find(context, args.kind, &name).await?.map(|object| object.to_string());
+    let existing = existing.or_else(|| renamed_lost_disk(&entries, &name));
     let mut backup = match &args.backup {
         Some(prefix) => by_prefix(entries, &what, prefix)?,
-        None => newest(&entries, &what, args.before)?
-            .ok_or_else(|| Failure::NotFound(format!("{what} has no such backup; see `quorate backup list`")))?,
+        None => {
+            let warning = retain_one_object(&mut entries, args.kind, &name, existing.as_deref())?;
+            let chosen = newest(context, &entries, &what, args.repository.clone(), args.before).await?;
+            let none = || Failure::NotFound(format!("{what} has no such backup; see `quorate backup list`"));
+            let chosen = chosen.ok_or_else(none)?;
+            if let Some(warning) = warning {
+                output::warn(&printable(&format!("warning: {warning}; see `quorate backup list {name}`")));
+            }
+            chosen
+        }
     };
     if args.salvage {
         backup = backup_ledger::salvage(context, &backup).await?;
     }
-    let what = format!("{} {}", args.kind.noun(), args.copy.as_ref().unwrap_or(&backup.vm));
+    let keeps_name = args.kind == BackupKind::Disk && existing.as_ref() == Some(&backup.vm_id);
+    let restored = args.copy.as_ref().unwrap_or(if keeps_name { &name } else { &backup.vm });
+    let what = format!("{} {restored}", args.kind.noun());
     let mode = if args.copy.is_some() { RestoreMode::Copy } else { RestoreMode::Recreate };
     let body = BackupRestore { mode, name: args.copy, storage: args.storage, ..BackupRestore::default() };
     submit(context, &what, &backup, &body, args.follow).await
 }
 
+/// The object that has the name now, even if it is lost. The name of a template alone means its newest version.
+pub async fn find(context: &Context, kind: BackupKind, name: &str) -> Result<Option<BackupObject>, Failure> {
+    if kind == BackupKind::Disk {
+        match context.client.get::<Item<DiskView>>(&["v1", "disks", name], &()).await {
+            Err(error) if error.is_not_found() => {}
+            found => return Ok(Some(BackupObject::Disk(found?.item.id))),
+        }
+    }
+    let mut objects = status(context).await?;
+    objects.retain(|it| kind_of(it.object) == kind && is_named(&it.name, &it.object.to_string(), name));
+    let version = |it: &ObjectBackupStatus| it.name.split_once('@')?.1.parse::<u64>().ok();
+    Ok(objects.into_iter().max_by_key(version).map(|it| it.object))
+}
+
+/// `name` and `id` are as in the label of a backup, where the name of a template ends with its version.
+fn is_named(name: &str, id: &str, wanted: &str) -> bool {
+    [name, id].contains(&wanted)
+        || name.split_once('@').is_some_and(|(stem, _)| stem == wanted)
+        || id.split_once(':').is_some_and(|(_, uuid)| uuid == wanted)
+}
+
+/// [`find`] misses the lost disk of a VM. The host lists an ID without a backup of that name only if it has it now.
+fn renamed_lost_disk(entries: &[LedgerEntryView], name: &str) -> Option<String> {
+    let had_name = |id: &str| entries.iter().any(|it| it.backup.vm_id == id && is_named(&it.backup.vm, id, name));
+    entries.iter().map(|it| &it.backup.vm_id).find(|id| !had_name(id)).cloned()
+}
+
+/// Keeps the backups of the `existing` object, or else those of the one that had the name last. Returns a warning.
+fn retain_one_object(
+    entries: &mut Vec<LedgerEntryView>,
+    kind: BackupKind,
+    name: &str,
+    existing: Option<&str>,
+) -> Result<Option<String>, Failure> {
+    if let Some(id) = existing.filter(|id| entries.iter().any(|it| it.backup.vm_id == *id)) {
+        entries.retain(|it| it.backup.vm_id == id);
+        return Ok(None);
+    }
+    let mut backups = entries.iter().map(|it| &it.backup);
+    let Some(last) = backups.rfind(|it| is_named(&it.vm, &it.vm_id, name)).cloned() else { return Ok(None) };
+    let (noun, count) = (kind.noun(), entries.len());
+    if entries.iter().any(|it| it.backup.site != last.site || kind == BackupKind::Template && it.backup.vm != last.vm) {
+        let what = format!("{noun} {}", printable(name));
+        return Err(Failure::Usage(format!("the backups of {what} are of several versions or sites; {CHOOSE_ONE}")));
+    }
+    entries.retain(|it| it.backup.vm_id == last.vm_id);
+    Ok(if existing.is_some() {
+        Some(format!("all backups named {name} are of another {noun}, or of this one before it was restored"))
+    } else if entries.len() < count {
+        Some(format!("several {noun}s had the name {name}, and the latest one is restored"))
+    } else {
+        let renamed = entries.last().filter(|it| it.backup.vm != last.vm);
+        renamed.map(|it| format!("the {noun} was renamed, and has the name {} in its newest backup", it.backup.vm))
+    })
+}
+
+fn kind_of(object: BackupObject) -> BackupKind {
+    if matches!(object, BackupObject::Disk(_)) { BackupKind::Disk } else { BackupKind::Template }
+}
+
 pub fn describe(status: &ObjectBackupStatus) -> String {
-    let kind = if matches!(status.object, BackupObject::Disk(_)) { BackupKind::Disk } else { BackupKind::Template };
-    format!("{} {}", kind.noun(), status.name)
+    format!("{} {}", kind_of(status.object).noun(), status.name)
 }
 
 /// `entries` are the backups of all templates and disks. An object without one is only a warning, because schedules for
 /// selected VMs make none.
 pub async fn restore_lost(
     context: &Context,
-    lost: &ObjectBackupStatus,
+    lost: BackupObject,
+    what: &str,
     entries: &[LedgerEntryView],
     args: &RestoreLostArgs,
 ) -> Result<(), Failure> {
-    let (what, id) = (describe(lost), lost.object.to_string());
+    let id = lost.to_string();
     let own: Vec<_> = entries.iter().filter(|it| it.backup.vm_id == id).cloned().collect();
-    let Some(backup) = newest(&own, &what, args.before)? else {
+    let Some(backup) = newest(context, &own, what, args.repository.clone(), args.before).await? else {
         output::warn(&printable(&format!("warning: {what} has no backup, and is not restored")));
         return Ok(());
     };
     let body = BackupRestore { mode: RestoreMode::Lost, storage: args.storage.clone(), ..BackupRestore::default() };
-    submit(context, &what, &backup, &body, context.waiting.follow()).await
+    submit(context, what, &backup, &body, context.waiting.follow()).await
 }
 
 async fn submit(
@@ -103,18 +180,32 @@ fn by_prefix(mut entries: Vec<LedgerEntryView>, what: &str, prefix: &str) -> Res
     }
 }
 
-/// The last backup in the history of the site, or an intact copy of it. Never falls back to an older one.
-fn newest(entries: &[LedgerEntryView], what: &str, before: Option<Timestamp>) -> Result<Option<BackupView>, Failure> {
-    let candidates =
-        || entries.iter().filter(|it| it.salvaged_from.is_none() && before.is_none_or(|time| it.backup.at <= time));
-    let position = |it: &LedgerEntryView| it.provenance.as_ref().map(|made| (made.generation, made.seq));
-    let Some(chosen) = candidates().max_by_key(|it| (position(it), !it.backup.damaged)) else { return Ok(None) };
-    let (chosen, see) = (&chosen.backup, "choose one from `quorate backup list` with `backup restore --backup`");
-    if candidates().any(|it| it.backup.vm_id != chosen.vm_id || it.backup.site != chosen.site) {
-        return Err(Failure::Usage(format!("the backups of {what} are of several versions, disks or sites; {see}")));
+/// The backup that the host selects for the one object of `entries`. Never falls back to an older one.
+async fn newest(
+    context: &Context,
+    entries: &[LedgerEntryView],
+    what: &str,
+    repository: Option<String>,
+    before: Option<Timestamp>,
+) -> Result<Option<BackupView>, Failure> {
+    let is_candidate =
+        |it: &&LedgerEntryView| it.salvaged_from.is_none() && before.is_none_or(|time| it.backup.at <= time);
+    let candidates: Vec<&BackupView> = entries.iter().filter(is_candidate).map(|it| &it.backup).collect();
+    let Some(first) = candidates.first() else { return Ok(None) };
+    // No claim shows which site has the current content.
+    if candidates.iter().any(|it| it.site != first.site) {
+        return Err(Failure::Usage(format!("the backups of {what} are of several sites; {CHOOSE_ONE}")));
+    }
+    let query = NewestBackupQuery { vm_id: first.vm_id.clone(), repository, before };
+    let Some(chosen) = context.client.newest_backup(&query).await?.items.pop() else { return Ok(None) };
+    if candidates.iter().all(|it| it.id != chosen.id) {
+        let why = format!("the newest backup of {what} belongs to another project, or was made just now; {CHOOSE_ONE}");
+        return Err(Failure::Usage(why));
     }
     if chosen.damaged {
-        return Err(Failure::OperationFailed(format!("the newest backup of {what} is damaged or missing; {see}")));
+        return Err(Failure::OperationFailed(format!(
+            "the newest backup of {what} is damaged or missing; {CHOOSE_ONE}"
+        )));
     }
-    Ok(Some(chosen.clone()))
+    Ok(Some(chosen))
 }

@@ -1,5 +1,6 @@
 //! `quorate disk ...`.
 
+use hostd_api::backup::DiskBackupSetting;
 use hostd_api::inventory::WithId;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::spec::{DiskBody, VmSpecBody};
@@ -209,37 +210,13 @@ async fn set_backup(context: &Context, disk: DiskView, is_included: bool) -> Res
         let why = format!("cannot set --backup for {}: it is not attached to a VM as a hard disk", disk.name);
         return Err(Failure::Usage(why));
     }
-    let path = disk.id.path();
+    let (device, body) = (disk.id.path(), DiskBackupSetting { included: is_included });
     for vm in &disk.vms {
-        let mut devices = context.client.vm(vm, None).await?.item.spec.disks.clone();
-        devices.iter_mut().filter(|it| it.path == path).for_each(|it| it.no_backup = !is_included);
-        let disks = Some(devices.into_iter().map(body_of).collect());
-        let patch = VmPatch { spec: Some(VmSpecBody { disks, ..VmSpecBody::default() }), ..VmPatch::default() };
+        let response = context.client.put(&["v1", "vms", vm, "disks", &device, "backup"], &body).await?;
         let result = if is_included { "is backed up" } else { "is excluded from backups" };
-        let done = format!("disk {} of VM {vm} {result}", disk.name);
-        confirm(context, &context.client.vm_change(vm, &patch).await?, &done)?;
+        confirm(context, &response, &format!("disk {} of VM {vm} {result}", disk.name))?;
     }
     Ok(())
-}
-
-fn body_of(disk: Disk) -> DiskBody {
-    DiskBody {
-        id: disk.id,
-        path: disk.path,
-        read_only: disk.read_only,
-        shareable: disk.shareable,
-        format: disk.format,
-        backing: disk.backing,
-        on_error: disk.on_error,
-        rate_limit: disk.rate_limit,
-        slot: disk.slot,
-        discard: disk.discard,
-        block_size: disk.block_size,
-        bus: disk.bus,
-        serial: disk.serial,
-        no_backup: disk.no_backup,
-        format_is_said: true,
-    }
 }
 
 async fn set_media(context: &Context, vm: &str, cdroms: Vec<String>, done: &str) -> Result<(), Failure> {

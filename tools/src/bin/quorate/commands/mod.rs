@@ -5,6 +5,7 @@ mod affinity;
 mod backup;
 mod backup_choice;
 mod backup_file;
+mod backup_group;
 mod backup_guest_files;
 mod backup_ledger;
 mod backup_object;

@@ -6,9 +6,10 @@ use std::path::Path;
 
 use hostd_api::SecretText;
 use hostd_api::backup::{
-    NfsBody, RecoveryKey, RepositoryAdd, RepositoryAddRequest, RepositoryPatch, RepositorySettingsView, RepositoryView,
-    S3Body, S3Credentials,
+    NfsBody, RecoveryKey, RepositoryAdd, RepositoryAddRequest, RepositoryAddResponse, RepositoryPatch,
+    RepositorySettingsView, RepositoryView, S3Body, S3Credentials,
 };
+use hostd_api::display::printable;
 use hostd_api::read::List;
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
@@ -56,8 +57,7 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
         RepositoryCommand::Settings => output::show(context.format, &list_settings(context).await?),
         RepositoryCommand::Copy { repository, follow } => {
             let response = client.post(&["v1", "repositories", &repository, "copy"], &EmptyBody {}).await?;
-            let done = format!("repository {repository} has all copies that its retention keeps");
-            backup::finish_with(context, &response, follow, Some(&done)).await
+            backup::finish_copy(context, &response, follow, &repository).await
         }
         RepositoryCommand::RebuildLedger { repository, follow } => {
             let response = client.post(&["v1", "repositories", &repository, "rebuild-ledger"], &EmptyBody {}).await?;
@@ -164,7 +164,8 @@ pub fn read_location(args: LocationArgs) -> Result<RepositoryAddRequest, Failure
 async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -> Result<(), Failure> {
     let (name, mut body) = (args.name, read_location(args.location)?);
     (body.name, body.key) = (name.clone(), key);
-    let response = context.client.post(&["v1", "repositories"], &body).await?;
+    let RepositoryAddResponse { write, warnings } = context.client.post(&["v1", "repositories"], &body).await?;
+    warnings.iter().for_each(|warning| output::warn(&printable(&format!("warning: {warning}"))));
     let is_append_only = body.s3.is_some() && warn_if_append_only(context, &name).await;
     if body.key.is_none() {
         output::advise(context.format, &format!("repository {name} created"));
@@ -174,7 +175,7 @@ async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -
         "if no other site maintains the repository, run `quorate backup repository set {name} --maintenance true`, \
          so that this one verifies and prunes it"
     );
-    confirm(context, &response, &format!("repository {name} imported"))?;
+    confirm(context, &write, &format!("repository {name} imported"))?;
     if !is_append_only {
         output::advise(context.format, &advice);
     }

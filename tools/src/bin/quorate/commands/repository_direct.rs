@@ -219,7 +219,7 @@ fn verify(worker: &Worker, slice: Slice) -> Result<u64, Failure> {
     let Response::Backups(missing) = worker.step("reading the ledger", Operation::ListMissing)? else {
         return Err(mismatch());
     };
-    found.problems.extend(missing.iter().map(|it| format!("backup {} of VM {} is missing", it.id, it.label.vm_name)));
+    found.problems.extend(missing.iter().map(|it| format!("backup {} of {} is missing", it.id, it.label.subject())));
     found.problems.iter().for_each(|problem| output::warn(&printable(problem)));
     match found.problems.is_empty() {
         true => Ok(found.read_bytes),

@@ -7,7 +7,7 @@ use statemachine::storage::format_size;
 use super::Show;
 use super::backup::{joined, retention, short_backup_id};
 use super::fields::moment;
-use super::table::{Table, or_dash, yes_no};
+use super::table::{Table, or_dash, pluralize, yes_no};
 
 const COLUMNS: [&str; 11] =
     ["ID", "VM", "VM ID", "TIME", "REPOSITORY", "SCHEDULE", "CONSISTENCY", "SIZE", "ADDED", "STATUS", "SITE"];
@@ -50,6 +50,7 @@ impl Show for List<LedgerEntryView> {
             let notes = [
                 it.removed.as_ref().map(|removal| format!("removed {} by {}", moment(removal.at), removal.by)),
                 it.protected.then(|| "protected".to_owned()),
+                it.group.map(|group| format!("group {}", group.id)),
                 Some(it.note.clone()).filter(|note| !note.is_empty()),
             ];
             let notes: Vec<_> = notes.into_iter().flatten().collect();
@@ -65,6 +66,9 @@ pub fn ledger_details(entry: &LedgerEntryView, gaps: &[BackupGap]) -> String {
     fields.field("Note", or_dash(Some(&entry.note).filter(|note| !note.is_empty())));
     fields.field("Protected", yes_no(entry.protected));
     fields.field("In use by sites", joined(&entry.held_by));
+    if let Some(group) = entry.group {
+        fields.field("Group", format!("{}, of {}", group.id, pluralize(group.size.into(), "VM")));
+    }
     if let Some(made) = &entry.provenance {
         fields.field("Retention", or_dash(made.keep.map(retention)));
         fields.field("Position", format!("seq {} in generation {}", made.seq, made.generation));

@@ -3,13 +3,14 @@
 
 use super::{existing, reject, save, unblock_without_primaries};
 use crate::backup::{
-    BackupOutcome, Claim, FailoverKind, Handover, ObservedClaims, RecoveryPoint, Replica, ReplicaRole,
+    BackupOutcome, Claim, FailoverKind, FailoverPoint, Handover, LEDGER_LEVEL, ObservedClaims, RecoveryPoint, Replica,
+    ReplicaRole,
 };
 use crate::decide::storage::backup::task;
 use crate::decide::storage::draft::Draft;
 use crate::decide::storage::{RuleResult, generation, job};
 use crate::decide::vm;
-use crate::event::{VmDesiredChanged, VmFailedOver, VmRebootRequested, VmRunStrategyChanged};
+use crate::event::{FailoverPointRecorded, VmDesiredChanged, VmFailedOver, VmRebootRequested, VmRunStrategyChanged};
 use crate::ids::{Seq, SiteId, VmId};
 use crate::reasons;
 use crate::state::{Desired, RunStrategy, StopMode};
@@ -56,6 +57,11 @@ pub(super) fn force(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     generation::renew(draft, vm);
     unblock_without_primaries(draft, &replica.settings.repository);
     record(draft, vm, &replica, FailoverKind::Unplanned);
+    if let Some(applied) = replica.applied.as_ref().filter(|_| draft.state.feature_level() >= LEDGER_LEVEL) {
+        let (backup, backup_claim) = (applied.backup.clone(), applied.claim);
+        let point = FailoverPoint { vm, claim: number, site: claim.site, backup, backup_claim };
+        draft.emit(FailoverPointRecorded { vm, repository: replica.settings.repository.clone(), point });
+    }
     become_primary(draft, vm, Replica { claim, is_published: false, error: None, ..replica }, was_running)
 }
 

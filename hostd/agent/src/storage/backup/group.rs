@@ -1,0 +1,45 @@
+//! The barrier at which the attempts at the checkpoints of a backup group wait for each other.
+
+use std::time::{Duration, Instant};
+
+use statemachine::backup::BackupGroupStage;
+use statemachine::command::BackupCommand;
+use statemachine::{Seq, reasons};
+use storage::{Error, Result};
+
+use crate::storage::{Storage, worker};
+
+/// The guests run during this wait.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The guest's I/O is paused during this wait. Windows allows a freeze of 10 s.
+const HELD_TIMEOUT: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Reports that the attempt has reached `stage`, and waits for the other members of its group. Does nothing for an
+/// attempt that is in no group, or has passed the stage.
+pub(in crate::storage) fn synchronize(storage: &Storage, token: Seq, stage: BackupGroupStage) -> Result {
+    let (log, started) = (&storage.log, Instant::now());
+    let fold = log.fold();
+    let found = fold.state.attempts.get(&token).and_then(|attempt| fold.state.group_of_checkpoint_job(attempt.job));
+    let Some((id, _, _)) = found.filter(|(_, _, it)| it.attempt != Some(token) || it.stage < stage) else {
+        return Ok(());
+    };
+    let report = BackupCommand::GroupReport { host: log.host(), token, stage };
+    log.wait(log.clone().propose(report.into()))??;
+    let is_held = stage == BackupGroupStage::Held;
+    let timeout = if is_held { HELD_TIMEOUT } else { READY_TIMEOUT };
+    loop {
+        worker::check(storage, token)?;
+        let fold = log.fold();
+        let group = fold.state.backup_groups.get(&id).ok_or(Error::Interrupted)?;
+        let Some(late) = fold.state.late_group_member(group, stage) else { return Ok(()) };
+        if started.elapsed() >= timeout {
+            let name = fold.state.vms.get(&late).map_or_else(|| late.to_string(), |vm| vm.name.clone());
+            return Err(Error::Refused(match is_held {
+                true => reasons::backup_group_member_not_held(&name, &timeout.as_secs()),
+                false => reasons::backup_group_member_not_ready(&name, &timeout.as_secs()),
+            }));
+        }
+        log.pause(POLL_INTERVAL).then_some(()).ok_or(Error::Interrupted)?;
+    }
+}
