@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Schema } from "../src/schemas.ts";
@@ -26,7 +26,7 @@ after(() => admin.close("backups"));
 
 const backups = () => admin.json<Schema<"LedgerEntryView">[]>("backup list");
 const repositories = () => admin.json<Schema<"RepositoryView">[]>("repository list");
-const schedules = () => admin.json<Schema<"BackupScheduleView">[]>("backup schedule list");
+const schedules = () => admin.json<Schema<"BackupScheduleDetails">[]>("backup schedule list");
 const row = (text: string | RegExp) => rowOf(admin.page, new RegExp(text));
 
 let backupName = "";
@@ -321,4 +321,43 @@ test("the backup of an unattached disk is restored as a copy", async () => {
   await page.getByText("The restore of archive-old has started.").waitFor();
   await until("the copy is complete", () => admin.cli(`disk download archive-old ${site.dir}/archive-old`));
   assert.ok(readFileSync(join(site.dir, "archive-old")).equals(data));
+});
+
+test("a template and a disk are backed up from their tables, and a disk is excluded from backups", async () => {
+  admin.cli("vm create origin --memory 64MiB --size 1MiB --firmware bios");
+  await until("the template is created", () => admin.cli("template create origin gold"));
+  for (const [path, name, kind] of [
+    ["/templates", "gold@1", "template"],
+    ["/disks", "spare", "disk"],
+  ] as const) {
+    await admin.open(path);
+    await admin.choose(name, "Back up now");
+    await admin.fill({ Repository: ["offsite"] });
+    await admin.submit();
+    await until(`${name} has a backup`, () =>
+      assert.ok(backups().some((it) => it.vm === name && it.kind === kind && it.repository === "offsite")),
+    );
+  }
+
+  const disk = () => admin.json<Schema<"VmView">[]>("vm list").find(({ name }) => name === "origin")?.spec.disks[0];
+  await admin.open("/vms/origin/hardware");
+  await admin.choose("root", "Exclude from backups");
+  await admin.submit();
+  assert.equal(disk()?.no_backup, true);
+  await admin.page.reload();
+  await admin.choose("root", "Include in backups");
+  await admin.submit();
+  assert.ok(!disk()?.no_backup);
+});
+
+test("a repository inside a storage domain is added with a warning", async () => {
+  const domain = join(admin.site.dir, "domain");
+  mkdirSync(domain);
+  admin.cli(`storage create risky --shared ${domain}`);
+  await admin.open("/backups/repositories");
+  await admin.click("Add repository");
+  await admin.fill({ Name: "inside", Path: join(domain, "backups") });
+  await admin.submitButton.click();
+  await admin.dialog.getByText(/inside storage domain risky/).waitFor();
+  await admin.dismiss("Done");
 });

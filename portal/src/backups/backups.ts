@@ -10,7 +10,7 @@ import { Signal, useSignal } from "../signal.ts";
 
 export type Backup = Schema<"LedgerEntryView">;
 export type BackupDetails = Schema<"BackupDetails">;
-export type BackupSchedule = Schema<"BackupScheduleView">;
+export type BackupSchedule = Schema<"BackupScheduleDetails">;
 export type BackupTask = Schema<"BackupTaskView">;
 export type Repository = Schema<"RepositoryView">;
 export type RepositorySettings = Schema<"RepositorySettingsView">;
@@ -66,6 +66,7 @@ const CHANGING_KINDS = [
   "BackupDeleted",
   "BackupAnnotated",
   "BackupsCopied",
+  "RepositoryReadabilityChanged",
   "RepositoryMaintained",
   "RepositoryDefined",
 ].join();

@@ -54,6 +54,7 @@ export function DetailsDialog({ backup, title, close }: DialogBaseProps & { back
           original === null ? null : [texts.copyOf, original],
           [texts.time, format.exact(Date.parse(backup.at))],
           [texts.schedule, backup.schedule ?? texts.manual],
+          backup.group ? [texts.group, texts.groupOf(backup.group.id, backup.group.size)] : null,
           backup.schedule !== null && provenance?.keep ? [texts.retention, retentionText(provenance.keep, texts)] : null,
           backup.protected ? [texts.protection, texts.protectHelp] : null,
           held_by.length > 0 ? [texts.heldBy, held_by.join(", ")] : null,

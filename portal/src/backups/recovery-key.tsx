@@ -16,6 +16,7 @@ import { shellQuote } from "../sanitize.ts";
 import type { Schema } from "../schemas.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { locationOf, repositoryPath } from "./backups.ts";
+import { Warnings } from "./warnings.tsx";
 
 type RecoveryKey = Schema<"RecoveryKey">;
 
@@ -61,7 +62,7 @@ The file /README in each backup has the commands that restore a disk.
 `;
 }
 
-export function RecoverySheetDialog({ name, close }: Props) {
+export function RecoverySheetDialog({ name, close, warnings = [] }: Props & { warnings?: readonly string[] }) {
   const catalog = useCatalog();
   const texts = catalog.backups;
   const [{ sheet, error }, setResult] = useState<{ sheet?: RecoveryKey; error?: Error }>({});
@@ -88,6 +89,7 @@ export function RecoverySheetDialog({ name, close }: Props) {
   );
   return (
     <ResultDialog title={texts.sheetOf(name)} close={close} buttons={buttons}>
+      <Warnings of={warnings} />
       {error && <ErrorText error={error} />}
       {!error && !sheet && <p role="status">{catalog.admin.waiting}</p>}
       {sheet && (

@@ -3,6 +3,7 @@
 import { useState } from "react";
 import { CaField } from "../access/ca-field.tsx";
 import { useDraft } from "../admin/draft.ts";
+import { ResultDialog } from "../admin/result-dialog.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { write, type WriteRequest } from "../api.ts";
 import { STAY_OPEN } from "../components/dialog.tsx";
@@ -12,6 +13,7 @@ import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { NfsVersion } from "../storage/nfs-version.tsx";
 import { repositoryPath } from "./backups.ts";
 import { RecoverySheetDialog } from "./recovery-key.tsx";
+import { Warnings } from "./warnings.tsx";
 
 const FIELDS = {
   name: ["repository name", "name", "name-taken"],
@@ -38,8 +40,15 @@ export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
     exists: false,
     key: "",
   });
-  const [created, setCreated] = useState<string | null>(null);
-  if (created !== null) return <RecoverySheetDialog name={created} close={dialogProps.close} />;
+  const [added, setAdded] = useState<{ name: string; isNew: boolean; warnings: string[] } | null>(null);
+  if (added?.isNew) return <RecoverySheetDialog name={added.name} warnings={added.warnings} close={dialogProps.close} />;
+  if (added)
+    return (
+      <ResultDialog title={dialogProps.title} close={dialogProps.close}>
+        <p role="status">{texts.repositoryAdded(added.name)}</p>
+        <Warnings of={added.warnings} />
+      </ResultDialog>
+    );
 
   const [name, path, isS3, isNfs] = [draft.name.trim(), draft.path.trim(), draft.kind === "s3", draft.kind === "nfs"];
   const files = isNfs ? { nfs: { export: path, version: draft.version || null } } : { directory: path };
@@ -48,9 +57,9 @@ export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
   const body = { name, ...(isS3 ? { s3, proxy: draft.proxy.trim() || null } : files), ...(draft.exists && { key: draft.key }) };
   const required = [name, ...(isS3 ? [draft.url, draft.id, draft.secret] : [path]), ...(draft.exists ? [draft.key] : [])];
   const send = async (request: WriteRequest) => {
-    await write(request);
-    if (draft.exists) return undefined;
-    setCreated(name);
+    const { warnings = [] } = await write<{ warnings?: string[] }>(request);
+    if (draft.exists && warnings.length === 0) return undefined;
+    setAdded({ name, isNew: !draft.exists, warnings });
     return STAY_OPEN;
   };
   return (

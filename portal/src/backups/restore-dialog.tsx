@@ -3,7 +3,7 @@
 import { useEffect, useState } from "react";
 import { Link } from "wouter";
 import { useDraft } from "../admin/draft.ts";
-import { ErrorText, reasonText } from "../admin/error-text.tsx";
+import { ErrorText } from "../admin/error-text.tsx";
 import { FormDialog } from "../components/form-dialog.tsx";
 import { Picker } from "../admin/picker.tsx";
 import { ResultDialog } from "../admin/result-dialog.tsx";
@@ -20,6 +20,7 @@ import { site } from "../stream.ts";
 import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useActiveDomains } from "../vms/fields.tsx";
 import { type Backup, type BackupDetails, backupPath, shortId, useReadOnce } from "./backups.ts";
+import { Warnings } from "./warnings.tsx";
 
 type Mode = Schema<"RestoreMode">;
 
@@ -198,16 +199,11 @@ export function ObjectRestoreDialog({ backup, ...dialogProps }: DialogBaseProps 
 }
 
 function RestoreResult({ title, close, message, warnings }: DialogBaseProps & { message: string; warnings: string[] }) {
-  const catalog = useCatalog();
-  const texts = catalog.backups;
+  const texts = useCatalog().backups;
   return (
     <ResultDialog title={title} close={close}>
       <p role="status">{message}</p>
-      {warnings.map((warning, index) => (
-        <p key={index} className="banner">
-          {reasonText(warning, catalog)}
-        </p>
-      ))}
+      <Warnings of={warnings} />
       <p>
         <Link href={TASKS_PAGE}>{texts.followRestore}</Link>
       </p>

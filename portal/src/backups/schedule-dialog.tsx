@@ -41,6 +41,7 @@ function draftOf(schedule: BackupSchedule | null, repository = "") {
     vms: schedule?.vms ?? [],
     tags: schedule?.tags.join(", ") ?? "",
     excluded: schedule?.excluded ?? [],
+    group: schedule?.group ?? false,
     frequency: "daily" in timing ? "daily" : "interval",
     time: "daily" in timing ? clockTime(timing.daily) : "02:00",
     interval: "every" in timing ? String(timing.every.minutes) : "60",
@@ -70,7 +71,19 @@ function requestOf(draft: Draft): WriteRequest | null {
     ? { interval_minutes: parseDrillHours(draft.drillHours), check: drillCheck(draft.drillText, draft.drillTimeout) }
     : null;
   if (drill && Object.values(drill).includes(null)) return null;
-  const body = { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes, drill };
+  const body = {
+    repository,
+    all,
+    vms,
+    tags,
+    excluded,
+    timing,
+    zone,
+    keep,
+    rpo_minutes,
+    drill,
+    ...(draft.group && !all && { group: true }),
+  };
   return { method: "PUT", path: schedulePath(draft.name.trim()), body };
 }
 
@@ -128,6 +141,7 @@ export function ScheduleDialog({ repositories, schedule, others, ...dialogProps 
             <>
               <Field label={texts.tags} {...bind("tags")} means={texts.tagsHelp} syntaxError={errorOf("tags")} />
               <Picker label={catalog.vms} of={vmNames} {...bind("vms")} />
+              <Checkbox label={texts.asGroup} {...bind("group")} means={texts.asGroupHelp} />
             </>
           )}
           <Picker label={texts.excludedVms} of={vmNames} {...bind("excluded")} />

@@ -31,6 +31,7 @@ export function Schedules({ repositories }: { repositories: string[] }) {
         { title: texts.frequency, value: frequencyOf },
         { title: texts.repository, value: (it) => it.repository, filter: true },
         { title: catalog.vms, value: selectionOf },
+        { title: texts.group, value: (it) => (it.group ? texts.asGroup : null) },
         { title: texts.retention, value: (it) => retentionText(it.keep, texts) },
         { title: texts.rpo, value: (it) => it.rpo_minutes, cell: (it) => texts.duration(it.rpo_minutes), noWrap: true },
         { title: catalog.drills.title, value: (it) => it.drill && catalog.vmSnapshots.every(it.drill.interval_minutes) },

@@ -17,6 +17,12 @@ export const backupsInEnglish = {
 
   // Backups.
   backUpNow: "Back up now",
+  backUpObjectHelp: "The whole content is read, so no running VM may write to it. A manual backup never expires.",
+  excludeDisk: "Exclude from backups",
+  excludeDiskHelp: "New backups leave this disk out for as long as it is attached. Clones and templates of the VM inherit the setting.",
+  includeDisk: "Include in backups",
+  includeDiskHelp: "New backups include this disk. Earlier ones still lack it.",
+  repositoryAdded: (name: string) => `Repository ${name} was added.`,
   backUpHelp: "A running VM keeps running. A manual backup never expires.",
   fullRead: "Read all data",
   fullReadHelp: "Reads the whole disks, and not only the changes since the last backup.",
@@ -107,6 +113,10 @@ export const backupsInEnglish = {
   noSchedules: "No schedules. VMs are backed up only on request.",
   createSchedule: "Create schedule",
   deleteScheduleHelp: "The schedule makes no more backups. Its existing backups are kept, and no longer expire.",
+  group: "Group",
+  groupOf: (id: number, size: number) => `${id} (VMs: ${size})`,
+  asGroup: "Back up as a group",
+  asGroupHelp: "Up to 16 VMs are backed up at one instant, so that their backups are consistent with each other.",
   allVms: "All VMs",
   allVmsHelp: "Includes VMs that are created later.",
   tags: "Tags",

@@ -18,6 +18,12 @@ export const backupsInKorean: typeof backupsInEnglish = {
 
   // Backups.
   backUpNow: "지금 백업",
+  backUpObjectHelp: "전체 내용을 읽으므로 실행 중인 가상 머신이 쓸 수 있으면 백업할 수 없습니다. 수동 백업은 만료되지 않습니다.",
+  excludeDisk: "백업에서 제외",
+  excludeDiskHelp: "이 디스크가 연결되어 있는 동안 새 백업에서 제외됩니다. 가상 머신의 복제본과 템플릿도 이 설정을 물려받습니다.",
+  includeDisk: "백업에 포함",
+  includeDiskHelp: "새 백업에 이 디스크가 포함됩니다. 이전 백업에는 여전히 없습니다.",
+  repositoryAdded: (name) => `${name} 저장소를 추가했습니다.`,
   backUpHelp: "실행 중인 가상 머신은 계속 실행됩니다. 수동 백업은 만료되지 않습니다.",
   fullRead: "모든 데이터 읽기",
   fullReadHelp: "마지막 백업 이후의 변경분만이 아니라 디스크 전체를 읽습니다.",
@@ -111,6 +117,10 @@ export const backupsInKorean: typeof backupsInEnglish = {
   noSchedules: "일정이 없습니다. 요청할 때만 가상 머신을 백업합니다.",
   createSchedule: "일정 생성",
   deleteScheduleHelp: "이 일정은 더 이상 백업을 만들지 않습니다. 기존 백업은 유지되며 만료되지 않습니다.",
+  group: "그룹",
+  groupOf: (id: number, size: number) => `${id} (가상 머신 ${size}개)`,
+  asGroup: "그룹으로 백업",
+  asGroupHelp: "가상 머신을 최대 16개까지 같은 시점에 백업하여 백업 간 일관성을 유지합니다.",
   allVms: "모든 가상 머신",
   allVmsHelp: "나중에 생성되는 가상 머신도 포함합니다.",
   tags: "태그",

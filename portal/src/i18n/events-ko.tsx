@@ -536,6 +536,9 @@ export const eventsInKorean: Record<string, Sentence> = {
   ReplicaRemoved: ({ vm }) => <>{vm} 복제 중지</>,
   ClaimsChecked: ({ text }) =>
     `${text("repository")} 저장소의 장애 조치 클레임 ${text("check.error") ? `교환 실패: ${text("check.error")}` : "확인"}`,
+  FailoverPointRecorded: ({ vm }) => <>{vm} 장애 조치의 복구 지점 기록</>,
+  RepositoryReadabilityChanged: ({ text }) =>
+    `${text("repository")} 저장소 ${text("is_readable") === "true" ? "다시 읽기 가능" : "검증 불가로 백업이 VM을 보호하지 못함"}`,
   VmFailedOver: ({ vm, text }) => (
     <>
       {vm} {text("kind").endsWith("planned") ? "이" : "다른"} 사이트로 장애 조치
@@ -550,6 +553,11 @@ export const eventsInKorean: Record<string, Sentence> = {
     return `백업 작업 대기열에 추가: ${text("definition.repository")} 저장소${vm ? `에 ${vm} 가상 머신 백업` : " 유지 보수"}`;
   },
   BackupTaskAdvanced: ({ nameOf }) => `${named(nameOf("backup_task"), "백업 작업")} 진행 중`,
+  BackupGroupOrdered: ({ text }) => `백업 작업 대기열에 추가: ${text("definition.repository")} 저장소에 가상 머신 그룹 백업`,
+  BackupGroupAdvanced: () => "그룹 백업 진행 중",
+  BackupGroupHeld: () => "체크포인트를 위해 백업 그룹의 모든 가상 머신 디스크 일시 중지",
+  BackupScheduleGroupingChanged: ({ text }) =>
+    `${text("name")} 백업 일정의 가상 머신을 ${text("is_group") === "true" ? "그룹으로" : "개별적으로"} 백업`,
   BackupCompleted: ({ vm, text }) => (
     <>
       {text("repository")} 저장소에 {vm} 가상 머신 백업 완료

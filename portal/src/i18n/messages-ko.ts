@@ -177,6 +177,8 @@ export const messagesInKorean: MessageCatalog = {
     `${repository} 저장소에서 이 사이트의 백업을 점검하거나 만료시키지 못했습니다${detail(why)}. 원인을 해결하면 자동으로 다시 시도합니다.`,
   "object-backups-failed": ({ count, objects }) =>
     `템플릿 또는 디스크 ${count}개를 백업하지 못했습니다(${objects}): \`quorate backup status\``,
+  "shareable-disks-overdue": ({ count, disks }) =>
+    `공유 가능 디스크 ${count}개가 사용 중이어서 백업되지 않았고 복구 시점 목표를 넘겼습니다(${disks}). 가상 머신을 중지해 백업하거나 백업에서 제외하십시오: \`quorate disk set DISK --backup false\``,
   "backup-copy-failed": ({ repository, why }) =>
     `${repository} 저장소로 백업을 복사하지 못했습니다${detail(why)}. 원인을 해결한 뒤: \`quorate backup repository copy ${repository}\``,
   "vm-waits-for-job": ({ job }) => `디스크를 사용 중인 ${job}번 작업이 끝나면 시작합니다: \`quorate job wait ${job}\``,

@@ -4,6 +4,7 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { NameLinks } from "../admin/name-links.tsx";
 import { write } from "../api.ts";
+import { ObjectBackupDialog } from "../backups/create-dialog.tsx";
 import { Choice } from "../components/field.tsx";
 import { DataTable } from "../components/table/data-table.tsx";
 import { useServerList } from "../components/table/server-list.ts";
@@ -102,6 +103,7 @@ function actionsOf(disk: DiskView, catalog: Catalog): RowAction[] {
     { text: catalog.vmDisks.copy, dialog: (props) => <CopyDisk {...props} disk={disk} /> },
     { text: catalog.vmDisks.move, dialog: (props) => <MoveDisk {...props} disk={disk} /> },
     { text: catalog.vmDisks.download, dialog: (props) => <DownloadDisk {...props} disk={disk} /> },
+    { text: catalog.backups.backUpNow, dialog: (props) => <ObjectBackupDialog {...props} path={`/v1/disks/${disk.id}`} /> },
     remove,
   ];
 }

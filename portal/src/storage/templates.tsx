@@ -1,6 +1,7 @@
 // The table of templates.
 
 import { write } from "../api.ts";
+import { ObjectBackupDialog } from "../backups/create-dialog.tsx";
 import { DataTable } from "../components/table/data-table.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
@@ -34,7 +35,10 @@ export function TemplateTable() {
         { title: catalog.projects.description, value: (it) => it.note },
       ]}
       controls={(it) => it.ready && <CreateVmLink source="template" id={it.id} name={nameOf(it)} />}
-      actions={(it) => [confirmedAction(catalog.actions.vm.delete, texts.templateLost, deletion(it), { isLossy: true, send: writeJob })]}
+      actions={(it) => [
+        { text: catalog.backups.backUpNow, dialog: (props) => <ObjectBackupDialog {...props} path={`/v1/templates/${it.id}`} /> },
+        confirmedAction(catalog.actions.vm.delete, texts.templateLost, deletion(it), { isLossy: true, send: writeJob }),
+      ]}
       bulk={[mayManage && { text: catalog.actions.vm.delete, warning: texts.templateLost, run: (it) => write(deletion(it)) }]}
     />
   );

@@ -1,6 +1,7 @@
 // The menu of a VM's disk, and the dialogs for its device options, for CDs, and for adopting image files.
 
 import { useMemo } from "react";
+import { confirmedAction } from "../admin/admin-table.tsx";
 import { rebaseDraft } from "../admin/draft.ts";
 import { ApiError, latestItem } from "../api.ts";
 import { diskApiPath, type DiskView, isStored } from "../disks.ts";
@@ -27,11 +28,18 @@ export function DiskMenu({ vm, device, may }: { vm: VmDetails; device: DiskDevic
   const texts = catalog.vmDisks;
   const stored = (text: string, Dialog: typeof MoveDisk): RowAction[] =>
     isStored(device.path) ? [{ text, dialog: (props) => <WithDisk {...props} path={device.path} Dialog={Dialog} /> }] : [];
+  const isExcluded = device.no_backup === true;
+  const backupSetting = confirmedAction(
+    isExcluded ? catalog.backups.includeDisk : catalog.backups.excludeDisk,
+    isExcluded ? catalog.backups.includeDiskHelp : catalog.backups.excludeDiskHelp,
+    { method: "PUT", path: `/v1/vms/${vm.id}/disks/${encodeURIComponent(device.id)}/backup`, body: { included: isExcluded } },
+  );
   const rowActions: RowAction[] = [
     ...stored(catalog.storage.resize, ResizeDisk),
     ...stored(texts.move, MoveDisk),
     ...stored(texts.download, DownloadDisk),
     { text: catalog.actions.change, dialog: (props) => <EditDevice {...props} does={catalog.actions.save} vm={vm} device={device} /> },
+    backupSetting,
     {
       text: texts.detach,
       dialog: (props) => (
