@@ -96,7 +96,7 @@ impl Store for ProgressReporter {
     }
 
     fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
-        self.report(self.store.list(kind))
+        self.report(self.store.list_with_progress(kind, &|| self.repeat()))
     }
 
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {

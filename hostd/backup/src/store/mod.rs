@@ -60,6 +60,11 @@ pub(crate) trait Store: Send + Sync {
     /// The ids and sizes of all files of a type other than `Config`.
     fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>>;
 
+    /// Like [`Self::list`], and calls `on_progress` as the pages of a long listing arrive.
+    fn list_with_progress(&self, kind: FileType, _on_progress: &dyn Fn()) -> Result<Vec<(Id, u32)>> {
+        self.list(kind)
+    }
+
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes>;
 
     /// Returns exactly `length` bytes.

@@ -24,6 +24,8 @@ use crate::parallel::{self, REQUEST_THREADS};
 
 /// The object with which a probe tests write access.
 const PROBE_OBJECT: &str = ".quorate-probe";
+/// The objects in a full page of a listing.
+const PAGE_OBJECTS: u64 = 1000;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
@@ -219,7 +221,16 @@ impl Store for S3Store {
     }
 
     fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
+        self.list_with_progress(kind, &|| {})
+    }
+
+    fn list_with_progress(&self, kind: FileType, on_progress: &dyn Fn()) -> Result<Vec<(Id, u32)>> {
+        let mut count = 0;
         let files = self.bucket.list(Some(&self.path(kind.dirname()))).try_filter_map(|object| {
+            count += 1;
+            if count % PAGE_OBJECTS == 0 {
+                on_progress();
+            }
             let id = object.location.filename().and_then(|name| name.parse::<Id>().ok());
             std::future::ready(Ok(id.map(|id| (id, u32::try_from(object.size).unwrap_or(u32::MAX)))))
         });

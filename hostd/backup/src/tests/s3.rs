@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use super::fixture::*;
 use super::round_trip::random_series;
 use super::seaweedfs::SeaweedFs;
+use crate::progress::ProgressReporter;
 use crate::store::Store;
 use crate::store::s3::{Limits, S3Store};
 
@@ -148,6 +149,23 @@ fn server_errors_are_retried_a_bounded_number_of_times() {
 
     let (port, _) = serve(|_, mut stream| respond(&mut stream, "507 Full", ""));
     assert_fails(read_config(&local(port)), FailureKind::Full, "bucket is full");
+}
+
+#[test]
+fn each_page_of_a_long_listing_reports_progress() {
+    let host = Host::default();
+    let (progress, observed) = (host.progress.clone(), host.progress.clone());
+    let (port, _) = serve(move |page, mut stream| {
+        assert_eq!(observed.lock().unwrap().len(), page);
+        let fields = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
+        let object = |number| format!("<Contents><Key>snapshots/{page}{number:063}</Key>{fields}</Contents>");
+        let objects: String = (0..1000).map(object).collect();
+        let token = if page < 2 { "<NextContinuationToken>next</NextContinuationToken>" } else { "" };
+        respond(&mut stream, "200 OK", &format!("<ListBucketResult>{objects}{token}</ListBucketResult>"));
+    });
+    let store = Arc::new(connect(&local(port), Limits::DEFAULT.inactivity_timeout));
+    assert_eq!(ProgressReporter::new(Arc::new(host), store).list(FileType::Snapshot).unwrap().len(), 3000);
+    assert_eq!(progress.lock().unwrap().len(), 4);
 }
 
 #[test]
