@@ -1,6 +1,6 @@
 //! The view of a repository that `rustic_core` gets: a store, the cache, and files that exist only in memory.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
@@ -23,6 +23,8 @@ pub(crate) struct Backend {
     listings: Vec<(FileType, Vec<(Id, u32)>)>,
     /// Most recently used first. `None` stands for a damaged pack.
     tree_packs: Mutex<VecDeque<(Id, Option<Bytes>)>>,
+    /// The packs whose copy in the cache has matched its id.
+    verified_packs: Mutex<HashSet<Id>>,
     read_error: OnceLock<Error>,
     write_error: OnceLock<Error>,
     written_packs: Mutex<Vec<Id>>,
@@ -30,7 +32,7 @@ pub(crate) struct Backend {
 
 impl Backend {
     pub fn new(store: Arc<dyn Store>, cache: Option<Cache>) -> Self {
-        let (memory, tree_packs, read_error, write_error, written_packs) = Default::default();
+        let (memory, tree_packs, verified_packs, read_error, write_error, written_packs) = Default::default();
         Self {
             store,
             cache,
@@ -38,6 +40,7 @@ impl Backend {
             memory,
             listings: Vec::new(),
             tree_packs,
+            verified_packs,
             read_error,
             write_error,
             written_packs,
@@ -105,6 +108,7 @@ impl Backend {
         if let Some(data) = self.memory_file(kind, id).or_else(|| self.cache.as_ref()?.get(kind.dirname(), id)) {
             if !self.memory_kinds.contains(&kind) {
                 self.store.record_cache_read();
+                lock(&self.verified_packs).extend((kind == FileType::Pack).then_some(*id));
             }
             return Ok(data);
         }
@@ -135,7 +139,16 @@ impl Backend {
         Ok(data)
     }
 
+    /// A prune scatters the trees of successive backups over more packs than stay in memory.
+    fn read_cached_tree(&self, pack: &Id, offset: u32, length: u32) -> Option<Bytes> {
+        let cache = self.cache.as_ref().filter(|_| lock(&self.verified_packs).contains(pack))?;
+        cache.get_range(FileType::Pack.dirname(), pack, offset, length).inspect(|_| self.store.record_cache_read())
+    }
+
     fn read_range(&self, kind: FileType, id: &Id, is_tree: bool, offset: u32, length: u32) -> Result<Bytes> {
+        if is_tree && let Some(tree) = self.read_cached_tree(id, offset, length) {
+            return Ok(tree);
+        }
         let file = match self.memory_file(kind, id) {
             // A damaged pack cannot be cached, but the requested blob may still be intact.
             None if is_tree && self.cache.is_some() => self.read_tree_pack(id)?,

@@ -4,9 +4,9 @@
 //! file against its id and ignores all errors, so its state cannot make an operation fail.
 
 use std::collections::HashSet;
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -42,6 +42,13 @@ impl Cache {
         }
         let data = fs::read(self.root.join(kind).join(id.to_hex())).ok()?;
         (checksum(&data) == *id).then(|| data.into())
+    }
+
+    /// Verifies nothing, so [`Self::get`] must have returned this file during the same operation.
+    pub fn get_range(&self, kind: &str, id: &Id, offset: u32, length: u32) -> Option<Bytes> {
+        let mut data = vec![0; length as usize];
+        File::open(self.root.join(kind).join(id.to_hex())).ok()?.read_exact_at(&mut data, offset.into()).ok()?;
+        Some(data.into())
     }
 
     pub fn insert(&self, kind: &str, id: &Id, data: &[u8]) {

@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 
 use backup_protocol::*;
-use rustic_core::repofile::BlobType;
+use rustic_core::repofile::{BlobType, IndexPack};
 use rustic_core::{FileType, ReadBackend};
 
 use super::fixture::*;
@@ -50,4 +50,22 @@ fn a_recent_tree_pack_is_not_loaded_again() {
     fs::remove_dir_all(fixture.access.cache.as_ref().unwrap()).unwrap();
     fs::remove_dir_all(fixture.root().join("data")).unwrap();
     assert_eq!(read(), first);
+}
+
+#[test]
+fn a_tree_pack_in_the_cache_is_verified_once() {
+    let fixture = Fixture::new();
+    for seed in 0..10 {
+        fixture.backup(&mut Disk::random(4096, seed), None);
+    }
+    let packs: Vec<_> = fixture.live_packs().into_iter().filter(|pack| pack.blob_type() == BlobType::Tree).collect();
+    assert_eq!(packs.len(), 10, "more than stay in memory");
+    let backend = fixture.repository.backend();
+    let read = |pack: &IndexPack| backend.read_partial(FileType::Pack, &pack.id, true, 32, 32).unwrap();
+    let first: Vec<_> = packs.iter().map(read).collect();
+    // A second verification would find this damage outside the range, and then need the repository.
+    let cached = walk(fixture.access.cache.as_ref().unwrap());
+    cached.iter().filter(|path| path.is_file()).for_each(|path| flip_bit(path, 0));
+    fs::remove_dir_all(fixture.root().join("data")).unwrap();
+    assert_eq!(packs.iter().map(read).collect::<Vec<_>>(), first);
 }
