@@ -73,6 +73,9 @@ use crate::store::Store;
 use crate::store::s3::Limits;
 use crate::tree::BackupTree;
 
+/// Direct I/O needs no copy of a buffer with this alignment.
+const BUFFER_ALIGNMENT: usize = 4096;
+
 /// The content of a disk at a checkpoint. Several threads read it at once.
 pub trait DiskSource: Send + Sync {
     /// The ranges that may hold data other than zeros, ascending and disjoint.

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::layout::{CHUNK_BYTES, PART_BYTES};
 use crate::repository::Repository;
 use crate::tree::{BackupTree, Chunk};
-use crate::{DiskTarget, Environment, catalog, parallel};
+use crate::{BUFFER_ALIGNMENT, DiskTarget, Environment, catalog, parallel};
 
 pub(crate) fn run(
     repository: &Repository,
@@ -41,15 +41,13 @@ pub(crate) fn run(
 
 /// Copies adjacent chunks of one part with a single write.
 pub(crate) fn copy_chunks(reader: &BlobReader, chunks: &[Chunk], target: &dyn DiskTarget, path: &Path) -> Result<()> {
-    /// Direct I/O needs no copy of a buffer with this alignment.
-    const ALIGNMENT: usize = 4096;
     thread_local! {
         // A new buffer for each write would cost a page fault for each page.
-        static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; PART_BYTES as usize + ALIGNMENT]);
+        static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; PART_BYTES as usize + BUFFER_ALIGNMENT]);
     }
     let (Some(first), Some(last)) = (chunks.first(), chunks.last()) else { return Ok(()) };
     BUFFER.with_borrow_mut(|allocation| {
-        let start = allocation.as_ptr().align_offset(ALIGNMENT);
+        let start = allocation.as_ptr().align_offset(BUFFER_ALIGNMENT);
         let buffer = &mut allocation[start..][..(last.end() - first.offset) as usize];
         for (chunk, buffer) in chunks.iter().zip(buffer.chunks_mut(CHUNK_BYTES as usize)) {
             reader.read_chunk(chunk, buffer)?;

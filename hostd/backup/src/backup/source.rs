@@ -16,7 +16,7 @@ use super::plan::{PartPlan, Plan};
 use crate::error::{Error, Result, catch_panic};
 use crate::layout::{self, PARTS_PER_GROUP};
 use crate::library::Backend;
-use crate::{DiskSource, Environment};
+use crate::{BUFFER_ALIGNMENT, DiskSource, Environment};
 
 /// restic stores modes as Go's `os.FileMode`, whose top bit marks a directory.
 const DIRECTORY_MODE: u32 = 1 << 31 | 0o700;
@@ -94,7 +94,7 @@ impl Source {
         let changed = if part.parent_mtime.is_none() { size } else { 0 };
         let done_bytes = state.changed_bytes_read.fetch_add(changed, Ordering::Relaxed) + changed;
         state.environment.progress(done_bytes, state.changed_bytes);
-        Ok(data.into())
+        Ok(data)
     }
 
     fn disk_entries(self, disk: usize) -> impl Iterator<Item = Entry> + Send {
@@ -119,13 +119,14 @@ impl Source {
     }
 }
 
-pub(super) fn read_part(disk: &ManifestDisk, source: &dyn DiskSource, number: u32) -> Result<Vec<u8>> {
-    let (offset, mut data) =
-        (layout::part_offset(number), vec![0; layout::part_size(number, disk.size_bytes) as usize]);
-    source.read_at(offset, &mut data).map_err(|error| {
+pub(super) fn read_part(disk: &ManifestDisk, source: &dyn DiskSource, number: u32) -> Result<Bytes> {
+    let (offset, size) = (layout::part_offset(number), layout::part_size(number, disk.size_bytes) as usize);
+    let mut allocation = vec![0; size + BUFFER_ALIGNMENT];
+    let start = allocation.as_ptr().align_offset(BUFFER_ALIGNMENT);
+    source.read_at(offset, &mut allocation[start..start + size]).map_err(|error| {
         Error::new(FailureKind::Disk, format!("failed to read disk {} at offset {offset}: {error}", disk.name))
     })?;
-    Ok(data)
+    Ok(Bytes::from(allocation).slice(start..start + size))
 }
 
 /// A file, or a directory if there is no content.
