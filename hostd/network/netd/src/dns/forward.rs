@@ -1,35 +1,67 @@
 //! Forwards a query to the host's name servers. The sockets are created here, and thus in the host's namespace.
 
+use std::cell::RefCell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::time::Duration;
+use std::rc::Rc;
+use std::time::Instant;
 
 use hickory_proto::op::{MessageType, OpCode, Query, ResponseCode};
 use tokio::net::{TcpStream, UdpSocket};
+use tokio::task::spawn_local;
 
+use super::health::{Attempt, Schedule, UpstreamHealth};
 use super::request::split_message;
 use super::{Transport, tcp};
 
-/// Lets the third server respond within the 5 s that a guest's resolver usually waits.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The last server gets longer, because the only alternative is SERVFAIL.
-const LAST_SERVER_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_RESPONSE_BYTES: usize = u16::MAX as usize;
 
-/// Returns the upstream response to the encoded `query` with the query's id, or `None` if no server responded.
-pub(super) async fn forward(
-    query: &[u8],
-    question: &Query,
-    transport: Transport,
-    servers: &[SocketAddr],
-) -> Option<Vec<u8>> {
-    let (client_id, body) = query.split_first_chunk::<2>()?;
-    let mut last_response = None;
-    for (position, &server) in servers.iter().enumerate() {
+/// Clones share what is known about the servers.
+#[derive(Clone, Default)]
+pub(super) struct Forwarder {
+    health: Rc<RefCell<UpstreamHealth>>,
+}
+
+impl Forwarder {
+    /// Returns the upstream response to the encoded `query` with the query's id, or `None` if no server responded.
+    /// Must run in a `LocalSet`.
+    pub(super) async fn forward(
+        &self,
+        query: &[u8],
+        question: &Query,
+        transport: Transport,
+        servers: &[SocketAddr],
+    ) -> Option<Vec<u8>> {
+        let (client_id, body) = query.split_first_chunk::<2>()?;
+        let Schedule { attempts, probes } = self.health.borrow_mut().schedule(servers, transport, Instant::now());
+        for probe in probes {
+            let (forwarder, body, question) = (self.clone(), body.to_vec(), question.clone());
+            spawn_local(async move { forwarder.exchange(probe, &body, &question, transport).await });
+        }
+        let mut last_response = None;
+        for attempt in attempts {
+            let Some((code, mut response)) = self.exchange(attempt, body, question, transport).await else { continue };
+            response[..2].copy_from_slice(client_id);
+            last_response = Some(response);
+            // After these errors glibc tries the next server. A guest cannot, because it knows only this one.
+            if !matches!(code, ResponseCode::ServFail | ResponseCode::NotImp | ResponseCode::Refused) {
+                break;
+            }
+        }
+        last_response
+    }
+
+    /// Sends `body`, a query without its id, to one server, and records the outcome.
+    async fn exchange(
+        &self,
+        Attempt { server, timeout }: Attempt,
+        body: &[u8],
+        question: &Query,
+        transport: Transport,
+    ) -> Option<(ResponseCode, Vec<u8>)> {
         // A random id and a new source port make responses hard to forge, whatever id the guest chose (RFC 5452).
         let id: u16 = rand::random();
-        let query = [&id.to_be_bytes(), body].concat();
-        let timeout = if position + 1 == servers.len() { LAST_SERVER_TIMEOUT } else { FAILOVER_TIMEOUT };
+        let (query, sent) = ([&id.to_be_bytes(), body].concat(), Instant::now());
         let exchange = async {
             let verify = |response: &[u8]| verify(response, id, question);
             match transport {
@@ -37,15 +69,16 @@ pub(super) async fn forward(
                 Transport::Tcp => exchange_tcp(server, &query, verify).await,
             }
         };
-        let Ok(Ok((code, mut response))) = tokio::time::timeout(timeout, exchange).await else { continue };
-        response[..2].copy_from_slice(client_id);
-        last_response = Some(response);
-        // After these errors glibc tries the next server. A guest cannot, because it knows only this one.
-        if !matches!(code, ResponseCode::ServFail | ResponseCode::NotImp | ResponseCode::Refused) {
-            break;
+        let result = tokio::time::timeout(timeout, exchange).await;
+        let (mut health, now) = (self.health.borrow_mut(), Instant::now());
+        match &result {
+            Ok(Ok(_)) => health.record_response(server, transport, now),
+            // A failed ARP resolution ends a query after up to 3 s, which delays a guest like a timeout.
+            Ok(Err(error)) if error.kind() != io::ErrorKind::HostUnreachable => {}
+            _ => health.record_timeout(server, transport, sent, now),
         }
+        result.ok()?.ok()
     }
-    last_response
 }
 
 /// Returns the response code, if `response` is a response with this id and question.

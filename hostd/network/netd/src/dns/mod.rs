@@ -2,6 +2,7 @@
 
 mod decision;
 mod forward;
+mod health;
 mod limiter;
 mod request;
 mod resolv_conf;
@@ -16,7 +17,7 @@ mod zone;
 pub(crate) use decision::{Decision, decide};
 pub(crate) use service::Service;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Transport {
     Udp,
     Tcp,

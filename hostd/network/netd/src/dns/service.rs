@@ -11,9 +11,10 @@ use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::decision::{Decision, decide};
+use super::forward::Forwarder;
 use super::limiter::Limiter;
 use super::request::Request;
-use super::{MAX_QUERY_BYTES, Transport, forward, resolv_conf, tcp};
+use super::{MAX_QUERY_BYTES, Transport, resolv_conf, tcp};
 use crate::index::Index;
 use crate::watched_file::WatchedFile;
 
@@ -30,12 +31,14 @@ pub(crate) struct Service {
     table: Rc<WatchedFile<Index>>,
     servers: WatchedFile<Vec<SocketAddr>>,
     forwards: Rc<Limiter>,
+    forwarder: Forwarder,
 }
 
 impl Service {
     pub(crate) fn new(table: Rc<WatchedFile<Index>>, path: PathBuf) -> Self {
         let servers = WatchedFile::with_default(path, |bytes| Ok(resolv_conf::parse(bytes)), resolv_conf::parse(b""));
-        Self { table, servers, forwards: Limiter::new(MAX_FORWARDS, MAX_FORWARDS_PER_SOURCE) }
+        let forwards = Limiter::new(MAX_FORWARDS, MAX_FORWARDS_PER_SOURCE);
+        Self { table, servers, forwards, forwarder: Forwarder::default() }
     }
 
     /// Serves forever. A response is dropped if the send buffer is full, because waiting would delay all guests.
@@ -104,7 +107,8 @@ impl Service {
     }
 
     async fn forward(&self, query: &[u8], request: &Request, transport: Transport) -> Option<Vec<u8>> {
-        let response = forward::forward(query, request.question.as_ref()?, transport, &self.servers.current()).await;
+        let (question, servers) = (request.question.as_ref()?, self.servers.current());
+        let response = self.forwarder.forward(query, question, transport, &servers).await;
         response.or_else(|| server_failure(request, transport))
     }
 }

@@ -1,13 +1,17 @@
 //! Queries are built by the layout of RFC 1035, independently of hickory.
 
+use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RData;
 use pnet_base::MacAddr;
 use tokio::net::UdpSocket;
+use tokio::task::{LocalSet, spawn_local};
 
-use super::forward::forward;
+use super::forward::Forwarder;
 use super::{Decision, Transport, decide};
 use crate::Record;
 use crate::index::{Index, dual_stack_example, example};
@@ -207,8 +211,49 @@ async fn forwarding_skips_failed_servers_and_responses_that_do_not_match() {
     .await;
     let query = query("example.org", A);
     let question = &Message::from_vec(&query).unwrap().queries[0];
-    let response = forward(&query, question, Transport::Udp, &[silent, refusing, working]).await;
+    let response = Forwarder::default().forward(&query, question, Transport::Udp, &[silent, refusing, working]).await;
     assert_eq!(response, Some([&patched(query, 2, 0x81)[..], b"opaque"].concat()));
+}
+
+/// Starts a server on loopback that responds while `is_up`, and appends `label` to its responses.
+async fn switchable_upstream(label: u8, is_up: Rc<Cell<bool>>) -> SocketAddr {
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    spawn_local(async move {
+        loop {
+            let mut query = Vec::with_capacity(512);
+            let (_, client) = socket.recv_buf_from(&mut query).await.unwrap();
+            if is_up.get() {
+                socket.send_to(&[patched(query, 2, 0x81), vec![label]].concat(), client).await.unwrap();
+            }
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn a_silent_server_delays_one_query_and_is_preferred_again_when_it_responds() {
+    let scenario = async {
+        let (is_first_up, forwarder) = (Rc::new(Cell::new(false)), Forwarder::default());
+        let servers =
+            [switchable_upstream(1, is_first_up.clone()).await, switchable_upstream(2, Rc::new(true.into())).await];
+        let query = query("example.org", A);
+        let question = &Message::from_vec(&query).unwrap().queries[0];
+        let responder = async || forwarder.forward(&query, question, Transport::Udp, &servers).await?.pop();
+        assert_eq!(responder().await, Some(2));
+        for _ in 0..10 {
+            let sent = Instant::now();
+            assert_eq!(responder().await, Some(2));
+            assert!(sent.elapsed() < Duration::from_secs(2), "a query waited for the silent server");
+        }
+        is_first_up.set(true);
+        let recovered = Instant::now();
+        while responder().await != Some(1) {
+            assert!(recovered.elapsed() < Duration::from_secs(30), "the first server stays last");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    LocalSet::new().run_until(scenario).await;
 }
 
 #[test]
