@@ -18,10 +18,12 @@ use crate::index::{Index, dual_stack_example, example};
 
 const A: u8 = 1;
 const NS: u8 = 2;
+const SOA: u8 = 6;
 const PTR: u8 = 12;
 const AAAA: u8 = 28;
 const IXFR: u8 = 251;
 const AXFR: u8 = 252;
+const ANY: u8 = 255;
 
 pub(crate) fn query(name: &str, kind: u8) -> Vec<u8> {
     let mut bytes = vec![0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
@@ -137,6 +139,28 @@ fn aaaa_and_ip6_arpa_records_exist_only_with_an_ipv6_subnet() {
         assert_eq!(outcome(&query(&name, kind), &dual_stack_example()), expected, "{name} type {kind}");
     }
     assert_eq!(outcome(&query(&reverse("4.0.0.1.1.0.a.0"), PTR), &example(|_| {})), "forward");
+}
+
+#[test]
+fn each_zone_has_an_soa_record_and_any_returns_all_records_of_a_name() {
+    let (index, ipv6_apex) = (dual_stack_example(), "3.0.0.0.2.0.0.0.1.0.0.0.0.0.d.f.ip6.arpa");
+    for (name, kind, expected) in [
+        ("Default.internal", SOA, "SOA"),
+        ("default.internal", ANY, "SOA"),
+        ("16.1.10.in-addr.arpa", SOA, "SOA"),
+        (ipv6_apex, SOA, "SOA"),
+        ("web.default.internal", ANY, "A A AAAA AAAA"),
+        ("web", ANY, "A A AAAA AAAA"),
+        ("4.16.1.10.in-addr.arpa", ANY, "PTR"),
+        ("web.default.internal", SOA, ""),
+        ("prod.default.internal", ANY, ""),
+        ("missing.default.internal", ANY, ""),
+    ] {
+        let response = response(&query(name, kind), Transport::Udp, &index);
+        let types: Vec<_> = response.answers.iter().map(|record| record.record_type().to_string()).collect();
+        assert_eq!(types.join(" "), expected, "{name} type {kind}");
+        assert_eq!(response.authorities.len(), usize::from(types.is_empty()), "{name} type {kind}");
+    }
 }
 
 #[test]

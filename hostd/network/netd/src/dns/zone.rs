@@ -29,8 +29,10 @@ pub(super) fn lookup(question: &Query, index: &Index) -> Option<Answer> {
         .map(|(apex, node)| (Some(apex), node))
         .or_else(|| Some((None, Some(single_label(question, index)?))))?;
     let code = if node.is_some() { ResponseCode::NoError } else { ResponseCode::NXDomain };
-    let matching = node.into_iter().flatten().filter(|data| data.record_type() == question.query_type);
-    let records: Vec<_> = matching.map(|data| Record::from_rdata(name.clone(), TTL_SECONDS, data)).collect();
+    let is_apex = node.is_some() && apex.as_ref().is_some_and(|apex| apex.iter().len() == name.iter().len());
+    let all = node.into_iter().flatten().map(|data| Record::from_rdata(name.clone(), TTL_SECONDS, data));
+    let is_requested = |record: &Record| [RecordType::ANY, record.record_type()].contains(&question.query_type);
+    let records: Vec<_> = all.chain(is_apex.then(|| soa(name.clone(), index))).filter(is_requested).collect();
     let soa = apex.filter(|_| records.is_empty()).map(|apex| soa(apex, index));
     Some(Answer { code, records, soa })
 }
@@ -50,7 +52,8 @@ fn in_domain(name: &Name, index: &Index) -> Option<(Name, Node)> {
 /// Without IPv6, AAAA gets NODATA, because musl discards the A response if the parallel AAAA query gets an error. Other
 /// types are not answered, so that a VM named `dev` does not hide the NS and DS records of that top-level domain.
 fn single_label(question: &Query, index: &Index) -> Option<Vec<RData>> {
-    if question.name.iter().len() != 1 || !matches!(question.query_type, RecordType::A | RecordType::AAAA) {
+    let is_for_addresses = matches!(question.query_type, RecordType::A | RecordType::AAAA | RecordType::ANY);
+    if question.name.iter().len() != 1 || !is_for_addresses {
         return None;
     }
     address_node(question.name.iter(), index).filter(|addresses| !addresses.is_empty())
