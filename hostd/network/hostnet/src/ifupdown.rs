@@ -10,33 +10,34 @@ use crate::{files, program};
 const MAIN_FILE: &str = "/etc/network/interfaces";
 const DISABLED: &str = "#quorate# ";
 const REPLACEMENT: &str = "#quorate: the next line replaces the disabled one after it\n";
-/// The options whose effect is visible in the kernel, or is replaced by the new configuration.
-const KNOWN_OPTIONS: [&str; 13] = [
+/// The options whose effect the plan compares in the kernel. `link_options` has those of bonds and bridges.
+const COMPARED_OPTIONS: [&str; 23] = [
     "address",
     "netmask",
     "broadcast",
     "network",
     "gateway",
-    "metric",
     "mtu",
     "accept-ra",
     "autoconf",
-    "dad-attempts",
-    "privext",
-    "slaves",
     "vlan-id",
-];
-const KNOWN_PREFIXES: [&str; 4] = ["bond-", "bridge-", "dns-", "vlan-raw-"];
-/// Exceptions to these prefixes, unless they are turned off.
-const UNSUPPORTED: [&str; 7] = [
-    "bridge-vlan-aware",
-    "bridge-vids",
-    "bridge-pvid",
-    "bridge-stp",
-    "bridge-hw",
+    "vlan-protocol",
+    "bond-mode",
+    "bond-miimon",
+    "bond-updelay",
+    "bond-downdelay",
+    "bond-arp-interval",
     "bond-primary",
-    "bond-arp-ip-target",
+    "bond-fail-over-mac",
+    "bond-min-links",
+    "bond-xmit-hash-policy",
+    "bond-lacp-rate",
+    "bond-ad-select",
+    "bridge-stp",
+    "bridge-vlan-aware",
 ];
+/// The options that only control ifupdown itself, or a spanning tree, whose loss is listed.
+const IRRELEVANT_OPTIONS: [&str; 4] = ["bridge-fd", "bridge-maxwait", "bridge-waitport", "bridge-ports-condone-regex"];
 /// The options that name other interfaces of a stack.
 const STACK_OPTIONS: [&str; 5] = ["bridge-ports", "bond-slaves", "slaves", "bond-master", "vlan-raw-device"];
 
@@ -56,6 +57,7 @@ pub(crate) struct Stanza {
     pub(crate) is_manual: bool,
     /// Without their values, which can be secrets.
     pub(crate) unknown_options: Vec<String>,
+    pub(crate) name_servers: Vec<String>,
     /// The interfaces that it is stacked with.
     related: Vec<String>,
 }
@@ -128,6 +130,7 @@ impl InterfacesFile {
                             .filter(|it| **it == "inherits")
                             .map(|it| (*it).to_owned())
                             .collect(),
+                        name_servers: Vec::new(),
                         related: parent.into_iter().collect(),
                     });
                     is_in_stanza = true;
@@ -137,9 +140,9 @@ impl InterfacesFile {
                     if STACK_OPTIONS.contains(&name.as_str()) {
                         stanza.related.extend(values.iter().map(|value| (*value).to_owned()));
                     }
-                    let is_known =
-                        KNOWN_OPTIONS.contains(&name.as_str()) || KNOWN_PREFIXES.iter().any(|it| name.starts_with(it));
-                    if !is_known || UNSUPPORTED.contains(&name.as_str()) && !matches!(values, ["off" | "no"]) {
+                    if matches!(name.as_str(), "dns-nameserver" | "dns-nameservers") {
+                        stanza.name_servers.extend(values.iter().map(|value| (*value).to_owned()));
+                    } else if !is_accounted_for(&name, values) {
                         stanza.unknown_options.push((*option).to_owned());
                     }
                 }
@@ -201,6 +204,15 @@ impl InterfacesFile {
             }
         }
         Ok(found)
+    }
+}
+
+/// Whether a takeover keeps the effect of an option, or finds its loss in the kernel.
+fn is_accounted_for(option: &str, values: &[&str]) -> bool {
+    match option {
+        "metric" | "privext" | "bridge-mcsnoop" => matches!(values, ["0" | "no" | "off"]),
+        "dad-attempts" | "bond-use-carrier" => matches!(values, ["1" | "yes" | "on"]),
+        _ => [&COMPARED_OPTIONS[..], &IRRELEVANT_OPTIONS, &STACK_OPTIONS].iter().any(|all| all.contains(&option)),
     }
 }
 

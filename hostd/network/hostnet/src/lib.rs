@@ -9,7 +9,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `plan` | what a change takes over, writes and drops; no I/O |
+//! | `plan`, `link_options` | what a change takes over, writes and drops; no I/O |
 //! | `networkd`, `ifupdown`, `network_manager` | the files and the state of each network manager |
 //! | `keyfiles`, `profile` | Quorate's profiles for NetworkManager, and what they inherit; no I/O |
 //! | `switch` | moves the host from one generation to another, in either direction |
@@ -29,6 +29,7 @@ mod files;
 mod ifupdown;
 mod kernel;
 mod keyfiles;
+mod link_options;
 mod network_manager;
 mod networkd;
 mod ping;

@@ -12,7 +12,7 @@ use crate::error::{Error, Result, list};
 use crate::ifupdown::{self, InterfacesFile, Stanza};
 use crate::kernel::{Kernel, Link, Route};
 use crate::profile::{self, Profile};
-use crate::{keyfiles, network_manager, networkd};
+use crate::{keyfiles, link_options, network_manager, networkd};
 
 const DEFAULT_MTU: u32 = 1500;
 /// Below the metrics that NetworkManager, networkd and netplan give to a lease.
@@ -160,7 +160,7 @@ pub(crate) fn plan(
         stanzas.retain(|stanza| !current.stanzas.contains(&stanza.name));
         new.iter().try_for_each(|link| check_manager(host, &stanzas, link))?;
         losses.extend(new.iter().flat_map(|link| losses_of_link(config, kernel, link)));
-        losses.extend(stanzas.iter().flat_map(|stanza| losses_of_stanza(&stack, stanza)));
+        losses.extend(stanzas.iter().flat_map(|stanza| losses_of_stanza(config, &stack, stanza)));
         for Stanza { name, .. } in stanzas {
             if next.stanzas.insert(name.clone()) && host.ifupdown_up.contains(&name) {
                 next.stanzas_up.push(name);
@@ -361,6 +361,7 @@ fn losses_of_link(config: &HostNetworkConfig, kernel: &Kernel, link: &Link) -> V
     } else if link.mtu != DEFAULT_MTU && u32::from(config.mtu(name)) == DEFAULT_MTU {
         losses.push(format!("the MTU {} of {name}", link.mtu));
     }
+    losses.extend(link_options::losses(link, config.kind(name)));
     for address in &link.addresses {
         let is_kept = |global: &ipnet::IpNet| {
             config.addresses().any(|own| own == *global)
@@ -398,12 +399,16 @@ fn keeps_route(config: &HostNetworkConfig, link: &Link, route: &Route) -> bool {
     }
 }
 
-fn losses_of_stanza(stack: &BTreeSet<String>, stanza: &Stanza) -> Vec<String> {
-    let Stanza { name, location, unknown_options, .. } = stanza;
-    match stack.contains(name.split(':').next().unwrap_or(name)) {
-        true => unknown_options.iter().map(|option| format!("the option `{option}` of {name} ({location})")).collect(),
-        false => vec![format!("the stanza of {name} ({location})")],
+fn losses_of_stanza(config: &HostNetworkConfig, stack: &BTreeSet<String>, stanza: &Stanza) -> Vec<String> {
+    let Stanza { name, location, unknown_options, name_servers, .. } = stanza;
+    if !stack.contains(name.split(':').next().unwrap_or(name)) {
+        return vec![format!("the stanza of {name} ({location})")];
     }
+    let is_kept =
+        |server: &str| server.parse().is_ok_and(|ip| config.interfaces.values().any(|it| it.dns.contains(&ip)));
+    let servers = name_servers.iter().filter(|it| !is_kept(it)).map(|server| format!("the name server {server}"));
+    let options = unknown_options.iter().map(|option| format!("the option `{option}`"));
+    options.chain(servers).map(|loss| format!("{loss} of {name} ({location})")).collect()
 }
 
 #[cfg(test)]

@@ -219,3 +219,66 @@ fn a_lease_that_moves_to_a_bridge_keeps_the_preferred_default_route() {
         assert!(matches!(&*preferred(&host), "quorate-eno3" | "00-quorate-eno3"), "{}", preferred(&host));
     }
 }
+
+/// The losses that reject a definition of `up0`, which exists with these options in the kernel and in its stanza.
+fn losses_of_takeover(kind: &str, options: Value, stanza: &str, mut definition: Value) -> String {
+    let mut link = virtual_link("up0", kind, (kind == "vlan").then_some("eno1"), ADDRESS);
+    link["linkinfo"]["info_data"] = options;
+    let links = serde_json::from_value(json!([nic("eno1", 1, (kind != "vlan").then_some("up0")), link])).unwrap();
+    let text = format!("iface up0 inet static\naddress {ADDRESS}\n{stanza}");
+    let host = Observed {
+        kernel: Kernel { links, routes: Vec::new() },
+        interfaces_files: vec![InterfacesFile::new("interfaces".into(), text.as_bytes())],
+        ifupdown_up: ["up0".to_owned()].into(),
+        ..Observed::default()
+    };
+    definition["addresses"] = json!([ADDRESS]);
+    let error = planned(&Generation::default(), &host, json!({"up0": definition}), false).err().unwrap_or_default();
+    let losses = error.split(';').next().unwrap().trim_start_matches("the change would drop ");
+    losses.replace(" of up0", "").replace(" (interfaces:1)", "").replace(&format!("the {kind} option "), "")
+}
+
+#[test]
+fn the_options_of_a_bond_that_change_are_listed() {
+    for (options, mode, expected) in [
+        (json!({}), "active-backup", ""),
+        (json!({}), "802.3ad", ""),
+        (json!({"mode": "802.3ad", "xmit_hash_policy": "layer3+4", "ad_lacp_rate": "fast"}), "802.3ad", ""),
+        (json!({"mode": "802.3ad"}), "802.3ad", "`xmit_hash_policy layer2`, `ad_lacp_rate slow`"),
+        (json!({"mode": "802.3ad"}), "active-backup", "`mode 802.3ad`"),
+        (json!({"mode": "balance-alb"}), "active-backup", "`mode balance-alb`"),
+        (json!({"mode": "balance-alb"}), "802.3ad", "`mode balance-alb`"),
+        (json!({"primary": "eno1", "updelay": 200}), "active-backup", "`primary eno1`, `updelay 200`"),
+        (json!({"miimon": 0, "arp_interval": 500}), "active-backup", "`miimon 0`, `arp_interval 500`"),
+    ] {
+        let mut all = json!({
+            "mode": "active-backup", "miimon": 100, "updelay": 0, "downdelay": 0, "arp_interval": 0, "min_links": 0,
+            "fail_over_mac": "none", "xmit_hash_policy": "layer2", "ad_lacp_rate": "slow", "ad_select": "stable",
+        });
+        all.as_object_mut().unwrap().extend(options.as_object().unwrap().clone());
+        let definition = json!({"kind": {"bond": {"mode": mode, "members": ["eno1"]}}});
+        let stanza = "bond-slaves eno1\nbond_mode 1\nbond-miimon 100";
+        assert_eq!(losses_of_takeover("bond", all, stanza, definition), expected, "{options} to {mode}");
+    }
+}
+
+#[test]
+fn the_options_of_a_bridge_a_vlan_and_a_stanza_that_change_are_listed() {
+    let bridge = || json!({"kind": {"bridge": {"port": "eno1"}}, "dns": ["192.0.2.53"]});
+    for (stanza, expected) in [
+        ("bridge_ports eno1\nbridge_stp off\nbridge_fd 0\nbridge-mcsnoop no\ndns-nameservers 192.0.2.53", ""),
+        ("metric 50\ndns-search example.org", "the option `metric`, the option `dns-search`"),
+        ("privext 2\nbridge_ageing 0", "the option `privext`, the option `bridge_ageing`"),
+        ("bond-num-grat-arp 5", "the option `bond-num-grat-arp`"),
+        ("dns-nameservers 192.0.2.53 192.0.2.54", "the name server 192.0.2.54"),
+    ] {
+        let options = json!({"stp_state": 0, "vlan_filtering": 0});
+        assert_eq!(losses_of_takeover("bridge", options, stanza, bridge()), expected);
+    }
+    let options = json!({"stp_state": 1, "vlan_filtering": 1});
+    assert_eq!(losses_of_takeover("bridge", options, "", bridge()), "`stp_state 1`, `vlan_filtering 1`");
+    for (protocol, expected) in [("802.1Q", ""), ("802.1ad", "`protocol 802.1ad`")] {
+        let vlan = json!({"kind": {"vlan": {"parent": "eno1", "id": 5}}});
+        assert_eq!(losses_of_takeover("vlan", json!({"protocol": protocol, "id": 5}), "", vlan), expected);
+    }
+}
