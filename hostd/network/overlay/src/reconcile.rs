@@ -273,16 +273,15 @@ impl Overlay {
         let (state, own) = (self.plan.state(), self.endpoint()?);
         let mut targets = BTreeMap::new();
         for encrypted in [true, false] {
-            let works = |errors: &BTreeMap<String, String>| {
-                state
-                    .networks
-                    .iter()
-                    .any(|(name, network)| network.encrypted == encrypted && !errors.contains_key(name))
+            let largest_mtu = |errors: &BTreeMap<String, String>| {
+                let networks = state.networks.iter().filter(|(_, network)| network.encrypted == encrypted);
+                networks.filter(|(name, _)| !errors.contains_key(*name)).map(|(_, network)| network.mtu).max()
             };
+            let Some(own_mtu) = largest_mtu(&self.errors) else { continue };
             for (host, overlay) in state.host_overlays.iter().filter(|(host, _)| **host != own.host) {
                 let is_up = state.hosts.get(host).is_some_and(|host| host.liveness == Liveness::Alive);
-                if is_up && works(&self.errors) && works(&overlay.status.errors) {
-                    targets.insert(inner_address(overlay.index, encrypted), (*host, encrypted));
+                if let Some(mtu) = largest_mtu(&overlay.status.errors).filter(|_| is_up) {
+                    targets.insert(inner_address(overlay.index, encrypted), ((*host, encrypted), mtu.min(own_mtu)));
                 }
             }
         }

@@ -152,6 +152,9 @@ impl Underlay {
             self.links.finish(device, &settings)?;
         }
         let device = self.links.index(PROBE)?;
+        // With a smaller MTU, a probe would be fragmented, and pass where the frames of guests do not.
+        let mtus = state.networks.values().filter(|network| !network.encrypted).map(|network| network.mtu);
+        self.links.change(LinkUnspec::new_with_index(device).mtu(mtus.max().unwrap_or(1500).into()))?;
         self.links.listen(device, own.plain.port())?;
         self.links.add_address(device, Ipv4Net::new_assert(inner_address(own.index, false), 16))?;
         let mut wanted = BTreeSet::new();

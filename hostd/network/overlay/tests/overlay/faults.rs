@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use overlay::{Overlay, Reachability, Warning};
+use statemachine::HostId;
 use statemachine::command::{Command, NetworkSettings};
 use statemachine::state::ExitReason;
 
@@ -108,24 +109,50 @@ fn a_foreign_firewall_and_an_overlapping_route_are_named() {
     assert_eq!(warnings_after("ip route add 10.9.0.128/25 via 10.0.0.254"), [overlap]);
 }
 
+fn unreachable(site: &mut Site, host: usize) -> BTreeSet<HostId> {
+    let mut reachability = Reachability::default();
+    for _ in 0..3 {
+        let round = site.hosts[host].with(|overlay| overlay.probe_round()).unwrap();
+        reachability.record(&round.run(Duration::from_millis(300)).unwrap());
+    }
+    reachability.unreachable(false)
+}
+
 #[test]
 fn probes_name_the_host_that_blocks_the_overlay_port() {
     let mut site = Site::new();
     let ids: Vec<_> = site.hosts.iter().map(|host| host.id).collect();
-    let unreachable = |site: &mut Site, host: usize| {
-        let mut reachability = Reachability::default();
-        for _ in 0..3 {
-            let round = site.hosts[host].with(|overlay| overlay.probe_round()).unwrap();
-            reachability.record(&round.run(Duration::from_millis(300)).unwrap());
-        }
-        reachability.unreachable(false)
-    };
     until("all probes succeed", || unreachable(&mut site, 0).is_empty());
     site.hosts[2].machine.sh(
         "nft 'add table ip admin; add chain ip admin input { type filter hook input priority 0; }; add rule ip admin input udp dport 7445 drop'",
     );
     until("host 1 names host 3", || unreachable(&mut site, 0) == BTreeSet::from([ids[2]]));
     assert_eq!(unreachable(&mut site, 2), BTreeSet::from([ids[0], ids[1]]));
+}
+
+#[test]
+fn probes_fail_exactly_where_a_switch_drops_the_largest_frames_of_guests() {
+    let mut site = Site::new();
+    site.router.sh("for port in port1 port2 port3; do ip link set $port mtu 9000; done");
+    site.hosts.iter().for_each(|host| _ = host.machine.sh("ip link set eth0 mtu 9000"));
+    // A host of 0.3 leaves its probe device at the default MTU.
+    let underlay = site.hosts[1].config.run_dir.join("netns/underlay");
+    let as_released = format!("nsenter --net={} ip link set qprobe mtu 1500", underlay.display());
+    let behind_switch = BTreeSet::from([site.hosts[2].id]);
+    for mtu in [MTU, 8950] {
+        if mtu != MTU {
+            let settings = NetworkSettings { mtu: Some(mtu), encrypted: Some(false), ..encrypted() };
+            site.cluster.root(Command::NetworkCreate { name: "jumbo".to_owned(), settings }).unwrap();
+            site.update();
+        }
+        site.hosts[1].machine.sh(&as_released);
+        // A port also passes 4 bytes more than its MTU, for a VLAN tag.
+        let pass = |site: &Site, bytes: u16| site.router.sh(&format!("ip link set port3 mtu {}", bytes - 4));
+        pass(&site, mtu + 50);
+        until("all probes succeed", || unreachable(&mut site, 0).is_empty());
+        pass(&site, mtu + 49);
+        until("host 1 names host 3", || unreachable(&mut site, 0) == behind_switch);
+    }
 }
 
 #[test]
