@@ -451,6 +451,7 @@ impl Overlay {
             let settings = rules::Settings {
                 index: own.index,
                 subnet,
+                mtu: definition.mtu,
                 denied: denied.clone(),
                 allowed,
                 tunnel_ports: tunnel_ports.clone(),

@@ -38,6 +38,7 @@ pub(crate) struct Settings {
     /// The host's index, for the MAC address of its gateway.
     pub(crate) index: u16,
     pub(crate) subnet: Ipv4Net,
+    pub(crate) mtu: u16,
     pub(crate) denied: BTreeSet<Ipv4Net>,
     pub(crate) allowed: Vec<Ipv4Net>,
     /// The UDP ports of plain VXLAN, which accepts every packet from a host's address.
@@ -115,9 +116,15 @@ fn flood_limit() -> String {
 /// The policy of `prerouting` is `drop`, so a tap without set elements can send nothing (N2). `ether type` sees a VLAN
 /// tag, which `meta protocol` would skip. `@th,288,48` is the client hardware address of a DHCP message. The flow maps
 /// time out like UDP in connection tracking; an idle TCP connection finds its gateway again through the `ip` table.
+///
+/// A guest can ignore the network's MTU, and the bridge drops its larger packets silently. `forward` therefore clamps
+/// the MSS, which the kernel never raises. `from_guest` diverts other oversized packets with DF set to the gateway,
+/// which responds with "fragmentation needed" and forwards nothing between guests. TCP is exempt, because with TSO its
+/// packets are larger than its segments; the VMM offers no such offload for UDP.
 fn bridge_table(settings: &Settings) -> String {
     let (any, own, subnet) = (gateway_mac(0), gateway_mac(settings.index), settings.subnet);
-    let flood_limit = flood_limit();
+    let (flood_limit, mtu) = (flood_limit(), settings.mtu);
+    let [ipv4_mss, ipv6_mss] = [40, 60].map(|headers| mtu.saturating_sub(headers));
     let is_gateway = format!("& ff:ff:ff:ff:00:00 == {any}");
     let ipv6 = settings.ipv6_subnet.map_or_else(|| "chain from_ipv6 { drop; }".to_owned(), ipv6_chains);
     let (gateway_change, is_copy) = (gateway_change(), format!("& ff:ff:ff:ff:ff:fe == {FORMER_GATEWAYS}"));
@@ -156,7 +163,12 @@ fn bridge_table(settings: &Settings) -> String {
         ether daddr {is_gateway} goto to_gateway
         ether daddr {is_copy} drop
         {IS_MULTICAST} update @flooders {{ ip saddr {flood_limit} }} drop
+        ip length > {mtu} ip protocol != tcp ip frag-off & 0x4000 != 0 ip daddr {subnet} goto oversized
         accept
+    }}
+    chain oversized {{
+        {IS_MULTICAST} drop
+        ether daddr set {any} meta pkttype set host accept
     }}
     chain from_gateway {{
         {gateway_change}
@@ -199,6 +211,8 @@ fn bridge_table(settings: &Settings) -> String {
         udp dport 67 drop
         meta protocol ip6 udp dport 547 drop
         meta protocol ip6 icmpv6 type nd-router-solicit drop
+        meta protocol ip tcp flags & syn == syn ip frag-off & 0x1fff == 0 tcp option maxseg size set {ipv4_mss}
+        meta protocol ip6 tcp flags & syn == syn exthdr frag missing tcp option maxseg size set {ipv6_mss}
     }}
     chain output {{
         type filter hook output priority filter; policy accept;

@@ -20,6 +20,7 @@ mod with_tun {
     mod isolation;
     mod measure;
     mod migration;
+    mod mtu;
     mod physical;
     mod security_groups;
     mod traffic;
