@@ -1,7 +1,7 @@
 //! NAT and forwarding in the host's namespace: the table `inet quorate`, and the forwarding flag of interfaces.
 //!
 //! Other software shares this namespace and may flush the ruleset. The filters of guests are not affected by that,
-//! because they are in the namespaces of their networks.
+//! because they are in the namespaces of their networks, and [`routing_guard`] keeps the host from becoming a router.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -16,7 +16,7 @@ use crate::error::{OperationContext, Result};
 use crate::host::{HostNetwork, UPLINK_PREFIX};
 use crate::namespace::{is_enabled, set_sysctl};
 use crate::network::TRANSIT;
-use crate::{firewalld, nft, rules};
+use crate::{firewalld, nft, routing_guard, rules};
 
 const TABLE: &str = "table inet quorate";
 
@@ -51,10 +51,11 @@ impl Firewall {
         let recorded = fs::read_to_string(&self.record).ok();
         let mut enabled: BTreeSet<&str> = recorded.iter().flat_map(|text| text.lines()).collect();
         let forwards_everything = is_enabled("ipv4/ip_forward");
-        if settings.uplinks.is_empty() {
-            for name in std::mem::take(&mut enabled).into_iter().filter(|_| !forwards_everything) {
+        if settings.uplinks.is_empty() && !enabled.is_empty() {
+            for name in enabled.iter().filter(|_| !forwards_everything) {
                 set_sysctl(&flag(name), false)?;
             }
+            routing_guard::remove(&std::mem::take(&mut enabled))?;
         }
         if *settings == Settings::default() {
             return recorded.map_or(Ok(()), |_| self.remove());
@@ -69,7 +70,13 @@ impl Firewall {
         if recorded.as_ref() != Some(&record) {
             fs::write(&self.record, record).during(format!("write {}", self.record.display()))?;
         }
-        self.load(table(settings, enabled.into_iter().filter(|_| !forwards_everything)))?;
+        let guard = match forwards_everything {
+            _ if enabled.is_empty() => Ok(()),
+            true => routing_guard::remove(&enabled),
+            false => routing_guard::add(&enabled),
+        };
+        // The failure of one safeguard must not delay the other.
+        self.load(table(settings, enabled.into_iter().filter(|_| !forwards_everything))).and(guard)?;
         disabled.into_iter().try_for_each(|name| set_sysctl(&flag(name), true))
     }
 

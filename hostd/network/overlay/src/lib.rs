@@ -21,6 +21,7 @@
 //! | `underlay`, `wireguard`, `probe` | the tunnel between hosts, and its health |
 //! | `denied` | the hosts and servers that guests may not reach |
 //! | `firewall`, `host` | NAT and forwarding in the host's namespace; the host's addresses and routes |
+//! | `routing_guard` | keeps the host from becoming a router when its nftables table is lost |
 //! | [`firewalld`] | what firewalld blocks |
 //! | `namespace`, `netlink`, `links`, `addresses`, `conntrack`, `nft`, `program`, `packet`, `tap` | kernel interfaces |
 //!
@@ -53,6 +54,7 @@ mod ports;
 mod probe;
 mod program;
 mod reconcile;
+mod routing_guard;
 mod rules;
 mod server;
 mod tap;

@@ -89,9 +89,8 @@ fn a_subnet_grows_without_disconnecting_its_guests() {
 fn a_host_is_left_as_it_was_found() {
     let mut site = Site::new();
     let show = |site: &Site| {
-        site.hosts[0]
-            .machine
-            .sh("ip -br link; ip -4 route; nft list ruleset; ss -Huln; grep . /proc/sys/net/ipv4/conf/*/forwarding")
+        site.hosts[0].machine.sh("ip -br link; ip -4 route; ip rule; nft list ruleset; ss -Huln
+            grep . /proc/sys/net/ipv4/conf/*/forwarding")
     };
     site.cluster.root(Command::NetworkRemove { name: "lan".to_owned() }).unwrap();
     site.update();

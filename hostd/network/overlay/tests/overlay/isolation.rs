@@ -118,6 +118,8 @@ fn floods_of_a_guest_are_limited_and_fill_no_connection_table() {
 #[test]
 fn a_host_masquerades_only_for_its_guests() {
     let mut site = Site::new();
+    // Only a router passes on the datagram at all.
+    site.hosts[0].machine.sh("echo 1 >/proc/sys/net/ipv4/ip_forward");
     let _guest = site.boot("web", 0);
     site.hosts[0].machine.sh("for it in all eth0; do echo 0 >/proc/sys/net/ipv4/conf/$it/rp_filter; done");
     site.hosts[1].machine.sh("for it in all eth0; do echo 0 >/proc/sys/net/ipv4/conf/$it/rp_filter; done");

@@ -22,6 +22,7 @@ mod with_tun {
     mod migration;
     mod mtu;
     mod physical;
+    mod routing;
     mod security_groups;
     mod traffic;
 }
