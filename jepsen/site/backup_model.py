@@ -89,6 +89,7 @@ class RestorePoint:
     seq: int
     next_serial: int
     rules: Rules
+    vms: frozenset[str]
 
 
 @dataclass

@@ -274,7 +274,9 @@ def restore_site(pair: TwoSites, name: str, age: int, storage: str) -> bool:
     pair.hosts.power_on(name)
     source = f"--directory {SITE / VAULT} --key-file {key_file(VAULT)} --site {site.id}"
     line = f"site restore {source} --config {SITE / name}/hostd.toml --all-other-hosts-are-off"
-    point = points[max(len(points) - 1 - age, 0)]
+    # Without its domain, a VM that the point lacks returns only under a new ID, which ends its replication.
+    usable = [it for it in points if storage == "kept" or it.vms.issuperset(primaries)]
+    point = usable[max(len(usable) - 1 - age, 0)]
     # After the clock has jumped ahead, the repository may no longer have the log of that time.
     if "its files begin at" in (outcome := site.run(f"{line} --at {point.seq}")).error:
         point, outcome = points[-1], site.run(line)

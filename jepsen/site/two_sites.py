@@ -128,7 +128,8 @@ class TwoSites:
             site.recent_rules, site.latest_time = [site.rules], times[name]
             has_only_own_vms = all(it["name"] in VMS for it in self.statuses[name])
             if has_only_own_vms and not (site.points and site.points[-1].seq == seq):
-                site.points.append(RestorePoint(seq, len(self.model.backups), site.rules))
+                vms = frozenset(it["name"] for it in self.sites[name].client.get("vms")["items"])
+                site.points.append(RestorePoint(seq, len(self.model.backups), site.rules, vms))
 
     def compare_ledger(self, entries: list[Json], files: set[str]) -> None:
         names, backups = {it.id: it.name for it in self.sites.values()}, self.model.backups

@@ -106,7 +106,7 @@ export const messagesInKorean: MessageCatalog = {
   "mac-pool-full": ({ cluster }) =>
     `${cluster} 클러스터의 MAC 풀에 할당할 수 있는 주소가 없습니다. 범위를 추가하십시오: \`quorate mac-pool set\``,
   "overlay-unreachable": ({ host, peers, port }) =>
-    `${host} 호스트가 다음 호스트에서 오버레이 응답을 받지 못합니다: ${peers}. 호스트 사이의 UDP ${port} 포트를 양방향으로 여십시오.`,
+    `${host} 호스트가 다음 호스트에서 오버레이 응답을 받지 못합니다: ${peers}. 호스트 사이의 UDP ${port} 포트를 양방향으로 열거나, 경로가 최대 크기의 프레임을 전달하는지 확인하십시오.`,
   "capability-missing": ({ host, key }) => `${host} 호스트에 ${key} 기능이 없습니다. ${fallbackInKorean[key] ?? ""}`,
   "pool-stalled": ({ pool, why }) => `${pool} 풀이 부족한 가상 머신을 만들 수 없습니다${detail(why)}.`,
   "dangling-reference": ({ object, why }) => `${object}에 필요한 개체가 없습니다${detail(why)}.`,

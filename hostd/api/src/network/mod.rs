@@ -238,7 +238,10 @@ impl BlockedOverlay {
 
     pub fn message(&self) -> String {
         let BlockedOverlay { peers, ports } = self;
-        format!("no overlay response from {peers}; open UDP port {ports} between these hosts in both directions")
+        format!(
+            "no overlay response from {peers}; open UDP port {ports} between these hosts in both directions, or check \
+             that the path carries full-size frames"
+        )
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use backup_protocol::{HISTORY_KEY, LedgerEntry, Operation, Response, in_history_order};
-use consensus::backup::Catalog;
+use consensus::backup::{Catalog, History};
 use hostd_api::backup::{BackupView, NewestBackupQuery};
 use hostd_api::problem::Code;
 use hostd_api::read::List;
@@ -44,6 +44,7 @@ pub async fn find(reader: &Reader, query: &NewestBackupQuery) -> Result<List<Bac
         }
     };
     let (mut entries, mut files, mut conflicts) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut histories = Vec::new();
     let mut records = FailoverRecords::of(&fold.state, vm);
     // A missing backup counts, so that no restore falls back to an older one silently.
     let is_candidate = |it: &LedgerEntry| {
@@ -62,7 +63,9 @@ pub async fn find(reader: &Reader, query: &NewestBackupQuery) -> Result<List<Bac
         let Response::SiteFiles(names) = worker::call(&visible.access, Operation::SiteList).await? else {
             return Err(worker::unexpected_response());
         };
-        conflicts.extend(Catalog::of(&names).conflicts_with(&fold.state));
+        let catalog = Catalog::of(&names);
+        conflicts.extend(catalog.conflicts_with(&fold.state));
+        histories.extend(catalog.histories(fold.state.site_id()));
         let link = link_to(reader, visible.repository);
         records.points.extend(claims::read_failover_points(&link, &names, vm).await.map_err(storage_failed)?);
         files.extend(read_claims(&link, names, vm).await?);
@@ -111,7 +114,9 @@ pub async fn find(reader: &Reader, query: &NewestBackupQuery) -> Result<List<Bac
         };
         // The first history has the id of the site.
         let history = recorded.unwrap_or_else(|| chosen.site.clone());
-        if history != chosen.site && fold.state.histories.values().all(|own| own.to_string() != history) {
+        let is_in_log = history == chosen.site || fold.state.histories.values().any(|own| own.to_string() == history);
+        let generation = fold.state.site.as_ref().map_or(0, |site| site.generation);
+        if !is_in_log && !is_predecessor(&history, generation, &histories) {
             return Err(ambiguous(&format!("another restored copy of this site has made backup {:.8}", chosen.id)));
         }
         // The original of a restored site may still run.
@@ -122,6 +127,16 @@ pub async fn find(reader: &Reader, query: &NewestBackupQuery) -> Result<List<Bac
         }
     }
     Ok(List { applied_seq: fold.head.seq, items: vec![chosen] })
+}
+
+/// Whether the history `id` was the whole site in its time, and has ended. A restore to a point before its start leaves
+/// it out of the log. `all` has an entry for each repository with the log of a history.
+fn is_predecessor(id: &str, own_generation: u32, all: &[History]) -> bool {
+    let of_history = all.iter().filter(|it| it.id.to_string() == id && it.generation < own_generation);
+    of_history.min_by_key(|it| it.start_ms).is_some_and(|it| {
+        let had_ended = |other: &History| other.generation < it.generation && other.end_ms <= it.start_ms;
+        all.iter().all(|other| other.id == it.id || other.generation > it.generation || had_ended(other))
+    })
 }
 
 fn ambiguous(why: &str) -> Problem {
