@@ -63,6 +63,10 @@ pub fn start(site: &mut Site, vm: VmId) -> Seq {
 
 /// Ends all tasks, and those that follow. Returns the work that was done.
 pub fn finish_all(site: &mut Site, fails: bool) -> Vec<BackupWork> {
+    finish_all_failing(site, |_| fails)
+}
+
+fn finish_all_failing(site: &mut Site, fails: impl Fn(&BackupWork) -> bool) -> Vec<BackupWork> {
     let mut done = Vec::new();
     loop {
         plan(site);
@@ -71,7 +75,7 @@ pub fn finish_all(site: &mut Site, fails: bool) -> Vec<BackupWork> {
             return done;
         };
         let outcome = match task.work {
-            _ if fails => BackupOutcome::Failed("the repository is full".to_owned()),
+            _ if fails(&task.work) => BackupOutcome::Failed("the repository is full".to_owned()),
             BackupWork::Backup { .. } => BackupOutcome::Stored(stored(id.0)),
             BackupWork::Maintain(_) => BackupOutcome::Maintained(MaintenanceResult::default()),
         };
@@ -283,7 +287,8 @@ fn a_daily_schedule_runs_once_a_day_and_a_full_repository_raises_the_alarm_witho
     let run_hours = |site: &mut Site, hours: u64, fails: bool| -> Vec<BackupWork> {
         let hour = |_| {
             site.cluster.clock_ms += HOUR_MS;
-            let done = finish_all(site, fails);
+            // A full repository can still be verified.
+            let done = finish_all_failing(site, |work| fails && work.vm().is_some());
             assert!(checkpoints(site, db) <= 1);
             done
         };

@@ -12,7 +12,7 @@ use statemachine::storage::{Allocation, DiskContent, MIB, own_disks_of};
 
 use crate::backup_rules::{attempt, finish_all, plan, report, set_schedule, site, start};
 use crate::data_center_rules::{ROOT, assert_rejected};
-use crate::escalation::site::{NAS, SAN, Site, blank_disk, change, clone_vm, plug, snapshot};
+use crate::escalation::site::{NAS, SAN, Site, blank_disk, change, clone_vm, plug, snapshot, unplug};
 use crate::restore_rules::saved;
 use crate::world::backup::{schedule, stored};
 
@@ -136,6 +136,7 @@ fn a_backup_from_before_a_vm_has_used_a_disk_does_not_replace_that_disk() {
     finish_all(&mut site, false);
     let saved = site.state().saved_object(BackupObject::Disk(disk(&site, "scratch"))).unwrap();
     let db = site.cluster.vm("db");
+    site.set_up(change(db, unplug()));
     site.set_up(change(db, plug("scratch", false)));
     site.set_up(Command::VmStart { vm: db, host: None });
     site.set_up(Command::VmStop { vm: db, mode: StopMode::PowerOff });
@@ -305,7 +306,7 @@ fn excluding_a_disk_undoes_no_concurrent_change() {
     assert_eq!(exclusions(&site, "db"), [true, false]);
 
     let exclude = include(&site, "db", &disk(&site, "swap").path(), false);
-    site.set_up(change(db, crate::escalation::site::unplug()));
+    site.set_up(change(db, unplug()));
     assert_rejected(&mut site, ROOT, exclude, "has no hard disk");
 }
 

@@ -191,7 +191,6 @@ fn only_these_commands_and_events_contain_a_spec_a_disk_or_a_nic() {
         "Described::Snapshot",
         "StorageCommand::VmClone",
         "InventoryCommand::VmClone",
-        "Command::Backup",
     ];
     let enums = ["Command", "StorageCommand", "StorageReport", "Described", "InventoryCommand"];
     assert_eq!(carriers::<Command>(&enums), commands, "{next_step}");

@@ -180,7 +180,6 @@ fn members_back_up_and_restore_only_their_own_templates_and_disks() {
 #[test]
 fn a_lost_disk_keeps_its_owner_after_its_restore_has_failed() {
     let (mut site, red, _) = two_projects();
-    site.add_domain(SAN, "san");
     let domains = [NAS, SAN];
     site.set_up(set_project(red.id, ProjectChange { domains: Some(domains.into()), ..Default::default() }));
     site.set_up(blank_disk("private", 1 << 20, SAN).in_project(red.id));
