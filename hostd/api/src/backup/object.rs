@@ -48,6 +48,8 @@ impl ObjectBackupStatus {
         let (is_current, is_lost) = (last.is_some_and(|(_, last)| last.is_current), state.is_object_lost(object));
         let obstacle = if is_current && !is_lost { None } else { index.obstacle(object) };
         let failure = protections().filter(|(_, it)| !it.is_current()).filter_map(|(_, it)| it.failure.clone()).max();
+        let unreadable =
+            || protections().find_map(|(repository, _)| super::status::unreadable_error(state, repository));
         let name = object.name(state).or_else(|| protections().next().map(|(_, it)| it.name.clone()));
         ObjectBackupStatus {
             object,
@@ -62,7 +64,7 @@ impl ObjectBackupStatus {
             }),
             is_current,
             is_overdue,
-            error: obstacle.or(failure.map(|(_, why)| why)),
+            error: obstacle.or(failure.map(|(_, why)| why)).or_else(unreadable),
         }
     }
 }

@@ -37,7 +37,7 @@ impl SiteBackupStatus {
                 seq: status.stored,
                 verified: status.stored_ms.map(time::of_ms),
                 is_pending: status.requested.is_some(),
-                error: status.error,
+                error: status.error.or_else(|| super::status::unreadable_error(state, name)),
             }
         };
         let repositories = state.site_backup_repositories().map(view).collect();

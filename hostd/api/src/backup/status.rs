@@ -109,15 +109,17 @@ impl BackupStatus {
     }
 }
 
+/// Why the last verification could not read the repository, unless a task has read it since.
+pub(super) fn unreadable_error(state: &State, repository: &str) -> Option<String> {
+    state.unreadable_repositories.get(repository)?;
+    state.repository_health.get(repository)?.error.clone()
+}
+
 impl VmBackupStatus {
     fn of(state: &State, id: VmId, vm: &Vm, now_ms: u64) -> VmBackupStatus {
         let backups = state.protections_of(id).filter_map(|(repository, it)| Some((repository, it.last.as_ref()?)));
         let failure = || state.protections_of(id).filter_map(|(_, it)| it.failure.clone()).max().map(|(_, why)| why);
-        let unreadable = || {
-            let (repository, _) =
-                state.protections_of(id).find(|(it, _)| state.unreadable_repositories.contains(*it))?;
-            state.repository_health.get(repository)?.error.clone()
-        };
+        let unreadable = || state.protections_of(id).find_map(|(repository, _)| unreadable_error(state, repository));
         let stored = |path: &str| DiskId::of_path(path).and_then(|disk| Some((disk, state.disks.get(&disk)?)));
         let last = backups.max_by_key(|(_, last)| last.at_ms);
         let checkpoint = last.and_then(|(_, last)| state.snapshots.get(&(id, last.checkpoint)));
