@@ -43,6 +43,10 @@ fn a_group_has_one_time_and_is_restored_only_while_it_is_complete() {
     host.ok(&format!("backup delete {} --repository vault", id_of(of_app)));
     host.rejects(&format!("backup restore db --group {group} --repository vault --as other"), "only 1 of its 2 VMs");
     host.ok(&format!("backup restore app --group {group} --as from-copy"));
+
+    host.when_idle("vm set app --rename former");
+    host.ok("vm create app --size 1MiB --firmware bios");
+    host.rejects(&format!("backup restore app --group {group} --overwrite"), "of another VM");
 }
 
 #[test]

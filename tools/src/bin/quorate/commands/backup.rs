@@ -157,7 +157,10 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     let (mut backup, notes) = match args.group {
         Some(group) => {
             let entries = backup_ledger::list_all(context, args.repository.clone()).await?;
-            (backup_group::choose(&entries, group, &args.vm, existing.as_deref())?.backup.clone(), Vec::new())
+            let chosen = backup_group::choose(&entries, group, &args.vm, existing.as_deref())?.backup.clone();
+            let is_of_another_vm = existing.as_ref().is_some_and(|id| *id != chosen.vm_id);
+            let warning = is_of_another_vm.then(|| backup_choice::check_foreign(&args)).transpose()?;
+            (chosen, Vec::from_iter(warning))
         }
         None => {
             let candidates = backup_choice::candidates(context, &backups.items, existing.as_deref(), &args).await?;

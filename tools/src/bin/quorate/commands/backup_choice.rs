@@ -53,6 +53,17 @@ fn prefer_vms(listed: &[BackupView], vms: &BTreeSet<String>, overwritten: Option
     listed.iter().filter(|it| is_kept(&it.vm_id)).cloned().collect()
 }
 
+/// For a backup that has only the name of the existing VM. Returns a warning, unless the restore would overwrite that VM.
+pub fn check_foreign(args: &BackupRestoreArgs) -> Result<String, Failure> {
+    let vm = names::normal(&args.vm);
+    let scope = args.group.map(|group| format!(" in group {group}")).unwrap_or_default();
+    let foreign = format!("all backups named {vm}{scope} are of another VM, or of this one before it was restored");
+    match args.overwrite {
+        true => Err(Failure::Usage(format!("{foreign}; choose one with --backup, see `quorate backup list {vm}`"))),
+        false => Ok(foreign),
+    }
+}
+
 /// `backups` are those of all VMs that had the name, oldest first. `existing` is the id of the VM that has it now.
 /// Returns warnings too. Without `--backup`, the result is the VM's last backup by time, which [`newest`] must confirm.
 pub fn choose(
@@ -73,11 +84,9 @@ pub fn choose(
     let own = existing.filter(|id| backups.iter().any(|it| it.vm_id == *id));
     let last_named = backups.iter().rfind(|it| it.vm == vm || it.vm_id == vm).map(|it| it.vm_id.as_str());
     let id = own.or(last_named).unwrap_or_default().to_owned();
-    let foreign = format!("all backups named {vm} are of another VM, or of this one before it was restored");
     match existing {
         Some(_) if own.is_some() => {}
-        Some(_) if args.overwrite => return Err(Failure::Usage(format!("{foreign}; choose one with --backup, {see}"))),
-        Some(_) => warnings.push(foreign),
+        Some(_) => warnings.push(check_foreign(args)?),
         None if backups.iter().any(|it| it.vm_id != id) => {
             warnings.push(format!("several VMs had the name {vm}, and the latest one is restored; {see}"));
         }
