@@ -65,6 +65,7 @@ class Site:
     def __init__(self) -> None:
         assert os.getppid() == 1, "start the tests with tools/tests/admission/run"
         self.dir = Path(tempfile.mkdtemp(prefix="quorate-"))
+        self.hostds: dict[str, subprocess.Popen[bytes]] = {}
         atexit.register(self.close)
         sh(f"""cd {self.dir}; chmod 755 .; mkdir -p data /run/netns
             mount -t tmpfs none /run/netns; ip link set lo up; ip route add local {CLIENTS} dev lo; {SMALL_BUFFERS}
@@ -100,8 +101,17 @@ class Site:
         ovirt = ["[ovirt]", f"listen = '{address}:{OVIRT_PORT}'", f"vnc_port = {VNC_PORT}"]
         sh(f"cd {self.dir}; install -D -m 755 {HERE}/fake_vmm.py {name}/fake-vmm; touch {name}/no-cgroups")
         self.testsite("configure", name, f"{address}:{V1_PORT}", *ovirt, *limits)
+        self.start_hostd(name)
+
+    def start_hostd(self, name: str) -> None:
         hostd = subprocess.Popen(["ip", "netns", "exec", name, TESTSITE, "run", self.dir / name, str(os.getpid())])
+        self.hostds[name] = hostd
         self.testsite("wait", name, hostd.pid)
+
+    def kill_hostd(self, name: str) -> None:
+        """The host's guests keep running."""
+        self.hostds[name].kill()
+        self.hostds[name].wait()
 
     def close(self) -> None:
         self.testsite("kill", ".")

@@ -1,5 +1,5 @@
-//! The suites of `tools/tests/admission`: quotas, deadlines, revocation and the audit on every listener, and the
-//! isolation of projects.
+//! The suites of `tools/tests/admission`: quotas, deadlines, revocation and the audit on every listener, the
+//! isolation of projects, and backup groups of running guests.
 
 use std::path::Path;
 use std::process::Command;
@@ -19,4 +19,9 @@ fn every_listener_limits_revokes_and_audits_with_tun_with_seabios() {
 #[test]
 fn two_projects_see_nothing_of_each_other_with_tun_with_seabios() {
     run(&["projects"]);
+}
+
+#[test]
+fn a_backup_group_has_the_disks_of_all_guests_closed_at_once_with_tun_with_seabios() {
+    run(&["backup_groups"]);
 }
