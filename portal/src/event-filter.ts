@@ -19,6 +19,7 @@ export const WARNING_KINDS = [
   "HostFirewallRestored",
   "MigrationNetworkBypassed",
   "HostNetworkChangeEnded",
+  "NetworkPathsReported",
   "AuditRecordsDropped",
   "ApiAddressFailed",
   "BackupFailed",
@@ -36,6 +37,7 @@ const IS_TASK_FAILURE: Record<string, ((data: EventView["data"]) => boolean) | u
   SuspensionAborted: isUnrequestedAbort,
   HostUpgradeEnded: hasFailure,
   HostNetworkChangeEnded: hasFailure,
+  NetworkPathsReported: ({ failures }) => Object.keys(failures ?? {}).length > 0,
   HostPowerAnswered: ({ outcome }) => outcome !== "done",
 };
 

@@ -13,4 +13,5 @@ import "./networks/pages.ts";
 import "./networks/permissions.ts";
 import "./networks/deletion.ts";
 import "./networks/required-group.ts";
+import "./networks/dhcp.ts";
 import "./networks/hosts.ts";

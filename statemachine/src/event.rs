@@ -613,6 +613,11 @@ events! {
     410 FailoverPointRecorded level 13 { vm: VmId, repository: String, point: crate::backup::FailoverPoint }
     /// A verification could not read the repository, or a task has read it again.
     411 RepositoryReadabilityChanged level 13 { repository: String, is_readable: bool }
+    /// Replaces the paths that fail for the host's synthetic guests.
+    412 NetworkPathsReported level 13 { host: HostId, failures: std::collections::BTreeMap<String, Vec<crate::network::PathResult>> }
+    /// All IPv4 addresses of a host, which guests may not reach.
+    413 HostAddressesReported level 13 { host: HostId, #[schema(value_type = Vec<String>)] addresses: std::collections::BTreeSet<Ipv4Addr> }
+    414 DhcpOptionsChanged level 13 { network: String, options: crate::network::DhcpOptions }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -825,6 +830,11 @@ impl Event {
             Event::AddressReleased(e) => vec![vm(&e.vm), network(&e.network)],
             Event::HostOverlayChanged(e) => vec![host(&e.host)],
             Event::HostFirewallRestored(e) => vec![host(&e.host)],
+            Event::NetworkPathsReported(e) => {
+                [host(&e.host)].into_iter().chain(e.failures.keys().map(|name| network(name))).collect()
+            }
+            Event::HostAddressesReported(e) => vec![host(&e.host)],
+            Event::DhcpOptionsChanged(e) => vec![network(&e.network)],
             Event::PhysicalNetworkDefined(e) => vec![network(&e.name)],
             Event::VmLinkChanged(e) => vec![vm(&e.vm)],
             Event::MacPoolChanged(e) => vec![format!("cluster/{}", e.cluster)],

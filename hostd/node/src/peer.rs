@@ -60,6 +60,8 @@ pub mod kind {
     pub const HOST_NETWORK: PeerKind = PeerKind(0x020c);
     /// The host is to check its access to a backup repository.
     pub const REPOSITORY_CHECK: PeerKind = PeerKind(0x020d);
+    /// The host is to measure the paths of a network with its synthetic guest.
+    pub const PATH_CHECK: PeerKind = PeerKind(0x020e);
     /// The leader is to compare a user's TOTP code.
     pub const TOTP: PeerKind = PeerKind(0x0250);
     /// The caller runs under another address than the log has for it.

@@ -12,7 +12,7 @@ use consensus::store::event_store::EventStore;
 use consensus::transport::PeerKind;
 use hostd_agent::host_network::{HostNetwork, HostNetworkHandler};
 use hostd_agent::memory::{self, MemoryStatus};
-use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Networks};
+use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Networks, PathCheckHandler};
 use hostd_agent::pinning::{self, MisplacedVcpus};
 use hostd_api::chart::HistoryQuery;
 use hostd_api::health::SiteHealth;
@@ -263,6 +263,7 @@ fn router(
         .route(kind::UDP_FLOWS, Arc::new(FlowHandler(networks.clone())))
         .route(kind::CONNECTIONS, Arc::new(ConnectionHandler(networks.clone())))
         .route(kind::NETWORK_CHECK, Arc::new(CheckHandler(networks.clone())))
+        .route(kind::PATH_CHECK, Arc::new(PathCheckHandler(networks.clone())))
         .route(kind::HOST_NETWORK, Arc::new(HostNetworkHandler::new(config, weak.clone())))
         .route(kind::JOIN, Arc::new(JoinHandler(weak.clone())))
         .route(kind::SECRETS, Arc::new(SecretsHandler(weak.clone())))

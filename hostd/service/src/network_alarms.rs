@@ -1,6 +1,6 @@
 //! The alarms of networks: those of all hosts from the log, and this host's own warnings.
 
-use hostd_api::network::{ApiAddressView, BlockedOverlay, NO_LINK, host_name};
+use hostd_api::network::{ApiAddressView, BlockedOverlay, NO_LINK, host_name, path_problems};
 use hostd_api::rows::Message;
 use overlay::{UPLINK_PREFIX, Warning, firewalld};
 use statemachine::network::{ChangeStep, HostNetworking, NetworkRole};
@@ -56,8 +56,13 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
         Message::new("mac-pool-full", [("cluster", cluster.name.clone())], text)
     }));
     let blocked = blocked.into_iter().map(|(_, alarm)| alarm).take(SHOWN);
+    let paths = path_problems(state).take(SHOWN).map(|(host, network, failure)| {
+        let (host, why) = (host_name(state, host), failure.problem());
+        let text = format!("network {network} fails its probes on host {host}: {why}");
+        Message::new("network-path", [("host", host), ("network", network.to_owned()), ("why", why)], text)
+    });
     let own = warnings.into_iter().map(warning).take(SHOWN);
-    failed.into_iter().take(SHOWN).chain(blocked).chain(full.take(SHOWN)).chain(own).collect()
+    failed.into_iter().take(SHOWN).chain(blocked).chain(paths).chain(full.take(SHOWN)).chain(own).collect()
 }
 
 /// The alarms of the hosts' own networks. `lost_seq` is an entry that this host's log has lost.

@@ -291,6 +291,10 @@ fn set_networks(metrics: &Metrics, own: HostId, state: &State) {
     metrics.network_addresses.reset();
     metrics.network_failed.reset();
     metrics.network_unreachable_hosts.reset();
+    metrics.network_failed_paths.reset();
+    for (_, network, failure) in state.failed_paths().filter(|(host, ..)| *host == own) {
+        metrics.network_failed_paths.with_label_values(&[network, failure.path.as_str()]).inc();
+    }
     let status = state.host_overlays.get(&own).map(|overlay| &overlay.status);
     let has_failed = |name: &str| status.is_some_and(|it| it.errors.contains_key(name) || it.no_link.contains(name));
     for (name, _) in state.physical_networks.iter() {

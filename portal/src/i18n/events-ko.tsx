@@ -332,6 +332,9 @@ export const eventsInKorean: Record<string, Sentence> = {
       </>
     );
   },
+  NetworkPathsReported: ({ host }) => <>{host} 호스트의 네트워크 프로브 결과 변경</>,
+  HostAddressesReported: ({ host }) => <>{host} 호스트의 IPv4 주소 갱신</>,
+  DhcpOptionsChanged: ({ text }) => `${text("network")} 네트워크의 DHCP 옵션 변경`,
   HostFirewallRestored: ({ host }) => <>다른 소프트웨어가 삭제한 {host} 호스트의 NAT 규칙 복원</>,
   PhysicalNetworkDefined: ({ text, isNew }) => {
     const segment = text("definition.vlan") ? `VLAN ${text("definition.vlan")}` : "태그 없음";

@@ -102,6 +102,7 @@ export const messagesInKorean: MessageCatalog = {
     `${host} 호스트가 ${network} 네트워크를 구성하지 못했습니다${detail(why)}: \`quorate network show ${network}\``,
   "network-no-link": ({ host, network }) =>
     `${host} 호스트에서 ${network} 네트워크의 업링크에 링크가 없습니다. 케이블과 스위치 포트를 확인하십시오.`,
+  "network-path": ({ host, network, why }) => `${host} 호스트에서 ${network} 네트워크의 프로브가 실패합니다${detail(why)}`,
   "network-required": ({ host, why }) => `${host} 호스트에 필수 네트워크가 없어 작동 불가 상태이며 게스트를 받지 않습니다: ${why}`,
   "mac-pool-full": ({ cluster }) =>
     `${cluster} 클러스터의 MAC 풀에 할당할 수 있는 주소가 없습니다. 범위를 추가하십시오: \`quorate mac-pool set\``,

@@ -31,7 +31,9 @@ export type NetworkDetails = Schema<"NetworkDetails">;
 
 export type HostCheck = Schema<"HostCheck">;
 
-export type NetworkCheck = Schema<"NetworkCheck">;
+export type NetworkCheck = Schema<"NetworkCheckDetails">;
+
+export type PathCheck = Schema<"PathCheck">;
 
 export type Verdict = Schema<"TrafficVerdict">;
 

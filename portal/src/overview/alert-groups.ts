@@ -29,6 +29,7 @@ const CRITICAL = new Set([
   "leader-hangs",
   "network-failed",
   "network-no-link",
+  "network-path",
   "network-required",
   "no-leader",
   "overlay-unreachable",

@@ -1,5 +1,5 @@
-// The network page: settings, problems and history, with the addresses of an overlay network, or the NICs, profiles,
-// floating IP range and connectivity check of a physical one.
+// The network page: settings, problems, connectivity check and history, with the DHCP options and addresses of an overlay
+// network, or the NICs, profiles and floating IP range of a physical one.
 
 import { useState } from "react";
 import { useLocation } from "wouter";
@@ -11,6 +11,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { ConnectivityCheck } from "../networks/check.tsx";
 import { DetailsPage } from "../networks/details-page.tsx";
+import { DhcpOptions } from "../networks/dhcp.tsx";
 import { DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
 import { FloatingRanges } from "../networks/floating-ranges.tsx";
 import { networkApiPath, type NetworkDetails, type NetworkView, type OverlayNetwork, type PhysicalNetwork } from "../networks/networks.ts";
@@ -37,6 +38,7 @@ export function NetworkPage({ name }: { name: string }) {
           <div className="sections">
             <div className="columns">
               {network.kind === "overlay" ? <OverlaySettings network={network} /> : <PhysicalSettings network={network} />}
+              {network.kind === "overlay" && <DhcpOptions network={network} />}
               <RequiredGroup network={network.name} />
             </div>
             {network.kind === "overlay" ? (
@@ -46,9 +48,9 @@ export function NetworkPage({ name }: { name: string }) {
                 <Nics nics={network.nics} />
                 <Profiles network={network} />
                 <FloatingRanges networks={[network.name]} isOnNetworkPage />
-                <ConnectivityCheck network={network.name} />
               </>
             )}
+            <ConnectivityCheck network={network.name} />
             <History entity={`network/${network.name}`} />
           </div>
         </>

@@ -1,12 +1,13 @@
-//! The commands that filter, limit and observe the traffic of NICs.
+//! The commands that configure, filter, limit and observe the traffic of NICs.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
 use super::Command;
-use crate::ids::VmId;
-use crate::network::Rule;
+use crate::ids::{HostId, VmId};
+use crate::network::{DhcpOptions, PathFailures, Rule};
 use crate::state::{Nic, NicPolicy};
 
 /// Append-only, like [`Command`].
@@ -40,6 +41,21 @@ pub enum TrafficCommand {
     GroupRequire {
         network: String,
         group: Option<String>,
+    },
+    /// Replaces the DHCP options of an overlay network. Level 13.
+    DhcpSet {
+        network: String,
+        options: DhcpOptions,
+    },
+    /// Level 13.
+    ReportPaths {
+        host: HostId,
+        failures: PathFailures,
+    },
+    /// Level 13.
+    ReportAddresses {
+        host: HostId,
+        addresses: BTreeSet<Ipv4Addr>,
     },
 }
 

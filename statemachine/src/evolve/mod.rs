@@ -199,6 +199,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::AddressReleased(e) => network::address_released(state, e),
         Event::HostOverlayChanged(e) => network::overlay_changed(state, e),
         Event::HostFirewallRestored(_) => {}
+        Event::NetworkPathsReported(e) if e.failures.is_empty() => drop(state.path_failures.remove(&e.host)),
+        Event::NetworkPathsReported(e) => state.path_failures.insert(e.host, e.failures.clone()),
+        Event::HostAddressesReported(e) => state.host_addresses.insert(e.host, e.addresses.clone()),
+        Event::DhcpOptionsChanged(e) => network::dhcp_options_changed(state, e),
         Event::PhysicalNetworkDefined(e) => network::physical_defined(state, e),
         Event::VmLinkChanged(e) => network::change_nic(state, e.vm, &e.nic, |nic| nic.link_down = !e.is_up),
         Event::MacPoolChanged(e) => network::mac_pool_changed(state, e),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::event;
 use crate::ids::{HostId, VmId};
-use crate::network::{HostOverlay, MacPool, NicAddress};
+use crate::network::{DhcpOptions, HostOverlay, MacPool, NicAddress};
 use crate::state::{EntryOwner, Nic, State, SuspensionPhase, VmSpec};
 
 /// A connection whose gateway is no longer among a guest's last hosts is lost.
@@ -65,6 +65,14 @@ pub(super) fn removed(state: &mut State, e: &event::NetworkRemoved) {
     state.retain_roles(|_, scope| scope != removed);
     if let Some(network) = state.networks.remove(&e.name) {
         state.remove_owned_by(EntryOwner::Network(&network.vni));
+    }
+}
+
+pub(super) fn dhcp_options_changed(state: &mut State, e: &event::DhcpOptionsChanged) {
+    let Some(vni) = state.networks.get(&e.network).map(|network| network.vni) else { return };
+    match e.options == DhcpOptions::default() {
+        true => drop(state.dhcp_options.remove(&vni)),
+        false => state.dhcp_options.insert(vni, e.options.clone()),
     }
 }
 

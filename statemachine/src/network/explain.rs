@@ -28,7 +28,7 @@ pub struct Endpoint {
 #[schema(as = TrafficVerdict)]
 pub enum Verdict {
     Allowed,
-    /// The result depends on an address that the site does not know, or on a host that does not respond.
+    /// The result depends on an address or a route that the site does not know, or on a host that does not respond.
     Unknown,
     Blocked,
 }
@@ -54,6 +54,8 @@ struct End<'a> {
     floating: Option<Ipv4Addr>,
     /// The ports of the hosts that lead to the connection's port of this NIC.
     forwards: Vec<HostPort>,
+    /// Why the guest has no route to the other end through this NIC.
+    missing_route: Option<String>,
 }
 
 impl End<'_> {
@@ -177,7 +179,7 @@ impl State {
 
     fn end(&self, own: &Endpoint, other: &Endpoint, connection: &Connection) -> Result<End<'_>, Rejection> {
         let Some((id, vm)) = own.vm.and_then(|id| Some((id, self.vms.get(&id)?))) else {
-            return Ok(End { guest: None, ip: own.ip, floating: None, forwards: Vec::new() });
+            return Ok(End { guest: None, ip: own.ip, floating: None, forwards: Vec::new(), missing_route: None });
         };
         let (nics, others) = (self.candidates(own), self.candidates(other));
         // Both ends must choose the same network if they share several.
@@ -195,7 +197,8 @@ impl State {
         let is_target = |to: &ForwardTarget| to.nic == nic.id && to.port == connection.port;
         let forwards = self.forwards_of(id).filter(|(port, to)| port.protocol == connection.protocol && is_target(to));
         let (floating, forwards) = (self.floating_ip_of(id, &nic.id), forwards.map(|(port, _)| port).collect());
-        Ok(End { guest: Some((vm, nic)), ip, floating, forwards })
+        let missing_route = self.missing_route(id, &nic.id, other.ip);
+        Ok(End { guest: Some((vm, nic)), ip, floating, forwards, missing_route })
     }
 
     fn overlay_of<'a>(&'a self, end: &'a End<'_>) -> Option<(&'a str, &'a Network)> {
@@ -277,9 +280,10 @@ impl State {
         }
         match overlays {
             (None, Some((name, _))) => match (target.floating, target.forwards.first()) {
+                (None, None) => direct(Verdict::Blocked, reasons::traffic_no_inbound_path(&name)),
+                _ if let Some(why) = &target.missing_route => direct(Verdict::Unknown, why.clone()),
                 (Some(ip), _) => direct(Verdict::Allowed, reasons::traffic_through_floating_ip(&name, &ip)),
                 (_, Some(port)) => direct(Verdict::Allowed, reasons::traffic_through_port_forward(&name, &port)),
-                _ => direct(Verdict::Blocked, reasons::traffic_no_inbound_path(&name)),
             },
             (_, Some((name, _))) if target.floating.is_none() => {
                 direct(Verdict::Blocked, reasons::traffic_between_overlays(&name))

@@ -53,7 +53,7 @@ impl State {
         reported.copied().filter(|peer| self.is_alive(*peer)).collect()
     }
 
-    fn is_alive(&self, host: HostId) -> bool {
+    pub(super) fn is_alive(&self, host: HostId) -> bool {
         self.hosts.get(&host).is_some_and(|host| host.liveness == Liveness::Alive)
     }
 

@@ -18,9 +18,13 @@ pub struct Infrastructure {
 }
 
 impl Infrastructure {
+    /// In the report of one host.
+    pub const MAX_HOST_ADDRESSES: usize = 4096;
+
     pub fn of(state: &State) -> Infrastructure {
         let mut found = Infrastructure::servers(state);
         found.addresses.extend(state.host_subnets().map(|(_, address)| address.addr()));
+        found.addresses.extend(state.host_addresses.values().flatten());
         if let Some(IpAddr::V4(ip)) = state.api_address().map(|api| api.address.ip()) {
             found.addresses.insert(ip);
         }
@@ -56,6 +60,7 @@ impl Infrastructure {
             || before.host_overlays.changed(&after.host_overlays).any(|id| endpoint(before, id) != endpoint(after, id))
             || before.api_address().map(|api| api.address) != after.api_address().map(|api| api.address)
             || before.machines.digest() != after.machines.digest()
+            || before.host_addresses.digest() != after.host_addresses.digest()
             || before.domains.digest() != after.domains.digest()
             || before.fence_devices.digest() != after.fence_devices.digest()
     }

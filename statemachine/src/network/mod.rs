@@ -6,6 +6,7 @@
 
 mod addresses;
 mod api_address;
+mod dhcp;
 mod explain;
 mod health;
 mod host_change;
@@ -13,6 +14,7 @@ mod host_config;
 mod inbound;
 mod infrastructure;
 mod mac_pool;
+mod paths;
 mod physical;
 mod plan;
 mod reserved_macs;
@@ -21,6 +23,7 @@ mod security_group;
 
 pub use addresses::{NicAddress, dns_names};
 pub use api_address::{ApiAddress, ApiPhase};
+pub use dhcp::DhcpOptions;
 pub use explain::{Endpoint, TrafficExplanation, TrafficStep, Verdict};
 pub use health::{HostOverlay, OverlayStatus};
 pub use host_change::{ChangeOutcome, ChangeStep, HostNetworkChange, HostNetworkStatus, HostNetworking, PendingChange};
@@ -28,6 +31,7 @@ pub use host_config::{BondMode, HostInterface, HostNetworkConfig, InterfaceKind,
 pub use inbound::{FloatingIp, FloatingRange, ForwardTarget, HostPort, floating_mac};
 pub use infrastructure::Infrastructure;
 pub use mac_pool::{MacPool, MacRange};
+pub use paths::{NetworkPath, PathFailures, PathResult, PathStatus};
 pub use physical::{NicFilter, NicProfile, PhysicalNetwork, VlanRange};
 pub use plan::{Change, Entry, HostPlan};
 pub(crate) use reserved_macs::{RESERVED_MACS, is_forbidden_mac, substitute_mac};

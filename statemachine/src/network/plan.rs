@@ -161,6 +161,18 @@ impl HostPlan {
         })
     }
 
+    /// The hosts on which a guest of an overlay network runs.
+    pub fn guest_hosts(&self, vni: u32) -> BTreeSet<HostId> {
+        let [first, last] = [MacAddr::zero(), MacAddr::broadcast()].map(|mac| (vni, Entry::Local { mac }));
+        let own = self.entries.range(first..=last).next().map(|_| self.host);
+        let [first, last] = [0, u64::MAX].map(|id| (vni, Entry::Flood { host: HostId(id) }));
+        let others = self.entries.range(first..=last);
+        others
+            .filter_map(|((_, it), _)| if let Entry::Flood { host } = it { Some(*host) } else { None })
+            .chain(own)
+            .collect()
+    }
+
     pub fn contains(&self, vni: u32, entry: Entry) -> bool {
         self.entries.contains_key(&(vni, entry))
     }

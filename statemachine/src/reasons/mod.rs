@@ -30,6 +30,7 @@ mod backup;
 mod host;
 mod host_device;
 mod network;
+mod network_paths;
 mod parse;
 mod placement;
 mod project;
@@ -45,6 +46,7 @@ pub use self::backup::*;
 pub use self::host::*;
 pub use self::host_device::*;
 pub use self::network::*;
+pub use self::network_paths::*;
 pub use self::parse::params;
 pub use self::placement::*;
 pub use self::project::*;
@@ -84,6 +86,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         host::TABLE,
         host_device::TABLE,
         network::TABLE,
+        network_paths::TABLE,
         placement::TABLE,
         project::TABLE,
         references::TABLE,

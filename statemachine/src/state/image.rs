@@ -401,4 +401,10 @@ maps! {
         [cascade Vm, outlives Repository];
     /// The repositories whose last verification could not run. Their backups protect no VM.
     UnreadableRepository: unreadable_repositories as "unreadable_repository", String => () [cascade Repository];
+    /// Of the hosts that have any. The next report drops those of a deleted network.
+    PathFailures: path_failures as "path_failures", HostId => crate::network::PathFailures [cascade Host];
+    /// On all interfaces, unlike those of the inventory.
+    HostAddresses: host_addresses as "host_addresses", HostId => std::collections::BTreeSet<Ipv4Addr> [cascade Host];
+    /// By VNI, unless they are the default.
+    DhcpOptions: dhcp_options as "dhcp_options", u32 => crate::network::DhcpOptions [cascade Network];
 }

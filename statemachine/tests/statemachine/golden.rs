@@ -561,6 +561,7 @@ fn samples() -> Vec<Event> {
     .into_iter()
     .chain(world::storage::events())
     .chain(world::projects::events(vm))
+    .chain(world::network_paths::events(host))
     .chain(world::backup::events(vm))
     .chain(world::host_devices::events(vm))
     .chain([Event::from(HostCapabilitiesReported {

@@ -33,6 +33,7 @@ mod map_changes;
 mod map_owners;
 mod memory_rules;
 mod migration_rules;
+mod network_path_rules;
 mod network_rules;
 mod network_simulation;
 mod object_backup_rules;

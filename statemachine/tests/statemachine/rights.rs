@@ -281,6 +281,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     .into_iter()
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))
     .chain(world::projects::commands(vm))
+    .chain(world::network_paths::commands(host))
     .chain(world::host_devices::commands(host, boot))
     .chain(world::backup::commands(host, vm).into_iter().map(Command::from))
     .collect()

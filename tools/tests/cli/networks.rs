@@ -245,6 +245,57 @@ fn a_bridge_is_adopted_and_its_guests_follow_links_and_profiles_with_tun_with_kv
 }
 
 #[test]
+fn a_firewall_that_filters_the_bridge_raises_an_alarm_with_tun_with_br_netfilter() {
+    let site = Site::new();
+    let host = &site.host;
+    site.dir.sh(
+        "ip link add br0 up type bridge; ip link add eth0 up master br0 type veth peer switch; ip link set switch up",
+    );
+    host.ok("network create office --uplink br0");
+    assert!(host.ok("network check office --paths").lines().any(|row| row.contains(" lan ") && row.ends_with(" ok")));
+    site.dir.sh("echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables
+        nft 'add table ip filter; add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }'");
+    host.rejects("network check office", "has a problem on 1 of 1 hosts");
+    let cause = "do not pass bridge br0: the probes are lost; this host's firewall (chain ip filter FORWARD)";
+    until("the alarm is raised", || host.ok("status").contains(cause));
+    assert!(
+        host.ok("network show office").contains(cause) && host.ok("events --entity network/office").contains(cause)
+    );
+
+    site.dir.sh("echo 0 >/proc/sys/net/bridge/bridge-nf-call-iptables");
+    host.ok("network check office");
+    until("the alarm ends", || !host.ok("status").contains("office"));
+}
+
+#[test]
+fn dhcp_options_routes_and_new_host_addresses_show_in_forwards_and_explanations_with_tun() {
+    let site = Site::new();
+    let host = &site.host;
+    host.ok("network create lan --encrypt off --subnet 10.9.0.0/24");
+    host.ok("network create wan --encrypt off --subnet 10.8.0.0/24");
+    site.create_vm("web --image writer.raw --firmware bios --nic id=net0,network=lan --nic id=net1,network=wan");
+    host.ok("network forward create 8080 web/net1:80");
+    assert!(host.ok("network forward list").contains("NIC net1 gets no default route"));
+    host.ok(
+        "network dhcp set lan --default-route false --dns 10.9.0.53,10.9.0.54 --dns 10.9.0.55 --search Corp.Example.",
+    );
+    assert!(!host.ok("network forward list").contains("default route"));
+    host.ok("network dhcp set lan --search none --route 192.0.2.7");
+    let options = host.json("network dhcp show lan")["item"].take();
+    let shown = ["dns_servers", "search_domains", "routes", "default_route"].map(|field| options[field].clone());
+    assert_eq!(
+        shown,
+        [json!(["10.9.0.53", "10.9.0.54", "10.9.0.55"]), json!([]), json!(["192.0.2.7/32"]), json!(false)]
+    );
+    host.rejects("network dhcp set lan --ntp pool.example", "expected an IPv4 address");
+
+    let verdict = || host.json("network explain web/net1 192.0.2.22:22")["item"]["verdict"].take();
+    assert_eq!(verdict(), "allowed");
+    site.dir.sh("ip address add 192.0.2.22/32 dev lo");
+    until("the address is denied", || verdict() == "blocked");
+}
+
+#[test]
 fn a_physical_network_reports_its_problems_and_receives_imported_nics_with_tun() {
     let site = Site::new();
     let host = &site.host;

@@ -886,6 +886,8 @@ def networks(g: Guide) -> None:
     g.run("network show", r"10\.200\.0\.2 .* web1\.default\.internal")
     g.run("vm set")
     g.check("quorate network show default", r"1 of 4093[^$]*10\.200\.0\.10 ")
+    g.run("network dhcp set")
+    g.run("network dhcp show", r"DNS servers: +10\.200\.0\.10\nsearch domains: +corp\.example")
     g.run("network create backend", swap={"backend": "backend --encrypt off"})
     g.run("vm hotplug")
     g.check("quorate vm show web1", r"10\.50\.0\.2")
@@ -895,6 +897,7 @@ def networks(g: Guide) -> None:
     g.check("quorate network show default", r"10\.200\.0\.10, fd[0-9a-f:]+::ac8:a ")
     g.run("network set default --allow")
     g.expect([(it["name"], it["allow"]) for it in g.json("network list")["items"]], [("default", ["192.0.2.20/32"])])
+    g.run("network check", r"dns +10\.200\.0\.1 +ok")
 
 
 def physical_networks(g: Guide) -> None:

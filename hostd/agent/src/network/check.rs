@@ -1,6 +1,7 @@
 //! Runs the probes of `network check` on several hosts at the same time.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,11 +9,12 @@ use consensus::node::PeerHandler;
 use consensus::transport::{PeerKind, RequestRejection};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use overlay::SegmentReport;
+use overlay::{Overlay, SegmentReport};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use statemachine::{HostId, Seq, codec};
 
-use super::networks::{Networks, blocking};
+use super::networks::{Networks, Shared, blocking};
 use crate::cluster::Cluster;
 use crate::peer::kind;
 
@@ -38,10 +40,10 @@ pub async fn probe_hosts(
     hosts: Vec<HostId>,
 ) -> BTreeMap<HostId, Result<SegmentReport, String>> {
     let call = async |host: HostId, nonce| {
-        let body = Bytes::from(codec::encode(&Request { network: network.to_owned(), seq, nonce }));
-        let response = cluster.peer_call(host, kind::NETWORK_CHECK, body, CALL_TIMEOUT).await;
-        let response = response.map_err(|error| format!("its hostd does not respond; check that it runs ({error})"));
-        (host, response.and_then(|bytes| codec::decode(&bytes).map_err(|error| error.to_string())?))
+        (
+            host,
+            call_host(cluster, host, kind::NETWORK_CHECK, &Request { network: network.to_owned(), seq, nonce }).await,
+        )
     };
     let mut reports: BTreeMap<_, Result<_, _>> =
         join_all(hosts.into_iter().map(|host| call(host, None))).await.into_iter().collect();
@@ -51,6 +53,32 @@ pub async fn probe_hosts(
         reports.extend(join_all(ready.into_iter().map(|host| call(host, nonce))).await);
     }
     reports
+}
+
+pub(super) async fn call_host<T: DeserializeOwned>(
+    cluster: &dyn Cluster,
+    host: HostId,
+    kind: PeerKind,
+    request: &(impl Serialize + Sync),
+) -> Result<T, String> {
+    let response = cluster.peer_call(host, kind, Bytes::from(codec::encode(request)), CALL_TIMEOUT).await;
+    let response = response.map_err(|error| format!("its hostd does not respond; check that it runs ({error})"))?;
+    codec::decode(&response).map_err(|error| error.to_string())?
+}
+
+/// Runs `work` on a state that is not older than the caller's.
+pub(super) async fn after_catching_up<T: Send + 'static>(
+    shared: &Arc<Shared>,
+    seq: Seq,
+    work: impl FnOnce(&mut Overlay) -> Result<T, overlay::Error> + Send + 'static,
+) -> Result<T, String> {
+    let mut fold = shared.fold.clone();
+    let caught_up = fold.wait_for(|fold| fold.head.seq >= seq).map(|applied| applied.is_ok());
+    let result = match tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await {
+        Ok(true) => shared.run(work).await,
+        _ => None,
+    };
+    result.ok_or("it has not caught up with the log; try again")?.map_err(|error| error.to_string())
 }
 
 /// Runs this host's probe for another host.
@@ -63,17 +91,11 @@ impl PeerHandler for CheckHandler {
             let shared = shared.ok_or_else(|| RequestRejection::new("this host has no networks"))?;
             let Request { network, seq, nonce } =
                 codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))?;
-            let mut fold = shared.fold.clone();
-            let caught_up = fold.wait_for(|fold| fold.head.seq >= seq).map(|applied| applied.is_ok());
-            let probe = match tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await {
-                Ok(true) => shared.run(move |overlay| overlay.segment_probe(&network)).await,
-                _ => None,
-            };
+            let probe = after_catching_up(&shared, seq, move |overlay| overlay.segment_probe(&network)).await;
             let report = match (probe, nonce) {
-                (None, _) => Err("it has not caught up with the log; try again".to_owned()),
-                (Some(Err(error)), _) => Err(error.to_string()),
-                (Some(Ok(_)), None) => Ok(SegmentReport::default()),
-                (Some(Ok(probe)), Some(nonce)) => {
+                (Err(why), _) => Err(why),
+                (Ok(_), None) => Ok(SegmentReport::default()),
+                (Ok(probe), Some(nonce)) => {
                     blocking(move || probe.run(nonce, PROBE_DURATION)).await.map_err(|error| error.to_string())
                 }
             };

@@ -13,6 +13,7 @@ mod connections;
 mod flows;
 mod networks;
 mod older_log;
+mod paths;
 pub mod tap;
 mod tasks;
 pub(crate) mod vf;
@@ -23,6 +24,7 @@ pub use connections::ConnectionHandler;
 pub use flows::FlowHandler;
 pub use networks::Networks;
 pub(crate) use networks::blocking;
+pub use paths::{PathCheckHandler, check_paths};
 
 use std::io;
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use overlay::Reachability;
 use statemachine::BootId;
-use statemachine::command::Command;
+use statemachine::command::{Command, TrafficCommand};
+use statemachine::network::{Infrastructure, PathResult};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -25,6 +26,7 @@ const REPAIRS_PER_FULL_REPAIR: u64 = 12;
 const FLOATING_INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 const REPORT_RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -74,6 +76,9 @@ pub(super) fn all(
         .on_change(shared.status.subscribe())
         .on_change(shared.fold.clone())
         .backoff(REPORT_RETRY_DELAY, REPAIR_INTERVAL),
+        Task::new("host-addresses", ADDRESS_INTERVAL, cluster.clone(), |cluster| report_addresses(&**cluster).boxed())
+            .real_time(),
+        super::paths::task(shared.clone(), cluster.clone()),
         super::flows::task(shared.clone(), cluster),
     ]
 }
@@ -115,15 +120,19 @@ async fn hold_floating(shared: &Arc<Shared>) -> PassResult {
 }
 
 async fn probe(shared: &Arc<Shared>, reachability: &mut Option<Reachability>) -> PassResult {
-    let result = match shared.run(|overlay| overlay.probe_round()).await {
-        None => return Ok(Pass::Skipped),
-        Some(None) => Ok(BTreeMap::new()),
-        Some(Some(round)) => blocking(move || round.run(PROBE_TIMEOUT)).await,
+    let Some(round) = shared.run(|overlay| overlay.probe_round()).await else { return Ok(Pass::Skipped) };
+    let reported = || shared.status.borrow().as_ref().map(Reachability::from_report).unwrap_or_default();
+    let reachability = reachability.get_or_insert_with(reported);
+    let result = match round {
+        None => Ok(BTreeMap::new()),
+        Some(mut round) => {
+            reachability.sample(&mut round);
+            blocking(move || round.run(PROBE_TIMEOUT)).await
+        }
     };
     let result = result.map_err(|error| format!("cannot probe the overlay: {error}"))?;
     shared.status.send_if_modified(|status| {
         let Some(status) = status else { return false };
-        let reachability = reachability.get_or_insert_with(|| Reachability::from_report(status));
         reachability.record(&result);
         let before = status.clone();
         (status.unreachable_encrypted, status.unreachable_plain) =
@@ -166,6 +175,31 @@ async fn resolve_servers(shared: &Arc<Shared>, resolved_at: &mut ResolvedAt) -> 
         shared.run(move |overlay| overlay.set_server_addresses(name, addresses)).await;
     }
     outcome
+}
+
+/// Other hosts deny their guests these addresses. The inventory is too slow for that, and omits some interfaces.
+async fn report_addresses(cluster: &dyn Cluster) -> PassResult {
+    let (host, fold) = (cluster.host(), cluster.fold());
+    let state = &fold.state;
+    let is_needed = !state.networks.is_empty() && state.hosts.get(&host).is_some_and(|host| !host.is_witness());
+    if !is_needed || state.feature_level() < PathResult::FEATURE_LEVEL {
+        return Ok(Pass::Again(REPAIR_INTERVAL));
+    }
+    let mut all = blocking(overlay::host_addresses).await.map_err(|error| error.to_string())?;
+    // It is denied in any case, and moves between hosts.
+    all.retain(|ip| state.api_address().is_none_or(|api| api.address.ip() != *ip));
+    let addresses: BTreeSet<_> = all.iter().copied().take(Infrastructure::MAX_HOST_ADDRESSES).collect();
+    if state.host_addresses.get(&host) != Some(&addresses) {
+        let command = TrafficCommand::ReportAddresses { host, addresses }.into();
+        background::report(cluster, "the addresses of this host", command).await?;
+    }
+    match all.len() {
+        ..=Infrastructure::MAX_HOST_ADDRESSES => Ok(Pass::Done),
+        count => Err(format!(
+            "this host has {count} IPv4 addresses, and the guests of other hosts are denied only {}; remove some",
+            Infrastructure::MAX_HOST_ADDRESSES
+        )),
+    }
 }
 
 /// Reports the status if it differs from that in the log.

@@ -19,6 +19,12 @@ pub(super) fn details(view: &EventView, names: &NameHistory) -> Option<String> {
             let problems = join(failed.chain(no_link).chain(inbound).chain(peers), "; ");
             if problems.is_empty() { "no network has a problem".to_owned() } else { problems }
         }
+        Event::NetworkPathsReported(event) if event.failures.is_empty() => "no failed path".to_owned(),
+        Event::NetworkPathsReported(event) => {
+            let all =
+                event.failures.iter().flat_map(|(network, failures)| failures.iter().map(move |it| (network, it)));
+            format!("that {}", join(all.map(|(network, it)| format!("on network {network}, {}", it.problem())), "; "))
+        }
         Event::PhysicalNetworkDefined(event) => {
             let profiles = event.definition.profiles.iter().map(|(name, profile)| {
                 let trunk = if profile.trunk.is_empty() { "" } else { " and trunk " };

@@ -156,6 +156,8 @@ impl PortForwardView {
         let reporters = reporters(state);
         let views = state.port_forwards.iter().map(|(&(vm, port), target)| {
             let (address, problem) = target_of(state, vm, &target.nic);
+            let blocked = super::paths::of_forward(state, &port.to_string());
+            let problems = problem.into_iter().chain(reported(state, &reporters, &port.to_string())).chain(blocked);
             PortForwardView {
                 protocol: port.protocol,
                 port: port.port,
@@ -165,7 +167,7 @@ impl PortForwardView {
                 target_port: target.port,
                 network: address.map(|address| address.network.clone()),
                 target_ip: address.map(|address| address.ip),
-                problems: problem.into_iter().chain(reported(state, &reporters, &port.to_string())).collect(),
+                problems: problems.collect(),
             }
         });
         let mut all: Vec<_> = views.collect();
@@ -200,6 +202,7 @@ impl FloatingIpView {
             let (vm, nic) = (floating.vm, floating.vm.and_then(|vm| state.floating_attachments.get(&(vm, ip))));
             let (address, problem) = vm.zip(nic).map(|(vm, nic)| target_of(state, vm, nic)).unwrap_or_default();
             let known = vm.and_then(|vm| state.vms.get(&vm));
+            let blocked = known.and_then(|vm| super::paths::of_floating(state, vm.permit?.host, &floating.network));
             FloatingIpView {
                 ip,
                 network: floating.network.clone(),
@@ -209,7 +212,11 @@ impl FloatingIpView {
                 nic: nic.cloned(),
                 target_ip: address.map(|address| address.ip),
                 host_name: known.and_then(|vm| vm.permit).map(|permit| host_name(state, permit.host)),
-                problems: problem.into_iter().chain(reported(state, &reporters, &ip.to_string())).collect(),
+                problems: problem
+                    .into_iter()
+                    .chain(reported(state, &reporters, &ip.to_string()))
+                    .chain(blocked)
+                    .collect(),
             }
         });
         views.collect()
@@ -244,7 +251,7 @@ fn target_of<'a>(state: &'a State, vm: VmId, nic: &str) -> (Option<&'a NicAddres
             state.networks.get(network).filter(|it| !it.nat).map(|_| reasons::network_without_nat(&network))
         }
     };
-    (address, problem)
+    (address, problem.or_else(|| state.missing_route(vm, nic, None)))
 }
 
 /// The hosts that report an error of a port forward or a floating address.

@@ -2,6 +2,7 @@
 
 mod hosts;
 mod inbound;
+mod paths;
 mod physical;
 mod traffic;
 
@@ -10,6 +11,7 @@ pub use inbound::{
     ApiAddressBody, ApiAddressStatus, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView,
     FloatingRangeView, PortForwardCreate, PortForwardView,
 };
+pub use paths::{NetworkCheckDetails, PathCheck, path_problems};
 pub use physical::{
     BridgeAdopt, HostCheck, MacPoolBody, MacPoolView, NO_LINK, NetworkCheck, NicLink, NicView, PhysicalView,
     ProfileBody,
@@ -281,7 +283,7 @@ impl NetworkView {
             used_addresses: state.addresses_in(network).count() as u32,
             total_addresses: network.pool_size(),
         };
-        let kind = NetworkKind::Overlay(overlay);
+        let (kind, problems) = (NetworkKind::Overlay(overlay), problems.chain(paths::of_network(state, name)));
         NetworkView { name: name.to_owned(), mtu: network.mtu, kind, problems: problems.collect() }
     }
 }

@@ -133,7 +133,7 @@ pub(super) fn view(state: &State, name: &str, network: &PhysicalNetwork) -> Netw
         required: network.required,
         profiles: network.profiles.clone(),
     };
-    let kind = NetworkKind::Physical(physical);
+    let (kind, problems) = (NetworkKind::Physical(physical), problems.chain(super::paths::of_network(state, name)));
     NetworkView { name: name.to_owned(), mtu: network.mtu, kind, problems: problems.collect() }
 }
 

@@ -8,7 +8,7 @@ use hickory_proto::rr::Name;
 use ipnet::{Ipv4Net, Ipv6Net};
 use pnet_base::MacAddr;
 
-use crate::{Record, Table, TableFile};
+use crate::{DhcpSettings, Record, Table, TableFile};
 
 const MAX_LABEL_BYTES: usize = 63;
 const MAX_NAME_BYTES: usize = 253;
@@ -16,6 +16,7 @@ const MAX_NAME_BYTES: usize = 253;
 pub(crate) struct Index {
     pub(crate) table: Table,
     pub(crate) domain: Name,
+    pub(crate) dhcp: DhcpSettings,
     /// Positions in `table.records`.
     by_mac: HashMap<MacAddr, usize>,
     /// Positions in `table.records` of the records that have a name.
@@ -29,9 +30,9 @@ pub(crate) struct Index {
 
 impl Index {
     pub(crate) fn parse(json: &[u8]) -> Result<Self> {
-        let TableFile { table, projects } = serde_json::from_slice(json)?;
+        let TableFile { table, projects, dhcp } = serde_json::from_slice(json)?;
         if projects.is_empty() {
-            return Self::new(table);
+            return Ok(Self { dhcp, ..Self::new(table)? });
         }
         let empty = Table { records: Vec::new(), ..table.clone() };
         let mut tables = BTreeMap::from([(None, empty.clone())]);
@@ -40,7 +41,7 @@ impl Index {
             tables.entry(project).or_insert_with(|| empty.clone()).records.push(record.clone());
         }
         let views = tables.into_iter().map(|(project, table)| Ok((project, Self::new(table)?)));
-        Ok(Self { projects, views: views.collect::<Result<_>>()?, ..Self::new(table)? })
+        Ok(Self { projects, dhcp, views: views.collect::<Result<_>>()?, ..Self::new(table)? })
     }
 
     /// The names that `client` may resolve. The filter of its tap keeps a guest from using another source address.
@@ -68,7 +69,8 @@ impl Index {
                 by_name.entry(name[dot + 1..].to_owned()).or_default();
             }
         }
-        Ok(Self { table, domain, by_mac, by_ip, by_name, projects: BTreeMap::new(), views: BTreeMap::new() })
+        let (dhcp, projects, views) = Default::default();
+        Ok(Self { table, domain, dhcp, by_mac, by_ip, by_name, projects, views })
     }
 
     pub(crate) fn record(&self, mac: MacAddr) -> Option<&Record> {

@@ -22,7 +22,7 @@ mod table;
 mod watched_file;
 
 pub use server::{Config, run};
-pub use table::{Record, Table, TableFile};
+pub use table::{DhcpSettings, Record, Table, TableFile};
 
 /// Writes a line to stderr. Unlike `eprintln!`, this does not panic if the reader of a pipe has exited.
 fn log(message: std::fmt::Arguments<'_>) {

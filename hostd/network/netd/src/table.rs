@@ -1,6 +1,6 @@
 //! The data that hostd gives to the server, as a JSON file that it replaces atomically.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::{Ipv4Net, Ipv6Net};
@@ -37,6 +37,25 @@ pub struct TableFile {
     /// The project of each address that has one. A guest resolves only the names of its own project.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<Ipv4Addr, u64>,
+    #[serde(default)]
+    pub dhcp: DhcpSettings,
+}
+
+/// What DHCP replies have besides the values of the [`Table`]. hostd has validated the sizes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DhcpSettings {
+    /// In place of the gateway.
+    pub dns_servers: Vec<Ipv4Addr>,
+    pub search_domains: Vec<String>,
+    pub ntp_servers: Vec<Ipv4Addr>,
+    /// Through the gateway.
+    pub routes: Vec<Ipv4Net>,
+    /// The NICs that get no default route although the network has NAT.
+    pub without_default_route: BTreeSet<Ipv4Addr>,
+    pub boot_server: Option<Ipv4Addr>,
+    pub boot_file: Option<String>,
+    pub uefi_boot_file: Option<String>,
 }
 
 /// The address of one NIC.

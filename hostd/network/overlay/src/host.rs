@@ -32,6 +32,9 @@ pub struct HostNetwork {
     pub routes: Vec<Ipv4Net>,
     /// The interfaces that have a default route or the cluster address.
     outbound: BTreeSet<String>,
+    cluster_interface: Option<String>,
+    /// The metric, the gateway and the interface of each default route.
+    default_routes: BTreeSet<(u32, Option<Ipv4Addr>, String)>,
 }
 
 impl HostNetwork {
@@ -42,6 +45,7 @@ impl HostNetwork {
             let name = known.interface_name.split(':').next().unwrap_or_default().to_owned();
             if known.address.as_ref().and_then(ip_of) == Some(cluster_address) {
                 host.outbound.insert(name.clone());
+                host.cluster_interface = Some(name.clone());
             }
             let [ip, mask] = [known.address, known.netmask].map(|it| Some(it?.as_sockaddr_in()?.ip()));
             let address = ip.zip(mask).and_then(|(ip, mask)| Ipv4Net::with_netmask(ip, mask).ok());
@@ -56,6 +60,7 @@ impl HostNetwork {
             }
             // VPN clients replace the default route with 0.0.0.0/1 and 128.0.0.0/1.
             let length = route.header.destination_prefix_length;
+            host.default_routes.extend(default_route(&route.attributes).filter(|_| length <= 1));
             for attribute in route.attributes {
                 match attribute {
                     RouteAttribute::Destination(RouteAddress::Inet(ip)) if length > 1 && !ip.is_link_local() => {
@@ -72,6 +77,15 @@ impl HostNetwork {
         Ok(host)
     }
 
+    pub(crate) fn default_gateway(&self) -> Option<Ipv4Addr> {
+        self.default_routes.first()?.1
+    }
+
+    /// Whether packets to other hosts leave where the outbound traffic of guests does.
+    pub(crate) fn is_cluster_interface_outbound(&self) -> bool {
+        self.default_routes.first().is_none_or(|(.., name)| self.cluster_interface.as_ref() == Some(name))
+    }
+
     /// The host's addresses with their broadcast addresses, and the whole subnets of its other interfaces: those are
     /// for storage, migration or BMCs, and have devices that the site does not know.
     pub(crate) fn denied(&self) -> impl Iterator<Item = Ipv4Net> {
@@ -80,6 +94,27 @@ impl HostNetwork {
             false => vec![address.trunc()],
         })
     }
+}
+
+/// `None` for a route with several next hops.
+fn default_route(attributes: &[RouteAttribute]) -> Option<(u32, Option<Ipv4Addr>, String)> {
+    let (mut metric, mut gateway, mut interface) = (0, None, None);
+    for attribute in attributes {
+        match attribute {
+            RouteAttribute::Priority(value) => metric = *value,
+            RouteAttribute::Gateway(RouteAddress::Inet(ip)) => gateway = Some(*ip),
+            RouteAttribute::Oif(index) => interface = Some(*index),
+            _ => {}
+        }
+    }
+    Some((metric, gateway, interface_name(interface?)?))
+}
+
+/// The IPv4 addresses on all interfaces, except those that guests are denied in any case.
+pub fn host_addresses() -> Result<BTreeSet<Ipv4Addr>> {
+    let all = nix::ifaddrs::getifaddrs().during("list the host's addresses")?;
+    let all = all.filter_map(|known| Some(known.address?.as_sockaddr_in()?.ip()));
+    Ok(all.filter(|ip| !ip.is_loopback() && !ip.is_link_local()).collect())
 }
 
 fn ip_of(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {

@@ -19,6 +19,7 @@
 //! | `traffic`, `capture` | the connections, drop counters and frames of single guests |
 //! | `server` | its DHCP and DNS server process |
 //! | `underlay`, `wireguard`, `probe` | the tunnel between hosts, and its health |
+//! | `health` | the synthetic guests, which measure the paths of real ones |
 //! | `denied` | the hosts and servers that guests may not reach |
 //! | `firewall`, `host` | NAT and forwarding in the host's namespace; the host's addresses and routes |
 //! | `routing_guard` | keeps the host from becoming a router when its nftables table is lost |
@@ -41,6 +42,7 @@ pub mod firewalld;
 mod floating;
 mod flows;
 mod forwarding;
+mod health;
 mod host;
 mod links;
 mod namespace;
@@ -66,7 +68,8 @@ pub use api_address::{SiteAddress, check_unused, site_addresses};
 pub use capture::Capture;
 pub use error::Error;
 pub use flows::UdpFlow;
-pub use host::{HostNetwork, UPLINK_PREFIX, check_support, largest_mtu, permanent_macs};
+pub use health::{PathMonitor, PathProbe, ProbeScope};
+pub use host::{HostNetwork, UPLINK_PREFIX, check_support, host_addresses, largest_mtu, permanent_macs};
 pub use namespace::Namespace;
 pub use physical::{SegmentProbe, SegmentReport, bridge_mtu, diagnose};
 pub use policy::{DropCount, TrackedConnection};

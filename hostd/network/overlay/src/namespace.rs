@@ -36,6 +36,13 @@ impl Namespace {
         Ok(Namespace { file, path: path.to_owned() })
     }
 
+    /// A new namespace that ends when it is dropped and its sockets are closed.
+    pub(crate) fn unpinned() -> Result<Namespace> {
+        let path = PathBuf::from("/proc/thread-self/ns/net");
+        let create = || unshare(CloneFlags::CLONE_NEWNET).map_err(io::Error::from).and_then(|()| File::open(&path));
+        Ok(Namespace { file: on_new_thread(create).during("create a network namespace")?, path })
+    }
+
     pub(crate) fn open(path: &Path) -> Option<Namespace> {
         let file = File::open(path).ok()?;
         let is_pinned = rustix::fs::fstatfs(&file).ok()?.f_type == NAMESPACE_FILE_SYSTEM;

@@ -13,9 +13,10 @@ use rtnetlink::{LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth};
 use statemachine::HostId;
 use statemachine::network::{Change, Entry, HostPlan, Network, floating_mac, gateway_mac};
 
-use crate::error::{OperationContext, Result};
+use crate::error::{Error, OperationContext, Result};
 use crate::floating::{self, Side};
 use crate::forwarding::{self, Forward};
+use crate::health::guest::{GuestAddresses, GuestSettings, SyntheticGuest};
 use crate::host::UPLINK_PREFIX;
 use crate::links::Links;
 use crate::namespace::{Namespace, disable_bridge_netfilter, is_enabled, reset_sysctls, set_sysctl};
@@ -54,6 +55,12 @@ pub(crate) struct LocalNetwork {
     /// The settings of the rules, if the rules and their set elements are loaded.
     rules: Option<rules::Settings>,
     policies: Policies,
+    guest: Option<SyntheticGuest>,
+    /// The hosts whose synthetic guests exchange probes with this one, and the forwarding entries for them.
+    probe_peers: BTreeSet<HostId>,
+    probe_forwards: BTreeSet<Forward>,
+    /// According to the last probes.
+    pub(crate) is_outbound_open: bool,
 }
 
 /// The file that pins the namespace of a network.
@@ -87,6 +94,10 @@ impl LocalNetwork {
             vxlan: 0,
             rules: None,
             policies: Policies::default(),
+            guest: None,
+            probe_peers: BTreeSet::new(),
+            probe_forwards: BTreeSet::new(),
+            is_outbound_open: false,
         })
     }
 
@@ -109,6 +120,8 @@ impl LocalNetwork {
         let hop = Forward::Neighbor { device: self.bridge, ip: FORMER_GATEWAYS_HOP, mac: FORMER_GATEWAYS };
         let mut wanted = self.forwards(plan, own, plan.entries(self.definition.vni))?;
         wanted.insert(hop);
+        self.probe_forwards = self.forwards_for_probes(plan, own);
+        wanted.extend(&self.probe_forwards);
         if !settings.forwards.is_empty() {
             let others = plan.state().host_overlays.iter().map(|(host, _)| *host).filter(|host| *host != own.host);
             for host in others {
@@ -232,6 +245,44 @@ impl LocalNetwork {
             forwarding::apply(&mut self.links, &[Forward::Port { device, mac }].into(), &BTreeSet::new())?;
         }
         Ok(descriptors)
+    }
+
+    pub(crate) fn ensure_guest(
+        &mut self,
+        plan: &HostPlan,
+        own: Endpoint,
+        addresses: GuestAddresses,
+        peers: BTreeSet<HostId>,
+    ) -> Result<&SyntheticGuest> {
+        let settings = GuestSettings { addresses, mtu: self.definition.mtu, gateway: Some(self.definition.gateway()) };
+        let others = peers.iter().filter_map(|peer| GuestAddresses::of(plan.state(), self.definition.vni, *peer));
+        SyntheticGuest::ensure(&mut self.guest, &mut self.links, settings, others)?;
+        self.probe_peers = peers;
+        let wanted = self.forwards_for_probes(plan, own);
+        if wanted != self.probe_forwards {
+            [addresses.ip, addresses.exempt_ip]
+                .into_iter()
+                .try_for_each(|ip| self.links.set_link_route(self.bridge, ip))?;
+            forwarding::apply(&mut self.links, &wanted, &self.probe_forwards)?;
+            self.probe_forwards = wanted;
+        }
+        self.guest.as_ref().ok_or_else(|| Error::unavailable(&self.name, "it has no synthetic guest"))
+    }
+
+    fn forwards_for_probes(&self, plan: &HostPlan, own: Endpoint) -> BTreeSet<Forward> {
+        let Some(guest) = &self.guest else { return BTreeSet::new() };
+        let GuestAddresses { mac, ip, exempt_ip } = guest.settings.addresses;
+        let mut forwards = BTreeSet::from([ip, exempt_ip].map(|ip| Forward::Neighbor { device: self.bridge, ip, mac }));
+        forwards.insert(Forward::Port { device: guest.port, mac });
+        for peer in &self.probe_peers {
+            let Some(GuestAddresses { mac, .. }) = GuestAddresses::of(plan.state(), self.definition.vni, *peer) else {
+                continue;
+            };
+            forwards.extend(
+                self.tunnel(plan, own, mac, *peer).into_iter().chain([Forward::Port { device: self.vxlan, mac }]),
+            );
+        }
+        forwards
     }
 
     pub(crate) fn remove(mut self, config: &Config) -> Result {

@@ -16,12 +16,14 @@ use crate::underlay::VXLAN_BYTES;
 
 /// The rounds in a row without a response that make a peer unreachable.
 const FAILURES: u8 = 3;
+/// Besides the suspects, so that the work of a host does not grow with the site.
+const PEERS_PER_ROUND: usize = 16;
 /// Type 8, code 0, the checksum, identifier 0 and sequence number 0. Padding with zeros keeps the checksum.
 const ECHO_REQUEST: [u8; 8] = [8, 0, 0xf7, 0xff, 0, 0, 0, 0];
 const ECHO_REPLY: u8 = 0;
 const IPV4_HEADER_BYTES: u16 = 20;
-/// Enough for the jumbo frames of 500 hosts over both types of overlay. The kernel doubles the value.
-const BUFFER_BYTES: usize = 16 << 20;
+/// Enough for the jumbo frames of a round. The kernel doubles the value.
+const BUFFER_BYTES: usize = 2 << 20;
 
 /// A host, and whether the probe goes through WireGuard.
 type Target = (HostId, bool);
@@ -73,23 +75,47 @@ fn echo_request(mtu: u16, encrypted: bool) -> Vec<u8> {
 
 /// Counts the failures of each peer, so that one lost packet or a slow handshake raises no alarm.
 #[derive(Debug, Default)]
-pub struct Reachability(BTreeMap<Target, u8>);
+pub struct Reachability {
+    failures: BTreeMap<Target, u8>,
+    /// The peers that [`Reachability::sample`] has left out of the current round.
+    skipped: BTreeSet<Target>,
+    /// The last peer that has had its turn.
+    cursor: Option<Target>,
+}
 
 impl Reachability {
     /// Continues from the host's last report, so that a restart of hostd does not clear an alarm.
     pub fn from_report(status: &OverlayStatus) -> Reachability {
         let of = |encrypted| status.unreachable(encrypted).iter().map(move |host| ((*host, encrypted), FAILURES));
-        Reachability(of(true).chain(of(false)).collect())
+        Reachability { failures: of(true).chain(of(false)).collect(), ..Reachability::default() }
     }
 
-    /// Peers that are not in the round are forgotten.
+    /// Limits a round to the peers whose turn it is, and to those whose failure is not confirmed yet.
+    pub fn sample(&mut self, round: &mut ProbeRound) {
+        let chosen = self.choose(round.targets.values().map(|(target, _)| *target).collect());
+        round.targets.retain(|_, (target, _)| chosen.contains(target));
+    }
+
+    fn choose(&mut self, all: BTreeSet<Target>) -> BTreeSet<Target> {
+        let (had_turn, waiting): (Vec<Target>, Vec<Target>) = all.iter().partition(|it| Some(**it) <= self.cursor);
+        let turn: Vec<Target> = waiting.into_iter().chain(had_turn).take(PEERS_PER_ROUND).collect();
+        self.cursor = turn.last().copied();
+        let suspects = self.failures.iter().filter(|(_, failures)| **failures < FAILURES).map(|(target, _)| *target);
+        let chosen: BTreeSet<Target> = suspects.take(2 * PEERS_PER_ROUND).chain(turn).collect();
+        self.skipped = &all - &chosen;
+        chosen
+    }
+
+    /// Peers that are neither in the round nor skipped are forgotten.
     pub fn record(&mut self, round: &ProbeResult) {
+        let (before, skipped) = (std::mem::take(&mut self.failures), std::mem::take(&mut self.skipped));
         let failed = round.iter().filter(|(_, has_responded)| !**has_responded);
-        self.0 = failed.map(|(target, _)| (*target, self.0.get(target).unwrap_or(&0).saturating_add(1))).collect();
+        self.failures.extend(failed.map(|(target, _)| (*target, before.get(target).unwrap_or(&0).saturating_add(1))));
+        self.failures.extend(before.into_iter().filter(|(target, _)| skipped.contains(target)));
     }
 
     pub fn unreachable(&self, encrypted: bool) -> BTreeSet<HostId> {
-        let failing = self.0.iter().filter(|(target, failures)| target.1 == encrypted && **failures >= FAILURES);
+        let failing = self.failures.iter().filter(|(target, failures)| target.1 == encrypted && **failures >= FAILURES);
         failing.map(|((host, _), _)| *host).collect()
     }
 }
@@ -103,6 +129,20 @@ mod tests {
         // The probe's IPv4 header, and the outer IPv4 and UDP headers with those of WireGuard or of VXLAN and Ethernet.
         assert_eq!(echo_request(1390, true).len() + 20 + 28 + 32, 1500);
         assert_eq!(echo_request(1450, false).len() + 20 + 28 + 22, 1500);
+    }
+
+    #[test]
+    fn rounds_of_a_bounded_size_find_all_failures_and_recoveries_among_500_hosts() {
+        let all: BTreeSet<Target> = (1..500).map(|id| (HostId(id), true)).collect();
+        let mut reachability = Reachability::default();
+        for blocked in [BTreeSet::from([HostId(77)]), all.iter().map(|it| it.0).collect(), BTreeSet::new()] {
+            for _ in 0..34 {
+                let chosen = reachability.choose(all.clone());
+                assert!(chosen.len() <= 3 * PEERS_PER_ROUND);
+                reachability.record(&chosen.into_iter().map(|it| (it, !blocked.contains(&it.0))).collect());
+            }
+            assert_eq!(reachability.unreachable(true), blocked);
+        }
     }
 
     #[test]

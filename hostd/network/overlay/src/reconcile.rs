@@ -18,6 +18,7 @@ use crate::denied::{self, ServerAddresses};
 use crate::error::{Error, OperationContext, Result};
 use crate::firewall::{self, Firewall};
 use crate::floating::{self, FloatingIps};
+use crate::health::Checks;
 use crate::host::{HostNetwork, check_support};
 use crate::links::Links;
 use crate::namespace::Namespace;
@@ -25,9 +26,9 @@ use crate::network::{self, Environment, LocalNetwork};
 use crate::physical::{PhysicalNetworks, SegmentProbe};
 use crate::ports::ForwardedPorts;
 use crate::probe::ProbeRound;
-use crate::rules;
 use crate::traffic::NetworkParts;
 use crate::underlay::{Endpoint, Underlay, inner_address};
+use crate::{firewalld, rules};
 
 /// The name of the underlay's namespace. Those of overlay networks end with a dot and their VNI.
 const UNDERLAY: &str = "underlay";
@@ -75,21 +76,22 @@ enum Depth {
 
 /// The networks of one host. Dropping it leaves them running, and a new one adopts them.
 pub struct Overlay {
-    config: Config,
-    plan: HostPlan,
+    pub(crate) config: Config,
+    pub(crate) plan: HostPlan,
     /// Whether the networks of an earlier process have been compared with a state.
     has_adopted: bool,
     underlay: Option<Underlay>,
     /// By VNI.
-    networks: BTreeMap<u32, LocalNetwork>,
-    physical: PhysicalNetworks,
+    pub(crate) networks: BTreeMap<u32, LocalNetwork>,
+    pub(crate) checks: Checks,
+    pub(crate) physical: PhysicalNetworks,
     floating: FloatingIps,
     ports: ForwardedPorts,
     firewall: Firewall,
-    host: HostNetwork,
+    pub(crate) host: HostNetwork,
     servers: ServerAddresses,
     /// By network name.
-    errors: BTreeMap<String, String>,
+    pub(crate) errors: BTreeMap<String, String>,
     needs_full_repair: bool,
     is_supported: bool,
 }
@@ -102,6 +104,7 @@ impl Overlay {
             has_adopted: false,
             underlay: None,
             networks: BTreeMap::new(),
+            checks: Checks::default(),
             physical: PhysicalNetworks::default(),
             floating: FloatingIps::default(),
             ports: ForwardedPorts::default(),
@@ -129,7 +132,14 @@ impl Overlay {
         let mut needs_repair = self.apply(&by_vni);
         // No entry has the project of a VM, which decides who resolves its name.
         let is_moved_vm = |object: &OwnedObject| matches!(object, OwnedObject::Vm(vm) if before.vm_addresses.contains(vm) && state.vm_addresses.contains(vm));
-        if before.owners.changed(&state.owners).any(is_moved_vm) {
+        // Nor has one the default route, which depends on the VM's NICs on other networks.
+        let has_moved_route = |vm: &VmId| {
+            let has_several = |state: &State| state.vm_addresses.get(vm).is_some_and(|addresses| addresses.len() > 1);
+            let route = |state: &State| state.address_of(*vm, state.default_route_nic(*vm)?).cloned();
+            (has_several(&before) || has_several(state)) && before.vms.contains(vm) && route(&before) != route(state)
+        };
+        let has_new_routes = !state.vm_addresses.is_empty() && before.vms.changed(&state.vms).any(has_moved_route);
+        if has_new_routes || before.owners.changed(&state.owners).any(is_moved_vm) {
             self.networks.values_mut().for_each(|network| network.invalidate());
             needs_repair = true;
         }
@@ -141,7 +151,8 @@ impl Overlay {
             false => self.physical.reconcile(&self.config, &self.plan),
         }
         let has_networks = !state.networks.is_empty() || !before.networks.is_empty();
-        let is_redefined = before.networks.digest() != state.networks.digest();
+        let is_redefined = before.networks.digest() != state.networks.digest()
+            || before.dhcp_options.digest() != state.dhcp_options.digest();
         if !std::mem::replace(&mut self.has_adopted, true)
             || is_redefined
             || has_networks && Infrastructure::has_changed(&before, state)
@@ -235,8 +246,10 @@ impl Overlay {
     }
 
     pub fn warnings(&self) -> Vec<Warning> {
-        let has_uplink = self.networks.values().any(|network| network.definition.nat);
-        let chains = self.firewall.blocking_chains.iter().filter(|_| has_uplink);
+        let uplinks = || self.networks.values().filter(|network| network.definition.nat);
+        // The rules for forwarded ports cannot be measured from this host.
+        let may_block = |chain: &&String| uplinks().any(|it| !it.is_outbound_open || *chain == firewalld::DNAT_CHAIN);
+        let chains = self.firewall.blocking_chains.iter().filter(may_block);
         let overlapping = self.plan.state().networks.iter().filter(|(_, it)| it.nat).filter_map(|(name, network)| {
             // A summary route, such as 10.0.0.0/8, is no evidence that the subnet is in use.
             let is_hidden = |route: &&Ipv4Net| route.prefix_len() >= 16 && overlaps(**route, network.subnet);
@@ -309,7 +322,7 @@ impl Overlay {
         self.networks.keys().chain(self.physical.networks.keys()).filter_map(|number| self.parts(*number))
     }
 
-    fn endpoint(&self) -> Option<Endpoint> {
+    pub(crate) fn endpoint(&self) -> Option<Endpoint> {
         let Config { host, listen, .. } = self.config;
         let index = self.plan.state().host_overlays.get(&host)?.index;
         // `[::]` accepts both address families for the cluster, but a VXLAN device has only one.
@@ -386,8 +399,10 @@ impl Overlay {
         let cluster_address =
             state.overlay_address(self.config.host, true).map_or(self.config.listen.ip(), |it| it.ip());
         self.host = HostNetwork::read(cluster_address)?;
-        let is_needed =
-            |(_, network): &(&String, &Network)| own.is_some() && self.plan.contains(network.vni, Entry::Needed);
+        let is_needed = |(_, network): &(&String, &Network)| {
+            own.is_some()
+                && (self.plan.contains(network.vni, Entry::Needed) || self.checks.hosts(network.vni).is_some())
+        };
         let needed: BTreeMap<u32, _> = state.networks.iter().filter(is_needed).map(|it| (it.1.vni, it)).collect();
         self.remove_networks(|vni, network| {
             needed.get(&vni).is_some_and(|(_, it)| network.is_none_or(|network| network.can_become(it)))

@@ -12,6 +12,7 @@ use pnet_base::MacAddr;
 use statemachine::network::{Entry, HostPort, IpProtocol, floating_mac, gateway_mac};
 
 use crate::floating::PORT_PREFIX;
+use crate::health::guest::{EXEMPT_ADDRESSES, IS_SYNTHETIC, PORT as SYNTHETIC_PORT};
 use crate::tap;
 
 pub(crate) const BRIDGE: &str = "br0";
@@ -196,6 +197,7 @@ fn bridge_table(settings: &Settings) -> String {
         ether type ip ip saddr 0.0.0.0 udp dport 67 iifname . ether saddr @taps goto dhcp
         ether type ip6 iifname . ether saddr @taps goto from_ipv6
         iifname "{PORT_PREFIX}*" ether type ip accept
+        iifname "{SYNTHETIC_PORT}" ether type ip goto from_guest
     }}
     chain input {{
         type filter hook input priority filter; policy accept;
@@ -208,6 +210,8 @@ fn bridge_table(settings: &Settings) -> String {
         type filter hook forward priority filter; policy accept;
         iifname "{VXLAN}" oifname "{VXLAN}" ether daddr != @departed drop
         ether type arp oifname "{VXLAN}" drop
+        oifname "{SYNTHETIC_PORT}" ether saddr {IS_SYNTHETIC} accept
+        oifname "{SYNTHETIC_PORT}" drop
         udp dport 67 drop
         meta protocol ip6 udp dport 547 drop
         meta protocol ip6 icmpv6 type nd-router-solicit drop
@@ -333,6 +337,7 @@ fn ip_table(settings: &Settings) -> String {
     chain outbound {{
         ip daddr @denied udp dport @tunnel_ports {reject}
         ct status dnat accept
+        ip saddr {EXEMPT_ADDRESSES} accept
         ip daddr @allowed goto admit
         ip daddr @denied {reject}
         goto admit

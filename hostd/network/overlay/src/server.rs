@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::process::{Pid, Signal, kill_process};
-use statemachine::State;
-use statemachine::network::{Entry, Network, dns_names, gateway_mac};
+use statemachine::network::{DhcpOptions, Entry, Network, dns_names, gateway_mac};
+use statemachine::{State, VmId};
 
 use crate::error::{Error, OperationContext, Result, unless};
 use crate::namespace::Namespace;
@@ -81,7 +81,36 @@ impl Server {
                 .map(|&(ip, mac, vm)| netd::Record { mac, ip, name: names.get(vm).cloned() })
                 .collect(),
         };
-        let table = netd::TableFile { table, projects };
+        let DhcpOptions {
+            dns_servers,
+            search_domains,
+            ntp_servers,
+            routes,
+            boot_server,
+            boot_file,
+            uefi_boot_file,
+            ..
+        } = state.dhcp_options_of(network);
+        let has_default_route = |ip: &Ipv4Addr| {
+            let address = |vm: &VmId| state.address_of(*vm, state.default_route_nic(*vm)?);
+            state
+                .addresses
+                .get(&(network.vni, *ip))
+                .and_then(address)
+                .is_some_and(|it| it.network == name && it.ip == *ip)
+        };
+        let addresses = records.iter().map(|(ip, ..)| *ip);
+        let dhcp = netd::DhcpSettings {
+            without_default_route: addresses.filter(|ip| network.nat && !has_default_route(ip)).collect(),
+            dns_servers,
+            search_domains,
+            ntp_servers,
+            routes,
+            boot_server,
+            boot_file,
+            uefi_boot_file,
+        };
+        let table = netd::TableFile { table, projects, dhcp };
         let (path, temporary) = (self.directory.join("table.json"), self.directory.join("table.new"));
         let write = || -> io::Result<()> {
             let bytes = serde_json::to_vec(&table)?;

@@ -101,6 +101,7 @@ metrics! {
     network_api_address: IntGaugeVec["address"] = "quorate_network_api_address", "Whether the log shows this host as the active holder of the site's API address (1) or not (0).";
     network_role_missing: IntGaugeVec["role"] = "quorate_network_role_missing", "Whether this host lacks an address in the subnet of a role (1) or has one (0).";
     network_host_change: IntGaugeVec["state"] = "quorate_network_host_change", "Whether a change of this host's own network is pending, the last one has failed or was undone after a reboot (restored), or its files were edited (1).";
+    network_failed_paths: IntGaugeVec["network", "path"] = "quorate_network_failed_paths", "Targets for which the probes of this host's synthetic guest keep failing, by kind of path.";
     network_unreachable_hosts: IntGaugeVec["network"] = "quorate_network_unreachable_hosts", "Hosts that are up, but do not respond to this host over the overlay of a network.";
 
     // -- disk and peers

@@ -1,15 +1,16 @@
 //! `/v1/networks`, `/v1/mac-pools`, and the links of NICs.
 
 use hostd_api::network::{
-    BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheck, NetworkCreate, NetworkDetails, NetworkPatch, NetworkView,
-    NicLink, ProfileBody,
+    BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheckDetails, NetworkCreate, NetworkDetails, NetworkPatch,
+    NetworkView, NicLink, ProfileBody,
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
+use statemachine::network::DhcpOptions;
 
 use super::route::routes;
-use crate::operations::{networks, physical_networks};
+use crate::operations::{network_check, networks, physical_networks};
 
 routes! {
     tag: "networks";
@@ -54,11 +55,21 @@ routes! {
     adopt(writer, network: Path("Name"), body: Body<BridgeAdopt>) -> WriteResponse
         => physical_networks::adopt(&writer, network, body.bridge).await?;
 
-    /// Sends probes between all hosts on a network, and names the hosts that have a problem. It takes about three \
+    /// Sends probes between all hosts on a network, and names the hosts that have a problem. It takes up to 20 \
     /// seconds.
     POST "/v1/networks/{network}/check" [Administer]
-    check(writer, network: Path("Name"), _: Body<EmptyBody>) -> NetworkCheck
-        => physical_networks::check(&writer, &network).await?;
+    check(writer, network: Path("Name"), _: Body<EmptyBody>) -> NetworkCheckDetails
+        => network_check::check(&writer, &network).await?;
+
+    /// The DHCP options of an overlay network.
+    GET "/v1/networks/{network}/dhcp" [FilteredRead]
+    dhcp_options(reader, network: Path("Name"), query: Query<ReadQuery>) -> Item<DhcpOptions>
+        => networks::dhcp_options(&reader, &network, &query).await?;
+
+    /// Replaces the DHCP options of an overlay network. Guests receive them when they renew their lease.
+    PUT "/v1/networks/{network}/dhcp" [Administer]
+    set_dhcp_options(writer, network: Path("Name"), body: Body<DhcpOptions>) -> WriteResponse
+        => networks::set_dhcp_options(&writer, network, body).await?;
 
     /// Sets the link of a NIC up or down. It applies to a running guest immediately, and is kept across restarts.
     PUT "/v1/vms/{vm}/nics/{nic}/link" [Administer, VmEdit] { tag: "vms" }

@@ -45,6 +45,7 @@ pub mod jobs;
 pub mod memory_dump;
 pub mod migrations;
 pub mod monitoring;
+pub mod network_check;
 pub mod networks;
 pub mod physical_networks;
 pub mod ports;

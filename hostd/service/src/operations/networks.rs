@@ -10,6 +10,7 @@ use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
 use overlay::HostNetwork;
 use statemachine::command::{Command, NetworkSettings, TrafficCommand};
+use statemachine::network::DhcpOptions;
 use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
 use statemachine::state::Roles;
@@ -96,6 +97,29 @@ pub async fn required_group(
 
 pub async fn require_group(writer: &Writer, network: String, body: RequiredGroup) -> Result<WriteResponse, Problem> {
     writer.write(TrafficCommand::GroupRequire { network, group: body.group }.into()).await
+}
+
+pub async fn dhcp_options(
+    reader: &FilteredReader,
+    name: &str,
+    query: &ReadQuery,
+) -> Result<Item<DhcpOptions>, Problem> {
+    let reader = network_reader(reader, name)?;
+    let view = |state: &State| -> Result<_, Problem> {
+        require_visible(state, &OwnerFilter::of(reader.caller, state), name)?;
+        let why = statemachine::reasons::SETTING_NEEDS_OVERLAY.to_owned();
+        let network = state.networks.get(name).ok_or(Rejection::NetworkState { name: name.to_owned(), why })?;
+        Ok(state.dhcp_options_of(network))
+    };
+    reader.item(query, view).await
+}
+
+pub async fn set_dhcp_options(
+    writer: &Writer,
+    network: String,
+    options: DhcpOptions,
+) -> Result<WriteResponse, Problem> {
+    writer.write(TrafficCommand::DhcpSet { network, options }.into()).await
 }
 
 pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteResponse, Problem> {

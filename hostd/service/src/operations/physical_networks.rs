@@ -1,24 +1,15 @@
 //! The operations that only physical networks have, MAC pools, and the links of NICs.
 
-use std::collections::BTreeMap;
-
-use hostd_api::network::{
-    HostCheck, MacPoolBody, MacPoolView, NetworkCheck, NetworkDetails, NetworkPatch, ProfileBody, host_name,
-};
+use hostd_api::network::{MacPoolBody, MacPoolView, NetworkCheck, NetworkPatch, ProfileBody};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, PhysicalSettings, ProfileSettings};
 use statemachine::network::PhysicalNetwork;
-use statemachine::reasons;
-use statemachine::state::Liveness;
-use statemachine::{Fold, HostId, Rejection, State};
+use statemachine::{Rejection, State};
 
 use super::{Reader, Writer};
-use hostd_agent::network::probe_hosts;
-
-const HOST_IS_DOWN: &str = reasons::CHECK_SKIPPED_HOST_DOWN;
 
 pub(super) async fn settings(writer: &Writer, patch: NetworkPatch) -> Result<PhysicalSettings, Problem> {
     if patch.has_overlay_settings() {
@@ -64,52 +55,10 @@ pub async fn adopt(writer: &Writer, network: String, bridge: String) -> Result<W
     Ok(response)
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `network_check::check`")]
 pub async fn check(writer: &Writer, name: &str) -> Result<NetworkCheck, Problem> {
-    writer.require_site_admin()?;
-    let fold = writer.host.member.read_linearizable().await?;
-    let state = &fold.state;
-    let hosts = state.hosts.iter().filter(|(_, host)| !host.is_witness());
-    let (up, down): (Vec<_>, Vec<_>) = hosts.partition(|(_, host)| host.liveness == Liveness::Alive);
-    let up: Vec<HostId> = up.into_iter().map(|(id, _)| *id).collect();
-    let mut results = match state.physical_networks.get(name) {
-        Some(network) => probe(writer, &fold, name, network, up).await,
-        None => reported(state, name, &up)?,
-    };
-    results.extend(down.into_iter().map(|(id, _)| (*id, (0, Some(HOST_IS_DOWN.to_owned())))));
-    let hosts =
-        results.into_iter().map(|(id, (peers, problem))| HostCheck { host_name: host_name(state, id), peers, problem });
-    Ok(NetworkCheck { network: name.to_owned(), hosts: hosts.collect() })
-}
-
-/// For each host, the number of hosts that it reaches, and its problem.
-type Results = BTreeMap<HostId, (usize, Option<String>)>;
-
-async fn probe(writer: &Writer, fold: &Fold, name: &str, network: &PhysicalNetwork, hosts: Vec<HostId>) -> Results {
-    let (mut reports, mut results) = (BTreeMap::new(), Results::new());
-    for (host, report) in probe_hosts(writer.host.member.node(), name, fold.head.seq, hosts).await {
-        match report {
-            Ok(report) => drop(reports.insert(host, report)),
-            Err(why) => drop(results.insert(host, (0, Some(why)))),
-        }
-    }
-    results.extend(overlay::diagnose(network, &reports, &|host| host_name(&fold.state, host)));
-    results
-}
-
-/// Hosts probe an overlay all the time, so its check is their last report.
-fn reported(state: &State, name: &str, hosts: &[HostId]) -> Result<Results, Rejection> {
-    let network = NetworkDetails::of(state, name)?.network;
-    let encrypted = network.overlay().is_some_and(|overlay| overlay.encrypted);
-    let works = |host: &HostId| state.host_overlays.get(host).is_some_and(|it| !it.status.errors.contains_key(name));
-    let working = hosts.iter().filter(|host| works(host)).count();
-    let result = |host: &HostId| {
-        let own_name = host_name(state, *host);
-        let problem = network.problems.iter().find(|it| it.host_name == own_name).map(|it| it.message.clone());
-        let peers =
-            if works(host) { working.saturating_sub(1 + state.unreachable_peers(*host, encrypted).len()) } else { 0 };
-        (*host, (peers, problem))
-    };
-    Ok(hosts.iter().map(result).collect())
+    Ok(super::network_check::check(writer, name).await?.check)
 }
 
 pub async fn set_link(writer: &Writer, vm: &str, nic: String, is_up: bool) -> Result<WriteResponse, Problem> {

@@ -31,6 +31,15 @@ generators! { draw;
     };
     "Traffic.GroupRemove" Tenant 5 => {"name": group(draw)?};
     "Traffic.GroupRequire" Admin 4 => {"network": draw.network()?, "group": draw.maybe(group(draw)?)};
+    "Traffic.DhcpSet" Admin 3 => {"network": draw.name_in(&draw.state.networks)?, "options": {
+        "default_route": draw.flag(), "search_domains": Vec::from_iter(draw.maybe("corp.example")),
+        "dns_servers": Vec::from_iter(draw.maybe("198.51.100.53")), "boot_file": draw.maybe("http://198.51.100.9/boot.ipxe"),
+    }};
+    "Traffic.ReportPaths" System 1 => {"host": draw.report(draw.host()?)?.host, "failures": {
+        draw.network()?: [{"path": "dns", "target": "10.201.0.1", "status": "failed", "detail": "the probes are lost"}],
+    }};
+    "Traffic.ReportAddresses" System 1
+        => {"host": draw.report(draw.host()?)?.host, "addresses": [format!("198.51.100.{}", 100 + draw.below(8))]};
     "Traffic.NicChange" Tenant 6, (vm, nic) = draw.nic()? => {"vm": vm, "nic": nic, "change": {
         "security_groups": Vec::from_iter(draw.maybe(group(draw)).flatten()), "rate_in_kbps": draw.maybe(10_000),
     }};

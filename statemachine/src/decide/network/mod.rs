@@ -3,6 +3,7 @@
 
 pub(super) mod addresses;
 mod api_address;
+mod dhcp;
 mod floating_ranges;
 mod groups;
 pub(super) mod hosts;
@@ -12,6 +13,7 @@ pub(super) mod macs;
 pub(super) mod physical;
 pub(super) mod policies;
 pub(super) mod profiles;
+mod reports;
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -73,6 +75,7 @@ pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettin
         let why = reasons::nat_in_use(&vms);
         return Err(state_error(name, why));
     }
+    dhcp::check_reachable(name, &definition, &state.dhcp_options_of(known))?;
     Ok(match definition == *known {
         true => Decided::nothing(),
         false => Decided::one(NetworkDefined { name: name.to_owned(), definition }),

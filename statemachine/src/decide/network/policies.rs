@@ -29,6 +29,10 @@ command_table! {
         level 12, role Admin, permission VmEdit, scope project_of(*vm), isolation change_policy(*vm, nic, change)
         => set(context, *vm, nic, change);
     Capture { vm, nic }: level 12, role Admin, scope project_of(*vm) => capture(context, *vm, nic);
+    DhcpSet { network, options }: level 13, role Admin => super::dhcp::set(context, network, options);
+    ReportPaths { host, failures }: level 13, role Host(*host) => super::reports::paths(context, *host, failures);
+    ReportAddresses { host, addresses }: level 13, role Host(*host)
+        => super::reports::addresses(context, *host, addresses);
 }
 
 fn set(context: &Context<'_>, vm: VmId, id: &str, change: &NicPolicyChange) -> Result<Decided, Rejection> {

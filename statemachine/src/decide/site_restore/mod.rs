@@ -147,7 +147,7 @@ const _: fn(&State) = |state| {
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,
-        host_devices: _, host_capabilities: _, vf_counts: _, device_bookings: _,
+        host_devices: _, host_capabilities: _, vf_counts: _, device_bookings: _, path_failures: _, host_addresses: _,
         // No credential, trust or access.
         data_centers: _, clusters: _, removed_hosts: _, vm_names: _, remembered: _, guests: _, migrations: _, pauses: _,
         disk_faults: _, plugs: _, memory_targets: _, processors: _, migration_policies: _, shutdowns: _, setbacks: _,
@@ -155,7 +155,7 @@ const _: fn(&State) = |state| {
         evacuees: _, upgrades: _, fencings: _, machines: _, leaders: _, webhook_cursors: _, begun: _, domain_facts: _,
         domain_troubles: _, disks: _, disk_names: _, volumes: _, snapshots: _, snapshot_schedules: _, templates: _,
         pools: _, pool_members: _, attempts: _, ended_jobs: _, fence_device_checks: _, histories: _, vm_generations: _,
-        pool_tpm_resets: _, vf_profiles: _,
+        pool_tpm_resets: _, vf_profiles: _, dhcp_options: _,
         failing_fence_devices: _, stopped_services: _, suspended_watchdogs: _, last_vnis: _, addresses: _,
         vm_addresses: _, address_cursors: _, former_gateways: _, mac_pools: _, network_roles: _, floating_ranges: _,
         floating_ips: _, api_addresses: _, quotas: _, vm_metadata: _, vm_times: _, reboots: _, memory_policies: _,

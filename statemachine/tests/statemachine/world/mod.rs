@@ -5,6 +5,8 @@ pub mod backup;
 mod devices;
 #[allow(dead_code, reason = "samples for the golden files")]
 pub mod host_devices;
+#[allow(dead_code, reason = "samples for the golden files")]
+pub mod network_paths;
 mod placement;
 #[allow(dead_code, reason = "samples for the golden files")]
 pub mod projects;

@@ -4,14 +4,17 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use dhcproto::Encodable;
 use dhcproto::v4::{CLIENT_PORT, DhcpOption, Message, MessageType, Opcode};
+use hickory_proto::rr::Name;
+use ipnet::Ipv4Net;
 
 use super::request::Request;
 use super::{LEASE_SECONDS, REBINDING_SECONDS, RENEWAL_SECONDS};
-use crate::Record;
 use crate::index::Index;
+use crate::{DhcpSettings, Record};
 
 /// The size of a BOOTP message (RFC 1542, section 2.1). Some clients drop shorter replies.
 const MIN_REPLY_BYTES: usize = 300;
+const FILE_FIELD_BYTES: usize = 128;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Reply {
@@ -36,6 +39,7 @@ pub(crate) fn respond(request: &[u8], index: &Index) -> Option<Reply> {
     }
     if kind != MessageType::Nak {
         options.extend(network_options(record, index));
+        set_boot_file(&mut reply, &index.dhcp, request.is_uefi);
     }
     if kind != MessageType::Nak && request.kind != MessageType::Inform {
         reply.set_yiaddr(record.ip);
@@ -70,18 +74,38 @@ fn reply_type(request: &Request, assigned: Ipv4Addr, server: Ipv4Addr) -> Option
     }
 }
 
+/// Every PXE firmware reads the fields of BOOTP, and not all read the options 66 and 67.
+fn set_boot_file(reply: &mut Message, dhcp: &DhcpSettings, is_uefi: bool) {
+    let file = dhcp.uefi_boot_file.as_ref().filter(|_| is_uefi).or(dhcp.boot_file.as_ref());
+    if let Some(file) = file.filter(|file| file.len() < FILE_FIELD_BYTES) {
+        reply.set_fname_str(file).set_siaddr(dhcp.boot_server.unwrap_or(Ipv4Addr::UNSPECIFIED));
+    }
+}
+
 fn network_options(record: &Record, index: &Index) -> Vec<DhcpOption> {
-    let table = &index.table;
+    let Index { table, dhcp, .. } = index;
+    let dns_servers = if dhcp.dns_servers.is_empty() { vec![table.gateway] } else { dhcp.dns_servers.clone() };
+    let searched = dhcp.search_domains.iter().filter(|domain| **domain != table.domain);
+    let searched = searched.filter_map(|domain| Name::from_labels(domain.split('.').map(str::as_bytes)).ok());
     let mut options = vec![
         DhcpOption::SubnetMask(table.subnet.netmask()),
         DhcpOption::BroadcastAddr(table.subnet.broadcast()),
-        DhcpOption::DomainNameServer(vec![table.gateway]),
-        DhcpOption::DomainName(table.domain.clone()),
-        DhcpOption::DomainSearch(vec![index.domain.clone()]),
+        DhcpOption::DomainNameServer(dns_servers),
+        DhcpOption::DomainName(dhcp.search_domains.first().unwrap_or(&table.domain).clone()),
+        DhcpOption::DomainSearch(searched.chain([index.domain.clone()]).collect()),
         DhcpOption::InterfaceMtu(table.mtu),
     ];
-    if table.has_nat {
+    if !dhcp.ntp_servers.is_empty() {
+        options.push(DhcpOption::NtpServers(dhcp.ntp_servers.clone()));
+    }
+    let has_default_route = table.has_nat && !dhcp.without_default_route.contains(&record.ip);
+    if has_default_route {
         options.push(DhcpOption::Router(vec![table.gateway]));
+    }
+    if !dhcp.routes.is_empty() {
+        // A client that supports this option ignores the router option (RFC 3442).
+        let routes = dhcp.routes.iter().copied().chain(has_default_route.then(Ipv4Net::default));
+        options.push(DhcpOption::ClasslessStaticRoute(routes.map(|route| (route, table.gateway)).collect()));
     }
     if let Some(host_name) = record.name.as_ref().and_then(|name| name.split('.').next()) {
         options.push(DhcpOption::Hostname(host_name.to_owned()));

@@ -17,6 +17,8 @@ pub(super) struct Request {
     pub(super) requested_ip: Option<Ipv4Addr>,
     pub(super) server_id: Option<Ipv4Addr>,
     pub(super) client_id: Option<Vec<u8>>,
+    /// Whether the first client architecture (RFC 4578) is another than x86 BIOS.
+    pub(super) is_uefi: bool,
 }
 
 impl Request {
@@ -29,6 +31,7 @@ impl Request {
             return None;
         }
         let (mut kind, mut requested_ip, mut server_id, mut client_id) = (None, None, None, None);
+        let mut is_uefi = false;
         for option in message.opts() {
             let address = || <[u8; 4]>::try_from(option.data()).ok().map(Ipv4Addr::from);
             match (option.code(), option.data()) {
@@ -36,6 +39,7 @@ impl Request {
                 (OptionCode::RequestedIpAddress, _) => requested_ip = Some(address()?),
                 (OptionCode::ServerIdentifier, _) => server_id = Some(address()?),
                 (OptionCode::ClientIdentifier, id) => client_id = Some(id.to_vec()),
+                (OptionCode::ClientSystemArchitecture, &[high, low, ..]) => is_uefi = [high, low] != [0, 0],
                 _ => {}
             }
         }
@@ -49,6 +53,7 @@ impl Request {
             requested_ip: requested_ip.filter(is_set),
             server_id: server_id.filter(is_set),
             client_id,
+            is_uefi,
         })
     }
 }

@@ -98,6 +98,37 @@ fn options_that_do_not_apply_are_omitted() {
 }
 
 #[test]
+fn the_options_of_the_network_replace_or_extend_the_defaults() {
+    let mut index = example(|_| {});
+    index.dhcp = crate::DhcpSettings {
+        dns_servers: vec![OTHER.into(), [192, 0, 2, 53].into()],
+        search_domains: vec!["corp.example".to_owned()],
+        ntp_servers: vec![OTHER.into()],
+        routes: vec!["192.0.2.128/25".parse().unwrap(), "172.16.0.0/12".parse().unwrap()],
+        boot_server: Some(OTHER.into()),
+        boot_file: Some("pxelinux.0".to_owned()),
+        uefi_boot_file: Some("shimx64.efi".to_owned()),
+        ..Default::default()
+    };
+    let reply = respond(&request(DISCOVER, NONE, &[]), &index).unwrap();
+    let found = options(&reply);
+    assert_eq!([found[&6], found[&42], found[&15]], [&[10, 1, 16, 2, 192, 0, 2, 53][..], &OTHER, b"corp.example"]);
+    assert_eq!(found[&119], b"\x04corp\x07example\0\x07default\x08internal\0");
+    let routes = [&[25, 192, 0, 2, 128][..], &GATEWAY, &[12, 172, 16], &GATEWAY].concat();
+    assert_eq!(found[&121], [&routes[..], &[0], &GATEWAY].concat());
+
+    for (architecture, file) in [([0, 0], "pxelinux.0"), ([0, 7], "shimx64.efi"), ([0, 9], "shimx64.efi")] {
+        let bytes = respond(&request(DISCOVER, NONE, &[(93, &architecture)]), &index).unwrap().bytes;
+        assert_eq!(bytes[20..24], OTHER);
+        assert_eq!(String::from_utf8_lossy(&bytes[108..236]).trim_end_matches('\0'), file);
+    }
+
+    index.dhcp.without_default_route.insert(OWN.into());
+    let reply = respond(&request(DISCOVER, NONE, &[]), &index).unwrap();
+    assert_eq!((options(&reply).get(&3), options(&reply)[&121]), (None, &routes[..]));
+}
+
+#[test]
 fn each_client_state_gets_the_reply_of_rfc_2131() {
     let (ack, nak) = (Some((ACK, OWN, OWN)), Some((NAK, NONE, BROADCAST)));
     for (state, request, expected) in [

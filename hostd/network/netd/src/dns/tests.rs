@@ -283,7 +283,11 @@ async fn a_silent_server_delays_one_query_and_is_preferred_again_when_it_respond
 #[test]
 fn a_guest_resolves_only_the_names_of_its_project() {
     let ip = |last| Ipv4Addr::new(10, 1, 16, last);
-    let file = crate::TableFile { table: example(|_| {}).table, projects: [(ip(2), 7), (ip(3), 7), (ip(4), 8)].into() };
+    let file = crate::TableFile {
+        dhcp: Default::default(),
+        table: example(|_| {}).table,
+        projects: [(ip(2), 7), (ip(3), 7), (ip(4), 8)].into(),
+    };
     let index = Index::parse(&serde_json::to_vec(&file).unwrap()).unwrap();
     for (name, kind) in [("db.prod.default.internal", A), ("prod.default.internal", A), ("4.16.1.10.in-addr.arpa", PTR)]
     {

@@ -10,6 +10,7 @@ mod uplink;
 pub use diagnosis::diagnose;
 pub use probe::{SegmentProbe, SegmentReport};
 pub use uplink::bridge_mtu;
+pub(crate) use uplink::host_bridge;
 
 use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,7 @@ use self::rules::Rules;
 use self::uplink::{BridgePorts, Uplink};
 use crate::error::{Error, OperationContext, Result};
 use crate::floating::Side;
+use crate::health::guest::SyntheticGuest;
 use crate::links::Links;
 use crate::namespace::{Namespace, disable_bridge_netfilter, reset_sysctls};
 use crate::policy::{Policies, Scope};
@@ -53,7 +55,8 @@ pub(crate) struct PhysicalNetworks {
 /// One network on this host.
 pub(crate) struct Segment {
     namespace: Arc<Namespace>,
-    links: Links,
+    pub(crate) links: Links,
+    pub(crate) guest: Option<SyntheticGuest>,
     monitor: nft::Monitor,
     /// `None` unless they are known to be loaded.
     rules: Option<Rules>,
@@ -182,7 +185,7 @@ impl Segment {
             reset_sysctls()?;
             Ok((Links::open()?, nft::Monitor::open()?))
         })?;
-        Ok(Segment { namespace, links, monitor, rules: None, policies: Policies::default() })
+        Ok(Segment { namespace, links, guest: None, monitor, rules: None, policies: Policies::default() })
     }
 
     pub(crate) fn parts(&self) -> NetworkParts<'_> {

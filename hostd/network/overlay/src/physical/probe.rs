@@ -16,7 +16,7 @@ use statemachine::HostId;
 use crate::error::{OperationContext, Result};
 use crate::host::interface_name;
 use crate::namespace::Namespace;
-use crate::packet::{self, address, set_option};
+use crate::packet::{self, ACCEPT, IF_EQUAL, LOAD_WORD, address, instruction, set_option};
 use crate::rules::UPLINK;
 
 /// IEEE 802's first EtherType for local use.
@@ -104,19 +104,16 @@ fn payload(nonce: [u8; 16], host: HostId, size: u16) -> Vec<u8> {
 fn open(device: u32) -> io::Result<OwnedFd> {
     let socket =
         socket_with(AddressFamily::PACKET, SocketType::DGRAM, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)?;
-    let instruction = |code: u32, jt, jf, k| libc::sock_filter { code: code as u16, jt, jf, k };
-    let load = |field| instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, (libc::SKF_AD_OFF + field) as u32);
-    let (if_equal, accept) = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, libc::BPF_RET | libc::BPF_K);
-    let mut filter = [
+    let load = |field| instruction(LOAD_WORD, 0, 0, (libc::SKF_AD_OFF + field) as u32);
+    let filter = [
         load(libc::SKF_AD_PROTOCOL),
-        instruction(if_equal, 0, 3, ETHER_TYPE.into()),
+        instruction(IF_EQUAL, 0, 3, ETHER_TYPE.into()),
         load(libc::SKF_AD_PKTTYPE),
-        instruction(if_equal, 1, 0, libc::PACKET_OUTGOING.into()),
-        instruction(accept, 0, 0, HEADER_BYTES as u32),
-        instruction(accept, 0, 0, 0),
+        instruction(IF_EQUAL, 1, 0, libc::PACKET_OUTGOING.into()),
+        instruction(ACCEPT, 0, 0, HEADER_BYTES as u32),
+        instruction(ACCEPT, 0, 0, 0),
     ];
-    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
-    set_option(&socket, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &program)?;
+    packet::attach_filter(&socket, filter)?;
     set_option(&socket, libc::SOL_PACKET, libc::PACKET_AUXDATA, &1_i32)?;
     sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER_BYTES)?;
     packet::bind(&socket, device).map(|()| socket)

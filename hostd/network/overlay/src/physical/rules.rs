@@ -7,6 +7,7 @@ use statemachine::network::{Entry, NicFilter, NicProfile};
 
 use super::probe::{ETHER_TYPE, MAGIC};
 use crate::floating::PORT_PREFIX;
+use crate::health::guest::{IS_SYNTHETIC, PORT as SYNTHETIC_PORT};
 use crate::rules::{UPLINK, list};
 use crate::tap;
 
@@ -59,11 +60,14 @@ table bridge quorate {{
         ether type {ETHER_TYPE:#x} @nh,0,32 {magic:#x} drop
         iifname "{UPLINK}" accept
         iifname "{PORT_PREFIX}*" accept
+        iifname "{SYNTHETIC_PORT}" ether type ip accept
         iifname vmap @from_taps
     }}
     chain forward {{
         type filter hook forward priority filter; policy drop;
         oifname "{UPLINK}" accept
+        ether saddr {IS_SYNTHETIC} iifname "{UPLINK}" oifname "{SYNTHETIC_PORT}" accept
+        ether saddr {IS_SYNTHETIC} drop
         oifname "{PORT_PREFIX}*" accept
         oifname vmap @to_taps
     }}

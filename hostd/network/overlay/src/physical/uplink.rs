@@ -235,6 +235,17 @@ pub(super) fn check_forwarding(network: &PhysicalNetwork) -> Result {
     }
 }
 
+/// The name of the bridge that is the network's uplink, and the indexes of its ports that have a link to the LAN.
+pub(crate) fn host_bridge(network: &PhysicalNetwork) -> Result<Option<(String, BTreeSet<u32>)>> {
+    let mut host = Links::open()?;
+    let Some(index) = host.find(&port_name(network))?.and_then(|port| port.controller) else { return Ok(None) };
+    Ok(host.find_index(index)?.map(|bridge| {
+        let mut bridges = BridgePorts::default();
+        let ports = bridges.others(&mut host, &bridge).iter().filter(|port| port.has_carrier);
+        (bridge.name, ports.map(|port| port.index).collect())
+    }))
+}
+
 fn disconnect(inside: &mut Links) -> Result {
     inside.delete(UPLINK).and_then(|()| inside.delete(TRUNK))
 }

@@ -9,6 +9,7 @@ use statemachine::state::NicPolicy;
 
 use super::rates::queue_name;
 use crate::error::Result;
+use crate::health::guest::PORT as SYNTHETIC_PORT;
 use crate::links::Link;
 use crate::namespace::Namespace;
 use crate::rules::BRIDGE;
@@ -33,7 +34,12 @@ impl Hooks {
         policies: &BTreeMap<MacAddr, &NicPolicy>,
     ) -> Result {
         let chains = chains(devices, policies);
-        let indexes = devices.iter().map(|link| link.index).filter(|_| !chains.is_empty()).collect();
+        let indexes = devices
+            .iter()
+            .filter(|link| link.name != SYNTHETIC_PORT)
+            .map(|link| link.index)
+            .filter(|_| !chains.is_empty())
+            .collect();
         let wanted = (chains, indexes);
         if self.loaded.as_ref() != Some(&wanted) {
             let deletion = format!("add table netdev {TABLE_NAME}\ndelete table netdev {TABLE_NAME}\n");
@@ -47,6 +53,7 @@ impl Hooks {
 fn chains(devices: &[Link], policies: &BTreeMap<MacAddr, &NicPolicy>) -> String {
     let policies: BTreeMap<String, &NicPolicy> = policies.iter().map(|(mac, it)| (tap::name(*mac), *it)).collect();
     let ports = devices.iter().filter(|link| link.controller.is_some() || link.name == BRIDGE).map(|link| &link.name);
+    let ports = ports.filter(|name| *name != SYNTHETIC_PORT);
     let (mirrors, sources): (Vec<_>, Vec<_>) = ports.partition(|name| policies.get(*name).is_some_and(|it| it.mirror));
     let copies: String = mirrors.iter().map(|name| format!("dup to \"{name}\"; ")).collect();
     let mut text = String::new();

@@ -2,11 +2,13 @@
 
 use std::io::ErrorKind;
 
-use statemachine::command::{Command, NetworkSettings, VmChange};
+use statemachine::command::{Command, NetworkSettings, TrafficCommand, VmChange};
+use statemachine::network::DhcpOptions;
 use statemachine::state::{ExitReason, Nic};
 
-use crate::machine::{receive, transfer};
-use crate::site::{INTERNET, Site, nic};
+use crate::guest::Guest;
+use crate::machine::{receive, transfer, until};
+use crate::site::{INTERNET, MTU, Site, nic};
 
 #[test]
 fn guests_get_addresses_and_reach_each_other_by_name() {
@@ -83,6 +85,34 @@ fn a_subnet_grows_without_disconnecting_its_guests() {
         assert_eq!(site.request_lease(&db), "10.9.0.3/23 10.9.0.1 10.9.0.1 lan.internal 1390");
         guest.connect("10.9.0.3:80").unwrap();
     }
+}
+
+#[test]
+fn a_vm_with_two_nics_has_one_default_route_which_follows_the_dhcp_options() {
+    let mut site = Site::new();
+    site.create_network("wan", "10.8.0.0/24");
+    let nics = vec![Nic::on_network("net0", "lan"), Nic::on_network("net1", "wan")];
+    site.place_with("web", 0, nics.clone());
+    site.update();
+    let vm = site.cluster.vm("web");
+    let guests = [0, 1].map(|index| {
+        let mut guest = Guest::new(nics[index].mac_of(vm), MTU);
+        guest.plug(site.hosts[0].with(|overlay| overlay.attach(vm, &nics[index], 1)).unwrap().0.remove(0));
+        guest
+    });
+    let await_leases = |site: &Site, expected: [&str; 2]| {
+        until("the leases have changed", || guests.each_ref().map(|guest| site.request_lease(guest)) == expected);
+    };
+    await_leases(&site, ["10.9.0.2/24 10.9.0.1 10.9.0.1 lan.internal 1390", "10.8.0.2/24  10.8.0.1 wan.internal 1390"]);
+
+    let (dns_servers, search_domains) = (vec![[10, 9, 0, 53].into()], vec!["corp.example".to_owned()]);
+    let options = DhcpOptions { default_route: false, dns_servers, search_domains, ..DhcpOptions::default() };
+    site.cluster.root(TrafficCommand::DhcpSet { network: "lan".to_owned(), options }.into()).unwrap();
+    site.update();
+    await_leases(
+        &site,
+        ["10.9.0.2/24  10.9.0.53 corp.example 1390", "10.8.0.2/24 10.8.0.1 10.8.0.1 wan.internal 1390"],
+    );
 }
 
 #[test]

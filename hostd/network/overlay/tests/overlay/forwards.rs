@@ -20,7 +20,7 @@ impl Site {
         self.update();
     }
 
-    fn forward(&mut self, port: HostPort, vm: &str) {
+    pub fn forward(&mut self, port: HostPort, vm: &str) {
         let to = NicChoice { vm: self.cluster.vm(vm), nic: None };
         self.inbound(InboundCommand::ForwardCreate { port, to, target_port: 80 });
     }

@@ -16,6 +16,7 @@ mod with_tun {
     mod faults;
     mod floating;
     mod forwards;
+    mod health;
     mod ipv6;
     mod isolation;
     mod measure;

@@ -153,10 +153,25 @@ operation! {
     networks_adopt(path network: &str, json body: &BridgeAdopt) -> WriteResponse;
 }
 operation! {
-    /// Sends probes between all hosts on a network, and names the hosts that have a problem. It takes about three
-    /// seconds.
+    /// Sends probes between all hosts on a network, and names the hosts that have a problem. It takes up to 20 seconds.
     NetworksCheckOperation: POST "/v1/networks/{network}/check";
-    networks_check(path network: &str, json body: &EmptyBody) -> NetworkCheck;
+    networks_check(path network: &str, json body: &EmptyBody) -> NetworkCheckDetails;
+}
+operation! {
+    /// The DHCP options of an overlay network.
+    NetworksDhcpOptionsOperation: GET "/v1/networks/{network}/dhcp";
+    networks_dhcp_options(path network: &str) -> Item<DhcpOptions>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Replaces the DHCP options of an overlay network. Guests receive them when they renew their lease.
+    NetworksDhcpSetOptionsOperation: PUT "/v1/networks/{network}/dhcp" idempotency_key;
+    networks_dhcp_set_options(path network: &str, json body: &DhcpOptions) -> WriteResponse;
 }
 operation! {
     /// Deletes a range that has no floating IP address.

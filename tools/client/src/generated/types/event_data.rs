@@ -550,6 +550,11 @@ object! {
     nics: required Vec<NicBody>,
 }
 object! {
+    DhcpOptionsChangedEvent;
+    network: required String,
+    options: required DhcpOptions,
+}
+object! {
     Directory;
     protocol: required DirectoryProtocol,
     /// The CA certificates to trust, as PEM. Empty: the hosts' trust store.
@@ -968,6 +973,9 @@ enumeration! {
     BackupScheduleGroupingChanged(Box<BackupScheduleGroupingChangedEvent>) = "BackupScheduleGroupingChanged",
     FailoverPointRecorded(Box<FailoverPointRecordedEvent>) = "FailoverPointRecorded",
     RepositoryReadabilityChanged(Box<RepositoryReadabilityChangedEvent>) = "RepositoryReadabilityChanged",
+    NetworkPathsReported(Box<NetworkPathsReportedEvent>) = "NetworkPathsReported",
+    HostAddressesReported(Box<HostAddressesReportedEvent>) = "HostAddressesReported",
+    DhcpOptionsChanged(Box<DhcpOptionsChangedEvent>) = "DhcpOptionsChanged",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -1130,6 +1138,12 @@ object! {
     HostAddressChangedEvent;
     host: required HostId,
     address: required String,
+}
+object! {
+    /// All IPv4 addresses of a host, which guests may not reach.
+    HostAddressesReportedEvent;
+    host: required HostId,
+    addresses: required Vec<String>,
 }
 object! {
     /// A host probed the optional features of its kernel for the first time, or found a change.
@@ -1670,6 +1684,12 @@ object! {
 }
 /// Identifies a network in a `Scope`. Networks have no id and cannot be renamed, so this is a hash of the name.
 pub type NetworkKey = String;
+object! {
+    /// Replaces the paths that fail for the host's synthetic guests.
+    NetworkPathsReportedEvent;
+    host: required HostId,
+    failures: required BTreeMap<String, Vec<PathResult>>,
+}
 object! {
     NetworkRemovedEvent;
     name: required String,

@@ -23,6 +23,27 @@ object! {
     dry_run: optional bool,
 }
 object! {
+    /// Guests receive a change when they renew their lease.
+    DhcpOptions new();
+    /// The file name or URL for network boot.
+    boot_file: optional_nullable String,
+    /// The TFTP server of a boot file that is not a URL.
+    boot_server: optional_nullable String,
+    /// Whether a NIC on this network can get its VM's default route. Default: true.
+    default_route: optional bool,
+    /// In place of the gateway.
+    dns_servers: optional Vec<String>,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    ntp_servers: optional Vec<String>,
+    /// Destinations that guests reach through the gateway, also without the default route.
+    routes: optional Vec<String>,
+    /// Searched before the network's own domain. The first is also the guests' domain name.
+    search_domains: optional Vec<String>,
+    /// In place of `boot_file`, for guests with UEFI.
+    uefi_boot_file: optional_nullable String,
+}
+object! {
     /// `PUT /v1/floating-ips/{ip}/attachment`.
     FloatingAttachment new(vm: String);
     /// Name or id.
@@ -133,6 +154,13 @@ object! {
     hosts: required Vec<HostCheck>,
 }
 object! {
+    /// `POST /v1/networks/{network}/check`.
+    NetworkCheckDetails;
+    base: flattened NetworkCheck,
+    /// Empty while the site's feature level is below 13.
+    paths: optional Vec<PathCheck>,
+}
+object! {
     /// `POST /v1/networks`. With `vlan`, `uplink` or `host_uplinks` the network is physical, and otherwise an overlay.
     NetworkCreate new(name: String);
     /// Lowercase letters, digits and hyphens. It cannot be changed.
@@ -200,6 +228,17 @@ object! {
     uplink: optional_nullable String,
     /// The VLAN of a physical network; 0 for untagged.
     vlan: optional_nullable u32,
+}
+enumeration! {
+    /// A route of packets that a network promises, or for `isolation`, forbids.
+    NetworkPath: External;
+    Guests = "guests",
+    Gateway = "gateway",
+    Dns = "dns",
+    Outbound = "outbound",
+    Forward = "forward",
+    Lan = "lan",
+    Isolation = "isolation",
 }
 object! {
     /// Why a network does not work on a host.
@@ -274,6 +313,27 @@ object! {
     allow: required Vec<String>,
     used_addresses: required u32,
     total_addresses: required u32,
+}
+object! {
+    /// What the synthetic guest of one host saw on one path.
+    PathCheck;
+    base: flattened PathResult,
+    host_name: required String,
+}
+object! {
+    PathResult;
+    path: required NetworkPath,
+    /// A host name, an address, a bridge, or a forwarded port with its host, such as `tcp/80@n2`.
+    target: required String,
+    status: required PathStatus,
+    /// What the probes saw, and the likely cause. Empty for `ok`.
+    detail: required String,
+}
+enumeration! {
+    PathStatus: External;
+    Ok = "ok",
+    Failed = "failed",
+    Untested = "untested",
 }
 object! {
     PhysicalView;

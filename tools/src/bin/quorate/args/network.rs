@@ -53,11 +53,19 @@ Examples:
     /// Delete a network that no VM or template uses
     #[command(after_help = "Example:\n  quorate network delete backend")]
     Delete { name: String },
-    /// Send probes between all hosts, and name those with a missing VLAN, a wrong native VLAN or a small MTU
+    /// Send probes along the paths of guests, and name the hosts on which a firewall, a VLAN or an MTU blocks them
     #[command(
         after_help = "The exit code is 1 if a host has a problem or is down.\n\nExample:\n  quorate network check lan20"
     )]
-    Check { name: String },
+    Check {
+        name: String,
+        /// List the result of each path, instead of one for each host
+        #[arg(long)]
+        paths: bool,
+    },
+    /// Manage what the DHCP server of an overlay network tells its guests
+    #[command(subcommand)]
+    Dhcp(super::DhcpCommand),
     /// Create a physical network on an existing bridge, and move the bridge's NICs to it
     ///
     /// If that network exists and filters frames, the NICs get the unfiltered profile `adopted`. The default name is in
@@ -230,7 +238,7 @@ pub(super) fn parse_subnet(text: &str) -> Result<Ipv4Net, String> {
     parsed.ok_or_else(|| "expected an IPv4 address with a prefix length, such as 10.50.0.0/24".to_owned())
 }
 
-fn parse_range(text: &str) -> Result<Ipv4Net, String> {
+pub fn parse_range(text: &str) -> Result<Ipv4Net, String> {
     let range = text.trim().parse::<Ipv4Addr>().map(Ipv4Net::from).or_else(|_| parse_subnet(text));
     range.map_err(|_| "expected an IPv4 address or range, such as 192.0.2.20 or 192.0.2.0/24".to_owned())
 }

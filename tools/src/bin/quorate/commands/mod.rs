@@ -21,6 +21,7 @@ mod definition;
 mod device_changes;
 mod device_notes;
 mod devices;
+mod dhcp;
 mod disk;
 mod download;
 mod drill;

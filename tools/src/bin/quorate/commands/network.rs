@@ -45,7 +45,8 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
             let response = client.post(&PATH, &NetworkCreate::new(name.clone(), settings)).await?;
             (name, response, "created", needs_check)
         }
-        NetworkCommand::Check { name } => return physical_network::check(context, &name).await,
+        NetworkCommand::Check { name, paths } => return physical_network::check(context, &name, paths).await,
+        NetworkCommand::Dhcp(command) => return super::dhcp::run(context, command).await,
         NetworkCommand::Adopt { bridge, name } => return physical_network::adopt(context, bridge, name).await,
         NetworkCommand::Explain(args) => return super::security_group::explain(context, args).await,
         NetworkCommand::Role(command) => return super::host_network::role(context, command).await,

@@ -40,7 +40,7 @@ pub use fields::interval;
 pub use host_networks::describe_step;
 pub use hosts::{HostDetails, HostFenceDevice};
 pub use load::{HostLoad, Load, VmLoad};
-pub use networks::NetworkWithVfs;
+pub use networks::{NetworkCheckTable, NetworkWithVfs};
 pub use projects::{with_project_column, with_project_field};
 pub use roles::holder_and_object;
 pub use simulation::Simulation;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use hostd_api::network::{
-    AddressView, MacPoolView, NetworkCheck, NetworkDetails, NetworkKind, NetworkView, NicView, OverlayView,
-    PhysicalView,
+    AddressView, MacPoolView, NetworkCheck, NetworkCheckDetails, NetworkDetails, NetworkKind, NetworkView, NicView,
+    OverlayView, PathCheck, PhysicalView,
 };
 use hostd_api::read::{Item, List};
-use statemachine::network::NicProfile;
+use statemachine::network::{DhcpOptions, NicProfile, PathStatus};
 
 use super::table::{or_dash, yes_no};
 use super::{Show, Table};
@@ -59,6 +59,54 @@ impl Show for NetworkWithVfs {
         let addresses = (!addresses.is_empty()).then(|| address_table(addresses));
         let nics = (!nics.is_empty()).then(|| nic_table(nics));
         [fields.render()].into_iter().chain(addresses).chain(nics).collect::<Vec<_>>().join("\n")
+    }
+}
+
+#[derive(serde::Serialize)]
+#[serde(transparent)]
+pub struct NetworkCheckTable {
+    pub details: NetworkCheckDetails,
+    #[serde(skip)]
+    pub lists_paths: bool,
+}
+
+impl Show for NetworkCheckTable {
+    fn table(&self) -> String {
+        let NetworkCheckDetails { check, paths } = &self.details;
+        if !self.lists_paths {
+            return check.table();
+        }
+        let mut table = Table::with_header(&["HOST", "PATH", "TARGET", "RESULT"]);
+        for PathCheck { host_name, result } in paths {
+            let outcome = match result.status {
+                PathStatus::Ok => "ok".to_owned(),
+                PathStatus::Failed => format!("failed: {}", result.problem()),
+                PathStatus::Untested => format!("not tested: {}", result.detail),
+            };
+            let target = or_dash(Some(&result.target).filter(|target| !target.is_empty()));
+            table.row(vec![host_name.clone(), result.path.as_str().to_owned(), target, outcome]);
+        }
+        for host in check.hosts.iter().filter(|host| paths.iter().all(|path| path.host_name != host.host_name)) {
+            let why = host.problem.as_deref().unwrap_or("it needs feature level 13");
+            table.row(vec![host.host_name.clone(), "-".to_owned(), "-".to_owned(), format!("not tested: {why}")]);
+        }
+        table.render()
+    }
+}
+
+impl Show for Item<DhcpOptions> {
+    fn table(&self) -> String {
+        let (options, mut fields) = (&self.item, Table::bare());
+        let has_own_dns = options.dns_servers.is_empty();
+        fields.field("DNS servers", if has_own_dns { "the gateway".to_owned() } else { joined(&options.dns_servers) });
+        fields.field("search domains", joined(&options.search_domains));
+        fields.field("NTP servers", joined(&options.ntp_servers));
+        fields.field("default route", yes_no(options.default_route));
+        fields.field("routes", joined(&options.routes));
+        fields.field("boot server", or_dash(options.boot_server));
+        fields.field("boot file", or_dash(options.boot_file.as_ref()));
+        fields.field("UEFI boot file", or_dash(options.uefi_boot_file.as_ref()));
+        fields.render()
     }
 }
 

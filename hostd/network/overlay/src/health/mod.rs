@@ -1,0 +1,244 @@
+//! Measured health (ADR 79): each host has a synthetic guest on each of its networks, which sends IP packets along the
+//! paths of real guests. This module decides which paths and peers a host probes.
+
+mod bridge;
+mod exchange;
+pub(crate) mod guest;
+mod hints;
+mod monitor;
+mod probe;
+mod trial;
+
+pub use monitor::PathMonitor;
+pub use probe::PathProbe;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{SocketAddr, SocketAddrV4};
+use std::time::{Duration, Instant};
+
+use statemachine::network::{Network, NetworkPath, PathResult, PathStatus};
+use statemachine::state::Liveness;
+use statemachine::{HostId, State, reasons};
+
+use self::bridge::BridgeProbe;
+use self::guest::{GuestAddresses, GuestSettings, SyntheticGuest};
+use self::hints::Hints;
+use self::trial::{CLOSED_PORT, PathTrials};
+use crate::error::{Error, Result};
+use crate::reconcile::Overlay;
+
+/// A host probes those that follow it in a ring, so its work does not grow with the site.
+const MONITORED_PEERS: usize = 2;
+const CHECKED_PEERS: usize = 8;
+/// Of one network. Linux responds to six probes at once.
+const PROBED_FORWARDS: usize = 4;
+/// How long a check keeps a network set up on a host that has no guest on it.
+const CHECK_LIFETIME: Duration = Duration::from_secs(60);
+
+/// Who has asked for a measurement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProbeScope {
+    /// The periodic probes, between hosts that have guests on an overlay.
+    Monitor,
+    /// `network check`, between the hosts of [`Overlay::prepare_check`].
+    Check,
+}
+
+/// By network number.
+#[derive(Default)]
+pub(crate) struct Checks(BTreeMap<u32, (Instant, BTreeSet<HostId>)>);
+
+impl Checks {
+    pub(crate) fn hosts(&self, network: u32) -> Option<&BTreeSet<HostId>> {
+        self.0.get(&network).filter(|(began, _)| began.elapsed() < CHECK_LIFETIME).map(|(_, hosts)| hosts)
+    }
+}
+
+/// The other hosts in ring order. Empty unless `own` is a member.
+fn ring(members: &BTreeSet<HostId>, own: HostId) -> impl DoubleEndedIterator<Item = HostId> + Clone {
+    let is_member = members.contains(&own);
+    members.range(own..).chain(members.range(..own)).copied().filter(move |host| is_member && *host != own)
+}
+
+fn cluster_address(state: &State, host: HostId) -> Option<(&str, SocketAddrV4)> {
+    let host = state.hosts.get(&host)?;
+    if let SocketAddr::V4(address) = host.address.parse().ok()? { Some((&host.name, address)) } else { None }
+}
+
+fn untested(path: NetworkPath, why: &str) -> PathResult {
+    PathResult { path, target: String::new(), status: PathStatus::Untested, detail: why.to_owned() }
+}
+
+impl Overlay {
+    /// Gives each network that works on this host its synthetic guest, which the probes of other hosts need too.
+    /// Returns the names of these networks, and why others have none.
+    pub fn prepare_probes(&mut self) -> (BTreeSet<String>, Vec<Error>) {
+        let physical =
+            self.state().physical_networks.iter().filter(|(_, it)| self.physical.networks.contains_key(&it.number));
+        let names = self.networks.values().map(|network| &network.name).chain(physical.map(|(name, _)| name));
+        let mut ready: BTreeSet<String> = names.filter(|name| self.problem_of(name).is_none()).cloned().collect();
+        let mut errors = Vec::new();
+        ready.retain(|name| self.prepare_guest(name).map_err(|error| errors.push(error)).is_ok());
+        (ready, errors)
+    }
+
+    /// Sets a network up for a check between `hosts`, also if this host has no guest on it.
+    pub fn prepare_check(&mut self, name: &str, hosts: BTreeSet<HostId>) -> Result {
+        self.checks.0.retain(|_, (began, _)| began.elapsed() < CHECK_LIFETIME);
+        self.checks.0.insert(self.number_of(name)?, (Instant::now(), hosts));
+        self.repair();
+        self.prepare_guest(name).map(drop)
+    }
+
+    pub fn path_probe(&mut self, name: &str, scope: ProbeScope) -> Result<PathProbe> {
+        let (number, (guest, settings)) = (self.number_of(name)?, self.prepare_guest(name)?);
+        let (state, own, GuestSettings { addresses, mtu, .. }) = (self.state(), self.config.host, settings);
+        let peers: Vec<HostId> = match self.checks.hosts(number).filter(|_| scope == ProbeScope::Check) {
+            Some(hosts) => ring(hosts, own).take(CHECKED_PEERS).collect(),
+            None => ring(&self.monitored_hosts(name, number), own).take(MONITORED_PEERS).collect(),
+        };
+        let to_guests = peers.iter().filter_map(|peer| {
+            let (host, target) = (state.hosts.get(peer)?, GuestAddresses::of(state, number, *peer)?);
+            Some(PathTrials::guests(addresses.ip, &host.name, target.ip, mtu))
+        });
+        let lonely = peers.is_empty().then(|| untested(NetworkPath::Guests, reasons::PROBES_WITHOUT_PEER));
+        let (paths, untested) = (to_guests.collect(), lonely.into_iter().collect());
+        if let Some(network) = state.networks.get(name) {
+            let port = state.overlay_address(own, network.encrypted).map_or(0, |address| address.port());
+            let mut probe = PathProbe { guest, mtu, paths, untested, bridge: None, hints: Hints::Overlay { port } };
+            probe.paths.push(PathTrials::gateway(addresses.ip, network.gateway(), mtu));
+            probe.paths.push(PathTrials::dns(addresses.ip, network.gateway(), &Network::domain(name)));
+            if network.nat {
+                self.add_nat_paths(&mut probe, network, addresses, scope);
+            }
+            return Ok(probe);
+        }
+        let network = state.physical_networks.get(name).ok_or_else(not_applied)?;
+        let (bridge, target) = (crate::physical::host_bridge(network)?, GuestAddresses::unused(state, number).ip);
+        let hints = Hints::Physical { is_on_bridge: bridge.is_some() };
+        // Tagged frames bypass the host's firewall by default.
+        let bridge = bridge.filter(|(_, ports)| network.vlan.is_none() && !ports.is_empty());
+        let bridge = bridge.map(|(bridge, ports)| BridgeProbe { bridge, ports, target });
+        Ok(PathProbe { guest, mtu, paths, untested, bridge, hints })
+    }
+
+    /// A measurement of outbound access overrules what the text of the host's firewall rules suggests.
+    pub fn note_paths(&mut self, name: &str, results: &[PathResult]) {
+        let is_open = results.iter().any(|it| it.path == NetworkPath::Outbound && it.status == PathStatus::Ok);
+        if let Some(network) = self.networks.values_mut().find(|network| network.name == name) {
+            network.is_outbound_open = is_open;
+        }
+    }
+
+    /// The targets of these paths are the hosts themselves, so they need no guest on the network.
+    fn add_nat_paths(&self, probe: &mut PathProbe, network: &Network, source: GuestAddresses, scope: ProbeScope) {
+        let (state, own, mtu) = (self.state(), self.config.host, network.mtu);
+        let count = if scope == ProbeScope::Check { CHECKED_PEERS } else { MONITORED_PEERS };
+        let hosts = self.hosts_that_are_up();
+        let peers = ring(&hosts, own).filter_map(|host| Some((host, cluster_address(state, host)?)));
+        let peers: Vec<_> = peers.take(count).collect();
+        let addresses = || peers.iter().map(|(_, (_, address))| *address);
+
+        let gateway = self.host.default_gateway().map(|ip| SocketAddrV4::new(ip, CLOSED_PORT));
+        let targets =
+            gateway.into_iter().chain(addresses().take(1).filter(|_| self.host.is_cluster_interface_outbound()));
+        let outbound: Vec<_> = targets.map(|target| PathTrials::outbound(source.exempt_ip, target, mtu)).collect();
+        probe
+            .untested
+            .extend(outbound.is_empty().then(|| untested(NetworkPath::Outbound, reasons::PROBES_WITHOUT_TARGET)));
+        probe.paths.extend(outbound);
+
+        let is_denied = |address: &SocketAddrV4| !network.allow.iter().any(|range| range.contains(address.ip()));
+        let own_address = cluster_address(state, own).map(|(_, address)| address).filter(|it| !it.ip().is_loopback());
+        let forbidden = own_address.into_iter().chain(addresses().take(1)).filter(is_denied);
+        probe.paths.extend(forbidden.map(|target| PathTrials::isolation(source.ip, target, mtu)));
+
+        let ports = || self.plan.port_forwards(network.vni).map(|(port, _)| port);
+        for (host, (name, address)) in &peers {
+            let errors = state.host_overlays.get(host).map(|overlay| &overlay.status.inbound_errors);
+            let served = ports().filter(|port| errors.is_some_and(|errors| !errors.contains_key(&port.to_string())));
+            let served: Vec<_> = served.take(PROBED_FORWARDS).collect();
+            probe.paths.extend(served.iter().map(|port| PathTrials::forward(name, *address.ip(), *port, served[0])));
+        }
+        if peers.is_empty() && ports().next().is_some() {
+            probe.untested.push(untested(NetworkPath::Forward, reasons::PROBES_WITHOUT_PEER));
+        }
+    }
+
+    fn number_of(&self, name: &str) -> Result<u32> {
+        self.state().network_number(name).ok_or_else(not_applied)
+    }
+
+    fn problem_of(&self, name: &str) -> Option<&str> {
+        let error = self.errors.get(name).or_else(|| self.physical.errors.get(name));
+        error.map(String::as_str).or(self.physical.no_link.contains(name).then_some(reasons::UPLINK_DOWN))
+    }
+
+    fn hosts_that_are_up(&self) -> BTreeSet<HostId> {
+        let state = self.state();
+        let is_up = |host: &HostId| state.hosts.get(host).is_some_and(|it| it.liveness == Liveness::Alive);
+        state.host_overlays.iter().map(|(host, _)| *host).filter(is_up).collect()
+    }
+
+    /// Those that have a synthetic guest on the network, according to the log.
+    fn monitored_hosts(&self, name: &str, number: u32) -> BTreeSet<HostId> {
+        let (state, mut hosts) = (self.state(), self.hosts_that_are_up());
+        let with_guests = state.networks.get(name).map(|_| self.plan.guest_hosts(number));
+        hosts.retain(|host| {
+            let status = state.host_overlays.get(host).map(|overlay| &overlay.status);
+            status.is_some_and(|it| !it.errors.contains_key(name) && !it.no_link.contains(name))
+                && with_guests.as_ref().is_none_or(|hosts| hosts.contains(host))
+        });
+        hosts
+    }
+
+    fn prepare_guest(&mut self, name: &str) -> Result<(std::sync::Arc<crate::Namespace>, GuestSettings)> {
+        if let Some(why) = self.problem_of(name) {
+            return Err(Error::NotReady(why.to_owned()));
+        }
+        let (number, own, endpoint) = (self.number_of(name)?, self.config.host, self.endpoint());
+        // A guest must know those that probe it as well as those that it probes.
+        let neighbors = |hosts: &BTreeSet<HostId>, count: usize| -> Vec<HostId> {
+            ring(hosts, own).take(count).chain(ring(hosts, own).rev().take(count)).collect()
+        };
+        let mut peers = BTreeSet::from_iter(neighbors(&self.monitored_hosts(name, number), MONITORED_PEERS));
+        peers.extend(self.checks.hosts(number).into_iter().flat_map(|hosts| neighbors(hosts, CHECKED_PEERS)));
+        let state = self.plan.state();
+        let not_reported = || Error::NotReady(reasons::NETWORKS_NOT_REPORTED.to_owned());
+        let addresses = GuestAddresses::of(state, number, own).ok_or_else(not_reported)?;
+        let guest = match (self.networks.get_mut(&number), state.physical_networks.get(name)) {
+            (Some(network), _) => {
+                network.ensure_guest(&self.plan, endpoint.ok_or_else(not_reported)?, addresses, peers)?
+            }
+            (None, Some(network)) => {
+                let segment = self.physical.networks.get_mut(&number).ok_or_else(not_applied)?;
+                let peers = peers.into_iter().filter_map(|peer| GuestAddresses::of(state, number, peer));
+                let settings = GuestSettings { addresses, mtu: network.mtu, gateway: None };
+                let peers = peers.chain([GuestAddresses::unused(state, number)]);
+                SyntheticGuest::ensure(&mut segment.guest, &mut segment.links, settings, peers)?
+            }
+            (None, None) => return Err(not_applied()),
+        };
+        Ok((guest.namespace.clone(), guest.settings))
+    }
+}
+
+fn not_applied() -> Error {
+    Error::NotReady("it has not applied the network's definition yet; try again".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_among_the_last_in_the_ring_of_each_host_that_it_probes() {
+        let members: BTreeSet<HostId> = (1..=500).map(|id| HostId(3 * id)).collect();
+        for own in &members {
+            let probed: Vec<_> = ring(&members, *own).take(CHECKED_PEERS).collect();
+            assert_eq!(probed.len(), CHECKED_PEERS);
+            assert!(probed.iter().all(|peer| ring(&members, *peer).rev().take(CHECKED_PEERS).any(|it| it == *own)));
+        }
+        assert_eq!(ring(&members, HostId(4)).count(), 0);
+    }
+}

@@ -1,0 +1,173 @@
+//! The probes of each path, and what follows from their outcomes. No I/O.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use statemachine::network::{HostPort, NetworkPath, PathResult, PathStatus};
+use statemachine::reasons;
+
+use super::exchange::{HEADER_BYTES, Outcome, Probe, ProbeKind};
+
+const SMALL_BYTES: u16 = 64;
+/// That of traceroute, on which no server listens.
+pub(super) const CLOSED_PORT: u16 = 33434;
+/// The start of a QUIC packet with a reserved version (RFC 9000, section 15), an 8-byte destination connection ID and
+/// no source ID. hostd responds with a version negotiation packet.
+const QUIC_HEADER: &[u8] = b"\xc0\x1a\x2a\x3a\x4a\x08quorate?\0";
+
+/// One probe along a path. Without a response it counts against the path only if its control has one.
+#[derive(Debug, Clone)]
+pub(super) struct Trial {
+    pub(super) probe: Probe,
+    /// Sent by the host itself.
+    pub(super) control: Option<Probe>,
+    pub(super) outcome: Outcome,
+    pub(super) has_control_failed: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct PathTrials {
+    pub(super) path: NetworkPath,
+    pub(super) target: String,
+    pub(super) trials: Vec<Trial>,
+}
+
+fn trial(source: Ipv4Addr, target: Ipv4Addr, kind: ProbeKind) -> Trial {
+    Trial { probe: Probe { source, target, kind }, control: None, outcome: Outcome::Lost, has_control_failed: false }
+}
+
+/// Firewalls such as ufw forward ping and nothing else, so ping alone proves little.
+fn ping_and_udp(source: Ipv4Addr, target: SocketAddrV4, mtu: u16) -> Vec<Trial> {
+    let datagram = |bytes: u16| {
+        let mut payload = QUIC_HEADER.to_vec();
+        payload.resize(usize::from(bytes - HEADER_BYTES), 0);
+        ProbeKind::Datagram { port: target.port(), payload }
+    };
+    let kinds = [SMALL_BYTES, mtu].into_iter().flat_map(|bytes| [ProbeKind::Echo { bytes }, datagram(bytes)]);
+    kinds.map(|kind| trial(source, *target.ip(), kind)).collect()
+}
+
+impl PathTrials {
+    pub(super) fn guests(source: Ipv4Addr, host: &str, target: Ipv4Addr, mtu: u16) -> PathTrials {
+        let trials = ping_and_udp(source, SocketAddrV4::new(target, CLOSED_PORT), mtu);
+        PathTrials { path: NetworkPath::Guests, target: host.to_owned(), trials }
+    }
+
+    pub(super) fn gateway(source: Ipv4Addr, gateway: Ipv4Addr, mtu: u16) -> PathTrials {
+        let trials = vec![trial(source, gateway, ProbeKind::Echo { bytes: mtu })];
+        PathTrials { path: NetworkPath::Gateway, target: gateway.to_string(), trials }
+    }
+
+    /// Asks for the SOA record of the network's domain, which the server does not forward.
+    pub(super) fn dns(source: Ipv4Addr, gateway: Ipv4Addr, domain: &str) -> PathTrials {
+        let mut payload = vec![0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+        payload.extend(domain.split('.').flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes())));
+        payload.extend([0, 0, 6, 0, 1]);
+        let trials = vec![trial(source, gateway, ProbeKind::Query { port: 53, payload })];
+        PathTrials { path: NetworkPath::Dns, target: gateway.to_string(), trials }
+    }
+
+    pub(super) fn outbound(source: Ipv4Addr, target: SocketAddrV4, mtu: u16) -> PathTrials {
+        let mut trials = ping_and_udp(source, target, mtu);
+        for trial in &mut trials {
+            trial.control = Some(Probe { source: Ipv4Addr::UNSPECIFIED, ..trial.probe.clone() });
+        }
+        PathTrials { path: NetworkPath::Outbound, target: target.ip().to_string(), trials }
+    }
+
+    /// With a TTL of 2, a packet passes the other host's firewall and expires at the network's gateway, so no guest
+    /// sees it. The control shows that this host is the next hop; all ports share one, because ICMP errors are limited.
+    pub(super) fn forward(host: &str, address: Ipv4Addr, port: HostPort, control_port: HostPort) -> PathTrials {
+        let expiring = |port, ttl| trial(Ipv4Addr::UNSPECIFIED, address, ProbeKind::Expiring { port, ttl });
+        let trials = vec![Trial { control: Some(expiring(control_port, 1).probe), ..expiring(port, 2) }];
+        PathTrials { path: NetworkPath::Forward, target: PathResult::forward_target(port, host), trials }
+    }
+
+    pub(super) fn isolation(source: Ipv4Addr, target: SocketAddrV4, mtu: u16) -> PathTrials {
+        let trials = ping_and_udp(source, target, mtu).split_off(2);
+        PathTrials { path: NetworkPath::Isolation, target: target.ip().to_string(), trials }
+    }
+
+    pub(super) fn result(&self, mtu: u16) -> PathResult {
+        let counted = || self.trials.iter().filter(|trial| !trial.has_control_failed);
+        let passed = || counted().filter(|trial| trial.outcome == Outcome::Responded);
+        let failed = || counted().filter(|trial| trial.outcome != Outcome::Responded);
+        let (status, detail) = match self.path {
+            NetworkPath::Isolation if passed().next().is_some() => (PathStatus::Failed, String::new()),
+            NetworkPath::Isolation => (PathStatus::Ok, String::new()),
+            _ if counted().next().is_none() => (PathStatus::Untested, reasons::PROBES_WITHOUT_CONTROL.to_owned()),
+            NetworkPath::Outbound if failed().next().is_none() && passed().all(Trial::is_ping) => {
+                (PathStatus::Untested, reasons::PROBES_ONLY_PING_TESTED.to_owned())
+            }
+            // A switch that drops large frames drops those of the host too.
+            NetworkPath::Outbound if failed().next().is_none() && passed().all(Trial::is_small) => {
+                (PathStatus::Failed, reasons::probes_large_lost(&mtu))
+            }
+            _ if failed().next().is_none() => (PathStatus::Ok, String::new()),
+            _ if passed().next().is_none() => (PathStatus::Failed, reasons::PROBES_LOST.to_owned()),
+            _ if !failed().any(Trial::is_small) && passed().all(Trial::is_small) => {
+                (PathStatus::Failed, reasons::probes_large_lost(&mtu))
+            }
+            _ if passed().all(Trial::is_ping) => (PathStatus::Failed, reasons::PROBES_ONLY_PING_PASSES.to_owned()),
+            // A firewall may block ping on purpose.
+            _ if failed().all(Trial::is_ping) && self.path == NetworkPath::Outbound => (PathStatus::Ok, String::new()),
+            _ => (PathStatus::Failed, reasons::PROBES_LOST.to_owned()),
+        };
+        PathResult { path: self.path, target: self.target.clone(), status, detail }
+    }
+}
+
+impl Trial {
+    /// The others are sent by the synthetic guest.
+    pub(super) fn is_from_host(&self) -> bool {
+        self.probe.source.is_unspecified()
+    }
+
+    fn is_ping(&self) -> bool {
+        matches!(self.probe.kind, ProbeKind::Echo { .. })
+    }
+
+    fn is_small(&self) -> bool {
+        match &self.probe.kind {
+            ProbeKind::Echo { bytes } => *bytes == SMALL_BYTES,
+            ProbeKind::Datagram { payload, .. } => payload.len() == usize::from(SMALL_BYTES - HEADER_BYTES),
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A letter for each of small ping, small UDP, large ping and large UDP: passed, lost, or lost for the host too.
+    fn outbound(outcomes: &str) -> (PathStatus, String) {
+        let mut path = PathTrials::outbound([169, 254, 192, 1].into(), "192.0.2.1:33434".parse().unwrap(), 1390);
+        for (trial, letter) in path.trials.iter_mut().zip(outcomes.chars()) {
+            trial.outcome = if letter == 'p' { Outcome::Responded } else { Outcome::Lost };
+            trial.has_control_failed = letter == '-';
+        }
+        let result = path.result(1390);
+        (result.status, result.detail)
+    }
+
+    #[test]
+    fn a_lost_probe_counts_only_if_the_host_gets_a_response() {
+        use PathStatus::{Failed, Ok, Untested};
+        for (outcomes, status, detail) in [
+            ("pppp", Ok, ""),
+            ("ppp-", Ok, ""),
+            ("pp--", Failed, &reasons::probes_large_lost(&1390)),
+            ("-p-p", Ok, ""),
+            ("lplp", Ok, ""),
+            ("p-p-", Untested, reasons::PROBES_ONLY_PING_TESTED),
+            ("----", Untested, reasons::PROBES_WITHOUT_CONTROL),
+            ("llll", Failed, reasons::PROBES_LOST),
+            ("l-l-", Failed, reasons::PROBES_LOST),
+            ("plpl", Failed, reasons::PROBES_ONLY_PING_PASSES),
+            ("ppll", Failed, &reasons::probes_large_lost(&1390)),
+            ("ppl-", Failed, &reasons::probes_large_lost(&1390)),
+        ] {
+            assert_eq!(outbound(outcomes), (status, detail.to_owned()), "{outcomes}");
+        }
+    }
+}

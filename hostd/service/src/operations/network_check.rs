@@ -1,0 +1,111 @@
+//! `network check`: all hosts probe one network at the same time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hostd_agent::network::{check_paths, probe_hosts};
+use hostd_api::Problem;
+use hostd_api::network::{HostCheck, NetworkCheck, NetworkCheckDetails, NetworkDetails, PathCheck, host_name};
+use statemachine::network::{NetworkPath, PathResult, PathStatus, PhysicalNetwork};
+use statemachine::state::Liveness;
+use statemachine::{Fold, HostId, Rejection, State, reasons};
+
+use super::Writer;
+
+pub async fn check(writer: &Writer, name: &str) -> Result<NetworkCheckDetails, Problem> {
+    writer.require_site_admin()?;
+    let fold = writer.host.member.read_linearizable().await?;
+    let state = &fold.state;
+    let hosts = state.hosts.iter().filter(|(_, host)| !host.is_witness());
+    let (up, down): (Vec<_>, Vec<_>) = hosts.partition(|(_, host)| host.liveness == Liveness::Alive);
+    let up: Vec<HostId> = up.into_iter().map(|(id, _)| *id).collect();
+    let physical = state.physical_networks.get(name);
+    let mut results = match physical {
+        Some(network) => probe(writer, &fold, name, network, up).await,
+        None => reported(state, name, &up)?,
+    };
+    let mut paths = Vec::new();
+    if state.feature_level() >= PathResult::FEATURE_LEVEL {
+        // A fault of the switch would fail the probes of all other hosts too. An overlay's reports can be outdated.
+        let hosts = results.iter().filter(|(_, (_, problem))| problem.is_none() || physical.is_none());
+        let hosts = hosts.map(|(host, _)| *host).collect();
+        let mut measured = BTreeMap::new();
+        for (host, result) in check_paths(writer.host.member.node(), name, fold.head.seq, hosts).await {
+            match result {
+                Ok(found) => drop(measured.insert(host_name(state, host), (host, found))),
+                Err(why) => drop(results.insert(host, (0, Some(why)))),
+            }
+        }
+        let encrypted = state.networks.get(name).map(|network| network.encrypted);
+        results.extend(measured.iter().map(|(own, (host, _))| (*host, summarize(state, &measured, own, encrypted))));
+        let all =
+            measured.into_iter().flat_map(|(name, (_, found))| found.into_iter().map(move |it| (name.clone(), it)));
+        paths.extend(all.map(|(host_name, result)| PathCheck { host_name, result }));
+    }
+    results.extend(down.into_iter().map(|(id, _)| (*id, (0, Some(reasons::CHECK_SKIPPED_HOST_DOWN.to_owned())))));
+    let hosts =
+        results.into_iter().map(|(id, (peers, problem))| HostCheck { host_name: host_name(state, id), peers, problem });
+    Ok(NetworkCheckDetails { check: NetworkCheck { network: name.to_owned(), hosts: hosts.collect() }, paths })
+}
+
+/// By host name.
+type Measurements = BTreeMap<String, (HostId, Vec<PathResult>)>;
+
+/// A host that is cut off fails the probes of its peers too, and only that host has the problem. `encrypted` is that of
+/// an overlay, whose tunnel probes cover the peers that this check has not sampled.
+fn summarize(state: &State, all: &Measurements, own: &str, encrypted: Option<bool>) -> (usize, Option<String>) {
+    let to_guests =
+        |host: &str| all.get(host).into_iter().flat_map(|it| &it.1).filter(|it| it.path == NetworkPath::Guests);
+    let has_failed = |result: &&PathResult| result.status == PathStatus::Failed;
+    let is_cut_off = |host: &str| to_guests(host).all(|result| has_failed(&result));
+    let is_own = |result: &&PathResult| match result.path {
+        NetworkPath::Guests => is_cut_off(own) || !is_cut_off(&result.target),
+        path => path != NetworkPath::Forward,
+    };
+    let (id, results) = &all[own];
+    let mut failures: Vec<&PathResult> = results.iter().filter(has_failed).filter(is_own).collect();
+    // The bridge is the cause of the other failures.
+    failures.sort_by_key(|failure| failure.path != NetworkPath::Lan);
+    let is_own_port = |result: &&PathResult| result.forwarded_port().is_some_and(|(_, host)| host == own);
+    failures.extend(all.values().flat_map(|it| &it.1).filter(has_failed).filter(is_own_port));
+
+    let sampled: BTreeSet<&str> = to_guests(own).map(|result| result.target.as_str()).collect();
+    let reported = encrypted.into_iter().flat_map(|encrypted| state.unreachable_peers(*id, encrypted));
+    let reported = reported.map(|peer| host_name(state, peer));
+    let blocked: Vec<String> = reported.filter(|peer| all.contains_key(peer) && !sampled.contains(&**peer)).collect();
+    let lost = |peer: &String| reasons::path_to_guests_failed(peer, &reasons::PROBES_LOST);
+    let problem =
+        failures.first().map(|it| it.problem()).or_else(|| blocked.iter().find(|it| !is_cut_off(it)).map(lost));
+    let unreached = to_guests(own).filter(has_failed).count() + blocked.len();
+    (if is_cut_off(own) { 0 } else { all.len().saturating_sub(1 + unreached) }, problem)
+}
+
+/// For each host, the number of hosts that it reaches, and its problem.
+type Results = BTreeMap<HostId, (usize, Option<String>)>;
+
+async fn probe(writer: &Writer, fold: &Fold, name: &str, network: &PhysicalNetwork, hosts: Vec<HostId>) -> Results {
+    let (mut reports, mut results) = (BTreeMap::new(), Results::new());
+    for (host, report) in probe_hosts(writer.host.member.node(), name, fold.head.seq, hosts).await {
+        match report {
+            Ok(report) => drop(reports.insert(host, report)),
+            Err(why) => drop(results.insert(host, (0, Some(why)))),
+        }
+    }
+    results.extend(overlay::diagnose(network, &reports, &|host| host_name(&fold.state, host)));
+    results
+}
+
+/// The last reports of the tunnel probes, which hosts below feature level 13 send too.
+fn reported(state: &State, name: &str, hosts: &[HostId]) -> Result<Results, Rejection> {
+    let network = NetworkDetails::of(state, name)?.network;
+    let encrypted = network.overlay().is_some_and(|overlay| overlay.encrypted);
+    let works = |host: &HostId| state.host_overlays.get(host).is_some_and(|it| !it.status.errors.contains_key(name));
+    let working = hosts.iter().filter(|host| works(host)).count();
+    let result = |host: &HostId| {
+        let own_name = host_name(state, *host);
+        let problem = network.problems.iter().find(|it| it.host_name == own_name).map(|it| it.message.clone());
+        let peers =
+            if works(host) { working.saturating_sub(1 + state.unreachable_peers(*host, encrypted).len()) } else { 0 };
+        (*host, (peers, problem))
+    };
+    Ok(hosts.iter().map(result).collect())
+}
