@@ -33,8 +33,8 @@ use crate::ids::{
     AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, MigrationId, Seq, SiteId, TokenId, VmId,
 };
 use crate::network::{
-    ChangeStep, FloatingRange, HostNetworkChange, HostNetworkStatus, IpProtocol, MacRange, Network, NetworkRole,
-    OverlayStatus, PhysicalNetwork, SecurityGroup,
+    ChangeStep, FloatingRange, HostNetworkChange, HostNetworkOptions, HostNetworkStatus, IpProtocol, MacRange, Network,
+    NetworkRole, OverlayStatus, PhysicalNetwork, SecurityGroup,
 };
 use crate::project::{OwnedObject, Project, ProjectId};
 use crate::scheduler::Explanation;
@@ -618,6 +618,10 @@ events! {
     /// All IPv4 addresses of a host, which guests may not reach.
     413 HostAddressesReported level 13 { host: HostId, #[schema(value_type = Vec<String>)] addresses: std::collections::BTreeSet<Ipv4Addr> }
     414 DhcpOptionsChanged level 13 { network: String, options: crate::network::DhcpOptions }
+    /// The options of the network change that the same batch requests.
+    420 HostNetworkOptionsRequested level 13 { host: HostId, options: HostNetworkOptions }
+    /// The options of the network configuration on the host's disk have changed.
+    421 HostNetworkOptionsReported level 13 { host: HostId, options: HostNetworkOptions }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -848,6 +852,8 @@ impl Event {
             Event::HostNetworkChangeAdvanced(e) => vec![host(&e.host)],
             Event::HostNetworkChangeEnded(e) => vec![host(&e.host)],
             Event::HostNetworkReported(e) => vec![host(&e.host)],
+            Event::HostNetworkOptionsRequested(e) => vec![host(&e.host)],
+            Event::HostNetworkOptionsReported(e) => vec![host(&e.host)],
             Event::NetworkRoleChanged(e) => vec![format!("cluster/{}", e.cluster)],
             Event::MigrationNetworkBypassed(e) => vec![vm(&e.vm), host(&e.host)],
             Event::PortForwardCreated(e) => vec![vm(&e.vm)],

@@ -62,6 +62,8 @@ pub mod kind {
     pub const REPOSITORY_CHECK: PeerKind = PeerKind(0x020d);
     /// The host is to measure the paths of a network with its synthetic guest.
     pub const PATH_CHECK: PeerKind = PeerKind(0x020e);
+    /// The LLDP neighbors of the receiving host.
+    pub const LLDP_NEIGHBORS: PeerKind = PeerKind(0x0220);
     /// The leader is to compare a user's TOTP code.
     pub const TOTP: PeerKind = PeerKind(0x0250);
     /// The caller runs under another address than the log has for it.

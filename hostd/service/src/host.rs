@@ -10,7 +10,7 @@ use std::time::Duration;
 use consensus::node::PeerHandler;
 use consensus::store::event_store::EventStore;
 use consensus::transport::PeerKind;
-use hostd_agent::host_network::{HostNetwork, HostNetworkHandler};
+use hostd_agent::host_network::{HostNetwork, HostNetworkHandler, LldpService};
 use hostd_agent::memory::{self, MemoryStatus};
 use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Networks, PathCheckHandler};
 use hostd_agent::pinning::{self, MisplacedVcpus};
@@ -84,6 +84,7 @@ pub struct Host {
     pub agent: Arc<AgentHandle>,
     pub storage: Arc<Storage>,
     pub(crate) networks: Networks,
+    lldp: LldpService,
     pub(crate) memory: watch::Receiver<MemoryStatus>,
     pub(crate) misplaced_vcpus: watch::Receiver<MisplacedVcpus>,
     pub drain: Arc<Drain>,
@@ -126,7 +127,8 @@ impl Host {
         let agent_config =
             AgentConfig { stored: stored.clone(), networks: networks.clone(), ..AgentConfig::from(config) };
         let able = Arc::new(Preflight::from(&agent_config));
-        member.node().set_peer_handler(Arc::new(router(config, &member, &grants, &able, &networks)));
+        let lldp = LldpService::default();
+        member.node().set_peer_handler(Arc::new(router(config, &member, &grants, &able, &networks, &lldp)));
         let driver = member.tasks().clone();
         driver.spawn(renewal::task(member.clone(), grants.clone()));
         driver.spawn(power::task(cluster.clone(), Arc::new(Agents::default())));
@@ -154,6 +156,7 @@ impl Host {
         driver.spawn(watchdog::suspension::task(cluster.clone(), lease.grant(), suspension));
         networks.tasks(cluster.clone(), lease.grant(), boot).into_iter().for_each(|task| driver.spawn(task));
         driver.spawn(HostNetwork::new(config, member.clone(), networks.clone()).task());
+        driver.spawn(lldp.clone().task());
         let (channels, compression) = (config.migration.connections, config.migration.compression);
         let dialer = Arc::new(HttpsDialer { member: member.clone(), channels, compression });
         let agent =
@@ -200,6 +203,7 @@ impl Host {
             webhooks,
             storage,
             networks,
+            lldp,
             memory,
             misplaced_vcpus,
             able,
@@ -224,7 +228,7 @@ impl Host {
 
     /// Serves one more kind of request from other hosts, for a handler that needs the started host.
     pub(crate) fn serve_peers(&self, kind: PeerKind, handler: Arc<dyn PeerHandler>) {
-        let router = router(&self.storage.config, &self.member, &self.grants, &self.able, &self.networks);
+        let router = router(&self.storage.config, &self.member, &self.grants, &self.able, &self.networks, &self.lldp);
         let mut routes = self.late_routes.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         routes.push((kind, handler));
         let router = routes.iter().fold(router, |router, (kind, handler)| router.route(*kind, handler.clone()));
@@ -252,6 +256,7 @@ fn router(
     grants: &Arc<Grants>,
     able: &Arc<Preflight>,
     networks: &Networks,
+    lldp: &LldpService,
 ) -> Router {
     let weak: Weak<Member> = Arc::downgrade(member);
     let heartbeats: Arc<dyn PeerHandler> = Arc::new(grants::HeartbeatHandler(grants.clone()));
@@ -265,6 +270,7 @@ fn router(
         .route(kind::NETWORK_CHECK, Arc::new(CheckHandler(networks.clone())))
         .route(kind::PATH_CHECK, Arc::new(PathCheckHandler(networks.clone())))
         .route(kind::HOST_NETWORK, Arc::new(HostNetworkHandler::new(config, weak.clone())))
+        .route(kind::LLDP_NEIGHBORS, Arc::new(lldp.clone()))
         .route(kind::JOIN, Arc::new(JoinHandler(weak.clone())))
         .route(kind::SECRETS, Arc::new(SecretsHandler(weak.clone())))
         .route(kind::DIRECTORY, Arc::new(DirectoryHandler(weak.clone())))

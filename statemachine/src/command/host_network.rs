@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Command;
 use crate::ids::{ClusterId, HostId, Seq, VmId};
-use crate::network::{ChangeOutcome, HostNetworkChange, HostNetworkConfig, HostNetworkStatus, NetworkRole};
+use crate::network::{
+    ChangeOutcome, HostNetworkChange, HostNetworkConfig, HostNetworkOptions, HostNetworkStatus, NetworkRole,
+};
 
 /// Append-only, like [`Command`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,21 @@ pub enum HostNetworkCommand {
         host: HostId,
         vm: VmId,
         why: String,
+    },
+    /// Like `Change`, which is rejected on a host that has options, because its sender cannot have seen them.
+    ChangeWithOptions {
+        host: HostId,
+        change: HostNetworkChange,
+        options: HostNetworkOptions,
+        expected: Option<HostNetworkConfig>,
+        expected_options: Option<HostNetworkOptions>,
+    },
+    /// Like `Report`, which implies that the configuration has no options.
+    ReportWithOptions {
+        host: HostId,
+        status: HostNetworkStatus,
+        options: HostNetworkOptions,
+        outcome: Option<ChangeOutcome>,
     },
 }
 

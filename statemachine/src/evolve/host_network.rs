@@ -2,7 +2,7 @@
 
 use crate::event;
 use crate::ids::{HostId, Seq};
-use crate::network::{ChangeOutcome, ChangeStep, HostNetworking, PendingChange};
+use crate::network::{ChangeOutcome, ChangeStep, HostNetworkOptions, HostNetworking, HostOptionsRecord, PendingChange};
 use crate::state::State;
 
 pub(super) fn requested(state: &mut State, e: &event::HostNetworkChangeRequested, order: Seq) {
@@ -17,10 +17,19 @@ pub(super) fn advanced(state: &mut State, e: &event::HostNetworkChangeAdvanced) 
 pub(super) fn ended(state: &mut State, e: &event::HostNetworkChangeEnded) {
     let outcome = ChangeOutcome { order: e.order, failure: e.failure.clone() };
     update(state, e.host, |known| (known.pending, known.last) = (None, Some(outcome)));
+    update_options(state, e.host, |known| known.pending = HostNetworkOptions::default());
 }
 
 pub(super) fn reported(state: &mut State, e: &event::HostNetworkReported) {
     update(state, e.host, |known| known.status = e.status.clone());
+}
+
+pub(super) fn options_requested(state: &mut State, e: &event::HostNetworkOptionsRequested) {
+    update_options(state, e.host, |known| known.pending = e.options.clone());
+}
+
+pub(super) fn options_reported(state: &mut State, e: &event::HostNetworkOptionsReported) {
+    update_options(state, e.host, |known| known.current = e.options.clone());
 }
 
 pub(super) fn role_changed(state: &mut State, e: &event::NetworkRoleChanged) {
@@ -34,4 +43,14 @@ fn update(state: &mut State, host: HostId, change: impl FnOnce(&mut HostNetworki
     let mut known = state.host_networks.get(&host).cloned().unwrap_or_default();
     change(&mut known);
     state.host_networks.insert(host, known);
+}
+
+/// A host without options has no entry, so that the state has the same digest as in a release without them.
+fn update_options(state: &mut State, host: HostId, change: impl FnOnce(&mut HostOptionsRecord)) {
+    let mut known = state.network_options(host);
+    change(&mut known);
+    match known == HostOptionsRecord::default() {
+        true => drop(state.host_network_options.remove(&host)),
+        false => state.host_network_options.insert(host, known),
+    }
 }

@@ -215,6 +215,8 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::HostNetworkChangeAdvanced(e) => host_network::advanced(state, e),
         Event::HostNetworkChangeEnded(e) => host_network::ended(state, e),
         Event::HostNetworkReported(e) => host_network::reported(state, e),
+        Event::HostNetworkOptionsRequested(e) => host_network::options_requested(state, e),
+        Event::HostNetworkOptionsReported(e) => host_network::options_reported(state, e),
         Event::NetworkRoleChanged(e) => host_network::role_changed(state, e),
         Event::PortForwardCreated(e) => inbound::forward_created(state, e),
         Event::PortForwardRemoved(e) => inbound::forward_removed(state, e),

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::PhysicalNetwork;
+use super::{HostNetworkOptions, PhysicalNetwork};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -30,7 +30,7 @@ pub struct HostInterface {
     pub dhcp: bool,
     /// Whether it accepts IPv6 router advertisements.
     pub autoconf: bool,
-    /// The default gateways. A host has at most one for each address family.
+    /// The default gateways. Several in one address family need different metrics.
     #[schema(value_type = Vec<String>)]
     pub gateways: Vec<IpAddr>,
     pub routes: Vec<StaticRoute>,
@@ -152,25 +152,36 @@ impl HostNetworkConfig {
     }
 
     /// Checks the sizes, which bounds the work of all other checks.
-    pub(crate) fn check_size(&self) -> Result<(), String> {
+    pub(crate) fn check_size(&self, options: &HostNetworkOptions) -> Result<(), String> {
         let sizes = |it: &HostInterface| {
             [it.kind.lower().len(), it.addresses.len(), it.gateways.len(), it.routes.len(), it.dns.len()]
         };
-        let longest = self.interfaces.values().flat_map(sizes).max().unwrap_or(0);
-        match self.interfaces.len() <= Self::MAX_INTERFACES && longest <= Self::MAX_ENTRIES {
+        let of_options =
+            options.interfaces.values().flat_map(|it| [it.route_metrics.len(), it.bond.arp_ip_target.len()]);
+        let longest = self.interfaces.values().flat_map(sizes).chain(of_options).max().unwrap_or(0);
+        match self.interfaces.len().max(options.interfaces.len()) <= Self::MAX_INTERFACES
+            && longest <= Self::MAX_ENTRIES
+        {
             true => Ok(()),
             false => Err(reasons::host_network_too_large(&Self::MAX_INTERFACES, &Self::MAX_ENTRIES)),
         }
     }
 
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self, options: &HostNetworkOptions) -> Result<(), String> {
+        if let Some(name) = options.interfaces.keys().find(|name| !self.interfaces.contains_key(*name)) {
+            return Err(reasons::on_interface(&name, &reasons::OPTIONS_WITHOUT_DEFINITION));
+        }
         // `mtu` recurses, so all layers are checked first.
-        for check in [Self::check_layers, Self::check_mtu, Self::check_addresses, Self::check_routes] {
+        for check in [Self::check_layers, Self::check_mtu, Self::check_addresses] {
             for (name, interface) in &self.interfaces {
                 check(self, name, interface).map_err(|why| reasons::on_interface(&name, &why))?;
             }
         }
-        Ok(())
+        self.interfaces.iter().try_for_each(|(name, interface)| {
+            let checked =
+                Self::check_routes(interface, options.of(name).onlink).and_then(|()| options.check(self, name));
+            checked.map_err(|why| reasons::on_interface(&name, &why))
+        })
     }
 
     fn check_layers(&self, name: &str, interface: &HostInterface) -> Result<(), String> {
@@ -247,10 +258,10 @@ impl HostNetworkConfig {
         }
     }
 
-    fn check_routes(&self, _: &str, interface: &HostInterface) -> Result<(), String> {
+    fn check_routes(interface: &HostInterface, onlink: bool) -> Result<(), String> {
         for hop in interface.next_hops() {
             let own = || interface.addresses.iter().filter(|own| own.addr().is_ipv4() == hop.is_ipv4());
-            let is_on_link = own().any(|own| own.contains(&hop))
+            let is_on_link = own().any(|own| onlink || own.contains(&hop))
                 || if hop.is_ipv4() {
                     interface.dhcp
                 } else {
@@ -259,10 +270,6 @@ impl HostNetworkConfig {
             if !is_on_link || !is_unicast(hop) || own().any(|own| own.addr() == hop) {
                 return Err(reasons::gateway_invalid(&hop));
             }
-        }
-        let all = || self.interfaces.values().flat_map(|other| &other.gateways);
-        if interface.gateways.iter().any(|own| all().filter(|other| other.is_ipv4() == own.is_ipv4()).count() > 1) {
-            return Err(reasons::TOO_MANY_GATEWAYS.to_owned());
         }
         interface.routes.iter().try_for_each(|StaticRoute { to, via }| match to {
             _ if to.addr().is_ipv4() != via.is_ipv4() => Err(reasons::route_families_differ(&to, &via)),
@@ -273,7 +280,7 @@ impl HostNetworkConfig {
     }
 }
 
-fn is_unicast(ip: IpAddr) -> bool {
+pub(super) fn is_unicast(ip: IpAddr) -> bool {
     !(ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip == IpAddr::from([255; 4]))
 }
 

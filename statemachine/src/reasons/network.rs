@@ -22,10 +22,29 @@ reasons! {
         "no host is in a subnet that contains {ip}; see `quorate host network show HOST`";
     api_port_forwarded(port: Word) = "{port} is forwarded to a guest; see `quorate network forward list`";
     API_PORT_INVALID = "use a port from 1 to 65535, except SSH's 22";
+    bond_delay_invalid(option: Word, miimon: Word, max: Word) =
+        "{option} must be a multiple of miimon, which is {miimon} ms, and at most {max} ms";
     BOND_EMPTY = "a bond needs a member";
     bond_member_defined(member: Word) =
         "its member {member} must be a NIC without a definition; remove that of {member}";
     BOND_MEMBER_TWICE = "it lists a member twice";
+    bond_interval_out_of_range(option: Word, max: Word) =
+        "{option} must be from 1 to {max} ms, so that the bond detects a failed member";
+    bond_min_links_too_high(members: Word) = "min_links exceeds its number of members; specify at most {members}";
+    bond_modes_differ(mode: Word, base: Word) = "the bond option mode={mode} needs the mode {base} in the definition";
+    bond_option_needs(option: Word, needed: Word) = "the bond option {option} needs {needed}; set both or neither";
+    bond_option_unsupported(mode: Word, option: Word) =
+        "the bond mode {mode} does not support {option}; remove the option, or choose another mode";
+    BOND_OPTIONS_WITHOUT_BOND = "it is not a bond; remove its bond options";
+    bond_primary_not_member(primary: Word) = "the primary {primary} is not a member of the bond; choose a member";
+    BOND_TWO_MONITORS = "ARP monitoring replaces the carrier check; remove miimon, updelay and downdelay, or arp_interval";
+    arp_target_invalid(target: Word) = "the ARP target {target} is not a unicast address; use that of a router";
+    METRIC_WITHOUT_GATEWAY = "a metric applies to default routes; add a gateway, dhcp or autoconf, or remove the metric";
+    metric_without_route(to: Word, via: Word) = "it has a metric for {to} via {via}, but no such route; add the route";
+    METRIC_ZERO = "a route metric must be at least 1";
+    ONLINK_WITHOUT_GATEWAY = "onlink applies to gateways; add a gateway or a route, or remove onlink";
+    OPTIONS_WITHOUT_DEFINITION = "it has options, but no definition; define it, or remove its options";
+    route_metrics_ambiguous(to: Word) = "the routes to {to} have no clear order; give each a different metric";
     bridge_nic_policy(nic: Word) =
         "{nic} is on a bridge, which has no security groups, rate limits or mirroring; `quorate network adopt` turns \
          the bridge into a network";
@@ -79,7 +98,7 @@ reasons! {
     frames_miss_network(interface: Word) =
         "their frames arrive on {interface}, but do not reach the network; check that {interface} is the uplink or a \
          port of it, and that a VLAN-aware bridge allows the VLAN on that port";
-    gateway_invalid(gateway: Word) = "the gateway {gateway} must be another machine in one of its subnets";
+    gateway_invalid(gateway: Word) = "the gateway {gateway} must be another machine in one of its subnets; for one outside them, add onlink";
     host_network_too_large(max: Word, max_items: Word) =
         "a host can have {max} interfaces, each with up to {max_items} members, addresses, routes and name servers";
     HOST_NETWORK_UNMANAGED = "Quorate manages none of its interfaces, so there is nothing to release";
@@ -117,6 +136,8 @@ reasons! {
         "their frames arrive on {interface} in VLAN {tag}, so the switch ports have different native VLANs; make VLAN \
          {tag} the native VLAN of its port";
     NETWORK_CHANGE_CONFLICT = "its network was changed in the meantime; read it again";
+    NETWORK_CHANGE_LACKS_OPTIONS =
+        "its interfaces have bond or route options that this request would drop; upgrade the client, or send `options`";
     NETWORK_CHANGE_HOST_DOWN =
         "it does not respond; repair its network at its console, where `hostd network release` restores the \
          configuration from before Quorate";
@@ -257,7 +278,7 @@ reasons! {
     SUBNET_WITHOUT_HOST = "no host that is up has an interface in its subnet";
     subnet_without_interface(ip: Word) = "no interface is in the subnet of {ip}";
     timeout_out_of_range(min: Word, max: Word) = "use {min} to {max} seconds";
-    TOO_MANY_GATEWAYS = "a host has one default gateway for each address family; use routes for others";
+    TOO_MANY_GATEWAYS = "a host has one default gateway for each address family, unless each is on an interface with a different metric";
     too_many_mac_ranges(max: Word) = "a pool can have at most {max} ranges";
     too_many_networks(max: Word) = "a site can have at most {max} networks";
     too_many_profiles(max: Word) = "it can have at most {max} profiles";

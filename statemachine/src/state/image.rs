@@ -407,4 +407,6 @@ maps! {
     HostAddresses: host_addresses as "host_addresses", HostId => std::collections::BTreeSet<Ipv4Addr> [cascade Host];
     /// By VNI, unless they are the default.
     DhcpOptions: dhcp_options as "dhcp_options", u32 => crate::network::DhcpOptions [cascade Network];
+    HostNetworkOptions: host_network_options as "host_network_options", HostId => crate::network::HostOptionsRecord
+        [cascade Host];
 }

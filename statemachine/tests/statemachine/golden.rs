@@ -568,6 +568,10 @@ fn samples() -> Vec<Event> {
         host,
         capabilities: vec![crate::host_capability_rules::missing("landlock")],
     })])
+    .chain([
+        HostNetworkOptionsRequested { host, options: crate::host_option_rules::options() }.into(),
+        HostNetworkOptionsReported { host, options: crate::host_option_rules::options() }.into(),
+    ])
     .collect()
 }
 

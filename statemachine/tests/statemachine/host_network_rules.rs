@@ -58,7 +58,7 @@ impl Cluster {
         self.submit(Actor::Host(host), host, Command::ReportMachine { report, machine }).unwrap();
     }
 
-    fn with_two_in_maintenance() -> (Cluster, [HostId; 2]) {
+    pub fn with_two_in_maintenance() -> (Cluster, [HostId; 2]) {
         let mut cluster = Cluster::with_network(4);
         let hosts = [cluster.host(1), cluster.host(2)];
         hosts.iter().for_each(|host| _ = cluster.root(Command::HostMaintenance { host: *host }).unwrap());

@@ -23,6 +23,7 @@ mod host_capability_rules;
 mod host_device_rules;
 mod host_lifecycle;
 mod host_network_rules;
+mod host_option_rules;
 mod identity_rules;
 mod inbound_rules;
 mod inventory_rules;

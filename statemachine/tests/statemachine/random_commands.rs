@@ -209,6 +209,8 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "HostNetworkChangeAdvanced",
         "HostNetworkChangeEnded",
         "HostNetworkReported",
+        "HostNetworkOptionsRequested",
+        "HostNetworkOptionsReported",
         "NetworkRoleChanged",
         "MigrationNetworkBypassed",
         "PortForwardCreated",

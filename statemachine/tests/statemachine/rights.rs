@@ -207,6 +207,21 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         HostNetworkCommand::ReportChecked { host, order: Seq(1) }.into(),
         HostNetworkCommand::Report { host, status: Default::default(), outcome: None }.into(),
         HostNetworkCommand::ReportBypass { host, vm, why: text() }.into(),
+        HostNetworkCommand::ChangeWithOptions {
+            host,
+            change: crate::host_network_rules::change(),
+            options: crate::host_option_rules::options(),
+            expected: None,
+            expected_options: None,
+        }
+        .into(),
+        HostNetworkCommand::ReportWithOptions {
+            host,
+            status: Default::default(),
+            options: Default::default(),
+            outcome: None,
+        }
+        .into(),
         InboundCommand::ForwardCreate { port: tcp(80), to: NicChoice { vm, nic: None }, target_port: 80 }.into(),
         InboundCommand::ForwardRemove { port: tcp(80) }.into(),
         InboundCommand::RangeSet { network: text(), range: Some(range()) }.into(),

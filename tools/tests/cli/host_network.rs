@@ -14,6 +14,28 @@ fn with_containers_a_host_returns_from_every_failed_change_under_each_network_ma
     assert!(Command::new(script).arg(programs).status().expect("the script starts").success());
 }
 
+#[test]
+fn show_lists_the_lldp_neighbors_of_another_host_without_terminal_escapes_with_tun_with_tmpfs() {
+    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
+    let dir = TestDir::new();
+    dir.sh("mount --make-rprivate /; mount -t sysfs none /sys; ip link set lo up
+        ip link add eno1 type veth peer sw1; ip link set eno1 up; ip link set sw1 up");
+    let [one, two] = ["n1", "n2"].map(|name| dir.host_without_cgroups(name));
+    one.ok("init --no-network --wait");
+    two.ok(&format!("join --wait {}", one.ok("token create")));
+    // The port ID is `Gi1/7`, and the system name is `sw` with the escape sequence that clears a terminal.
+    let frame = "0180c200000e 000130f9ada0 88cc 020704000130f9ada0 0406054769312f37 06020078 0a0673771b5b324a 0000";
+    until("the neighbor is listed", || {
+        dir.sh(&format!(
+            "python3 -c 'from socket import *; socket(AF_PACKET, SOCK_RAW).sendto(bytes.fromhex(\"{frame}\"), (\"sw1\", 0))'"
+        ));
+        one.ok("host network show n2").contains("Gi1/7")
+    });
+    let neighbors = &one.json("host network show n2")["item"]["neighbors"];
+    assert_eq!([&neighbors[0]["interface"], &neighbors[0]["system_name"]], ["eno1", "sw\u{fffd}[2J"]);
+    one.rejects("host network set n2 --interface x,bond=eno1,mode=balance-alb,lacp_rate=fast", "not support lacp_rate");
+}
+
 /// Both hosts share one network namespace, so they differ only in their ports.
 #[test]
 fn migrations_and_consoles_use_their_subnets_or_fall_back_with_tun_with_kvm_with_seabios_with_tmpfs() {

@@ -176,6 +176,19 @@ class Changes:
             self.host.cut_power()
             self.expect_rollback("rebooted during the trial")
 
+    def gateway_outside_subnet(self):
+        """With a /32, the other host is reached through a route, which needs no forwarding by the switch."""
+        host, nic, original = self.host, self.host.nics[0], self.state
+        peer = f"route={self.via.ip}/32@{self.via.ip}@7"
+        definition = f"--discard --interface {nic},address={host.ip}/32,gateway={GATEWAY},metric=70,{peer}"
+        self.fails(definition, "add onlink")
+        self.keeps(f"{definition},onlink")
+        routes = {(it["dst"], it["gateway"], it["metric"]) for it in host.ip_json("route") if "gateway" in it}
+        expect(routes, {("default", GATEWAY, 70), (self.via.ip, self.via.ip, 7)})
+        expect_text(self.via.sh(f"quorate host network show {host.name}"), f"metric=70,onlink,{peer}")
+        self.fails(f"--interface {nic},address={host.ip}/32,gateway={GATEWAY},onlink,{peer}", "drop the metric 70")
+        self.release(original)
+
     def expect_after_boot(self):
         self.host.cut_power()
         self.host.expect_state(*self.state)
@@ -292,6 +305,7 @@ def test_manager(host, via):
         changes.power_cuts(["switching", "checking", "rolling back"])
         changes.bridge_and_release()
         changes.expect_after_boot()
+        changes.gateway_outside_subnet()
         changes.existing_bridge()
     via.sh(f"quorate host activate {host.name} --wait")
     expect(via.sh("quorate -o json events --kind HostFenced,HostPowerOrdered").count("Host"), 0)

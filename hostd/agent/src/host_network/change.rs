@@ -79,8 +79,11 @@ impl HostNetwork {
             failing_networks: self.networks.failing(cluster_address).await.into_keys().collect(),
         };
         let (change, vlans) = (pending.change.clone(), super::guest_vlans(state));
-        let prepare =
-            move || Ok((hostnet::prepare(&change, cluster_address, &vlans)?, Checks::new(change, surroundings)?));
+        let options = state.network_options(own).pending;
+        let prepare = move || {
+            let prepared = hostnet::prepare_with_options(&change, &options, cluster_address, &vlans)?;
+            Ok((prepared, Checks::new(change, surroundings)?))
+        };
         let (prepared, checks) = blocking(prepare).await.map_err(|error: hostnet::Error| error.to_string())?;
         // The site would have no leader until an election.
         self.member.hand_over().await;

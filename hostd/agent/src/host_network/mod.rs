@@ -1,11 +1,13 @@
 //! This host's own network: it carries out the changes that the log requests, and reports the configuration on its disk
 //! (docs/design/host-networking.md). The crate `hostnet` does the work; [`change`] runs one change, and [`peers`] has
-//! the requests between hosts.
+//! the requests between hosts. [`neighbors`] serves what the switches advertise.
 
 mod change;
+mod neighbors;
 mod peers;
 
-pub use peers::{HostNetworkHandler, check_on_host};
+pub use neighbors::{LldpService, neighbors_of};
+pub use peers::{HostNetworkHandler, check_on_host, check_with_options_on_host};
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use statemachine::State;
 use statemachine::command::{Actor, HostNetworkCommand};
-use statemachine::network::{ChangeOutcome, HostNetworkStatus};
+use statemachine::network::{ChangeOutcome, HostNetworkOptions, HostNetworkStatus};
 
 use crate::background::{Pass, PassResult, Task};
 use crate::config::Config;
@@ -61,7 +63,11 @@ impl HostNetwork {
 
     async fn pass(&self) -> PassResult {
         let own = self.member.own();
-        let reported = self.member.fold().state.host_networks.get(&own).cloned().unwrap_or_default();
+        let (reported, reported_options, level) = {
+            let state = &self.member.fold().state;
+            let reported = state.host_networks.get(&own).cloned().unwrap_or_default();
+            (reported, state.network_options(own).current, state.feature_level())
+        };
         let outcome = match &reported.pending {
             Some(pending) => self
                 .change(pending)
@@ -69,13 +75,27 @@ impl HostNetwork {
                 .map(|failure| ChangeOutcome { order: pending.order, failure: failure.map(|why| text::detail(&why)) }),
             None => None,
         };
-        let read = blocking(hostnet::status).await;
+        let read = blocking(hostnet::status_with_options).await;
         let read = read.map_err(|error| format!("cannot read the host's network configuration: {error}"));
+        // A host keeps its network when it joins another site.
+        let read = read.and_then(|read| match &read {
+            Some((_, options)) if !options.is_empty() && level < HostNetworkOptions::FEATURE_LEVEL => {
+                Err("cannot record the host's bond and route options; upgrade all hosts of the site".to_owned())
+            }
+            _ => Ok(read),
+        });
         // The outcome of a change is reported even if the configuration cannot be read.
-        let status = read.clone().ok().flatten().map_or_else(|| reported.status.clone(), shortened);
-        let is_due = outcome.is_some() || status != reported.status;
+        let (status, options) = match read.clone() {
+            Ok(Some((status, options))) => (shortened(status), options),
+            _ => (reported.status.clone(), reported_options.clone()),
+        };
+        let is_due = outcome.is_some() || status != reported.status || options != reported_options;
         if is_due {
-            self.report(HostNetworkCommand::Report { host: own, status, outcome }).await?;
+            let report = match options.is_empty() {
+                true => HostNetworkCommand::Report { host: own, status, outcome },
+                false => HostNetworkCommand::ReportWithOptions { host: own, status, options, outcome },
+            };
+            self.report(report).await?;
         }
         read.map(|_| if is_due || reported.pending.is_some() { Pass::Again(RETRY_DELAY) } else { Pass::Done })
     }

@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, join_all};
 use hostnet::Peer;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use statemachine::network::HostNetworkChange;
+use statemachine::network::{HostNetworkChange, HostNetworkOptions};
 use statemachine::state::AdministrativeState;
 use statemachine::{HostId, State, codec, view};
 use tokio::net::TcpStream;
@@ -38,11 +38,42 @@ enum Request {
     Addresses,
     /// It is to open a new connection to the caller. An existing one may survive a change that blocks new ones.
     ConnectBack,
+    /// Like `Plan`. Only hosts of feature level 13 decode it.
+    PlanWithOptions(HostNetworkChange, HostNetworkOptions),
 }
 
 /// Validates a change on its host, so that a mistake fails the request and not a trial.
 pub async fn check_on_host(member: &Member, host: HostId, change: &HostNetworkChange) -> Result<(), String> {
     call(member, host, &Request::Plan(change.clone()), PLAN_TIMEOUT).await
+}
+
+/// Like [`check_on_host`], for a configuration that may have options.
+pub async fn check_with_options_on_host(
+    member: &Member,
+    host: HostId,
+    change: &HostNetworkChange,
+    options: &HostNetworkOptions,
+) -> Result<(), String> {
+    match options.is_empty() {
+        true => check_on_host(member, host, change).await,
+        false => call(member, host, &Request::PlanWithOptions(change.clone(), options.clone()), PLAN_TIMEOUT).await,
+    }
+}
+
+async fn plan(
+    member: &Member,
+    change: HostNetworkChange,
+    options: HostNetworkOptions,
+    cluster_address: IpAddr,
+) -> Result<(), String> {
+    let fold = member.fold();
+    // In a site of two hosts, the vote moves only with the maintenance.
+    let is_active =
+        fold.state.hosts.get(&member.own()).is_some_and(|it| it.administrative == AdministrativeState::Active);
+    let quorum = if is_active { Ok(()) } else { check_quorum(member, &fold.state) };
+    let vlans = super::guest_vlans(&fold.state);
+    let planned = blocking(move || hostnet::prepare_with_options(&change, &options, cluster_address, &vlans).map(drop));
+    planned.await.map_err(|error| error.to_string()).and(quorum)
 }
 
 /// Whether the site can do without this host. A site whose other hosts are all down has nothing to lose.
@@ -119,20 +150,14 @@ impl PeerHandler for HostNetworkHandler {
             let member = member.ok_or_else(|| RequestRejection::new("this host is stopping"))?;
             let fold = member.fold();
             Ok(Bytes::from(match codec::decode(&body).map_err(|error| RequestRejection::new(error.to_string()))? {
-                Request::Plan(_) if fold.state.is_vote_only(from) => {
+                Request::Plan(_) | Request::PlanWithOptions(..) if fold.state.is_vote_only(from) => {
                     codec::encode(&Err::<(), _>(statemachine::reasons::WITNESS_ONLY_VOTES))
                 }
                 Request::Plan(change) => {
-                    // In a site of two hosts, the vote moves only with the maintenance.
-                    let is_active = fold
-                        .state
-                        .hosts
-                        .get(&member.own())
-                        .is_some_and(|it| it.administrative == AdministrativeState::Active);
-                    let quorum = if is_active { Ok(()) } else { check_quorum(&member, &fold.state) };
-                    let vlans = super::guest_vlans(&fold.state);
-                    let planned = blocking(move || hostnet::prepare(&change, cluster_address, &vlans).map(drop)).await;
-                    codec::encode(&planned.map_err(|error| error.to_string()).and(quorum))
+                    codec::encode(&plan(&member, change, HostNetworkOptions::default(), cluster_address).await)
+                }
+                Request::PlanWithOptions(change, options) => {
+                    codec::encode(&plan(&member, change, options, cluster_address).await)
                 }
                 Request::Addresses => {
                     codec::encode(&blocking(hostnet::addresses).await.map_err(|error| error.to_string()))

@@ -4,22 +4,47 @@ use std::net::SocketAddr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use statemachine::network::{ChangeOutcome, HostNetworkChange, HostNetworkConfig, NetworkRole, PendingChange};
+use statemachine::command::HostNetworkCommand;
+use statemachine::network::{
+    ChangeOutcome, HostNetworkChange, HostNetworkConfig, HostNetworkOptions, NetworkRole, PendingChange,
+};
 use statemachine::state::HostNic;
 use statemachine::{ClusterId, HostId, State};
 use utoipa::ToSchema;
 
 use super::host_name;
 
-/// `PUT /v1/hosts/{host}/network`.
+/// A [`HostNetworkRequest`] without options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HostNetworkBody {
+    pub config: HostNetworkConfig,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected: Option<HostNetworkConfig>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_s: Option<u16>,
+    #[serde(default)]
+    pub discard: bool,
+    #[serde(default)]
+    pub skip_checks: bool,
+}
+
+/// `PUT /v1/hosts/{host}/network`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = HostNetworkBody)]
+pub struct HostNetworkRequest {
     /// All interfaces that Quorate is to manage. Without any, the former network manager gets them back.
     pub config: HostNetworkConfig,
     /// The request fails if the host has another configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<HostNetworkConfig>,
+    /// All bond and route options of `config`. A host that has some requires this field, except for a release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub options: Option<HostNetworkOptions>,
+    /// The request fails if the host has other options.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected_options: Option<HostNetworkOptions>,
     /// The host rolls back unless the change works within this time: 10 to 600 seconds, by default 90.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_s: Option<u16>,
@@ -45,6 +70,21 @@ pub struct HostNetworkView {
     pub edited: Vec<String>,
     /// Whether the last change failed after a reboot, so that the host restored this configuration.
     pub is_restored: bool,
+}
+
+/// `GET /v1/hosts/{host}/network`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HostNetworkDetails {
+    #[serde(flatten)]
+    pub view: HostNetworkView,
+    /// The bond and route options of `config`.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub options: HostNetworkOptions,
+    /// The bond and route options of the pending change.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub pending_options: HostNetworkOptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -82,6 +122,48 @@ impl HostNetworkBody {
             timeout_s,
             discard: self.discard,
             skip_checks: self.skip_checks,
+        }
+    }
+}
+
+impl From<HostNetworkBody> for HostNetworkRequest {
+    fn from(HostNetworkBody { config, expected, timeout_s, discard, skip_checks }: HostNetworkBody) -> Self {
+        HostNetworkRequest { config, expected, options: None, expected_options: None, timeout_s, discard, skip_checks }
+    }
+}
+
+impl HostNetworkRequest {
+    pub fn change(&self) -> HostNetworkChange {
+        let HostNetworkRequest { config, expected, timeout_s, discard, skip_checks, .. } = self.clone();
+        HostNetworkBody { config, expected, timeout_s, discard, skip_checks }.change()
+    }
+
+    /// Without any options to set, compare or drop, this is a command that a site below feature level 13 accepts.
+    pub fn command(self, state: &State, host: HostId) -> HostNetworkCommand {
+        let (change, expected) = (self.change(), self.expected);
+        let [options, expected_options] = [self.options, self.expected_options].map(|it| Some(it?.normalized()));
+        let has_any = [&options, &expected_options].into_iter().flatten().any(|it| !it.is_empty());
+        match options {
+            None if expected_options.is_none() => HostNetworkCommand::Change { host, change, expected },
+            _ if !has_any && state.feature_level() < HostNetworkOptions::FEATURE_LEVEL => {
+                HostNetworkCommand::Change { host, change, expected }
+            }
+            // A sender of `expected_options` knows the options, and so omits them on purpose.
+            _ => {
+                let options = options.unwrap_or_default();
+                HostNetworkCommand::ChangeWithOptions { host, change, options, expected, expected_options }
+            }
+        }
+    }
+}
+
+impl HostNetworkDetails {
+    pub fn of(state: &State, host: HostId) -> HostNetworkDetails {
+        let known = state.network_options(host);
+        HostNetworkDetails {
+            view: HostNetworkView::of(state, host),
+            options: known.current,
+            pending_options: known.pending,
         }
     }
 }

@@ -6,7 +6,10 @@ mod paths;
 mod physical;
 mod traffic;
 
-pub use hosts::{HostNetworkBody, HostNetworkView, HostNicView, NetworkRoleBody, NetworkRoleView};
+pub use hosts::{
+    HostNetworkBody, HostNetworkDetails, HostNetworkRequest, HostNetworkView, HostNicView, NetworkRoleBody,
+    NetworkRoleView,
+};
 pub use inbound::{
     ApiAddressBody, ApiAddressStatus, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView,
     FloatingRangeView, PortForwardCreate, PortForwardView,

@@ -6,13 +6,18 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use ipnet::IpNet;
-use statemachine::network::{BondMode, HostNetworkChange, HostNetworkConfig, InterfaceKind};
+use statemachine::network::{
+    BondMode, BondingMode, ConfiguredRoute, HostNetworkChange, HostNetworkConfig, HostNetworkOptions, InterfaceKind,
+};
 
 use crate::error::{Error, Result, list};
 use crate::kernel::{self, Kernel, Link};
-use crate::plan::Backend;
+use crate::plan::{Backend, Generation};
 use crate::store::Record;
-use crate::{files, keyfiles, network_manager, networkd, ping, program};
+use crate::{files, keyfiles, link_options, network_manager, networkd, ping, program};
+
+/// NetworkManager adds this to the metric of a default route while its connectivity check fails.
+const CONNECTIVITY_PENALTY: u32 = 20_000;
 
 /// Another host of the site.
 #[derive(Debug, Clone)]
@@ -79,8 +84,8 @@ impl Checks {
         let (kernel, config) = (Kernel::read()?, self.change.config.clone());
         let address = self.surroundings.cluster_address;
         let Record { current, trial, .. } = Record::read()?;
-        let backend = trial.map_or(current.backend, |journal| journal.to.backend);
-        check_interfaces(&config, &kernel, backend).map_err(Error::Check)?;
+        let Generation { backend, options, .. } = trial.map_or(current, |journal| journal.to);
+        check_interfaces(&config, &options, &kernel, backend).map_err(Error::Check)?;
         if backend == Backend::NetworkManager {
             check_profiles(&config)?;
         }
@@ -99,7 +104,7 @@ impl Checks {
         if !self.change.skip_checks {
             check_links(&config, &kernel).map_err(Error::Check)?;
             self.check_settings(&kernel)?;
-            self.check_each_member(&config, &kernel)?;
+            self.check_each_member(&config, &options, &kernel)?;
         }
         let peers = self.surroundings.peers.iter().map(|peer| peer.cluster_address);
         // A gateway of another network would hide a dead management network.
@@ -124,15 +129,16 @@ impl Checks {
     }
 
     /// A standby member on the wrong switch port would otherwise be found only when the active one fails.
-    fn check_each_member(&mut self, config: &HostNetworkConfig, kernel: &Kernel) -> Result {
-        let bonds = config.interfaces.iter().filter_map(|(name, interface)| match &interface.kind {
-            InterfaceKind::Bond { mode: BondMode::ActiveBackup, members } => Some((name, members)),
-            _ => None,
-        });
-        let bonds: Vec<_> = bonds.collect();
+    fn check_each_member(
+        &mut self,
+        config: &HostNetworkConfig,
+        options: &HostNetworkOptions,
+        kernel: &Kernel,
+    ) -> Result {
+        let bonds = standby_members(config, options);
         let rounds = bonds.iter().map(|(_, members)| members.len()).max().unwrap_or(1);
         loop {
-            // The last round leaves the first members active.
+            // The last round leaves the preferred members active.
             let position = rounds.saturating_sub(self.round + 1);
             let active: Vec<_> = bonds.iter().map(|(bond, all)| (bond, all.get(position).unwrap_or(&all[0]))).collect();
             for (bond, member) in active.iter().filter(|_| !self.has_selected) {
@@ -236,6 +242,17 @@ impl<'a> Subnet<'a> {
     }
 }
 
+/// The members of each active-backup bond, with the preferred one first.
+fn standby_members<'a>(config: &'a HostNetworkConfig, options: &HostNetworkOptions) -> Vec<(&'a String, Vec<String>)> {
+    let bonds = config.interfaces.iter().filter_map(|(name, interface)| {
+        let InterfaceKind::Bond { mode, members } = &interface.kind else { return None };
+        let (bond, mut members) = (options.of(name).bond, members.clone());
+        members.sort_by_key(|member| bond.primary.as_ref() != Some(member));
+        (bond.mode(*mode) == BondingMode::ActiveBackup).then_some((name, members))
+    });
+    bonds.collect()
+}
+
 /// Another profile can give the same result now, and a different one after its next edit.
 fn check_profiles(config: &HostNetworkConfig) -> Result {
     let active = network_manager::connections()?;
@@ -249,7 +266,12 @@ fn check_profiles(config: &HostNetworkConfig) -> Result {
 }
 
 /// Whether the backend has applied the configuration. It only logs its failures.
-fn check_interfaces(config: &HostNetworkConfig, kernel: &Kernel, backend: Backend) -> std::result::Result<(), String> {
+fn check_interfaces(
+    config: &HostNetworkConfig,
+    options: &HostNetworkOptions,
+    kernel: &Kernel,
+    backend: Backend,
+) -> std::result::Result<(), String> {
     let failed = |why: String| Err(format!("{why}; see `journalctl -u {}` on the host", backend.name()));
     if let Some(name) = config.names().into_iter().find(|name| kernel.link(name).is_none()) {
         return failed(match config.kind(name) {
@@ -263,11 +285,12 @@ fn check_interfaces(config: &HostNetworkConfig, kernel: &Kernel, backend: Backen
         let (name, mtu) = (&link.name, config.mtu(&link.name));
         let interface = config.interfaces.get(name).cloned().unwrap_or_default();
         let has_lease = link.addresses.iter().any(|it| it.dynamic && it.global().is_some_and(|it| it.addr().is_ipv4()));
-        let has_route = |to: Option<IpNet>, via: IpAddr| {
-            kernel.routes.iter().any(|it| it.dev == *name && it.destination() == to && it.gateway == Some(via))
+        let has_route = |own: &ConfiguredRoute| {
+            let mut same = kernel.routes.iter().filter(|it| it.dev == *name && it.destination() == own.to);
+            let is_near =
+                |metric: u32, found: u32| [metric, metric.saturating_add(CONNECTIVITY_PENALTY)].contains(&found);
+            same.any(|it| it.gateway == Some(own.via) && own.metric.is_none_or(|metric| is_near(metric, it.metric)))
         };
-        let gateways = interface.gateways.iter().map(|via| (None, *via));
-        let mut routes = gateways.chain(interface.routes.iter().map(|route| (Some(route.to), route.via)));
         if link.mtu != u32::from(mtu) {
             return failed(format!("{name} has the MTU {}, and may not support {mtu}", link.mtu));
         } else if let Some((upper, _)) =
@@ -278,8 +301,11 @@ fn check_interfaces(config: &HostNetworkConfig, kernel: &Kernel, backend: Backen
             return failed(format!("{name} did not get the address {address}"));
         } else if interface.dhcp && !has_lease {
             return Err(format!("{name} got no address by DHCP"));
-        } else if let Some((_, via)) = routes.find(|(to, via)| !has_route(*to, *via)) {
-            return failed(format!("the route via {via} was not added to {name}"));
+        } else if let Some(route) = options.routes(config, name).iter().find(|route| !has_route(route)) {
+            let metric = route.metric.map(|metric| format!(" with the metric {metric}")).unwrap_or_default();
+            return failed(format!("the route via {}{metric} was not added to {name}", route.via));
+        } else if let Some(option) = link_options::unapplied(link, &options.of(name).bond) {
+            return failed(format!("{name} did not get the bond option `{option}`"));
         }
     }
     Ok(())
@@ -355,6 +381,48 @@ mod tests {
         let (standby, expired) = (check_lacp(15, 7), check_lacp(143, 55));
         for result in [standby, expired] {
             assert!(result.unwrap_err().contains("does not aggregate all members of bond0"));
+        }
+    }
+
+    fn bonded(options: serde_json::Value) -> (HostNetworkConfig, HostNetworkOptions) {
+        let kind = json!({"bond": {"mode": "active-backup", "members": ["eth0", "eth1"]}});
+        let config = json!({"interfaces": {"bond0": {"kind": kind, "gateways": ["192.0.2.1"]}}});
+        let options = json!({"interfaces": {"bond0": options}});
+        (serde_json::from_value(config).unwrap(), serde_json::from_value(options).unwrap())
+    }
+
+    #[test]
+    fn only_an_active_backup_bond_is_switched_and_it_ends_with_its_primary() {
+        let members = |bond| {
+            let (config, options) = bonded(json!({"bond": bond}));
+            standby_members(&config, &options)
+                .into_iter()
+                .flat_map(|(_, members)| members)
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
+        let bonds = [json!({}), json!({"primary": "eth1"}), json!({"mode": "balance-xor"})];
+        assert_eq!(bonds.map(members), ["eth0 eth1", "eth1 eth0", ""]);
+    }
+
+    #[test]
+    fn an_option_or_a_metric_that_the_backend_has_ignored_fails_the_trial() {
+        let data = json!({"mode": "active-backup", "arp_validate": null, "arp_ip_target": ["192.0.2.2", "192.0.2.1"]});
+        let member = |name: &str| json!({"ifname": name, "mtu": 1500, "master": "bond0"});
+        let links =
+            json!([member("eth0"), member("eth1"), {"ifname": "bond0", "mtu": 1500, "linkinfo": {"info_data": data}}]);
+        let routes = json!([{"dst": "default", "gateway": "192.0.2.1", "dev": "bond0", "metric": 20_050}]);
+        let kernel =
+            Kernel { links: serde_json::from_value(links).unwrap(), routes: serde_json::from_value(routes).unwrap() };
+        for (options, expected) in [
+            (json!({"metric": 50, "bond": {"arp_validate": "none", "arp_ip_target": ["192.0.2.1", "192.0.2.2"]}}), ""),
+            (json!({"metric": 60}), "the route via 192.0.2.1 with the metric 60 was not added to bond0"),
+            (json!({"bond": {"mode": "broadcast"}}), "bond0 did not get the bond option `mode broadcast`"),
+            (json!({"bond": {"primary": "eth1"}}), "bond0 did not get the bond option `primary eth1`"),
+        ] {
+            let (config, options) = bonded(options);
+            let error = check_interfaces(&config, &options, &kernel, Backend::NetworkManager).err().unwrap_or_default();
+            assert_eq!(error.split(';').next(), Some(expected));
         }
     }
 }

@@ -11,7 +11,7 @@ const MAIN_FILE: &str = "/etc/network/interfaces";
 const DISABLED: &str = "#quorate# ";
 const REPLACEMENT: &str = "#quorate: the next line replaces the disabled one after it\n";
 /// The options whose effect the plan compares in the kernel. `link_options` has those of bonds and bridges.
-const COMPARED_OPTIONS: [&str; 23] = [
+const COMPARED_OPTIONS: [&str; 26] = [
     "address",
     "netmask",
     "broadcast",
@@ -27,7 +27,10 @@ const COMPARED_OPTIONS: [&str; 23] = [
     "bond-updelay",
     "bond-downdelay",
     "bond-arp-interval",
+    "bond-arp-ip-target",
+    "bond-arp-validate",
     "bond-primary",
+    "bond-primary-reselect",
     "bond-fail-over-mac",
     "bond-min-links",
     "bond-xmit-hash-policy",
@@ -58,6 +61,10 @@ pub(crate) struct Stanza {
     /// Without their values, which can be secrets.
     pub(crate) unknown_options: Vec<String>,
     pub(crate) name_servers: Vec<String>,
+    /// The metric of its default route, unless that is the kernel's default.
+    pub(crate) metric: Option<String>,
+    /// The value of `pointopoint`, with which hosting providers reach a gateway outside the subnet.
+    pub(crate) peer: Option<String>,
     /// The interfaces that it is stacked with.
     related: Vec<String>,
 }
@@ -131,6 +138,8 @@ impl InterfacesFile {
                             .map(|it| (*it).to_owned())
                             .collect(),
                         name_servers: Vec::new(),
+                        metric: None,
+                        peer: None,
                         related: parent.into_iter().collect(),
                     });
                     is_in_stanza = true;
@@ -142,6 +151,10 @@ impl InterfacesFile {
                     }
                     if matches!(name.as_str(), "dns-nameserver" | "dns-nameservers") {
                         stanza.name_servers.extend(values.iter().map(|value| (*value).to_owned()));
+                    } else if name == "metric" {
+                        stanza.metric = Some(values.join(" ")).filter(|metric| metric != "0");
+                    } else if name == "pointopoint" {
+                        stanza.peer = Some(values.join(" "));
                     } else if !is_accounted_for(&name, values) {
                         stanza.unknown_options.push((*option).to_owned());
                     }
@@ -210,7 +223,7 @@ impl InterfacesFile {
 /// Whether a takeover keeps the effect of an option, or finds its loss in the kernel.
 fn is_accounted_for(option: &str, values: &[&str]) -> bool {
     match option {
-        "metric" | "privext" | "bridge-mcsnoop" => matches!(values, ["0" | "no" | "off"]),
+        "privext" | "bridge-mcsnoop" => matches!(values, ["0" | "no" | "off"]),
         "dad-attempts" | "bond-use-carrier" => matches!(values, ["1" | "yes" | "on"]),
         _ => [&COMPARED_OPTIONS[..], &IRRELEVANT_OPTIONS, &STACK_OPTIONS].iter().any(|all| all.contains(&option)),
     }

@@ -74,6 +74,7 @@ pub(crate) struct Route {
     pub(crate) gateway: Option<IpAddr>,
     pub(crate) dev: String,
     pub(crate) protocol: String,
+    pub(crate) metric: u32,
     /// `None` for the main table.
     pub(crate) table: Option<String>,
     #[serde(skip)]
@@ -84,7 +85,7 @@ pub(crate) struct Route {
 impl Kernel {
     pub(crate) fn read() -> Result<Kernel> {
         let mut links: Vec<Link> = ip(&["-details", "address", "show"])?;
-        links.retain(|link| !GUEST_PORTS.iter().any(|prefix| link.name.starts_with(prefix)));
+        links.retain(|link| !link.is_guest_port());
         let (macs, of_site) = (overlay::permanent_macs()?, overlay::site_addresses());
         links.iter_mut().for_each(|link| link.addresses.retain(|it| it.local.is_none_or(|ip| !of_site.contains(&ip))));
         links.iter_mut().for_each(|link| link.permanent_mac = macs.get(&link.index).map(ToString::to_string));
@@ -126,6 +127,10 @@ impl Kernel {
 }
 
 impl Link {
+    fn is_guest_port(&self) -> bool {
+        GUEST_PORTS.iter().any(|prefix| self.name.starts_with(prefix))
+    }
+
     /// A veth is the NIC of a host that is a container.
     pub(crate) fn is_nic(&self) -> bool {
         self.link_type == "ether" && matches!(self.info.kind.as_deref(), None | Some("veth"))
@@ -157,10 +162,20 @@ impl Address {
 }
 
 impl Route {
+    /// Whether it is from DHCP or a router advertisement.
+    pub(crate) fn is_learned(&self) -> bool {
+        matches!(self.protocol.as_str(), "dhcp" | "ra")
+    }
+
     /// `None` for a default route.
     pub(crate) fn destination(&self) -> Option<IpNet> {
         self.dst.parse().ok().or_else(|| self.dst.parse::<IpAddr>().ok().map(IpNet::from))
     }
+}
+
+/// The links without their addresses, which is cheaper than [`Kernel::read`].
+pub(crate) fn links() -> Result<Vec<Link>> {
+    Ok(ip::<Link>(&["-details", "link", "show"])?.into_iter().filter(|link| !link.is_guest_port()).collect())
 }
 
 /// The host's global addresses, each with the MTU of its interface.
@@ -185,4 +200,16 @@ pub(crate) fn neighbors() -> Result<BTreeSet<IpAddr>> {
 fn ip<T: DeserializeOwned>(arguments: &[&str]) -> Result<Vec<T>> {
     let output = program::run(&[&["ip", "-json"], arguments].concat())?;
     serde_json::from_str(&output).during(format!("parse the output of `ip {}`", arguments.join(" ")))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use rustix::thread::{UnshareFlags, unshare_unsafe};
+
+    /// Moves this thread to a network namespace of its own, and runs a shell script there.
+    pub(crate) fn enter_new_network(script: &str) {
+        // SAFETY: only this thread's network namespace changes.
+        unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.unwrap();
+        crate::program::run(&["sh", "-ec", script]).unwrap();
+    }
 }

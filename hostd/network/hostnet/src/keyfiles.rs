@@ -5,7 +5,8 @@ use std::fmt::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use statemachine::network::{BondMode, HostInterface, HostNetworkConfig, InterfaceKind};
+use ipnet::IpNet;
+use statemachine::network::{ConfiguredRoute, HostInterface, HostNetworkConfig, InterfaceKind};
 
 use crate::error::{Error, Result};
 use crate::kernel::GUEST_PORTS;
@@ -106,18 +107,19 @@ fn keyfile(generation: &Generation, name: &str) -> String {
     let mac = base.map_or("preserve", |nic| nic.mac.as_str());
     let _ = writeln!(text, "\n[ethernet]\nmtu={}\ncloned-mac-address={mac}", config.mtu(name));
     text.extend(permanent_mac.map(|mac| format!("mac-address={mac}\n")));
-    // `networkd::netdev` has the reasons for these options.
+    // `networkd::netdev` has the reasons for the options of a bridge.
     text += &match &interface.kind {
         InterfaceKind::Nic => String::new(),
         InterfaceKind::Bond { mode, .. } => {
-            let lacp = if *mode == BondMode::Lacp { "lacp_rate=fast\nxmit_hash_policy=layer3+4\n" } else { "" };
-            format!("\n[bond]\nmode={}\nmiimon=100\n{lacp}", mode.as_str())
+            let settings = generation.options.of(name).bond.with_defaults(*mode).settings();
+            let lines: String = settings.iter().map(|(option, value)| format!("{option}={value}\n")).collect();
+            format!("\n[bond]\n{lines}")
         }
         InterfaceKind::Bridge { .. } => "\n[bridge]\nstp=false\nmulticast-snooping=false\n".to_owned(),
         InterfaceKind::Vlan { parent, id } => format!("\n[vlan]\nid={id}\nparent={}\n", uuid(parent)),
     };
     if controller.is_none() {
-        text.extend([4, 6].map(|it| ip_section(&interface, &former, it, generation.lease_metric(name, it))));
+        text.extend([4, 6].map(|it| ip_section(generation, name, &interface, &former, it)));
     }
     text
 }
@@ -131,7 +133,7 @@ fn method(interface: &HostInterface, is_ipv6: bool) -> &'static str {
     }
 }
 
-fn ip_section(interface: &HostInterface, former: &Profile, version: u8, lease_metric: Option<u32>) -> String {
+fn ip_section(generation: &Generation, name: &str, interface: &HostInterface, former: &Profile, version: u8) -> String {
     let is_ipv6 = version == 6;
     let method = method(interface, is_ipv6);
     let mut text = format!("\n[ipv{version}]\nmethod={method}\n");
@@ -144,23 +146,13 @@ fn ip_section(interface: &HostInterface, former: &Profile, version: u8, lease_me
     if is_automatic {
         let keys = if is_ipv6 { "ra-timeout" } else { "dhcp-client-id=mac\ndhcp-timeout" };
         let _ = writeln!(text, "{keys}={NO_TIMEOUT}");
-        text.extend(lease_metric.map(|metric| format!("route-metric={metric}\n")));
+        text.extend(generation.lease_metric(name, version).map(|metric| format!("route-metric={metric}\n")));
         text.extend(former.ignores_learned_dns(version).then_some("ignore-auto-dns=true\n"));
     }
     let is_own = |address: &IpAddr| address.is_ipv6() == is_ipv6;
     let addresses: Vec<_> = interface.addresses.iter().filter(|it| is_own(&it.addr())).collect();
     text.extend(addresses.iter().zip(1..).map(|(address, number)| format!("address{number}={address}\n")));
-    let mut routes: Vec<String> =
-        interface.routes.iter().filter(|it| is_own(&it.via)).map(|it| format!("{},{}", it.to, it.via)).collect();
-    match interface.gateways.iter().copied().find(is_own) {
-        // The key `gateway` is valid only with a static address, and its metric also applies to the lease's routes.
-        Some(via) if is_automatic => {
-            routes.push(format!("{}/0,{via},{GATEWAY_METRIC}", if is_ipv6 { "::" } else { "0.0.0.0" }));
-        }
-        Some(via) => text += &format!("gateway={via}\nroute-metric={GATEWAY_METRIC}\n"),
-        None => {}
-    }
-    text.extend(routes.iter().zip(1..).map(|(route, number)| format!("route{number}={route}\n")));
+    text += &route_keys(generation, name, is_ipv6, is_automatic);
     let servers = match interface.dns.is_empty() {
         true => former.name_servers(version, is_automatic),
         false => interface.dns.iter().copied().filter(is_own).map(|server| server.to_string()).collect(),
@@ -169,6 +161,36 @@ fn ip_section(interface: &HostInterface, former: &Profile, version: u8, lease_me
     for (key, values) in [("dns", servers), ("dns-search", domains), ("dns-options", former.dns_options(version))] {
         let values: Vec<String> = values.iter().map(|it| it.replace('\\', "\\\\").replace(';', "\\;")).collect();
         text.extend((!values.is_empty()).then(|| format!("{key}={};\n", values.join(";"))));
+    }
+    text
+}
+
+fn route_keys(generation: &Generation, name: &str, is_ipv6: bool, is_automatic: bool) -> String {
+    let mut own = generation.options.routes(&generation.config, name);
+    own.retain(|route| route.via.is_ipv6() == is_ipv6);
+    own.sort_by_key(|route| route.to.is_none());
+    let gateways = generation.onlink_gateways(name).into_iter().filter(|gateway| gateway.is_ipv6() == is_ipv6);
+    let mut routes: Vec<(String, bool)> = gateways.map(|gateway| (IpNet::from(gateway).to_string(), false)).collect();
+    let mut text = String::new();
+    for ConfiguredRoute { to, via, metric, is_onlink } in own {
+        let default_metric = metric.unwrap_or(GATEWAY_METRIC);
+        let route = match to {
+            Some(to) => format!("{to},{via}{}", metric.map(|metric| format!(",{metric}")).unwrap_or_default()),
+            // The key `gateway` is valid only with a static address, has no options, and its metric also applies to
+            // the other routes.
+            None if is_automatic || is_onlink || metric.is_some() => {
+                format!("{}/0,{via},{default_metric}", if is_ipv6 { "::" } else { "0.0.0.0" })
+            }
+            None => {
+                text = format!("gateway={via}\nroute-metric={GATEWAY_METRIC}\n");
+                continue;
+            }
+        };
+        routes.push((route, is_onlink));
+    }
+    for ((route, is_onlink), number) in routes.iter().zip(1..) {
+        let _ = writeln!(text, "route{number}={route}");
+        text.extend(is_onlink.then(|| format!("route{number}_options=onlink=true\n")));
     }
     text
 }

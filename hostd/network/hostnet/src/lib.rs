@@ -17,6 +17,7 @@
 //! | [`units`] | the programs of the systemd units |
 //! | `trial` | hostd's side of a trial |
 //! | `checks` | whether the host still reaches what it needs |
+//! | `lldp`, `lldp_listener` | the switch ports that the NICs are connected to |
 //! | `kernel`, `ping`, `files`, `program` | system interfaces |
 //!
 //! This crate is internal to Quorate; other programs should use `quorate-client`.
@@ -30,6 +31,8 @@ mod ifupdown;
 mod kernel;
 mod keyfiles;
 mod link_options;
+mod lldp;
+mod lldp_listener;
 mod network_manager;
 mod networkd;
 mod ping;
@@ -44,7 +47,8 @@ pub mod units;
 pub use checks::{CheckTargets, Checks, Peer};
 pub use error::Error;
 pub use kernel::addresses;
-pub use trial::{Prepared, Progress, Trial, Verdict, prepare, status};
+pub use lldp_listener::LldpListener;
+pub use trial::{Prepared, Progress, Trial, Verdict, prepare, prepare_with_options, status, status_with_options};
 
 #[doc(hidden)]
 #[deprecated(note = "use `CheckTargets`")]

@@ -5,12 +5,13 @@ use std::fmt::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use statemachine::network::{BondMode, HostInterface, HostNetworkConfig, InterfaceKind};
+use ipnet::IpNet;
+use statemachine::network::{BondOptions, ConfiguredRoute, HostInterface, HostNetworkConfig, InterfaceKind};
 
 use crate::error::Result;
 use crate::files;
 use crate::kernel::Link;
-use crate::plan::{Generation, ManagedNic, base_nic};
+use crate::plan::{Generation, base_nic};
 
 pub(crate) const SERVICE: &str = "systemd-networkd.service";
 pub(crate) const SOCKET: &str = "systemd-networkd.socket";
@@ -34,7 +35,7 @@ pub(crate) fn files(generation: &Generation) -> BTreeMap<PathBuf, String> {
     let names = config.names();
     for name in &names {
         files.insert(path(format!("00-quorate-{name}.network")), network(generation, name));
-        files.extend(netdev(config, taken, name).map(|text| (path(format!("00-quorate-{name}.netdev")), text)));
+        files.extend(netdev(generation, name).map(|text| (path(format!("00-quorate-{name}.netdev")), text)));
     }
     for name in taken.keys().filter(|name| !names.contains(name)) {
         let text = format!("[Match]\nName={name}\n\n[Link]\nUnmanaged=yes\n");
@@ -51,15 +52,11 @@ pub(crate) fn boot_file(config: &HostNetworkConfig, cluster_address: IpAddr) -> 
     format!("{HEADER}[Unit]\nWants={SERVICE}{waits}\n")
 }
 
-fn netdev(config: &HostNetworkConfig, taken: &BTreeMap<String, ManagedNic>, name: &str) -> Option<String> {
+fn netdev(generation: &Generation, name: &str) -> Option<String> {
+    let Generation { config, options, taken, .. } = generation;
     let (kind, section) = match config.kind(name) {
         InterfaceKind::Nic => return None,
-        InterfaceKind::Bond { mode, .. } => {
-            // The hash includes the ports, so that the connections of one migration use several members.
-            let lacp =
-                if *mode == BondMode::Lacp { "LACPTransmitRate=fast\nTransmitHashPolicy=layer3+4\n" } else { "" };
-            ("bond", format!("[Bond]\nMode={}\nMIIMonitorSec=100ms\n{lacp}", mode.as_str()))
-        }
+        InterfaceKind::Bond { mode, .. } => ("bond", bond_section(&options.of(name).bond.with_defaults(*mode))),
         // A snooping bridge without a querier can drop the multicast traffic of guests.
         InterfaceKind::Bridge { .. } => ("bridge", "[Bridge]\nSTP=no\nMulticastSnooping=no\n".to_owned()),
         InterfaceKind::Vlan { id, .. } => ("vlan", format!("[VLAN]\nId={id}\n")),
@@ -68,8 +65,39 @@ fn netdev(config: &HostNetworkConfig, taken: &BTreeMap<String, ManagedNic>, name
     Some(format!("[NetDev]\nName={name}\nKind={kind}\nMTUBytes={}\n{mac}\n{section}", config.mtu(name)))
 }
 
+/// The keys of systemd.netdev(5). The primary member is set in that member's file.
+fn bond_section(bond: &BondOptions) -> String {
+    let lines = bond.settings().into_iter().filter_map(|(option, value)| {
+        let (key, unit) = match option {
+            "mode" => ("Mode", ""),
+            "miimon" => ("MIIMonitorSec", "ms"),
+            "updelay" => ("UpDelaySec", "ms"),
+            "downdelay" => ("DownDelaySec", "ms"),
+            "lacp_rate" => ("LACPTransmitRate", ""),
+            "min_links" => ("MinLinks", ""),
+            "xmit_hash_policy" => ("TransmitHashPolicy", ""),
+            "primary_reselect" => ("PrimaryReselectPolicy", ""),
+            "arp_interval" => ("ARPIntervalSec", "ms"),
+            "arp_ip_target" => ("ARPIPTargets", ""),
+            "arp_validate" => ("ARPValidate", ""),
+            _ => return None,
+        };
+        Some(format!("{key}={}{unit}\n", value.replace(',', " ")))
+    });
+    format!("[Bond]\n{}", lines.collect::<String>())
+}
+
+fn route_section(ConfiguredRoute { to, via, metric, is_onlink }: &ConfiguredRoute) -> String {
+    let mut text = "\n[Route]\n".to_owned();
+    text.extend(to.map(|to| format!("Destination={to}\n")));
+    let _ = writeln!(text, "Gateway={via}");
+    text.extend(metric.map(|metric| format!("Metric={metric}\n")));
+    text.extend(is_onlink.then_some("GatewayOnLink=yes\n"));
+    text
+}
+
 fn network(generation: &Generation, name: &str) -> String {
-    let Generation { config, taken, .. } = generation;
+    let Generation { config, options, taken, .. } = generation;
     let interface = config.interfaces.get(name).cloned().unwrap_or_default();
     let yes = |is_on: bool| if is_on { "yes" } else { "no" };
     // An upgrade of the kernel or of systemd can rename a NIC.
@@ -94,9 +122,12 @@ fn network(generation: &Generation, name: &str) -> String {
             InterfaceKind::Vlan { .. } | InterfaceKind::Nic => "VLAN",
         };
         let _ = writeln!(text, "{key}={upper}");
+        text.extend((options.of(upper).bond.primary.as_deref() == Some(name)).then_some("PrimarySlave=yes\n"));
     }
     text.extend(interface.addresses.iter().map(|address| format!("Address={address}\n")));
-    text.extend(interface.gateways.iter().map(|gateway| format!("Gateway={gateway}\n")));
+    let is_plain_gateway = |it: &ConfiguredRoute| it.to.is_none() && it.metric.is_none() && !it.is_onlink;
+    let (gateways, routes): (Vec<_>, Vec<_>) = options.routes(config, name).into_iter().partition(is_plain_gateway);
+    text.extend(gateways.iter().map(|gateway| format!("Gateway={}\n", gateway.via)));
     text.extend(interface.dns.iter().map(|server| format!("DNS={server}\n")));
     if interface.dhcp {
         // The default identifier depends on the interface's name. The lease's MTU would override the configured one.
@@ -106,7 +137,11 @@ fn network(generation: &Generation, name: &str) -> String {
     if interface.autoconf {
         text.extend(generation.lease_metric(name, 6).map(|metric| format!("\n[IPv6AcceptRA]\nRouteMetric={metric}\n")));
     }
-    text.extend(interface.routes.iter().map(|it| format!("\n[Route]\nDestination={}\nGateway={}\n", it.to, it.via)));
+    for gateway in generation.onlink_gateways(name) {
+        let scope = if gateway.is_ipv4() { "Scope=link\n" } else { "" };
+        let _ = write!(text, "\n[Route]\nDestination={}\n{scope}", IpNet::from(gateway));
+    }
+    text.extend(routes.iter().map(route_section));
     text
 }
 

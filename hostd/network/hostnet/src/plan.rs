@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use distro::Package;
 use serde::{Deserialize, Serialize};
-use statemachine::network::{HostNetworkChange, HostNetworkConfig, InterfaceKind};
+use statemachine::network::{ConfiguredRoute, HostNetworkChange, HostNetworkConfig, HostNetworkOptions, InterfaceKind};
 
 use crate::error::{Error, Result, list};
 use crate::ifupdown::{self, InterfacesFile, Stanza};
@@ -24,6 +24,7 @@ const PREFERRED_LEASE_METRIC: u32 = 99;
 #[serde(default)]
 pub(crate) struct Generation {
     pub(crate) config: HostNetworkConfig,
+    pub(crate) options: HostNetworkOptions,
     /// The NICs, and the bonds, bridges and VLANs of other network managers. They stay taken until the release, because
     /// the former configuration of one of them usually involves the others.
     pub(crate) taken: BTreeMap<String, ManagedNic>,
@@ -116,7 +117,17 @@ impl Generation {
     /// The metric for the learned routes of an interface, if it needs one. With the default of a bond or a bridge, the
     /// lease of another NIC would take the default route, and the trial would not notice.
     pub(crate) fn lease_metric(&self, name: &str, version: u8) -> Option<u32> {
-        self.default_routes.get(&version).filter(|it| *it == name).map(|_| PREFERRED_LEASE_METRIC)
+        let gateways = self.config.interfaces.get(name).into_iter().flat_map(|interface| &interface.gateways);
+        // The interface's configured gateway takes precedence over its lease.
+        let offset = gateways.filter(|gateway| gateway.is_ipv6() == (version == 6)).count() as u32;
+        let inherited = self.default_routes.get(&version).filter(|it| *it == name).map(|_| PREFERRED_LEASE_METRIC);
+        self.options.of(name).metric.map(|metric| metric.saturating_add(offset)).or(inherited)
+    }
+
+    /// The gateways of an interface that are outside its subnets. Each gets a route of its own, so that the trial's
+    /// pings and a bond's ARP monitor reach it through this interface.
+    pub(crate) fn onlink_gateways(&self, name: &str) -> BTreeSet<IpAddr> {
+        self.options.routes(&self.config, name).iter().filter(|it| it.is_onlink).map(|it| it.via).collect()
     }
 
     pub(crate) fn owns(&self, link: &Link) -> bool {
@@ -140,6 +151,7 @@ pub(crate) fn plan(
     current: &Generation,
     host: &Observed,
     change: &HostNetworkChange,
+    options: &HostNetworkOptions,
     cluster_address: IpAddr,
 ) -> Result<Generation> {
     let (config, kernel) = (&change.config, &host.kernel);
@@ -151,16 +163,16 @@ pub(crate) fn plan(
         let stack = kernel.stack(config.names().into_iter().chain(owned).cloned().collect());
         check_cluster_address(config, kernel, &stack, cluster_address)?;
         if !change.skip_checks {
-            check_others(config, kernel, &stack)?;
+            check_others(config, options, kernel, &stack)?;
         }
         let new: Vec<&Link> = kernel.links.iter().filter(|it| stack.contains(&it.name) && !current.owns(it)).collect();
         let backend = select_backend(current, host, &new, cluster_address)?;
-        next = Generation { backend, ..take(current, host, config, &new)? };
+        next = Generation { backend, options: options.clone(), ..take(current, host, config, &new)? };
         let mut stanzas = ifupdown::affected(&host.interfaces_files, &next.names());
         stanzas.retain(|stanza| !current.stanzas.contains(&stanza.name));
         new.iter().try_for_each(|link| check_manager(host, &stanzas, link))?;
-        losses.extend(new.iter().flat_map(|link| losses_of_link(config, kernel, link)));
-        losses.extend(stanzas.iter().flat_map(|stanza| losses_of_stanza(config, &stack, stanza)));
+        losses.extend(new.iter().flat_map(|link| losses_of_link(config, options, kernel, link)));
+        losses.extend(stanzas.iter().flat_map(|stanza| losses_of_stanza(config, options, &stack, stanza)));
         for Stanza { name, .. } in stanzas {
             if next.stanzas.insert(name.clone()) && host.ifupdown_up.contains(&name) {
                 next.stanzas_up.push(name);
@@ -265,16 +277,23 @@ fn check_cluster_address(
     )))
 }
 
-/// A second interface in a subnet, or a second default route, would pass the checks and get only some of the traffic.
-fn check_others(config: &HostNetworkConfig, kernel: &Kernel, stack: &BTreeSet<String>) -> Result {
+/// A second interface in a subnet, or a second default route without its own metric, would pass the checks and get only some of the traffic.
+fn check_others(
+    config: &HostNetworkConfig,
+    options: &HostNetworkOptions,
+    kernel: &Kernel,
+    stack: &BTreeSet<String>,
+) -> Result {
     for link in kernel.links.iter().filter(|link| !stack.contains(&link.name)) {
-        let has_gateway =
-            |is_ipv6| config.interfaces.values().flat_map(|it| &it.gateways).any(|it| it.is_ipv6() == is_ipv6);
+        let competes = |route: &Route| {
+            let own = options.all_routes(config).into_iter().filter(|it| it.to.is_none());
+            own.filter(|it| it.via.is_ipv6() == route.is_ipv6).any(|it| it.metric.is_none_or(|own| own == route.metric))
+        };
         let mut defaults =
             kernel.routes.iter().filter(|it| it.dev == link.name && it.table.is_none() && it.destination().is_none());
         let shared = match link.usable().find(|other| config.addresses().any(|own| own.trunc() == other.trunc())) {
             Some(address) => format!("an address in {}", address.trunc()),
-            None if defaults.any(|route| has_gateway(route.is_ipv6)) => "the default route".to_owned(),
+            None if defaults.any(competes) => "the default route".to_owned(),
             None => continue,
         };
         let name = &link.name;
@@ -354,14 +373,19 @@ fn is_automatic(config: &HostNetworkConfig, is_ipv6: bool) -> bool {
 }
 
 /// What a link has now, and the configuration lacks.
-fn losses_of_link(config: &HostNetworkConfig, kernel: &Kernel, link: &Link) -> Vec<String> {
+fn losses_of_link(
+    config: &HostNetworkConfig,
+    options: &HostNetworkOptions,
+    kernel: &Kernel,
+    link: &Link,
+) -> Vec<String> {
     let (name, mut losses) = (&link.name, Vec::new());
     if !config.names().contains(name) {
         losses.push(format!("the interface {name}"));
     } else if link.mtu != DEFAULT_MTU && u32::from(config.mtu(name)) == DEFAULT_MTU {
         losses.push(format!("the MTU {} of {name}", link.mtu));
     }
-    losses.extend(link_options::losses(link, config.kind(name)));
+    losses.extend(link_options::losses(link, config.kind(name), &options.of(name).bond));
     for address in &link.addresses {
         let is_kept = |global: &ipnet::IpNet| {
             config.addresses().any(|own| own == *global)
@@ -369,48 +393,94 @@ fn losses_of_link(config: &HostNetworkConfig, kernel: &Kernel, link: &Link) -> V
         };
         losses.extend(address.global().filter(|it| !is_kept(it)).map(|it| format!("the address {it} of {name}")));
     }
-    let routes = kernel.routes.iter().filter(|route| route.dev == *name && !keeps_route(config, link, route));
-    losses.extend(routes.map(|route| {
+    let configured = options.all_routes(config);
+    losses.extend(kernel.routes.iter().filter(|route| route.dev == *name).filter_map(|route| {
         let via = route.gateway.map(|gateway| format!(" via {gateway}")).unwrap_or_default();
         let table = route.table.as_ref().map(|table| format!(" in table {table}")).unwrap_or_default();
-        match route.destination() {
+        let text = match route.destination() {
             None => format!("the default route{via}{table}"),
             Some(to) => format!("the route to {to}{via}{table}"),
+        };
+        match keeps_route(config, &configured, kernel, link, route) {
+            true => loses_metric(&configured, kernel, route).then(|| format!("the metric {} of {text}", route.metric)),
+            false => Some(text),
         }
     }));
     losses
 }
 
-fn keeps_route(config: &HostNetworkConfig, link: &Link, route: &Route) -> bool {
-    let is_learned = matches!(route.protocol.as_str(), "dhcp" | "ra");
+/// The kernel's routes to the destination of `route`, including itself.
+fn alternatives<'a>(kernel: &'a Kernel, route: &'a Route) -> impl Iterator<Item = &'a Route> {
+    kernel.routes.iter().filter(|it| (&it.dst, it.is_ipv6, &it.table) == (&route.dst, route.is_ipv6, &route.table))
+}
+
+/// NetworkManager gives every route a metric, which matters only if it orders several configured routes.
+fn loses_metric(configured: &[ConfiguredRoute], kernel: &Kernel, route: &Route) -> bool {
+    let is_same = |own: &&ConfiguredRoute| own.to == route.destination() && Some(own.via) == route.gateway;
+    let to_destination = configured.iter().filter(|own| own.to.is_some() && own.to == route.destination());
+    to_destination.count() > 1
+        && configured.iter().find(is_same).is_some_and(|own| own.metric.is_none())
+        && alternatives(kernel, route).any(|other| other.metric < route.metric)
+}
+
+fn keeps_route(
+    config: &HostNetworkConfig,
+    configured: &[ConfiguredRoute],
+    kernel: &Kernel,
+    link: &Link,
+    route: &Route,
+) -> bool {
+    let is_learned = route.is_learned();
     // dhclient does not mark its routes.
     let has_lease = link.addresses.iter().any(|address| address.dynamic) && route.protocol.is_empty();
-    let mut interfaces = config.interfaces.values();
+    // A new gateway replaces this one, but one that the host already has next to it does not.
+    let is_replaced = configured.iter().filter(|own| own.to == route.destination()).any(|own| {
+        let is_new =
+            own.via.is_ipv6() == route.is_ipv6 && alternatives(kernel, route).all(|it| it.gateway != Some(own.via));
+        is_new || Some(own.via) == route.gateway
+    });
     match route.destination() {
         _ if route.table.is_some() => false,
         _ if (is_learned || has_lease) && is_automatic(config, route.is_ipv6) => true,
-        None => interfaces.flat_map(|it| &it.gateways).any(|gateway| gateway.is_ipv6() == route.is_ipv6),
+        None => is_replaced,
         // DHCP clients add routes to the subnet, the gateway and the name servers.
         Some(to) if is_learned && (route.gateway.is_none() || to.prefix_len() == to.max_prefix_len()) => true,
         Some(to) if route.gateway.is_none() => {
-            config.addresses().any(|own| own.contains(&to)) || ["169.254.0.0/16", "fe80::/64"].contains(&&*route.dst)
+            configured.iter().any(|own| own.is_onlink && to == own.via.into())
+                || config.addresses().any(|own| own.contains(&to))
+                || ["169.254.0.0/16", "fe80::/64"].contains(&&*route.dst)
         }
-        Some(to) => interfaces.any(|it| it.routes.iter().any(|own| own.to == to)),
+        Some(_) => is_replaced,
     }
 }
 
-fn losses_of_stanza(config: &HostNetworkConfig, stack: &BTreeSet<String>, stanza: &Stanza) -> Vec<String> {
-    let Stanza { name, location, unknown_options, name_servers, .. } = stanza;
+fn losses_of_stanza(
+    config: &HostNetworkConfig,
+    options: &HostNetworkOptions,
+    stack: &BTreeSet<String>,
+    stanza: &Stanza,
+) -> Vec<String> {
+    let Stanza { name, location, unknown_options, name_servers, metric, peer, .. } = stanza;
     if !stack.contains(name.split(':').next().unwrap_or(name)) {
         return vec![format!("the stanza of {name} ({location})")];
     }
     let is_kept =
         |server: &str| server.parse().is_ok_and(|ip| config.interfaces.values().any(|it| it.dns.contains(&ip)));
     let servers = name_servers.iter().filter(|it| !is_kept(it)).map(|server| format!("the name server {server}"));
-    let options = unknown_options.iter().map(|option| format!("the option `{option}`"));
-    options.chain(servers).map(|loss| format!("{loss} of {name} ({location})")).collect()
+    let has_metric =
+        |text: &str| text.parse().is_ok_and(|it| options.interfaces.values().any(|own| own.metric == Some(it)));
+    let is_gateway =
+        |text: &str| text.parse().is_ok_and(|ip: IpAddr| options.all_routes(config).iter().any(|it| it.via == ip));
+    let metric = metric.iter().filter(|it| !has_metric(it)).map(|metric| format!("the metric {metric}"));
+    let peer = peer.iter().filter(|it| !is_gateway(it)).map(|peer| format!("the point-to-point peer {peer}"));
+    let unknown = unknown_options.iter().map(|option| format!("the option `{option}`"));
+    metric.chain(peer).chain(unknown).chain(servers).map(|loss| format!("{loss} of {name} ({location})")).collect()
 }
 
 #[cfg(test)]
 #[path = "plan_tests.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "options_tests.rs"]
+mod options_tests;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-const ADDRESS: &str = "192.0.2.11/24";
+pub(super) const ADDRESS: &str = "192.0.2.11/24";
 
 fn nic(name: &str, last: u8, master: Option<&str>) -> Value {
     let mac = format!("52:54:00:00:00:{last:02x}");
@@ -18,7 +18,7 @@ fn virtual_link(name: &str, kind: &str, parent: Option<&str>, address: &str) -> 
 }
 
 /// A bond of networkd with a VLAN, and a spare NIC.
-fn host() -> Observed {
+pub(super) fn host() -> Observed {
     let links = json!([
         nic("eno1", 1, Some("bond0")),
         nic("eno2", 2, Some("bond0")),
@@ -41,9 +41,20 @@ fn planned(
     interfaces: Value,
     discard: bool,
 ) -> std::result::Result<Generation, String> {
+    planned_with(current, host, interfaces, json!({}), discard)
+}
+
+pub(super) fn planned_with(
+    current: &Generation,
+    host: &Observed,
+    interfaces: Value,
+    options: Value,
+    discard: bool,
+) -> std::result::Result<Generation, String> {
+    let options = serde_json::from_value(json!({"interfaces": options})).unwrap();
     let config = serde_json::from_value(json!({"interfaces": interfaces})).unwrap();
     let change = HostNetworkChange { config, timeout_s: 90, discard, skip_checks: false };
-    plan(current, host, &change, "192.0.2.11".parse().unwrap()).map_err(|error| error.to_string())
+    plan(current, host, &change, &options, "192.0.2.11".parse().unwrap()).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -116,7 +127,7 @@ fn a_renamed_nic_is_recognized_and_a_replaced_one_gets_its_new_address() {
 }
 
 /// Like [`host`], under NetworkManager. The bond has a lease with a name server.
-fn network_manager_host() -> Observed {
+pub(super) fn network_manager_host() -> Observed {
     let bond = "connection.zone:work\nipv4.dns:\nipv4.dns-search:a.example,b;c\nIP4.DNS[1]:192.0.2.53\n";
     let profiles = [("bond0", bond), ("bond0.30", "connection.zone:trusted\n")];
     Observed {
@@ -129,7 +140,7 @@ fn network_manager_host() -> Observed {
     }
 }
 
-fn keyfile<'a>(generation: &'a Generation, name: &str) -> &'a str {
+pub(super) fn keyfile<'a>(generation: &'a Generation, name: &str) -> &'a str {
     &generation.files[&PathBuf::from(format!("/etc/NetworkManager/system-connections/quorate-{name}.nmconnection"))]
 }
 
@@ -221,9 +232,14 @@ fn a_lease_that_moves_to_a_bridge_keeps_the_preferred_default_route() {
 }
 
 /// The losses that reject a definition of `up0`, which exists with these options in the kernel and in its stanza.
-fn losses_of_takeover(kind: &str, options: Value, stanza: &str, mut definition: Value) -> String {
+fn losses_of_takeover(kind: &str, data: Value, stanza: &str, definition: Value) -> String {
+    takeover_losses(kind, data, stanza, definition, json!({}))
+}
+
+/// Like [`losses_of_takeover`], for a definition with options.
+pub(super) fn takeover_losses(kind: &str, data: Value, stanza: &str, mut definition: Value, options: Value) -> String {
     let mut link = virtual_link("up0", kind, (kind == "vlan").then_some("eno1"), ADDRESS);
-    link["linkinfo"]["info_data"] = options;
+    link["linkinfo"]["info_data"] = data;
     let links = serde_json::from_value(json!([nic("eno1", 1, (kind != "vlan").then_some("up0")), link])).unwrap();
     let text = format!("iface up0 inet static\naddress {ADDRESS}\n{stanza}");
     let host = Observed {
@@ -233,7 +249,8 @@ fn losses_of_takeover(kind: &str, options: Value, stanza: &str, mut definition: 
         ..Observed::default()
     };
     definition["addresses"] = json!([ADDRESS]);
-    let error = planned(&Generation::default(), &host, json!({"up0": definition}), false).err().unwrap_or_default();
+    let (interfaces, options) = (json!({"up0": definition}), json!({"up0": options}));
+    let error = planned_with(&Generation::default(), &host, interfaces, options, false).err().unwrap_or_default();
     let losses = error.split(';').next().unwrap().trim_start_matches("the change would drop ");
     losses.replace(" of up0", "").replace(" (interfaces:1)", "").replace(&format!("the {kind} option "), "")
 }
@@ -244,7 +261,7 @@ fn the_options_of_a_bond_that_change_are_listed() {
         (json!({}), "active-backup", ""),
         (json!({}), "802.3ad", ""),
         (json!({"mode": "802.3ad", "xmit_hash_policy": "layer3+4", "ad_lacp_rate": "fast"}), "802.3ad", ""),
-        (json!({"mode": "802.3ad"}), "802.3ad", "`xmit_hash_policy layer2`, `ad_lacp_rate slow`"),
+        (json!({"mode": "802.3ad"}), "802.3ad", "`xmit_hash_policy layer2`, `lacp_rate slow`"),
         (json!({"mode": "802.3ad"}), "active-backup", "`mode 802.3ad`"),
         (json!({"mode": "balance-alb"}), "active-backup", "`mode balance-alb`"),
         (json!({"mode": "balance-alb"}), "802.3ad", "`mode balance-alb`"),
@@ -267,7 +284,7 @@ fn the_options_of_a_bridge_a_vlan_and_a_stanza_that_change_are_listed() {
     let bridge = || json!({"kind": {"bridge": {"port": "eno1"}}, "dns": ["192.0.2.53"]});
     for (stanza, expected) in [
         ("bridge_ports eno1\nbridge_stp off\nbridge_fd 0\nbridge-mcsnoop no\ndns-nameservers 192.0.2.53", ""),
-        ("metric 50\ndns-search example.org", "the option `metric`, the option `dns-search`"),
+        ("metric 50\ndns-search example.org", "the metric 50, the option `dns-search`"),
         ("privext 2\nbridge_ageing 0", "the option `privext`, the option `bridge_ageing`"),
         ("bond-num-grat-arp 5", "the option `bond-num-grat-arp`"),
         ("dns-nameservers 192.0.2.53 192.0.2.54", "the name server 192.0.2.54"),

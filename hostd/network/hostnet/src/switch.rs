@@ -164,7 +164,8 @@ pub(crate) fn ensure_address(Management { address, interfaces, gateway }: &Manag
     run(&["ip", "link", "set", "dev", name, "up"])?;
     run(&["ip", "address", "replace", &address.to_string(), "dev", name])?;
     if let Some(gateway) = gateway {
-        run(&["ip", "route", "replace", "default", "via", &gateway.to_string(), "dev", name])?;
+        let onlink: &[&str] = if address.contains(gateway) { &[] } else { &["onlink"] };
+        run(&[&["ip", "route", "replace", "default", "via", &gateway.to_string(), "dev", name], onlink].concat())?;
     }
     Err(Error::Check(format!(
         "the former configuration no longer provides {address} or its gateway, which are set only until the next boot"

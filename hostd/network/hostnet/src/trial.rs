@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use statemachine::network::{HostNetworkChange, HostNetworkStatus};
+use statemachine::network::{HostNetworkChange, HostNetworkOptions, HostNetworkStatus};
 
 use crate::error::{Error, Result};
 use crate::kernel::{Address, Kernel};
@@ -92,23 +92,35 @@ impl Trial {
 
 /// The configuration on this host's disk. `None` during a trial, whose files are not yet that configuration.
 pub fn status() -> Result<Option<HostNetworkStatus>> {
+    Ok(status_with_options()?.map(|(status, _)| status))
+}
+
+/// Like [`status`], with the options of that configuration.
+pub fn status_with_options() -> Result<Option<(HostNetworkStatus, HostNetworkOptions)>> {
     let record = Record::read()?;
     let edited = switch::edited(&record.current)?.iter().map(|path| path.display().to_string()).collect();
     let after = Record::read()?;
     let is_stable = record.trial.is_none() && after.trial.is_none() && after.current == record.current;
-    Ok(is_stable.then_some(HostNetworkStatus {
-        config: record.current.config,
-        edited,
-        is_restored: record.is_restored,
-    }))
+    let status = HostNetworkStatus { config: record.current.config, edited, is_restored: record.is_restored };
+    Ok(is_stable.then_some((status, record.current.options)))
 }
 
 /// Plans a change, and touches nothing. `guest_vlans` are those of the site's physical networks.
 pub fn prepare(change: &HostNetworkChange, cluster_address: IpAddr, guest_vlans: &[u16]) -> Result<Prepared> {
+    prepare_with_options(change, &HostNetworkOptions::default(), cluster_address, guest_vlans)
+}
+
+/// Like [`prepare`], for a configuration with options.
+pub fn prepare_with_options(
+    change: &HostNetworkChange,
+    options: &HostNetworkOptions,
+    cluster_address: IpAddr,
+    guest_vlans: &[u16],
+) -> Result<Prepared> {
     check_host()?;
     let Record { current, .. } = Record::read()?;
     let host = observe(&current)?;
-    let generation = plan::plan(&current, &host, change, cluster_address)?;
+    let generation = plan::plan(&current, &host, change, options, cluster_address)?;
     plan::check_freed_vlans(&generation, &host.kernel, cluster_address, guest_vlans)?;
     // A duplicate address would pass all checks, and cut off the machine that has it.
     let own = || host.kernel.links.iter().flat_map(|link| &link.addresses).filter_map(Address::global);
@@ -191,6 +203,32 @@ fn management(kernel: &Kernel, cluster_address: IpAddr) -> Option<Management> {
         kernel.links.iter().find(|lower| lower.master.as_ref() == Some(&upper.name))
     });
     let defaults = kernel.routes.iter().filter(|route| route.destination().is_none() && route.dev == link.name);
-    let gateway = defaults.filter_map(|route| route.gateway).find(|gateway| address.contains(gateway));
+    // A router's link-local address comes from its advertisements, which a rollback does not have to replace.
+    let is_onlink = |gateway: &IpAddr| {
+        let is_link_local = matches!(gateway, IpAddr::V6(ip) if ip.is_unicast_link_local());
+        gateway.is_ipv4() == cluster_address.is_ipv4()
+            && !is_link_local
+            && !link.usable().any(|it| it.contains(gateway))
+    };
+    let gateway = defaults.filter_map(|route| route.gateway).find(|it| address.contains(it) || is_onlink(it));
     Some(Management { address, interfaces: below.map(|link| link.name.clone()).collect(), gateway })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_rollback_also_restores_a_gateway_outside_the_subnet() {
+        let gateway = |via: &str| {
+            let addresses = [("192.0.2.11", 32), ("10.0.0.2", 24)];
+            let addresses = addresses.map(|(ip, length)| json!({"local": ip, "prefixlen": length, "scope": "global"}));
+            let links = serde_json::from_value(json!([{"ifname": "eno1", "addr_info": addresses}])).unwrap();
+            let routes = serde_json::from_value(json!([{"dst": "default", "gateway": via, "dev": "eno1"}])).unwrap();
+            management(&Kernel { links, routes }, [192, 0, 2, 11].into()).unwrap().gateway.is_some()
+        };
+        assert_eq!(["198.51.100.1", "10.0.0.1", "2001:db8::1"].map(gateway), [true, false, false]);
+    }
 }

@@ -1,8 +1,9 @@
 //! `/v1/hosts/{host}/network`, and the roles of subnets.
 
-use hostd_api::network::{HostNetworkBody, HostNetworkView, NetworkRoleBody, NetworkRoleView};
+use hostd_api::network::{HostNetworkDetails, HostNetworkRequest, NetworkRoleBody, NetworkRoleView};
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
+use statemachine::network::LldpNeighbor;
 
 use super::route::routes;
 use crate::operations::host_networks;
@@ -12,14 +13,19 @@ routes! {
 
     /// A host's interfaces, the configuration that Quorate manages, and its pending and last change.
     GET "/v1/hosts/{host}/network" [Read]
-    show(reader, host: Path, query: Query<ReadQuery>) -> Item<HostNetworkView>
-        => host_networks::show(&reader, &host, &query).await?;
+    show(reader, host: Path, query: Query<ReadQuery>) -> Item<HostNetworkDetails>
+        => host_networks::show_details(&reader, &host, &query).await?;
+
+    /// Lists the switch ports that the host's NICs currently receive LLDP from. The sender chooses all values.
+    GET "/v1/hosts/{host}/network/neighbors" [Read]
+    neighbors(reader, host: Path) -> List<LldpNeighbor>
+        => host_networks::neighbors(&reader, &host).await?;
 
     /// Starts the trial of a configuration on a host in maintenance. The `seq` of the response is the `order` of the \
     /// change.
     PUT "/v1/hosts/{host}/network" [Administer]
-    change(writer, host: Path, body: Body<HostNetworkBody>) -> WriteResponse
-        => host_networks::change(&writer, &host, body).await?;
+    change(writer, host: Path, body: Body<HostNetworkRequest>) -> WriteResponse
+        => host_networks::change_with_options(&writer, &host, body).await?;
 
     /// Keeps a change that awaits a confirmation. Send it over a new connection to that host.
     POST "/v1/hosts/{host}/network/confirm" [Administer]

@@ -1,13 +1,17 @@
 //! The networks of the hosts themselves, and the roles of subnets.
 
-use hostd_agent::host_network::check_on_host;
-use hostd_api::network::{HostNetworkBody, HostNetworkView, NetworkRoleBody, NetworkRoleView, host_name};
+use hostd_agent::host_network::{check_with_options_on_host, neighbors_of};
+use hostd_api::network::{
+    HostNetworkBody, HostNetworkDetails, HostNetworkRequest, HostNetworkView, NetworkRoleBody, NetworkRoleView,
+    host_name,
+};
+use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, HostNetworkCommand};
-use statemachine::network::NetworkRole;
-use statemachine::{Rejection, view};
+use statemachine::network::{LldpNeighbor, NetworkRole};
+use statemachine::{Rejection, State, view};
 
 use super::{Reader, Writer};
 
@@ -15,12 +19,42 @@ pub async fn show(reader: &Reader, host: &str, query: &ReadQuery) -> Result<Item
     reader.item(query, |state| Ok(HostNetworkView::of(state, find::host(state, host)?))).await
 }
 
+pub async fn show_details(reader: &Reader, host: &str, query: &ReadQuery) -> Result<Item<HostNetworkDetails>, Problem> {
+    reader.item(query, |state| Ok(HostNetworkDetails::of(state, find::host(state, host)?))).await
+}
+
+/// Queries the host, because its neighbors are not in the log.
+pub async fn neighbors(reader: &Reader, host: &str) -> Result<List<LldpNeighbor>, Problem> {
+    let find = |state: &State| {
+        let id = find::host(state, host)?;
+        Ok((id, host_name(state, id), state.is_vote_only(id)))
+    };
+    let Item { applied_seq, item: (id, name, is_witness) } = reader.item(&ReadQuery::default(), find).await?;
+    if is_witness {
+        return Err(Rejection::HostState { name, why: statemachine::reasons::WITNESS_ONLY_VOTES.to_owned() }.into());
+    }
+    let items = neighbors_of(&reader.host.member, id).await.map_err(|why| {
+        Problem::new(Code::HostUnreachable, format!("cannot query the LLDP neighbors of host {name}: {why}"))
+            .action("check that `quorate host list` shows it as up, and that its hostd runs as root")
+    })?;
+    Ok(List { applied_seq, items })
+}
+
 pub async fn change(writer: &Writer, host: &str, body: HostNetworkBody) -> Result<WriteResponse, Problem> {
+    change_with_options(writer, host, body.into()).await
+}
+
+pub async fn change_with_options(
+    writer: &Writer,
+    host: &str,
+    body: HostNetworkRequest,
+) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
     let (member, host, change) = (&writer.host.member, writer.host(host).await?, body.change());
-    let command = Command::from(HostNetworkCommand::Change { host, change: change.clone(), expected: body.expected });
+    let options = body.options.clone().unwrap_or_default().normalized();
+    let command = Command::from(body.command(&member.fold().state, host));
     let check = async || {
-        let checked = check_on_host(member, host, &change).await;
+        let checked = check_with_options_on_host(member, host, &change, &options).await;
         checked.map_err(|why| Rejection::HostState { name: host_name(&member.fold().state, host), why })
     };
     // The write reports a rejection, unless it is the retry of a request that was accepted.

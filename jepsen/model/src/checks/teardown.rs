@@ -162,7 +162,7 @@ fn is_permanent(entry: &StateEntry) -> bool {
         Processor(..) | Machine(..) | HostTopology(..) | HostLabels(..) | BusyHost(..) | Upgrade(..) | Fencings(..)
         | FenceDevices(..) | FenceDeviceChecks(..) | FailingFenceDevices(..) | PowerOrder(..) | StoppedService(..)
         | SuspendedWatchdog(..) | HostOverlay(..) | HostNetwork(..) | HostDevices(..) | VfCount(..)
-        | HostCapabilities(..) | HostAddresses(..) | PathFailures(..) => true,
+        | HostCapabilities(..) | HostAddresses(..) | PathFailures(..) | HostNetworkOptions(..) => true,
         // History.
         RemovedHost(..) | History(..) | Token(..) | Session(..) | TokenUser(..) | TokenCreator(..) | EndedJob(..)
         | TpmReset(..) | EndedBackupTask(..) | BackupGroup(..) => true,

@@ -47,6 +47,9 @@ generators! { draw;
     "HostNetwork.Change" Infrastructure 8 => {"host": in_maintenance(draw)?, "change": {
         "config": {"interfaces": {"eth0": {"dhcp": true}}}, "timeout_s": 60, "discard": false, "skip_checks": false,
     }};
+    "HostNetwork.ChangeWithOptions" Infrastructure 6 => {"host": in_maintenance(draw)?, "change": {
+        "config": {"interfaces": {"eth0": {"dhcp": true}}}, "timeout_s": 60, "discard": false, "skip_checks": false,
+    }, "options": {"interfaces": {"eth0": {"metric": 1 + draw.below(200)}}}};
     "HostNetwork.Confirm" Infrastructure 15 => {"host": changing_network(draw)?};
     "HostNetwork.Cancel" Infrastructure 15 => {"host": changing_network(draw)?};
     "HostNetwork.RoleSet" Infrastructure 4
@@ -71,6 +74,11 @@ generators! { draw;
     "ReportPower" System 1 => (draw.due()?);
     "HostNetwork.ReportChecked" System 1 => (draw.due()?);
     "HostNetwork.Report" System 1 => (draw.due()?);
+    "HostNetwork.ReportWithOptions" System 1 => {
+        "host": draw.host()?,
+        "status": {"config": {"interfaces": {"eth0": {"dhcp": true}}}, "edited": [], "is_restored": false},
+        "options": {"interfaces": {"eth0": {"metric": 1 + draw.below(200)}}},
+    };
     "SiteRecover" System 1, _ = draw.key(&draw.state.losses)?
         => {"generation": draw.state.site.as_ref()?.generation + 1, "ca": draw.secret()};
     "EventsTrim" System 1 => {"upto": draw.world.fold.head.seq.0 / 2};

@@ -8,13 +8,13 @@ use crate::command::HostNetworkCommand;
 use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, validate};
 use crate::event::{
-    Event, HostNetworkChangeAdvanced, HostNetworkChangeEnded, HostNetworkChangeRequested, HostNetworkReported,
-    MigrationNetworkBypassed, NetworkRoleChanged,
+    Event, HostNetworkChangeAdvanced, HostNetworkChangeEnded, HostNetworkChangeRequested, HostNetworkOptionsReported,
+    HostNetworkOptionsRequested, HostNetworkReported, MigrationNetworkBypassed, NetworkRoleChanged,
 };
 use crate::ids::{ClusterId, HostId, Seq, VmId};
 use crate::network::{
-    ChangeOutcome, ChangeStep, HostNetworkChange, HostNetworkConfig, HostNetworkStatus, InterfaceKind, NetworkRole,
-    PendingChange, overlaps,
+    ChangeOutcome, ChangeStep, HostNetworkChange, HostNetworkConfig, HostNetworkOptions, HostNetworkStatus,
+    InterfaceKind, NetworkRole, PendingChange, overlaps,
 };
 use crate::reasons;
 use crate::rejection::Rejection;
@@ -26,13 +26,19 @@ const FIELD: &str = "host network";
 command_table! {
     pub(in crate::decide) fn dispatch(context: &Context<'_>, &HostNetworkCommand) -> Result<Decided, Rejection>;
 
-    Change { host, change, expected }: level 12, role Admin => request(context, *host, change, expected.as_ref());
+    Change { host, change, expected }: level 12, role Admin
+        => request_without_options(context, *host, change, expected.as_ref());
     Confirm { host }: level 12, role Admin => confirm(context, *host);
     Cancel { host }: level 12, role Admin => cancel(context, *host);
     RoleSet { cluster, role, subnet }: level 12, role Admin => set_role(context, *cluster, *role, *subnet);
     ReportChecked { host, order }: level 12, role Host(*host) => report_checked(context, *host, *order);
-    Report { host, status, outcome }: level 12, role Host(*host) => report(context, *host, status, outcome.as_ref());
+    Report { host, status, outcome }: level 12, role Host(*host)
+        => report(context, *host, status, &HostNetworkOptions::default(), outcome.as_ref());
     ReportBypass { host, vm, why }: level 12, role Host(*host) => report_bypass(context, *host, *vm, why);
+    ChangeWithOptions { host, change, options, expected, expected_options }: level 13, role Admin
+        => request(context, *host, change, options, expected.as_ref(), expected_options.as_ref());
+    ReportWithOptions { host, status, options, outcome }: level 13, role Host(*host)
+        => report(context, *host, status, options, outcome.as_ref());
 }
 
 fn confirm(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
@@ -85,14 +91,30 @@ pub(in crate::decide) fn check_no_change(state: &State, subject: Option<HostId>)
     })
 }
 
-fn request(
+/// A client that knows no options would turn a `balance-xor` bond into an `active-backup` one without notice. A release
+/// drops all definitions on purpose.
+fn request_without_options(
     context: &Context<'_>,
     host: HostId,
     change: &HostNetworkChange,
     expected: Option<&HostNetworkConfig>,
 ) -> Result<Decided, Rejection> {
+    if !context.state.network_options(host).current.is_empty() && !change.config.interfaces.is_empty() {
+        return Err(host_error(context.state, host, reasons::NETWORK_CHANGE_LACKS_OPTIONS.to_owned()));
+    }
+    request(context, host, change, &HostNetworkOptions::default(), expected, None)
+}
+
+fn request(
+    context: &Context<'_>,
+    host: HostId,
+    change: &HostNetworkChange,
+    options: &HostNetworkOptions,
+    expected: Option<&HostNetworkConfig>,
+    expected_options: Option<&HostNetworkOptions>,
+) -> Result<Decided, Rejection> {
     let (state, known) = (context.state, context.host(host)?);
-    check_config(&change.config)?;
+    check_config(&change.config, options)?;
     if !HostNetworkChange::TIMEOUTS_S.contains(&change.timeout_s) {
         let (min, max) = HostNetworkChange::TIMEOUTS_S.into_inner();
         return Err(validate::invalid("timeout", reasons::timeout_out_of_range(&min, &max)));
@@ -100,7 +122,8 @@ fn request(
     check_conflicts(state, host, &change.config).map_err(|why| validate::invalid(FIELD, why))?;
     check_no_change(state, None).and(check_no_change(state, Some(host)))?;
     let current = state.host_networks.get(&host).map(|it| it.status.config.clone()).unwrap_or_default();
-    let why = if expected.is_some_and(|expected| *expected != current) {
+    let has_other_options = expected_options.is_some_and(|it| *it != state.network_options(host).current);
+    let why = if expected.is_some_and(|expected| *expected != current) || has_other_options {
         reasons::NETWORK_CHANGE_CONFLICT.to_owned()
     } else if current.interfaces.is_empty() && change.config.interfaces.is_empty() {
         reasons::HOST_NETWORK_UNMANAGED.to_owned()
@@ -113,15 +136,21 @@ fn request(
     } else if upgrade::is_under_way(state) {
         reasons::SITE_UPGRADING.to_owned()
     } else {
-        return Ok(Decided::one(HostNetworkChangeRequested { host, change: change.clone() }));
+        let mut events: Vec<Event> = vec![HostNetworkChangeRequested { host, change: change.clone() }.into()];
+        if !options.is_empty() {
+            events.push(HostNetworkOptionsRequested { host, options: options.clone() }.into());
+        }
+        return Ok(Decided::many(events));
     };
     Err(host_error(state, host, why))
 }
 
-fn check_config(config: &HostNetworkConfig) -> Result<(), Rejection> {
-    config.check_size().map_err(|why| validate::invalid(FIELD, why))?;
-    config.names().into_iter().try_for_each(|name| validate::interface("interface name", name))?;
-    config.check().map_err(|why| validate::invalid(FIELD, why))
+fn check_config(config: &HostNetworkConfig, options: &HostNetworkOptions) -> Result<(), Rejection> {
+    config.check_size(options).map_err(|why| validate::invalid(FIELD, why))?;
+    let primaries = options.interfaces.values().filter_map(|it| it.bond.primary.as_ref());
+    let mut names = config.names().into_iter().chain(options.interfaces.keys()).chain(primaries);
+    names.try_for_each(|name| validate::interface("interface name", name))?;
+    config.check(options).map_err(|why| validate::invalid(FIELD, why))
 }
 
 /// Compares a configuration with the other hosts and the guests' networks.
@@ -163,10 +192,11 @@ fn report(
     context: &Context<'_>,
     host: HostId,
     status: &HostNetworkStatus,
+    options: &HostNetworkOptions,
     outcome: Option<&ChangeOutcome>,
 ) -> Result<Decided, Rejection> {
     context.host(host)?;
-    check_config(&status.config)?;
+    check_config(&status.config, options)?;
     if status.edited.len() > HostNetworkStatus::MAX_EDITED {
         return Err(validate::invalid(FIELD, reasons::REPORT_TOO_MANY_FILES));
     }
@@ -175,6 +205,9 @@ fn report(
     let mut events: Vec<Event> = Vec::new();
     if known.status != *status {
         events.push(HostNetworkReported { host, status: status.clone() }.into());
+    }
+    if context.state.network_options(host).current != *options {
+        events.push(HostNetworkOptionsReported { host, options: options.clone() }.into());
     }
     if let Some(ChangeOutcome { order, failure }) = outcome {
         if known.pending.is_none_or(|pending| pending.order != *order) {

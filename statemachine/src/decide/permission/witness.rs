@@ -11,7 +11,12 @@ pub(super) fn may_submit(request: &Request) -> bool {
         // No host accepts this command from a peer (`Request::may_come_from`).
         (Actor::Duty(_), Command::SiteRecover { .. }) => true,
         (Actor::Host(_), Command::HostNetwork(command)) => {
-            matches!(**command, HostNetworkCommand::Report { .. } | HostNetworkCommand::ReportChecked { .. })
+            matches!(
+                **command,
+                HostNetworkCommand::Report { .. }
+                    | HostNetworkCommand::ReportWithOptions { .. }
+                    | HostNetworkCommand::ReportChecked { .. }
+            )
         }
         // Not `ReportOverlay`, which would make it a WireGuard peer.
         (Actor::Host(_), command) => matches!(

@@ -148,6 +148,7 @@ const _: fn(&State) = |state| {
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,
         host_devices: _, host_capabilities: _, vf_counts: _, device_bookings: _, path_failures: _, host_addresses: _,
+        host_network_options: _,
         // No credential, trust or access.
         data_centers: _, clusters: _, removed_hosts: _, vm_names: _, remembered: _, guests: _, migrations: _, pauses: _,
         disk_faults: _, plugs: _, memory_targets: _, processors: _, migration_policies: _, shutdowns: _, setbacks: _,

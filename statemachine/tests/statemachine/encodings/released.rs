@@ -44,6 +44,7 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::ObjectProtection", "Event::ObjectBackupCompleted"),
     ("StateEntry::BackupGroup", "Event::BackupGroupOrdered"),
     ("StateEntry::GroupSchedule", "Event::BackupScheduleGroupingChanged"),
+    ("StateEntry::HostNetworkOptions", "Event::HostNetworkOptionsRequested"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

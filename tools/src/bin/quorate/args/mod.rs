@@ -5,6 +5,7 @@
 mod auth;
 mod backup;
 mod backup_recovery;
+mod bond;
 mod cli;
 mod contexts;
 mod devices;

@@ -5,17 +5,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hostd_api::cluster::ClusterView;
-use hostd_api::network::{HostNetworkBody, HostNetworkView, NetworkRoleBody, NetworkRoleView};
+use hostd_api::network::{HostNetworkDetails, HostNetworkRequest, NetworkRoleBody, NetworkRoleView};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 use statemachine::Seq;
-use statemachine::network::{ChangeOutcome, ChangeStep, HostInterface, HostNetworkConfig, PendingChange};
+use statemachine::network::{
+    BondMode, ChangeOutcome, ChangeStep, HostInterface, HostNetworkConfig, HostNetworkOptions, InterfaceKind,
+    LldpNeighbor, PendingChange,
+};
 use statemachine::view::HostStatus;
 use tools::client::ClientError;
 
 use super::Context;
-use crate::args::{HostNetworkCommand, NetworkRoleCommand, TrialArgs, Wait, format_interface};
+use crate::args::{HostNetworkCommand, InterfaceDefinition, NetworkRoleCommand, TrialArgs, Wait, format_interface};
 use crate::exit::Failure;
 use crate::output;
 use crate::wait::{self, PollResult};
@@ -25,14 +28,21 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub async fn run(context: &Context, command: HostNetworkCommand) -> Result<(), Failure> {
     match command {
-        HostNetworkCommand::Show { host } => output::show(context.format, &show(context, &host, None).await?),
+        HostNetworkCommand::Show { host } => {
+            let Item { applied_seq, item: details } = show(context, &host, None).await?;
+            let item = output::HostNetworkReport { details, neighbors: neighbors(context, &host).await };
+            output::show(context.format, &Item { applied_seq, item })
+        }
         HostNetworkCommand::Set { host, interface, remove, trial } => {
-            let view = show(context, &host, None).await?.item;
+            let current = show(context, &host, None).await?.item;
+            let view = &current.view;
             if interface.is_empty() && remove.is_empty() && view.config.interfaces.is_empty() {
                 return Err(Failure::Usage("no change specified; see `quorate host network set --help`".to_owned()));
             }
+            let options = merge_options(&current.options, &interface, &remove);
             let config = merge(&view.config, interface, &remove).map_err(Failure::Usage)?;
-            let lost = dropped(&view.config, &config, &remove);
+            let mut lost = dropped(&view.config, &config, &remove);
+            lost.extend(dropped_options(&current.options, &config, &options));
             if !lost.is_empty() && !trial.discard {
                 return Err(Failure::Local(format!(
                     "the change would drop {}; --interface replaces a whole definition, so repeat what you need from \
@@ -40,11 +50,11 @@ pub async fn run(context: &Context, command: HostNetworkCommand) -> Result<(), F
                     lost.join(", ")
                 )));
             }
-            change(context, &host, config, view.config, &trial).await
+            change(context, &host, config, options, current, &trial).await
         }
         HostNetworkCommand::Release { host, trial } => {
-            let view = show(context, &host, None).await?.item;
-            change(context, &host, HostNetworkConfig::default(), view.config, &trial).await
+            let current = show(context, &host, None).await?.item;
+            change(context, &host, HostNetworkConfig::default(), HostNetworkOptions::default(), current, &trial).await
         }
         HostNetworkCommand::Confirm { host } => {
             let (response, order) = end(context, &host, "confirm").await?;
@@ -70,18 +80,18 @@ pub async fn run(context: &Context, command: HostNetworkCommand) -> Result<(), F
 
 fn merge(
     current: &HostNetworkConfig,
-    defined: Vec<(String, HostInterface)>,
+    defined: Vec<InterfaceDefinition>,
     removed: &[String],
 ) -> Result<HostNetworkConfig, String> {
     let (mut config, mut named) = (current.clone(), BTreeSet::new());
-    if let Some(name) = defined.iter().map(|(name, _)| name).chain(removed).find(|name| !named.insert(*name)) {
+    if let Some(name) = defined.iter().map(|it| &it.name).chain(removed).find(|name| !named.insert(*name)) {
         return Err(format!("interface {name} is named twice; give its whole definition in one --interface"));
     }
     for name in removed {
         let unknown = || format!("interface {name} has no definition; see `quorate host network show`");
         config.interfaces.remove(name).ok_or_else(unknown)?;
     }
-    config.interfaces.extend(defined);
+    config.interfaces.extend(defined.into_iter().map(|it| (it.name, it.interface)));
     match config.interfaces.is_empty() {
         true => {
             Err("no interface would remain; to restore the former configuration, run `quorate host network release`"
@@ -91,7 +101,29 @@ fn merge(
     }
 }
 
-async fn show(context: &Context, host: &str, min_seq: Option<Seq>) -> Result<Item<HostNetworkView>, ClientError> {
+fn merge_options(
+    current: &HostNetworkOptions,
+    defined: &[InterfaceDefinition],
+    removed: &[String],
+) -> HostNetworkOptions {
+    let mut options = current.clone();
+    options.interfaces.retain(|name, _| !removed.contains(name));
+    options.interfaces.extend(defined.iter().map(|it| (it.name.clone(), it.options.clone())));
+    options.normalized()
+}
+
+/// `None` if they are unknown, which must not hide the configuration of a host that is cut off.
+async fn neighbors(context: &Context, host: &str) -> Option<Vec<LldpNeighbor>> {
+    if context.reads_history {
+        return None;
+    }
+    let list = context.client.get::<List<LldpNeighbor>>(&["v1", "hosts", host, "network", "neighbors"], &()).await;
+    list.inspect_err(|error| output::advise(context.format, &format!("no LLDP neighbors: {error}")))
+        .ok()
+        .map(|it| it.items)
+}
+
+async fn show(context: &Context, host: &str, min_seq: Option<Seq>) -> Result<Item<HostNetworkDetails>, ClientError> {
     context.client.get(&["v1", "hosts", host, "network"], &ReadQuery { min_seq, ..ReadQuery::default() }).await
 }
 
@@ -99,15 +131,29 @@ async fn change(
     context: &Context,
     host: &str,
     config: HostNetworkConfig,
-    expected: HostNetworkConfig,
+    options: HostNetworkOptions,
+    current: HostNetworkDetails,
     &TrialArgs { timeout, discard, skip_checks }: &TrialArgs,
 ) -> Result<(), Failure> {
     let timeout_s = Some(timeout.as_secs().try_into().unwrap_or(u16::MAX));
-    let body = HostNetworkBody { config, expected: Some(expected), timeout_s, discard, skip_checks };
+    // A hostd of release 0.3 rejects these fields.
+    let has_options = !options.is_empty() || !current.options.is_empty();
+    let body = HostNetworkRequest {
+        config,
+        expected: Some(current.view.config),
+        options: has_options.then(|| options.clone()),
+        expected_options: has_options.then_some(current.options),
+        timeout_s,
+        discard,
+        skip_checks,
+    };
     let response = context.client.put(&["v1", "hosts", host, "network"], &body).await;
     if let Err(ClientError::Tried(_)) = response {
         for (name, interface) in &body.config.interfaces {
-            output::advise(context.format, &format!("definition: {}", format_interface(name, interface)));
+            output::advise(
+                context.format,
+                &format!("definition: {}", format_interface(name, interface, &options.of(name))),
+            );
         }
     }
     let response: WriteResponse = response?;
@@ -141,10 +187,35 @@ fn dropped(before: &HostNetworkConfig, after: &HostNetworkConfig, removed: &[Str
     lost
 }
 
+/// The options that the remaining interfaces lose. A metric may move to another interface with its gateway.
+fn dropped_options(before: &HostNetworkOptions, config: &HostNetworkConfig, after: &HostNetworkOptions) -> Vec<String> {
+    let mut lost = Vec::new();
+    for (name, old) in &before.interfaces {
+        let Some(interface) = config.interfaces.get(name) else { continue };
+        let new = after.of(name);
+        let is_lacp = matches!(interface.kind, InterfaceKind::Bond { mode: BondMode::Lacp, .. });
+        let is_kept = |option: &str| option == "mode" && is_lacp || new.bond.settings().iter().any(|it| it.0 == option);
+        let bond = old.bond.settings().into_iter().filter(|(option, _)| !is_kept(option));
+        lost.extend(bond.map(|(option, value)| format!("the bond option `{option} {value}` of {name}")));
+        let is_moved = |metric: &u32| {
+            after
+                .interfaces
+                .iter()
+                .any(|(other, it)| it.metric == Some(*metric) && before.of(other).metric != it.metric)
+        };
+        let metric = old.metric.filter(|metric| new.metric.is_none() && !is_moved(metric));
+        lost.extend(metric.map(|metric| format!("the metric {metric} of {name}")));
+        let routes =
+            interface.routes.iter().filter(|it| old.route_metric(it).is_some() && new.route_metric(it).is_none());
+        lost.extend(routes.map(|route| format!("the metric of the route to {}", route.to)));
+    }
+    lost
+}
+
 /// Confirms or cancels the pending change, and returns its order.
 async fn end(context: &Context, host: &str, verb: &str) -> Result<(WriteResponse, Seq), Failure> {
     let response: WriteResponse = context.client.post(&["v1", "hosts", host, "network", verb], &EmptyBody {}).await?;
-    let view = show(context, host, Some(response.seq)).await?.item;
+    let view = show(context, host, Some(response.seq)).await?.item.view;
     let order = view.pending.map(|pending| pending.order).or(view.last.map(|last| last.order));
     Ok((response.clone(), order.unwrap_or(response.seq)))
 }
@@ -166,7 +237,7 @@ async fn finish(
 async fn outcome(context: &Context, host: &str, order: Seq, timeout: Duration) -> Result<Option<String>, Failure> {
     let has_prompted = &Cell::new(false);
     let poll = || async move {
-        let view = show(context, host, Some(order)).await?.item;
+        let view = show(context, host, Some(order)).await?.item.view;
         Ok(match (view.pending, view.last) {
             (_, Some(ChangeOutcome { order: ended, failure })) if ended == order => PollResult::Done(failure),
             (Some(PendingChange { order: pending, step, .. }), _) if pending == order => {
@@ -222,4 +293,33 @@ pub async fn role(context: &Context, command: NetworkRoleCommand) -> Result<(), 
         &response,
         &format!("{role} network of cluster {cluster} {outcome} (seq {})", response.seq),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_definition_that_omits_options_drops_them_only_with_discard() {
+        let parse = |it: Value| serde_json::from_value::<HostNetworkOptions>(json!({"interfaces": it})).unwrap();
+        let before = parse(json!({
+            "x": {"bond": {"mode": "balance-xor", "miimon": 50}, "metric": 5},
+            "y": {"route_metrics": [{"to": "10.0.0.0/8", "via": "10.0.0.1", "metric": 7}]},
+            "removed": {"metric": 9},
+        }));
+        let config = serde_json::from_value(json!({"interfaces": {
+            "x": {"kind": {"bond": {"mode": "active-backup", "members": ["a"]}}},
+            "y": {"routes": [{"to": "10.0.0.0/8", "via": "10.0.0.1"}]},
+        }}));
+        let config: HostNetworkConfig = config.unwrap();
+        let lost = |after: &HostNetworkOptions| dropped_options(&before, &config, after).join(", ");
+        assert_eq!(lost(&merge_options(&before, &[], &["removed".to_owned()])), "");
+        assert_eq!(
+            lost(&parse(json!({"x": {"bond": {"miimon": 100}}}))),
+            "the bond option `mode balance-xor` of x, the metric 5 of x, the metric of the route to 10.0.0.0/8"
+        );
+        assert!(!lost(&parse(json!({"y": {"metric": 5}}))).contains("the metric 5"));
+    }
 }

@@ -1,11 +1,21 @@
 //! Tables of a host's own network, and of the roles of subnets.
 
-use hostd_api::network::{HostNetworkView, HostNicView, NetworkRoleView};
+use hostd_api::network::{HostNetworkDetails, HostNetworkView, HostNicView, NetworkRoleView};
 use hostd_api::read::{Item, List};
-use statemachine::network::ChangeStep;
+use serde::Serialize;
+use statemachine::network::{ChangeStep, LldpNeighbor};
 
 use super::{Show, Table};
 use crate::args::format_interface;
+
+/// The output of `host network show`.
+#[derive(Serialize)]
+pub struct HostNetworkReport {
+    #[serde(flatten)]
+    pub details: HostNetworkDetails,
+    /// `None` if the host could not be queried.
+    pub neighbors: Option<Vec<LldpNeighbor>>,
+}
 
 pub fn describe_step(step: ChangeStep) -> &'static str {
     match step {
@@ -21,12 +31,31 @@ fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
     if items.is_empty() { "-".to_owned() } else { items.join(", ") }
 }
 
-impl Show for Item<HostNetworkView> {
+fn neighbor_table(neighbors: &[LldpNeighbor]) -> String {
+    let mut table = Table::with_header(&["INTERFACE", "LLDP NEIGHBOR", "ADDRESS", "PORT", "VLAN", "DESCRIPTION"]);
+    for it in neighbors {
+        table.row(vec![
+            it.interface.clone(),
+            it.system_name.as_ref().unwrap_or(&it.chassis_id).clone(),
+            joined(it.management_address),
+            it.port_id.clone(),
+            joined(it.vlan),
+            joined(&it.port_description),
+        ]);
+    }
+    table.render()
+}
+
+impl Show for Item<HostNetworkReport> {
     fn table(&self) -> String {
-        let HostNetworkView { host_name, config, nics, pending, last, edited, is_restored } = &self.item;
+        let HostNetworkReport { details: HostNetworkDetails { view, options, .. }, neighbors } = &self.item;
+        let HostNetworkView { host_name, config, nics, pending, last, edited, is_restored } = view;
         let mut fields = Table::bare();
         fields.field("host", host_name);
-        config.interfaces.iter().for_each(|(name, it)| fields.field("definition", format_interface(name, it)));
+        config
+            .interfaces
+            .iter()
+            .for_each(|(name, it)| fields.field("definition", format_interface(name, it, &options.of(name))));
         if config.interfaces.is_empty() {
             fields.field("definitions", "none, so Quorate manages no interface");
         }
@@ -45,7 +74,8 @@ impl Show for Item<HostNetworkView> {
             let (mac, speed, master) = (joined(nic.mac), joined(nic.speed_mbps), joined(&nic.master));
             table.row(vec![nic.name.clone(), mac, speed, master, joined(&nic.addresses), joined(roles)]);
         }
-        format!("{}\n{}", fields.render(), table.render())
+        let neighbors = neighbors.as_deref().filter(|all| !all.is_empty()).map(neighbor_table);
+        [fields.render(), table.render()].into_iter().chain(neighbors).collect::<Vec<_>>().join("\n")
     }
 }
 

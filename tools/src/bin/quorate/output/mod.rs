@@ -37,7 +37,7 @@ pub use backup_ledger::{copy_jobs, ledger_details};
 pub use backup_recovery::{RestoredSite, site_backup_table, standby_detail};
 pub use events::{EventLines, Names};
 pub use fields::interval;
-pub use host_networks::describe_step;
+pub use host_networks::{HostNetworkReport, describe_step};
 pub use hosts::{HostDetails, HostFenceDevice};
 pub use load::{HostLoad, Load, VmLoad};
 pub use networks::{NetworkCheckTable, NetworkWithVfs};
