@@ -16,6 +16,7 @@ import {
   withInterface,
   withoutInterface,
 } from "../src/networks/host-draft.ts";
+import { changeFields, joinOptions } from "../src/networks/host-options.ts";
 import { parseHostAddresses, parseIps, parseRoutes } from "../src/networks/syntax.ts";
 import { definition, NICS } from "./host-network.ts";
 
@@ -105,10 +106,32 @@ test("malformed addresses and routes are rejected", () => {
     ["::2/64", "192.0.2.1/24"],
   ]);
   assert.deepEqual(["192.0.2.1/24", "192.0.2.1, fe80::1"].map(parseIps), [null, ["192.0.2.1", "fe80::1"]]);
-  assert.deepEqual([" ", "10.0.0.0/8", "10.0.0.0 via 192.0.2.1", "10.0.0.0/8 via 192.0.2.1 metric 5"].map(parseRoutes), [
+  assert.deepEqual([" ", "10.0.0.0/8", "10.0.0.0 via 192.0.2.1", "10.0.0.0/8 via 192.0.2.1 metric 0"].map(parseRoutes), [
     [],
     null,
     null,
     null,
   ]);
+});
+
+test("options survive every edit, move with the addresses, and are sent beside the configuration", () => {
+  const kind: HostInterface["kind"] = { bond: { mode: "active-backup", members: ["eno1", "eno2"] } };
+  const config = { interfaces: { bond0: definition({ kind, ...SETTINGS }) } };
+  const bond = { mode: "balance-xor" as const, miimon: 0, arp_interval: 500, arp_ip_target: ["192.0.2.1", "192.0.2.2"] };
+  const unset = { updelay: null, downdelay: null, lacp_rate: null, min_links: null, xmit_hash_policy: null, arp_validate: null };
+  const routing = { metric: 50, onlink: true, route_metrics: [{ to: "203.0.113.0/24", via: "192.0.2.254", metric: 7 }] };
+  const base = joinOptions(config, {
+    interfaces: { bond0: { bond: { ...unset, primary: null, primary_reselect: null, ...bond }, ...routing } },
+  });
+  const options = { interfaces: { bond0: { bond, ...routing } } };
+  assert.deepEqual(changeFields(base, save(base, "bond0", {})), { config, expected: config, options, expected_options: options });
+  const bridged = save(base, null, { kind: "bridge", lower: ["bond0"] });
+  assert.deepEqual(changeFields(base, bridged).options, { interfaces: { bond0: { bond }, br0: routing } });
+  assert.deepEqual(withoutInterface(bridged, "br0"), base);
+  assert.deepEqual(save(base, "bond0", { mode: "802.3ad", bond: { arp_interval: "500", lacp_rate: "slow" } }).interfaces.bond0?.bond, {
+    lacp_rate: "slow",
+  });
+  assert.throws(() => save(base, "bond0", { bond: { miimon: "100ms" } }), /the form is incomplete/);
+  assert.deepEqual(changeFields(base, UNMANAGED).options, { interfaces: {} });
+  assert.deepEqual(changeFields(BONDED, BRIDGED), { config: BRIDGED, expected: BONDED });
 });

@@ -21,6 +21,7 @@ const ALWAYS_SENT: Record<string, string[]> = {
   GuestInterface: ["mac"],
   GuestOs: ["pretty_name", "kernel"],
   HostInterface: ["kind", "mtu", "addresses", "dhcp", "autoconf", "gateways", "routes", "dns"],
+  InterfaceOptions: ["bond", "metric", "route_metrics", "onlink"],
   HostMachine: ["manufacturer", "product", "os", "kernel", "sockets", "cores"],
   HostNic: ["name", "mac", "speed_mbps", "master", "addresses"],
   "ClusterView.migration": ["automatic", "downtime_ms", "mib_per_second", "seconds_per_gib"],

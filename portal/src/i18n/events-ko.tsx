@@ -384,6 +384,12 @@ export const eventsInKorean: Record<string, Sentence> = {
       {host} 호스트의 네트워크 변경 {text("failure") ? `실패: ${text("failure")}` : "완료"}
     </>
   ),
+  HostNetworkOptionsRequested: ({ host }) => <>{host} 호스트의 본드 및 경로 옵션 요청</>,
+  HostNetworkOptionsReported: ({ host, text }) => (
+    <>
+      {host} 호스트의 본드 및 경로 옵션 {text("options.interfaces") === "{}" ? "제거" : "보고"}
+    </>
+  ),
   HostNetworkReported: ({ host, text }) => (
     <>
       {host} 호스트의 네트워크 구성 보고{text("status.is_restored") === "true" && "; 재부팅 후 복원됨"}

@@ -1,20 +1,26 @@
 // A host's own network from `/v1/hosts/{host}/network`, and the roles of subnets from `/v1/network-roles`.
 
 import type { Schema } from "../schemas.ts";
-
-export const BOND_MODES = ["active-backup", "802.3ad"] as const;
-export type BondMode = Schema<"BondMode">;
+import type { BondOptions } from "./bond-options.ts";
 
 export type InterfaceKind = Schema<"InterfaceKind">;
 
 export const KIND_NAMES = ["bond", "bridge", "vlan", "nic"] as const;
 export type KindName = (typeof KIND_NAMES)[number];
 
-export type StaticRoute = Schema<"StaticRoute">;
+export type StaticRoute = Schema<"StaticRoute"> & { metric?: number };
 
-export type HostInterface = Schema<"HostInterface">;
+/** A definition with its options, each of which is absent at its default. */
+export interface HostInterface extends Schema<"HostInterface"> {
+  routes: StaticRoute[];
+  bond?: BondOptions;
+  metric?: number;
+  onlink?: boolean;
+}
 
-export type HostConfig = Schema<"HostNetworkConfig">;
+export interface HostConfig {
+  interfaces: Record<string, HostInterface>;
+}
 
 export const NETWORK_ROLES = ["migration", "display", "storage"] as const;
 export type NetworkRole = (typeof NETWORK_ROLES)[number];
@@ -24,7 +30,7 @@ export type ReportedNic = Schema<"HostNicView">;
 
 export type PendingChange = Schema<"PendingChange">;
 
-export type HostNetworkView = Schema<"HostNetworkView">;
+export type HostNetworkView = Schema<"HostNetworkDetails">;
 
 export type NetworkRoleView = Schema<"NetworkRoleView">;
 

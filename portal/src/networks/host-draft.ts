@@ -1,8 +1,8 @@
 // Edits of a host's network configuration, which are collected and then applied as one change. The server validates the
 // result.
 
+import { baseMode, type BondForm, bondFormOf, type BondMode, parseBondOptions } from "./bond-options.ts";
 import {
-  type BondMode,
   type HostConfig,
   type HostInterface,
   interfaceOf,
@@ -14,7 +14,8 @@ import {
   type ReportedNic,
   upperOf,
 } from "./host-config.ts";
-import { formatRoute, parseCount, parseHostAddresses, parseIps, parseRoutes } from "./syntax.ts";
+import { withoutDefaults } from "./host-options.ts";
+import { formatRoute, MAX_METRIC, parseCount, parseHostAddresses, parseIps, parseRoutes } from "./syntax.ts";
 
 export interface HostDraft {
   /** The configuration from which the edits started. */
@@ -22,7 +23,7 @@ export interface HostDraft {
   config: HostConfig;
 }
 
-type Settings = Omit<HostInterface, "kind">;
+type Settings = Omit<HostInterface, "kind" | "bond">;
 
 const NO_SETTINGS: Settings = { mtu: null, addresses: [], dhcp: false, autoconf: false, gateways: [], routes: [], dns: [] };
 const MAX_VLAN = 4094;
@@ -34,25 +35,27 @@ export interface KindForm {
   /** The members, the port or the parent. For a NIC: the NIC itself. */
   lower: string[];
   mode: BondMode;
+  bond: BondForm;
   vlan: string;
 }
 
-export type SettingsForm = Record<"mtu" | "addresses" | "gateways" | "routes" | "dns", string> & Pick<Settings, "dhcp" | "autoconf">;
+export type SettingsForm = Record<"mtu" | "addresses" | "gateways" | "metric" | "routes" | "dns", string> &
+  Record<"dhcp" | "autoconf" | "onlink", boolean>;
 
 /** Without `name`, returns the form of a new interface. The first one is usually a bond on the management NIC. */
 export function kindFormOf({ config }: HostDraft, nics: readonly ReportedNic[], name: string | null): KindForm {
-  const form: KindForm = { kind: "bond", lower: [], mode: "active-backup", vlan: "" };
+  const form: KindForm = { kind: "bond", lower: [], mode: "active-backup", bond: {}, vlan: "" };
   if (name === null) {
     const management = isManaged(config) ? [] : nics.filter(({ roles }) => roles.includes("management"));
     return { ...form, lower: management.map((nic) => nic.name) };
   }
-  const kind = interfaceOf(config, name)?.kind ?? "nic";
+  const { kind = "nic", bond } = interfaceOf(config, name) ?? {};
   if (kind === "nic") return { ...form, kind, lower: [name] };
   return {
     ...form,
     kind: kindName(kind),
     lower: lowerOf(kind),
-    ...("bond" in kind && { mode: kind.bond.mode }),
+    ...("bond" in kind && { mode: bond?.mode ?? kind.bond.mode, bond: bondFormOf(bond) }),
     ...("vlan" in kind && { vlan: String(kind.vlan.id) }),
   };
 }
@@ -105,6 +108,7 @@ function merge(one: Settings, other: Settings): Settings {
     gateways: [...new Set([...one.gateways, ...other.gateways])],
     routes: [...one.routes, ...other.routes],
     dns: [...new Set([...one.dns, ...other.dns])],
+    ...withoutDefaults({ metric: one.metric ?? other.metric, onlink: one.onlink ?? other.onlink }),
   };
 }
 
@@ -119,11 +123,23 @@ export function initialSettings({ base, config }: HostDraft, nics: readonly Repo
   const reported = (it: string) => (isKnown(it) ? [] : (nics.find((nic) => nic.name === it)?.addresses ?? []));
   const settingsOf = (it: string): Settings => interfaceOf(config, it) ?? { ...NO_SETTINGS, addresses: reported(it) };
   const attached = attachedTo(config, name, form);
-  const { mtu, addresses, gateways, routes, dns, dhcp, autoconf } = attached.map(settingsOf).reduce(merge, settingsOf(name));
+  const {
+    mtu,
+    addresses,
+    gateways,
+    metric,
+    onlink = false,
+    routes,
+    dns,
+    dhcp,
+    autoconf,
+  } = attached.map(settingsOf).reduce(merge, settingsOf(name));
   const settings: SettingsForm = {
     mtu: String(mtu ?? ""),
     addresses: addresses.join(", "),
     gateways: gateways.join(", "),
+    metric: String(metric ?? ""),
+    onlink,
     routes: routes.map(formatRoute).join(", "),
     dns: dns.join(", "),
     dhcp,
@@ -140,12 +156,13 @@ const hasAddresses = ({ addresses, dhcp, autoconf }: Settings) => addresses.leng
 
 export const parseVlanId = (text: string) => parseCount(text, MAX_VLAN);
 export const isMtu = (text: string) => text.trim() === "" || parseCount(text, MAX_MTU) !== null;
+export const isMetric = (text: string) => text.trim() === "" || parseCount(text, MAX_METRIC) !== null;
 
 function parseKind({ kind, lower, mode, vlan }: KindForm): InterfaceKind | null {
   const [first] = lower;
   if (first === undefined) return null;
   if (kind === "nic") return kind;
-  if (kind === "bond") return { bond: { mode, members: lower } };
+  if (kind === "bond") return { bond: { mode: baseMode(mode), members: lower } };
   if (kind === "bridge") return { bridge: { port: first } };
   const id = parseVlanId(vlan);
   return id === null ? null : { vlan: { parent: first, id } };
@@ -156,8 +173,20 @@ export function parseInterface(kindForm: KindForm, form: SettingsForm): HostInte
   const kind = parseKind(kindForm);
   const [addresses, gateways, dns] = [parseHostAddresses(form.addresses), parseIps(form.gateways), parseIps(form.dns)];
   const routes = parseRoutes(form.routes);
-  if (!kind || !addresses || !gateways || !routes || !dns || !isMtu(form.mtu)) return null;
-  return { kind, mtu: parseCount(form.mtu, MAX_MTU), addresses, dhcp: form.dhcp, autoconf: form.autoconf, gateways, routes, dns };
+  const bond = kindForm.kind === "bond" ? parseBondOptions(kindForm.mode, kindForm.bond) : {};
+  if (!kind || !addresses || !gateways || !routes || !dns || !bond || !isMtu(form.mtu) || !isMetric(form.metric)) return null;
+  const options = withoutDefaults({ bond, metric: parseCount(form.metric, MAX_METRIC), onlink: form.onlink });
+  return {
+    kind,
+    mtu: parseCount(form.mtu, MAX_MTU),
+    addresses,
+    dhcp: form.dhcp,
+    autoconf: form.autoconf,
+    gateways,
+    routes,
+    dns,
+    ...options,
+  };
 }
 
 function configOf(interfaces: Map<string, HostInterface>): HostConfig {
@@ -169,9 +198,9 @@ export function withInterface(config: HostConfig, name: string, definition: Host
   const interfaces = new Map(Object.entries(config.interfaces));
   const kind = kindName(definition.kind);
   for (const lower of attachedTo(config, name, { kind, lower: lowerOf(definition.kind) })) {
-    const { kind: lowerKind = "nic", mtu = null } = interfaces.get(lower) ?? {};
+    const { kind: lowerKind = "nic", mtu = null, bond } = interfaces.get(lower) ?? {};
     if (lowerKind === "nic" && (kind === "bond" || mtu === null)) interfaces.delete(lower);
-    else interfaces.set(lower, { kind: lowerKind, ...NO_SETTINGS, mtu });
+    else interfaces.set(lower, { kind: lowerKind, ...NO_SETTINGS, mtu, ...(bond && { bond }) });
   }
   return configOf(interfaces.set(name, definition));
 }
@@ -187,8 +216,8 @@ export function withoutInterface(config: HostConfig, name: string): HostConfig {
   interfaces.delete(name);
   const [lower] = removed && hasAddresses(removed) && kindName(removed.kind) !== "vlan" ? lowerOf(removed.kind) : [];
   if (removed && lower !== undefined) {
-    const { kind, ...settings } = interfaces.get(lower) ?? { kind: "nic", ...NO_SETTINGS };
-    interfaces.set(lower, { kind, ...merge(settings, removed) });
+    const own = interfaces.get(lower) ?? { kind: "nic", ...NO_SETTINGS };
+    interfaces.set(lower, { ...own, ...merge(own, removed) });
   }
   return configOf(interfaces);
 }

@@ -20,6 +20,7 @@ import { type Catalog, useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { pointInTime } from "../point-in-time.ts";
 import type { HostRow } from "../rows.ts";
+import { bondFormOf } from "./bond-options.ts";
 import {
   type HostInterface,
   hostNetworkPath,
@@ -32,7 +33,9 @@ import {
   UNMANAGED,
 } from "./host-config.ts";
 import { compare, type HostDraft, isRemovable, withoutInterface } from "./host-draft.ts";
+import { changeFields, joinOptions } from "./host-options.ts";
 import { InterfaceDialog } from "./interface-dialog.tsx";
+import { LldpNeighbors } from "./lldp-neighbors.tsx";
 import { formatRate, formatRoute, parseCount } from "./syntax.ts";
 
 const TIMEOUT_S = { min: 10, default: 90, max: 600 };
@@ -41,6 +44,7 @@ export function HostNetwork({ row }: { row: HostRow }) {
   const catalog = useCatalog();
   const texts = catalog.hostNetwork;
   const { value: view, error } = useItem<HostNetworkView>(hostNetworkPath(row.id));
+  const config = view ? joinOptions(view.config, view.options) : UNMANAGED;
   return (
     <Section title={catalog.networks.network}>
       {/* A trial can disconnect the host that serves this page, so failed requests are expected. */}
@@ -51,14 +55,11 @@ export function HostNetwork({ row }: { row: HostRow }) {
           {view.edited.length > 0 && <Warning>{texts.edited(view.edited.join(", "))}</Warning>}
           {view.is_restored && <Warning>{texts.restored}</Warning>}
           <ReportedNics nics={view.nics} />
+          {pointInTime === null && <LldpNeighbors host={row.id} />}
           <h3>{texts.configuration}</h3>
           <div role="status">{view.pending ? <Pending row={row} pending={view.pending} /> : <LastResult view={view} />}</div>
-          {view.pending && <Interfaces draft={{ base: view.config, config: view.pending.change.config }} />}
-          {pointInTime === null ? (
-            <Editor row={row} view={view} />
-          ) : (
-            !view.pending && <Interfaces draft={{ base: view.config, config: view.config }} />
-          )}
+          {view.pending && <Interfaces draft={{ base: config, config: joinOptions(view.pending.change.config, view.pending_options) }} />}
+          {pointInTime === null ? <Editor row={row} view={view} /> : !view.pending && <Interfaces draft={{ base: config, config }} />}
         </div>
       )}
     </Section>
@@ -132,18 +133,29 @@ function LastResult({ view: { last, is_restored } }: { view: HostNetworkView }) 
   );
 }
 
-function describeKind({ kind }: HostInterface, texts: Catalog["hostNetwork"]): string {
-  const detail = kind === "nic" ? "" : "bond" in kind ? ` (${kind.bond.mode})` : "vlan" in kind ? ` ${kind.vlan.id}` : "";
+function describeKind({ kind, bond }: HostInterface, texts: Catalog["hostNetwork"]): string {
+  const options = Object.entries(bondFormOf(bond)).map(([option, value]) => `; ${option} ${value}`);
+  const detail =
+    kind === "nic"
+      ? ""
+      : "bond" in kind
+        ? ` (${bond?.mode ?? kind.bond.mode}${options.join("")})`
+        : "vlan" in kind
+          ? ` ${kind.vlan.id}`
+          : "";
   const title = texts.kinds[kindName(kind)] + detail;
   return kind === "nic" ? title : texts.on(title, lowerOf(kind).join(", "));
 }
 
-function describeAddresses({ addresses, dhcp, autoconf, gateways, routes, dns }: HostInterface, texts: Catalog["hostNetwork"]): string {
+function describeAddresses(definition: HostInterface, texts: Catalog["hostNetwork"]): string {
+  const { addresses, dhcp, autoconf, gateways, metric, onlink, routes, dns } = definition;
   const parts = [
     ...addresses,
     dhcp && "DHCP",
     autoconf && "SLAAC",
     ...gateways.map(texts.gateway),
+    metric !== undefined && `${texts.metric} ${metric}`,
+    onlink && texts.onlink,
     ...routes.map(formatRoute),
     dns.length > 0 && `DNS ${dns.join(", ")}`,
   ];
@@ -186,7 +198,8 @@ function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
   // `order` is set once the edits are submitted. They are kept until the trial succeeds, so that a failure can be corrected.
   const [edits, setEdits] = useState<{ draft: HostDraft; order?: number } | null>(null);
   const [dialogFor, setDialogFor] = useState<{ edit: string | null; from: HostDraft } | { apply: HostDraft } | "maintenance" | null>(null);
-  const { config, last, pending } = view;
+  const { last, pending } = view;
+  const config = joinOptions(view.config, view.options);
   if (pending) return null;
   // The trial can interrupt the connection before the page has read the pending change.
   if ((edits?.order ?? 0) > (last?.order ?? 0)) return <p>{texts.submitted}</p>;
@@ -286,7 +299,7 @@ function ApplyDialog({ row, draft, onSubmitted, close }: ApplyProps) {
   const seconds = parseCount(timeout, TIMEOUT_S.max) ?? 0;
   const isRelease = !isManaged(draft.config);
   const submit = async () => {
-    const body = { config: draft.config, expected: draft.base, timeout_s: seconds, discard, skip_checks: skipChecks };
+    const body = { ...changeFields(draft.base, draft.config), timeout_s: seconds, discard, skip_checks: skipChecks };
     const { seq } = await write({ method: "PUT", path: hostNetworkPath(row.id), body });
     lastCompletedAction.set({ result: texts.requested(row.name) });
     onSubmitted(seq);

@@ -4,11 +4,13 @@ import { useState } from "react";
 import { Dialog } from "../components/dialog.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { BOND_MODES, type HostConfig, interfaceOf, KIND_NAMES, type ReportedNic } from "./host-config.ts";
+import { BOND_MODES, type BondOption, choicesOf, optionsOfMode, parseBondOption } from "./bond-options.ts";
+import { type HostConfig, interfaceOf, KIND_NAMES, type ReportedNic } from "./host-config.ts";
 import {
   defaultName,
   type HostDraft,
   initialSettings,
+  isMetric,
   isMtu,
   type KindForm,
   kindFormOf,
@@ -81,6 +83,7 @@ export function InterfaceDialog({ draft, nics, edited, change, close }: Props) {
         </div>
       )}
       {(edited === null || kind !== "nic") && <KindFields form={form} choices={choices} change={setSelected} />}
+      {kind === "bond" && <BondFields form={form} change={setSelected} />}
       <Field
         label={catalog.networks.addresses}
         {...bind("addresses")}
@@ -102,6 +105,16 @@ export function InterfaceDialog({ draft, nics, edited, change, close }: Props) {
           syntaxError={!isMtu(settings.mtu) && texts.mtuSyntax}
         />
       </div>
+      <div className="side-by-side">
+        <Field
+          label={texts.metric}
+          {...bind("metric")}
+          placeholder={catalog.networks.automatic}
+          means={texts.metricHelp}
+          syntaxError={!isMetric(settings.metric) && texts.metricSyntax}
+        />
+        <Checkbox label={texts.onlink} means={texts.onlinkHelp} {...bind("onlink")} />
+      </div>
       <Field
         label={texts.routes}
         {...bind("routes")}
@@ -109,6 +122,32 @@ export function InterfaceDialog({ draft, nics, edited, change, close }: Props) {
         syntaxError={parseRoutes(settings.routes) === null && texts.routesHelp}
       />
     </Dialog>
+  );
+}
+
+function BondFields({ form, change }: { form: KindForm; change: (form: KindForm) => void }) {
+  const texts = useCatalog().hostNetwork;
+  const [isInitiallyOpen] = useState(Object.keys(form.bond).length > 0);
+  const field = (option: BondOption) => {
+    const value = form.bond[option] ?? "";
+    const props = {
+      label: texts.bondOptionNames[option],
+      value,
+      change: (text: string) => change({ ...form, bond: { ...form.bond, [option]: text } }),
+    };
+    const choices = choicesOf(option, form.lower);
+    // A primary that is no longer a member stays visible, because the server rejects it.
+    if (choices)
+      return <Choice key={option} {...props} of={[...new Set(["", ...choices, value])].map((it) => [it, it || texts.byDefault])} />;
+    const isMalformed = value.trim() !== "" && parseBondOption(option, value) === null;
+    const syntax = option === "arp_ip_target" ? texts.arpTargetsSyntax : texts.numberSyntax;
+    return <Field key={option} {...props} placeholder={texts.byDefault} syntaxError={isMalformed && syntax} />;
+  };
+  return (
+    <details className="field-group" open={isInitiallyOpen}>
+      <summary>{texts.bondOptions}</summary>
+      <div>{optionsOfMode(form.mode).map(field)}</div>
+    </details>
   );
 }
 

@@ -18,6 +18,7 @@ const RATE_UNITS = [
 ] as const;
 
 export const MAX_PORT = 65_535;
+export const MAX_METRIC = 2 ** 32 - 1;
 
 /** Splits a list at commas and spaces, except for the spaces around `-` and `=`. */
 const splitList = (text: string) =>
@@ -91,14 +92,19 @@ export function parseIps(text: string): string[] | null {
 export const parseIpv4 = (text: string) => IPV4.exec(text.trim())?.[0] ?? null;
 export const parseIpv4Subnet = (text: string) => IPV4_SUBNET.exec(text.trim())?.[0] ?? null;
 
-/** Parses `CIDR via IP`, as `ip route` prints it, separated by commas. */
+/** Parses `CIDR via IP [metric N]`, as `ip route` prints it, separated by commas. */
 export function parseRoutes(text: string): StaticRoute[] | null {
   const parts = text.split(",").filter((part) => part.trim() !== "");
-  const routes = parts.map((part) => /^(\S+)\s+via\s+(\S+)$/.exec(part.trim()) ?? []).map(([, to = "", via = ""]) => ({ to, via }));
-  return routes.every(({ to, via }) => hasPrefix(to) && isIp(via)) ? routes : null;
+  const matches = parts.map((part) => /^(\S+)\s+via\s+(\S+)(?:\s+metric\s+(\d+))?$/.exec(part.trim()) ?? []);
+  const routes = matches.map(([, to = "", via = "", metric]) => ({
+    to,
+    via,
+    ...(metric && { metric: parseCount(metric, MAX_METRIC) ?? 0 }),
+  }));
+  return routes.every(({ to, via, metric }) => hasPrefix(to) && isIp(via) && metric !== 0) ? routes : null;
 }
 
-export const formatRoute = ({ to, via }: StaticRoute) => `${to} via ${via}`;
+export const formatRoute = ({ to, via, metric }: StaticRoute) => `${to} via ${via}${metric === undefined ? "" : ` metric ${metric}`}`;
 
 /** Parses a whole number from 1 to `max`. */
 export function parseCount(text: string, max: number): number | null {

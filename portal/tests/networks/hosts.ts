@@ -14,11 +14,22 @@ test("a host's network is changed in one trial and released, and network roles a
   const item: HostNetworkView = {
     host_name: "n1",
     config: { interfaces: {} },
+    options: { interfaces: {} },
+    pending_options: { interfaces: {} },
     nics: NICS,
     pending: null,
     last: null,
     edited: [],
     is_restored: false,
+  };
+  const neighbor = {
+    interface: "eno1",
+    chassis_id: "00:01:30:f9:ad:a0",
+    port_id: "Gi1/0/7",
+    system_name: "sw1",
+    port_description: null,
+    management_address: null,
+    vlan: 10,
   };
   let items: NetworkRoleView[] = [];
   const writes: unknown[] = [];
@@ -30,6 +41,7 @@ test("a host's network is changed in one trial and released, and network roles a
   const respond = (route: Route) => {
     const [method, path] = [route.request().method(), new URL(route.request().url()).pathname];
     if (method === "GET" && path.endsWith("/network-roles")) return route.fulfill({ json: { applied_seq: seq, items } });
+    if (path.endsWith("/neighbors")) return route.fulfill({ json: { applied_seq: seq, items: [neighbor] } });
     if (method === "GET") return failingReads-- > 0 ? route.abort() : route.fulfill({ json: { applied_seq: seq, item } });
     const body: unknown = route.request().postDataJSON();
     if ((body as { dry_run?: true }).dry_run) return route.fulfill({ json: { seq, id: null } });
@@ -56,6 +68,7 @@ test("a host's network is changed in one trial and released, and network roles a
     return button(page, action).click();
   };
 
+  await page.getByText("Gi1/0/7").waitFor();
   await button(page, "Add interface").click();
   await checkbox(dialog, "eno2").check();
   await textbox(dialog, "Default gateways").fill("192.0.2.1");
