@@ -622,6 +622,12 @@ events! {
     420 HostNetworkOptionsRequested level 13 { host: HostId, options: HostNetworkOptions }
     /// The options of the network configuration on the host's disk have changed.
     421 HostNetworkOptionsReported level 13 { host: HostId, options: HostNetworkOptions }
+    /// Replaces the rules of a security group that deny connections or refer to an address set.
+    425 ExtendedRulesDefined level 13 { name: String, rules: Vec<crate::network::FilterRule> }
+    /// An address set was created or changed.
+    426 AddressSetDefined level 13 { name: String, definition: crate::network::AddressSet }
+    /// An address set was deleted.
+    427 AddressSetRemoved level 13 { name: String }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -845,6 +851,9 @@ impl Event {
             Event::MacAssigned(e) => vec![vm(&e.vm)],
             Event::SecurityGroupDefined(e) => vec![format!("security_group/{}", e.name)],
             Event::SecurityGroupRemoved(e) => vec![format!("security_group/{}", e.name)],
+            Event::ExtendedRulesDefined(e) => vec![format!("security_group/{}", e.name)],
+            Event::AddressSetDefined(e) => vec![format!("address_set/{}", e.name)],
+            Event::AddressSetRemoved(e) => vec![format!("address_set/{}", e.name)],
             Event::NicPolicyChanged(e) => vec![vm(&e.vm)],
             Event::NicCaptureStarted(e) => vec![vm(&e.vm)],
             Event::GuestAccessRequested(e) => vec![vm(&e.vm)],

@@ -343,6 +343,7 @@ impl EventFilter {
             "job",
             "network",
             "security_group",
+            "address_set",
             "device_mapping",
             "project",
         ];

@@ -294,10 +294,43 @@ async fn each_permission_opens_only_its_own_routes() {
         ("template.manage", "post templates"),
         (
             "security-group.manage",
-            "delete security-groups/{group}, patch security-groups/{group}, post security-groups",
+            "delete address-sets/{set}, delete security-groups/{group}, patch address-sets/{set}, \
+             patch security-groups/{group}, patch security-groups/{group}/rules, post address-sets, \
+             post security-groups",
         ),
         ("host.maintenance", "post hosts/{host}/activate, post hosts/{host}/call-back, post hosts/{host}/maintenance"),
         ("host.power", "post hosts/{host}/power"),
     ];
     assert_eq!(opened, expected.map(|(name, routes)| (name, routes.to_owned())).into());
+}
+
+#[tokio::test]
+async fn a_tenant_reads_only_the_address_sets_of_its_groups_and_no_foreign_dropped_packets() {
+    let site = Site(TestHost::first("h1").await);
+    let (ann, none) = (site.user("ann").await, json!({}));
+    site.set_up(Method::POST, "/v1/projects", json!({"name": "shop"})).await;
+    site.grant("ann", "admin", "project", Some("shop")).await;
+    assert_eq!(site.call(&ann, "post", "/v1/security-groups", &json!({"name": "own"})).await.0, StatusCode::OK);
+    site.set_up(Method::POST, "/v1/security-groups", json!({"name": "foreign"})).await;
+    for (set, groups) in [("shared", &["own", "foreign"][..]), ("hidden", &["foreign"])] {
+        site.set_up(Method::POST, "/v1/address-sets", json!({"name": set})).await;
+        let rule = json!({"action": "deny", "traffic": {"direction": "in", "protocol": "any"}, "address_set": set});
+        for group in groups {
+            site.set_up(Method::PATCH, &format!("/v1/security-groups/{group}/rules"), json!({"add": [rule]})).await;
+        }
+    }
+    let (_, sets) = site.call(&ann, "get", "/v1/address-sets", &none).await;
+    assert_eq!(sets["items"], json!([{"name": "shared", "addresses": [], "groups": ["own"]}]));
+    assert_eq!(site.call(&ann, "get", "/v1/address-sets/hidden", &none).await.0, StatusCode::NOT_FOUND);
+
+    site.set_up(Method::POST, "/v1/vms", json!({"name": "x", "spec": {"kernel": "/images/k"}})).await;
+    for (role, scope, object, expected) in [
+        ("admin", "vm", Some("x"), "forbidden"),
+        ("operator", "site", None, "forbidden"),
+        ("admin", "cluster", Some("Default"), "not-running"),
+    ] {
+        site.grant("ann", role, scope, object).await;
+        let (_, response) = site.call(&ann, "get", "/v1/vms/x/dropped-packets", &none).await;
+        assert!(response["type"].as_str().unwrap().ends_with(expected), "{role} on {scope}: {response}");
+    }
 }

@@ -353,6 +353,9 @@ export const eventsInKorean: Record<string, Sentence> = {
   ),
   SecurityGroupDefined: ({ text, isNew }) => `${text("name")} 보안 그룹 ${saved(isNew)}`,
   SecurityGroupRemoved: ({ text }) => `${text("name")} 보안 그룹 삭제`,
+  ExtendedRulesDefined: ({ text }) => `${text("name")} 보안 그룹의 거부 규칙 또는 주소 집합 규칙 변경`,
+  AddressSetDefined: ({ text, isNew }) => `${text("name")} 주소 집합 ${saved(isNew)}`,
+  AddressSetRemoved: ({ text }) => `${text("name")} 주소 집합 삭제`,
   NicPolicyChanged: ({ vm, text }) => (
     <>
       {vm} 가상 머신의 {text("nic")} NIC 보안 그룹, 속도 제한 또는 미러링 변경

@@ -12,6 +12,8 @@ import { useItem } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import { DeleteDialog } from "./dialogs.tsx";
 import {
+  ACTIONS,
+  type AddressSetView,
   DIRECTIONS,
   formatRules,
   groupApiPath,
@@ -20,7 +22,9 @@ import {
   PROTOCOLS,
   type RuleDraft,
   rulesOf,
+  rulesRequest,
   type SecurityGroupView,
+  SETS_API_PATH,
 } from "./security-groups.ts";
 import { parseCidrs, parsePorts } from "./syntax.ts";
 
@@ -84,25 +88,32 @@ export function AddRuleDialog({ group, close }: GroupProps) {
   const catalog = useCatalog();
   const texts = catalog.traffic;
   const groups = useItem<SecurityGroupView[]>(GROUPS_API_PATH).value ?? [];
+  const sets = useItem<AddressSetView[]>(SETS_API_PATH).value ?? [];
   const [draft, setDraft] = useState(NEW_RULE);
   const bind = <F extends keyof RuleDraft>(field: F) => ({
     value: draft[field],
     change: (value: RuleDraft[F]) => setDraft({ ...draft, [field]: value }),
   });
-  const allow = rulesOf(draft);
-  const [first, ...others] = allow;
-  const writeRequest: WriteRequest = { method: "PATCH", path: groupApiPath(group), body: { allow } };
+  const [rules, action] = [rulesOf(draft), draft.action ?? "allow"];
+  const [first, ...others] = rules;
+  const writeRequest = rulesRequest(group, "add", rules);
   const { error } = useDryRun(first ? writeRequest : null);
   return (
     <Dialog
       title={texts.addRule}
       does={catalog.actions.devices.add}
       isReady={first !== undefined && !error}
-      command={`quorate security-group allow ${shellQuote(group)} ${first ? formatRules([first, ...others]) : "RULE"}`}
+      command={`quorate security-group ${action} ${shellQuote(group)} ${first ? formatRules([{ ...first, action: "allow" }, ...others]) : "RULE"}`}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(`${texts.addRule}: ${group}`))}
       close={close}
     >
-      <p className="aside">{texts.ruleHelp}</p>
+      <p className="aside">{action === "deny" ? texts.denyHelp : texts.ruleHelp}</p>
+      <Choice
+        label={texts.action}
+        value={action}
+        change={(action) => setDraft({ ...draft, action })}
+        of={ACTIONS.map((it) => [it, texts.actions[it]] as const)}
+      />
       <div className="side-by-side">
         <Choice label={texts.direction} {...bind("direction")} of={DIRECTIONS.map((it) => [it, texts.directions[it]] as const)} />
         <Choice label={texts.protocol} {...bind("protocol")} of={PROTOCOLS.map((it) => [it, texts.protocols[it]] as const)} />
@@ -123,6 +134,7 @@ export function AddRuleDialog({ group, close }: GroupProps) {
           ["any", texts.anyAddress],
           ["cidrs", texts.cidrs],
           ...groups.map(({ name }) => [`group:${name}`, texts.groupOf(name)] as const),
+          ...sets.map(({ name }) => [`set:${name}`, texts.setOf(name)] as const),
         ]}
       />
       {draft.peer === "cidrs" && (

@@ -11,12 +11,14 @@ import { useItem } from "../item.ts";
 import { DetailsPage } from "../networks/details-page.tsx";
 import { AddRuleDialog, DeleteGroupDialog } from "../networks/group-dialogs.tsx";
 import {
+  allRules,
   formatRules,
   groupApiPath,
   groupPage,
   GROUPS_PAGE,
   hasPorts,
   type Rule,
+  rulesRequest,
   type SecurityGroupDetails,
 } from "../networks/security-groups.ts";
 import { formatRanges } from "../networks/syntax.ts";
@@ -35,14 +37,14 @@ export function SecurityGroupPage({ name }: { name: string }) {
       list={[GROUPS_PAGE, texts.groups]}
       actions={() => <Actions group={name} />}
     >
-      {({ rules, nics }) => (
+      {(details) => (
         <div className="columns">
           <div>
-            <Rules group={name} rules={rules} />
+            <Rules group={name} rules={allRules(details)} />
             <History entity={`security_group/${name}`} />
           </div>
           <div>
-            <GroupMembers nics={nics} />
+            <GroupMembers nics={details.nics} />
           </div>
         </div>
       )}
@@ -59,6 +61,7 @@ function Actions({ group }: { group: string }) {
   const commands = [
     [catalog.networks.show, `quorate security-group show ${name}`],
     [catalog.traffic.addRule, `quorate security-group allow ${name} in tcp 443`],
+    [catalog.traffic.actions.deny, `quorate security-group deny ${name} out tcp 25`],
     [catalog.traffic.setGroups, `quorate vm nic VM NIC --groups ${name}`],
   ] as const;
   return (
@@ -76,7 +79,8 @@ function Rules({ group, rules }: { group: string; rules: readonly Rule[] }) {
   const catalog = useCatalog();
   const may = useMayManage();
   const texts = catalog.traffic;
-  const peerOf = ({ cidr, group }: Rule) => (group === null ? (cidr ?? texts.anyAddress) : texts.groupOf(group));
+  const peerOf = ({ cidr, group, address_set }: Rule) =>
+    address_set ? texts.setOf(address_set) : group === null ? (cidr ?? texts.anyAddress) : texts.groupOf(group);
   return (
     <TableSection
       id="security-rules"
@@ -88,6 +92,11 @@ function Rules({ group, rules }: { group: string; rules: readonly Rule[] }) {
       may={may}
       nameOf={(it) => formatRules([it])}
       columns={[
+        rules.some((it) => it.action === "deny") && {
+          title: texts.action,
+          value: (it) => texts.actions[it.action ?? "allow"],
+          filter: true,
+        },
         { title: texts.direction, value: (it) => texts.directions[it.direction], filter: true },
         { title: texts.protocol, value: (it) => texts.protocols[it.protocol], filter: true },
         { title: texts.ports, value: (it) => (it.ports ? formatRanges([it.ports]) : hasPorts(it.protocol) && texts.allPorts) },
@@ -95,8 +104,10 @@ function Rules({ group, rules }: { group: string; rules: readonly Rule[] }) {
       ]}
       deletion={{
         text: texts.revoke,
-        warning: texts.revokeWarning,
-        request: (it) => ({ method: "PATCH", path: groupApiPath(group), body: { revoke: [it] } }),
+        warning: rules.some((it) => it.action === "deny")
+          ? (it) => (it.action === "deny" ? texts.revokeDenyWarning : texts.revokeWarning)
+          : texts.revokeWarning,
+        request: (it) => rulesRequest(group, "remove", [it]),
         command: (it) => `quorate security-group revoke ${shellQuote(group)} ${formatRules([it])}`,
       }}
     />

@@ -7,8 +7,9 @@ import { Empty } from "../components/empty.tsx";
 import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import { AddressSets } from "../networks/address-sets.tsx";
 import { AddRuleDialog, CreateGroupDialog } from "../networks/group-dialogs.tsx";
-import { groupApiPath, groupPage, GROUPS_API_PATH, type SecurityGroupView } from "../networks/security-groups.ts";
+import { allRules, groupApiPath, groupPage, GROUPS_API_PATH, type SecurityGroupView } from "../networks/security-groups.ts";
 import { useMayManage } from "../projects/membership.ts";
 import { shellQuote } from "../sanitize.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
@@ -40,7 +41,7 @@ export function SecurityGroupsPage() {
         empty={<Empty title={texts.noGroups} text={texts.firstGroup} command={CREATE_COMMAND} />}
         columns={[
           linkColumn(catalog.columns.name, (it) => it.name, groupPage),
-          { title: texts.rules, value: (it) => it.rules.length, format: "number" },
+          { title: texts.rules, value: (it) => allRules(it).length, format: "number" },
           { title: catalog.networks.nics, value: (it) => it.nic_count, format: "number" },
         ]}
         actions={(it) => [{ text: texts.addRule, dialog: ({ close }) => <AddRuleDialog group={it.name} close={close} /> }]}
@@ -50,6 +51,7 @@ export function SecurityGroupsPage() {
           command: (it) => `quorate security-group delete ${shellQuote(it.name)}`,
         }}
       />
+      <AddressSets />
     </Page>
   );
 }

@@ -6,6 +6,7 @@ import { ActionButton } from "../actions/action-button.tsx";
 import { AddNicDialog, RemoveNicDialog } from "../actions/devices.tsx";
 import { runAction } from "../actions/run-action.ts";
 import { CaptureDialog } from "../networks/capture.tsx";
+import { DropLogDialog } from "../networks/drop-log.tsx";
 import { networkPage, nicApiPath } from "../networks/networks.ts";
 import { NicPolicyDialog, PolicySummary } from "../networks/nic-policy.tsx";
 import { LinkState } from "../networks/status.tsx";
@@ -84,7 +85,7 @@ function addressesOf(view: VmDetails, nic: Nic): string[] {
 
 function NicButtons({ view, nic, may }: Props & { nic: Nic }) {
   const catalog = useCatalog();
-  const [dialog, setDialog] = useState<"policy" | "capture" | "remove" | null>(null);
+  const [dialog, setDialog] = useState<"policy" | "capture" | "drops" | "remove" | null>(null);
   const close = () => setDialog(null);
   const isDown = nic.link_down === true;
   const action = isDown ? catalog.networks.setLinkUp : catalog.networks.setLinkDown;
@@ -100,9 +101,11 @@ function NicButtons({ view, nic, may }: Props & { nic: Nic }) {
       {nic.network && button(catalog.actions.change, () => setDialog("policy"))}
       {button(action, toggle)}
       {nic.network && button(catalog.traffic.capture, () => setDialog("capture"))}
+      {Boolean(nic.security_groups?.length) && button(catalog.traffic.dropLog, () => setDialog("drops"))}
       {button(catalog.actions.devices.remove, () => setDialog("remove"))}
       {dialog === "policy" && <NicPolicyDialog vm={view} nic={nic} close={close} />}
       {dialog === "capture" && <CaptureDialog vm={view} nic={nic} close={close} />}
+      {dialog === "drops" && <DropLogDialog vm={view} nic={nic} close={close} />}
       {dialog === "remove" && <RemoveNicDialog view={view} nic={nic.id} close={close} />}
     </>
   );

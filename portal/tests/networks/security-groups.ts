@@ -107,3 +107,31 @@ test("a NIC becomes a mirror port only after the user has removed its groups", a
   await tableOf(page, "NICs").getByText("Mirror port", { exact: true }).waitFor();
   await context.close();
 });
+
+test("an address set is created and changed, and a deny rule with it is added and revoked", async () => {
+  quorate("security-group create edge");
+  const { page, context, dialog, consoleErrors } = await open("/security-groups");
+  await button(page, "Create address set").click();
+  await textbox(dialog, "Name").fill("blocked");
+  await textbox(dialog, "IP addresses").fill("192.0.2.7\nfd00::/64");
+  await submit(page, "quorate security-group address-set create blocked 192.0.2.7/32 fd00::/64");
+  await rowAction(page, "blocked", "Edit");
+  await textbox(dialog, "IP addresses").fill("fd00::/64\n198.51.100.0/24");
+  await submit(page, "quorate security-group address-set set blocked --add 198.51.100.0/24 --remove 192.0.2.7/32");
+  await rowOf(page, "blocked").getByText("198.51.100.0/24, fd00::/64").waitFor();
+
+  await link(page, "edge").click();
+  await button(page, "Add rule").click();
+  await select(dialog, "Action").selectOption("deny");
+  await select(dialog, "Source").selectOption("set:blocked");
+  await submit(page, "quorate security-group deny edge in tcp from set blocked");
+  const traffic = { direction: "in", protocol: "tcp", ports: null, cidr: null, group: null };
+  assert.deepEqual(showGroup("edge").extended_rules, [{ action: "deny", traffic, address_set: "blocked" }]);
+  await rowAction(page, "deny in tcp from set blocked", "Revoke");
+  await submit(page, "quorate security-group revoke edge deny in tcp from set blocked");
+  assert.equal(showGroup("edge").extended_rules, undefined);
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+  quorate("security-group delete edge");
+  quorate("security-group address-set delete blocked");
+});

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::Command;
 use crate::ids::{HostId, VmId};
-use crate::network::{DhcpOptions, PathFailures, Rule};
+use crate::network::{DhcpOptions, FilterRule, PathFailures, Rule};
 use crate::state::{Nic, NicPolicy};
 
 /// Append-only, like [`Command`].
@@ -56,6 +57,25 @@ pub enum TrafficCommand {
     ReportAddresses {
         host: HostId,
         addresses: BTreeSet<Ipv4Addr>,
+    },
+    /// Like `GroupChange`, for rules of any kind. Level 13, like the commands below.
+    GroupRulesChange {
+        name: String,
+        add: Vec<FilterRule>,
+        remove: Vec<FilterRule>,
+    },
+    AddressSetCreate {
+        name: String,
+        addresses: Vec<IpNet>,
+    },
+    /// Fails unless the set has each entry of `remove`.
+    AddressSetChange {
+        name: String,
+        add: Vec<IpNet>,
+        remove: Vec<IpNet>,
+    },
+    AddressSetRemove {
+        name: String,
     },
 }
 

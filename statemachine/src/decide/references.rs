@@ -33,6 +33,7 @@ pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Checked {
             Event::ProjectRemoved(e) => deleted(Target::Project(e.project)),
             Event::NetworkRemoved(e) => deleted(Target::Network(&e.name)),
             Event::SecurityGroupRemoved(e) => deleted(Target::SecurityGroup(&e.name)),
+            Event::AddressSetRemoved(e) => deleted(Target::AddressSet(&e.name)),
             Event::RepositoryRemoved(e) => deleted(Target::Repository(&e.name)),
             Event::CustomRoleRemoved(e) => deleted(Target::CustomRole(&e.name)),
             Event::DeviceMappingRemoved(e) => deleted(Target::DeviceMapping(&e.name)),
@@ -208,6 +209,7 @@ fn rejection(state: &State, subject: Target<'_>, why: String) -> Rejection {
         }
         Target::SecurityGroup(_) => return Rejection::SecurityGroupState { name, why },
         Target::CustomRole(_) => return validate::invalid("role", why),
+        Target::AddressSet(_) => return validate::invalid("address set", why),
         Target::DataCenter(_) => EntityKind::DataCenter,
         Target::Domain(_) => EntityKind::Domain,
         Target::Disk(_) => EntityKind::Disk,

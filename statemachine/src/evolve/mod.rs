@@ -208,7 +208,16 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::MacPoolChanged(e) => network::mac_pool_changed(state, e),
         Event::MacAssigned(e) => network::mac_assigned(state, e),
         Event::SecurityGroupDefined(e) => state.security_groups.insert(e.name.clone(), e.definition.clone()),
-        Event::SecurityGroupRemoved(e) => drop(state.security_groups.remove(&e.name)),
+        Event::SecurityGroupRemoved(e) => {
+            state.security_groups.remove(&e.name);
+            state.extended_rules.remove(&e.name);
+        }
+        Event::ExtendedRulesDefined(e) if e.rules.is_empty() => drop(state.extended_rules.remove(&e.name)),
+        Event::ExtendedRulesDefined(e) => {
+            state.extended_rules.insert(e.name.clone(), e.rules.iter().cloned().collect())
+        }
+        Event::AddressSetDefined(e) => state.address_sets.insert(e.name.clone(), e.definition.clone()),
+        Event::AddressSetRemoved(e) => drop(state.address_sets.remove(&e.name)),
         Event::NicPolicyChanged(e) => network::change_nic(state, e.vm, &e.nic, |nic| nic.set_policy(e.policy.clone())),
         Event::NicCaptureStarted(_) | Event::MigrationNetworkBypassed(_) => {}
         Event::HostNetworkChangeRequested(e) => host_network::requested(state, e, at.seq),

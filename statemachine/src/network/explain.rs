@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{ForwardTarget, HostPort, Infrastructure, IpProtocol, Network, Rule, TrafficDirection};
+use super::{FilterRule, ForwardTarget, HostPort, Infrastructure, IpProtocol, Network, TrafficDirection};
 use crate::ids::VmId;
 use crate::reasons;
 use crate::rejection::Rejection;
@@ -66,6 +66,13 @@ impl End<'_> {
     fn is_beside(&self, other: &End<'_>) -> bool {
         self.network().is_some() && self.network() == other.network()
     }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum RuleMatch {
+    Certain,
+    /// The rule has addresses, and that of the peer is unknown.
+    Possible,
 }
 
 struct Connection {
@@ -234,22 +241,50 @@ impl State {
         if (connection.protocol, connection.port) == (IpProtocol::Udp, dhcp_port) && !connection.is_ipv6 {
             return result(Verdict::Allowed, reasons::TRAFFIC_DHCP_CLIENT.to_owned());
         }
-        let groups = nic.security_groups.iter().filter_map(|name| Some((name, self.security_groups.get(name)?)));
-        let rules = groups.flat_map(|(name, group)| group.rules.iter().map(move |rule| (name, rule)));
-        let rules = rules.filter(|(_, rule)| rule.direction == direction);
-        let best = rules.map(|(name, rule)| (verdict_of(rule, own, peer, connection), name, rule)).min();
-        match best {
-            Some((Verdict::Allowed, name, rule)) => {
-                result(Verdict::Allowed, reasons::traffic_rule_matches(&rule, &name))
+        let rules =
+            nic.security_groups.iter().flat_map(|name| self.rules_of(name).into_iter().map(move |it| (name, it)));
+        let rules = rules.filter(|(_, rule)| rule.traffic.direction == direction);
+        let (denies, allows): (Vec<_>, Vec<_>) = rules
+            .filter_map(|(name, rule)| Some((self.match_rule(&rule, own, peer, connection)?, name, rule)))
+            .partition(|(.., rule)| rule.is_deny());
+        match (denies.into_iter().min(), allows.into_iter().min()) {
+            (Some((RuleMatch::Certain, name, rule)), _) => {
+                result(Verdict::Blocked, reasons::traffic_rule_matches(&rule, &name))
             }
-            Some((Verdict::Unknown, name, rule)) => {
-                result(Verdict::Unknown, reasons::traffic_rule_may_match(&rule, &name))
-            }
-            _ => {
+            (_, None) => {
                 let names = nic.security_groups.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
                 result(Verdict::Blocked, reasons::traffic_no_rule(&names))
             }
+            (None, Some((RuleMatch::Certain, name, rule))) => {
+                result(Verdict::Allowed, reasons::traffic_rule_matches(&rule, &name))
+            }
+            (Some((_, name, rule)), _) | (None, Some((_, name, rule))) => {
+                result(Verdict::Unknown, reasons::traffic_rule_may_match(&rule, &name))
+            }
         }
+    }
+
+    /// `None` if the rule does not match.
+    fn match_rule(
+        &self,
+        rule: &FilterRule,
+        own: &End<'_>,
+        peer: &End<'_>,
+        connection: &Connection,
+    ) -> Option<RuleMatch> {
+        let is_member =
+            |group| own.is_beside(peer) && peer.guest.is_some_and(|(_, nic)| nic.security_groups.contains(group));
+        let traffic = &rule.traffic;
+        if !traffic.has_service(connection.protocol, connection.port) || !traffic.group.as_ref().is_none_or(is_member) {
+            return None;
+        }
+        let ranges = self.peer_ranges(rule).into_iter().filter(|range| range.addr().is_ipv6() == connection.is_ipv6);
+        let matches = ranges.filter_map(|range| match peer.ip {
+            _ if range.prefix_len() == 0 => Some(RuleMatch::Certain),
+            Some(ip) => range.contains(&ip).then_some(RuleMatch::Certain),
+            None => Some(RuleMatch::Possible),
+        });
+        matches.min()
     }
 
     /// The way between the two NICs, and the source address that the target sees.
@@ -345,20 +380,5 @@ fn nic_step(end: &End<'_>) -> TrafficStep {
     match problems.iter().find(|(applies, _)| *applies) {
         Some((_, problem)) => step(Verdict::Blocked, reasons::nic_blocked(&subject, &problem)),
         None => step(Verdict::Allowed, subject),
-    }
-}
-
-fn verdict_of(rule: &Rule, own: &End<'_>, peer: &End<'_>, connection: &Connection) -> Verdict {
-    let is_member =
-        |group| own.is_beside(peer) && peer.guest.is_some_and(|(_, nic)| nic.security_groups.contains(group));
-    if !rule.has_service(connection.protocol, connection.port) || !rule.group.as_ref().is_none_or(is_member) {
-        return Verdict::Blocked;
-    }
-    match (rule.cidr, peer.ip) {
-        (None, _) => Verdict::Allowed,
-        (Some(cidr), _) if cidr.addr().is_ipv6() != connection.is_ipv6 => Verdict::Blocked,
-        (Some(cidr), Some(ip)) if !cidr.contains(&ip) => Verdict::Blocked,
-        (Some(cidr), None) if cidr.prefix_len() > 0 => Verdict::Unknown,
-        (Some(_), _) => Verdict::Allowed,
     }
 }

@@ -4,11 +4,13 @@
 //! [`HostPlan`] maps the state to the entries that one host programs into its kernel, and [`Infrastructure`] lists the
 //! destinations that guests may not reach. [`HostNetworkConfig`] and [`NetworkRole`] are about the hosts' own traffic.
 
+mod address_set;
 mod addresses;
 mod api_address;
-mod dhcp;
 mod bond;
+mod dhcp;
 mod explain;
+mod filter_rule;
 mod health;
 mod host_change;
 mod host_config;
@@ -24,11 +26,13 @@ mod reserved_macs;
 mod roles;
 mod security_group;
 
+pub use address_set::AddressSet;
 pub use addresses::{NicAddress, dns_names};
 pub use api_address::{ApiAddress, ApiPhase};
-pub use dhcp::DhcpOptions;
 pub use bond::{ArpValidate, BondHashPolicy, BondOptions, BondingMode, LacpRate, PrimaryReselect};
+pub use dhcp::DhcpOptions;
 pub use explain::{Endpoint, TrafficExplanation, TrafficStep, Verdict};
+pub use filter_rule::{FilterRule, RuleAction};
 pub use health::{HostOverlay, OverlayStatus};
 pub use host_change::{ChangeOutcome, ChangeStep, HostNetworkChange, HostNetworkStatus, HostNetworking, PendingChange};
 pub use host_config::{BondMode, HostInterface, HostNetworkConfig, InterfaceKind, StaticRoute};

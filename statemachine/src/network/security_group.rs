@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::reasons;
-use crate::state::{Nic, State, VmSpec};
 
 /// NICs and rules refer to it by name, so it cannot be renamed. Rules only allow, so their order has no effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -19,21 +18,6 @@ pub struct SecurityGroup {
 impl SecurityGroup {
     pub(crate) const MAX: usize = 1000;
     pub(crate) const MAX_RULES: usize = 128;
-}
-
-impl State {
-    /// Whether no machine outside the overlays, such as a host with a health probe, can connect to this TCP port.
-    pub fn is_closed_to_lan(&self, spec: &VmSpec, port: u16) -> bool {
-        let opens = |rule: &Rule| {
-            rule.direction == TrafficDirection::In && rule.group.is_none() && rule.has_service(IpProtocol::Tcp, port)
-        };
-        let is_closed = |nic: &Nic| {
-            let groups = nic.security_groups.iter().filter_map(|name| self.security_groups.get(name));
-            !nic.security_groups.is_empty() && !groups.flat_map(|group| &group.rules).any(opens)
-        };
-        let mut nics = spec.nics.iter().filter(|nic| !self.networks.contains(&nic.network) && !nic.mirror).peekable();
-        nics.peek().is_some() && nics.all(is_closed)
-    }
 }
 
 /// Allows connections, with their responses. Without `cidr` and `group`, the peer can be any address.
@@ -142,7 +126,7 @@ fn parse_cidr(text: &str) -> Result<Option<IpNet>, String> {
 }
 
 impl TrafficDirection {
-    fn peer_keyword(self) -> &'static str {
+    pub(super) fn peer_keyword(self) -> &'static str {
         if self == TrafficDirection::In { "from" } else { "to" }
     }
 }

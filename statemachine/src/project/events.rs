@@ -60,6 +60,7 @@ impl OwnedObject {
             Event::ObjectBackupCompleted(e) => Some(Self::BackupTask(e.task)),
             Event::ObjectBackupFailed(e) => Some(Self::BackupTask(e.task)),
             Event::PoolTpmPolicyChanged(e) => Some(Self::pool(&e.name)),
+            Event::ExtendedRulesDefined(e) => Some(Self::security_group(&e.name)),
             Event::DiskRecreated(e) => Some(Self::Disk(e.disk)),
             _ => Self::defined_by(event).or_else(|| Self::removed_by(event)).or_else(vm),
         }

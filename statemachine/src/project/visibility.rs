@@ -91,4 +91,19 @@ impl Roles {
         };
         state.security_groups.iter().map(|(name, _)| name).filter(is_visible).cloned().collect()
     }
+
+    pub fn sees_all_address_sets(&self, state: &State) -> bool {
+        self.on(state, Scope::Site).is_some() || self.shares_objects(state)
+    }
+
+    /// The address sets that the user may read and use in rules. A tenant has only those that its visible groups refer
+    /// to, because a set can list the addresses of another tenant.
+    pub(crate) fn visible_address_sets(&self, state: &State) -> BTreeSet<String> {
+        if self.sees_all_address_sets(state) {
+            return state.address_sets.iter().map(|(name, _)| name.clone()).collect();
+        }
+        let groups = self.visible_groups(state);
+        let rules = groups.iter().flat_map(|group| state.extended_rules_of(group));
+        rules.filter_map(|rule| rule.address_set.clone()).collect()
+    }
 }

@@ -232,17 +232,25 @@ reasons! {
     route_families_differ(to: Word, via: Word) = "{to} and {via} are of different families";
     route_has_host_bits(to: Word, expected: Word) = "the route to {to} has host bits set; write {expected}";
     route_is_default(to: Word, via: Word) = "{to} is the default route; specify {via} as the gateway";
+    address_set_entry_missing(set: Word, entry: Word) =
+        "set {set} has no entry {entry}; `quorate security-group address-set show {set}` lists its entries";
+    address_set_exists(set: Word) = "set {set} exists already; choose another name";
+    address_set_full(set: Word, max: Word) = "set {set} can have at most {max} entries; use subnets, or a second set";
+    address_set_unknown(set: Word) =
+        "you have no set {set}; `quorate security-group address-set list` lists those that you can use";
     RULE_DIRECTION_INVALID = "a rule starts with `in` or `out`";
     rule_not_found(rule: Text, group: Word) =
         "it has no rule `{rule}`; `quorate security-group show {group}` lists its rules";
     RULE_PEER_AMBIGUOUS = "its peer can be a range or a group, but not both";
-    rule_peer_invalid(keyword: Word) = "it can end only with `{keyword} ADDRESS[/PREFIX]` or `{keyword} group NAME`";
+    rule_peer_invalid(keyword: Word) =
+        "it can end only with `{keyword} ADDRESS[/PREFIX]`, `{keyword} group NAME` or `{keyword} set NAME`";
     rule_ports_invalid(text: Text) = "{text} is not a port or a range of ports, such as 443 or 8000-8099";
     rule_protocol_invalid(text: Text) = "{text} is not a supported protocol; use tcp, udp, icmp, or any for all others";
     rule_range_has_host_bits(address: Word, subnet: Word) =
         "the range has host bits set; write {address} for one address, or {subnet} for the subnet";
     rule_range_invalid(text: Text) =
         "{text} is not an address or a range in CIDR notation; for a security group, write `group NAME`";
+    RULE_SET_WITH_OTHER_PEER = "a rule with an address set can have no range and no group; write a rule for each peer";
     security_group_full(max: Word) = "a security group can have at most {max} rules";
     security_group_referenced(rule: Text, group: Word) =
         "the rule `{rule}` of group {group} refers to it; revoke that rule first";

@@ -48,6 +48,7 @@ pub(crate) enum Target<'a> {
     /// The names of the network and of its NIC profile.
     Profile((&'a String, &'a String)),
     SecurityGroup(&'a String),
+    AddressSet(&'a String),
     Repository(&'a String),
     Project(ProjectId),
     CustomRole(&'a String),
@@ -146,6 +147,7 @@ impl Target<'_> {
                 state.physical_networks.get(network).is_some_and(|it| it.profiles.contains_key(name))
             }
             Self::SecurityGroup(name) => state.security_groups.contains(name),
+            Self::AddressSet(name) => state.address_sets.contains(name),
             Self::Repository(name) => state.repositories.contains(name),
             Self::Project(id) => state.project_name(id).is_some(),
             Self::CustomRole(name) => state.custom_roles.contains(name),
@@ -170,6 +172,7 @@ impl Target<'_> {
             Self::Network(name) => ("network", name.clone()),
             Self::Profile((_, name)) => ("NIC profile", name.clone()),
             Self::SecurityGroup(name) => ("security group", name.clone()),
+            Self::AddressSet(name) => ("address set", name.clone()),
             Self::Repository(name) => ("repository", name.clone()),
             Self::Project(id) => ("project", state.project_name(id).map_or_else(|| id.to_string(), str::to_owned)),
             Self::CustomRole(name) => ("custom role", name.clone()),

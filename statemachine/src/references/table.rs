@@ -103,6 +103,11 @@ relations! {
     SecurityGroup in security_groups => SecurityGroup,
         |_, name, group| group.rules.iter().filter_map(|rule| rule.group.as_ref()).filter(|peer| *peer != name),
         RejectOrWarn(used_by_rule), Allow;
+    SecurityGroup in extended_rules => SecurityGroup,
+        |_, name, rules| rules.iter().filter_map(|rule| rule.traffic.group.as_ref()).filter(|peer| *peer != name),
+        Reject(used_by_rule), Allow;
+    SecurityGroup in extended_rules => AddressSet, |_, _, rules| rules.iter().filter_map(|it| it.address_set.as_ref()),
+        Reject(used_by_rule), Allow;
 
     Vm in drills => Repository, |_, _, drill| [&drill.repository],
         RejectOrWarn(|_| reasons::backup_in_use(&reasons::READER_DRILL, &"it")), Allow;
@@ -261,8 +266,10 @@ fn used_by_spec(conflict: &Conflict<'_>) -> String {
 }
 
 fn used_by_rule(conflict: &Conflict<'_>) -> String {
-    let (group, peer) = (conflict.name(), Some(conflict.target.name(conflict.state)));
-    let mut rules = conflict.state.security_groups.get(&group).into_iter().flat_map(|it| &it.rules);
-    let rule = rules.find(|rule| rule.group == peer).map(ToString::to_string).unwrap_or_default();
-    reasons::security_group_referenced(&rule, &group)
+    let (group, name) = (conflict.name(), Some(conflict.target.name(conflict.state)));
+    let rule = conflict.state.rules_of(&group).into_iter().find(|rule| match conflict.target {
+        Target::AddressSet(_) => rule.address_set == name,
+        _ => rule.traffic.group == name,
+    });
+    reasons::security_group_referenced(&rule.map(|rule| rule.to_string()).unwrap_or_default(), &group)
 }

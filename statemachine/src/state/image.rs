@@ -409,4 +409,9 @@ maps! {
     DhcpOptions: dhcp_options as "dhcp_options", u32 => crate::network::DhcpOptions [cascade Network];
     HostNetworkOptions: host_network_options as "host_network_options", HostId => crate::network::HostOptionsRecord
         [cascade Host];
+    /// The rules that deny connections or refer to an address set, for each security group that has any. Level 13.
+    ExtendedRules: extended_rules as "extended_rules", String => BTreeSet<crate::network::FilterRule>
+        [requires Object(|group, _| &OwnedObject::security_group(group))];
+    /// Level 13.
+    AddressSet: address_sets as "address_set", String => crate::network::AddressSet [];
 }

@@ -15,6 +15,7 @@ mod encodings;
 mod escalation;
 mod failover_simulation;
 mod fencing_rules;
+mod filter_rules;
 mod first_boot_rules;
 mod golden;
 mod growth_rules;

@@ -13,7 +13,7 @@ pub fn rules(text: &str) -> Vec<Rule> {
     text.split_terminator(';').flat_map(|rule| Rule::parse(rule).unwrap()).collect()
 }
 
-fn in_groups(network: &str, groups: &[&str]) -> Nic {
+pub fn in_groups(network: &str, groups: &[&str]) -> Nic {
     Nic { security_groups: groups.iter().map(|name| (*name).to_owned()).collect(), ..nic(network, None) }
 }
 
@@ -26,7 +26,7 @@ impl Cluster {
         self.traffic(TrafficCommand::GroupCreate { name: name.to_owned(), rules: rules(text) })
     }
 
-    fn change_group(&mut self, name: &str, allow: &str, revoke: &str) -> Result<(), Rejection> {
+    pub fn change_group(&mut self, name: &str, allow: &str, revoke: &str) -> Result<(), Rejection> {
         self.traffic(TrafficCommand::GroupChange { name: name.to_owned(), allow: rules(allow), revoke: rules(revoke) })
     }
 
@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     /// The verdict for TCP port 22, and the text of the first step that has it.
-    fn explain(&self, from: &str, to: &str) -> (Verdict, String) {
+    pub fn explain(&self, from: &str, to: &str) -> (Verdict, String) {
         let end = |text: &str| match text.parse() {
             Ok(ip) => Endpoint { ip: Some(ip), ..Endpoint::default() },
             Err(_) => Endpoint { vm: Some(self.vm(text)), ..Endpoint::default() },

@@ -6,7 +6,9 @@ use std::net::TcpListener;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Command, Stdio};
 
+use hostd_api::network::SecurityGroupDetails;
 use hostd_api::problem::{Code, Problem};
+use hostd_api::read::Item;
 use nix::sched::{CloneFlags, unshare};
 use serde_json::json;
 
@@ -433,6 +435,9 @@ fn a_running_guest_is_filtered_counted_and_captured_with_tun_with_kvm_with_seabi
             .find(|it| it.starts_with("quorate_network_filtered_packets_total{direction=\"in\",name=\"web\""));
         line.is_some_and(|line| line.ends_with(" 2"))
     });
+    let log = host.ok("security-group log web");
+    let has_row = |row: &str| log.lines().any(|it| it.split_whitespace().collect::<Vec<_>>().join(" ").ends_with(row));
+    assert!(has_row("net0 in udp 10.9.0.1 10.9.0.255 22 1") && !has_row(" 53 1"), "{log}");
     host.rejects(&format!("vm capture web --write {file}"), "it exists; delete it");
     host.ok("vm set web --probe tcp://10.9.0.5:8080");
     assert!(host.warnings("vm nic web net0 --groups dns").contains("`quorate security-group allow GROUP in tcp 8080`"));
@@ -473,4 +478,47 @@ fn an_older_data_directory_does_not_remove_the_filter_of_a_running_guest_with_tu
     until("the host accepts its log", || !has_alarm(&site.host));
     site.host.ok("vm start web --wait");
     site.host.ok("vm stop web --power-off --wait");
+}
+
+#[test]
+fn deny_rules_and_address_sets_are_managed_and_older_clients_keep_them() {
+    let site = Site::new();
+    let host = &site.host;
+    host.ok("security-group create web");
+    host.ok("security-group address-set create office 192.0.2.0/24,fd00::1");
+    host.ok("security-group address-set set office --add 198.51.100.7 --remove fd00::1");
+    host.ok("security-group allow web in tcp 22 from set office");
+    host.ok("security-group deny web out tcp 25");
+    host.rejects("security-group allow web deny in any", "use `quorate security-group deny`");
+    host.rejects("security-group deny web in any from set offce", "you have no set offce");
+    host.rejects("security-group address-set show offce", "you have no set offce");
+    host.rejects("security-group address-set set office", "no change specified");
+    host.rejects("security-group address-set delete office", "`in tcp 22 from set office` of group web refers to it");
+    let words = |command: &str| host.ok(command).split_whitespace().collect::<Vec<_>>().join(" ");
+    let set = "name: office group: web entry: 192.0.2.0/24 entry: 198.51.100.7/32";
+    assert_eq!(words("security-group address-set show office"), set);
+    assert!(words("security-group list").ends_with("web 1 2 0"));
+    let history = host.ok("events --entity address_set/office --entity security_group/web");
+    for sentence in ["Address set office created with 192.0.2.0/24, fd00::1/128", "address sets: deny out tcp 25, in"] {
+        assert!(history.contains(sentence), "{history}");
+    }
+
+    let curl = |options: &str| {
+        let url = "http://localhost/v1/security-groups/web?client_release=0.3";
+        site.dir.sh(&format!("curl -s --unix-socket n1/run/hostd.sock {options} '{url}'"))
+    };
+    let shown: Item<SecurityGroupDetails> = serde_json::from_str(&curl("")).unwrap();
+    let rules = shown.item.group.rules;
+    assert!(rules.len() == 3 && rules[1].to_string().contains("stands for `deny out tcp 25`"), "{rules:?}");
+    let patch = |body| curl(&format!("-X PATCH -H content-type:application/json -d '{body}'"));
+    assert!(patch(json!({"allow": [rules[1]]})).contains("not-found"));
+    assert!(patch(json!({"revoke": [rules[0]]})).contains("seq"));
+    let remaining = "name: web rule: deny out tcp 25 rule: in tcp 22 from set office";
+    assert_eq!(words("security-group show web"), remaining);
+
+    host.ok("security-group revoke web deny out tcp 25");
+    host.ok("security-group revoke web in tcp 22 from set office");
+    host.ok("security-group address-set delete office");
+    assert!(words("security-group show web").contains("allows nothing"));
+    host.rejects("security-group log nosuch", "does not exist");
 }

@@ -10,6 +10,7 @@
 mod api_address;
 mod check;
 mod connections;
+mod drop_log;
 mod flows;
 mod networks;
 mod older_log;

@@ -154,7 +154,7 @@ impl Networks {
         *self.0.as_ref()?.lost_seq.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn not_ready(&self) -> overlay::Error {
+    pub(super) fn not_ready(&self) -> overlay::Error {
         overlay::Error::NotReady(match self.lost_seq() {
             Some(_) => "this host's log is older than its running guests; see `quorate status`".to_owned(),
             None => "this host has not caught up with the log yet; try again".to_owned(),

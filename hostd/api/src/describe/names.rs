@@ -51,6 +51,7 @@ fn naming(kind: &str) -> Option<(&'static str, &'static str, Option<&'static str
         "WebhookDefined" | "WebhookRemoved" => ("webhook", "name", name),
         "NetworkDefined" | "PhysicalNetworkDefined" | "NetworkRemoved" => ("network", "name", name),
         "SecurityGroupDefined" | "SecurityGroupRemoved" => ("security_group", "name", name),
+        "AddressSetDefined" | "AddressSetRemoved" => ("address_set", "name", name),
         "InstanceTypeDefined" | "InstanceTypeRemoved" => ("instance_type", "name", name),
         "DeviceMappingDefined" | "DeviceMappingRemoved" => ("device_mapping", "name", name),
         "PoolDefined" | "PoolRemoved" => ("pool", "name", name),
@@ -96,6 +97,7 @@ impl NameHistory {
         state.networks.iter().for_each(|(name, _)| add("network", name, name));
         state.physical_networks.iter().for_each(|(name, _)| add("network", name, name));
         state.security_groups.iter().for_each(|(name, _)| add("security_group", name, name));
+        state.address_sets.iter().for_each(|(name, _)| add("address_set", name, name));
         state.instance_types.iter().for_each(|(name, _)| add("instance_type", name, name));
         state.device_mappings.iter().for_each(|(name, _)| add("device_mapping", name, name));
         state.pools.iter().for_each(|(name, _)| add("pool", name, name));

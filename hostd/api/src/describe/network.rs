@@ -38,6 +38,11 @@ pub(super) fn details(view: &EventView, names: &NameHistory) -> Option<String> {
         }
         Event::MacPoolChanged(event) => join(event.ranges.iter(), ", "),
         Event::SecurityGroupDefined(event) => join(event.definition.rules.iter(), ", "),
+        Event::ExtendedRulesDefined(event) => join(event.rules.iter(), ", "),
+        Event::AddressSetDefined(event) => match event.definition.addresses.len() {
+            0..=8 => join(event.definition.addresses.iter(), ", "),
+            count => format!("{count} entries"),
+        },
         Event::NicPolicyChanged(event) => {
             let policy = event.policy;
             let groups = match policy.security_groups.len() {

@@ -1,11 +1,17 @@
 //! `/v1/networks`: guest networks, their addresses and their problems.
 
+mod drop_log;
+mod filter_rules;
 mod hosts;
 mod inbound;
 mod paths;
 mod physical;
 mod traffic;
 
+pub use drop_log::DroppedPackets;
+pub use filter_rules::{
+    AddressSetCreate, AddressSetPatch, AddressSetView, FilterRulesPatch, FullGroupDetails, FullGroupView,
+};
 pub use hosts::{
     HostNetworkBody, HostNetworkDetails, HostNetworkRequest, HostNetworkView, HostNicView, NetworkRoleBody,
     NetworkRoleView,

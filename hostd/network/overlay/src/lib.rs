@@ -72,7 +72,7 @@ pub use health::{PathMonitor, PathProbe, ProbeScope};
 pub use host::{HostNetwork, UPLINK_PREFIX, check_support, host_addresses, largest_mtu, permanent_macs};
 pub use namespace::Namespace;
 pub use physical::{SegmentProbe, SegmentReport, bridge_mtu, diagnose};
-pub use policy::{DropCount, TrackedConnection};
+pub use policy::{DropCount, DropLogEntry, TrackedConnection};
 pub use probe::{ProbeResult, ProbeRound, Reachability};
 pub use reconcile::{Config, Overlay, Warning};
 pub use tap::{open as open_tap, open_queues as open_tap_queues};

@@ -144,7 +144,7 @@ impl Overlay {
             needs_repair = true;
         }
         let is_member = |state: &State| state.hosts.contains(&self.config.host);
-        let has_same_groups = before.security_groups.digest() == state.security_groups.digest();
+        let has_same_groups = crate::policy::has_same_rules(&before, state);
         let is_same = has_same_groups && before.physical_networks.digest() == state.physical_networks.digest();
         match self.has_adopted && is_same && is_member(&before) == is_member(state) {
             true => self.physical.update(&self.config, &self.plan, |number| by_vni.contains_key(&number)),

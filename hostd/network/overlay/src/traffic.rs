@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::flows::{self, UdpFlow};
 use crate::namespace::Namespace;
 use crate::nft;
-use crate::policy::{self, DropCount, Policies, TrackedConnection};
+use crate::policy::{self, DropCount, DropLogEntry, Policies, TrackedConnection};
 use crate::reconcile::Overlay;
 
 /// The parts that a network of either kind has on this host.
@@ -88,6 +88,18 @@ impl Overlay {
         let networks: Vec<_> = networks.filter(|(_, macs)| !macs.is_empty()).collect();
         move || {
             let lists = networks.iter().map(|(namespace, macs)| namespace.run(|| policy::count_drops(macs)));
+            Ok(lists.collect::<Result<Vec<_>>>()?.concat())
+        }
+    }
+
+    /// A call that reads the log of dropped packets of a local guest's filtered NICs.
+    pub fn read_drop_log(&self, vm: VmId) -> impl FnOnce() -> Result<Vec<DropLogEntry>> + Send + use<> {
+        let filtered = self.guest_nics(vm).filter(|(_, mac, parts)| parts.policies.is_filtered(*mac));
+        let nics: Vec<_> =
+            filtered.map(|(nic, mac, parts)| (nic.id.clone(), mac, parts.namespace.clone(), parts.has_ipv6)).collect();
+        move || {
+            let lists =
+                nics.iter().map(|(id, mac, namespace, ipv6)| namespace.run(|| policy::read_drop_log(id, *mac, *ipv6)));
             Ok(lists.collect::<Result<Vec<_>>>()?.concat())
         }
     }

@@ -13,8 +13,9 @@ use hostd_api::problem::Code;
 use hostd_api::read::{Consistency, ReadQuery};
 use hostd_api::vm::VmPatch;
 use serde_json::{Value, json};
+use statemachine::network::{FilterRule, Rule};
 
-use self::Addition::{Fields, Inside, Values};
+use self::Addition::{ExtendedRules, Fields, Inside, Values};
 use super::Api;
 use super::client_release::{self, Release, V0_2, V0_3, V0_4};
 use super::failure::Failure;
@@ -27,6 +28,9 @@ enum Addition {
     Fields(Release, &'static [&'static str]),
     /// Enum values, and the value that older clients get instead.
     Values(Release, &'static [&'static str], &'static str),
+    /// The `extended_rules` of a security group. Older clients get a placeholder for each in `rules`, so that they do
+    /// not show the group without them. Its peer is a group that cannot exist, so it cannot be written back.
+    ExtendedRules(Release),
     /// Additions at a path of field names, in which `*` is each element of an array.
     Inside(&'static str, &'static [Addition]),
 }
@@ -40,6 +44,8 @@ const ROUTES: &[(&str, Addition)] = &[
     ("/v1/jobs/{job}", Inside("item.kind", JOB_KIND)),
     // Projects and clusters share a namespace, so the role never appears to be on an existing cluster.
     ("/v1/role-assignments", Inside("items.*.scope", &[Values(V0_4, &["project"], "cluster")])),
+    ("/v1/security-groups", Inside("items.*", &[ExtendedRules(V0_4)])),
+    ("/v1/security-groups/{group}", Inside("item", &[ExtendedRules(V0_4)])),
     ("/v1/templates/{template}/devices", Inside("item.disks.*", DISK)),
     ("/v1/tokens", Inside("items.*", TOKEN)),
     ("/v1/vms", Inside("items.*", VM)),
@@ -124,7 +130,7 @@ const FILTER: &[Addition] = &[
 impl Addition {
     fn is_unknown_to(&self, client: Release) -> bool {
         match self {
-            Fields(since, _) | Values(since, ..) => client < *since,
+            Fields(since, _) | Values(since, ..) | ExtendedRules(since) => client < *since,
             Inside(_, additions) => additions.iter().any(|addition| addition.is_unknown_to(client)),
         }
     }
@@ -136,6 +142,14 @@ impl Addition {
             }
             (Values(since, names, older), Value::String(name)) if client < *since && names.contains(&name.as_str()) => {
                 *name = (*older).to_owned();
+            }
+            (ExtendedRules(since), Value::Object(fields)) if client < *since => {
+                let extended = fields.remove("extended_rules").and_then(|it| serde_json::from_value(it).ok());
+                if let (Some::<Vec<FilterRule>>(extended), Some(Value::Array(rules))) =
+                    (extended, fields.get_mut("rules"))
+                {
+                    rules.extend(extended.into_iter().map(|rule| json!(placeholder(rule))));
+                }
             }
             (Inside("", additions), value) => additions.iter().for_each(|addition| addition.hide_from(client, value)),
             (Inside(path, additions), value) => {
@@ -149,6 +163,11 @@ impl Addition {
             _ => {}
         }
     }
+}
+
+fn placeholder(rule: FilterRule) -> Rule {
+    let group = Some(format!("(none: this line stands for `{rule}`; upgrade the client)"));
+    Rule { cidr: None, group, ..rule.traffic }
 }
 
 fn additions_of(route: &str) -> Option<&'static (&'static str, Addition)> {

@@ -2,7 +2,7 @@
 
 use hostd_api::backup::{BackupTaskView, BackupView, LedgerEntryView, StandbyView, VmBackupStatus};
 use hostd_api::host::HostView;
-use hostd_api::network::{FloatingIpView, NetworkView, PortForwardView, SecurityGroupView};
+use hostd_api::network::{FloatingIpView, FullGroupView, NetworkView, PortForwardView};
 use hostd_api::project::ProjectObjectView;
 use hostd_api::role::RoleAssignment;
 use hostd_api::storage::{DiskView, JobView, TemplateView};
@@ -53,7 +53,7 @@ pageable! {
     PortForwardView: port, protocol, vm, vm_name, network, target_port;
     ProjectObjectView: name, kind, id;
     RoleAssignment: user, group, role, scope, object;
-    SecurityGroupView: name, nic_count;
+    FullGroupView: name, nic_count;
     StandbyView: name, id, state, repository, rpo_minutes, error,
         recovery_point = |it| json!(it.recovery_point.map(|at| at.as_millisecond()));
     TaskView: started = |it| json!(it.started.map(|at| at.as_millisecond())),

@@ -1,9 +1,9 @@
-//! `/v1/security-groups`, the policies and captures of NICs, and `/v1/network-explanation`.
+//! `/v1/security-groups`, `/v1/address-sets`, the policies and traffic of NICs, and `/v1/network-explanation`.
 
 use axum::http::header;
 use hostd_api::network::{
-    CaptureBody, ExplainQuery, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch,
-    SecurityGroupView,
+    AddressSetCreate, AddressSetPatch, AddressSetView, CaptureBody, DroppedPackets, ExplainQuery, FilterRulesPatch,
+    FullGroupDetails, FullGroupView, NicPatch, SecurityGroupCreate, SecurityGroupPatch,
 };
 use hostd_api::project::RequiredGroup;
 use hostd_api::read::ReadQuery;
@@ -11,20 +11,20 @@ use hostd_api::write::WriteResponse;
 use statemachine::network::TrafficExplanation;
 
 use super::route::routes;
-use crate::operations::{captures, networks, security_groups};
+use crate::operations::{address_sets, captures, drop_log, networks, security_groups};
 
 routes! {
     tag: "networks";
 
     /// Lists the security groups with their rules.
     GET "/v1/security-groups" [FilteredRead, VmCreate, VmEdit]
-    list(reader, query: Query<ReadQuery>, paging: Paging<SecurityGroupView>) -> DocumentedAs(List<SecurityGroupView>)
-        => paging.respond(security_groups::list(&reader, &query).await?).await?;
+    list(reader, query: Query<ReadQuery>, paging: Paging<FullGroupView>) -> DocumentedAs(List<FullGroupView>)
+        => paging.respond(security_groups::list_full(&reader, &query).await?).await?;
 
     /// A security group, with its NICs.
     GET "/v1/security-groups/{group}" [ProjectRead]
-    show(reader, group: Path("Name"), query: Query<ReadQuery>) -> Item<SecurityGroupDetails>
-        => security_groups::show(&reader, &group, &query).await?;
+    show(reader, group: Path("Name"), query: Query<ReadQuery>) -> Item<FullGroupDetails>
+        => security_groups::show_full(&reader, &group, &query).await?;
 
     /// The security group that every NIC on a network has.
     GET "/v1/networks/{network}/required-group" [FilteredRead]
@@ -46,10 +46,42 @@ routes! {
     change(writer, group: Path("Name"), body: Body<SecurityGroupPatch>) -> WriteResponse
         => security_groups::change(&writer, group, body).await?;
 
+    /// Adds and removes rules of any kind, including deny rules and rules with an address set.
+    PATCH "/v1/security-groups/{group}/rules" [ProjectWrite, SecurityGroupManage]
+    change_rules(writer, group: Path("Name"), body: Body<FilterRulesPatch>) -> WriteResponse
+        => security_groups::change_rules(&writer, group, body).await?;
+
     /// Deletes a security group that no NIC and no other group uses.
     DELETE "/v1/security-groups/{group}" [ProjectWrite, SecurityGroupManage]
     remove(writer, group: Path("Name")) -> WriteResponse
         => security_groups::remove(&writer, group).await?;
+
+    /// Lists the address sets. A tenant gets those that its security groups refer to.
+    GET "/v1/address-sets" [FilteredRead]
+    list(reader, query: Query<ReadQuery>) -> List<AddressSetView> => address_sets::list(&reader, &query).await?;
+
+    /// An address set.
+    GET "/v1/address-sets/{set}" [FilteredRead]
+    show(reader, set: Path("Name"), query: Query<ReadQuery>) -> Item<AddressSetView>
+        => address_sets::show(&reader, &set, &query).await?;
+
+    /// Creates an address set of the site.
+    POST "/v1/address-sets" [Administer, SecurityGroupManage]
+    create(writer, body: Body<AddressSetCreate>) -> WriteResponse => address_sets::create(&writer, body).await?;
+
+    /// Adds and removes entries. They apply to running guests immediately, also to their open connections.
+    PATCH "/v1/address-sets/{set}" [Administer, SecurityGroupManage]
+    change(writer, set: Path("Name"), body: Body<AddressSetPatch>) -> WriteResponse
+        => address_sets::change(&writer, set, body).await?;
+
+    /// Deletes an address set that no rule refers to.
+    DELETE "/v1/address-sets/{set}" [Administer, SecurityGroupManage]
+    remove(writer, set: Path("Name")) -> WriteResponse => address_sets::remove(&writer, set).await?;
+
+    /// The packets that security groups have dropped on a running guest's host in the last 10 minutes, newest first. \
+    /// It needs the role admin on the VM's project or cluster.
+    GET "/v1/vms/{vm}/dropped-packets" [CheckedByOperation] { tag: "vms" }
+    dropped_packets(requester, vm: Path) -> List<DroppedPackets> => drop_log::read(&requester, &vm).await?;
 
     /// Changes the security groups, rate limits or mirroring of a NIC. It applies to a running guest immediately.
     PATCH "/v1/vms/{vm}/nics/{nic}" [Administer, VmEdit] { tag: "vms" }

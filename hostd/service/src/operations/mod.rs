@@ -15,6 +15,7 @@
 
 pub mod access;
 pub mod actions;
+pub mod address_sets;
 pub mod admission;
 pub mod affinity;
 pub mod annotations;
@@ -32,6 +33,7 @@ pub mod describe;
 pub mod directories;
 pub mod disks;
 pub mod domains;
+pub mod drop_log;
 pub mod guests;
 pub mod health;
 pub mod host_devices;

@@ -1,8 +1,11 @@
 //! Security groups, the policies of NICs, and the explanation of a connection.
 
+use std::collections::BTreeSet;
+
 use hostd_api::Problem;
 use hostd_api::network::{
-    ExplainQuery, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch, SecurityGroupView,
+    ExplainQuery, FilterRulesPatch, FullGroupDetails, FullGroupView, NicPatch, SecurityGroupCreate,
+    SecurityGroupDetails, SecurityGroupPatch, SecurityGroupView,
 };
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::find;
@@ -11,28 +14,45 @@ use statemachine::command::TrafficCommand;
 use statemachine::network::{Rule, TrafficExplanation};
 use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
+use statemachine::state::Roles;
 use statemachine::{State, VmId, reasons};
 
 use super::project_access::{OwnerFilter, denial, is_selected_or_shared};
 use super::{FilteredReader, Reader, Writer, networks};
 
+/// [`list_full`] without the extended rules.
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<SecurityGroupView>, Problem> {
+    let List { applied_seq, items } = list_full(reader, query).await?;
+    Ok(List { applied_seq, items: items.into_iter().map(SecurityGroupView::from).collect() })
+}
+
+pub async fn list_full(reader: &FilteredReader, query: &ReadQuery) -> Result<List<FullGroupView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let (state, mut items) = (&fold.state, SecurityGroupView::all(&fold.state));
     items.retain(|group| is_selected_or_shared(state, &OwnedObject::security_group(&group.name)));
     if let Some(roles) = reader.caller.narrow_roles(state) {
-        let visible = roles.visible_groups(state);
-        // A role on a VM or a cluster alone does not show the rules that an administrator has given its NICs.
-        let reads_rules =
-            roles.shares_objects(state) || roles.administers_a_network() || roles.highest_on_projects().is_some();
-        let is_own = |name: &str| roles.on_owner(state, &OwnedObject::security_group(name)).is_some();
-        items.retain(|group| visible.contains(&group.name) && (reads_rules || is_own(&group.name)));
+        let readable = readable_groups(state, &roles);
+        items.retain(|group| readable.contains(&group.name));
         networks::deny_empty_list(state, &roles, &items)?;
     }
-    Ok(List { applied_seq: fold.head.seq, items })
+    Ok(List { applied_seq: fold.head.seq, items: items.into_iter().map(|it| FullGroupView::of(state, it)).collect() })
 }
 
+pub(super) fn readable_groups(state: &State, roles: &Roles) -> BTreeSet<String> {
+    // A role on a VM or a cluster alone does not show the rules that an administrator has given its NICs.
+    let reads_rules =
+        roles.shares_objects(state) || roles.administers_a_network() || roles.highest_on_projects().is_some();
+    let is_own = |name: &str| roles.on_owner(state, &OwnedObject::security_group(name)).is_some();
+    roles.visible_groups(state).into_iter().filter(|name| reads_rules || is_own(name)).collect()
+}
+
+/// [`show_full`] without the extended rules.
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<SecurityGroupDetails>, Problem> {
+    let Item { applied_seq, item } = show_full(reader, name, query).await?;
+    Ok(Item { applied_seq, item: SecurityGroupDetails { group: item.group.into(), nics: item.nics } })
+}
+
+pub async fn show_full(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<FullGroupDetails>, Problem> {
     let view = |state: &State| -> Result<_, Problem> {
         let filter = OwnerFilter::of(reader.caller, state);
         if filter.roles.as_ref().is_some_and(|roles| !roles.visible_groups(state).contains(name)) {
@@ -40,7 +60,7 @@ pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
         }
         let mut details = SecurityGroupDetails::of(state, name)?;
         details.nics.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
-        Ok(details)
+        Ok(FullGroupDetails::of(state, details))
     };
     reader.item(query, view).await
 }
@@ -53,6 +73,11 @@ pub async fn create(writer: &Writer, body: SecurityGroupCreate) -> Result<WriteR
 pub async fn change(writer: &Writer, name: String, patch: SecurityGroupPatch) -> Result<WriteResponse, Problem> {
     writer.hide_foreign(OwnedObject::security_group(&name), &name).await?;
     writer.write(TrafficCommand::GroupChange { name, allow: patch.allow, revoke: patch.revoke }.into()).await
+}
+
+pub async fn change_rules(writer: &Writer, name: String, patch: FilterRulesPatch) -> Result<WriteResponse, Problem> {
+    writer.hide_foreign(OwnedObject::security_group(&name), &name).await?;
+    writer.write(TrafficCommand::GroupRulesChange { name, add: patch.add, remove: patch.remove }.into()).await
 }
 
 pub async fn remove(writer: &Writer, name: String) -> Result<WriteResponse, Problem> {

@@ -104,6 +104,12 @@ fn networks(state: &State) -> Checked {
         let peers = group.rules.iter().filter_map(|it| it.group.as_ref());
         resolve(name, "security group", peers, |it| state.security_groups.contains(it))?;
     }
+    for (name, rules) in state.extended_rules.iter() {
+        let groups = rules.iter().filter_map(|it| it.traffic.group.as_ref()).chain([name]);
+        resolve(name, "security group", groups, |it| state.security_groups.contains(it))?;
+        let sets = rules.iter().filter_map(|it| it.address_set.as_ref());
+        resolve(name, "address set", sets, |it| state.address_sets.contains(it))?;
+    }
     for (name, network) in state.physical_networks.iter() {
         resolve(name, "host", &network.host_uplinks, |(host, _)| state.hosts.contains(host))?;
     }

@@ -124,6 +124,8 @@ fn infrastructure(state: &State) -> Commands {
         (name, _) in networks => "NetworkRemove" {"name": name};
         (name, _) in physical_networks => "NetworkRemove" {"name": name};
         (name, it) in security_groups => "Traffic.GroupChange" {"name": name, "allow": [], "revoke": it.rules};
+        (name, it) in extended_rules => "Traffic.GroupRulesChange" {"name": name, "add": [], "remove": it};
+        (name, _) in address_sets => "Traffic.AddressSetRemove" {"name": name};
         (name, _) in security_groups => "Traffic.GroupRemove" {"name": name};
         (name, _) in repositories => "Backup.RepositoryRemove" {"name": name};
         (domain, it) in domains

@@ -130,7 +130,7 @@ fn has_changed(before: &State, after: &State, object: &OwnedObject) -> bool {
         OwnedObject::FloatingIp(ip) => differs!(ip => floating_ips),
         OwnedObject::Job(id) => differs!(id => jobs),
         OwnedObject::BackupTask(id) => differs!(id => backup_tasks),
-        _ => differs!(&name => pools, networks, security_groups, backup_schedules),
+        _ => differs!(&name => pools, networks, security_groups, extended_rules, backup_schedules),
     }
 }
 

@@ -29,6 +29,15 @@ generators! { draw;
         "name": name, "allow": [rule(draw)],
         "revoke": Vec::from_iter(draw.pick(&draw.state.security_groups.get(name)?.rules)),
     };
+    "Traffic.GroupRulesChange" Tenant 4, name = group(draw)? => {
+        "name": name, "add": [filter_rule(draw)], "remove": Vec::from_iter(draw.pick(&draw.state.rules_of(name))),
+    };
+    "Traffic.AddressSetCreate" Admin 2 => {"name": draw.name("set"), "addresses": [subnet(draw)]};
+    "Traffic.AddressSetChange" Admin 2, name = address_set(draw)? => {
+        "name": name, "add": [subnet(draw)],
+        "remove": Vec::from_iter(draw.pick(&draw.state.address_sets.get(name)?.addresses)),
+    };
+    "Traffic.AddressSetRemove" Admin 2 => {"name": address_set(draw)?};
     "Traffic.GroupRemove" Tenant 5 => {"name": group(draw)?};
     "Traffic.GroupRequire" Admin 4 => {"network": draw.network()?, "group": draw.maybe(group(draw)?)};
     "Traffic.DhcpSet" Admin 3 => {"network": draw.name_in(&draw.state.networks)?, "options": {
@@ -89,6 +98,16 @@ fn group<'a>(draw: &Draw<'a>) -> Option<&'a String> {
 fn rule(draw: &Draw<'_>) -> Value {
     let (port, peer) = (1 + draw.below(1000), draw.maybe(group(draw)));
     json!({"direction": "in", "protocol": "tcp", "ports": {"first": port, "last": port}, "group": peer})
+}
+
+fn address_set<'a>(draw: &Draw<'a>) -> Option<&'a String> {
+    draw.name_in(&draw.state.address_sets)
+}
+
+fn filter_rule(draw: &Draw<'_>) -> Value {
+    let (action, traffic) = (if draw.flag() { "deny" } else { "allow" }, rule(draw));
+    let set = draw.maybe(address_set(draw)).filter(|_| traffic["group"].is_null());
+    json!({"action": action, "traffic": traffic, "address_set": set})
 }
 
 fn target(draw: &Draw<'_>) -> Option<Value> {

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use super::address_sets;
 use crate::decide::context::found;
 use crate::decide::{Context, Decided, validate};
-use crate::event::{RequiredGroupChanged, SecurityGroupDefined, SecurityGroupRemoved};
+use crate::event::{Event, ExtendedRulesDefined, RequiredGroupChanged, SecurityGroupDefined, SecurityGroupRemoved};
 use crate::names;
-use crate::network::{Rule, SecurityGroup};
+use crate::network::{FilterRule, Rule, SecurityGroup};
 use crate::project::OwnedObject;
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
+use crate::state::State;
 
 pub(super) fn create(context: &Context<'_>, name: &str, rules: &[Rule]) -> Result<Decided, Rejection> {
     check_name(name)?;
@@ -19,20 +21,31 @@ pub(super) fn create(context: &Context<'_>, name: &str, rules: &[Rule]) -> Resul
     if context.state.security_groups.len() >= SecurityGroup::MAX {
         return Err(validate::invalid("security group", reasons::site_limit(&SecurityGroup::MAX)));
     }
-    define(context, name, BTreeSet::new(), rules)
+    define(context, name, BTreeSet::new(), &general(rules))
 }
 
-pub(super) fn change(context: &Context<'_>, name: &str, allow: &[Rule], revoke: &[Rule]) -> Result<Decided, Rejection> {
-    let mut rules = known(context, name)?.rules.clone();
+pub(super) fn general(rules: &[Rule]) -> Vec<FilterRule> {
+    rules.iter().cloned().map(FilterRule::from).collect()
+}
+
+pub(super) fn change(
+    context: &Context<'_>,
+    name: &str,
+    add: &[FilterRule],
+    revoke: &[FilterRule],
+) -> Result<Decided, Rejection> {
+    known(context, name)?;
+    let mut rules = context.state.rules_of(name);
     for rule in revoke {
-        rule.group.as_deref().map_or(Ok(()), check_name)?;
+        rule.traffic.group.as_deref().map_or(Ok(()), check_name)?;
+        rule.address_set.as_deref().map_or(Ok(()), address_sets::check_name)?;
         if !rules.contains(rule) {
             let why = reasons::rule_not_found(&rule, &name);
             return Err(state_error(name, why));
         }
     }
     rules.retain(|rule| !revoke.contains(rule));
-    define(context, name, rules, allow)
+    define(context, name, rules, add)
 }
 
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
@@ -75,7 +88,12 @@ fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a SecurityGroup, Rej
     found(context.state.security_groups.get(name), EntityKind::SecurityGroup, name)
 }
 
-fn define(context: &Context<'_>, name: &str, mut rules: BTreeSet<Rule>, new: &[Rule]) -> Result<Decided, Rejection> {
+fn define(
+    context: &Context<'_>,
+    name: &str,
+    mut rules: BTreeSet<FilterRule>,
+    new: &[FilterRule],
+) -> Result<Decided, Rejection> {
     for rule in new {
         check_rule(context, name, rule)?;
         rules.insert(rule.clone());
@@ -84,18 +102,35 @@ fn define(context: &Context<'_>, name: &str, mut rules: BTreeSet<Rule>, new: &[R
             return Err(state_error(name, why));
         }
     }
-    let definition = SecurityGroup { rules };
-    Ok(match context.state.security_groups.get(name) == Some(&definition) {
-        true => Decided::nothing(),
-        false => Decided::one(SecurityGroupDefined { name: name.to_owned(), definition }),
-    })
+    Ok(Decided::many(rule_events(context.state, name, rules)))
 }
 
-fn check_rule(context: &Context<'_>, name: &str, rule: &Rule) -> Result<(), Rejection> {
+/// The events that give a group exactly these rules, and create it if necessary.
+pub(in crate::decide) fn rule_events(state: &State, name: &str, rules: BTreeSet<FilterRule>) -> Vec<Event> {
+    let (extended, plain): (BTreeSet<_>, BTreeSet<_>) = rules.into_iter().partition(FilterRule::is_extended);
+    let definition = SecurityGroup { rules: plain.into_iter().map(|rule| rule.traffic).collect() };
+    let mut events: Vec<Event> = Vec::new();
+    if state.security_groups.get(name) != Some(&definition) {
+        events.push(SecurityGroupDefined { name: name.to_owned(), definition }.into());
+    }
+    if !state.extended_rules_of(name).eq(&extended) {
+        events.push(ExtendedRulesDefined { name: name.to_owned(), rules: extended.into_iter().collect() }.into());
+    }
+    events
+}
+
+fn check_rule(context: &Context<'_>, name: &str, whole: &FilterRule) -> Result<(), Rejection> {
+    let rule = &whole.traffic;
     if let Some(group) = rule.group.as_deref().filter(|group| *group != name) {
         known(context, group)?;
     }
+    if let Some(set) = &whole.address_set {
+        address_sets::check_usable(context, set)?;
+    }
     let why = match (rule.ports, rule.cidr) {
+        _ if whole.address_set.is_some() && (rule.cidr.is_some() || rule.group.is_some()) => {
+            reasons::RULE_SET_WITH_OTHER_PEER.to_owned()
+        }
         (Some(_), _) if !rule.protocol.has_ports() => reasons::PROTOCOL_WITHOUT_PORTS.to_owned(),
         (Some(ports), _) if ports.first == 0 => reasons::PORT_OUT_OF_RANGE.to_owned(),
         (Some(ports), _) if ports.first > ports.last => reasons::ports_reversed(&ports.last, &ports.first),
@@ -103,7 +138,7 @@ fn check_rule(context: &Context<'_>, name: &str, rule: &Rule) -> Result<(), Reje
         (_, Some(cidr)) if cidr.trunc() != cidr => reasons::rule_range_has_host_bits(&cidr.addr(), &cidr.trunc()),
         _ => return Ok(()),
     };
-    Err(validate::invalid("rule", format!("`{rule}`: {why}")))
+    Err(validate::invalid("rule", format!("`{whole}`: {why}")))
 }
 
 pub(super) fn state_error(name: &str, why: String) -> Rejection {

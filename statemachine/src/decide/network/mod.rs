@@ -1,11 +1,12 @@
 //! Overlay networks, what both kinds of network share, and the reports of hosts. The submodules have the rules of
 //! physical networks and of NICs.
 
+mod address_sets;
 pub(super) mod addresses;
 mod api_address;
 mod dhcp;
 mod floating_ranges;
-mod groups;
+pub(super) mod groups;
 pub(super) mod hosts;
 pub(super) mod inbound;
 pub(super) mod links;

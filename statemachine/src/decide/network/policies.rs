@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::groups;
+use super::{address_sets, groups};
 use crate::command::{NicPolicyChange, TrafficCommand};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::attach;
@@ -21,10 +21,18 @@ command_table! {
     GroupCreate { name, rules }: level 12, role Admin, permission SecurityGroupManage, scope created_project()
         => groups::create(context, name, rules);
     GroupChange { name, allow, revoke }: level 12, role Admin, permission SecurityGroupManage, scope owner()
-        => groups::change(context, name, allow, revoke);
+        => groups::change(context, name, &groups::general(allow), &groups::general(revoke));
     GroupRemove { name }: level 12, role Admin, permission SecurityGroupManage, scope owner()
         => groups::remove(context, name);
     GroupRequire { network, group }: level 13, role Admin => groups::require(context, network, group.as_ref());
+    GroupRulesChange { name, add, remove }: level 13, role Admin, permission SecurityGroupManage, scope owner()
+        => groups::change(context, name, add, remove);
+    AddressSetCreate { name, addresses }: level 13, role Admin, permission SecurityGroupManage
+        => address_sets::create(context, name, addresses);
+    AddressSetChange { name, add, remove }: level 13, role Admin, permission SecurityGroupManage
+        => address_sets::change(context, name, add, remove);
+    AddressSetRemove { name }: level 13, role Admin, permission SecurityGroupManage
+        => address_sets::remove(context, name);
     NicChange { vm, nic, change }:
         level 12, role Admin, permission VmEdit, scope project_of(*vm), isolation change_policy(*vm, nic, change)
         => set(context, *vm, nic, change);

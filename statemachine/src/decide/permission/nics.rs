@@ -92,14 +92,22 @@ impl NicRules<'_> {
         nic.security_groups.iter().any(|name| Some(name) != required && !self.owns_group(name))
     }
 
+    /// The groups with which deny rules narrow the required group. Joining them needs the role admin on the network, so
+    /// leaving them does too.
+    fn denying_groups<'n>(&self, nic: &'n Nic) -> Vec<&'n String> {
+        let Some(required) = self.state.required_groups.get(&nic.network) else { return Vec::new() };
+        nic.security_groups.iter().filter(|name| *name != required && self.state.group_restricts(name)).collect()
+    }
+
     fn is_restricted(&self, nic: &Nic) -> bool {
-        rates(nic) != [0, 0] || self.has_site_filter(nic)
+        rates(nic) != [0, 0] || self.has_site_filter(nic) || !self.denying_groups(nic).is_empty()
     }
 
     fn is_looser(&self, old: &Nic, new: &Nic) -> bool {
         let raises_rate =
             rates(old).into_iter().zip(rates(new)).any(|(old, new)| old != 0 && !(1..=old).contains(&new));
-        raises_rate || self.has_site_filter(old) && new.security_groups != old.security_groups
+        let lifts_deny = self.denying_groups(old).into_iter().any(|name| !new.security_groups.contains(name));
+        raises_rate || lifts_deny || self.has_site_filter(old) && new.security_groups != old.security_groups
     }
 
     fn require(&self, needed: UserRole, nic: &Nic) -> Checked {

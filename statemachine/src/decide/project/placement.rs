@@ -62,6 +62,7 @@ pub(in crate::decide) fn touched(event: &Event) -> Option<OwnedObject> {
         Event::VmClusterChanged(e) => OwnedObject::Vm(e.vm),
         Event::VmRunOnceChanged(e) => OwnedObject::Vm(e.vm),
         Event::NicPolicyChanged(e) => OwnedObject::Vm(e.vm),
+        Event::ExtendedRulesDefined(e) => OwnedObject::security_group(&e.name),
         Event::SnapshotScheduleChanged(e) => OwnedObject::Vm(e.vm),
         Event::DiskClusterAssigned(e) => OwnedObject::Disk(e.disk),
         Event::FloatingIpAttached(e) => OwnedObject::FloatingIp(e.ip),
@@ -127,13 +128,8 @@ fn dependencies(state: &State, object: &OwnedObject) -> Vec<Dependency> {
             all.extend(state.required_groups.get(&name).map(|it| Dependency::Shared(OwnedObject::security_group(it))))
         }
         OwnedObject::SecurityGroup(_) => {
-            let rules = state.security_groups.get(&name).into_iter().flat_map(|it| &it.rules);
-            all.extend(
-                rules
-                    .filter_map(|rule| rule.group.as_deref())
-                    .map(OwnedObject::security_group)
-                    .map(Dependency::Private),
-            );
+            let peers = state.rules_of(&name).into_iter().filter_map(|rule| rule.traffic.group);
+            all.extend(peers.map(OwnedObject::SecurityGroup).map(Dependency::Private));
         }
         OwnedObject::FloatingIp(ip) => {
             let Some(floating) = owner.and(state.floating_ips.get(ip)) else { return all };

@@ -79,9 +79,9 @@ fn subject(state: &State, command: &Command) -> Option<Subject> {
         },
         Command::Traffic(command) => match &**command {
             TrafficCommand::GroupCreate { .. } => Subject::New(None),
-            TrafficCommand::GroupChange { name, .. } | TrafficCommand::GroupRemove { name } => {
-                Subject::Existing(OwnedObject::security_group(name))
-            }
+            TrafficCommand::GroupChange { name, .. }
+            | TrafficCommand::GroupRulesChange { name, .. }
+            | TrafficCommand::GroupRemove { name } => Subject::Existing(OwnedObject::security_group(name)),
             _ => return None,
         },
         Command::Inbound(command) => match &**command {

@@ -8,7 +8,7 @@ use crate::decide::network::IPV6_MIN_MTU;
 use crate::decide::{Context, cluster};
 use crate::event::{
     ClusterChanged, Event, FloatingIpDetached, NetworkDefined, PhysicalNetworkDefined, PortForwardRemoved,
-    SecurityGroupDefined, VmSpecChanged,
+    VmSpecChanged,
 };
 use crate::ids::{ClusterId, VmId};
 use crate::network::{NicFilter, NicProfile, VlanRange};
@@ -56,19 +56,6 @@ pub(super) fn inbound(state: &State, newest: &State) -> Vec<Event> {
 
 fn network_of<'a>(state: &'a State, vm: VmId, nic: &str) -> Option<&'a str> {
     state.vms.get(&vm)?.spec.nics.iter().find(|it| it.id == nic).map(|it| it.network.as_str())
-}
-
-pub(super) fn security_groups(state: &State, newest: &State) -> Vec<Event> {
-    let mut events: Vec<Event> = Vec::new();
-    for (name, known) in state.security_groups.iter() {
-        let Some(later) = newest.security_groups.get(name) else { continue };
-        let mut definition = known.clone();
-        definition.rules.retain(|rule| later.rules.contains(rule));
-        if definition != *known {
-            events.push(SecurityGroupDefined { name: name.clone(), definition }.into());
-        }
-    }
-    events
 }
 
 pub(super) fn overlay_networks(state: &State, newest: &State) -> Vec<Event> {
@@ -124,7 +111,7 @@ pub(super) fn definitions(state: &State, newest: &State) -> Vec<Event> {
         let Some(later) = newest.vms.get(&vm) else { continue };
         let mut spec = VmSpec::clone(&known.spec);
         for nic in &mut spec.nics {
-            limit_nic(nic, &later.spec.nics);
+            limit_nic(nic, &later.spec.nics, newest);
         }
         if let Some(first_boot) = &mut spec.first_boot {
             limit_ssh_keys(first_boot, later.spec.first_boot.as_ref());
@@ -138,8 +125,9 @@ pub(super) fn definitions(state: &State, newest: &State) -> Vec<Event> {
 
 /// Sets the link down where no setting expresses what both states allow. The newest network, profile or group may not
 /// exist in the restored state.
-fn limit_nic(nic: &mut Nic, newest: &[Nic]) {
-    let same_port = newest.iter().find(|it| it.id == nic.id && it.bridge == nic.bridge && it.network == nic.network);
+fn limit_nic(nic: &mut Nic, later_nics: &[Nic], newest: &State) {
+    let same_port =
+        later_nics.iter().find(|it| it.id == nic.id && it.bridge == nic.bridge && it.network == nic.network);
     let Some(later) = same_port else {
         (nic.link_down, nic.mirror) = (true, false);
         return;
@@ -150,7 +138,8 @@ fn limit_nic(nic: &mut Nic, newest: &[Nic]) {
     // could fail the restore.
     let has_left_group = nic.security_groups.iter().any(|group| !later.security_groups.contains(group));
     let has_gained_filter = nic.security_groups.is_empty() && !later.security_groups.is_empty();
-    nic.link_down |= has_left_group || has_gained_filter;
+    let has_gained_deny = later.security_groups.difference(&nic.security_groups).any(|it| newest.group_restricts(it));
+    nic.link_down |= has_left_group || has_gained_filter || has_gained_deny;
 }
 
 fn limit_ssh_keys(first_boot: &mut FirstBoot, later: Option<&FirstBoot>) {

@@ -4,6 +4,7 @@
 mod credentials;
 mod guest_access;
 mod projects;
+mod security_groups;
 
 use super::storage::backup::site::remove_all_storage;
 use super::{Context, Decided, FEATURE_LEVEL, host, network, recover, vm};
@@ -51,7 +52,7 @@ const REVOCATIONS: &[Revocation] = &[
     projects::owners,
     projects::required_groups,
     guest_access::inbound,
-    guest_access::security_groups,
+    security_groups::rules_and_sets,
     guest_access::overlay_networks,
     guest_access::nic_profiles,
     guest_access::definitions,
@@ -72,7 +73,14 @@ impl SiteRestore<'_> {
             sealed
         };
         let is_large = |event: &Event| {
-            matches!(event, Event::VmSpecChanged(_) | Event::SecurityGroupDefined(_) | Event::PhysicalNetworkDefined(_))
+            matches!(
+                event,
+                Event::VmSpecChanged(_)
+                    | Event::SecurityGroupDefined(_)
+                    | Event::ExtendedRulesDefined(_)
+                    | Event::AddressSetDefined(_)
+                    | Event::PhysicalNetworkDefined(_)
+            )
         };
         let batches = events.chunks(BATCH_EVENTS).flat_map(|chunk| chunk.split_inclusive(is_large));
         Ok((origin, batches.map(append).collect()))
@@ -143,7 +151,7 @@ const _: fn(&State) = |state| {
         repositories: _, site_certificates: _, cluster_settings: _, vms: _, networks: _, physical_networks: _,
         security_groups: _, port_forwards: _, floating_attachments: _, replicas: _, backup_schedules: _,
         projects: _, owners: _, project_objects: _, required_groups: _, device_mappings: _, repository_settings: _,
-        group_schedules: _,
+        group_schedules: _, extended_rules: _, address_sets: _,
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,

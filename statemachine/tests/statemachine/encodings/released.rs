@@ -39,6 +39,8 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::PathFailures", "Event::NetworkPathsReported"),
     ("StateEntry::HostAddresses", "Event::HostAddressesReported"),
     ("StateEntry::DhcpOptions", "Event::DhcpOptionsChanged"),
+    ("StateEntry::ExtendedRules", "Event::ExtendedRulesDefined"),
+    ("StateEntry::AddressSet", "Event::AddressSetDefined"),
     ("StateEntry::CopyStatus", "Event::RepositoryConfigured"),
     ("StateEntry::BackupTaskOption", "Event::BackupTaskOptionSet"),
     ("StateEntry::ObjectProtection", "Event::ObjectBackupCompleted"),

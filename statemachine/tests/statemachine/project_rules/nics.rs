@@ -3,6 +3,7 @@
 use statemachine::state::{HostMachine, HostNic, NetworkKey};
 
 use super::*;
+use crate::filter_rules::{change_rules, change_set, create_set};
 
 fn set_rate(vm: VmId, kbps: u32) -> Command {
     set_policy(vm, NicPolicyChange { rate_out_kbps: Some(kbps), ..Default::default() })
@@ -123,5 +124,37 @@ fn an_address_conflict_does_not_name_the_vm_of_another_project() {
         [(Nic { mac, ..plain.clone() }, "VM (hidden)"), (Nic { ip, ..plain }, "a VM of another project")]
     {
         assert_rejected(&mut site, &red.admin, change(red.vm, nics(nic)), expected);
+    }
+}
+
+#[test]
+fn leaving_a_group_with_a_deny_rule_needs_the_role_that_joining_it_needs() {
+    let (mut site, red, blue) = two_projects();
+    site.set_up(new_group("base"));
+    [red.vm, blue.vm].into_iter().for_each(|vm| site.set_up(set_groups(vm, &["base"])));
+    site.set_up(TrafficCommand::GroupRequire { network: "lan".to_owned(), group: Some("base".to_owned()) }.into());
+    for command in [new_group("strict"), new_group("plain"), change_rules("strict", "deny out tcp 25", "")] {
+        site.submit(&red.admin, command).unwrap();
+    }
+    site.set_up(set_groups(red.vm, &["base", "plain", "strict"]));
+    assert_rejected(&mut site, &red.admin, set_groups(red.vm, &["base", "plain"]), "admin on the network");
+    site.submit(&red.admin, set_groups(red.vm, &["base", "strict"])).unwrap();
+}
+
+#[test]
+fn a_tenant_refers_only_to_its_own_groups_and_to_the_sets_that_they_have() {
+    let (mut site, red, blue) = two_projects();
+    site.submit(&red.admin, new_group("red")).unwrap();
+    site.submit(&blue.admin, new_group("blue")).unwrap();
+    site.set_up(create_set("office", "192.0.2.0/24"));
+    let with_set = |group| change_rules(group, "in tcp 22 from set office", "");
+    assert_rejected(&mut site, &red.admin, with_set("red"), "you have no set office");
+    site.set_up(change_rules("red", "in icmp from set office", ""));
+    site.submit(&red.admin, with_set("red")).unwrap();
+    assert_rejected(&mut site, &blue.admin, with_set("blue"), "you have no set office");
+    let with_foreign_peer = change_rules("red", "deny in any from group blue", "");
+    assert_rejected(&mut site, &red.admin, with_foreign_peer, "you have no security group");
+    for command in [change_rules("blue", "deny in any", ""), create_set("own", ""), change_set("office", "::/0", "")] {
+        assert_rejected(&mut site, &red.admin, command, "admin");
     }
 }

@@ -2,8 +2,12 @@
 
 use statemachine::Event;
 use statemachine::command::{Command, ProjectCommand, TrafficCommand};
-use statemachine::event::{OwnerChanged, ProjectDefined, ProjectRemoved, RequiredGroupChanged};
+use statemachine::event::{
+    AddressSetDefined, AddressSetRemoved, ExtendedRulesDefined, OwnerChanged, ProjectDefined, ProjectRemoved,
+    RequiredGroupChanged,
+};
 use statemachine::ids::{ClusterId, DomainId, ProjectId, VmId};
+use statemachine::network::{AddressSet, FilterRule};
 use statemachine::project::{OwnedObject, Project};
 use statemachine::quota::Quota;
 
@@ -15,6 +19,10 @@ pub fn commands(vm: VmId) -> Vec<Command> {
         ProjectCommand::Remove { project }.into(),
         ProjectCommand::Assign { objects: vec![OwnedObject::Vm(vm)], project: None }.into(),
         TrafficCommand::GroupRequire { network: name(), group: None }.into(),
+        TrafficCommand::GroupRulesChange { name: name(), add: Vec::new(), remove: Vec::new() }.into(),
+        TrafficCommand::AddressSetCreate { name: name(), addresses: Vec::new() }.into(),
+        TrafficCommand::AddressSetChange { name: name(), add: Vec::new(), remove: Vec::new() }.into(),
+        TrafficCommand::AddressSetRemove { name: name() }.into(),
         Command::from(TrafficCommand::GroupCreate { name: name(), rules: Vec::new() }).in_project(project),
     ]
 }
@@ -35,5 +43,16 @@ pub fn events(vm: VmId) -> Vec<Event> {
         ProjectRemoved { project, name: "shop".to_owned() }.into(),
         OwnerChanged { object: OwnedObject::Vm(vm), from: Some(ProjectId(5)), to: Some(project) }.into(),
         RequiredGroupChanged { network: "lan".to_owned(), group: Some("web".to_owned()) }.into(),
+        ExtendedRulesDefined {
+            name: "web".to_owned(),
+            rules: FilterRule::parse("deny in tcp 22 from set lab").unwrap(),
+        }
+        .into(),
+        AddressSetDefined {
+            name: "lab".to_owned(),
+            definition: AddressSet { addresses: ["192.0.2.0/24".parse().unwrap()].into() },
+        }
+        .into(),
+        AddressSetRemoved { name: "lab".to_owned() }.into(),
     ]
 }

@@ -1,19 +1,19 @@
 //! The chains and sets that enforce security groups (ADR 38). No I/O.
 //!
 //! Each NIC records which connections its guest has opened. Every packet is still checked against the current rules, as
-//! a request or as a response, so a revoked rule ends its connections. No rule has an anonymous set, which a packet can
-//! miss while its chain is replaced.
+//! a request or as a response, so a revoked rule or a new deny rule ends its connections. No rule has an anonymous set,
+//! which a packet can miss while its chain is replaced.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use ipnet::IpNet;
 use pnet_base::MacAddr;
-use statemachine::network::{HostPlan, IpProtocol, Rule, TrafficDirection, gateway_mac};
+use statemachine::network::{HostPlan, TrafficDirection, gateway_mac};
 use statemachine::state::NicPolicy;
 
-use super::Scope;
 use super::connections::{ConnectionSet, DROP_SETS, SHORT_SECONDS};
-use super::ruleset::{MEMBERS, Ruleset};
+use super::groups::add_groups;
+use super::ruleset::Ruleset;
+use super::{Scope, drop_log};
 use crate::tap;
 
 /// As for an established connection in the kernel's connection tracking.
@@ -28,23 +28,23 @@ const LATER_FRAGMENTS: [&str; 2] = ["ip frag-off & 0x1fff != 0", "meta protocol 
 
 /// The direction of a packet, as seen from the guest.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Side {
+pub(super) enum Side {
     From,
     To,
 }
 
 impl Side {
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         if self == Side::From { "from" } else { "to" }
     }
 
     /// The letters of the guest's and the peer's header fields, as in `saddr` and `dport`.
-    fn fields(self) -> (char, char) {
+    pub(super) fn fields(self) -> (char, char) {
         if self == Side::From { ('s', 'd') } else { ('d', 's') }
     }
 
     /// The direction of the rules that allow this packet as a request.
-    fn direction(self) -> TrafficDirection {
+    pub(super) fn direction(self) -> TrafficDirection {
         if self == Side::From { TrafficDirection::Out } else { TrafficDirection::In }
     }
 }
@@ -110,75 +110,18 @@ fn add_shared(table: &mut Ruleset, scope: Scope) {
         always.extend(ipv6.iter().filter(|_| scope.has_ipv6).map(|packets| format!("meta protocol ip6 {packets}")));
         let mut rules: Vec<String> = always.into_iter().map(|packets| packets + " accept").collect();
         rules.push(format!("meta protocol != ip meta protocol != ip6 goto drop_{name}"));
+        let log = drop_log::add_chain(table, side, interface, scope.has_ipv6);
+        let dropping =
+            [format!("update @{counters} {{ {interface} counter }}"), format!("jump {log}"), "drop".to_owned()];
         table.chains.extend([
             (format!("{name}_hook"), vec![format!("{interface} vmap @{name}_taps")]),
             (format!("always_{name}"), rules),
-            (format!("drop_{name}"), vec![format!("update @{counters} {{ {interface} counter }}"), "drop".to_owned()]),
+            (format!("drop_{name}"), dropping.to_vec()),
         ]);
         table
             .sets
             .insert(counters.to_owned(), "type ifname; flags dynamic,timeout; timeout 30d; size 65536;".to_owned());
     }
-}
-
-/// Adds the chains that the NICs with these groups share, and returns the prefix of their names. For each side:
-///
-/// - `request` and `response` return if a rule allows the packet as that, and otherwise drop it. The guest's `response`
-///   instead accepts or returns, because its packet may still be a request.
-/// - `peer` accepts the packet if any rule has its peer, and otherwise drops it.
-fn add_groups(table: &mut Ruleset, plan: &HostPlan, scope: Scope, groups: &BTreeSet<String>) -> String {
-    let names = crate::rules::list(groups);
-    let prefix = format!("g{}", &blake3::hash(names.as_bytes()).to_hex()[..24]);
-    let known = groups.iter().filter_map(|name| plan.state().security_groups.get(name));
-    let rules: BTreeSet<&Rule> = known.flat_map(|group| &group.rules).collect();
-    for group in rules.iter().filter_map(|rule| rule.group.as_ref()) {
-        let members = || Some(plan.members(scope.number, group).collect());
-        table.members.entry(format!("{MEMBERS}{group}")).or_insert_with(members);
-    }
-    for side in [Side::From, Side::To] {
-        let (requests, responses): (Vec<&Rule>, _) = rules.iter().partition(|rule| rule.direction == side.direction());
-        let matches = |rules: Vec<&Rule>, port: &str| -> BTreeSet<String> {
-            let of_rule = |rule: &Rule| {
-                services(rule, port).into_iter().map(|service| peer_of(rule, side) + &service).collect::<Vec<_>>()
-            };
-            rules.into_iter().flat_map(of_rule).collect()
-        };
-        let dropped = format!("goto drop_{}", side.name());
-        let (found, missing) = if side == Side::From { ("accept", "return") } else { ("return", dropped.as_str()) };
-        for (kind, packets, found, missing) in [
-            ("request", matches(requests, "dport"), "return", dropped.as_str()),
-            ("response", matches(responses, "sport"), found, missing),
-            ("peer", rules.iter().map(|rule| peer_of(rule, side)).collect(), "accept", &dropped),
-        ] {
-            let chain = packets.into_iter().map(|packets| packets + found).chain([missing.to_owned()]);
-            table.chains.insert(format!("{prefix}_{}_{kind}", side.name()), chain.collect());
-        }
-    }
-    prefix
-}
-
-/// The match for the peer of a rule, with a trailing space. Members are known by their MAC addresses, because the site
-/// assigns no IP addresses on physical networks.
-fn peer_of(rule: &Rule, side: Side) -> String {
-    let (_, peer) = side.fields();
-    match (rule.cidr, &rule.group) {
-        (Some(IpNet::V4(cidr)), _) => format!("meta protocol ip ip {peer}addr {cidr} "),
-        (Some(IpNet::V6(cidr)), _) => format!("meta protocol ip6 ip6 {peer}addr {cidr} "),
-        (None, Some(group)) => format!("ether {peer}addr @{MEMBERS}{group} "),
-        (None, None) => String::new(),
-    }
-}
-
-/// The matches for the protocol and the ports of a rule, each with a trailing space.
-fn services(rule: &Rule, port: &str) -> Vec<String> {
-    let ports = rule.ports.map(|ports| format!("th {port} {ports} ")).unwrap_or_default();
-    let numbers: &[u8] = match rule.protocol {
-        IpProtocol::Any => return vec![String::new()],
-        IpProtocol::Tcp => &[6],
-        IpProtocol::Udp => &[17],
-        IpProtocol::Icmp => &[1, 58],
-    };
-    numbers.iter().map(|number| format!("meta l4proto {number} {ports}")).collect()
 }
 
 struct NicChains<'a> {

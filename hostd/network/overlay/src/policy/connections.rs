@@ -105,24 +105,24 @@ struct Wrapper<K> {
 }
 
 #[derive(Deserialize)]
-struct Element<K> {
-    val: K,
+pub(super) struct Element<K> {
+    pub(super) val: K,
     #[serde(default)]
-    expires: u32,
-    counter: Option<Counter>,
+    pub(super) expires: u32,
+    pub(super) counter: Option<Counter>,
 }
 
 #[derive(Deserialize)]
-struct Counter {
-    packets: u64,
+pub(super) struct Counter {
+    pub(super) packets: u64,
 }
 
 #[derive(Deserialize)]
-struct Concatenation {
-    concat: Vec<Value>,
+pub(super) struct Concatenation {
+    pub(super) concat: Vec<Value>,
 }
 
-fn elements<K: DeserializeOwned>(set: &str) -> Result<impl Iterator<Item = Element<K>> + use<K>> {
+pub(super) fn elements<K: DeserializeOwned>(set: &str) -> Result<impl Iterator<Item = Element<K>> + use<K>> {
     let text = nft::list(&["--json", "--numeric-protocol", "list", "set", "bridge", TABLE_NAME, set])?;
     let listing: Listing<K> = serde_json::from_str(&text).map_err(|error| Error::Rules(error.to_string()))?;
     Ok(listing.nftables.into_iter().filter_map(|object| object.set?.elem).flatten().map(|wrapper| wrapper.elem))

@@ -2,18 +2,23 @@
 
 mod chains;
 mod connections;
+mod drop_log;
+mod groups;
 mod hooks;
 mod rates;
 mod ruleset;
 
 pub use connections::{DropCount, TrackedConnection};
 pub(crate) use connections::{count_drops, list as list_connections};
+pub use drop_log::DropLogEntry;
+pub(crate) use drop_log::read as read_drop_log;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use pnet_base::MacAddr;
+use statemachine::State;
 use statemachine::network::HostPlan;
 use statemachine::state::NicPolicy;
 
@@ -97,6 +102,12 @@ impl Policies {
         self.tracked.extend(filtered.map(|(mac, _)| (*mac, None)));
         self.tracked.retain(|_, ended| ended.is_none_or(|ended| now - ended < RETENTION));
     }
+}
+
+/// Whether all security groups match the same packets in both states, apart from the members of groups.
+pub(crate) fn has_same_rules(one: &State, other: &State) -> bool {
+    let digests = |it: &State| [it.security_groups.digest(), it.extended_rules.digest(), it.address_sets.digest()];
+    digests(one) == digests(other)
 }
 
 /// Loads the filters in the calling thread's namespace.

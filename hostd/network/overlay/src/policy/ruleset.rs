@@ -21,8 +21,10 @@ pub(super) const MEMBERS: &str = "members_";
 pub(super) struct Ruleset {
     /// The rules of each chain, by its name.
     pub(super) chains: BTreeMap<String, Vec<String>>,
-    /// The declaration of each set that packets fill.
+    /// The declaration of each set other than those of members.
     pub(super) sets: BTreeMap<String, String>,
+    /// The elements of those of them that packets do not fill.
+    pub(super) constants: BTreeMap<String, String>,
     /// The elements of each set of members. `None`: unknown.
     pub(super) members: BTreeMap<String, Option<BTreeSet<MacAddr>>>,
 }
@@ -34,6 +36,7 @@ impl Ruleset {
         Ruleset {
             chains: chains.into_iter().map(|name| (name, Vec::new())).collect(),
             sets: sets.into_iter().map(|name| (name, String::new())).collect(),
+            constants: BTreeMap::new(),
             members: members.into_iter().map(|name| (name, None)).collect(),
         }
     }
@@ -51,6 +54,10 @@ impl Ruleset {
         let mut command = |verb: &str, rest: String| _ = writeln!(text, "{verb} {TABLE} {rest}");
         for (name, declaration) in self.sets.iter().filter(|(name, new)| old.sets.get(*name) != Some(new)) {
             command("add set", format!("{name} {{ {declaration} }}"));
+        }
+        for (name, elements) in self.constants.iter().filter(|(name, new)| old.constants.get(*name) != Some(new)) {
+            command("flush set", name.clone());
+            command("add element", format!("{name} {{ {elements} }}"));
         }
         for (name, members) in self.members.iter().filter(|(name, new)| old.members.get(*name) != Some(new)) {
             command("add set", format!("{name} {{ type ether_addr; }}"));

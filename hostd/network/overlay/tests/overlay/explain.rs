@@ -12,7 +12,12 @@ use crate::site::{INTERNET, Site};
 
 const PORTS: [u16; 3] = [80, 443, 40_000];
 const GROUPS: [&str; 3] = ["a", "b", "c"];
+/// All but the first two spare the port of the sentinel, so deny rules can have them.
+const SERVICES: [&str; 9] =
+    ["any", "udp", "icmp", "tcp", "tcp 80", "udp 443", "tcp 81-40000", "udp 80-442", "udp 40000-65535"];
 const ROUNDS: u64 = 12;
+/// Further rounds, whose groups also have deny rules.
+const DENY_ROUNDS: u64 = 8;
 
 /// A machine that listens on all of [`PORTS`].
 struct Node<'a> {
@@ -108,12 +113,10 @@ impl Random {
         choices[(self.0 >> 33) as usize % choices.len()]
     }
 
-    fn rule(&mut self, ranges: &[&str]) -> String {
+    fn rule(&mut self, services: &[&str], ranges: &[&str]) -> String {
         let (direction, keyword) = self.pick(&["in from", "out to"]).split_once(' ').unwrap();
-        let services =
-            ["any", "icmp", "tcp", "udp", "tcp 80", "udp 443", "tcp 81-40000", "udp 80-442", "udp 40000-65535"];
-        let peers = [&["any", "any", "group a", "group b", "group c"], ranges].concat();
-        format!("{direction} {} {keyword} {}", self.pick(&services), self.pick(&peers))
+        let peers = [&["any", "any", "group a", "group b", "group c", "set x", "set y"], ranges].concat();
+        format!("{direction} {} {keyword} {}", self.pick(services), self.pick(&peers))
     }
 }
 
@@ -122,10 +125,20 @@ impl Random {
 fn compare(site: &mut Site, families: &[Vec<Node<'_>>], ranges: &[&str], has_inbound: bool) -> [usize; 2] {
     let (mut random, mut counts) = (Random(39), [0, 0]);
     GROUPS.iter().for_each(|group| site.create_group(group, &[]));
-    for round in 0..ROUNDS {
+    for round in 0..ROUNDS + DENY_ROUNDS {
+        for set in ["x", "y"] {
+            let entries: Vec<&str> = (0..round % 4).map(|_| random.pick(ranges)).collect();
+            site.define_set(set, &entries);
+            println!("round {round}: set {set} has {entries:?}");
+        }
         for group in GROUPS {
-            let rules: Vec<String> =
-                (0..4).map(|_| random.rule(ranges)).chain(SENTINEL_RULES.map(str::to_owned)).collect();
+            let mut rules: Vec<String> =
+                (0..4).map(|_| random.rule(&SERVICES, ranges)).chain(SENTINEL_RULES.map(str::to_owned)).collect();
+            if round >= ROUNDS {
+                // With the wide allow rules, the deny rules decide.
+                rules.extend((0..3).map(|_| format!("deny {}", random.rule(&SERVICES[2..], ranges))));
+                rules.extend(["in any", "out any"].map(str::to_owned));
+            }
             site.replace_rules(group, &rules);
             println!("round {round}: {group} has {rules:?}");
         }

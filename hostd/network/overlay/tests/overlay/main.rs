@@ -12,6 +12,8 @@ mod site;
 #[path = "."]
 mod with_tun {
     mod basics;
+    mod deny_rules;
+    mod drop_log;
     mod explain;
     mod faults;
     mod floating;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use pnet_base::MacAddr;
 use rustix::net::{AddressFamily, RecvFlags, SocketType};
 use statemachine::command::{NicPolicyChange, ProfileSettings, TrafficCommand};
-use statemachine::network::{NicFilter, Rule};
+use statemachine::network::{FilterRule, NicFilter};
 
 use crate::guest::{Guest, next_frame};
 use crate::machine::{DEADLINE, Machine, receive, transfer};
@@ -16,18 +16,33 @@ use crate::site::{INTERNET, Site};
 pub const SENTINEL_RULES: [&str; 2] = ["in udp 9", "out udp 9"];
 const ALL: &[usize] = &[0, 1, 2];
 
-fn parse(rules: &[impl AsRef<str>]) -> Vec<Rule> {
-    rules.iter().flat_map(|rule| Rule::parse(rule.as_ref()).unwrap()).collect()
+fn parse(rules: &[impl AsRef<str>]) -> Vec<FilterRule> {
+    rules.iter().flat_map(|rule| FilterRule::parse(rule.as_ref()).unwrap()).collect()
 }
 
 impl Site {
     pub fn create_group(&mut self, name: &str, rules: &[&str]) {
-        self.cluster.root(TrafficCommand::GroupCreate { name: name.to_owned(), rules: parse(rules) }.into()).unwrap();
+        self.cluster.root(TrafficCommand::GroupCreate { name: name.to_owned(), rules: Vec::new() }.into()).unwrap();
+        let command = TrafficCommand::GroupRulesChange { name: name.to_owned(), add: parse(rules), remove: Vec::new() };
+        self.cluster.root(command.into()).unwrap();
     }
 
     pub fn replace_rules(&mut self, name: &str, rules: &[impl AsRef<str>]) {
-        let revoke = self.state().security_groups.get(name).unwrap().rules.iter().cloned().collect();
-        let command = TrafficCommand::GroupChange { name: name.to_owned(), allow: parse(rules), revoke };
+        let remove = self.state().rules_of(name).into_iter().collect();
+        let command = TrafficCommand::GroupRulesChange { name: name.to_owned(), add: parse(rules), remove };
+        self.cluster.root(command.into()).unwrap();
+        self.update();
+    }
+
+    /// Creates an address set, or replaces its entries.
+    pub fn define_set(&mut self, name: &str, entries: &[&str]) {
+        let known = self.state().address_sets.get(name).map(|set| set.addresses.iter().copied().collect());
+        let parse = |text: &&str| text.parse().or_else(|_| text.parse::<IpAddr>().map(Into::into)).unwrap();
+        let (name, add) = (name.to_owned(), entries.iter().map(parse).collect());
+        let command = match known {
+            Some(remove) => TrafficCommand::AddressSetChange { name, add, remove },
+            None => TrafficCommand::AddressSetCreate { name, addresses: add },
+        };
         self.cluster.root(command.into()).unwrap();
         self.update();
     }
@@ -196,10 +211,10 @@ fn fragmented_datagrams_pass_in_both_directions() {
 }
 
 /// The protocol, the fragment field and the start of the payload of an IPv4 packet.
-type Content = (u8, u16, Vec<u8>);
+pub type Content = (u8, u16, Vec<u8>);
 
 /// A frame whose last byte is `label`.
-fn ipv4_frame(macs: [MacAddr; 2], tag: &[u8], ips: [u8; 2], kind: Content, label: char) -> Vec<u8> {
+pub fn ipv4_frame(macs: [MacAddr; 2], tag: &[u8], ips: [u8; 2], kind: Content, label: char) -> Vec<u8> {
     let (protocol, fragment, mut payload) = kind;
     payload.resize(39, 0);
     let header = [
@@ -210,7 +225,7 @@ fn ipv4_frame(macs: [MacAddr; 2], tag: &[u8], ips: [u8; 2], kind: Content, label
     [&macs[1].octets()[..], &macs[0].octets(), tag, &[8, 0], &header.concat(), &payload, &[label as u8]].concat()
 }
 
-fn segment(protocol: u8, ports: [u16; 2], flags: u8) -> Content {
+pub fn segment(protocol: u8, ports: [u16; 2], flags: u8) -> Content {
     (protocol, 0, [&ports[0].to_be_bytes()[..], &ports[1].to_be_bytes(), &[0; 8], &[0x50, flags]].concat())
 }
 

@@ -1,5 +1,6 @@
 //! Dispatches each CLI command to the module that sends its requests to hostd.
 
+mod address_set;
 mod adopt;
 mod affinity;
 mod backup;
@@ -99,9 +100,9 @@ use hostd_api::search::SearchQuery;
 use tools::client::{Client, ClientError};
 
 use crate::args::{
-    AffinityCommand, Cli, ClusterCommand, Command, DeviceMappingCommand, DiskCommand, FloatingCommand, Format,
-    ForwardCommand, HostCommand, HostNetworkCommand, NetworkCommand, QuotaCommand, RoleCommand, SecurityGroupCommand,
-    StateCommand, TaskCommand, UserCommand, VmCommand,
+    AddressSetCommand, AffinityCommand, Cli, ClusterCommand, Command, DeviceMappingCommand, DiskCommand,
+    FloatingCommand, Format, ForwardCommand, HostCommand, HostNetworkCommand, NetworkCommand, QuotaCommand,
+    RoleCommand, SecurityGroupCommand, StateCommand, TaskCommand, UserCommand, VmCommand,
 };
 use crate::exit::Failure;
 use crate::output;
@@ -275,7 +276,12 @@ fn supports_at(command: &Command) -> bool {
                 | NetworkCommand::Floating(FloatingCommand::List)
         ),
         Command::SecurityGroup(command) => {
-            matches!(command, SecurityGroupCommand::List | SecurityGroupCommand::Show { .. })
+            matches!(
+                command,
+                SecurityGroupCommand::List
+                    | SecurityGroupCommand::Show { .. }
+                    | SecurityGroupCommand::AddressSet(AddressSetCommand::List | AddressSetCommand::Show { .. })
+            )
         }
         Command::Task(command) => matches!(command, TaskCommand::List { .. } | TaskCommand::Show { .. }),
         Command::Why { .. } | Command::Spm | Command::Quota(QuotaCommand::List | QuotaCommand::Show { .. }) => true,

@@ -2,11 +2,12 @@
 
 use hostd_api::host::HostView;
 use hostd_api::network::{
-    ExplainQuery, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch, SecurityGroupView,
+    DroppedPackets, ExplainQuery, FilterRulesPatch, FullGroupDetails, FullGroupView, NicPatch, SecurityGroupCreate,
+    SecurityGroupPatch,
 };
 use hostd_api::read::{Item, List};
 use hostd_api::write::WriteResponse;
-use statemachine::network::{Rule, TrafficExplanation};
+use statemachine::network::{FilterRule, RuleAction, TrafficExplanation};
 use statemachine::view::HostStatus;
 
 use super::Context;
@@ -14,18 +15,21 @@ use crate::args::{ExplainArgs, NicArgs, RuleArgs, SecurityGroupCommand};
 use crate::exit::Failure;
 use crate::output;
 
-const OLD_RULES: &str = "its guests keep their old rules";
+pub(super) const OLD_RULES: &str = "its guests keep their old rules";
 const PATH: [&str; 2] = ["v1", "security-groups"];
 
 pub async fn run(context: &Context, command: SecurityGroupCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
-    let changes_rules = matches!(command, SecurityGroupCommand::Allow(_) | SecurityGroupCommand::Revoke(_));
+    let affects_guests = matches!(
+        command,
+        SecurityGroupCommand::Allow(_) | SecurityGroupCommand::Deny(_) | SecurityGroupCommand::Revoke(_)
+    );
     let (response, outcome): (WriteResponse, _) = match command {
         SecurityGroupCommand::List => {
-            return super::owners::list(context, &client.get::<List<SecurityGroupView>>(&PATH, &()).await?).await;
+            return super::owners::list(context, &client.get::<List<FullGroupView>>(&PATH, &()).await?).await;
         }
         SecurityGroupCommand::Show { name } => {
-            let shown: Item<SecurityGroupDetails> = client.get(&path_of(&name), &()).await?;
+            let shown: Item<FullGroupDetails> = client.get(&path_of(&name), &()).await?;
             return super::owners::show(context, &shown, &shown.item.group).await;
         }
         SecurityGroupCommand::Create { name, no_outbound } => {
@@ -34,23 +38,36 @@ pub async fn run(context: &Context, command: SecurityGroupCommand) -> Result<(),
             (client.post(&PATH, &body).await?, format!("security group {name} created, with {rules}"))
         }
         SecurityGroupCommand::Allow(args) => {
-            let (allow, text) = rules(&args)?;
-            let patch = SecurityGroupPatch { allow, revoke: Vec::new() };
-            (client.patch(&path_of(&args.name), &patch).await?, format!("security group {} allows {text}", args.name))
+            let add = rules(&args)?;
+            if add.iter().any(FilterRule::is_deny) {
+                return Err(Failure::Usage(
+                    "`allow` cannot add a deny rule; use `quorate security-group deny`".to_owned(),
+                ));
+            }
+            let outcome = format!("security group {} allows {}", args.name, text_of(&add));
+            (change_rules(context, &args.name, FilterRulesPatch { add, remove: Vec::new() }).await?, outcome)
+        }
+        SecurityGroupCommand::Deny(args) => {
+            let mut add = rules(&args)?;
+            add.iter_mut().for_each(|rule| rule.action = RuleAction::Deny);
+            let outcome = format!("{} added to security group {}", text_of(&add), args.name);
+            (change_rules(context, &args.name, FilterRulesPatch { add, remove: Vec::new() }).await?, outcome)
         }
         SecurityGroupCommand::Revoke(args) => {
-            let (revoke, text) = rules(&args)?;
-            let patch = SecurityGroupPatch { allow: Vec::new(), revoke };
-            (
-                client.patch(&path_of(&args.name), &patch).await?,
-                format!("{text} revoked from security group {}", args.name),
-            )
+            let remove = rules(&args)?;
+            let outcome = format!("{} revoked from security group {}", text_of(&remove), args.name);
+            (change_rules(context, &args.name, FilterRulesPatch { add: Vec::new(), remove }).await?, outcome)
         }
+        SecurityGroupCommand::Log { vm } => {
+            let log: List<DroppedPackets> = client.get(&["v1", "vms", &vm, "dropped-packets"], &()).await?;
+            return output::show(format, &log);
+        }
+        SecurityGroupCommand::AddressSet(command) => return super::address_set::run(context, command).await,
         SecurityGroupCommand::Delete { name } => {
             (client.delete(&path_of(&name)).await?, format!("security group {name} deleted"))
         }
     };
-    if changes_rules {
+    if affects_guests {
         warn_of_silent_hosts(context, OLD_RULES, |_| true).await;
     }
     output::done(format, &response, &format!("{outcome} (seq {})", response.seq))
@@ -69,14 +86,24 @@ fn path_of(name: &str) -> [&str; 3] {
     [PATH[0], PATH[1], name]
 }
 
-/// The rules, and their text for the result.
-fn rules(args: &RuleArgs) -> Result<(Vec<Rule>, String), Failure> {
+fn rules(args: &RuleArgs) -> Result<Vec<FilterRule>, Failure> {
     let typed = args.rule.join(" ");
-    let rules = Rule::parse(&typed).map_err(|why| {
+    FilterRule::parse(&typed).map_err(|why| {
         Failure::Usage(format!("invalid rule {typed:?}: {why}; an example is `in tcp 22 from 192.0.2.0/24`"))
-    })?;
-    let text = rules.iter().map(|rule| format!("`{rule}`")).collect::<Vec<_>>().join(", ");
-    Ok((rules, text))
+    })
+}
+
+fn text_of(rules: &[FilterRule]) -> String {
+    rules.iter().map(|rule| format!("`{rule}`")).collect::<Vec<_>>().join(", ")
+}
+
+/// Uses the route of extended rules only for those, because it needs feature level 13.
+async fn change_rules(context: &Context, group: &str, patch: FilterRulesPatch) -> Result<WriteResponse, Failure> {
+    if patch.add.iter().chain(&patch.remove).any(FilterRule::is_extended) {
+        return Ok(context.client.patch(&[PATH[0], PATH[1], group, "rules"], &patch).await?);
+    }
+    let [allow, revoke] = [patch.add, patch.remove].map(|rules| rules.into_iter().map(|rule| rule.traffic).collect());
+    Ok(context.client.patch(&path_of(group), &SecurityGroupPatch { allow, revoke }).await?)
 }
 
 pub async fn change_nic(context: &Context, args: NicArgs) -> Result<(), Failure> {

@@ -169,8 +169,11 @@ fn warn_of_revoked_access(before: &State, restored: &State, newest: &State) {
     let warn = |object: String| {
         output::warn(&format!("warning: access that was removed after the restore point stays removed; check {object}"))
     };
-    for name in before.security_groups.changed(&restored.security_groups) {
+    for (name, _) in restored.security_groups.iter().filter(|(it, _)| before.rules_of(it) != restored.rules_of(it)) {
         warn(format!("the rules of security group {name}"));
+    }
+    for name in before.address_sets.changed(&restored.address_sets) {
+        warn(format!("the entries of address set {name}"));
     }
     for name in before.networks.changed(&restored.networks) {
         warn(format!("the settings of network {name}"));

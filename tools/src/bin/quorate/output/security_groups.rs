@@ -1,35 +1,84 @@
-//! Tables of security groups, and the explanation of a connection.
+//! Tables of security groups, address sets and dropped packets, and the explanation of a connection.
 
-use hostd_api::network::{SecurityGroupDetails, SecurityGroupView};
+use hostd_api::network::{AddressSetView, DroppedPackets, FullGroupDetails, FullGroupView};
 use hostd_api::read::{Item, List};
+use jiff::Timestamp;
 use statemachine::network::{TrafficDirection, TrafficExplanation};
 
+use super::fields::relative_time;
+use super::table::or_dash;
 use super::{Show, Table, name};
 
-impl Show for List<SecurityGroupView> {
+impl Show for List<FullGroupView> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["NAME", "INBOUND RULES", "OUTBOUND RULES", "NICS"]);
         for group in &self.items {
-            let inbound = group.rules.iter().filter(|rule| rule.direction == TrafficDirection::In).count();
-            let counts = [inbound, group.rules.len() - inbound, group.nic_count].map(|count| count.to_string());
+            let rules = group.all_rules();
+            let inbound = rules.iter().filter(|rule| rule.traffic.direction == TrafficDirection::In).count();
+            let counts = [inbound, rules.len() - inbound, group.nic_count].map(|count| count.to_string());
             table.row([group.name.clone()].into_iter().chain(counts).collect());
         }
         table.render()
     }
 }
 
-impl Show for Item<SecurityGroupDetails> {
+impl Show for Item<FullGroupDetails> {
     fn table(&self) -> String {
-        let SecurityGroupDetails { group, nics } = &self.item;
+        let FullGroupDetails { group, nics } = &self.item;
         let mut fields = Table::bare();
         fields.field("name", &group.name);
-        group.rules.iter().for_each(|rule| fields.field("rule", rule));
-        if group.rules.is_empty() {
+        let rules = group.all_rules();
+        rules.iter().for_each(|rule| fields.field("rule", rule));
+        if rules.is_empty() {
             fields.field("rules", "none, so the group allows nothing");
         }
         let mut members = Table::with_header(&["VM", "NIC", "NETWORK"]);
         nics.iter().for_each(|nic| members.row(vec![nic.vm_name.clone(), nic.nic.clone(), nic.network.clone()]));
         if nics.is_empty() { fields.render() } else { format!("{}\n{}", fields.render(), members.render()) }
+    }
+}
+
+impl Show for List<AddressSetView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["NAME", "ENTRIES", "GROUPS"]);
+        for set in &self.items {
+            let groups = or_dash((!set.groups.is_empty()).then(|| set.groups.join(", ")));
+            table.row(vec![set.name.clone(), set.addresses.len().to_string(), groups]);
+        }
+        table.render()
+    }
+}
+
+impl Show for Item<AddressSetView> {
+    fn table(&self) -> String {
+        let (mut fields, set) = (Table::bare(), &self.item);
+        fields.field("name", &set.name);
+        set.groups.iter().for_each(|group| fields.field("group", group));
+        set.addresses.iter().for_each(|address| fields.field("entry", address));
+        if set.addresses.is_empty() {
+            fields.field("entries", "none, so its rules match nothing");
+        }
+        fields.render()
+    }
+}
+
+impl Show for List<DroppedPackets> {
+    fn table(&self) -> String {
+        let header = ["SINCE", "NIC", "DIRECTION", "PROTOCOL", "SOURCE", "DESTINATION", "PORT", "PACKETS"];
+        let (mut table, now) = (Table::with_header(&header), Timestamp::now());
+        for it in &self.items {
+            table.row(vec![
+                relative_time(it.since, now),
+                it.nic.clone(),
+                name(&it.direction),
+                it.protocol.clone(),
+                it.source.to_string(),
+                it.destination.to_string(),
+                or_dash(it.port),
+                it.packets.to_string(),
+            ]);
+        }
+        table.render()
     }
 }
 

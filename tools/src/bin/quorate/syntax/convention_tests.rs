@@ -30,7 +30,7 @@ const MISSING_VERBS: &[Exception] = &[
     ("network role", "show create", "a setting of a cluster"),
     ("quota", "create", "a setting of a cluster"),
     ("role", "show create set delete", "assignments are granted and revoked; `role custom` defines roles"),
-    ("security-group", "set", "it has only rules: `allow`, `revoke`"),
+    ("security-group", "set", "it has only rules: `allow`, `deny`, `revoke`"),
     ("site", "list show create delete", "there is one: `init`, `status`"),
     ("site address", "list create", "a setting of the site"),
     ("site certificate", "list create", "a setting of the site"),

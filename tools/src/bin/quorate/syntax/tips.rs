@@ -107,7 +107,9 @@ fn tip(command: &str, typed: &str) -> Option<String> {
         | ("network", "attach") => ADD_NIC,
         ("vm nic", _) if !typed.starts_with('-') => ADD_NIC,
         ("vm", "remove-nic" | "detach-nic") | ("network", "detach") => "use 'quorate vm hotunplug VM NIC'",
-        ("security-group allow" | "security-group revoke", _) => "write the rule as words, such as 'in tcp 22'",
+        ("security-group allow" | "security-group deny" | "security-group revoke", _) => {
+            "write the rule as words, such as 'in tcp 22'"
+        }
         ("security-group", "attach" | "assign" | "apply") | ("vm set", "--security-group") => {
             "use 'quorate vm nic VM NIC --groups GROUP,...'"
         }

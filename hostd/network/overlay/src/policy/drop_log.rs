@@ -1,0 +1,102 @@
+//! The log of the packets that security groups drop. It is kept in nftables sets, so it needs no process, and the
+//! kernel enforces its bounds.
+
+use std::net::IpAddr;
+
+use pnet_base::MacAddr;
+use serde_json::Value;
+use statemachine::network::TrafficDirection;
+
+use super::chains::Side;
+use super::connections::{Concatenation, Element, elements};
+use super::ruleset::Ruleset;
+use crate::error::Result;
+use crate::tap;
+
+/// Counted from an entry's first packet, so that a steady sender cannot keep ever more entries alive.
+const ENTRY_SECONDS: u32 = 600;
+/// Of new entries, for each NIC and direction. With [`ENTRY_SECONDS`], that is at most 700 entries.
+const ENTRY_RATE: &str = "1/second burst 100 packets";
+
+/// The dropped packets of one NIC that have the same direction, protocol, addresses and destination port.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DropLogEntry {
+    pub nic: String,
+    pub direction: TrafficDirection,
+    /// The IP protocol number.
+    pub protocol: u8,
+    pub source: IpAddr,
+    pub destination: IpAddr,
+    /// The destination port of TCP and UDP.
+    pub port: Option<u16>,
+    pub packets: u64,
+    /// Since the first packet.
+    pub age_seconds: u32,
+}
+
+fn families(has_ipv6: bool) -> &'static [(&'static str, &'static str)] {
+    &[("ip", "ipv4_addr"), ("ip6", "ipv6_addr")][..1 + usize::from(has_ipv6)]
+}
+
+fn set_name(side: Side, ip: &str) -> String {
+    format!("log_{}_{ip}", side.name())
+}
+
+/// Adds the chain that records a packet and returns, and returns its name. `interface` selects the packet's tap.
+pub(super) fn add_chain(table: &mut Ruleset, side: Side, interface: &str, has_ipv6: bool) -> String {
+    let (chain, rates) = (format!("log_{}", side.name()), format!("log_{}_rates", side.name()));
+    let dynamic = format!("flags dynamic,timeout; timeout {ENTRY_SECONDS}s; gc-interval 10s; size 65536;");
+    table.sets.insert(rates.clone(), format!("type ifname; {dynamic}"));
+    let mut rules = Vec::new();
+    for (ip, address) in families(has_ipv6) {
+        // nft cannot list a key of more than five fields, so the source port is left out.
+        let set = set_name(side, ip);
+        table
+            .sets
+            .insert(set.clone(), format!("type ifname . inet_proto . {address} . {address} . inet_service; {dynamic}"));
+        // Other protocols have no port there, and each ping would get its own entry.
+        for (protocols, port) in [
+            ("meta l4proto 6", "th dport"),
+            ("meta l4proto 17", "th dport"),
+            ("meta l4proto != 6 meta l4proto != 17", "th dport & 0"),
+        ] {
+            let key = format!("{interface} . meta l4proto . {ip} saddr . {ip} daddr . {port}");
+            let packets = format!("meta protocol {ip} {protocols}");
+            let is_within_rate = format!("update @{rates} {{ {interface} limit rate {ENTRY_RATE} }}");
+            // The lookup of an existing entry counts the packet, without using up the rate.
+            rules.push(format!("{packets} {key} @{set} return"));
+            rules.push(format!("{packets} {is_within_rate} add @{set} {{ {key} counter }} return"));
+        }
+    }
+    table.chains.insert(chain.clone(), rules);
+    chain
+}
+
+/// The entries of one NIC in the calling thread's namespace.
+pub(crate) fn read(nic: &str, mac: MacAddr, has_ipv6: bool) -> Result<Vec<DropLogEntry>> {
+    let (tap, mut all) = (tap::name(mac), Vec::new());
+    for side in [Side::From, Side::To] {
+        for (ip, _) in families(has_ipv6) {
+            all.extend(elements(&set_name(side, ip))?.filter_map(|element| parse(nic, &tap, side, element)));
+        }
+    }
+    Ok(all)
+}
+
+/// `None` for the element of another tap.
+fn parse(nic: &str, tap: &str, side: Side, element: Element<Concatenation>) -> Option<DropLogEntry> {
+    let [interface, protocol, source, destination, port] = &element.val.concat[..] else { return None };
+    interface.as_str().filter(|name| *name == tap)?;
+    let ip = |value: &Value| value.as_str()?.parse::<IpAddr>().ok();
+    let protocol = u8::try_from(protocol.as_u64()?).ok()?;
+    Some(DropLogEntry {
+        nic: nic.to_owned(),
+        direction: side.direction(),
+        protocol,
+        source: ip(source)?,
+        destination: ip(destination)?,
+        port: Some(u16::try_from(port.as_u64()?).ok()?).filter(|_| [6, 17].contains(&protocol)),
+        packets: element.counter?.packets,
+        age_seconds: ENTRY_SECONDS.saturating_sub(element.expires),
+    })
+}

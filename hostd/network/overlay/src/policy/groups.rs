@@ -1,0 +1,122 @@
+//! The chains that match packets against the rules of security groups. No I/O.
+
+use std::collections::BTreeSet;
+
+use ipnet::IpNet;
+use statemachine::State;
+use statemachine::network::{FilterRule, HostPlan, IpProtocol, Rule, TrafficDirection};
+
+use super::Scope;
+use super::chains::Side;
+use super::ruleset::{MEMBERS, Ruleset};
+use crate::rules::list;
+
+/// Adds the chains that the NICs with these groups share, and returns the prefix of their names. For each side:
+///
+/// - `request` and `response` return if the rules allow the packet as that, and otherwise drop it. The guest's
+///   `response` instead accepts or returns, because its packet may still be a request.
+/// - `peer` accepts the packet if the rules of either direction allow its peer something, and otherwise drops it.
+pub(super) fn add_groups(table: &mut Ruleset, plan: &HostPlan, scope: Scope, groups: &BTreeSet<String>) -> String {
+    let (prefix, state) = (format!("g{}", hash(&list(groups))), plan.state());
+    // The order of `FilterRule` puts the deny rules of all groups before any allow rule.
+    let rules: BTreeSet<FilterRule> = groups.iter().flat_map(|name| state.rules_of(name)).collect();
+    for group in rules.iter().filter_map(|rule| rule.traffic.group.as_ref()) {
+        let members = || Some(plan.members(scope.number, group).collect());
+        table.members.entry(format!("{MEMBERS}{group}")).or_insert_with(members);
+    }
+    for side in [Side::From, Side::To] {
+        let name = |kind: &str| format!("{prefix}_{}_{kind}", side.name());
+        let rules: Vec<_> = rules.iter().map(|rule| (rule, peers_of(table, state, rule, side))).collect();
+        let (requests, responses): (Vec<_>, Vec<_>) =
+            rules.iter().partition(|(rule, _)| rule.traffic.direction == side.direction());
+        let dropped = format!("goto drop_{}", side.name());
+        let (found, missing) = if side == Side::From { ("accept", "return") } else { ("return", dropped.as_str()) };
+        for (kind, rules, port, allowed, denied) in [
+            ("request", requests, "dport", "return", dropped.as_str()),
+            ("response", responses, "sport", found, missing),
+        ] {
+            let mut chain = Vec::new();
+            if rules.iter().any(|(rule, _)| rule.is_deny()) {
+                chain.push(format!("jump {}", add_header_check(table, side)));
+            }
+            for (rule, peers) in rules {
+                let verdict = if rule.is_deny() { denied } else { allowed };
+                for service in services(&rule.traffic, port) {
+                    chain.extend(peers.iter().map(|peer| format!("{peer}{service}{verdict}")));
+                }
+            }
+            chain.push(denied.to_owned());
+            table.chains.insert(name(kind), chain);
+        }
+        for (kind, direction) in [("peer_in", TrafficDirection::In), ("peer_out", TrafficDirection::Out)] {
+            // A deny rule for one protocol leaves the peer the others, which need ICMP errors and fragments.
+            let decides = |rule: &FilterRule| !rule.is_deny() || rule.traffic.protocol == IpProtocol::Any;
+            let deciding = rules.iter().filter(|(rule, _)| rule.traffic.direction == direction && decides(rule));
+            let chain = deciding.flat_map(|(rule, peers)| {
+                peers.iter().map(|peer| format!("{peer}{}", if rule.is_deny() { "return" } else { "accept" }))
+            });
+            table.chains.insert(name(kind), chain.chain(["return".to_owned()]).collect());
+        }
+        let jumps = ["peer_in", "peer_out"].map(|kind| format!("jump {}", name(kind)));
+        table.chains.insert(name("peer"), jumps.into_iter().chain([dropped]).collect());
+    }
+    prefix
+}
+
+/// Adds the chain that drops a packet whose protocol or ports cannot be read, and returns its name. Such a first
+/// fragment would miss a deny rule, and then match a wider allow rule.
+fn add_header_check(table: &mut Ruleset, side: Side) -> String {
+    let name = format!("header_{}", side.name());
+    let readable = ["meta l4proto != 6 meta l4proto != 17 return", "th dport 0-65535 return"].map(str::to_owned);
+    table.chains.insert(name.clone(), readable.into_iter().chain([format!("goto drop_{}", side.name())]).collect());
+    name
+}
+
+/// The alternative matches for the peer of a rule, each with a trailing space. Members are known by their MAC
+/// addresses, because the site assigns no IP addresses on physical networks.
+fn peers_of(table: &mut Ruleset, state: &State, rule: &FilterRule, side: Side) -> Vec<String> {
+    let (_, peer) = side.fields();
+    let address = |range: &IpNet, value: String| {
+        let ip = if range.addr().is_ipv6() { "ip6" } else { "ip" };
+        format!("meta protocol {ip} {ip} {peer}addr {value} ")
+    };
+    match (&rule.address_set, rule.traffic.cidr, &rule.traffic.group) {
+        (Some(name), ..) => {
+            // nftables rejects intervals that overlap.
+            let entries = state.address_sets.get(name).into_iter().flat_map(|set| &set.addresses);
+            let (ipv6, ipv4): (Vec<_>, Vec<_>) =
+                IpNet::aggregate(&entries.copied().collect()).into_iter().partition(|it| it.addr().is_ipv6());
+            let families = [(ipv4, "ipv4_addr"), (ipv6, "ipv6_addr")].into_iter().filter(|(all, _)| !all.is_empty());
+            families.map(|(all, kind)| address(&all[0], format!("@{}", add_addresses(table, kind, &all)))).collect()
+        }
+        (None, Some(cidr), _) => vec![address(&cidr, cidr.to_string())],
+        (None, None, Some(group)) => vec![format!("ether {peer}addr @{MEMBERS}{group} ")],
+        (None, None, None) => vec![String::new()],
+    }
+}
+
+/// Adds a set and returns its name, which is a hash of its content. A change therefore switches the rules to a new set,
+/// and no packet sees a set while it is refilled.
+fn add_addresses(table: &mut Ruleset, kind: &str, ranges: &[IpNet]) -> String {
+    let elements = list(ranges);
+    let name = format!("addresses_{}", hash(&elements));
+    table.sets.insert(name.clone(), format!("type {kind}; flags interval;"));
+    table.constants.insert(name.clone(), elements);
+    name
+}
+
+fn hash(text: &str) -> String {
+    blake3::hash(text.as_bytes()).to_hex()[..24].to_owned()
+}
+
+/// The matches for the protocol and the ports of a rule, each with a trailing space.
+fn services(rule: &Rule, port: &str) -> Vec<String> {
+    let ports = rule.ports.map(|ports| format!("th {port} {ports} ")).unwrap_or_default();
+    let numbers: &[u8] = match rule.protocol {
+        IpProtocol::Any => return vec![String::new()],
+        IpProtocol::Tcp => &[6],
+        IpProtocol::Udp => &[17],
+        IpProtocol::Icmp => &[1, 58],
+    };
+    numbers.iter().map(|number| format!("meta l4proto {number} {ports}")).collect()
+}

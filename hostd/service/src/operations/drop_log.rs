@@ -1,0 +1,74 @@
+//! The log of the packets that a guest's security groups have dropped, which the guest's host keeps.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use hostd_api::Problem;
+use hostd_api::network::DroppedPackets;
+use hostd_api::problem::Code;
+use hostd_api::read::List;
+use jiff::{SignedDuration, Timestamp};
+use overlay::DropLogEntry;
+use statemachine::project::OwnedObject;
+
+use super::Requester;
+use crate::auth::Right;
+use crate::work_limit::WorkLimit;
+
+/// Each read lists the log of a whole network.
+static READS: WorkLimit = WorkLimit::new("reads of dropped packets", 1, Duration::from_secs(10));
+const HOST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Needs the same role as a capture, because the log also shows the broadcasts of other machines.
+pub async fn read(requester: &Requester, name: &str) -> Result<List<DroppedPackets>, Problem> {
+    requester.require_unless_forwarded(Right::Administer)?;
+    let member = &requester.host.member;
+    let fold = member.fold();
+    let (id, vm) = requester.caller.vm(&fold.state, name)?;
+    if !requester.is_forwarded() {
+        let scope = fold.state.owner_scope(&OwnedObject::Vm(id));
+        requester.caller.on(&fold.state, scope).require(Right::Administer)?;
+    }
+    let name = &vm.name;
+    let Some(runner) = vm.permit.map(|permit| permit.host) else {
+        let problem =
+            Problem::new(Code::NotRunning, format!("VM {name} is not running, so it has no log of dropped packets"));
+        return Err(problem.action("start it, and retry the request"));
+    };
+    if runner != member.own() {
+        if requester.is_forwarded() {
+            let problem = Problem::new(Code::Retry, format!("VM {name} no longer runs on this host"));
+            return Err(problem.action("retry the request"));
+        }
+        let path = format!("/v1/vms/{id}/dropped-packets");
+        let late = |_| {
+            let problem = Problem::new(Code::HostUnreachable, format!("the host of VM {name} does not respond"));
+            problem.action("check it with `quorate host list`")
+        };
+        return tokio::time::timeout(HOST_TIMEOUT, member.peers().get_json(&fold, runner, &path))
+            .await
+            .map_err(late)?;
+    }
+    let _slot = READS.acquire().await?;
+    let entries = requester.host.networks.drop_log(id).await.map_err(|error| {
+        let problem = Problem::new(Code::Retry, format!("cannot read the dropped packets of VM {name}: {error}"));
+        problem.action("retry the request")
+    })?;
+    let now = Timestamp::now();
+    let mut items: Vec<DroppedPackets> = entries.into_iter().map(|entry| view(entry, now)).collect();
+    items.sort_by_key(|it| (Reverse(it.since), it.source, it.port));
+    Ok(List { applied_seq: fold.head.seq, items })
+}
+
+fn view(entry: DropLogEntry, now: Timestamp) -> DroppedPackets {
+    let DropLogEntry { nic, direction, protocol, source, destination, port, packets, age_seconds } = entry;
+    let protocol = match protocol {
+        1 => "icmp".to_owned(),
+        6 => "tcp".to_owned(),
+        17 => "udp".to_owned(),
+        58 => "icmpv6".to_owned(),
+        number => number.to_string(),
+    };
+    let since = now - SignedDuration::new(age_seconds.into(), now.subsec_nanosecond());
+    DroppedPackets { since, nic, direction, protocol, source, destination, port, packets }
+}

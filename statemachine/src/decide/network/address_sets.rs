@@ -1,0 +1,76 @@
+//! The address sets of the site.
+
+use ipnet::IpNet;
+
+use crate::decide::{Context, Decided, validate};
+use crate::event::{AddressSetDefined, AddressSetRemoved};
+use crate::names;
+use crate::network::AddressSet;
+use crate::reasons;
+use crate::rejection::Rejection;
+
+pub(super) fn create(context: &Context<'_>, name: &str, addresses: &[IpNet]) -> Result<Decided, Rejection> {
+    check_name(name)?;
+    if context.state.address_sets.get(name).is_some() {
+        return Err(invalid(reasons::address_set_exists(&name)));
+    }
+    if context.state.address_sets.len() >= AddressSet::MAX {
+        return Err(invalid(reasons::site_limit(&AddressSet::MAX)));
+    }
+    define(context, name, AddressSet::default(), addresses)
+}
+
+pub(super) fn change(context: &Context<'_>, name: &str, add: &[IpNet], remove: &[IpNet]) -> Result<Decided, Rejection> {
+    let known = known(context, name)?;
+    let mut set = known.clone();
+    for address in remove {
+        if !known.addresses.contains(address) {
+            return Err(invalid(reasons::address_set_entry_missing(&name, &address)));
+        }
+        set.addresses.remove(address);
+    }
+    define(context, name, set, add)
+}
+
+pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
+    known(context, name)?;
+    Ok(Decided::one(AddressSetRemoved { name: name.to_owned() }))
+}
+
+/// A set that the requester may not read gives the same error as a missing one.
+pub(super) fn check_usable(context: &Context<'_>, name: &str) -> Result<(), Rejection> {
+    known(context, name)?;
+    match context.narrow_roles().is_none_or(|roles| roles.visible_address_sets(context.state).contains(name)) {
+        true => Ok(()),
+        false => Err(invalid(reasons::address_set_unknown(&name))),
+    }
+}
+
+pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
+    names::network(name).map_err(|why| validate::invalid("address set name", why))
+}
+
+fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a AddressSet, Rejection> {
+    check_name(name)?;
+    context.state.address_sets.get(name).ok_or_else(|| invalid(reasons::address_set_unknown(&name)))
+}
+
+fn define(context: &Context<'_>, name: &str, mut definition: AddressSet, new: &[IpNet]) -> Result<Decided, Rejection> {
+    for address in new {
+        if address.trunc() != *address {
+            return Err(invalid(reasons::rule_range_has_host_bits(&address.addr(), &address.trunc())));
+        }
+        definition.addresses.insert(*address);
+        if definition.addresses.len() > AddressSet::MAX_ADDRESSES {
+            return Err(invalid(reasons::address_set_full(&name, &AddressSet::MAX_ADDRESSES)));
+        }
+    }
+    Ok(match context.state.address_sets.get(name) == Some(&definition) {
+        true => Decided::nothing(),
+        false => Decided::one(AddressSetDefined { name: name.to_owned(), definition }),
+    })
+}
+
+fn invalid(why: String) -> Rejection {
+    validate::invalid("address set", why)
+}
