@@ -122,6 +122,10 @@ class BackupModel:
         vm, series = self.vms[entry["vm"]], entry["schedule"]
         if entry["original"]:
             checkpoint, series = self.backups[entry["original"]].checkpoint, series and COPY_JOB
+            # A new copy replaces one that has vanished.
+            for vanished in self.missing(entry["repository"]):
+                if vanished.checkpoint is checkpoint:
+                    vanished.state = "removed"
         else:
             is_real, time = site in vm.recent_primaries, datetime.fromisoformat(entry["at"]).timestamp()
             digests = set(vm.recent_digests if is_real else vm.all_digests)

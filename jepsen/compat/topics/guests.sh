@@ -17,6 +17,8 @@ make_guest_images() {
     mkdir "$firmware"
     assemble flash-writer 0 "$site/flash-writer"
     truncate -s $((0x37c000 - 0x10000)) "$firmware/OVMF_CODE_4M.fd"
+    # The VMM accepts only a file with the signature of a firmware volume.
+    printf _FVH | dd of="$firmware/OVMF_CODE_4M.fd" bs=1 seek=40 conv=notrunc status=none
     cat "$site/flash-writer" >>"$firmware/OVMF_CODE_4M.fd"
     cp /usr/share/OVMF/OVMF_VARS_4M.fd "$firmware/"
 }

@@ -156,6 +156,8 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "restore-disk-kept-excluded": "{disk} 디스크는 백업 제외로 설정되어 있으므로 내용이 유지됩니다",
   "restore-disk-lost": "{device} 디스크가 유실되었습니다; `quorate backup restore-lost {vm}`",
   "restore-disk-not-in-vm": "백업의 {device} 디스크가 가상 머신에 없습니다. --disk로 디스크를 고르거나 --as NAME으로 사본을 복원하십시오",
+  "restore-disk-of-vm":
+    "그 백업 이후에 이 디스크를 사용했습니다. `quorate backup restore-lost`를 실행하거나 --as NAME으로 사본을 복원하십시오",
   "restore-disk-omitted": "{disk} 디스크는 제외됩니다. 공유 가능 디스크와 읽기 전용 디스크는 가상 머신의 백업에 포함되지 않습니다",
   "restore-disk-split": "볼륨이 여러 스토리지 도메인에 있습니다. 이동을 완료하십시오; `quorate disk move`",
   "restore-disks-excluded": "백업에 있는 디스크가 지금은 모두 백업 제외로 설정되어 있습니다. --disk로 디스크를 고르십시오",
@@ -520,6 +522,7 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "disk-not-resizable": "ISO 이미지, UEFI 변수, 템플릿 디스크는 크기를 바꿀 수 없습니다",
   "disk-not-variables":
     "하드 디스크입니다. UEFI 변수는 2 MiB raw 디스크로 업로드하십시오; `quorate disk upload FILE --size 2MiB --preallocated`",
+  "disk-of-removed-domain": "제거된 스토리지 도메인의 디스크",
   "disk-open-failed": "{disk} 디스크를 이 호스트에서 열 수 없음: {why}",
   "disk-partly-missing": "일부가 이 사이트에 없는 스토리지 도메인에 있습니다; `quorate storage import`",
   "disk-shared-with-running-vm": "{vm} 가상 머신이 공유 또는 읽기 전용 디스크로 사용 중입니다; `quorate vm stop {vm}`",
