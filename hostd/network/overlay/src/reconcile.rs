@@ -248,7 +248,10 @@ impl Overlay {
     pub fn warnings(&self) -> Vec<Warning> {
         let uplinks = || self.networks.values().filter(|network| network.definition.nat);
         // The rules for forwarded ports cannot be measured from this host.
-        let may_block = |chain: &&String| uplinks().any(|it| !it.is_outbound_open || *chain == firewalld::DNAT_CHAIN);
+        let has_forwards = uplinks().any(|it| self.plan.port_forwards(it.definition.vni).next().is_some());
+        let may_block = |chain: &&String| {
+            has_forwards || uplinks().any(|it| !it.is_outbound_open || *chain == firewalld::DNAT_CHAIN)
+        };
         let chains = self.firewall.blocking_chains.iter().filter(may_block);
         let overlapping = self.plan.state().networks.iter().filter(|(_, it)| it.nat).filter_map(|(name, network)| {
             // A summary route, such as 10.0.0.0/8, is no evidence that the subnet is in use.

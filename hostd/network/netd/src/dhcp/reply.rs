@@ -7,7 +7,7 @@ use dhcproto::v4::{CLIENT_PORT, DhcpOption, Message, MessageType, Opcode};
 use hickory_proto::rr::Name;
 use ipnet::Ipv4Net;
 
-use super::request::Request;
+use super::request::{HTTP_BOOT_CLASS, Request};
 use super::{LEASE_SECONDS, REBINDING_SECONDS, RENEWAL_SECONDS};
 use crate::index::Index;
 use crate::{DhcpSettings, Record};
@@ -40,6 +40,9 @@ pub(crate) fn respond(request: &[u8], index: &Index) -> Option<Reply> {
     if kind != MessageType::Nak {
         options.extend(network_options(record, index));
         set_boot_file(&mut reply, &index.dhcp, request.is_uefi);
+        if request.is_http_boot && reply.fname().is_some_and(|file| file.windows(3).any(|it| it == b"://")) {
+            options.push(DhcpOption::ClassIdentifier(HTTP_BOOT_CLASS.to_vec()));
+        }
     }
     if kind != MessageType::Nak && request.kind != MessageType::Inform {
         reply.set_yiaddr(record.ip);

@@ -8,6 +8,9 @@ use std::net::Ipv4Addr;
 use dhcproto::v4::{Flags, HType, MessageType, Opcode, OptionCode, borrowed};
 use pnet_base::MacAddr;
 
+/// UEFI HTTP boot takes a URL only from a reply that repeats this vendor class.
+pub(super) const HTTP_BOOT_CLASS: &[u8] = b"HTTPClient";
+
 pub(super) struct Request {
     pub(super) kind: MessageType,
     pub(super) xid: u32,
@@ -19,6 +22,8 @@ pub(super) struct Request {
     pub(super) client_id: Option<Vec<u8>>,
     /// Whether the first client architecture (RFC 4578) is another than x86 BIOS.
     pub(super) is_uefi: bool,
+    /// Whether the vendor class is that of UEFI HTTP boot.
+    pub(super) is_http_boot: bool,
 }
 
 impl Request {
@@ -31,7 +36,7 @@ impl Request {
             return None;
         }
         let (mut kind, mut requested_ip, mut server_id, mut client_id) = (None, None, None, None);
-        let mut is_uefi = false;
+        let (mut is_uefi, mut is_http_boot) = (false, false);
         for option in message.opts() {
             let address = || <[u8; 4]>::try_from(option.data()).ok().map(Ipv4Addr::from);
             match (option.code(), option.data()) {
@@ -40,6 +45,7 @@ impl Request {
                 (OptionCode::ServerIdentifier, _) => server_id = Some(address()?),
                 (OptionCode::ClientIdentifier, id) => client_id = Some(id.to_vec()),
                 (OptionCode::ClientSystemArchitecture, &[high, low, ..]) => is_uefi = [high, low] != [0, 0],
+                (OptionCode::ClassIdentifier, class) => is_http_boot = class.starts_with(HTTP_BOOT_CLASS),
                 _ => {}
             }
         }
@@ -54,6 +60,7 @@ impl Request {
             server_id: server_id.filter(is_set),
             client_id,
             is_uefi,
+            is_http_boot,
         })
     }
 }

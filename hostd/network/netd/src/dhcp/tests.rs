@@ -123,6 +123,14 @@ fn the_options_of_the_network_replace_or_extend_the_defaults() {
         assert_eq!(String::from_utf8_lossy(&bytes[108..236]).trim_end_matches('\0'), file);
     }
 
+    let (http, pxe): (&[u8], &[u8]) = (b"HTTPClient:Arch:00016:UNDI:003001", b"PXEClient:Arch:00007:UNDI:003001");
+    let url = "http://192.0.2.1/shimx64.efi";
+    for (file, class, is_repeated) in [(url, http, true), (url, pxe, false), ("shimx64.efi", http, false)] {
+        index.dhcp.uefi_boot_file = Some(file.to_owned());
+        let reply = respond(&request(DISCOVER, NONE, &[(93, &[0, 16]), (60, class)]), &index).unwrap();
+        assert_eq!(options(&reply).get(&60).copied(), is_repeated.then_some(&b"HTTPClient"[..]), "{file}");
+    }
+
     index.dhcp.without_default_route.insert(OWN.into());
     let reply = respond(&request(DISCOVER, NONE, &[]), &index).unwrap();
     assert_eq!((options(&reply).get(&3), options(&reply)[&121]), (None, &routes[..]));

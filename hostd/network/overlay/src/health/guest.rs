@@ -108,7 +108,8 @@ impl SyntheticGuest {
         network.create("veth", LinkVeth::new(NIC, PORT).setns_by_fd(namespace.descriptor()).build())?;
         let (port, nic) = (network.ensure_up(PORT, mtu.into(), Some(bridge))?, links.index(NIC)?);
         links.change(LinkUnspec::new_with_index(nic).address(addresses.mac.octets().to_vec()).mtu(mtu.into()).up())?;
-        links.add_address(nic, Ipv4Net::new_assert(addresses.ip, ADDRESSES.prefix_len()))?;
+        // With a subnet, any machine of a LAN could fill the neighbor table by sending from its addresses.
+        links.add_address(nic, addresses.ip.into())?;
         if let Some(gateway) = gateway {
             links.add_address(nic, addresses.exempt_ip.into())?;
             links.set_link_route(nic, gateway)?;
@@ -121,9 +122,12 @@ impl SyntheticGuest {
     fn set_neighbors(&mut self, peers: impl Iterator<Item = GuestAddresses>) -> Result {
         let gateway = self.settings.gateway.map(|ip| (ip, gateway_mac(0)));
         let all = peers.map(|peer| (peer.ip, peer.mac)).chain(gateway);
-        let wanted = all.map(|(ip, mac)| Forward::Neighbor { device: self.nic, ip, mac }).collect();
+        let all: Vec<_> = all.collect();
+        let wanted = all.iter().map(|&(ip, mac)| Forward::Neighbor { device: self.nic, ip, mac }).collect();
         if wanted != self.neighbors {
-            forwarding::apply(&mut self.namespace.run(Links::open)?, &wanted, &self.neighbors)?;
+            let mut links = self.namespace.run(Links::open)?;
+            forwarding::apply(&mut links, &wanted, &self.neighbors)?;
+            all.iter().try_for_each(|(ip, _)| links.set_link_route(self.nic, *ip))?;
             self.neighbors = wanted;
         }
         Ok(())

@@ -31,7 +31,7 @@ pub struct PathProbe {
 }
 
 impl PathProbe {
-    /// Takes milliseconds if all paths work, and several seconds otherwise.
+    /// Blocks for several seconds if a probe gets no response.
     pub fn run(mut self) -> Result<Vec<PathResult>> {
         self.send(TIMEOUT, |_, _| true)?;
         self.send_controls()?;

@@ -8,6 +8,8 @@ use statemachine::reasons;
 use super::exchange::{HEADER_BYTES, Outcome, Probe, ProbeKind};
 
 const SMALL_BYTES: u16 = 64;
+/// A gateway often has this MTU although the hosts use jumbo frames. TCP adapts to that.
+const MAX_OUTBOUND_BYTES: u16 = 1500;
 /// That of traceroute, on which no server listens.
 pub(super) const CLOSED_PORT: u16 = 33434;
 /// The start of a QUIC packet with a reserved version (RFC 9000, section 15), an 8-byte destination connection ID and
@@ -67,7 +69,7 @@ impl PathTrials {
     }
 
     pub(super) fn outbound(source: Ipv4Addr, target: SocketAddrV4, mtu: u16) -> PathTrials {
-        let mut trials = ping_and_udp(source, target, mtu);
+        let mut trials = ping_and_udp(source, target, mtu.min(MAX_OUTBOUND_BYTES));
         for trial in &mut trials {
             trial.control = Some(Probe { source: Ipv4Addr::UNSPECIFIED, ..trial.probe.clone() });
         }
@@ -88,6 +90,7 @@ impl PathTrials {
     }
 
     pub(super) fn result(&self, mtu: u16) -> PathResult {
+        let mtu = if self.path == NetworkPath::Outbound { mtu.min(MAX_OUTBOUND_BYTES) } else { mtu };
         let counted = || self.trials.iter().filter(|trial| !trial.has_control_failed);
         let passed = || counted().filter(|trial| trial.outcome == Outcome::Responded);
         let failed = || counted().filter(|trial| trial.outcome != Outcome::Responded);
@@ -148,6 +151,12 @@ mod tests {
         }
         let result = path.result(1390);
         (result.status, result.detail)
+    }
+
+    #[test]
+    fn an_overlay_with_jumbo_frames_needs_no_gateway_with_them() {
+        let path = PathTrials::outbound([169, 254, 192, 1].into(), "192.0.2.1:33434".parse().unwrap(), 8890);
+        assert_eq!(path.trials[2].probe.kind, ProbeKind::Echo { bytes: 1500 });
     }
 
     #[test]
