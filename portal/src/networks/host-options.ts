@@ -13,7 +13,8 @@ const isEmpty = (value: unknown) => typeof value === "object" && value !== null 
 export const withoutDefaults = <T extends object>(fields: T) =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => isSet(value))) as { [F in keyof T]?: NonNullable<T[F]> };
 
-export function joinOptions(config: ApiConfig, options: Schema<"HostNetworkOptions">): HostConfig {
+/** A host of release 0.3 sends no options. */
+export function joinOptions(config: ApiConfig, options: Schema<"HostNetworkOptions"> = { interfaces: {} }): HostConfig {
   const byName = new Map(Object.entries(options.interfaces));
   const entries = Object.entries(config.interfaces).map(([name, definition]): [string, HostInterface] => {
     const own = byName.get(name);

@@ -130,6 +130,12 @@ impl HostNetworkOptions {
         if options.metric == Some(0) || own.iter().any(|route| route.metric == Some(0)) {
             return Err(reasons::METRIC_ZERO.to_owned());
         }
+        // Its link route would take the address from the interface that has its subnet.
+        let is_local =
+            |via: &IpAddr| config.interfaces.values().flat_map(|it| &it.addresses).any(|it| it.contains(via));
+        if let Some(route) = own.iter().find(|route| route.is_onlink && is_local(&route.via)) {
+            return Err(reasons::gateway_invalid(&route.via));
+        }
         own.iter().try_for_each(|route| check_precedence(route, &all))
     }
 }

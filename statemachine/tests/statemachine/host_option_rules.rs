@@ -102,6 +102,7 @@ fn metrics_order_routes_and_only_onlink_allows_a_gateway_outside_the_subnets() {
         (rented("10.2.0.1"), onlink(), ""),
         (rented("10.2.0.1"), json!({}), "add onlink"),
         (rented("10.1.0.1"), onlink(), "another machine"),
+        (json!({"a": rented("10.2.0.1")["a"], "b": {"addresses": ["10.2.0.5/24"]}}), onlink(), "another machine"),
         (rented("2001:db8::1"), onlink(), "another machine"),
         (json!({"a": {"dhcp": true}}), onlink(), "onlink applies to gateways"),
         (two(), json!({"a": {"metric": 1}, "b": {"metric": 2}}), ""),

@@ -68,6 +68,8 @@ impl HostNetwork {
             return Err(CANCELLED.to_owned());
         }
         let (own, cluster_address) = (self.member.own(), self.cluster_address);
+        // A change would overwrite a configuration that the site does not know.
+        super::read_status(state.feature_level()).await?;
         peers::check_quorum(&self.member, state)?;
         self.member.node().check_restart().await.map_err(|why| why.to_string())?;
         let (peers, hosts) = peers::survey(&self.member, state).await?.into_iter().unzip();

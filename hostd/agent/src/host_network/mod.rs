@@ -75,15 +75,7 @@ impl HostNetwork {
                 .map(|failure| ChangeOutcome { order: pending.order, failure: failure.map(|why| text::detail(&why)) }),
             None => None,
         };
-        let read = blocking(hostnet::status_with_options).await;
-        let read = read.map_err(|error| format!("cannot read the host's network configuration: {error}"));
-        // A host keeps its network when it joins another site.
-        let read = read.and_then(|read| match &read {
-            Some((_, options)) if !options.is_empty() && level < HostNetworkOptions::FEATURE_LEVEL => {
-                Err("cannot record the host's bond and route options; upgrade all hosts of the site".to_owned())
-            }
-            _ => Ok(read),
-        });
+        let read = read_status(level).await;
         // The outcome of a change is reported even if the configuration cannot be read.
         let (status, options) = match read.clone() {
             Ok(Some((status, options))) => (shortened(status), options),
@@ -103,6 +95,17 @@ impl HostNetwork {
     async fn report(&self, command: HostNetworkCommand) -> Result<(), String> {
         let result = self.member.propose(Actor::Host(self.member.own()), None, command.into()).await;
         result.map(drop).map_err(|problem| format!("cannot record the host's network: {}", problem.detail))
+    }
+}
+
+async fn read_status(level: u32) -> Result<Option<(HostNetworkStatus, HostNetworkOptions)>, String> {
+    let read = blocking(hostnet::status_with_options).await;
+    match read.map_err(|error| format!("cannot read the host's network configuration: {error}"))? {
+        // A host keeps its network when it joins another site.
+        Some((_, options)) if !options.is_empty() && level < HostNetworkOptions::FEATURE_LEVEL => {
+            Err("cannot record the host's bond and route options; upgrade all hosts of the site".to_owned())
+        }
+        status => Ok(status),
     }
 }
 

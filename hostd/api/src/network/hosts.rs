@@ -39,7 +39,7 @@ pub struct HostNetworkRequest {
     /// The request fails if the host has another configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<HostNetworkConfig>,
-    /// All bond and route options of `config`. A host that has some requires this field, except for a release.
+    /// All bond and route options of `config`. A host that has some requires this or `expected_options`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<HostNetworkOptions>,
     /// The request fails if the host has other options.

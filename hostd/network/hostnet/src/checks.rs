@@ -147,7 +147,16 @@ impl Checks {
                 program::run(&["ip", "neighbor", "flush", "all"])?;
             }
             self.has_selected = true;
-            self.check_paths(config, kernel).map_err(|error| match active.is_empty() {
+            let checked = self.check_paths(config, kernel).and_then(|()| check_arp_targets(options, kernel));
+            // The kernel selects another member after a change of a link.
+            let now = Kernel::read()?;
+            let selected = |bond: &str| now.link(bond).and_then(|link| link.info.data["active_slave"].as_str());
+            if let Some((bond, member)) = active.iter().find(|(bond, it)| selected(bond).is_some_and(|now| now != *it))
+            {
+                self.has_selected = false;
+                return Err(Error::Check(format!("{member} does not stay the active member of {bond}")));
+            }
+            checked.map_err(|error| match active.is_empty() {
                 true => error,
                 false => {
                     Error::Check(format!("with {} active, {error}", list(active.iter().map(|(_, member)| member))))
@@ -240,6 +249,18 @@ impl<'a> Subnet<'a> {
             None => Ok(()),
         }
     }
+}
+
+/// A bond whose targets are all wrong works until its ARP monitor expires, which can be after the trial.
+fn check_arp_targets(options: &HostNetworkOptions, kernel: &Kernel) -> Result {
+    for (name, interface) in options.interfaces.iter().filter(|(_, it)| !it.bond.arp_ip_target.is_empty()) {
+        let targets = interface.bond.arp_ip_target.iter().map(|target| IpAddr::from(*target));
+        let others: BTreeSet<IpAddr> = targets.filter(|target| kernel.holder(*target).is_none()).collect();
+        if ping::responders(others.iter().copied())?.is_empty() && kernel::neighbors()?.is_disjoint(&others) {
+            return Err(Error::Check(format!("no ARP target of {name} responds; use the address of another machine")));
+        }
+    }
+    Ok(())
 }
 
 /// The members of each active-backup bond, with the preferred one first.

@@ -7,7 +7,7 @@ use statemachine::network::{BondMode, BondOptions, BondingMode, InterfaceKind};
 use crate::kernel::Link;
 
 /// The kernel's defaults of the compared options of a bond. The empty text stands for an unset option.
-const BOND_DEFAULTS: [(&str, &str); 13] = [
+const BOND_DEFAULTS: [(&str, &str); 17] = [
     ("xmit_hash_policy", "layer2"),
     ("lacp_rate", "slow"),
     ("miimon", "0"),
@@ -21,6 +21,10 @@ const BOND_DEFAULTS: [(&str, &str); 13] = [
     ("arp_ip_target", ""),
     ("arp_validate", "none"),
     ("min_links", "0"),
+    ("arp_all_targets", "any"),
+    ("tlb_dynamic_lb", "1"),
+    ("packets_per_slave", "1"),
+    ("all_slaves_active", "0"),
 ];
 
 /// The options that `link` has and that its definition lacks, for the list of losses. An option that the definition

@@ -112,10 +112,11 @@ fn network_address(value: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// One line without terminal escapes and without characters that hide or reorder text. `None` if it is empty.
+/// One line without terminal escapes, bidirectional controls and invisible letters. `None` if it is empty.
 fn text(value: &[u8]) -> Option<String> {
     let sanitized = |character: char| match character {
         _ if character.is_whitespace() || character == '\0' => ' ',
+        '\u{115f}' | '\u{1160}' | '\u{3164}' | '\u{ffa0}' => char::REPLACEMENT_CHARACTER,
         _ if character.is_ascii_graphic() || character.is_alphanumeric() => character,
         _ => char::REPLACEMENT_CHARACTER,
     };

@@ -183,6 +183,23 @@ fn dropped(before: &HostNetworkConfig, after: &HostNetworkConfig, removed: &[Str
         lost.extend(settings(old).into_iter().filter(|it| !removed.contains(name) && !kept.contains(it)));
         let has_no_mtu = after.interfaces.get(name).is_some_and(|new| new.mtu.is_none());
         lost.extend(old.mtu.filter(|_| has_no_mtu).map(|mtu| format!("the MTU {mtu} of {name}")));
+        // Several routes to one destination can become fewer.
+        let Some(new) = after.interfaces.get(name) else { continue };
+        let routes = old.routes.iter().filter(|route| {
+            let count = |config: &HostNetworkConfig| {
+                config.interfaces.values().flat_map(|it| &it.routes).filter(|it| it.to == route.to).count()
+            };
+            !new.routes.contains(route) && (1..count(before)).contains(&count(after))
+        });
+        lost.extend(routes.map(|route| format!("the route to {} through {}", route.to, route.via)));
+        let gateways = old.gateways.iter().filter(|gateway| {
+            let count = |config: &HostNetworkConfig| {
+                let all = config.interfaces.values().flat_map(|it| &it.gateways);
+                all.filter(|it| it.is_ipv4() == gateway.is_ipv4()).count()
+            };
+            !new.gateways.contains(gateway) && (1..count(before)).contains(&count(after))
+        });
+        lost.extend(gateways.map(|gateway| format!("the gateway {gateway}")));
     }
     lost
 }
