@@ -23,6 +23,7 @@
     ("/v1/spm", round_trip::<List<SpmView>>),
     ("/v1/top", round_trip::<TopView>),
     ("/v1/jobs", round_trip::<List<JobView>>),
+    ("/v1/address-sets", round_trip::<List<AddressSetView>>),
     ("/v1/floating-ips", round_trip::<List<FloatingIpView>>),
     ("/v1/floating-ranges", round_trip::<List<FloatingRangeView>>),
     ("/v1/mac-pools", round_trip::<List<MacPoolView>>),

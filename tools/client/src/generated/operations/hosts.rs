@@ -159,7 +159,7 @@ operation! {
 operation! {
     /// A host's interfaces, the configuration that Quorate manages, and its pending and last change.
     HostsNetworkShowOperation: GET "/v1/hosts/{host}/network";
-    hosts_network_show(path host: &str) -> Item<HostNetworkView>;
+    hosts_network_show(path host: &str) -> Item<HostNetworkDetails>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
@@ -182,6 +182,11 @@ operation! {
     /// Keeps a change that awaits a confirmation. Send it over a new connection to that host.
     HostsNetworkConfirmOperation: POST "/v1/hosts/{host}/network/confirm" idempotency_key;
     hosts_network_confirm(path host: &str) -> WriteResponse;
+}
+operation! {
+    /// Lists the switch ports that the host's NICs currently receive LLDP from. The sender chooses all values.
+    HostsNetworkNeighborsOperation: GET "/v1/hosts/{host}/network/neighbors";
+    hosts_network_neighbors(path host: &str) -> List<LldpNeighbor>;
 }
 operation! {
     /// Powers a host off or on through its fence devices. The host's `power_order` shows the outcome.

@@ -3,6 +3,43 @@
 use crate::macros::*;
 
 operation! {
+    /// Lists the address sets. A tenant gets those that its security groups refer to.
+    AddressSetsListOperation: GET "/v1/address-sets";
+    address_sets_list() -> List<AddressSetView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Creates an address set of the site.
+    AddressSetsCreateOperation: POST "/v1/address-sets" idempotency_key;
+    address_sets_create(json body: &AddressSetCreate) -> WriteResponse;
+}
+operation! {
+    /// Deletes an address set that no rule refers to.
+    AddressSetsRemoveOperation: DELETE "/v1/address-sets/{set}" idempotency_key;
+    address_sets_remove(path set: &str) -> WriteResponse;
+}
+operation! {
+    /// An address set.
+    AddressSetsShowOperation: GET "/v1/address-sets/{set}";
+    address_sets_show(path set: &str) -> Item<AddressSetView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
+    /// Adds and removes entries. They apply to running guests immediately, also to their open connections.
+    AddressSetsChangeOperation: PATCH "/v1/address-sets/{set}" idempotency_key;
+    address_sets_change(path set: &str, json body: &AddressSetPatch) -> WriteResponse;
+}
+operation! {
     /// Deletes a role, so that its traffic uses the management network.
     ClustersNetworkRolesRemoveOperation: DELETE "/v1/clusters/{cluster}/network-roles/{role}" idempotency_key;
     clusters_network_roles_remove(path cluster: &str, path role: &str) -> WriteResponse;
@@ -291,4 +328,9 @@ operation! {
     /// Adds and removes rules. They apply to running guests immediately, also to their open connections.
     SecurityGroupsChangeOperation: PATCH "/v1/security-groups/{group}" idempotency_key;
     security_groups_change(path group: &str, json body: &SecurityGroupPatch) -> WriteResponse;
+}
+operation! {
+    /// Adds and removes rules of any kind, including deny rules and rules with an address set.
+    SecurityGroupsRulesChangeOperation: PATCH "/v1/security-groups/{group}/rules" idempotency_key;
+    security_groups_rules_change(path group: &str, json body: &FilterRulesPatch) -> WriteResponse;
 }

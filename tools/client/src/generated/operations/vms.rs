@@ -186,6 +186,12 @@ operation! {
     vms_cluster_move(path vm: &str, json body: &ClusterChoice) -> WriteResponse;
 }
 operation! {
+    /// The packets that security groups have dropped on a running guest's host in the last 10 minutes, newest first. It
+    /// needs the role admin on the VM's project or cluster.
+    VmsDroppedPacketsOperation: GET "/v1/vms/{vm}/dropped-packets";
+    vms_dropped_packets(path vm: &str) -> List<DroppedPackets>;
+}
+operation! {
     /// Sets the balloon target of a running VM, which reclaims or returns guest memory as far as possible.
     VmsMemoryOperation: POST "/v1/vms/{vm}/memory" idempotency_key;
     vms_memory(path vm: &str, json body: &VmMemory) -> WriteResponse;

@@ -28,6 +28,23 @@ object! {
     ip: required String,
 }
 object! {
+    /// A set belongs to the site. Rules refer to it by name, so it cannot be renamed.
+    AddressSet;
+    /// Subnets of either IP version, which may overlap.
+    addresses: required Vec<String>,
+}
+object! {
+    /// An address set was created or changed.
+    AddressSetDefinedEvent;
+    name: required String,
+    definition: required AddressSet,
+}
+object! {
+    /// An address set was deleted.
+    AddressSetRemovedEvent;
+    name: required String,
+}
+object! {
     AffinityGroup;
     name: required String,
     cluster: required ClusterId,
@@ -976,11 +993,22 @@ enumeration! {
     NetworkPathsReported(Box<NetworkPathsReportedEvent>) = "NetworkPathsReported",
     HostAddressesReported(Box<HostAddressesReportedEvent>) = "HostAddressesReported",
     DhcpOptionsChanged(Box<DhcpOptionsChangedEvent>) = "DhcpOptionsChanged",
+    HostNetworkOptionsRequested(Box<HostNetworkOptionsRequestedEvent>) = "HostNetworkOptionsRequested",
+    HostNetworkOptionsReported(Box<HostNetworkOptionsReportedEvent>) = "HostNetworkOptionsReported",
+    ExtendedRulesDefined(Box<ExtendedRulesDefinedEvent>) = "ExtendedRulesDefined",
+    AddressSetDefined(Box<AddressSetDefinedEvent>) = "AddressSetDefined",
+    AddressSetRemoved(Box<AddressSetRemovedEvent>) = "AddressSetRemoved",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
     EventsTrimmedEvent;
     upto: required Seq,
+}
+object! {
+    /// Replaces the rules of a security group that deny connections or refer to an address set.
+    ExtendedRulesDefinedEvent;
+    name: required String,
+    rules: required Vec<FilterRule>,
 }
 object! {
     /// A range of consecutive extents.
@@ -1264,6 +1292,18 @@ object! {
     HostNetworkChangeRequestedEvent;
     host: required HostId,
     change: required HostNetworkChange,
+}
+object! {
+    /// The options of the network configuration on the host's disk have changed.
+    HostNetworkOptionsReportedEvent;
+    host: required HostId,
+    options: required HostNetworkOptions,
+}
+object! {
+    /// The options of the network change that the same batch requests.
+    HostNetworkOptionsRequestedEvent;
+    host: required HostId,
+    options: required HostNetworkOptions,
 }
 object! {
     /// The network configuration on the host's disk has changed.
@@ -2095,7 +2135,7 @@ enumeration! {
     Project(ProjectId) = "project",
 }
 object! {
-    /// NICs and rules refer to it by name, so it cannot be renamed. Rules only allow, so their order has no effect.
+    /// NICs and rules refer to it by name, so it cannot be renamed. These rules allow, and their order has no effect.
     SecurityGroup;
     rules: required Vec<SecurityRule>,
 }

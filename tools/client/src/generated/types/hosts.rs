@@ -3,9 +3,64 @@
 use crate::macros::*;
 
 enumeration! {
+    /// The members on which only the monitor's own ARP packets prove a link, and not any traffic.
+    ArpValidate: External;
+    None = "none",
+    Active = "active",
+    Backup = "backup",
+    All = "all",
+}
+enumeration! {
+    /// The headers that select the member for a packet.
+    BondHashPolicy: External;
+    Layer2 = "layer2",
+    Layer2_3 = "layer2+3",
+    Layer3_4 = "layer3+4",
+    Encap2_3 = "encap2+3",
+    Encap3_4 = "encap3+4",
+}
+enumeration! {
     BondMode: External;
     ActiveBackup = "active-backup",
     N802_3ad = "802.3ad",
+}
+object! {
+    /// The options of a bond. Times are in milliseconds.
+    BondOptions new();
+    /// The interval of ARP requests, which replace the carrier check. Not for `802.3ad`, `balance-tlb` and
+    /// `balance-alb`.
+    arp_interval: optional_nullable u32,
+    /// The addresses that the ARP requests query.
+    arp_ip_target: optional Vec<String>,
+    arp_validate: optional_nullable ArpValidate,
+    /// How long a member stays in use without its carrier. A multiple of `miimon`.
+    downdelay: optional_nullable u32,
+    /// For `802.3ad`. Default: `fast`.
+    lacp_rate: optional_nullable LacpRate,
+    /// The interval of the carrier check. Default: 100, or 0 with `arp_interval`.
+    miimon: optional_nullable u32,
+    /// For `802.3ad`: the bond has no carrier with fewer working members.
+    min_links: optional_nullable u32,
+    /// Replaces the mode of the definition, which must be `802.3ad` for that mode, and `active-backup` for all others.
+    mode: optional_nullable BondingMode,
+    /// The preferred member, for `active-backup`, `balance-tlb` and `balance-alb`.
+    primary: optional_nullable String,
+    primary_reselect: optional_nullable PrimaryReselect,
+    /// How long a member must have its carrier before it is used. A multiple of `miimon`.
+    updelay: optional_nullable u32,
+    /// For `802.3ad`, where the default is `layer3+4`, and for `balance-xor` and `balance-tlb`, where it is `layer2`.
+    xmit_hash_policy: optional_nullable BondHashPolicy,
+}
+enumeration! {
+    /// All modes of Linux, in the order of their numbers.
+    BondingMode: External;
+    BalanceRr = "balance-rr",
+    ActiveBackup = "active-backup",
+    BalanceXor = "balance-xor",
+    Broadcast = "broadcast",
+    N802_3ad = "802.3ad",
+    BalanceTlb = "balance-tlb",
+    BalanceAlb = "balance-alb",
 }
 /// One boot of a host: `/proc/sys/kernel/random/boot_id`.
 pub type BootId = String;
@@ -278,7 +333,7 @@ object! {
     dhcp: optional bool,
     /// Name servers, for hosts with systemd-resolved. Other hosts keep their `/etc/resolv.conf`.
     dns: optional Vec<String>,
-    /// The default gateways. A host has at most one for each address family.
+    /// The default gateways. Several in one address family need different metrics.
     gateways: optional Vec<String>,
     kind: optional InterfaceKind,
     /// Default: 1500, or more if an interface on top of this one needs it.
@@ -346,6 +401,10 @@ object! {
     dry_run: optional bool,
     /// The request fails if the host has another configuration.
     expected: optional_nullable HostNetworkConfig,
+    /// The request fails if the host has other options.
+    expected_options: optional_nullable HostNetworkOptions,
+    /// All bond and route options of `config`. A host that has some requires this or `expected_options`.
+    options: optional_nullable HostNetworkOptions,
     /// Checks only the addresses and the connection to the cluster.
     skip_checks: optional bool,
     /// The host rolls back unless the change works within this time: 10 to 600 seconds, by default 90.
@@ -365,6 +424,20 @@ object! {
     HostNetworkConfig new(interfaces: BTreeMap<String, HostInterface>);
     /// By name. A NIC that only carries other interfaces needs no entry. Empty: Quorate manages no interface.
     interfaces: required BTreeMap<String, HostInterface>,
+}
+object! {
+    /// `GET /v1/hosts/{host}/network`.
+    HostNetworkDetails;
+    base: flattened HostNetworkView,
+    /// The bond and route options of `config`.
+    options: required HostNetworkOptions,
+    /// The bond and route options of the pending change.
+    pending_options: required HostNetworkOptions,
+}
+object! {
+    HostNetworkOptions new(interfaces: BTreeMap<String, InterfaceOptions>);
+    /// By the name of a defined interface. One without options needs no entry.
+    interfaces: required BTreeMap<String, InterfaceOptions>,
 }
 object! {
     HostNetworkView;
@@ -571,6 +644,34 @@ object! {
     id: required u32,
 }
 object! {
+    InterfaceOptions new();
+    bond: optional BondOptions,
+    /// The metric of its default routes, including those from DHCP and router advertisements. The lowest is preferred.
+    metric: optional_nullable u32,
+    /// Whether its gateways are directly reachable even outside its subnets, as with a /32 address.
+    onlink: optional bool,
+    route_metrics: optional Vec<RouteMetric>,
+}
+enumeration! {
+    /// How often the switch is to send LACP packets: every 30 seconds, or every second.
+    LacpRate: External;
+    Slow = "slow",
+    Fast = "fast",
+}
+object! {
+    LldpNeighbor;
+    /// The host's NIC.
+    interface: required String,
+    /// Usually the switch's MAC address.
+    chassis_id: required String,
+    port_id: required String,
+    system_name: nullable String,
+    port_description: nullable String,
+    management_address: nullable String,
+    /// The VLAN of the port's untagged frames.
+    vlan: nullable u32,
+}
+object! {
     /// A temporary log level for a host.
     LogLevel new(level: String, seconds: u64);
     /// `error`, `warn`, `info`, `debug`, `trace`, or filters such as `info,hostd::reconcile=debug`.
@@ -704,6 +805,20 @@ object! {
     action: required PowerAction,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
+}
+enumeration! {
+    /// When a primary member that has recovered becomes active again.
+    PrimaryReselect: External;
+    Always = "always",
+    Better = "better",
+    Failure = "failure",
+}
+object! {
+    /// The metric of one of the interface's static routes.
+    RouteMetric new(to: String, via: String, metric: u32);
+    to: required String,
+    via: required String,
+    metric: required u32,
 }
 object! {
     /// The measurements at one point in time.

@@ -3,6 +3,33 @@
 use crate::macros::*;
 
 object! {
+    /// `POST /v1/address-sets`.
+    AddressSetCreate new(name: String);
+    /// Lowercase letters, digits and hyphens. It cannot be changed.
+    name: required String,
+    /// In CIDR notation.
+    addresses: optional Vec<String>,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
+object! {
+    /// `PATCH /v1/address-sets/{set}`. Both lists take effect together.
+    AddressSetPatch new();
+    /// In CIDR notation.
+    add: optional Vec<String>,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// The request fails if the set lacks one.
+    remove: optional Vec<String>,
+}
+object! {
+    AddressSetView;
+    name: required String,
+    addresses: required Vec<String>,
+    /// The security groups whose rules refer to the set, as far as the caller may read them.
+    groups: required Vec<String>,
+}
+object! {
     AddressView;
     ip: required String,
     ipv6: nullable String,
@@ -42,6 +69,23 @@ object! {
     search_domains: optional Vec<String>,
     /// In place of `boot_file`, for guests with UEFI.
     uefi_boot_file: optional_nullable String,
+}
+object! {
+    /// Allows or denies connections, with their responses.
+    FilterRule new(action: RuleAction, traffic: SecurityRule);
+    action: required RuleAction,
+    traffic: required SecurityRule,
+    /// The peer has an address in this set. `traffic` must then have no `cidr` and no `group`.
+    address_set: optional_nullable String,
+}
+object! {
+    /// `PATCH /v1/security-groups/{group}/rules`. Both lists take effect together.
+    FilterRulesPatch new();
+    add: optional Vec<FilterRule>,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// The request fails if the group lacks one.
+    remove: optional Vec<FilterRule>,
 }
 object! {
     /// `PUT /v1/floating-ips/{ip}/attachment`.
@@ -398,6 +442,12 @@ object! {
     /// The security group that every NIC on the network has.
     group: optional_nullable String,
 }
+enumeration! {
+    /// A deny rule in any group of a NIC overrides the allow rules of all its groups.
+    RuleAction: External;
+    Deny = "deny",
+    Allow = "allow",
+}
 object! {
     /// `POST /v1/security-groups`.
     SecurityGroupCreate new(name: String);
@@ -427,9 +477,12 @@ object! {
 object! {
     SecurityGroupView;
     name: required String,
+    /// The allow rules that refer to no address set.
     rules: required Vec<SecurityRule>,
     /// The number of NICs that have the group.
     nic_count: required u64,
+    /// The deny rules, and the rules that refer to an address set.
+    extended_rules: optional Vec<FilterRule>,
 }
 object! {
     /// Allows connections, with their responses. Without `cidr` and `group`, the peer can be any address.
@@ -442,11 +495,6 @@ object! {
     group: optional_nullable String,
     /// The destination ports, for TCP and UDP. Null: all.
     ports: optional_nullable PortRange,
-}
-enumeration! {
-    TrafficDirection: External;
-    In = "in",
-    Out = "out",
 }
 object! {
     TrafficExplanation;

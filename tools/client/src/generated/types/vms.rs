@@ -216,6 +216,23 @@ enumeration! {
 /// A disk on a storage domain.
 pub type DiskId = String;
 object! {
+    /// The packets that the security groups of a NIC have dropped, with the same addresses, protocol and destination
+    /// port.
+    DroppedPackets;
+    /// The time of the first packet. The entry expires 10 minutes later.
+    since: required String,
+    nic: required String,
+    /// `in` for packets to the guest.
+    direction: required TrafficDirection,
+    /// `tcp`, `udp`, `icmp`, `icmpv6`, or the number of another IP protocol.
+    protocol: required String,
+    source: required String,
+    destination: required String,
+    packets: required u64,
+    /// The destination port of TCP and UDP.
+    port: optional_nullable u32,
+}
+object! {
     /// The empty body of `POST /v1/vms/{id}/reset` and similar requests.
     EmptyBody new();
     /// Change nothing; the response lists the events that the write would cause.
@@ -944,6 +961,11 @@ object! {
     sockets: required u32,
     cores: required u32,
     threads: required u32,
+}
+enumeration! {
+    TrafficDirection: External;
+    In = "in",
+    Out = "out",
 }
 object! {
     TrimResponse;
