@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 use crate::reasons;
 
-/// NICs and rules refer to it by name, so it cannot be renamed. Rules only allow, so their order has no effect.
+/// NICs and rules refer to it by name, so it cannot be renamed. These rules allow, and their order has no effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SecurityGroup {
     pub rules: BTreeSet<Rule>,

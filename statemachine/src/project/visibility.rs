@@ -69,6 +69,10 @@ impl Roles {
     /// The security groups whose rules the user may read. A tenant does not see a group of the site that only the VMs
     /// of others use. It takes one pass over the site's VMs.
     pub fn visible_groups(&self, state: &State) -> BTreeSet<String> {
+        self.groups(state, self.administers_a_network())
+    }
+
+    fn groups(&self, state: &State, assigns_groups: bool) -> BTreeSet<String> {
         let (mut own, mut others) = (BTreeSet::new(), BTreeSet::new());
         for (id, vm) in state.vms.iter() {
             for group in state.specs_of(id, vm).flat_map(|spec| &spec.nics).flat_map(|nic| &nic.security_groups) {
@@ -82,8 +86,7 @@ impl Roles {
                 .filter(|(network, _)| self.sees_network(state, network))
                 .map(|(_, group)| group),
         );
-        let (is_tenant, assigns_groups) = (self.is_tenant(state), self.administers_a_network());
-        let sees_all = self.shares_objects(state) || assigns_groups && !is_tenant;
+        let sees_all = self.shares_objects(state) || assigns_groups && !self.is_tenant(state);
         let is_visible = |name: &&String| {
             let object = OwnedObject::security_group(name);
             let is_shared = sees_all || own.contains(*name) || assigns_groups && !others.contains(*name);
@@ -92,17 +95,17 @@ impl Roles {
         state.security_groups.iter().map(|(name, _)| name).filter(is_visible).cloned().collect()
     }
 
-    pub fn sees_all_address_sets(&self, state: &State) -> bool {
+    fn sees_all_address_sets(&self, state: &State) -> bool {
         self.on(state, Scope::Site).is_some() || self.shares_objects(state)
     }
 
-    /// The address sets that the user may read and use in rules. A tenant has only those that its visible groups refer
-    /// to, because a set can list the addresses of another tenant.
-    pub(crate) fn visible_address_sets(&self, state: &State) -> BTreeSet<String> {
+    /// The address sets that the user may read and use in rules. A tenant has only those of the groups that it owns or
+    /// uses, because a set can list the addresses of another tenant, also before that tenant uses its group.
+    pub fn visible_address_sets(&self, state: &State) -> BTreeSet<String> {
         if self.sees_all_address_sets(state) {
             return state.address_sets.iter().map(|(name, _)| name.clone()).collect();
         }
-        let groups = self.visible_groups(state);
+        let groups = self.groups(state, self.administers_a_network() && !self.is_tenant(state));
         let rules = groups.iter().flat_map(|group| state.extended_rules_of(group));
         rules.filter_map(|rule| rule.address_set.clone()).collect()
     }

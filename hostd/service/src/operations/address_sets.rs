@@ -35,7 +35,8 @@ fn visible(
         for set in &mut sets {
             set.groups.retain(|group| groups.contains(group));
         }
-        sets.retain(|set| roles.sees_all_address_sets(state) || !set.groups.is_empty());
+        let visible = roles.visible_address_sets(state);
+        sets.retain(|set| visible.contains(&set.name));
         super::networks::deny_empty_list(state, &roles, &Vec::from_iter(groups))?;
     }
     Ok(sets)

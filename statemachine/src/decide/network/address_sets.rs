@@ -1,11 +1,13 @@
 //! The address sets of the site.
 
+use std::cell::LazyCell;
+
 use ipnet::IpNet;
 
 use crate::decide::{Context, Decided, validate};
 use crate::event::{AddressSetDefined, AddressSetRemoved};
 use crate::names;
-use crate::network::AddressSet;
+use crate::network::{AddressSet, FilterRule};
 use crate::reasons;
 use crate::rejection::Rejection;
 
@@ -38,12 +40,16 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
 }
 
 /// A set that the requester may not read gives the same error as a missing one.
-pub(super) fn check_usable(context: &Context<'_>, name: &str) -> Result<(), Rejection> {
-    known(context, name)?;
-    match context.narrow_roles().is_none_or(|roles| roles.visible_address_sets(context.state).contains(name)) {
-        true => Ok(()),
-        false => Err(invalid(reasons::address_set_unknown(&name))),
+pub(super) fn check_usable(context: &Context<'_>, rules: &[FilterRule]) -> Result<(), Rejection> {
+    // It takes a pass over all VMs.
+    let visible = LazyCell::new(|| context.narrow_roles().map(|roles| roles.visible_address_sets(context.state)));
+    for name in rules.iter().filter_map(|rule| rule.address_set.as_ref()) {
+        known(context, name)?;
+        if visible.as_ref().is_some_and(|visible| !visible.contains(name)) {
+            return Err(invalid(reasons::address_set_unknown(name)));
+        }
     }
+    Ok(())
 }
 
 pub(super) fn check_name(name: &str) -> Result<(), Rejection> {

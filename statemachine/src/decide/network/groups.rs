@@ -94,6 +94,7 @@ fn define(
     mut rules: BTreeSet<FilterRule>,
     new: &[FilterRule],
 ) -> Result<Decided, Rejection> {
+    address_sets::check_usable(context, new)?;
     for rule in new {
         check_rule(context, name, rule)?;
         rules.insert(rule.clone());
@@ -123,9 +124,6 @@ fn check_rule(context: &Context<'_>, name: &str, whole: &FilterRule) -> Result<(
     let rule = &whole.traffic;
     if let Some(group) = rule.group.as_deref().filter(|group| *group != name) {
         known(context, group)?;
-    }
-    if let Some(set) = &whole.address_set {
-        address_sets::check_usable(context, set)?;
     }
     let why = match (rule.ports, rule.cidr) {
         _ if whole.address_set.is_some() && (rule.cidr.is_some() || rule.group.is_some()) => {

@@ -152,6 +152,13 @@ fn a_tenant_refers_only_to_its_own_groups_and_to_the_sets_that_they_have() {
     site.set_up(change_rules("red", "in icmp from set office", ""));
     site.submit(&red.admin, with_set("red")).unwrap();
     assert_rejected(&mut site, &blue.admin, with_set("blue"), "you have no set office");
+    // The admin of a network sees the site's unused groups, which may be meant for another tenant.
+    site.set_up(new_group("unused"));
+    site.set_up(with_set("unused"));
+    let principal = statemachine::state::Principal::User(crate::world::users::account("blue-admin"));
+    let scope = Scope::Network(NetworkKey::of("lan"));
+    site.set_up(Command::RoleSet { principal, scope, role: Some(UserRole::Admin) });
+    assert_rejected(&mut site, &blue.admin, with_set("blue"), "you have no set office");
     let with_foreign_peer = change_rules("red", "deny in any from group blue", "");
     assert_rejected(&mut site, &red.admin, with_foreign_peer, "you have no security group");
     for command in [change_rules("blue", "deny in any", ""), create_set("own", ""), change_set("office", "::/0", "")] {

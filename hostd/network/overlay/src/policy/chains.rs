@@ -164,6 +164,8 @@ impl NicChains<'_> {
             without_ports.map(|packets| format!("{packets} goto {groups}_from_peer")).collect(),
             one(&format!("meta l4proto tcp goto {tap}_tcp")),
             each(&format!("KEY @accepted goto {tap}_udp_response")),
+            // The port alone does not show that the packet is a response.
+            one(&format!("{served} jump {groups}_from_denied")),
             one(&format!("{served} {response}")),
             ECHO_REPLIES.map(|packets| format!("{packets} {response}")).into(),
             one(&request),

@@ -11,10 +11,15 @@ use super::chains::Side;
 use super::ruleset::{MEMBERS, Ruleset};
 use crate::rules::list;
 
+const IS_FLOODED: &str = "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00";
+/// In a flooded frame, these reach a member of a group without its MAC address.
+const FLOODED_UNICAST: [&str; 2] = ["meta protocol ip ip daddr < 224.0.0.0", "meta protocol ip6 ip6 daddr != ff00::/8"];
+
 /// Adds the chains that the NICs with these groups share, and returns the prefix of their names. For each side:
 ///
 /// - `request` and `response` return if the rules allow the packet as that, and otherwise drop it. The guest's
 ///   `response` instead accepts or returns, because its packet may still be a request.
+/// - `denied` drops a packet of the guest if a deny rule matches it as a request.
 /// - `peer` accepts the packet if the rules of either direction allow its peer something, and otherwise drops it.
 pub(super) fn add_groups(table: &mut Ruleset, plan: &HostPlan, scope: Scope, groups: &BTreeSet<String>) -> String {
     let (prefix, state) = (format!("g{}", hash(&list(groups))), plan.state());
@@ -31,7 +36,9 @@ pub(super) fn add_groups(table: &mut Ruleset, plan: &HostPlan, scope: Scope, gro
             rules.iter().partition(|(rule, _)| rule.traffic.direction == side.direction());
         let dropped = format!("goto drop_{}", side.name());
         let (found, missing) = if side == Side::From { ("accept", "return") } else { ("return", dropped.as_str()) };
+        let denials = requests.iter().copied().filter(|(rule, _)| rule.is_deny() && side == Side::From).collect();
         for (kind, rules, port, allowed, denied) in [
+            ("denied", denials, "dport", "return", dropped.as_str()),
             ("request", requests, "dport", "return", dropped.as_str()),
             ("response", responses, "sport", found, missing),
         ] {
@@ -45,7 +52,7 @@ pub(super) fn add_groups(table: &mut Ruleset, plan: &HostPlan, scope: Scope, gro
                     chain.extend(peers.iter().map(|peer| format!("{peer}{service}{verdict}")));
                 }
             }
-            chain.push(denied.to_owned());
+            chain.push(if kind == "denied" { allowed } else { denied }.to_owned());
             table.chains.insert(name(kind), chain);
         }
         for (kind, direction) in [("peer_in", TrafficDirection::In), ("peer_out", TrafficDirection::Out)] {
@@ -90,7 +97,11 @@ fn peers_of(table: &mut Ruleset, state: &State, rule: &FilterRule, side: Side) -
             families.map(|(all, kind)| address(&all[0], format!("@{}", add_addresses(table, kind, &all)))).collect()
         }
         (None, Some(cidr), _) => vec![address(&cidr, cidr.to_string())],
-        (None, None, Some(group)) => vec![format!("ether {peer}addr @{MEMBERS}{group} ")],
+        (None, None, Some(group)) => {
+            let flooded = FLOODED_UNICAST.iter().filter(|_| rule.is_deny() && side == Side::From);
+            let flooded = flooded.map(|packets| format!("{IS_FLOODED} {packets} "));
+            [format!("ether {peer}addr @{MEMBERS}{group} ")].into_iter().chain(flooded).collect()
+        }
         (None, None, None) => vec![String::new()],
     }
 }

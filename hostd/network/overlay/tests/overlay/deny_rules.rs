@@ -51,6 +51,22 @@ fn a_deny_rule_of_another_group_stops_open_connections_and_no_others() {
 }
 
 #[test]
+fn a_port_that_has_served_a_flood_does_not_bypass_a_deny_rule() {
+    let mut site = Site::new();
+    site.create_group("open", &["in any", "out any", "deny out udp 53"]);
+    let (guest, peer) = (site.boot("web", 0), site.boot("peer", 0));
+    site.set_groups("web", &["open"]);
+    let sets = site.hosts[0].in_network("nft --terse list sets bridge");
+    let served = sets.split_whitespace().find(|word| word.contains("served")).unwrap();
+    site.hosts[0].in_network(&format!("nft add element bridge quorate_groups {served} {{ 17 . 5000 }}"));
+    let (client, denied, allowed) = (guest.udp("0.0.0.0:5000"), peer.udp("0.0.0.0:53"), peer.udp("0.0.0.0:54"));
+    for port in [53, 54] {
+        client.send_to(b"request", ("10.9.0.3", port)).unwrap();
+    }
+    assert_eq!((receive(&allowed).0.as_str(), has_data(&denied)), ("request", false));
+}
+
+#[test]
 fn a_changed_address_set_applies_at_once_and_is_repaired() {
     let mut site = Site::new();
     site.define_set("blocked", &[]);
@@ -87,17 +103,26 @@ fn a_changed_address_set_applies_at_once_and_is_repaired() {
 }
 
 #[test]
-fn fragments_and_icmp_errors_do_not_bypass_a_deny_rule() {
+fn fragments_icmp_errors_and_flooded_frames_do_not_bypass_a_deny_rule() {
     let mut site = super::physical::site();
     let settings = Some(ProfileSettings { filter: Some(NicFilter::None), trunk: None });
     let (network, name) = ("office".to_owned(), "default".to_owned());
     site.cluster.root(Command::NicProfileSet { network, name, settings }).unwrap();
-    site.create_group("web", &["out any", "deny out udp 53", "deny out any to 10.0.0.99"]);
+    site.create_group("db", &[]);
+    site.create_group(
+        "web",
+        &["out any", "deny out udp 53", "deny out any to 10.0.0.99", "deny out udp 55 to group db"],
+    );
     let taps = ["web", "peer"].map(|name| site.raw_tap(name, 0, ""));
     site.set_groups("web", &["web"]);
     let macs = ["web", "peer"].map(|name| crate::site::nic().mac_of(site.cluster.vm(name)));
     let frame = |label, peer, kind: Content| ipv4_frame(macs, &[], [100, peer], kind, label);
     let (later_fragment, unreachable) = ((17, 100, Vec::new()), (1, 0, vec![3, 3]));
+    let flooded = |label, port| {
+        let mut frame = frame(label, 1, segment(17, [5000, port], 0));
+        frame[..6].fill(0xff);
+        frame
+    };
     // A first fragment that ends within the UDP ports.
     let mut truncated = frame('.', 1, (17, 0x2000, Vec::new()));
     truncated.truncate(14 + 22);
@@ -115,10 +140,12 @@ fn fragments_and_icmp_errors_do_not_bypass_a_deny_rule() {
         frame('f', 99, unreachable),
         truncated,
         hidden,
+        flooded('I', 54),
+        flooded('j', 55),
         frame('.', 1, segment(17, [5000, 54], 0)),
     ];
     frames.iter().for_each(|frame| (&taps[0]).write_all(&[&[0; 10], &frame[..]].concat()).unwrap());
     let frames = std::iter::repeat_with(|| next_frame(&taps[1], DEADLINE.as_secs() as i64).unwrap());
     let labels = frames.filter(|frame| frame[6..12] == macs[0].octets()).map(|it| char::from(*it.last().unwrap()));
-    assert_eq!(labels.take_while(|label| *label != '.').collect::<String>(), "ACE");
+    assert_eq!(labels.take_while(|label| *label != '.').collect::<String>(), "ACEI");
 }
