@@ -359,13 +359,16 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "dhcp-route-is-default": "0.0.0.0/0은 기본 경로이며 별도의 설정이 있습니다",
   "dhcp-search-too-long": "합계가 {max}바이트를 넘습니다. 하나를 제거하십시오",
   "dhcp-server-reserved": "{ip}은(는) 게스트가 연결할 수 없는 예약 주소입니다. 서버의 실제 주소를 사용하십시오",
-  "hint-bridge-firewall": "이 호스트의 방화벽({chains})이 브리지 패킷도 거릅니다. 방화벽에서 허용하거나 `sysctl net.bridge.bridge-nf-call-iptables=0`을 실행하십시오",
+  "hint-bridge-firewall":
+    "이 호스트의 방화벽({chains})이 브리지 패킷도 거릅니다. 방화벽에서 허용하거나 `sysctl net.bridge.bridge-nf-call-iptables=0`을 실행하십시오",
   "hint-forward-firewall": "해당 호스트의 방화벽에서 qnat* 인터페이스의 패킷 전달을 허용하십시오",
   "hint-nat-firewall": "방화벽({chains})이 qnat* 인터페이스의 패킷을 전달하는지 확인하십시오",
   "hint-overlay-port": "호스트 사이의 UDP {port} 포트를 양방향으로 여십시오",
-  "nic-without-default-route": "{nic} NIC에 기본 경로가 없어 게스트가 이 NIC로 응답할 수 없습니다. NAT를 쓰는 첫 번째 NIC로 만들거나 `quorate network dhcp`를 참고하십시오",
+  "nic-without-default-route":
+    "{nic} NIC에 기본 경로가 없어 게스트가 이 NIC로 응답할 수 없습니다. NAT를 쓰는 첫 번째 NIC로 만들거나 `quorate network dhcp`를 참고하십시오",
   "path-forward-failed": "전달 포트 {port}의 연결이 {host} 호스트를 통과하지 못합니다. {why}",
-  "path-not-blocked": "차단되어야 하는 호스트 주소 {address}에 게스트가 연결됩니다. 네트워크 네임스페이스의 규칙을 바꾸는 프로그램을 찾으십시오",
+  "path-not-blocked":
+    "차단되어야 하는 호스트 주소 {address}에 게스트가 연결됩니다. 네트워크 네임스페이스의 규칙을 바꾸는 프로그램을 찾으십시오",
   "path-outbound-failed": "호스트는 {target}에 연결되지만 게스트는 외부에 연결할 수 없습니다. {why}",
   "path-to-dns-failed": "게스트가 네트워크의 DNS 서버에 연결할 수 없습니다. {why}",
   "path-to-gateway-failed": "게스트가 게이트웨이에 연결할 수 없습니다. {why}",

@@ -83,6 +83,7 @@ macro_rules! field {
     (setter required $field:ident $type:ty) => {};
     (setter $mode:ident $field:ident $type:ty) => {
         #[must_use]
+        #[allow(clippy::should_implement_trait, reason = "a setter has the name of its field, such as `add`")]
         pub fn $field(mut self, value: impl IntoField<$type>) -> Self {
             self.$field = Some(value.into_field().into());
             self
