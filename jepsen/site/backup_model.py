@@ -115,6 +115,8 @@ class BackupModel:
         self.vms: dict[str, Vm] = {}
         self.sites = {it: SiteModel() for it in SITES}
         self.backups: dict[str, Backup] = {}
+        # The IDs of those that have vanished since the last observation. A retention may have counted them before.
+        self.just_vanished: set[str] = set()
         self.comparisons = 0
 
     def add(self, entry: Json, site: str) -> None:
@@ -148,8 +150,9 @@ class BackupModel:
 
     def series_of(self, backup: Backup) -> list[Checkpoint]:
         listed = self.listed(backup.checkpoint.vm, (backup.repository,))
-        present = (it.checkpoint for it in listed if it.state == "present" and it.series == backup.series)
-        return [it for it in present if it.site == backup.checkpoint.site]
+        present = (it for it in listed if it.state == "present" or it.id in self.just_vanished)
+        same_series = (it.checkpoint for it in present if it.series == backup.series)
+        return [it for it in same_series if it.site == backup.checkpoint.site]
 
     def reason_to_keep(self, backup: Backup) -> tuple[str, str] | None:
         """Returns the name of a check and the reason."""
@@ -178,6 +181,7 @@ class BackupModel:
                 yield Finding(f"retention/{reason[0]}", f"{backup} was removed, but {reason[1]}")
         for backup in gone:
             backup.state = "removed"
+        self.just_vanished.clear()
 
     def uncopied(self, name: str) -> Iterator[Backup]:
         """The backups of a site that its copy job must keep, but that have no copy."""

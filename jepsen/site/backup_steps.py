@@ -124,6 +124,7 @@ def forget(pair: TwoSites, backup: Backup) -> bool:
     (password := FILES / "password").write_text(sheet_field(backup.repository, "Recovery key"))
     execute("restic", "-r", SITE / backup.repository, "--password-file", password, "--no-cache", "forget", backup.id)
     backup.state = "missing"
+    pair.model.just_vanished.add(backup.id)
     pair.model.sites[backup.checkpoint.site].needs_verification = True
     # A restore must not depend on a verification.
     restore(pair, backup.checkpoint.site, backup.checkpoint.vm, "all")

@@ -26,7 +26,7 @@ after(() => admin.close("backups"));
 
 const backups = () => admin.json<Schema<"LedgerEntryView">[]>("backup list");
 const repositories = () => admin.json<Schema<"RepositoryView">[]>("repository list");
-const schedules = () => admin.json<Schema<"BackupScheduleDetails">[]>("backup schedule list");
+const schedules = () => admin.json<Schema<"BackupScheduleView">[]>("backup schedule list");
 const row = (text: string | RegExp) => rowOf(admin.page, new RegExp(text));
 
 let backupName = "";

@@ -57,7 +57,7 @@ test("responses have the fields that the types require", async () => {
     "vms/web1": "Item_VmView",
     "vms/web1/why": "Item_WhyView",
     "hosts/n1": "Item_HostView",
-    "hosts/n1/network": "Item_HostNetworkDetails",
+    "hosts/n1/network": "Item_HostNetworkView",
     clusters: "List_ClusterView",
     quotas: "List_QuotaView",
     "security-groups": "List_SecurityGroupView",

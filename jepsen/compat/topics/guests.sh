@@ -17,8 +17,6 @@ make_guest_images() {
     mkdir "$firmware"
     assemble flash-writer 0 "$site/flash-writer"
     truncate -s $((0x37c000 - 0x10000)) "$firmware/OVMF_CODE_4M.fd"
-    # The VMM accepts only a file with the signature of a firmware volume.
-    printf _FVH | dd of="$firmware/OVMF_CODE_4M.fd" bs=1 seek=40 conv=notrunc status=none
     cat "$site/flash-writer" >>"$firmware/OVMF_CODE_4M.fd"
     cp /usr/share/OVMF/OVMF_VARS_4M.fd "$firmware/"
 }
@@ -27,7 +25,11 @@ has_seabios() { [ -e /usr/share/seabios/bios-256k.bin ]; }
 has_ovmf() { [ -d /usr/share/OVMF ]; }
 
 # Must run before the hosts start. The mount is private to the namespace.
-use_stand_in_for_ovmf() { mount --bind "$firmware" /usr/share/OVMF; }
+use_stand_in_for_ovmf() {
+    # The stand-ins in the packs lack the signature of a firmware volume, which every OVMF has and hostd requires.
+    printf _FVH | dd of="$firmware/OVMF_CODE_4M.fd" bs=1 seek=40 conv=notrunc status=none
+    mount --bind "$firmware" /usr/share/OVMF
+}
 
 # Types INPUT on the console of a VM, and waits until the console shows TEXT.
 console() { # VM INPUT TEXT

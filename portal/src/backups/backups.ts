@@ -10,7 +10,7 @@ import { Signal, useSignal } from "../signal.ts";
 
 export type Backup = Schema<"LedgerEntryView">;
 export type BackupDetails = Schema<"BackupDetails">;
-export type BackupSchedule = Schema<"BackupScheduleDetails">;
+export type BackupSchedule = Schema<"BackupScheduleView">;
 export type BackupTask = Schema<"BackupTaskView">;
 export type Repository = Schema<"RepositoryView">;
 export type RepositorySettings = Schema<"RepositorySettingsView">;

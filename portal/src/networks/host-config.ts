@@ -30,7 +30,7 @@ export type ReportedNic = Schema<"HostNicView">;
 
 export type PendingChange = Schema<"PendingChange">;
 
-export type HostNetworkView = Schema<"HostNetworkDetails">;
+export type HostNetworkView = Schema<"HostNetworkView">;
 
 export type NetworkRoleView = Schema<"NetworkRoleView">;
 

@@ -31,7 +31,7 @@ export type NetworkDetails = Schema<"NetworkDetails">;
 
 export type HostCheck = Schema<"HostCheck">;
 
-export type NetworkCheck = Schema<"NetworkCheckDetails">;
+export type NetworkCheck = Schema<"NetworkCheck">;
 
 export type PathCheck = Schema<"PathCheck">;
 

@@ -92,7 +92,7 @@ fn with_kvm_a_vm_explains_pending_changes_its_exit_and_a_rejected_start() {
     host.ok("storage create one --path ~/one");
     host.ok("vm create web --image writer.raw --firmware bios --memory 64MiB --start --wait");
     let warnings = host.warnings("vm set web --memory 4TiB");
-    assert!(warnings.contains("VM web has changes pending until the next start"), "{warnings}");
+    assert!(warnings.contains("VM web is too large to start") && !warnings.contains("reboot"), "{warnings}");
     assert!(warnings.contains("is pending: the guest started with a maximum of 64 MiB"), "{warnings}");
     host.ok("vm create twin --firmware bios --memory 64MiB --disk id=root,path=~/images/disk.raw");
     host.ok("vm create other --firmware bios --memory 64MiB --disk id=root,path=~/images/disk.raw");

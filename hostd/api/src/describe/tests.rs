@@ -68,6 +68,8 @@ fn every_event_kind_is_a_sentence_with_names_and_its_reason() {
         // These contain a whole object, whose error field is not the subject of the event.
         let has_reason = ["JobOrdered", "DrillPassed", "ReplicaChanged", "HostCapabilitiesReported"]
             .contains(&kind.as_str())
+            // The sample is the path `isolation`, the only one that has no detail.
+            || kind == "NetworkPathsReported"
             || fields.iter().all(|(name, value)| !is_reason(name) || text.contains(value.as_str()));
         if !has_reason || !text.starts_with(char::is_uppercase) {
             faults.push(text);

@@ -42,7 +42,8 @@ generators! { draw;
     "Traffic.GroupRequire" Admin 4 => {"network": draw.network()?, "group": draw.maybe(group(draw)?)};
     "Traffic.DhcpSet" Admin 3 => {"network": draw.name_in(&draw.state.networks)?, "options": {
         "default_route": draw.flag(), "search_domains": Vec::from_iter(draw.maybe("corp.example")),
-        "dns_servers": Vec::from_iter(draw.maybe("198.51.100.53")), "boot_file": draw.maybe("http://198.51.100.9/boot.ipxe"),
+        "dns_servers": Vec::from_iter(draw.maybe("198.51.100.53")), "boot_file": draw.maybe("pxelinux.0"),
+        "boot_server": draw.maybe("198.51.100.9"),
     }};
     "Traffic.ReportPaths" System 1 => {"host": draw.report(draw.host()?)?.host, "failures": {
         draw.network()?: [{"path": "dns", "target": "10.201.0.1", "status": "failed", "detail": "the probes are lost"}],

@@ -6,7 +6,7 @@
     ("/v1/vms", round_trip::<List<VmView>>),
     ("/v1/backup-coverage", round_trip::<List<VmBackupStatus>>),
     ("/v1/backup-objects", round_trip::<List<ObjectBackupStatus>>),
-    ("/v1/backup-schedules", round_trip::<List<BackupScheduleDetails>>),
+    ("/v1/backup-schedules", round_trip::<List<BackupScheduleView>>),
     ("/v1/backup-status", round_trip::<Item<BackupStatus>>),
     ("/v1/backup-summary", round_trip::<Item<BackupSummary>>),
     ("/v1/backup-tasks", round_trip::<List<BackupTaskView>>),

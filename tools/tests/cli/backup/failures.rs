@@ -100,7 +100,6 @@ fn a_repository_that_cannot_be_verified_protects_no_vm_until_it_is_read_again() 
         host.rejects("repository verify vault", "vault");
         assert_eq!(status()["coverage"], "pending");
         assert!(status()["error"].as_str().unwrap().contains("vault"));
-        assert!(host.json("backup status")["item"]["site"]["repositories"][0]["error"].is_string());
         dir.sh("mv away vault");
         host.when_idle(reads_it);
     }

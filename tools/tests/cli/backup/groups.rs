@@ -45,7 +45,8 @@ fn a_group_has_one_time_and_is_restored_only_while_it_is_complete() {
     host.ok(&format!("backup restore app --group {group} --as from-copy"));
 
     host.when_idle("vm set app --rename former");
-    host.ok("vm create app --size 1MiB --firmware bios");
+    host.ok("disk create blank --size 1MiB");
+    host.ok("vm create app --firmware bios --disk id=root,path=disk:blank");
     host.rejects(&format!("backup restore app --group {group} --overwrite"), "of another VM");
 }
 

@@ -19,7 +19,8 @@ fn site_with_stale_metadata(dir: &TestDir) -> Host {
     old.ok("snapshot create web a");
     fill();
     until("the upload's own volume is gone", || dir.volumes().len() == 2);
-    dir.sh("cd one/quorate/*/rec/*; until mkdir -p $(printf '%08x.part ' $(seq 200)); do :; done");
+    let site = old.json("status")["member"]["site"].as_str().unwrap().to_owned();
+    dir.sh(&format!("cd one/quorate/*/rec/*; until mkdir -p $(printf '%08x.{site}.part ' $(seq 200)); do :; done"));
     old
 }
 

@@ -44,7 +44,7 @@ operation! {
 operation! {
     /// The backup schedules.
     BackupSchedulesListOperation: GET "/v1/backup-schedules";
-    backup_schedules_list() -> List<BackupScheduleDetails>;
+    backup_schedules_list() -> List<BackupScheduleView>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).

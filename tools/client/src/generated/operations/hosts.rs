@@ -159,7 +159,7 @@ operation! {
 operation! {
     /// A host's interfaces, the configuration that Quorate manages, and its pending and last change.
     HostsNetworkShowOperation: GET "/v1/hosts/{host}/network";
-    hosts_network_show(path host: &str) -> Item<HostNetworkDetails>;
+    hosts_network_show(path host: &str) -> Item<HostNetworkView>;
     /// Wait until this seq is applied here: read your own writes.
     min_seq: u64,
     /// `linearizable`: the read sees every write that completed before it started (ReadIndex).

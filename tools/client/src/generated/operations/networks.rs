@@ -192,7 +192,7 @@ operation! {
 operation! {
     /// Sends probes between all hosts on a network, and names the hosts that have a problem. It takes up to 20 seconds.
     NetworksCheckOperation: POST "/v1/networks/{network}/check";
-    networks_check(path network: &str, json body: &EmptyBody) -> NetworkCheckDetails;
+    networks_check(path network: &str, json body: &EmptyBody) -> NetworkCheck;
 }
 operation! {
     /// The DHCP options of an overlay network.

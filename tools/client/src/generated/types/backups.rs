@@ -178,13 +178,6 @@ object! {
     zone: optional_nullable String,
 }
 object! {
-    /// An item of `GET /v1/backup-schedules`.
-    BackupScheduleDetails;
-    base: flattened BackupScheduleView,
-    /// The selected VMs are backed up together, so that their backups are consistent with each other.
-    group: optional bool,
-}
-object! {
     BackupScheduleView;
     name: required String,
     repository: required String,
@@ -199,6 +192,8 @@ object! {
     drill: nullable DrillSchedule,
     /// The number of VMs that the schedule selects now.
     selected: required u64,
+    /// The selected VMs are backed up together, so that their backups are consistent with each other.
+    group: optional bool,
 }
 object! {
     BackupStatus;

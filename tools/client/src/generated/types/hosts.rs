@@ -426,15 +426,6 @@ object! {
     interfaces: required BTreeMap<String, HostInterface>,
 }
 object! {
-    /// `GET /v1/hosts/{host}/network`.
-    HostNetworkDetails;
-    base: flattened HostNetworkView,
-    /// The bond and route options of `config`.
-    options: required HostNetworkOptions,
-    /// The bond and route options of the pending change.
-    pending_options: required HostNetworkOptions,
-}
-object! {
     HostNetworkOptions new(interfaces: BTreeMap<String, InterfaceOptions>);
     /// By the name of a defined interface. One without options needs no entry.
     interfaces: required BTreeMap<String, InterfaceOptions>,
@@ -451,6 +442,10 @@ object! {
     edited: required Vec<String>,
     /// Whether the last change failed after a reboot, so that the host restored this configuration.
     is_restored: required bool,
+    /// The bond and route options of `config`.
+    options: required HostNetworkOptions,
+    /// The bond and route options of the pending change.
+    pending_options: required HostNetworkOptions,
 }
 object! {
     /// A physical NIC, a bond, a VLAN or a bridge.

@@ -196,11 +196,6 @@ object! {
     NetworkCheck;
     network: required String,
     hosts: required Vec<HostCheck>,
-}
-object! {
-    /// `POST /v1/networks/{network}/check`.
-    NetworkCheckDetails;
-    base: flattened NetworkCheck,
     /// Empty while the site's feature level is below 13.
     paths: optional Vec<PathCheck>,
 }

@@ -22,6 +22,7 @@ const MISSING_VERBS: &[Exception] = &[
     ("host", "create", "the machine exists already: `add`, `join`"),
     ("host network", "list create delete", "each host has exactly one configuration"),
     ("job", "create set delete", "other commands start jobs, and `cancel` ends one"),
+    ("network dhcp", "list create delete", "a setting of a network"),
     ("network floating", "show set", "an address has only its row and its target: `attach`, `detach`"),
     ("network floating range", "show create", "a setting of a network"),
     ("network forward", "show set", "a rule has no name, and its row has all settings"),
