@@ -291,8 +291,8 @@ fn dhcp_options_routes_and_new_host_addresses_show_in_forwards_and_explanations_
     );
     host.rejects("network dhcp set lan --ntp pool.example", "expected an IPv4 address");
 
-    // The first step is blocked, because the VM is down.
-    let verdict = || host.json("network explain web/net1 192.0.2.22:22")["item"]["steps"][1]["verdict"].take();
+    // The step of the path. That of the NIC is blocked, because the VM is down.
+    let verdict = || host.json("network explain web/net1 192.0.2.22:22")["item"]["steps"][2]["verdict"].take();
     assert_eq!(verdict(), "allowed");
     site.dir.sh("ip address add 192.0.2.22/32 dev lo");
     until("the address is denied", || verdict() == "blocked");
