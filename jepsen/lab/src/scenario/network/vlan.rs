@@ -104,7 +104,7 @@ async fn check_guests(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.log_step("two guests in VLAN 20");
     let count = format!(
         "add table netdev wire; add chain netdev wire seen {{ type filter hook ingress device {} priority 0; }}
-         add rule netdev wire seen vlan id 20 ip protocol icmp counter
+         add rule netdev wire seen vlan id 20 ip saddr 192.0.2.0/24 ip protocol icmp counter
          add rule netdev wire seen ether type ip ip saddr 192.0.2.0/24 counter",
         BARE.tap()
     );
