@@ -1,4 +1,4 @@
-//! What the DHCP server of an overlay network tells its guests besides their addresses.
+//! The options that the DHCP server of an overlay network sends to its guests.
 
 use std::net::{IpAddr, Ipv4Addr};
 

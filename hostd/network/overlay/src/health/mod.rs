@@ -35,7 +35,7 @@ const PROBED_FORWARDS: usize = 4;
 /// How long a check keeps a network set up on a host that has no guest on it.
 const CHECK_LIFETIME: Duration = Duration::from_secs(60);
 
-/// Who has asked for a measurement.
+/// The trigger of a measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProbeScope {
     /// The periodic probes, between hosts that have guests on an overlay.

@@ -59,7 +59,7 @@ impl PathTrials {
         PathTrials { path: NetworkPath::Gateway, target: gateway.to_string(), trials }
     }
 
-    /// Asks for the SOA record of the network's domain, which the server does not forward.
+    /// Queries the SOA record of the network's domain, which the server does not forward.
     pub(super) fn dns(source: Ipv4Addr, gateway: Ipv4Addr, domain: &str) -> PathTrials {
         let mut payload = vec![0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
         payload.extend(domain.split('.').flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes())));

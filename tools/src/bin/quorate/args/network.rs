@@ -63,7 +63,7 @@ Examples:
         #[arg(long)]
         paths: bool,
     },
-    /// Manage what the DHCP server of an overlay network tells its guests
+    /// Manage the DHCP options of an overlay network
     #[command(subcommand)]
     Dhcp(super::DhcpCommand),
     /// Create a physical network on an existing bridge, and move the bridge's NICs to it
