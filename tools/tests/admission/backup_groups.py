@@ -67,6 +67,10 @@ def items(line: str) -> list[dict[str, Any]]:
     return json.loads(site().cli(f"-o json {line}"))["items"]
 
 
+def count_snapshots(vm: str) -> int:
+    return len(json.loads(site().cli(f"-o json snapshot list {vm}"))["item"]["snapshots"])
+
+
 def start_backup(arguments: str) -> Future[str]:
     """The result is the command's output, or an AssertionError that contains it."""
     return ThreadPoolExecutor(1).submit(site().cli, f"backup create {arguments} --timeout {2 * TIMEOUT_S}s")
@@ -83,6 +87,8 @@ class BackupGroups(unittest.TestCase):
         self.addCleanup(self.late.block_close, False)
 
     def wait_until_idle(self) -> None:
+        # The merge of a superseded checkpoint is ordered after the backup has ended, and switches the disks again.
+        until("each VM has only its last checkpoint", lambda: all(count_snapshots(it) <= 1 for it in ("early", "late")))
         until("all jobs have ended", lambda: not items("job list"))
         until("both guests have their disks open", lambda: all(it.state() == "open" for it in guests()))
 

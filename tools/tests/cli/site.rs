@@ -179,14 +179,28 @@ impl Host {
         run(&mut self.command(line))
     }
 
+    /// The site merges a backup's checkpoint at a time of its own choosing, which can be in the way of any command.
+    #[track_caller]
+    fn try_after_merge(&self, line: &str, expected: Option<&str>) -> Result<String, String> {
+        let is_blocked = |why: &String| {
+            why.contains("(merge ") && why.contains(") is in progress;") && expected.is_none_or(|it| !why.contains(it))
+        };
+        let mut result = Err(String::new());
+        until(line, || {
+            result = self.try_to(line);
+            !result.as_ref().is_err_and(is_blocked)
+        });
+        result
+    }
+
     #[track_caller]
     pub fn ok(&self, line: &str) -> String {
-        self.try_to(line).expect(line)
+        self.try_after_merge(line, None).expect(line)
     }
 
     #[track_caller]
     pub fn rejects(&self, line: &str, expected: &str) {
-        let output = self.try_to(line).expect_err(line);
+        let output = self.try_after_merge(line, Some(expected)).expect_err(line);
         assert!(output.contains(expected), "{line}: {output}");
     }
 
