@@ -241,6 +241,8 @@ test("retention is previewed, a backup is protected and salvaged, and a reposito
     if (count > 1) admin.cli("backup schedule delete hourly");
     admin.cli("backup schedule set hourly --vm web --interval 1h --keep 9");
     await until("the schedule has made a backup", () => assert.equal(ofWeb().length, count));
+    // A backup is listed before its task ends. A later end would count for the next schedule of that name.
+    await awaitTasks();
   }
   const [first, second] = [nameOf(0), nameOf(1)];
   await admin.open("/backups/schedules");

@@ -91,6 +91,8 @@ class BackupGroups(unittest.TestCase):
         until("each VM has only its last checkpoint", lambda: all(count_snapshots(it) <= 1 for it in ("early", "late")))
         until("all jobs have ended", lambda: not items("job list"))
         until("both guests have their disks open", lambda: all(it.state() == "open" for it in guests()))
+        # A restarted hostd may reopen the disks before the log shows that its host is back.
+        until("all hosts are up", lambda: all(it["status"] == "Up" for it in items("host list")))
 
     def wait_until_only_early_has_closed(self) -> None:
         until("`early` has closed its disks", lambda: "closed_at" in self.early.first_switch())

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::failures::site_with_data;
 use super::ledger::{between_maintenance, run_schedule};
 use super::site_restore::restored_by;
+use super::wait_for_merge;
 use crate::site::{Host, TestDir, until};
 
 pub fn add_copy(dir: &TestDir, host: &Host, keep: u32) {
@@ -29,7 +30,7 @@ fn a_copy_has_its_own_retention_and_restores_the_site_after_the_first_repository
     host.rejects("repository delete vault", "--copy-from none");
     let mut ids = Vec::new();
     for pattern in 1..=3 {
-        until("the VM is idle", || host.json("job list")["items"].as_array().unwrap().is_empty());
+        wait_for_merge(&host, "db");
         host.qemu_io("db-root", &format!("write -P {pattern} {pattern}M 64k"));
         ids.push(Value::from(run_schedule(&host, "vault", 1)));
         until("the backup is copied", || field(&host, "offsite", "original").last() == ids.last());
@@ -38,7 +39,7 @@ fn a_copy_has_its_own_retention_and_restores_the_site_after_the_first_repository
         field(&host, "vault", "id") == ids[2..] && field(&host, "offsite", "original") == ids[1..]
     });
     assert!(host.ok("backup status").contains("COPY FROM"));
-    until("the VM is idle", || host.json("job list")["items"].as_array().unwrap().is_empty());
+    wait_for_merge(&host, "db");
     let data = host.content("db-root");
     host.ok("site backup");
 

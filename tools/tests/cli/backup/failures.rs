@@ -147,6 +147,28 @@ fn with_tmpfs_a_backup_moves_to_a_host_that_has_the_repository() {
     n1.rejects("backup create db", "that the storage is mounted");
 }
 
+/// Returns the warnings of `repository ARGUMENTS`, whose second word is the repository's name. The command is undone
+/// and repeated if the check of n1 or n2 times out: its worker has a low priority, and only a few seconds.
+#[track_caller]
+fn add_with_complete_check(dir: &TestDir, host: &Host, arguments: &str, created_directory: Option<&str>) -> String {
+    let is_timeout = |line: &str| {
+        (line.contains("not checked on n1") || line.contains("not checked on n2")) && line.contains("timed out")
+    };
+    let mut warnings = String::new();
+    until("n1 and n2 are checked in time", || {
+        warnings = host.warnings(&format!("repository {arguments}"));
+        let has_timed_out = warnings.lines().any(is_timeout);
+        if has_timed_out {
+            host.ok(&format!("repository delete {}", arguments.split(' ').nth(1).unwrap()));
+            if let Some(directory) = created_directory {
+                dir.sh(&format!("rm -r {directory}"));
+            }
+        }
+        !has_timed_out
+    });
+    warnings
+}
+
 #[test]
 fn with_tmpfs_adding_a_repository_names_the_hosts_that_lack_it_or_have_only_a_copy() {
     let dir = TestDir::new();
@@ -156,12 +178,12 @@ fn with_tmpfs_adding_a_repository_names_the_hosts_that_lack_it_or_have_only_a_co
     n2.join(n1);
     until("n2 is up", || n1.json("host show n2")["item"]["status"] == "Up");
     n1.ok("storage create data --shared ~/one");
-    let warnings = n1.warnings("repository create inside --directory ~/one/backups");
+    let warnings = add_with_complete_check(&dir, n1, "create inside --directory ~/one/backups", Some("one/backups"));
     assert!(warnings.contains("inside storage domain data"), "{warnings}");
     assert!(!warnings.contains("not usable") && !warnings.contains("not checked"), "{warnings}");
 
     dir.sh(&format!("mkdir share; nsenter -t {} -m mount -t tmpfs none $PWD/share", n2.pid()));
-    let warnings = n1.warnings("repository create vault --directory ~/share/vault");
+    let warnings = add_with_complete_check(&dir, n1, "create vault --directory ~/share/vault", Some("share/vault"));
     assert!(warnings.contains("not usable on n2: "), "{warnings}");
 
     // The key opens the copy too.
@@ -170,7 +192,7 @@ fn with_tmpfs_adding_a_repository_names_the_hosts_that_lack_it_or_have_only_a_co
     dir.sh(&format!("cp -a share/vault/config share/vault/keys /proc/{}/root$PWD/share", n2.pid()));
     dir.sh(&format!("cd /proc/{}/root$PWD/share; mkdir vault; mv config keys vault", n2.pid()));
     until("the repository is removed", || n1.try_to("repository delete vault").is_ok());
-    let warnings = n1.warnings("repository import vault --directory ~/share/vault --key-file sheet");
+    let warnings = add_with_complete_check(&dir, n1, "import vault --directory ~/share/vault --key-file sheet", None);
     assert!(warnings.contains("not usable on n2: the directory has a separate copy"), "{warnings}");
     assert_eq!(dir.sh("find share/vault -name 'probe.*'"), "");
 }

@@ -1,7 +1,7 @@
 //! The IDs that a restore keeps.
 
 use super::{add_repository, back_up, id_of};
-use crate::site::TestDir;
+use crate::site::{TestDir, until};
 
 const MIB: usize = 1 << 20;
 
@@ -27,10 +27,11 @@ fn a_domain_that_returns_after_the_restore_of_its_disks_keeps_both_versions() {
     assert!(host.content("db-root") == [2; MIB]);
     host.qemu_io("db-root", "write -P 4 0 1M");
     let assert_both_versions = || {
+        // The site deletes the checkpoints of an imported domain in the background.
+        until("only the user's snapshot is left", || host.snapshots("db") == ["early"]);
         for (disk, byte) in [("db-root", 4), ("db-root-2", 3), ("other-root", 9)] {
             assert!(host.content(disk) == vec![byte; MIB], "{disk}");
         }
-        assert_eq!(host.snapshots("db"), ["early"]);
         for disk in ["db-root-2", "db-efivars-2"] {
             assert_eq!(host.json(&format!("disk show {disk}"))["item"]["vms"], serde_json::json!([]));
         }

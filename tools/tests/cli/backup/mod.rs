@@ -18,7 +18,7 @@ mod standby;
 
 use serde_json::Value;
 
-use crate::site::{Host, TestDir};
+use crate::site::{Host, TestDir, until};
 
 const S3_SECRET: &str = "secret-of-the-test";
 
@@ -38,6 +38,15 @@ fn add_repository_at(dir: &TestDir, host: &Host, location: &str) {
 #[track_caller]
 fn back_up(host: &Host, vm: &str) -> Value {
     host.json(&format!("backup create {vm}"))["stored"].take()
+}
+
+/// An empty job list is not enough, because the site orders the merge only after the backup has ended.
+#[track_caller]
+fn wait_for_merge(host: &Host, vm: &str) {
+    until("the old checkpoint is merged", || {
+        host.snapshots(vm).iter().filter(|name| name.starts_with("backup-")).count() <= 1
+            && host.json("job list")["items"] == serde_json::json!([])
+    });
 }
 
 fn id_of(backup: &Value) -> &str {

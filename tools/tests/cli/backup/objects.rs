@@ -40,7 +40,8 @@ fn a_site_with_its_templates_images_and_disks_is_restored_from_the_copy() {
 
     run_schedule(&host, "vault", 2);
     until("all backups are copied", || field(&host, "offsite", "kind").len() == 5);
-    assert_eq!(unprotected(&host), json!([[], [], []]));
+    // A copy that is already running can take a backup before the log has its result.
+    until("everything is protected", || unprotected(&host) == json!([[], [], []]));
     host.ok("site backup");
     host.kill();
     dir.sh("rm -r vault n1/data");

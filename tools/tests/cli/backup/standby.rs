@@ -18,6 +18,12 @@ fn status(site: &Host) -> Value {
     site.json("standby status")["items"][0].take()
 }
 
+/// `standby enable` returns before the claim is in the repository, and `standby add` fails without it.
+#[track_caller]
+fn wait_for_claim(site: &Host) {
+    until("the claim is written", || status(site)["is_published"] == true);
+}
+
 #[track_caller]
 fn replicate(from: &Host, to: &Host) {
     let backup = back_up(from, "db");
@@ -40,6 +46,7 @@ fn with_tun_a_standby_follows_the_disks_and_the_definition_in_both_directions() 
     b.rejects("standby add db", "standby enable");
     a.ok("standby enable db");
     back_up(&a, "db");
+    wait_for_claim(&a);
     b.rejects("standby add --all", "lan");
     b.ok("network create spare --subnet 10.9.0.0/24 --encrypt off");
     b.ok("standby add --all --network lan=spare");
@@ -91,6 +98,7 @@ fn a_restore_skips_the_backups_of_a_standby_and_of_the_site_that_has_lost_the_vm
     a.ok("standby enable db");
     write_and_back_up(&a, 1);
     b.ok("storage create data --shared ~/one");
+    wait_for_claim(&a);
     b.ok("standby add db");
     let of_standby = back_up(&b, "db");
     let restored = a.ok("backup restore db --as copy");
@@ -127,6 +135,7 @@ fn the_recovery_point_of_an_unplanned_failover_is_restored_and_held_until_the_ne
     a.qemu_io("db-root", "write -P 1 0 64k");
     a.ok("standby enable db");
     let point = id_of(&back_up(&a, "db")).to_owned();
+    wait_for_claim(&a);
     b.ok("standby add db");
     b.ok("standby failover db --source-is-off");
     until("a has read the claim", || status(&a)["state"] != "primary");
@@ -157,7 +166,7 @@ fn the_backup_of_a_standby_update_cannot_be_removed_while_it_is_read() {
     let backup = back_up(&a, "db");
     // The worker blocks on this FIFO as on a slow link.
     dir.sh("pack=$(ls -S vault/data/*/* | head -1); rm $pack; mkfifo $pack");
-    until("the claim is written", || status(&a)["is_published"] == true);
+    wait_for_claim(&a);
     // A VM with a lost disk keeps the holds of live restores, but not this one.
     b.ok("storage create gone --shared ~/one");
     b.ok("vm create lost --size 1MiB --firmware bios --storage gone");
@@ -183,6 +192,7 @@ fn with_tmpfs_a_planned_failover_stops_no_guest_that_would_not_start_on_the_seco
     a.ok("vm create db --size 1MiB --firmware bios --memory 64MiB --cpu host --nic none --label gpu --start --wait");
     a.ok("standby enable db");
     back_up(&a, "db");
+    wait_for_claim(&a);
     b.ok("standby add db");
     for selection in ["db", "--all"] {
         b.rejects(&format!("standby failover {selection} --no-wait"), "no label gpu");
@@ -204,6 +214,7 @@ fn with_kvm_a_planned_failover_loses_nothing_and_an_unplanned_one_only_what_it_h
     wait_for_progress(&a, "db", "db-root");
     a.ok("standby enable db");
     back_up(&a, "db");
+    wait_for_claim(&a);
     b.ok("standby add db");
     assert_eq!(b.json("simulate site-failure")["items"][0]["host"], "b");
 
@@ -238,7 +249,7 @@ fn with_kvm_a_planned_failover_loses_nothing_and_an_unplanned_one_only_what_it_h
     until("the VM waits on b", || b.ok("why db").contains("failover claims"));
     b.kill();
     dir.sh("mv unmounted vault");
-    until("the claim is written", || status(&a)["is_published"] == true);
+    wait_for_claim(&a);
     b.restart();
     until("b has read the claim", || status(&b)["state"] != "primary");
     let unreplicated = b.content("db-root");
