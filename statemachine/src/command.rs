@@ -48,7 +48,9 @@ pub use host_device::{DeviceMappingChange, HostDeviceCommand};
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, QuotaChange, VmMetadataChange};
-pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
+pub use network::{
+    NetworkSettings, NicDestination, OverlayOptionsChange, PhysicalSettings, ProfileOptionsChange, ProfileSettings,
+};
 pub use project::{CreatingCommand, ProjectChange, ProjectCommand};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use standby::{SavedReplica, SiteBackupCommand, StandbyCommand};

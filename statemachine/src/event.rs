@@ -628,6 +628,14 @@ events! {
     426 AddressSetDefined level 13 { name: String, definition: crate::network::AddressSet }
     /// An address set was deleted.
     427 AddressSetRemoved level 13 { name: String }
+    /// Replaces the router and the outbound settings of an overlay network.
+    430 OverlayOptionsChanged level 13 { network: String, options: crate::network::OverlayOptions }
+    /// Replaces the address filter and the port isolation of a NIC profile.
+    431 ProfileOptionsChanged level 13 { network: String, profile: String, options: crate::network::ProfileOptions }
+    /// Replaces the addresses that a NIC may use besides its assigned one.
+    432 FurtherAddressesChanged level 13 { vm: VmId, nic: String, network: String, #[schema(value_type = Vec<String>)] ranges: Vec<ipnet::Ipv4Net> }
+    /// A NIC of a running or suspended guest has moved to another network, profile or fixed address.
+    433 NicNetworkChanged level 13 { vm: VmId, nic: String, network: String, profile: String, #[schema(value_type = Option<String>)] ip: Option<Ipv4Addr> }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -845,6 +853,10 @@ impl Event {
             }
             Event::HostAddressesReported(e) => vec![host(&e.host)],
             Event::DhcpOptionsChanged(e) => vec![network(&e.network)],
+            Event::OverlayOptionsChanged(e) => vec![network(&e.network)],
+            Event::ProfileOptionsChanged(e) => vec![network(&e.network)],
+            Event::FurtherAddressesChanged(e) => vec![vm(&e.vm), network(&e.network)],
+            Event::NicNetworkChanged(e) => vec![vm(&e.vm), network(&e.network)],
             Event::PhysicalNetworkDefined(e) => vec![network(&e.name)],
             Event::VmLinkChanged(e) => vec![vm(&e.vm)],
             Event::MacPoolChanged(e) => vec![format!("cluster/{}", e.cluster)],

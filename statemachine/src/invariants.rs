@@ -125,6 +125,19 @@ fn check_addresses(state: &State, found: &mut Vec<Violation>) {
             found.push(violation("N1", format!("VM {vm} has {address:?}, but does not hold it or has no NIC for it")));
         }
     }
+    for ((vm, id), further) in state.further_addresses.iter() {
+        let specs = state.vms.get(vm).into_iter().flat_map(|known| state.specs_of(vm, known));
+        let mut nics = specs.chain(state.spec_before_preview(*vm)).flat_map(|spec| &spec.nics);
+        let is_assigned = |network: &crate::network::Network| {
+            let mut within = further.ranges.iter().filter(|range| network.subnet.contains(*range));
+            within.any(|range| state.addresses_in(network).any(|(ip, _)| range.contains(&ip)))
+        };
+        if !nics.any(|nic| nic.id == *id && nic.network == further.network)
+            || state.networks.get(&further.network).is_some_and(is_assigned)
+        {
+            found.push(violation("N1", format!("VM {vm} has {further:?}, which is assigned or has no NIC")));
+        }
+    }
     if count != state.addresses.len() {
         found.push(violation("N1", format!("NICs have {count} addresses, but {} are held", state.addresses.len())));
     }

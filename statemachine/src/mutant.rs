@@ -140,6 +140,12 @@ pub enum SiteMutant {
     AnyUserStopsVm,
     /// The rejection of a used address names the VM of another tenant.
     AddressConflictNamesVm,
+    /// A NIC is assigned an address that other NICs share as a further address.
+    FurtherAddressAssigned,
+    /// A router connects the networks of different owners.
+    RouterSpansProjects,
+    /// Two networks of one project can overlap.
+    OverlapWithinProject,
 }
 
 impl SiteMutant {

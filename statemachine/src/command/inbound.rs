@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Command;
 use crate::ids::{HostId, Seq, VmId};
-use crate::network::{FloatingRange, HostPort};
+use crate::network::{FloatingRange, HostPort, IpProtocol, PortRange};
 
 /// Append-only, like [`Command`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +50,18 @@ pub enum InboundCommand {
         host: HostId,
         since: Seq,
         report: ApiReport,
+    },
+    /// Forwards each port, and the first one to `target_port`. Level 13.
+    ForwardRangeCreate {
+        protocol: IpProtocol,
+        ports: PortRange,
+        to: NicChoice,
+        target_port: u16,
+    },
+    /// Removes the forwards within `ports`. Level 13.
+    ForwardRangeRemove {
+        protocol: IpProtocol,
+        ports: PortRange,
     },
 }
 

@@ -1,10 +1,12 @@
 //! The payloads of network commands.
 
+use std::net::Ipv4Addr;
+
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::HostId;
-use crate::network::{NicFilter, VlanRange};
+use crate::network::{AddressRange, NicFilter, VlanRange};
 
 /// The settings of a [`crate::network::Network`]. `None` leaves a field unchanged. A new network requires the subnet
 /// and the MTU, and has NAT and encryption by default.
@@ -38,4 +40,29 @@ pub struct ProfileSettings {
     pub filter: Option<NicFilter>,
     /// Replaces the whole list.
     pub trunk: Option<Vec<VlanRange>>,
+}
+
+/// A change to [`crate::network::OverlayOptions`]. `None` leaves a field unchanged, and `Some(None)` clears it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct OverlayOptionsChange {
+    pub router: Option<Option<String>>,
+    pub outbound_addresses: Option<Option<AddressRange>>,
+    pub outbound_ipv6: Option<bool>,
+}
+
+/// A change to [`crate::network::ProfileOptions`]. `None` leaves a field unchanged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ProfileOptionsChange {
+    pub address_filter: Option<bool>,
+    pub isolated: Option<bool>,
+}
+
+/// The network that a NIC moves to.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct NicDestination {
+    pub network: String,
+    /// On a physical network. `None`: the default profile.
+    pub profile: Option<String>,
+    /// On an overlay. `None`: a free address.
+    pub ip: Option<Ipv4Addr>,
 }

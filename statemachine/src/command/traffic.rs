@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
-use super::Command;
+use super::{Command, NetworkSettings, NicDestination, OverlayOptionsChange, ProfileOptionsChange, ProfileSettings};
 use crate::ids::{HostId, VmId};
 use crate::network::{DhcpOptions, FilterRule, PathFailures, Rule};
 use crate::state::{Nic, NicPolicy};
@@ -76,6 +76,50 @@ pub enum TrafficCommand {
     },
     AddressSetRemove {
         name: String,
+    },
+    /// Like [`Command::NetworkCreate`], with options.
+    OverlayCreate {
+        name: String,
+        settings: NetworkSettings,
+        options: OverlayOptionsChange,
+    },
+    /// Like [`Command::NetworkChange`], with options.
+    OverlayChange {
+        name: String,
+        settings: NetworkSettings,
+        options: OverlayOptionsChange,
+    },
+    /// Creates an overlay without addresses, DHCP, NAT and filter.
+    Layer2Create {
+        name: String,
+        mtu: u16,
+        encrypted: bool,
+    },
+    /// `None` leaves a field unchanged.
+    Layer2Change {
+        name: String,
+        mtu: Option<u16>,
+        encrypted: Option<bool>,
+        required: Option<bool>,
+    },
+    /// Like [`Command::NicProfileSet`], with options.
+    ProfileSet {
+        network: String,
+        name: String,
+        settings: ProfileSettings,
+        options: ProfileOptionsChange,
+    },
+    /// Replaces the further addresses of a NIC.
+    NicAddressesSet {
+        vm: VmId,
+        nic: String,
+        ranges: Vec<Ipv4Net>,
+    },
+    /// Moves a NIC to another network, both in the definition and in the running or suspended guest.
+    NicMove {
+        vm: VmId,
+        nic: String,
+        to: NicDestination,
     },
 }
 

@@ -120,6 +120,7 @@ fn decide_in(context: Context<'_>) -> Result<Decided, Rejection> {
     project::ownership::record(&context, &mut decided.events);
     project::placement::check(&context, &decided.events)?;
     network::addresses::reconcile(&context, &mut decided.events)?;
+    network::topology::check(&context, &decided.events)?;
     host_device::check::result(&context, &decided.events)?;
     storage::backup::standby::check_events(&context, &decided.events)?;
     size_limit::check(state, &request.command, &decided.events)?;

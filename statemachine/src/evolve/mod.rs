@@ -203,6 +203,12 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::NetworkPathsReported(e) => state.path_failures.insert(e.host, e.failures.clone()),
         Event::HostAddressesReported(e) => state.host_addresses.insert(e.host, e.addresses.clone()),
         Event::DhcpOptionsChanged(e) => network::dhcp_options_changed(state, e),
+        Event::OverlayOptionsChanged(e) => network::overlay_options_changed(state, e),
+        Event::ProfileOptionsChanged(e) => network::profile_options_changed(state, e),
+        Event::FurtherAddressesChanged(e) => network::further_addresses_changed(state, e),
+        Event::NicNetworkChanged(e) => network::change_nic(state, e.vm, &e.nic, |nic| {
+            (nic.network, nic.profile, nic.ip) = (e.network.clone(), e.profile.clone(), e.ip);
+        }),
         Event::PhysicalNetworkDefined(e) => network::physical_defined(state, e),
         Event::VmLinkChanged(e) => network::change_nic(state, e.vm, &e.nic, |nic| nic.link_down = !e.is_up),
         Event::MacPoolChanged(e) => network::mac_pool_changed(state, e),

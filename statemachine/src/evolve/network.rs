@@ -1,10 +1,11 @@
 //! Applies the events of networks and addresses.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::event;
 use crate::ids::{HostId, VmId};
-use crate::network::{DhcpOptions, HostOverlay, MacPool, NicAddress};
+use crate::network::{DhcpOptions, FurtherAddresses, HostOverlay, MacPool, NicAddress, OverlayOptions, ProfileOptions};
 use crate::state::{EntryOwner, Nic, State, SuspensionPhase, VmSpec};
 
 /// A connection whose gateway is no longer among a guest's last hosts is lost.
@@ -18,6 +19,39 @@ pub(super) fn defined(state: &mut State, e: &event::NetworkDefined) {
 pub(super) fn physical_defined(state: &mut State, e: &event::PhysicalNetworkDefined) {
     note_vni(state, e.definition.number);
     state.physical_networks.insert(e.name.clone(), e.definition.clone());
+    change_profile_options(state, &e.name, |all| all.retain(|name, _| e.definition.profiles.contains_key(name)));
+}
+
+pub(super) fn profile_options_changed(state: &mut State, e: &event::ProfileOptionsChanged) {
+    if state.physical_networks.get(&e.network).is_some_and(|it| it.profiles.contains_key(&e.profile)) {
+        change_profile_options(state, &e.network, |all| _ = all.insert(e.profile.clone(), e.options));
+    }
+}
+
+fn change_profile_options(state: &mut State, network: &String, change: impl Fn(&mut BTreeMap<String, ProfileOptions>)) {
+    let mut all = state.profile_options.remove(network).unwrap_or_default();
+    change(&mut all);
+    all.retain(|_, options| *options != ProfileOptions::default());
+    if !all.is_empty() {
+        state.profile_options.insert(network.clone(), all);
+    }
+}
+
+pub(super) fn overlay_options_changed(state: &mut State, e: &event::OverlayOptionsChanged) {
+    let Some(vni) = state.networks.get(&e.network).map(|network| network.vni) else { return };
+    match e.options == OverlayOptions::default() {
+        true => drop(state.overlay_options.remove(&vni)),
+        false => state.overlay_options.insert(vni, e.options.clone()),
+    }
+}
+
+pub(super) fn further_addresses_changed(state: &mut State, e: &event::FurtherAddressesChanged) {
+    let (key, addresses) =
+        ((e.vm, e.nic.clone()), FurtherAddresses { network: e.network.clone(), ranges: e.ranges.clone() });
+    match e.ranges.is_empty() {
+        true => drop(state.further_addresses.remove(&key)),
+        false => state.further_addresses.insert(key, addresses),
+    }
 }
 
 fn note_vni(state: &mut State, vni: u32) {

@@ -65,6 +65,14 @@ impl State {
         self.dhcp_options.get(&network.vni).cloned().unwrap_or_default()
     }
 
+    /// The destinations for which DHCP announces the gateway: the configured ones and the routed networks.
+    pub fn announced_routes(&self, name: &str) -> Vec<Ipv4Net> {
+        let mut routes = self.networks.get(name).map(|it| self.dhcp_options_of(it).routes).unwrap_or_default();
+        let peers = self.routed_peers(name).into_iter().map(|(_, network)| network.subnet);
+        routes.extend(peers.filter(|subnet| !routes.contains(subnet)).collect::<Vec<_>>());
+        routes
+    }
+
     /// The one NIC of a VM that gets a default route from an overlay network: the first that can.
     pub fn default_route_nic(&self, vm: VmId) -> Option<&Nic> {
         let offers_route =

@@ -48,6 +48,7 @@ pub struct TrafficStep {
 }
 
 /// An [`Endpoint`] with its NIC and its address looked up.
+#[derive(Default)]
 struct End<'a> {
     guest: Option<(&'a Vm, &'a Nic)>,
     ip: Option<IpAddr>,
@@ -56,6 +57,8 @@ struct End<'a> {
     forwards: Vec<HostPort>,
     /// Why the guest has no route to the other end through this NIC.
     missing_route: Option<String>,
+    /// The verdict of the NIC's address filter on `ip`.
+    address_filter: Option<Verdict>,
 }
 
 impl End<'_> {
@@ -105,9 +108,9 @@ impl State {
         if families.len() > 1 {
             return Err(invalid("addresses", reasons::TRAFFIC_FAMILIES_DIFFER.to_owned()));
         }
-        let (from, port) = (self.with_owner(from), port.unwrap_or(0));
+        let (from, port) = (self.with_owner(from, to)?, port.unwrap_or(0));
         let forwarded = self.forward_at(to, HostPort { protocol, port }).filter(|_| from.vm.is_none());
-        let (to, port) = forwarded.unwrap_or_else(|| (self.with_owner(to), port));
+        let (to, port) = forwarded.map_or_else(|| self.with_owner(to, &from).map(|to| (to, port)), Ok)?;
         let connection = Connection { protocol, port, is_ipv6: families.contains(&true) };
         let (source, target) = (self.end(&from, &to, &connection)?, self.end(&to, &from, &connection)?);
         if source.guest.is_none() && target.guest.is_none() {
@@ -117,10 +120,12 @@ impl State {
             return Err(invalid("endpoints", reasons::TRAFFIC_SAME_NIC.to_owned()));
         }
         let mut steps: Vec<TrafficStep> = source.guest.iter().map(|_| nic_step(&source)).collect();
+        steps.extend(address_filter_step(&source));
         steps.extend(self.filter_step(&source, TrafficDirection::Out, &target, &connection));
         let (path, seen_as) = self.path_step(&source, &target, &connection);
         steps.push(path);
         steps.extend(target.guest.map(|_| nic_step(&target)));
+        steps.extend(address_filter_step(&target));
         steps.extend(self.filter_step(&target, TrafficDirection::In, &End { ip: seen_as, ..source }, &connection));
         let verdict = steps.iter().map(|step| step.verdict).max().unwrap_or(Verdict::Allowed);
         Ok(TrafficExplanation { verdict, steps })
@@ -155,26 +160,47 @@ impl State {
     }
 
     /// Adds the VM and the NIC that have the endpoint's address. A guest can report any address, so those of overlays
-    /// count only if they are assigned.
-    fn with_owner(&self, endpoint: &Endpoint) -> Endpoint {
-        let (None, Some(ip)) = (endpoint.vm, endpoint.ip) else { return endpoint.clone() };
+    /// count only if they are assigned. Of overlapping subnets, that counts which `other` is connected to.
+    fn with_owner(&self, endpoint: &Endpoint, other: &Endpoint) -> Result<Endpoint, Rejection> {
+        let (None, Some(ip)) = (endpoint.vm, endpoint.ip) else { return Ok(endpoint.clone()) };
         if let Some(((vm, _), nic)) = self.floating_attachments.iter().find(|((_, floating), _)| ip == *floating) {
-            return Endpoint { vm: Some(*vm), nic: Some(nic.clone()), ip: None };
+            return Ok(Endpoint { vm: Some(*vm), nic: Some(nic.clone()), ip: None });
         }
-        let is_of_overlay = self.networks.values().any(|network| match ip {
+        let has_it = |(_, network): &(&String, &Network)| match ip {
             IpAddr::V4(ip) => network.subnet.contains(&ip),
             IpAddr::V6(ip) => network.ipv6_subnet.is_some_and(|subnet| subnet.contains(&ip)),
-        });
+        };
+        let mut overlays: Vec<&String> = self.networks.iter().filter(has_it).map(|(name, _)| name).collect();
+        if overlays.len() > 1 {
+            let nics = self.candidates(other);
+            overlays.retain(|name| nics.iter().any(|nic| nic.network == **name || self.is_routed(&nic.network, name)));
+            if overlays.len() != 1 {
+                return Err(invalid("address", reasons::traffic_address_ambiguous(&ip)));
+            }
+        }
+        let overlay = overlays.first().copied();
         let owner = self.vms.iter().find_map(|(id, vm)| {
             let mut nics = self.current_nics(*id, vm).iter();
             let has_address = |nic: &&Nic| {
-                self.networks.contains(&nic.network) == is_of_overlay
-                    && self.known_addresses(*id, vm, nic).contains(&ip)
+                let is_shared = overlay.is_some()
+                    && vm.permit.is_some()
+                    && other.vm != Some(*id)
+                    && self.may_also_use(*id, nic, ip);
+                Some(&nic.network).filter(|name| self.networks.contains(*name)) == overlay
+                    && (is_shared || self.known_addresses(*id, vm, nic).contains(&ip))
             };
             Some((*id, nics.find(has_address)?.id.clone()))
         });
         let (vm, nic) = owner.unzip();
-        Endpoint { vm, nic, ip: Some(ip) }
+        Ok(Endpoint { vm, nic, ip: Some(ip) })
+    }
+
+    fn may_also_use(&self, vm: VmId, nic: &Nic, ip: IpAddr) -> bool {
+        matches!(ip, IpAddr::V4(ip) if self.is_further_address(vm, nic, ip))
+    }
+
+    fn is_routed(&self, from: &str, to: &str) -> bool {
+        self.routed_peers(from).iter().any(|(name, _)| *name == to)
     }
 
     fn candidates(&self, endpoint: &Endpoint) -> Vec<&Nic> {
@@ -186,17 +212,19 @@ impl State {
 
     fn end(&self, own: &Endpoint, other: &Endpoint, connection: &Connection) -> Result<End<'_>, Rejection> {
         let Some((id, vm)) = own.vm.and_then(|id| Some((id, self.vms.get(&id)?))) else {
-            return Ok(End { guest: None, ip: own.ip, floating: None, forwards: Vec::new(), missing_route: None });
+            return Ok(End { ip: own.ip, ..End::default() });
         };
         let (nics, others) = (self.candidates(own), self.candidates(other));
         // Both ends must choose the same network if they share several.
         let shared = nics.iter().filter(|nic| others.iter().any(|it| it.attachment() == nic.attachment()));
-        let nic = *shared.min_by_key(|nic| nic.attachment()).or(nics.first()).ok_or_else(|| {
+        let routed = || nics.iter().find(|nic| others.iter().any(|it| self.is_routed(&nic.network, &it.network)));
+        let nic = *shared.min_by_key(|nic| nic.attachment()).or_else(routed).or(nics.first()).ok_or_else(|| {
             let which = own.nic.as_ref().map(|id| format!(" {id}")).unwrap_or_default();
             invalid("NIC", reasons::vm_without_nic(&vm.name, &which))
         })?;
         let known = self.known_addresses(id, vm, nic);
-        if let Some((given, assigned)) = own.ip.zip(self.address_of(id, nic)).filter(|(ip, _)| !known.contains(ip)) {
+        let foreign = own.ip.filter(|ip| !known.contains(ip) && !self.may_also_use(id, nic, *ip));
+        if let Some((given, assigned)) = foreign.zip(self.address_of(id, nic)) {
             let why = reasons::traffic_address_not_assigned(&nic.id, &vm.name, &assigned.ip, &given);
             return Err(invalid("address", why));
         }
@@ -205,7 +233,12 @@ impl State {
         let forwards = self.forwards_of(id).filter(|(port, to)| port.protocol == connection.protocol && is_target(to));
         let (floating, forwards) = (self.floating_ip_of(id, &nic.id), forwards.map(|(port, _)| port).collect());
         let missing_route = self.missing_route(id, &nic.id, other.ip);
-        Ok(End { guest: Some((vm, nic)), ip, floating, forwards, missing_route })
+        let address_filter = self.profile_options_of(nic).address_filter.then(|| match ip {
+            Some(ip) if self.may_also_use(id, nic, ip) => Verdict::Allowed,
+            None if !connection.is_ipv6 && !self.further_addresses_of(id, nic).is_empty() => Verdict::Unknown,
+            _ => Verdict::Blocked,
+        });
+        Ok(End { guest: Some((vm, nic)), ip, floating, forwards, missing_route, address_filter })
     }
 
     fn overlay_of<'a>(&'a self, end: &'a End<'_>) -> Option<(&'a str, &'a Network)> {
@@ -295,8 +328,14 @@ impl State {
             if network.ipv6_subnet.is_none() {
                 return direct(Verdict::Blocked, reasons::traffic_ipv4_only(&name));
             }
-            if !source.is_beside(target) {
+            let is_outbound = overlays.1.is_none() && self.has_outbound_ipv6(network);
+            if !source.is_beside(target) && !is_outbound {
                 return direct(Verdict::Blocked, reasons::traffic_ipv6_internal(&name));
+            }
+            if let Some(IpAddr::V6(ip)) = target.ip.filter(|_| !source.is_beside(target))
+                && (ip.segments()[0] >> 13 != 1 || Infrastructure::ipv6_subnets(self).iter().any(|it| it.contains(&ip)))
+            {
+                return direct(Verdict::Blocked, reasons::traffic_ipv6_not_public(&ip));
             }
         }
         let dhcp_ports = if connection.is_ipv6 { [546, 547] } else { [67, 68] };
@@ -304,8 +343,21 @@ impl State {
         if let Some((name, _)) = overlays.0.filter(|_| is_dhcp && !self.is_gateway_of(target, source)) {
             return direct(Verdict::Blocked, reasons::traffic_dhcp_blocked(&name));
         }
+        let is_isolated = |end: &End<'_>| end.guest.is_some_and(|(_, nic)| self.profile_options_of(nic).isolated);
+        if source.is_beside(target) && is_isolated(source) && is_isolated(target) {
+            return direct(Verdict::Blocked, reasons::traffic_ports_isolated(&target.network().unwrap_or_default()));
+        }
         if source.is_beside(target) || self.is_gateway_of(source, target) {
             return direct(Verdict::Allowed, reasons::traffic_same_network(&target.network().unwrap_or_default()));
+        }
+        let mut names = [source, target].into_iter().filter_map(End::network);
+        if let Some(name) = names.find(|it| self.physical_networks.get(*it).is_some_and(|it| it.is_layer2_overlay())) {
+            return direct(Verdict::Unknown, reasons::traffic_layer2_only(&name));
+        }
+        if let (Some((from, _)), Some((to, _))) = overlays
+            && self.is_routed(from, to)
+        {
+            return direct(Verdict::Allowed, reasons::traffic_routed(&from, &to));
         }
         let floating = target.floating.or(source.floating).map(|ip| ip.to_string());
         if let Some(why) =
@@ -325,9 +377,12 @@ impl State {
             }
             (Some((name, network)), _) => {
                 let to = target.floating.map(IpAddr::from).or(target.ip);
-                let (verdict, text) = self.outbound(name, network, (source.floating, to), connection);
-                let host = source.guest.and_then(|(vm, _)| self.overlay_address(vm.permit?.host, true));
-                (step(verdict, text), source.floating.map(IpAddr::from).or(host.map(|address| address.ip())))
+                let host = source.guest.and_then(|(vm, _)| Some(vm.permit?.host)).filter(|_| !connection.is_ipv6);
+                let own =
+                    source.floating.or_else(|| self.outbound_address(network, host?)).filter(|_| !connection.is_ipv6);
+                let (verdict, text) = self.outbound(name, network, (own, to), connection);
+                let of_host = || Some(self.overlay_address(host?, true)?.ip());
+                (step(verdict, text), own.map(IpAddr::from).or_else(of_host))
             }
             (None, None) => direct(Verdict::Allowed, reasons::TRAFFIC_THROUGH_LAN.to_owned()),
         }
@@ -337,7 +392,7 @@ impl State {
         &self,
         name: &str,
         network: &Network,
-        (floating, to): (Option<Ipv4Addr>, Option<IpAddr>),
+        (source, to): (Option<Ipv4Addr>, Option<IpAddr>),
         connection: &Connection,
     ) -> (Verdict, String) {
         let ip: Option<Ipv4Addr> = to.and_then(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None });
@@ -358,12 +413,23 @@ impl State {
                 (Verdict::Blocked, why)
             }
             _ => {
-                let source = floating.map_or_else(|| reasons::ADDRESS_OF_HOST.to_owned(), |ip| ip.to_string());
+                let source = source.map_or_else(|| reasons::ADDRESS_OF_HOST.to_owned(), |ip| ip.to_string());
                 let why = reasons::traffic_through_nat(&name, &source);
                 (Verdict::Allowed, why)
             }
         }
     }
+}
+
+/// The filter applies to both ends, because the target responds.
+fn address_filter_step(end: &End<'_>) -> Option<TrafficStep> {
+    let ((vm, _), verdict) = end.guest.zip(end.address_filter)?;
+    let text = if verdict == Verdict::Blocked {
+        reasons::traffic_address_filtered
+    } else {
+        reasons::traffic_address_may_be_filtered
+    };
+    Some(step(verdict, text(&vm.name)))
 }
 
 /// Whether the guest and its NIC can send and receive at all.

@@ -64,7 +64,7 @@ impl State {
                 return Some(reasons::network_uplink_down(&nic.network));
             }
             // A blocked port appears in the reports of both ends. The host that blocks it reaches the fewest peers.
-            let unreachable = self.unreachable_peers(host, self.networks.get(&nic.network)?.encrypted).len();
+            let unreachable = self.unreachable_peers(host, self.tunnel_encryption(&nic.network)?).len();
             let peers = || self.host_overlays.iter().filter(|(id, _)| **id != host && self.is_alive(**id)).count();
             (unreachable > 0 && 2 * unreachable > peers()).then(|| reasons::OVERLAY_UNREACHABLE.to_owned())
         })
@@ -98,7 +98,12 @@ impl State {
             let Some(overlay) = self.host_overlays.get(&host) else {
                 return Some(reasons::NETWORKS_NOT_REPORTED.to_owned());
             };
-            overlay.status.errors.get(&nic.network).map(|why| reasons::network_failed(&nic.network, &why))
+            let network = self.networks.get(&nic.network).filter(|it| it.nat);
+            let range = network.and_then(|it| self.overlay_options.get(&it.vni)?.outbound_addresses);
+            let lacks_address = range.is_some_and(|range| range.of_host_index(overlay.index).is_none());
+            let why = overlay.status.errors.get(&nic.network).map(String::as_str);
+            let why = why.or(lacks_address.then_some(reasons::HOST_WITHOUT_OUTBOUND_ADDRESS));
+            why.map(|why| reasons::network_failed(&nic.network, &why))
         })
     }
 }

@@ -65,6 +65,9 @@ pub struct PathResult {
 pub type PathFailures = BTreeMap<String, Vec<PathResult>>;
 
 impl PathResult {
+    /// The target of the outbound path over IPv6.
+    pub const IPV6_TARGET: &str = "IPv6";
+
     /// Hosts of earlier levels have no synthetic guests.
     pub const FEATURE_LEVEL: u32 = 13;
     /// In the report of one host.
@@ -88,6 +91,7 @@ impl PathResult {
             NetworkPath::Guests => reasons::path_to_guests_failed(target, detail),
             NetworkPath::Gateway => reasons::path_to_gateway_failed(detail),
             NetworkPath::Dns => reasons::path_to_dns_failed(detail),
+            NetworkPath::Outbound if target == PathResult::IPV6_TARGET => reasons::path_outbound_ipv6_failed(detail),
             NetworkPath::Outbound => reasons::path_outbound_failed(target, detail),
             NetworkPath::Forward => {
                 let (port, host) = self.forwarded_port().unwrap_or_default();

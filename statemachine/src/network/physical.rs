@@ -1,4 +1,5 @@
-//! Physical networks: a VLAN, or the untagged segment, of an interface that the hosts have.
+//! Physical networks: a VLAN, or the untagged segment, of an interface that the hosts have. A layer 2 overlay is a
+//! physical network whose uplink is a tunnel between the hosts (ADR 80).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,6 +37,15 @@ pub struct NicProfile {
     pub filter: NicFilter,
     /// The VLANs whose tagged frames pass. Sorted and disjoint.
     pub trunk: Vec<VlanRange>,
+}
+
+/// The filters of a [`NicProfile`] beyond MAC addresses and VLAN tags.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProfileOptions {
+    /// A NIC can send only IPv4 and ARP from its further addresses, and the requests of a DHCP client.
+    pub address_filter: bool,
+    /// NICs with an isolated profile do not reach each other, on any host.
+    pub isolated: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -83,6 +93,20 @@ impl PhysicalNetwork {
     pub(crate) const MAX_PROFILES: usize = 32;
     pub(crate) const MAX_TRUNK_RANGES: usize = 64;
 
+    /// The uplink of a layer 2 overlay. No interface name has a colon.
+    pub(crate) fn tunnel_uplink(encrypted: bool) -> &'static str {
+        if encrypted { "vxlan:wireguard" } else { "vxlan:plain" }
+    }
+
+    /// For a layer 2 overlay, whether its tunnel is encrypted.
+    pub fn tunnel_encryption(&self) -> Option<bool> {
+        [true, false].into_iter().find(|it| self.uplink.as_deref() == Some(PhysicalNetwork::tunnel_uplink(*it)))
+    }
+
+    pub fn is_layer2_overlay(&self) -> bool {
+        self.tunnel_encryption().is_some()
+    }
+
     /// `None`: the interface with the host's cluster address.
     pub fn uplink_of(&self, host: HostId) -> Option<&str> {
         let own = self.host_uplinks.iter().find(|(other, _)| *other == host).map(|(_, name)| name);
@@ -103,6 +127,30 @@ impl State {
     /// The VNI of an overlay, or the number of a physical network.
     pub fn network_number(&self, name: &str) -> Option<u32> {
         self.networks.get(name).map(|it| it.vni).or_else(|| Some(self.physical_networks.get(name)?.number))
+    }
+
+    pub(crate) fn network_mtu(&self, name: &str) -> Option<u16> {
+        self.networks.get(name).map(|it| it.mtu).or_else(|| Some(self.physical_networks.get(name)?.mtu))
+    }
+
+    /// For an overlay of either kind, whether its tunnel is encrypted.
+    pub fn tunnel_encryption(&self, name: &str) -> Option<bool> {
+        self.networks.get(name).map(|it| it.encrypted).or_else(|| self.physical_networks.get(name)?.tunnel_encryption())
+    }
+
+    /// The names and MTUs of the overlays of both kinds that use one type of tunnel.
+    pub fn tunneled_networks(&self, encrypted: bool) -> impl Iterator<Item = (&String, u16)> {
+        let managed = self.networks.iter().filter(move |(_, it)| it.encrypted == encrypted);
+        let layer2 = self.physical_networks.iter().filter(move |(_, it)| it.tunnel_encryption() == Some(encrypted));
+        managed.map(|(name, it)| (name, it.mtu)).chain(layer2.map(|(name, it)| (name, it.mtu)))
+    }
+
+    pub fn options_of_profile(&self, network: &str, profile: &str) -> ProfileOptions {
+        self.profile_options.get(network).and_then(|it| it.get(profile)).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn profile_options_of(&self, nic: &Nic) -> ProfileOptions {
+        self.options_of_profile(&nic.network, nic.profile_name())
     }
 
     /// The name of the network's uplink on a host. `None` for the default, until the host has reported its interfaces.

@@ -6,11 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
+use ipnet::Ipv4Net;
 use pnet_base::MacAddr;
 
 use super::{HostPort, IpProtocol};
 use crate::ids::{HostId, VmId};
 use crate::mutant::{self, Mutant};
+use crate::project::OwnedObject;
 use crate::state::{NicPolicy, ReleaseClass, State};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +32,7 @@ pub enum Entry {
     Filter { mac: MacAddr, ip: Ipv4Addr },
     /// The guest has left this host or is about to. Frames from hosts that have not applied that yet are passed on.
     Departed { mac: MacAddr },
-    /// Broadcast and multicast frames go to `host`.
+    /// Broadcast and multicast frames go to `host`, and on a layer 2 overlay those for unknown addresses.
     Flood { host: HostId },
     /// `host` may be the gateway of connections that a local guest opened before it migrated.
     FormerGateway { host: HostId },
@@ -48,6 +50,14 @@ pub enum Entry {
     /// The guest of this floating address runs here. If it can lose its permit without this host's knowledge, the
     /// address expires with the host's lease.
     FloatingHeld { ip: Ipv4Addr, is_leased: bool },
+    /// The tap of `mac` may also send from these addresses.
+    Further { mac: MacAddr, range: Ipv4Net },
+    /// These addresses of the subnet are further addresses of running guests, which resolve them among themselves.
+    Shared { range: Ipv4Net },
+    /// On a physical network: a running guest on any host has this NIC on an isolated port.
+    Isolated { mac: MacAddr },
+    /// The host has a guest on a routed network, and routes its packets into this one.
+    Routing,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,6 +100,10 @@ impl HostPlan {
             changed.extend(before.former_gateways.changed(&state.former_gateways));
             changed.extend(before.port_forwards.changed(&state.port_forwards).map(|(vm, _)| vm));
             changed.extend(before.floating_attachments.changed(&state.floating_attachments).map(|(vm, _)| vm));
+            changed.extend(before.further_addresses.changed(&state.further_addresses).map(|(vm, _)| vm));
+        }
+        if before.profile_options.digest() != state.profile_options.digest() || has_new_routing(&before, state) {
+            changed.extend(state.vms.iter().map(|(vm, _)| vm));
         }
         let mut differences: BTreeMap<(u32, Entry), i32> = BTreeMap::new();
         for vm in changed {
@@ -161,10 +175,28 @@ impl HostPlan {
         })
     }
 
-    /// The hosts on which a guest of an overlay network runs.
+    /// The [`Entry::Further`]s of one network.
+    pub fn further_addresses(&self, vni: u32) -> impl Iterator<Item = (MacAddr, Ipv4Net)> {
+        let first = (vni, Entry::Further { mac: MacAddr::zero(), range: Ipv4Net::default() });
+        self.entries.range(first..).map_while(move |(key, _)| match key {
+            (other, Entry::Further { mac, range }) if *other == vni => Some((*mac, *range)),
+            _ => None,
+        })
+    }
+
+    /// The [`Entry::Shared`]s of one network.
+    pub fn shared_addresses(&self, vni: u32) -> impl Iterator<Item = Ipv4Net> {
+        self.entries.range((vni, Entry::Shared { range: Ipv4Net::default() })..).map_while(move |(key, _)| match key {
+            (other, Entry::Shared { range }) if *other == vni => Some(*range),
+            _ => None,
+        })
+    }
+
+    /// The hosts on which a guest of an overlay network, or of a network that is routed to it, runs.
     pub fn guest_hosts(&self, vni: u32) -> BTreeSet<HostId> {
         let [first, last] = [MacAddr::zero(), MacAddr::broadcast()].map(|mac| (vni, Entry::Local { mac }));
-        let own = self.entries.range(first..=last).next().map(|_| self.host);
+        let has_guest = self.entries.range(first..=last).next().is_some() || self.contains(vni, Entry::Routing);
+        let own = has_guest.then_some(self.host);
         let [first, last] = [0, u64::MAX].map(|id| (vni, Entry::Flood { host: HostId(id) }));
         let others = self.entries.range(first..=last);
         others
@@ -183,6 +215,16 @@ impl HostPlan {
     }
 }
 
+fn has_new_routing(before: &State, after: &State) -> bool {
+    let has_options = |name: &str| after.networks.get(name).is_some_and(|it| after.overlay_options.contains(&it.vni));
+    let network_of =
+        |it: &OwnedObject| if let OwnedObject::Network(key) = it { after.network_name(*key) } else { None };
+    let with_new_owner = before.owners.changed(&after.owners).filter_map(network_of);
+    let mut changed = before.networks.changed(&after.networks).map(String::as_str).chain(with_new_owner);
+    before.overlay_options.digest() != after.overlay_options.digest()
+        || !after.overlay_options.is_empty() && changed.any(has_options)
+}
+
 /// The entries that `host` needs for one VM, each with its VNI.
 fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
     let Some(vm) = state.vms.get(&id) else { return Vec::new() };
@@ -196,9 +238,21 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
     let mut entries = Vec::new();
     if runner == Some(host) || is_target && !mutant::is_on(Mutant::IncomingTapWithoutFilter) {
         for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
-            let port = || Entry::Port { mac: nic.mac_of(id), profile: nic.profile_name().to_owned() };
-            entries.extend(state.physical_networks.get(&nic.network).map(|network| (network.number, port())));
+            let (Some(number), mac) = (state.network_number(&nic.network), nic.mac_of(id)) else { continue };
+            let port = || (number, Entry::Port { mac, profile: nic.profile_name().to_owned() });
+            entries.extend(state.is_on_physical_network(nic).then(port));
+            let further = state.further_addresses_of(id, nic).iter();
+            entries.extend(further.map(|range| (number, Entry::Further { mac, range: *range })));
         }
+    }
+    for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
+        let Some(network) = state.physical_networks.get(&nic.network) else { continue };
+        if state.profile_options_of(nic).isolated {
+            entries.push((network.number, Entry::Isolated { mac: nic.mac_of(id) }));
+        }
+        let others = runner.into_iter().chain(migration.map(|it| it.to)).filter(|it| *it != host);
+        entries
+            .extend(others.filter(|_| network.is_layer2_overlay()).map(|host| (network.number, Entry::Flood { host })));
     }
     for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
         let policy = nic.policy();
@@ -220,6 +274,8 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
         }
         let Some(runner) = runner else { continue };
         add(Entry::Neighbor { ip, mac });
+        let shared = state.further_addresses_of(id, nic).iter().filter(|range| network.subnet.contains(*range));
+        shared.for_each(|range| add(Entry::Shared { range: *range }));
         if runner == host {
             add(Entry::Local { mac });
         } else {
@@ -243,6 +299,11 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
         if gateways.contains(&host) && (!is_target || mutant::is_on(Mutant::TargetPassesFramesOn)) {
             add(Entry::Needed);
             add(Entry::Departed { mac });
+        }
+        // A packet is routed on the host of its sender, which must also see the ARP frames of shared addresses.
+        for (_, peer) in state.routed_peers(&address.network) {
+            entries.push((peer.vni, if runner == host { Entry::Routing } else { Entry::Flood { host: runner } }));
+            entries.extend((runner == host || is_target).then_some((peer.vni, Entry::Needed)));
         }
     }
     entries

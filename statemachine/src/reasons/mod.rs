@@ -31,6 +31,7 @@ mod host;
 mod host_device;
 mod network;
 mod network_paths;
+mod network_topology;
 mod parse;
 mod placement;
 mod project;
@@ -47,6 +48,7 @@ pub use self::host::*;
 pub use self::host_device::*;
 pub use self::network::*;
 pub use self::network_paths::*;
+pub use self::network_topology::*;
 pub use self::parse::params;
 pub use self::placement::*;
 pub use self::project::*;
@@ -87,6 +89,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         host_device::TABLE,
         network::TABLE,
         network_paths::TABLE,
+        network_topology::TABLE,
         placement::TABLE,
         project::TABLE,
         references::TABLE,

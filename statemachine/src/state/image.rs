@@ -414,4 +414,12 @@ maps! {
         [requires Object(|group, _| &OwnedObject::security_group(group))];
     /// Level 13.
     AddressSet: address_sets as "address_set", String => crate::network::AddressSet [];
+    /// By VNI, unless they are the default.
+    OverlayOptions: overlay_options as "overlay_options", u32 => crate::network::OverlayOptions [cascade Network];
+    /// By physical network and profile, unless they are the default.
+    ProfileOptions: profile_options as "profile_options",
+        String => std::collections::BTreeMap<String, crate::network::ProfileOptions> [cascade PhysicalNetwork];
+    /// By VM and NIC id.
+    FurtherAddresses: further_addresses as "further_addresses", (VmId, String) => crate::network::FurtherAddresses
+        [requires Vm(|(vm, _), _| vm)];
 }

@@ -1,14 +1,16 @@
 //! Address management (invariant N1). It runs after every rule, so that no way of creating or changing a VM can miss it.
 //!
 //! A VM holds one address for each NIC on an overlay network, both in its definition and in its running or suspended
-//! guest. During a snapshot preview, its former NICs keep their addresses, port forwards and floating addresses for the
+//! guest. During a snapshot preview, its former NICs keep their addresses of all kinds and their port forwards for the
 //! undo. The same pass checks that the networks, profiles and security groups of all NICs exist.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use super::{inbound, macs, profiles, state_error};
-use crate::command::{Actor, Command, StorageCommand};
+use ipnet::Ipv4Net;
+
+use super::{further_addresses, inbound, macs, profiles, state_error, topology};
+use crate::command::{Actor, Command, StorageCommand, TrafficCommand};
 use crate::decide::{Context, validate};
 use crate::event::{AddressAssigned, AddressReleased, Event};
 use crate::evolve::{At, evolve};
@@ -45,7 +47,9 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
         for address in held.into_iter().filter(|address| !used.contains(address)) {
             emit(&mut state, AddressReleased { vm, nic: address.nic, network: address.network, ip: address.ip }.into());
         }
-        for event in inbound::orphans(&state, vm, &kept) {
+        for event in
+            inbound::orphans(&state, vm, &kept).into_iter().chain(further_addresses::orphans(&state, vm, &kept))
+        {
             emit(&mut state, event);
         }
         for nic in nics {
@@ -53,6 +57,7 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
             if is_required {
                 macs::check_allowed(&state, vm, &nic)?;
                 profiles::check_nic(&state, &nic)?;
+                topology::check_nics(&state, vm)?;
             }
             if state.address_of(vm, &nic).is_some() || state.is_on_physical_network(&nic) {
                 continue;
@@ -73,23 +78,24 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
 /// The VMs whose NICs on networks may differ after the event.
 fn affected(state: &State, event: &Event) -> Vec<VmId> {
     let on_network = |spec: &VmSpec| spec.nics.iter().any(Nic::is_on_network);
+    let has_addresses =
+        |vm: &VmId| state.vm_addresses.contains(vm) || state.further_addresses_by_nic(*vm).next().is_some();
     let (vm, spec) = match event {
         Event::VmDefined(e) => (e.vm, Some(&e.spec)),
         Event::VmSpecChanged(e) => (e.vm, Some(&e.spec)),
         Event::SnapshotRestored(e) => (e.vm, state.snapshots.get(&(e.vm, e.snapshot)).map(|snapshot| &snapshot.spec)),
-        Event::SnapshotRemoved(e)
-            if state.spec_before_preview(e.vm).is_some() && state.vm_addresses.contains(&e.vm) =>
-        {
+        Event::SnapshotRemoved(e) if state.spec_before_preview(e.vm).is_some() && has_addresses(&e.vm) => {
             return vec![e.vm];
         }
         Event::VmDeleted(e) => (e.vm, None),
         Event::VmPermitGranted(e) => (e.vm, None),
         Event::VmPermitReleased(e) => (e.vm, None),
         Event::VmObservedDevice(e) => (e.vm, None),
+        Event::NicNetworkChanged(e) => (e.vm, None),
         Event::SuspensionDiscarded(e) => (e.vm, None),
         Event::HostRemoved(e) => {
             let lost = state.suspensions.iter().filter(|(_, suspension)| suspension.host == e.host);
-            return lost.map(|(vm, _)| *vm).filter(|vm| state.vm_addresses.contains(vm)).collect();
+            return lost.map(|(vm, _)| *vm).filter(has_addresses).collect();
         }
         _ => return Vec::new(),
     };
@@ -122,7 +128,9 @@ fn is_required(context: &Context<'_>, after: &State, id: VmId, nic: &Nic) -> boo
         matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
     // A standby VM must not wait for its failover to find that a network is missing.
     let is_background = matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_)) && after.may_run_here(id);
-    starts || is_new && !is_import && !is_background
+    let moves = matches!(&context.request.command, Command::Traffic(it)
+        if matches!(&**it, TrafficCommand::NicMove { nic: moved, to, .. } if *moved == nic.id && to.network == nic.network));
+    starts || moves || is_new && !is_import && !is_background
 }
 
 /// Why a NIC would get no address, profile or security group at the next start.
@@ -137,7 +145,13 @@ fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
     let Some(network) = state.networks.get(name) else {
         return Err(Rejection::NotFound { noun: EntityKind::Network, name: name.clone() });
     };
-    let holder = |ip: Ipv4Addr| state.addresses.get(&(network.vni, ip));
+    let is_withheld = |range: &Ipv4Net| network.subnet.contains(range) && !SiteMutant::FurtherAddressAssigned.is_on();
+    let shared: BTreeMap<Ipv4Net, VmId> = state.further_addresses_on(name).filter(|(it, _)| is_withheld(it)).collect();
+    let sharer = |ip: Ipv4Addr| {
+        let mut ranges = std::iter::successors(Some(Ipv4Net::from(ip)), Ipv4Net::supernet);
+        ranges.find_map(|range| shared.get(&range))
+    };
+    let holder = |ip: Ipv4Addr| state.addresses.get(&(network.vni, ip)).or_else(|| sharer(ip));
     let (first, last) = network.pool().into_inner();
     let Some(ip) = nic.ip else {
         // The search continues after the last assignment, so that a released address is reused as late as possible.
@@ -150,20 +164,28 @@ fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
         });
     };
     if !network.pool().contains(&ip.to_bits()) {
-        let [first, last] = [first, last].map(Ipv4Addr::from_bits);
-        return Err(validate::invalid("IP address", reasons::address_unavailable(&ip, &name, &first, &last)));
+        return Err(outside_pool(name, network, ip));
     }
     let Some(other) = holder(ip) else { return Ok(ip) };
+    Err(state_error(name, reasons::address_in_use(&ip, &holder_text(state, vm, *other))))
+}
+
+pub(super) fn outside_pool(name: &str, network: &Network, ip: Ipv4Addr) -> Rejection {
+    let [first, last] = [*network.pool().start(), *network.pool().end()].map(Ipv4Addr::from_bits);
+    validate::invalid("IP address", reasons::address_unavailable(&ip, &name, &first, &last))
+}
+
+/// Names the VM `other`, as far as the users of `vm` may know it.
+pub(super) fn holder_text(state: &State, vm: VmId, other: VmId) -> String {
     let own = state.vms.get(&vm).map(|vm| vm.cluster);
     let is_hidden =
         |cluster| own.is_some_and(|own| own != cluster && (state.is_isolated(own) || state.is_isolated(cluster)));
-    let [own_project, other_project] = [vm, *other].map(|id| state.recorded_owner(&OwnedObject::Vm(id)));
-    let user = match state.vms.get(other).filter(|_| *other != vm) {
+    let [own_project, other_project] = [vm, other].map(|id| state.recorded_owner(&OwnedObject::Vm(id)));
+    match state.vms.get(&other).filter(|_| other != vm) {
         Some(other) if SiteMutant::AddressConflictNamesVm.is_on() => other.name.clone(),
         Some(_) if own_project != other_project => reasons::VM_OF_OTHER_PROJECT.to_owned(),
         Some(other) if is_hidden(other.cluster) => reasons::VM_OF_OTHER_CLUSTER.to_owned(),
         Some(other) => format!("VM {}", other.name),
         None => reasons::OTHER_NIC_OF_VM.to_owned(),
-    };
-    Err(state_error(name, reasons::address_in_use(&ip, &user)))
+    }
 }

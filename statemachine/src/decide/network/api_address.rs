@@ -80,6 +80,9 @@ fn check(state: &State, address: SocketAddr) -> Result<(), String> {
     if Infrastructure::servers(state).addresses.contains(&ip) {
         return Err(reasons::address_of_infrastructure(&ip));
     }
+    if let Some(name) = state.network_with_outbound_address(ip) {
+        return Err(reasons::address_is_outbound(&ip, name));
+    }
     match state.floating_ranges.iter().find(|(_, range)| range.addresses().contains(&ip)) {
         Some((name, _)) => Err(reasons::address_in_floating_range(&ip, &name)),
         None => Ok(()),

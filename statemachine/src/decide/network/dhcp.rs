@@ -8,6 +8,7 @@ use crate::event::DhcpOptionsChanged;
 use crate::network::{DhcpOptions, Network};
 use crate::reasons;
 use crate::rejection::Rejection;
+use crate::state::State;
 
 const MAX_LABEL_BYTES: usize = 63;
 
@@ -22,17 +23,18 @@ pub(super) fn set(context: &Context<'_>, name: &str, options: &DhcpOptions) -> R
     };
     servers("boot server", options.boot_server.as_slice())?;
     check_boot_files(&options)?;
-    check_reachable(name, network, &options)?;
     Ok(match options == context.state.dhcp_options_of(network) {
         true => Decided::nothing(),
         false => Decided::one(DhcpOptionsChanged { network: name.to_owned(), options }),
     })
 }
 
-/// Without NAT, guests reach only their subnet.
-pub(super) fn check_reachable(name: &str, network: &Network, options: &DhcpOptions) -> Result<(), Rejection> {
+/// Without NAT, guests reach only their subnet and the routed ones.
+pub(super) fn check_reachable(state: &State, name: &str, network: &Network) -> Result<(), Rejection> {
+    let (options, peers) = (state.dhcp_options_of(network), state.routed_peers(name));
+    let is_routed = |ip: &Ipv4Addr| peers.iter().any(|(_, peer)| peer.subnet.contains(ip));
     let mut servers = options.dns_servers.iter().chain(&options.ntp_servers).chain(&options.boot_server);
-    let server = servers.find(|ip| !network.subnet.contains(*ip)).map(ToString::to_string);
+    let server = servers.find(|ip| !network.subnet.contains(*ip) && !is_routed(ip)).map(ToString::to_string);
     match server.or_else(|| options.routes.first().map(ToString::to_string)).filter(|_| !network.nat) {
         Some(destination) => Err(state_error(name, reasons::dhcp_destination_needs_nat(&destination))),
         None => Ok(()),

@@ -64,7 +64,10 @@ fn check_physical(state: &State, name: &str) -> Result<(), Rejection> {
     if state.networks.get(name).is_some() {
         return Err(state_error(name, reasons::FLOATING_RANGE_ON_OVERLAY.to_owned()));
     }
-    found(state.physical_networks.get(name), EntityKind::Network, name).map(drop)
+    match found(state.physical_networks.get(name), EntityKind::Network, name)?.is_layer2_overlay() {
+        true => Err(state_error(name, reasons::LAYER2_HAS_NO_LAN.to_owned())),
+        false => Ok(()),
+    }
 }
 
 fn check(state: &State, network: &str, range: &FloatingRange) -> Result<(), String> {

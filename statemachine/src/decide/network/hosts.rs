@@ -170,6 +170,9 @@ fn check_conflicts(state: &State, host: HostId, config: &HostNetworkConfig) -> R
             return Err(reasons::address_of_api(&ip));
         }
         let IpNet::V4(address) = address else { continue };
+        if let Some(name) = state.network_with_outbound_address(address.addr()) {
+            return Err(reasons::address_is_outbound(&ip, name));
+        }
         if state.floating_ips.contains(&address.addr()) {
             return Err(reasons::address_is_floating(&ip));
         }

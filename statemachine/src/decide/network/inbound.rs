@@ -1,6 +1,7 @@
 //! Port forwards and floating IP addresses.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use super::{api_address, floating_ranges, state_error};
 use crate::command::{InboundCommand, NicChoice};
@@ -11,12 +12,14 @@ use crate::event::{
     PortForwardRemoved,
 };
 use crate::ids::VmId;
-use crate::network::{FloatingIp, ForwardTarget, HostPort, IpProtocol, overlay_port};
+use crate::network::{FloatingIp, ForwardTarget, HostPort, IpProtocol, PortRange, overlay_port};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Host, Liveness, Nic, ReleaseClass, State};
 
 const MAX_FORWARDS: usize = 4096;
+/// Each port is an event, and a batch must fit one log entry.
+const MAX_RANGE_PORTS: usize = 1024;
 const MAX_FLOATING_IPS: usize = 4096;
 pub(super) const SSH: HostPort = HostPort { protocol: IpProtocol::Tcp, port: 22 };
 /// The anti-spoofing rules of a network drop these UDP ports.
@@ -27,6 +30,9 @@ command_table! {
 
     ForwardCreate { port, to, target_port }: level 12, role Admin => create_forward(context, *port, to, *target_port);
     ForwardRemove { port }: level 12, role Admin => remove_forward(context, *port);
+    ForwardRangeCreate { protocol, ports, to, target_port }: level 13, role Admin
+        => create_forwards(context, *protocol, *ports, to, *target_port);
+    ForwardRangeRemove { protocol, ports }: level 13, role Admin => remove_forwards(context, *protocol, *ports);
     RangeSet { network, range }: level 12, role Admin => floating_ranges::set(context, network, *range);
     FloatingCreate { network, ip, to }: level 12, role Admin, scope floating_ip(to.as_ref())
         => create_floating(context, network.as_deref(), *ip, to.as_ref());
@@ -46,6 +52,46 @@ fn remove_forward(context: &Context<'_>, port: HostPort) -> Result<Decided, Reje
         None => not_found(EntityKind::PortForward, port),
     })?;
     Ok(Decided::one(forward_removed(vm, port)))
+}
+
+fn ports_of(PortRange { first, last }: PortRange) -> Result<RangeInclusive<u16>, Rejection> {
+    let reject = |why: String| Err(validate::invalid("port forward", why));
+    match (first..=last).len() {
+        0 => reject(reasons::range_reversed(&format!("{first}-{last}"), &last, &first)),
+        1..=MAX_RANGE_PORTS => Ok(first..=last),
+        _ => reject(reasons::forward_range_too_large(&MAX_RANGE_PORTS)),
+    }
+}
+
+fn create_forwards(
+    context: &Context<'_>,
+    protocol: IpProtocol,
+    ports: PortRange,
+    to: &NicChoice,
+    target_port: u16,
+) -> Result<Decided, Rejection> {
+    let mut events = Vec::new();
+    for port in ports_of(ports)? {
+        // `create_forward` rejects the port 0.
+        let target = target_port.checked_add(port - ports.first).unwrap_or(0);
+        events.extend(create_forward(context, HostPort { protocol, port }, to, target)?.events);
+    }
+    match context.state.port_forwards.len() + events.len() <= MAX_FORWARDS {
+        true => Ok(Decided::many(events)),
+        false => Err(validate::invalid("port forward", reasons::site_limit(&MAX_FORWARDS))),
+    }
+}
+
+fn remove_forwards(context: &Context<'_>, protocol: IpProtocol, range: PortRange) -> Result<Decided, Rejection> {
+    let ports = ports_of(range)?;
+    let all = context.state.port_forwards.iter().map(|(key, _)| *key);
+    let within = all.filter(|(_, it)| it.protocol == protocol && ports.contains(&it.port));
+    let events: Vec<Event> = within.map(|(vm, port)| forward_removed(vm, port).into()).collect();
+    if events.is_empty() {
+        let text = format!("{protocol}/{}-{}", range.first, range.last);
+        return Err(validate::invalid("port forward", reasons::forward_range_empty(&text)));
+    }
+    Ok(Decided::many(events))
 }
 
 fn create_floating(

@@ -43,6 +43,12 @@ pub(super) fn check_nic_exists(context: &Context<'_>, vm: VmId, known: &Vm, id: 
     }
 }
 
+pub(super) fn defined_nic<'a>(known: &'a Vm, id: &str) -> Result<&'a Nic, Rejection> {
+    validate::text("NIC id", id, validate::NOTE_MAX)?;
+    let found = known.spec.nics.iter().find(|nic| nic.id == id);
+    found.ok_or_else(|| validate::invalid("NIC id", reasons::nic_not_found(&known.name, &id)))
+}
+
 /// Applies the link states of a new definition to the guest. A NIC whose network also changes stays down until the next
 /// start, because it would come up on its old network.
 pub(in crate::decide) fn follow(context: &Context<'_>, vm: VmId, known: &Vm, wanted: &VmSpec) -> Vec<Event> {

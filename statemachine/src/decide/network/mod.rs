@@ -6,15 +6,19 @@ pub(super) mod addresses;
 mod api_address;
 mod dhcp;
 mod floating_ranges;
+mod further_addresses;
 pub(super) mod groups;
 pub(super) mod hosts;
 pub(super) mod inbound;
 pub(super) mod links;
 pub(super) mod macs;
+pub(super) mod nic_move;
+mod overlay_options;
 pub(super) mod physical;
 pub(super) mod policies;
 pub(super) mod profiles;
 mod reports;
+pub(super) mod topology;
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -49,7 +53,7 @@ pub(super) fn create(context: &Context<'_>, name: &str, settings: &NetworkSettin
     let (Some(subnet), Some(mtu)) = (settings.subnet, settings.mtu) else {
         return Err(validate::invalid("network", reasons::NETWORK_INCOMPLETE));
     };
-    check_subnet(state, name, subnet)?;
+    check_subnet(state, subnet)?;
     let data_center = context.cluster(context.cluster_or_default(None)?)?.data_center;
     let (allow, ipv6_subnet) = (Vec::new(), None);
     let defaults = Network { data_center, vni, subnet, mtu, nat: true, encrypted: true, allow, ipv6_subnet };
@@ -60,7 +64,7 @@ pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettin
     let (state, known) = (context.state, known(context, name)?);
     let definition = with_settings(state, known, settings)?;
     if definition.subnet != known.subnet {
-        check_subnet(state, name, definition.subnet)?;
+        check_subnet(state, definition.subnet)?;
         check_addresses_stay_valid(context, name, known, &definition)?;
     }
     if (definition.mtu, definition.encrypted) != (known.mtu, known.encrypted) {
@@ -76,7 +80,6 @@ pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettin
         let why = reasons::nat_in_use(&vms);
         return Err(state_error(name, why));
     }
-    dhcp::check_reachable(name, &definition, &state.dhcp_options_of(known))?;
     Ok(match definition == *known {
         true => Decided::nothing(),
         false => Decided::one(NetworkDefined { name: name.to_owned(), definition }),
@@ -228,7 +231,7 @@ fn with_settings(state: &State, base: &Network, settings: &NetworkSettings) -> R
     Ok(network)
 }
 
-fn check_subnet(state: &State, name: &str, subnet: Ipv4Net) -> Result<(), Rejection> {
+fn check_subnet(state: &State, subnet: Ipv4Net) -> Result<(), Rejection> {
     let reject = |why: String| Err(validate::invalid("subnet", why));
     if !Network::PREFIX_LENGTHS.contains(&subnet.prefix_len()) {
         let (min, max) = Network::PREFIX_LENGTHS.into_inner();
@@ -239,10 +242,6 @@ fn check_subnet(state: &State, name: &str, subnet: Ipv4Net) -> Result<(), Reject
     }
     if let Some(range) = SPECIAL_RANGES.iter().find(|range| overlaps(**range, subnet)) {
         return reject(reasons::subnet_reserved(&subnet, &range));
-    }
-    let mut others = state.networks.iter().filter(|(other, _)| *other != name);
-    if let Some((other, network)) = others.find(|(_, network)| overlaps(network.subnet, subnet)) {
-        return reject(reasons::subnet_overlaps_network(&subnet, &network.subnet, &other));
     }
     if let Some((other, range)) = state.floating_ranges.iter().find(|(_, range)| overlaps(range.subnet, subnet)) {
         return reject(reasons::subnet_overlaps_network(&subnet, &range.subnet, &other));

@@ -1,4 +1,4 @@
-//! Physical networks, and the adoption of bridges.
+//! Physical networks, layer 2 overlays, and the adoption of bridges.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::decide::context::found;
 use crate::decide::storage::attach;
 use crate::decide::{Context, Decided, validate};
 use crate::event::{Event, PhysicalNetworkDefined, VmSpecChanged};
-use crate::network::{NicFilter, NicProfile, PhysicalNetwork};
+use crate::network::{Network, NicFilter, NicProfile, PhysicalNetwork};
 use crate::reasons;
 use crate::rejection::{EntityKind, Rejection};
 use crate::state::{Nic, VmSpec};
@@ -36,6 +36,42 @@ pub(in crate::decide) fn change(
     let definition = with_settings(context, name, known.clone(), settings)?;
     if definition.mtu != known.mtu {
         check_no_guests(context.state, name, reasons::SETTING_MTU)?;
+    }
+    Ok(Decided::many(redefinition(context, name, definition)))
+}
+
+pub(super) fn create_layer2(
+    context: &Context<'_>,
+    name: &str,
+    mtu: u16,
+    encrypted: bool,
+) -> Result<Decided, Rejection> {
+    let definition = PhysicalNetwork {
+        uplink: Some(PhysicalNetwork::tunnel_uplink(encrypted).to_owned()),
+        profiles: [(Nic::DEFAULT_PROFILE.to_owned(), NicProfile { filter: NicFilter::None, trunk: Vec::new() })].into(),
+        ..defaults(context, name)?
+    };
+    let definition =
+        with_settings(context, name, definition, &PhysicalSettings { mtu: Some(mtu), ..Default::default() })?;
+    Ok(Decided::one(PhysicalNetworkDefined { name: name.to_owned(), definition }))
+}
+
+pub(super) fn change_layer2(
+    context: &Context<'_>,
+    name: &str,
+    mtu: Option<u16>,
+    encrypted: Option<bool>,
+    required: Option<bool>,
+) -> Result<Decided, Rejection> {
+    let known = known(context, name, reasons::SETTING_UPLINK)?;
+    let Some(was_encrypted) = known.tunnel_encryption() else {
+        return Err(state_error(name, reasons::SETTING_NEEDS_OVERLAY.to_owned()));
+    };
+    let uplink = Some(PhysicalNetwork::tunnel_uplink(encrypted.unwrap_or(was_encrypted)).to_owned());
+    let settings = PhysicalSettings { mtu, required, ..Default::default() };
+    let definition = with_settings(context, name, PhysicalNetwork { uplink, ..known.clone() }, &settings)?;
+    if (definition.mtu, &definition.uplink) != (known.mtu, &known.uplink) {
+        check_no_guests(context.state, name, reasons::SETTING_MTU_AND_ENCRYPTION)?;
     }
     Ok(Decided::many(redefinition(context, name, definition)))
 }
@@ -108,7 +144,11 @@ pub(super) fn check_vlan(vlan: u16) -> Result<(), Rejection> {
 }
 
 fn new(context: &Context<'_>, name: &str, settings: &PhysicalSettings) -> Result<PhysicalNetwork, Rejection> {
-    let defaults = PhysicalNetwork {
+    with_settings(context, name, defaults(context, name)?, settings)
+}
+
+fn defaults(context: &Context<'_>, name: &str) -> Result<PhysicalNetwork, Rejection> {
+    Ok(PhysicalNetwork {
         number: admit(context.state, name)?,
         data_center: context.cluster(context.cluster_or_default(None)?)?.data_center,
         uplink: None,
@@ -117,8 +157,7 @@ fn new(context: &Context<'_>, name: &str, settings: &PhysicalSettings) -> Result
         mtu: PhysicalNetwork::DEFAULT_MTU,
         required: false,
         profiles: [(Nic::DEFAULT_PROFILE.to_owned(), NicProfile::default())].into(),
-    };
-    with_settings(context, name, defaults, settings)
+    })
 }
 
 fn with_settings(
@@ -127,6 +166,10 @@ fn with_settings(
     mut network: PhysicalNetwork,
     settings: &PhysicalSettings,
 ) -> Result<PhysicalNetwork, Rejection> {
+    let is_layer2 = network.is_layer2_overlay();
+    if is_layer2 && (settings.uplink.is_some() || settings.vlan.is_some() || !settings.host_uplinks.is_empty()) {
+        return Err(state_error(name, reasons::LAYER2_HAS_NO_LAN.to_owned()));
+    }
     let uplink = |name: &str| match name {
         "" => Ok(None),
         name => validate::interface("uplink", name).map(|()| Some(name.to_owned())),
@@ -144,6 +187,9 @@ fn with_settings(
     network.mtu = settings.mtu.unwrap_or(network.mtu);
     network.required = settings.required.unwrap_or(network.required);
     network.vlan.map_or(Ok(()), check_vlan)?;
+    if is_layer2 {
+        return check_mtu(network.mtu, Network::MTUS).map(|()| network);
+    }
     check_mtu(network.mtu, PhysicalNetwork::MTUS)?;
     if let Some((profile, _)) = network.profiles.iter().find(|(_, it)| network.vlan.is_some() && !it.trunk.is_empty()) {
         let why = reasons::trunk_needs_untagged(&profile);

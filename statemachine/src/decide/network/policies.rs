@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{address_sets, groups};
+use super::{address_sets, further_addresses, groups, nic_move, overlay_options, physical, profiles};
 use crate::command::{NicPolicyChange, TrafficCommand};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::attach;
@@ -38,6 +38,22 @@ command_table! {
         => set(context, *vm, nic, change);
     Capture { vm, nic }: level 12, role Admin, scope project_of(*vm) => capture(context, *vm, nic);
     DhcpSet { network, options }: level 13, role Admin => super::dhcp::set(context, network, options);
+    OverlayCreate { name, settings, options }: level 13, role Admin
+        => overlay_options::create(context, name, settings, options);
+    OverlayChange { name, settings, options }: level 13, role Admin
+        => overlay_options::change(context, name, settings, options);
+    Layer2Create { name, mtu, encrypted }: level 13, role Admin
+        => physical::create_layer2(context, name, *mtu, *encrypted);
+    Layer2Change { name, mtu, encrypted, required }: level 13, role Admin
+        => physical::change_layer2(context, name, *mtu, *encrypted, *required);
+    ProfileSet { network, name, settings, options }: level 13, role Admin
+        => profiles::set_with_options(context, network, name, settings, *options);
+    NicAddressesSet { vm, nic, ranges }:
+        level 13, role Admin, permission VmEdit, scope project_of(*vm), isolation further_addresses(*vm, nic, ranges)
+        => further_addresses::set(context, *vm, nic, ranges);
+    NicMove { vm, nic, to }:
+        level 13, role Admin, permission VmEdit, scope project_of(*vm), isolation move_nic(*vm, nic, to)
+        => nic_move::decide(context, *vm, nic, to);
     ReportPaths { host, failures }: level 13, role Host(*host) => super::reports::paths(context, *host, failures);
     ReportAddresses { host, addresses }: level 13, role Host(*host)
         => super::reports::addresses(context, *host, addresses);

@@ -2,10 +2,11 @@
 
 use super::physical::{check_vlan, known, redefinition};
 use super::state_error;
-use crate::command::ProfileSettings;
+use crate::command::{ProfileOptionsChange, ProfileSettings};
 use crate::decide::{Context, Decided, validate};
+use crate::event::ProfileOptionsChanged;
 use crate::names;
-use crate::network::{PhysicalNetwork, VlanRange};
+use crate::network::{PhysicalNetwork, ProfileOptions, VlanRange};
 use crate::reasons;
 use crate::rejection::Rejection;
 use crate::state::{Nic, State};
@@ -40,6 +41,27 @@ pub(in crate::decide) fn set(
         return reject(reasons::too_many_profiles(&PhysicalNetwork::MAX_PROFILES));
     }
     Ok(Decided::many(redefinition(context, network, definition)))
+}
+
+pub(super) fn set_with_options(
+    context: &Context<'_>,
+    network: &str,
+    name: &str,
+    settings: &ProfileSettings,
+    change: ProfileOptionsChange,
+) -> Result<Decided, Rejection> {
+    let (mut decided, before) =
+        (set(context, network, name, Some(settings))?, context.state.options_of_profile(network, name));
+    let options = ProfileOptions {
+        address_filter: change.address_filter.unwrap_or(before.address_filter),
+        isolated: change.isolated.unwrap_or(before.isolated),
+    };
+    if options != before {
+        decided
+            .events
+            .push(ProfileOptionsChanged { network: network.to_owned(), profile: name.to_owned(), options }.into());
+    }
+    Ok(decided)
 }
 
 /// Checks that the NIC's settings fit the kind of its network, and that its security groups exist.

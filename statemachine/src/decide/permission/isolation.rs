@@ -1,14 +1,16 @@
 //! Which shared objects a user's command may bring into a project (ADR 42, ADR 63). In an isolated one each needs a grant
 //! or a role, and the files and bridges of hosts need `admin` on the site. What a VM already has stays, whoever added it.
 
+use ipnet::Ipv4Net;
 use pnet_base::MacAddr;
 
 use super::nics::NicRules;
 use crate::command::{
-    CloneSource, NicPolicyChange, ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedObject, SavedVm,
-    VmSchedulingChange, VmSpecChange,
+    CloneSource, NicDestination, NicPolicyChange, ObjectRestoreOrder, RestoreOrder, RestoreTarget, SavedObject,
+    SavedVm, VmSchedulingChange, VmSpecChange,
 };
 use crate::decide::Context;
+use crate::decide::network::nic_move;
 use crate::ids::{ClusterId, DomainId, SnapshotId, TemplateId, VmId};
 use crate::project::{OwnedObject, ProjectId};
 use crate::reasons;
@@ -58,14 +60,22 @@ impl Isolation<'_> {
     pub(in crate::decide) fn change(&self, vm: VmId, changed: impl FnOnce(&VmSpec) -> VmSpec) -> Checked {
         let Some((known, at)) = self.existing_vm(vm) else { return Ok(()) };
         let after = changed(&known.spec);
-        self.additions(at.project, &known.spec, &after)?;
-        let had_mac =
-            |nic: &Nic, mac| known.spec.nics.iter().any(|old| old.network == nic.network && old.mac_of(vm) == mac);
-        self.macs(at, &after, |nic, mac| had_mac(nic, mac) || Nic { mac: None, ..nic.clone() }.mac_of(vm) == mac)?;
+        self.change_definition(vm, known, at, &after)?;
         // The running or suspended guest follows the policy of a changed NIC, but may have it on another network.
         let Some(held) = self.state.held_spec(&vm, known) else { return Ok(()) };
         let mut changed_nics = after.nics.iter().filter(|nic| !known.spec.nics.contains(nic));
         changed_nics.try_for_each(|nic| self.policy(at.project, held, &nic.id, |_| nic.policy()))
+    }
+
+    fn change_definition(&self, vm: VmId, known: &Vm, at: VmLocation, after: &VmSpec) -> Checked {
+        self.additions(at.project, &known.spec, after)?;
+        self.changed_macs(vm, at, &known.spec, after)
+    }
+
+    fn changed_macs(&self, vm: VmId, at: VmLocation, before: &VmSpec, after: &VmSpec) -> Checked {
+        let had_mac =
+            |nic: &Nic, mac| before.nics.iter().any(|old| old.network == nic.network && old.mac_of(vm) == mac);
+        self.macs(at, after, |nic, mac| had_mac(nic, mac) || Nic { mac: None, ..nic.clone() }.mac_of(vm) == mac)
     }
 
     pub(in crate::decide) fn define_with_probes(
@@ -140,6 +150,32 @@ impl Isolation<'_> {
     pub(in crate::decide) fn change_policy(&self, vm: VmId, nic: &str, change: &NicPolicyChange) -> Checked {
         let Some((known, at)) = self.existing_vm(vm) else { return Ok(()) };
         self.state.specs_of(&vm, known).try_for_each(|spec| self.policy(at.project, spec, nic, |old| change.over(old)))
+    }
+
+    /// The guest may have the NIC with restrictions, or with a MAC address, that the definition has lost.
+    pub(in crate::decide) fn move_nic(&self, vm: VmId, nic: &str, to: &NicDestination) -> Checked {
+        let Some((known, at)) = self.existing_vm(vm) else { return Ok(()) };
+        let after = nic_move::moved(self.state, &known.spec, nic, to);
+        self.change_definition(vm, known, at, &after)?;
+        let Some((rules, held)) = self.nic_rules(at.project).zip(self.state.held_spec(&vm, known)) else {
+            return Ok(());
+        };
+        let only = |spec: &VmSpec| spec.nics.iter().filter(|it| it.id == nic).cloned().collect::<Vec<_>>();
+        let (old, new) = (only(held), only(&after));
+        if old.iter().zip(&new).any(|(old, new)| old.mac_of(vm) != new.mac_of(vm)) {
+            self.changed_macs(vm, at, held, &nic_move::moved(self.state, held, nic, to))?;
+        }
+        rules.keep_restrictions(&old, &new)
+    }
+
+    /// With a further address, a guest can take the traffic of others, or pass their security groups.
+    pub(in crate::decide) fn further_addresses(&self, vm: VmId, id: &str, ranges: &[Ipv4Net]) -> Checked {
+        let Some((known, at)) = self.existing_vm(vm) else { return Ok(()) };
+        let Some((rules, nic)) = self.nic_rules(at.project).zip(known.spec.nics.iter().find(|nic| nic.id == id)) else {
+            return Ok(());
+        };
+        let former = self.state.further_addresses_of(vm, nic);
+        if ranges.iter().all(|range| former.contains(range)) { Ok(()) } else { rules.require(UserRole::Admin, nic) }
     }
 
     fn policy(&self, project: ProjectId, spec: &VmSpec, id: &str, wanted: impl Fn(&Nic) -> NicPolicy) -> Checked {

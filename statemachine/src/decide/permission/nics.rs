@@ -1,6 +1,7 @@
 //! The roles that a tenant needs to connect a NIC, and to set or remove its filters and limits.
 
 use crate::ids::ClusterId;
+use crate::network::ProfileOptions;
 use crate::project::{OwnedObject, ProjectId};
 use crate::reasons;
 use crate::state::{NetworkKey, Nic, Roles, Scope, State, UserRole};
@@ -99,18 +100,30 @@ impl NicRules<'_> {
         nic.security_groups.iter().filter(|name| *name != required && self.state.group_restricts(name)).collect()
     }
 
+    /// Whether the NIC's profile has an option that `other` lacks.
+    fn is_stricter(&self, nic: &Nic, other: ProfileOptions) -> bool {
+        let own = self.state.profile_options_of(nic);
+        own.address_filter && !other.address_filter || own.isolated && !other.isolated
+    }
+
     fn is_restricted(&self, nic: &Nic) -> bool {
-        rates(nic) != [0, 0] || self.has_site_filter(nic) || !self.denying_groups(nic).is_empty()
+        self.is_stricter(nic, self.state.options_of_profile(&nic.network, Nic::DEFAULT_PROFILE))
+            || rates(nic) != [0, 0]
+            || self.has_site_filter(nic)
+            || !self.denying_groups(nic).is_empty()
     }
 
     fn is_looser(&self, old: &Nic, new: &Nic) -> bool {
         let raises_rate =
             rates(old).into_iter().zip(rates(new)).any(|(old, new)| old != 0 && !(1..=old).contains(&new));
         let lifts_deny = self.denying_groups(old).into_iter().any(|name| !new.security_groups.contains(name));
-        raises_rate || lifts_deny || self.has_site_filter(old) && new.security_groups != old.security_groups
+        raises_rate
+            || lifts_deny
+            || self.is_stricter(old, self.state.profile_options_of(new))
+            || self.has_site_filter(old) && new.security_groups != old.security_groups
     }
 
-    fn require(&self, needed: UserRole, nic: &Nic) -> Checked {
+    pub(super) fn require(&self, needed: UserRole, nic: &Nic) -> Checked {
         if !nic.is_on_network() {
             return Err(reasons::ISOLATION_HOST_BRIDGE.to_owned());
         }

@@ -62,6 +62,7 @@ pub(in crate::decide) fn touched(event: &Event) -> Option<OwnedObject> {
         Event::VmClusterChanged(e) => OwnedObject::Vm(e.vm),
         Event::VmRunOnceChanged(e) => OwnedObject::Vm(e.vm),
         Event::NicPolicyChanged(e) => OwnedObject::Vm(e.vm),
+        Event::NicNetworkChanged(e) => OwnedObject::Vm(e.vm),
         Event::ExtendedRulesDefined(e) => OwnedObject::security_group(&e.name),
         Event::SnapshotScheduleChanged(e) => OwnedObject::Vm(e.vm),
         Event::DiskClusterAssigned(e) => OwnedObject::Disk(e.disk),

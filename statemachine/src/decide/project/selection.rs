@@ -78,7 +78,9 @@ fn subject(state: &State, command: &Command) -> Option<Subject> {
             _ => return None,
         },
         Command::Traffic(command) => match &**command {
-            TrafficCommand::GroupCreate { .. } => Subject::New(None),
+            TrafficCommand::GroupCreate { .. }
+            | TrafficCommand::OverlayCreate { .. }
+            | TrafficCommand::Layer2Create { .. } => Subject::New(None),
             TrafficCommand::GroupChange { name, .. }
             | TrafficCommand::GroupRulesChange { name, .. }
             | TrafficCommand::GroupRemove { name } => Subject::Existing(OwnedObject::security_group(name)),

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use crate::decide::network::IPV6_MIN_MTU;
 use crate::decide::{Context, cluster};
 use crate::event::{
-    ClusterChanged, Event, FloatingIpDetached, NetworkDefined, PhysicalNetworkDefined, PortForwardRemoved,
-    VmSpecChanged,
+    ClusterChanged, Event, FloatingIpDetached, FurtherAddressesChanged, NetworkDefined, OverlayOptionsChanged,
+    PhysicalNetworkDefined, PortForwardRemoved, ProfileOptionsChanged, VmSpecChanged,
 };
 use crate::ids::{ClusterId, VmId};
-use crate::network::{NicFilter, NicProfile, VlanRange};
+use crate::network::{NicFilter, NicProfile, OverlayOptions, ProfileOptions, VlanRange};
 use crate::state::{FirstBoot, Nic, State, VmSpec};
 
 pub(super) fn isolated_clusters(state: &State, newest: &State) -> Vec<Event> {
@@ -70,6 +70,16 @@ pub(super) fn overlay_networks(state: &State, newest: &State) -> Vec<Event> {
             (definition.encrypted, definition.mtu) = (true, known.mtu.min(later.mtu));
             definition.ipv6_subnet = known.ipv6_subnet.filter(|_| later.mtu >= IPV6_MIN_MTU);
         }
+        let (former, newer) = (state.overlay_options_of(known), newest.overlay_options_of(later));
+        let options = OverlayOptions {
+            router: former.router.clone().filter(|router| newer.router.as_ref() == Some(router)),
+            // A former range may have been given to other machines.
+            outbound_addresses: newer.outbound_addresses,
+            outbound_ipv6: former.outbound_ipv6 && newer.outbound_ipv6 && definition.ipv6_subnet.is_some(),
+        };
+        if options != former {
+            events.push(OverlayOptionsChanged { network: name.clone(), options }.into());
+        }
         if definition != *known {
             events.push(NetworkDefined { name: name.clone(), definition }.into());
         }
@@ -87,8 +97,35 @@ pub(super) fn nic_profiles(state: &State, newest: &State) -> Vec<Event> {
                 limit_profile(profile, limit);
             }
         }
+        if known.tunnel_encryption() == Some(false) && later.tunnel_encryption() == Some(true) {
+            (definition.uplink, definition.mtu) = (later.uplink.clone(), known.mtu.min(later.mtu));
+        }
         if definition != *known {
             events.push(PhysicalNetworkDefined { name: name.clone(), definition }.into());
+        }
+        for profile in known.profiles.keys() {
+            let [former, newer] = [state, newest].map(|it| it.options_of_profile(name, profile));
+            let options = ProfileOptions {
+                address_filter: former.address_filter || newer.address_filter,
+                isolated: former.isolated || newer.isolated,
+            };
+            if options != former {
+                events.push(ProfileOptionsChanged { network: name.clone(), profile: profile.clone(), options }.into());
+            }
+        }
+    }
+    events
+}
+
+pub(super) fn further_addresses(state: &State, newest: &State) -> Vec<Event> {
+    let mut events: Vec<Event> = Vec::new();
+    for (key @ (vm, nic), known) in state.further_addresses.iter().filter(|((vm, _), _)| newest.vms.contains(vm)) {
+        let later = newest.further_addresses.get(key).filter(|it| it.network == known.network);
+        let mut ranges = known.ranges.clone();
+        ranges.retain(|range| later.is_some_and(|it| it.ranges.contains(range)));
+        if ranges != known.ranges {
+            let (vm, nic, network) = (*vm, nic.clone(), known.network.clone());
+            events.push(FurtherAddressesChanged { vm, nic, network, ranges }.into());
         }
     }
     events

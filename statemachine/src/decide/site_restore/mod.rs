@@ -55,6 +55,7 @@ const REVOCATIONS: &[Revocation] = &[
     security_groups::rules_and_sets,
     guest_access::overlay_networks,
     guest_access::nic_profiles,
+    guest_access::further_addresses,
     guest_access::definitions,
     replicas,
 ];
@@ -151,7 +152,8 @@ const _: fn(&State) = |state| {
         repositories: _, site_certificates: _, cluster_settings: _, vms: _, networks: _, physical_networks: _,
         security_groups: _, port_forwards: _, floating_attachments: _, replicas: _, backup_schedules: _,
         projects: _, owners: _, project_objects: _, required_groups: _, device_mappings: _, repository_settings: _,
-        group_schedules: _, extended_rules: _, address_sets: _,
+        group_schedules: _, extended_rules: _, address_sets: _, overlay_options: _, profile_options: _,
+        further_addresses: _,
         // Their credentials and permissions end with the old CA, hosts, guests and storage.
         site: _, hosts: _, fence_devices: _, power_orders: _, host_overlays: _, host_networks: _, run_once: _,
         suspensions: _, domains: _, disk_clusters: _, jobs: _, job_owners: _, tpm_resets: _,

@@ -155,6 +155,8 @@ fn isolated(SavedVm { spec, disks, .. }: &SavedVm) -> VmSpec {
 pub(in crate::decide) fn check_isolation(context: &Context<'_>, events: &[Event]) -> RuleResult {
     let mut changed = events.iter().filter_map(|event| match event {
         Event::VmSpecChanged(e) => Some(e.vm),
+        Event::NicNetworkChanged(e) => Some(e.vm),
+        Event::FurtherAddressesChanged(e) if !e.ranges.is_empty() => Some(e.vm),
         Event::VmRunOnceChanged(e) => Some(e.vm),
         Event::VmRunOnceInitialized(e) => Some(e.vm),
         Event::VmRunStrategyChanged(e) => Some(e.vm),

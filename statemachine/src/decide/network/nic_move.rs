@@ -1,0 +1,86 @@
+//! Moves a NIC to another network, both in the definition and in the running or suspended guest.
+
+use std::sync::Arc;
+
+use crate::command::NicDestination;
+use crate::decide::context::wrong_state;
+use crate::decide::storage::attach;
+use crate::decide::{Context, Decided, validate};
+use crate::event::{Event, NicNetworkChanged, NicPolicyChanged, VmLinkChanged, VmSpecChanged};
+use crate::ids::VmId;
+use crate::names;
+use crate::reasons;
+use crate::rejection::{EntityKind, Rejection};
+use crate::state::{Liveness, Nic, State, Vm, VmSpec};
+
+/// `spec` with the NIC at `to`. The required security group of the new network replaces that of the old one.
+pub(in crate::decide) fn moved(state: &State, spec: &VmSpec, id: &str, to: &NicDestination) -> VmSpec {
+    let mut spec = spec.clone();
+    for nic in spec.nics.iter_mut().filter(|nic| nic.id == id) {
+        nic.security_groups.retain(|group| state.required_groups.get(&nic.network) != Some(group));
+        nic.security_groups.extend(state.required_groups.get(&to.network).cloned());
+        let profile = to.profile.clone().filter(|name| name != Nic::DEFAULT_PROFILE).unwrap_or_default();
+        (nic.bridge, nic.network, nic.profile, nic.ip) = (String::new(), to.network.clone(), profile, to.ip);
+    }
+    spec
+}
+
+pub(super) fn decide(context: &Context<'_>, vm: VmId, id: &str, to: &NicDestination) -> Result<Decided, Rejection> {
+    let (state, known) = (context.state, context.vm(vm)?);
+    super::links::defined_nic(known, id)?;
+    names::network(&to.network).map_err(|why| validate::invalid("network name", why))?;
+    to.profile
+        .iter()
+        .try_for_each(|name| names::network(name).map_err(|why| validate::invalid("profile name", why)))?;
+    if !state.has_network(&to.network) {
+        return Err(Rejection::NotFound { noun: EntityKind::Network, name: to.network.clone() });
+    }
+    let is_exposed = state.forwards_of(vm).any(|(_, it)| it.nic == id) || state.floating_ip_of(vm, id).is_some();
+    if is_exposed && state.networks.get(&to.network).is_some_and(|it| !it.nat) {
+        return Err(super::state_error(&to.network, reasons::inbound_needs_nat(&to.network)));
+    }
+    let spec = moved(state, &known.spec, id, to);
+    let new = spec.nics.iter().find(|nic| nic.id == id).cloned().unwrap_or_default();
+    super::policies::check_form(&new)?;
+    let mut events: Vec<Event> = Vec::new();
+    if spec != *known.spec {
+        attach::check_not_restoring(state, vm, known)?;
+        events.push(VmSpecChanged { vm, spec: Arc::new(spec) }.into());
+    }
+    let held = state.held_spec(&vm, known).and_then(|held| held.nics.iter().find(|nic| nic.id == id));
+    if let Some(old) = held.filter(|old| (&old.network, &old.profile, old.ip) != (&new.network, &new.profile, new.ip)) {
+        check_movable(state, vm, known, old, &new).map_err(|why| wrong_state(known, why))?;
+        let link = VmLinkChanged { vm, nic: new.id.clone(), is_up: !new.link_down };
+        events.extend((old.link_down != new.link_down).then(|| link.into()));
+        let Nic { id: nic, network, profile, ip, .. } = new.clone();
+        events.push(NicNetworkChanged { vm, nic: nic.clone(), network, profile, ip }.into());
+        events
+            .extend((old.policy() != new.policy()).then(|| NicPolicyChanged { vm, nic, policy: new.policy() }.into()));
+    }
+    Ok(Decided::many(events))
+}
+
+/// The guest's host moves the tap, which the VMM does not notice.
+fn check_movable(state: &State, id: VmId, vm: &Vm, old: &Nic, new: &Nic) -> Result<(), String> {
+    let mtu_of = |nic: &Nic| state.network_mtu(&nic.network).filter(|_| state.vf_mapping_of(nic).is_none());
+    match mtu_of(old).zip(mtu_of(new)) {
+        None => return Err(reasons::nic_move_needs_tap(&old.id)),
+        // The MTU is part of the device state that a migration or a resume must reproduce.
+        Some((before, after)) if before != after => {
+            return Err(reasons::nic_move_mtu_differs(&old.id, &before, &after));
+        }
+        Some(_) => {}
+    }
+    let Some(permit) = vm.permit else { return Ok(()) };
+    let is_plugging =
+        state.plugs.get(&id).is_some_and(|it| it.coming.contains(&old.id) || it.leaving.contains(&old.id));
+    if is_plugging || state.migrations.contains(&id) || state.suspensions.contains(&id) {
+        return Err(reasons::nic_move_busy(&old.id));
+    }
+    if let Some(why) = state.lacks_network(permit.host, &VmSpec { nics: vec![new.clone()], ..VmSpec::default() }) {
+        return Err(why);
+    }
+    // The guest would stay on its former network, with an address that is free for others.
+    let host = state.hosts.get(&permit.host).filter(|host| host.liveness != Liveness::Alive);
+    host.map_or(Ok(()), |host| Err(reasons::nic_move_host_down(&old.id, &host.name)))
+}
