@@ -75,13 +75,15 @@ pub enum SeedError {
         "user data has no header, so cloud-init would not recognize it as settings: write `#cloud-config` as \
          its first line"
     )]
-    UserDataHeader,
+    /// `start` is empty, because user data can hold secrets.
+    UserDataHeader { start: String },
     #[error(
         "user data has no known header, so cloud-init would ignore it: write `#cloud-config` as its first line for \
          settings, `#!/bin/sh` for a script; also supported are `## template: jinja`, `#include`, `#cloud-boothook`, \
          `#part-handler` and a MIME message with both headers, `MIME-Version:` and `Content-Type:`"
     )]
-    UserDataKind,
+    /// `start` is empty, because user data can hold secrets.
+    UserDataKind { start: String },
     #[error("user data starts with a Markdown code fence: remove the lines with ```")]
     UserDataFence,
     #[error("cannot build the seed's file system; this is a bug, please report it")]

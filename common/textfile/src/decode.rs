@@ -17,7 +17,11 @@ pub enum TextError {
          in an editor or with `iconv -f CODEPAGE -t UTF-8`, where CODEPAGE is that of the system that wrote it, such \
          as CP1252 (Western European) or CP949 (Korean)"
     )]
-    CodePage { line: usize },
+    CodePage {
+        line: usize,
+        /// Empty, because the file can hold secrets.
+        looks: String,
+    },
     #[error("it is in UTF-32, which is not supported; save it as UTF-8")]
     Utf32,
     #[error("it is truncated or corrupt UTF-16; save it again as UTF-8")]
@@ -94,7 +98,7 @@ fn utf16_without_bom(bytes: &[u8]) -> Option<&'static Encoding> {
 
 fn code_page(bytes: &[u8], at: usize) -> TextError {
     let line = bytes[..at].iter().filter(|byte| **byte == b'\n').count() + 1;
-    TextError::CodePage { line }
+    TextError::CodePage { line, looks: String::new() }
 }
 
 /// Normalizes line endings and strips leading BOMs. Files that were concatenated or saved twice can have several.

@@ -99,6 +99,6 @@ proptest! {
     fn user_data_with_an_unknown_first_line_is_rejected(text in "[^#MmCc].{0,80}") {
         use SeedError::{UserDataEmpty, UserDataFence, UserDataHeader, UserDataKind};
         let error = with_user_data(&text).check();
-        prop_assert!(matches!(error, Err(UserDataEmpty | UserDataFence | UserDataHeader | UserDataKind)), "{:?}", text);
+        prop_assert!(matches!(error, Err(UserDataEmpty | UserDataFence | UserDataHeader { .. } | UserDataKind { .. })), "{:?}", text);
     }
 }

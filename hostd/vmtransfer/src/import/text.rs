@@ -47,7 +47,7 @@ pub(super) fn explain(error: &TextError, bytes: &[u8]) -> String {
     let declared = declared_encoding(bytes).filter(|label| !label.to_ascii_lowercase().starts_with("utf"));
     match (error, declared) {
         (TextError::NotText, _) => format!("{error}; {DISK_IMAGE_ADVICE}"),
-        (TextError::CodePage { line }, Some(label)) => format!(
+        (TextError::CodePage { line, .. }, Some(label)) => format!(
             "line {line} is not UTF-8, and the file cannot be decoded in its declared encoding {label}; save it as \
              UTF-8, in an editor or with `iconv -f {label} -t UTF-8`"
         ),
