@@ -139,6 +139,15 @@ pub(crate) fn of_vm(state: &State, id: VmId, vm: &Vm) -> impl Iterator<Item = Me
     })
 }
 
+/// The NICs that do not pass all traffic, although the VM can start.
+pub(crate) fn limited_nics(state: &State, id: VmId, vm: &Vm) -> impl Iterator<Item = Message> {
+    vm.spec.nics.iter().filter_map(move |nic| {
+        let why = state.nic_warning(id, nic)?;
+        let params = [("vm", vm.name.clone()), ("nic", nic.id.clone()), ("why", why.clone())];
+        Some(Message::new("nic-traffic-limited", params, why))
+    })
+}
+
 /// The health probes that security groups block, and that would therefore reset the guest.
 pub(crate) fn blocked_probes(state: &State, id: VmId, vm: &Vm) -> Vec<Message> {
     let spec = state.held_spec(&id, vm).unwrap_or(&vm.spec);

@@ -305,8 +305,12 @@ fn set_networks(metrics: &Metrics, own: HostId, state: &State) {
         metrics.network_addresses.with_label_values(&[name, "used"]).set(used);
         metrics.network_addresses.with_label_values(&[name, "total"]).set(network.pool_size().into());
         metrics.network_failed.with_label_values(&[name]).set(has_failed(name).into());
-        let unreachable = state.unreachable_peers(own, network.encrypted).len();
-        metrics.network_unreachable_hosts.with_label_values(&[name]).set(unreachable as i64);
+    }
+    for encrypted in [true, false] {
+        let unreachable = state.unreachable_peers(own, encrypted).len();
+        for (name, _) in state.tunneled_networks(encrypted) {
+            metrics.network_unreachable_hosts.with_label_values(&[name]).set(unreachable as i64);
+        }
     }
 }
 

@@ -286,7 +286,7 @@ async fn each_permission_opens_only_its_own_routes() {
         (
             "vm.edit",
             "patch vms/{vm}, patch annotations, patch metadata, patch nics/{nic}, post memory, post run-once, post update, \
-             put disks/{device}/backup, put nics/{nic}/link",
+             put disks/{device}/backup, put nics/{nic}/addresses, put nics/{nic}/link, put nics/{nic}/network",
         ),
         ("vm.create", ""),
         ("vm.delete", "delete vms/{vm}"),

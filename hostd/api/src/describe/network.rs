@@ -36,6 +36,19 @@ pub(super) fn details(view: &EventView, names: &NameHistory) -> Option<String> {
             });
             join(profiles, "; ")
         }
+        Event::OverlayOptionsChanged(event) => {
+            let options = event.options;
+            let settings = [
+                Some(options.router.map_or_else(|| "no router".to_owned(), |router| format!("router {router}"))),
+                options.outbound_addresses.map(|range| format!("the outbound addresses {range}")),
+                options.outbound_ipv6.then(|| "outbound IPv6".to_owned()),
+            ];
+            join(settings.into_iter().flatten(), " and ")
+        }
+        Event::ProfileOptionsChanged(event) => {
+            let filter = if event.options.address_filter { "an address filter" } else { "no address filter" };
+            format!("{filter} and {}isolated ports", if event.options.isolated { "" } else { "no " })
+        }
         Event::MacPoolChanged(event) => join(event.ranges.iter(), ", "),
         Event::SecurityGroupDefined(event) => join(event.definition.rules.iter(), ", "),
         Event::ExtendedRulesDefined(event) => join(event.rules.iter(), ", "),

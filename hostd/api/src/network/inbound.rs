@@ -10,10 +10,24 @@ use utoipa::ToSchema;
 
 use super::{HOSTS_SHOWN, host_name};
 
-/// `POST /v1/port-forwards`.
+/// A [`PortForwardRequest`] for one port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PortForwardCreate {
+    pub protocol: IpProtocol,
+    pub port: u16,
+    pub vm: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nic: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_port: Option<u16>,
+}
+
+/// `POST /v1/port-forwards`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = PortForwardCreate)]
+pub struct PortForwardRequest {
     /// `tcp` or `udp`.
     pub protocol: IpProtocol,
     /// The port of the hosts.
@@ -26,6 +40,9 @@ pub struct PortForwardCreate {
     /// The port of the guest. Default: `port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target_port: Option<u16>,
+    /// Forwards each port from `port` to this one, at most 1024, to consecutive ports from `target_port` on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_port: Option<u16>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -4,8 +4,11 @@ mod drop_log;
 mod filter_rules;
 mod hosts;
 mod inbound;
+mod nics;
 mod paths;
 mod physical;
+mod requests;
+mod topology;
 mod traffic;
 
 pub use drop_log::DroppedPackets;
@@ -18,13 +21,16 @@ pub use hosts::{
 };
 pub use inbound::{
     ApiAddressBody, ApiAddressStatus, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView,
-    FloatingRangeView, PortForwardCreate, PortForwardView,
+    FloatingRangeView, PortForwardCreate, PortForwardRequest, PortForwardView,
 };
+pub use nics::{FurtherAddressesView, NicAddressesBody, NicNetworkBody};
 pub use paths::{NetworkCheckDetails, PathCheck, path_problems};
 pub use physical::{
     BridgeAdopt, HostCheck, MacPoolBody, MacPoolView, NO_LINK, NetworkCheck, NicLink, NicView, PhysicalView,
-    ProfileBody,
+    ProfileBody, ProfileRequest,
 };
+pub use requests::{NetworkCreateRequest, NetworkPatchRequest};
+pub use topology::{FullNetworkDetails, FullNetworkView, Layer2View};
 pub use traffic::{
     CaptureBody, ExplainQuery, GroupMember, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch,
     SecurityGroupView,
@@ -44,42 +50,31 @@ use utoipa::ToSchema;
 /// The most host names in one message.
 const HOSTS_SHOWN: usize = 5;
 
-/// `POST /v1/networks`. With `vlan`, `uplink` or `host_uplinks` the network is physical, and otherwise an overlay.
+/// A [`NetworkCreateRequest`] without the settings of feature level 13.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkCreate {
-    /// Lowercase letters, digits and hyphens. It cannot be changed.
     pub name: String,
-    /// Default: a private /20 that overlaps no route of the host that receives the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "10.200.0.0/20")]
     pub subnet: Option<Ipv4Net>,
-    /// Default: the MTU of that host's cluster interface, less 110 (130 with IPv6); 1500 for a physical network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u16>,
-    /// Whether guests have outbound access. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nat: Option<bool>,
-    /// Whether the traffic between hosts goes through WireGuard. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,
-    /// Ranges of hosts, storage servers and fence devices that guests may reach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
     pub allow: Option<Vec<Ipv4Net>>,
-    /// Whether guests also get IPv6 addresses, for traffic between them. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ipv6: Option<bool>,
-    /// The VLAN of a physical network; 0 for untagged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vlan: Option<u16>,
-    /// The NIC, bond or bridge of a physical network. Empty, the default: the interface with each host's cluster address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uplink: Option<String>,
-    /// The uplinks of single hosts, by host name or id. An empty value removes the host's entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub host_uplinks: BTreeMap<String, String>,
-    /// Whether a host that lacks this physical network gets no guests at all. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub required: Option<bool>,
 }
@@ -97,39 +92,30 @@ impl NetworkCreate {
     }
 }
 
-/// `PATCH /v1/networks/{network}`. Omitted fields are unchanged.
+/// A [`NetworkPatchRequest`] without the settings of feature level 13.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct NetworkPatch {
-    /// Only while no address is assigned.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "10.200.0.0/20")]
     pub subnet: Option<Ipv4Net>,
-    /// Only while no guest runs or is suspended on the network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nat: Option<bool>,
-    /// Only while no guest runs or is suspended on the network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,
-    /// Replaces the whole list.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
     pub allow: Option<Vec<Ipv4Net>>,
-    /// It can be switched off only while no guest runs or is suspended on the network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ipv6: Option<bool>,
-    /// The VLAN of a physical network; 0 for untagged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vlan: Option<u16>,
-    /// The NIC, bond or bridge of a physical network. Empty, the default: the interface with each host's cluster address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uplink: Option<String>,
-    /// The uplinks of single hosts, by host name or id. An empty value removes the host's entry.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub host_uplinks: BTreeMap<String, String>,
-    /// Whether a host that lacks this physical network gets no guests at all. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub required: Option<bool>,
 }
@@ -198,7 +184,6 @@ pub struct NetworkProblem {
     pub message: String,
 }
 
-/// `GET /v1/networks/{network}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkDetails {
     #[serde(flatten)]

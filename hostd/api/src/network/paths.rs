@@ -30,7 +30,7 @@ pub struct PathCheck {
 /// of the failures between guests.
 pub fn path_problems(state: &State) -> impl Iterator<Item = (HostId, &str, &PathResult)> {
     state.failed_paths().filter(|(host, network, failure)| {
-        let peers = || state.networks.get(*network).map(|it| state.unreachable_peers(*host, it.encrypted));
+        let peers = || state.tunnel_encryption(network).map(|encrypted| state.unreachable_peers(*host, encrypted));
         let is_target = |peer: HostId| host_name(state, peer) == failure.target;
         failure.path != NetworkPath::Guests || !peers().into_iter().flatten().any(is_target)
     })

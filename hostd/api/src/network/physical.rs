@@ -8,7 +8,7 @@ use statemachine::reasons;
 use statemachine::{ClusterId, State, VmId};
 use utoipa::ToSchema;
 
-use super::{NetworkKind, NetworkProblem, NetworkView, host_name};
+use super::{BlockedOverlay, NetworkKind, NetworkProblem, NetworkView, host_name};
 
 /// The problem of a host whose uplink has no carrier.
 pub const NO_LINK: &str = reasons::UPLINK_DOWN;
@@ -27,6 +27,13 @@ pub struct PhysicalView {
     pub profiles: BTreeMap<String, NicProfile>,
 }
 
+impl PhysicalView {
+    /// Its uplink is then a tunnel, whose name no interface can have.
+    pub fn is_layer2_overlay(&self) -> bool {
+        self.uplink.as_ref().is_some_and(|uplink| uplink.starts_with("vxlan:"))
+    }
+}
+
 /// A NIC on a physical network: that of the running or suspended guest, or else that of the VM's definition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NicView {
@@ -42,16 +49,33 @@ pub struct NicView {
     pub host_name: Option<String>,
 }
 
-/// `PUT /v1/networks/{network}/profiles/{profile}`. Omitted fields are unchanged, or at their defaults in a new profile.
+/// A [`ProfileRequest`] without the settings of feature level 13.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ProfileBody {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filter: Option<NicFilter>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trunk: Option<Vec<VlanRange>>,
+}
+
+/// `PUT /v1/networks/{network}/profiles/{profile}`. Omitted fields are unchanged, or at their defaults in a new profile.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schema(as = ProfileBody)]
+pub struct ProfileRequest {
     /// Default: `mac`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<NicFilter>,
     /// The VLANs whose tagged frames pass. Replaces the whole list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trunk: Option<Vec<VlanRange>>,
+    /// Whether a NIC can send only IPv4 and ARP from its further addresses, and DHCP requests. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address_filter: Option<bool>,
+    /// Whether the NICs with an isolated profile are kept from reaching each other. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub isolated: Option<bool>,
 }
 
 /// `POST /v1/networks/{network}/adopt`.
@@ -123,7 +147,8 @@ impl MacPoolView {
 pub(super) fn view(state: &State, name: &str, network: &PhysicalNetwork) -> NetworkView {
     let problems = state.host_overlays.iter().filter_map(|(host, overlay)| {
         let no_link = || overlay.status.no_link.contains(name).then(|| NO_LINK.to_owned());
-        let message = overlay.status.errors.get(name).cloned().or_else(no_link)?;
+        let blocked = || Some(BlockedOverlay::of(state, *host, network.tunnel_encryption()?)?.message());
+        let message = overlay.status.errors.get(name).cloned().or_else(no_link).or_else(blocked)?;
         Some(NetworkProblem { host_name: host_name(state, *host), message })
     });
     let physical = PhysicalView {

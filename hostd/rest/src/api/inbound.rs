@@ -2,7 +2,7 @@
 
 use hostd_api::network::{
     ApiAddressBody, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView, FloatingRangeView,
-    PortForwardCreate, PortForwardView,
+    PortForwardRequest, PortForwardView,
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::write::WriteResponse;
@@ -20,14 +20,15 @@ routes! {
         -> DocumentedAs(List<PortForwardView>)
         => paging.respond(inbound::forwards(&reader, &query).await?).await?;
 
-    /// Forwards a port of every host to a guest on an overlay network.
+    /// Forwards a port, or a range of ports, of every host to a guest on an overlay network.
     POST "/v1/port-forwards" [Administer]
-    create_port_forward(writer, body: Body<PortForwardCreate>) -> WriteResponse
-        => inbound::create_forward(&writer, body).await?;
+    create_port_forward(writer, body: Body<PortForwardRequest>) -> WriteResponse
+        => inbound::create_forwards(&writer, body).await?;
 
-    /// Deletes a port forward, and ends its connections.
+    /// Deletes a port forward, or all within a range, and ends their connections.
     DELETE "/v1/port-forwards/{protocol}/{port}" [Administer]
-    remove_port_forward(writer, protocol: Path("`tcp` or `udp`"), port: Path("Of the hosts")) -> WriteResponse
+    remove_port_forward(writer, protocol: Path("`tcp` or `udp`"), port: Path("Of the hosts, or `FIRST-LAST`"))
+        -> WriteResponse
         => inbound::remove_forward(&writer, &protocol, &port).await?;
 
     /// Lists the ranges of floating IP addresses.

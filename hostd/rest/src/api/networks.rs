@@ -1,8 +1,9 @@
-//! `/v1/networks`, `/v1/mac-pools`, and the links of NICs.
+//! `/v1/networks`, `/v1/mac-pools`, and the links, addresses and networks of NICs.
 
 use hostd_api::network::{
-    BridgeAdopt, MacPoolBody, MacPoolView, NetworkCheckDetails, NetworkCreate, NetworkDetails, NetworkPatch,
-    NetworkView, NicLink, ProfileBody,
+    BridgeAdopt, FullNetworkDetails, FullNetworkView, FurtherAddressesView, MacPoolBody, MacPoolView,
+    NetworkCheckDetails, NetworkCreateRequest, NetworkPatchRequest, NicAddressesBody, NicLink, NicNetworkBody,
+    ProfileRequest,
 };
 use hostd_api::read::ReadQuery;
 use hostd_api::vm::EmptyBody;
@@ -10,30 +11,31 @@ use hostd_api::write::WriteResponse;
 use statemachine::network::DhcpOptions;
 
 use super::route::routes;
-use crate::operations::{network_check, networks, physical_networks};
+use crate::operations::{network_check, networks, nics, physical_networks};
 
 routes! {
     tag: "networks";
 
     /// Lists the networks, with their problems on hosts.
     GET "/v1/networks" [FilteredRead, VmCreate, VmEdit]
-    list(reader, query: Query<ReadQuery>, paging: Paging<NetworkView>) -> DocumentedAs(List<NetworkView>)
-        => paging.respond(networks::list(&reader, &query).await?).await?;
+    list(reader, query: Query<ReadQuery>, paging: Paging<FullNetworkView>)
+        -> DocumentedAs(List<FullNetworkView>)
+        => paging.respond(networks::list_full(&reader, &query).await?).await?;
 
     /// A network, with its assigned addresses or its NICs.
     GET "/v1/networks/{network}" [FilteredRead]
-    show(reader, network: Path("Name"), query: Query<ReadQuery>) -> Item<NetworkDetails>
-        => networks::show_filtered(&reader, &network, &query).await?;
+    show(reader, network: Path("Name"), query: Query<ReadQuery>) -> Item<FullNetworkDetails>
+        => networks::show_full(&reader, &network, &query).await?;
 
-    /// Creates an overlay or a physical network.
+    /// Creates an overlay, a layer 2 overlay or a physical network.
     POST "/v1/networks" [Administer]
-    create(writer, body: Body<NetworkCreate>) -> WriteResponse
-        => networks::create(&writer, body).await?;
+    create(writer, body: Body<NetworkCreateRequest>) -> WriteResponse
+        => networks::create_with_options(&writer, body).await?;
 
     /// Changes the given fields of a network.
     PATCH "/v1/networks/{network}" [Administer]
-    change(writer, network: Path("Name"), body: Body<NetworkPatch>) -> WriteResponse
-        => networks::change(&writer, &network, body).await?;
+    change(writer, network: Path("Name"), body: Body<NetworkPatchRequest>) -> WriteResponse
+        => networks::change_with_options(&writer, &network, body).await?;
 
     /// Deletes a network that no VM uses.
     DELETE "/v1/networks/{network}" [Administer]
@@ -42,8 +44,8 @@ routes! {
 
     /// Creates or changes a NIC profile of a physical network. It applies to running guests immediately.
     PUT "/v1/networks/{network}/profiles/{profile}" [Administer]
-    set_profile(writer, network: Path("Name"), profile: Path("Name"), body: Body<ProfileBody>) -> WriteResponse
-        => physical_networks::set_profile(&writer, network, profile, Some(body)).await?;
+    set_profile(writer, network: Path("Name"), profile: Path("Name"), body: Body<ProfileRequest>) -> WriteResponse
+        => physical_networks::set_profile_with_options(&writer, network, profile, body).await?;
 
     /// Deletes a NIC profile that no VM uses.
     DELETE "/v1/networks/{network}/profiles/{profile}" [Administer]
@@ -75,6 +77,21 @@ routes! {
     PUT "/v1/vms/{vm}/nics/{nic}/link" [Administer, VmEdit] { tag: "vms" }
     set_link(writer, vm: Path, nic: Path("The NIC's id"), body: Body<NicLink>) -> WriteResponse
         => physical_networks::set_link(&writer, &vm, nic, body.up).await?;
+
+    /// Lists the addresses that the NICs of a VM may use besides their assigned ones.
+    GET "/v1/vms/{vm}/further-addresses" [Read] { tag: "vms" }
+    list(reader, vm: Path, query: Query<ReadQuery>) -> List<FurtherAddressesView>
+        => nics::further_addresses(&reader, &vm, &query).await?;
+
+    /// Replaces the further addresses of a NIC. It applies to a running guest immediately.
+    PUT "/v1/vms/{vm}/nics/{nic}/addresses" [Administer, VmEdit] { tag: "vms" }
+    set_addresses(writer, vm: Path, nic: Path("The NIC's id"), body: Body<NicAddressesBody>) -> WriteResponse
+        => nics::set_addresses(&writer, &vm, nic, body).await?;
+
+    /// Moves a NIC to another network, profile or fixed address. It applies to a running guest immediately.
+    PUT "/v1/vms/{vm}/nics/{nic}/network" [Administer, VmEdit] { tag: "vms" }
+    set_network(writer, vm: Path, nic: Path("The NIC's id"), body: Body<NicNetworkBody>) -> WriteResponse
+        => nics::set_network(&writer, &vm, nic, body).await?;
 
     /// Lists the MAC pool of each cluster.
     GET "/v1/mac-pools" [Read]

@@ -2,7 +2,7 @@
 
 use hostd_api::backup::{BackupTaskView, BackupView, LedgerEntryView, StandbyView, VmBackupStatus};
 use hostd_api::host::HostView;
-use hostd_api::network::{FloatingIpView, FullGroupView, NetworkView, PortForwardView};
+use hostd_api::network::{FloatingIpView, FullGroupView, FullNetworkView, PortForwardView};
 use hostd_api::project::ProjectObjectView;
 use hostd_api::role::RoleAssignment;
 use hostd_api::storage::{DiskView, JobView, TemplateView};
@@ -49,7 +49,7 @@ pageable! {
         added_bytes = |it| json!(it.backup.added_bytes),
         damaged = |it| json!(it.backup.damaged),
         note, protected, missing;
-    NetworkView: name, mtu;
+    FullNetworkView: name, mtu;
     PortForwardView: port, protocol, vm, vm_name, network, target_port;
     ProjectObjectView: name, kind, id;
     RoleAssignment: user, group, role, scope, object;

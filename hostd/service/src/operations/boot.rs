@@ -32,6 +32,7 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     ha_warnings.extend(waits_for_operator(vm));
     ha_warnings.extend(missing_labels(&fold.state, id, vm));
     ha_warnings.extend(network_alarms::of_vm(&fold.state, id, vm));
+    ha_warnings.extend(network_alarms::limited_nics(&fold.state, id, vm));
     ha_warnings.extend(network_alarms::blocked_probes(&fold.state, id, vm));
     let dangling = statemachine::references::dangling_of_vm(&fold.state, id);
     ha_warnings.extend(dangling.into_iter().map(crate::alarms::dangling_reference));

@@ -5,13 +5,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use hostd_api::Problem;
 use hostd_api::network::{
     ApiAddressBody, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView, FloatingRangeView,
-    PortForwardCreate, PortForwardView,
+    PortForwardCreate, PortForwardRequest, PortForwardView,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
 use statemachine::command::{Command, InboundCommand, NicChoice};
-use statemachine::network::{FloatingRange, HostPort};
+use statemachine::network::{FloatingRange, HostPort, PortRange};
 use statemachine::project::OwnedObject;
 use statemachine::{Rejection, State};
 
@@ -25,14 +25,34 @@ pub async fn forwards(reader: &Reader, query: &ReadQuery) -> Result<List<PortFor
 
 pub async fn create_forward(writer: &Writer, body: PortForwardCreate) -> Result<WriteResponse, Problem> {
     let PortForwardCreate { protocol, port, vm, nic, target_port } = body;
+    create_forwards(writer, PortForwardRequest { protocol, port, vm, nic, target_port, last_port: None }).await
+}
+
+pub async fn create_forwards(writer: &Writer, body: PortForwardRequest) -> Result<WriteResponse, Problem> {
+    let PortForwardRequest { protocol, port, vm, nic, target_port, last_port } = body;
     let (to, target_port) = (choose(writer, &vm, nic).await?, target_port.unwrap_or(port));
-    writer.write(InboundCommand::ForwardCreate { port: HostPort { protocol, port }, to, target_port }.into()).await
+    let command = match last_port {
+        Some(last) => {
+            InboundCommand::ForwardRangeCreate { protocol, ports: PortRange { first: port, last }, to, target_port }
+        }
+        None => InboundCommand::ForwardCreate { port: HostPort { protocol, port }, to, target_port },
+    };
+    writer.write(command.into()).await
 }
 
 pub async fn remove_forward(writer: &Writer, protocol: &str, port: &str) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
-    let (protocol, port) = protocol.parse().ok().zip(port.parse().ok()).ok_or_else(|| invalid("port", "tcp/8080"))?;
-    writer.write(InboundCommand::ForwardRemove { port: HostPort { protocol, port } }.into()).await
+    let parse = || {
+        let protocol = protocol.parse().ok()?;
+        Some(match port.split_once('-') {
+            Some((first, last)) => {
+                let ports = PortRange { first: first.parse().ok()?, last: last.parse().ok()? };
+                InboundCommand::ForwardRangeRemove { protocol, ports }
+            }
+            None => InboundCommand::ForwardRemove { port: HostPort { protocol, port: port.parse().ok()? } },
+        })
+    };
+    writer.write(parse().ok_or_else(|| invalid("port", "tcp/8080"))?.into()).await
 }
 
 pub async fn ranges(reader: &Reader, query: &ReadQuery) -> Result<List<FloatingRangeView>, Problem> {

@@ -18,7 +18,8 @@ pub async fn check(writer: &Writer, name: &str) -> Result<NetworkCheckDetails, P
     let hosts = state.hosts.iter().filter(|(_, host)| !host.is_witness());
     let (up, down): (Vec<_>, Vec<_>) = hosts.partition(|(_, host)| host.liveness == Liveness::Alive);
     let up: Vec<HostId> = up.into_iter().map(|(id, _)| *id).collect();
-    let physical = state.physical_networks.get(name);
+    // No switch carries the frames of a layer 2 overlay, so it is checked like any other overlay.
+    let physical = state.physical_networks.get(name).filter(|network| !network.is_layer2_overlay());
     let mut results = match physical {
         Some(network) => probe(writer, &fold, name, network, up).await,
         None => reported(state, name, &up)?,
@@ -35,7 +36,7 @@ pub async fn check(writer: &Writer, name: &str) -> Result<NetworkCheckDetails, P
                 Err(why) => drop(results.insert(host, (0, Some(why)))),
             }
         }
-        let encrypted = state.networks.get(name).map(|network| network.encrypted);
+        let encrypted = state.tunnel_encryption(name);
         results.extend(measured.iter().map(|(own, (host, _))| (*host, summarize(state, &measured, own, encrypted))));
         let all =
             measured.into_iter().flat_map(|(name, (_, found))| found.into_iter().map(move |it| (name.clone(), it)));
@@ -97,7 +98,7 @@ async fn probe(writer: &Writer, fold: &Fold, name: &str, network: &PhysicalNetwo
 /// The last reports of the tunnel probes, which hosts below feature level 13 send too.
 fn reported(state: &State, name: &str, hosts: &[HostId]) -> Result<Results, Rejection> {
     let network = NetworkDetails::of(state, name)?.network;
-    let encrypted = network.overlay().is_some_and(|overlay| overlay.encrypted);
+    let encrypted = state.tunnel_encryption(name) == Some(true);
     let works = |host: &HostId| state.host_overlays.get(host).is_some_and(|it| !it.status.errors.contains_key(name));
     let working = hosts.iter().filter(|host| works(host)).count();
     let result = |host: &HostId| {

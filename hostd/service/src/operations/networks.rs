@@ -3,13 +3,16 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use hostd_api::Problem;
-use hostd_api::network::{NetworkCreate, NetworkDetails, NetworkPatch, NetworkView};
+use hostd_api::network::{
+    FullNetworkDetails, FullNetworkView, NetworkCreate, NetworkCreateRequest, NetworkDetails, NetworkPatch,
+    NetworkPatchRequest, NetworkView,
+};
 use hostd_api::problem::Code;
 use hostd_api::project::RequiredGroup;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
 use overlay::HostNetwork;
-use statemachine::command::{Command, NetworkSettings, TrafficCommand};
+use statemachine::command::{Command, NetworkSettings, OverlayOptionsChange, TrafficCommand};
 use statemachine::network::DhcpOptions;
 use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
@@ -17,10 +20,15 @@ use statemachine::state::Roles;
 use statemachine::{Rejection, State};
 
 use super::project_access::{self, OwnerFilter};
-use super::{FilteredReader, Reader, Writer, physical_networks};
+use super::{FilteredReader, Reader, Writer, layer2_overlays, physical_networks};
 use crate::auth::Right;
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
+    let List { applied_seq, items } = list_full(reader, query).await?;
+    Ok(List { applied_seq, items: items.into_iter().map(NetworkView::from).collect() })
+}
+
+pub async fn list_full(reader: &FilteredReader, query: &ReadQuery) -> Result<List<FullNetworkView>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let (state, filter) = (&fold.state, OwnerFilter::of(reader.caller, &fold.state));
     let mut items = NetworkView::all(state);
@@ -32,6 +40,7 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Net
             items.iter_mut().for_each(|network| network.problems.clear());
         }
     }
+    let items = items.into_iter().map(|network| FullNetworkView::of(state, network)).collect();
     Ok(List { applied_seq: fold.head.seq, items })
 }
 
@@ -50,13 +59,22 @@ fn require_visible(state: &State, filter: &OwnerFilter<'_>, name: &str) -> Resul
 }
 
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<NetworkDetails>, Problem> {
+    let Item { applied_seq, item } = visible_details(reader, name, query).await?;
+    Ok(Item { applied_seq, item: item.into() })
+}
+
+async fn visible_details(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<FullNetworkDetails>, Problem> {
     let view = |state: &State| -> Result<_, Problem> {
         let filter = OwnerFilter::of(reader.caller, state);
         require_visible(state, &filter, name)?;
-        let mut details = NetworkDetails::of(state, name)?;
+        let mut details = FullNetworkDetails::of(state, name)?;
         details.addresses.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
         details.nics.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
+        details.further_addresses.retain(|it| filter.shows(&OwnedObject::Vm(it.vm)));
+        details.routed_networks.retain(|it| filter.shows_network(it));
+        // These name the hosts of all clusters.
         details.network.problems.retain(|_| filter.roles.is_none());
+        details.host_outbound_addresses.retain(|_, _| filter.roles.is_none());
         Ok(details)
     };
     reader.item(query, view).await
@@ -80,6 +98,14 @@ pub async fn show_filtered(
 ) -> Result<Item<NetworkDetails>, Problem> {
     let reader = network_reader(reader, name)?;
     show(&reader, name, query).await
+}
+
+pub async fn show_full(
+    reader: &FilteredReader,
+    name: &str,
+    query: &ReadQuery,
+) -> Result<Item<FullNetworkDetails>, Problem> {
+    visible_details(&network_reader(reader, name)?, name, query).await
 }
 
 pub async fn required_group(
@@ -124,9 +150,17 @@ pub async fn set_dhcp_options(
 
 pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteResponse, Problem> {
     let (name, settings) = body.into_parts();
+    create_with_options(writer, NetworkCreateRequest::new(name, settings, OverlayOptionsChange::default())).await
+}
+
+pub async fn create_with_options(writer: &Writer, body: NetworkCreateRequest) -> Result<WriteResponse, Problem> {
+    let (is_layer2, (name, settings, options)) = (body.layer2, body.into_parts());
     writer.require_site_admin()?;
+    if is_layer2 {
+        return layer2_overlays::create(writer, &name, &settings, &options).await;
+    }
     if settings.has_segment() {
-        let settings = physical_networks::settings(writer, settings).await?;
+        let settings = physical_networks::settings(writer, settings, &options).await?;
         return writer.write(Command::PhysicalNetworkCreate { name, settings }).await;
     }
     if settings.has_physical_settings() {
@@ -151,23 +185,37 @@ pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteRespons
     let mtu = mtu.unwrap_or_else(|| overlay::largest_mtu(address, true));
     check_mtu(writer, mtu, encrypted.unwrap_or(true))?;
     let settings = NetworkSettings { subnet: Some(subnet), mtu: Some(mtu), nat, encrypted, allow, ipv6 };
-    write_if_supported(
-        writer,
-        &name,
-        encrypted.unwrap_or(true),
-        Command::NetworkCreate { name: name.clone(), settings },
-    )
-    .await
+    // The command with options needs feature level 13.
+    let command = match options == OverlayOptionsChange::default() {
+        true => Command::NetworkCreate { name: name.clone(), settings },
+        false => TrafficCommand::OverlayCreate { name: name.clone(), settings, options }.into(),
+    };
+    write_if_supported(writer, &name, encrypted.unwrap_or(true), command).await
 }
 
 pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<WriteResponse, Problem> {
+    change_with_options(writer, name, NetworkPatchRequest::new(patch, OverlayOptionsChange::default())).await
+}
+
+pub async fn change_with_options(
+    writer: &Writer,
+    name: &str,
+    body: NetworkPatchRequest,
+) -> Result<WriteResponse, Problem> {
     writer.require_site_admin()?;
+    let (patch, options) = body.into_parts();
+    let has_options = options != OverlayOptionsChange::default();
     let not_found = || Rejection::NotFound { noun: EntityKind::Network, name: crate::text::one_line(name, 64) };
-    let kind =
-        |state: &State| state.has_network(name).then(|| state.networks.get(name).is_none()).ok_or_else(not_found);
+    let find = |state: &State| {
+        state.has_network(name).then(|| state.physical_networks.get(name).cloned()).ok_or_else(not_found)
+    };
+    let physical = writer.named(find).await?;
+    if let Some(known) = physical.as_ref().filter(|it| it.is_layer2_overlay()) {
+        return layer2_overlays::change(writer, name, known, &patch, &options).await;
+    }
     // `decide` rejects the settings of the other kind.
-    if patch.has_physical_settings() || !patch.has_overlay_settings() && writer.named(kind).await? {
-        let settings = physical_networks::settings(writer, patch).await?;
+    if patch.has_physical_settings() || !patch.has_overlay_settings() && physical.is_some() {
+        let settings = physical_networks::settings(writer, patch, &options).await?;
         return writer.write(Command::PhysicalNetworkChange { name: name.to_owned(), settings }).await;
     }
     let encrypts = patch.encrypted == Some(true);
@@ -175,7 +223,10 @@ pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<
     {
         check_mtu(writer, patch.mtu.unwrap_or(known.mtu), patch.encrypted.unwrap_or(known.encrypted))?;
     }
-    let command = Command::NetworkChange { name: name.to_owned(), settings: patch.into() };
+    let command = match has_options {
+        true => TrafficCommand::OverlayChange { name: name.to_owned(), settings: patch.into(), options }.into(),
+        false => Command::NetworkChange { name: name.to_owned(), settings: patch.into() },
+    };
     if encrypts { write_if_supported(writer, name, true, command).await } else { writer.write(command).await }
 }
 
@@ -183,13 +234,13 @@ pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Proble
     writer.write(Command::NetworkRemove { name: name.to_owned() }).await
 }
 
-fn cluster_address(writer: &Writer) -> IpAddr {
+pub(super) fn cluster_address(writer: &Writer) -> IpAddr {
     writer.host.member.configured().1.parse().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |it: SocketAddr| it.ip())
 }
 
 /// With a larger MTU, small packets would pass between hosts and full-size ones would not. A witness may be on another
 /// LAN than the hosts.
-fn check_mtu(writer: &Writer, mtu: u16, encrypted: bool) -> Result<(), Rejection> {
+pub(super) fn check_mtu(writer: &Writer, mtu: u16, encrypted: bool) -> Result<(), Rejection> {
     let (member, largest) = (&writer.host.member, overlay::largest_mtu(cluster_address(writer), encrypted));
     if mtu <= largest || member.fold().state.is_witness(member.own()) {
         return Ok(());
@@ -202,7 +253,7 @@ fn check_mtu(writer: &Writer, mtu: u16, encrypted: bool) -> Result<(), Rejection
 }
 
 /// A witness runs no network, so it has nothing to check.
-async fn write_if_supported(
+pub(super) async fn write_if_supported(
     writer: &Writer,
     name: &str,
     encrypted: bool,
@@ -213,7 +264,7 @@ async fn write_if_supported(
         && let Err(unsupported) = on_host(name, move || overlay::check_support(encrypted)).await
     {
         // A mistake in the request is the more useful error.
-        member.rehearse(writer.actor(), command).await?;
+        member.rehearse(writer.actor(), project_access::in_selected(command)).await?;
         return Err(unsupported);
     }
     writer.write(command).await

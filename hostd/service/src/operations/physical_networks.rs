@@ -1,17 +1,28 @@
 //! The operations that only physical networks have, MAC pools, and the links of NICs.
 
-use hostd_api::network::{MacPoolBody, MacPoolView, NetworkCheck, NetworkPatch, ProfileBody};
+use hostd_api::network::{MacPoolBody, MacPoolView, NetworkCheck, NetworkPatch, ProfileBody, ProfileRequest};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::write::WriteResponse;
 use hostd_api::{Problem, find};
-use statemachine::command::{Command, PhysicalSettings, ProfileSettings};
+use statemachine::command::{
+    Command, OverlayOptionsChange, PhysicalSettings, ProfileOptionsChange, ProfileSettings, TrafficCommand,
+};
 use statemachine::network::PhysicalNetwork;
 use statemachine::{Rejection, State};
 
 use super::{Reader, Writer};
 
-pub(super) async fn settings(writer: &Writer, patch: NetworkPatch) -> Result<PhysicalSettings, Problem> {
+pub(super) async fn settings(
+    writer: &Writer,
+    patch: NetworkPatch,
+    options: &OverlayOptionsChange,
+) -> Result<PhysicalSettings, Problem> {
+    if *options != OverlayOptionsChange::default() {
+        let why = "a physical network has no router and no outbound settings, because its LAN routes its traffic; omit \
+                   these settings";
+        return Err(Rejection::Invalid { field: "network".to_owned(), why: why.to_owned() }.into());
+    }
     if patch.has_overlay_settings() {
         let why = "a network with a VLAN or an uplink is physical, and has no subnet, NAT, IPv6, encryption or allowed \
                    destinations; its guests get their addresses from the LAN";
@@ -34,6 +45,22 @@ pub async fn set_profile(
 ) -> Result<WriteResponse, Problem> {
     let settings = body.map(|ProfileBody { filter, trunk }| ProfileSettings { filter, trunk });
     writer.write(Command::NicProfileSet { network, name, settings }).await
+}
+
+pub async fn set_profile_with_options(
+    writer: &Writer,
+    network: String,
+    name: String,
+    body: ProfileRequest,
+) -> Result<WriteResponse, Problem> {
+    let ProfileRequest { filter, trunk, address_filter, isolated } = body;
+    let options = ProfileOptionsChange { address_filter, isolated };
+    // The command with options needs feature level 13.
+    if options == ProfileOptionsChange::default() {
+        return set_profile(writer, network, name, Some(ProfileBody { filter, trunk })).await;
+    }
+    let settings = ProfileSettings { filter, trunk };
+    writer.write(TrafficCommand::ProfileSet { network, name, settings, options }.into()).await
 }
 
 /// A request that fails halfway leaves some NICs on the bridge, where they still work, and can be repeated.

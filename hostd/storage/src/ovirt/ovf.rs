@@ -105,7 +105,7 @@ fn spec(id: Uuid, mut source: SourceVm, site: &State) -> Result<(VmSpec, Vec<Str
     // SATA and e1000e have the same feature level as the identity settings.
     let force_virtio = feature_level < IDENTITY_LEVEL;
     let version_2 = feature_level >= MachineType::VERSION_2_LEVEL;
-    let networks = site.physical_networks.iter();
+    let networks = site.physical_networks.iter().filter(|(_, it)| !it.is_layer2_overlay());
     let networks = networks.map(|(name, it)| SiteNetwork {
         name: name.clone(),
         uplink: it.uplink.clone(),

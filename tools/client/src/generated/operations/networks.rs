@@ -159,7 +159,7 @@ operation! {
     q: &str,
 }
 operation! {
-    /// Creates an overlay or a physical network.
+    /// Creates an overlay, a layer 2 overlay or a physical network.
     NetworksCreateOperation: POST "/v1/networks" idempotency_key;
     networks_create(json body: &NetworkCreate) -> WriteResponse;
 }
@@ -273,12 +273,12 @@ operation! {
     q: &str,
 }
 operation! {
-    /// Forwards a port of every host to a guest on an overlay network.
+    /// Forwards a port, or a range of ports, of every host to a guest on an overlay network.
     PortForwardsCreateOperation: POST "/v1/port-forwards" idempotency_key;
     port_forwards_create(json body: &PortForwardCreate) -> WriteResponse;
 }
 operation! {
-    /// Deletes a port forward, and ends its connections.
+    /// Deletes a port forward, or all within a range, and ends their connections.
     PortForwardsRemoveOperation: DELETE "/v1/port-forwards/{protocol}/{port}" idempotency_key;
     port_forwards_remove(path protocol: &str, path port: &str) -> WriteResponse;
 }

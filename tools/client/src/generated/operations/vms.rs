@@ -192,6 +192,17 @@ operation! {
     vms_dropped_packets(path vm: &str) -> List<DroppedPackets>;
 }
 operation! {
+    /// Lists the addresses that the NICs of a VM may use besides their assigned ones.
+    VmsFurtherAddressesListOperation: GET "/v1/vms/{vm}/further-addresses";
+    vms_further_addresses_list(path vm: &str) -> List<FurtherAddressesView>;
+    /// Wait until this seq is applied here: read your own writes.
+    min_seq: u64,
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
+    consistency: &str,
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
+    at: &str,
+}
+operation! {
     /// Sets the balloon target of a running VM, which reclaims or returns guest memory as far as possible.
     VmsMemoryOperation: POST "/v1/vms/{vm}/memory" idempotency_key;
     vms_memory(path vm: &str, json body: &VmMemory) -> WriteResponse;
@@ -217,6 +228,11 @@ operation! {
     vms_nics_change(path vm: &str, path nic: &str, json body: &NicPatch) -> WriteResponse;
 }
 operation! {
+    /// Replaces the further addresses of a NIC. It applies to a running guest immediately.
+    VmsNicsAddressesSetOperation: PUT "/v1/vms/{vm}/nics/{nic}/addresses" idempotency_key;
+    vms_nics_addresses_set(path vm: &str, path nic: &str, json body: &NicAddressesBody) -> WriteResponse;
+}
+operation! {
     /// Captures the frames of a running guest's NIC. It needs the role admin on the cluster, and records an event.
     VmsNicsCaptureOperation: POST "/v1/vms/{vm}/nics/{nic}/capture";
     vms_nics_capture(path vm: &str, path nic: &str, json body: &CaptureBody) -> Download;
@@ -225,6 +241,11 @@ operation! {
     /// Sets the link of a NIC up or down. It applies to a running guest immediately, and is kept across restarts.
     VmsNicsLinkSetOperation: PUT "/v1/vms/{vm}/nics/{nic}/link" idempotency_key;
     vms_nics_link_set(path vm: &str, path nic: &str, json body: &NicLink) -> WriteResponse;
+}
+operation! {
+    /// Moves a NIC to another network, profile or fixed address. It applies to a running guest immediately.
+    VmsNicsNetworkSetOperation: PUT "/v1/vms/{vm}/nics/{nic}/network" idempotency_key;
+    vms_nics_network_set(path vm: &str, path nic: &str, json body: &NicNetworkBody) -> WriteResponse;
 }
 operation! {
     /// The envelope and the list of files for the OVA of a VM. The client downloads the disks from a snapshot.

@@ -998,6 +998,10 @@ enumeration! {
     ExtendedRulesDefined(Box<ExtendedRulesDefinedEvent>) = "ExtendedRulesDefined",
     AddressSetDefined(Box<AddressSetDefinedEvent>) = "AddressSetDefined",
     AddressSetRemoved(Box<AddressSetRemovedEvent>) = "AddressSetRemoved",
+    OverlayOptionsChanged(Box<OverlayOptionsChangedEvent>) = "OverlayOptionsChanged",
+    ProfileOptionsChanged(Box<ProfileOptionsChangedEvent>) = "ProfileOptionsChanged",
+    FurtherAddressesChanged(Box<FurtherAddressesChangedEvent>) = "FurtherAddressesChanged",
+    NicNetworkChanged(Box<NicNetworkChangedEvent>) = "NicNetworkChanged",
 }
 object! {
     /// Hosts may discard the batches up to `upto`.
@@ -1119,6 +1123,14 @@ object! {
     FloatingRangeChangedEvent;
     network: required String,
     range: optional_nullable FloatingRange,
+}
+object! {
+    /// Replaces the addresses that a NIC may use besides its assigned one.
+    FurtherAddressesChangedEvent;
+    vm: required VmId,
+    nic: required String,
+    network: required String,
+    ranges: required Vec<String>,
 }
 object! {
     /// This OpenID Connect group matches only its exact spelling. Its first role follows in this batch.
@@ -1757,6 +1769,15 @@ object! {
     nic: required String,
 }
 object! {
+    /// A NIC of a running or suspended guest has moved to another network, profile or fixed address.
+    NicNetworkChangedEvent;
+    vm: required VmId,
+    nic: required String,
+    network: required String,
+    profile: required String,
+    ip: optional_nullable String,
+}
+object! {
     /// The fields of `Nic` with the same names. The default restricts nothing, and sorts first.
     NicPolicy;
     security_groups: required Vec<String>,
@@ -1796,6 +1817,12 @@ object! {
     task: required Seq,
     object: required BackupObject,
     definition: required BackupTask,
+}
+object! {
+    /// Replaces the router and the outbound settings of an overlay network.
+    OverlayOptionsChangedEvent;
+    network: required String,
+    options: required OverlayOptions,
 }
 object! {
     OverlayStatus;
@@ -1919,6 +1946,13 @@ enumeration! {
     Principal: External;
     User(Account) = "user",
     Group(Account) = "group",
+}
+object! {
+    /// Replaces the address filter and the port isolation of a NIC profile.
+    ProfileOptionsChangedEvent;
+    network: required String,
+    profile: required String,
+    options: required ProfileOptions,
 }
 object! {
     /// A project that an administrator has created, with the parts of the site that it may use.

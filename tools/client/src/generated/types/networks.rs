@@ -3,6 +3,11 @@
 use crate::macros::*;
 
 object! {
+    AddressRange new(first: String, last: String);
+    first: required String,
+    last: required String,
+}
+object! {
     /// `POST /v1/address-sets`.
     AddressSetCreate new(name: String);
     /// Lowercase letters, digits and hyphens. It cannot be changed.
@@ -170,6 +175,10 @@ enumeration! {
     Icmp = "icmp",
 }
 object! {
+    Layer2View;
+    encrypted: required bool,
+}
+object! {
     /// `PUT /v1/mac-pools/{cluster}`.
     MacPoolBody new(ranges: Vec<MacRange>);
     /// Replaces all ranges. Without any, new NICs get addresses that are derived from their IDs.
@@ -214,12 +223,21 @@ object! {
     host_uplinks: optional BTreeMap<String, String>,
     /// Whether guests also get IPv6 addresses, for traffic between them. Default: false.
     ipv6: optional_nullable bool,
-    /// Default: the MTU of that host's cluster interface, less 110 (130 with IPv6); 1500 for a physical network.
+    /// An overlay without addresses, DHCP, NAT and filter. Its only other settings are `mtu` and `encrypted`.
+    layer2: optional bool,
+    /// Default: the MTU of that host's cluster interface, less 110 (130 with IPv6), and less 4 more for a layer 2
+    /// overlay; 1500 for a physical network.
     mtu: optional_nullable u32,
     /// Whether guests have outbound access. Default: true.
     nat: optional_nullable bool,
+    /// The source addresses of outbound traffic, one for each host. Default: the hosts' own.
+    outbound_addresses: optional_nullable AddressRange,
+    /// Whether guests have outbound IPv6 access. It needs `nat` and `ipv6`. Default: false.
+    outbound_ipv6: optional_nullable bool,
     /// Whether a host that lacks this physical network gets no guests at all. Default: false.
     required: optional_nullable bool,
+    /// Overlays with the same router name reach each other without NAT.
+    router: optional_nullable String,
     /// Default: a private /20 that overlaps no route of the host that receives the request.
     subnet: optional_nullable String,
     /// The NIC, bond or bridge of a physical network. Empty, the default: the interface with each host's cluster
@@ -236,6 +254,11 @@ object! {
     addresses: required Vec<AddressView>,
     /// The NICs of a physical network.
     nics: required Vec<NicView>,
+    further_addresses: optional Vec<FurtherAddressesView>,
+    /// The outbound address of each host, by name. Null: the range has none for that host.
+    host_outbound_addresses: optional BTreeMap<String, Option<String>>,
+    /// The other networks of its router that the caller may see.
+    routed_networks: optional Vec<String>,
 }
 enumeration! {
     NetworkKind: Internal;
@@ -258,8 +281,14 @@ object! {
     /// Only while no guest runs or is suspended on the network.
     mtu: optional_nullable u32,
     nat: optional_nullable bool,
+    /// The source addresses of outbound traffic, one for each host. Null restores the hosts' own.
+    outbound_addresses: optional_nullable AddressRange,
+    /// Whether guests have outbound IPv6 access. It needs `nat` and `ipv6`.
+    outbound_ipv6: optional_nullable bool,
     /// Whether a host that lacks this physical network gets no guests at all. Default: false.
     required: optional_nullable bool,
+    /// Overlays with the same router name reach each other without NAT. Null removes the network from its router.
+    router: optional_nullable String,
     /// Only while no address is assigned.
     subnet: optional_nullable String,
     /// The NIC, bond or bridge of a physical network. Empty, the default: the interface with each host's cluster
@@ -312,6 +341,12 @@ object! {
     name: required String,
     mtu: required u32,
     problems: required Vec<NetworkProblem>,
+    /// Only for a layer 2 overlay. Its `kind` is `physical`, and its `uplink` names a tunnel instead of an interface.
+    layer2: optional Layer2View,
+    /// Only for the kind `overlay`.
+    options: optional OverlayOptions,
+    /// The profiles that have an address filter or isolated ports.
+    profile_options: optional BTreeMap<String, ProfileOptions>,
 }
 enumeration! {
     NicFilter: External;
@@ -337,6 +372,15 @@ object! {
     link_up: required bool,
     /// The host on which the guest uses the NIC.
     host_name: nullable String,
+}
+object! {
+    OverlayOptions;
+    /// The source addresses of outbound IPv4 traffic, one for each host, in place of the hosts' own.
+    outbound_addresses: optional_nullable AddressRange,
+    /// Whether guests reach outside machines over IPv6, with the address of their host.
+    outbound_ipv6: optional bool,
+    /// Guests reach the other networks with this router, without NAT.
+    router: optional_nullable String,
 }
 object! {
     OverlayView;
@@ -396,6 +440,8 @@ object! {
     vm: required String,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
+    /// Forwards each port from `port` to this one, at most 1024, to consecutive ports from `target_port` on.
+    last_port: optional_nullable u32,
     /// Default: the VM's only NIC on an overlay network.
     nic: optional_nullable String,
     /// The port of the guest. Default: `port`.
@@ -422,12 +468,24 @@ object! {
     /// `PUT /v1/networks/{network}/profiles/{profile}`. Omitted fields are unchanged, or at their defaults in a new
     /// profile.
     ProfileBody new();
+    /// Whether a NIC can send only IPv4 and ARP from its further addresses, and DHCP requests. Default: false.
+    address_filter: optional_nullable bool,
     /// Change nothing; the response lists the events that the write would cause.
     dry_run: optional bool,
     /// Default: `mac`.
     filter: optional_nullable NicFilter,
+    /// Whether the NICs with an isolated profile are kept from reaching each other. Default: false.
+    isolated: optional_nullable bool,
     /// The VLANs whose tagged frames pass. Replaces the whole list.
     trunk: optional_nullable Vec<VlanRange>,
+}
+object! {
+    /// The filters of a `NicProfile` beyond MAC addresses and VLAN tags.
+    ProfileOptions;
+    /// A NIC can send only IPv4 and ARP from its further addresses, and the requests of a DHCP client.
+    address_filter: required bool,
+    /// NICs with an isolated profile do not reach each other, on any host.
+    isolated: required bool,
 }
 object! {
     /// `/v1/networks/{network}/required-group`.

@@ -415,6 +415,15 @@ object! {
     filesystems: required u64,
 }
 object! {
+    /// The addresses that a NIC may use besides its assigned one.
+    FurtherAddressesView;
+    vm: required String,
+    vm_name: required String,
+    nic: required String,
+    network: required String,
+    addresses: required Vec<String>,
+}
+object! {
     /// The facts that a guest reports about itself.
     GuestFacts;
     /// The network interfaces, excluding loopback.
@@ -660,6 +669,14 @@ object! {
     ip: required String,
 }
 object! {
+    /// `PUT /v1/vms/{vm}/nics/{nic}/addresses`.
+    NicAddressesBody new(addresses: Vec<String>);
+    /// Replaces the whole list.
+    addresses: required Vec<String>,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+}
+object! {
     /// A NIC, attached either to a network of the site or to a bridge on the host that runs the guest.
     NicBody new(id: String, bridge: String);
     /// Name within the VM.
@@ -703,6 +720,17 @@ enumeration! {
     NicModel: External;
     Virtio = "virtio",
     E1000e = "e1000e",
+}
+object! {
+    /// `PUT /v1/vms/{vm}/nics/{nic}/network`.
+    NicNetworkBody new(network: String);
+    network: required String,
+    /// Change nothing; the response lists the events that the write would cause.
+    dry_run: optional bool,
+    /// A fixed address on an overlay. Default: a free address.
+    ip: optional_nullable String,
+    /// On a physical network or a layer 2 overlay. Default: `default`.
+    profile: optional_nullable String,
 }
 object! {
     /// `PATCH /v1/vms/{vm}/nics/{nic}`. Omitted fields are unchanged.

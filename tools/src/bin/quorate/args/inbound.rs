@@ -1,38 +1,40 @@
 //! `quorate network forward ...`, `quorate network floating ...` and `quorate site address ...`.
 
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use clap::Subcommand;
 use ipnet::Ipv4Net;
-use statemachine::network::{HostPort, IpProtocol};
+use statemachine::network::IpProtocol;
 
 use super::network::parse_subnet;
 
 #[derive(Debug, Subcommand)]
 pub enum ForwardCommand {
-    /// Forward a port of every host to a guest on an overlay network
+    /// Forward a port, or a range of ports, of every host to a guest on an overlay network
     #[command(
         alias = "add",
         after_help = "Examples:
   quorate network forward create 8080 web1:80
-  quorate network forward create udp/51820 vpn1/net1"
+  quorate network forward create udp/51820 vpn1/net1
+  quorate network forward create udp/10000-10100 pbx1"
     )]
     Create {
-        /// Port of the hosts, such as 8080 or udp/53; the default protocol is TCP
-        #[arg(value_name = "[PROTOCOL/]PORT", value_parser = parse_host_port)]
-        port: HostPort,
-        /// The guest, with its NIC if it has several, and its port if that differs
+        /// Port of the hosts, such as 8080, udp/53 or 8000-8010; the default protocol is TCP
+        #[arg(value_name = "[PROTOCOL/]PORT[-LAST]", value_parser = parse_host_ports)]
+        port: HostPorts,
+        /// The guest, with its NIC if it has several, and its first port if that differs
         #[arg(value_name = "VM[/NIC][:PORT]", value_parser = parse_target)]
         target: (NicName, Option<u16>),
     },
     /// List the port forwards
     #[command(after_help = "Example:\n  quorate network forward list")]
     List,
-    /// Delete a port forward, and end its connections
+    /// Delete a port forward, or all within a range, and end their connections
     #[command(after_help = "Example:\n  quorate network forward delete 8080")]
     Delete {
-        #[arg(value_name = "[PROTOCOL/]PORT", value_parser = parse_host_port)]
-        port: HostPort,
+        #[arg(value_name = "[PROTOCOL/]PORT[-LAST]", value_parser = parse_host_ports)]
+        port: HostPorts,
     },
 }
 
@@ -128,14 +130,46 @@ pub struct NicName {
 #[derive(Debug, Clone)]
 pub struct Gateway(pub Option<Ipv4Addr>);
 
+/// One port of the hosts, or a range.
+#[derive(Debug, Clone, Copy)]
+pub struct HostPorts {
+    pub protocol: IpProtocol,
+    pub first: u16,
+    pub last: u16,
+}
+
+impl HostPorts {
+    /// As many ports as these, from `first` on: `80` or `80-90`.
+    pub fn numbers_from(&self, first: u16) -> String {
+        match self.last.saturating_sub(self.first) {
+            0 => first.to_string(),
+            more => format!("{first}-{}", first.saturating_add(more)),
+        }
+    }
+
+    /// Like [`HostPorts::numbers_from`], with the noun: `port 80` or `ports 80-90`.
+    pub fn describe_from(&self, first: u16) -> String {
+        format!("{} {}", if self.first == self.last { "port" } else { "ports" }, self.numbers_from(first))
+    }
+}
+
+impl fmt::Display for HostPorts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.protocol, self.numbers_from(self.first))
+    }
+}
+
 /// Also accepts `53/udp`, as Docker and firewalld write it.
-fn parse_host_port(text: &str) -> Result<HostPort, String> {
+fn parse_host_ports(text: &str) -> Result<HostPorts, String> {
     let (one, other) = text.trim().split_once('/').unwrap_or(("tcp", text.trim()));
     let read = |protocol: &str, port: &str| {
         let protocol = protocol.parse().ok().filter(|protocol: &IpProtocol| protocol.has_ports())?;
-        Some(HostPort { protocol, port: port.parse().ok()? })
+        let (first, last) = port.split_once('-').unwrap_or((port, port));
+        Some(HostPorts { protocol, first: first.parse().ok()?, last: last.parse().ok()? })
+            .filter(|it| it.first <= it.last)
     };
-    read(one, other).or_else(|| read(other, one)).ok_or_else(|| "expected one port, such as 8080 or udp/53".to_owned())
+    let ports = read(one, other).or_else(|| read(other, one));
+    ports.ok_or_else(|| "expected one port or an ascending range, such as 8080, udp/53 or 8000-8010".to_owned())
 }
 
 fn parse_nic(text: &str) -> Result<NicName, String> {
@@ -151,7 +185,7 @@ fn parse_target(text: &str) -> Result<(NicName, Option<u16>), String> {
     Ok((parse_nic(nic)?, Some(port.parse().map_err(|_| "expected one port after the colon, as in web1:80")?)))
 }
 
-fn parse_addresses(text: &str) -> Result<(Ipv4Addr, Ipv4Addr), String> {
+pub(super) fn parse_addresses(text: &str) -> Result<(Ipv4Addr, Ipv4Addr), String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let range = first.trim().parse().ok().zip(last.trim().parse().ok());
     range.ok_or_else(|| "expected two IPv4 addresses, such as 192.0.2.100-192.0.2.119".to_owned())

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use ipnet::Ipv4Net;
-use statemachine::network::{MacRange, NicFilter, VlanRange};
+use statemachine::network::{AddressRange, MacRange, NicFilter, VlanRange};
 
 #[derive(Debug, Subcommand)]
 pub enum NetworkCommand {
@@ -15,11 +15,16 @@ pub enum NetworkCommand {
     #[command(after_help = "Examples:
   quorate network create default                    # the network that `quorate vm create` uses
   quorate network create backend --subnet 10.50.0.0/24 --nat false
+  quorate network create app --router shop          # reaches the other networks of that router
+  quorate network create lab --layer2               # an overlay without addresses, DHCP and NAT
   quorate network create lan20 --vlan 20            # VLAN 20 of the hosts' cluster interface
   quorate network create lan --uplink br0           # the untagged segment of a bridge")]
     Create {
         /// Name: lowercase letters, digits and -; it cannot be changed
         name: String,
+        /// Create an overlay that only carries frames; it takes only --mtu and --encrypt
+        #[arg(long)]
+        layer2: bool,
         #[command(flatten)]
         settings: NetworkArgs,
     },
@@ -30,6 +35,7 @@ while no guest runs on the network.
 
 Examples:
   quorate network set default --allow 192.0.2.20
+  quorate network set default --router shop --outbound-addresses 192.0.2.200-192.0.2.215
   quorate network set lan20 --uplink bond0 --uplink host3=eno1"
     )]
     #[command(alias = "change")]
@@ -94,7 +100,7 @@ Example:
     /// Manage the LAN addresses of guests on overlay networks
     #[command(subcommand)]
     Floating(super::FloatingCommand),
-    /// Manage the NIC profiles of a physical network
+    /// Manage the NIC profiles of a physical network or a layer 2 overlay
     #[command(subcommand)]
     Profile(ProfileCommand),
     /// Manage the subnets for the hosts' migration, display and storage traffic
@@ -109,6 +115,7 @@ pub enum ProfileCommand {
 
 Examples:
   quorate network profile set lan router --filter vlan --trunk 10,20-29
+  quorate network profile set lan tenant --address-filter --isolated
   quorate vm set fw1 --nic id=net0,network=lan,profile=router")]
     Set {
         network: String,
@@ -121,8 +128,14 @@ Examples:
         /// VLANs whose tagged frames pass, such as 10,20-29, or `none`; only on an untagged network
         #[arg(long, value_name = "VLANS", value_parser = parse_trunk)]
         trunk: Option<Trunk>,
+        /// Pass only IPv4 and ARP from the addresses of `vm nic --addresses`, and DHCP requests [default: false]
+        #[arg(long)]
+        address_filter: Option<bool>,
+        /// Keep the NICs of isolated profiles from reaching each other [default: false]
+        #[arg(long)]
+        isolated: Option<bool>,
         /// Device mapping from which each NIC gets an SR-IOV virtual function; only for a new or unused profile
-        #[arg(long, value_name = "MAPPING", conflicts_with_all = ["filter", "trunk"])]
+        #[arg(long, value_name = "MAPPING", conflicts_with_all = ["filter", "trunk", "address_filter", "isolated"])]
         vf_mapping: Option<String>,
     },
     /// Delete a profile that no VM or template uses
@@ -167,7 +180,8 @@ pub struct NetworkArgs {
     /// MTU of the guests [default: that of this host's cluster interface, less 110; 1500 for a physical network]
     ///
     /// The minimum is 576. On an overlay, the maximum is 9000, and it must fit the hosts' MTU with the tunnel's
-    /// headers. On a physical network, the maximum is the MTU of the uplink.
+    /// headers. On a physical network, the maximum is the MTU of the uplink. The default of a layer 2 overlay is 4
+    /// less, which leaves room for a VLAN tag.
     #[arg(long, value_name = "N")]
     pub mtu: Option<u16>,
     /// Outbound access, with the address of the guest's host [default: true]
@@ -184,6 +198,15 @@ pub struct NetworkArgs {
     /// Also give guests IPv6 addresses, for traffic between them; `false` needs all guests stopped [default: false]
     #[arg(long)]
     pub ipv6: Option<bool>,
+    /// Route to the other overlays with this router name, without NAT, or `none` [default: none]
+    #[arg(long, value_name = "ROUTER")]
+    pub router: Option<String>,
+    /// Unused LAN addresses, one for each host, as the source of outbound traffic, or `none` [default: none]
+    #[arg(long, value_name = "FIRST-LAST", value_parser = parse_outbound_addresses)]
+    pub outbound_addresses: Option<OutboundAddresses>,
+    /// Outbound IPv6 access, with the address of the guest's host; needs --nat and --ipv6 [default: false]
+    #[arg(long)]
+    pub outbound_ipv6: Option<bool>,
     /// VLAN of a physical network, from 1 to 4094, or `none` for untagged [default: none]
     #[arg(long, value_name = "ID", value_parser = parse_vlan)]
     pub vlan: Option<u16>,
@@ -194,6 +217,14 @@ pub struct NetworkArgs {
     /// Place no guests at all on a host that lacks this physical network [default: false]
     #[arg(long)]
     pub required: Option<bool>,
+}
+
+#[derive(Debug, Clone)]
+pub struct OutboundAddresses(pub Option<AddressRange>);
+
+fn parse_outbound_addresses(text: &str) -> Result<OutboundAddresses, String> {
+    let range = (text != "none").then(|| super::inbound::parse_addresses(text)).transpose()?;
+    Ok(OutboundAddresses(range.map(|(first, last)| AddressRange { first, last })))
 }
 
 fn filter(name: String) -> NicFilter {

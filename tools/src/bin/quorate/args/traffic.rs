@@ -1,14 +1,15 @@
 //! `quorate security-group ...`, `vm nic`, `vm capture` and `network explain`.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use statemachine::network::IpProtocol;
 
-use super::parse_duration;
+use super::{parse_duration, parse_range};
 
 #[derive(Debug, Subcommand)]
 pub enum SecurityGroupCommand {
@@ -125,7 +126,26 @@ pub struct NicArgs {
     /// Receive a copy of the network's frames on this VM's host, in place of the NIC's own traffic
     #[arg(long)]
     pub mirror: Option<bool>,
+    /// All addresses and subnets that the NIC may use besides its assigned one, or `none`
+    #[arg(long, value_name = "ADDRESS[/LEN],...", value_parser = parse_further_addresses)]
+    #[arg(conflicts_with_all = POLICY_OPTIONS, conflicts_with_all = ["network", "profile", "ip"])]
+    pub addresses: Option<FurtherAddresses>,
+    /// Move the NIC to this network
+    #[arg(long, conflicts_with_all = POLICY_OPTIONS)]
+    pub network: Option<String>,
+    /// Profile on that network [default: default]
+    #[arg(long, requires = "network", conflicts_with_all = POLICY_OPTIONS)]
+    pub profile: Option<String>,
+    /// Fixed address on that overlay [default: a free one]
+    #[arg(long, requires = "network", conflicts_with_all = POLICY_OPTIONS)]
+    pub ip: Option<Ipv4Addr>,
 }
+
+/// The policy, the addresses and the network are separate requests, so a combination could fail halfway.
+const POLICY_OPTIONS: [&str; 4] = ["groups", "rate_in", "rate_out", "mirror"];
+
+#[derive(Debug, Clone)]
+pub struct FurtherAddresses(pub Vec<Ipv4Net>);
 
 #[derive(Debug, Args)]
 pub struct CaptureArgs {
@@ -162,6 +182,11 @@ pub struct ExplainArgs {
 fn parse_entry(text: &str) -> Result<IpNet, String> {
     let entry = text.trim().parse::<std::net::IpAddr>().map(IpNet::from).or_else(|_| text.trim().parse());
     entry.map_err(|_| "expected an address or a subnet, such as 192.0.2.7 or 2001:db8::/48".to_owned())
+}
+
+fn parse_further_addresses(text: &str) -> Result<FurtherAddresses, String> {
+    let items = text.split(',').filter(|_| text.trim() != "none");
+    items.map(parse_range).collect::<Result<_, _>>().map(FurtherAddresses)
 }
 
 fn parse_groups(text: &str) -> Result<BTreeSet<String>, String> {

@@ -212,12 +212,14 @@ Examples:
         #[arg(value_parser = ["up", "down"])]
         state: String,
     },
-    /// Set the security groups, rate limits or mirroring of a NIC; applies to a running guest immediately
-    #[command(after_help = "Omitted options keep their values.
+    /// Set the security groups, rate limits, addresses or network of a NIC; applies to a running guest immediately
+    #[command(after_help = "Omitted options keep their values. Use --addresses and --network in commands of their own.
 
 Examples:
   quorate vm nic web1 net0 --groups web,admin
-  quorate vm nic web1 net0 --rate-in 100Mbit --rate-out none")]
+  quorate vm nic web1 net0 --rate-in 100Mbit --rate-out none
+  quorate vm nic lb1 net0 --addresses 10.200.0.100
+  quorate vm nic web1 net0 --network backend")]
     Nic(NicArgs),
     /// Capture the packets of a running VM's NIC, in the pcapng format
     ///

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use hostd_api::PORT;
 use hostd_api::network::{
     ApiAddressBody, ApiAddressStatus, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView,
-    FloatingRangeView, PortForwardCreate, PortForwardView,
+    FloatingRangeView, PortForwardRequest, PortForwardView,
 };
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
@@ -33,12 +33,15 @@ pub async fn forward(context: &Context, command: ForwardCommand) -> Result<(), F
             output::show(context.format, &client.get::<List<PortForwardView>>(&FORWARDS, &()).await?)
         }
         ForwardCommand::Create { port, target: (NicName { vm, nic }, target_port) } => {
-            let text = format!("{port} of every host now leads to port {} of {vm}", target_port.unwrap_or(port.port));
-            let body = PortForwardCreate { protocol: port.protocol, port: port.port, vm, nic, target_port };
+            let targets = port.describe_from(target_port.unwrap_or(port.first));
+            let text = format!("{port} of every host now leads to {targets} of {vm}");
+            let last_port = (port.last != port.first).then_some(port.last);
+            let body =
+                PortForwardRequest { protocol: port.protocol, port: port.first, vm, nic, target_port, last_port };
             done(context, &client.post(&FORWARDS, &body).await?, &text)
         }
         ForwardCommand::Delete { port } => {
-            let path = ["v1", "port-forwards", &port.protocol.to_string(), &port.port.to_string()];
+            let path = ["v1", "port-forwards", &port.protocol.to_string(), &port.numbers_from(port.first)];
             let response = client.delete(&path).await?;
             warn_of_silent_hosts(context, "it may still forward the port", |_| true).await;
             done(context, &response, &format!("port forward {port} deleted"))
@@ -144,8 +147,9 @@ fn progress(api: Option<ApiAddressView>) -> PollResult<ApiAddressView> {
 /// The ways into a VM from outside, as notes for `vm show`. A user without a role on the site gets none.
 pub async fn notes_for(context: &Context, vm: VmId) -> Vec<String> {
     let forwards = context.client.get::<List<PortForwardView>>(&FORWARDS, &()).await.map(|list| list.items);
-    let forwards = forwards.into_iter().flatten().filter(|it| it.vm == vm).map(|it| {
-        format!("{}/{} of every host leads to port {} of NIC {}", it.protocol, it.port, it.target_port, it.nic)
+    let forwards = forwards.unwrap_or_default();
+    let forwards = output::forward_ranges(&forwards).into_iter().filter(|(_, it)| it.vm == vm).map(|(ports, it)| {
+        format!("{ports} of every host leads to {} of NIC {}", ports.describe_from(it.target_port), it.nic)
     });
     let floating = floating_ips(context, None).await.into_iter().flat_map(|list| list.items);
     let floating = floating.filter(|it| it.vm == Some(vm));

@@ -50,6 +50,7 @@ mod loopback;
 mod machine_type;
 mod migration_abort;
 mod network;
+mod nic;
 mod ova;
 mod ovf_package;
 mod owners;

@@ -3,12 +3,16 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use hostd_api::network::{NetworkCreate, NetworkDetails, NetworkPatch, NetworkView};
+use hostd_api::network::{
+    FullNetworkDetails, FullNetworkView, NetworkCreate, NetworkCreateRequest, NetworkDetails, NetworkPatch,
+    NetworkPatchRequest, NetworkView,
+};
 use hostd_api::project::RequiredGroup;
 use hostd_api::read::{Item, List};
 use hostd_api::site::Membership;
 use hostd_api::vm::VmCreate;
 use hostd_api::write::WriteResponse;
+use statemachine::command::OverlayOptionsChange;
 use statemachine::names;
 use statemachine::network::Network;
 use statemachine::state::{FirstBoot, FirstUser, Nic, OsKind};
@@ -28,9 +32,11 @@ const DEFAULT_KEYS: [&str; 3] = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"]
 pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
     let (name, response, outcome, needs_check): (_, WriteResponse, _, _) = match command {
-        NetworkCommand::List => return super::owners::list(context, &list(context).await?).await,
+        NetworkCommand::List => {
+            return super::owners::list(context, &client.get::<List<FullNetworkView>>(&PATH, &()).await?).await;
+        }
         NetworkCommand::Show { name } => {
-            let network = show(context, &name).await?;
+            let network: Item<FullNetworkDetails> = client.get(&["v1", "networks", &name], &()).await?;
             let vf_mappings = super::lookup::vf_mappings(context, &network.item.network.name).await;
             let shown = output::NetworkWithVfs { network, vf_mappings };
             super::owners::show(context, &shown, &shown.network.item.network).await?;
@@ -39,10 +45,11 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
             let group = super::lookup::for_table(context, required).await;
             return group.map_or(Ok(()), |group| output::print(&format!("\nrequired security group: {group}\n")));
         }
-        NetworkCommand::Create { name, settings } => {
-            let settings = patch(settings)?;
+        NetworkCommand::Create { name, layer2, settings } => {
+            let (settings, options) = patch(settings)?;
             let needs_check = settings.has_segment();
-            let response = client.post(&PATH, &NetworkCreate::new(name.clone(), settings)).await?;
+            let body = NetworkCreateRequest { layer2, ..NetworkCreateRequest::new(name.clone(), settings, options) };
+            let response = client.post(&PATH, &body).await?;
             (name, response, "created", needs_check)
         }
         NetworkCommand::Check { name, paths } => return physical_network::check(context, &name, paths).await,
@@ -54,7 +61,7 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
         NetworkCommand::Floating(command) => return super::inbound::floating(context, command).await,
         NetworkCommand::Profile(command) => return physical_network::profile(context, command).await,
         NetworkCommand::Set { name, settings, no_allow, require_group: Some(group) } => {
-            if no_allow || patch(settings)? != NetworkPatch::default() {
+            if no_allow || patch(settings)? != Default::default() {
                 return Err(Failure::Usage(
                     "--require-group conflicts with other options; run two commands".to_owned(),
                 ));
@@ -64,26 +71,30 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
             (name, response, "updated", false)
         }
         NetworkCommand::Set { name, settings, no_allow, require_group: None } => {
-            let mut patch = patch(settings)?;
+            let (mut patch, options) = patch(settings)?;
             patch.allow = patch.allow.or(no_allow.then(Vec::new));
-            if patch == NetworkPatch::default() {
+            let body = NetworkPatchRequest::new(patch.clone(), options);
+            if body == NetworkPatchRequest::default() {
                 return Err(Failure::Usage("no change specified; see `quorate network set --help`".to_owned()));
             }
             // If the network cannot be read, the write reports why.
             let known = show(context, &name).await.ok().map(|shown| shown.item.network);
-            let is_physical = known.as_ref().is_some_and(|known| known.physical().is_some());
+            let is_physical = known.as_ref().and_then(NetworkView::physical).is_some_and(|it| !it.is_layer2_overlay());
             let before = known
                 .as_ref()
                 .and_then(NetworkView::overlay)
                 .filter(|_| patch.allow.is_some())
                 .map_or(&[][..], |overlay| &overlay.allow);
-            let response = client.patch(&["v1", "networks", &name], &patch).await?;
+            let response = client.patch(&["v1", "networks", &name], &body).await?;
             for range in before.iter().filter(|range| !patch.allow.iter().flatten().any(|new| new.contains(*range))) {
                 output::warn(&format!("{range} is no longer among the allowed destinations of network {name}"));
             }
             let subnets = known.as_ref().and_then(NetworkView::overlay).map(|it| it.subnet).zip(patch.subnet);
             if subnets.is_some_and(|(old, new)| old != new && new.contains(&old)) {
                 output::advise(format, "running guests reach the added addresses after they renew their DHCP lease");
+            }
+            if body.router.is_some() {
+                output::advise(format, "running guests receive the changed routes when they renew their DHCP lease");
             }
             (name, response, "updated", is_physical && (patch.has_segment() || patch.mtu.is_some()))
         }
@@ -99,8 +110,13 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
     Ok(())
 }
 
-fn patch(args: NetworkArgs) -> Result<NetworkPatch, Failure> {
-    let NetworkArgs { subnet, mtu, nat, encrypt: encrypted, allow, ipv6, vlan, uplink, required } = args;
+fn patch(args: NetworkArgs) -> Result<(NetworkPatch, OverlayOptionsChange), Failure> {
+    let NetworkArgs { subnet, mtu, nat, encrypt: encrypted, allow, ipv6, vlan, uplink, required, .. } = args;
+    let options = OverlayOptionsChange {
+        router: args.router.map(|router| (router != "none").then_some(router)),
+        outbound_addresses: args.outbound_addresses.map(|range| range.0),
+        outbound_ipv6: args.outbound_ipv6,
+    };
     let allow = (!allow.is_empty()).then_some(allow);
     let mut patch =
         NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, required, ..NetworkPatch::default() };
@@ -114,7 +130,7 @@ fn patch(args: NetworkArgs) -> Result<NetworkPatch, Failure> {
             return Err(Failure::Usage(why));
         }
     }
-    Ok(patch)
+    Ok((patch, options))
 }
 
 pub async fn list(context: &Context) -> Result<List<NetworkView>, ClientError> {

@@ -107,7 +107,7 @@ async fn change_rules(context: &Context, group: &str, patch: FilterRulesPatch) -
 }
 
 pub async fn change_nic(context: &Context, args: NicArgs) -> Result<(), Failure> {
-    let NicArgs { vm, nic, groups, rate_in, rate_out, mirror } = args;
+    let NicArgs { vm, nic, groups, rate_in, rate_out, mirror, .. } = args;
     let patch = NicPatch { security_groups: groups, rate_in_kbps: rate_in, rate_out_kbps: rate_out, mirror };
     if patch == NicPatch::default() {
         return Err(Failure::Usage("no change specified; see `quorate vm nic --help`".to_owned()));

@@ -178,9 +178,29 @@ fn warn_of_revoked_access(before: &State, restored: &State, newest: &State) {
     for name in before.networks.changed(&restored.networks) {
         warn(format!("the settings of network {name}"));
     }
+    for (name, network) in restored.networks.iter() {
+        if before.overlay_options_of(network) != restored.overlay_options_of(network) {
+            warn(format!("the router and the outbound settings of network {name}"));
+        }
+        let later = newest.networks.get(name).filter(|later| later.vni == network.vni);
+        if later.is_some_and(|later| newest.dhcp_options_of(later) != restored.dhcp_options_of(network)) {
+            output::warn(&format!(
+                "warning: network {name} has its former DHCP options again; see `quorate network dhcp show {name}`"
+            ));
+        }
+    }
     for (name, network) in restored.physical_networks.iter() {
-        if before.physical_networks.get(name).is_some_and(|old| old.profiles != network.profiles) {
+        let Some(old) = before.physical_networks.get(name) else { continue };
+        if old.profiles != network.profiles || before.profile_options.get(name) != restored.profile_options.get(name) {
             warn(format!("the NIC profiles of network {name}"));
+        }
+        if old.tunnel_encryption() != network.tunnel_encryption() {
+            warn(format!("the encryption and the MTU of network {name}"));
+        }
+    }
+    for (vm, nic) in before.further_addresses.changed(&restored.further_addresses) {
+        if let Some(vm) = restored.vms.get(vm) {
+            warn(format!("the further addresses of NIC {nic} of VM {}", vm.name));
         }
     }
     for (_, port) in before.port_forwards.changed(&restored.port_forwards) {

@@ -11,7 +11,7 @@ use hostd_api::write::WriteResponse;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::Seq;
-use statemachine::state::{FirstBoot, ReleaseClass, RunStrategy, StopMode};
+use statemachine::state::{FirstBoot, Nic, ReleaseClass, RunStrategy, StopMode};
 use statemachine::storage::{DISK_PREFIX, format_size, places_of};
 use statemachine::view::VmStatus;
 use tools::client::ClientError;
@@ -71,7 +71,7 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         }
         VmCommand::Unplug { vm, devices, wait } => devices::unplug(context, &vm, devices, wait).await,
         VmCommand::Link { vm, nic, state } => devices::link(context, &vm, &nic, &state).await,
-        VmCommand::Nic(args) => super::security_group::change_nic(context, args).await,
+        VmCommand::Nic(args) => super::nic::change(context, args).await,
         VmCommand::Capture(args) => super::capture::run(context, args).await,
         VmCommand::SerialLog { vm } => super::vm_downloads::serial_log(context, &vm).await,
         VmCommand::Dump { vm, file } => super::vm_downloads::dump(context, &vm, &file).await,
@@ -130,6 +130,7 @@ async fn create(context: &Context, mut args: CreateArgs) -> Result<(), Failure> 
     if body.spec.highly_available == Some(true)
         || body.spec.release == Some(ReleaseClass::Storage)
         || is_from_template
+        || body.spec.nics.iter().flatten().any(Nic::is_on_network)
         || body.scheduling.is_some()
     {
         warn_of_boot(context, &body.name, response.seq).await;
@@ -517,12 +518,16 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
         None => (None, None),
     };
     let lookup::GuestResources { booked_devices, hotplug_limit } = lookup::guest_resources(context, &shown).await;
-    let details = output::VmDetails { vm: shown.clone(), exit_host, exit_time, booked_devices, hotplug_limit };
+    let has_network = shown.item.spec.nics.iter().any(Nic::is_on_network);
+    let further_addresses =
+        if has_network { super::nic::further_addresses(context, vm).await } else { Default::default() };
+    let details =
+        output::VmDetails { vm: shown.clone(), exit_host, exit_time, booked_devices, hotplug_limit, further_addresses };
     super::owners::show(context, &details, &shown.item).await?;
     super::vm_resize::explain_pending(context, &shown.item, shown.applied_seq).await;
     let spec = &shown.item.spec;
     let is_held = [spec.release, Some(shown.item.release)].contains(&Some(ReleaseClass::Storage));
-    if spec.machine.has_firmware() || spec.highly_available || is_held {
+    if spec.machine.has_firmware() || spec.highly_available || is_held || has_network {
         warn_of_boot(context, vm, shown.applied_seq).await;
     }
     let has_overlay = context.format == Format::Table && !shown.item.addresses.is_empty();

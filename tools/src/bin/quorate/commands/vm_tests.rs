@@ -212,7 +212,15 @@ fn show_has_every_setting_that_is_not_the_default() {
         });
         let booked_devices = from_value(booked).unwrap();
         let hotplug_limit = from_value(json!({"vcpus": 4, "memory_mib": 2048})).unwrap();
-        let shown = VmDetails { vm, exit_host: None, exit_time: None, booked_devices, hotplug_limit }.table();
+        let shown = VmDetails {
+            vm,
+            exit_host: None,
+            exit_time: None,
+            booked_devices,
+            hotplug_limit,
+            further_addresses: Default::default(),
+        }
+        .table();
         for expected in expected.split('|') {
             let is_shown = shown.lines().any(|line| line.split_whitespace().eq(expected.split_whitespace()));
             assert!(is_shown, "no line {expected:?} in\n{shown}");

@@ -5,13 +5,29 @@ use hostd_api::read::{Item, List};
 
 use super::table::or_dash;
 use super::{Show, Table, name};
+use crate::args::HostPorts;
+
+/// Joins the forwards of consecutive ports that differ in nothing else. Each range comes with its first forward.
+pub fn forward_ranges(forwards: &[PortForwardView]) -> Vec<(HostPorts, &PortForwardView)> {
+    let mut sorted: Vec<&PortForwardView> = forwards.iter().collect();
+    sorted.sort_by_key(|it| (it.protocol, it.port));
+    let runs = sorted.chunk_by(|one, next| {
+        (one.port.checked_add(1), one.target_port.checked_add(1)) == (Some(next.port), Some(next.target_port))
+            && (one.protocol, one.vm, &one.nic, &one.problems) == (next.protocol, next.vm, &next.nic, &next.problems)
+    });
+    let mut ranges: Vec<_> = runs
+        .map(|run| (HostPorts { protocol: run[0].protocol, first: run[0].port, last: run[run.len() - 1].port }, run[0]))
+        .collect();
+    ranges.sort_by_key(|(ports, _)| (ports.first, ports.protocol));
+    ranges
+}
 
 impl Show for List<PortForwardView> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["PORT", "VM", "NIC", "TARGET", "NETWORK", "PROBLEMS"]);
-        for it in &self.items {
+        for (ports, it) in forward_ranges(&self.items) {
             let (port, target) =
-                (format!("{}/{}", it.protocol, it.port), format!("{}:{}", or_dash(it.target_ip), it.target_port));
+                (ports.to_string(), format!("{}:{}", or_dash(it.target_ip), ports.numbers_from(it.target_port)));
             let network = or_dash(it.network.as_ref());
             table.row(vec![port, it.vm_name.clone(), it.nic.clone(), target, network, joined(&it.problems, "; ")]);
         }

@@ -39,6 +39,7 @@ pub use events::{EventLines, Names};
 pub use fields::interval;
 pub use host_networks::{HostNetworkReport, describe_step};
 pub use hosts::{HostDetails, HostFenceDevice};
+pub use inbound::forward_ranges;
 pub use load::{HostLoad, Load, VmLoad};
 pub use networks::{NetworkCheckTable, NetworkWithVfs};
 pub use projects::{with_project_column, with_project_field};

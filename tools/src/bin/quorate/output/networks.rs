@@ -3,21 +3,24 @@
 use std::collections::BTreeMap;
 
 use hostd_api::network::{
-    AddressView, MacPoolView, NetworkCheck, NetworkCheckDetails, NetworkDetails, NetworkKind, NetworkView, NicView,
-    OverlayView, PathCheck, PhysicalView,
+    AddressView, FullNetworkDetails, FullNetworkView, FurtherAddressesView, MacPoolView, NetworkCheck,
+    NetworkCheckDetails, NetworkKind, NicView, OverlayView, PathCheck, PhysicalView,
 };
 use hostd_api::read::{Item, List};
-use statemachine::network::{DhcpOptions, NicProfile, PathStatus};
+use statemachine::network::{DhcpOptions, NicProfile, PathStatus, ProfileOptions};
 
 use super::table::{or_dash, yes_no};
 use super::{Show, Table};
 
-impl Show for List<NetworkView> {
+impl Show for List<FullNetworkView> {
     fn table(&self) -> String {
         let mut table =
             Table::with_header(&["NAME", "KIND", "SUBNET", "ADDRESSES", "UPLINK", "VLAN", "MTU", "PROBLEMS"]);
         for network in &self.items {
-            let (overlay, physical) = (network.overlay(), network.physical());
+            let (overlay, physical) = match &network.kind {
+                NetworkKind::Overlay(overlay) => (Some(overlay), None),
+                NetworkKind::Physical(physical) => (None, network.layer2.is_none().then_some(physical)),
+            };
             table.row(vec![
                 network.name.clone(),
                 kind(network).to_owned(),
@@ -36,7 +39,7 @@ impl Show for List<NetworkView> {
 #[derive(serde::Serialize)]
 #[serde(transparent)]
 pub struct NetworkWithVfs {
-    pub network: Item<NetworkDetails>,
+    pub network: Item<FullNetworkDetails>,
     /// The device mapping of each profile whose NICs are VFs.
     #[serde(skip)]
     pub vf_mappings: BTreeMap<String, String>,
@@ -44,21 +47,25 @@ pub struct NetworkWithVfs {
 
 impl Show for NetworkWithVfs {
     fn table(&self) -> String {
-        let NetworkDetails { network, addresses, nics } = &self.network.item;
+        let FullNetworkDetails { network, addresses, nics, further_addresses, .. } = &self.network.item;
         let mut fields = Table::bare();
         fields.field("name", &network.name);
         fields.field("kind", kind(network));
         fields.field("MTU", network.mtu);
         match &network.kind {
-            NetworkKind::Overlay(overlay) => overlay_fields(&mut fields, overlay),
-            NetworkKind::Physical(physical) => physical_fields(&mut fields, physical, &self.vf_mappings),
+            NetworkKind::Overlay(overlay) => {
+                overlay_fields(&mut fields, overlay);
+                routing_fields(&mut fields, &self.network.item);
+            }
+            NetworkKind::Physical(physical) => physical_fields(&mut fields, network, physical, &self.vf_mappings),
         }
         for problem in &network.problems {
             fields.field("problem", format!("host {}: {}", problem.host_name, problem.message));
         }
         let addresses = (!addresses.is_empty()).then(|| address_table(addresses));
         let nics = (!nics.is_empty()).then(|| nic_table(nics));
-        [fields.render()].into_iter().chain(addresses).chain(nics).collect::<Vec<_>>().join("\n")
+        let further = (!further_addresses.is_empty()).then(|| further_address_table(further_addresses));
+        [fields.render()].into_iter().chain(addresses).chain(nics).chain(further).collect::<Vec<_>>().join("\n")
     }
 }
 
@@ -133,10 +140,12 @@ impl Show for List<MacPoolView> {
     }
 }
 
-fn profile(name: &str, profile: &NicProfile, vf_mapping: Option<&String>) -> String {
+fn profile(name: &str, profile: &NicProfile, options: ProfileOptions, vf_mapping: Option<&String>) -> String {
     let trunk = if profile.trunk.is_empty() { String::new() } else { format!(", trunk {}", joined(&profile.trunk)) };
     let vfs = vf_mapping.map(|mapping| format!(", SR-IOV VFs of mapping {mapping}")).unwrap_or_default();
-    format!("{name}: filter {}{trunk}{vfs}", profile.filter.as_str())
+    let addresses = if options.address_filter { ", address filter" } else { "" };
+    let isolated = if options.isolated { ", isolated" } else { "" };
+    format!("{name}: filter {}{trunk}{addresses}{isolated}{vfs}", profile.filter.as_str())
 }
 
 fn overlay_fields(fields: &mut Table, overlay: &OverlayView) {
@@ -151,14 +160,48 @@ fn overlay_fields(fields: &mut Table, overlay: &OverlayView) {
     fields.field("VNI", overlay.vni);
 }
 
-fn physical_fields(fields: &mut Table, physical: &PhysicalView, vf_mappings: &BTreeMap<String, String>) {
-    fields.field("VLAN", vlan(physical));
-    fields.field("uplink", uplink(physical));
+fn routing_fields(fields: &mut Table, details: &FullNetworkDetails) {
+    let Some(options) = &details.network.options else { return };
+    if let Some(router) = &options.router {
+        fields.field("router", router);
+        fields.field("routed to", joined(&details.routed_networks));
+    }
+    options.outbound_addresses.iter().for_each(|range| fields.field("outbound addresses", range));
+    for (host, ip) in &details.host_outbound_addresses {
+        let ip = ip.map_or_else(|| "none".to_owned(), |ip| ip.to_string());
+        fields.field("outbound address", format!("{ip} on host {host}"));
+    }
+    if options.outbound_ipv6 {
+        fields.field("outbound IPv6", "yes");
+    }
+}
+
+fn physical_fields(
+    fields: &mut Table,
+    network: &FullNetworkView,
+    physical: &PhysicalView,
+    vf_mappings: &BTreeMap<String, String>,
+) {
+    if let Some(layer2) = network.layer2 {
+        fields.field("encrypted", yes_no(layer2.encrypted));
+    } else {
+        fields.field("VLAN", vlan(physical));
+        fields.field("uplink", uplink(physical));
+    }
     for (host, uplink) in &physical.host_uplinks {
         fields.field("uplink", format!("{uplink} on host {host}"));
     }
     fields.field("required", yes_no(physical.required));
-    physical.profiles.iter().for_each(|(name, it)| fields.field("profile", profile(name, it, vf_mappings.get(name))));
+    for (name, it) in &physical.profiles {
+        let options = network.profile_options.get(name).copied().unwrap_or_default();
+        fields.field("profile", profile(name, it, options, vf_mappings.get(name)));
+    }
+}
+
+fn further_address_table(nics: &[FurtherAddressesView]) -> String {
+    let mut table = Table::with_header(&["VM", "NIC", "FURTHER ADDRESSES"]);
+    nics.iter().for_each(|it| table.row(vec![it.vm_name.clone(), it.nic.clone(), joined(&it.addresses)]));
+    table.render()
 }
 
 fn address_table(addresses: &[AddressView]) -> String {
@@ -185,8 +228,12 @@ fn nic_table(nics: &[NicView]) -> String {
     table.render()
 }
 
-fn kind(network: &NetworkView) -> &'static str {
-    if network.physical().is_some() { "physical" } else { "overlay" }
+fn kind(network: &FullNetworkView) -> &'static str {
+    match network.kind {
+        NetworkKind::Overlay(_) => "overlay",
+        NetworkKind::Physical(_) if network.layer2.is_some() => "layer 2 overlay",
+        NetworkKind::Physical(_) => "physical",
+    }
 }
 
 fn usage(network: &OverlayView) -> String {
@@ -201,6 +248,6 @@ fn vlan(network: &PhysicalView) -> String {
     network.vlan.map_or_else(|| "untagged".to_owned(), |vlan| vlan.to_string())
 }
 
-fn joined(items: &[impl ToString]) -> String {
+pub(super) fn joined(items: &[impl ToString]) -> String {
     or_dash((!items.is_empty()).then(|| items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")))
 }

@@ -105,6 +105,9 @@ pub struct VmDetails {
     pub booked_devices: BTreeMap<String, BookedDeviceView>,
     #[serde(skip)]
     pub hotplug_limit: Option<HotplugLimit>,
+    /// By NIC ID.
+    #[serde(skip)]
+    pub further_addresses: BTreeMap<String, Vec<ipnet::Ipv4Net>>,
 }
 
 fn show_metadata(table: &mut Table, vm: &VmView) {
@@ -271,6 +274,9 @@ impl Show for VmDetails {
                 &format!("nic {}", nic.id),
                 format!("{} on {}{model}{slot}", nic.mac_of(vm.id), attachment(vm, nic)),
             );
+            if let Some(ranges) = self.further_addresses.get(&nic.id) {
+                table.field(&format!("addresses of {}", nic.id), super::networks::joined(ranges));
+            }
         }
         for device in vm.devices.iter().filter(|device| spec.drives().all(|(id, _)| id != device.id)) {
             let why = device.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
