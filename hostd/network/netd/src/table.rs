@@ -53,6 +53,8 @@ pub struct DhcpSettings {
     pub routes: Vec<Ipv4Net>,
     /// The NICs that get no default route although the network has NAT.
     pub without_default_route: BTreeSet<Ipv4Addr>,
+    /// Whether router advertisements offer a default route.
+    pub has_ipv6_route: bool,
     pub boot_server: Option<Ipv4Addr>,
     pub boot_file: Option<String>,
     pub uefi_boot_file: Option<String>,

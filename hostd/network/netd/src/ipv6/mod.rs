@@ -1,6 +1,6 @@
 //! Router advertisements (RFC 4861) and DHCPv6 (RFC 8415).
 //!
-//! IPv6 is disabled in the network's namespace, so the server reads and writes whole Ethernet frames. A NIC is
+//! IPv6 is usually disabled in the network's namespace, so the server reads and writes whole Ethernet frames. A NIC is
 //! identified by the source MAC address, which the bridge's filter has verified.
 
 mod dhcp;
@@ -30,7 +30,7 @@ pub(crate) fn respond(frame: &[u8], index: &Index) -> Option<Vec<u8>> {
     let packet = Packet::decode(frame)?;
     let address = index.ipv6_address(index.record(packet.mac)?.ip)?;
     match packet.protocol {
-        IpNumber::IPV6_ICMP => router::respond(&packet, &index.table),
+        IpNumber::IPV6_ICMP => router::respond(&packet, index),
         IpNumber::UDP => dhcp::respond(&packet, address, &index.table),
         _ => None,
     }
@@ -52,7 +52,7 @@ pub(crate) async fn serve(socket: Rc<AsyncFd<OwnedFd>>, table: Rc<WatchedFile<In
 pub(crate) async fn advertise(socket: Rc<AsyncFd<OwnedFd>>, table: Rc<WatchedFile<Index>>) {
     let mut schedule = router::Schedule::default();
     loop {
-        schedule.send_if_due(Instant::now(), &table.current().table, |frame| try_send(&socket, frame));
+        schedule.send_if_due(Instant::now(), &table.current(), |frame| try_send(&socket, frame));
         tokio::time::sleep(TABLE_CHECK_INTERVAL).await;
     }
 }

@@ -9,10 +9,11 @@ use ipnet::Ipv6Net;
 use pnet_base::MacAddr;
 
 use super::frame::{HOP_LIMIT, Packet, SERVER_ADDRESS, headers};
-use crate::Table;
 use crate::dhcp::LEASE_SECONDS;
+use crate::index::Index;
 
 const ADVERTISEMENT_INTERVAL: Duration = Duration::from_secs(200);
+const ROUTER_LIFETIME_SECONDS: u16 = 1800;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const ALL_NODES_MAC: MacAddr = MacAddr(0x33, 0x33, 0, 0, 0, 1);
 const ALL_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 2);
@@ -22,24 +23,25 @@ const OPTION_PREFIX: u8 = 3;
 const OPTION_MTU: u8 = 5;
 const PREFIX_ON_LINK: u8 = 0x80;
 
-/// The subnet and the time of the last unsolicited advertisement.
+/// The subnet of the last unsolicited advertisement, whether it offered a default route, and its time.
 #[derive(Default)]
-pub(super) struct Schedule(Option<(Ipv6Net, Instant)>);
+pub(super) struct Schedule(Option<((Ipv6Net, bool), Instant)>);
 
 impl Schedule {
     /// `send` returns whether it succeeded. After a failure the advertisement stays due.
-    pub(super) fn send_if_due(&mut self, now: Instant, table: &Table, send: impl FnOnce(&[u8]) -> bool) {
-        self.0.take_if(|(subnet, sent)| table.ipv6_subnet != Some(*subnet) || now >= *sent + ADVERTISEMENT_INTERVAL);
-        if self.0.is_none() && advertisement(table, ALL_NODES_MAC, ALL_NODES).is_some_and(|frame| send(&frame)) {
-            self.0 = table.ipv6_subnet.map(|subnet| (subnet, now));
+    pub(super) fn send_if_due(&mut self, now: Instant, index: &Index, send: impl FnOnce(&[u8]) -> bool) {
+        let content = index.table.ipv6_subnet.map(|subnet| (subnet, index.dhcp.has_ipv6_route));
+        self.0.take_if(|(last, sent)| content != Some(*last) || now >= *sent + ADVERTISEMENT_INTERVAL);
+        if self.0.is_none() && advertisement(index, ALL_NODES_MAC, ALL_NODES).is_some_and(|frame| send(&frame)) {
+            self.0 = content.map(|content| (content, now));
         }
     }
 }
 
 /// The response always goes to the sender's MAC address (RFC 6085), so that a guest cannot make the server flood.
-pub(super) fn respond(packet: &Packet<'_>, table: &Table) -> Option<Vec<u8>> {
+pub(super) fn respond(packet: &Packet<'_>, index: &Index) -> Option<Vec<u8>> {
     let address = if packet.source.is_unspecified() { ALL_NODES } else { packet.source };
-    if is_valid_solicitation(packet) { advertisement(table, packet.mac, address) } else { None }
+    if is_valid_solicitation(packet) { advertisement(index, packet.mac, address) } else { None }
 }
 
 /// Implements RFC 4861, section 6.1.1.
@@ -60,15 +62,14 @@ fn is_valid_solicitation(packet: &Packet<'_>) -> bool {
         && [ALL_ROUTERS, SERVER_ADDRESS].contains(&packet.destination)
 }
 
-/// The router lifetime is 0, because guests have no outbound access by IPv6. The prefix is not autonomous, because a
-/// NIC has only its address from DHCPv6.
-fn advertisement(table: &Table, mac: MacAddr, address: Ipv6Addr) -> Option<Vec<u8>> {
+/// The prefix is not autonomous, because a NIC has only its address from DHCPv6.
+fn advertisement(Index { table, dhcp, .. }: &Index, mac: MacAddr, address: Ipv6Addr) -> Option<Vec<u8>> {
     let subnet = table.ipv6_subnet?;
     let header = RouterAdvertisementHeader {
         cur_hop_limit: 0,
         managed_address_config: true,
         other_config: false,
-        router_lifetime: 0,
+        router_lifetime: if dhcp.has_ipv6_route { ROUTER_LIFETIME_SECONDS } else { 0 },
     };
     // The reachable time and the retransmission timer are unspecified.
     let mut body = vec![0; 8];

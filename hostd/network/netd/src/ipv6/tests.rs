@@ -182,7 +182,7 @@ fn a_new_subnet_is_advertised_at_once_and_then_every_200_seconds() {
         (204, &on, true, true),
     ] {
         let mut sent = None;
-        schedule.send_if_due(start + Duration::from_secs(seconds), &index.table, |frame| {
+        schedule.send_if_due(start + Duration::from_secs(seconds), index, |frame| {
             sent = Some([&frame[..6], &frame[38..55]].concat());
             succeeds
         });
