@@ -893,6 +893,7 @@ def networks(g: Guide) -> None:
     g.check("quorate vm show web1", r"10\.50\.0\.2")
     g.run("vm hotunplug")
     g.run("network delete")
+    g.run("vm nic web1 net0 --network", "is on network default")
     g.run("network set default --subnet")
     g.check("quorate network show default", r"1 of 16381")
     g.run("network set default --ipv6")
@@ -900,6 +901,26 @@ def networks(g: Guide) -> None:
     g.run("network set default --allow")
     g.expect([(it["name"], it["allow"]) for it in g.json("network list")["items"]], [("default", ["192.0.2.20/32"])])
     g.run("network check", r"dns +10\.200\.0\.1 +ok")
+
+
+def network_topologies(g: Guide) -> None:
+    g.sh("ip address add 192.0.2.11/24 dev br0")
+    g.site("lb1", "lb2")
+    plain = {"network create": "network create --encrypt=false"}
+    g.run("network create front", swap=plain)
+    g.run("network create back", swap=plain)
+    g.run("network show front", r"router: +shop\nrouted to: +back\n")
+    for vm in ("lb1", "lb2"):
+        g.sh(f"quorate vm hotplug {vm} --nic id=net0,network=front")
+        g.run(f"vm nic {vm}")
+    g.run("network create lab", swap=plain)
+    g.run("vm hotplug")
+    g.check("quorate network show lab", r"layer 2 overlay\nMTU: +1386")
+    g.wait_for(f"quorate host show {HOST}", r"192\.0\.2\.11")
+    g.run("network set front --outbound-addresses")
+    for project in ("red", "blue"):
+        g.sh(f"quorate project create {project} --cluster Default")
+        g.run(f"--project {project} network create", swap=plain)
 
 
 def physical_networks(g: Guide) -> None:
@@ -913,8 +934,12 @@ def physical_networks(g: Guide) -> None:
     g.run("network check", f"{HOST} +0 of 0 +ok")
     g.run("network profile set")
     g.run("vm hotplug")
+    g.run("network profile set office tenant")
+    g.run("vm nic web1 net1 --network")
+    g.run("vm nic web1 net1 --addresses")
+    g.check("quorate network show office", r"tenant: filter mac, address filter, isolated[^$]*192\.0\.2\.50/32")
     g.run("vm link web1 net1 down")
-    g.check("quorate vm show web1", "network office, profile router, link down")
+    g.check("quorate vm show web1", "network office, profile tenant, link down")
     g.run("vm link web1 net1 up")
     g.run("network mac-pool set")
     g.run("network mac-pool list", "0 of 65536")
@@ -926,10 +951,12 @@ def inbound_access(g: Guide) -> None:
     for vm in ("web1", "web2"):
         g.sh(f"quorate vm set {vm} --nic id=net0,network=default")
     g.run("network forward create 8080")
-    g.run("network forward create udp")
+    g.run("network forward create udp/51820")
+    g.run("network forward create udp/10000-10100")
     g.run("network forward list", r"tcp/8080 +web1 +net0 +10\.200\.0\.2:80 ")
     g.run("network forward delete 8080")
-    g.run("network forward delete udp")
+    g.run("network forward delete udp/51820")
+    g.run("network forward delete udp/10000-10100")
     g.run("network create office", "created")
     g.run("network floating range set")
     g.run("network floating create", r"192\.0\.2\.100 created for web1")
@@ -1067,7 +1094,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
         *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
         *(cpu_pinning, backup, restore_drills, site_restore, second_site, projects, host_devices),
-        immutable_backups,
+        *(immutable_backups, network_topologies),
     )
 }
 
