@@ -165,7 +165,7 @@ async fn submit(
     follow: Follow,
 ) -> Result<(), Failure> {
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
-    let RestoreResponse { write, warnings } = context.client.post(&path, body).await?;
+    let RestoreResponse { write, warnings } = job::post_after_merges(context, &path, body).await?;
     warnings.iter().for_each(|warning| output::warn(&printable(&format!("warning: {what}: {warning}"))));
     let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
     job::finish(context, &write, follow, &printable(&format!("{what} restored from backup {id} of {at}"))).await

@@ -218,7 +218,7 @@ async fn restore_from(
     let (mode, storage) = (RestoreMode::Lost, args.storage.clone());
     let body = BackupRestore { mode, name: Some(backup.vm_id.clone()), storage, ..BackupRestore::default() };
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
-    let RestoreResponse { write, warnings } = context.client.post(&path, &body).await?;
+    let RestoreResponse { write, warnings } = job::post_after_merges(context, &path, &body).await?;
     warnings.iter().for_each(|warning| output::warn(&printable(&format!("warning: VM {name}: {warning}"))));
     let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
     let done = format!("the disks of VM {name} are restored from backup {id} of {at}");

@@ -7,9 +7,11 @@ use hostd_api::storage::{JobStatus, JobView};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteResponse;
 use indicatif::{ProgressBar, ProgressStyle};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::Seq;
 use statemachine::storage::Progress;
+use tools::client::ClientError;
 
 use super::Context;
 use crate::args::{Follow, JobCommand};
@@ -115,6 +117,31 @@ pub async fn wait(context: &Context, seq: Seq) -> Result<(), Failure> {
     }
 }
 
+/// Sends a request, and repeats it after each merge that blocks it. The site orders the merge of a backup's checkpoint
+/// at a time of its own choosing, also between two requests of one command.
+pub(super) async fn post_after_merges<T: DeserializeOwned>(
+    context: &Context,
+    path: &[&str],
+    body: &impl Serialize,
+) -> Result<T, Failure> {
+    let mut awaited = None;
+    loop {
+        let result = context.client.post(path, body).await;
+        let blocker = result.as_ref().err().and_then(blocking_merge);
+        match blocker.filter(|job| awaited != Some(*job) && !context.waiting.no_wait) {
+            Some(job) => wait(context, *awaited.insert(job)).await?,
+            None => return Ok(result?),
+        }
+    }
+}
+
+/// The ID of a job is the seq of the batch that queued it.
+fn blocking_merge(error: &ClientError) -> Option<Seq> {
+    let ClientError::Problem(problem) = error else { return None };
+    problem.params.get("why.description").filter(|it| it.starts_with("merge"))?;
+    problem.params.get("why.job")?.parse().ok().map(Seq)
+}
+
 /// The job that the batch at `seq` queued, if any.
 pub(super) async fn find(context: &Context, seq: Seq) -> Result<Option<JobView>, Failure> {
     let query = ReadQuery { min_seq: Some(seq), ..ReadQuery::default() };
@@ -140,4 +167,23 @@ pub async fn finish(context: &Context, response: &WriteResponse, follow: Follow,
 /// Prints the confirmation of a completed write, with its seq.
 pub fn confirm(context: &Context, response: &WriteResponse, done: &str) -> Result<(), Failure> {
     output::done(context.format, response, &format!("{done} (seq {})", response.seq))
+}
+
+#[cfg(test)]
+mod tests {
+    use hostd_api::Problem;
+    use statemachine::rejection::EntityKind;
+    use statemachine::{Rejection, reasons};
+
+    use super::*;
+
+    #[test]
+    fn only_a_merge_is_awaited() {
+        let blocker = |description: &str| {
+            let why = reasons::job_in_progress(&72, &description);
+            let rejection = Rejection::StorageState { noun: EntityKind::Disk, name: "x3".to_owned(), why };
+            blocking_merge(&ClientError::Problem(Problem::from(&rejection).into()))
+        };
+        assert_eq!(["merge x3", "merge", "move x3"].map(blocker), [Some(Seq(72)), Some(Seq(72)), None]);
+    }
 }
