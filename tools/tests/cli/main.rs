@@ -26,6 +26,7 @@ mod lan;
 mod machine_types;
 mod memory;
 mod messages;
+mod network_topology;
 mod networks;
 mod openapi;
 mod ovirt;
