@@ -10,9 +10,13 @@
 //! | module | job |
 //! |---|---|
 //! | `reconcile` | [`Overlay`], the entry point: decides what to set up, update, repair and remove |
-//! | `physical` | physical networks: their uplinks, filters and checks |
+//! | `setup` | sets up and removes the overlay networks, the host's firewall table and the tunnels |
+//! | `physical` | physical networks and layer 2 overlays: their uplinks, filters and checks |
+//! | `nic_move` | moves the tap of a running guest to another network |
 //! | `network` | the namespace of one overlay network, with its bridge, taps, VXLAN device and uplink |
 //! | `forwarding`, `rules`, `flows` | its forwarding entries, its nftables rules, and the flows of migrating guests |
+//! | `ipv6_gateway` | its outbound IPv6 |
+//! | `routing` | the links between the namespaces of routed networks |
 //! | `policy` | the security groups, rate limits and mirror ports of a network of either kind |
 //! | `ports`, `floating`, `api_address` | port forwards, floating IP addresses and the site's API address |
 //! | `claim` | the probes, lifetimes and announcements of addresses that move between hosts |
@@ -44,11 +48,13 @@ mod flows;
 mod forwarding;
 mod health;
 mod host;
+mod ipv6_gateway;
 mod links;
 mod namespace;
 mod netlink;
 mod network;
 mod nft;
+mod nic_move;
 mod packet;
 mod physical;
 mod policy;
@@ -56,9 +62,11 @@ mod ports;
 mod probe;
 mod program;
 mod reconcile;
+mod routing;
 mod routing_guard;
 mod rules;
 mod server;
+mod setup;
 mod tap;
 mod traffic;
 mod underlay;

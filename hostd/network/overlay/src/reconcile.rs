@@ -1,37 +1,36 @@
 //! Keeps the kernel equal to this host's plan.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
 use ipnet::Ipv4Net;
-use statemachine::network::{Change, Entry, HostPlan, Infrastructure, Network, overlaps, overlay_port};
+use statemachine::network::{Change, Entry, HostPlan, Infrastructure, PhysicalNetwork, overlaps, overlay_port};
 use statemachine::project::OwnedObject;
 use statemachine::state::{Liveness, Nic};
 use statemachine::{HostId, State, VmId};
 
 use crate::denied::{self, ServerAddresses};
-use crate::error::{Error, OperationContext, Result};
-use crate::firewall::{self, Firewall};
+use crate::error::{Error, Result};
+use crate::firewall::Firewall;
+use crate::firewalld;
 use crate::floating::{self, FloatingIps};
 use crate::health::Checks;
-use crate::host::{HostNetwork, check_support};
-use crate::links::Links;
+use crate::host::HostNetwork;
 use crate::namespace::Namespace;
-use crate::network::{self, Environment, LocalNetwork};
-use crate::physical::{PhysicalNetworks, SegmentProbe};
+use crate::network::LocalNetwork;
+use crate::nic_move::NicMoves;
+use crate::physical::{self, PhysicalNetworks, SegmentProbe};
 use crate::ports::ForwardedPorts;
 use crate::probe::ProbeRound;
+use crate::setup::{Depth, overlay_names};
 use crate::traffic::NetworkParts;
 use crate::underlay::{Endpoint, Underlay, inner_address};
-use crate::{firewalld, rules};
 
-/// The name of the underlay's namespace. Those of overlay networks end with a dot and their VNI.
-const UNDERLAY: &str = "underlay";
+const NO_ENDPOINT: &str = "the host has not reported its overlay endpoint yet";
 
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -65,35 +64,27 @@ pub enum Warning {
     Unlimited { network: String, why: String },
 }
 
-/// How much of the kernel's state is compared with the plan.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Depth {
-    /// What other software or a crash can change, and what has failed before.
-    Quick,
-    /// Also every device and forwarding entry, which takes longer on a larger site.
-    Full,
-}
-
 /// The networks of one host. Dropping it leaves them running, and a new one adopts them.
 pub struct Overlay {
     pub(crate) config: Config,
     pub(crate) plan: HostPlan,
     /// Whether the networks of an earlier process have been compared with a state.
     has_adopted: bool,
-    underlay: Option<Underlay>,
+    pub(crate) underlay: Option<Underlay>,
     /// By VNI.
     pub(crate) networks: BTreeMap<u32, LocalNetwork>,
     pub(crate) checks: Checks,
     pub(crate) physical: PhysicalNetworks,
+    pub(crate) moves: NicMoves,
     floating: FloatingIps,
-    ports: ForwardedPorts,
-    firewall: Firewall,
+    pub(crate) ports: ForwardedPorts,
+    pub(crate) firewall: Firewall,
     pub(crate) host: HostNetwork,
-    servers: ServerAddresses,
+    pub(crate) servers: ServerAddresses,
     /// By network name.
     pub(crate) errors: BTreeMap<String, String>,
-    needs_full_repair: bool,
-    is_supported: bool,
+    pub(crate) needs_full_repair: bool,
+    pub(crate) is_supported: bool,
 }
 
 impl Overlay {
@@ -106,6 +97,7 @@ impl Overlay {
             networks: BTreeMap::new(),
             checks: Checks::default(),
             physical: PhysicalNetworks::default(),
+            moves: NicMoves::default(),
             floating: FloatingIps::default(),
             ports: ForwardedPorts::default(),
             firewall: Firewall::new(config.run_dir.join("forwarding")),
@@ -129,6 +121,11 @@ impl Overlay {
         if changes.iter().any(|change| matches!(change.entry, Entry::FloatingHeld { .. })) {
             self.floating.hold(&self.plan);
         }
+        self.moves.note(&changes);
+        let has_new_nics = !self.has_adopted || !changes.is_empty();
+        if has_new_nics {
+            self.detach_moved_taps();
+        }
         let mut needs_repair = self.apply(&by_vni);
         // No entry has the project of a VM, which decides who resolves its name.
         let is_moved_vm = |object: &OwnedObject| matches!(object, OwnedObject::Vm(vm) if before.vm_addresses.contains(vm) && state.vm_addresses.contains(vm));
@@ -143,25 +140,39 @@ impl Overlay {
             self.networks.values_mut().for_each(|network| network.invalidate());
             needs_repair = true;
         }
-        let is_member = |state: &State| state.hosts.contains(&self.config.host);
-        let has_same_groups = crate::policy::has_same_rules(&before, state);
-        let is_same = has_same_groups && before.physical_networks.digest() == state.physical_networks.digest();
-        match self.has_adopted && is_same && is_member(&before) == is_member(state) {
-            true => self.physical.update(&self.config, &self.plan, |number| by_vni.contains_key(&number)),
-            false => self.physical.reconcile(&self.config, &self.plan),
-        }
-        let has_networks = !state.networks.is_empty() || !before.networks.is_empty();
+        let has_overlays = overlay_names(state).chain(overlay_names(&before)).next().is_some();
+        let has_same_physical = before.physical_networks.digest() == state.physical_networks.digest();
+        let has_layer2 = |state: &State| state.physical_networks.values().any(PhysicalNetwork::is_layer2_overlay);
         let is_redefined = before.networks.digest() != state.networks.digest()
+            || !has_same_physical && (has_layer2(&before) || has_layer2(state))
+            || before.owners.changed(&state.owners).any(|object| matches!(object, OwnedObject::Network(_)))
             || before.dhcp_options.digest() != state.dhcp_options.digest();
         if !std::mem::replace(&mut self.has_adopted, true)
             || is_redefined
-            || has_networks && Infrastructure::has_changed(&before, state)
+            || has_overlays && Infrastructure::has_changed(&before, state)
         {
-            self.reconcile(Depth::Full);
-            self.reconcile_floating();
-        } else if needs_repair || !has_same_groups || changes.iter().any(|change| change.entry == Entry::Needed) {
-            self.repair();
-        } else if before.floating_ranges.digest() != state.floating_ranges.digest()
+            // A layer 2 overlay must be set up after its tunnel and its source filter, and be removed before them.
+            self.physical.remove_outdated(&self.config, &self.plan);
+            return self.reconcile_all(Depth::Full);
+        }
+        let is_member = |state: &State| state.hosts.contains(&self.config.host);
+        let has_same_groups = crate::policy::has_same_rules(&before, state);
+        let is_same = has_same_groups
+            && has_same_physical
+            && before.profile_options.digest() == state.profile_options.digest()
+            && is_member(&before) == is_member(state);
+        let (physical, environment) = self.physical_networks(Depth::Quick);
+        match is_same {
+            true => physical.update(environment, |number| by_vni.contains_key(&number)),
+            false => physical.reconcile(environment),
+        }
+        if needs_repair || !has_same_groups || changes.iter().any(|change| change.entry == Entry::Needed) {
+            return self.repair();
+        }
+        if has_new_nics {
+            self.connect_moved_taps();
+        }
+        if before.floating_ranges.digest() != state.floating_ranges.digest()
             || changes.iter().any(|change| matches!(change.entry, Entry::Floating { .. }))
         {
             self.reconcile_floating();
@@ -171,9 +182,8 @@ impl Overlay {
     /// Restores rules, flags and servers, and retries what has failed. Call it every few seconds.
     pub fn repair(&mut self) {
         if self.has_adopted {
-            self.reconcile(if self.needs_full_repair { Depth::Full } else { Depth::Quick });
-            self.physical.reconcile(&self.config, &self.plan);
-            self.reconcile_floating();
+            self.detach_moved_taps();
+            self.reconcile_all(if self.needs_full_repair { Depth::Full } else { Depth::Quick });
         }
     }
 
@@ -200,8 +210,16 @@ impl Overlay {
     /// Creates the tap for a NIC of a VM that runs on this host or migrates to it. Returns a descriptor for each
     /// of its queues, and its MTU.
     pub fn attach(&mut self, vm: VmId, nic: &Nic, queues: u16) -> Result<(Vec<OwnedFd>, u16)> {
-        if let Some(network) = self.plan.state().physical_networks.get(&nic.network) {
-            return Ok((self.physical.attach(&self.config, &self.plan, network, vm, nic, queues)?, network.mtu));
+        if let Some(network) = self.plan.state().physical_networks.get(&nic.network).cloned() {
+            if self.errors.contains_key(&nic.network) {
+                self.repair();
+            }
+            let (physical, environment) = self.physical_networks(Depth::Quick);
+            let no_endpoint = (network.is_layer2_overlay() && environment.own.is_none()).then_some(NO_ENDPOINT);
+            if let Some(why) = environment.errors.get(&nic.network).map(String::as_str).or(no_endpoint) {
+                return Err(Error::unavailable(&nic.network, why));
+            }
+            return Ok((physical.attach(environment, &network, vm, nic, queues)?, network.mtu));
         }
         let network = self.networks.values_mut().find(|network| network.name == nic.network);
         if !network.is_some_and(LocalNetwork::is_intact) || self.errors.contains_key(&nic.network) {
@@ -217,7 +235,7 @@ impl Overlay {
         let (vni, _) =
             vni.zip(ip).filter(has_filter).ok_or_else(|| unavailable("the NIC has no address or no permit here"))?;
         let network = self.networks.get_mut(&vni).filter(|network| network.is_synchronized);
-        let network = network.ok_or_else(|| unavailable("the host has not reported its overlay endpoint yet"))?;
+        let network = network.ok_or_else(|| unavailable(NO_ENDPOINT))?;
         Ok((network.attach(&self.plan, mac, queues)?, network.definition.mtu))
     }
 
@@ -242,7 +260,8 @@ impl Overlay {
 
     /// This host's part of a check of a physical network.
     pub fn segment_probe(&mut self, name: &str) -> Result<SegmentProbe> {
-        self.physical.probe(&self.config, &self.plan, name)
+        let (physical, environment) = self.physical_networks(Depth::Quick);
+        physical.probe(environment, name)
     }
 
     pub fn warnings(&self) -> Vec<Warning> {
@@ -276,12 +295,13 @@ impl Overlay {
 
     /// The DNS names of storage servers and fence devices. The caller resolves them, because that can hang.
     pub fn server_names(&self) -> BTreeSet<String> {
-        if self.underlay.is_some() { denied::infrastructure(self.state()).names } else { BTreeSet::new() }
+        let is_needed = self.underlay.is_some() && !self.state().networks.is_empty();
+        if is_needed { denied::infrastructure(self.state()).names } else { BTreeSet::new() }
     }
 
     /// Guests are denied these addresses from the next [`Overlay::repair`] on.
     pub fn set_server_addresses(&mut self, name: String, addresses: BTreeSet<Ipv4Addr>) {
-        self.servers.set(name, addresses);
+        self.servers.set(name, addresses.into_iter().map(Into::into).collect());
     }
 
     /// The probes for the hosts that are up, over each type of overlay that works on both ends.
@@ -290,10 +310,13 @@ impl Overlay {
         let mut targets = BTreeMap::new();
         for encrypted in [true, false] {
             let largest_mtu = |errors: &BTreeMap<String, String>| {
-                let networks = state.networks.iter().filter(|(_, network)| network.encrypted == encrypted);
-                networks.filter(|(name, _)| !errors.contains_key(*name)).map(|(_, network)| network.mtu).max()
+                state
+                    .tunneled_networks(encrypted)
+                    .filter(|(name, _)| !errors.contains_key(*name))
+                    .map(|(_, mtu)| mtu)
+                    .max()
             };
-            let Some(own_mtu) = largest_mtu(&self.errors) else { continue };
+            let Some(own_mtu) = largest_mtu(&self.errors()) else { continue };
             for (host, overlay) in state.host_overlays.iter().filter(|(host, _)| **host != own.host) {
                 let is_up = state.hosts.get(host).is_some_and(|host| host.liveness == Liveness::Alive);
                 if let Some(mtu) = largest_mtu(&overlay.status.errors).filter(|_| is_up) {
@@ -353,8 +376,10 @@ impl Overlay {
                     tracing::info!(network = network.name, "cannot apply a change; comparing all entries: {error}");
                     network.invalidate();
                 }
-                // The forwards are part of the rules, and decide which gateways have forwarding entries.
-                if !is_first_pass && changes.iter().any(|change| matches!(change.entry, Entry::PortForward { .. })) {
+                // These entries are part of the rules, and the forwards decide which gateways have forwarding entries.
+                let is_in_rules =
+                    |it: &Entry| matches!(it, Entry::PortForward { .. } | Entry::Further { .. } | Entry::Shared { .. });
+                if !is_first_pass && changes.iter().any(|change| is_in_rules(&change.entry)) {
                     network.invalidate();
                 }
                 has_failed |= !network.is_synchronized;
@@ -363,27 +388,18 @@ impl Overlay {
         has_failed
     }
 
-    fn reconcile(&mut self, depth: Depth) {
-        let state = self.plan.state().clone();
-        let is_member = state.hosts.get(&self.config.host).is_some_and(|host| !host.is_witness());
-        let mut errors = BTreeMap::new();
-        self.needs_full_repair = false;
-        let result = match is_member && !state.networks.is_empty() {
-            true => self.set_up(&state, depth, &mut errors),
-            false if depth == Depth::Full => self.tear_down(),
-            false => Ok(()),
-        };
-        if let Err(error) = result {
-            self.needs_full_repair = true;
-            errors.extend(state.networks.iter().map(|(name, _)| (name.clone(), error.to_string())));
-            if errors.is_empty() {
-                tracing::warn!("cannot remove the networks of this host: {error}");
-            }
-        }
-        for (name, error) in errors.iter().filter(|(name, error)| self.errors.get(*name) != Some(error)) {
-            tracing::error!(network = name, "cannot set up the network: {error}");
-        }
-        self.errors = errors;
+    fn physical_networks(&mut self, depth: Depth) -> (&mut PhysicalNetworks, physical::Environment<'_>) {
+        let own = self.endpoint();
+        let Overlay { config, plan, underlay, errors, checks, physical, .. } = self;
+        (physical, physical::Environment { config, plan, own, underlay: underlay.as_ref(), errors, checks, depth })
+    }
+
+    fn reconcile_all(&mut self, depth: Depth) {
+        self.reconcile(depth);
+        let (physical, environment) = self.physical_networks(depth);
+        physical.reconcile(environment);
+        self.connect_moved_taps();
+        self.reconcile_floating();
     }
 
     fn reconcile_floating(&mut self) {
@@ -394,135 +410,5 @@ impl Overlay {
         };
         let Overlay { config, plan, networks: overlays, physical, floating, .. } = self;
         floating.reconcile(floating::Environment { config, plan, overlays, physical, denied: &denied });
-    }
-
-    /// An error of one network or one type of tunnel goes to `errors`, and does not affect the others.
-    fn set_up(&mut self, state: &State, depth: Depth, errors: &mut BTreeMap<String, String>) -> Result {
-        let (mut host_links, own) = (Links::open()?, self.endpoint());
-        let cluster_address =
-            state.overlay_address(self.config.host, true).map_or(self.config.listen.ip(), |it| it.ip());
-        self.host = HostNetwork::read(cluster_address)?;
-        let is_needed = |(_, network): &(&String, &Network)| {
-            own.is_some()
-                && (self.plan.contains(network.vni, Entry::Needed) || self.checks.hosts(network.vni).is_some())
-        };
-        let needed: BTreeMap<u32, _> = state.networks.iter().filter(is_needed).map(|it| (it.1.vni, it)).collect();
-        self.remove_networks(|vni, network| {
-            needed.get(&vni).is_some_and(|(_, it)| network.is_none_or(|network| network.can_become(it)))
-        })?;
-        let mut fail = |is_affected: &dyn Fn(&Network) -> bool, error: Error| {
-            for (name, _) in state.networks.iter().filter(|(_, network)| is_affected(network)) {
-                errors.entry(name.clone()).or_insert_with(|| error.to_string());
-            }
-        };
-        // The scheduler must know of a missing part before it places a guest here.
-        if !self.is_supported {
-            self.is_supported = check_support(false).map_err(|error| fail(&|_| true, error)).is_ok();
-        }
-        let uses = |encrypted| state.networks.values().any(|network| network.encrypted == encrypted);
-        let hosts = state.host_overlays.iter().filter_map(|(host, _)| state.overlay_address(*host, false));
-        let hosts: Vec<SocketAddr> = hosts.collect();
-        self.ports.update(&self.plan, needed.iter().filter(|(_, (_, it))| it.nat).map(|(vni, _)| *vni));
-        let settings = firewall::Settings {
-            forwards: self.ports.targets.clone(),
-            uplinks: needed
-                .iter()
-                .filter(|(_, (_, it))| it.nat)
-                .map(|(vni, (_, it))| (*vni, it.allow.clone()))
-                .collect(),
-            plain: own
-                .filter(|_| uses(false))
-                .map(|own| (own.plain.port(), hosts.iter().map(SocketAddr::ip).collect::<BTreeSet<IpAddr>>())),
-        };
-        let firewall = self.firewall.apply(&settings, &self.host);
-        // Plain VXLAN must not listen without its source filter.
-        let may_listen = firewall.is_ok();
-        if firewall.is_ok() {
-            self.ports.delete_stale_flows(&self.host);
-        }
-        firewall.unwrap_or_else(|error| fail(&|network| network.nat || !network.encrypted, error));
-        let denied = self.servers.denied(self.state(), &self.host);
-        let underlay = match &mut self.underlay {
-            Some(underlay) => underlay,
-            none => none.insert(Underlay::open(&self.config.namespaces().join(UNDERLAY))?),
-        };
-        if depth == Depth::Full {
-            let port = overlay_port(self.config.listen.port(), true);
-            let tunnel = match uses(true) {
-                true => underlay.set_up_tunnel(&mut host_links, state, self.config.host, port),
-                false => underlay.remove_tunnel(),
-            };
-            let probe = match own.filter(|_| uses(false) && may_listen) {
-                Some(own) => underlay.set_up_probe(&mut host_links, state, own),
-                None => underlay.remove_probe(),
-            };
-            self.needs_full_repair = tunnel.is_err() || probe.is_err() || !may_listen;
-            tunnel.unwrap_or_else(|error| fail(&|network| network.encrypted, error));
-            probe.unwrap_or_else(|error| fail(&|network| !network.encrypted, error));
-        }
-        let Some(own) = own else { return Ok(()) };
-        let mut environment =
-            Environment { config: &self.config, plan: &self.plan, own, host: &mut host_links, underlay };
-        let tunnel_ports: BTreeSet<u16> = hosts.iter().map(SocketAddr::port).collect();
-        for (vni, (name, definition)) in needed {
-            let (subnet, allowed) = (definition.subnet, definition.allow.clone());
-            let settings = rules::Settings {
-                index: own.index,
-                subnet,
-                mtu: definition.mtu,
-                denied: denied.clone(),
-                allowed,
-                tunnel_ports: tunnel_ports.clone(),
-                forwards: self.plan.port_forwards(vni).collect(),
-                ipv6_subnet: definition.ipv6_subnet,
-            };
-            let mut set_up = || {
-                let network = match self.networks.entry(vni) {
-                    std::collections::btree_map::Entry::Occupied(known) => known.into_mut(),
-                    _ if !definition.encrypted && !may_listen => return Ok(()),
-                    std::collections::btree_map::Entry::Vacant(new) => {
-                        new.insert(LocalNetwork::open(&self.config, name, definition)?)
-                    }
-                };
-                network.definition = definition.clone();
-                if depth == Depth::Full || !network.is_synchronized {
-                    return network.synchronize(&mut environment, &settings);
-                }
-                let rules = network.load_rules(&self.plan, &settings).and(network.apply_policies(&self.plan));
-                let repaired = rules.and_then(|()| network.ensure_server(&self.config));
-                network.is_synchronized = repaired.is_ok();
-                repaired.and_then(|()| network::enable_uplink(vni))
-            };
-            set_up().unwrap_or_else(|error| fail(&|network| network.vni == vni, error));
-        }
-        Ok(())
-    }
-
-    /// Removes the networks that are not kept, including those of an earlier process, for which `keep` gets `None`.
-    fn remove_networks(&mut self, keep: impl Fn(u32, Option<&LocalNetwork>) -> bool) -> Result {
-        let removed: Vec<_> = self.networks.extract_if(.., |vni, network| !keep(*vni, Some(network))).collect();
-        removed.into_iter().try_for_each(|(_, network)| network.remove(&self.config))?;
-        for pin in fs::read_dir(self.config.namespaces()).into_iter().flatten() {
-            let path = pin.during("list the network namespaces")?.path();
-            let Some(vni) = path.extension().and_then(|vni| vni.to_str()?.parse().ok()) else { continue };
-            let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
-            // A host that has joined another site may have the same VNI under another name.
-            if !keep(vni, None) || self.plan.state().networks.get(name).is_none_or(|network| network.vni != vni) {
-                network::remove(&self.config, &path, vni)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn tear_down(&mut self) -> Result {
-        self.remove_networks(|_, _| false)?;
-        let path = self.config.namespaces().join(UNDERLAY);
-        (self.underlay, self.ports) = (None, ForwardedPorts::default());
-        if path.exists() {
-            let mut underlay = Underlay::open(&path)?;
-            underlay.remove_tunnel().and_then(|()| underlay.remove_probe())?;
-            Namespace::unpin(&path)?;
-        }
-        self.firewall.apply(&firewall::Settings::default(), &self.host)
     }
 }

@@ -47,7 +47,7 @@ pub fn open_queues(name: &str, queues: u16) -> io::Result<(Vec<OwnedFd>, String)
 
 /// The default would be a qdisc for each of the 256 possible queues, which takes over 6 MiB of kernel memory per tap.
 /// Each queue of a tap has its own buffer, so it needs none.
-fn disable_default_qdisc(name: &str) -> io::Result<()> {
+pub(crate) fn disable_default_qdisc(name: &str) -> io::Result<()> {
     let mut qdisc = TcMessage::with_index(nix::net::if_::if_nametoindex(name)? as i32);
     qdisc.header.parent = TcHandle::ROOT;
     qdisc.attributes.push(TcAttribute::Kind("noqueue".to_owned()));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use pnet_base::MacAddr;
-use rtnetlink::{LinkUnspec, LinkVxlan, LinkWireguard};
+use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVxlan, LinkWireguard};
 use statemachine::{HostId, State};
 
 use crate::error::Result;
@@ -25,6 +25,7 @@ const PROBE_VNI: u32 = 0xff_ffff;
 const INNER_PORT: u16 = 4789;
 /// The inner Ethernet header, and the VXLAN, UDP and IPv4 headers.
 pub(crate) const VXLAN_BYTES: u16 = 50;
+const VLAN_TAG_BYTES: u16 = 4;
 
 /// A host's address for probes, which for WireGuard is also its address inside the tunnel.
 pub(crate) fn inner_address(index: u16, encrypted: bool) -> Ipv4Addr {
@@ -74,12 +75,16 @@ pub(crate) fn create_vxlan(
     vni: u32,
     local: SocketAddr,
 ) -> Result {
-    let device = LinkVxlan::new(name, vni).port(local.port()).learning(false).setns_by_fd(namespace.descriptor());
-    let device = match local.ip() {
+    creator.create("vxlan", vxlan(namespace, name, vni, local).learning(false).build())
+}
+
+/// The request for a VXLAN device in `namespace`.
+pub(crate) fn vxlan(namespace: &Namespace, name: &str, vni: u32, local: SocketAddr) -> LinkMessageBuilder<LinkVxlan> {
+    let device = LinkVxlan::new(name, vni).port(local.port()).setns_by_fd(namespace.descriptor());
+    match local.ip() {
         IpAddr::V4(ip) => device.local(ip),
         IpAddr::V6(ip) => device.local6(ip),
-    };
-    creator.create("vxlan", device.build())
+    }
 }
 
 pub(crate) struct Underlay {
@@ -97,8 +102,16 @@ impl Underlay {
         Ok(Underlay { namespace, links, public_key: None, peers: BTreeMap::new() })
     }
 
-    /// Creates the WireGuard device and its key, which the host reports before it has an index.
-    pub(crate) fn set_up_tunnel(&mut self, host: &mut Links, state: &State, own: HostId, port: u16) -> Result {
+    /// Creates the WireGuard device and its key, which the host reports before it has an index. `fitting_mtu` is
+    /// the largest MTU of a network that the host's interface carries.
+    pub(crate) fn set_up_tunnel(
+        &mut self,
+        host: &mut Links,
+        state: &State,
+        own: HostId,
+        port: u16,
+        fitting_mtu: u16,
+    ) -> Result {
         let index = state.host_overlays.get(&own).map(|overlay| overlay.index);
         // The key belongs to one membership, so a host that has left and joined again gets a new one.
         let settings = format!("host {own} of {}", state.site.as_ref().map(|site| site.id).unwrap_or_default());
@@ -117,7 +130,12 @@ impl Underlay {
         self.public_key = public_key;
         wireguard.listen(port)?;
         // WireGuard pads packets up to its MTU, so a larger one than necessary could exceed that of the LAN.
-        let mtus = state.networks.values().filter(|network| network.encrypted).map(|network| network.mtu + VXLAN_BYTES);
+        // If the LAN has no room for the VLAN tag of a layer 2 overlay, the kernel fragments inside the tunnel.
+        let mtus = state.tunneled_networks(true).map(|(name, mtu)| {
+            let tag =
+                if state.networks.contains(name) { 0 } else { VLAN_TAG_BYTES.min(fitting_mtu.saturating_sub(mtu)) };
+            mtu + tag + VXLAN_BYTES
+        });
         self.links.change(LinkUnspec::new_with_index(device).mtu(mtus.max().unwrap_or(1420).into()))?;
         self.links.listen(device, port)?;
         if let Some(index) = index {
@@ -153,7 +171,7 @@ impl Underlay {
         }
         let device = self.links.index(PROBE)?;
         // With a smaller MTU, a probe would be fragmented, and pass where the frames of guests do not.
-        let mtus = state.networks.values().filter(|network| !network.encrypted).map(|network| network.mtu);
+        let mtus = state.tunneled_networks(false).map(|(_, mtu)| mtu);
         self.links.change(LinkUnspec::new_with_index(device).mtu(mtus.max().unwrap_or(1500).into()))?;
         self.links.listen(device, own.plain.port())?;
         self.links.add_address(device, Ipv4Net::new_assert(inner_address(own.index, false), 16))?;

@@ -25,6 +25,7 @@ use self::guest::{GuestAddresses, GuestSettings, SyntheticGuest};
 use self::hints::Hints;
 use self::trial::{CLOSED_PORT, PathTrials};
 use crate::error::{Error, Result};
+use crate::physical::layer2_guest_hosts;
 use crate::reconcile::Overlay;
 
 /// A host probes those that follow it in a ring, so its work does not grow with the site.
@@ -103,14 +104,17 @@ impl Overlay {
         });
         let lonely = peers.is_empty().then(|| untested(NetworkPath::Guests, reasons::PROBES_WITHOUT_PEER));
         let (paths, untested) = (to_guests.collect(), lonely.into_iter().collect());
-        if let Some(network) = state.networks.get(name) {
-            let port = state.overlay_address(own, network.encrypted).map_or(0, |address| address.port());
+        if let Some(encrypted) = state.tunnel_encryption(name) {
+            let port = state.overlay_address(own, encrypted).map_or(0, |address| address.port());
             let mut probe = PathProbe { guest, mtu, paths, untested, bridge: None, hints: Hints::Overlay { port } };
+            // A layer 2 overlay has no gateway.
+            let Some(network) = state.networks.get(name) else { return Ok(probe) };
             probe.paths.push(PathTrials::gateway(addresses.ip, network.gateway(), mtu));
             probe.paths.push(PathTrials::dns(addresses.ip, network.gateway(), &Network::domain(name)));
             if network.nat {
                 self.add_nat_paths(&mut probe, network, addresses, scope);
             }
+            probe.untested.extend(state.has_outbound_ipv6(network).then(crate::ipv6_gateway::path_result));
             return Ok(probe);
         }
         let network = state.physical_networks.get(name).ok_or_else(not_applied)?;
@@ -183,7 +187,11 @@ impl Overlay {
     /// Those that have a synthetic guest on the network, according to the log.
     fn monitored_hosts(&self, name: &str, number: u32) -> BTreeSet<HostId> {
         let (state, mut hosts) = (self.state(), self.hosts_that_are_up());
-        let with_guests = state.networks.get(name).map(|_| self.plan.guest_hosts(number));
+        // The probes of a layer 2 overlay follow its flood list, which has only the hosts with guests.
+        let with_guests = state.tunnel_encryption(name).map(|_| match state.networks.get(name).is_some() {
+            true => self.plan.guest_hosts(number),
+            false => layer2_guest_hosts(&self.plan, number, self.config.host),
+        });
         hosts.retain(|host| {
             let status = state.host_overlays.get(host).map(|overlay| &overlay.status);
             status.is_some_and(|it| !it.errors.contains_key(name) && !it.no_link.contains(name))

@@ -1,14 +1,16 @@
 //! The physical networks of one host. Each is a namespace with a learning bridge, whose ports are the taps and the
 //! uplink. Unlike an overlay network, it exists on every host at all times, so that hosts report problems before a
-//! guest needs it, and no guest waits for a spanning tree.
+//! guest needs it, and no guest waits for a spanning tree. A layer 2 overlay differs only in its uplink.
 
 mod diagnosis;
 mod probe;
 mod rules;
+mod tunnel;
 mod uplink;
 
 pub use diagnosis::diagnose;
 pub use probe::{SegmentProbe, SegmentReport};
+pub(crate) use tunnel::layer2_guest_hosts;
 pub use uplink::bridge_mtu;
 pub(crate) use uplink::host_bridge;
 
@@ -27,20 +29,38 @@ use statemachine::reasons;
 use statemachine::state::Nic;
 
 use self::rules::Rules;
+use self::tunnel::{FloodList, Tunnel};
 use self::uplink::{BridgePorts, Uplink};
 use crate::error::{Error, OperationContext, Result};
 use crate::floating::Side;
+use crate::health::Checks;
 use crate::health::guest::SyntheticGuest;
 use crate::links::Links;
 use crate::namespace::{Namespace, disable_bridge_netfilter, reset_sysctls};
 use crate::policy::{Policies, Scope};
 use crate::reconcile::Config;
 use crate::rules::{BRIDGE, UPLINK};
+use crate::setup::Depth;
 use crate::traffic::NetworkParts;
+use crate::underlay::{Endpoint, Underlay};
 use crate::{nft, tap};
 
 /// The pin of a namespace is named `NETWORK.p` plus the network's number.
-const PIN_MARK: &str = "p";
+pub(crate) const PIN_MARK: &str = "p";
+
+/// What the networks need from the rest of the host.
+#[derive(Clone, Copy)]
+pub(crate) struct Environment<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) plan: &'a HostPlan,
+    /// `None` until the log has the host's first report.
+    pub(crate) own: Option<Endpoint>,
+    pub(crate) underlay: Option<&'a Underlay>,
+    /// Why the tunnel of a layer 2 overlay does not work, by network name.
+    pub(crate) errors: &'a BTreeMap<String, String>,
+    pub(crate) checks: &'a Checks,
+    pub(crate) depth: Depth,
+}
 
 #[derive(Default)]
 pub(crate) struct PhysicalNetworks {
@@ -61,15 +81,30 @@ pub(crate) struct Segment {
     /// `None` unless they are known to be loaded.
     rules: Option<Rules>,
     policies: Policies,
+    flood_list: Option<FloodList>,
 }
 
 impl PhysicalNetworks {
     /// Compares all networks with the kernel. Where they match, it only reads.
-    pub(crate) fn reconcile(&mut self, config: &Config, plan: &HostPlan) {
-        let state = plan.state();
-        let is_member = state.hosts.get(&config.host).is_some_and(|host| !host.is_witness());
-        let wanted: BTreeMap<PathBuf, _> =
-            state.physical_networks.iter().filter(|_| is_member).map(|it| (pin_path(config, it.0, it.1), it)).collect();
+    pub(crate) fn reconcile(&mut self, environment: Environment<'_>) {
+        let wanted = wanted_networks(environment.config, environment.plan);
+        self.remove_others(environment.config, &wanted);
+        let mut bridges = BridgePorts::default();
+        wanted.into_values().for_each(|(name, network)| self.reconcile_one(environment, &mut bridges, name, network));
+    }
+
+    /// Removes the deleted networks, and the plain VXLAN devices of those that are encrypted now.
+    pub(crate) fn remove_outdated(&mut self, config: &Config, plan: &HostPlan) {
+        let wanted = wanted_networks(config, plan);
+        self.remove_others(config, &wanted);
+        for (pin, (name, _)) in wanted.iter().filter(|(_, (_, network))| network.tunnel_encryption() == Some(true)) {
+            tunnel::remove_plain(pin).unwrap_or_else(|error| {
+                tracing::warn!(network = *name, "cannot remove the unencrypted uplink: {error}")
+            });
+        }
+    }
+
+    fn remove_others(&mut self, config: &Config, wanted: &NetworksByPin<'_>) {
         self.networks.retain(|_, segment| wanted.contains_key(segment.namespace.path()));
         for pin in fs::read_dir(config.namespaces()).into_iter().flatten().flatten().map(|entry| entry.path()) {
             let is_physical = pin.extension().is_some_and(|it| it.to_string_lossy().starts_with(PIN_MARK));
@@ -77,44 +112,44 @@ impl PhysicalNetworks {
                 remove(&pin).unwrap_or_else(|error| tracing::warn!("cannot remove a deleted network: {error}"));
             }
         }
-        let is_wanted = |name: &String| is_member && state.physical_networks.contains(name);
+        let is_wanted = |name: &String| wanted.values().any(|(other, _)| *other == name);
         self.errors.retain(|name, _| is_wanted(name));
         self.no_link.retain(is_wanted);
-        let mut bridges = BridgePorts::default();
-        wanted.into_values().for_each(|(name, network)| self.reconcile_one(config, plan, &mut bridges, name, network));
     }
 
-    /// Loads the filters of the networks with these numbers, whose NICs on this host have changed.
-    pub(crate) fn update(&mut self, config: &Config, plan: &HostPlan, has_changed: impl Fn(u32) -> bool) {
+    /// Loads the filters and flood lists of the networks with these numbers, whose plan entries have changed.
+    pub(crate) fn update(&mut self, environment: Environment<'_>, has_changed: impl Fn(u32) -> bool) {
         let mut bridges = BridgePorts::default();
-        for (name, network) in plan.state().physical_networks.iter().filter(|(_, it)| has_changed(it.number)) {
-            self.reconcile_one(config, plan, &mut bridges, name, network);
+        for (name, network) in
+            environment.plan.state().physical_networks.iter().filter(|(_, it)| has_changed(it.number))
+        {
+            self.reconcile_one(environment, &mut bridges, name, network);
         }
     }
 
     /// Creates the tap of a NIC, after its filter.
     pub(crate) fn attach(
         &mut self,
-        config: &Config,
-        plan: &HostPlan,
+        environment: Environment<'_>,
         network: &PhysicalNetwork,
         vm: VmId,
         nic: &Nic,
         queues: u16,
     ) -> Result<Vec<OwnedFd>> {
-        let (name, mac) = (&nic.network, nic.mac_of(vm));
+        let (name, mac, plan) = (&nic.network, nic.mac_of(vm), environment.plan);
         if !plan.contains(network.number, Entry::Port { mac, profile: nic.profile_name().to_owned() }) {
             return Err(Error::unavailable(name, "the NIC has no permit here"));
         }
-        self.reconcile_one(config, plan, &mut BridgePorts::default(), name, network);
+        self.reconcile_one(environment, &mut BridgePorts::default(), name, network);
         self.ready(name, network)?.attach(plan, network, mac, queues)
     }
 
     /// The probe of a network for `network check`.
-    pub(crate) fn probe(&mut self, config: &Config, plan: &HostPlan, name: &str) -> Result<SegmentProbe> {
+    pub(crate) fn probe(&mut self, environment: Environment<'_>, name: &str) -> Result<SegmentProbe> {
+        let Environment { config, plan, .. } = environment;
         let missing = || Error::NotReady("it has not applied the network's definition yet; try again".to_owned());
         let network = plan.state().physical_networks.get(name).ok_or_else(missing)?;
-        self.reconcile_one(config, plan, &mut BridgePorts::default(), name, network);
+        self.reconcile_one(environment, &mut BridgePorts::default(), name, network);
         if let Some(why) = self.errors.get(name) {
             return Err(Error::NotReady(why.clone()));
         }
@@ -148,8 +183,7 @@ impl PhysicalNetworks {
 
     fn reconcile_one(
         &mut self,
-        config: &Config,
-        plan: &HostPlan,
+        environment: Environment<'_>,
         bridges: &mut BridgePorts,
         name: &str,
         network: &PhysicalNetwork,
@@ -157,9 +191,9 @@ impl PhysicalNetworks {
         let mut synchronize = || {
             let segment = match self.networks.entry(network.number) {
                 MapEntry::Occupied(known) => known.into_mut(),
-                MapEntry::Vacant(new) => new.insert(Segment::open(&pin_path(config, name, network))?),
+                MapEntry::Vacant(new) => new.insert(Segment::open(&pin_path(environment.config, name, network))?),
             };
-            segment.synchronize(config, plan, bridges, network)
+            segment.synchronize(environment, bridges, name, network)
         };
         let result = synchronize();
         if !matches!(result, Ok(false)) {
@@ -185,29 +219,50 @@ impl Segment {
             reset_sysctls()?;
             Ok((Links::open()?, nft::Monitor::open()?))
         })?;
-        Ok(Segment { namespace, links, guest: None, monitor, rules: None, policies: Policies::default() })
+        Ok(Segment {
+            namespace,
+            links,
+            guest: None,
+            monitor,
+            rules: None,
+            policies: Policies::default(),
+            flood_list: None,
+        })
     }
 
     pub(crate) fn parts(&self) -> NetworkParts<'_> {
         NetworkParts { namespace: &self.namespace, monitor: &self.monitor, policies: &self.policies, has_ipv6: true }
     }
 
+    pub(crate) fn has_filters(&self) -> bool {
+        self.rules.is_some()
+    }
+
     /// Returns whether the uplink has a link. The filters are kept current even if the uplink fails.
     fn synchronize(
         &mut self,
-        config: &Config,
-        plan: &HostPlan,
+        environment: Environment<'_>,
         bridges: &mut BridgePorts,
+        name: &str,
         network: &PhysicalNetwork,
     ) -> Result<bool> {
+        let Environment { config, plan, .. } = environment;
         if self.links.find(BRIDGE)?.is_none() {
             // LLDP frames bypass all filters, and the bridge would learn a forged source address from them.
             self.links
                 .create("bridge", LinkBridge::new(BRIDGE).mcast_snooping(false).no_linklocal_learn(true).build())?;
         }
-        self.load_rules(Rules::new(&network.profiles, plan.entries(network.number)))?;
+        let options = |profile: &str| plan.state().options_of_profile(name, profile);
+        self.load_rules(Rules::new(&network.profiles, options, plan.entries(network.number)))?;
         let policies = self.apply_policies(plan, network);
         let bridge = self.links.ensure_up(BRIDGE, network.mtu.into(), None)?;
+        if let Some(encrypted) = network.tunnel_encryption() {
+            if let Some(own) = environment.own {
+                let tunnel = Tunnel { environment, name, network, own, encrypted };
+                tunnel.connect(&self.namespace, &mut self.links, bridge, &mut self.flood_list)?;
+            }
+            return policies.map(|()| true);
+        }
         let address = plan.state().overlay_address(config.host, true).map_or(config.listen.ip(), |it| it.ip());
         let mut host = Links::open()?;
         let settings = uplink::Settings::of(network, config.host, address);
@@ -250,16 +305,28 @@ impl Segment {
         mac: MacAddr,
         queues: u16,
     ) -> Result<Vec<OwnedFd>> {
-        let (name, bridge) = (tap::name(mac), self.links.index(BRIDGE)?);
+        let name = tap::name(mac);
         let (descriptors, _) = self
             .namespace
             .run(|| tap::open_queues(&name, queues).during(format!("create tap {name} with /dev/net/tun")))?;
-        let device = self.links.index(&name)?;
+        self.connect_tap(plan, network, mac).map(|()| descriptors)
+    }
+
+    /// Makes an existing tap, whose filter is loaded, a port of the bridge.
+    pub(crate) fn connect_tap(&mut self, plan: &HostPlan, network: &PhysicalNetwork, mac: MacAddr) -> Result {
+        let (device, bridge) = (self.links.index(&tap::name(mac))?, self.links.index(BRIDGE)?);
         self.links.change(LinkUnspec::new_with_index(device).mtu(network.mtu.into()).controller(bridge))?;
         self.apply_policies(plan, network)?;
-        self.links.change(LinkUnspec::new_with_index(device).up())?;
-        Ok(descriptors)
+        self.links.change(LinkUnspec::new_with_index(device).up())
     }
+}
+
+type NetworksByPin<'a> = BTreeMap<PathBuf, (&'a String, &'a PhysicalNetwork)>;
+
+fn wanted_networks<'a>(config: &Config, plan: &'a HostPlan) -> NetworksByPin<'a> {
+    let state = plan.state();
+    let is_member = state.hosts.get(&config.host).is_some_and(|host| !host.is_witness());
+    state.physical_networks.iter().filter(|_| is_member).map(|it| (pin_path(config, it.0, it.1), it)).collect()
 }
 
 fn pin_path(config: &Config, name: &str, network: &PhysicalNetwork) -> PathBuf {

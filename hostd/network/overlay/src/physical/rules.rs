@@ -1,53 +1,75 @@
 //! The nftables rules in the namespace of a physical network, as text. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pnet_base::MacAddr;
-use statemachine::network::{Entry, NicFilter, NicProfile};
+use statemachine::network::{Entry, NicFilter, NicProfile, ProfileOptions};
 
 use super::probe::{ETHER_TYPE, MAGIC};
 use crate::floating::PORT_PREFIX;
 use crate::health::guest::{IS_SYNTHETIC, PORT as SYNTHETIC_PORT};
-use crate::rules::{UPLINK, list};
+use crate::rules::{UPLINK, further_elements, list};
 use crate::tap;
 
 /// 802.1Q, 802.1ad, and the type that switches used for stacked tags before 802.1ad.
 const TAG_TYPES: &str = "{ 0x8100, 0x88a8, 0x9100 }";
+/// The start of an ARP or RARP message: the types and the lengths of Ethernet and IPv4 addresses.
+const ARP_HEADER: &str = "0x000108000604";
 
-#[derive(PartialEq, Eq)]
+#[derive(Default, PartialEq, Eq)]
 pub(super) struct Rules {
     /// Those of the profiles, numbered in the order of their names.
     chains: String,
     /// The number of each tap's profile. A NIC that is being unplugged can share its tap with a new one.
     ports: BTreeMap<MacAddr, usize>,
+    /// The set elements for the profile options, each with the name of its set.
+    options: BTreeSet<(&'static str, String)>,
 }
 
 impl Rules {
-    pub(super) fn new<'a>(profiles: &BTreeMap<String, NicProfile>, entries: impl Iterator<Item = &'a Entry>) -> Rules {
-        let ports = entries.filter_map(|entry| match entry {
-            Entry::Port { mac, profile } => Some((*mac, profiles.keys().position(|name| name == profile)?)),
-            _ => None,
-        });
-        let chains = profiles.values().enumerate().map(|(index, profile)| chains_of(index, profile));
-        Rules { chains: chains.collect(), ports: ports.collect() }
+    pub(super) fn new<'a>(
+        profiles: &BTreeMap<String, NicProfile>,
+        options_of: impl Fn(&str) -> ProfileOptions,
+        entries: impl Iterator<Item = &'a Entry>,
+    ) -> Rules {
+        let (mut ports, mut options, mut addresses) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+        for entry in entries {
+            match entry {
+                Entry::Port { mac, profile } => {
+                    ports.extend(profiles.keys().position(|name| name == profile).map(|index| (*mac, index)));
+                }
+                Entry::Further { mac, range } => addresses.push((*mac, *range)),
+                Entry::Isolated { mac } => _ = options.insert(("isolated", mac.to_string())),
+                _ => {}
+            }
+        }
+        options.extend(further_elements(addresses.into_iter()).into_iter().map(|element| ("addresses", element)));
+        let chains = profiles.iter().enumerate().map(|(index, (name, it))| chains_of(index, it, options_of(name)));
+        Rules { chains: chains.collect(), ports, options }
     }
 
-    /// The transaction that turns `loaded` into these rules, if only taps differ. Replacing the table would lose frames
-    /// of the other guests.
+    /// The transaction that turns `loaded` into these rules, if only set elements differ. Replacing the table would lose
+    /// frames of the other guests.
     pub(super) fn update(&self, loaded: &Rules) -> Option<String> {
-        let only_in = |one: &Rules, other: &Rules, verb| -> String {
-            let ports = one.ports.iter().filter(|(mac, profile)| other.ports.get(mac) != Some(profile));
-            ports.map(|(mac, profile)| elements(verb, *mac, *profile)).collect()
-        };
-        (self.chains == loaded.chains).then(|| only_in(loaded, self, "delete") + &only_in(self, loaded, "add"))
+        (self.chains == loaded.chains)
+            .then(|| loaded.elements_not_in(self, "delete") + &self.elements_not_in(loaded, "add"))
+    }
+
+    fn elements_not_in(&self, other: &Rules, verb: &str) -> String {
+        let ports = self.ports.iter().filter(|(mac, profile)| other.ports.get(mac) != Some(profile));
+        let options = self.options.difference(&other.options);
+        let options = options.map(|(set, element)| format!("{verb} element bridge quorate {set} {{ {element} }}\n"));
+        ports.map(|(mac, profile)| elements(verb, *mac, *profile)).chain(options).collect()
     }
 
     /// One transaction that replaces all rules. With `keep_table` it keeps the hooks, and fails if another version has
     /// declared the sets differently. Every policy is `drop`, so a tap without elements passes nothing (N2).
+    ///
+    /// The RARP request in `address_filter` is the VMM's announcement of a migration.
     pub(super) fn table(&self, keep_table: bool) -> String {
         let (verb, chains, magic) =
             (if keep_table { "flush" } else { "delete" }, &self.chains, u32::from_be_bytes(MAGIC));
-        let elements: String = self.ports.iter().map(|(mac, profile)| elements("add", *mac, *profile)).collect();
+        let elements = self.elements_not_in(&Rules::default(), "add");
         format!(
             r#"add table bridge quorate
 {verb} table bridge quorate
@@ -55,6 +77,20 @@ table bridge quorate {{
     set senders {{ type ifname . ether_addr; }}
     map from_taps {{ type ifname : verdict; }}
     map to_taps {{ type ifname : verdict; }}
+    set addresses {{ type ether_addr . ipv4_addr; flags interval; }}
+    set isolated {{ type ether_addr; }}
+    chain address_filter {{
+        meta protocol ip udp sport 67 drop
+        meta protocol ip udp dport 68 drop
+        meta protocol ip ether saddr . ip saddr @addresses accept
+        meta protocol ip ip saddr 0.0.0.0 ip daddr 255.255.255.255 udp sport 68 udp dport 67 accept
+        meta protocol 0x8035 ether daddr ff:ff:ff:ff:ff:ff @nh,0,64 {ARP_HEADER}0003 accept
+        @nh,0,48 != {ARP_HEADER} drop
+        meta protocol arp iifname . arp saddr ether != @senders drop
+        meta protocol arp arp saddr ether . arp saddr ip @addresses accept
+        meta protocol arp arp saddr ip 0.0.0.0 accept
+        drop
+    }}
 {chains}    chain prerouting {{
         type filter hook prerouting priority filter; policy drop;
         ether type {ETHER_TYPE:#x} @nh,0,32 {magic:#x} drop
@@ -76,6 +112,8 @@ table bridge quorate {{
     }}
 }}
 flush set bridge quorate senders
+flush set bridge quorate addresses
+flush set bridge quorate isolated
 flush map bridge quorate from_taps
 flush map bridge quorate to_taps
 {elements}"#
@@ -96,19 +134,22 @@ fn elements(verb: &str, mac: MacAddr, profile: usize) -> String {
 /// The chains for the frames from and to the taps with one profile. Spanning tree frames of a guest would make a switch
 /// with BPDU guard disable the host's port. A second tag would select any VLAN, once a switch has removed
 /// the tag of its native VLAN.
-fn chains_of(index: usize, profile: &NicProfile) -> String {
-    let trunk = match profile.trunk.is_empty() {
-        true => String::new(),
-        false => format!("vlan type {TAG_TYPES} drop; vlan id {{ {} }} accept; ", list(&profile.trunk)),
-    };
-    let tags = format!("{trunk}ether type {TAG_TYPES} drop; ");
-    let (source, tags) = match profile.filter {
-        NicFilter::Mac => (
-            "iifname . ether saddr != @senders drop; ether daddr { 01:80:c2:00:00:00, 01:00:0c:cc:cc:cd } drop; ",
-            &*tags,
+///
+/// Both options identify a NIC by its MAC address, so they restrict it to its own with any filter.
+fn chains_of(index: usize, profile: &NicProfile, options: ProfileOptions) -> String {
+    let check_tags = |verdict: &str| match (profile.filter, profile.trunk.is_empty()) {
+        (NicFilter::None, _) => verdict.to_owned(),
+        (_, true) => format!("ether type {TAG_TYPES} drop; {verdict}"),
+        (_, false) => format!(
+            "vlan type {TAG_TYPES} drop; vlan id {{ {} }} {verdict}; ether type {TAG_TYPES} drop; {verdict}",
+            list(&profile.trunk)
         ),
-        NicFilter::Vlan => ("", &*tags),
-        NicFilter::None => ("", ""),
     };
-    format!("    chain from_{index} {{ {source}{tags}accept; }}\n    chain to_{index} {{ {tags}accept; }}\n")
+    let source = match profile.filter == NicFilter::Mac || options != ProfileOptions::default() {
+        true => "iifname . ether saddr != @senders drop; ether daddr { 01:80:c2:00:00:00, 01:00:0c:cc:cc:cd } drop; ",
+        false => "",
+    };
+    let isolation = if options.isolated { "ether saddr @isolated drop; " } else { "" };
+    let [from, to] = [if options.address_filter { "goto address_filter" } else { "accept" }, "accept"].map(check_tags);
+    format!("    chain from_{index} {{ {source}{from}; }}\n    chain to_{index} {{ {isolation}{to}; }}\n")
 }

@@ -1,0 +1,168 @@
+//! Moves the tap of a running guest's NIC to another network. The VMM keeps its descriptors.
+//!
+//! A tap leaves its old network before anything else changes, because that network's namespace may be removed, and
+//! would take the tap with it. The tap then waits in a namespace without links until the new filter is loaded. Each
+//! step follows from the state and the kernel, so a new process completes a move that it has not seen begin.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use pnet_base::MacAddr;
+use rtnetlink::packet_route::link::InfoKind;
+use rtnetlink::{LinkBridgePort, LinkUnspec};
+use statemachine::network::{Change, Entry, HostPlan};
+
+use crate::error::{Error, OperationContext, Result};
+use crate::forwarding::{self, Forward};
+use crate::links::{Link, Links};
+use crate::namespace::{Namespace, reset_sysctls};
+use crate::network::LocalNetwork;
+use crate::physical::PIN_MARK;
+use crate::reconcile::Overlay;
+use crate::rules::BRIDGE;
+use crate::tap;
+
+/// The name of the namespace in which taps wait.
+const DETACHED: &str = "detached";
+
+#[derive(Default)]
+pub(crate) struct NicMoves {
+    /// Whether each tap is known to be either connected to its network or detached.
+    is_scanned: bool,
+    /// The names of the taps that wait for their network.
+    waiting: BTreeSet<String>,
+}
+
+/// The NICs of the local guests by the names of their taps, each with the numbers of its networks. A NIC that is being
+/// unplugged can share its MAC address with a new one.
+type LocalNics = BTreeMap<String, (MacAddr, Vec<u32>)>;
+
+impl NicMoves {
+    pub(crate) fn note(&mut self, changes: &[Change]) {
+        let taps = |is_added: bool| {
+            changes.iter().filter(move |it| it.is_added == is_added).filter_map(|change| match change.entry {
+                Entry::Filter { mac, .. } | Entry::Port { mac, .. } => Some((mac, change.vni)),
+                _ => None,
+            })
+        };
+        let added: BTreeMap<MacAddr, u32> = taps(true).collect();
+        self.is_scanned &= !taps(false).any(|(mac, old)| added.get(&mac).is_some_and(|new| *new != old));
+    }
+}
+
+impl Overlay {
+    /// Whether the tap of a local NIC may not have reached its network yet.
+    pub fn is_moving(&self, mac: MacAddr) -> bool {
+        !self.moves.is_scanned || self.moves.waiting.contains(&tap::name(mac))
+    }
+
+    /// Takes the taps out of the networks that their NICs have left.
+    pub(crate) fn detach_moved_taps(&mut self) {
+        if self.moves.is_scanned {
+            return;
+        }
+        let nics = self.local_nics();
+        self.moves.is_scanned = true;
+        for pin in fs::read_dir(self.config.namespaces()).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            if let Err(error) = self.detach_from(&pin, &nics) {
+                tracing::warn!("cannot move the taps out of {}; retrying: {error}", pin.display());
+                self.moves.is_scanned = false;
+            }
+        }
+    }
+
+    /// Connects the waiting taps whose networks are ready.
+    pub(crate) fn connect_moved_taps(&mut self) {
+        if self.detached_pin().exists()
+            && let Err(error) = self.connect_waiting()
+        {
+            tracing::warn!("cannot connect a NIC to its new network; retrying: {error}");
+            self.moves.is_scanned = false;
+        }
+    }
+
+    fn detached_pin(&self) -> PathBuf {
+        self.config.namespaces().join(DETACHED)
+    }
+
+    fn local_nics(&self) -> LocalNics {
+        let (state, mut nics) = (self.state(), LocalNics::new());
+        for (id, vm, _) in state.permits_on(self.config.host) {
+            for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
+                let (Some(number), mac) = (state.network_number(&nic.network), nic.mac_of(id)) else { continue };
+                nics.entry(tap::name(mac)).or_insert((mac, Vec::new())).1.push(number);
+            }
+        }
+        nics
+    }
+
+    fn detach_from(&self, pin: &Path, nics: &LocalNics) -> Result {
+        let number = pin.extension().and_then(|it| it.to_str()?.trim_start_matches(PIN_MARK).parse::<u32>().ok());
+        let Some((number, namespace)) = number.zip(Namespace::open(pin)) else { return Ok(()) };
+        let mut links = namespace.run(Links::open)?;
+        // A tap comes up last, so one that is down is the remainder of an interrupted move.
+        let is_misplaced = |tap: &Link| nics.get(&tap.name).is_some_and(|it| !it.1.contains(&number) || !tap.is_up);
+        for tap in taps(&mut links)?.into_iter().filter(is_misplaced) {
+            let detached = Namespace::pin(&self.detached_pin())?;
+            detached.run(reset_sysctls)?;
+            links.change(LinkUnspec::new_with_index(tap.index).setns_by_fd(detached.descriptor()))?;
+        }
+        Ok(())
+    }
+
+    fn connect_waiting(&mut self) -> Result {
+        let (pin, nics) = (self.detached_pin(), self.local_nics());
+        let mut links = Namespace::pin(&pin)?.run(Links::open)?;
+        let mut result = Ok(());
+        self.moves.waiting.clear();
+        for tap in taps(&mut links)? {
+            // The tap of a guest without a permit ends with the namespace.
+            let Some((mac, networks)) = nics.get(&tap.name) else { continue };
+            let connected = self.connect_tap(&mut links, &tap, *mac, networks[0]);
+            self.moves.waiting.extend((!matches!(connected, Ok(true))).then_some(tap.name));
+            result = result.and(connected.map(drop));
+        }
+        result.and_then(|()| if self.moves.waiting.is_empty() { Namespace::unpin(&pin) } else { Ok(()) })
+    }
+
+    /// Returns false while the network does not have the NIC's filter.
+    fn connect_tap(&mut self, detached: &mut Links, tap: &Link, mac: MacAddr, number: u32) -> Result<bool> {
+        let mut move_to = |namespace: &Namespace| -> Result {
+            // The kernel removes the qdisc, but keeps the alias that records its rate limit.
+            detached.finish(tap.index, "")?;
+            detached.change(LinkUnspec::new_with_index(tap.index).setns_by_fd(namespace.descriptor()))?;
+            namespace.run(|| tap::disable_default_qdisc(&tap.name).during(format!("set the qdisc of {}", tap.name)))
+        };
+        if let Some(network) = self.networks.get_mut(&number) {
+            if !network.is_intact() {
+                return Ok(false);
+            }
+            move_to(&network.namespace)?;
+            return network.connect_tap(&self.plan, mac).map(|()| true);
+        }
+        let Some(segment) = self.physical.networks.get_mut(&number).filter(|it| it.has_filters()) else {
+            return Ok(false);
+        };
+        let network = self.plan.state().physical_networks.values().find(|network| network.number == number);
+        let network = network.ok_or_else(|| Error::NotReady("its network has been deleted".to_owned()))?;
+        move_to(segment.parts().namespace)?;
+        segment.connect_tap(&self.plan, network, mac).map(|()| true)
+    }
+}
+
+impl LocalNetwork {
+    /// Makes an existing tap, whose filter is loaded, a port of the bridge.
+    fn connect_tap(&mut self, plan: &HostPlan, mac: MacAddr) -> Result {
+        let (device, bridge) = (self.links.index(&tap::name(mac))?, self.links.index(BRIDGE)?);
+        self.links.change(LinkUnspec::new_with_index(device).mtu(self.definition.mtu.into()).controller(bridge))?;
+        self.links.change(LinkBridgePort::new(device).learning(false).flood(false))?;
+        self.apply_policies(plan)?;
+        self.links.change(LinkUnspec::new_with_index(device).up())?;
+        forwarding::apply(&mut self.links, &[Forward::Port { device, mac }].into(), &BTreeSet::new())
+    }
+}
+
+fn taps(links: &mut Links) -> Result<Vec<Link>> {
+    Ok(links.all()?.into_iter().filter(|link| link.kind == Some(InfoKind::Tun)).collect())
+}

@@ -1,0 +1,119 @@
+//! The uplink of a layer 2 overlay: a VXLAN device that learns where MAC addresses are, and floods the other frames to
+//! the hosts with guests. A bridge never returns a frame to the port that it came from, so the hosts form no loop.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use pnet_base::MacAddr;
+use rtnetlink::LinkUnspec;
+use statemachine::HostId;
+use statemachine::network::{Entry, HostPlan, PhysicalNetwork};
+
+use super::Environment;
+use crate::error::Result;
+use crate::forwarding::{self, Forward};
+use crate::links::Links;
+use crate::namespace::Namespace;
+use crate::rules::UPLINK;
+use crate::setup::Depth;
+use crate::underlay::{self, Endpoint};
+
+/// A guest can send from any number of MAC addresses. Frames for those beyond the limit are flooded.
+const MAX_LEARNED_ADDRESSES: u32 = 16384;
+/// The start of the device's alias.
+const PLAIN: &str = "unencrypted";
+const ENCRYPTED: &str = "in WireGuard";
+
+/// The flood list as it was last programmed.
+pub(super) struct FloodList {
+    entries: BTreeSet<Forward>,
+    has_guests: bool,
+}
+
+/// One layer 2 overlay on this host.
+pub(super) struct Tunnel<'a> {
+    pub(super) environment: Environment<'a>,
+    pub(super) name: &'a str,
+    pub(super) network: &'a PhysicalNetwork,
+    pub(super) own: Endpoint,
+    pub(super) encrypted: bool,
+}
+
+impl Tunnel<'_> {
+    /// Makes [`UPLINK`] a port of the network's `bridge`.
+    pub(super) fn connect(
+        &self,
+        namespace: &Namespace,
+        links: &mut Links,
+        bridge: u32,
+        loaded: &mut Option<FloodList>,
+    ) -> Result {
+        let (local, mtu) = (self.own.local(self.encrypted), u32::from(self.network.mtu));
+        let learns = self.can_learn(local);
+        let settings = format!("{}, {local}, learning {learns}", if self.encrypted { ENCRYPTED } else { PLAIN });
+        // The error may be that of the source filter, without which plain VXLAN must not begin to listen.
+        let has_error = self.environment.errors.contains_key(self.name);
+        if links.adopt(UPLINK, &settings)?.is_none() {
+            *loaded = None;
+            let Some(underlay) = self.environment.underlay.filter(|_| !has_error) else { return Ok(()) };
+            let mut creator = if self.encrypted { underlay.namespace.run(Links::open)? } else { Links::open()? };
+            let device = underlay::vxlan(namespace, UPLINK, self.network.number, local);
+            creator.create("vxlan", device.learning(learns).limit(MAX_LEARNED_ADDRESSES).build())?;
+            let device = links.index(UPLINK)?;
+            links.finish(device, &settings)?;
+        }
+        let link = links.require(UPLINK)?;
+        if (link.mtu, link.controller) != (mtu, Some(bridge)) {
+            links.change(LinkUnspec::new_with_index(link.index).mtu(mtu).controller(bridge))?;
+        }
+        if !link.is_up && !has_error {
+            links.listen(link.index, local.port())?;
+        }
+        self.set_flood_list(links, link.index, loaded)
+    }
+
+    /// The kernel sends to a learned host on the device's own UDP port. If a host has another, all frames are flooded.
+    fn can_learn(&self, local: SocketAddr) -> bool {
+        let hosts = self.environment.plan.state().host_overlays.iter();
+        hosts.filter_map(|(host, _)| self.remote(*host)).all(|remote| remote.port() == local.port())
+    }
+
+    fn remote(&self, host: HostId) -> Option<SocketAddr> {
+        let remote = underlay::remote(self.environment.plan.state(), host, self.encrypted);
+        remote.filter(|remote| host != self.own.host && self.own.can_reach(*remote, self.encrypted))
+    }
+
+    fn set_flood_list(&self, links: &mut Links, device: u32, loaded: &mut Option<FloodList>) -> Result {
+        let (Environment { plan, checks, depth, .. }, number) = (self.environment, self.network.number);
+        let mut hosts = layer2_guest_hosts(plan, number, self.own.host);
+        let has_guests = hosts.contains(&self.own.host);
+        hosts.extend(checks.hosts(number).into_iter().flatten());
+        let remotes = hosts.into_iter().filter_map(|host| self.remote(host));
+        let entries = remotes.map(|remote| Forward::Tunnel { device, mac: MacAddr::zero(), remote }).collect();
+        // Learned entries are outdated if their host has left, or if this host had no guest and so got no announcements.
+        match loaded.take().filter(|known| known.entries.is_subset(&entries) && (known.has_guests || !has_guests)) {
+            Some(_) if depth == Depth::Full => forwarding::apply(links, &entries, &BTreeSet::new())?,
+            Some(known) => forwarding::apply(links, &entries, &known.entries)?,
+            None => {
+                forwarding::synchronize(links, &entries, &[(device, self.own.local(self.encrypted).port())].into())?
+            }
+        }
+        *loaded = Some(FloodList { entries, has_guests });
+        Ok(())
+    }
+}
+
+/// The hosts that have or expect a guest on a layer 2 overlay.
+pub(crate) fn layer2_guest_hosts(plan: &HostPlan, number: u32, own: HostId) -> BTreeSet<HostId> {
+    let mut hosts = plan.guest_hosts(number);
+    hosts.extend(plan.entries(number).any(|entry| matches!(entry, Entry::Port { .. })).then_some(own));
+    hosts
+}
+
+/// Deletes the uplink of the network that is pinned at `pin`, if it is plain VXLAN.
+pub(super) fn remove_plain(pin: &Path) -> Result {
+    let Some(namespace) = Namespace::open(pin) else { return Ok(()) };
+    let mut links = namespace.run(Links::open)?;
+    links.find(UPLINK)?.filter(|link| link.alias.starts_with(PLAIN)).map_or(Ok(()), |_| links.delete(UPLINK))
+}
