@@ -1,13 +1,13 @@
 //! The networks of the site on this host: the [`Overlay`], behind a lock and fed with the applied state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use consensus::store::event_store::EventStore;
@@ -48,6 +48,8 @@ pub(super) struct Shared {
     pub(super) status: watch::Sender<Option<OverlayStatus>>,
     warnings: Mutex<Vec<Warning>>,
     pub(super) drops: Mutex<BTreeMap<MacAddr, DropCount>>,
+    /// The NICs whose links are being reset after a move.
+    links_held_down: Mutex<BTreeSet<(VmId, String)>>,
 }
 
 impl fmt::Debug for Networks {
@@ -73,6 +75,7 @@ impl Networks {
             status: watch::Sender::new(None),
             warnings: Mutex::default(),
             drops: Mutex::default(),
+            links_held_down: Mutex::default(),
         })))
     }
 
@@ -116,6 +119,22 @@ impl Networks {
         let attached =
             self.0.as_ref().and_then(|shared| shared.with_overlay(|overlay| overlay.attach(vm, nic, queues)));
         Ok(attached.ok_or_else(|| self.not_ready())??)
+    }
+
+    /// Whether the applied state is at least as new as the running guests.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.0.as_ref().is_none_or(|shared| shared.has_caught_up())
+    }
+
+    /// Whether the tap of a local NIC may not have reached its network yet.
+    pub(crate) async fn is_moving(&self, mac: MacAddr) -> bool {
+        let Some(shared) = &self.0 else { return false };
+        shared.run(move |overlay| overlay.is_moving(mac)).await.unwrap_or(true)
+    }
+
+    /// The NICs whose links must not be set up, by VM and NIC id.
+    pub(crate) fn links_held_down(&self) -> Option<MutexGuard<'_, BTreeSet<(VmId, String)>>> {
+        Some(self.0.as_ref()?.links_held_down.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Connects to `address`: from the gateway of a network if the local guest `vm` has that address there, and
@@ -168,10 +187,10 @@ impl Networks {
         let check = move |overlay: &mut Overlay| {
             overlay.request_full_repair();
             overlay.repair();
-            let too_large = fold.state.networks.iter().filter_map(|(name, network)| {
-                let fitting = overlay::largest_mtu(cluster_address, network.encrypted);
-                (fitting < network.mtu)
-                    .then(|| (name.clone(), format!("its MTU is {}, but only {fitting} fits", network.mtu)))
+            let too_large = [true, false].into_iter().flat_map(|encrypted| {
+                let fitting = overlay::largest_mtu(cluster_address, encrypted);
+                let networks = fold.state.tunneled_networks(encrypted).filter(move |(_, mtu)| fitting < *mtu);
+                networks.map(move |(name, mtu)| (name.clone(), format!("its MTU is {mtu}, but only {fitting} fits")))
             });
             let no_link = overlay.without_link().iter().map(|name| (name.clone(), NO_LINK.to_owned()));
             too_large.chain(no_link).chain(overlay.errors()).collect()
@@ -228,7 +247,7 @@ impl Shared {
         let result = work(overlay);
         *self.warnings.lock().unwrap_or_else(PoisonError::into_inner) = overlay.warnings();
         let mut errors: Vec<_> = overlay.errors().into_iter().collect();
-        let has_overlay_error = errors.iter().any(|(name, _)| fold.state.networks.contains(name));
+        let has_overlay_error = errors.iter().any(|(name, _)| fold.state.tunnel_encryption(name).is_some());
         // A report has room for only some errors, and that of a required network takes the host out of service.
         errors.sort_by_key(|(name, _)| !fold.state.physical_networks.get(name).is_some_and(|network| network.required));
         let shorten = |(name, why): (String, String)| (name, text::one_line(&why, OverlayStatus::MAX_ERROR_BYTES));

@@ -142,6 +142,9 @@ pub fn set_medium(launcher: &Launcher, vm: VmId, epoch: Epoch, drive: &str, imag
 }
 
 pub(super) fn set_link(launcher: &Launcher, vm: VmId, epoch: Epoch, nic: String, up: bool) -> Result<(), PlugError> {
+    if up && launcher.networks.links_held_down().is_some_and(|held| held.contains(&(vm, nic.clone()))) {
+        return Ok(());
+    }
     ControlConnection::to(launcher, vm, epoch)?.execute(Call::SetLink { nic, up }, &[])
 }
 

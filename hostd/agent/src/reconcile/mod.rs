@@ -31,6 +31,7 @@ pub(crate) mod hotplug;
 pub mod launcher;
 pub(crate) mod lease_grace;
 mod lease_watch;
+mod link_reset;
 pub mod load;
 pub mod marks;
 pub mod plan;
@@ -137,6 +138,9 @@ pub async fn start(
 ) -> Result<AgentHandle, AgentError> {
     let serial_logs = SerialLogs::new(config.vms_dir.clone(), config.marks_dir.with_file_name("serial"));
     let save_serial_logs = serial_logs.clone().task(cluster.watch_fold(), publish.subscribe());
+    let (vms_dir, attachments) = (config.vms_dir.clone(), config.marks_dir.with_file_name("nic-attachments"));
+    let reset_links =
+        link_reset::task(cluster.clone(), config.networks.clone(), publish.subscribe(), vms_dir, attachments);
     let launcher = Launcher {
         serial_logs: serial_logs.clone(),
         vms_dir: config.vms_dir.clone(),
@@ -157,6 +161,7 @@ pub async fn start(
     driver.until(&handle.shutdown).spawn(probes);
     driver.until(&handle.shutdown).spawn(vmm_log::task(handle.vms_dir.clone()));
     driver.until(&handle.shutdown).spawn(save_serial_logs);
+    driver.until(&handle.shutdown).spawn(reset_links);
     Ok(AgentHandle { agents, stored, serial_logs: Some(serial_logs), ..handle })
 }
 
