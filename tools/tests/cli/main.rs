@@ -28,6 +28,7 @@ mod memory;
 mod messages;
 mod network_topology;
 mod networks;
+mod nic_move;
 mod openapi;
 mod ovirt;
 mod portal;

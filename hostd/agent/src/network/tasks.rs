@@ -3,7 +3,6 @@
 //! recorded in the log and has its own alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -170,9 +169,8 @@ async fn resolve_servers(shared: &Arc<Shared>, resolved_at: &mut ResolvedAt) -> 
             }
         };
         resolved_at.insert(name.clone(), Instant::now());
-        let addresses: BTreeSet<_> =
-            found.filter_map(|address| if let IpAddr::V4(ip) = address.ip() { Some(ip) } else { None }).collect();
-        shared.run(move |overlay| overlay.set_server_addresses(name, addresses)).await;
+        let addresses: BTreeSet<_> = found.map(|address| address.ip()).collect();
+        shared.run(move |overlay| overlay.set_resolved_addresses(name, addresses)).await;
     }
     outcome
 }

@@ -1,7 +1,7 @@
 //! Deletes entries of the kernel's connection tracking. An entry keeps its translation when the rules change, for as
 //! long as packets refresh it.
 
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use netlink_packet_netfilter::conntrack::{
     ConntrackAttribute as Attribute, ConntrackMessage, IPTuple, ProtoTuple, Protocol, Tuple,
@@ -19,6 +19,9 @@ pub(crate) struct Flow {
     /// Its destination, before and after the translation.
     pub(crate) requested: SocketAddrV4,
     pub(crate) actual: SocketAddrV4,
+    /// Its source address, before and after the translation.
+    pub(crate) client: Ipv4Addr,
+    pub(crate) seen_as: Ipv4Addr,
 }
 
 /// Acts on the calling thread's namespace.
@@ -46,8 +49,8 @@ fn parse(attributes: &[Attribute]) -> Option<Flow> {
             _ => {}
         }
     }
-    let ((protocol, [_, requested]), (_, [actual, _])) = (original?, reply?);
-    Some(Flow { protocol, requested, actual })
+    let ((protocol, [client, requested]), (_, [actual, seen_as])) = (original?, reply?);
+    Some(Flow { protocol, requested, actual, client: *client.ip(), seen_as: *seen_as.ip() })
 }
 
 /// The protocol, the source and the destination.

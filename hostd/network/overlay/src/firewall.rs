@@ -12,10 +12,11 @@ use std::path::PathBuf;
 use ipnet::Ipv4Net;
 use statemachine::network::HostPort;
 
+use crate::conntrack::{self, Flow};
 use crate::error::{OperationContext, Result};
 use crate::host::{HostNetwork, UPLINK_PREFIX};
 use crate::namespace::{is_enabled, set_sysctl};
-use crate::network::TRANSIT;
+use crate::network::{TRANSIT, transit_addresses};
 use crate::{firewalld, nft, routing_guard, rules};
 
 const TABLE: &str = "table inet quorate";
@@ -24,6 +25,8 @@ const TABLE: &str = "table inet quorate";
 pub(crate) struct Settings {
     /// The allowed destinations of each network that has an uplink on this host, by VNI.
     pub(crate) uplinks: BTreeMap<u32, Vec<Ipv4Net>>,
+    /// The source address of each network that does not use the host's. `None`: its range has none for this host.
+    pub(crate) sources: BTreeMap<u32, Option<Ipv4Addr>>,
     /// The port of plain VXLAN, and the hosts that may send to it.
     pub(crate) plain: Option<(u16, BTreeSet<IpAddr>)>,
     /// The forwarded ports, each with the transit address of its network.
@@ -36,6 +39,8 @@ pub(crate) struct Firewall {
     monitor: Option<nft::Monitor>,
     /// The rules as they were loaded, and as nft listed them then.
     loaded: Option<(String, String)>,
+    /// The [`Settings::sources`] that connection tracking is known to agree with.
+    tracked_sources: BTreeMap<u32, Option<Ipv4Addr>>,
     /// Foreign chains that drop forwarded packets by default and have no rule for the uplinks.
     pub(crate) blocking_chains: Vec<String>,
     pub(crate) was_restored: bool,
@@ -43,7 +48,14 @@ pub(crate) struct Firewall {
 
 impl Firewall {
     pub(crate) fn new(record: PathBuf) -> Firewall {
-        Firewall { record, monitor: None, loaded: None, blocking_chains: Vec::new(), was_restored: false }
+        Firewall {
+            record,
+            monitor: None,
+            loaded: None,
+            tracked_sources: BTreeMap::new(),
+            blocking_chains: Vec::new(),
+            was_restored: false,
+        }
     }
 
     /// Starts no program unless the settings or the ruleset have changed.
@@ -77,7 +89,22 @@ impl Firewall {
         };
         // The failure of one safeguard must not delay the other.
         self.load(table(settings, enabled.into_iter().filter(|_| !forwards_everything))).and(guard)?;
+        self.delete_stale_flows(settings);
         disabled.into_iter().try_for_each(|name| set_sysctl(&flag(name), true))
+    }
+
+    /// A flow keeps its source address when the rules change.
+    fn delete_stale_flows(&mut self, settings: &Settings) {
+        let former = std::mem::replace(&mut self.tracked_sources, settings.sources.clone());
+        let changed = settings.uplinks.keys().filter(|vni| former.get(vni) != settings.sources.get(vni));
+        let wanted: BTreeMap<Ipv4Addr, Option<Ipv4Addr>> =
+            changed.map(|vni| (transit_addresses(*vni)[1], settings.sources.get(vni).copied().flatten())).collect();
+        let is_stale = |flow: &Flow| wanted.get(&flow.client).is_some_and(|source| *source != Some(flow.seen_as));
+        if !wanted.is_empty()
+            && let Err(error) = conntrack::delete(is_stale)
+        {
+            tracing::warn!("old connections of guests keep their source address: {error}");
+        }
     }
 
     fn load(&mut self, rules: String) -> Result {
@@ -163,6 +190,18 @@ fn table<'a>(settings: &Settings, guarded: impl Iterator<Item = &'a str>) -> Str
             }
         }
     }
+    let (mut source_nat, mut outbound) = (String::new(), String::new());
+    for (vni, source) in &settings.sources {
+        let uplink = format!("iifname \"{UPLINK_PREFIX}{vni}\"");
+        match source {
+            Some(ip) => {
+                let _ = writeln!(source_nat, "{uplink} ip saddr {TRANSIT} oifname != {uplinks} snat ip to {ip}");
+                let _ = writeln!(input, "ip daddr {ip} drop");
+                let _ = writeln!(outbound, "ct direction original ct original ip daddr {ip} drop");
+            }
+            None => _ = writeln!(outbound, "{uplink} ct direction original drop"),
+        }
+    }
     for (vni, allowed) in &settings.uplinks {
         input.extend(allowed.iter().map(|range| format!("iifname \"{UPLINK_PREFIX}{vni}\" ip daddr {range} accept\n")));
     }
@@ -188,10 +227,12 @@ fn table<'a>(settings: &Settings, guarded: impl Iterator<Item = &'a str>) -> Str
         type filter hook input priority filter; policy accept;
         {input}
         iifname {uplinks} ct direction reply ct status dnat accept
+        iifname {uplinks} ip6 hoplimit 255 icmpv6 type 135-136 accept
         iifname {uplinks} drop
     }}
     chain forward {{
         type filter hook forward priority filter; policy accept;
+        {outbound}
         oifname {uplinks} ct state established,related accept
         oifname {uplinks} ct status dnat accept
         oifname {uplinks} drop
@@ -200,7 +241,9 @@ fn table<'a>(settings: &Settings, guarded: impl Iterator<Item = &'a str>) -> Str
     }}
     chain postrouting {{
         type nat hook postrouting priority srcnat; policy accept;
+        {source_nat}
         iifname {uplinks} ip saddr {TRANSIT} oifname != {uplinks} masquerade
+        iifname {uplinks} meta nfproto ipv6 oifname != {uplinks} masquerade
     }}
 {forwarding}}}
 "

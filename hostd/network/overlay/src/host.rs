@@ -9,7 +9,7 @@ use pnet_base::MacAddr;
 use rtnetlink::packet_route::RouteNetlinkMessage as Message;
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteType};
 use rtnetlink::{LinkBridge, LinkVeth, LinkVxlan, LinkWireguard, RouteMessageBuilder};
-use statemachine::network::{Infrastructure, Network};
+use statemachine::network::Network;
 
 use crate::error::{OperationContext, Result};
 use crate::links::Links;
@@ -142,9 +142,10 @@ pub fn permanent_macs() -> Result<BTreeMap<u32, MacAddr>> {
     Ok(Links::open()?.all()?.into_iter().filter_map(|link| Some((link.index, link.permanent_mac?))).collect())
 }
 
-/// Adds the servers of the network file systems in `mounts`, which has the format of /proc/mounts. A storage domain
+/// The servers of the network file systems in `mounts`, which has the format of /proc/mounts. A storage domain
 /// on a directory does not name its server.
-pub(crate) fn add_file_servers(mounts: &str, infrastructure: &mut Infrastructure) {
+pub(crate) fn file_servers(mounts: &str) -> Vec<&str> {
+    let mut all = Vec::new();
     for line in mounts.lines() {
         let [source, _, kind, options, ..] = line.split(' ').collect::<Vec<_>>()[..] else { continue };
         let option = |name: &'static str| options.split(',').filter_map(move |option| option.strip_prefix(name));
@@ -155,8 +156,9 @@ pub(crate) fn add_file_servers(mounts: &str, infrastructure: &mut Infrastructure
             "fuse.glusterfs" => source.split(':').take(1).collect(),
             _ => Vec::new(),
         };
-        servers.into_iter().for_each(|server| infrastructure.add(server));
+        all.extend(servers);
     }
+    all
 }
 
 /// The largest MTU of a network whose packets fit the interface with the cluster address.
@@ -196,8 +198,8 @@ mod tests {
             192.0.2.3:6789,192.0.2.4:6789:/ /mnt/c ceph rw,name=admin 0 0\n\
             admin@.fs=/ /mnt/d ceph rw,mon_addr=192.0.2.5:6789/192.0.2.6:6789 0 0\n\
             gluster1:vms /mnt/e fuse.glusterfs rw 0 0\n";
-        let mut found = Infrastructure::default();
-        add_file_servers(mounts, &mut found);
+        let mut found = statemachine::network::Infrastructure::default();
+        file_servers(mounts).into_iter().for_each(|server| found.add(server));
         assert_eq!(found.addresses, (1..=6).map(|last| Ipv4Addr::new(192, 0, 2, last)).collect());
         assert_eq!(found.names, ["gluster1".to_owned()].into());
     }

@@ -1,13 +1,13 @@
 //! Links, addresses and routes of one network namespace.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use pnet_base::MacAddr;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::RouteNetlinkMessage as Message;
-use rtnetlink::packet_route::address::AddressAttribute;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags};
 use rtnetlink::packet_route::link::{
     BridgePortState, BridgeVlanInfoFlags, InfoBridge, InfoBridgePort, InfoData, InfoKind, InfoPortData, LinkAttribute,
     LinkFlags, LinkInfo, LinkLayerType, LinkMessage,
@@ -207,17 +207,35 @@ impl Links {
         unless(&[libc::EEXIST], added).during(format!("add address {address}"))
     }
 
+    /// The address is usable at once, without duplicate address detection.
+    pub(crate) fn add_ipv6_address(&mut self, index: u32, address: Ipv6Net) -> Result {
+        let builder = AddressMessageBuilder::<Ipv6Addr>::new().index(index);
+        let mut message = builder.address(address.addr(), address.prefix_len()).build();
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+        let added = self.0.request(Message::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL).map(drop);
+        unless(&[libc::EEXIST], added).during(format!("add address {address}"))
+    }
+
+    pub(crate) fn set_ipv6_route(&mut self, index: u32, subnet: Ipv6Net, gateway: Option<Ipv6Addr>) -> Result {
+        let route = RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(subnet.network(), subnet.prefix_len());
+        self.set_route(gateway.into_iter().fold(route.output_interface(index), |route, ip| route.gateway(ip)))
+    }
+
     pub(crate) fn set_default_route(&mut self, gateway: Ipv4Addr) -> Result {
         self.set_route(RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway))
     }
 
     /// Makes one address directly reachable on a link.
     pub(crate) fn set_link_route(&mut self, index: u32, address: Ipv4Addr) -> Result {
-        let route = RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(address, 32).output_interface(index);
-        self.set_route(route.scope(RouteScope::Link))
+        self.set_subnet_route(index, address.into())
     }
 
-    fn set_route(&mut self, route: RouteMessageBuilder<Ipv4Addr>) -> Result {
+    pub(crate) fn set_subnet_route(&mut self, index: u32, subnet: Ipv4Net) -> Result {
+        let route = RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(subnet.network(), subnet.prefix_len());
+        self.set_route(route.output_interface(index).scope(RouteScope::Link))
+    }
+
+    fn set_route<T>(&mut self, route: RouteMessageBuilder<T>) -> Result {
         self.0.request(Message::NewRoute(route.build()), NLM_F_CREATE | NLM_F_REPLACE).map(drop).during("add a route")
     }
 }

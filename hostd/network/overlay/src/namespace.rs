@@ -91,8 +91,8 @@ pub(crate) fn set_sysctl(name: &str, is_on: bool) -> Result {
 
 /// Docker loads `br_netfilter`, which would pass the frames between guests through the IP layer and its rules.
 pub(crate) fn disable_bridge_netfilter() -> Result {
-    const FLAG: &str = "bridge/bridge-nf-call-iptables";
-    if is_enabled(FLAG) { set_sysctl(FLAG, false) } else { Ok(()) }
+    const FLAGS: [&str; 2] = ["bridge/bridge-nf-call-iptables", "bridge/bridge-nf-call-ip6tables"];
+    FLAGS.into_iter().filter(|flag| is_enabled(flag)).try_for_each(|flag| set_sysctl(flag, false))
 }
 
 /// Overrides the settings that a new namespace inherits from the host.

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use pnet_base::MacAddr;
 use rtnetlink::{LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth};
 use statemachine::HostId;
@@ -26,7 +26,7 @@ use crate::rules::{self, ALL_GATEWAYS, ALL_GATEWAYS_HOP, BRIDGE, FORMER_GATEWAYS
 use crate::server::Server;
 use crate::traffic::NetworkParts;
 use crate::underlay::{self, Endpoint, Underlay};
-use crate::{nft, ports, tap};
+use crate::{ipv6_gateway, nft, ports, tap};
 
 /// The addresses of the veth pairs: one /31 for each of [`Network::TRANSIT_SLOTS`].
 pub(crate) const TRANSIT: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 64, 0), 18);
@@ -139,7 +139,11 @@ impl LocalNetwork {
         self.write_table(plan)?;
         let policies = self.apply_policies(plan);
         rules?;
-        self.set_up_uplink(environment.host)?;
+        self.set_up_uplink(environment.host, plan.state().outbound_address(&self.definition, own.host))?;
+        if self.definition.ipv6_subnet.is_some() {
+            let (inside, is_on) = ((&*self.namespace, &mut self.links), settings.ipv6_denied.is_some());
+            ipv6_gateway::set_up(inside, environment.host, &self.definition, is_on)?;
+        }
         self.ensure_server(environment.config)?;
         policies?;
         self.is_synchronized = true;
@@ -162,7 +166,9 @@ impl LocalNetwork {
             _ => None,
         });
         let added = select(changes, true).chain(shared.flatten());
-        let commands = rules::elements("delete", select(changes, false)) + &rules::elements("add", added);
+        let is_routed = self.rules.as_ref().is_some_and(|settings| !settings.routed.is_empty());
+        let deleted = rules::elements("delete", is_routed, select(changes, false));
+        let commands = deleted + &rules::elements("add", is_routed, added);
         if !commands.is_empty() {
             self.is_intact();
             self.namespace.run(|| nft::load(&commands))?;
@@ -198,6 +204,11 @@ impl LocalNetwork {
         self.is_synchronized
     }
 
+    /// Whether the namespace has had its rules, without which it would forward anything.
+    pub(crate) fn has_rules(&self) -> bool {
+        self.vxlan != 0
+    }
+
     /// Discards what is known about the set elements, after changes of the plan that were not applied.
     pub(crate) fn invalidate(&mut self) {
         (self.is_synchronized, self.rules) = (false, None);
@@ -210,7 +221,7 @@ impl LocalNetwork {
         }
         self.rules = None;
         self.policies.invalidate();
-        let elements = rules::elements("add", plan.entries(self.definition.vni));
+        let elements = rules::elements("add", !settings.routed.is_empty(), plan.entries(self.definition.vni));
         self.namespace.run(|| {
             let load = |keep_flows| nft::load(&(rules::tables(settings, keep_flows) + &elements));
             load(true).or_else(|_| load(false))?;
@@ -315,6 +326,8 @@ impl LocalNetwork {
             self.rules = None;
         }
         self.bridge = self.links.index(BRIDGE)?;
+        // The bridge would answer the gateway's unicast probe for a shared address from the gateway's own cache.
+        self.namespace.run(|| set_sysctl(&format!("ipv4/neigh/{BRIDGE}/ucast_solicit"), false))?;
         self.links.add_address(self.bridge, address(network.subnet))?;
         self.links.change(LinkUnspec::new_with_index(self.bridge).up())?;
         // Without a route, `dup` would look up the neighbor of the packet's destination instead of this hop.
@@ -342,7 +355,8 @@ impl LocalNetwork {
         self.links.listen(self.vxlan, local.port())
     }
 
-    fn set_up_uplink(&mut self, host: &mut Links) -> Result {
+    /// The host's end has the outbound address, so that the host responds to the LAN's ARP requests for it.
+    fn set_up_uplink(&mut self, host: &mut Links, source: Option<Ipv4Addr>) -> Result {
         let Network { vni, nat, mtu, .. } = self.definition;
         let name = format!("{UPLINK_PREFIX}{vni}");
         if !nat {
@@ -353,6 +367,13 @@ impl LocalNetwork {
             host.create("veth", LinkVeth::new(UPLINK, &name).setns_by_fd(self.namespace.descriptor()).build())?;
         }
         let [outer, inner] = transit_addresses(vni);
+        let (device, source) = (host.index(&name)?, source.map(Ipv4Net::from));
+        for (_, address, _) in host.addresses()?.into_iter().filter(|(index, ..)| *index == device) {
+            if matches!(address, IpNet::V4(it) if it.addr() != outer && Some(it) != source) {
+                host.delete_address(device, address)?;
+            }
+        }
+        source.map_or(Ok(()), |source| host.add_address(device, source))?;
         for (links, name, address) in [(host, name.as_str(), outer), (&mut self.links, UPLINK, inner)] {
             let device = links.index(name)?;
             links.add_address(device, Ipv4Net::new_assert(address, 31))?;
@@ -401,7 +422,11 @@ impl LocalNetwork {
                 | Entry::Departed { .. }
                 | Entry::Port { .. }
                 | Entry::Policy { .. }
-                | Entry::Member { .. } => {}
+                | Entry::Member { .. }
+                | Entry::Further { .. }
+                | Entry::Shared { .. }
+                | Entry::Isolated { .. }
+                | Entry::Routing => {}
             }
         }
         Ok(forwards)

@@ -13,7 +13,8 @@ use statemachine::network::{Entry, HostPort, IpProtocol, floating_mac, gateway_m
 
 use crate::floating::PORT_PREFIX;
 use crate::health::guest::{EXEMPT_ADDRESSES, IS_SYNTHETIC, PORT as SYNTHETIC_PORT};
-use crate::tap;
+use crate::routing::LINK_PREFIX;
+use crate::{ipv6_gateway, tap};
 
 pub(crate) const BRIDGE: &str = "br0";
 pub(crate) const VXLAN: &str = "qvxlan";
@@ -32,6 +33,10 @@ pub(crate) const CONNECTION_LIMIT: u32 = 8192;
 const FLOOD_RATE: u32 = 1000;
 /// The sets whose elements come from the plan.
 const PLAN_SETS: [&str; 5] = ["senders", "ipv6_senders", "taps", "dhcp_clients", "departed"];
+/// A set of the shared addresses with recent traffic, which rejects further ones. Each takes an entry in the kernel's
+/// neighbor table, whose limit is shared with the host.
+const SHARED_IN_USE: &str = "type ipv4_addr; flags dynamic,timeout; timeout 30s; size 256;";
+const IS_ARP: &str = "arp htype 1 arp ptype ip arp hlen 6 arp plen 4";
 const IS_MULTICAST: &str = "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,6 +51,14 @@ pub(crate) struct Settings {
     pub(crate) tunnel_ports: BTreeSet<u16>,
     pub(crate) forwards: BTreeMap<HostPort, SocketAddrV4>,
     pub(crate) ipv6_subnet: Option<Ipv6Net>,
+    /// With outbound IPv6, the destinations that guests may not reach.
+    pub(crate) ipv6_denied: Option<BTreeSet<Ipv6Net>>,
+    /// The further addresses of local and incoming NICs.
+    pub(crate) further: Vec<(MacAddr, Ipv4Net)>,
+    /// The further addresses within the subnet of all running guests.
+    pub(crate) shared: Vec<Ipv4Net>,
+    /// The subnets of the other networks of this one's router.
+    pub(crate) routed: Vec<Ipv4Net>,
 }
 
 /// One transaction that replaces all rules and empties the sets for [`elements`]. With `keep_flows`, it keeps what the
@@ -58,10 +71,11 @@ pub(crate) fn tables(settings: &Settings, keep_flows: bool) -> String {
     }
     text += &bridge_table(settings);
     text += &ip_table(settings);
+    text.extend(settings.ipv6_subnet.map(|it| ipv6_gateway::table(it, settings.ipv6_denied.as_ref(), keep_flows)));
     for set in PLAN_SETS {
         let _ = writeln!(text, "flush set bridge quorate {set}");
     }
-    text += "flush map bridge quorate floating\nflush map ip quorate forwards\n";
+    text += "flush map bridge quorate floating\nflush map ip quorate forwards\nflush set ip quorate running\n";
     for (HostPort { protocol, port }, target) in &settings.forwards {
         let (ip, target_port) = (target.ip(), target.port());
         let _ = writeln!(text, "add element ip quorate forwards {{ {protocol} . {port} : {ip} . {target_port} }}");
@@ -72,13 +86,23 @@ pub(crate) fn tables(settings: &Settings, keep_flows: bool) -> String {
         let targets = settings.forwards.iter().filter(|(port, _)| port.protocol == protocol);
         text += &fill(set, targets.map(|(_, it)| format!("{} . {}", it.ip(), it.port())).collect::<BTreeSet<_>>());
     }
+    for (set, is_inside) in [("bridge quorate further", true), ("bridge quorate foreign", false)] {
+        let ranges = settings.further.iter().filter(|(_, range)| settings.subnet.contains(range) == is_inside);
+        text += &fill(set, further_elements(ranges.copied()));
+    }
+    for family in ["bridge", "ip"] {
+        text += &fill(&format!("{family} quorate shared"), Ipv4Net::aggregate(&settings.shared));
+        text += &fill(&format!("{family} quorate routed"), Ipv4Net::aggregate(&settings.routed));
+    }
     text += &fill("ip quorate denied", &settings.denied);
     text += &fill("ip quorate allowed", &settings.allowed);
     text + &fill("ip quorate tunnel_ports", &settings.tunnel_ports)
 }
 
 /// The commands that add or delete the set elements of plan entries. `verb` is `add` or `delete`.
-pub(crate) fn elements<'a>(verb: &str, entries: impl Iterator<Item = &'a Entry>) -> String {
+///
+/// A routed network lists its running guests, because each packet for an unused address would take a neighbor entry.
+pub(crate) fn elements<'a>(verb: &str, is_routed: bool, entries: impl Iterator<Item = &'a Entry>) -> String {
     let mut text = String::new();
     for entry in entries {
         let mut command = |set, element| text += &format!("{verb} element bridge quorate {set} {{ {element} }}\n");
@@ -92,10 +116,24 @@ pub(crate) fn elements<'a>(verb: &str, entries: impl Iterator<Item = &'a Entry>)
             }
             Entry::Departed { mac } => command("departed", mac.to_string()),
             Entry::Floating { ip, mac, .. } => command("floating", format!("{mac} : {}", floating_mac(*ip))),
+            Entry::Neighbor { ip, .. } if is_routed => {
+                text += &format!("{verb} element ip quorate running {{ {ip} }}\n")
+            }
             _ => {}
         }
     }
     text
+}
+
+/// The elements of an interval set of `ether_addr . ipv4_addr`, which must not overlap. A NIC that is being unplugged can
+/// share its MAC address with a new one.
+pub(crate) fn further_elements(ranges: impl Iterator<Item = (MacAddr, Ipv4Net)>) -> Vec<String> {
+    let mut by_mac: BTreeMap<MacAddr, Vec<Ipv4Net>> = BTreeMap::new();
+    ranges.for_each(|(mac, range)| by_mac.entry(mac).or_default().push(range));
+    let elements = |(mac, ranges): (MacAddr, Vec<Ipv4Net>)| {
+        Ipv4Net::aggregate(&ranges).into_iter().map(move |range| format!("{mac} . {range}"))
+    };
+    by_mac.into_iter().flat_map(elements).collect()
 }
 
 /// Replaces the elements of a set.
@@ -122,12 +160,21 @@ fn flood_limit() -> String {
 /// the MSS, which the kernel never raises. `from_guest` diverts other oversized packets with DF set to the gateway,
 /// which responds with "fragmentation needed" and forwards nothing between guests. TCP is exempt, because with TSO its
 /// packets are larger than its segments; the VMM offers no such offload for UDP.
+///
+/// No host knows which guest uses a shared address, so its ARP frames cross the overlay. The bridge would answer them
+/// from the gateway's cache, and would not flood the gratuitous ones. `resolve` hides them from that code with the
+/// opcodes of RARP, which `forward` and `input` restore. A reply to the gateway becomes a broadcast, because the request
+/// may have come from any host. Further addresses outside the subnet are `foreign`, and only reach other guests.
 fn bridge_table(settings: &Settings) -> String {
     let (any, own, subnet) = (gateway_mac(0), gateway_mac(settings.index), settings.subnet);
     let (flood_limit, mtu) = (flood_limit(), settings.mtu);
+    let gateway = Ipv4Addr::from_bits(subnet.network().to_bits() | 1);
     let [ipv4_mss, ipv6_mss] = [40, 60].map(|headers| mtu.saturating_sub(headers));
     let is_gateway = format!("& ff:ff:ff:ff:00:00 == {any}");
-    let ipv6 = settings.ipv6_subnet.map_or_else(|| "chain from_ipv6 { drop; }".to_owned(), ipv6_chains);
+    let has_ipv6_gateway = settings.ipv6_denied.is_some();
+    let ipv6 = settings.ipv6_subnet.map(|subnet| ipv6_chains(subnet, has_ipv6_gateway));
+    let ipv6 = ipv6.unwrap_or_else(|| "chain from_ipv6 { drop; }".to_owned());
+    let to_ipv6_gateway = if has_ipv6_gateway { format!("iifname != \"{VXLAN}\" accept") } else { String::new() };
     let (gateway_change, is_copy) = (gateway_change(), format!("& ff:ff:ff:ff:ff:fe == {FORMER_GATEWAYS}"));
     let flows = "type ipv4_addr . inet_service . ipv4_addr . inet_service : ether_addr; flags dynamic,timeout; timeout 2m; size 262144";
     format!(
@@ -137,7 +184,12 @@ fn bridge_table(settings: &Settings) -> String {
     set taps {{ type ifname . ether_addr; }}
     set dhcp_clients {{ typeof iifname . @th,288,48; }}
     set departed {{ type ether_addr; }}
-    set flooders {{ type ipv4_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
+    set further {{ type ether_addr . ipv4_addr; flags interval; }}
+    set foreign {{ type ether_addr . ipv4_addr; flags interval; }}
+    set shared {{ type ipv4_addr; flags interval; }}
+    set in_use {{ {SHARED_IN_USE} }}
+    set routed {{ type ipv4_addr; flags interval; }}
+    set flooding_nics {{ type ether_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
     set configurers {{ type ether_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
     set udp_targets {{ type ipv4_addr . inet_service; }}
     set udp_gateways {{ type ipv4_addr . inet_service . ipv4_addr . inet_service . ether_addr; flags dynamic,timeout; timeout 2s; size 262144; }}
@@ -152,7 +204,8 @@ fn bridge_table(settings: &Settings) -> String {
     }}
     chain to_gateway {{
         ether daddr != {any} drop
-        ip daddr != {subnet} ether daddr set ether saddr map @floating accept
+        ip daddr @routed accept
+        ip daddr != {subnet} ip saddr != @shared ether daddr set ether saddr map @floating accept
         ether daddr set ip saddr . tcp sport . ip daddr . tcp dport map @tcp_flows
         ether daddr set ip saddr . udp sport . ip daddr . udp dport map @udp_flows
         ether daddr {own} ether daddr set {any}
@@ -163,8 +216,17 @@ fn bridge_table(settings: &Settings) -> String {
         udp dport 68 drop
         ether daddr {is_gateway} goto to_gateway
         ether daddr {is_copy} drop
-        {IS_MULTICAST} update @flooders {{ ip saddr {flood_limit} }} drop
+        {IS_MULTICAST} update @flooding_nics {{ ether saddr {flood_limit} }} drop
         ip length > {mtu} ip protocol != tcp ip frag-off & 0x4000 != 0 ip daddr {subnet} goto oversized
+        accept
+    }}
+    chain from_foreign {{
+        ip saddr {subnet} drop
+        ip saddr 169.254.0.0/16 drop
+        ip saddr @routed drop
+        udp dport 67-68 drop
+        ether daddr & ff:ff:00:00:00:00 == {{ 0e:71:00:00:00:00, 0e:72:00:00:00:00, 0f:71:00:00:00:00 }} drop
+        {IS_MULTICAST} update @configurers {{ ether saddr {flood_limit} }} drop
         accept
     }}
     chain oversized {{
@@ -172,6 +234,7 @@ fn bridge_table(settings: &Settings) -> String {
         ether daddr set {any} meta pkttype set host accept
     }}
     chain from_gateway {{
+        ip saddr @routed accept
         {gateway_change}
         update @tcp_flows {{ ip daddr . tcp dport . ip saddr . tcp sport : ether saddr }}
         update @udp_flows {{ ip daddr . udp dport . ip saddr . udp sport : ether saddr }}
@@ -180,13 +243,32 @@ fn bridge_table(settings: &Settings) -> String {
     chain from_overlay {{
         ether daddr {{ {own}, {FORMER_GATEWAYS}, {ALL_GATEWAYS} }} ether daddr set {any} meta pkttype set host meta mark set 1 accept
         ether saddr {is_gateway} goto from_gateway
+        arp operation reply arp saddr ip @shared meta pkttype set host
         accept
     }}
     chain from_arp {{
         iifname . ether saddr != @taps drop
         update @configurers {{ ether saddr {flood_limit} }} drop
-        arp htype 1 arp ptype ip arp hlen 6 arp plen 4 iifname . arp saddr ether . arp saddr ip @senders accept
-        arp saddr ip 0.0.0.0 iifname . arp saddr ether @taps accept
+        {IS_ARP} iifname . arp saddr ether . arp saddr ip @senders goto resolve
+        {IS_ARP} iifname . arp saddr ether @taps arp saddr ether . arp saddr ip @further update @in_use {{ arp saddr ip }} goto resolve
+        {IS_ARP} iifname . arp saddr ether @taps arp saddr ether . arp saddr ip @foreign goto foreign_arp
+        {IS_ARP} arp saddr ip 0.0.0.0 iifname . arp saddr ether @taps goto resolve
+        drop
+    }}
+    chain foreign_arp {{
+        arp saddr ip {subnet} drop
+        arp saddr ip 169.254.0.0/16 drop
+        arp operation request arp daddr ip {subnet} arp daddr ip != {gateway} goto resolve
+        drop
+    }}
+    chain resolve {{
+        ether daddr {is_copy} drop
+        arp operation reply arp saddr ip @shared ether daddr {any} ether daddr set ff:ff:ff:ff:ff:ff
+        arp operation reply arp saddr ip @shared arp operation set rreply accept
+        arp operation reply arp daddr ip @shared arp operation set rreply accept
+        arp operation request arp daddr ip @shared arp operation set rrequest accept
+        arp operation request accept
+        arp operation reply accept
         drop
     }}
     chain prerouting {{
@@ -196,19 +278,27 @@ fn bridge_table(settings: &Settings) -> String {
         ether type arp goto from_arp
         ether type ip ip saddr 0.0.0.0 udp dport 67 iifname . ether saddr @taps goto dhcp
         ether type ip6 iifname . ether saddr @taps goto from_ipv6
-        iifname "{PORT_PREFIX}*" ether type ip accept
+        ether type ip iifname . ether saddr @taps ether saddr . ip saddr @further update @in_use {{ ip saddr }} goto from_guest
+        ether type ip iifname . ether saddr @taps ether saddr . ip saddr @foreign goto from_foreign
+        iifname "{PORT_PREFIX}*" ether type ip ip saddr != @routed accept
         iifname "{SYNTHETIC_PORT}" ether type ip goto from_guest
     }}
     chain input {{
         type filter hook input priority filter; policy accept;
+        arp operation rrequest arp operation set request
+        arp operation rreply arp operation set reply
         meta protocol != ip6 accept
+        ip6 nexthdr != 58 ip6 nexthdr != 17 ip6 saddr fe80::/10 drop
         icmpv6 type nd-router-solicit accept
         udp dport 547 accept
+        {to_ipv6_gateway}
         drop
     }}
     chain forward {{
         type filter hook forward priority filter; policy accept;
         iifname "{VXLAN}" oifname "{VXLAN}" ether daddr != @departed drop
+        arp operation rrequest oifname != "{SYNTHETIC_PORT}" arp operation set request accept
+        arp operation rreply oifname != "{SYNTHETIC_PORT}" arp operation set reply accept
         ether type arp oifname "{VXLAN}" drop
         oifname "{SYNTHETIC_PORT}" ether saddr {IS_SYNTHETIC} accept
         oifname "{SYNTHETIC_PORT}" drop
@@ -220,10 +310,12 @@ fn bridge_table(settings: &Settings) -> String {
     }}
     chain output {{
         type filter hook output priority filter; policy accept;
+        oifname "{VXLAN}" arp daddr ip @shared ether saddr set {own} accept
         oifname "{VXLAN}" ether daddr ff:ff:ff:ff:ff:ff drop
         oifname "{VXLAN}" ether type ip6 drop
         oifname "{VXLAN}" ether saddr set {own} accept
         ether daddr {is_copy} drop
+        ip saddr @routed accept
         {gateway_change}
         ip saddr != {subnet} update @udp_flows {{ ip daddr . udp dport . ip saddr . udp sport : {own} }}
     }}
@@ -247,9 +339,10 @@ fn gateway_change() -> String {
 /// a neighbor message. Link-local addresses are the guests' choice, except that of the gateway. Their duplicate
 /// address detection is dropped, because any guest could make it fail. A fragment could hide a neighbor message, which
 /// has the hop limit 255. A multicast listener query would make all other guests send.
-fn ipv6_chains(subnet: Ipv6Net) -> String {
+fn ipv6_chains(subnet: Ipv6Net, has_gateway: bool) -> String {
     let (network, flood_limit, gateways) = (subnet.network(), flood_limit(), gateway_mac(0));
     let prefix = network.to_bits() >> 32;
+    let except_own = if has_gateway { format!("ether daddr != {gateways}") } else { String::new() };
     format!(
         r#"set ipv6_flooders {{ type ether_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
     chain own_target {{
@@ -258,7 +351,7 @@ fn ipv6_chains(subnet: Ipv6Net) -> String {
         drop
     }}
     chain from_ipv6 {{
-        ether daddr & ff:ff:ff:ff:00:00 == {gateways} drop
+        ether daddr & ff:ff:ff:ff:00:00 == {gateways} {except_own} drop
         {IS_MULTICAST} ether daddr & ff:ff:00:00:00:00 != 33:33:00:00:00:00 drop
         {IS_MULTICAST} update @ipv6_flooders {{ ether saddr {flood_limit} }} drop
         ip6 hoplimit 255 exthdr frag exists drop
@@ -289,21 +382,28 @@ fn ip_table(settings: &Settings) -> String {
         r#"table ip quorate {{
     set denied {{ type ipv4_addr; flags interval; auto-merge; }}
     set allowed {{ type ipv4_addr; flags interval; auto-merge; }}
+    set routed {{ type ipv4_addr; flags interval; }}
+    set shared {{ type ipv4_addr; flags interval; }}
+    set in_use {{ {SHARED_IN_USE} }}
+    set running {{ type ipv4_addr; }}
     set tcp_targets {{ type ipv4_addr . inet_service; }}
     set tunnel_ports {{ type inet_service; }}
-    set connections {{ type ipv4_addr; flags dynamic; size 65536; }}
-    set flooders {{ type ipv4_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
+    set nic_connections {{ type ether_addr; flags dynamic; size 65536; }}
+    set flooding_nics {{ type ether_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
     map forwards {{ type inet_proto . inet_service : ipv4_addr . inet_service; }}
     chain unknown_connection {{
         meta mark != 0 drop
-        update @flooders {{ ip saddr {flood_limit} }} drop
+        update @flooding_nics {{ ether saddr {flood_limit} }} drop
         ip saddr . tcp sport @tcp_targets dup to {ALL_GATEWAYS_HOP} device "{BRIDGE}" drop
         dup to {FORMER_GATEWAYS_HOP} device "{BRIDGE}"
         drop
     }}
     chain raw_in {{
         type filter hook prerouting priority -450; policy accept;
+        iifname "{LINK_PREFIX}*" ip saddr @routed notrack accept
         iifname != {{ "{BRIDGE}", "{UPLINK}", "lo" }} drop
+        iifname "{BRIDGE}" ip saddr != {subnet} ip saddr != 0.0.0.0 ip saddr != 169.254.0.0/16 drop
+        iifname "{BRIDGE}" ip daddr @routed notrack
         ip daddr {subnet} udp dport {{ 53, 67 }} notrack
         ip daddr 255.255.255.255 notrack
     }}
@@ -321,12 +421,13 @@ fn ip_table(settings: &Settings) -> String {
         iifname "{UPLINK}" meta l4proto {{ tcp, udp }} dnat ip to meta l4proto . th dport map @forwards
     }}
     chain admit {{
-        ct state new ct status ! confirmed add @connections {{ ip saddr ct count over {CONNECTION_LIMIT} }} {reject}
+        ct state new ct status ! confirmed add @nic_connections {{ ether saddr ct count over {CONNECTION_LIMIT} }} {reject}
         accept
     }}
     chain input {{
         type filter hook input priority filter; policy drop;
         ct state established,related accept
+        iifname "{LINK_PREFIX}*" icmp type echo-request accept
         iifname != "{BRIDGE}" drop
         udp dport 67 accept
         ip daddr != {subnet} drop
@@ -335,6 +436,7 @@ fn ip_table(settings: &Settings) -> String {
         {reject}
     }}
     chain outbound {{
+        ip daddr @routed drop
         ip daddr @denied udp dport @tunnel_ports {reject}
         ct status dnat accept
         ip saddr {EXEMPT_ADDRESSES} accept
@@ -346,7 +448,10 @@ fn ip_table(settings: &Settings) -> String {
         type filter hook forward priority filter; policy drop;
         tcp flags & syn == syn tcp option maxseg size set rt mtu
         iifname "{UPLINK}" ct state established,related accept
-        iifname "{UPLINK}" ct status dnat ip saddr != {subnet} accept
+        iifname "{UPLINK}" ct status dnat ip saddr != {subnet} ip saddr != @routed accept
+        iifname "{LINK_PREFIX}*" oifname "{BRIDGE}" ip daddr @running accept
+        iifname "{LINK_PREFIX}*" oifname "{BRIDGE}" ip daddr @shared update @in_use {{ ip daddr }} accept
+        iifname "{BRIDGE}" oifname "{LINK_PREFIX}*" ip daddr @routed accept
         iifname "{BRIDGE}" oifname "{UPLINK}" goto outbound
     }}
     chain postrouting {{

@@ -81,16 +81,8 @@ impl Server {
                 .map(|&(ip, mac, vm)| netd::Record { mac, ip, name: names.get(vm).cloned() })
                 .collect(),
         };
-        let DhcpOptions {
-            dns_servers,
-            search_domains,
-            ntp_servers,
-            routes,
-            boot_server,
-            boot_file,
-            uefi_boot_file,
-            ..
-        } = state.dhcp_options_of(network);
+        let DhcpOptions { dns_servers, search_domains, ntp_servers, boot_server, boot_file, uefi_boot_file, .. } =
+            state.dhcp_options_of(network);
         let has_default_route = |ip: &Ipv4Addr| {
             let address = |vm: &VmId| state.address_of(*vm, state.default_route_nic(*vm)?);
             state
@@ -105,7 +97,8 @@ impl Server {
             dns_servers,
             search_domains,
             ntp_servers,
-            routes,
+            has_ipv6_route: state.has_outbound_ipv6(network),
+            routes: state.announced_routes(name),
             boot_server,
             boot_file,
             uefi_boot_file,

@@ -11,6 +11,7 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use overlay::{Config, Overlay};
 use statemachine::command::{Actor, Command, NetworkSettings};
+use statemachine::project::ProjectId;
 use statemachine::state::{GuestStatus, Nic, RunStrategy, VmSpec};
 use statemachine::{HostId, State};
 use tempfile::TempDir;
@@ -49,6 +50,8 @@ pub struct Site {
     pub cluster: Cluster,
     pub router: Machine,
     pub hosts: Vec<Host>,
+    /// The owner of new VMs.
+    pub project: Option<ProjectId>,
     directory: TempDir,
 }
 
@@ -96,7 +99,7 @@ impl Site {
             let config = Config { host: id, listen, run_dir, netd: netd() };
             Host { id, machine, overlay: Overlay::new(config.clone()), config }
         });
-        let mut site = Site { hosts: hosts.collect(), cluster, router, directory };
+        let mut site = Site { hosts: hosts.collect(), cluster, router, project: None, directory };
         site.create_network("lan", "10.9.0.0/24");
         for host in site.hosts.iter().map(|host| host.id).collect::<Vec<_>>() {
             let boot = site.state().hosts.get(&host).unwrap().facts.boot;
@@ -150,7 +153,8 @@ impl Site {
 
     pub fn place_with(&mut self, name: &str, host: usize, nics: Vec<Nic>) {
         let spec = VmSpec { nics, ..Cluster::spec(1, 64) };
-        self.cluster.root(Cluster::definition(name, spec, RunStrategy::Manual)).unwrap();
+        let definition = Cluster::definition(name, spec, RunStrategy::Manual);
+        self.cluster.root(self.project.into_iter().fold(definition, Command::in_project)).unwrap();
         self.cluster.root(Command::VmStart { vm: self.cluster.vm(name), host: Some(self.hosts[host].id) }).unwrap();
         self.report_up(name);
     }
