@@ -562,6 +562,7 @@ fn samples() -> Vec<Event> {
     .chain(world::storage::events())
     .chain(world::projects::events(vm))
     .chain(world::network_paths::events(host))
+    .chain(world::topology::events(vm))
     .chain(world::backup::events(vm))
     .chain(world::host_devices::events(vm))
     .chain([Event::from(HostCapabilitiesReported {

@@ -2,7 +2,10 @@
 //!
 //! The oracle knows only what real machines would: each guest has the address of the DHCP record on the host where it
 //! booted, and each host forwards by the changes that its plan has emitted. It checks that no two guests have one address
-//! (N1), that every tap has its filter (N2), and that frames reach a guest from hosts that lag.
+//! (N1), that every tap has its filter (N2), and that frames reach a guest from hosts that lag. [`reach`] checks where a
+//! guest's packets can go on a site with routers, shared addresses and overlapping subnets.
+
+mod reach;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -14,17 +17,24 @@ use proptest::test_runner::{RngAlgorithm, TestRng};
 use statemachine::command::{Actor, Command};
 use statemachine::event::{self, Event};
 use statemachine::evolve::{At, evolve};
-use statemachine::ids::{ClusterId, Epoch, HostId, Seq, VmId};
-use statemachine::mutant::{self, Mutant};
+use statemachine::ids::{ClusterId, Epoch, HostId, ProjectId, Seq, VmId};
+use statemachine::mutant::{self, Mutant, SiteMutant};
 use statemachine::network::{Entry, HostPlan, Infrastructure};
 use statemachine::state::{DeviceReport, ExitReason, Nic, ReleaseClass, RunStrategy, State, VmSpec};
 use statemachine::{invariants, scheduler};
 
 use crate::cluster::Cluster;
 use crate::network_rules::{nic, settings};
+use crate::topology_rules::{
+    assign_networks, create_layer2, create_overlay, move_nic, remove_network, router, set_addresses, set_options,
+    set_profile,
+};
 
 const HOSTS: u16 = 4;
 const SEEDS: std::ops::Range<u8> = 0..24;
+const SITE_NETWORKS: [&str; 4] = ["lan", "wan", "vlan20", "wire"];
+/// Both projects use these, so their networks overlap.
+const PROJECT_SUBNETS: [&str; 3] = ["10.1.0.0/29", "10.2.0.0/29", "10.3.0.0/29"];
 
 struct Host {
     plan: HostPlan,
@@ -41,6 +51,15 @@ struct Lease {
     ip: Ipv4Addr,
 }
 
+/// What the accepted commands have said about an overlay network.
+struct Overlay {
+    owner: Option<ProjectId>,
+    router: Option<&'static str>,
+}
+
+/// How often a run has reached each situation.
+type Counts = BTreeMap<&'static str, u32>;
+
 struct Simulation {
     cluster: Cluster,
     random: TestRng,
@@ -48,7 +67,9 @@ struct Simulation {
     hosts: BTreeMap<HostId, Host>,
     /// By VM and NIC.
     leases: BTreeMap<(VmId, String), Lease>,
-    commits: u32,
+    projects: [ProjectId; 2],
+    overlays: BTreeMap<String, Overlay>,
+    counts: Counts,
 }
 
 impl Simulation {
@@ -56,39 +77,125 @@ impl Simulation {
         let mut cluster = Cluster::with_network(HOSTS);
         cluster.create_network("wan", settings("10.8.0.0/29")).unwrap();
         cluster.create_physical("vlan20", 20).unwrap();
+        cluster.root(create_layer2("wire")).unwrap();
         ["red", "blue"].into_iter().for_each(|group| cluster.create_group(group, "").unwrap());
+        let projects = ["alpha", "beta"].map(|name| cluster.create_project(name, &SITE_NETWORKS));
+        let mut overlays: BTreeMap<_, _> =
+            ["lan", "wan"].map(|name| (name.to_owned(), Overlay { owner: None, router: None })).into();
+        for (index, subnet) in PROJECT_SUBNETS[..2].iter().enumerate() {
+            for (project, router) in projects.into_iter().zip(["alpha", "beta"]) {
+                let name = format!("{router}{index}");
+                cluster.root(create_overlay(&name, subnet, Some(router)).in_project(project)).unwrap();
+                overlays.insert(name, Overlay { owner: Some(project), router: Some(router) });
+            }
+        }
         let host = |id| (id, Host { plan: HostPlan::new(id), kernel: BTreeSet::new(), applied: 0 });
         let hosts = (0..HOSTS.into()).map(|index| host(cluster.host(index))).collect();
         let (random, history) =
             (TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]), vec![cluster.fold.state.clone()]);
-        Simulation { cluster, random, history, hosts, leases: BTreeMap::new(), commits: 0 }
+        Simulation {
+            cluster,
+            random,
+            history,
+            hosts,
+            leases: BTreeMap::new(),
+            projects,
+            overlays,
+            counts: Counts::new(),
+        }
     }
 
     fn below(&mut self, limit: usize) -> usize {
         self.random.next_u32() as usize % limit
     }
 
-    fn random_nics(&mut self) -> Vec<Nic> {
-        let mut random_nic = |id: &str| {
-            if self.below(6) == 0 {
-                return Nic::on_network(id, "vlan20");
-            }
-            let (network, prefix) = [("lan", "10.9.0"), ("lan", "10.9.0"), ("wan", "10.8.0")][self.below(3)];
-            let ip = (self.below(3) == 0).then(|| format!("{prefix}.{}", 2 + self.below(5)));
-            Nic { id: id.to_owned(), ..nic(network, ip.as_deref()) }
-        };
-        let mut nics = vec![random_nic("net0"), random_nic("net1")];
+    fn count(&mut self, situation: &'static str, is_reached: bool) {
+        *self.counts.entry(situation).or_default() += u32::from(is_reached);
+    }
+
+    fn random_owner(&mut self) -> Option<ProjectId> {
+        let index = self.below(3);
+        self.projects.get(index).copied()
+    }
+
+    /// One of the five addresses of an overlay network.
+    fn random_address(&mut self, network: &str) -> Option<Ipv4Addr> {
+        let offset = 1 + self.below(5) as u32;
+        Some(Ipv4Addr::from_bits(self.cluster.fold.state.networks.get(network)?.gateway().to_bits() + offset))
+    }
+
+    /// Usually on an overlay network of `owner`.
+    fn random_nic(&mut self, id: &str, owner: Option<ProjectId>) -> Nic {
+        let is_any = self.below(8) == 0;
+        let overlays = self.overlays.iter().filter(|(_, it)| is_any || it.owner == owner).map(|(name, _)| name.clone());
+        let mut names: Vec<String> = overlays.collect();
+        if names.is_empty() || self.below(5) == 0 {
+            names = SITE_NETWORKS.map(str::to_owned).into();
+        }
+        let network = &names[self.below(names.len())];
+        Nic { ip: self.random_address(network).filter(|_| self.below(3) == 0), ..Nic::on_network(id, network) }
+    }
+
+    fn random_nics(&mut self, owner: Option<ProjectId>) -> Vec<Nic> {
+        let mut nics = vec![self.random_nic("net0", owner), self.random_nic("net1", owner)];
         nics.truncate([0, 1, 1, 1, 1, 2][self.below(6)]);
         nics
     }
 
+    fn change_topology(&mut self) {
+        let names: Vec<String> = self.overlays.keys().cloned().collect();
+        let (name, owner) = (&names[self.below(names.len())], self.random_owner());
+        let router_name = [None, Some("alpha"), Some("beta"), Some("site")][self.below(4)];
+        let (choice, subnet, is_isolated) = (self.below(8), PROJECT_SUBNETS[self.below(3)], self.below(2) == 0);
+        let mut accepts = |command| self.cluster.root(command).is_ok();
+        match choice {
+            0..3 if accepts(set_options(name, router(router_name))) => {
+                self.overlays.get_mut(name).unwrap().router = router_name;
+            }
+            3 if accepts(assign_networks(&[name], owner)) => self.overlays.get_mut(name).unwrap().owner = owner,
+            4..6 if accepts(
+                owner.into_iter().fold(create_overlay("extra", subnet, router_name), Command::in_project),
+            ) =>
+            {
+                self.overlays.insert("extra".to_owned(), Overlay { owner, router: router_name });
+            }
+            6 if accepts(remove_network("extra")) => drop(self.overlays.remove("extra")),
+            7 => drop(accepts(set_profile("wire", "default", false, is_isolated))),
+            _ => {}
+        }
+    }
+
+    fn share_address(&mut self, vm: VmId, network: &str) {
+        let shared = self.random_address(network).map(|ip| format!("{ip}/32")).unwrap_or_default();
+        let ranges = ["", "172.16.0.0/24", &shared, &shared, &shared][self.below(5)];
+        drop(self.cluster.root(set_addresses(vm, ranges)));
+    }
+
+    fn move_nic(&mut self, vm: VmId, owner: Option<ProjectId>) {
+        let to = self.random_nic("net0", owner);
+        if self.cluster.root(move_nic(vm, to)).is_ok() {
+            // The guest asks for a new lease.
+            let had_lease = self.leases.remove(&(vm, "net0".to_owned())).is_some();
+            self.count("moves of a running NIC", had_lease);
+        }
+    }
+
     /// Most commands are rejected now and then, for example because the small networks are full.
     fn submit_random_command(&mut self) {
-        let name = format!("vm{}", self.below(5));
+        if self.below(10) == 0 {
+            return self.change_topology();
+        }
+        let number = self.below(9);
+        let (name, owner) = (format!("vm{number}"), self.projects.get(number % 3).copied());
         let Some((vm, known)) = self.cluster.fold.state.vm_by_name(&name).map(|(id, vm)| (id, vm.clone())) else {
-            let nics = self.random_nics();
-            return drop(self.cluster.create_vm(&name, nics));
+            let nics = self.random_nics(owner);
+            return drop(self.cluster.create_vm_in(owner, &name, nics));
         };
+        match (self.below(12), known.spec.nics.first()) {
+            (0, Some(nic)) => return self.share_address(vm, &nic.network),
+            (1, Some(_)) => return self.move_nic(vm, owner),
+            _ => {}
+        }
         if self.below(8) == 0 {
             let groups = [&["red"][..], &["red", "blue"], &[]][self.below(3)];
             return drop(self.cluster.set_groups(&name, groups));
@@ -110,10 +217,11 @@ impl Simulation {
             }
             (_, _, Some(it)) => {
                 let loaded = |report| Command::ReportMigrationLoaded { report, vm, migration: it.id };
-                self.commits += u32::from(report(it.to, &loaded));
+                let is_committed = report(it.to, &loaded);
+                self.count("migrations", is_committed);
             }
             (0..4, ..) => {
-                let nics = self.random_nics();
+                let nics = self.random_nics(owner);
                 drop(self.cluster.set_nics(&name, nics));
             }
             (4..7, None, _) => drop(self.cluster.root(Command::VmDelete { vm })),
@@ -154,7 +262,7 @@ impl Simulation {
         self.history.push(state.clone());
         let head = self.history.len() - 1;
         let index = self.below(HOSTS.into());
-        let upto = self.below(head + 1);
+        let upto = if self.below(4) == 0 { head } else { self.below(head + 1) };
         self.apply(self.cluster.host(index), upto)?;
         let has_nic = |(vm, nic): &(VmId, String)| {
             state.vms.get(vm).and_then(|vm| vm.granted_spec.as_ref()).is_some_and(|spec| spec.has_device(nic))
@@ -181,7 +289,7 @@ impl Simulation {
                         .vms
                         .get(id)
                         .and_then(|vm| vm.granted_spec.as_ref())
-                        .is_some_and(|it| it.has_device(&nic.id));
+                        .is_some_and(|it| it.nics.iter().any(|old| old.id == nic.id && old.network == nic.network));
                     if !had_tap {
                         self.apply(permit.host, head)?;
                     }
@@ -197,7 +305,8 @@ impl Simulation {
                 }
             }
         }
-        self.check(&state)
+        self.check(&state)?;
+        self.check_reach(&state)
     }
 
     fn request_lease(&self, host: HostId, wanted: MacAddr) -> Result<Lease, String> {
@@ -242,20 +351,23 @@ impl Simulation {
     }
 }
 
-/// Returns the number of committed migrations.
-fn run(seed: u8) -> Result<u32, String> {
+fn run(seed: u8) -> Result<Counts, String> {
     let mut simulation = Simulation::new(seed);
-    for step in 0..400 {
+    for step in 0..500 {
         simulation.step().map_err(|why| format!("seed {seed}, step {step}: {why}"))?;
     }
-    assert_eq!(invariants::check(&simulation.cluster.fold.state), []);
-    Ok(simulation.commits)
+    let violation = invariants::check(&simulation.cluster.fold.state).pop();
+    violation.map_or(Ok(simulation.counts), |it| Err(format!("seed {seed}: {it}")))
 }
 
 #[test]
 fn an_address_has_one_holder_and_every_tap_has_its_filter() {
-    let commits: u32 = SEEDS.map(|seed| run(seed).unwrap()).sum();
-    assert!(commits > 400, "only {commits} migrations");
+    let mut total = Counts::new();
+    for (situation, count) in SEEDS.flat_map(|seed| run(seed).unwrap()) {
+        *total.entry(situation).or_default() += count;
+    }
+    println!("{total:#?}");
+    assert!(total["migrations"] > 400 && total.values().all(|count| *count > 100), "{total:#?}");
 }
 
 #[test]
@@ -264,6 +376,20 @@ fn each_mutant_is_caught() {
         mutant::switch_on(Some(mutant));
         let violation = SEEDS.into_iter().find_map(|seed| run(seed).err());
         assert!(violation.as_ref().is_some_and(|why| why.contains(expected)), "{mutant:?}: {violation:?}");
+    }
+}
+
+#[test]
+fn each_mutant_of_the_topology_is_caught() {
+    for (mutant, expected) in [
+        (SiteMutant::FurtherAddressAssigned, "leases the shared address"),
+        (SiteMutant::RouterSpansProjects, "of another owner"),
+        (SiteMutant::OverlapWithinProject, "two holders"),
+    ] {
+        mutant::switch_on_site_mutant(Some(mutant));
+        let violation = SEEDS.into_iter().find_map(|seed| run(seed).err());
+        println!("{mutant:?}: {violation:?}");
+        assert!(violation.is_some_and(|why| why.contains(expected)));
     }
 }
 

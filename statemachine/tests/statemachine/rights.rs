@@ -297,6 +297,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))
     .chain(world::projects::commands(vm))
     .chain(world::network_paths::commands(host))
+    .chain(world::topology::commands(vm))
     .chain(world::host_devices::commands(host, boot))
     .chain(world::backup::commands(host, vm).into_iter().map(Command::from))
     .collect()

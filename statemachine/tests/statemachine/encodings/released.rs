@@ -47,6 +47,9 @@ const GATED_BY: &[(&str, &str)] = &[
     ("StateEntry::BackupGroup", "Event::BackupGroupOrdered"),
     ("StateEntry::GroupSchedule", "Event::BackupScheduleGroupingChanged"),
     ("StateEntry::HostNetworkOptions", "Event::HostNetworkOptionsRequested"),
+    ("StateEntry::OverlayOptions", "Event::OverlayOptionsChanged"),
+    ("StateEntry::ProfileOptions", "Event::ProfileOptionsChanged"),
+    ("StateEntry::FurtherAddresses", "Event::FurtherAddressesChanged"),
 ];
 
 /// The `Enum::Variant` of a line that describes a variant.

@@ -27,6 +27,23 @@ fn site_with_vf_nic() -> Cluster {
 }
 
 #[test]
+fn a_vf_has_no_profile_options_and_does_not_move_while_its_guest_runs() {
+    use crate::topology_rules::{create_layer2, move_nic, set_profile};
+    let mut site = site_with_vf_nic();
+    site.create_physical("lab", 31).unwrap();
+    site.root(set_profile("office", "strict", false, true)).unwrap();
+    for command in [
+        set_profile("office", "sriov", true, false),
+        vf_profile("office", "strict", "vfs"),
+        move_nic(site.vm("a"), Nic::on_network("fast", "lab")),
+    ] {
+        crate::network_rules::assert_rejected(site.root(command), "virtual function");
+    }
+    site.root(create_layer2("wire")).unwrap();
+    crate::network_rules::assert_rejected(site.root(vf_profile("wire", "sriov", "vfs")), "VLAN");
+}
+
+#[test]
 fn a_vf_takes_the_slot_the_mac_and_the_vlan_of_its_nic() {
     let site = site_with_vf_nic();
     assert_eq!(booked(&site, "a"), ["0000:03:10.0@22"]);
