@@ -45,6 +45,9 @@ fn random_scripts_catch_every_planted_fault() {
         (SiteMutant::PermitIndexNotRestored, "VmStart", Check::Replay),
         (SiteMutant::AnyUserStopsVm, "VmStop", Check::TenantEffect),
         (SiteMutant::AddressConflictNamesVm, "VmDefine VmChange", Check::TenantDisclosure),
+        (SiteMutant::FurtherAddressAssigned, "NicAddressesSet NicMove VmDefine", Check::Topology),
+        (SiteMutant::RouterSpansProjects, "Overlay InProject", Check::Topology),
+        (SiteMutant::OverlapWithinProject, "Overlay InProject", Check::Topology),
     ] {
         switch_on_site_mutant(Some(mutant));
         // Leaving out the unrelated kinds only saves time.
@@ -56,6 +59,7 @@ fn random_scripts_catch_every_planted_fault() {
             (1..=100).map(|seed| Vec::from_iter(script::generate(seed, 2000).into_iter().filter(is_related)));
         let failure = scripts.find_map(|steps| script::run(&site, &steps).err());
         let Failure { finding, steps } = failure.unwrap_or_else(|| panic!("{mutant:?} is not caught"));
+        println!("{mutant:?}: {finding}");
         assert_eq!(finding.check, check, "{mutant:?}: {finding}");
         switch_on_site_mutant(None);
         assert_eq!(script::run(&site, &steps).err().map(|it| it.finding), None, "without {mutant:?}");

@@ -7,6 +7,7 @@ pub mod replay;
 pub mod round_trips;
 pub mod teardown;
 pub mod tenants;
+mod topology;
 
 use std::fmt;
 
@@ -26,6 +27,7 @@ pub enum Check {
     Identity,
     TenantEffect,
     TenantDisclosure,
+    Topology,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,5 +56,6 @@ impl std::error::Error for Finding {}
 pub fn check_state(world: &World) -> Checked {
     references::check(world)?;
     identity::check_state(world.state())?;
+    topology::check(world.state())?;
     invariants::check(world.state()).first().map_or(Ok(()), |it| Check::Invariants.fail(it.to_string()))
 }

@@ -96,6 +96,18 @@ fn networks(state: &State) -> Checked {
     resolve(&"a port forward or floating address", "NIC", targets, |(vm, nic)| {
         state.vm_addresses.get(*vm).is_some_and(|all| all.iter().any(|it| it.nic == **nic))
     })?;
+    for ((vm, id), further) in state.further_addresses.iter() {
+        let specs = state.vms.get(vm).into_iter().flat_map(|it| state.specs_of(vm, it)).map(|it| &it.nics);
+        // The snapshot of a preview's undo can have the NIC.
+        let nics: Vec<_> =
+            specs.chain(state.snapshots_of(*vm).into_iter().map(|it| &it.1.spec.nics)).flatten().collect();
+        resolve(further, "NIC", [id], |id| nics.iter().any(|it| it.id == **id && it.network == further.network))?;
+        resolve(further, "network", [&further.network], |it| has_network(state, it))?;
+    }
+    for (name, options) in state.profile_options.iter() {
+        let profiles = state.physical_networks.get(name).map(|it| &it.profiles);
+        resolve(name, "profile", options.keys(), |it| profiles.is_some_and(|all| all.contains_key(*it)))?;
+    }
     for (ip, floating) in state.floating_ips.iter() {
         resolve(ip, "attachment", floating.vm, |vm| state.floating_attachments.contains(&(*vm, *ip)))?;
         resolve(ip, "range", [&floating.network], |it| state.floating_ranges.contains(it))?;

@@ -104,6 +104,7 @@ impl RoundTrip<'_> {
     fn add_forwarded_nic(&mut self) -> Result<(), Abort> {
         let plug = json!({"plug": {"disks": [], "nics": [{"id": "added", "network": "lan"}]}});
         self.run("VmChange", json!({"change": {"spec": with_defaults::<VmSpecChange>(plug)}}))?;
+        self.run("Traffic.NicAddressesSet", json!({"nic": "added", "ranges": ["172.30.0.0/24"]}))?;
         let (port, to) = (json!({"protocol": "tcp", "port": 8999}), json!({"vm": self.vm, "nic": "added"}));
         self.run("Inbound.ForwardCreate", json!({"port": port, "to": to, "target_port": 80})).map(drop)
     }

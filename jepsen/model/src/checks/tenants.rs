@@ -50,6 +50,8 @@ pub fn named_objects(state: &State) -> Vec<(&String, OwnedObject)> {
     all.extend(state.templates.values().map(|it| (&it.name, OwnedObject::template(&it.name))));
     all.extend(state.pools.iter().map(|(name, _)| (name, OwnedObject::pool(name))));
     all.extend(state.networks.iter().map(|(name, _)| (name, OwnedObject::network(name))));
+    let layer2 = state.physical_networks.iter().filter(|(_, it)| it.is_layer2_overlay());
+    all.extend(layer2.map(|(name, _)| (name, OwnedObject::network(name))));
     all.extend(state.security_groups.iter().map(|(name, _)| (name, OwnedObject::security_group(name))));
     all.extend(state.backup_schedules.iter().map(|(name, _)| (name, OwnedObject::BackupSchedule(name.clone()))));
     all
@@ -130,12 +132,16 @@ fn has_changed(before: &State, after: &State, object: &OwnedObject) -> bool {
         OwnedObject::FloatingIp(ip) => differs!(ip => floating_ips),
         OwnedObject::Job(id) => differs!(id => jobs),
         OwnedObject::BackupTask(id) => differs!(id => backup_tasks),
-        _ => differs!(&name => pools, networks, security_groups, extended_rules, backup_schedules),
+        _ => {
+            differs!(&name => pools, networks, physical_networks, profile_options, security_groups, extended_rules, backup_schedules)
+        }
     }
 }
 
-/// The port forwards and floating addresses of a VM.
+/// The port forwards, and the floating and further addresses of a VM.
 pub(super) fn inbound(state: &State, vm: VmId) -> Vec<Value> {
     let forwards = state.port_forwards.iter().filter(|(key, _)| key.0 == vm).map(|it| json!(it));
-    forwards.chain(state.floating_attachments.iter().filter(|(key, _)| key.0 == vm).map(|it| json!(it))).collect()
+    let floating = state.floating_attachments.iter().filter(|(key, _)| key.0 == vm).map(|it| json!(it));
+    let further = state.further_addresses.iter().filter(|(key, _)| key.0 == vm).map(|it| json!(it));
+    forwards.chain(floating).chain(further).collect()
 }

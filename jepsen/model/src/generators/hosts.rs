@@ -75,7 +75,7 @@ generators! { draw;
     "HostNetwork.ReportChecked" System 1 => (draw.due()?);
     "HostNetwork.Report" System 1 => (draw.due()?);
     "HostNetwork.ReportWithOptions" System 1 => {
-        "host": draw.host()?,
+        "host": draw.report(draw.host()?)?.host,
         "status": {"config": {"interfaces": {"eth0": {"dhcp": true}}}, "edited": [], "is_restored": false},
         "options": {"interfaces": {"eth0": {"metric": 1 + draw.below(200)}}},
     };

@@ -11,7 +11,7 @@ mod storage;
 mod vms;
 
 use serde_json::Value;
-use statemachine::command::{Actor, Request};
+use statemachine::command::{Actor, Request, TrafficCommand};
 
 pub use self::backups::repository;
 pub use self::draw::Draw;
@@ -90,6 +90,13 @@ impl Generator {
         // JSON hides secrets, so all others are empty.
         if let statemachine::Command::PasswordChange { new, .. } = &mut command {
             new.0 = draw.secret().to_vec();
+        }
+        // JSON has no `Some(None)`, which clears an option.
+        if let statemachine::Command::Traffic(traffic) = &mut command
+            && let TrafficCommand::OverlayChange { options, .. } = &mut **traffic
+            && draw.one_in(4)
+        {
+            (options.router, options.outbound_addresses) = (Some(None), Some(None));
         }
         Some(world.request(draw.actor(), command))
     }

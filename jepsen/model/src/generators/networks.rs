@@ -1,6 +1,9 @@
 //! Networks, security groups and inbound access.
 
+use std::net::Ipv4Addr;
+
 use serde_json::{Value, json};
+use statemachine::VmId;
 use statemachine::network::OverlayStatus;
 
 use super::{Draw, generators};
@@ -55,9 +58,35 @@ generators! { draw;
     }};
     "Traffic.Capture" Tenant 3, (vm, nic) = draw.nic()? => {"vm": vm, "nic": nic};
 
+    // Few subnets, so that they overlap.
+    "Traffic.OverlayCreate" Tenant 4 => {"name": draw.name("net"), "options": {"router": router(draw)}, "settings": {
+        "subnet": format!("10.201.{}.0/24", draw.below(4)), "mtu": 1360, "nat": !draw.world.is_real, "encrypted": false,
+    }};
+    "Traffic.OverlayChange" Admin 6 => {
+        "name": draw.name_in(&draw.state.networks)?, "settings": {"ipv6": draw.maybe(draw.flag())},
+        "options": {"router": router(draw), "outbound_addresses": outbound(draw), "outbound_ipv6": draw.one_in(4)},
+    };
+    "Traffic.Layer2Create" Tenant 3 => {"name": draw.name("wire"), "mtu": 1360, "encrypted": false};
+    "Traffic.Layer2Change" Admin 3 => {
+        "name": physical_network(draw)?, "mtu": draw.maybe(1300), "encrypted": draw.flag() && !draw.world.is_real,
+    };
+    "Traffic.ProfileSet" Admin 4 => {
+        "network": physical_network(draw)?, "name": draw.pick(["default", "strict", "open"]),
+        "settings": {"filter": draw.maybe("mac")}, "options": {"address_filter": draw.flag(), "isolated": draw.flag()},
+    };
+    "Traffic.NicAddressesSet" Tenant 8, (vm, nic) = draw.nic()?
+        => {"vm": vm, "nic": nic, "ranges": further_addresses(draw, vm, nic)?};
+    "Traffic.NicMove" Tenant 8, (vm, nic) = draw.nic()?, network = draw.network()? => {"vm": vm, "nic": nic, "to": {
+        "network": network, "ip": draw.maybe(address_in(draw, network)),
+        "profile": draw.pick(draw.state.physical_networks.get(network).iter().flat_map(|it| it.profiles.keys())),
+    }};
+
     "Inbound.ForwardCreate" Infrastructure 5
         => {"port": {"protocol": "tcp", "port": 8000 + draw.below(20)}, "to": target(draw)?, "target_port": 80};
     "Inbound.ForwardRemove" Tenant 2 => {"port": draw.key(&draw.state.port_forwards)?.1};
+    "Inbound.ForwardRangeCreate" Infrastructure 3
+        => {"protocol": "tcp", "ports": ports(draw), "to": target(draw)?, "target_port": 80};
+    "Inbound.ForwardRangeRemove" Tenant 3 => {"protocol": "tcp", "ports": ports(draw)};
     "Inbound.RangeSet" Infrastructure 2 => {
         "network": physical_network(draw)?,
         "range": draw.maybe(json!({"subnet": "203.0.113.0/24", "first": "203.0.113.10", "last": "203.0.113.20"})),
@@ -82,6 +111,33 @@ generators! { draw;
 
 fn subnet(draw: &Draw<'_>) -> String {
     format!("10.201.{}.0/24", draw.below(16))
+}
+
+fn router(draw: &Draw<'_>) -> Option<String> {
+    draw.maybe(format!("router{}", draw.below(2)))
+}
+
+/// Real hosts would claim these addresses on their LAN.
+fn outbound(draw: &Draw<'_>) -> Option<Value> {
+    let first = 200 + 4 * draw.below(4);
+    let range = json!({"first": format!("192.0.2.{first}"), "last": format!("192.0.2.{}", first + 7)});
+    draw.maybe(range).filter(|_| !draw.world.is_real)
+}
+
+/// From the start of an overlay's subnet, so that assigned, fixed and shared addresses collide.
+fn address_in(draw: &Draw<'_>, network: &str) -> Option<Ipv4Addr> {
+    Some(Ipv4Addr::from_bits(draw.state.networks.get(network)?.gateway().to_bits() + 1 + draw.below(12) as u32))
+}
+
+fn further_addresses(draw: &Draw<'_>, vm: VmId, id: &str) -> Option<Vec<String>> {
+    let nic = draw.state.vms.get(&vm)?.spec.nics.iter().find(|it| it.id == id)?;
+    let shared = address_in(draw, &nic.network).filter(|_| !draw.one_in(4)).map(|ip| format!("{ip}/32"));
+    Some(shared.into_iter().chain(draw.maybe(subnet(draw))).collect())
+}
+
+fn ports(draw: &Draw<'_>) -> Value {
+    let first = 8000 + draw.below(20);
+    json!({"first": first, "last": first + draw.below(5)})
 }
 
 fn physical_network<'a>(draw: &Draw<'a>) -> Option<&'a String> {

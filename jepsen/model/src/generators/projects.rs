@@ -41,6 +41,8 @@ fn change(draw: &Draw<'_>) -> Value {
 
 fn in_project(draw: &Draw<'_>) -> Option<Value> {
     let inner = draw.pick(super::all().filter(|it| it.sender == Sender::Tenant && it.kind != "InProject"))?;
+    // Only the networks of projects can overlap.
+    let inner = if draw.one_in(8) { super::find("Traffic.OverlayCreate")? } else { inner };
     let project = draw.owner().map(|it| it.project).or(project(draw))?;
     let (kind, fields) = kinds::split(&kinds::build(inner.kind, (inner.fields)(draw)?).in_project(project));
     (kind == "InProject").then_some(fields)
