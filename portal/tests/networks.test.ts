@@ -14,4 +14,5 @@ import "./networks/permissions.ts";
 import "./networks/deletion.ts";
 import "./networks/required-group.ts";
 import "./networks/dhcp.ts";
+import "./networks/topology.ts";
 import "./networks/hosts.ts";

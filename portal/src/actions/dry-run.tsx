@@ -66,7 +66,8 @@ export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
   return text === null || (outlook.error && outlook.text !== text) ? NOTHING : outlook;
 }
 
-export function DryRunPreview({ events, error }: DryRunResult) {
+/** `limit` is the number of events to list. */
+export function DryRunPreview({ events, error, limit = Infinity }: DryRunResult & { limit?: number }) {
   const catalog = useCatalog();
   return (
     <div className="outlook" aria-live="polite">
@@ -74,7 +75,8 @@ export function DryRunPreview({ events, error }: DryRunResult) {
       {events && events.length > 0 && (
         <>
           <h3>{catalog.actions.expectedResult}</h3>
-          <EventList events={events} />
+          <EventList events={events.slice(0, limit)} />
+          {events.length > limit && <p className="aside">{catalog.more(events.length - limit)}</p>}
         </>
       )}
     </div>

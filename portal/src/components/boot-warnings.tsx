@@ -1,5 +1,5 @@
-// Warnings that a VM's firmware will find nothing to boot. The check reads the disks, so it runs when the VM changes,
-// not on every event.
+// Warnings that a VM's firmware will find nothing to boot, or that a NIC will not pass all traffic. The check reads the
+// disks, so it runs when the VM changes, not on every event.
 
 import { useEffect, useState } from "react";
 import { ActionButton } from "../actions/action-button.tsx";
@@ -7,6 +7,7 @@ import type { Availability } from "../actions/actions.ts";
 import { runAction } from "../actions/run-action.ts";
 import { item } from "../api.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { useFurtherAddresses } from "../networks/further-addresses.tsx";
 import type { Message, VmRow } from "../rows.ts";
 import type { VmView } from "../views.ts";
 import { HostMessage } from "./message.tsx";
@@ -15,11 +16,12 @@ import { StatusIcon } from "./status.tsx";
 export function BootWarnings({ row: { id, status }, view, may }: { row: VmRow; view: VmView; may: Availability | undefined }) {
   const [doubts, setDoubts] = useState<Message[]>([]);
   const spec = JSON.stringify(view.spec);
+  const addresses = JSON.stringify(useFurtherAddresses(view) ?? []);
   useEffect(() => {
     const stop = new AbortController();
     item<Message[]>(`/v1/vms/${id}/boot`, stop.signal).then(setDoubts, () => stop.signal.aborted || setDoubts([]));
     return () => stop.abort();
-  }, [id, status, spec]);
+  }, [id, status, spec, addresses]);
   return doubts.map((doubt) => (
     <p key={doubt.text} className="banner">
       <StatusIcon tone="bad" />

@@ -19,6 +19,12 @@ const STATUSES: Record<string, string> = {
   powering_down: "전원 끄는 중",
 };
 
+/** By the uplink that marks a layer 2 overlay. */
+const LAYER2_TUNNELS = new Map([
+  ["vxlan:wireguard", "레이어 2 오버레이, 암호화됨"],
+  ["vxlan:plain", "레이어 2 오버레이, 암호화 안 됨"],
+]);
+
 const NETWORK_STEPS: Record<string, string> = {
   trial: "시험 적용",
   awaits_confirmation: "확정 대기",
@@ -336,8 +342,36 @@ export const eventsInKorean: Record<string, Sentence> = {
   HostAddressesReported: ({ host }) => <>{host} 호스트의 IPv4 주소 갱신</>,
   DhcpOptionsChanged: ({ text }) => `${text("network")} 네트워크의 DHCP 옵션 변경`,
   HostFirewallRestored: ({ host }) => <>다른 소프트웨어가 삭제한 {host} 호스트의 NAT 규칙 복원</>,
+  OverlayOptionsChanged: ({ text }) => {
+    const options = [
+      text("options.router") ? `${text("options.router")} 라우터` : "라우터 없음",
+      text("options.outbound_addresses") &&
+        `아웃바운드 주소 ${text("options.outbound_addresses.first")}-${text("options.outbound_addresses.last")}`,
+      text("options.outbound_ipv6") === "true" && "아웃바운드 IPv6",
+    ];
+    return `${text("network")} 네트워크의 옵션 변경: ${options.filter(Boolean).join(", ")}`;
+  },
+  ProfileOptionsChanged: ({ text }) => {
+    const use = (option: string) => (text(`options.${option}`) === "true" ? "사용" : "사용 안 함");
+    return `${text("network")} 네트워크의 ${text("profile")} 프로파일 변경: 주소 필터 ${use("address_filter")}, 포트 격리 ${use("isolated")}`;
+  },
+  FurtherAddressesChanged: ({ vm, text }) => {
+    const ranges = (JSON.parse(text("ranges") || "[]") as string[]).join(", ");
+    return (
+      <>
+        {vm} 가상 머신 {text("nic")} NIC의 추가 주소 {ranges ? `설정: ${ranges}` : "제거"}
+      </>
+    );
+  },
+  NicNetworkChanged: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("nic")} NIC를 {text("network")} 네트워크로 이동{text("profile") && `, ${text("profile")} 프로파일`}
+      {text("ip") && `, 주소 ${text("ip")}`}
+    </>
+  ),
   PhysicalNetworkDefined: ({ text, isNew }) => {
-    const segment = text("definition.vlan") ? `VLAN ${text("definition.vlan")}` : "태그 없음";
+    const vlan = text("definition.vlan") ? `VLAN ${text("definition.vlan")}` : "태그 없음";
+    const segment = LAYER2_TUNNELS.get(text("definition.uplink")) ?? vlan;
     return `${text("name")} 네트워크 ${saved(isNew)}: ${segment}, MTU ${text("definition.mtu")}`;
   },
   VmLinkChanged: ({ vm, text }) => (

@@ -17,10 +17,15 @@ export const inboundInEnglish = {
   listForwards: "List port forwards",
   noForwards: "No port forwards. A port forward leads from a port on every host to a guest on an overlay network.",
   addForward: "Add port forward",
-  forwardHelp: "Connections to the host port, on any host or on the API address, go to the guest. The NIC’s security groups still apply.",
+  forwardHelp:
+    "Connections to the host port, on any host or on the API address, go to the guest. The host port can be a range, such as 8000-8010. The NIC’s security groups still apply.",
   hostPort: "Host port",
   guestPort: "Guest port",
-  deleteForwardWarning: "Open connections end, and clients can no longer reach the guest through this port.",
+  firstGuestPort: "First guest port",
+  portRangeSyntax: "Enter a port from 1 to 65535, or a range such as 8000-8010.",
+  deletePorts: "Delete some ports",
+  portsWithin: (range: string) => `Enter a port or a range within ${range}.`,
+  deleteForwardWarning: "Open connections end, and clients can no longer reach the guest through the deleted ports.",
 
   floatingIp: "Floating IP",
   floatingIps: "Floating IP addresses",

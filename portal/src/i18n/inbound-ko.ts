@@ -19,9 +19,14 @@ export const inboundInKorean: typeof inboundInEnglish = {
   listForwards: "포트 포워딩 목록",
   noForwards: "포트 포워딩이 없습니다. 포트 포워딩은 모든 호스트의 포트를 오버레이 네트워크의 게스트에 연결합니다.",
   addForward: "포트 포워딩 추가",
-  forwardHelp: "각 호스트 또는 API 주소의 호스트 포트로 들어오는 연결을 게스트에 전달합니다. NIC의 보안 그룹은 그대로 적용됩니다.",
+  forwardHelp:
+    "각 호스트 또는 API 주소의 호스트 포트로 들어오는 연결을 게스트에 전달합니다. 호스트 포트에는 8000-8010과 같은 범위도 입력할 수 있습니다. NIC의 보안 그룹은 그대로 적용됩니다.",
   hostPort: "호스트 포트",
   guestPort: "게스트 포트",
+  firstGuestPort: "첫 게스트 포트",
+  portRangeSyntax: "1부터 65535까지의 포트 또는 범위를 입력하십시오. 예: 8000-8010",
+  deletePorts: "일부 포트 삭제",
+  portsWithin: (range) => `${range} 안의 포트 또는 범위를 입력하십시오.`,
   deleteForwardWarning: "기존 연결이 끊어지고 클라이언트가 더 이상 이 포트로 게스트에 접속할 수 없습니다.",
 
   floatingIp: "플로팅 IP",

@@ -111,6 +111,7 @@ export const messagesInKorean: MessageCatalog = {
   "capability-missing": ({ host, key }) => `${host} 호스트에 ${key} 기능이 없습니다. ${fallbackInKorean[key] ?? ""}`,
   "pool-stalled": ({ pool, why }) => `${pool} 풀이 부족한 가상 머신을 만들 수 없습니다${detail(why)}.`,
   "dangling-reference": ({ object, why }) => `${object}에 필요한 개체가 없습니다${detail(why)}.`,
+  "nic-traffic-limited": ({ why }) => reasonInKorean(why),
   "nic-without-address": ({ vm, nic, why }) =>
     `${nic} NIC를 연결할 수 없어 ${vm} VM을 시작할 수 없습니다${detail(why)}: \`quorate vm set ${vm} --nic\``,
   "probe-blocked": ({ vm, port }) =>

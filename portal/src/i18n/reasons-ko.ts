@@ -504,6 +504,52 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "vm-of-other-cluster": "다른 클러스터의 가상 머신",
   "vm-without-nic": "{vm} 가상 머신에{nic} NIC가 없습니다; `quorate vm show {vm}`",
   "wireguard-key-duplicate": "다른 호스트가 같은 WireGuard 키를 사용합니다",
+  // Routers, outbound and further addresses, layer 2 overlays, and moving a NIC.
+  "address-is-outbound": "{ip}: {network} 네트워크의 아웃바운드 주소입니다. 다른 주소를 선택하십시오",
+  "e1000e-without-mtu":
+    "{nic} NIC는 e1000e이므로 네트워크의 MTU를 게스트에 알릴 수 없습니다. 게스트가 DHCP로 MTU를 받지 않으면 게스트에서 MTU 값({mtu})을 설정하십시오",
+  "filtered-nic-without-address":
+    "{nic} NIC에 주소 필터가 있지만 주소가 없어 DHCP만 통과합니다. 주소를 설정하십시오: `quorate vm nic --addresses`",
+  "forward-range-empty": "{ports} 범위에 포워딩되는 포트가 없습니다; `quorate network forward list`",
+  "forward-range-too-large": "범위당 포트는 최대 {max}개입니다. 모든 포트를 포워딩하려면 플로팅 IP를 연결하십시오",
+  "further-address-assigned": "{ip} 주소는 이미 할당되어 있습니다: {holder}. NIC에 할당되지 않은 주소를 선택하십시오",
+  "further-address-changes-side":
+    "NIC의 추가 주소({range})가 서브넷에 새로 포함되거나 서브넷에서 벗어나게 됩니다. 먼저 해당 NIC에서 제거하십시오",
+  "further-addresses-need-network": "{nic} NIC는 주소를 필터링하지 않는 브리지에 있습니다. 먼저 네트워크로 이동하십시오",
+  "host-without-outbound-address": "아웃바운드 주소 범위에 이 호스트의 주소가 없습니다. 범위를 확장하십시오",
+  "ipv6-forwarding-off": "호스트가 IPv6를 포워딩하지 않습니다. 호스트에서 net.ipv6.conf.all.forwarding=1을 설정하십시오",
+  "ipv6-without-route":
+    "호스트에 IPv6 기본 경로가 없습니다. 기본 경로를 구성하거나 라우터에서 경로를 받는 인터페이스에 accept_ra=2를 설정하십시오",
+  "layer2-has-no-lan": "레이어 2 오버레이에는 업링크, VLAN, 플로팅 IP가 없습니다",
+  "nic-move-busy": "마이그레이션, 일시 중단 또는 핫 플러그 중에는 {nic} NIC의 네트워크를 변경할 수 없습니다. 끝난 뒤 다시 시도하십시오",
+  "nic-move-host-down":
+    "{host} 호스트가 응답하지 않는 동안에는 {nic} NIC의 네트워크를 변경할 수 없습니다. 호스트가 응답하면 다시 시도하십시오",
+  "nic-move-mtu-differs":
+    "게스트가 실행 중인 동안 {nic} NIC의 MTU({old})는 유지되며 네트워크의 MTU({new})와 다릅니다. NIC를 분리한 뒤 다시 추가하거나 먼저 가상 머신을 중지하십시오",
+  "nic-move-needs-tap":
+    "게스트가 실행 중인 동안에는 {nic} NIC를 브리지나 가상 기능(VF)에서 이동하거나 가상 기능으로 이동할 수 없습니다. 먼저 가상 머신을 중지하십시오",
+  "nics-in-overlapping-subnets":
+    "{vm} 가상 머신의 NIC가 서브넷이 겹치는 {network}, {other} 네트워크에 연결됩니다. 둘 중 하나만 사용하십시오",
+  "outbound-ipv6-needs-nat": "아웃바운드 IPv6에는 NAT와 IPv6가 필요합니다. 둘 다 켜거나 아웃바운드 IPv6를 끄십시오",
+  "outbound-range-outside-subnets":
+    "{range} 범위가 호스트의 서브넷 안에 있지 않습니다. 호스트의 기본 경로가 있는 LAN에서 미사용 주소를 선택하십시오",
+  "outbound-range-overlaps": "{network} 네트워크의 아웃바운드 주소({range})와 겹칩니다. 같은 범위나 겹치지 않는 범위를 사용하십시오",
+  "outbound-range-size": "호스트마다 주소를 하나씩 사용하므로 주소가 {min}~{max}개 있어야 합니다",
+  "outbound-range-used": "{ip}: 호스트, 서버, 펜스 장치 또는 플로팅 IP 범위의 주소입니다. 미사용 주소를 선택하십시오",
+  "path-outbound-ipv6-failed": "게스트가 IPv6로 외부에 연결할 수 없습니다. {why}",
+  "probes-only-ipv4": "프로브는 IPv4만 사용합니다",
+  "profile-options-need-mac-filter":
+    "{profile} 프로파일의 주소 필터와 포트 격리는 MAC 필터를 사용하고 트렁크와 가상 기능(VF)이 없을 때만 사용할 수 있습니다. 이 설정을 함께 변경하십시오",
+  "router-spans-projects":
+    "{router} 라우터에 소유자가 다른 {network} 네트워크가 있습니다. 다른 라우터를 사용하거나 두 네트워크의 소유자를 같게 하십시오",
+  "router-too-large": "{router} 라우터의 네트워크는 최대 {max}개입니다. 다른 라우터를 사용하십시오",
+  "traffic-address-ambiguous": "{ip} 주소가 여러 네트워크에 있습니다. 가상 머신을 지정하십시오",
+  "traffic-address-filtered": "{vm} 가상 머신의 주소 필터가 이 출발지 주소를 차단합니다",
+  "traffic-address-may-be-filtered": "{vm} 가상 머신의 주소 필터는 해당 NIC의 주소만 허용합니다",
+  "traffic-ipv6-not-public": "{ip} 주소는 사설 주소이거나 호스트 또는 서버의 서브넷에 속하므로 게스트가 접근할 수 없습니다",
+  "traffic-layer2-only": "{network} 네트워크는 레이어 2 오버레이이므로 트래픽을 라우팅할 게스트가 필요합니다",
+  "traffic-ports-isolated": "두 NIC 모두 {network} 네트워크의 격리된 포트입니다",
+  "traffic-routed": "{network} 네트워크는 {other} 네트워크로 라우팅됩니다",
   // Storage domains, disks and guest files.
   "clone-differs-from-source": "복제본은 원본의 펌웨어, 머신 유형, 디스크를 유지해야 합니다. 복제한 뒤 변경하십시오",
   "copy-too-small": "{disk}의 크기는 {size}이며 사본은 더 작을 수 없습니다",

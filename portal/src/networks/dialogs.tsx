@@ -10,8 +10,8 @@ import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { shellQuote } from "../sanitize.ts";
 import { changesOf, cliOptions, draftOf, type NetworkDraft, parseMtu } from "./network-draft.ts";
-import { networkApiPath, type NetworkView } from "./networks.ts";
-import { parseHostUplinks, parseVlan } from "./syntax.ts";
+import { NETWORK_KINDS, networkApiPath, type NetworkView, useNetworkChoices } from "./networks.ts";
+import { parseHostUplinks, parseIpv4Range, parseVlan } from "./syntax.ts";
 
 /** Creates a network if `network` is `null`. */
 export function NetworkDialog({ network, close }: { network: NetworkView | null; close: () => void }) {
@@ -30,7 +30,7 @@ export function NetworkDialog({ network, close }: { network: NetworkView | null;
   const isComplete = changes !== null && (network ? Object.keys(changes).length > 0 : name !== "");
   const dryRun = useDryRun(isComplete ? writeRequest : null);
   const does = network ? catalog.actions.save : catalog.actions.create;
-  const Fields = draft.kind === "overlay" ? OverlayFields : PhysicalFields;
+  const Fields = { overlay: OverlayFields, layer2: Layer2Fields, physical: PhysicalFields }[draft.kind];
   return (
     <Dialog
       title={network ? catalog.actions.changeOf(name) : texts.create}
@@ -43,18 +43,11 @@ export function NetworkDialog({ network, close }: { network: NetworkView | null;
       close={close}
     >
       {network ? (
-        <p className="aside">{texts.editLimits[network.kind]}</p>
+        <p className="aside">{texts.editLimits[initial.kind]}</p>
       ) : (
         <div className="side-by-side">
           <Field label={catalog.columns.name} value={typedName} change={setName} autoFocus />
-          <Choice
-            label={texts.kind}
-            {...bind("kind")}
-            of={[
-              ["overlay", texts.kinds.overlay],
-              ["physical", texts.kinds.physical],
-            ]}
-          />
+          <Choice label={texts.kind} {...bind("kind")} of={NETWORK_KINDS.map((it) => [it, texts.kinds[it]] as const)} />
         </div>
       )}
       <Fields bind={bind} initial={initial} />
@@ -83,19 +76,53 @@ function MtuField(props: { value: string; change: (value: string) => void; place
 function OverlayFields({ bind, initial }: { bind: Bind; initial: NetworkDraft }) {
   const texts = useCatalog().networks;
   const switchStates = useSwitchStates();
+  const routers = useNetworkChoices()?.flatMap(({ options }) => options?.router ?? []) ?? [];
+  const outbound = bind("outboundAddresses");
   return (
     <>
       <div className="side-by-side">
         <Field label={texts.subnet} {...bind("subnet")} placeholder={initial.subnet || texts.automatic} />
         <MtuField {...bind("mtu")} placeholder={initial.mtu || texts.automatic} />
+        <Choice label={texts.encryption} {...bind("encryption")} of={switchStates} />
       </div>
       <div className="side-by-side">
         <Choice label={texts.nat} {...bind("nat")} of={switchStates} />
-        <Choice label={texts.encryption} {...bind("encryption")} of={switchStates} />
+        <Choice label="IPv6" {...bind("ipv6")} of={switchStates} />
+        <Choice label={texts.outboundIpv6} {...bind("outboundIpv6")} of={switchStates} />
       </div>
-      <Choice label="IPv6" {...bind("ipv6")} of={switchStates} />
       <p className="aside">{texts.ipv6Help}</p>
       <Field label={texts.allow} {...bind("allow")} means={texts.allowHelp} />
+      <div className="side-by-side">
+        <Field label={texts.router} {...bind("router")} known={routers} means={texts.routerHelp} />
+        <Field
+          label={texts.outboundAddresses}
+          {...outbound}
+          placeholder={texts.hostAddresses}
+          means={texts.outboundAddressesHelp}
+          syntaxError={parseIpv4Range(outbound.value) === null && texts.outboundAddressesSyntax}
+        />
+      </div>
+    </>
+  );
+}
+
+function Layer2Fields({ bind, initial }: { bind: Bind; initial: NetworkDraft }) {
+  const texts = useCatalog().networks;
+  const switchStates = useSwitchStates();
+  const isNew = initial.kind !== "layer2";
+  return (
+    <>
+      {isNew && <p className="aside">{texts.layer2Help}</p>}
+      <div className="side-by-side">
+        <MtuField {...bind("mtu")} placeholder={initial.mtu || texts.automatic} />
+        <Choice label={texts.encryption} {...bind("encryption")} of={switchStates} />
+      </div>
+      {!isNew && (
+        <>
+          <Choice label={texts.required} {...bind("required")} of={switchStates} />
+          <p className="aside">{texts.requiredHelp}</p>
+        </>
+      )}
     </>
   );
 }

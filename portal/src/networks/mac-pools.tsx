@@ -15,7 +15,7 @@ import { clusterPage } from "../page-paths.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { MacPoolView } from "./networks.ts";
 import { AddressUsage } from "./status.tsx";
-import { formatMacRange, parseMacRanges } from "./syntax.ts";
+import { formatAddressRange, parseMacRanges } from "./syntax.ts";
 
 /** Reading the pools needs a role on the site. */
 export function MacPools() {
@@ -28,7 +28,7 @@ export function MacPools() {
       rows={useItem<MacPoolView[]>("/v1/mac-pools")}
       columns={[
         linkColumn(catalog.cluster, (it) => it.cluster_name, clusterPage),
-        { title: texts.macRanges, value: (it) => it.ranges.map(formatMacRange).join(", ") || texts.noMacPool },
+        { title: texts.macRanges, value: (it) => it.ranges.map(formatAddressRange).join(", ") || texts.noMacPool },
         { title: texts.usage, value: (it) => it.used_addresses, cell: (it) => it.ranges.length > 0 && <AddressUsage of={it} /> },
       ]}
       edit={(it, { close }) => <MacPoolDialog pool={it} close={close} />}
@@ -39,10 +39,10 @@ export function MacPools() {
 function MacPoolDialog({ pool, close }: { pool: MacPoolView; close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
-  const initial = pool.ranges.map(formatMacRange);
+  const initial = pool.ranges.map(formatAddressRange);
   const [text, setText] = useState(initial.join(", "));
   const ranges = parseMacRanges(text);
-  const wanted = ranges?.map(formatMacRange).join();
+  const wanted = ranges?.map(formatAddressRange).join();
   const isChanged = wanted !== undefined && wanted !== initial.join();
   const writeRequest: WriteRequest = { method: "PUT", path: `/v1/mac-pools/${pool.cluster}`, body: { ranges } };
   const { error } = useDryRun(isChanged ? writeRequest : null);

@@ -1,20 +1,23 @@
-// The form state for a network of either kind, and its conversion to a request body and to CLI options.
+// The form state for a network of any kind, and its conversion to a request body and to CLI options.
 
 import { parseWhole } from "../admin/draft.ts";
 import { shellQuote } from "../sanitize.ts";
-import type { NetworkView } from "./networks.ts";
-import { formatHostUplinks, parseHostUplinks, parseVlan } from "./syntax.ts";
+import { kindOf, type NetworkKind, type NetworkView, type Range } from "./networks.ts";
+import { formatAddressRange, formatHostUplinks, parseHostUplinks, parseIpv4Range, parseVlan } from "./syntax.ts";
 
 type Switch = "on" | "off";
 
 export interface NetworkDraft {
-  kind: NetworkView["kind"];
+  kind: NetworkKind;
   mtu: string;
   subnet: string;
   nat: Switch;
   encryption: Switch;
   ipv6: Switch;
   allow: string;
+  router: string;
+  outboundAddresses: string;
+  outboundIpv6: Switch;
   vlan: string;
   uplink: string;
   hostUplinks: string;
@@ -23,12 +26,17 @@ export interface NetworkDraft {
 
 /** The API's `NetworkPatch`. */
 interface NetworkPatch {
+  /** Only for a new network. */
+  layer2?: true;
   mtu?: number;
   subnet?: string;
   nat?: boolean;
   encrypted?: boolean;
   ipv6?: boolean;
   allow?: string[];
+  router?: string | null;
+  outbound_addresses?: Range<string> | null;
+  outbound_ipv6?: boolean;
   /** 0 is untagged. */
   vlan?: number;
   /** An empty uplink restores the default. */
@@ -46,6 +54,9 @@ const DEFAULTS: NetworkDraft = {
   encryption: "on",
   ipv6: "off",
   allow: "",
+  router: "",
+  outboundAddresses: "",
+  outboundIpv6: "off",
   vlan: "",
   uplink: "",
   hostUplinks: "",
@@ -56,12 +67,23 @@ export const onOff = (isOn: boolean): Switch => (isOn ? "on" : "off");
 
 export function draftOf(network: NetworkView | null): NetworkDraft {
   if (!network) return DEFAULTS;
-  const common = { ...DEFAULTS, kind: network.kind, mtu: String(network.mtu) };
+  const common = { ...DEFAULTS, kind: kindOf(network), mtu: String(network.mtu) };
   if (network.kind === "overlay") {
-    const { subnet, nat, encrypted, ipv6_subnet, allow } = network;
-    return { ...common, subnet, nat: onOff(nat), encryption: onOff(encrypted), ipv6: onOff(Boolean(ipv6_subnet)), allow: allow.join(", ") };
+    const { subnet, nat, encrypted, ipv6_subnet, allow, options } = network;
+    return {
+      ...common,
+      subnet,
+      nat: onOff(nat),
+      encryption: onOff(encrypted),
+      ipv6: onOff(Boolean(ipv6_subnet)),
+      allow: allow.join(", "),
+      router: options?.router ?? "",
+      outboundAddresses: options?.outbound_addresses ? formatAddressRange(options.outbound_addresses) : "",
+      outboundIpv6: onOff(options?.outbound_ipv6 === true),
+    };
   }
-  const { vlan, uplink, host_uplinks, required } = network;
+  const { vlan, uplink, host_uplinks, required, layer2 } = network;
+  if (layer2) return { ...common, encryption: onOff(layer2.encrypted), required: onOff(required) };
   return {
     ...common,
     vlan: String(vlan ?? ""),
@@ -76,13 +98,17 @@ export const parseMtu = (text: string) => (text.trim() === "" ? undefined : pars
 
 /** Returns the settings that differ from `initial`, or `null` if a field is malformed. */
 export function changesOf(draft: NetworkDraft, initial: NetworkDraft): NetworkPatch | null {
-  const changes = draft.kind === "overlay" ? overlayChanges(draft, initial) : physicalChanges(draft, initial);
+  const changes = { overlay: overlayChanges, layer2: layer2Changes, physical: physicalChanges }[draft.kind](draft, initial);
   const mtu = parseMtu(draft.mtu);
   if (mtu === null) return null;
   return changes && { ...changes, ...(mtu !== undefined && String(mtu) !== initial.mtu && { mtu }) };
 }
 
-function overlayChanges(draft: NetworkDraft, initial: NetworkDraft): NetworkPatch {
+function overlayChanges(draft: NetworkDraft, initial: NetworkDraft): NetworkPatch | null {
+  const outbound = parseIpv4Range(draft.outboundAddresses);
+  if (outbound === null) return null;
+  // The CLI reads `none` as no router, so it could not name a router with that name.
+  const router = draft.router.trim() === "none" ? "" : draft.router.trim();
   const subnet = draft.subnet.trim();
   const allow = draft.allow.split(/[\s,]+/).filter(Boolean);
   return {
@@ -91,6 +117,18 @@ function overlayChanges(draft: NetworkDraft, initial: NetworkDraft): NetworkPatc
     ...(draft.encryption !== initial.encryption && { encrypted: draft.encryption === "on" }),
     ...(draft.ipv6 !== initial.ipv6 && { ipv6: draft.ipv6 === "on" }),
     ...(allow.join(", ") !== initial.allow && { allow }),
+    ...(router !== initial.router && { router: router || null }),
+    ...((outbound ? formatAddressRange(outbound) : "") !== initial.outboundAddresses && { outbound_addresses: outbound ?? null }),
+    ...(draft.outboundIpv6 !== initial.outboundIpv6 && { outbound_ipv6: draft.outboundIpv6 === "on" }),
+  };
+}
+
+function layer2Changes(draft: NetworkDraft, initial: NetworkDraft): NetworkPatch {
+  const isNew = initial.kind !== "layer2";
+  return {
+    ...(isNew && { layer2: true }),
+    ...(draft.encryption !== initial.encryption && { encrypted: draft.encryption === "on" }),
+    ...(!isNew && draft.required !== initial.required && { required: draft.required === "on" }),
   };
 }
 
@@ -113,7 +151,9 @@ function physicalChanges(draft: NetworkDraft, initial: NetworkDraft): NetworkPat
 
 export function cliOptions(patch: NetworkPatch): string[] {
   const { subnet, mtu, nat, encrypted, ipv6, allow, vlan, uplink, host_uplinks = {}, required } = patch;
+  const { layer2, router, outbound_addresses, outbound_ipv6 } = patch;
   return [
+    ...(layer2 ? ["--layer2"] : []),
     ...(subnet === undefined ? [] : [`--subnet ${shellQuote(subnet)}`]),
     ...(vlan === undefined ? [] : [`--vlan ${vlan || "none"}`]),
     ...(uplink === undefined ? [] : [`--uplink ${uplink ? shellQuote(uplink) : "''"}`]),
@@ -123,6 +163,11 @@ export function cliOptions(patch: NetworkPatch): string[] {
     ...(encrypted === undefined ? [] : [`--encrypt ${onOff(encrypted)}`]),
     ...(ipv6 === undefined ? [] : [`--ipv6 ${onOff(ipv6)}`]),
     ...(allow?.length === 0 ? ["--no-allow"] : (allow ?? []).map((cidr) => `--allow ${shellQuote(cidr)}`)),
+    ...(router === undefined ? [] : [`--router ${shellQuote(router ?? "none")}`]),
+    ...(outbound_addresses === undefined
+      ? []
+      : [`--outbound-addresses ${outbound_addresses ? formatAddressRange(outbound_addresses) : "none"}`]),
+    ...(outbound_ipv6 === undefined ? [] : [`--outbound-ipv6 ${onOff(outbound_ipv6)}`]),
     ...(required === undefined ? [] : [`--required ${onOff(required)}`]),
   ];
 }

@@ -1,4 +1,4 @@
-// Overlay and physical networks from `/v1/networks`, and MAC pools from `/v1/mac-pools`.
+// Overlays, layer 2 overlays and physical networks from `/v1/networks`, and MAC pools from `/v1/mac-pools`.
 
 import { useEffect, useState } from "react";
 import { item } from "../api.ts";
@@ -8,9 +8,17 @@ import type { Schema } from "../schemas.ts";
 
 export type OverlayNetwork = Extract<NetworkView, { kind: "overlay" }>;
 
+/** Includes layer 2 overlays. Their `uplink` names a tunnel for old clients, and is not shown. */
 export type PhysicalNetwork = Extract<NetworkView, { kind: "physical" }>;
 
 export type NetworkView = Schema<"NetworkView">;
+
+export const NETWORK_KINDS = ["overlay", "layer2", "physical"] as const;
+
+export type NetworkKind = (typeof NETWORK_KINDS)[number];
+
+/** The API reports a layer 2 overlay as a physical network, because released clients know only two kinds. */
+export const kindOf = (network: NetworkView): NetworkKind => (network.layer2 ? "layer2" : network.kind);
 
 /** Both bounds are included. */
 export interface Range<T> {
@@ -21,6 +29,10 @@ export interface Range<T> {
 export const NIC_FILTERS = ["mac", "vlan", "none"] as const;
 
 export type NicProfile = Schema<"NicProfile">;
+
+export type ProfileOptions = Schema<"ProfileOptions">;
+
+export type FurtherAddresses = Schema<"FurtherAddressesView">;
 
 export type AddressView = Schema<"AddressView">;
 
@@ -52,7 +64,8 @@ export const networkApiPath = (name: string) => `/v1${networkPage(name)}`;
 export const nicApiPath = (vm: string, nic: string) => `/v1/vms/${vm}/nics/${encodeURIComponent(nic)}`;
 
 /** Returns the subnet of an overlay network or the VLAN of a physical one, to show beside its name. */
-export function segmentOf(network: NetworkView, texts: { untagged: string }): string {
+export function segmentOf(network: NetworkView, texts: { untagged: string; layer2: string }): string {
+  if (network.layer2) return texts.layer2;
   if (network.kind === "overlay") return network.subnet;
   return network.vlan === null ? texts.untagged : `VLAN ${network.vlan}`;
 }

@@ -13,6 +13,8 @@ interface Props {
   change: (nic: NicDraft) => void;
   /** Offers to create no NIC. */
   isOptional?: boolean;
+  /** Offers no host bridge. */
+  isNetworkRequired?: boolean;
   bridgeError?: Error | null;
   autoFocus?: boolean;
 }
@@ -39,11 +41,12 @@ export function NicForm(props: Props) {
   );
 }
 
-function AttachmentFields({ networks, nic, change, isOptional = false, bridgeError = null, autoFocus = false }: Props) {
+export function AttachmentFields(props: Props) {
+  const { networks, nic, change, isOptional = false, isNetworkRequired = false, bridgeError = null, autoFocus = false } = props;
   const catalog = useCatalog();
   const texts = catalog.networks;
   // The bridge of a copied NIC stays visible, because the request includes it.
-  const hasBridge = useMayUseHostResources() || nic.bridge !== "";
+  const hasBridge = (useMayUseHostResources() || nic.bridge !== "") && !isNetworkRequired;
   if (networks.length === 0 && !hasBridge) return <p className="aside">{catalog.vmForm.noProjectNetwork}</p>;
   const selected = networks.find(({ name }) => name === networkOf(nic.source));
   return (

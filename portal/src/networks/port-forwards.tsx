@@ -1,4 +1,4 @@
-// The table of port forwards, and the dialogs that create and delete one.
+// The table of port forwards, and the dialogs that create and delete them.
 
 import { useState } from "react";
 import { DryRunPreview, useDryRun } from "../actions/dry-run.tsx";
@@ -8,26 +8,47 @@ import { linkColumn } from "../admin/columns.tsx";
 import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
+import { FormDialog } from "../components/form-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { vmPage } from "../page-paths.ts";
 import { useSeesSite } from "../session.ts";
-import { DialogButton } from "../storage/dialogs.tsx";
-import { FORWARD_PROTOCOLS, forwardName, FORWARDS_API_PATH, type PortForward, type InboundListProps } from "./inbound.ts";
+import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
+import {
+  FORWARD_PROTOCOLS,
+  forwardName,
+  type ForwardRange,
+  forwardRanges,
+  FORWARDS_API_PATH,
+  type PortForward,
+  type InboundListProps,
+} from "./inbound.ts";
 import { networkPage } from "./networks.ts";
 import { InboundStatus } from "./status.tsx";
-import { MAX_PORT, parseCount } from "./syntax.ts";
+import { formatRanges, MAX_PORT, parseCount, parsePortRange } from "./syntax.ts";
 import { targetArgument, TargetFields, useTargetSelection } from "./target.tsx";
+
+/** Each port of a range is an event. */
+const EVENTS_PREVIEWED = 3;
+
+type HostPorts = Parameters<typeof forwardName>[0];
+
+const deletionRequest = (ports: HostPorts): WriteRequest => ({ method: "DELETE", path: `${FORWARDS_API_PATH}/${forwardName(ports)}` });
+const deletionCommand = (ports: HostPorts) => `quorate network forward delete ${forwardName(ports)}`;
+
+function targetOf({ target_ip, target_port, ports }: ForwardRange): string {
+  return `${target_ip ?? ""}:${formatRanges([{ first: target_port, last: target_port + ports.last - ports.first }])}`;
+}
 
 export function PortForwards({ vm = null, hideIfEmpty }: InboundListProps) {
   const catalog = useCatalog();
   const texts = catalog.inbound;
   const seesSite = useSeesSite();
   const { value, error } = useItem<PortForward[]>(FORWARDS_API_PATH);
-  const rows = value?.filter((it) => vm === null || it.vm === vm) ?? null;
+  const rows = value && forwardRanges(value.filter((it) => vm === null || it.vm === vm));
   if (hideIfEmpty && !rows?.length) return null;
   return (
-    <TableSection<PortForward>
+    <TableSection<ForwardRange>
       id="port-forwards"
       label={texts.forwards}
       beside={<DialogButton text={texts.addForward} dialog={({ close }) => <PortForwardDialog vm={vm} close={close} />} />}
@@ -38,15 +59,43 @@ export function PortForwards({ vm = null, hideIfEmpty }: InboundListProps) {
         vm === null && linkColumn(catalog.vm, (it) => it.vm_name, vmPage),
         { title: catalog.nic, value: (it) => it.nic },
         linkColumn(catalog.networks.network, (it) => it.network, seesSite && networkPage),
-        { title: texts.target, value: (it) => `${it.target_ip ?? ""}:${it.target_port}` },
+        { title: texts.target, value: targetOf },
         { title: catalog.columns.status, cell: (it) => <InboundStatus of={it} /> },
       ]}
-      deletion={{
-        warning: texts.deleteForwardWarning,
-        request: (it) => ({ method: "DELETE", path: `${FORWARDS_API_PATH}/${forwardName(it)}` }),
-        command: (it) => `quorate network forward delete ${forwardName(it)}`,
-      }}
+      actions={(it) => [
+        it.ports.first < it.ports.last && { text: texts.deletePorts, dialog: (props) => <DeletePortsDialog {...props} range={it} /> },
+      ]}
+      deletion={{ warning: texts.deleteForwardWarning, request: deletionRequest, command: deletionCommand }}
     />
+  );
+}
+
+/** Deletes a part of a row, which may have been created as separate forwards. */
+function DeletePortsDialog({ range, ...dialogProps }: DialogBaseProps & { range: ForwardRange }) {
+  const catalog = useCatalog();
+  const texts = catalog.inbound;
+  const [text, setText] = useState("");
+  const ports = parsePortRange(text);
+  const part = ports && range.ports.first <= ports.first && ports.last <= range.ports.last ? { ...range, ports } : null;
+  const help = texts.portsWithin(formatRanges([range.ports]));
+  return (
+    <FormDialog
+      {...dialogProps}
+      does={catalog.networks.delete}
+      isLossy
+      request={part && deletionRequest(part)}
+      {...(part && { command: deletionCommand(part) })}
+    >
+      <Field
+        label={texts.hostPort}
+        value={text}
+        change={setText}
+        means={help}
+        syntaxError={text.trim() !== "" && !part && help}
+        autoFocus
+      />
+      <p>{texts.deleteForwardWarning}</p>
+    </FormDialog>
   );
 }
 
@@ -58,9 +107,12 @@ function PortForwardDialog({ vm, close }: { vm: string | null; close: () => void
   const [targetPortText, setTargetPortText] = useState("");
   const selection = useTargetSelection(vm);
   const { target } = selection;
-  const port = parseCount(portText, MAX_PORT);
-  const targetPort = parseCount(targetPortText.trim() || portText, MAX_PORT);
-  const body = { protocol, port, vm: target?.vm, nic: target?.nic, target_port: targetPort };
+  const ports = parsePortRange(portText);
+  const port = ports?.first ?? null;
+  const isRange = ports !== null && ports.first < ports.last;
+  const targetPort = targetPortText.trim() === "" ? port : parseCount(targetPortText, MAX_PORT);
+  const name = ports ? forwardName({ protocol, ports }) : `${protocol}/PORT`;
+  const body = { protocol, port, ...(isRange && { last_port: ports.last }), vm: target?.vm, nic: target?.nic, target_port: targetPort };
   const writeRequest: WriteRequest = { method: "POST", path: FORWARDS_API_PATH, body };
   const isComplete = port !== null && targetPort !== null && target !== null;
   const dryRun = useDryRun(isComplete ? writeRequest : null);
@@ -71,8 +123,8 @@ function PortForwardDialog({ vm, close }: { vm: string | null; close: () => void
       title={texts.addForward}
       does={texts.add}
       isReady={isComplete && !dryRun.error}
-      command={`quorate network forward create ${protocol}/${port ?? "PORT"} ${targetArgument(target)}${portSuffix}`}
-      submit={() => write(writeRequest).then(() => lastCompletedAction.set(`${texts.addForward}: ${protocol}/${portText.trim()}`))}
+      command={`quorate network forward create ${name} ${targetArgument(target)}${portSuffix}`}
+      submit={() => write(writeRequest).then(() => lastCompletedAction.set(`${texts.addForward}: ${name}`))}
       close={close}
     >
       <p className="aside">{texts.forwardHelp}</p>
@@ -87,11 +139,11 @@ function PortForwardDialog({ vm, close }: { vm: string | null; close: () => void
           label={texts.hostPort}
           value={portText}
           change={setPortText}
-          syntaxError={portText.trim() !== "" && port === null && portSyntax}
+          syntaxError={portText.trim() !== "" && port === null && texts.portRangeSyntax}
           autoFocus
         />
         <Field
-          label={texts.guestPort}
+          label={isRange ? texts.firstGuestPort : texts.guestPort}
           value={targetPortText}
           change={setTargetPortText}
           placeholder={String(port ?? "")}
@@ -99,7 +151,7 @@ function PortForwardDialog({ vm, close }: { vm: string | null; close: () => void
         />
       </div>
       <TargetFields of={selection} isVmFixed={vm !== null} />
-      <DryRunPreview {...dryRun} />
+      <DryRunPreview {...dryRun} limit={EVENTS_PREVIEWED} />
     </Dialog>
   );
 }

@@ -1,4 +1,4 @@
-// The NIC profiles of a physical network, and the dialog that creates and edits them.
+// The NIC profiles of a physical network or a layer 2 overlay, and the dialog that creates and edits them.
 
 import { useState } from "react";
 import { useDryRun } from "../actions/dry-run.tsx";
@@ -6,18 +6,24 @@ import { lastCompletedAction } from "../actions/run-action.ts";
 import { TableSection } from "../admin/admin-table.tsx";
 import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
-import { Choice, Field } from "../components/field.tsx";
+import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { type DeviceMapping, MAPPING_LIST } from "../host-devices/mappings.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
-import { DEFAULT_PROFILE, networkApiPath, NIC_FILTERS, type NicProfile, type PhysicalNetwork } from "./networks.ts";
+import { onOff } from "./network-draft.ts";
+import { DEFAULT_PROFILE, networkApiPath, NIC_FILTERS, type NicProfile, type PhysicalNetwork, type ProfileOptions } from "./networks.ts";
 import { formatRanges, parseTrunk } from "./syntax.ts";
 
 /** The API's defaults. */
-const NEW_PROFILE: NicProfile = { filter: "mac", trunk: [] };
+const NEW_PROFILE: NicProfile & ProfileOptions = { filter: "mac", trunk: [], address_filter: false, isolated: false };
+
+function profilesOf({ profiles, profile_options = {} }: PhysicalNetwork) {
+  const options = new Map(Object.entries(profile_options));
+  return Object.entries(profiles).map(([name, profile]) => ({ name, ...NEW_PROFILE, ...profile, ...options.get(name) }));
+}
 
 const profileApiPath = (network: string, profile: string) => `${networkApiPath(network)}/profiles/${encodeURIComponent(profile)}`;
 
@@ -27,7 +33,8 @@ const vfMappingOf = (mappings: DeviceMapping[], network: PhysicalNetwork, profil
 export function Profiles({ network }: { network: PhysicalNetwork }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
-  const mappings = useItem<DeviceMapping[]>(MAPPING_LIST).value?.filter(({ bus }) => bus === "pci") ?? [];
+  // A virtual function is on the LAN of its device, not on an overlay.
+  const mappings = useItem<DeviceMapping[]>(network.layer2 ? null : MAPPING_LIST).value?.filter(({ bus }) => bus === "pci") ?? [];
   return (
     <TableSection
       id="nic-profiles"
@@ -38,11 +45,15 @@ export function Profiles({ network }: { network: PhysicalNetwork }) {
           dialog={({ close }) => <ProfileDialog network={network} mappings={mappings} profile={null} close={close} />}
         />
       }
-      rows={Object.entries(network.profiles).map(([name, profile]) => ({ name, ...profile }))}
+      rows={profilesOf(network)}
       columns={[
         { title: catalog.columns.name, value: (it) => it.name },
         { title: texts.filter, value: (it) => texts.filters[it.filter] },
         { title: texts.trunk, value: (it) => formatRanges(it.trunk) },
+        {
+          title: texts.options,
+          value: (it) => [it.address_filter && texts.addressFilter, it.isolated && texts.isolation].filter(Boolean).join(", "),
+        },
         mappings.length > 0 && { title: catalog.hostDevices.vfMapping, value: (it) => vfMappingOf(mappings, network, it.name) },
       ]}
       edit={(it, { close }) => <ProfileDialog network={network} mappings={mappings} profile={it.name} close={close} />}
@@ -67,21 +78,25 @@ interface DialogProps {
 function ProfileDialog({ network, mappings, profile, close }: DialogProps) {
   const catalog = useCatalog();
   const texts = catalog.networks;
-  const [profiles] = useState(new Map(Object.entries(network.profiles)));
-  const initial = profiles.get(profile ?? "") ?? NEW_PROFILE;
+  const [profiles] = useState(profilesOf(network));
+  const initial = profiles.find(({ name }) => name === profile) ?? NEW_PROFILE;
   const [typedName, setName] = useState("");
   const [filter, setFilter] = useState(initial.filter);
   const [trunkText, setTrunkText] = useState(formatRanges(initial.trunk));
+  const [addressFilter, setAddressFilter] = useState(initial.address_filter);
+  const [isolated, setIsolated] = useState(initial.isolated);
   const currentMapping = vfMappingOf(mappings, network, profile);
   const [chosenMapping, setMapping] = useState("");
   const mapping = chosenMapping || currentMapping;
   const name = profile ?? typedName.trim();
   // The request also edits, so creating a profile with an existing name would change the filter of running guests.
-  const isNameTaken = profile === null && profiles.has(name);
+  const isNameTaken = profile === null && profiles.some((it) => it.name === name);
   const trunk = parseTrunk(trunkText);
   const body = {
     ...(filter !== initial.filter && { filter }),
     ...(trunk && formatRanges(trunk) !== formatRanges(initial.trunk) && { trunk }),
+    ...(addressFilter !== initial.address_filter && { address_filter: addressFilter }),
+    ...(isolated !== initial.isolated && { isolated }),
   };
   const path = profileApiPath(network.name, name);
   const writeRequest: WriteRequest = { method: "PUT", ...(mapping ? { path: `${path}/vf-mapping`, body: { mapping } } : { path, body }) };
@@ -93,6 +108,8 @@ function ProfileDialog({ network, mappings, profile, close }: DialogProps) {
   const options = [
     ...(body.filter ? [`--filter ${body.filter}`] : []),
     ...(body.trunk ? [`--trunk ${formatRanges(body.trunk, ",") || "none"}`] : []),
+    ...(body.address_filter === undefined ? [] : [`--address-filter ${onOff(body.address_filter)}`]),
+    ...(body.isolated === undefined ? [] : [`--isolated ${onOff(body.isolated)}`]),
   ];
   return (
     <Dialog
@@ -119,7 +136,7 @@ function ProfileDialog({ network, mappings, profile, close }: DialogProps) {
       {!mapping && (
         <>
           <Choice label={texts.filter} value={filter} change={setFilter} of={NIC_FILTERS.map((it) => [it, texts.filters[it]] as const)} />
-          <p className="aside">{texts.filterHelp[filter]}</p>
+          <p className="aside">{network.layer2 && filter === "none" ? texts.layer2FilterHelp : texts.filterHelp[filter]}</p>
         </>
       )}
       {!mapping && network.vlan === null && (
@@ -130,6 +147,12 @@ function ProfileDialog({ network, mappings, profile, close }: DialogProps) {
           means={texts.trunkHelp}
           syntaxError={trunk === null && texts.trunkSyntax}
         />
+      )}
+      {!mapping && (
+        <>
+          <Checkbox label={texts.addressFilter} value={addressFilter} change={setAddressFilter} means={texts.addressFilterHelp} />
+          <Checkbox label={texts.isolation} value={isolated} change={setIsolated} means={texts.isolationHelp} />
+        </>
       )}
       {error && <RequestError error={error} />}
     </Dialog>

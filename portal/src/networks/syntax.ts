@@ -53,7 +53,20 @@ export function parsePorts(text: string): Range<number>[] | null {
   return ranges?.every(({ first, last }) => Math.max(first, last) <= MAX_PORT) ? ranges : null;
 }
 
-export const formatMacRange = ({ first, last }: Range<string>) => `${first}-${last}`;
+/** Parses one port or one ascending range. */
+export function parsePortRange(text: string): Range<number> | null {
+  const [range, ...others] = parsePorts(text) ?? [];
+  return range && others.length === 0 && range.first >= 1 && range.first <= range.last ? range : null;
+}
+
+/** Returns `undefined` for an empty text. */
+export function parseIpv4Range(text: string): Range<string> | null | undefined {
+  if (text.trim() === "") return undefined;
+  const [range = null, ...others] = parseRanges(text, IPV4) ?? [];
+  return others.length === 0 ? range : null;
+}
+
+export const formatAddressRange = ({ first, last }: Range<string>) => `${first}-${last}`;
 
 export function formatRanges(ranges: readonly Range<number>[], separator = ", "): string {
   return ranges.map(({ first, last }) => (first === last ? first : `${first}-${last}`)).join(separator);
@@ -74,6 +87,14 @@ export function parseCidrs(text: string): string[] | null {
   if (!parts.every((part) => CIDR.test(part))) return null;
   return parts.map((part) => (part.includes("/") ? part : `${part}/${part.includes(":") ? 128 : 32}`));
 }
+
+export function parseIpv4Cidrs(text: string): string[] | null {
+  const cidrs = parseCidrs(text);
+  return cidrs?.every((it) => IPV4_SUBNET.test(it)) ? cidrs : null;
+}
+
+/** Omits the prefix length of single addresses. */
+export const formatIpv4Cidrs = (cidrs: readonly string[], separator = ", ") => cidrs.map((it) => it.replace(/\/32$/, "")).join(separator);
 
 const hasPrefix = (text: string) => CIDR.test(text) && text.includes("/");
 const isIp = (text: string) => CIDR.test(text) && !text.includes("/");

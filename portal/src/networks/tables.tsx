@@ -1,12 +1,13 @@
-// The tables of the addresses of an overlay network, and of the NICs of a physical network or a security group.
+// The tables of the addresses of a network, and of the NICs of a physical network or a security group.
 
 import { TableSection } from "../admin/admin-table.tsx";
-import { linkColumn, statusColumn } from "../admin/columns.tsx";
+import { ErrorNotice, linkColumn, statusColumn } from "../admin/columns.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { hostPage, vmPage } from "../page-paths.ts";
 import { useSeesSite } from "../session.ts";
-import { type AddressView, networkPage, type NicView } from "./networks.ts";
+import { type AddressView, type FurtherAddresses, networkPage, type NicView } from "./networks.ts";
 import type { GroupMember } from "./security-groups.ts";
+import { formatIpv4Cidrs } from "./syntax.ts";
 
 export function Addresses({ addresses }: { addresses: readonly AddressView[] }) {
   const catalog = useCatalog();
@@ -28,6 +29,39 @@ export function Addresses({ addresses }: { addresses: readonly AddressView[] }) 
         { title: texts.dnsName, value: (it) => it.dns_name },
         linkColumn(catalog.host, (it) => it.host_name, hostPage),
       ]}
+    />
+  );
+}
+
+export function FurtherAddressTable({ nics }: { nics: readonly FurtherAddresses[] }) {
+  const catalog = useCatalog();
+  const texts = catalog.networks;
+  return (
+    <TableSection<FurtherAddresses>
+      id="further-addresses"
+      label={texts.furtherAddresses}
+      rows={nics}
+      keyOf={({ vm, nic }) => `${vm} ${nic}`}
+      columns={[
+        linkColumn(catalog.vm, (it) => it.vm_name, vmPage),
+        { title: catalog.nic, value: (it) => it.nic },
+        { title: texts.addresses, value: (it) => formatIpv4Cidrs(it.addresses) },
+      ]}
+    />
+  );
+}
+
+/** An address is `null` if the range has none for that host. */
+export function OutboundAddresses({ byHost }: { byHost: Readonly<Record<string, string | null>> }) {
+  const catalog = useCatalog();
+  const texts = catalog.networks;
+  return (
+    <TableSection<{ name: string; ip: string | null }>
+      id="outbound-addresses"
+      label={texts.outboundAddresses}
+      rows={Object.entries(byHost).map(([name, ip]) => ({ name, ip }))}
+      columns={[linkColumn(catalog.host, (it) => it.name, hostPage), { title: texts.ip, value: (it) => it.ip ?? catalog.none }]}
+      notice={(it) => it.ip === null && <ErrorNotice reason={texts.noOutboundAddress} />}
     />
   );
 }

@@ -7,7 +7,7 @@ import { useItem } from "../item.ts";
 import { SiteApiAddress } from "../networks/api-address.tsx";
 import { FloatingIps } from "../networks/floating-ips.tsx";
 import { FloatingRanges } from "../networks/floating-ranges.tsx";
-import type { NetworkView } from "../networks/networks.ts";
+import { kindOf, type NetworkView } from "../networks/networks.ts";
 import { PortForwards } from "../networks/port-forwards.tsx";
 import { useSeesSite } from "../session.ts";
 
@@ -24,7 +24,7 @@ export function InboundAccessPage() {
     <Page title={texts.title} actions={<Commands of={commands} />}>
       <PortForwards />
       <FloatingIps />
-      {seesSite && <FloatingRanges networks={networks.filter(({ kind }) => kind === "physical").map(({ name }) => name)} />}
+      {seesSite && <FloatingRanges networks={networks.filter((it) => kindOf(it) === "physical").map(({ name }) => name)} />}
       {seesSite && <SiteApiAddress />}
     </Page>
   );

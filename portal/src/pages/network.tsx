@@ -1,8 +1,8 @@
 // The network page: settings, problems, connectivity check and history, with the DHCP options and addresses of an overlay
-// network, or the NICs, profiles and floating IP range of a physical one.
+// network, or the NICs and profiles of a layer 2 overlay or a physical network.
 
-import { useState } from "react";
-import { useLocation } from "wouter";
+import { Fragment, useState } from "react";
+import { Link, useLocation } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
 import { Commands } from "../components/commands.tsx";
 import { History } from "../components/log.tsx";
@@ -14,11 +14,19 @@ import { DetailsPage } from "../networks/details-page.tsx";
 import { DhcpOptions } from "../networks/dhcp.tsx";
 import { DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
 import { FloatingRanges } from "../networks/floating-ranges.tsx";
-import { networkApiPath, type NetworkDetails, type NetworkView, type OverlayNetwork, type PhysicalNetwork } from "../networks/networks.ts";
+import {
+  kindOf,
+  networkApiPath,
+  type NetworkDetails,
+  networkPage,
+  type NetworkView,
+  type OverlayNetwork,
+  type PhysicalNetwork,
+} from "../networks/networks.ts";
 import { Profiles } from "../networks/profiles.tsx";
 import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
-import { formatHostUplinks } from "../networks/syntax.ts";
-import { Addresses, Nics } from "../networks/tables.tsx";
+import { formatAddressRange, formatHostUplinks } from "../networks/syntax.ts";
+import { Addresses, FurtherAddressTable, Nics, OutboundAddresses } from "../networks/tables.tsx";
 import { shellQuote } from "../sanitize.ts";
 import { RequiredGroup } from "../networks/required-group.tsx";
 
@@ -37,7 +45,11 @@ export function NetworkPage({ name }: { name: string }) {
           <NetworkProblems network={network} />
           <div className="sections">
             <div className="columns">
-              {network.kind === "overlay" ? <OverlaySettings network={network} /> : <PhysicalSettings network={network} />}
+              {network.kind === "overlay" ? (
+                <OverlaySettings network={network} routed={network.routed_networks ?? []} />
+              ) : (
+                <PhysicalSettings network={network} />
+              )}
               {network.kind === "overlay" && <DhcpOptions network={network} />}
               <RequiredGroup network={network.name} />
             </div>
@@ -47,9 +59,11 @@ export function NetworkPage({ name }: { name: string }) {
               <>
                 <Nics nics={network.nics} />
                 <Profiles network={network} />
-                <FloatingRanges networks={[network.name]} isOnNetworkPage />
+                {!network.layer2 && <FloatingRanges networks={[network.name]} isOnNetworkPage />}
               </>
             )}
+            {network.further_addresses && <FurtherAddressTable nics={network.further_addresses} />}
+            {network.host_outbound_addresses && <OutboundAddresses byHost={network.host_outbound_addresses} />}
             <ConnectivityCheck network={network.name} />
             <History entity={`network/${network.name}`} />
           </div>
@@ -87,9 +101,16 @@ function Actions({ network }: { network: NetworkView }) {
   );
 }
 
-function OverlaySettings({ network }: { network: OverlayNetwork }) {
+function OverlaySettings({ network, routed }: { network: OverlayNetwork; routed: readonly string[] }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
+  const { router, outbound_addresses, outbound_ipv6 } = network.options ?? {};
+  const routedLinks = routed.map((name, index) => (
+    <Fragment key={name}>
+      {index > 0 && ", "}
+      <Link href={networkPage(name)}>{name}</Link>
+    </Fragment>
+  ));
   return (
     <Section title={catalog.machine}>
       <Facts
@@ -102,6 +123,12 @@ function OverlaySettings({ network }: { network: OverlayNetwork }) {
           [texts.domain, network.domain],
           [texts.mtu, network.mtu],
           [texts.nat, network.nat ? texts.on : texts.off],
+          network.nat || outbound_addresses
+            ? [texts.outboundAddresses, outbound_addresses ? formatAddressRange(outbound_addresses) : texts.hostAddresses]
+            : null,
+          network.ipv6_subnet ? [texts.outboundIpv6, outbound_ipv6 ? texts.on : texts.off] : null,
+          [texts.router, router ?? catalog.none],
+          router ? [texts.routedNetworks, routed.length > 0 ? routedLinks : catalog.none] : null,
           [texts.encryption, network.encrypted ? "WireGuard" : texts.off],
           [texts.allow, network.allow.join(", ") || catalog.none],
           ["VNI", network.vni],
@@ -114,14 +141,19 @@ function OverlaySettings({ network }: { network: OverlayNetwork }) {
 function PhysicalSettings({ network }: { network: PhysicalNetwork }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
+  const transport: [string, string | number][] = network.layer2
+    ? [[texts.encryption, network.layer2.encrypted ? "WireGuard" : texts.off]]
+    : [
+        [texts.vlan, network.vlan ?? texts.untagged],
+        [texts.uplink, network.uplink ?? texts.clusterInterface],
+        [texts.hostUplinks, formatHostUplinks(network.host_uplinks).join(", ") || catalog.none],
+      ];
   return (
     <Section title={catalog.machine}>
       <Facts
         of={[
-          [texts.kind, texts.kinds.physical],
-          [texts.vlan, network.vlan ?? texts.untagged],
-          [texts.uplink, network.uplink ?? texts.clusterInterface],
-          [texts.hostUplinks, formatHostUplinks(network.host_uplinks).join(", ") || catalog.none],
+          [texts.kind, texts.kinds[kindOf(network)]],
+          ...transport,
           [texts.mtu, network.mtu],
           [texts.required, network.required ? texts.on : texts.off],
         ]}

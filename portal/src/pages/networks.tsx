@@ -1,4 +1,4 @@
-// The networks of both kinds, with address usage and problems, the MAC pools, the network roles, and the explanation of a
+// The networks of all kinds, with address usage and problems, the MAC pools, the network roles, and the explanation of a
 // connection.
 
 import { AdminTable } from "../admin/admin-table.tsx";
@@ -11,7 +11,7 @@ import { useItem } from "../item.ts";
 import { AdoptBridgeDialog, NetworkDialog } from "../networks/dialogs.tsx";
 import { ExplainConnection } from "../networks/explain.tsx";
 import { MacPools } from "../networks/mac-pools.tsx";
-import { DEFAULT_NETWORK, networkApiPath, networkPage, type NetworkView, segmentOf } from "../networks/networks.ts";
+import { DEFAULT_NETWORK, kindOf, networkApiPath, networkPage, type NetworkView, segmentOf } from "../networks/networks.ts";
 import { NetworkRoles } from "../networks/roles.tsx";
 import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
 import { pointInTime } from "../point-in-time.ts";
@@ -32,10 +32,11 @@ export function NetworksPage() {
       <DialogButton variant="primary" text={texts.create} dialog={({ close }) => <NetworkDialog network={null} close={close} />} />
     </>
   );
+  const encryptionOf = ({ encrypted }: { encrypted: boolean }) => (encrypted ? texts.encrypted : texts.unencrypted);
   const optionsOf = (it: NetworkView) =>
     it.kind === "overlay"
-      ? [it.ipv6_subnet && "IPv6", it.nat && "NAT", it.encrypted ? texts.encrypted : texts.unencrypted]
-      : [it.required && texts.isRequired];
+      ? [it.ipv6_subnet && "IPv6", it.nat && "NAT", encryptionOf(it), it.options?.router && texts.routerOf(it.options.router)]
+      : [it.layer2 && encryptionOf(it.layer2), it.required && texts.isRequired];
   return (
     <Page title={texts.title} actions={actions}>
       <AdminTable<NetworkView>
@@ -46,9 +47,9 @@ export function NetworksPage() {
         empty={<Empty title={texts.noNetworks} text={texts.firstNetwork} command={`quorate network create ${DEFAULT_NETWORK}`} />}
         columns={[
           linkColumn(catalog.columns.name, (it) => it.name, networkPage),
-          { title: texts.kind, value: (it) => texts.kinds[it.kind], filter: true },
-          { title: texts.segment, value: (it) => segmentOf(it, texts) },
-          { title: texts.uplink, value: (it) => it.kind === "physical" && it.uplink },
+          { title: texts.kind, value: (it) => texts.kinds[kindOf(it)], filter: true },
+          { title: texts.segment, value: (it) => !it.layer2 && segmentOf(it, texts) },
+          { title: texts.uplink, value: (it) => it.kind === "physical" && !it.layer2 && it.uplink },
           { title: texts.mtu, value: (it) => it.mtu, isSecondary: true },
           { title: texts.options, value: (it) => optionsOf(it).filter(Boolean).join(", ") },
           {

@@ -7,9 +7,12 @@ import { AddNicDialog, RemoveNicDialog } from "../actions/devices.tsx";
 import { runAction } from "../actions/run-action.ts";
 import { CaptureDialog } from "../networks/capture.tsx";
 import { DropLogDialog } from "../networks/drop-log.tsx";
+import { FurtherAddressesDialog, useFurtherAddresses } from "../networks/further-addresses.tsx";
 import { networkPage, nicApiPath } from "../networks/networks.ts";
+import { MoveNicDialog } from "../networks/nic-move.tsx";
 import { NicPolicyDialog, PolicySummary } from "../networks/nic-policy.tsx";
 import { LinkState } from "../networks/status.tsx";
+import { formatIpv4Cidrs } from "../networks/syntax.ts";
 import { shellQuote } from "../sanitize.ts";
 import { useSeesSite } from "../session.ts";
 import type { Nic } from "../views.ts";
@@ -30,6 +33,8 @@ export function VmNics({ view, may }: Props) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   const seesSite = useSeesSite();
+  const further = useFurtherAddresses(view);
+  const furtherOf = ({ id }: Nic) => further && (further.find((it) => it.nic === id)?.addresses ?? []);
   const add = (
     <DialogButton may={may} text={catalog.actions.devices.addNic} dialog={({ close }) => <AddNicDialog view={view} close={close} />} />
   );
@@ -37,6 +42,7 @@ export function VmNics({ view, may }: Props) {
     <div>
       {[nic.model ?? "virtio", nic.ip && texts.pinned, nic.profile && texts.profileOf(nic.profile)].filter(Boolean).join(", ")}
       <PolicySummary {...nic} />
+      <FurtherAddressList cidrs={furtherOf(nic) ?? []} />
       {nic.link_down && (
         <div>
           <LinkState isUp={false} />
@@ -63,7 +69,7 @@ export function VmNics({ view, may }: Props) {
           { title: catalog.vmPage.options, cell: options },
         ]}
         notice={({ id }) => deviceState(view, id, catalog)}
-        controls={(nic) => <NicButtons view={view} nic={nic} may={may} />}
+        controls={(nic) => <NicButtons view={view} nic={nic} further={furtherOf(nic)} may={may} />}
       />
       {view.addresses && (
         <p className="aside">
@@ -72,6 +78,11 @@ export function VmNics({ view, may }: Props) {
       )}
     </Section>
   );
+}
+
+function FurtherAddressList({ cidrs }: { cidrs: readonly string[] }) {
+  const texts = useCatalog().networks;
+  return cidrs.length > 0 && <div>{`${texts.furtherAddresses}: ${formatIpv4Cidrs(cidrs)}`}</div>;
 }
 
 const macOf = (view: VmDetails, { id, mac }: Nic) => view.mac_addresses?.[id] ?? mac;
@@ -83,9 +94,10 @@ function addressesOf(view: VmDetails, nic: Nic): string[] {
   return view.guest?.interfaces.flatMap(({ mac, addresses }) => (mac && mac === macOf(view, nic) ? addresses : [])) ?? [];
 }
 
-function NicButtons({ view, nic, may }: Props & { nic: Nic }) {
+/** `further` is `null` until the further addresses are loaded. */
+function NicButtons({ view, nic, further, may }: Props & { nic: Nic; further: readonly string[] | null }) {
   const catalog = useCatalog();
-  const [dialog, setDialog] = useState<"policy" | "capture" | "drops" | "remove" | null>(null);
+  const [dialog, setDialog] = useState<"policy" | "addresses" | "move" | "capture" | "drops" | "remove" | null>(null);
   const close = () => setDialog(null);
   const isDown = nic.link_down === true;
   const action = isDown ? catalog.networks.setLinkUp : catalog.networks.setLinkDown;
@@ -99,11 +111,15 @@ function NicButtons({ view, nic, may }: Props & { nic: Nic }) {
   return (
     <>
       {nic.network && button(catalog.actions.change, () => setDialog("policy"))}
+      {nic.network && button(catalog.networks.addresses, () => setDialog("addresses"))}
+      {button(catalog.networks.moveNic, () => setDialog("move"))}
       {button(action, toggle)}
       {nic.network && button(catalog.traffic.capture, () => setDialog("capture"))}
       {Boolean(nic.security_groups?.length) && button(catalog.traffic.dropLog, () => setDialog("drops"))}
       {button(catalog.actions.devices.remove, () => setDialog("remove"))}
       {dialog === "policy" && <NicPolicyDialog vm={view} nic={nic} close={close} />}
+      {dialog === "addresses" && further && <FurtherAddressesDialog vm={view} nic={nic} addresses={further} close={close} />}
+      {dialog === "move" && <MoveNicDialog vm={view} nic={nic} close={close} />}
       {dialog === "capture" && <CaptureDialog vm={view} nic={nic} close={close} />}
       {dialog === "drops" && <DropLogDialog vm={view} nic={nic} close={close} />}
       {dialog === "remove" && <RemoveNicDialog view={view} nic={nic.id} close={close} />}

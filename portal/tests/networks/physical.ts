@@ -4,10 +4,23 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Route } from "playwright-core";
 import type { NetworkCheck } from "../../src/networks/networks.ts";
-import { axeViolations, button } from "../browser.ts";
+import { button } from "../browser.ts";
 import { until } from "../site.ts";
 import { rowAction, rowOf, tableOf } from "../table.ts";
-import { createVm, link, nicsOf, open, quorate, select, sheet, showMacPool, showPhysical, showVm, submit, textbox } from "./fixture.ts";
+import {
+  assertAccessibleAndFits,
+  createVm,
+  link,
+  nicsOf,
+  open,
+  quorate,
+  select,
+  showMacPool,
+  showPhysical,
+  showVm,
+  submit,
+  textbox,
+} from "./fixture.ts";
 
 test("a VLAN network is created and edited, and shows its problem", async () => {
   const { page, context, dialog, consoleErrors } = await open("/networks");
@@ -93,8 +106,7 @@ test("a bridge is adopted and checked, and its profiles and the MAC pool are edi
   await button(page, "Check").click();
   await page.getByText("Hosts with a problem: 1 of 2.").waitFor();
   assert.match(await results.innerText(), /^n2\s+0 hosts\s+It exchanges no frames/);
-  assert.deepEqual(await axeViolations(page), []);
-  await sheet.take(page, "check");
+  await assertAccessibleAndFits(page, "check");
   assert.deepEqual(consoleErrors(), []);
   await context.close();
 });
