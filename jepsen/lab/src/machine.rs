@@ -164,7 +164,10 @@ fn kernel_command_line(host: HostId, system: System, accelerator: Accelerator) -
             format!("{} lsm=lockdown,yama psi=0", kernel_command_line(host, System::Debian, accelerator))
         }
         System::SmallWithDevices => format!("{common} {} hid={}", host_devices::KERNEL_PARAMETERS, host.0),
-        System::Small | System::SmallWithQemu => format!("{common} hid={}", host.0),
+        System::SmallWithoutSimd if accelerator == Accelerator::Tcg => {
+            format!("{common} clearcpuid=ssse3,avx,avx2 hid={}", host.0)
+        }
+        System::Small | System::SmallWithQemu | System::SmallWithoutSimd => format!("{common} hid={}", host.0),
     }
 }
 

@@ -68,6 +68,8 @@ pub enum System {
     SmallWithQemu,
     /// Like small, plus an IOMMU and devices for passthrough.
     SmallWithDevices,
+    /// Like small, but an emulated host's kernel uses no SSSE3 or AVX, which makes WireGuard several times faster.
+    SmallWithoutSimd,
     /// Stock Debian with systemd and without Quorate, as users have it.
     Debian,
     /// Like debian, plus NFS, iSCSI and LVM clients and servers, and LUNs.
@@ -84,7 +86,7 @@ pub const EL_HOSTS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 impl System {
     /// Whether the hosts boot systemd from a disk that is built from Debian's packages.
     pub fn is_debian(self) -> bool {
-        !matches!(self, System::Small | System::SmallWithQemu | System::SmallWithDevices)
+        !matches!(self, System::Small | System::SmallWithQemu | System::SmallWithDevices | System::SmallWithoutSimd)
     }
 
     /// The system of one host in a lab of this kind.

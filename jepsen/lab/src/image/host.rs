@@ -80,7 +80,7 @@ const FIRMWARE: &[&str] = &[
     "usr/share/OVMF/OVMF_VARS_4M.ms.fd",
 ];
 
-const LZ4: &[&str] = &["lz4", "-l", "-q", "-c"];
+pub const LZ4: &[&str] = &["lz4", "-l", "-q", "-c"];
 
 macro_rules! lab_file {
     ($name:literal) => {
@@ -226,6 +226,8 @@ pub fn remove_old(dir: &LabDir, images: &Images) -> Result<()> {
         "guest-agent.gz-",
         "guest-agent-initrd.gz-",
         "guest-root-initrd.gz-",
+        "guest-server-initrd-",
+        "host-tools.cpio-",
         "root-disk-",
         "host-base.lz4-",
         "host-product.lz4-",

@@ -10,6 +10,7 @@ mod host;
 pub mod installer;
 mod kernel;
 mod modules;
+pub mod network_tools;
 mod packages;
 pub mod root_disk;
 mod tree;

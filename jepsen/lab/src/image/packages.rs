@@ -23,6 +23,9 @@ const CLIPBOARD_PACKAGES: &[&str] = &["spice-vdagent", "xvfb", "xclip"];
 /// Name prefixes of their large dependencies that only OpenGL and desktop sessions need.
 const CLIPBOARD_LEFT_OUT: &[&str] = &["adwaita-", "libgl1-mesa-dri", "libllvm", "libz3", "mesa-", "systemd"];
 
+/// The programs of guests and hosts in the scenarios `topology` and `wireguard-throughput`.
+const NETWORK_PACKAGES: &[&str] = &["keepalived", "tftpd-hpa", "wireguard-tools", "iperf3"];
+
 /// Name prefixes of packages that apt adds only for installing and configuring, which is skipped here. Perl is omitted
 /// too.
 const LEFT_OUT: &[&str] =
@@ -172,14 +175,33 @@ pub fn clipboard_files_of(dir: &LabDir) -> PathBuf {
     tree_path(dir, "clipboard-files", &[CLIPBOARD_PACKAGES, CLIPBOARD_LEFT_OUT].concat())
 }
 
+/// The files of [`NETWORK_PACKAGES`] and their libraries.
+pub fn network_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let root = tree_path(dir, "network-files", NETWORK_PACKAGES);
+    if !root.exists() {
+        // keepalived links libperl through its SNMP libraries.
+        let is_needed = |name: &str| name.starts_with("libperl") || !is_left_out(name);
+        unpack(dir, &selected_dependencies(NETWORK_PACKAGES, is_needed)?, &root, on_progress)?;
+    }
+    Ok(root)
+}
+
+fn is_left_out(name: &str) -> bool {
+    name.contains("perl") || LEFT_OUT.iter().any(|left| name.starts_with(left))
+}
+
 /// The packages that apt would install on an empty system, without those that only maintainer scripts need.
 fn with_dependencies(wanted: &[&str]) -> Result<Vec<String>> {
+    selected_dependencies(wanted, |name| !is_left_out(name))
+}
+
+fn selected_dependencies(wanted: &[&str], is_needed: fn(&str) -> bool) -> Result<Vec<String>> {
     let nothing = tempfile::NamedTempFile::new().context("create an empty package status file")?;
     let mut apt = Command::new("apt-get");
     apt.args(["-s", "install", "--no-install-recommends", "-o"]);
     apt.arg(format!("Dir::State::status={}", nothing.path().display())).args(wanted);
     let simulated = run(&mut apt)?;
-    let packages = installed_by(&simulated);
+    let packages = installed_by(&simulated, is_needed);
     if packages.is_empty() {
         bail!("apt would install nothing for {}: run `apt-get update`", wanted.join(", "));
     }
@@ -188,12 +210,11 @@ fn with_dependencies(wanted: &[&str]) -> Result<Vec<String>> {
 
 /// Parses lines like `Inst bash (5.2 Debian:12 [amd64])` to `bash=5.2`. Without the version, apt would download the one
 /// that this machine has, such as a backport with other dependencies.
-fn installed_by(simulated: &str) -> Vec<String> {
-    let is_left_out = |name: &str| name.contains("perl") || LEFT_OUT.iter().any(|left| name.starts_with(left));
+fn installed_by(simulated: &str, is_needed: fn(&str) -> bool) -> Vec<String> {
     simulated
         .lines()
         .filter_map(|line| line.strip_prefix("Inst ")?.split_once(" ("))
-        .filter(|(name, _)| !is_left_out(name))
+        .filter(|(name, _)| is_needed(name))
         .filter_map(|(name, rest)| Some(format!("{name}={}", rest.split(' ').next()?)))
         .collect()
 }
@@ -269,6 +290,6 @@ mod tests {
         let simulated = "NOTE: This is only a simulation!\nReading package lists...\n\
             Inst libc6 (2.36-9 Debian:12.0/stable [amd64]) []\nInst perl-base (5.36 Debian:12 [amd64])\n\
             Inst libperl5.36 (5.36 x)\nInst dpkg (1.21 x)\nInst libdb5.3 (5.3 x)\nInst jq (1.6 x [amd64])\nConf libc6 (2.36-9 x)\n";
-        assert_eq!(installed_by(simulated), ["libc6=2.36-9", "jq=1.6"]);
+        assert_eq!(installed_by(simulated, |name| !is_left_out(name)), ["libc6=2.36-9", "jq=1.6"]);
     }
 }

@@ -203,6 +203,11 @@ pub fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
         Kind::Probe { .. } => packages::probe_files_of(dir),
         Kind::Cloud | Kind::Scsi | Kind::Desktop | Kind::Resize => packages::root_files_of(dir),
     };
+    command_in(&root, path)
+}
+
+/// Like [`tool`], for any tree of unpacked packages.
+pub(super) fn command_in(root: &Path, path: &str) -> Result<Vec<String>> {
     let libraries = ["lib", "usr/lib"].map(|place| root.join(place).join("x86_64-linux-gnu"));
     let loader = libraries.iter().map(|place| place.join("ld-linux-x86-64.so.2")).find(|path| path.exists());
     let loader = loader.with_context(|| format!("{} contains no dynamic loader: run `lab image`", root.display()))?;
@@ -211,7 +216,7 @@ pub fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
     Ok(vec![loader.display().to_string(), "--library-path".to_owned(), libraries, program])
 }
 
-fn initrd(packages: &Packages, kind: Kind) -> Result<Vec<u8>> {
+pub(super) fn initrd(packages: &Packages, kind: Kind) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     for directory in ["proc", "sys", "dev", "mnt"] {
         archive.directory(directory);
@@ -248,7 +253,7 @@ fn grub(work: &Path, kind: Kind, format: &str, more: &[&str]) -> Result<PathBuf>
 }
 
 /// The sectors before the first partition: the partition table and GRUB.
-fn boot_sectors(work: &Path, kind: Kind) -> Result<Vec<u8>> {
+pub(super) fn boot_sectors(work: &Path, kind: Kind) -> Result<Vec<u8>> {
     let core = grub(work, kind, "i386-pc", &["biosdisk"])?;
     let mut sectors = tree::read(&Path::new(GRUB_FILES).join("boot.img"))?;
     // The CHS fields are unused. The table overwrites GRUB's floppy-only code.

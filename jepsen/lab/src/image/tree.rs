@@ -70,7 +70,7 @@ fn shared_libraries(program: &Path) -> Result<BTreeSet<PathBuf>> {
     Ok(library_paths(&text))
 }
 
-fn library_paths(ldd: &str) -> BTreeSet<PathBuf> {
+pub fn library_paths(ldd: &str) -> BTreeSet<PathBuf> {
     ldd.lines()
         .flat_map(str::split_whitespace)
         .filter(|word| word.starts_with('/') && !word.ends_with(':'))

@@ -107,6 +107,10 @@ pub enum Scenario {
     SecurityGroups,
     /// Connections through port forwards and a floating address, across a migration and the loss of the former host.
     Inbound,
+    /// On encrypted overlays: a router VM, routed networks, a keepalived pair, a PXE installation, and a removed host.
+    Topology,
+    /// Measure TCP on an encrypted overlay beside VXLAN in WireGuard that is configured by hand.
+    WireguardThroughput,
     /// A VNC session survives migrations.
     Screen,
     /// TigerVNC and the portal exchange Korean text with a guest's clipboard, also after a migration and a reset.
@@ -181,7 +185,7 @@ impl Scenario {
             // The fourth host runs Debian.
             Scenario::EnterpriseLinux => 4,
             Scenario::Storm => 5,
-            Scenario::Clipboard => 2,
+            Scenario::Clipboard | Scenario::WireguardThroughput => 2,
             // A third host would take CPU time from a guest that needs all of it.
             Scenario::EmulatedDevices | Scenario::Numa | Scenario::Q35 | Scenario::Resize => 2,
             Scenario::Beside
@@ -204,6 +208,7 @@ impl Scenario {
             }
             Scenario::EnterpriseLinux => System::EnterpriseLinux,
             Scenario::Passthrough => System::SmallWithDevices,
+            Scenario::Topology | Scenario::WireguardThroughput => System::SmallWithoutSimd,
             _ => System::Small,
         }
     }
@@ -230,6 +235,8 @@ impl Scenario {
             | Scenario::Vlan
             | Scenario::SecurityGroups
             | Scenario::Inbound
+            | Scenario::Topology
+            | Scenario::WireguardThroughput
             | Scenario::Firmware
             | Scenario::Q35
             | Scenario::Agent
@@ -278,7 +285,8 @@ pub struct ScenarioOptions {
     /// Inject only this fault (scenario `host-loss`).
     #[arg(long, value_enum)]
     pub blow: Option<host_loss::Fault>,
-    /// Run only these comma-separated parts (scenarios `domains`, `enterprise-linux`, `passthrough` and `q35`).
+    /// Run only these comma-separated parts (scenarios `domains`, `enterprise-linux`, `passthrough`, `q35` and
+    /// `topology`).
     #[arg(long, value_parser = part_names(), value_delimiter = ',')]
     pub parts: Vec<String>,
     /// Make disks acknowledge FLUSH without persisting data. Power-loss scenarios must then fail.
@@ -323,7 +331,8 @@ fn part_names() -> PossibleValuesParser {
     let passthrough = passthrough::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
     let q35 = q35::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
     let enterprise_linux = enterprise_linux::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
-    PossibleValuesParser::new(domains.chain(enterprise_linux).chain(passthrough).chain(q35))
+    let topology = network::topology::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+    PossibleValuesParser::new(domains.chain(enterprise_linux).chain(passthrough).chain(q35).chain(topology))
 }
 
 /// Runs scenarios on a fresh lab, then shuts it down.
@@ -390,6 +399,8 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Netboot => netboot::run(stage).await,
         Scenario::SecurityGroups => network::groups::run(stage).await,
         Scenario::Inbound => network::inbound::run(stage).await,
+        Scenario::Topology => network::topology::run(stage, &options.parts()?).await,
+        Scenario::WireguardThroughput => network::throughput::run(stage, runs(21)).await,
         Scenario::Vlan => network::vlan::run(stage).await,
         Scenario::Network | Scenario::NetworkDebian => network::run(stage, scenario.system(), runs(20)).await,
         Scenario::CloudImage => network::cloud_image::run(stage, options.image.as_deref(), runs(20)).await,

@@ -326,9 +326,10 @@ impl Stage {
     /// Like [`Self::try_quorate`], but requires success and returns stdout.
     pub async fn quorate(&self, host: HostId, arguments: &[&str]) -> Result<String> {
         let mut done = self.try_quorate(host, arguments).await?;
-        // A starved host can miss the leader's probe before a start. That rejection changes nothing.
+        // A starved host can miss the leader's probe before a start, or cause an election. Both change nothing.
+        let transient_errors = ["does not respond at its address", "has no leader now"];
         for _ in 0..PROBE_RETRIES {
-            if done.code == 0 || !done.stderr.contains("does not respond at its address") {
+            if done.code == 0 || !transient_errors.iter().any(|error| done.stderr.contains(error)) {
                 break;
             }
             done = self.try_quorate(host, arguments).await?;

@@ -13,11 +13,14 @@ pub mod groups;
 pub mod inbound;
 mod migration;
 mod server;
+pub mod throughput;
+pub mod topology;
 pub mod vlan;
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
 use hostd_api::PORT;
 
 use self::capture::{Capture, MARKER_BYTE};
@@ -28,7 +31,7 @@ use super::migrate::{migrate_to, value_of};
 use super::readme;
 use super::stage::Stage;
 use super::table::Table;
-use crate::image::Images;
+use crate::image::{Images, network_tools};
 use crate::state::{HostId, System};
 
 const WIREGUARD_PORT: u16 = 7444;
@@ -70,7 +73,11 @@ impl NetworkGuest {
 
     /// Sends full-size pings with the marker as their payload, and requires all replies.
     async fn ping(&self, stage: &Stage, target: &str) -> Result<String> {
-        let size = MTU - PING_HEADER_BYTES;
+        self.ping_with_mtu(stage, target, MTU).await
+    }
+
+    async fn ping_with_mtu(&self, stage: &Stage, target: &str, mtu: usize) -> Result<String> {
+        let size = mtu - PING_HEADER_BYTES;
         let output =
             self.sh(stage, &format!("ping -c {PING_COUNT} -i 0.2 -s {size} -p {MARKER_BYTE:x} {target}")).await?;
         let all_replies = format!(" {PING_COUNT} packets received");
@@ -120,14 +127,33 @@ async fn prepare_debian(stage: &Stage, table: &mut Table) -> Result<()> {
 }
 
 async fn start(stage: &Stage, name: &str, host: HostId, kernel: &str, initrd: &str) -> Result<NetworkGuest> {
+    start_with(stage, name, host, kernel, initrd, &["--memory", "192MiB"]).await
+}
+
+/// `options` are those of `vm create`.
+async fn start_with(
+    stage: &Stage,
+    name: &str,
+    host: HostId,
+    kernel: &str,
+    initrd: &str,
+    options: &[&str],
+) -> Result<NetworkGuest> {
     // `init_on_free` zeroes freed memory, which makes it cheap to migrate.
     let command_line = format!("{COMMAND_LINE} init_on_free=1 hostname={name} address=dhcp");
-    let mut create = vec!["vm", "create", name, "--vcpus", "1", "--memory", "192MiB"];
+    let mut create = [&["vm", "create", name, "--vcpus", "1"], options].concat();
     create.extend(["--kernel", kernel, "--initrd", initrd, "--cmdline", &command_line]);
     stage.quorate(CLIENT_HOST, &create).await?;
     stage.quorate(CLIENT_HOST, &["vm", "start", name, "--host", &host.to_string()]).await?;
     let vm = Guest::defined(stage, CLIENT_HOST, name).await?;
     Ok(NetworkGuest { vm, first_host: host, ip: listed_address(stage, name).await? })
+}
+
+/// Installs `wg` and iperf3 on small hosts.
+async fn install_tools(stage: &Stage) -> Result<()> {
+    let archive = network_tools::host_archive(&stage.dir, &mut |line| println!("  {line}"))?;
+    install::transfer(stage, stage.hosts(), &archive, "/tmp/tools.cpio").await?;
+    try_join_all(stage.hosts().map(|host| stage.sh(host, "cd / && cpio -idu </tmp/tools.cpio"))).await.map(drop)
 }
 
 async fn listed_address(stage: &Stage, vm: &str) -> Result<String> {
