@@ -1,11 +1,12 @@
 //! The site's API address on an interface of this host.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use crate::claim::{AddressLocation, Claim, ClaimStatus, Lifetime};
 use crate::error::{Error, Result};
+use crate::host::HostNetwork;
 use crate::links::Links;
 use statemachine::reasons;
 
@@ -50,6 +51,20 @@ pub fn check_unused(ip: IpAddr) -> Result {
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
+}
+
+/// Like [`check_unused`], for the first of a range of new outbound addresses. The host's routers can be anywhere in it.
+pub fn check_outbound_unused(addresses: &[Ipv4Addr]) -> Result {
+    const PROBED: usize = 64;
+    let host = HostNetwork::read(Ipv4Addr::UNSPECIFIED.into())?;
+    if let Some(ip) = addresses.iter().find(|ip| host.is_default_gateway(**ip)) {
+        return Err(Error::NotReady(format!("{ip} is this host's default gateway; choose unused addresses")));
+    }
+    std::thread::scope(|scope| {
+        let probes: Vec<_> =
+            addresses.iter().take(PROBED).map(|ip| scope.spawn(|| check_unused((*ip).into()))).collect();
+        probes.into_iter().try_for_each(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
 }
 
 /// The addresses that this host has only for the site, and that are no part of its own configuration.

@@ -81,6 +81,10 @@ impl HostNetwork {
         self.default_routes.first()?.1
     }
 
+    pub(crate) fn is_default_gateway(&self, ip: Ipv4Addr) -> bool {
+        self.default_routes.iter().any(|(_, gateway, _)| *gateway == Some(ip))
+    }
+
     /// Whether packets to other hosts leave where the outbound traffic of guests does.
     pub(crate) fn is_cluster_interface_outbound(&self) -> bool {
         self.default_routes.first().is_none_or(|(.., name)| self.cluster_interface.as_ref() == Some(name))
@@ -113,6 +117,7 @@ fn default_route(attributes: &[RouteAttribute]) -> Option<(u32, Option<Ipv4Addr>
 /// The IPv4 addresses on all interfaces, except those that guests are denied in any case.
 pub fn host_addresses() -> Result<BTreeSet<Ipv4Addr>> {
     let all = nix::ifaddrs::getifaddrs().during("list the host's addresses")?;
+    let all = all.filter(|known| !known.interface_name.starts_with(UPLINK_PREFIX));
     let all = all.filter_map(|known| Some(known.address?.as_sockaddr_in()?.ip()));
     Ok(all.filter(|ip| !ip.is_loopback() && !ip.is_link_local()).collect())
 }

@@ -72,7 +72,7 @@ mod traffic;
 mod underlay;
 mod wireguard;
 
-pub use api_address::{SiteAddress, check_unused, site_addresses};
+pub use api_address::{SiteAddress, check_outbound_unused, check_unused, site_addresses};
 pub use capture::Capture;
 pub use error::Error;
 pub use flows::UdpFlow;

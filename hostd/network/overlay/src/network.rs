@@ -139,7 +139,7 @@ impl LocalNetwork {
         self.write_table(plan)?;
         let policies = self.apply_policies(plan);
         rules?;
-        self.set_up_uplink(environment.host, plan.state().outbound_address(&self.definition, own.host))?;
+        self.set_up_uplink(environment.host, settings.source)?;
         if self.definition.ipv6_subnet.is_some() {
             let (inside, is_on) = ((&*self.namespace, &mut self.links), settings.ipv6_denied.is_some());
             ipv6_gateway::set_up(inside, environment.host, &self.definition, is_on)?;
@@ -245,7 +245,12 @@ impl LocalNetwork {
         let (descriptors, _) = self
             .namespace
             .run(|| tap::open_queues(&name, queues).during(format!("create tap {name} with /dev/net/tun")))?;
-        let device = self.links.index(&name)?;
+        self.connect_tap(plan, mac).map(|()| descriptors)
+    }
+
+    /// Makes an existing tap, whose filter is loaded, a port of the bridge.
+    pub(crate) fn connect_tap(&mut self, plan: &HostPlan, mac: MacAddr) -> Result {
+        let device = self.links.index(&tap::name(mac))?;
         self.links
             .change(LinkUnspec::new_with_index(device).mtu(self.definition.mtu.into()).controller(self.bridge))?;
         self.links.change(LinkBridgePort::new(device).learning(false).flood(false))?;
@@ -255,7 +260,7 @@ impl LocalNetwork {
         if plan.contains(self.definition.vni, Entry::Local { mac }) {
             forwarding::apply(&mut self.links, &[Forward::Port { device, mac }].into(), &BTreeSet::new())?;
         }
-        Ok(descriptors)
+        Ok(())
     }
 
     pub(crate) fn ensure_guest(

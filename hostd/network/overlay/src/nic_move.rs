@@ -9,18 +9,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use pnet_base::MacAddr;
+use rtnetlink::LinkUnspec;
 use rtnetlink::packet_route::link::InfoKind;
-use rtnetlink::{LinkBridgePort, LinkUnspec};
-use statemachine::network::{Change, Entry, HostPlan};
+use statemachine::network::{Change, Entry};
 
 use crate::error::{Error, OperationContext, Result};
-use crate::forwarding::{self, Forward};
 use crate::links::{Link, Links};
 use crate::namespace::{Namespace, reset_sysctls};
-use crate::network::LocalNetwork;
 use crate::physical::PIN_MARK;
 use crate::reconcile::Overlay;
-use crate::rules::BRIDGE;
 use crate::tap;
 
 /// The name of the namespace in which taps wait.
@@ -148,18 +145,6 @@ impl Overlay {
         let network = network.ok_or_else(|| Error::NotReady("its network has been deleted".to_owned()))?;
         move_to(segment.parts().namespace)?;
         segment.connect_tap(&self.plan, network, mac).map(|()| true)
-    }
-}
-
-impl LocalNetwork {
-    /// Makes an existing tap, whose filter is loaded, a port of the bridge.
-    fn connect_tap(&mut self, plan: &HostPlan, mac: MacAddr) -> Result {
-        let (device, bridge) = (self.links.index(&tap::name(mac))?, self.links.index(BRIDGE)?);
-        self.links.change(LinkUnspec::new_with_index(device).mtu(self.definition.mtu.into()).controller(bridge))?;
-        self.links.change(LinkBridgePort::new(device).learning(false).flood(false))?;
-        self.apply_policies(plan)?;
-        self.links.change(LinkUnspec::new_with_index(device).up())?;
-        forwarding::apply(&mut self.links, &[Forward::Port { device, mac }].into(), &BTreeSet::new())
     }
 }
 

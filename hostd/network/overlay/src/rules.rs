@@ -37,7 +37,7 @@ const PLAN_SETS: [&str; 5] = ["senders", "ipv6_senders", "taps", "dhcp_clients",
 /// neighbor table, whose limit is shared with the host.
 const SHARED_IN_USE: &str = "type ipv4_addr; flags dynamic,timeout; timeout 30s; size 256;";
 const IS_ARP: &str = "arp htype 1 arp ptype ip arp hlen 6 arp plen 4";
-const IS_MULTICAST: &str = "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00";
+pub(crate) const IS_MULTICAST: &str = "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
@@ -51,6 +51,8 @@ pub(crate) struct Settings {
     pub(crate) tunnel_ports: BTreeSet<u16>,
     pub(crate) forwards: BTreeMap<HostPort, SocketAddrV4>,
     pub(crate) ipv6_subnet: Option<Ipv6Net>,
+    /// The outbound address on this host, if it is not the host's own.
+    pub(crate) source: Option<Ipv4Addr>,
     /// With outbound IPv6, the destinations that guests may not reach.
     pub(crate) ipv6_denied: Option<BTreeSet<Ipv6Net>>,
     /// The further addresses of local and incoming NICs.
@@ -148,7 +150,7 @@ pub(crate) fn list(elements: impl IntoIterator<Item = impl Display>) -> String {
     elements.into_iter().map(|element| element.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-fn flood_limit() -> String {
+pub(crate) fn flood_limit() -> String {
     format!("limit rate over {FLOOD_RATE}/second burst {FLOOD_RATE} packets")
 }
 

@@ -90,6 +90,9 @@ impl Overlay {
         let hosts = state.host_overlays.iter().filter_map(|(host, _)| state.overlay_address(*host, false));
         let hosts: Vec<SocketAddr> = hosts.collect();
         self.ports.update(&self.plan, needed.iter().filter(|(_, (_, it))| it.nat).map(|(vni, _)| *vni));
+        // With the address of its router, the host would lose its own outbound access.
+        let source_of =
+            |it: &Network| state.outbound_address(it, self.config.host).filter(|ip| !self.host.is_default_gateway(*ip));
         let settings = firewall::Settings {
             forwards: self.ports.targets.clone(),
             uplinks: needed
@@ -100,13 +103,14 @@ impl Overlay {
             sources: needed
                 .iter()
                 .filter(|(_, (_, it))| it.nat && state.overlay_options_of(it).outbound_addresses.is_some())
-                .map(|(vni, (_, it))| (*vni, state.outbound_address(it, self.config.host)))
+                .map(|(vni, (_, it))| (*vni, source_of(it)))
                 .collect(),
             plain: own
                 .filter(|_| uses(false))
                 .map(|own| (own.plain.port(), hosts.iter().map(SocketAddr::ip).collect::<BTreeSet<IpAddr>>())),
         };
         let firewall = self.firewall.apply(&settings, &self.host);
+        let firewall_sources = settings.sources;
         // Plain VXLAN must not listen without its source filter.
         let may_listen = firewall.is_ok();
         if firewall.is_ok() {
@@ -154,6 +158,7 @@ impl Overlay {
                 further: self.plan.further_addresses(vni).collect(),
                 shared: self.plan.shared_addresses(vni).collect(),
                 ipv6_denied: state.has_outbound_ipv6(definition).then(|| self.servers.denied_ipv6(state)),
+                source: firewall_sources.get(&vni).copied().flatten(),
                 routed: state.routed_peers(name).iter().map(|(_, peer)| peer.subnet).collect(),
             };
             let mut set_up = || {

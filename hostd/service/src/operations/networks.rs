@@ -13,7 +13,7 @@ use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteResponse;
 use overlay::HostNetwork;
 use statemachine::command::{Command, NetworkSettings, OverlayOptionsChange, TrafficCommand};
-use statemachine::network::DhcpOptions;
+use statemachine::network::{DhcpOptions, Infrastructure};
 use statemachine::project::OwnedObject;
 use statemachine::rejection::EntityKind;
 use statemachine::state::Roles;
@@ -185,6 +185,7 @@ pub async fn create_with_options(writer: &Writer, body: NetworkCreateRequest) ->
     let mtu = mtu.unwrap_or_else(|| overlay::largest_mtu(address, true));
     check_mtu(writer, mtu, encrypted.unwrap_or(true))?;
     let settings = NetworkSettings { subnet: Some(subnet), mtu: Some(mtu), nat, encrypted, allow, ipv6 };
+    check_outbound_addresses(writer, &name, &options).await?;
     // The command with options needs feature level 13.
     let command = match options == OverlayOptionsChange::default() {
         true => Command::NetworkCreate { name: name.clone(), settings },
@@ -223,11 +224,23 @@ pub async fn change_with_options(
     {
         check_mtu(writer, patch.mtu.unwrap_or(known.mtu), patch.encrypted.unwrap_or(known.encrypted))?;
     }
+    check_outbound_addresses(writer, name, &options).await?;
     let command = match has_options {
         true => TrafficCommand::OverlayChange { name: name.to_owned(), settings: patch.into(), options }.into(),
         false => Command::NetworkChange { name: name.to_owned(), settings: patch.into() },
     };
     if encrypts { write_if_supported(writer, name, true, command).await } else { writer.write(command).await }
+}
+
+/// The log does not know the other machines of the LAN. The rule rejects what the log knows, with a better message.
+async fn check_outbound_addresses(writer: &Writer, name: &str, options: &OverlayOptionsChange) -> Result<(), Problem> {
+    const MAX_ADDRESSES: usize = 1024;
+    let Some(Some(range)) = options.outbound_addresses else { return Ok(()) };
+    let known = Infrastructure::of(&writer.host.member.read_linearizable().await?.state).addresses;
+    let new: Vec<Ipv4Addr> = range.addresses().take(MAX_ADDRESSES).filter(|ip| !known.contains(ip)).collect();
+    let checked = on_host(name, move || Ok(overlay::check_outbound_unused(&new))).await?;
+    Ok(checked
+        .map_err(|error| Rejection::Invalid { field: "outbound addresses".to_owned(), why: error.to_string() })?)
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteResponse, Problem> {

@@ -253,7 +253,7 @@ impl Segment {
                 .create("bridge", LinkBridge::new(BRIDGE).mcast_snooping(false).no_linklocal_learn(true).build())?;
         }
         let options = |profile: &str| plan.state().options_of_profile(name, profile);
-        self.load_rules(Rules::new(&network.profiles, options, plan.entries(network.number)))?;
+        self.load_rules(Rules::new(network, options, plan.entries(network.number)))?;
         let policies = self.apply_policies(plan, network);
         let bridge = self.links.ensure_up(BRIDGE, network.mtu.into(), None)?;
         if let Some(encrypted) = network.tunnel_encryption() {

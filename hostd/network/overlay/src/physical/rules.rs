@@ -3,22 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pnet_base::MacAddr;
-use statemachine::network::{Entry, NicFilter, NicProfile, ProfileOptions};
+use statemachine::network::{Entry, NicFilter, NicProfile, PhysicalNetwork, ProfileOptions};
 
 use super::probe::{ETHER_TYPE, MAGIC};
 use crate::floating::PORT_PREFIX;
 use crate::health::guest::{IS_SYNTHETIC, PORT as SYNTHETIC_PORT};
-use crate::rules::{UPLINK, further_elements, list};
+use crate::rules::{IS_MULTICAST, UPLINK, flood_limit, further_elements, list};
 use crate::tap;
 
 /// 802.1Q, 802.1ad, and the type that switches used for stacked tags before 802.1ad.
 const TAG_TYPES: &str = "{ 0x8100, 0x88a8, 0x9100 }";
 /// The start of an ARP or RARP message: the types and the lengths of Ethernet and IPv4 addresses.
 const ARP_HEADER: &str = "0x000108000604";
+/// The source addresses besides their own that the guests of one host can use on a layer 2 overlay.
+const MAX_OTHER_SOURCES: u32 = 2048;
 
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Rules {
-    /// Those of the profiles, numbered in the order of their names.
+    /// Those of the profiles, numbered in the order of their names, and the one that leads to them.
     chains: String,
     /// The number of each tap's profile. A NIC that is being unplugged can share its tap with a new one.
     ports: BTreeMap<MacAddr, usize>,
@@ -28,10 +30,11 @@ pub(super) struct Rules {
 
 impl Rules {
     pub(super) fn new<'a>(
-        profiles: &BTreeMap<String, NicProfile>,
+        network: &PhysicalNetwork,
         options_of: impl Fn(&str) -> ProfileOptions,
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Rules {
+        let profiles = &network.profiles;
         let (mut ports, mut options, mut addresses) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
         for entry in entries {
             match entry {
@@ -45,7 +48,7 @@ impl Rules {
         }
         options.extend(further_elements(addresses.into_iter()).into_iter().map(|element| ("addresses", element)));
         let chains = profiles.iter().enumerate().map(|(index, (name, it))| chains_of(index, it, options_of(name)));
-        Rules { chains: chains.collect(), ports, options }
+        Rules { chains: chains.chain([guest_chain(network)]).collect(), ports, options }
     }
 
     /// The transaction that turns `loaded` into these rules, if only set elements differ. Replacing the table would lose
@@ -97,7 +100,7 @@ table bridge quorate {{
         iifname "{UPLINK}" accept
         iifname "{PORT_PREFIX}*" accept
         iifname "{SYNTHETIC_PORT}" ether type ip accept
-        iifname vmap @from_taps
+        goto from_guest
     }}
     chain forward {{
         type filter hook forward priority filter; policy drop;
@@ -119,6 +122,24 @@ flush map bridge quorate to_taps
 {elements}"#
         )
     }
+}
+
+/// No switch limits a layer 2 overlay, and each source address takes memory in the bridges of all hosts.
+fn guest_chain(network: &PhysicalNetwork) -> String {
+    if !network.is_layer2_overlay() {
+        return "    chain from_guest { iifname vmap @from_taps; }\n".to_owned();
+    }
+    let flood_limit = flood_limit();
+    format!(
+        "    set flooding_taps {{ type ifname; flags dynamic,timeout; timeout 10s; size 65536; }}
+    set other_sources {{ type ether_addr; flags dynamic,timeout; timeout 5m; size {MAX_OTHER_SOURCES}; }}
+    chain from_guest {{
+        {IS_MULTICAST} update @flooding_taps {{ iifname {flood_limit} }} drop
+        iifname . ether saddr @senders iifname vmap @from_taps
+        update @other_sources {{ ether saddr }} iifname vmap @from_taps
+    }}
+"
+    )
 }
 
 fn elements(verb: &str, mac: MacAddr, profile: usize) -> String {

@@ -266,3 +266,17 @@ fn the_probes_cover_the_hosts_with_guests_and_a_check_covers_all() {
     assert_eq!(statuses(&results), [[Failed], [Failed], [Untested]]);
     assert!(results[0][0].detail.contains("7445"), "{results:?}");
 }
+
+#[test]
+fn a_guest_cannot_fill_the_bridges_with_source_addresses() {
+    let mut site = site();
+    let [one, two] = [0, 1].map(|host| site.raw_nic(&format!("vm{host}"), host, wire()));
+    one.announce('a');
+    let source = |number: u16| MacAddr(2, 0, 0, 1, number.to_be_bytes()[0], number.to_be_bytes()[1]);
+    // The bridge forwards no frame to the port that it came from.
+    (0..2048).for_each(|number| one.send(&test_frame(one.mac, source(number)), 'x'));
+    one.send(&test_frame(two.mac, source(7)), 'k');
+    one.send(&test_frame(two.mac, source(2048)), 'n');
+    one.announce('.');
+    assert_eq!(two.labels_before('.'), "ak");
+}

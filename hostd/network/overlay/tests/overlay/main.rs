@@ -26,8 +26,8 @@ mod with_tun {
     mod measure;
     mod migration;
     mod mtu;
-    mod outbound_ipv6;
     mod nic_move;
+    mod outbound_ipv6;
     mod physical;
     mod profile_options;
     mod routers;
