@@ -514,7 +514,15 @@ export const reasonsInKorean: Readonly<Record<string, string>> = {
   "forward-range-too-large": "범위당 포트는 최대 {max}개입니다. 모든 포트를 포워딩하려면 플로팅 IP를 연결하십시오",
   "further-address-assigned": "{ip} 주소는 이미 할당되어 있습니다: {holder}. NIC에 할당되지 않은 주소를 선택하십시오",
   "further-address-changes-side":
-    "NIC의 추가 주소({range})가 서브넷에 새로 포함되거나 서브넷에서 벗어나게 됩니다. 먼저 해당 NIC에서 제거하십시오",
+    "{vm} 가상 머신의 추가 주소({range})가 서브넷에 새로 포함되거나 서브넷에서 벗어나게 됩니다. 먼저 `quorate vm nic` 명령으로 제거하십시오",
+  "further-address-is-own": "{ip} 주소는 이 NIC에 할당된 주소입니다. 나머지 주소만 입력하십시오",
+  "forward-target-too-high": "게스트의 {first} 포트부터 {ports}개의 포트는 65535를 넘습니다. 더 낮은 포트를 선택하십시오",
+  "layer2-has-no-subnet": "레이어 2 오버레이에는 서브넷, DHCP, NAT가 없습니다. 게스트에서 직접 실행하거나 다른 오버레이를 사용하십시오",
+  "networks-would-overlap":
+    "{network} 네트워크와 {other} 네트워크는 서브넷이 겹치므로 서로 다른 프로젝트가 소유해야 합니다. 먼저 한쪽 서브넷을 변경하십시오",
+  "nic-move-ends-inbound":
+    "{nic} NIC에는 NAT를 사용하는 오버레이가 필요한 포트 포워딩 또는 플로팅 IP가 있지만 {network} 네트워크는 이에 해당하지 않습니다. 먼저 제거하십시오",
+  "traffic-foreign-source": "{ip} 주소는 서브넷 밖에 있으므로 같은 네트워크의 게스트에만 도달합니다",
   "further-addresses-need-network": "{nic} NIC는 주소를 필터링하지 않는 브리지에 있습니다. 먼저 네트워크로 이동하십시오",
   "host-without-outbound-address": "아웃바운드 주소 범위에 이 호스트의 주소가 없습니다. 범위를 확장하십시오",
   "ipv6-forwarding-off": "호스트가 IPv6를 포워딩하지 않습니다. 호스트에서 net.ipv6.conf.all.forwarding=1을 설정하십시오",

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{FilterRule, ForwardTarget, HostPort, Infrastructure, IpProtocol, Network, TrafficDirection};
+use super::{FilterRule, ForwardTarget, HostPort, Infrastructure, IpProtocol, Network, PathResult, TrafficDirection};
 use crate::ids::VmId;
 use crate::reasons;
 use crate::rejection::Rejection;
@@ -332,6 +332,11 @@ impl State {
             if !source.is_beside(target) && !is_outbound {
                 return direct(Verdict::Blocked, reasons::traffic_ipv6_internal(&name));
             }
+            let host = source.guest.and_then(|(vm, _)| Some(vm.permit?.host)).filter(|_| !source.is_beside(target));
+            let mut failed = self.failed_paths().filter(|(on, network, _)| Some(*on) == host && *network == name);
+            if let Some((.., failure)) = failed.find(|(.., it)| it.target == PathResult::IPV6_TARGET) {
+                return direct(Verdict::Blocked, failure.detail.clone());
+            }
             if let Some(IpAddr::V6(ip)) = target.ip.filter(|_| !source.is_beside(target))
                 && (ip.segments()[0] >> 13 != 1 || Infrastructure::ipv6_subnets(self).iter().any(|it| it.contains(&ip)))
             {
@@ -353,6 +358,11 @@ impl State {
         let mut names = [source, target].into_iter().filter_map(End::network);
         if let Some(name) = names.find(|it| self.physical_networks.get(*it).is_some_and(|it| it.is_layer2_overlay())) {
             return direct(Verdict::Unknown, reasons::traffic_layer2_only(&name));
+        }
+        if let (Some(IpAddr::V4(ip)), Some((_, network))) = (source.ip, overlays.0)
+            && !network.subnet.contains(&ip)
+        {
+            return direct(Verdict::Blocked, reasons::traffic_foreign_source(&ip));
         }
         if let (Some((from, _)), Some((to, _))) = overlays
             && self.is_routed(from, to)

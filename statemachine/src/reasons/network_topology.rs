@@ -11,10 +11,13 @@ reasons! {
     forward_range_empty(ports: Word) = "no port of {ports} is forwarded; see `quorate network forward list`";
     forward_range_too_large(max: Word) =
         "a range can have at most {max} ports; attach a floating address to forward all ports";
+    forward_target_too_high(ports: Word, first: Word) =
+        "{ports} ports from the guest's port {first} on would exceed 65535; choose a lower port";
     further_address_assigned(ip: Word, holder: Cause) =
         "address {ip} is assigned to {holder}; choose one that no NIC has been assigned";
-    further_address_changes_side(range: Word) =
-        "the further address {range} of a NIC would enter or leave the subnet; remove it from that NIC first";
+    further_address_changes_side(range: Word, vm: Word) =
+        "the further address {range} of VM {vm} would enter or leave the subnet; first remove it with `quorate vm nic`";
+    further_address_is_own(ip: Word) = "{ip} is the assigned address of this NIC; list only the others";
     further_addresses_need_network(nic: Word) =
         "NIC {nic} is on a bridge, where no address is filtered; move it to a network first";
     HOST_WITHOUT_OUTBOUND_ADDRESS = "its outbound addresses have none for this host; extend their range";
@@ -23,8 +26,15 @@ reasons! {
         "the host has no IPv6 default route; configure one, or set accept_ra=2 on the interface that gets it from a \
          router";
     LAYER2_HAS_NO_LAN = "it is a layer 2 overlay, which has no uplink, VLAN or floating addresses";
+    LAYER2_HAS_NO_SUBNET =
+        "it is a layer 2 overlay, which has no subnet, DHCP or NAT; run these in a guest, or use another overlay";
+    networks_would_overlap(network: Word, other: Word) =
+        "network {network} overlaps network {other}, so two different projects must own them; change one subnet first";
     nic_move_busy(nic: Word) =
         "its NIC {nic} cannot change its network during a migration, a suspension or a hot plug; try again afterwards";
+    nic_move_ends_inbound(nic: Word, network: Word) =
+        "its NIC {nic} has port forwards or a floating address, which need an overlay with NAT, unlike network \
+         {network}; remove them first";
     nic_move_host_down(nic: Word, host: Word) =
         "its NIC {nic} cannot change its network while host {host} does not respond; try again when it does";
     nic_move_mtu_differs(nic: Word, old: Word, new: Word) =
@@ -55,6 +65,7 @@ reasons! {
     traffic_address_filtered(vm: Word) = "the address filter of VM {vm} drops this source address";
     traffic_address_may_be_filtered(vm: Word) = "the address filter of VM {vm} passes only the addresses of its NIC";
     traffic_address_ambiguous(ip: Word) = "several networks have {ip}; specify the VM";
+    traffic_foreign_source(ip: Word) = "{ip} is outside the subnet, so it reaches only the guests of the same network";
     traffic_ipv6_not_public(ip: Word) = "{ip} is private, or in a subnet of a host or a server, which guests cannot reach";
     traffic_layer2_only(network: Word) =
         "network {network} is a layer 2 overlay, so the traffic needs a guest that routes it";

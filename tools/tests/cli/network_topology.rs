@@ -83,6 +83,9 @@ fn a_router_and_outbound_settings_are_set_kept_and_cleared_with_tun() {
     host.rejects("network create lan --vlan 20 --router shop", "a physical network has no router");
     let set = "network set front --outbound-addresses 192.0.2.200-192.0.2.215 --ipv6 --outbound-ipv6";
     until("the host has reported its subnet", || host.try_to(set).is_ok());
+    site.dir.sh("ip route add default via 192.0.2.1");
+    host.rejects("network set front --outbound-addresses 192.0.2.1-192.0.2.3", "is this host's default gateway");
+    site.dir.sh("ip route delete default");
     host.ok("network set front --allow 192.0.2.20");
     let (front, range) = (site.network("front"), json!({"first": "192.0.2.200", "last": "192.0.2.215"}));
     assert_eq!(front["options"], json!({"router": "shop", "outbound_addresses": range, "outbound_ipv6": true}));
@@ -188,6 +191,8 @@ fn a_nic_gets_further_addresses_and_moves_to_a_filtered_profile_with_tun() {
     let warnings = host.warnings("vm nic lb1 net0 --network lab --profile tenant");
     assert!(warnings.contains("10.60.1.100/32 is no longer among the further addresses"), "{warnings}");
     assert!(warnings.contains("has an address filter and no address"), "{warnings}");
+    host.ok("vm nic lb1 net0 --network lab");
+    assert_eq!(host.json("vm show lb1")["item"]["spec"]["nics"][0]["profile"], "tenant");
     assert!(!host.warnings("vm nic lb1 net0 --addresses 10.1.0.5").contains("no address"));
     assert_eq!(site.network("front")["further_addresses"], Value::Null);
     site.assert_events(&[

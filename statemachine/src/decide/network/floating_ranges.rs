@@ -89,7 +89,8 @@ fn check(state: &State, network: &str, range: &FloatingRange) -> Result<(), Stri
         return Err(reasons::range_contains_gateway(&gateway));
     }
     if let Some(ip) = Infrastructure::of(state).addresses.range(range.addresses()).next() {
-        return Err(reasons::range_contains_infrastructure(&ip));
+        let outbound = state.network_with_outbound_address(*ip).map(|name| reasons::address_is_outbound(ip, name));
+        return Err(outbound.unwrap_or_else(|| reasons::range_contains_infrastructure(&ip)));
     }
     if let Some((name, overlay)) = state.networks.iter().find(|(_, overlay)| overlaps(overlay.subnet, subnet)) {
         return Err(reasons::overlaps_network(&subnet, &overlay.subnet, &name));

@@ -64,7 +64,10 @@ fn check_unassigned(state: &State, vm: VmId, nic: &Nic, ranges: &[Ipv4Net]) -> R
         }
         let next = state.addresses.iter_from((network.vni, range.network())).next();
         if let Some(((_, ip), other)) = next.filter(|((vni, ip), _)| *vni == network.vni && range.contains(ip)) {
-            let why = reasons::further_address_assigned(ip, &addresses::holder_text(state, vm, *other));
+            let why = match state.address_of(vm, nic).is_some_and(|own| own.ip == *ip) {
+                true => reasons::further_address_is_own(ip),
+                false => reasons::further_address_assigned(ip, &addresses::holder_text(state, vm, *other)),
+            };
             return Err(state_error(&nic.network, why));
         }
     }

@@ -72,8 +72,9 @@ fn create_forwards(
 ) -> Result<Decided, Rejection> {
     let mut events = Vec::new();
     for port in ports_of(ports)? {
-        // `create_forward` rejects the port 0.
-        let target = target_port.checked_add(port - ports.first).unwrap_or(0);
+        let too_high = || reasons::forward_target_too_high(&(ports.first..=ports.last).len(), &target_port);
+        let target = target_port.checked_add(port - ports.first);
+        let target = target.ok_or_else(|| validate::invalid("port forward", too_high()))?;
         events.extend(create_forward(context, HostPort { protocol, port }, to, target)?.events);
     }
     match context.state.port_forwards.len() + events.len() <= MAX_FORWARDS {

@@ -134,8 +134,9 @@ pub(super) fn report_firewall_restored(context: &Context<'_>, host: HostId) -> R
 
 fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a Network, Rejection> {
     validate::text("network name", name, validate::NOTE_MAX)?;
-    if context.state.physical_networks.get(name).is_some() {
-        let why = reasons::SETTING_NEEDS_OVERLAY;
+    if let Some(network) = context.state.physical_networks.get(name) {
+        let why =
+            if network.is_layer2_overlay() { reasons::LAYER2_HAS_NO_SUBNET } else { reasons::SETTING_NEEDS_OVERLAY };
         return Err(state_error(name, why.to_owned()));
     }
     found(context.state.networks.get(name), EntityKind::Network, name)

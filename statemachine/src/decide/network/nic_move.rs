@@ -36,8 +36,8 @@ pub(super) fn decide(context: &Context<'_>, vm: VmId, id: &str, to: &NicDestinat
         return Err(Rejection::NotFound { noun: EntityKind::Network, name: to.network.clone() });
     }
     let is_exposed = state.forwards_of(vm).any(|(_, it)| it.nic == id) || state.floating_ip_of(vm, id).is_some();
-    if is_exposed && state.networks.get(&to.network).is_some_and(|it| !it.nat) {
-        return Err(super::state_error(&to.network, reasons::inbound_needs_nat(&to.network)));
+    if is_exposed && state.networks.get(&to.network).is_none_or(|it| !it.nat) {
+        return Err(wrong_state(known, reasons::nic_move_ends_inbound(&id, &to.network)));
     }
     let spec = moved(state, &known.spec, id, to);
     let new = spec.nics.iter().find(|nic| nic.id == id).cloned().unwrap_or_default();

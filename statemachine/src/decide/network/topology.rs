@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use ipnet::Ipv4Net;
+
 use super::{dhcp, state_error};
 use crate::decide::{Context, validate};
 use crate::event::Event;
@@ -48,11 +50,13 @@ fn changed_network<'a>(before: &'a State, event: &'a Event) -> Option<&'a str> {
 fn check_overlay(before: &State, after: &State, name: &str, network: &Network) -> Result<(), Rejection> {
     let former = before.networks.get(name).map(|it| it.subnet);
     if former != Some(network.subnet) || before.network_owner(name) != after.network_owner(name) {
-        check_overlaps(after, name, network)?;
+        check_overlaps(after, name, network, former == Some(network.subnet))?;
     }
-    let mut further = after.further_addresses_on(name).map(|(range, _)| range);
-    if let Some(range) = further.find(|it| former.is_some_and(|old| old.contains(it) != network.subnet.contains(it))) {
-        return Err(state_error(name, reasons::further_address_changes_side(&range)));
+    let changes_side =
+        |range: Ipv4Net| former.is_some_and(|old| old.contains(&range) != network.subnet.contains(&range));
+    if let Some((range, vm)) = after.further_addresses_on(name).find(|(range, _)| changes_side(*range)) {
+        let vm = after.vms.get(&vm).map_or("", |it| &it.name);
+        return Err(state_error(name, reasons::further_address_changes_side(&range, &vm)));
     }
     let options = after.overlay_options_of(network);
     if options.outbound_ipv6 && !after.has_outbound_ipv6(network) {
@@ -63,12 +67,15 @@ fn check_overlay(before: &State, after: &State, name: &str, network: &Network) -
 }
 
 /// Each network has its own namespace and NAT, so only a router or a guest with two NICs could confuse two subnets.
-fn check_overlaps(state: &State, name: &str, network: &Network) -> Result<(), Rejection> {
+fn check_overlaps(state: &State, name: &str, network: &Network, has_new_owner: bool) -> Result<(), Rejection> {
     let others = state.networks.iter().filter(|(other, it)| *other != name && overlaps(it.subnet, network.subnet));
     let mut has_overlap = false;
     for (other, it) in others {
         let owners = state.network_owner(name).zip(state.network_owner(other));
         if owners.is_none_or(|(own, other)| own == other && !SiteMutant::OverlapWithinProject.is_on()) {
+            if has_new_owner {
+                return Err(state_error(name, reasons::networks_would_overlap(&name, other)));
+            }
             let why = reasons::subnet_overlaps_network(&network.subnet, &it.subnet, other);
             return Err(validate::invalid("subnet", why));
         }

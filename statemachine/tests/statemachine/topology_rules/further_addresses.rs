@@ -55,7 +55,7 @@ fn a_subnet_does_not_grow_over_a_further_address() {
     let mut cluster = Cluster::with_range();
     cluster.accept(set_addresses(cluster.vm("a"), "10.9.0.6/32 10.9.1.0/24"));
     cluster.accept(set_settings("lan", settings("10.9.0.0/24")));
-    cluster.reject(set_settings("lan", settings("10.9.0.0/23")), "10.9.1.0/24 of a NIC would enter or leave");
+    cluster.reject(set_settings("lan", settings("10.9.0.0/23")), "would enter or leave");
 }
 
 #[test]
@@ -154,6 +154,7 @@ fn explain_knows_shared_and_routed_addresses() {
     for (from, to) in [("client", "10.9.0.6"), ("lb1", "10.9.0.6"), ("lb2", "10.9.0.6"), ("lb1@10.244.0.9", "client")] {
         cluster.assert_explained(from, to, Verdict::Allowed, "both are on network lan");
     }
+    cluster.assert_explained("lb1@10.244.0.9", "198.51.100.7", Verdict::Blocked, "is outside the subnet");
     // A range around the subnet does not include the addresses of other guests.
     assert_rejected(cluster.explain_all("lb1@10.9.0.3", "client"), "can use only 10.9.0.2");
 }

@@ -131,11 +131,10 @@ fn inbound_access_follows_a_nic_only_to_an_overlay_with_nat() {
         }
         let count = |it: &Cluster| it.fold.state.port_forwards.len() + it.fold.state.floating_attachments.len();
         cluster.create_network("closed", NetworkSettings { nat: Some(false), ..settings("10.7.0.0/24") }).unwrap();
-        cluster.reject(move_nic(vm, nic("closed", None)), "network set closed --nat on");
+        cluster.reject(move_nic(vm, nic("closed", None)), "has port forwards or a floating address");
         cluster.accept(move_nic(vm, nic("dmz", None)));
         assert_eq!(count(&cluster), 1);
-        cluster.accept(move_nic(vm, nic("wire", None)));
-        assert_eq!(count(&cluster), 0);
+        cluster.reject(move_nic(vm, nic("wire", None)), "has port forwards or a floating address");
     }
 }
 

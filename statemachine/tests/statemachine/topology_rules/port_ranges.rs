@@ -29,7 +29,7 @@ fn a_range_is_forwarded_entirely_or_not_at_all() {
         (create(vm, 9009, 9000, 80), "write 9000-9009"),
         (create(vm, 9000, 10_024, 80), "at most 1024 ports"),
         (create(vm, 0, 9, 80), "ports from 1 to 65535"),
-        (create(vm, 9000, 9009, 65_530), "ports from 1 to 65535"),
+        (create(vm, 9000, 9009, 65_530), "would exceed 65535"),
         (create(vm, 20, 29, 20), "for SSH"),
         (create(vm, 7440, 7449, 80), "for the cluster"),
         (create(vm, 8000, 8009, 80), "tcp/8005 already leads to VM b"),

@@ -12,6 +12,7 @@ mod placement;
 pub mod projects;
 #[allow(dead_code, reason = "samples for the golden files")]
 pub mod storage;
+#[allow(dead_code, reason = "samples for the golden files")]
 pub mod topology;
 pub mod users;
 

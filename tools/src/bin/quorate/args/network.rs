@@ -30,7 +30,7 @@ pub enum NetworkCommand {
     },
     /// Change a network
     #[command(
-        after_help = "Omitted options keep their values; the defaults above apply to `network create`. The subnet changes only while no address is assigned, and the MTU and the encryption only \
+        after_help = "Omitted options keep their values; the defaults above apply to `network create`. While addresses are assigned, the subnet can only grow. The MTU and the encryption change only \
 while no guest runs on the network.
 
 Examples:

@@ -21,7 +21,11 @@ pub async fn change(context: &Context, args: NicArgs) -> Result<(), Failure> {
     let before = further_addresses(context, vm).await.remove(nic).unwrap_or_default();
     let (response, outcome): (WriteResponse, _) = match &args.network {
         Some(network) => {
-            let body = NicNetworkBody { network: network.clone(), profile: args.profile.clone(), ip: args.ip };
+            // Within a network, an omitted option keeps its value.
+            let nics = context.client.vm(vm, None).await?.item.spec.nics.clone();
+            let current = nics.iter().find(|it| it.id == *nic && it.network == *network);
+            let profile = args.profile.clone().or_else(|| Some(current?.profile.clone()).filter(|it| !it.is_empty()));
+            let body = NicNetworkBody { network: network.clone(), profile, ip: args.ip.or_else(|| current?.ip) };
             (context.client.put(&path("network"), &body).await?, format!("is on network {network}"))
         }
         None => {
