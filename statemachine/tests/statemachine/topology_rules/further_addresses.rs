@@ -19,7 +19,7 @@ fn further_addresses_are_validated_and_normalized() {
         ("10.9.0.6/31", "10.9.0.7 is not available"),
         ("10.9.0.0/29", "10.9.0.0 is not available"),
         ("10.9.0.3/32", "10.9.0.3 is assigned to VM b"),
-        ("10.9.0.2/31", "10.9.0.2 is assigned to"),
+        ("10.9.0.2/31", "10.9.0.2 is the assigned address of this NIC"),
     ] {
         cluster.reject(set_addresses(vm, ranges), expected);
     }

@@ -45,7 +45,8 @@ fn nothing_else_takes_an_outbound_address() {
     cluster.accept(set_options("lan", outbound(200, 203)));
     assert!(Infrastructure::has_changed(&before, &cluster.fold.state));
     assert!(Infrastructure::of(&cluster.fold.state).addresses.contains(&ip));
-    assert_rejected(cluster.set_range("office", Some(FloatingRange { last: ip, ..range() })), "contains 10.0.0.200");
+    let floating = FloatingRange { last: ip, ..range() };
+    assert_rejected(cluster.set_range("office", Some(floating)), "10.0.0.200 is an outbound address");
     cluster.reject(InboundCommand::ApiSet { address: Some((ip, 443).into()) }, "outbound address of network lan");
 
     let (mut cluster, [host, _]) = Cluster::with_two_in_maintenance();
