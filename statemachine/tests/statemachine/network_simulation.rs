@@ -51,7 +51,7 @@ struct Lease {
     ip: Ipv4Addr,
 }
 
-/// What the accepted commands have said about an overlay network.
+/// The settings of an overlay network, according to the accepted commands.
 struct Overlay {
     owner: Option<ProjectId>,
     router: Option<&'static str>,
@@ -174,7 +174,7 @@ impl Simulation {
     fn move_nic(&mut self, vm: VmId, owner: Option<ProjectId>) {
         let to = self.random_nic("net0", owner);
         if self.cluster.root(move_nic(vm, to)).is_ok() {
-            // The guest asks for a new lease.
+            // The guest requests a new lease.
             let had_lease = self.leases.remove(&(vm, "net0".to_owned())).is_some();
             self.count("moves of a running NIC", had_lease);
         }

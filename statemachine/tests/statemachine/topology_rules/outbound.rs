@@ -75,7 +75,7 @@ fn a_host_without_an_outbound_address_gets_no_guest_of_the_network() {
 }
 
 #[test]
-fn explain_tells_the_traffic_of_guests_from_that_of_hosts() {
+fn explain_distinguishes_the_traffic_of_guests_from_that_of_hosts() {
     let mut cluster = site_on_lan();
     cluster.run_guest("web", nic("lan", None), 1);
     cluster.run_guest("db", nic("office", None), 0);
