@@ -29,7 +29,7 @@ use crate::table::{ConflictAction, Row, put};
 use crate::tally::{DAY_MS, HOUR_MS};
 
 /// The schema migrations. Never change a released one: databases store its checksum.
-const MIGRATIONS: [(i64, &str, &str); 8] = [
+const MIGRATIONS: [(i64, &str, &str); 9] = [
     (1, "history", include_str!("../migrations/0001_history.sql")),
     (2, "statistics", include_str!("../migrations/0002_statistics.sql")),
     (3, "requests", include_str!("../migrations/0003_requests.sql")),
@@ -38,6 +38,7 @@ const MIGRATIONS: [(i64, &str, &str); 8] = [
     (6, "NIC models", include_str!("../migrations/0006_nic_models.sql")),
     (7, "projects", include_str!("../migrations/0007_projects.sql")),
     (8, "host capabilities", include_str!("../migrations/0008_host_capabilities.sql")),
+    (9, "templates of VMs", include_str!("../migrations/0009_vm_templates.sql")),
 ];
 /// The number of events read per query.
 const PAGE_SIZE: i64 = 5_000;
@@ -415,13 +416,14 @@ impl Database {
         while let Some(rows) = replay.next().await? {
             expected.add_all(&rows);
         }
-        let Inventory { domains, space, disks, users, nic_models, projects, owners, capabilities, .. } =
+        let Inventory { domains, space, disks, users, nic_models, templates, projects, owners, capabilities, .. } =
             &replay.history.inventory;
         domains.iter().for_each(|row| expected.add(row));
         space.iter().for_each(|row| expected.add(row));
         disks.iter().for_each(|row| expected.add(row));
         users.iter().for_each(|row| expected.add(row));
         nic_models.iter().for_each(|row| expected.add(row));
+        templates.iter().for_each(|row| expected.add(row));
         projects.iter().for_each(|row| expected.add(row));
         capabilities.iter().for_each(|row| expected.add(row));
         owners.iter().for_each(|row| expected.add(row));
@@ -441,6 +443,7 @@ impl Database {
         self.digest_table::<inventory::DiskRow>(&mut actual, upto).await?;
         self.digest_table::<inventory::UserRow>(&mut actual, upto).await?;
         self.digest_table::<inventory::NicModelRow>(&mut actual, upto).await?;
+        self.digest_table::<inventory::VmTemplateRow>(&mut actual, upto).await?;
         self.digest_table::<inventory::CapabilityRow>(&mut actual, upto).await?;
         self.digest_table::<ProjectRow>(&mut actual, upto).await?;
         self.digest_table::<OwnerRow>(&mut actual, upto).await?;

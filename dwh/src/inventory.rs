@@ -1,4 +1,4 @@
-//! The changes of storage domains, their disks, users, projects, NIC models and host capabilities in each batch.
+//! The changes of storage domains, their disks, users, projects, NIC models, templates of VMs and host capabilities.
 //!
 //! They are separate from [`crate::rows::Rows`], because a new field of that released struct would break its users.
 
@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 
 use hostd_api::uuids;
 use sqlx::{Any, Transaction};
-use statemachine::state::Account;
+use statemachine::ids::TemplateId;
+use statemachine::state::{Account, AnnotatedObject};
 use statemachine::storage::{DiskId, DomainId, DomainPlace};
-use statemachine::{HostId, State};
+use statemachine::{HostId, State, VmId};
 
 use crate::entity;
 use crate::history::{api_name, differ, differ_all, signed};
@@ -17,7 +18,7 @@ use crate::rows::EntityRow;
 use crate::table::{ConflictAction, put, rows};
 use crate::tally::MINUTE_MS;
 
-pub(crate) const TABLES: [&str; 8] = [
+pub(crate) const TABLES: [&str; 9] = [
     "storage_domain",
     "storage_domain_space",
     "stored_disk",
@@ -26,6 +27,7 @@ pub(crate) const TABLES: [&str; 8] = [
     "project",
     "project_object",
     "host_capability",
+    "vm_template",
 ];
 
 rows! {
@@ -72,6 +74,12 @@ rows! {
         model: String,
     }
 
+    /// The id and the name are those that oVirt's API shows.
+    VmTemplateRow in "vm_template" by { vm: String, seq: i64, } with {
+        template: String,
+        name: String,
+    }
+
     CapabilityRow in "host_capability" by { host: i64, name: String, seq: i64, } with {
         at_ms: i64,
         status: String,
@@ -89,6 +97,7 @@ pub(crate) struct Inventory {
     pub(crate) disks: Vec<DiskRow>,
     pub(crate) users: Vec<UserRow>,
     pub(crate) nic_models: Vec<NicModelRow>,
+    pub(crate) templates: Vec<VmTemplateRow>,
     pub(crate) projects: Vec<ProjectRow>,
     pub(crate) owners: Vec<OwnerRow>,
     pub(crate) capabilities: Vec<CapabilityRow>,
@@ -101,6 +110,7 @@ impl Inventory {
             && self.disks.is_empty()
             && self.users.is_empty()
             && self.nic_models.is_empty()
+            && self.templates.is_empty()
             && self.projects.is_empty()
             && self.owners.is_empty()
             && self.capabilities.is_empty()
@@ -132,6 +142,11 @@ impl Inventory {
                 self.entities.push(entity::row(format!("disk/{id}"), id.0, None));
             }
         }
+        for object in before.annotations.changed(&after.annotations) {
+            let AnnotatedObject::Vm(vm) = *object else { continue };
+            let new = template_row(after, vm, seq);
+            self.templates.extend(new.filter(|new| template_row(before, vm, seq).as_ref() != Some(new)));
+        }
         for id in before.projects.changed(&after.projects) {
             let (old, new) = (project_row(before, *id, seq, at_ms), project_row(after, *id, seq, at_ms));
             differ(&mut self.projects, old, new, |row| row.removed = 1);
@@ -156,11 +171,21 @@ impl Inventory {
         put(transaction, &self.space, ConflictAction::Stays).await?;
         put(transaction, &self.disks, ConflictAction::Stays).await?;
         put(transaction, &self.nic_models, ConflictAction::Stays).await?;
+        put(transaction, &self.templates, ConflictAction::Stays).await?;
         put(transaction, &self.projects, ConflictAction::Stays).await?;
         put(transaction, &self.owners, ConflictAction::Stays).await?;
         put(transaction, &self.capabilities, ConflictAction::Stays).await?;
         put(transaction, &self.users, ConflictAction::Stays).await
     }
+}
+
+/// Only the annotations of oVirt's API link a VM to its template.
+fn template_row(state: &State, vm: VmId, seq: i64) -> Option<VmTemplateRow> {
+    let id: TemplateId = state.annotations.get(&AnnotatedObject::Vm(vm))?.get("ovirt/template")?.parse().ok()?;
+    let of_template = |key: &str| state.annotations.get(&AnnotatedObject::Site)?.get(&format!("ovirt/{id}/{key}"));
+    let alias = of_template("@alias").and_then(|text| text.strip_prefix("template ")?.parse::<TemplateId>().ok());
+    let name = of_template("name").unwrap_or(&state.templates.get(&id)?.name).clone();
+    Some(VmTemplateRow { vm: vm.to_string(), seq, template: alias.unwrap_or(id).to_string(), name })
 }
 
 fn capability_rows(state: &State, host: HostId, seq: i64, at_ms: i64) -> Vec<(String, CapabilityRow)> {
@@ -246,4 +271,30 @@ fn user_row(state: &State, account: &Account, seq: i64, at_ms: i64) -> Option<Us
         disabled: i64::from(user.disabled),
         removed: 0,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use statemachine::storage::Template;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_vm_gets_one_row_with_the_shown_id_of_its_template() {
+        let (vm, id, alias) = (VmId(Uuid::from_u128(1)), TemplateId(Uuid::from_u128(2)), Uuid::from_u128(3));
+        let (mut state, mut inventory) = (State::default(), Inventory::default());
+        let template = Template { name: "base".to_owned(), version: 1, note: String::new(), spec: Default::default() };
+        state.templates.insert(id, template);
+        let of_site = [(format!("ovirt/{id}/@alias"), format!("template {alias}"))];
+        state.annotations.insert(AnnotatedObject::Site, of_site.into());
+        for (seq, kind) in [(7, "server"), (8, "desktop")] {
+            let before = state.clone();
+            let own = [("ovirt/template".to_owned(), id.to_string()), ("ovirt/type".to_owned(), kind.to_owned())];
+            state.annotations.insert(AnnotatedObject::Vm(vm), own.into());
+            inventory.record(&before, &state, seq, 0);
+        }
+        let row = VmTemplateRow { vm: vm.to_string(), seq: 7, template: alias.to_string(), name: "base".to_owned() };
+        assert_eq!(inventory.templates, [row]);
+    }
 }

@@ -16,6 +16,9 @@ CREATE OR REPLACE FUNCTION ovirt.moment(at_ms BIGINT) RETURNS TIMESTAMPTZ LANGUA
     'SELECT to_timestamp(at_ms / 1000.0)';
 CREATE OR REPLACE FUNCTION ovirt.day(at_ms BIGINT) RETURNS DATE LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
     'SELECT (to_timestamp(at_ms / 1000.0) AT TIME ZONE ''UTC'')::DATE';
+-- As in oVirt's API: the id of a disk on a storage domain, or else that of the VM's device.
+CREATE OR REPLACE FUNCTION ovirt.disk_id(path TEXT, device TEXT) RETURNS UUID LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
+    'SELECT COALESCE(SUBSTRING(path FROM ''^disk:([0-9a-f-]{36})$''), device)::UUID';
 -- 25 hours ago.
 CREATE OR REPLACE FUNCTION ovirt.yesterday() RETURNS BIGINT LANGUAGE SQL STABLE PARALLEL SAFE AS
     'SELECT (EXTRACT(EPOCH FROM now()) * 1000)::BIGINT - 90000000';
@@ -80,7 +83,8 @@ WINDOW same AS (PARTITION BY n.host, n.name);
 
 CREATE OR REPLACE VIEW vm_configuration AS
 SELECT ovirt.version(v.seq, e.entity) AS history_id, v.vm::UUID AS vm_id, v.name::VARCHAR AS vm_name, ''::VARCHAR AS vm_description, 1::SMALLINT AS vm_type,
-       of_cluster.uuid::UUID AS cluster_id, '00000000-0000-0000-0000-000000000000'::UUID AS template_id, 'Blank'::VARCHAR AS template_name,
+       of_cluster.uuid::UUID AS cluster_id, COALESCE(origin.template, '00000000-0000-0000-0000-000000000000')::UUID AS template_id,
+       COALESCE(origin.name, 'Blank')::VARCHAR AS template_name,
        (v.vcpus / v.sockets)::SMALLINT AS cpu_per_socket, v.sockets::SMALLINT AS number_of_sockets, v.memory_mib::INTEGER AS memory_size_mb,
        CASE WHEN v.os ILIKE '%windows%' THEN 1 WHEN v.os = '' THEN 0 ELSE 5 END::SMALLINT AS operating_system, NULL::UUID AS default_host,
        v.highly_available = 1 AS high_availability, TRUE AS initialized, FALSE AS stateless, FALSE AS fail_back, 1::SMALLINT AS usb_policy,
@@ -94,6 +98,7 @@ SELECT ovirt.version(v.seq, e.entity) AS history_id, v.vm::UUID AS vm_id, v.name
 FROM vm AS v
 JOIN entity AS e ON e.name = 'vm/' || v.vm
 JOIN entity AS of_cluster ON of_cluster.name = 'cluster/' || v.cluster
+LEFT JOIN (SELECT DISTINCT ON (vm) vm, template, name FROM vm_template ORDER BY vm, seq DESC) AS origin ON origin.vm = v.vm
 WINDOW same AS (PARTITION BY v.vm);
 
 CREATE OR REPLACE VIEW vm_interface_configuration AS
@@ -112,17 +117,18 @@ WINDOW same AS (PARTITION BY n.vm, n.nic);
 
 -- The disks of VMs, then the disks that are attached to none. A disk that is a file outside of any domain has its sampled size.
 CREATE OR REPLACE VIEW vm_disk_configuration AS
-SELECT ovirt.version(d.seq, e.entity) AS history_id, e.uuid::UUID AS vm_disk_id, d.disk::VARCHAR AS vm_disk_name, d.path::VARCHAR AS vm_disk_description,
+SELECT ovirt.version(d.seq, e.entity) AS history_id, ovirt.disk_id(d.path, e.uuid) AS vm_disk_id,
+       CASE WHEN d.removed = 1 AND stored.removed = 0 THEN stored.name ELSE d.disk END::VARCHAR AS vm_disk_name, d.path::VARCHAR AS vm_disk_description,
        stored.domain::UUID AS storage_domain_id,
        COALESCE(stored.size_mib, (SELECT u.size_mib FROM disk_hour AS u WHERE u.disk = e.entity ORDER BY u.at_ms DESC LIMIT 1))::INTEGER AS vm_disk_size_mb,
        0::SMALLINT AS vm_disk_type, CASE COALESCE(stored.format, d.format) WHEN 'raw' THEN 5 ELSE 4 END::SMALLINT AS vm_disk_format,
        d.shareable = 1 AS is_shared,
        ovirt.moment(MIN(d.at_ms) OVER same) AS create_date,
        CASE WHEN d.seq > MIN(d.seq) OVER same THEN ovirt.moment(d.at_ms) END AS update_date,
-       CASE WHEN d.removed = 1 THEN ovirt.moment(d.at_ms) END AS delete_date
+       CASE WHEN d.removed = 1 AND COALESCE(stored.removed, 1) = 1 THEN ovirt.moment(d.at_ms) END AS delete_date
 FROM (SELECT vm_disk.*, LEAD(seq) OVER (PARTITION BY vm, disk ORDER BY seq) AS next_seq FROM vm_disk) AS d
 JOIN entity AS e ON e.name = 'vm/' || d.vm || '/disk/' || d.disk
-LEFT JOIN LATERAL (SELECT s.domain, s.size_mib, s.format FROM stored_disk AS s
+LEFT JOIN LATERAL (SELECT s.name, s.domain, s.size_mib, s.format, s.removed FROM stored_disk AS s
                    WHERE d.path LIKE 'disk:%' AND s.disk = SUBSTR(d.path, 6) AND (d.next_seq IS NULL OR s.seq < d.next_seq)
                    ORDER BY s.seq DESC LIMIT 1) AS stored ON TRUE
 WINDOW same AS (PARTITION BY d.vm, d.disk)
@@ -139,15 +145,16 @@ WHERE s.content <> 'variables' AND NOT EXISTS (
 WINDOW same AS (PARTITION BY s.disk);
 
 CREATE OR REPLACE VIEW vm_device_history AS
-SELECT ovirt.version(d.seq, e.entity) AS history_id, d.vm::UUID AS vm_id, e.uuid::UUID AS device_id, d.type::VARCHAR AS type, ''::VARCHAR AS address,
+SELECT ovirt.version(d.seq, e.entity) AS history_id, d.vm::UUID AS vm_id, ovirt.disk_id(d.path, e.uuid) AS device_id, d.type::VARCHAR AS type,
+       ''::VARCHAR AS address,
        TRUE AS is_managed, TRUE AS is_plugged, d.read_only = 1 AS is_readonly,
        ovirt.version((SELECT MAX(v.seq) FROM vm AS v WHERE v.vm = d.vm AND v.seq <= d.seq), of_vm.entity) AS vm_configuration_version,
        ovirt.version(d.seq, e.entity) AS device_configuration_version,
        ovirt.moment(MIN(d.at_ms) OVER same) AS create_date,
        CASE WHEN d.seq > MIN(d.seq) OVER same THEN ovirt.moment(d.at_ms) END AS update_date,
        CASE WHEN d.removed = 1 THEN ovirt.moment(d.at_ms) END AS delete_date
-FROM (SELECT vm, disk AS id, 'disk' AS part, 'disk' AS type, seq, at_ms, read_only, removed FROM vm_disk
-      UNION ALL SELECT vm, nic, 'nic', 'interface', seq, at_ms, 0, removed FROM vm_nic) AS d
+FROM (SELECT vm, disk AS id, 'disk' AS part, 'disk' AS type, seq, at_ms, read_only, removed, path FROM vm_disk
+      UNION ALL SELECT vm, nic, 'nic', 'interface', seq, at_ms, 0, removed, '' FROM vm_nic) AS d
 JOIN entity AS of_vm ON of_vm.name = 'vm/' || d.vm
 JOIN entity AS e ON e.name = 'vm/' || d.vm || '/' || d.part || '/' || d.id
 WINDOW same AS (PARTITION BY e.entity);
@@ -197,7 +204,9 @@ FROM checked_vm_minute AS vm_minute JOIN entity AS e ON e.entity = vm LEFT JOIN 
 WHERE status IS NOT NULL AND at_ms > ovirt.yesterday();
 
 CREATE OR REPLACE VIEW vm_disk_samples_history AS
-SELECT ovirt.id(at_ms, disk, 1) AS history_id, ovirt.moment(at_ms) AS history_datetime, uuid::UUID AS vm_disk_id, 1::SMALLINT AS vm_disk_status,
+SELECT ovirt.id(at_ms, disk, 1) AS history_id, ovirt.moment(at_ms) AS history_datetime,
+       ovirt.disk_id((SELECT d.path FROM vm_disk AS d WHERE d.vm = SPLIT_PART(e.name, '/', 2) AND d.disk = SPLIT_PART(e.name, '/', 4)
+                      AND d.at_ms <= disk_minute.at_ms ORDER BY d.seq DESC LIMIT 1), e.uuid) AS vm_disk_id, 1::SMALLINT AS vm_disk_status,
        60 AS seconds_in_status, 1::NUMERIC(7, 2) AS minutes_in_status, allocated_mib::INTEGER AS vm_disk_actual_size_mb,
        read_bytes::BIGINT AS read_rate_bytes_per_second, reads_total::NUMERIC(20) AS read_ops_total_count, read_seconds::NUMERIC(18, 9) AS read_latency_seconds,
        written_bytes::BIGINT AS write_rate_bytes_per_second, writes_total::NUMERIC(20) AS write_ops_total_count,
@@ -261,7 +270,9 @@ SELECT ovirt.id(at_ms, vm, status) AS history_id, ovirt.{moment}(at_ms) AS histo
 FROM checked_vm_{grain} AS vm_{grain} JOIN entity AS e ON e.entity = vm LEFT JOIN entity AS h ON h.entity = host WHERE status_ms >= 300;
 
 CREATE OR REPLACE VIEW vm_disk_{ovirt}_history AS
-SELECT ovirt.id(at_ms, disk, 1) AS history_id, ovirt.{moment}(at_ms) AS history_datetime, uuid::UUID AS vm_disk_id, 1::SMALLINT AS vm_disk_status,
+SELECT ovirt.id(at_ms, disk, 1) AS history_id, ovirt.{moment}(at_ms) AS history_datetime,
+       ovirt.disk_id((SELECT d.path FROM vm_disk AS d WHERE d.vm = SPLIT_PART(e.name, '/', 2) AND d.disk = SPLIT_PART(e.name, '/', 4)
+                      AND d.at_ms <= disk_{grain}.at_ms + {length} ORDER BY d.seq DESC LIMIT 1), e.uuid) AS vm_disk_id, 1::SMALLINT AS vm_disk_status,
        (ms / 1000)::INTEGER AS seconds_in_status, (ms / 60000.0)::NUMERIC(7, 2) AS minutes_in_status, allocated_mib::INTEGER AS vm_disk_actual_size_mb,
        read_bytes::BIGINT AS read_rate_bytes_per_second, read_bytes_max::BIGINT AS max_read_rate_bytes_per_second, reads_total::NUMERIC(20) AS read_ops_total_count,
        read_seconds::NUMERIC(18, 9) AS read_latency_seconds, read_seconds_max::NUMERIC(18, 9) AS max_read_latency_seconds,

@@ -2,7 +2,7 @@
 
 use dwh::database::Database;
 use statemachine::command::{Command, VmChange, VmSpecChange};
-use statemachine::state::{Nic, NicModel, RunStrategy, VmSpec};
+use statemachine::state::{Disk, Nic, NicModel, RunStrategy, VmSpec};
 
 use super::log::{Log, site};
 use super::postgres::Postgres;
@@ -73,6 +73,33 @@ fn each_version_of_a_nic_has_the_type_of_its_model() {
         assert_eq!(lines(&database, history).await, ["3 10000 false", "6 1000 false", "6 1000 true"]);
         let (expected, actual) = database.verify().await.unwrap();
         assert_eq!(expected, actual);
+    });
+}
+
+#[test]
+fn a_vm_has_the_template_and_the_disk_ids_of_the_api() {
+    let (mut log, server) = (Log::new(), Postgres::start());
+    let spec = VmSpec { vcpus: 1, memory_mib: 64, kernel: "/k".to_owned(), ..VmSpec::default() };
+    log.root(Command::VmDefine { name: "web".to_owned(), cluster: None, spec, run_strategy: RunStrategy::Manual });
+    let vm = log.fold.state.vm_by_name("web").unwrap().0;
+    let spec = VmSpecChange { disks: Some(vec![Disk::raw("root", "/root.raw")]), ..VmSpecChange::default() };
+    log.root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
+    block_on(async {
+        let database = super::inventory::upgraded(&server.url(), &log).await;
+        let (admin, template) = (sqlx::AnyPool::connect(&server.url()).await.unwrap(), uuid::Uuid::from_u128(6));
+        let insert = sqlx::query("INSERT INTO vm_template VALUES ($1, 1, $2, 'old'), ($1, 2, $2, 'base')");
+        insert.bind(vm.to_string()).bind(template.to_string()).execute(&admin).await.unwrap();
+        let vms = "SELECT vm_name, template_name, template_id::TEXT FROM v4_5_latest_configuration_vms ORDER BY 1";
+        let expected = [format!("db Blank {}", uuid::Uuid::nil()), format!("web base {template}")];
+        assert_eq!(lines(&database, vms).await, expected);
+
+        let disks = "SELECT vm_disk_id::TEXT FROM v4_5_latest_configuration_vms_disks \
+                     JOIN v4_5_latest_configuration_vms_devices ON device_id = vm_disk_id";
+        let of_file = hostd_api::uuids::of_name(&format!("vm/{vm}/disk/root"));
+        assert_eq!(lines(&database, disks).await, [of_file.to_string()]);
+        let stored = uuid::Uuid::from_u128(7);
+        sqlx::query("UPDATE vm_disk SET path = $1").bind(format!("disk:{stored}")).execute(&admin).await.unwrap();
+        assert_eq!(lines(&database, disks).await, [stored.to_string()]);
     });
 }
 
